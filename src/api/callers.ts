@@ -15,11 +15,17 @@ export const LOOK_GROUP = 'skein-readers'
 /** What readers see in place of a secret. */
 export const HIDDEN = '******'
 
+/**
+ * The access that a route requires. `look` is for routes that change nothing and return no secrets
+ * other than those that `replyFor` masks. Every other route requires `change`.
+ */
+export type Access = 'look' | 'change'
+
 /** Who is at the other end of a connection. */
 export interface Caller {
   /** `ann`; `ann as root` after a sudo. */
   readonly user: string
-  readonly access: 'change' | 'look' | 'none'
+  readonly access: Access | 'none'
 }
 
 /** Knows who calls. */
@@ -34,9 +40,8 @@ export interface LocalCallers {
 }
 
 /** @throws PERMISSION_DENIED naming the group that it takes */
-export function assertMay({ user, access }: Caller, method: string): void {
-  const isLook = method === 'GET' || method === 'HEAD'
-  if (access === 'change' || (access === 'look' && isLook)) return
+export function assertMay({ user, access }: Caller, required: Access): void {
+  if (access === 'change' || access === required) return
   const [rule, group] =
     access === 'look'
       ? [
@@ -45,7 +50,7 @@ export function assertMay({ user, access }: Caller, method: string): void {
         ]
       : [
           `may not use this node: changing takes the group ${CHANGE_GROUP}, looking ${LOOK_GROUP}`,
-          isLook ? LOOK_GROUP : CHANGE_GROUP,
+          required === 'look' ? LOOK_GROUP : CHANGE_GROUP,
         ]
   const remedy = `usermod --append --groups ${group} ${user}`
   throw new SwarmError(

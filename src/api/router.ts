@@ -3,6 +3,7 @@
  * literal (image names contain slashes). The first route that matches wins, so a table reads from
  * special to general.
  */
+import type { Access } from './callers.ts'
 import type { Reply } from './reply.ts'
 import type { ApiRequest } from './request.ts'
 
@@ -15,54 +16,39 @@ export interface Route<H = Handler> {
   /** `/services/{id}/update` */
   readonly pattern: string
   readonly handler: H
-  /** A GET that takes the right to change: it shows secrets. */
-  readonly takes?: 'change' | undefined
+  readonly access: Access
 }
 
 /** A route that matched, and the values of its parameters. */
-export interface Match<H = Handler> {
-  readonly handler: H
-  readonly takes: Route['takes']
+export interface Match<H = Handler> extends Route<H> {
   readonly parameters: Readonly<Record<string, string>>
 }
 
-/** Builds a line of the table. */
+/** Builds a line of the table. There is no default for `access`: every route must state it. */
 export function route<H = Handler>(
   method: string,
   pattern: string,
+  access: Access,
   handler: H,
-  takes?: Route['takes'],
 ): Route<H> {
-  return { method, pattern, handler, takes }
+  return { method, pattern, access, handler }
 }
 
 /** Finds handlers; built once from the whole table. */
 export class Router<H = Handler> {
-  readonly #routes: readonly {
-    readonly method: string
-    readonly expression: RegExp
-    readonly handler: H
-    readonly takes: Route['takes']
-  }[]
+  readonly #routes: readonly (readonly [Route<H>, RegExp])[]
 
   constructor(routes: readonly Route<H>[]) {
-    this.#routes = routes.map(({ method, pattern, handler, takes }) => ({
-      method,
-      expression: compile(pattern),
-      handler,
-      takes,
-    }))
+    this.#routes = routes.map((entry) => [entry, compile(entry.pattern)])
   }
 
   /** The handler for this request. HEAD is answered by GET's. */
   match(method: string, path: string): Match<H> | undefined {
     const wanted = method === 'HEAD' ? 'GET' : method
-    for (const candidate of this.#routes) {
+    for (const [candidate, expression] of this.#routes) {
       if (candidate.method !== wanted) continue
-      const found = candidate.expression.exec(path)
-      if (found === null) continue
-      const { handler, takes } = candidate
-      return { handler, takes, parameters: decodeAll(found.groups ?? {}) }
+      const found = expression.exec(path)
+      if (found !== null) return { ...candidate, parameters: decodeAll(found.groups ?? {}) }
     }
     return undefined
   }

@@ -141,10 +141,9 @@ class DockerApiServer implements ApiServer {
     const { path, version: apiVersion } = splitVersion(rawPath)
     const method = message.method ?? 'GET'
     const caller = this.#components.callers?.identify(message.socket)
-    if (caller !== undefined) assertMay(caller, method)
     const match = this.#router.match(method, path)
+    if (caller !== undefined) assertMay(caller, match?.access ?? 'look')
     if (match === undefined) throw new SwarmError('NOT_FOUND', 'page not found')
-    if (caller !== undefined && match.takes === 'change') assertMay(caller, 'POST')
     const place = this.#placeOf(path, match.parameters)
     const asker = { user: caller?.user ?? '', command: commandOf(message, path) }
     noteUse(this.#components, { method, path, reference: place.parameters['name'], asker })

@@ -23,12 +23,16 @@ export function attachRoutes(components: ApiComponents): readonly Route[] {
   if (work === undefined) return []
   const find = (request: ApiRequest): NodeContainer => containers.find(parameter(request, 'name'))
   return [
-    route('POST', '/containers/{name}/attach', (request) => attach(work, find(request), request)),
-    route('POST', '/containers/{name}/resize', async (request) => {
+    route('POST', '/containers/{name}/attach', 'change', (request) =>
+      attach(work, find(request), request),
+    ),
+    route('POST', '/containers/{name}/resize', 'change', async (request) => {
       await work.resize(find(request), sizeParameter(request))
       return empty()
     }),
-    route('POST', '/containers/{name}/wait', (request) => wait(work, find(request), request)),
+    route('POST', '/containers/{name}/wait', 'change', (request) =>
+      wait(work, find(request), request),
+    ),
   ]
 }
 

@@ -25,7 +25,7 @@ const WORDS: Readonly<Record<string, string>> = {
 
 /** The route of the notes. */
 export function auditRoutes(components: ApiComponents): readonly Route[] {
-  return [route('GET', '/skein/audit', (request) => list(components, request))]
+  return [route('GET', '/skein/audit', 'look', (request) => list(components, request))]
 }
 
 function list(components: ApiComponents, request: ApiRequest): Reply {

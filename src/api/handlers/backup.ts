@@ -27,8 +27,8 @@ const REFUSALS: readonly ErrorCode[] = [
 /** Routes of backups. */
 export function backupRoutes(components: ApiComponents): readonly Route[] {
   return [
-    route('GET', '/skein/backup', () => save(components), 'change'),
-    route('POST', '/skein/backup', (request) => restore(components, request)),
+    route('GET', '/skein/backup', 'change', () => save(components)),
+    route('POST', '/skein/backup', 'change', (request) => restore(components, request)),
   ]
 }
 

@@ -18,13 +18,10 @@ export function containerFileRoutes(components: ApiComponents): readonly Route[]
   if (work === undefined) return []
   const find = (request: ApiRequest): NodeContainer => containers.find(parameter(request, 'name'))
   return [
-    route(
-      'GET',
-      '/containers/{name}/archive',
-      (request) => copyOut(work, find(request), request),
-      'change',
+    route('GET', '/containers/{name}/archive', 'change', (request) =>
+      copyOut(work, find(request), request),
     ),
-    route('PUT', '/containers/{name}/archive', async (request) => {
+    route('PUT', '/containers/{name}/archive', 'change', async (request) => {
       await work.write(find(request), pathParameter(request), {
         tar: request.body,
         keepsKinds: flag(request, 'noOverwriteDirNonDir'),
@@ -32,15 +29,10 @@ export function containerFileRoutes(components: ApiComponents): readonly Route[]
       })
       return empty()
     }),
-    route(
-      'GET',
-      '/containers/{name}/export',
-      (request) => {
-        const chunks = work.read(find(request))
-        return { type: 'stream', status: 200, contentType: 'application/octet-stream', chunks }
-      },
-      'change',
-    ),
+    route('GET', '/containers/{name}/export', 'change', (request) => {
+      const chunks = work.read(find(request))
+      return { type: 'stream', status: 200, contentType: 'application/octet-stream', chunks }
+    }),
   ]
 }
 

@@ -26,30 +26,32 @@ export function containerLifeRoutes(components: ApiComponents): readonly Route[]
   if (lives === undefined) return []
   const idOf = (request: ApiRequest): string => ownId(components, request)
   return [
-    route('POST', '/containers/create', (request) => create(components, lives, request)),
-    route('POST', '/containers/prune', (request) => prune(components, lives, request)),
-    route('POST', '/containers/{name}/start', async (request) =>
+    route('POST', '/containers/create', 'change', (request) => create(components, lives, request)),
+    route('POST', '/containers/prune', 'change', (request) => prune(components, lives, request)),
+    route('POST', '/containers/{name}/start', 'change', async (request) =>
       empty((await lives.start(idOf(request))) ? 204 : 304),
     ),
-    route('POST', '/containers/{name}/stop', async (request) => {
+    route('POST', '/containers/{name}/stop', 'change', async (request) => {
       const isOfTask = await stopTask(components, request)
       if (isOfTask !== undefined) return empty(isOfTask ? 204 : 304)
       return empty((await lives.stop(idOf(request), stopWish(request))) ? 204 : 304)
     }),
-    route('POST', '/containers/{name}/restart', async (request) => {
+    route('POST', '/containers/{name}/restart', 'change', async (request) => {
       if ((await stopTask(components, request)) === true) return empty(204)
       await lives.restart(idOf(request), stopWish(request))
       return empty(204)
     }),
-    route('POST', '/containers/{name}/rename', async (request) => {
+    route('POST', '/containers/{name}/rename', 'change', async (request) => {
       await lives.rename(idOf(request), request.query.get('name') ?? '')
       return empty(204)
     }),
-    route('POST', '/containers/{name}/update', async (request) => {
+    route('POST', '/containers/{name}/update', 'change', async (request) => {
       await lives.update(idOf(request), decodeContainerChanges(await jsonBody(request)))
       return json({ Warnings: [] })
     }),
-    route('DELETE', '/containers/{name}', (request) => remove(lives, idOf(request), request)),
+    route('DELETE', '/containers/{name}', 'change', (request) =>
+      remove(lives, idOf(request), request),
+    ),
   ]
 }
 

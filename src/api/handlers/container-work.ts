@@ -27,19 +27,25 @@ export function containerWorkRoutes(components: ApiComponents): readonly Route[]
   if (work === undefined) return []
   const find = (request: ApiRequest): NodeContainer => containers.find(parameter(request, 'name'))
   return [
-    route('POST', '/containers/{name}/kill', (request) => kill(work, find(request), request)),
-    route('POST', '/containers/{name}/pause', (request) => freeze(work, find(request), true)),
-    route('POST', '/containers/{name}/unpause', (request) => freeze(work, find(request), false)),
-    route('GET', '/containers/{name}/top', async (request) => {
+    route('POST', '/containers/{name}/kill', 'change', (request) =>
+      kill(work, find(request), request),
+    ),
+    route('POST', '/containers/{name}/pause', 'change', (request) =>
+      freeze(work, find(request), true),
+    ),
+    route('POST', '/containers/{name}/unpause', 'change', (request) =>
+      freeze(work, find(request), false),
+    ),
+    route('GET', '/containers/{name}/top', 'look', async (request) => {
       const container = find(request)
       if (!isUp(container)) return notRunning(container)
       const table = await work.processes(container, request.query.get('ps_args') ?? '')
       return json({ Titles: table.titles, Processes: table.rows })
     }),
-    route('GET', '/containers/{name}/stats', (request) => {
+    route('GET', '/containers/{name}/stats', 'look', (request) => {
       return stats({ work, clock }, find(request), request)
     }),
-    route('GET', '/containers/{name}/changes', async (request) => {
+    route('GET', '/containers/{name}/changes', 'look', async (request) => {
       const changes = await work.changes(find(request))
       return json(changes.map(({ path, kind }) => ({ Path: path, Kind: KINDS[kind] })))
     }),

@@ -30,8 +30,8 @@ import type { Route } from '../router.ts'
 /** Routes of containers. */
 export function containerRoutes(components: ApiComponents): readonly Route[] {
   return [
-    route('GET', '/containers/json', (request) => list(components, request)),
-    route('GET', '/containers/{name}/json', (request) => inspect(components, request)),
+    route('GET', '/containers/json', 'look', (request) => list(components, request)),
+    route('GET', '/containers/{name}/json', 'look', (request) => inspect(components, request)),
   ]
 }
 

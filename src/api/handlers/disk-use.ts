@@ -15,7 +15,7 @@ const KINDS = ['container', 'image', 'volume', 'build-cache'] as const
 
 /** Routes of the disk. */
 export function diskUseRoutes(components: ApiComponents): readonly Route[] {
-  return [route('GET', '/system/df', (request) => diskUse(components, request))]
+  return [route('GET', '/system/df', 'look', (request) => diskUse(components, request))]
 }
 
 async function diskUse(

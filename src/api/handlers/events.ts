@@ -40,7 +40,7 @@ const EVENT_FILTERS = ['type', 'event', 'scope', ...NAMED_KINDS, 'label', 'daemo
 /** The route of events. */
 export function eventRoutes(components: ApiComponents): readonly Route[] {
   const history = new EventHistory(components)
-  return [route('GET', '/events', (request) => stream(components, history, request))]
+  return [route('GET', '/events', 'look', (request) => stream(components, history, request))]
 }
 
 /** The last events of this daemon, and the news. */

@@ -66,10 +66,10 @@ export function execRoutes(components: ApiComponents): readonly Route[] {
   if (work === undefined) return []
   const programs = new Programs(components, work)
   return [
-    route('POST', '/containers/{name}/exec', (request) => programs.create(request)),
-    route('POST', '/exec/{id}/start', (request) => programs.start(request)),
-    route('POST', '/exec/{id}/resize', (request) => programs.resize(request)),
-    route('GET', '/exec/{id}/json', (request) => json(programs.inspect(request))),
+    route('POST', '/containers/{name}/exec', 'change', (request) => programs.create(request)),
+    route('POST', '/exec/{id}/start', 'change', (request) => programs.start(request)),
+    route('POST', '/exec/{id}/resize', 'change', (request) => programs.resize(request)),
+    route('GET', '/exec/{id}/json', 'look', (request) => json(programs.inspect(request))),
   ]
 }
 

@@ -15,7 +15,7 @@ import type { Route } from '../router.ts'
 
 /** Routes of plans. */
 export function imagePlanRoutes(components: ApiComponents): readonly Route[] {
-  return [route('GET', '/skein/images/plan', (request) => plan(components, request))]
+  return [route('GET', '/skein/images/plan', 'look', (request) => plan(components, request))]
 }
 
 async function plan(components: ApiComponents, { query, signal }: ApiRequest): Promise<Reply> {

@@ -36,21 +36,23 @@ const MANIFEST_MEDIA_TYPE = 'application/vnd.oci.image.manifest.v1+json'
 /** Routes of images. */
 export function imageRoutes(components: ApiComponents): readonly Route[] {
   return [
-    route('GET', '/images/json', (request) => list(components, request)),
-    route('POST', '/images/load', (request) => load(components, request)),
-    route('GET', '/images/get', (request) => save(components, request), 'change'),
-    route('GET', '/images/{name*}/get', (request) => save(components, request), 'change'),
-    route('GET', '/images/{name*}/json', async (request) => {
+    route('GET', '/images/json', 'look', (request) => list(components, request)),
+    route('POST', '/images/load', 'change', (request) => load(components, request)),
+    route('GET', '/images/get', 'change', (request) => save(components, request)),
+    route('GET', '/images/{name*}/get', 'change', (request) => save(components, request)),
+    route('GET', '/images/{name*}/json', 'look', async (request) => {
       const image = await detailsOf(components, request)
       return json(imageInspectJson(image, request.apiVersion, imagePlaces(components)?.(image)))
     }),
-    route('GET', '/images/{name*}/history', async (request) =>
+    route('GET', '/images/{name*}/history', 'look', async (request) =>
       json(historyJson(await detailsOf(components, request))),
     ),
-    route('POST', '/images/{name*}/tag', (request) => tagImage(components, request)),
-    route('POST', '/images/prune', (request) => prune(components, request)),
-    route('DELETE', '/images/{name*}', (request) => remove(components, request)),
-    route('GET', '/distribution/{name*}/json', (request) => distribution(components, request)),
+    route('POST', '/images/{name*}/tag', 'change', (request) => tagImage(components, request)),
+    route('POST', '/images/prune', 'change', (request) => prune(components, request)),
+    route('DELETE', '/images/{name*}', 'change', (request) => remove(components, request)),
+    route('GET', '/distribution/{name*}/json', 'look', (request) =>
+      distribution(components, request),
+    ),
   ]
 }
 

@@ -12,7 +12,7 @@ import { NOT_IN_SWARM_TEXT } from '../status.ts'
 
 /** Routes of links. */
 export function linkRoutes(components: ApiComponents): readonly Route[] {
-  return [route('GET', '/skein/links', (request) => list(components, request))]
+  return [route('GET', '/skein/links', 'look', (request) => list(components, request))]
 }
 
 async function list(components: ApiComponents, { query }: ApiRequest): Promise<Reply> {

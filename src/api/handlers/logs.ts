@@ -19,13 +19,13 @@ import { FRAME_STREAMS, frame, streamType } from '../stream-frames.ts'
 /** Routes of logs. */
 export function logRoutes(components: ApiComponents): readonly Route[] {
   return [
-    route('GET', '/services/{id}/logs', (request) => {
+    route('GET', '/services/{id}/logs', 'look', (request) => {
       const { store } = requireManager(components)
       const service = findService(store, parameter(request, 'id'))
       const target = { serviceId: service.id }
       return taskLogs(components, request, { target, spec: service.spec.TaskTemplate })
     }),
-    route('GET', '/tasks/{id}/logs', (request) => {
+    route('GET', '/tasks/{id}/logs', 'look', (request) => {
       const { store } = requireManager(components)
       const task = findTask(store, parameter(request, 'id'))
       return taskLogs(components, request, { target: { taskId: task.id }, spec: task.spec })
@@ -35,7 +35,11 @@ export function logRoutes(components: ApiComponents): readonly Route[] {
 
 /** The route of one container's log. */
 export function containerLogRoutes(components: ApiComponents): readonly Route[] {
-  return [route('GET', '/containers/{name}/logs', (request) => containerLogs(components, request))]
+  return [
+    route('GET', '/containers/{name}/logs', 'look', (request) =>
+      containerLogs(components, request),
+    ),
+  ]
 }
 
 function containerLogs({ containers, work }: ApiComponents, request: ApiRequest): Reply {

@@ -39,10 +39,10 @@ const NETWORK_FILTERS = ['id', 'name', 'driver', 'scope', 'type', 'label', 'dang
 /** Routes of networks. */
 export function networkRoutes(components: ApiComponents): readonly Route[] {
   return [
-    route('GET', '/networks', (request) => list(components, request)),
-    route('POST', '/networks/create', (request) => create(components, request)),
-    route('POST', '/networks/prune', (request) => prune(components, request)),
-    route('GET', '/networks/{id}', (request) => {
+    route('GET', '/networks', 'look', (request) => list(components, request)),
+    route('POST', '/networks/create', 'change', (request) => create(components, request)),
+    route('POST', '/networks/prune', 'change', (request) => prune(components, request)),
+    route('GET', '/networks/{id}', 'look', (request) => {
       const store = components.context()?.store
       const name = parameter(request, 'id')
       const own = adoptable(components, name)
@@ -57,9 +57,9 @@ export function networkRoutes(components: ApiComponents): readonly Route[] {
         ...(verbose ? { Services: servicesOn(store, found.Id) } : {}),
       })
     }),
-    route('DELETE', '/networks/{id}', (request) => remove(components, request)),
+    route('DELETE', '/networks/{id}', 'change', (request) => remove(components, request)),
     ...(['connect', 'disconnect'] as const).map((verb) =>
-      route('POST', `/networks/{id}/${verb}`, async (request) => {
+      route('POST', `/networks/{id}/${verb}`, 'change', async (request) => {
         const isGoing = verb === 'disconnect'
         const network = parameter(request, 'id')
         if (!isGoing) await ensureTwin(components, network)

@@ -24,7 +24,7 @@ export function nodeRoutes(components: ApiComponents): readonly Route[] {
   const show = (node: Node, context: ReturnType<typeof requireManager>): object =>
     nodeJson(node, { swarm: components.swarm, cluster: context.store.cluster() })
   return [
-    route('GET', '/nodes', (request) => {
+    route('GET', '/nodes', 'look', (request) => {
       const context = requireManager(components)
       const filters = Filters.parse(request.query, NODE_FILTERS)
       filters.requireOneOf('role', ['manager', 'worker'])
@@ -32,14 +32,14 @@ export function nodeRoutes(components: ApiComponents): readonly Route[] {
       const nodes = context.store.list('nodes').filter((node) => matches(node, filters))
       return json(nodes.map((node) => show(node, context)))
     }),
-    route('GET', '/nodes/{id}', (request) => {
+    route('GET', '/nodes/{id}', 'look', (request) => {
       const context = requireManager(components)
       return json(show(findNode(context.store, parameter(request, 'id')), context))
     }),
-    route('POST', '/nodes/{id}/update', (request) => update(components, request)),
-    route('POST', '/skein/nodes/{id}/reach', (request) => reach(components, request)),
-    route('POST', '/skein/nodes/{id}/revoke', (request) => revoke(components, request)),
-    route('DELETE', '/nodes/{id}', (request) => remove(components, request)),
+    route('POST', '/nodes/{id}/update', 'change', (request) => update(components, request)),
+    route('POST', '/skein/nodes/{id}/reach', 'change', (request) => reach(components, request)),
+    route('POST', '/skein/nodes/{id}/revoke', 'change', (request) => revoke(components, request)),
+    route('DELETE', '/nodes/{id}', 'change', (request) => remove(components, request)),
   ]
 }
 

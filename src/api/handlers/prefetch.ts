@@ -34,12 +34,12 @@ const CONTENDED_MAX = 20
 export function prefetchRoutes(components: ApiComponents): readonly Route[] {
   const path = '/skein/images/prefetch'
   return [
-    route('GET', path, (request) => {
+    route('GET', path, 'look', (request) => {
       const { store } = requireManager(components)
       return json(copiesJson(store, imageOf(request)))
     }),
-    route('POST', path, (request) => prefetch(components, request)),
-    route('DELETE', path, async (request) => {
+    route('POST', path, 'change', (request) => prefetch(components, request)),
+    route('DELETE', path, 'change', async (request) => {
       const { store, propose } = requireWriter(components, request)
       const image = imageOf(request)
       const copies = copiesJson(store, image)

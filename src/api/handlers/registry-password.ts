@@ -16,7 +16,9 @@ const bodySchema = z.object({ User: z.string().default(''), Rotate: z.boolean().
 
 /** The route of passwords. */
 export function registryPasswordRoutes(components: ApiComponents): readonly Route[] {
-  return [route('POST', '/skein/registry/password', (request) => show(components, request))]
+  return [
+    route('POST', '/skein/registry/password', 'change', (request) => show(components, request)),
+  ]
 }
 
 async function show({ registryEndpoint }: ApiComponents, request: ApiRequest): Promise<Reply> {

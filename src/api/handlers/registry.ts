@@ -15,11 +15,11 @@ import { importImage } from './images.ts'
 /** Routes of registries. */
 export function registryRoutes(components: ApiComponents): readonly Route[] {
   return [
-    route('POST', '/auth', (request) => login(components, request)),
-    route('POST', '/images/create', (request) =>
+    route('POST', '/auth', 'change', (request) => login(components, request)),
+    route('POST', '/images/create', 'change', (request) =>
       request.query.has('fromSrc') ? importImage(components, request) : pull(components, request),
     ),
-    route('POST', '/images/{name*}/push', (request) => push(components, request)),
+    route('POST', '/images/{name*}/push', 'change', (request) => push(components, request)),
   ]
 }
 

@@ -33,15 +33,15 @@ const SERVICE_FILTERS = ['id', 'name', 'label', 'mode', 'runtime'] as const
 /** Routes of services. */
 export function serviceRoutes(components: ApiComponents): readonly Route[] {
   return [
-    route('GET', '/services', (request) => list(components, request)),
-    route('POST', '/services/create', (request) => create(components, request)),
-    route('GET', '/services/{id}', (request) => {
+    route('GET', '/services', 'look', (request) => list(components, request)),
+    route('POST', '/services/create', 'change', (request) => create(components, request)),
+    route('GET', '/services/{id}', 'look', (request) => {
       const { store } = requireManager(components)
       const service = findService(store, parameter(request, 'id'))
       return json(serviceJson(service, store, { insertDefaults: flag(request, 'insertDefaults') }))
     }),
-    route('POST', '/services/{id}/update', (request) => update(components, request)),
-    route('DELETE', '/services/{id}', (request) => remove(components, request)),
+    route('POST', '/services/{id}/update', 'change', (request) => update(components, request)),
+    route('DELETE', '/services/{id}', 'change', (request) => remove(components, request)),
   ]
 }
 

@@ -34,18 +34,20 @@ const SUBNET_SIZE_DEFAULT = 24
 /** Routes of the swarm itself. */
 export function swarmRoutes(components: ApiComponents): readonly Route[] {
   return [
-    route('GET', '/swarm', () => inspect(components)),
-    route('POST', '/swarm/init', (request) => init(components, request)),
-    route('POST', '/swarm/join', (request) => join(components, request)),
-    route('POST', '/swarm/leave', (request) => leave(components, request)),
-    route('POST', '/swarm/update', (request) => update(components, request)),
-    route('POST', '/skein/swarm/join-tokens', (request) => onceToken(components, request)),
-    route('POST', '/skein/swarm/upgrade', (request) => upgrade(components, request)),
-    route('GET', '/swarm/unlockkey', async () => {
+    route('GET', '/swarm', 'look', () => inspect(components)),
+    route('POST', '/swarm/init', 'change', (request) => init(components, request)),
+    route('POST', '/swarm/join', 'change', (request) => join(components, request)),
+    route('POST', '/swarm/leave', 'change', (request) => leave(components, request)),
+    route('POST', '/swarm/update', 'change', (request) => update(components, request)),
+    route('POST', '/skein/swarm/join-tokens', 'change', (request) =>
+      onceToken(components, request),
+    ),
+    route('POST', '/skein/swarm/upgrade', 'change', (request) => upgrade(components, request)),
+    route('GET', '/swarm/unlockkey', 'look', async () => {
       requireManager(components)
       return json({ UnlockKey: await components.swarm.management.unlockKey() })
     }),
-    route('POST', '/swarm/unlock', async (request) => {
+    route('POST', '/swarm/unlock', 'change', async (request) => {
       const { UnlockKey: text } = decodeUnlock(await jsonBody(request))
       try {
         await components.swarm.unlock(text)

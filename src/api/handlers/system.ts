@@ -10,9 +10,9 @@ import type { Route } from '../router.ts'
 /** Routes of the daemon itself. */
 export function systemRoutes(components: ApiComponents): readonly Route[] {
   return [
-    route('GET', '/_ping', () => ping(components)),
-    route('GET', '/version', () => json(versionJson(components.describe()))),
-    route('GET', '/info', async ({ apiVersion }) => {
+    route('GET', '/_ping', 'look', () => ping(components)),
+    route('GET', '/version', 'look', () => json(versionJson(components.describe()))),
+    route('GET', '/info', 'look', async ({ apiVersion }) => {
       const images = await components.images.list()
       return json(infoJson(components, { imageCount: images.length, apiVersion }))
     }),

@@ -30,8 +30,8 @@ const TASK_FILTERS = [
 /** Routes of tasks but for their logs. */
 export function taskRoutes(components: ApiComponents): readonly Route[] {
   return [
-    route('GET', '/tasks', (request) => list(components, request)),
-    route('GET', '/tasks/{id}', (request) => {
+    route('GET', '/tasks', 'look', (request) => list(components, request)),
+    route('GET', '/tasks/{id}', 'look', (request) => {
       const { store } = requireManager(components)
       return json(taskJson(findTask(store, parameter(request, 'id')), store))
     }),

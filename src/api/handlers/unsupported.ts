@@ -5,6 +5,7 @@
 import { SwarmError } from '../../base/errors.ts'
 import { json } from '../reply.ts'
 import { parameter } from '../request.ts'
+import type { ApiRequest } from '../request.ts'
 import { route } from '../router.ts'
 import type { Route } from '../router.ts'
 
@@ -14,14 +15,6 @@ const METHODS = ['GET', 'POST', 'PUT', 'DELETE'] as const
 const AREAS =
   'auth build commit containers distribution exec grpc images networks plugins ' +
   'services session system volumes'
-
-/**
- * Kinds of objects of which Skein has none. `docker inspect` without a type tries one kind after
- * the other for as long as the answer is "not found".
- */
-const ABSENT_KINDS: readonly (readonly [pattern: string, text: (name: string) => string])[] = [
-  ['/plugins/{name*}/json', (name) => `plugin ${JSON.stringify(name)} not found`],
-]
 
 const BUILD_ADVICE =
   'Skein builds no images: build with Docker, Podman or Buildah elsewhere, then bring the image ' +
@@ -40,25 +33,26 @@ const ADVICE: Readonly<Record<string, string>> = {
 /** Routes that match after all others. */
 export function unsupportedRoutes(): readonly Route[] {
   return [
-    ...ABSENT_KINDS.flatMap(([pattern, text]) =>
-      (['GET', 'DELETE'] as const).map((method) =>
-        route(method, method === 'GET' ? pattern : pattern.replace(/\/json$/, ''), (request) => {
-          throw new SwarmError('NOT_FOUND', text(parameter(request, 'name')))
-        }),
-      ),
-    ),
+    // `docker inspect` without a type tries each kind of object while the answer is "not found".
+    route('GET', '/plugins/{name*}/json', 'look', pluginNotFound),
+    route('DELETE', '/plugins/{name*}', 'change', pluginNotFound),
     // A node has no plugins and no build cache; `docker system prune` would fail on a refusal.
-    route('GET', '/plugins', () => json([])),
-    route('POST', '/build/prune', () => json({ CachesDeleted: null, SpaceReclaimed: 0 })),
+    route('GET', '/plugins', 'look', () => json([])),
+    route('POST', '/build/prune', 'change', () => json({ CachesDeleted: null, SpaceReclaimed: 0 })),
     ...unsupportedAreas(),
   ]
+}
+
+function pluginNotFound(request: ApiRequest): never {
+  const name = JSON.stringify(parameter(request, 'name'))
+  throw new SwarmError('NOT_FOUND', `plugin ${name} not found`)
 }
 
 function unsupportedAreas(): readonly Route[] {
   return AREAS.split(' ').flatMap((area) =>
     METHODS.flatMap((method) =>
       [`/${area}`, `/${area}/{rest*}`].map((pattern) =>
-        route(method, pattern, (request) => {
+        route(method, pattern, method === 'GET' ? 'look' : 'change', (request) => {
           throw new SwarmError(
             'UNIMPLEMENTED',
             ADVICE[request.path] ??

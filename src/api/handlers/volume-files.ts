@@ -10,17 +10,12 @@ export function volumeFileRoutes({ volumeFiles }: ApiComponents): readonly Route
   if (volumeFiles === undefined) return []
   const path = '/skein/volumes/{name}/files'
   return [
-    route(
-      'GET',
-      path,
-      async (request) => {
-        const options = { isPaused: flag(request, 'pause'), signal: request.signal }
-        const chunks = await volumeFiles.read(parameter(request, 'name'), options)
-        return { type: 'stream', status: 200, contentType: 'application/x-tar', chunks }
-      },
-      'change',
-    ),
-    route('POST', path, async (request) => {
+    route('GET', path, 'change', async (request) => {
+      const options = { isPaused: flag(request, 'pause'), signal: request.signal }
+      const chunks = await volumeFiles.read(parameter(request, 'name'), options)
+      return { type: 'stream', status: 200, contentType: 'application/x-tar', chunks }
+    }),
+    route('POST', path, 'change', async (request) => {
       await volumeFiles.replace(parameter(request, 'name'), request.body)
       return empty(204)
     }),

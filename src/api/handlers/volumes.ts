@@ -27,19 +27,19 @@ const FALSE_WORDS: ReadonlySet<string> = new Set(['0', 'f', 'F', 'false', 'FALSE
 /** Routes of volumes. */
 export function volumeRoutes({ volumes }: ApiComponents): readonly Route[] {
   return [
-    route('GET', '/volumes', (request) => list(volumes, request)),
-    route('POST', '/volumes/create', async (request) => {
+    route('GET', '/volumes', 'look', (request) => list(volumes, request)),
+    route('POST', '/volumes/create', 'change', async (request) => {
       const asked = decodeVolumeRequest(await jsonBody(request))
       return json(volumeJson(await volumes.create(asked)), 201)
     }),
-    route('POST', '/volumes/prune', (request) => prune(volumes, request)),
-    route('GET', '/volumes/{name}', async (request) => {
+    route('POST', '/volumes/prune', 'change', (request) => prune(volumes, request)),
+    route('GET', '/volumes/{name}', 'look', async (request) => {
       const name = parameter(request, 'name')
       const volume = await volumes.find(name)
       if (volume === undefined) throw new SwarmError('NOT_FOUND', `get ${name}: no such volume`)
       return json(volumeJson(volume))
     }),
-    route('DELETE', '/volumes/{name}', (request) => remove(volumes, request)),
+    route('DELETE', '/volumes/{name}', 'change', (request) => remove(volumes, request)),
   ]
 }
 

@@ -16,22 +16,22 @@ export function blobRoutes({
   const { uploads } = endpoint
   const upload = '/v2/{name*}/blobs/uploads/{id}'
   return [
-    route('POST', '/v2/{name*}/blobs/uploads', (request) => begin(endpoint, request)),
-    route('GET', upload, (request) => uploadReply(endpoint, request, 204)),
-    route('PATCH', upload, async (request) => {
+    route('POST', '/v2/{name*}/blobs/uploads', 'change', (request) => begin(endpoint, request)),
+    route('GET', upload, 'look', (request) => uploadReply(endpoint, request, 204)),
+    route('PATCH', upload, 'change', async (request) => {
       await uploads.append(idOf(request), request.body, offsetOf(request))
       return uploadReply(endpoint, request, 202)
     }),
-    route('PUT', upload, async (request) => {
+    route('PUT', upload, 'change', async (request) => {
       await uploads.append(idOf(request), request.body, offsetOf(request))
       return await finish(endpoint, request, idOf(request))
     }),
-    route('DELETE', upload, async (request) => {
+    route('DELETE', upload, 'change', async (request) => {
       if (await uploads.cancel(idOf(request))) return done(204)
       throw unknown('upload: is not known')
     }),
-    route('GET', '/v2/{name*}/blobs/{digest}', (request) => read(endpoint, request)),
-    route('DELETE', '/v2/{name*}/blobs/{digest}', () => {
+    route('GET', '/v2/{name*}/blobs/{digest}', 'look', (request) => read(endpoint, request)),
+    route('DELETE', '/v2/{name*}/blobs/{digest}', 'change', () => {
       throw new SwarmError('UNIMPLEMENTED', 'blobs go with the images that have them')
     }),
   ]

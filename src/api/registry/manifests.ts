@@ -14,16 +14,16 @@ import { content, document, done, unknown } from './replies.ts'
 export function manifestRoutes(components: RegistryComponents): readonly Route<RegistryHandler>[] {
   const manifest = '/v2/{name*}/manifests/{reference}'
   return [
-    route('GET', manifest, (request) => read(components, request)),
-    route('PUT', manifest, (request) => accept(components, request)),
-    route('DELETE', manifest, (request) => remove(components, request)),
-    route('GET', '/v2/{name*}/tags/list', async (request) => {
+    route('GET', manifest, 'look', (request) => read(components, request)),
+    route('PUT', manifest, 'change', (request) => accept(components, request)),
+    route('DELETE', manifest, 'change', (request) => remove(components, request)),
+    route('GET', '/v2/{name*}/tags/list', 'look', async (request) => {
       const repository = shortName(repositoryOf(request))
       const tags = (await allNames(components)).get(repository)
       if (tags === undefined) throw unknown(`repository ${repository}: has no images`)
       return page(request, [...tags], (part) => ({ name: request.parameters['name'], tags: part }))
     }),
-    route('GET', '/v2/_catalog', async (request) =>
+    route('GET', '/v2/_catalog', 'look', async (request) =>
       page(request, [...(await allNames(components)).keys()], (part) => ({ repositories: part })),
     ),
   ]

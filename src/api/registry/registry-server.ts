@@ -67,7 +67,7 @@ export class RegistryServer implements RegistryEndpoint, AsyncDisposable {
     const callers = components.localCallers
     this.#access = new RegistryAccess({ passwords, callers, address: this.address })
     this.#router = new Router([
-      route('GET', '/v2', () => document({})),
+      route('GET', '/v2', 'look', () => document({})),
       ...blobRoutes(components),
       ...manifestRoutes(components),
     ])
@@ -163,13 +163,14 @@ export class RegistryServer implements RegistryEndpoint, AsyncDisposable {
   async #route(message: IncomingMessage, signal: AbortSignal): Promise<Reply> {
     const { method = 'GET', url = '/', headers } = message
     const [path = '/', query = ''] = url.split('?', 2)
-    const isLook = method === 'GET' || method === 'HEAD'
-    const { token, user } = await this.#access.admit(message, isLook ? 'pull' : 'push')
+    const match = this.#router.match(method, path)
+    // Without a route the answer is a token or "not found".
+    const access = match?.access ?? (method === 'GET' || method === 'HEAD' ? 'look' : 'change')
+    const { token, user } = await this.#access.admit(message, access === 'look' ? 'pull' : 'push')
     if (path === '/token') return document({ token, access_token: token })
     if (headers.authorization === undefined) {
       throw new SwarmError('UNAUTHENTICATED', 'registry: ask for a token first')
     }
-    const match = this.#router.match(method, path)
     if (match === undefined) throw new SwarmError('NOT_FOUND', 'page not found')
     return await match.handler({
       method,

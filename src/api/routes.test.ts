@@ -1,0 +1,78 @@
+/** The access that each route of the table requires, checked through a real server. */
+import test from 'ava'
+import type { ExecutionContext } from 'ava'
+import type { Caller } from './callers.ts'
+import type { Route } from './router.ts'
+import { allRoutes } from './routes.ts'
+import { send } from './testing/client.ts'
+import { startFixture } from './testing/fixture.ts'
+
+/** All that read-only users may call. Before adding a route, check that it returns no secrets. */
+const READER_ROUTES = `
+  /_ping /version /info /system/df /events /swarm /swarm/unlockkey /nodes /nodes/{id}
+  /services /services/{id} /services/{id}/logs /tasks /tasks/{id} /tasks/{id}/logs
+  /images/json /images/{name*}/json /images/{name*}/history /distribution/{name*}/json
+  /networks /networks/{id} /volumes /volumes/{name} /secrets /secrets/{id} /configs /configs/{id}
+  /containers/json /containers/{name}/json /containers/{name}/top /containers/{name}/stats
+  /containers/{name}/changes /containers/{name}/logs /exec/{id}/json
+  /plugins /plugins/{name*}/json
+  /skein/links /skein/images/plan /skein/images/prefetch /skein/audit`
+  .trim()
+  .split(/\s+/)
+
+interface Table {
+  readonly routes: readonly Route[]
+  /** Calls a route with placeholders for its parameters; returns the HTTP status. */
+  readonly statusOf: (route: Pick<Route, 'method' | 'pattern'>) => Promise<number>
+}
+
+/** A server with every optional route, to which all callers have the given access. */
+async function table(t: ExecutionContext, access: Caller['access']): Promise<Table> {
+  // These only have to be present for their routes to exist: a refused request never uses them.
+  const unused = { onEvent: () => () => {} } as never
+  const fixture = await startFixture({
+    work: unused,
+    lives: unused,
+    volumeFiles: unused,
+    callers: { identify: () => ({ user: 'ann', access }) },
+  })
+  t.teardown(() => fixture.close())
+  return {
+    routes: allRoutes(fixture.components),
+    async statusOf({ method, pattern }) {
+      const path = pattern.replaceAll(/\{\w+\}/g, 'x').replaceAll(/\{\w+\*\}/g, 'x/y/z')
+      return (await send(fixture.socketPath, { method, path })).status
+    },
+  }
+}
+
+test('readers can call the listed routes, and all other open routes answer 501', async (t) => {
+  const { routes, statusOf } = await table(t, 'look')
+  const open = routes.filter(({ access }) => access === 'look')
+  t.deepEqual([...new Set(open.map(({ method }) => method))], ['GET'])
+  const patterns = new Set(open.map(({ pattern }) => pattern))
+  t.deepEqual(
+    READER_ROUTES.filter((pattern) => !patterns.has(pattern)),
+    [],
+  )
+  for (const route of open.filter(({ pattern }) => !READER_ROUTES.includes(pattern))) {
+    t.is(await statusOf(route), 501, `${route.pattern} is open to readers but not listed`)
+  }
+  t.is(await statusOf({ method: 'GET', pattern: '/version' }), 200)
+})
+
+test('readers are refused on every route that requires the right to change', async (t) => {
+  const { routes, statusOf } = await table(t, 'look')
+  for (const route of routes.filter(({ access }) => access === 'change')) {
+    t.is(await statusOf(route), 403, `${route.method} ${route.pattern}`)
+    if (route.method !== 'GET') continue
+    t.is(await statusOf({ ...route, method: 'HEAD' }), 403, `HEAD ${route.pattern}`)
+  }
+})
+
+test('users in neither group are refused on every route and on unknown paths', async (t) => {
+  const { routes, statusOf } = await table(t, 'none')
+  for (const route of [...routes, { method: 'GET', pattern: '/nonsense' }]) {
+    t.is(await statusOf(route), 403, `${route.method} ${route.pattern}`)
+  }
+})
