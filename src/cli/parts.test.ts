@@ -92,8 +92,19 @@ test('ports are published in the short and the long form', (t) => {
   t.deepEqual(parsePublish('target=80,published=8080,mode=host'), [
     { Protocol: 'tcp', TargetPort: 80, PublishedPort: 8080, PublishMode: 'host' },
   ])
-  const bad = ['', '0:80', '80:70000', '1-2:3', '127.0.0.1:8080:80', '80/xyz', 'published=1', 'a=b']
-  for (const text of bad) t.throws(() => parsePublish(text), { instanceOf: CommandError }, text)
+  const bad = ['', '0:80', '80:70000', '1-2:3', '80/xyz', 'published=1', 'a=b']
+  for (const text of [...bad, '80-81-82', 'target=80=81', 'target=80,target=81']) {
+    t.throws(() => parsePublish(text), { instanceOf: CommandError }, text)
+  }
+})
+
+test('--publish accepts a host address only if it is a wildcard', (t) => {
+  for (const text of ['127.0.0.1:8080:80', '[::1]:8080:80', '::1::80', 'target=80,host_ip=::1']) {
+    t.throws(() => parsePublish(text), { message: /one host address.*Remove the address/ }, text)
+  }
+  for (const text of ['0.0.0.0:8080:80', '[::]:8080:80', 'target=80,published=8080,host_ip=::']) {
+    t.deepEqual(parsePublish(text), parsePublish('8080:80'), text)
+  }
 })
 
 test('mounts are read, and what cannot be mounted is refused', (t) => {

@@ -3,6 +3,7 @@
  * `published=8080,target=80,protocol=tcp,mode=host`. Source: docker `opts.PortOpt`, in its
  * behaviour.
  */
+import { hostAddressRefusal } from '../base/host-address.ts'
 import { withoutUndefined } from '../base/without-undefined.ts'
 import type { PortConfig } from '../store/spec.ts'
 import { CommandError } from './command.ts'
@@ -19,9 +20,17 @@ function longForm(text: string): PortConfig {
   let published: number | undefined
   let protocol: PortConfig['Protocol'] = 'tcp'
   let mode: PortConfig['PublishMode'] = 'ingress'
+  const seen = new Set<string>()
   for (const part of text.split(',')) {
-    const [key = '', value = ''] = part.split('=', 2)
-    switch (key.trim().toLowerCase()) {
+    const [key = '', ...rest] = part.split('=')
+    const value = rest.join('=')
+    const field = key.trim().toLowerCase()
+    if (seen.has(field)) throw wrong(text, `"${field}" is given twice; use one flag for each port`)
+    seen.add(field)
+    switch (field) {
+      case 'host_ip':
+        checkHostAddress(value, text)
+        break
       case 'target':
         target = portNumber(value, text)
         break
@@ -53,9 +62,9 @@ function shortForm(text: string): PortConfig[] {
   if (extra !== undefined) throw wrong(text, 'more than one protocol')
   const protocol = protocolName(protocolText, text)
   const parts = ports.split(':')
-  if (parts.length > 2) throw wrong(text, 'services cannot be published on one host address')
+  checkHostAddress(parts.slice(0, -2).join(':'), text)
   const targets = portRange(parts.at(-1) ?? '', text)
-  const published = parts.length === 2 ? portRange(parts[0] ?? '', text) : undefined
+  const published = parts.length >= 2 ? portRange(parts.at(-2) ?? '', text) : undefined
   if (published !== undefined && published.length !== targets.length) {
     throw wrong(text, 'the port ranges must have the same length')
   }
@@ -67,11 +76,16 @@ function shortForm(text: string): PortConfig[] {
   }))
 }
 
+function checkHostAddress(address: string, whole: string): void {
+  const refusal = hostAddressRefusal(address)
+  if (refusal !== undefined) throw wrong(whole, refusal)
+}
+
 function portRange(text: string, whole: string): number[] {
-  const [firstText = '', lastText = firstText] = text.split('-', 2)
+  const [firstText = '', lastText = firstText, extra] = text.split('-')
   const first = portNumber(firstText, whole)
   const last = portNumber(lastText, whole)
-  if (last < first) throw wrong(whole, `invalid range ${text}`)
+  if (last < first || extra !== undefined) throw wrong(whole, `invalid range ${text}`)
   return Array.from({ length: last - first + 1 }, (_, index) => first + index)
 }
 

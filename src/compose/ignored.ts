@@ -83,10 +83,6 @@ const PARTS: readonly (readonly [string, (service: Service) => boolean])[] = [
   ['deploy.resources.reservations.devices', hasDevices],
   ['networks: addresses and priorities', (service) => hasAddresses(service)],
   [
-    'ports: host addresses',
-    ({ ports }) => ports?.some((one) => one.host_ip !== undefined) === true,
-  ],
-  [
     'depends_on.restart',
     ({ depends_on: needs = {} }) => Object.values(needs).some((one) => one.restart === true),
   ],
@@ -94,6 +90,11 @@ const PARTS: readonly (readonly [string, (service: Service) => boolean])[] = [
 
 function hasDevices({ deploy }: Service): boolean {
   return deploy?.resources?.reservations?.devices !== undefined
+}
+
+/** `docker stack` sends no restart policy for this, so the default applies: always restart. */
+function asksForNoRestart({ restart, deploy }: Service): boolean {
+  return (restart === 'no' || restart === 'false') && deploy?.restart_policy === undefined
 }
 
 function hasAddresses({ networks = {} }: Service): boolean {
@@ -115,6 +116,7 @@ export function ignoredMessages(services: Readonly<Record<string, Service>>): st
     ...PARTS.map(([option, has]) => [option, users(has)] as const),
   ].filter(([, names]) => names !== '')
   const needless = Object.entries(NEEDLESS).filter(([option]) => named(option) !== '')
+  const restarted = users(asksForNoRestart)
   return [
     ...(unsupported.length === 0
       ? []
@@ -123,5 +125,11 @@ export function ignoredMessages(services: Readonly<Record<string, Service>>): st
             unsupported.map(([option, names]) => `${option} (${names})`).join(', '),
         ]),
     ...needless.map(([option, reason]) => `Ignoring deprecated option ${option}: ${reason}`),
+    ...(restarted === ''
+      ? []
+      : [
+          `Ignoring restart: "no" (${restarted}), as docker stack does. To prevent restarts, ` +
+            'write deploy: {restart_policy: {condition: none}}.',
+        ]),
   ]
 }

@@ -1,21 +1,28 @@
 /**
  * Variables in the values of a stack file: `$NAME`, `${NAME}`, and with `:-`, `-`, `:?`, `?`, `:+`,
  * `+` as in a shell; `$$` is a dollar. The text behind these signs may have variables itself.
- * Names of members are not touched. Source: compose-spec `12-interpolation.md`.
+ * A `$` that starts none of these forms is kept. Names of members are not touched. `.env` files use
+ * the same rules. Source: compose-spec `12-interpolation.md`.
  */
 import type { Tree } from './document.ts'
 import { pathText, problem } from './problem.ts'
-import type { Path } from './problem.ts'
+import type { Path, Place } from './problem.ts'
 
 /** Variables by name. */
 export type Variables = Readonly<Record<string, string | undefined>>
 
-/** What interpolation is given besides the tree. */
-export interface Interpolation {
-  readonly file: string
+/** How variables are replaced. */
+export interface Substitution {
   readonly variables: Variables
   /** Called for a variable that nobody has set and that has no default. */
   readonly onMissing: (name: string) => void
+  /** Refuses `$NAME-x` and the like, which `docker stack` and Compose read differently. */
+  readonly refusesAmbiguity: boolean
+}
+
+/** What interpolation is given besides the tree. */
+export interface Interpolation extends Omit<Substitution, 'refusesAmbiguity'> {
+  readonly file: string
 }
 
 /** The tree with all variables replaced. @throws INVALID_ARGUMENT with file and line */
@@ -31,13 +38,22 @@ export function interpolate(tree: Tree, options: Interpolation, path: Path = [])
     return { ...tree, entries: new Map(entries) }
   }
   if (typeof tree.value !== 'string' || !tree.value.includes('$')) return tree
+  const at = { file: options.file, line: tree.line, subject: pathText(path) }
+  const text = interpolateText(tree.value, at, { ...options, refusesAmbiguity: true })
+  return { ...tree, value: text, text }
+}
+
+/** One value with its variables replaced. @throws INVALID_ARGUMENT with file, line and subject */
+export function interpolateText(
+  text: string,
+  at: Place & { readonly subject: string },
+  options: Substitution,
+): string {
   try {
-    const text = substitute(tree.value, options)
-    return { ...tree, value: text, text }
+    return substitute(text, options)
   } catch (error) {
     if (!(error instanceof VariableError)) throw error
-    const { file } = options
-    throw problem({ file, line: tree.line }, `${pathText(path)}: ${error.message}`)
+    throw problem(at, `${at.subject}: ${error.message}`)
   }
 }
 
@@ -50,7 +66,7 @@ const NAME = /^[A-Za-z_]\w*/
 const OPERATOR = /^(:?[-?+])/
 
 /** One text with its variables replaced. @throws VariableError */
-function substitute(text: string, options: Omit<Interpolation, 'file'>): string {
+function substitute(text: string, options: Substitution): string {
   let result = ''
   for (let at = 0; at < text.length;) {
     const dollar = text.indexOf('$', at)
@@ -75,12 +91,12 @@ interface Replacement {
   readonly length: number
 }
 
-function bare(rest: string, options: Omit<Interpolation, 'file'>): Replacement {
+function bare(rest: string, options: Substitution): Replacement {
   const name = NAME.exec(rest)?.[0]
-  if (name === undefined) throw new VariableError('a "$" that is meant as such is written "$$"')
+  if (name === undefined) return { value: '$', length: 0 }
   // Docker's tools take the rest of the text for a default here, Compose does not.
   const sign = OPERATOR.exec(rest.slice(name.length))?.[0]
-  if (sign !== undefined && !sign.endsWith('+')) {
+  if (options.refusesAmbiguity && sign !== undefined && !sign.endsWith('+')) {
     throw new VariableError(
       `"$${name}${sign}" is read in two ways: write "\${${name}}${sign}", or "\${${name}${sign}…}" ` +
         'for a default',
@@ -89,7 +105,7 @@ function bare(rest: string, options: Omit<Interpolation, 'file'>): Replacement {
   return { value: valueOf(name, options), length: name.length }
 }
 
-function braced(rest: string, options: Omit<Interpolation, 'file'>): Replacement {
+function braced(rest: string, options: Substitution): Replacement {
   const end = closingBrace(rest)
   const name = NAME.exec(rest.slice(1))?.[0]
   if (end === -1 || name === undefined) {
@@ -117,12 +133,7 @@ function closingBrace(text: string): number {
   return -1
 }
 
-function applied(
-  name: string,
-  operator: string,
-  word: string,
-  options: Omit<Interpolation, 'file'>,
-): string {
+function applied(name: string, operator: string, word: string, options: Substitution): string {
   const value = options.variables[name]
   const isThere = operator.startsWith(':') ? (value ?? '') !== '' : value !== undefined
   switch (operator.replace(':', '')) {
@@ -140,7 +151,7 @@ function applied(
   }
 }
 
-function valueOf(name: string, { variables, onMissing }: Omit<Interpolation, 'file'>): string {
+function valueOf(name: string, { variables, onMissing }: Substitution): string {
   const value = variables[name]
   if (value === undefined) onMissing(name)
   return value ?? ''

@@ -52,13 +52,14 @@ test('variables have the forms of a shell, one in the other', (t) => {
     '${SET:?e}${EMPTY?e}': 'x',
     '${NONE:-${EMPTY:-${SET}y}}': 'xy',
     '${NONE:-{{.Node.Hostname}}}': '{{.Node.Hostname}}',
+    '[ $? -eq 0 ] $1 $(date) $ $$$ 5$': '[ $? -eq 0 ] $1 $(date) $ $$ 5$',
+    '[$constructor]${toString:-a}': '[]a',
   }
   for (const [text, value] of Object.entries(forms)) t.is(variable(text, environment), value, text)
   const refused: Readonly<Record<string, RegExp>> = {
     '${NONE:?say which}': /:5: services\.web\.environment\.V: .*NONE is needed: say which/,
     '${EMPTY:?}': /EMPTY is needed$/,
     '$SET-web': /read in two ways: write "\$\{SET\}-"/,
-    'costs 5$': /written "\$\$"/,
     '${SET': /"\$\{SET" is no variable/,
     '${SET!x}': /"!x" cannot follow/,
   }
@@ -81,6 +82,100 @@ test('.env beside the first file sets what the shell does not', (t) => {
   const loaded = load({ stack, '.env': `\uFEFF${env}` }, { SHELL_HAS: 'shell' })
   t.is(loaded.stack.services['web']?.environment?.['V'], 'from file|$A|from file\nd|shell|one\ntwo')
   t.throws(() => load({ stack, '.env': 'A=1\n=2\n' }), { message: /\.env:2: .*NAME=value/ })
+})
+
+/** Loads a stack whose service gets the variable `V` of this `.env` file. */
+function loadDotEnv(text: string): LoadedStack {
+  const environment = { SET: 'x', EMPTY: '', RAW: String.raw`a\nb\c$SET` }
+  return load({ stack: `${WEB}    environment: {V: "$V"}\n`, '.env': text }, environment)
+}
+
+test('.env interpolates like a stack file, and never changes a substituted value', (t) => {
+  const values: Readonly<Record<string, string>> = {
+    'V=pa$$word': 'pa$word',
+    'V="pa$$word"': 'pa$word',
+    "V='pa$$word'": 'pa$$word',
+    'V=$2y$05$.x$': '$2y$05$.x$',
+    'V=${NONE:-${EMPTY:-deep}}': 'deep',
+    'V=${SET:+a}${EMPTY:+b}${EMPTY-c}${SET:?d}': 'ax',
+    'V=$SET-web': 'x-web',
+    'V="${RAW}"': String.raw`a\nb\c$SET`,
+    'A=$$SET\nV=$A': '$SET',
+    'V=a\\$SET\\n': 'a$SET\\n',
+    'V="\\$SET \\\\$SET \\"\\t"': '$SET \\x "\t',
+    'V="C:\\dir\\x"': 'C:\\dir\\x',
+    "V='C:\\dir\\'\nW='b'": 'C:\\dir\\',
+    "V='it\\'s' # comment": "it's",
+    'V = "a # b"  # comment': 'a # b',
+    'V: a=b': 'a=b',
+  }
+  for (const [text, value] of Object.entries(values)) {
+    const { stack, notices } = loadDotEnv(text)
+    t.deepEqual([stack.services['web']?.environment?.['V'], notices], [value, []], text)
+  }
+})
+
+test('.env refuses or reports a value that would lose text', (t) => {
+  const refused: Readonly<Record<string, RegExp>> = {
+    'A="1\n2"\nV=${NONE:?say which}': /\.env:3: V: .*NONE is needed: say which/,
+    'V=${SET': /\.env:1: V: "\$\{SET" is no variable/,
+    'V="open\nW=1': /\.env:1: V: the closing " is missing/,
+    'V="open\nW="1"': /\.env:1: V: there is text after the closing "/,
+    "V='it''s'": /\.env:1: V: there is text after the closing '/,
+  }
+  for (const [text, message] of Object.entries(refused)) {
+    t.throws(() => loadDotEnv(text), { message }, text)
+  }
+  t.regex(
+    loadDotEnv('\nV=pa$word').notices.join(),
+    /\.env:2: V: the variable word is not set.*\$\$/,
+  )
+  const stack = 'include: [{path: db.yml, env_file: db.env}]\n'
+  t.throws(() => load({ stack, 'db.yml': WEB }), { message: /db\.env: there is no such file/ })
+})
+
+test('an env_file reaches the container as it is written, as with docker stack', (t) => {
+  const { stack } = load({ stack: `${WEB}    env_file: web.env\n`, 'web.env': 'V="pa$$word$X"' })
+  t.is(stack.services['web']?.environment?.['V'], '"pa$$word$X"')
+})
+
+test('a notice names values that Docker replaces without saying so', (t) => {
+  const stack = `${WEB}    restart: "no"\n    environment: {PROXY: "", OWN: "", constructor: null}\n`
+  const loaded = load({ stack }, { PROXY: 'http://proxy' })
+  const environment = { PROXY: 'http://proxy', OWN: '', constructor: null }
+  t.deepEqual(loaded.stack.services['web']?.environment, environment)
+  t.is(loaded.notices.length, 2)
+  t.regex(loaded.notices[0] ?? '', /web: the empty variable PROXY takes its value from the shell/)
+  t.regex(loaded.notices[1] ?? '', /restart: "no" \(web\).*condition: none/)
+})
+
+test('a port on one host address is refused instead of being opened on all', (t) => {
+  const published = (port: string): unknown => {
+    const { stack, located } = load({ stack: `${WEB}    ports: [${port}]\n` })
+    const context = { stack, name: 'shop', secrets: new Map(), configs: new Map() }
+    const spec = located(() => serviceSpec('web', context))
+    return spec.EndpointSpec?.Ports?.map((one) => one.PublishedPort)
+  }
+  for (const port of [
+    '"127.0.0.1:8091:80"',
+    '"192.0.2.1::80/udp"',
+    '"[::1]:8091-8092:80-81"',
+    '"::1:8091:80"',
+    '"localhost:8091:80"',
+    '{host_ip: 127.0.0.1, published: 8091, target: 80, mode: host}',
+    '{host_ip: "fe80::1", target: 80}',
+  ]) {
+    const message = /stack:4: services\.web\.ports: .*on one host address.*Remove the address/
+    t.throws(() => published(port), { message }, port)
+  }
+  for (const port of [
+    '"0.0.0.0:8091:80"',
+    '"[::]:8091:80"',
+    '":8091:80"',
+    '{host_ip: "::", published: 8091, target: 80}',
+  ]) {
+    t.deepEqual(published(port), [8091], port)
+  }
 })
 
 test('a file reads the same in every encoding in which editors save it', (t) => {

@@ -3,6 +3,7 @@
  * those of an included file at its own. `.env` beside the first file sets variables that the client
  * does not have.
  */
+import { existsSync, statSync } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
 import { typedData } from './document.ts'
 import { ignoredMessages } from './ignored.ts'
@@ -14,7 +15,7 @@ import type { Path } from './problem.ts'
 import type { Service, StackFile } from './schema.ts'
 import { problemAt, readStackSource } from './stack-source.ts'
 import type { StackSource } from './stack-source.ts'
-import { readDotEnv } from './variable-files.ts'
+import { copyVariables, withDotEnv } from './variable-files.ts'
 
 /** A stack as its files say. */
 export interface Stack extends Required<Omit<StackFile, 'name' | 'include'>> {
@@ -54,7 +55,7 @@ export function loadStack(files: readonly string[], options: LoadOptions): Loade
   const [first = '-'] = files
   const directory = first === '-' ? process.cwd() : dirname(resolve(first))
   const loader = new Loader(options.skipInterpolation === true)
-  const variables = withDotEnv(join(directory, '.env'), options.environment)
+  const variables = loader.variablesIn(directory, options.environment)
   const load = (): Stack => {
     const {
       include: _include,
@@ -86,11 +87,6 @@ const EMPTY = {
   configs: {},
 }
 
-function withDotEnv(path: string, outer: Variables): Variables {
-  const set = Object.entries(outer).filter(([, value]) => value !== undefined)
-  return { ...readDotEnv(path, outer), ...Object.fromEntries(set) }
-}
-
 /** Where a file's own names begin. */
 interface Surroundings {
   readonly directory: string
@@ -105,22 +101,34 @@ class Loader {
   readonly #sources: StackSource[] = []
   readonly notices = new Set<string>()
   readonly extensions: Record<string, unknown> = {}
+  readonly #notice = (message: string): void => void this.notices.add(message)
 
   constructor(keepsVariables: boolean) {
     this.#keepsVariables = keepsVariables
+  }
+
+  /** `outer` and the directory's `.env`, if that is not missing or a directory (a Python venv). */
+  variablesIn(directory: string, outer: Variables): Variables {
+    const path = join(directory, '.env')
+    const isFile = existsSync(path) && !statSync(path).isDirectory()
+    return isFile ? withDotEnv(path, outer, this.#notice) : copyVariables(outer)
   }
 
   load(files: readonly string[], at: Surroundings): StackFile {
     let merged: StackFile = {}
     for (const path of files) {
       const variables = this.#keepsVariables ? undefined : at.variables
-      const source = readStackSource(path, variables, (message) => this.notices.add(message))
+      const source = readStackSource(path, variables, this.#notice)
       this.#sources.push(source)
       for (const [name, value] of source.tree.entries) {
         if (name.startsWith('x-')) this.extensions[name] = typedData(value)
       }
       merged = mergeFiles(merged, this.#included(source, at), [])
-      merged = mergeFiles(merged, placeContent(source.content, at), source.cleared)
+      merged = mergeFiles(
+        merged,
+        placeContent(source.content, { ...at, notice: this.#notice }),
+        source.cleared,
+      )
     }
     return merged
   }
@@ -134,10 +142,11 @@ class Loader {
       const files = (one.path ?? []).map((path) => absolutePath(path, at))
       const directory = absolutePath(one.project_directory ?? dirname(files[0] ?? '.'), at)
       const variableFiles = one.env_file?.map((path) => absolutePath(path, at))
-      const variables = (variableFiles ?? [join(directory, '.env')]).reduceRight<Variables>(
-        (outer, path) => withDotEnv(path, outer),
-        at.variables,
-      )
+      const variables =
+        variableFiles?.reduceRight(
+          (outer, path) => withDotEnv(path, outer, this.#notice),
+          at.variables,
+        ) ?? this.variablesIn(directory, at.variables)
       return mergeFiles(merged, this.load(files, { directory, variables, depth: depth + 1 }), [])
     }, {})
   }

@@ -16,8 +16,12 @@ export interface Surroundings {
   readonly variables: Variables
 }
 
+interface Placing extends Surroundings {
+  readonly notice: (message: string) => void
+}
+
 /** @throws PathError, INVALID_ARGUMENT */
-export function placeContent(content: StackFile, at: Surroundings): StackFile {
+export function placeContent(content: StackFile, at: Placing): StackFile {
   const { services = {}, secrets = {}, configs = {} } = content
   const placeFile = <T extends { readonly file?: string }>(one: T): T =>
     one.file === undefined ? one : { ...one, file: absolutePath(one.file, at) }
@@ -36,7 +40,7 @@ export function absolutePath(path: string, { directory, variables }: Surrounding
   return isAbsolute(found) ? found : join(directory, found)
 }
 
-function placeService(service: Service, name: string, at: Surroundings): Service {
+function placeService(service: Service, name: string, at: Placing): Service {
   const environment = environmentOf(service, name, at)
   const placeMount = (mount: Mount): Mount =>
     mount.type !== 'bind' || mount.source === undefined
@@ -53,8 +57,19 @@ function placeService(service: Service, name: string, at: Surroundings): Service
 function environmentOf(
   { env_file: files = [], environment: own = {} }: Service,
   name: string,
-  at: Surroundings,
+  at: Placing,
 ): Record<string, string | null> {
+  // As with `docker stack`, the client's variable replaces a value that is absent or empty.
+  const clientValue = (value: string | null, variable: string): string | null => {
+    const result = (value ?? '') === '' ? (at.variables[variable] ?? value) : value
+    if (value === '' && result !== '') {
+      at.notice(
+        `Service ${name}: the empty variable ${variable} takes its value from the shell or .env, ` +
+          'as with docker stack. Unset it there to keep it empty.',
+      )
+    }
+    return result
+  }
   const found: Record<string, string | null> = {}
   for (const [index, one] of files.entries()) {
     const { path = '', required = true } = typeof one === 'string' ? { path: one } : one
@@ -65,16 +80,11 @@ function environmentOf(
       throw new PathError(where, `there is no file ${file}`)
     }
     for (const [variable, value] of Object.entries(readEnvFile(file))) {
-      const known = clientValue(variable, value, at)
+      const known = clientValue(value, variable)
       if (known !== null) found[variable] = known
     }
   }
-  return { ...found, ...mapValues(own, (value, variable) => clientValue(variable, value, at)) }
-}
-
-/** The client's variable stands in for a value that is absent or empty. */
-function clientValue(name: string, value: string | null, at: Surroundings): string | null {
-  return (value ?? '') === '' ? (at.variables[name] ?? value) : value
+  return { ...found, ...mapValues(own, clientValue) }
 }
 
 function mapValues<T, R>(

@@ -23,7 +23,7 @@ const PROPAGATIONS = ['rprivate', 'private', 'rshared', 'shared', 'rslave', 'sla
 /** `[[HOST-ADDRESS:]PUBLISHED:]TARGET[/PROTOCOL]`, ports also as ranges. @throws FormError */
 export function parsePorts(text: string): Port[] {
   const [, address, publishedText, targetText = '', protocolText = 'tcp'] =
-    /^(?:(?:(\[[^\]]*\]|[\d.]*):)?([\d-]*):)?([\d-]+)(?:\/(\w+))?$/.exec(text.trim()) ?? []
+    /^(?:(?:(\[[^\]]*\]|[\w.:%-]*):)?([\d-]*):)?([\d-]+)(?:\/(\w+))?$/.exec(text.trim()) ?? []
   const protocol = PROTOCOLS.find((one) => one === protocolText.toLowerCase())
   if (targetText === '' || protocol === undefined) {
     throw new FormError(`"${text}" is no port: write 8080:80, 80, 8080:80/udp or 8000-8002:80-82`)

@@ -3,72 +3,112 @@
  * Compose: quotes, comments, `export`. What `env_file` names goes into containers as it is written,
  * as `docker stack deploy` and `docker run --env-file` take it: quotes belong to the value.
  */
-import { existsSync } from 'node:fs'
+import { interpolateText } from './interpolate.ts'
 import type { Variables } from './interpolate.ts'
 import { problem } from './problem.ts'
+import type { Place } from './problem.ts'
 import { readSource } from './source-text.ts'
 
-/** `NAME=value`; the name may have all that shells and Java programs use. */
-const LINE = /^\s*(?:export\s+)?([^\s=#]+)\s*(?:=\s*(.*))?$/s
-const ESCAPES: Readonly<Record<string, string>> = { n: '\n', r: '\r', t: '\t' }
+/** `NAME=value`, `NAME: value` or `NAME`; a name may have all that shells and Java programs use. */
+const LINE = /^\s*(?:export\s+)?([^\s=#]+?)\s*(?:(?:=|:\s)\s*(.*))?$/s
+/** What may follow a closing quote on its line. */
+const LINE_END = /^[^\S\n]*(?:#|\n|$)/
 
-/** Variables of a `.env` file; none when there is no such file. @throws INVALID_ARGUMENT */
-export function readDotEnv(path: string, outer: Variables): Variables {
-  if (!existsSync(path)) return {}
-  const variables: Record<string, string> = {}
-  for (const [index, line] of quotedLines(readSource(path))) {
-    if (/^\s*(#|$)/.test(line)) continue
-    const [, name, value] = LINE.exec(line) ?? []
-    if (name === undefined) {
-      throw problem({ file: path, line: index + 1 }, 'a line must have the form NAME=value')
-    }
-    const found = value === undefined ? outer[name] : valueText(value, { ...variables, ...outer })
-    if (found !== undefined) variables[name] = found
+/** Escapes between double quotes. `\$` becomes `$$`, because interpolation comes afterwards. */
+const ESCAPES: Readonly<Record<string, string>> = {
+  n: '\n',
+  r: '\r',
+  t: '\t',
+  '"': '"',
+  '\\': '\\',
+  $: '$$',
+}
+
+/** One variable of a `.env` file. */
+interface Assignment {
+  readonly name: string
+  readonly line: number
+  /** The value before interpolation, with a literal dollar as `$$`. */
+  readonly template: string
+}
+
+/**
+ * `outer` together with the variables of a `.env` file that it does not set itself.
+ * @throws INVALID_ARGUMENT
+ */
+export function withDotEnv(
+  file: string,
+  outer: Variables,
+  notice: (message: string) => void,
+): Variables {
+  const variables = copyVariables(outer)
+  for (const { name, line, template } of assignments(file)) {
+    if (Object.hasOwn(outer, name) && outer[name] !== undefined) continue
+    const onMissing = (missing: string): void =>
+      notice(
+        `${file}:${line}: ${name}: the variable ${missing} is not set and is replaced by an ` +
+          'empty string. For a literal "$", write "$$" or put the value in single quotes.',
+      )
+    const options = { variables, onMissing, refusesAmbiguity: false }
+    variables[name] = interpolateText(template, { file, line, subject: name }, options)
   }
   return variables
 }
 
-/** Lines with their index; a line ends only when its quotes are closed. */
-function quotedLines(text: string): (readonly [number, string])[] {
-  const found: (readonly [number, string])[] = []
+/** A copy without a prototype, so that names such as `constructor` are unset. */
+export function copyVariables(variables: Variables): Record<string, string | undefined> {
+  return Object.assign(Object.create(null) as Record<string, string | undefined>, variables)
+}
+
+function* assignments(file: string): Generator<Assignment> {
+  const text = readSource(file)
   const lines = text.split('\n')
-  for (let index = 0; index < lines.length; index++) {
-    const first = index
-    let line = lines[index] ?? ''
-    const quote = /^\s*(?:export\s+)?[^\s=#]+\s*=\s*(["'])/.exec(line)?.[1]
-    const isOpen = (): boolean => quote !== undefined && !closed(quote).test(line)
-    while (isOpen() && index + 1 < lines.length) line += `\n${lines[++index] ?? ''}`
-    found.push([first, line])
+  let end = -1
+  let valueEnd = 0
+  for (const [index, content] of lines.entries()) {
+    const start = end + 1
+    end = start + content.length
+    if (start < valueEnd || /^\s*(#|$)/.test(content)) continue
+    const line = index + 1
+    const [, name, value] = LINE.exec(content) ?? []
+    if (name === undefined) throw problem({ file, line }, 'a line must have the form NAME=value')
+    if (value === undefined) continue
+    if (/^["']/.test(value)) {
+      const valueStart = end - value.length
+      const quoted = quotedValue(text.slice(valueStart), { file, line }, name)
+      valueEnd = valueStart + quoted.length
+      yield { name, line, template: quoted.template }
+    } else {
+      const plain = value.replace(/\s#.*$/s, '').trimEnd()
+      yield { name, line, template: plain.replaceAll('\\$', () => '$$') }
+    }
   }
-  return found
 }
 
-function closed(quote: string): RegExp {
-  return quote === '"' ? /=\s*"(?:[^"\\]|\\.)*"/s : /=\s*'[^']*'/s
-}
-
-function valueText(text: string, variables: Variables): string {
-  const single = /^'([^']*)'/s.exec(text)?.[1]
-  if (single !== undefined) return single
-  const double = /^"((?:[^"\\]|\\.)*)"/s.exec(text)?.[1]
-  if (double !== undefined) {
-    return expanded(double, variables).replaceAll(/\\(.)/gs, (_, sign: string) => {
-      return ESCAPES[sign] ?? sign
-    })
+/** The quoted value that `text` starts with, which may span lines, and its length in `text`. */
+function quotedValue(
+  text: string,
+  place: Place,
+  name: string,
+): { readonly template: string; readonly length: number } {
+  const quote = text.charAt(0)
+  // A shell ends `'C:\dir\'` at the second quote; Compose continues past the one in `'it\'s'`.
+  const forms = quote === '"' ? [/^"(?:[^"\\]|\\.)*"/s] : [/^'[^']*'/, /^'(?:[^'\\]|\\.)*'/s]
+  const closed = forms.flatMap((form) => form.exec(text)?.[0] ?? [])
+  const whole = closed.find(({ length }) => LINE_END.test(text.slice(length)))
+  if (whole === undefined) {
+    const reason =
+      closed.length === 0
+        ? `the closing ${quote} is missing`
+        : `there is text after the closing ${quote}; write a quote inside the value as \\${quote}`
+    throw problem(place, `${name}: ${reason}`)
   }
-  return expanded(text.replace(/\s+#.*$/s, '').trimEnd(), variables)
-}
-
-/** `$NAME`, `${NAME}` and `${NAME:-default}`. */
-function expanded(text: string, variables: Variables): string {
-  return text.replaceAll(
-    /\\\$|\$(?:(\w+)|\{(\w+)(?::?-([^}]*))?\})/g,
-    (whole, bare: string | undefined, braced: string | undefined, other: string | undefined) => {
-      if (whole === '\\$') return '$'
-      const value = variables[bare ?? braced ?? ''] ?? ''
-      return value === '' ? (other ?? '') : value
-    },
-  )
+  const inner = whole.slice(1, -1)
+  const template =
+    quote === '"'
+      ? inner.replaceAll(/\\(.)/gs, (escape, sign: string) => ESCAPES[sign] ?? escape)
+      : inner.replaceAll("\\'", "'").replaceAll('$', () => '$$')
+  return { template, length: whole.length }
 }
 
 /** `NAME=value` lines of an `env_file`; null: the value is to come from the client. */
