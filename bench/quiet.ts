@@ -9,7 +9,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { parseArgs } from 'node:util'
 import { skeinOk, type Daemon } from '../cluster-tests/harness/daemon.ts'
-import { firstRelease } from '../cluster-tests/harness/first-release.ts'
+import { earlierRelease } from '../cluster-tests/harness/releases.ts'
 import { HostSwarm, TestHosts } from '../cluster-tests/harness/hosts.ts'
 import { IMAGE } from '../cluster-tests/harness/swarm.ts'
 import { wakesOf } from '../cluster-tests/harness/wakes.ts'
@@ -91,7 +91,7 @@ if (!values.three) {
   await Promise.all(swarm.daemons.map((one) => one.kill('SIGTERM')))
 }
 if (values.first) {
-  const program = firstRelease()
+  const program = earlierRelease('0.1.0')
   if ('need' in program) throw new Error(program.reason)
   using hosts = new TestHosts('skb-q', '172.31.87', 3)
   await using swarm = new HostSwarm(

@@ -3,7 +3,7 @@ import { countSkips } from '../src/base/testing/skip-count.ts'
 
 export default {
   extensions: ['ts'],
-  files: ['cluster-tests/**/*.test.ts'],
+  files: ['cluster-tests/**/*.test.ts', '!cluster-tests/on-demand/**'],
   environmentVariables: countSkips(),
   // Of silence: some cases wait for minutes, on a busy machine.
   timeout: '300s',

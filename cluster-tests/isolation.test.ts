@@ -2,7 +2,7 @@
 import { testUnless } from '../src/base/testing/needs.ts'
 import { SKEIN, skein, skeinOk, until } from './harness/daemon.ts'
 import type { Program } from './harness/daemon.ts'
-import { firstRelease } from './harness/first-release.ts'
+import { earlierRelease } from './harness/releases.ts'
 import { IMAGE, TestSwarm } from './harness/swarm.ts'
 
 /** The daemon as users start it. */
@@ -18,7 +18,7 @@ done
 exec "$@"`
 const wrapper = ['unshare', '--mount', 'sh', '-c', HIDE, 'sh']
 
-const found = firstRelease()
+const found = earlierRelease('0.1.0')
 const root = process.getuid?.() === 0 ? undefined : { need: 'root', reason: 'this is a user' }
 const rootTest = testUnless(root).serial
 const upgradeTest = testUnless(root ?? ('need' in found ? found : undefined)).serial

@@ -1,6 +1,9 @@
 /** Fetches what the proof `daemons` needs, before its files run in worlds without a way outside. */
-import { firstRelease } from './harness/first-release.ts'
+import { RELEASE_COMMITS, earlierRelease } from './harness/releases.ts'
+import type { Release } from './harness/releases.ts'
 
-const release = firstRelease()
-// The tests that need it are skipped or fail, as `SKEIN_TEST_MAY_SKIP` says.
-if ('reason' in release) process.stderr.write(`the first release is missing: ${release.reason}\n`)
+for (const release of Object.keys(RELEASE_COMMITS) as Release[]) {
+  const found = earlierRelease(release)
+  // The tests that need it are skipped or fail, as `SKEIN_TEST_MAY_SKIP` says.
+  if ('reason' in found) process.stderr.write(`release ${release} is missing: ${found.reason}\n`)
+}

@@ -12,10 +12,10 @@ import { FORMAT_NEWEST, releaseOf } from '../src/store/format.ts'
 import { api, skein, skeinOk, until } from './harness/daemon.ts'
 import type { Daemon } from './harness/daemon.ts'
 import { filesWith } from './harness/disk-search.ts'
-import { firstRelease } from './harness/first-release.ts'
+import { earlierRelease } from './harness/releases.ts'
 import { IMAGE, TestSwarm } from './harness/swarm.ts'
 
-const found = firstRelease()
+const found = earlierRelease('0.1.0')
 const upgradeTest = testUnless('need' in found ? found : undefined).serial
 
 /** 900 KB of variables, none longer than a kernel takes. */
@@ -63,7 +63,7 @@ upgradeTest('a swarm of the first release is upgraded node by node', async (t) =
   const before = await swarm.untilRunning(first, 3)
   t.is(new Set(before.map((task) => task.NodeID)).size, 3)
   const early = await skein(third, 'swarm', 'upgrade')
-  t.regex(early.stderr, /not every node runs Skein 0\.2\.0 or later: n1 \(runs Skein 0\.1\.0\), n2/)
+  t.regex(early.stderr, /not every node runs Skein 0\.3\.0 or later: n1 \(runs Skein 0\.1\.0\), n2/)
   const forced = await skein(third, 'swarm', 'upgrade', '--force')
   t.regex(forced.stderr, /runs an older release; upgrade that node first|a majority must/)
 
@@ -136,7 +136,7 @@ upgradeTest('a swarm goes on without a node that is away, until that is upgraded
   await second.kill()
   await first.replaceBy()
   const refused = await skein(first, 'swarm', 'upgrade')
-  t.regex(refused.stderr, /not every node runs Skein 0\.2\.0 or later: n2 \(is away\)/)
+  t.regex(refused.stderr, /not every node runs Skein 0\.3\.0 or later: n2 \(is away\)/)
   const forced = await skeinOk(first, 'swarm', 'upgrade', '--force')
   t.regex(forced, /These nodes take no part until they are upgraded: n2 \(is away\)/)
 

@@ -350,7 +350,7 @@ test('info and version', async (t) => {
   const version = await skein(fixture, 'version')
   t.regex(
     version.out,
-    /^Client:\n Version: +0\.2\.0\n[\s\S]*\nServer: Skein\n Engine:\n {2}Version: +0\.1\.0\n/,
+    /^Client:\n Version: +0\.3\.0\n[\s\S]*\nServer: Skein\n Engine:\n {2}Version: +0\.1\.0\n/,
   )
   t.regex(
     version.out,

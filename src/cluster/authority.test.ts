@@ -8,6 +8,7 @@ import { SimulatedClock } from '../raft/index.ts'
 import type { Message } from '../raft/index.ts'
 import { memberNumber } from '../raft/runtime/member-numbers.ts'
 import { sampleTransfer } from '../raft/testing/sample-transfer.ts'
+import { FORMAT_NEWEST } from '../store/format.ts'
 import { Store } from '../store/store.ts'
 import { clusterDraft, nodeDraft, writeTo } from '../store/testing/fixtures.ts'
 import { create } from '../store/testing/replica.ts'
@@ -49,11 +50,11 @@ function usurpations(from: string, to: string, last: { index: number; term: numb
 }
 
 async function upgraded(voters: number, learners: number): Promise<MixedSwarm> {
-  const formats = Array.from({ length: voters + learners }, () => 2)
+  const formats = Array.from({ length: voters + learners }, () => FORMAT_NEWEST)
   const swarm = await MixedSwarm.start(voters, learners, formats)
   const isUpgraded = (): boolean =>
-    swarm.places.every(({ machine }) => machine.store.cluster()?.format === 2)
-  await swarm.until(isUpgraded, 'format 2')
+    swarm.places.every(({ machine }) => machine.store.cluster()?.format === FORMAT_NEWEST)
+  await swarm.until(isUpgraded, 'the newest format')
   return swarm
 }
 
@@ -114,13 +115,13 @@ test('nodes that slept through a promotion follow the new manager', async (t) =>
   for (const id of ['n3', 'n5']) await swarm.down(id)
   await swarm.promote('n4')
   await led(swarm, 'n4')
-  for (const id of ['n3', 'n5']) await swarm.up(id, 2)
+  for (const id of ['n3', 'n5']) await swarm.up(id, FORMAT_NEWEST)
   const follow = (id: string): boolean => swarm.place(id).raft?.leader === 'n4'
   await swarm.until(() => follow('n3') && follow('n5'), 'both to follow')
   // Long enough for a snapshot.
   await swarm.down('n5')
   for (let name = 0; name < 40; name += 1) await swarm.write(create.service(`s${name}`, `s${name}`))
-  await swarm.up('n5', 2)
+  await swarm.up('n5', FORMAT_NEWEST)
   await swarm.until(() => swarm.place('n5').machine.store.list('services').length === 40, 'all')
   t.is(swarm.leader?.id, 'n4')
   await swarm.end()

@@ -1,9 +1,9 @@
 /**
- * Raises the swarm's format (`store/format.ts`); runs on the leader. It does so by itself as soon
- * as every node is known to read the new one. While some are away or older, an operator may ask for
- * it: those nodes then take no part until they are upgraded. It needs a majority of voters that are
- * up and read the new format, or nothing could be committed afterwards, and it waits while the
- * voters change.
+ * Raises the swarm's format (`store/format.ts`); runs on the leader. By itself it raises the format
+ * to the newest one that every node is known to read. While some are away or older, an operator
+ * may ask for a newer one: those nodes then take no part until they are upgraded. It needs a
+ * majority of voters that are up and read the new format, or nothing could be committed afterwards,
+ * and it waits while the voters change.
  */
 import type { Clock } from '../base/clock.ts'
 import { SwarmError, errorText, isSwarmError } from '../base/errors.ts'
@@ -34,9 +34,8 @@ interface Components {
   readonly log: Logger
 }
 
-/** The action that raises the format of the swarm `cluster` to the newest that this release has. */
-export function raiseFormat(cluster: string): RaiseFormatAction {
-  const format = FORMAT_NEWEST
+/** The action that raises the format of the swarm `cluster`. */
+export function raiseFormat(cluster: string, format: number = FORMAT_NEWEST): RaiseFormatAction {
   return { type: 'raiseFormat', cluster, format, release: releaseOf(format) }
 }
 
@@ -50,7 +49,7 @@ export class FormatSwitch {
   constructor(components: Components) {
     this.#components = components
     this.#loop = new RetryLoop(components, TIMERS, {
-      wanted: () => this.#isDue(),
+      wanted: () => this.#dueFormat() !== undefined,
       attempt: () => this.#attempt(),
     })
   }
@@ -77,32 +76,38 @@ export class FormatSwitch {
   }
 
   /**
-   * Raises the format even when some nodes cannot read it, for whoever asked for it. Does nothing
-   * when it is the newest.
+   * Raises the format to `format`, even when some nodes cannot read it. Does nothing when the swarm
+   * already uses that format or a newer one.
    * @throws FAILED_PRECONDITION when too few managers could
    */
-  async raise(origin?: Origin): Promise<void> {
+  async raise(format: number, origin?: Origin): Promise<void> {
     const { store, proposer, log, exclusive } = this.#components
     await exclusive(async () => {
       const cluster = store.cluster()
-      if (cluster === undefined || !this.#isOld()) return
-      this.#assertMajority()
-      await proposer.propose([raiseFormat(cluster.id)], { signal: this.#stop.signal, origin })
+      if (cluster === undefined || formatOf(store) >= format) return
+      this.#assertMajority(format)
+      await proposer.propose([raiseFormat(cluster.id, format)], {
+        signal: this.#stop.signal,
+        origin,
+      })
       log.info({ format: formatOf(store) }, 'the swarm has a new format')
     })
   }
 
-  #isOld(): boolean {
-    return formatOf(this.#components.store) < FORMAT_NEWEST
-  }
-
-  #isDue(): boolean {
-    return this.#isOld() && this.#components.formats.lacking(FORMAT_NEWEST).length === 0
+  /** The newest format that every node reads, if the swarm does not use it yet. */
+  #dueFormat(): number | undefined {
+    const { store, formats } = this.#components
+    for (let format = FORMAT_NEWEST; format > formatOf(store); format -= 1) {
+      if (formats.lacking(format).length === 0) return format
+    }
+    return undefined
   }
 
   async #attempt(): Promise<void> {
+    const format = this.#dueFormat()
+    if (format === undefined) return
     try {
-      await this.raise()
+      await this.raise(format)
     } catch (error) {
       if (!isSwarmError(error)) throw error
       if (this.#stop.signal.aborted) return
@@ -110,17 +115,17 @@ export class FormatSwitch {
     }
   }
 
-  #assertMajority(): void {
+  #assertMajority(format: number): void {
     const { raft, store, formats } = this.#components
     const { servers, joint } = raft.configuration
     if (joint)
       throw new SwarmError('UNAVAILABLE', 'swarm: its managers are changing; try again shortly')
     const voters = servers.filter((server) => server.suffrage === 'voter')
-    const others = voters.filter((server) => !formats.canCommit(server.id, FORMAT_NEWEST))
+    const others = voters.filter((server) => !formats.canCommit(server.id, format))
     const ready = voters.length - others.length
     if (2 * ready > voters.length) return
     const names = others.map(({ id }) => store.get('nodes', id)?.description.hostname ?? id)
-    const release = `Skein ${releaseOf(FORMAT_NEWEST)} or later`
+    const release = `Skein ${releaseOf(format)} or later`
     throw new SwarmError(
       'FAILED_PRECONDITION',
       `swarm: ${ready} of ${voters.length} managers are up and run ${release}, and a majority ` +

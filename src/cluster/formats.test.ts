@@ -5,7 +5,7 @@
 import test from 'ava'
 import * as fc from 'fast-check'
 import { defined } from '../base/assert.ts'
-import { formatOf } from '../store/format.ts'
+import { FORMAT_NEWEST as NEW, formatOf, releaseOf } from '../store/format.ts'
 import { bytesOf, create } from '../store/testing/replica.ts'
 import { MixedSwarm, led, type Place } from './testing/mixed-swarm.ts'
 
@@ -14,7 +14,7 @@ function formatsOf(swarm: MixedSwarm): readonly number[] {
 }
 
 test('a mixed swarm stays as it was, and raises its format when all can read it', async (t) => {
-  const swarm = await MixedSwarm.start(3, 1, [1, 2, 1, 2])
+  const swarm = await MixedSwarm.start(3, 1, [1, NEW, 1, NEW])
   await swarm.write(create.service('a', 'a'))
   await swarm.clock.advance(10_000)
   const replicas = await Promise.all(swarm.places.map(({ machine }) => bytesOf(machine)))
@@ -22,28 +22,42 @@ test('a mixed swarm stays as it was, and raises its format when all can read it'
   for (const id of ['n1', 'n3']) {
     t.deepEqual(formatsOf(swarm), [1, 1, 1, 1])
     await swarm.down(id)
-    await swarm.up(id, 2)
+    await swarm.up(id, NEW)
   }
+  await swarm.until(() => formatsOf(swarm).every((format) => format === NEW), 'the newest format')
+  t.deepEqual(await swarm.end(), [])
+})
+
+test('a swarm of three releases uses the newest format that all of them read', async (t) => {
+  const swarm = await MixedSwarm.start(3, 1, [NEW, 2, NEW, 1])
+  await led(swarm, 'n1')
+  await swarm.down('n4')
+  await swarm.up('n4', NEW)
   await swarm.until(() => formatsOf(swarm).every((format) => format === 2), 'format 2')
+  await swarm.clock.advance(10_000)
+  t.deepEqual(formatsOf(swarm), [2, 2, 2, 2])
+  await swarm.down('n2')
+  await swarm.up('n2', NEW)
+  await swarm.until(() => formatsOf(swarm).every((format) => format === NEW), 'the newest format')
   t.deepEqual(await swarm.end(), [])
 })
 
 test('an operator goes on without nodes, which are given nothing until they are upgraded', async (t) => {
-  const swarm = await MixedSwarm.start(3, 1, [2, 2, 1, 1])
+  const swarm = await MixedSwarm.start(3, 1, [NEW, NEW, 1, 1])
   await swarm.down('n4')
   const format = await led(swarm, 'n1')
-  await swarm.settled(format.raise())
+  await swarm.settled(format.raise(NEW))
   await swarm.up('n4', 1)
   for (let name = 0; name < 40; name += 1) {
     await swarm.write(create.service(`s${name}`, `s${name}`))
   }
   await swarm.clock.advance(10_000)
-  t.deepEqual(formatsOf(swarm), [2, 2, 1, 1])
+  t.deepEqual(formatsOf(swarm), [NEW, NEW, 1, 1])
   for (const id of ['n3', 'n4']) {
     t.is(swarm.place(id).machine.store.list('services').length, 0)
     t.is(swarm.place(id).raft?.leader, undefined)
     await swarm.down(id)
-    await swarm.up(id, 2)
+    await swarm.up(id, NEW)
   }
   const isWhole = ({ machine }: Place): boolean => machine.store.list('services').length === 40
   await swarm.until(() => swarm.places.every(isWhole), 'all services everywhere')
@@ -51,12 +65,12 @@ test('an operator goes on without nodes, which are given nothing until they are 
 })
 
 test('without a majority of managers that can follow, nobody raises the format', async (t) => {
-  const swarm = await MixedSwarm.start(4, 0, [2, 1, 2, 1])
+  const swarm = await MixedSwarm.start(4, 0, [NEW, 1, NEW, 1])
   const format = await led(swarm, 'n1')
-  await t.throwsAsync(swarm.settled(format.raise()), {
+  await t.throwsAsync(swarm.settled(format.raise(NEW)), {
     code: 'FAILED_PRECONDITION',
     message:
-      'swarm: 2 of 4 managers are up and run Skein 0.2.0 or later, and a majority must; ' +
+      `swarm: 2 of 4 managers are up and run Skein ${releaseOf(NEW)} or later, and a majority must; ` +
       'upgrade or start more of them: host-n2, host-n4',
   })
   t.deepEqual(formatsOf(swarm), [1, 1, 1, 1])
@@ -64,11 +78,13 @@ test('without a majority of managers that can follow, nobody raises the format',
 })
 
 test('managers that are down do not help to raise the format, and the others go on', async (t) => {
-  const swarm = await MixedSwarm.start(5, 0, [2, 2, 2, 1, 1])
+  const swarm = await MixedSwarm.start(5, 0, [NEW, NEW, NEW, 1, 1])
   const format = await led(swarm, 'n1')
   await swarm.down('n2')
   await swarm.down('n3')
-  await t.throwsAsync(swarm.settled(format.raise()), { message: /^swarm: 1 of 5 managers are up/ })
+  await t.throwsAsync(swarm.settled(format.raise(NEW)), {
+    message: /^swarm: 1 of 5 managers are up/,
+  })
   await swarm.write(create.service('s', 's'))
   await swarm.until(() => swarm.place('n4').machine.store.list('services').length === 1, 's')
   t.deepEqual(await swarm.end(), [])
@@ -100,7 +116,7 @@ async function happen(swarm: MixedSwarm, event: Event, serial: number): Promise<
       const { id, format } = defined(places[event.node], 'place')
       await swarm.down(id)
       await swarm.clock.advance(serial % 2 === 0 ? 50 : 3_000)
-      await swarm.up(id, event.type === 'upgrade' ? 2 : format)
+      await swarm.up(id, event.type === 'upgrade' ? NEW : format)
       return
     }
     case 'isolate': {
@@ -116,7 +132,7 @@ async function happen(swarm: MixedSwarm, event: Event, serial: number): Promise<
       return
     case 'force':
       // Whether it works does not matter here: only what it does.
-      await swarm.settled(Promise.allSettled([leader?.switch?.raise()]))
+      await swarm.settled(Promise.allSettled([leader?.switch?.raise(NEW)]))
       return
     case 'write':
       await swarm.maybeWrite(create.service(`s${serial}`, `s${serial}`))
@@ -127,7 +143,7 @@ async function happen(swarm: MixedSwarm, event: Event, serial: number): Promise<
 }
 
 test('old nodes meet nothing new, whatever happens during an upgrade, and all end alike', async (t) => {
-  const formats = fc.array(fc.constantFrom(1, 2), { minLength: 4, maxLength: 4 })
+  const formats = fc.array(fc.constantFrom(1, 2, NEW), { minLength: 4, maxLength: 4 })
   await fc.assert(
     fc.asyncProperty(formats, events(4), async (first, scenario) => {
       const swarm = await MixedSwarm.start(3, 1, first)
@@ -137,11 +153,14 @@ test('old nodes meet nothing new, whatever happens during an upgrade, and all en
       }
       swarm.heal()
       for (const { id, format } of swarm.places) {
-        if (format === 2) continue
+        if (format === NEW) continue
         await swarm.down(id)
-        await swarm.up(id, 2)
+        await swarm.up(id, NEW)
       }
-      await swarm.until(() => formatsOf(swarm).every((format) => format === 2), 'format 2')
+      await swarm.until(
+        () => formatsOf(swarm).every((format) => format === NEW),
+        'the newest format',
+      )
       const isThere = ({ machine }: Place): boolean =>
         machine.store.get('services', 'last') !== undefined
       // A leader that was cut off until just now may not know yet that it is deposed.

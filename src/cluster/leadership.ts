@@ -80,10 +80,10 @@ export class Leadership {
   }
 
   /** See {@link FormatSwitch.raise}. @throws NOT_LEADER */
-  async raiseFormat(origin?: Origin): Promise<void> {
+  async raiseFormat(format: number, origin?: Origin): Promise<void> {
     if (this.#loops === undefined)
       throw new SwarmError('NOT_LEADER', 'node: is not ready to lead yet')
-    await this.#loops.format.raise(origin)
+    await this.#loops.format.raise(format, origin)
   }
 
   async #become(leads: boolean): Promise<void> {

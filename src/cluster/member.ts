@@ -258,7 +258,8 @@ export class SwarmMember {
   }
 
   /** Raises the swarm's format, on its leader. @throws NOT_LEADER, FAILED_PRECONDITION */
-  readonly raiseFormat = (origin?: Origin): Promise<void> => this.#leadership.raiseFormat(origin)
+  readonly raiseFormat = (format: number, origin?: Origin): Promise<void> =>
+    this.#leadership.raiseFormat(format, origin)
 
   /** What the API reads and writes by. */
   get context(): SwarmContext {

@@ -3,17 +3,21 @@
  * read it. The leader decides (`format-switch.ts`); any manager may be asked.
  */
 import type { SwarmUpgrade } from '../api/ports.ts'
-import { SwarmError, isSwarmError } from '../base/errors.ts'
+import { SwarmError } from '../base/errors.ts'
 import type { Mesh } from '../mesh/ports.ts'
 import { askerIn } from '../store/audit-note.ts'
 import type { Asker } from '../base/asker.ts'
 import type { Origin } from '../store/audit-note.ts'
 import { FORMAT_NEWEST, formatOf, releaseOf } from '../store/format.ts'
+import { isRecord } from '../store/plain-value.ts'
 import type { StoreView } from '../store/view.ts'
 import type { MemberFormats } from './member-formats.ts'
 
 /** Name of the request to the leader; answered with the index at which it is done. */
 const RAISE_METHOD = 'cluster.raiseFormat'
+
+/** Release 0.2.0 names no format in that request, and has checked the nodes against its own. */
+const FORMAT_UNNAMED = 2
 
 /** A member, as far as this concerns it. */
 export interface Upgrader {
@@ -21,9 +25,9 @@ export interface Upgrader {
   readonly store: StoreView
   readonly mesh: Pick<Mesh, 'request'>
   readonly raft: { readonly leader: string | undefined }
-  readonly formats: Pick<MemberFormats, 'lacking'>
+  readonly formats: Pick<MemberFormats, 'lacking' | 'linked'>
   /** Raises the format on this node, which leads. */
-  readonly raiseFormat: (origin?: Origin) => Promise<void>
+  readonly raiseFormat: (format: number, origin?: Origin) => Promise<void>
 }
 
 /** Answers other managers. */
@@ -36,9 +40,15 @@ export function serveUpgrades(
       throw new SwarmError('PERMISSION_DENIED', `node ${from}: is not a manager`)
     }
     const asker = askerIn(body)
-    await raiseFormat(asker && { ...asker, nodeId: from })
+    await raiseFormat(requestedFormat(body), asker && { ...asker, nodeId: from })
     return store.index
   })
+}
+
+function requestedFormat(body: unknown): number {
+  const format = (isRecord(body) ? body['format'] : undefined) ?? FORMAT_UNNAMED
+  if (typeof format === 'number' && releaseOf(format) !== '') return format
+  throw new SwarmError('INVALID_ARGUMENT', 'swarm: its leader does not know the requested format')
 }
 
 /**
@@ -60,22 +70,21 @@ export async function upgradeSwarm(
   const { leader } = member.raft
   if (leader === undefined) throw new SwarmError('NO_LEADER', 'swarm: has no leader at the moment')
   const { nodeId } = member
-  if (leader === nodeId) await member.raiseFormat(asker && { ...asker, nodeId })
+  if (leader === nodeId) await member.raiseFormat(FORMAT_NEWEST, asker && { ...asker, nodeId })
   else await member.store.waitForIndex(await askLeader(member, leader, asker))
   return { release, without }
 }
 
 async function askLeader(
-  { mesh, store }: Upgrader,
+  { mesh, store, formats }: Upgrader,
   leader: string,
   asker: Asker | undefined,
 ): Promise<number> {
-  try {
-    return Number(await mesh.request(leader, RAISE_METHOD, asker))
-  } catch (error) {
-    if (!isSwarmError(error, 'UNIMPLEMENTED')) throw error
+  // An older leader would report success for its own newest format.
+  if ((formats.linked(leader) ?? FORMAT_NEWEST) < FORMAT_NEWEST) {
     const name = store.get('nodes', leader)?.description.hostname ?? leader
     const message = `swarm: its leader, ${name}, runs an older release; upgrade that node first`
-    throw new SwarmError('FAILED_PRECONDITION', message, { cause: error })
+    throw new SwarmError('FAILED_PRECONDITION', message)
   }
+  return Number(await mesh.request(leader, RAISE_METHOD, { ...asker, format: FORMAT_NEWEST }))
 }

@@ -12,7 +12,7 @@ import { SwarmError } from '../base/errors.ts'
 import type { Cluster } from './tables/cluster.ts'
 
 /** The oldest release that reads each format; the first is 1. */
-const RELEASES = ['0.1.0', '0.2.0'] as const
+const RELEASES = ['0.1.0', '0.2.0', '0.3.0'] as const
 
 /** The format of swarms that have raised none. */
 export const FORMAT_FIRST = 1

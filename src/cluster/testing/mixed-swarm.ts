@@ -1,6 +1,6 @@
 /**
- * Swarms of two releases for tests: real Raft, stores and gates on a simulated network. A node of
- * the first release reads format 1 only, and has no gates.
+ * Swarms of several releases for tests: real Raft, stores and gates on a simulated network. A node
+ * of the first release reads format 1 only, and has no gates. Only the newest raises the format.
  */
 import { defined } from '../../base/assert.ts'
 import { SwarmError } from '../../base/errors.ts'
@@ -158,7 +158,7 @@ export class MixedSwarm {
       { id, address: id, snapshotThreshold: 15, trailingEntries: 5 },
     )
     place.raft = raft
-    if (format > FORMAT_FIRST) raft.onLeadership(() => this.#follow(place, formats))
+    if (format === FORMAT_NEWEST) raft.onLeadership(() => this.#follow(place, formats))
     for (const listener of this.#listeners) listener()
   }
 
@@ -297,7 +297,11 @@ export class MixedSwarm {
     const propose: Proposer['propose'] = (actions, options) => {
       this.#requests += 1
       const transaction = transactionOf(`s${this.#requests}`, actions)
-      return raft.apply(encodeTransaction(transaction, { format: FORMAT_NEWEST }), options)
+      const format = actions.find((action) => action.type === 'raiseFormat')?.format
+      return raft.apply(
+        encodeTransaction(transaction, { format: defined(format, 'format') }),
+        options,
+      )
     }
     place.switch = new FormatSwitch({
       store: place.machine.store,

@@ -1,6 +1,6 @@
 /**
- * The first release, to show that swarms of it can be upgraded: its code from this clone, with its
- * own dependencies, made once and kept in `build/`.
+ * Earlier releases, to show that their swarms can be upgraded: each one's code from this clone, with
+ * its own dependencies, built once and kept in `build/`.
  */
 import { execFileSync } from 'node:child_process'
 import { existsSync, mkdirSync, renameSync, rmSync } from 'node:fs'
@@ -11,31 +11,35 @@ import type { Lack } from '../../src/base/testing/needs.ts'
 import { ROOT } from './daemon.ts'
 import type { Program } from './daemon.ts'
 
-const COMMIT = '3e7b31b'
-const PLACE = join(ROOT, 'build/releases', COMMIT)
+export const RELEASE_COMMITS = { '0.1.0': '3e7b31b', '0.2.0': '4849041' } as const
+
+export type Release = keyof typeof RELEASE_COMMITS
+
 const INSTALL = ['ci', '--ignore-scripts', '--omit=dev', '--prefer-offline', '--no-audit']
 
-/** Its daemon, or why it cannot be had here. */
-export function firstRelease(): Program | Lack {
+/** The daemon of a release, or why it is not available here. */
+export function earlierRelease(release: Release): Program | Lack {
+  const commit = RELEASE_COMMITS[release]
+  const directory = join(ROOT, 'build/releases', commit)
   try {
-    git('cat-file', '-e', `${COMMIT}^{commit}`)
+    git('cat-file', '-e', `${commit}^{commit}`)
   } catch {
-    return { need: 'history', reason: `commit ${COMMIT} is not in this clone` }
+    return { need: 'history', reason: `commit ${commit} is not in this clone` }
   }
   try {
-    if (!existsSync(PLACE)) make()
+    if (!existsSync(directory)) build(commit, directory)
   } catch (error) {
     return { need: 'release', reason: `its dependencies cannot be installed (${errorText(error)})` }
   }
   // The Node of this checkout: that of the release came by an install script.
-  return { command: [process.execPath, join(PLACE, 'src/cli/main.ts')], flags: [] }
+  return { command: [process.execPath, join(directory, 'src/cli/main.ts')], flags: [] }
 }
 
-function make(): void {
-  const part = `${PLACE}.${process.pid}`
+function build(commit: string, directory: string): void {
+  const part = `${directory}.${process.pid}`
   mkdirSync(part, { recursive: true })
   try {
-    const archive = git('archive', COMMIT)
+    const archive = git('archive', commit)
     execFileSync('tar', ['-x', '-C', part], { input: archive })
     execFileSync('npm', INSTALL, { cwd: part, stdio: 'pipe' })
     execFileSync('sh', ['scripts/build-native.sh'], {
@@ -43,7 +47,7 @@ function make(): void {
       stdio: 'pipe',
       env: { ...process.env, PATH: SYSTEM_PATH },
     })
-    renameSync(part, PLACE)
+    renameSync(part, directory)
   } finally {
     rmSync(part, { recursive: true, force: true })
   }
