@@ -8,7 +8,7 @@
  */
 import type { Stats } from 'node:fs'
 import { constants } from 'node:fs'
-import { lstat, open, readlink } from 'node:fs/promises'
+import { chmod, lstat, open, readdir, readlink, rmdir, unlink } from 'node:fs/promises'
 import type { FileHandle } from 'node:fs/promises'
 import { SwarmError } from './errors.ts'
 
@@ -96,6 +96,22 @@ export async function readTextInRoot(root: string, path: string): Promise<string
 /** Opens a directory for reading. @throws ENOTDIR, also for a link */
 export function openDirectory(place: string): Promise<FileHandle> {
   return open(place, constants.O_RDONLY | constants.O_DIRECTORY | constants.O_NOFOLLOW)
+}
+
+/** Changes the mode of the thing itself: chmod(2) on its name would follow a link. */
+export async function changeMode(place: string, mode: number): Promise<void> {
+  await using found = await open(place, O_PATH | constants.O_NOFOLLOW)
+  if (!(await found.stat()).isSymbolicLink()) await chmod(pathOf(found), mode)
+}
+
+/** Removes a file, or a directory with all that is in it, without following any link. */
+export async function removeTree(place: string): Promise<void> {
+  if (!(await lstat(place)).isDirectory()) return unlink(place)
+  await using directory = await openDirectory(place)
+  for (const name of await readdir(pathOf(directory))) {
+    await removeTree(`${pathOf(directory)}/${name}`)
+  }
+  await rmdir(place)
 }
 
 /** The path of what is open. */

@@ -33,6 +33,8 @@ export interface CommandOptions {
   readonly cwd?: string | undefined
   readonly timeoutMs?: number
   readonly signal?: AbortSignal | undefined
+  /** Open files that the tool inherits, as descriptors 3 and up. */
+  readonly descriptors?: readonly number[]
 }
 
 /**
@@ -54,16 +56,18 @@ export async function runCommand(
   const { input, cwd, signal, timeoutMs = COMMAND_TIMEOUT_MS } = options
   const environment = toolEnvironment()
   const request = { argv, environment, input, cwd, timeoutMs }
-  const result = signal === undefined ? await maybeRunProgram(request) : undefined
+  const isPlain = signal === undefined && options.descriptors === undefined
+  const result = isPlain ? await maybeRunProgram(request) : undefined
   if (result === undefined) return spawnCommand(argv, options)
   return { code: result.code, stdout: result.output, stderr: result.errors }
 }
 
-/** Can be withdrawn by a signal, and needs no addon. */
+/** Can be withdrawn by a signal, passes descriptors on, and needs no addon. */
 function spawnCommand(argv: readonly string[], options: CommandOptions): Promise<CommandResult> {
   const [file = '', ...args] = argv
+  const { descriptors = [] } = options
   const spawnOptions: SpawnOptions = {
-    stdio: [options.input === undefined ? 'ignore' : 'pipe', 'pipe', 'pipe'],
+    stdio: [options.input === undefined ? 'ignore' : 'pipe', 'pipe', 'pipe', ...descriptors],
     env: toolEnvironment(),
     timeout: options.timeoutMs ?? COMMAND_TIMEOUT_MS,
     killSignal: 'SIGKILL',

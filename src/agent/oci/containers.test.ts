@@ -24,6 +24,7 @@ import {
 } from '../testing/executor-conformance.ts'
 import type { ExecutorPlace } from '../testing/executor-conformance.ts'
 import { makeRootfs } from '../testing/rootfs.ts'
+import { subpathConformance } from '../testing/subpath-conformance.ts'
 import { testPlan } from '../testing/test-plans.ts'
 import { workConformance } from '../testing/work-conformance.ts'
 import {
@@ -89,6 +90,7 @@ test.after.always(async () => {
 for (const name of CANDIDATES.map(labelOf)) {
   executorConformance(testUnless(rootfsLack ?? lackOfRuntime(name)).serial, name, placeOf(name))
   workConformance(testUnless(rootfsLack ?? lackOfRuntime(name)).serial, name, placeOf(name))
+  subpathConformance(testUnless(rootfsLack ?? lackOfRuntime(name)).serial, name, placeOf(name))
 }
 
 const best = [...places.keys()][0]

@@ -8,7 +8,7 @@ import { SwarmError } from '../../base/errors.ts'
 import type { MountSpec } from '../../store/spec.ts'
 import { isLinuxFrom } from '../kernel-version.ts'
 import type { CgroupFacts } from './resources.ts'
-import { volumeDirectory } from './volumes.ts'
+import { subpathOf, volumeDirectory } from './volumes.ts'
 import type { VolumePlace } from './volumes.ts'
 
 /** What a task's mounts lead to on its host. */
@@ -23,6 +23,12 @@ export interface OciMount {
   readonly type: string
   readonly source: string
   readonly options: readonly string[]
+}
+
+/** A mount that a task asks for. */
+export interface TaskMount extends OciMount {
+  /** Only this directory inside the volume at `source` is mounted; see `openSubpath`. */
+  readonly subpath?: string
 }
 
 const PROPAGATIONS: ReadonlySet<string> = new Set([
@@ -101,8 +107,8 @@ export function withImageVolumes(
 export async function specMounts(
   mounts: readonly MountSpec[],
   place: MountPlace,
-): Promise<OciMount[]> {
-  const translated: OciMount[] = []
+): Promise<TaskMount[]> {
+  const translated: TaskMount[] = []
   for (const mount of mounts) translated.push(await specMount(mount, place))
   return translated
 }
@@ -113,7 +119,7 @@ export function inOrder(mounts: readonly OciMount[]): OciMount[] {
   return mounts.toSorted((a, b) => depth(a) - depth(b))
 }
 
-async function specMount(mount: MountSpec, place: MountPlace): Promise<OciMount> {
+async function specMount(mount: MountSpec, place: MountPlace): Promise<TaskMount> {
   // Without a slash at the end, which would make another path of the same directory.
   const destination = resolve('/', mount.Target)
   if (!isAbsolute(mount.Target) || destination === '/') {
@@ -122,8 +128,11 @@ async function specMount(mount: MountSpec, place: MountPlace): Promise<OciMount>
   switch (mount.Type) {
     case 'bind':
       return bindMount(mount, destination, await bindSource(mount, place))
-    case 'volume':
-      return bindMount(mount, destination, await volumeDirectory(mount, place))
+    case 'volume': {
+      const whole = bindMount(mount, destination, await volumeDirectory(mount, place))
+      const subpath = subpathOf(mount)
+      return subpath === undefined ? whole : { ...whole, subpath }
+    }
     case 'tmpfs':
       return tmpfsMount(mount, destination)
     case 'npipe':

@@ -57,6 +57,7 @@ import { labelsOf, relabel } from './selinux.ts'
 import type { SelinuxLabels } from './selinux.ts'
 import { ociSpec } from './spec.ts'
 import type { SpecInputs } from './spec.ts'
+import { SubpathMounts } from './subpath-mounts.ts'
 import { resolveUser } from './user.ts'
 import type { ContainerUser } from './user.ts'
 
@@ -106,6 +107,7 @@ export class OciExecutor implements Executor {
   readonly #parts: OciComponents
   readonly #options: OciOptions
   readonly #volumes = new SerialQueues()
+  readonly #subpaths: SubpathMounts
 
   constructor(components: OciComponents, options: OciOptions) {
     this.#parts = components
@@ -114,6 +116,7 @@ export class OciExecutor implements Executor {
     this.name = `${runtime.name}+${monitor.name}${runtime.isNested ? ' without cgroups' : ''}`
     this.reason = options.reason
     this.work = new ContainerWork(components)
+    this.#subpaths = new SubpathMounts(components.roots.mounter, options.volumesDirectory)
   }
 
   async prepare(plan: TaskPlan, options: { readonly signal: AbortSignal }): Promise<void> {
@@ -208,6 +211,7 @@ export class OciExecutor implements Executor {
     ])
     await forgetCheck(this.#parts.runtime, files.id)
     await this.#parts.roots.mounter.unmount(join(directory, 'rootfs'))
+    await this.#subpaths.release(files.id)
     await forgetMemoryFiles(directory)
     await forgetEnded(directory)
   }
@@ -267,13 +271,14 @@ export class OciExecutor implements Executor {
       root: join(plan.directory, 'rootfs'),
       label: this.#parts.confinement.labels?.files,
     }
-    const [user, devices, smallFiles, given, mounts] = await Promise.all([
+    const [user, devices, smallFiles, given, asked] = await Promise.all([
       userOf(plan),
       wantedDevices(plan.local),
       writeContainerFiles(plan),
       writeMemoryFiles(plan.directory, plan.files ?? []),
       specMounts(withImageVolumes(container.Mounts ?? [], config.volumes), place),
     ])
+    const mounts = await this.#subpaths.pin(plan.task.id, asked)
     if (labels !== undefined) {
       const sources = [...smallFiles, ...given].map(({ source }) => source)
       await relabel(labels.files, sources)

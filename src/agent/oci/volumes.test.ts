@@ -7,7 +7,7 @@ import test from 'ava'
 import type { ExecutionContext } from 'ava'
 import { SerialQueues } from '../../base/serial-queue.ts'
 import type { MountSpec } from '../../store/spec.ts'
-import { volumeDirectory } from './volumes.ts'
+import { openSubpath, volumeDirectory } from './volumes.ts'
 
 /** A root with `/data` (mode 0700, one file) and `/link` to it. */
 async function scene(t: ExecutionContext) {
@@ -80,8 +80,9 @@ test('a part of a volume must be a directory in it', async (t) => {
   const directory = await open({ Source: 'db' })
   await mkdir(join(directory, 'part'))
   await symlink(base, join(directory, 'out'))
-  const part = (Subpath: string) => open({ Source: 'db', VolumeOptions: { Subpath } })
-  t.is(await part('part'), join(directory, 'part'))
+  const part = (subpath: string) => openSubpath(directory, subpath)
+  await using opened = await part('part')
+  t.is((await opened.stat()).ino, (await stat(join(directory, 'part'))).ino)
   for (const path of ['none', 'seed', 'out']) {
     await t.throwsAsync(part(path), { message: `volume "db": has no directory "${path}"` })
   }

@@ -7,10 +7,12 @@
  */
 import { existsSync } from 'node:fs'
 import { mkdir, readdir, rm, stat } from 'node:fs/promises'
+import type { FileHandle } from 'node:fs/promises'
 import { basename, join } from 'node:path'
 import { syncPath, writeFileDurably } from '../../base/durable-file.ts'
-import { SwarmError } from '../../base/errors.ts'
+import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import { VOLUME_NAME } from '../../base/local-volume.ts'
+import { findInRoot, openDirectory } from '../../base/rooted-files.ts'
 import { runTool } from '../../base/run-command.ts'
 import type { SerialQueues } from '../../base/serial-queue.ts'
 import type { MountSpec } from '../../store/spec.ts'
@@ -56,7 +58,30 @@ export async function volumeDirectory(mount: MountSpec, place: VolumePlace): Pro
   const directory = join(place.volumesDirectory, name)
   await mkdir(directory, { recursive: true, mode: 0o755 })
   await place.queues.run(name, () => begin(directory, source, place))
-  return subdirectory(directory, name, options.Subpath)
+  return directory
+}
+
+/** The directory inside its named volume that a mount asks for; undefined for the whole volume. */
+export function subpathOf({
+  Source: name = '',
+  VolumeOptions: options,
+}: MountSpec): string | undefined {
+  return name === '' || options?.Subpath === '' ? undefined : options?.Subpath
+}
+
+/**
+ * Opens a directory inside the volume at `directory`. Mount the descriptor, never the path: running
+ * containers may share the volume. @throws INVALID_ARGUMENT
+ */
+export async function openSubpath(directory: string, subpath: string): Promise<FileHandle> {
+  try {
+    await using place = await findInRoot(directory, subpath, { followsLast: true })
+    return await openDirectory(place.path)
+  } catch (cause) {
+    if (!isSwarmError(cause) && !hasErrno(cause, 'ENOENT', 'ENOTDIR')) throw cause
+    const message = `volume "${basename(directory)}": has no directory "${subpath}"`
+    throw new SwarmError('INVALID_ARGUMENT', message, { cause })
+  }
 }
 
 /**
@@ -93,13 +118,6 @@ async function copyFiles(source: string, directory: string): Promise<void> {
 
 async function hasFiles(path: string): Promise<boolean> {
   return (await isDirectory(path)) && (await readdir(path)).length > 0
-}
-
-async function subdirectory(directory: string, name: string, path = ''): Promise<string> {
-  if (path === '') return directory
-  const inside = await resolveInRoot(directory, path)
-  if (inside !== undefined && (await isDirectory(inside))) return inside
-  throw new SwarmError('INVALID_ARGUMENT', `volume "${name}": has no directory "${path}"`)
 }
 
 async function isDirectory(path: string): Promise<boolean> {

@@ -7,7 +7,7 @@
  * an image with `/var/run -> /run` must not lead a mount to the host's `/run`.
  */
 import type { DirectoryAttributes } from '../../image/ports.ts'
-import type { OciMount } from '../oci/mounts.ts'
+import type { TaskMount } from '../oci/mounts.ts'
 import { GUEST_INIT } from './guest-init.ts'
 
 /** How a task without a container gets its image's files as root directory. */
@@ -54,7 +54,7 @@ export interface LaunchRequest extends Omit<Entry, 'root'> {
   readonly lower: readonly string[]
   /** Their owner and mode are set in the mounted root. */
   readonly directories: readonly DirectoryAttributes[]
-  readonly mounts: readonly OciMount[]
+  readonly mounts: readonly TaskMount[]
   readonly argv: readonly string[]
   readonly env: readonly string[]
 }
@@ -176,7 +176,7 @@ function attributeLines(
 
 const MOUNT_FLAGS: ReadonlySet<string> = new Set(['ro', 'nosuid', 'nodev', 'noexec'])
 
-function mountLines(mount: OciMount): string[] {
+function mountLines(mount: TaskMount): string[] {
   const source = quote(mount.source)
   if (mount.type === 'tmpfs') {
     const options = quote(mount.options.join(','))
@@ -186,8 +186,23 @@ function mountLines(mount: OciMount): string[] {
   return [
     `inside ${quote(mount.destination)}`,
     `if [ -d ${source} ]; then mkdir -p "$at"; else mkdir -p "\${at%/*}"; : >>"$at"; fi`,
-    `mount --rbind ${source} "$at"`,
+    ...(mount.subpath === undefined
+      ? [`mount --rbind ${source} "$at"`]
+      : subpathLines(mount.source, mount.subpath)),
     ...(flags.includes('ro') ? [`mount -o remount,bind,${flags.join(',')} "$at"`] : []),
+  ]
+}
+
+/** Opens the directory, checks that it lies in the volume, and mounts the descriptor. */
+function subpathLines(volume: string, subpath: string): string[] {
+  return [
+    `volume=$(readlink -f ${quote(volume)})`,
+    `exec 4<"$volume"/${quote(subpath)}/.`,
+    'case $(readlink /proc/self/fd/4)/ in "$volume"/*) ;; *)',
+    `  printf '%s\\n' ${quote(`subpath "${subpath}" leads out of its volume`)} >&2; exit 1`,
+    'esac',
+    'mount --no-canonicalize --rbind /proc/self/fd/4 "$at"',
+    'exec 4<&-',
   ]
 }
 

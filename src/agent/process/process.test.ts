@@ -24,9 +24,10 @@ import {
 } from '../testing/executor-conformance.ts'
 import type { ExecutorPlace } from '../testing/executor-conformance.ts'
 import { makeRootfs } from '../testing/rootfs.ts'
+import { subpathConformance } from '../testing/subpath-conformance.ts'
 import { testPlan } from '../testing/test-plans.ts'
 import { workConformance } from '../testing/work-conformance.ts'
-import { launchScript, quote } from './launch-script.ts'
+import { canMount, launchScript, quote } from './launch-script.ts'
 import type { ProcessMode } from './launch-script.ts'
 import { ProcessExecutor } from './process-executor.ts'
 
@@ -78,6 +79,7 @@ for (const [mode, lack] of lacks) {
   const placeHere = (): ExecutorPlace => places.get(mode) ?? missing()
   executorConformance(modeTest, `process by ${mode}`, placeHere)
   workConformance(modeTest, `process by ${mode}`, placeHere)
+  if (canMount(mode)) subpathConformance(modeTest, `process by ${mode}`, placeHere)
 
   modeTest(`${mode}: a process sees its image’s files and not the host’s`, async (t) => {
     const place = placeHere()

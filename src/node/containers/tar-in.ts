@@ -4,13 +4,13 @@
  */
 import type { Stats } from 'node:fs'
 import { constants } from 'node:fs'
-import { chmod, lchown, link, lutimes, mkdir, open, rm, symlink } from 'node:fs/promises'
+import { lchown, link, lutimes, mkdir, open, symlink } from 'node:fs/promises'
 import type { FileHandle } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { hasErrno } from '../../agent/json-file.ts'
 import { resolveUser } from '../../agent/oci/user.ts'
 import { SwarmError } from '../../base/errors.ts'
-import { findInRoot, readTextInRoot } from '../../base/rooted-files.ts'
+import { changeMode, findInRoot, readTextInRoot, removeTree } from '../../base/rooted-files.ts'
 import type { RootedPlace } from '../../base/rooted-files.ts'
 import type { TarEntry } from '../../image/tar-header.ts'
 import { TarReader } from '../../image/tar-reader.ts'
@@ -202,14 +202,14 @@ class Unpacking {
       const message = `cannot overwrite ${what} "${place.seenAs}" with ${other}`
       throw new SwarmError('INVALID_ARGUMENT', message)
     }
-    await rm(place.path, { recursive: true })
+    await removeTree(place.path)
   }
 
   /** Owner, rights and time of what is no file. */
   async #describe({ path }: RootedPlace, entry: TarEntry): Promise<void> {
     const { uid, gid } = this.#place.ownership ?? entry
     await lchown(path, uid, gid)
-    if (entry.type !== 'symlink') await chmod(path, entry.mode)
+    await changeMode(path, entry.mode)
     await lutimes(path, entry.modifiedSeconds, entry.modifiedSeconds)
   }
 }
