@@ -13,8 +13,8 @@ import type { Secret } from '../store/tables/secrets.ts'
 import type { Task } from '../store/tables/tasks.ts'
 import type { StoreView } from '../store/view.ts'
 import type { GivenFile } from './ports.ts'
-import { expandContent } from './template.ts'
-import type { TemplateValues } from './template.ts'
+import { expandContent } from '../store/task-templates.ts'
+import type { TemplateValues } from '../store/task-templates.ts'
 
 /** Everybody in the container may read, nobody may write. */
 const MODE_DEFAULT = 0o444

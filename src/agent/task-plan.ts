@@ -15,8 +15,7 @@ import { givenFiles } from './given-files.ts'
 import type { ContentSources } from './given-files.ts'
 import { bridgeName } from './bridge-task-networks.ts'
 import type { ExtraInterface, GivenFile, TaskNetworking, TaskPlan } from './ports.ts'
-import { expandMount, expandTemplate } from './template.ts'
-import type { TemplateValues } from './template.ts'
+import { expandMount, expandTemplate, templateValues } from '../store/task-templates.ts'
 
 /** Digits of a task id that make the default host name: Docker shows as many of a container's. */
 const HOSTNAME_DIGITS = 12
@@ -151,24 +150,4 @@ function extraInterface(network: Network, address: string | undefined): ExtraInt
 /** Whether the network is a device of its own, with its own MTU. */
 function isExtra({ spec }: Network): boolean {
   return spec.Driver === 'macvlan' || spec.Driver === 'ipvlan'
-}
-
-function templateValues(inputs: TaskSurroundings): TemplateValues {
-  const { task, node, service } = inputs
-  // As in Docker a task of a global service is known by its node.
-  const slot = task.slot === 0 ? task.nodeId : String(task.slot)
-  return {
-    service: {
-      id: task.serviceId,
-      name: task.serviceName,
-      labels: service?.spec.Labels ?? {},
-    },
-    node: {
-      id: task.nodeId,
-      hostname: node?.description.hostname ?? '',
-      os: node?.description.platform.os ?? '',
-      architecture: node?.description.platform.architecture ?? '',
-    },
-    task: { id: task.id, name: `${task.serviceName}.${slot}.${task.id}`, slot },
-  }
 }

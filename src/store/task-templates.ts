@@ -7,7 +7,10 @@ import type { TemplateFunction } from '../base/go-template/evaluator.ts'
 import { expandGoTemplate } from '../base/go-template/template.ts'
 import { TemplateFault, bytesOf, textOf } from '../base/go-template/value.ts'
 import type { Value } from '../base/go-template/value.ts'
-import type { Labels, MountSpec } from '../store/spec.ts'
+import type { Labels, MountSpec } from './spec.ts'
+import type { Node } from './tables/nodes.ts'
+import type { Service } from './tables/services.ts'
+import type { Task } from './tables/tasks.ts'
 
 /** What a template can name. */
 export interface TemplateValues {
@@ -19,6 +22,31 @@ export interface TemplateValues {
     readonly architecture: string
   }
   readonly task: { readonly id: string; readonly name: string; readonly slot: string }
+}
+
+/** The values of a task's templates. */
+export function templateValues(inputs: {
+  readonly task: Pick<Task, 'id' | 'serviceId' | 'serviceName' | 'slot' | 'nodeId'>
+  readonly node: Node | undefined
+  readonly service: Service | undefined
+}): TemplateValues {
+  const { task, node, service } = inputs
+  // As in Docker a task of a global service is known by its node.
+  const slot = task.slot === 0 ? task.nodeId : String(task.slot)
+  return {
+    service: {
+      id: task.serviceId,
+      name: task.serviceName,
+      labels: service?.spec.Labels ?? {},
+    },
+    node: {
+      id: task.nodeId,
+      hostname: node?.description.hostname ?? '',
+      os: node?.description.platform.os ?? '',
+      architecture: node?.description.platform.architecture ?? '',
+    },
+    task: { id: task.id, name: `${task.serviceName}.${slot}.${task.id}`, slot },
+  }
 }
 
 /** What swarmkit adds to Go's functions: `join SEPARATOR TEXT…`. */
