@@ -1,4 +1,5 @@
 /** The endpoint table, in the order in which routes are tried. */
+import { needingDataKey } from './data-key.ts'
 import { attachRoutes } from './handlers/attach.ts'
 import { auditRoutes } from './handlers/audit.ts'
 import { backupRoutes } from './handlers/backup.ts'
@@ -37,8 +38,8 @@ export function allRoutes(components: ApiComponents): readonly Route[] {
     ...swarmRoutes(components),
     ...nodeRoutes(components),
     ...linkRoutes(components),
-    ...serviceRoutes(components),
-    ...taskRoutes(components),
+    ...needingDataKey(components, serviceRoutes(components)),
+    ...needingDataKey(components, taskRoutes(components)),
     ...logRoutes(components),
     ...imageRoutes(components),
     ...imagePlanRoutes(components),
@@ -46,7 +47,7 @@ export function allRoutes(components: ApiComponents): readonly Route[] {
     ...registryRoutes(components),
     ...registryPasswordRoutes(components),
     ...networkRoutes(components),
-    ...fileRoutes(components),
+    ...needingDataKey(components, fileRoutes(components)),
     ...volumeRoutes(components),
     ...volumeFileRoutes(components),
     ...containerRoutes(components),
@@ -54,7 +55,7 @@ export function allRoutes(components: ApiComponents): readonly Route[] {
     ...containerLifeRoutes(components),
     ...eventRoutes(components),
     ...auditRoutes(components),
-    ...backupRoutes(components),
+    ...needingDataKey(components, backupRoutes(components)),
     ...unsupportedRoutes(),
   ]
 }

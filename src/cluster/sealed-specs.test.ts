@@ -6,6 +6,7 @@ import test from 'ava'
 import type { ExecutionContext } from 'ava'
 import { SwarmError } from '../base/errors.ts'
 import { systemRandom } from '../base/random.ts'
+import { scaleService } from '../control/commands.ts'
 import { nodeKey } from '../identity/node-key.ts'
 import type { NodeKey } from '../identity/node-key.ts'
 import { dataKeyMark, openClusterSecrets } from '../identity/sealing.ts'
@@ -188,9 +189,9 @@ function createTask(fleet: Fleet, id: string, nodeId: string): Action {
   return { type: 'create', table: 'tasks', object }
 }
 
-function demote(fleet: Fleet, id: string): void {
+function setRole(fleet: Fleet, id: string, Role: 'manager' | 'worker'): void {
   const { meta, spec, ...node } = fleet.store.get('nodes', id) ?? fail()
-  const object = { ...node, spec: { ...spec, Role: 'worker' } } as const
+  const object = { ...node, spec: { ...spec, Role } }
   fleet.apply([{ type: 'update', table: 'nodes', object, version: meta.version }])
 }
 
@@ -280,7 +281,7 @@ test('who ceases to be a manager cannot read what comes later, and the others re
   const fleet = await Fleet.make(t, 2)
   fleet.write({ type: 'create', table: 'services', object: serviceDraft('web', webWith(ANN)) })
   const former = fleet.keysOf('b').dataKey(fleet.store) ?? fail()
-  demote(fleet, 'b')
+  setRole(fleet, 'b', 'worker')
   const version = (): number => versionOfSpec(fleet.store.cluster() ?? fail())
   const before = version()
   t.deepEqual(fleet.reseal(), ['data key', 'keys', 'former data keys'])
@@ -425,7 +426,7 @@ test('a secret is sealed, and its key goes to the nodes of tasks that name it', 
   t.throws(() => secretOf(waiting, secret(), fleet.keysOf('c')), { code: 'UNAVAILABLE' })
   t.false(await fleet.isInSnapshot(MARK))
   t.false(fleet.log.some((entry) => Buffer.from(entry).includes(MARK)))
-  demote(fleet, 'b')
+  setRole(fleet, 'b', 'worker')
   t.deepEqual(fleet.reseal(), ['data key', 'keys', 'former data keys'])
   fleet.write(createTask(fleet, 'two', 'd'))
   const later = fleet.store.get('tasks', 'two') ?? fail()
@@ -439,4 +440,18 @@ test('format 1 has no place for an account', async (t) => {
   fleet.write({ type: 'create', table: 'services', object: serviceDraft('web', webWith(ANN)) })
   t.false(fleet.log.some((entry) => Buffer.from(entry).includes(ANN)))
   t.deepEqual(fleet.store.get('services', 'web')?.spec, withEnv(ENV))
+})
+
+test('a promoted manager cannot erase an environment that it cannot read yet', async (t) => {
+  const fleet = await Fleet.make(t, 2)
+  fleet.write(createWeb(ENV))
+  setRole(fleet, 'c', 'manager')
+  const scale = (): readonly Action[] => {
+    const actions = scaleService(fleet.seen('c'), { id: 'web', replicas: 2, at: '' })
+    return fleet.sealedSpecs('c').sealed(actions)
+  }
+  t.throws(scale, { code: 'UNAVAILABLE', message: /has not received the swarm's data key/ })
+  fleet.reseal()
+  fleet.apply(scale())
+  t.deepEqual(envOf(fleet), ENV)
 })

@@ -24,6 +24,7 @@ import { ONCE_CLEAR, PARTS, isClear } from '../store/sealed-parts.ts'
 import type { Part, Plain } from '../store/sealed-parts.ts'
 import type { ContainerSpec, ServiceSpec, TaskSpec } from '../store/spec.ts'
 import type { SealedKey } from '../store/tables/keys.ts'
+import { noDataKey } from '../store/tables/manager-keys.ts'
 import { CONTENT } from '../store/tables/secrets.ts'
 import type { Secret } from '../store/tables/secrets.ts'
 import type { Service } from '../store/tables/services.ts'
@@ -41,7 +42,7 @@ const KEY_PURPOSE = 'skein key'
 
 interface Components {
   readonly store: StoreView
-  readonly keys: Pick<ClusterKeys, 'sealKey' | 'openKey'>
+  readonly keys: Pick<ClusterKeys, 'dataKey' | 'sealKey' | 'openKey'>
   readonly random: Random
 }
 
@@ -65,7 +66,7 @@ export class SealedSpecs {
 
   /**
    * `actions` as they may stand in the log, with what they need besides.
-   * @throws NOT_MANAGER this node does not hold the data key
+   * @throws NOT_MANAGER or UNAVAILABLE when this node does not hold the data key
    */
   sealed(actions: readonly Action[]): readonly Action[] {
     if (formatOf(this.#components.store) < SEALED_SINCE) return actions
@@ -192,6 +193,10 @@ export class SealedSpecs {
     const { [part.sealed]: given } = container
     const secret = part.read(container) ?? ''
     if (isNothing(secret)) {
+      const { store, keys } = this.#components
+      // Without the key, this node read the spec without that part and would now erase it.
+      const mayErase = given === undefined && known.length > 0
+      if (mayErase && keys.dataKey(store) === undefined) throw noDataKey()
       // Only the control plane writes a service with what the store has of it.
       return { box: known.find((box) => box === given) }
     }

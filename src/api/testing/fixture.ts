@@ -17,7 +17,6 @@ import { AllContainers, taskContainers } from '../../node/containers/all-contain
 import { volumeSeal } from '../../node/volume-seal.ts'
 import { VolumeStore } from '../../agent/volumes/volume-store.ts'
 import { updateCluster } from '../../control/commands.ts'
-import type { ImageSummary, Images } from '../../image/ports.ts'
 import type { NodeDescription } from '../../store/tables/nodes.ts'
 import { FORMAT_NEWEST } from '../../store/format.ts'
 import { Store } from '../../store/store.ts'
@@ -32,6 +31,7 @@ import type {
   SwarmUpgrade,
 } from '../ports.ts'
 import { createApiServer } from '../server.ts'
+import { MemoryImages } from './memory-images.ts'
 import { runEverything } from './simple-orchestrator.ts'
 
 /** What the fixture's only node says of itself. */
@@ -151,6 +151,8 @@ export class LocalSwarm implements SwarmControl, SwarmManagement {
     readonly hostname?: string
   }): Promise<string> {
     const id = node.id ?? newIdentifier(this.random)
+    const object = { id, box: new Uint8Array() }
+    const dataKey: Action = { type: 'create', table: 'managerKeys', object }
     await this.proposer.propose([
       {
         type: 'create',
@@ -165,6 +167,7 @@ export class LocalSwarm implements SwarmControl, SwarmManagement {
           status: { state: node.state ?? 'ready', message: '' },
         },
       },
+      ...(node.role === 'manager' ? [dataKey] : []),
     ])
     return id
   }
@@ -282,63 +285,6 @@ export class LocalSwarm implements SwarmControl, SwarmManagement {
 
   reachability(): 'reachable' {
     return 'reachable'
-  }
-}
-
-/** Images as `load` names them: the tar's text is the tag. */
-export class MemoryImages implements Images {
-  readonly #images = new Map<string, ImageSummary>()
-
-  add(tag: string, digest = `sha256:${'a'.repeat(64)}`): void {
-    this.#images.set(tag, {
-      id: `sha256:${'b'.repeat(64)}`,
-      digest,
-      tags: [tag],
-      sizeBytes: 1_984_132,
-      createdAt: wallTimeText(systemClock.wallMs()),
-      labels: {},
-      platform: { os: 'linux', architecture: 'amd64' },
-    })
-  }
-
-  ensure(): Promise<never> {
-    return Promise.reject(new SwarmError('UNIMPLEMENTED', 'images: fixture'))
-  }
-
-  find(reference: string): Promise<ImageSummary | undefined> {
-    const found = [...this.#images.values()].find(
-      (image) => image.tags.includes(reference) || image.id.startsWith(`sha256:${reference}`),
-    )
-    return Promise.resolve(found)
-  }
-
-  async resolve(reference: string): ReturnType<Images['resolve']> {
-    const image = await this.find(reference)
-    if (image === undefined) return undefined
-    return { digest: image.digest, platforms: [image.platform] }
-  }
-
-  list(): Promise<ImageSummary[]> {
-    return Promise.resolve([...this.#images.values()])
-  }
-
-  async *load(tar: AsyncIterable<Uint8Array>): AsyncGenerator<string> {
-    const chunks: Uint8Array[] = []
-    for await (const chunk of tar) chunks.push(chunk)
-    const tag = Buffer.concat(chunks).toString('utf8').trim()
-    if (!/^[a-z0-9./:-]+$/.test(tag)) {
-      throw new SwarmError('INVALID_ARGUMENT', 'image archive: not a tar')
-    }
-    this.add(tag)
-    yield `Loaded image: ${tag}`
-  }
-
-  async remove(reference: string): Promise<{ untagged: string[]; deleted: string[] }> {
-    if ((await this.find(reference)) === undefined) {
-      throw new SwarmError('NOT_FOUND', `No such image: ${reference}`)
-    }
-    this.#images.delete(reference)
-    return { untagged: [reference], deleted: [] }
   }
 }
 

@@ -3,6 +3,7 @@
  * for each of them. A row's id is that of its node. Apart from the nodes' records, since a new data
  * key changes all rows, and nobody's record.
  */
+import { SwarmError } from '../../base/errors.ts'
 import { byteArray, fields, identifier } from '../shape.ts'
 import type { StoredObject, TableDefinition } from '../table-definition.ts'
 
@@ -15,4 +16,13 @@ export const managerKeys: TableDefinition<ManagerKey, never> = {
   since: 2,
   indexes: {},
   shape: fields({ id: identifier, box: byteArray }),
+}
+
+/** The refusal of a manager whose key has not arrived. */
+export function noDataKey(): SwarmError {
+  return new SwarmError(
+    'UNAVAILABLE',
+    "this node was promoted but has not received the swarm's data key from the leader yet, so it " +
+      'cannot read service environments or secrets; try again, or use another manager',
+  )
 }
