@@ -1,8 +1,16 @@
 #!/bin/sh
-# What is to do after `npm ci`, which runs no install scripts: a link to the Node that it installed, where it has
-# none (npm 10 removes the link when it leaves out the package for the other processor), and the netlink addon.
+# Makes a checkout ready to run. On a fresh clone it first runs `npm ci`. That runs no install scripts, so this script
+# links the Node that npm installed (npm 10 removes the link when it leaves out the package for the other processor)
+# and builds the netlink addon.
 set -eu
 cd "$(dirname "$0")/.."
+
+if [ ! -d node_modules ]; then
+  echo 'skein: installing npm dependencies (Node 26 among them)' >&2
+  # The npm command that started this script exports its own options, which must not apply here.
+  env -u npm_config_global -u npm_config_location -u npm_config_allow_scripts -u npm_config_dry_run \
+    npm ci --ignore-scripts --include=dev --include=optional >&2
+fi
 
 link=node_modules/.bin/node
 if [ ! -x "$link" ]; then
@@ -13,5 +21,9 @@ if [ ! -x "$link" ]; then
     fi
     ln -sf "../${node#node_modules/}" "$link"
   done
+fi
+if ! "$link" --version >/dev/null; then
+  echo "skein: the Node that npm installed does not start. On Debian or Ubuntu it needs: apt install libatomic1" >&2
+  exit 1
 fi
 sh scripts/build-native.sh
