@@ -1,4 +1,5 @@
 /** Lines on a terminal that are drawn again in place, and bars in them. */
+import { printableLine } from '../base/printable.ts'
 import type { Console } from './command.ts'
 import { shortened } from './human.ts'
 
@@ -18,9 +19,12 @@ export class Canvas {
   /** Replaces the picture before. */
   draw(lines: readonly string[]): void {
     // A line that wraps would be two, and the next picture would be drawn over the wrong ones.
-    const all = lines.map((line) => shortened(line, this.#console.columns - 1))
+    const all = lines.map((line) => shortened(printableLine(line), this.#console.columns - 1))
     const up = this.#height === 0 ? '' : `\u001B[${this.#height}A`
-    this.#console.write(up + all.map((line) => `\u001B[2K\r${line}\n`).join('') + '\u001B[0J')
+    this.#console.write(
+      up + all.map((line) => `\u001B[2K\r${line}\n`).join('') + '\u001B[0J',
+      'verbatim',
+    )
     this.#height = all.length
   }
 

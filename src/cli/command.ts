@@ -18,7 +18,11 @@ export interface Flag {
   readonly help: string
 }
 
-/** Where text goes. Lines are written whole; `isTerminal` says whether they may be redrawn. */
+/**
+ * Where text goes. Lines are written whole; `isTerminal` says whether they may be redrawn. Control
+ * characters are escaped (`safe-console.ts`) unless the mode is `verbatim`, which is for logs,
+ * script output, and text with colours or cursor movements whose other parts are already escaped.
+ */
 export interface Console {
   readonly isTerminal: boolean
   /** Width of the terminal in characters. */
@@ -26,9 +30,9 @@ export interface Console {
   /** Whether states may have colours; absent: not. */
   readonly hasColours?: boolean
   /** Standard output. */
-  write(text: string): void
+  write(text: string, mode?: 'verbatim'): void
   /** Standard error. */
-  writeError(text: string): void
+  writeError(text: string, mode?: 'verbatim'): void
 }
 
 /** What a command works with. */

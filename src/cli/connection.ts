@@ -4,6 +4,7 @@
  */
 import type { IncomingMessage, RequestOptions } from 'node:http'
 import type { Duplex, Readable } from 'node:stream'
+import { indentedMessage } from '../base/printable.ts'
 import { IDENTIFIER_BYTES, IDENTIFIER_DIGITS, base36 } from '../base/identifiers.ts'
 import { parseJson } from '../api/schemas/go-json.ts'
 
@@ -118,10 +119,7 @@ export class ApiClient {
     })
     request.once('response', (answer) => {
       const status = answer.statusCode ?? 0
-      readAll(answer).then(
-        (text) => reject(new ApiError(status, errorMessage(text, status))),
-        reject,
-      )
+      readAll(answer).then((text) => reject(apiError(status, text)), reject)
     })
     request.once('error', (error) => reject(this.unreachable(error)))
     request.end(body)
@@ -156,7 +154,7 @@ export class ApiClient {
     })
     if (!isRefusal(message)) return message
     const status = message.statusCode ?? 0
-    throw new ApiError(status, errorMessage(await readAll(message), status))
+    throw apiError(status, await readAll(message))
   }
 
   #requestOptions(
@@ -245,6 +243,10 @@ async function readAll(message: IncomingMessage): Promise<string> {
   let text = ''
   for await (const chunk of message.setEncoding('utf8') as AsyncIterable<string>) text += chunk
   return text
+}
+
+function apiError(status: number, body: string): ApiError {
+  return new ApiError(status, indentedMessage(errorMessage(body, status)))
 }
 
 function errorMessage(text: string, status: number): string {

@@ -1,4 +1,5 @@
 /** How long a client waits for services when nothing gets further, and what it says then. */
+import { printableLine } from '../base/printable.ts'
 import type { Arguments } from './arguments.ts'
 import type { Flag } from './command.ts'
 import type { ServiceJson, TaskJson } from './swarm-api.ts'
@@ -58,7 +59,7 @@ export class Patience {
   text(missing: readonly string[], command: string): string {
     return [
       `Not waiting any longer: no task has come to run for ${this.limitMs / 1000} s.`,
-      ...missing,
+      ...missing.map(printableLine),
       `Skein goes on trying. Use \`${command}\` to check progress.\n`,
     ].join('\n')
   }

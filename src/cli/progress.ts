@@ -4,6 +4,7 @@
  * s) that the tasks stay up. Ctrl-C ends the watching, not the service.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
+import { printableLine } from '../base/printable.ts'
 import type { Arguments } from './arguments.ts'
 import { Canvas, barText } from './canvas.ts'
 import type { CommandContext, Console } from './command.ts'
@@ -120,8 +121,9 @@ export function isUpdating(service: ServiceJson): boolean {
 /** Why an update has stopped half-way, if it has. */
 export function updateFailure(service: ServiceJson): string | undefined {
   const status = service.UpdateStatus
-  if (status?.State === 'paused') return `service update paused: ${status.Message}`
-  if (status?.State === 'rollback_paused') return `service rollback paused: ${status.Message}`
+  const reason = printableLine(status?.Message ?? '')
+  if (status?.State === 'paused') return `service update paused: ${reason}`
+  if (status?.State === 'rollback_paused') return `service rollback paused: ${reason}`
   return undefined
 }
 
@@ -247,7 +249,7 @@ export class Screen {
     this.#said.set(line, count)
     const isNews = line !== this.#lastSaid && count <= LINE_REPETITIONS_MAX
     this.#lastSaid = line
-    if (isNews) this.#console.write(`${line}\n`)
+    if (isNews) this.#console.write(`${printableLine(line)}\n`)
   }
 
   #redraw(lines: readonly string[]): void {

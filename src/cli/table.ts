@@ -2,10 +2,12 @@
  * Listings: a table with docker's columns, one JSON object a line with docker's member names, or
  * Go's templates over these. Columns are at least 10 wide and 3 apart; the last one is not padded.
  */
+import { printableData, printableLine } from '../base/printable.ts'
 import { CommandError } from './command.ts'
 import type { CommandContext, Console } from './command.ts'
 import type { Arguments } from './arguments.ts'
 import { coloured } from './colours.ts'
+import { writeTemplateResult } from './safe-console.ts'
 
 /** Narrowest column with its gap, and the gap. */
 const COLUMN_WIDTH_MIN = 10
@@ -49,17 +51,17 @@ export async function printRows(
   const format = given.text('format')?.trim() ?? ''
   if (format.includes('{{')) {
     const full = rows.map((row, index) => ({ ...row, ...more[index] }))
-    console.write(await templateText(format, full, columns))
+    writeTemplateResult(console, format, await templateText(format, full, columns))
   } else if (!['', 'table', 'json'].includes(format)) {
     throw new CommandError(
       `unknown format "${format}": use json, table, or a template such as '{{.${identifier}}}'`,
     )
   } else if (given.flag('quiet')) {
-    for (const row of rows) console.write(`${String(row[identifier] ?? '')}\n`)
+    for (const row of rows) console.write(`${cellText(row, identifier)}\n`)
   } else if (format === 'json') {
     for (const row of rows) console.write(`${JSON.stringify(row)}\n`)
   } else {
-    console.write(tableText(rows, columns, console))
+    console.write(tableText(rows, columns, console), 'verbatim')
   }
 }
 
@@ -79,7 +81,7 @@ async function templateText(
     ...names.map((name) => [name, headingOf(name)] as const),
     ...columns.flatMap(([head, member]) => (typeof member === 'string' ? [[member, head]] : [])),
   ]) as Record<string, string>
-  const lines = [headingText(source, headings), ...rowTexts(source, rows)]
+  const lines = [headingText(source, headings), ...rowTexts(source, printableData(rows))]
   return linesText(lines.map((line) => line.split('\t')))
 }
 
@@ -104,7 +106,7 @@ export function tableText(
 }
 
 function cellText(row: Row, member: Column[1]): string {
-  return typeof member === 'string' ? String(row[member] ?? '') : member(row)
+  return printableLine(typeof member === 'string' ? String(row[member] ?? '') : member(row))
 }
 
 /** Cells in columns; `paint` adds what has no width. */

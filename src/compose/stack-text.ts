@@ -20,7 +20,7 @@ const OLD_TYPES = [
 ]
 
 /** Characters that only a text in double quotes can show. */
-const UNSEEN = /(?!\n)\p{Cc}/u
+const UNSEEN = /(?!\n)[\p{Cc}\p{Bidi_Control}\u2028\u2029]/u
 
 /** Members that hold nanoseconds. */
 const DURATIONS: ReadonlySet<string> = new Set([

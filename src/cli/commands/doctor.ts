@@ -1,4 +1,5 @@
 /** `skein doctor` */
+import { printableData } from '../../base/printable.ts'
 import { daemonOptions } from '../daemon.ts'
 import type { Arguments } from '../arguments.ts'
 import { OBJECT_FORMAT_FLAG } from '../command.ts'
@@ -50,7 +51,7 @@ async function print(
   const level = worstLevel(findings)
   const exitCode = level === 'fail' ? 1 : 0
   if (await printObject(context, given, { level, findings })) return exitCode
-  for (const { check, level: found, message, advice } of findings) {
+  for (const { check, level: found, message, advice } of printableData(findings)) {
     context.console.write(`${MARKS[found]}  ${check}: ${message}\n`)
     if (advice !== undefined) context.console.write(`      ${advice}\n`)
   }

@@ -1,4 +1,5 @@
 /** `skein image tag | inspect | history` */
+import { indentedMessage } from '../../base/printable.ts'
 import { NO_TRUNC_FLAG, FORMAT_FLAG, QUIET_FLAG } from '../command.ts'
 import type { Command } from '../command.ts'
 import { agoText, shortId, shortened, sizeText } from '../human.ts'
@@ -19,7 +20,7 @@ export const tag: Command = {
   async run({ client, console }, given) {
     const [source = '', target = ''] = given.positionals
     const warnings = await new SwarmApi(client).tagImage(source, target)
-    for (const warning of warnings) console.writeError(`WARNING: ${warning}\n`)
+    for (const warning of warnings) console.writeError(`WARNING: ${indentedMessage(warning)}\n`)
     return 0
   },
 }

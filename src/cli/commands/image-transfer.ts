@@ -1,4 +1,5 @@
 /** `skein image pull | push` */
+import { printableData } from '../../base/printable.ts'
 import type { Arguments } from '../arguments.ts'
 import { accountHeader } from '../docker-account.ts'
 import { Canvas, barText } from '../canvas.ts'
@@ -78,7 +79,7 @@ async function transfer(
   const headers = accountHeader(reference, environment)
   const screen = new TransferScreen(console)
   for await (const line of client.follow(path, { query, headers })) {
-    const step = line as StepJson
+    const step = printableData(line as StepJson)
     if (step.error !== undefined) throw new CommandError(step.error)
     if (!quiet && step.status !== undefined) screen.show(step)
   }

@@ -1,4 +1,5 @@
 /** `skein info` */
+import { indentedMessage, printableData } from '../../base/printable.ts'
 import { OBJECT_FORMAT_FLAG } from '../command.ts'
 import type { Command } from '../command.ts'
 import { memoryText } from '../human.ts'
@@ -18,8 +19,8 @@ export const info: Command = {
     const { client, console } = context
     const answer = await new SwarmApi(client).info()
     if (await printObject(context, given, answer)) return 0
-    console.write(`${infoLines(answer).join('\n')}\n`)
-    for (const warning of answer.Warnings ?? []) console.writeError(`${warning}\n`)
+    console.write(`${infoLines(printableData(answer)).join('\n')}\n`)
+    for (const warning of answer.Warnings ?? []) console.writeError(`${indentedMessage(warning)}\n`)
     return 0
   },
 }

@@ -1,9 +1,11 @@
 /** `inspect` of several objects: a JSON array; what is missing is said last. */
+import { printableData } from '../../base/printable.ts'
 import type { Arguments } from '../arguments.ts'
 import { CommandError, OBJECT_FORMAT_FLAG } from '../command.ts'
-import type { CommandContext, Flag } from '../command.ts'
+import type { CommandContext, Console, Flag } from '../command.ts'
 import { ApiError } from '../connection.ts'
 import { meantObject } from '../object-names.ts'
+import { writeTemplateResult } from '../safe-console.ts'
 
 /** Flags of all inspect commands. */
 export const INSPECT_FLAGS: readonly Flag[] = [
@@ -40,7 +42,7 @@ export async function printObject(
     return true
   }
   const { objectText } = await import('../template.ts')
-  console.write(`${objectText(format, object)}\n`)
+  writeTemplateResult(console, format, `${objectText(format, object)}\n`)
   return true
 }
 
@@ -50,7 +52,7 @@ export async function inspectAll<T>(
   given: Arguments,
   inspection: Inspection<T>,
 ): Promise<number> {
-  const print = await printer(given, inspection)
+  const print = await printer(console, given, inspection)
   const found: T[] = []
   const problems: string[] = []
   for (const reference of inspection.names ?? given.positionals) {
@@ -63,27 +65,31 @@ export async function inspectAll<T>(
       problems.push(problem + (error.status === 404 ? await meantObject(client, problem) : ''))
     }
   }
-  console.write(print(found))
+  print(found)
   for (const problem of problems) console.writeError(`${problem}\n`)
   return problems.length === 0 ? 0 : 1
 }
 
 /** @throws CommandError for two forms at once */
 async function printer<T>(
+  console: Console,
   given: Arguments,
   { text }: Inspection<T>,
-): Promise<(found: readonly T[]) => string> {
+): Promise<(found: readonly T[]) => void> {
   const format = given.text('format')
   if (format !== undefined && format !== 'json' && !given.flag('pretty')) {
     const { objectText } = await import('../template.ts')
-    return (found) => found.map((one) => `${objectText(format, one)}\n`).join('')
+    return (found) => {
+      const results = found.map((one) => `${objectText(format, one)}\n`)
+      writeTemplateResult(console, format, results.join(''))
+    }
   }
   if (text === undefined || !given.flag('pretty')) {
     const indentation = format === 'json' ? 0 : 4
-    return (found) => `${JSON.stringify(found, null, indentation)}\n`
+    return (found) => console.write(`${JSON.stringify(found, null, indentation)}\n`)
   }
   if (format !== undefined) {
     throw new CommandError('--format is incompatible with human friendly format')
   }
-  return (found) => found.map((one) => text(one)).join('\n')
+  return (found) => console.write(found.map((one) => text(printableData(one))).join('\n'))
 }

@@ -1,4 +1,5 @@
 /** `skein node ls` and `skein node inspect` */
+import { printableLine } from '../../base/printable.ts'
 import { CommandError, FILTER_FLAG, FORMAT_FLAG, QUIET_FLAG } from '../command.ts'
 import type { Command } from '../command.ts'
 import { filtersOf } from '../filters.ts'
@@ -58,7 +59,8 @@ export const list: Command = {
     if (!given.flag('quiet') && given.text('format') === undefined) {
       for (const { Description, Status } of sorted) {
         if (Status.Refuses === undefined) continue
-        context.console.writeError(`WARNING: ${Description.Hostname} ${Status.Refuses}\n`)
+        const warning = printableLine(`${Description.Hostname} ${Status.Refuses}`)
+        context.console.writeError(`WARNING: ${warning}\n`)
       }
     }
     return 0

@@ -1,4 +1,5 @@
 /** `skein service create` */
+import { indentedMessage } from '../../base/printable.ts'
 import type { Command } from '../command.ts'
 import { serviceAccountHeader } from '../docker-account.ts'
 import { findFiles } from '../file-flags.ts'
@@ -21,7 +22,8 @@ export const create: Command = {
     const { ContainerSpec: container } = spec.TaskTemplate
     const headers = serviceAccountHeader(given, container, context.environment)
     const created = await api.createService(spec, headers)
-    for (const warning of created.Warnings ?? []) context.console.writeError(`${warning}\n`)
+    for (const warning of created.Warnings ?? [])
+      context.console.writeError(`${indentedMessage(warning)}\n`)
     context.console.write(`${created.ID}\n`)
     if (given.flag('detach')) return 0
     return waitForService(context, created.ID, given)

@@ -3,6 +3,7 @@
  * task and node. Of a line the daemon says its origin (`details`); names are asked for when an id
  * is met first.
  */
+import { printableLine } from '../../base/printable.ts'
 import type { Arguments } from '../arguments.ts'
 import { CommandError } from '../command.ts'
 import type { Command, CommandContext } from '../command.ts'
@@ -68,8 +69,8 @@ async function printLogs(
   const names = new TaskNames(api, given, target.slotWidth)
   for await (const { stream, text } of readRecords(chunks)) {
     const line = details === undefined ? text : await named(text, names, given.flag('timestamps'))
-    if (stream === 'stderr') context.console.writeError(line)
-    else context.console.write(line)
+    if (stream === 'stderr') context.console.writeError(line, 'verbatim')
+    else context.console.write(line, 'verbatim')
   }
   return 0
 }
@@ -154,7 +155,8 @@ function logQuery(given: Arguments, nowMs: number): Record<string, string | unde
 
 async function copy(context: CommandContext, chunks: AsyncIterable<Uint8Array>): Promise<number> {
   const decoder = new TextDecoder()
-  for await (const chunk of chunks) context.console.write(decoder.decode(chunk, { stream: true }))
+  for await (const chunk of chunks)
+    context.console.write(decoder.decode(chunk, { stream: true }), 'verbatim')
   return 0
 }
 
@@ -181,7 +183,7 @@ class TaskNames {
   async of(details: string): Promise<string> {
     const known = this.#byDetails.get(details)
     if (known !== undefined) return known
-    const name = await this.#make(new Map(details.split(',').map(nameAndValue)))
+    const name = printableLine(await this.#make(new Map(details.split(',').map(nameAndValue))))
     this.#byDetails.set(details, name)
     return name
   }

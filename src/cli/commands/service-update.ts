@@ -2,6 +2,7 @@
  * `skein service update` and `service rollback`: read the spec, change what the flags name, write
  * it back under the version that was read. Source: docker `service update`, in its behaviour.
  */
+import { indentedMessage } from '../../base/printable.ts'
 import type { Arguments } from '../arguments.ts'
 import { changedSpec } from '../changed-spec.ts'
 import { CommandError } from '../command.ts'
@@ -70,7 +71,7 @@ async function change(
   const spec = changedSpec(given, service.Spec, { environment, networkNames, files })
   const headers = serviceAccountHeader(given, spec.TaskTemplate.ContainerSpec, environment)
   const { Warnings } = await api.updateService(service, spec, headers)
-  for (const warning of Warnings ?? []) console.writeError(`${warning}\n`)
+  for (const warning of Warnings ?? []) console.writeError(`${indentedMessage(warning)}\n`)
 }
 
 /** Name and id of each network that the flags name. @throws ApiError: there is none */

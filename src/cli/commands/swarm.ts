@@ -1,5 +1,6 @@
 /** `skein swarm …` */
 import { setInterval as every } from 'node:timers/promises'
+import { printableLine } from '../../base/printable.ts'
 import type { Arguments } from '../arguments.ts'
 import { CommandError } from '../command.ts'
 import type { Command, CommandContext, Flag } from '../command.ts'
@@ -138,7 +139,8 @@ async function sayingProgress(
   const say = async (): Promise<void> => {
     for await (const _ of every(PROGRESS_MS, undefined, { signal: over.signal })) {
       const { Swarm: swarm } = await new SwarmApi(client).info()
-      if (!over.signal.aborted && swarm.Error !== '') console.writeError(`${swarm.Error}\n`)
+      if (!over.signal.aborted && swarm.Error !== '')
+        console.writeError(`${printableLine(swarm.Error)}\n`)
     }
   }
   // What goes wrong with the progress shows in the join itself.
@@ -228,7 +230,9 @@ export const upgrade: Command = {
     }
     console.write(`The swarm uses what Skein ${release} can do.\n`)
     if (without.length > 0) {
-      console.write(`These nodes take no part until they are upgraded: ${without.join(', ')}\n`)
+      console.write(
+        `These nodes take no part until they are upgraded: ${printableLine(without.join(', '))}\n`,
+      )
     }
     return 0
   },

@@ -1,5 +1,6 @@
 /** `skein version` */
 import { arch, platform } from 'node:os'
+import { printableData } from '../../base/printable.ts'
 import { OBJECT_FORMAT_FLAG } from '../command.ts'
 import type { Command } from '../command.ts'
 import { API_VERSION } from '../connection.ts'
@@ -20,7 +21,8 @@ export const version: Command = {
     if (!given.has('format')) console.write(`Client:\n${lines(clientFacts(own), 1)}`)
     const server = ownNames((await client.get('/version')) as VersionJson)
     if (await printObject(context, given, { Client: own, Server: server })) return 0
-    console.write(`\nServer: ${server.Platform.Name}\n${server.Components.map(section).join('')}`)
+    const { Platform, Components } = printableData(server)
+    console.write(`\nServer: ${Platform.Name}\n${Components.map(section).join('')}`)
     return 0
   },
 }

@@ -3,6 +3,7 @@
  * user presses Ctrl-C, the deployment goes on.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
+import { printableLine } from '../../base/printable.ts'
 import type { Dependency } from '../../compose/start-order.ts'
 import type { CommandContext } from '../command.ts'
 import { filterQuery } from '../swarm-api.ts'
@@ -55,7 +56,7 @@ export class DependencyWait {
     const reason = tasks.map((task) => task.Status.Err ?? '').find((text) => text !== '')
     this.#context.console.writeError(
       `Service ${Spec.Name} is not ready after ${WAIT_MS_MAX / 1000} s` +
-        `${reason === undefined ? '' : ` (${reason})`}; going on with ${dependent}. ` +
+        `${reason === undefined ? '' : ` (${printableLine(reason)})`}; going on with ${dependent}. ` +
         `\`skein service ps ${Spec.Name}\` shows its tasks.\n`,
     )
   }

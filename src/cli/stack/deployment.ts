@@ -3,6 +3,7 @@
  * that it depends on. Nothing is sent before the whole stack could be made into requests, so a
  * mistake in a file leaves the swarm as it was.
  */
+import { indentedMessage } from '../../base/printable.ts'
 import type { StackContext } from '../../compose/file-references.ts'
 import type { LoadedStack } from '../../compose/load.ts'
 import { fileObjectBodies, networkSpecs } from '../../compose/object-specs.ts'
@@ -157,7 +158,8 @@ export class Deployment {
     try {
       const { id, warnings } =
         before === undefined ? await this.#create(spec) : await this.#update(spec, before)
-      for (const warning of warnings) this.#context.console.writeError(`${warning}\n`)
+      for (const warning of warnings)
+        this.#context.console.writeError(`${indentedMessage(warning)}\n`)
       return id
     } catch (error) {
       if (!(error instanceof ApiError)) throw error
