@@ -7,6 +7,7 @@ import { dirname, join, relative } from 'node:path'
 import test from 'ava'
 import { ON_PURPOSE } from './cluster-tests/docker-answers/differences.ts'
 import { PROOFS } from './cluster-tests/proofs.ts'
+import { RETRIED_FILES } from './cluster-tests/retried-files.ts'
 import { TABLES, tableNames } from './src/store/tables.ts'
 
 /** A room's imports besides its own: rooms, or `x/y` for a folder or file of one. */
@@ -227,6 +228,11 @@ test('what differs from dockerd on purpose stands with its reason in docs/docker
   const docs = readFileSync('docs/docker.md', 'utf8')
   const silent = ON_PURPOSE.filter(({ why }) => !docs.includes(`- ${why}\n`))
   t.deepEqual(silent, [])
+})
+
+test('every file on the retry list exists', (t) => {
+  const missing = RETRIED_FILES.filter((pattern) => globSync(pattern).length === 0)
+  t.deepEqual(missing, [])
 })
 
 test('the long proofs together stay under an hour', (t) => {

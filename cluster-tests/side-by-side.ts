@@ -15,7 +15,8 @@ const AT_ONCE = 3
 const USAGE = `Usage: node cluster-tests/side-by-side.ts CONFIG
 
 Runs the test files of an ava configuration, as root up to ${AT_ONCE} at a time.
-Files that fail run once more, alone. Ends with 0 when all passed in the end.
+A file listed in cluster-tests/retried-files.ts runs once more, alone, if it fails.
+Ends with 0 when all passed in the end.
 
   -h, --help  this text
 `

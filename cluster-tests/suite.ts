@@ -1,7 +1,7 @@
 /**
- * `node cluster-tests/suite.ts CONFIG`: one run of ava, as `npm test` makes it. Files in which a test
- * failed run once more, alone. Whatever else went wrong counts at once: a crash, a rejection that
- * nobody handled, a timeout of the whole run.
+ * `node cluster-tests/suite.ts CONFIG`: one run of ava, as `npm test` makes it. A file listed in
+ * `retried-files.ts` runs once more, alone, if one of its tests failed. Anything else counts at once:
+ * a failure in another file, a crash, an unhandled rejection, a timeout of the whole run.
  */
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -12,8 +12,8 @@ import { filesOf, passesAlone, settingsOf } from './test-files.ts'
 
 const USAGE = `Usage: node cluster-tests/suite.ts CONFIG
 
-Runs the tests of an ava configuration. Files in which a test failed run once more, alone.
-Ends with 0 when all passed in the end.
+Runs the tests of an ava configuration. A file listed in cluster-tests/retried-files.ts
+runs once more, alone, if one of its tests failed. Ends with 0 when all passed in the end.
 
   -h, --help  this text
 `
@@ -23,7 +23,7 @@ const OTHER_TROUBLE = /^ *\d+ (?:uncaught|unhandled|hooks? failed|tests? remaine
 /** ava begins a title with the path of its file, from the folder that all files share. */
 const FAILED_TEST = /^. \[fail\]: (.* ›) /
 
-/** The files whose path a failure's title may begin with. */
+/** The files that a failure's title may belong to. */
 function filesBehind(failure: string, files: readonly string[]): string[] {
   const title = FAILED_TEST.exec(failure)?.[1] ?? ''
   return files.filter((file) => {

@@ -5,6 +5,7 @@ import { globSync } from 'node:fs'
 import { resolve } from 'node:path'
 import { pathToFileURL } from 'node:url'
 import { failuresIn, UNSTEADY } from './proofs.ts'
+import { isRetried } from './retried-files.ts'
 
 /** What is used of a configuration of ava. */
 export interface Settings {
@@ -51,13 +52,19 @@ export function filesOf({ files, sortTestFiles }: Settings): string[] {
 
 /**
  * Runs the files that failed once more, each alone: this tells a fault from a machine that was too
- * busy. What passes then is named as unsteady, with its first failure. Returns whether all passed.
+ * busy. What passes then is named as unsteady, with its first failure. If a file that is not listed
+ * in `retried-files.ts` failed, the run has failed and nothing runs again. Returns whether all passed.
  */
 export async function passesAlone(
   config: string,
   failures: ReadonlyMap<string, string>,
   world: readonly string[],
 ): Promise<boolean> {
+  const unlisted = [...failures.keys()].filter((file) => !isRetried(file))
+  if (unlisted.length > 0) {
+    process.stdout.write(`\nfailed: ${unlisted.join(', ')}\n`)
+    return false
+  }
   const failed: string[] = []
   const unsteady: string[] = []
   for (const [file, failure] of failures) {

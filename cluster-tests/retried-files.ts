@@ -1,0 +1,72 @@
+/**
+ * The test files that get a second run after a failure. They depend on real sockets or processes,
+ * so a busy machine can change the order of their events. Any other file must pass the first time.
+ */
+import { matchesGlob } from 'node:path'
+
+/** Unit tests, relative to `src/` and without `.test.ts`. */
+const UNIT_TESTS = [
+  // Containers and other child processes.
+  'agent/adoption',
+  'agent/health/attendant',
+  'agent/health/health',
+  'agent/oci/containers',
+  'agent/process/process',
+  'api/docker-cli',
+  'api/socket',
+  'cli/service-commands',
+  'node/drain',
+  'node/keeper',
+  'raft/transport/group',
+  // TCP and UDP on the loopback interface.
+  'cluster/outage-notices',
+  'cluster/swarm',
+  'mesh/host',
+  'mesh/join',
+  'mesh/liveness',
+  'mesh/mesh',
+  'mesh/raft-over-mesh',
+  'mesh/raft-transport',
+  'mesh/site-feed',
+  'mesh/stream',
+  'mesh/tunnel/routes',
+  'mesh/tunnel/tunnel',
+  'mesh/tunnel/tunnel-wire',
+  'network/dns/dns',
+  'network/network',
+  'network/remote-dial',
+  'network/userspace/tcp-connection',
+  'network/userspace/userspace',
+  'node/logs',
+  'node/mesh-image-peers',
+  'node/peer-links',
+  'raft/transport/tcp-transport',
+  // Sockets in network namespaces.
+  'network/local/local-networks',
+  'network/netlink/socket',
+  'network/nftables/flows',
+  'network/nftables/kernel',
+  'network/nftables/kernel-picks',
+  'network/plane/encrypted',
+  'network/plane/guest',
+  'network/plane/host-firewall',
+  'network/plane/ipv6',
+  'network/plane/one-port',
+  'network/plane/plane',
+  'network/plane/port-guard',
+  'node/open-ports',
+]
+
+/** Paths and patterns, relative to the project's root. */
+export const RETRIED_FILES: readonly string[] = [
+  ...UNIT_TESTS.map((name) => `src/${name}.test.ts`),
+  'examples/replicated-map/main.test.ts',
+  'cluster-tests/raft-crash/raft-crash.test.ts',
+  // These start real daemons or guest kernels.
+  'cluster-tests/*.test.ts',
+]
+
+/** Whether a failure in this file is followed by a second run. */
+export function isRetried(file: string): boolean {
+  return RETRIED_FILES.some((pattern) => matchesGlob(file, pattern))
+}
