@@ -1,7 +1,8 @@
 /** What archives of saved images contain, and who can read them. */
-import { execFileSync, spawnSync } from 'node:child_process'
+import { execFileSync } from 'node:child_process'
 import { truncateSync, writeFileSync } from 'node:fs'
 import test from 'ava'
+import { needing } from '../base/testing/needs.ts'
 import { digestHex } from './digest.ts'
 import { MEDIA_TYPES } from './oci-document.ts'
 import { hostPlatform } from './platform.ts'
@@ -39,17 +40,20 @@ test('saved images share their layers, keep names and digests, and load again', 
   const id = (await store.find('web:1'))?.id ?? ''
   t.deepEqual(await load(other, await saved(store, [id])), [`Loaded image ID: ${id}`])
   t.like(await refusal(saved(store, ['web', 'none'])), { message: 'No such image: none' })
-  if (spawnSync('skopeo', ['--version']).status !== 0) {
-    t.log('SKIPPED: skopeo is not installed, so only our own reader has read it')
-    return
-  }
+})
+
+needing('skopeo')('skopeo reads saved images as Docker and as OCI archives', async (t) => {
+  await using directory = await temporaryDirectory()
+  await using store = await open(`${directory.path}/a`)
+  await load(store, dockerArchive(['web:1'], [baseLayer, appLayer]))
+  await load(store, dockerArchive(['shop/base:1'], [baseLayer]))
   const file = `${directory.path}/web.tar`
   writeFileSync(file, await saved(store, ['web:1', 'shop/base:1']))
   const copy = (from: string, to: string): Buffer =>
     execFileSync('skopeo', ['--insecure-policy', 'copy', '-q', from, to])
-  copy(`docker-archive:${file}:web:1`, `dir:${directory.path}/docker`)
+  t.notThrows(() => copy(`docker-archive:${file}:web:1`, `dir:${directory.path}/docker`))
   writeFileSync(file, await saved(store, ['web:1']))
-  copy(`oci-archive:${file}:1`, `oci-archive:${directory.path}/back.tar:web:9`)
+  t.notThrows(() => copy(`oci-archive:${file}:1`, `oci-archive:${directory.path}/back.tar:web:9`))
 })
 
 test('of several platforms those that are here are saved, or the one that is asked for', async (t) => {

@@ -6,7 +6,7 @@ import test from 'ava'
 import { systemClock } from '../base/clock.ts'
 import { silentLogger } from '../base/log.ts'
 import { systemRandom } from '../base/random.ts'
-import { testUnless } from '../base/testing/needs.ts'
+import { needing, testUnless } from '../base/testing/needs.ts'
 import { Archive } from './archive.ts'
 import { ContentStore } from './content-store.ts'
 import { sha256 } from './digest.ts'
@@ -316,7 +316,7 @@ for (const [name, [tar, reason]] of Object.entries(refusedArchives())) {
 }
 
 for (const from of ['busybox', 'node'] as const) {
-  test(`the demo image made from ${from} loads and can be read by others`, async (t) => {
+  test(`the demo image made from ${from} loads`, async (t) => {
     await using directory = await temporaryDirectory()
     const { path } = directory
     const output = `${path}/demo.tar`
@@ -326,17 +326,18 @@ for (const from of ['busybox', 'node'] as const) {
     const ready = await store.ensure('web:1')
     t.is(ready.digest, made.digest)
     t.true(existsSync(`${ready.layerDirectories[0] ?? ''}/bin/serve`))
-    if (spawnSync('skopeo', ['--version']).status !== 0) {
-      t.log('SKIPPED: skopeo is not installed, so only our own reader has read it')
-      return
-    }
-    for (const format of ['oci-archive', 'docker-archive']) {
-      const reference = `${format}:${output}`
-      const raw = execFileSync('skopeo', ['inspect', '--config', reference]).toString()
-      t.regex(raw, /bin\/serve/, format)
-    }
   })
 }
+
+needing('skopeo')('skopeo reads the demo image as a Docker and as an OCI archive', async (t) => {
+  await using directory = await temporaryDirectory()
+  const output = `${directory.path}/demo.tar`
+  await makeDemoImage({ output, tag: 'web:1' })
+  for (const format of ['oci-archive', 'docker-archive']) {
+    const raw = execFileSync('skopeo', ['inspect', '--config', `${format}:${output}`]).toString()
+    t.regex(raw, /bin\/serve/, format)
+  }
+})
 
 test('holes in an archive take no room on the disk', async (t) => {
   await using directory = await temporaryDirectory()

@@ -1,0 +1,52 @@
+#!/usr/bin/env bash
+# Installs the programs that tests run against Skein: the docker CLI, Compose, a registry and skopeo. Needs root on
+# Debian or Ubuntu. A program that is already there is left alone.
+#
+# The packages of the first three would start dockerd or a registry, so only the programs are copied out of them.
+set -euo pipefail
+
+target=/usr/local/bin
+has() { PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin command -v "$1" >/dev/null; }
+if has docker && has docker-compose && has docker-registry && has skopeo; then exit 0; fi
+
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
+cd "$work"
+
+# unpack PROGRAM PACKAGE [APT-OPTION...]
+unpack() {
+  local program=$1 package=$2
+  shift 2
+  if has "$program"; then return; fi
+  echo "skein: unpacking $program from the package $package into $target"
+  apt-get "$@" -qq -o APT::Sandbox::User=root download "$package"
+  dpkg-deb -x "$package"_*.deb "$package"
+  install -m 755 "$(find "$package/usr" -type f -perm -u+x -name "$program" -print -quit)" "$target/$program"
+  "$target/$program" --version
+}
+
+apt-get update -qq
+has skopeo || DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends skopeo
+unpack docker-registry docker-registry
+if has docker && has docker-compose; then exit 0; fi
+
+. /etc/os-release
+if [ "$ID" = ubuntu ]; then
+  unpack docker docker.io
+  unpack docker-compose docker-compose-v2
+  exit 0
+fi
+
+# Debian 12 has docker 20.10, which lacks flags that the tests use, and the Python version of Compose. The programs of
+# Debian 13 run on it. apt reads that release into a temporary directory, so the machine's sources do not change.
+options=()
+if [ "${VERSION_CODENAME:-}" = bookworm ]; then
+  mirror=$(apt-get indextargets --format '$(REPO_URI)' 'Label: Debian' 'Codename: bookworm' | sed -n 1p)
+  echo "deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] $mirror trixie main" >sources.list
+  mkdir -p lists/partial cache
+  options=(-o "Dir::Etc::SourceList=$work/sources.list" -o Dir::Etc::SourceParts=/dev/null
+    -o "Dir::State::Lists=$work/lists" -o "Dir::Cache=$work/cache" -o APT::Sandbox::User=root)
+  apt-get "${options[@]}" -qq update
+fi
+unpack docker docker-cli "${options[@]}"
+unpack docker-compose docker-compose "${options[@]}"
