@@ -12,7 +12,9 @@ import { isSwarmError } from '../../src/base/errors.ts'
 import { nodeKey } from '../../src/identity/node-key.ts'
 import { createMesh } from '../../src/mesh/mesh.ts'
 import { AuthorityGate } from '../../src/cluster/authority-gate.ts'
+import { HistoryWatch } from '../../src/cluster/history-watch.ts'
 import { ManagerProofs } from '../../src/cluster/manager-proofs.ts'
+import { MemberFormats } from '../../src/cluster/member-formats.ts'
 import { RaftTransport } from '../../src/mesh/raft-transport.ts'
 import { FORMAT_NEWEST } from '../../src/store/format.ts'
 import { Store } from '../../src/store/store.ts'
@@ -69,11 +71,15 @@ async function openTransport(): Promise<Transport> {
   })
   const parts = { clock: systemClock, log: silentLogger }
   const known = { version: FORMAT_NEWEST, nodeId: id, rootPublicKey: '', members }
-  const proofs = new ManagerProofs({ ...parts, store: new Store(), mesh }, known)
+  const store = new Store()
+  const proofs = new ManagerProofs({ ...parts, store, mesh }, known)
+  const formats = new MemberFormats({ mesh, store }, id)
+  const term = (): number => raft.term
+  const histories = new HistoryWatch({ ...parts, store, formats, term })
   const transport = new RaftTransport({ mesh, log: silentLogger })
   mesh.setMembers(members)
   // As Skein's members have it, who follow managers only.
-  return new AuthorityGate({ ...parts, transport, proofs, term: () => raft.term })
+  return new AuthorityGate({ ...parts, transport, proofs, formats, histories, term })
 }
 
 function openLog(): LogStore {

@@ -3,13 +3,20 @@
  * what it says of votes and commits: a captured worker could take the swarm over. So of a member
  * that is not known as a manager (`manager-proofs.ts`) only the answers of a follower come through,
  * and none with a term above our own, since a leader steps down for those.
+ *
+ * Swarms of format 1 trust every member, except with the terms of a later history
+ * (`force-new-cluster.ts`): otherwise two managers that were both forced would depose each other.
  */
 import type { Clock } from '../base/clock.ts'
 import { SwarmError } from '../base/errors.ts'
 import type { Logger } from '../base/log.ts'
+import { historyOf } from '../raft/index.ts'
 import type { Line, Message, Server, SnapshotTransfer, Transport } from '../raft/index.ts'
 import type { TransportHandler } from '../raft/index.ts'
+import { FORMAT_FIRST } from '../store/format.ts'
+import type { HistoryWatch } from './history-watch.ts'
 import type { ManagerProofs } from './manager-proofs.ts'
+import type { MemberFormats } from './member-formats.ts'
 
 /**
  * What a leader needs of its workers: how far they are, and their reads. Answers to votes are not
@@ -32,7 +39,12 @@ const WAITING_MAX = 16
 
 interface Components {
   readonly transport: Transport
-  readonly proofs: Pick<ManagerProofs, 'isRequired' | 'isManager' | 'prove' | 'setServers'>
+  readonly proofs: Pick<
+    ManagerProofs,
+    'isRequired' | 'isManager' | 'isRemovedVoter' | 'prove' | 'setServers'
+  >
+  readonly formats: Pick<MemberFormats, 'linked'>
+  readonly histories: Pick<HistoryWatch, 'onAnswer' | 'onRefused'>
   /** Raft's term here. */
   readonly term: () => number
   readonly clock: Clock
@@ -54,15 +66,18 @@ export class AuthorityGate implements Transport {
 
   /** Takes no commands that members forward: `raft-proposer.ts` checks who may propose what. */
   start(handler: TransportHandler): void {
-    const { transport, proofs } = this.#components
+    const { transport, proofs, histories } = this.#components
     transport.start({
       onMessage: (from, message) => {
-        if (!proofs.isRequired || proofs.isManager(from)) handler.onMessage(from, message)
-        else if (!OF_FOLLOWERS.has(message.type)) void this.#whenProven(from, message, handler)
+        if (this.#isBarredCampaign(message, from)) return
+        const isAnswer = OF_FOLLOWERS.has(message.type)
+        if (this.#isTrusted(from, message)) handler.onMessage(from, message)
+        else if (!isAnswer) void this.#whenProven(from, message, handler)
         else if (this.#mayPass(from, message)) handler.onMessage(from, message)
+        if (isAnswer) histories.onAnswer(from, message)
       },
       onSnapshot: async (from, transfer) => {
-        const mayLead = !proofs.isRequired || proofs.isManager(from) || (await proofs.prove(from))
+        const mayLead = this.#isTrusted(from, transfer.message) || (await proofs.prove(from))
         if (!mayLead) {
           throw new SwarmError('PERMISSION_DENIED', `snapshot of node ${from}: not a manager`)
         }
@@ -77,7 +92,8 @@ export class AuthorityGate implements Transport {
   }
 
   send(to: string, messages: readonly Message[]): void {
-    this.#components.transport.send(to, messages)
+    const allowed = messages.filter((message) => !this.#isBarredCampaign(message))
+    if (allowed.length > 0) this.#components.transport.send(to, allowed)
   }
 
   sendSnapshot(
@@ -94,6 +110,26 @@ export class AuthorityGate implements Transport {
 
   close(): Promise<void> {
     return this.#components.transport.close()
+  }
+
+  #isTrusted(from: string, { type, term }: Message): boolean {
+    const { proofs, formats } = this.#components
+    if (proofs.isManager(from)) return true
+    if (proofs.isRequired) return false
+    if (historyOf(term) <= historyOf(this.#components.term())) return true
+    // Release 0.1.0 cannot show a certificate, and it cannot force a cluster either.
+    return !OF_FOLLOWERS.has(type) && formats.linked(from) === FORMAT_FIRST
+  }
+
+  /**
+   * Whether `message` requests a vote for a node that must not lead; `candidate` defaults to this
+   * one. That is a removed node, or one that has the term of a forced cluster but not yet its data:
+   * it would continue the old history under a term that the forced cluster cannot beat.
+   */
+  #isBarredCampaign(message: Message, candidate?: string): boolean {
+    if (message.type !== 'vote' && message.type !== 'preVote') return false
+    if (historyOf(message.logTerm) !== historyOf(message.term)) return true
+    return this.#components.proofs.isRemovedVoter(candidate)
   }
 
   /** Of what workers may send: not what would depose a leader or keep it busy. */
@@ -120,7 +156,9 @@ export class AuthorityGate implements Transport {
   }
 
   /** Workers without a leader ask for votes, so that voters learn what they know: no news. */
-  #tell(peer: string, { type }: Message): void {
+  #tell(peer: string, message: Message): void {
+    const { type } = message
+    this.#components.histories.onRefused(peer, message)
     if (type === 'preVote' || this.#told.has(peer)) return
     this.#told.add(peer)
     this.#components.log.warn({ peer, type }, 'refused a peer that leads without being a manager')

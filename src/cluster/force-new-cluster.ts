@@ -1,45 +1,98 @@
 /**
- * `swarm init --force-new-cluster`: after the loss of a majority for good, one manager goes on with
- * all that it knows. It becomes Raft's only voter. The other managers become workers, so that what
- * comes back of them leads nobody: nodes obey only who shows a manager's certificate that holds.
+ * `swarm init --force-new-cluster`: after a majority is lost for good, one manager starts a new
+ * history with everything that it knows (`raft/runtime/fork.ts`). Every other node replaces its
+ * replica with that history's first snapshot. This needs nothing new in the log or on the wire, so
+ * it works in every format and with nodes of older releases.
+ *
+ * The same snapshot makes the other managers workers and voids their certificates. A crash
+ * therefore leaves either the old cluster or the whole new one.
  */
-import { SwarmError } from '../base/errors.ts'
-import { updateNode } from '../control/commands.ts'
-import { Raft } from '../raft/index.ts'
+import type { Asker } from '../base/asker.ts'
+import { wallTimeText } from '../base/clock.ts'
+import type { Clock } from '../base/clock.ts'
+import { SwarmError, isSwarmError } from '../base/errors.ts'
+import { newIdentifier } from '../base/identifiers.ts'
+import type { Random } from '../base/random.ts'
+import { forkCluster } from '../raft/index.ts'
 import type { Stores } from '../raft/index.ts'
-import { proposeContended } from '../store/contended-proposal.ts'
-import { versionOfSpec } from '../store/spec-version.ts'
-import type { Proposer } from '../store/transaction.ts'
+import { withRole } from '../store/demotion.ts'
+import { formatOf } from '../store/format.ts'
+import { StoreStateMachine } from '../store/state-machine.ts'
+import type { Action } from '../store/transaction.ts'
 import type { StoreView } from '../store/view.ts'
+import type { ClusterKeys } from './cluster-keys.ts'
+import { votersOf } from './votes.ts'
+import type { VotingMember } from './votes.ts'
 
-/**
- * Makes `nodeId` the only voter of the group whose replica is kept there; nobody may use that now.
- * @throws FAILED_PRECONDITION, STORAGE_CORRUPT
- */
-export async function voteAlone(stores: Stores, nodeId: string): Promise<void> {
-  const { servers } = (await Raft.readConfiguration(stores)) ?? { servers: [] }
-  if (!servers.some(({ id, suffrage }) => id === nodeId && suffrage === 'voter')) {
-    const message = 'swarm init: a new cluster can be forced on a manager only'
-    throw new SwarmError('FAILED_PRECONDITION', message)
-  }
-  const forced = servers.map((server) => {
-    return { ...server, suffrage: server.id === nodeId ? 'voter' : 'learner' } as const
-  })
-  await Raft.recover(stores, forced)
+interface Components {
+  /** The replica on disk, which no member may be using. */
+  readonly stores: Stores
+
+  readonly clock: Clock
+  readonly random: Random
 }
 
-/** Makes workers of all managers but this one, when it leads. @throws UNAVAILABLE */
-export async function demoteOthers(
-  { store, proposer }: { readonly store: StoreView; readonly proposer: Proposer },
+/** @throws FAILED_PRECONDITION for a manager whose promotion was never completed */
+export function assertForceable(
+  member: Pick<VotingMember, 'nodeId' | 'store' | 'raft'> & { readonly keys: ClusterKeys },
+): void {
+  const { nodeId, store, keys } = member
+  if (votersOf(member).includes(nodeId) && keys.dataKey(store) !== undefined) return
+  throw new SwarmError(
+    'FAILED_PRECONDITION',
+    'swarm init: the promotion of this node is not complete; force the cluster on another manager',
+  )
+}
+
+/** Makes `nodeId` the only manager of a new history. @throws STORAGE_CORRUPT, STORAGE_FULL */
+export async function forceNewCluster(
+  components: Components,
   nodeId: string,
+  asker: Asker | undefined,
 ): Promise<void> {
-  await proposeContended(proposer, () => {
-    const others = store.list('nodes').filter(({ id, spec }) => {
-      return id !== nodeId && spec.Role === 'manager'
+  try {
+    await fork(components, { nodeId, asker, committedOnly: false })
+  } catch (error) {
+    if (!isSwarmError(error, 'NOT_MANAGER')) throw error
+    // The lost leader had begun to demote this node, and it may be the only manager left.
+    await fork(components, { nodeId, asker, committedOnly: true })
+  }
+}
+
+interface Fork {
+  readonly nodeId: string
+  readonly asker: Asker | undefined
+  readonly committedOnly: boolean
+}
+
+/** @throws NOT_MANAGER when the log ends with this node's demotion or removal */
+async function fork(
+  { stores, clock, random }: Components,
+  { nodeId, asker, committedOnly }: Fork,
+): Promise<void> {
+  const stateMachine = new StoreStateMachine()
+  const { store } = stateMachine
+  const amend = (index: number): void => {
+    if (store.get('nodes', nodeId)?.spec.Role !== 'manager') {
+      throw new SwarmError('NOT_MANAGER', 'swarm init: this node was demoted in the meantime')
+    }
+    const transaction = {
+      requestId: newIdentifier(random),
+      at: wallTimeText(clock.wallMs()),
+      actions: demotionOfOthers(store, nodeId),
+      ...(asker === undefined ? {} : { origin: { ...asker, nodeId } }),
+    }
+    const result = store.applyTransaction(transaction, index, formatOf(store))
+    if (!result.ok) throw new SwarmError(result.code, result.message)
+  }
+  await forkCluster(stores, { id: nodeId, stateMachine, random, committedOnly, amend })
+}
+
+function demotionOfOthers(store: StoreView, nodeId: string): readonly Action[] {
+  return store
+    .list('nodes')
+    .filter(({ id, spec, certificate }) => {
+      return id !== nodeId && (spec.Role === 'manager' || certificate !== undefined)
     })
-    return others.flatMap((node) => {
-      const spec = { ...node.spec, Role: 'worker' } as const
-      return updateNode(store, { id: node.id, version: versionOfSpec(node), spec })
-    })
-  })
+    .map(({ certificate: _void, ...node }) => withRole(node, 'worker'))
 }

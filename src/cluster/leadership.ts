@@ -12,6 +12,7 @@ import { CopyLoop } from '../control/copy-loop.ts'
 import type { Reachability } from '../control/node-planner.ts'
 import type { Mesh } from '../mesh/ports.ts'
 import type { Origin } from '../store/audit-note.ts'
+import { formatOf } from '../store/format.ts'
 import type { Proposer } from '../store/transaction.ts'
 import type { StoreView } from '../store/view.ts'
 import type { ClusterKeys } from './cluster-keys.ts'
@@ -105,8 +106,9 @@ export class Leadership {
     }
     if (raft.role !== 'leader' || raft.term !== term) return
     const control = new ControlPlane(this.#components, { nodeId: this.#nodeId })
-    const { formats } = this.#components
-    const isBehind = (id: string): boolean => formats.isBehind(id)
+    const { formats, store } = this.#components
+    // Raft still counts a member as active for a while after its link has closed.
+    const isBehind = (id: string): boolean => !formats.canCommit(id, formatOf(store))
     const roles = new RoleReconciler({ ...this.#components, isBehind }, this.#nodeId)
     const exclusive = <T>(work: () => Promise<T>): Promise<T> => roles.exclusive(work)
     const format = new FormatSwitch({ ...this.#components, exclusive })

@@ -22,7 +22,7 @@ import { CERTIFICATE_TIMEOUT_MS } from './limits.ts'
 import type { MembershipRecord } from './membership-file.ts'
 
 /** Name of the request for the certificate of the node that answers. */
-const CERTIFICATE_METHOD = 'cluster.certificate'
+export const CERTIFICATE_METHOD = 'cluster.certificate'
 
 /** The first format whose swarms have no manager that cannot show its certificate. */
 const FORMAT_WITH_PROOFS = 2
@@ -111,6 +111,13 @@ export class ManagerProofs {
       return admission.managers.includes(nodeId) || serial >= admission.index
     }
     return this.#voters.has(nodeId) || serial >= this.#oldestSerial(nodeId)
+  }
+
+  /** Whether a node, by default this one, was removed from the swarm but is still a voter. */
+  isRemovedVoter(nodeId = this.#known.nodeId): boolean {
+    const { store } = this.#components
+    const isGone = store.cluster() !== undefined && store.get('nodes', nodeId) === undefined
+    return isGone && this.#voters.has(nodeId)
   }
 
   /** What was signed by a root key that has been replaced since proves nothing any more. */

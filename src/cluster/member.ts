@@ -39,6 +39,7 @@ import { accountOf, environmentOf, mountsOf, secretOf } from './own-secrets.ts'
 import { SealedSpecs } from './sealed-specs.ts'
 import { fedSites } from './fed-sites.ts'
 import { FormatGate } from './format-gate.ts'
+import { HistoryWatch } from './history-watch.ts'
 import { joinAuthority } from './join-authority.ts'
 import { HEARTBEAT_TICKS, WORKER_HEARTBEAT_TICKS } from './limits.ts'
 import { KeyLock } from './key-lock.ts'
@@ -56,6 +57,7 @@ import { OpenedStore } from './opened-store.ts'
 import { OutageNotices } from './outage-notices.ts'
 import { RaftProposer } from './raft-proposer.ts'
 import { RaftSettings } from './raft-settings.ts'
+import { reachabilityOf } from './reachability.ts'
 import { RemovalWatch } from './removal.ts'
 import { outage } from './resumption.ts'
 import { TwinNotices } from './twin-notices.ts'
@@ -94,6 +96,7 @@ interface MemberParts {
   readonly store: Store
   readonly formats: MemberFormats
   readonly proofs: ManagerProofs
+  readonly histories: HistoryWatch
 }
 
 /** A running member. */
@@ -119,6 +122,7 @@ export class SwarmMember {
   readonly #followers: readonly { stop(): Promise<void> }[]
   readonly #keyLock: KeyLock
   readonly #removal: RemovalWatch
+  readonly #histories: HistoryWatch
   #onRemoved: ((manager: string) => void) | undefined
   readonly #connect: () => Connected
   #connected: Connected | undefined
@@ -126,7 +130,7 @@ export class SwarmMember {
   private constructor(
     components: MemberComponents,
     options: MemberOptions,
-    { raft, store, formats, proofs }: MemberParts,
+    { raft, store, formats, proofs, histories }: MemberParts,
   ) {
     const { mesh, keys, clock, random, log, describe, onHostChange } = components
     const { nodeId } = options.record
@@ -137,6 +141,7 @@ export class SwarmMember {
     this.keys = keys
     this.formats = formats
     this.#log = log
+    this.#histories = histories
     this.#directory = options.directory
     this.sealedSpecs = new SealedSpecs({ store, keys, random })
     const sealed = (actions: readonly Action[]) => this.sealedSpecs.sealed(actions)
@@ -148,12 +153,7 @@ export class SwarmMember {
     const shared = { raft, mesh, store, keys, formats, clock, random, log, proposer, sealedSpecs }
     this.#notices = new OutageNotices({ mesh, store })
     this.twins = new TwinNotices(shared)
-    const reachability = {
-      lastReachableMs: (id: string) =>
-        formats.isBehind(id) ? undefined : lastReachableMs(mesh, clock, id, nodeId),
-      outageOf: (id: string) => formats.reasonOf(id) ?? this.#notices.reasonOf(id),
-      isRestarting: (id: string) => this.#notices.isStopped(id),
-    }
+    const reachability = reachabilityOf({ ...shared, histories, notices: this.#notices }, nodeId)
     this.#leadership = new Leadership({ ...shared, reachability }, nodeId)
     const reachedAt = (told: Node) =>
       toldAddresses(withOrigin(options.addresses, told), told.advertiseHost)
@@ -199,10 +199,14 @@ export class SwarmMember {
     const siteOf = fedSites({ store, formats }, nodeId)
     const mayLead = (id: string) => !proofs.isRequired || proofs.isManager(id)
     const feed = new SiteFeed({ mesh, clock, log, siteOf, mayLead })
+    const term = (): number => raft.term
+    const histories = new HistoryWatch({ store, formats, clock, term })
     const transport = new AuthorityGate({
       transport: new FormatGate(new RaftTransport({ mesh, log, feed }), formats),
       proofs,
-      term: () => raft.term,
+      formats,
+      histories,
+      term,
       clock,
       log,
     })
@@ -223,7 +227,7 @@ export class SwarmMember {
       await raft.shutdown()
       throw error
     }
-    return new SwarmMember(components, options, { raft, store, formats, proofs })
+    return new SwarmMember(components, options, { raft, store, formats, proofs, histories })
   }
 
   /** Opens the links to the other members; called when everything that answers them is in place. */
@@ -301,7 +305,7 @@ export class SwarmMember {
 
   /** Why this member is on its own, though it can reach managers; for people. */
   get notice(): string | undefined {
-    return this.#removal.notice
+    return this.#histories.notice ?? this.#removal.notice
   }
 
   /** Calls `listener`, the only one, when a manager says that this node was removed. */
@@ -392,16 +396,4 @@ function assertOwn(store: StoreView, { clusterId }: MembershipRecord): void {
   if (found === undefined || found === clusterId) return
   const message = `raft log: belongs to swarm ${found}, but this node is in ${clusterId}`
   throw new SwarmError('STORAGE_CORRUPT', message)
-}
-
-function lastReachableMs(
-  mesh: MeshHost,
-  clock: Clock,
-  nodeId: string,
-  self: string,
-): number | undefined {
-  if (nodeId === self) return clock.monotonicMs()
-  const peer = mesh.peers().find((one) => one.nodeId === nodeId)
-  if (peer === undefined) return undefined
-  return peer.reachable ? clock.monotonicMs() : peer.sinceMs
 }

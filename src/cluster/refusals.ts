@@ -1,6 +1,7 @@
 /** What a node refuses to do with its membership, in Docker's words where it has some. */
 import { SwarmError } from '../base/errors.ts'
 import type { StoreView } from '../store/view.ts'
+import { namesOf } from './votes.ts'
 
 /** The directory of a member cannot just be gone; its disk may be. */
 export function dataAway(directory: string): SwarmError {
@@ -42,8 +43,8 @@ export function inSwarmAlready(): SwarmError {
   )
 }
 
-/** A manager leaves by force only. */
-export function managerLeaves(store: StoreView): SwarmError {
+/** A manager leaves by force only. `down`: the voters without which the rest have no quorum. */
+export function managerLeaves(store: StoreView, down: readonly string[]): SwarmError {
   const managers = store.list('nodes').filter((node) => node.spec.Role === 'manager').length
   const last = managers <= 1
   return new SwarmError(
@@ -52,6 +53,22 @@ export function managerLeaves(store: StoreView): SwarmError {
       (last
         ? 'Removing the last manager erases all current state of the swarm. '
         : `Removing this node leaves ${managers - 1} managers out of ${managers}. `) +
+      quorumWarning(store, down) +
       'Use `--force` to leave all the same.',
   )
+}
+
+/** So does a demoted manager whose vote the leader could not remove yet. */
+export function voterLeaves(store: StoreView, down: readonly string[]): SwarmError {
+  return new SwarmError(
+    'FAILED_PRECONDITION',
+    'This node was demoted, but it still has its vote as a manager. ' +
+      quorumWarning(store, down) +
+      'Try again when a majority of the other managers is up, or use `--force` to leave anyway.',
+  )
+}
+
+function quorumWarning(store: StoreView, down: readonly string[]): string {
+  if (down.length === 0) return ''
+  return `The swarm will lose its quorum, because these managers are down: ${namesOf(store, down)}. `
 }

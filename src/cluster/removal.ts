@@ -77,8 +77,8 @@ export class RemovalWatch {
     if (this.#restored === undefined) return undefined
     return (
       `manager ${this.#restored} does not know this node, nor what the swarm did last as this node ` +
-      'knows it: was it restored from an older backup? This node keeps its data and its tasks; ' +
-      'skein swarm leave --force gives them up'
+      'knows it: was it restored from an older backup, or was a new cluster forced on it? This ' +
+      'node keeps its data and its tasks; skein swarm leave --force gives them up'
     )
   }
 

@@ -1,12 +1,17 @@
 /** What a node tells the swarm when it leaves, and which managers it can name in its place. */
+import type { Clock } from '../base/clock.ts'
 import { hostPortOf, hostPortText } from '../mesh/addresses.ts'
 import type { Node } from '../store/tables/nodes.ts'
 import type { Mesh } from '../mesh/ports.ts'
 import { askerIn } from '../store/audit-note.ts'
 import type { Asker } from '../base/asker.ts'
+import { waitForDemotion } from '../store/demotion.ts'
 import { onBehalf } from '../store/transaction.ts'
 import type { Action, Proposer } from '../store/transaction.ts'
 import type { StoreView } from '../store/view.ts'
+import { managerLeaves, voterLeaves } from './refusals.ts'
+import { votersMissedWithout, votersOf } from './votes.ts'
+import type { VotingMember } from './votes.ts'
 
 /** A member, as far as leaving concerns it. */
 export interface Leaver {
@@ -18,14 +23,34 @@ export interface Leaver {
 }
 
 /**
+ * Waits for a demotion that is under way, since a voter that leaves can take the quorum with it.
+ * @throws FAILED_PRECONDITION without `force`, for a manager and for any other voter
+ */
+export async function prepareLeave(
+  member: VotingMember,
+  { force, clock }: { readonly force: boolean; readonly clock: Clock },
+): Promise<void> {
+  const { store, nodeId } = member
+  const votes = (): boolean => votersOf(member).includes(nodeId)
+  await waitForDemotion({ store, clock }, nodeId, votes)
+  const isManager = store.get('nodes', nodeId)?.spec.Role === 'manager'
+  if (force || (!isManager && !votes())) return
+  const down = await votersMissedWithout(member, nodeId)
+  throw isManager ? managerLeaves(store, down) : voterLeaves(store, down)
+}
+
+interface Retirement {
+  readonly signal: AbortSignal
+  readonly asker: Asker | undefined
+  readonly clock: Clock
+}
+
+/**
  * Tells the swarm that this node leaves: down at once instead of after the grace period, and a
  * manager no longer a voter, so that the quorum shrinks with it (Swarm leaves a dead voter behind,
  * moby#26491). Best effort: without a leader the node leaves all the same.
  */
-export async function retire(
-  member: Leaver,
-  { signal, asker }: { readonly signal: AbortSignal; readonly asker: Asker | undefined },
-): Promise<void> {
+export async function retire(member: Leaver, { signal, asker, clock }: Retirement): Promise<void> {
   const node = member.store.get('nodes', member.nodeId)
   if (node === undefined) return
   const managers = member.store.list('nodes').filter((one) => one.spec.Role === 'manager')
@@ -46,6 +71,8 @@ export async function retire(
       },
     ]
     await onBehalf(member.proposer, asker, node.id).propose(actions, { signal })
+    // The leader may need this node's answer to commit the removal of its vote.
+    await waitForDemotion({ store: member.store, clock }, node.id)
     return
   }
   const { leader } = member.raft

@@ -37,7 +37,7 @@ interface Components {
   readonly raft: RoleRaft
   readonly store: StoreView
   readonly proposer: Proposer
-  /** Whether a member cannot read the log: then it cannot help to commit. */
+  /** Whether a member has no link or cannot read the log: then it cannot help to commit. */
   readonly isBehind: (nodeId: string) => boolean
   readonly keys: Pick<ClusterKeys, 'certified'>
   readonly clock: Clock

@@ -101,6 +101,17 @@ export async function openMember(
   })
 }
 
+/** The default of docker's CLI, which it sends when the user named nothing. */
+const DOCKER_LISTEN_DEFAULT = '0.0.0.0:2377'
+
+/** docker's CLI always names a listen address; its default means the daemon's own. */
+export function addressesFor(request: AddressOptions, daemon: AddressOptions): NodeAddresses {
+  const named = request.listenAddress
+  const own = named === '' || named === DOCKER_LISTEN_DEFAULT
+  const listen = parseHostPort(own ? daemon.listenAddress : named)
+  return nodeAddresses(listen, request.advertiseAddress || daemon.advertiseAddress)
+}
+
 /** Where the node of `record` listens, and what it tells. @throws INVALID_ARGUMENT */
 export function addressesOf(record: MembershipRecord): NodeAddresses {
   const { listenAddress, advertiseAddress, awaitsAddress = false } = record

@@ -30,33 +30,30 @@ import type {
 import { SwarmError, errorText } from '../base/errors.ts'
 import type { Logger } from '../base/log.ts'
 import { parseUnlockKey, readUnlockKey } from '../identity/unlock-key.ts'
-import { parseHostPort } from '../mesh/addresses.ts'
 import type { PeerState } from '../mesh/ports.ts'
 import type { Asker } from '../base/asker.ts'
-import { onBehalf } from '../store/transaction.ts'
 import type { Commit } from '../store/view.ts'
-import { nodeAddresses } from './advertise.ts'
 import type { NodeAddresses } from './advertise.ts'
 import { Management } from './management.ts'
-import { demoteOthers, voteAlone } from './force-new-cluster.ts'
+import { assertForceable, forceNewCluster } from './force-new-cluster.ts'
 import { foundCluster } from './found-cluster.ts'
 import { reportLinks } from './link-report.ts'
 import { joinCluster, joiningText, untilCaughtUp } from './join-cluster.ts'
-import { LEAVE_NOTICE_TIMEOUT_MS } from './limits.ts'
+import { INIT_TIMEOUT_MS, LEAVE_NOTICE_TIMEOUT_MS } from './limits.ts'
 import type { SwarmMember } from './member.ts'
 import { readMembership, writeMembership } from './membership-file.ts'
+import type { AddressOptions } from './membership-file.ts'
 import { Resumption, mayPass, outage } from './resumption.ts'
 import {
   dataAway,
   inSwarmAlready,
-  managerLeaves,
   notInSwarm,
   notManager,
   removedReason,
   wrongUnlockKey,
 } from './refusals.ts'
-import { remoteManagers, retire } from './retire.ts'
-import { addressesOf, continued, openMember, openStart } from './start.ts'
+import { prepareLeave, remoteManagers, retire } from './retire.ts'
+import { addressesFor, addressesOf, continued, openMember, openStart } from './start.ts'
 import type { Start, StartComponents, StartOptions } from './start.ts'
 import {
   clearAttempt,
@@ -114,17 +111,9 @@ type State<A extends Attachment> =
   | ({ readonly type: 'active' } & Active<A>)
   | ({ readonly type: 'error' } & Outage<A>)
 
-interface AddressRequest {
-  readonly listenAddress: string
-  readonly advertiseAddress: string
-}
-
 interface Forced {
   readonly force: boolean
 }
-
-/** The default of docker's CLI, which it sends when the user named nothing. */
-const DOCKER_LISTEN_DEFAULT = '0.0.0.0:2377'
 
 /** This node's membership. */
 export class Swarm<A extends Attachment> implements SwarmControl {
@@ -276,25 +265,29 @@ export class Swarm<A extends Attachment> implements SwarmControl {
   async #goOnAlone(asker: Asker | undefined): Promise<string> {
     const member = this.#manager()
     const { nodeId } = member
+    assertForceable(member)
     const failure = new SwarmError('UNAVAILABLE', 'swarm: this manager is to go on alone')
     this.#state = { type: 'error', nodeId, failure, stalled: this.#active }
     await member.close({ transfer: false })
-    const { log } = this.#components
-    await voteAlone(raftStores(this.#directory, log), nodeId)
+    const { clock, random, log } = this.#components
+    const stores = raftStores(this.#directory, log)
+    await forceNewCluster({ stores, clock, random }, nodeId, asker)
     await this.#resume(log)
-    const { store, proposer } = this.#manager()
-    await demoteOthers({ store, proposer: onBehalf(proposer, asker, nodeId) }, nodeId)
+    await this.#manager().raft.readIndex({ timeoutMs: INIT_TIMEOUT_MS })
     return nodeId
   }
 
   async #leave(options: Forced, asker: Asker | undefined): Promise<void> {
+    const { member } = this
+    const { clock } = this.#components
+    if (member !== undefined) await prepareLeave(member, { ...options, clock })
     const state = this.#state
     if (state.type === 'inactive') throw notInSwarm()
     if (state.type === 'pending') {
       throw new SwarmError('UNAVAILABLE', 'swarm: this node is still joining; try again shortly')
     }
     if (this.#active === undefined) await this.#abandon(options)
-    else await this.#retire(this.#active, { ...options, asker })
+    else await this.#retire(this.#active, asker)
     await removeSwarmDirectory(this.#directory)
     this.#state = { type: 'inactive' }
     this.#components.log.info({}, 'left the swarm')
@@ -321,14 +314,11 @@ export class Swarm<A extends Attachment> implements SwarmControl {
   }
 
   /** Ends what runs, and tells the swarm so if this node takes part in it. */
-  async #retire(
-    { member, attachment }: Active<A>,
-    { force, asker }: Forced & { readonly asker: Asker | undefined },
-  ): Promise<void> {
-    if (member.role === 'manager' && !force) throw managerLeaves(member.store)
+  async #retire({ member, attachment }: Active<A>, asker: Asker | undefined): Promise<void> {
     this.#state = { type: 'pending' }
     const signal = AbortSignal.timeout(LEAVE_NOTICE_TIMEOUT_MS)
-    await retire(member, { signal, asker }).catch((error: unknown) => {
+    const { clock } = this.#components
+    await retire(member, { signal, asker, clock }).catch((error: unknown) => {
       this.#components.log.warn(
         { err: errorText(error) },
         'left the swarm without telling the other nodes',
@@ -386,11 +376,11 @@ export class Swarm<A extends Attachment> implements SwarmControl {
 
   /** Init and join alike: from inactive to active, or back without a trace but the key. */
   async #enter(
-    request: AddressRequest,
+    request: AddressOptions,
     found: (start: Start) => Promise<SwarmMember>,
   ): Promise<string> {
     if (this.#state.type !== 'inactive') throw inSwarmAlready()
-    const addresses = this.#addressesFor(request)
+    const addresses = addressesFor(request, this.#options)
     this.#state = { type: 'pending' }
     try {
       await clearAttempt(this.#directory)
@@ -487,14 +477,5 @@ export class Swarm<A extends Attachment> implements SwarmControl {
       const stalled = this.#active
       this.#enterError({ nodeId, failure, stalled })
     }
-  }
-
-  /** docker's CLI always names a listen address; its default means the daemon's own. */
-  #addressesFor(request: AddressRequest): NodeAddresses {
-    const named = request.listenAddress
-    const own = named === '' || named === DOCKER_LISTEN_DEFAULT
-    const listen = parseHostPort(own ? this.#options.listenAddress : named)
-    const advertise = request.advertiseAddress || this.#options.advertiseAddress
-    return nodeAddresses(listen, advertise)
   }
 }

@@ -12,6 +12,7 @@ export type { Clock, Timer } from './base/clock.ts'
 export type { Logger } from './base/log.ts'
 export type { Random } from './base/random.ts'
 export type { AddVoterOptions, RaftStats, ReadOptions } from './runtime/raft.ts'
+export { forkCluster, historyOf, type ForkOptions } from './runtime/fork.ts'
 export type { Leadership } from './runtime/handover.ts'
 export { OBSERVATIONS_MAX, type ObservationStream } from './runtime/observations.ts'
 export type {

@@ -2,6 +2,7 @@
  * `/nodes*`. Roles and availability are changed by writing the node's spec; `cluster/` acts on it.
  */
 import { SwarmError } from '../../base/errors.ts'
+import { waitForDemotion } from '../../store/demotion.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import { removeNode, updateNode } from '../../control/commands.ts'
 import { nodeJson } from '../docker/node.ts'
@@ -59,13 +60,40 @@ async function update(components: ApiComponents, request: ApiRequest): Promise<R
   const node = findNode(store, parameter(request, 'id'))
   const version = versionParameter(request, 'node')
   const spec = decodeNodeSpec(await jsonBody(request))
-  await change(() => updateNode(store, { id: node.id, version, spec }))
+  await change(() => {
+    const actions = updateNode(store, { id: node.id, version, spec })
+    if (node.spec.Role === 'manager' && spec.Role === 'worker') assertManagerStays(components, node)
+    return actions
+  })
   return empty()
+}
+
+/** @throws FAILED_PRECONDITION when all other managers are down */
+function assertManagerStays(components: ApiComponents, demoted: Node): void {
+  const { store } = requireManager(components)
+  const isAnotherUp = store.list('nodes').some(({ id, spec }) => {
+    const isOther = id !== demoted.id && spec.Role === 'manager'
+    return isOther && components.swarm.reachability(id) === 'reachable'
+  })
+  if (isAnotherUp) return
+  throw new SwarmError(
+    'FAILED_PRECONDITION',
+    `node ${demoted.description.hostname}: is the only manager that is up, so the swarm ` +
+      'could not be managed without it; bring another manager back or promote a worker first',
+  )
 }
 
 async function remove(components: ApiComponents, request: ApiRequest): Promise<Reply> {
   const { store, propose } = requireWriter(components, request)
   const node = findNode(store, parameter(request, 'id'))
+  if (!(await waitForDemotion({ store, clock: components.clock }, node.id))) {
+    throw new SwarmError(
+      'FAILED_PRECONDITION',
+      `node ${node.description.hostname}: was demoted but still has its vote, and removing it ` +
+        'could cost the swarm its quorum; bring the other managers back or demote those that are ' +
+        'down, then try again',
+    )
+  }
   const actions = removeNode(store, { id: node.id, force: flag(request, 'force') })
   await propose(actions)
   return empty()

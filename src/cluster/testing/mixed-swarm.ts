@@ -26,6 +26,7 @@ import type { Action, Draft, Proposer, TransactionResult } from '../../store/tra
 import { AuthorityGate } from '../authority-gate.ts'
 import { FormatGate } from '../format-gate.ts'
 import { FormatSwitch } from '../format-switch.ts'
+import { HistoryWatch } from '../history-watch.ts'
 import { ManagerProofs } from '../manager-proofs.ts'
 import { MemberFormats } from '../member-formats.ts'
 
@@ -65,6 +66,7 @@ export class Place {
   old = new OldMachine()
   machine = this.old.inner
   switch: FormatSwitch | undefined
+  histories: HistoryWatch | undefined
   /** What it answers to requests. */
   handlers = new Map<string, Handler>()
 
@@ -144,7 +146,10 @@ export class MixedSwarm {
       const proofs = this.#proofsOf(place)
       const term = (): number => place.raft?.term ?? 0
       const inner = new FormatGate(wire, formats)
-      return new AuthorityGate({ transport: inner, proofs, term, clock, log: silentLogger })
+      const histories = new HistoryWatch({ store: place.machine.store, formats, clock, term })
+      place.histories = histories
+      const parts = { proofs, formats, histories, term, clock, log: silentLogger }
+      return new AuthorityGate({ transport: inner, ...parts })
     }
     const transport = format === FORMAT_FIRST ? wire : gates()
     const { logStore, snapshotStore } = place

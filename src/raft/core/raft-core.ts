@@ -194,6 +194,11 @@ export class RaftCore {
   }
 
   /** Whom leadership is being handed to; 0 when no transfer runs. */
+  /** The term of the entry at `index`; 0 when the log does not hold it. */
+  termAt(index: Index): Term {
+    return this.#raft.log.termOrZero(index)
+  }
+
   get transferee(): PeerId {
     return this.#raft.leader?.transferee ?? NO_PEER
   }

@@ -1,9 +1,11 @@
 /* What stores hold, and going on after the loss of a quorum. */
 import test from 'ava'
+import { seededRandom } from '../base/random.ts'
 import { MemoryLogStore } from '../storage/memory-log-store.ts'
 import { MemorySnapshotStore } from '../storage/memory-snapshot-store.ts'
-import { bytes, codeOf, others } from './cluster-steps.ts'
-import { MemoryCluster } from './memory-cluster.ts'
+import { bytes, codeOf, numbered, others } from './cluster-steps.ts'
+import { forkCluster, historyOf } from './fork.ts'
+import { ListMachine, MemoryCluster } from './memory-cluster.ts'
 import { Raft } from './raft.ts'
 
 test('stores tell whether they hold anything and who the members are', async (t) => {
@@ -94,6 +96,86 @@ test('a recovery leaves a joint configuration and can keep several members', asy
   )
   await cluster.apply(next, ['a'])
   await cluster.converged()
+})
+
+/** A stopped group whose `survivor` has 'a', and whose other members have committed `lost`, too. */
+async function diverged(lost: readonly string[]) {
+  const cluster = await MemoryCluster.start(3)
+  const leader = await cluster.leader()
+  await cluster.apply(leader, ['a'])
+  await cluster.converged()
+  const [survivor = ''] = others(cluster, leader.id)
+  const returning = others(cluster, survivor)
+  await cluster.down(survivor)
+  await cluster.apply(leader, lost)
+  await cluster.converged(returning)
+  for (const id of returning) await cluster.down(id)
+  const options = () => ({ id: survivor, stateMachine: new ListMachine(), random: seededRandom(1) })
+  return { cluster, survivor, returning, options }
+}
+
+test('members that are ahead of a forked survivor replace their state with its own', async (t) => {
+  for (const count of [1, 4, 60]) {
+    const scene = await diverged(numbered(0, count))
+    await using cluster = scene.cluster
+    // Among themselves, the others also reach a higher term.
+    for (let round = 0; round < 3; round += 1) {
+      for (const id of scene.returning) await cluster.up(id)
+      await cluster.leader()
+      for (const id of scene.returning) await cluster.down(id)
+    }
+    await forkCluster(cluster.place(scene.survivor), scene.options())
+    const survivor = await cluster.up(scene.survivor)
+    await cluster.apply(await cluster.leader(), ['b'])
+    for (const id of scene.returning) await cluster.up(id)
+    await cluster.apply(survivor, ['c'])
+    await cluster.converged()
+    for (const id of scene.returning) t.deepEqual(cluster.commands(id), ['a', 'b', 'c'])
+    t.true(historyOf(survivor.term) > 0)
+  }
+})
+
+test('a fork that is interrupted leaves the old history or the whole new one', async (t) => {
+  const scene = await diverged(['lost'])
+  await using cluster = scene.cluster
+  const place = cluster.place(scene.survivor)
+  const crash = (): never => {
+    throw new Error('power cut')
+  }
+  const voters = async (): Promise<number> => {
+    const { configuration } = await cluster.up(scene.survivor)
+    await cluster.down(scene.survivor)
+    return configuration.servers.filter(({ suffrage }) => suffrage === 'voter').length
+  }
+  const before = await Raft.readConfiguration(place)
+  await t.throwsAsync(forkCluster(place, { ...scene.options(), amend: crash }))
+  t.deepEqual(await Raft.readConfiguration(place), before)
+
+  const reset = place.logStore.reset.bind(place.logStore)
+  place.logStore.reset = crash
+  await t.throwsAsync(forkCluster(place, scene.options()), { message: 'power cut' })
+  place.logStore.reset = reset
+  t.is(await voters(), 1)
+  for (const id of [scene.survivor, ...scene.returning]) await cluster.up(id)
+  await cluster.apply(await cluster.leader([scene.survivor]), ['b'])
+  await cluster.converged()
+  for (const id of scene.returning) t.deepEqual(cluster.commands(id), ['a', 'b'])
+})
+
+test('a member stops when a recovered leader lacks entries that it has committed', async (t) => {
+  const scene = await diverged(numbered(0, 12))
+  await using cluster = scene.cluster
+  const [back = ''] = scene.returning
+  await Raft.recover(cluster.place(scene.survivor), [
+    { id: scene.survivor, address: 'x', suffrage: 'voter' },
+    { id: back, address: 'y', suffrage: 'learner' },
+  ])
+  await cluster.up(scene.survivor)
+  await cluster.leader()
+  const failure = Promise.withResolvers<Error>()
+  ;(await cluster.up(back)).onFatal(failure.resolve)
+  const { message } = await cluster.settled(failure.promise)
+  t.regex(message, /entry \d+ is committed here, and the leader has a different one/)
 })
 
 test('empty stores cannot be recovered', async (t) => {

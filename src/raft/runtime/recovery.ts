@@ -39,6 +39,15 @@ export async function recover(components: RecoveryComponents): Promise<Recovered
   const { logStore, snapshotStore } = components
   const contents = await logStore.open()
   await snapshotStore.open()
+  return restoreStored(components, contents)
+}
+
+/** As {@link recover}, on stores that are open already. */
+export async function restoreStored(
+  components: RecoveryComponents,
+  contents: LogContents,
+): Promise<Recovered> {
+  const { logStore } = components
   const snapshot = await restoreNewest(components, contents)
   if (snapshot === undefined) return withoutSnapshot(logStore, contents)
   const { metadata } = snapshot

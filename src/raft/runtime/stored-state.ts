@@ -58,8 +58,8 @@ export function readConfiguration(stores: Stores): Promise<Configuration | undef
  * - What only lost members had is gone, acknowledged or not. So choose the survivor with the
  *   highest last term, then the highest last index, and run this on that one alone.
  * - The other members must not run with the old configuration: they could elect a leader of their
- *   own. Wipe them and let them join under new ids, or name them in `servers` and start them on
- *   what they have only when this member runs.
+ *   own. Wipe them and let them join under new ids. To keep members whose logs may be ahead of
+ *   this one, use `forkCluster` instead.
  *
  * @throws FAILED_PRECONDITION while a `Raft` uses the stores or when they are empty,
  * INVALID_ARGUMENT when nobody may vote, STORAGE_CORRUPT
@@ -80,7 +80,11 @@ export async function recoverCluster(stores: Stores, servers: readonly Server[])
   })
 }
 
-async function withOpen<T>(stores: Stores, use: (contents: LogContents) => Promise<T>): Promise<T> {
+/** Runs `use` while the stores are open. @throws FAILED_PRECONDITION while a `Raft` uses them */
+export async function withOpen<T>(
+  stores: Stores,
+  use: (contents: LogContents) => Promise<T>,
+): Promise<T> {
   const { logStore, snapshotStore } = stores
   assertNotInUse(logStore)
   try {
@@ -121,7 +125,11 @@ async function membershipAt(
       : Membership.decode(newest.metadata.conf, newest.membership)
   const end = Math.min(index, lastIndex)
   if (end <= start) return from
-  const entries = await logStore.read(start + 1, end + 1)
+  return membershipAfter(from, await logStore.read(start + 1, end + 1))
+}
+
+/** The membership after the configuration changes among `entries`. */
+export function membershipAfter(from: Membership, entries: readonly Entry[]): Membership {
   return entries.filter(({ type }) => isConfChange(type)).reduce(applied, from)
 }
 

@@ -1,0 +1,76 @@
+/** Commands that take managers away or force a cluster, on real members with real links. */
+import test from 'ava'
+import { until } from '../base/testing/until.ts'
+import { liveSwarm } from './testing/live-swarm.ts'
+import type { LiveNode } from './testing/live-swarm.ts'
+import { votersOf } from './votes.ts'
+
+async function untilHave(label: string, nodes: readonly LiveNode[]): Promise<void> {
+  await until(() => nodes.every((node) => node.labels.includes(label)), label)
+}
+
+test('nodes that return to a forced cluster with a longer log take its history', async (t) => {
+  await using swarm = await liveSwarm(3, 1)
+  const { a, b, c, d } = swarm
+  await b.write('shared')
+  await b.stop()
+  for (let count = 0; count < 12; count += 1) await a.write(`lost${count}`)
+  await untilHave('lost11', [c, d])
+  await Promise.all([a, c, d].map((node) => node.stop()))
+  await b.start()
+  await b.force()
+  await b.write('forced')
+  await d.start()
+  await untilHave('forced', [d])
+  await b.force()
+  await Promise.all([a.start(), c.start()])
+  await b.write('twice')
+  await untilHave('twice', [a, c, d])
+  for (const node of [a, c, d]) {
+    t.deepEqual([node.labels, node.member.role], [['shared', 'forced', 'twice'], 'worker'])
+    await until(() => b.recordOf(node)?.status.state === 'ready')
+  }
+})
+
+test('two survivors that were both forced show each other as down and say why', async (t) => {
+  await using swarm = await liveSwarm(2)
+  const { a, b } = swarm
+  await b.stop()
+  await a.force()
+  await a.write('of a')
+  await a.stop()
+  await b.start()
+  await b.force()
+  await b.write('of b')
+  await a.start()
+  for (const [self, other] of [
+    [a, b],
+    [b, a],
+  ] as const) {
+    await until(() => self.recordOf(other)?.status.message.includes('does not accept') === true)
+    t.is(self.recordOf(other)?.status.state, 'down')
+    await until(() => self.swarm.status().error.includes(`${other.name} leads a separately forced`))
+    t.deepEqual(self.labels, [`of ${self.name}`])
+  }
+})
+
+test('managers that leave give up their votes first', async (t) => {
+  await using swarm = await liveSwarm(3)
+  const { a, b, c } = swarm
+  await c.stop()
+  await t.throwsAsync(b.swarm.leave({ force: false }), { message: /will lose its quorum.*: c\./ })
+  await a.demote(c)
+  await until(() => votersOf(b.member).length === 2)
+  await a.swarm.leave({ force: true })
+  await b.write('alone')
+  t.deepEqual(votersOf(b.member), [b.id])
+})
+
+test('a manager that leaves right after its demotion does not take the quorum along', async (t) => {
+  await using swarm = await liveSwarm(2)
+  const { a, b } = swarm
+  await a.demote(a)
+  await a.swarm.leave({ force: false })
+  await b.write('alone')
+  t.deepEqual(votersOf(b.member), [b.id])
+})

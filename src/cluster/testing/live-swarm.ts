@@ -1,0 +1,136 @@
+/** Members of one swarm in this process, with real files and loopback ports but no containers. */
+import { mkdtemp, rm } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { defined } from '../../base/assert.ts'
+import { systemClock } from '../../base/clock.ts'
+import { silentLogger } from '../../base/log.ts'
+import { seededRandom, systemRandom } from '../../base/random.ts'
+import { until } from '../../base/testing/until.ts'
+import { freePort } from '../../network/conformance-peers.ts'
+import { proposeContended } from '../../store/contended-proposal.ts'
+import { withRole } from '../../store/demotion.ts'
+import type { Node } from '../../store/tables/nodes.ts'
+import { nodeDraft } from '../../store/testing/fixtures.ts'
+import { currentCluster } from '../cluster-keys.ts'
+import type { SwarmMember } from '../member.ts'
+import { Swarm } from '../swarm.ts'
+import type { Attachment } from '../swarm.ts'
+import { votersOf } from '../votes.ts'
+
+const ENTRY = { listenAddress: '', advertiseAddress: '', availability: 'active' } as const
+const INIT = { ...ENTRY, forceNewCluster: false, addressPools: ['10.240.0.0/16'], subnetSize: 24 }
+
+/** A node with the host name `name`, which can be stopped and started again. */
+export class LiveNode {
+  readonly name: string
+  readonly address: string
+  readonly #directory: string
+  #swarm: Swarm<Attachment> | undefined
+  id = ''
+
+  constructor(name: string, place: { readonly address: string; readonly directory: string }) {
+    this.name = name
+    this.address = place.address
+    this.#directory = place.directory
+  }
+
+  get swarm(): Swarm<Attachment> {
+    return defined(this.#swarm, `running node ${this.name}`)
+  }
+
+  get member(): SwarmMember {
+    return defined(this.swarm.member, `member ${this.name}`)
+  }
+
+  /** The names of the swarm's labels in this node's replica. */
+  get labels(): readonly string[] {
+    return Object.keys(this.member.store.cluster()?.spec.Labels ?? {})
+  }
+
+  async start(): Promise<void> {
+    const description = { ...nodeDraft('').description, hostname: this.name }
+    // Seeded, so that two forced clusters never draw the same history.
+    const seeded = seededRandom(this.name.charCodeAt(0))
+    const integer = (bound: number): number => seeded.integer(bound)
+    this.#swarm = await Swarm.open<Attachment>(
+      {
+        clock: systemClock,
+        random: { integer, bytes: (length) => systemRandom.bytes(length) },
+        log: silentLogger,
+        describe: () => description,
+        attach: () => Promise.resolve({ stop: () => Promise.resolve() }),
+        abandonTasks: () => Promise.resolve(),
+        isHostStopping: () => Promise.resolve(true),
+        assertSpace: () => Promise.resolve(),
+      },
+      { dataDirectory: this.#directory, listenAddress: this.address, advertiseAddress: '' },
+    )
+  }
+
+  async stop(): Promise<void> {
+    await this.#swarm?.close()
+    this.#swarm = undefined
+  }
+
+  async force(): Promise<void> {
+    await this.swarm.init({ ...INIT, forceNewCluster: true })
+  }
+
+  /** Another node's record in this node's replica. */
+  recordOf({ id }: LiveNode): Node | undefined {
+    return this.member.store.get('nodes', id)
+  }
+
+  /** Adds a label to the swarm, which takes a quorum. It also marks nodes down after 2 s. */
+  write(label: string): Promise<void> {
+    const { store, proposer } = this.member
+    return proposeContended(proposer, () => {
+      const { meta, spec, ...cluster } = currentCluster(store)
+      const Labels = { ...spec.Labels, [label]: '' }
+      const object = { ...cluster, spec: { ...spec, Labels, Dispatcher: { HeartbeatPeriod: 1e9 } } }
+      return [{ type: 'update', table: 'cluster', object, version: meta.version }]
+    })
+  }
+
+  demote(other: LiveNode): Promise<void> {
+    return proposeContended(this.member.proposer, () => [
+      withRole(defined(this.recordOf(other), other.name), 'worker'),
+    ])
+  }
+}
+
+type LiveSwarm = Readonly<Record<'a' | 'b' | 'c' | 'd', LiveNode>> & AsyncDisposable
+
+/** Nodes `a` to `d`; `a` founds the swarm, and only those with a role are started. */
+export async function liveSwarm(managers: number, workers = 0): Promise<LiveSwarm> {
+  const directory = await mkdtemp(join(tmpdir(), 'skein-live-'))
+  const make = async (name: string): Promise<LiveNode> => {
+    const address = `127.0.0.1:${await freePort()}`
+    return new LiveNode(name, { address, directory: join(directory, name) })
+  }
+  const nodes = { a: await make('a'), b: await make('b'), c: await make('c'), d: await make('d') }
+  const { a, b, c, d } = nodes
+  await a.start()
+  a.id = await a.swarm.init(INIT)
+  const tokens = await a.swarm.management.joinTokens()
+  const joiners = [b, c, d].slice(0, managers + workers - 1)
+  for (const [position, node] of joiners.entries()) {
+    const token = position + 1 < managers ? tokens.manager : tokens.worker
+    await node.start()
+    await node.swarm.join({ ...ENTRY, remoteAddresses: [a.address], token })
+    node.id = node.member.nodeId
+  }
+  const all = [a, ...joiners]
+  const isFormed = ({ member }: LiveNode): boolean =>
+    votersOf(member).length === managers &&
+    member.mesh.peers().filter(({ reachable }) => reachable).length === joiners.length
+  await until(() => all.every(isFormed))
+  return {
+    ...nodes,
+    async [Symbol.asyncDispose](): Promise<void> {
+      await Promise.all(all.map((node) => node.stop()))
+      await rm(directory, { recursive: true, force: true })
+    },
+  }
+}
