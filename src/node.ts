@@ -178,6 +178,7 @@ async function openApi(
 ): Promise<AsyncDisposableStack> {
   await using opened = new AsyncDisposableStack()
   containerDoor.server = opened.use(new ContainerApiServer(components))
+  opened.use(containerDoor)
   opened.use(await createApiServer(components, { ...options, keeper }))
   if (components.callers !== undefined) await openToGroups(options.socketPath)
   if (options.dockerSocket === true) await openDockerSocket(components.log, options)

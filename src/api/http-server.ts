@@ -13,6 +13,7 @@ import { SwarmError } from '../base/errors.ts'
 import type { Logger } from '../base/log.ts'
 import type { Reply } from './reply.ts'
 import { carryReply, writeReply } from './write-reply.ts'
+import type { ReplyTarget } from './write-reply.ts'
 
 /**
  * Not imported: an `import` evaluates every export of the module, and `node:http` has some that
@@ -102,8 +103,7 @@ export class HttpServer implements AsyncDisposable {
     }
     const reply = await this.#answers.answer(message, signal)
     if (this.#closing.signal.aborted) response.setHeader('Connection', 'close')
-    const { log } = this.#components
-    await writeReply(reply, { message, response, gone: gone.signal, log })
+    await writeReply(reply, { message, response, ...this.#replyContext(gone) })
   }
 
   async #upgrade(message: IncomingMessage, connection: Duplex): Promise<void> {
@@ -120,7 +120,7 @@ export class HttpServer implements AsyncDisposable {
     const reply = await this.#answers.answer(message, signal)
     if (reply.type === 'session') {
       connection.write(upgradedHead({ ...headers, 'Content-Type': reply.contentType }))
-      await carryReply(reply, connection, { gone: gone.signal, log: this.#components.log })
+      await carryReply(reply, connection, this.#replyContext(gone))
       connection.end()
       return
     }
@@ -130,8 +130,11 @@ export class HttpServer implements AsyncDisposable {
     response.once('finish', () => connection.end())
     for (const [name, value] of Object.entries(headers)) response.setHeader(name, value)
     response.setHeader('Connection', 'close')
-    const { log } = this.#components
-    await writeReply(reply, { message, response, gone: gone.signal, log })
+    await writeReply(reply, { message, response, ...this.#replyContext(gone) })
+  }
+
+  #replyContext(gone: AbortController): Pick<ReplyTarget, 'gone' | 'closing' | 'log'> {
+    return { gone: gone.signal, closing: this.#closing.signal, log: this.#components.log }
   }
 }
 

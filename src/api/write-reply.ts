@@ -8,6 +8,7 @@ import { pipeline } from 'node:stream/promises'
 import { errorText } from '../base/errors.ts'
 import type { Logger } from '../base/log.ts'
 import type { Reply } from './reply.ts'
+import { failureNotice } from './stream-frames.ts'
 
 /** Where a reply goes. */
 export interface ReplyTarget {
@@ -15,13 +16,16 @@ export interface ReplyTarget {
   readonly response: ServerResponse
   /** Aborts when the client is gone. A closing server ends streams at their source instead. */
   readonly gone: AbortSignal
+  /** Aborts when the server closes. */
+  readonly closing: AbortSignal
   readonly log: Logger
 }
 
 /** Writes the whole reply; resolves when it is handed over or the client is gone. */
 export async function writeReply(reply: Reply, target: ReplyTarget): Promise<void> {
   const { response } = target
-  if (response.destroyed) return
+  // A session has already started its program, which only `carry` releases.
+  if (response.destroyed && reply.type !== 'session') return
   switch (reply.type) {
     case 'json':
       writeBody(target, reply.status, `${JSON.stringify(reply.body)}\n`, 'application/json')
@@ -95,18 +99,24 @@ function endReply({ message, response }: ReplyTarget, text?: string): void {
   }
 }
 
-/** Carries a session to its end, and cuts the connection when that is no good one. */
+/**
+ * Carries a session to its end. Closing the connection looks the same to a client whether or not
+ * the program has finished, so a session that is cut short ends with a notice that says why.
+ */
 export async function carryReply(
-  { carry }: Extract<Reply, { readonly type: 'session' }>,
+  { carry, contentType }: Extract<Reply, { readonly type: 'session' }>,
   connection: Duplex,
-  { gone, log }: Pick<ReplyTarget, 'gone' | 'log'>,
+  { gone, closing, log }: Pick<ReplyTarget, 'gone' | 'closing' | 'log'>,
 ): Promise<void> {
   try {
     await carry(connection)
+    closing.throwIfAborted()
   } catch (error) {
-    // Who has gone ends it in any way.
-    if (!gone.aborted) log.warn({ err: errorText(error) }, 'a session of the api failed')
-    connection.destroy()
+    if (gone.aborted) return
+    if (!closing.aborted) log.warn({ err: errorText(error) }, 'a session of the api failed')
+    connection.write(failureNotice(contentType, errorText(error)))
+    // Unread input would keep the connection from closing.
+    connection.unpipe().resume()
   }
 }
 

@@ -44,6 +44,7 @@ export class DuplexStream implements Duplex {
   readonly #onBytes: () => void
   readonly #reader = new FrameReader(DUPLEX_FRAME_BYTES_MAX)
   readonly #opening = Promise.withResolvers<StreamHeader | 'accepted'>()
+  readonly #closed = Promise.withResolvers<Error | undefined>()
   /** Data not yet consumed; its bytes are `#inboxBytes`. */
   #inbox: Uint8Array[] = []
   #inboxBytes = 0
@@ -74,12 +75,8 @@ export class DuplexStream implements Duplex {
     if (stream.status !== 'open') queueMicrotask(() => this.#onLost(lost(nodeId, 'closed')))
   }
 
-  /** Resolves when the stream is closed in both directions or reset. */
-  closed(): Promise<void> {
-    return new Promise((resolve) => {
-      if (this.#stream.status !== 'open') resolve()
-      else this.#stream.addEventListener('close', () => resolve(), { once: true })
-    })
+  closed(): Promise<Error | undefined> {
+    return this.#closed.promise
   }
 
   /** Opener: names the method. Resolves when the far side has a handler. @throws its error */
@@ -123,13 +120,23 @@ export class DuplexStream implements Duplex {
     this.#stream.abort(reason)
   }
 
-  /** Ends the stream with an error that the far reader gets after the data sent so far. */
+  /**
+   * Ends the stream with an error that the far reader gets after the data sent so far. If the error
+   * cannot be sent, the stream is reset instead. Rejects only when `error` is a failed assertion.
+   */
   async fail(error: unknown): Promise<void> {
     const wire = toWireError(error)
-    this.discard()
-    if (this.#writer.ended) this.#stream.abort(fromWireError(wire.code, wire.message))
-    if (this.#writer.lost !== undefined) return
-    await this.#writer.finish(FRAME_KIND.failure, encode(wire))
+    if (this.#writer.ended) {
+      this.abort(fromWireError(wire.code, wire.message))
+      return
+    }
+    try {
+      this.discard()
+      await this.#writer.finish(FRAME_KIND.failure, encode(wire))
+    } catch (sending) {
+      if (!isSwarmError(sending)) throw sending
+      this.abort(sending)
+    }
   }
 
   /** Drops what still comes in, so that the far writer is not held up. */
@@ -234,7 +241,12 @@ export class DuplexStream implements Duplex {
   #onLost(error: SwarmError): void {
     this.#writer.lose(error)
     this.#opening.reject(error)
+    this.#closed.resolve(this.#isFinished ? undefined : error)
     this.#onOutcome(error)
+  }
+
+  get #isFinished(): boolean {
+    return this.#outcome === 'ended' && this.#writer.ended
   }
 
   #onOutcome(outcome: 'ended' | SwarmError): void {
@@ -249,7 +261,7 @@ export class DuplexStream implements Duplex {
 
   /** Both directions are done: close under them. */
   #maybeFinish(): void {
-    if (this.#outcome !== 'ended' || !this.#writer.ended) return
+    if (!this.#isFinished) return
     this.#stream.close().catch((error: unknown) => {
       this.#stream.abort(lost(this.nodeId, errorText(error)))
     })

@@ -280,8 +280,12 @@ class NodeMesh implements MeshHost {
     const onAbort = (): void => duplex.abort(signal.reason as Error)
     signal.addEventListener('abort', onAbort, { once: true })
     try {
+      signal.throwIfAborted()
       await duplex.requestOpening(opening)
       return duplex
+    } catch (error) {
+      duplex.abort(error as Error)
+      throw error
     } finally {
       signal.removeEventListener('abort', onAbort)
     }

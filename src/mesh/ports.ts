@@ -67,6 +67,11 @@ export interface Duplex {
   end(): Promise<void>
   /** Drops the stream at once in both directions. */
   abort(reason: Error): void
+  /**
+   * Resolves when the stream is gone: with the reason, unless both directions had ended. A reader
+   * that is paused or has reached the end learns of a loss only this way. Never rejects.
+   */
+  closed(): Promise<Error | undefined>
 }
 
 /** The running mesh. Implemented by `mesh/mesh.ts`. */

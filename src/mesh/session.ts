@@ -242,7 +242,7 @@ export class Session {
   }
 
   /** Counts a duplex stream until `closed` resolves. */
-  async trackDuplex(closed: Promise<void>): Promise<void> {
+  async trackDuplex(closed: Promise<unknown>): Promise<void> {
     this.#duplexes += 1
     await closed
     this.#duplexes -= 1

@@ -1,13 +1,21 @@
 /* Byte streams between real meshes: content, ends, errors, back-pressure, bounded memory. */
 import { createHash } from 'node:crypto'
 import test from 'ava'
+import { encode } from 'msgpackr'
 import { at } from '../base/assert.ts'
 import { until } from '../base/testing/until.ts'
 import { SwarmError } from '../base/errors.ts'
+import { systemClock } from '../base/clock.ts'
+import { silentLogger } from '../base/log.ts'
 import { systemRandom } from '../base/random.ts'
+import { CongestionWindow } from './congestion-window.ts'
+import { encodeDuplexFrame, FRAME_KIND } from './duplex-frame.ts'
+import { DuplexStream } from './duplex-stream.ts'
 import { READ_BUFFER_BYTES_MAX, STREAM_WINDOW_BYTES, WRITE_BUFFER_BYTES_MAX } from './host.ts'
 import type { MeshHost } from './mesh.ts'
+import type { MuxedStream } from './muxed-stream.ts'
 import type { Duplex } from './ports.ts'
+import { serveStream } from './stream-lane.ts'
 import { connectAll, connected, failure, loopbackMesh, pause } from './testing/swarm.ts'
 
 const MIB = 1024 * 1024
@@ -235,6 +243,44 @@ test.serial('opening a stream is given up at its deadline', async (t) => {
   controller.abort()
   const opening = a.openStream(b.self.nodeId, 'x', null, { signal: controller.signal })
   t.is((await failure(opening)).code, 'ABORTED')
+})
+
+test.serial('closed() tells a loss from a normal end, even after the last read', async (t) => {
+  const [a, b] = await pair()
+  await using _a = a
+  await using _b = b
+  b.handleStream('empty', () => Promise.resolve())
+  const [whole, cut] = [
+    await a.openStream(b.self.nodeId, 'empty', null),
+    await a.openStream(b.self.nodeId, 'empty', null),
+  ]
+  await Promise.all([collect(whole.source), collect(cut.source), whole.end()])
+  t.is(await whole.closed(), undefined)
+  await b.close()
+  t.like(await cut.closed(), { code: 'UNAVAILABLE' })
+})
+
+test.serial('a handler that fails on a closing connection rejects nothing', async (t) => {
+  // libp2p refuses to send before it reports that the stream is closed.
+  const aborts: Error[] = []
+  const closing = Object.assign(new EventTarget(), {
+    status: 'open',
+    writeStatus: 'closing',
+    send() {
+      throw new Error('Cannot write to a stream that is closing')
+    },
+    abort: (reason: Error) => aborts.push(reason),
+  })
+  const stream = new DuplexStream('peer', closing as unknown as MuxedStream, {
+    clock: systemClock,
+    window: new CongestionWindow(systemClock, () => undefined),
+    onBytes() {},
+  })
+  const data = encodeDuplexFrame(FRAME_KIND.header, encode({ method: 'absent' }))
+  closing.dispatchEvent(new MessageEvent('message', { data }))
+  await serveStream(stream, new Map(), silentLogger)
+  t.is(aborts.length, 1)
+  t.like(await stream.closed(), { code: 'UNAVAILABLE' })
 })
 
 test.serial('the stream’s limits fit each other', (t) => {

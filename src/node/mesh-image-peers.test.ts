@@ -92,7 +92,8 @@ test('the most exact network counts, and of a relayed link the way to the relay'
   const openStream = (nodeId: string, _: string, header: unknown): Promise<Duplex> => {
     asked.push(header)
     const end = (): Promise<void> => Promise.resolve()
-    return Promise.resolve({ nodeId, source: [] as never, write: end, end, abort: () => {} })
+    const closed = (): Promise<undefined> => Promise.resolve(undefined)
+    return Promise.resolve({ nodeId, source: [] as never, write: end, end, abort() {}, closed })
   }
   const peers = new MeshImagePeers(rates)
   peers.attach({ peers: () => states, openStream } as Partial<Mesh> as Mesh)

@@ -78,6 +78,7 @@ export class MeshImagePeers implements ImagePeers {
     options.signal.addEventListener('abort', onAbort, { once: true })
     let complete = false
     try {
+      options.signal.throwIfAborted()
       await stream.end()
       yield* limit === undefined ? stream.source : limit.paced(stream.source, options.signal)
       complete = true

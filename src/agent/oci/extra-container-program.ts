@@ -2,7 +2,7 @@
  * A program beside a container's first one: `exec` of the OCI runtime, with the container's own
  * process section but for what was asked.
  */
-import { existsSync, readFileSync } from 'node:fs'
+import { readFileSync } from 'node:fs'
 import { mkdir, mkdtemp, rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { Clock } from '../../base/clock.ts'
@@ -12,7 +12,7 @@ import type { ExtraProgram, ExtraProgramRequest } from '../../base/program-sessi
 import { readTextInRoot } from '../../base/rooted-files.ts'
 import { toolEnvironment } from '../../base/run-command.ts'
 import { mergeEnvironment } from '../command-line.ts'
-import { readJsonFile } from '../json-file.ts'
+import { hasErrno, readJsonFile } from '../json-file.ts'
 import type { TaskFiles } from '../task-files.ts'
 import { startProgram } from '../work/extra-program.ts'
 import { containerCapabilities } from './capabilities.ts'
@@ -83,9 +83,12 @@ const NOT_FOUND = 127
 function pidReader(file: string): () => number | undefined {
   let known: number | undefined
   return () => {
-    if (known === undefined && existsSync(file)) {
+    if (known !== undefined) return known
+    try {
       const pid = Number.parseInt(readFileSync(file, 'latin1'), 10)
       if (pid > 1) known = pid
+    } catch (error) {
+      if (!hasErrno(error, 'ENOENT')) throw error
     }
     return known
   }

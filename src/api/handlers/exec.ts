@@ -3,7 +3,7 @@
  * exit code asked for afterwards; this daemon remembers the last of them.
  */
 import { z } from 'zod'
-import { SwarmError } from '../../base/errors.ts'
+import { SwarmError, errorText } from '../../base/errors.ts'
 import { NOT_RUNNABLE } from '../../base/program-session.ts'
 import type { ExtraProgram, ExtraProgramRequest, TerminalSize } from '../../base/program-session.ts'
 import { isUp } from '../container-filters.ts'
@@ -24,6 +24,9 @@ import { streamType } from '../stream-frames.ts'
 /** Programs that are remembered; of more, the oldest that has ended is forgotten. */
 const PROGRAMS_MAX = 1_000
 const ID_BYTES = 32
+
+/** Docker's exit code for a process whose real one was lost. */
+const EXIT_CODE_UNKNOWN = 255
 
 /** Where a client says no size: that of old terminals. */
 export const SIZE_DEFAULT: TerminalSize = { rows: 24, columns: 80 }
@@ -140,7 +143,9 @@ class Programs {
   }
 
   resize(request: ApiRequest): Reply {
-    this.#find(request).program?.resize(sizeParameter(request))
+    const { program } = this.#find(request)
+    const size = sizeParameter(request)
+    program?.resize(size)
     return empty()
   }
 
@@ -174,7 +179,14 @@ class Programs {
       throw error
     })
     known.program = program
-    void program.exitCode.then((code) => (known.exitCode = code))
+    program.exitCode.then(
+      (code) => (known.exitCode = code),
+      (error: unknown) => {
+        known.exitCode = EXIT_CODE_UNKNOWN
+        const fields = { container: known.container.name, err: errorText(error) }
+        this.#components.log.warn(fields, 'cannot get the exit code of an exec')
+      },
+    )
     return program
   }
 

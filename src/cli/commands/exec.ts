@@ -43,7 +43,12 @@ export const exec: Command = {
     const { ExitCode: code } = (await client.get(`/exec/${id}/json`)) as {
       readonly ExitCode: number | null
     }
-    return code ?? 0
+    if (code !== null) return code
+    // Only the detach keys end a session normally while its command still runs.
+    if (hasTerminal && hasInput) return 0
+    throw new CommandError(
+      'the session was cut before the command finished; it may still be running',
+    )
   },
 }
 

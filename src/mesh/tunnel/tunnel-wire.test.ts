@@ -59,6 +59,7 @@ function duplexOver(out: Pipe, back: Pipe): Duplex {
     source: { [Symbol.asyncIterator]: () => back.read() },
     write: (chunk) => out.write(chunk),
     end: () => Promise.resolve(out.finish('ended')),
+    closed: () => new Promise(() => {}),
     abort: (reason) => [out, back].forEach((pipe) => pipe.finish(reason)),
   }
 }

@@ -6,7 +6,13 @@
 import { Duplex } from 'node:stream'
 import type { RemoteConnection } from '../ports.ts'
 
-/** Wraps `connection`; destroying the stream aborts a connection that has not ended both ways. */
+/**
+ * Wraps `connection`; destroying the stream aborts a connection that has not ended both ways.
+ *
+ * A peer can vanish at any moment, including before a caller has attached its listeners and after
+ * it has removed them. So the stream never raises an unhandled `error` event: it closes, and the
+ * reason reaches any listener, reader or writer, and stays in `errored`.
+ */
 export function streamOfConnection(connection: RemoteConnection): Duplex {
   const chunks = connection.source[Symbol.asyncIterator]()
   const ended = { here: false, there: false }
@@ -23,6 +29,7 @@ export function streamOfConnection(connection: RemoteConnection): Duplex {
       done(error)
     },
   })
+  stream.on('error', () => {})
   async function pull(): Promise<void> {
     try {
       const next = await chunks.next()

@@ -3,9 +3,8 @@
  * of the mesh, to a small API of containers there, and its answer back, so that all that works here
  * works there. The node that runs the container checks by its replica that the asker is a manager.
  */
-import type { ClientRequest, IncomingMessage } from 'node:http'
 import type { Duplex } from 'node:stream'
-import { finished, pipeline } from 'node:stream/promises'
+import { finished } from 'node:stream/promises'
 import { z } from 'zod'
 import type { FarContainers, FarRequest } from '../../api/far-containers.ts'
 import type { Caller } from '../../api/callers.ts'
@@ -17,18 +16,13 @@ import { streamOfConnection } from '../../network/userspace/remote-stream.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { isTerminal } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
-
-/** As in `api/http-server.ts`, for the same reason. */
-const { request: httpRequest } = process.getBuiltinModule('node:http')
+import { relayRequest } from './relayed-request.ts'
 
 /** Name of the mesh's stream. */
 export const CONTAINERS_METHOD = 'agent.containers'
 
 /** Digits of a node's id, with which ids of programs beside containers begin. */
 const NODE_ID_LENGTH = 25
-
-/** Headers that belong to one connection. */
-const OWN_HEADERS = new Set(['connection', 'transfer-encoding', 'keep-alive', 'upgrade', 'date'])
 
 const callerSchema = z.object({
   user: z.string().max(120),
@@ -41,8 +35,9 @@ export interface ContainerServer {
 }
 
 /** Where managers knock; the server opens after the mesh. */
-export class ContainerDoor {
+export class ContainerDoor implements Disposable {
   server: ContainerServer | undefined
+  readonly #streams = new Set<MeshStream>()
 
   /** Serves one stream to its end. @throws PERMISSION_DENIED, INVALID_ARGUMENT, UNAVAILABLE */
   async serve(store: StoreView, header: unknown, stream: MeshStream): Promise<void> {
@@ -52,11 +47,30 @@ export class ContainerDoor {
     }
     const caller = callerSchema.safeParse(header)
     if (!caller.success) throw new SwarmError('INVALID_ARGUMENT', 'containers: malformed request')
-    if (this.server === undefined) throw new SwarmError('UNAVAILABLE', 'containers: not yet')
+    if (this.server === undefined) {
+      throw new SwarmError('UNAVAILABLE', 'containers: the daemon is starting or stopping')
+    }
     const connection = streamOfConnection(stream)
-    this.server.accept(connection, caller.data)
-    // However it ends, the asker sees it.
-    await finished(connection).catch(() => {})
+    this.#streams.add(stream)
+    try {
+      this.server.accept(connection, caller.data)
+      // A session that has read all of its input would not notice a loss until its next output.
+      const loss = stream.closed().then((error) => error && connection.destroy(error))
+      await Promise.all([finished(connection), loss])
+    } finally {
+      this.#streams.delete(stream)
+      connection.destroy()
+    }
+  }
+
+  /**
+   * Resets the requests in progress and refuses new ones. Call it before the server closes: that
+   * ends logs and other streams normally, and a manager would take them for complete.
+   */
+  [Symbol.dispose](): void {
+    this.server = undefined
+    const reason = new SwarmError('SHUTTING_DOWN', 'containers: the daemon is stopping')
+    for (const stream of this.#streams) stream.abort(reason)
   }
 }
 
@@ -98,7 +112,7 @@ export class ContainerRelay implements FarContainers {
     }
     const { caller, signal } = request
     const stream = await mesh.openStream(nodeId, CONTAINERS_METHOD, caller, { signal })
-    return send(streamOfConnection(stream), request)
+    return relayRequest(stream, request)
   }
 }
 
@@ -129,44 +143,4 @@ function taskMeant(store: StoreView, reference: string): Task | undefined {
     throw new SwarmError('INVALID_ARGUMENT', message)
   }
   return running[0] ?? meant[0]
-}
-
-async function send(connection: Duplex, request: FarRequest): Promise<Reply> {
-  const { method, path, headers, body, signal } = request
-  const { promise, resolve, reject } = Promise.withResolvers<Reply>()
-  const outgoing: ClientRequest = httpRequest({
-    createConnection: () => connection,
-    method,
-    path,
-    headers: { ...headers },
-    signal,
-  })
-  // Also after the answer has begun.
-  outgoing.on('error', (cause) => {
-    reject(new SwarmError('UNAVAILABLE', 'containers: the node is not reached any more', { cause }))
-  })
-  outgoing.once('response', (message) => resolve(answered(message)))
-  outgoing.once('upgrade', (message, upgraded: Duplex, head: Buffer) => {
-    if (head.length > 0) upgraded.unshift(head)
-    // Its end says the same.
-    upgraded.on('error', () => {})
-    const contentType = message.headers['content-type'] ?? ''
-    const carry = async (client: Duplex): Promise<void> => {
-      // The client's end is one of its own: the program may still write.
-      client.pipe(upgraded)
-      client.once('close', () => upgraded.destroy())
-      await pipeline(upgraded, client, { end: false })
-    }
-    resolve({ type: 'session', contentType, carry })
-  })
-  body.pipe(outgoing)
-  return promise
-}
-
-function answered(message: IncomingMessage): Reply {
-  const headers = Object.entries(message.headers).flatMap(([name, value]) => {
-    return OWN_HEADERS.has(name) || value === undefined ? [] : [[name, String(value)] as const]
-  })
-  const status = message.statusCode ?? 502
-  return { type: 'bytes', status, headers: Object.fromEntries(headers), chunks: message }
 }

@@ -1,0 +1,318 @@
+/*
+ * Container requests between a manager and a worker: real API servers, real meshes with a link that
+ * can be cut, and real processes. An unhandled error or rejection fails the whole file.
+ */
+import { once } from 'node:events'
+import { request as httpRequest } from 'node:http'
+import type { IncomingMessage } from 'node:http'
+import type { Duplex } from 'node:stream'
+import { buffer, text } from 'node:stream/consumers'
+import test from 'ava'
+import type { ContainerWork } from '../../api/container-ports.ts'
+import { ContainerApiServer } from '../../api/server.ts'
+import { FRAME_STREAMS, frame } from '../../api/stream-frames.ts'
+import { open, send } from '../../api/testing/client.ts'
+import { startFixture } from '../../api/testing/fixture.ts'
+import { at } from '../../base/assert.ts'
+import { until } from '../../base/testing/until.ts'
+import { ApiClient } from '../../cli/connection.ts'
+import { readFrames } from '../../cli/log-stream.ts'
+import type { Mesh } from '../../mesh/ports.ts'
+import { FaultyLinks } from '../../mesh/testing/faulty-links.ts'
+import { connected, failure } from '../../mesh/testing/swarm.ts'
+import { HostWork } from '../testing/host-work.ts'
+import { AllContainers, taskContainers } from './all-containers.ts'
+import { CONTAINERS_METHOD, ContainerDoor, ContainerRelay } from './container-relay.ts'
+
+const FILE = { name: 'f', sizeBytes: 0, mode: 0o100644, modifiedMs: 0, linkTarget: '' }
+const BLOCK = Buffer.alloc(64 * 1024, 'x')
+
+type Site = Awaited<ReturnType<typeof startSite>>
+
+/** A manager, and a worker that runs the two tasks of the service `web`. */
+async function startSite(overrides: Partial<ContainerWork> = {}) {
+  const owned = new AsyncDisposableStack()
+  const net = owned.use(await FaultyLinks.make(2))
+  const host = owned.use(new HostWork(overrides))
+  const state = { isManager: true, opened: 0, open: 0, served: 0 }
+  const openStream: Mesh['openStream'] = async (...parameters) => {
+    const stream = await net.mesh(0).openStream(...parameters)
+    state.opened += 1
+    state.open += 1
+    void stream.closed().then(() => (state.open -= 1))
+    return stream
+  }
+  const relay: ContainerRelay = new ContainerRelay({
+    context: () => manager.components.context(),
+    mesh: () => ({ openStream }),
+    isManager: () => state.isManager,
+  })
+  const containers = new AllContainers([])
+  const manager = await startFixture({ farContainers: relay, work: host.work, containers })
+  owned.defer(() => manager.close())
+  const { swarm, socketPath } = manager
+  const client = new ApiClient(`unix://${socketPath}`, 'test')
+  await client.call('POST', '/swarm/init', { body: { ListenAddr: '127.0.0.1:2377' } })
+  await swarm.addNode({ id: net.id(0), role: 'manager', host: '127.0.0.1' })
+  await swarm.addNode({ id: net.id(1), role: 'worker', host: '127.0.0.2' })
+  manager.images.add('web:1')
+  const TaskTemplate = { ContainerSpec: { Image: 'web:1' } }
+  const body = { Name: 'web', TaskTemplate, Mode: { Replicated: { Replicas: 2 } } }
+  await client.call('POST', '/services/create', { body })
+  await until(() => swarm.store.list('tasks').length === 2)
+  await swarm.proposer.propose(
+    swarm.store.list('tasks').map(({ meta, ...task }) => {
+      const status = { ...task.status, container: { id: task.id, pid: 42 } }
+      const object = { ...task, nodeId: net.id(1), status }
+      return { type: 'update', table: 'tasks', object, version: meta.version }
+    }),
+  )
+
+  const door = new ContainerDoor()
+  const server = new ContainerApiServer({
+    ...manager.components,
+    containers: new AllContainers([taskContainers(() => swarm.store.list('tasks'))]),
+    swarm: Object.assign(Object.create(swarm) as typeof swarm, {
+      status: () => ({ ...swarm.status(), nodeId: net.id(1) }),
+    }),
+  })
+  door.server = owned.use(server)
+  for (const mesh of net.meshes) {
+    mesh.handleStream(CONTAINERS_METHOD, async (header, stream) => {
+      state.served += 1
+      await door.serve(swarm.store, header, stream).finally(() => (state.served -= 1))
+    })
+  }
+  net.join()
+  await connected(net.meshes)
+  return {
+    net,
+    host,
+    state,
+    relay,
+    door,
+    client,
+    socketPath,
+    store: swarm.store,
+    /** Stops the worker's parts in the same order as the daemon. */
+    async stopWorker(): Promise<void> {
+      door[Symbol.dispose]()
+      await server[Symbol.asyncDispose]()
+      await net.mesh(1).close()
+    },
+    /** Waits until neither node has a stream left. */
+    idle: () => until(() => state.open === 0 && state.served === 0),
+    [Symbol.asyncDispose]: () => owned.disposeAsync(),
+  }
+}
+
+async function exec({ client }: Site, script: string, more: object = {}): Promise<Duplex> {
+  const streams = { AttachStdin: true, AttachStdout: true, AttachStderr: true }
+  const body = { Cmd: ['sh', '-c', script], ...streams, ...more }
+  const { Id } = (await client.call('POST', '/containers/web.1/exec', { body })) as { Id: string }
+  return client.openSession(`/exec/${Id}/start`)
+}
+
+async function outputOf(session: AsyncIterable<Uint8Array>): Promise<string> {
+  let output = ''
+  for await (const { bytes } of readFrames(session)) output += bytes.toString()
+  return output
+}
+
+/** Starts an upload whose body the caller writes. */
+function upload({ socketPath }: Site) {
+  const path = '/containers/web.1/archive?path=/'
+  const request = httpRequest({ socketPath, method: 'PUT', path, agent: false })
+  const answer = once(request, 'response').then(([message]) => message as IncomingMessage)
+  return { request, answer }
+}
+
+/** Operations that begin, report it, and continue until their request is cancelled. */
+function endlessWork() {
+  const seen = { begun: 0, ended: 0 }
+  const work: Partial<ContainerWork> = {
+    stat: () => Promise.resolve(FILE),
+    async *read() {
+      seen.begun += 1
+      try {
+        for (;;) yield await Promise.resolve(BLOCK)
+      } finally {
+        seen.ended += 1
+      }
+    },
+    async write(_container, _path, { tar }) {
+      seen.begun += 1
+      await buffer(tar).finally(() => (seen.ended += 1))
+    },
+    async ended(_container, { signal }) {
+      seen.begun += 1
+      await once(signal, 'abort')
+      seen.ended += 1
+      // Like a log that ends quietly when it is cancelled.
+      return 0
+    },
+    processes() {
+      seen.begun += 1
+      return new Promise(() => {})
+    },
+  }
+  return { seen, work }
+}
+
+test.serial(
+  'finished requests leave no stream open, so a later link loss is harmless',
+  async (t) => {
+    let written = ''
+    await using site = await startSite({
+      processes: () => Promise.resolve({ titles: ['PID'], rows: [['42']] }),
+      stat: () => Promise.resolve(FILE),
+      async *read() {
+        yield await Promise.resolve(Buffer.from('archive'))
+      },
+      write: async (_container, _path, { tar }) => void (written = await text(tar)),
+    })
+    const { client, socketPath } = site
+    const table = await client.get('/containers/web.1/top')
+    t.deepEqual(table, { Titles: ['PID'], Processes: [['42']] })
+    const path = '/containers/web.2/archive?path=/f'
+    const headers = { Connection: 'keep-alive' }
+    t.is((await send(socketPath, { path, headers })).text, 'archive')
+    t.is((await send(socketPath, { path, headers, method: 'HEAD' })).status, 200)
+    t.is((await send(socketPath, { path, headers, method: 'PUT', body: 'upload' })).status, 200)
+    t.is(written, 'upload')
+    await t.throwsAsync(client.get('/containers/web.1/changes'), { message: /does not provide/ })
+    const session = await exec(site, 'cat; echo done >&2')
+    session.end(BLOCK)
+    t.is((await outputOf(session)).length, BLOCK.length + 'done\n'.length)
+
+    t.is(site.state.opened, 7)
+    await site.idle()
+    site.net.set([0, 1], 'cut')
+    await until(() => site.net.way(0, 1) === 'none')
+    await t.throwsAsync(client.get('/containers/web.1/top'), { message: /cannot be reached now/ })
+  },
+)
+
+const FAULTS: Readonly<Record<string, (site: Site) => void | Promise<void>>> = {
+  'the link is reset': ({ net }) => net.set([0, 1], 'cut'),
+  'the link falls silent': ({ net }) => net.set([0, 1], 'silent'),
+  'the worker stops': (site) => site.stopWorker(),
+}
+
+for (const [name, inject] of Object.entries(FAULTS)) {
+  test.serial(`every request in progress fails and is released when ${name}`, async (t) => {
+    const { seen, work } = endlessWork()
+    await using site = await startSite(work)
+    const { client, socketPath } = site
+    const quiet = await exec(site, 'exec sleep 300')
+    const withoutInput = (await exec(site, 'exec sleep 300')).end()
+    const busy = await exec(site, 'exec yes')
+    const terminal = await exec(site, 'exec sleep 300', { Tty: true })
+    const attached = await client.openSession('/containers/web.1/attach', {
+      query: { stdout: '1' },
+    })
+    const download = await open(socketPath, { path: '/containers/web.1/archive?path=/f' })
+    const wait = await open(socketPath, { method: 'POST', path: '/containers/web.1/wait' })
+    const top = failure(client.get('/containers/web.1/top'))
+    const { request, answer } = upload(site)
+    request.write(BLOCK)
+    await until(() => seen.begun === 4)
+    const cutBodies = [download, wait].map((message) => failure(buffer(message)))
+
+    await inject(site)
+    const lost = new RegExp(`lost the connection to node ${site.net.id(1)}`)
+    for (const session of [quiet, withoutInput, busy, attached]) {
+      await t.throwsAsync(outputOf(session), { message: lost })
+    }
+    t.regex(await text(terminal), lost)
+    t.regex((await top).message, lost)
+    for (const cut of cutBodies) t.is((await cut).code, 'ECONNRESET')
+    // A client may send its whole body before it reads the answer.
+    await once(request.end(Buffer.alloc(4 * 1024 * 1024)), 'finish')
+    t.is((await answer).statusCode, 503)
+    t.regex(await text(await answer), lost)
+    await site.idle()
+    await until(() => seen.ended === 3 && site.host.hangUps === 5)
+  })
+}
+
+test.serial('a client that disconnects cancels its request on the worker', async (t) => {
+  const { seen, work } = endlessWork()
+  await using site = await startSite(work)
+  const session = await exec(site, 'exec yes')
+  const download = await open(site.socketPath, { path: '/containers/web.1/archive?path=/f' })
+  const wait = await open(site.socketPath, { method: 'POST', path: '/containers/web.1/wait' })
+  const { request, answer } = upload(site)
+  request.write(BLOCK)
+  await until(() => seen.begun === 3)
+  for (const stream of [session, download, wait, request]) stream.destroy()
+  await t.throwsAsync(answer)
+  await site.idle()
+  await until(() => seen.ended === 3 && site.host.hangUps === 1)
+})
+
+test.serial('input still arrives after the output of a session has ended', async (t) => {
+  const received = Promise.withResolvers<Buffer>()
+  await using site: Site = await startSite({
+    async run(_container, request) {
+      const program = await site.host.run(request)
+      received.resolve(buffer(program.output))
+      return program
+    },
+  })
+  const session = await exec(site, 'wc -c', { AttachStdout: false, AttachStderr: false })
+  session.allowHalfOpen = true
+  await once(session.resume(), 'end')
+  session.end(Buffer.alloc(3_000_000))
+  t.is(String(await received.promise).trim(), '3000000')
+  await site.idle()
+})
+
+test.serial('a frame that was cut in half is dropped, so the error stays readable', async (t) => {
+  await using site = await startSite()
+  const head =
+    'HTTP/1.1 101 UPGRADED\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n' +
+    'Content-Type: application/vnd.docker.multiplexed-stream\r\n\r\n'
+  const whole = frame(FRAME_STREAMS.stdout, Buffer.from('whole'))
+  const half = frame(FRAME_STREAMS.stdout, BLOCK).subarray(0, 100)
+  site.door.server = {
+    accept: (connection) => connection.write(Buffer.concat([Buffer.from(head), whole, half])),
+  }
+  const frames = readFrames(await site.client.openSession('/containers/web.1/attach'))
+  t.like(await frames.next(), { value: { bytes: Buffer.from('whole') } })
+  site.net.set([0, 1], 'cut')
+  await t.throwsAsync(frames.next(), { message: /lost the connection/ })
+})
+
+test.serial('only a manager may ask, and only while the worker serves requests', async (t) => {
+  await using site = await startSite()
+  const { net, client } = site
+  const refusal = async (from: number, header: unknown): Promise<string | undefined> => {
+    const stream = await net.mesh(from).openStream(net.id(1 - from), CONTAINERS_METHOD, header)
+    return (await failure(buffer(stream.source))).code
+  }
+  const caller = { user: 'ann', access: 'change' }
+  t.is(await refusal(1, caller), 'PERMISSION_DENIED')
+  t.is(await refusal(0, { user: 'ann', access: 'all' }), 'INVALID_ARGUMENT')
+  site.door[Symbol.dispose]()
+  t.is(await refusal(0, caller), 'UNAVAILABLE')
+  await t.throwsAsync(client.get('/containers/web.1/top'), { message: /starting or stopping/ })
+  site.state.isManager = false
+  await t.throwsAsync(client.get('/containers/web.1/top'), { message: /this one is a worker/ })
+  await site.idle()
+})
+
+test.serial('containers are found by task name or id, and programs by their id', async (t) => {
+  await using site = await startSite()
+  const { relay } = site
+  const nodeId = site.net.id(1)
+  const second = site.store.list('tasks').filter((task) => task.slot === 2)
+  const { id } = at(second, 0)
+  for (const name of ['web.2', '/web.2', `web.2.${id}`, id, id.slice(0, 12)]) {
+    t.deepEqual(relay.find(name), { id, nodeId }, name)
+  }
+  for (const name of ['', 'web.3', 'web.2.-', 'db']) t.is(relay.find(name), undefined, name)
+  t.throws(() => relay.find('web'), { code: 'INVALID_ARGUMENT', message: /web\.1.*web\.2|2.*1/ })
+  t.is(relay.nodeOfProgram(`${nodeId}0123`), nodeId)
+  t.is(relay.nodeOfProgram('0'.repeat(64)), undefined)
+})

@@ -1,0 +1,105 @@
+/**
+ * One HTTP request over its own mesh stream, on the manager's side.
+ *
+ * Invariant: the stream is closed when the response has been read, when a session has ended in both
+ * directions, when the request fails, and when the client goes away, even if the reply is unread.
+ */
+import type { IncomingMessage } from 'node:http'
+import type { Duplex } from 'node:stream'
+import { pipeline } from 'node:stream/promises'
+import type { FarRequest } from '../../api/far-containers.ts'
+import type { Reply } from '../../api/reply.ts'
+import { FRAMED_TYPE, wholeFrames } from '../../api/stream-frames.ts'
+import { SwarmError, isSwarmError } from '../../base/errors.ts'
+import type { Duplex as MeshStream } from '../../mesh/ports.ts'
+import { streamOfConnection } from '../../network/userspace/remote-stream.ts'
+
+/** As in `api/http-server.ts`, for the same reason. */
+const { request: httpRequest } = process.getBuiltinModule('node:http')
+
+/** Headers that belong to one connection. */
+const OWN_HEADERS = new Set(['connection', 'transfer-encoding', 'keep-alive', 'upgrade', 'date'])
+
+/** Takes ownership of `stream`. @throws UNAVAILABLE, or the error that the other node sent */
+export async function relayRequest(stream: MeshStream, request: FarRequest): Promise<Reply> {
+  const connection = streamOfConnection(stream)
+  const { signal } = request
+  const cancel = (): void => {
+    // A session that has ended in both directions closes by itself once its last input is sent.
+    if (!connection.readableEnded || !connection.writableEnded) connection.destroy(signal.reason)
+  }
+  signal.addEventListener('abort', cancel, { once: true })
+  connection.once('close', () => signal.removeEventListener('abort', cancel))
+  const explain = (error: unknown): unknown =>
+    signal.aborted ? signal.reason : failureOf(stream.nodeId, error)
+  try {
+    signal.throwIfAborted()
+    const { message, isUpgraded } = await exchange(connection, request)
+    if (isUpgraded) return sessionReply(connection, message, explain)
+    message.once('close', () => connection.destroy())
+    return bytesReply(message)
+  } catch (error) {
+    connection.destroy()
+    throw explain(error)
+  }
+}
+
+/** Sends the request and waits for the head of the response. */
+function exchange(
+  connection: Duplex,
+  { method, path, headers, body }: FarRequest,
+): Promise<{ readonly message: IncomingMessage; readonly isUpgraded: boolean }> {
+  return new Promise((resolve, reject) => {
+    const createConnection = (): Duplex => connection
+    const outgoing = httpRequest({ createConnection, method, path, headers: { ...headers } })
+    // Stays attached: errors are also emitted here after the response has begun.
+    outgoing.on('error', reject)
+    outgoing.once('response', (message) => resolve({ message, isUpgraded: false }))
+    outgoing.once('upgrade', (message, _connection, head) => {
+      if (head.length > 0) connection.unshift(head)
+      resolve({ message, isUpgraded: true })
+    })
+    body.pipe(outgoing)
+    // A client may not read its answer until it has sent the whole body.
+    connection.once('close', () => body.unpipe(outgoing).resume())
+  })
+}
+
+function sessionReply(
+  connection: Duplex,
+  { headers }: IncomingMessage,
+  explain: (error: unknown) => unknown,
+): Reply {
+  const contentType = headers['content-type'] ?? ''
+  const carry = async (client: Duplex): Promise<void> => {
+    // The two directions end independently: input may outlast output, and output may outlast input.
+    client.pipe(connection)
+    connection.once('close', () => client.unpipe(connection).resume())
+    const output = connection.iterator({ destroyOnReturn: false }) as AsyncIterable<Buffer>
+    try {
+      await pipeline(contentType === FRAMED_TYPE ? wholeFrames(output) : output, client, {
+        end: false,
+      })
+    } catch (error) {
+      connection.destroy()
+      throw explain(error)
+    }
+  }
+  return { type: 'session', contentType, carry }
+}
+
+function bytesReply(message: IncomingMessage): Reply {
+  const headers = Object.entries(message.headers).flatMap(([name, value]) => {
+    return OWN_HEADERS.has(name) || value === undefined ? [] : [[name, String(value)] as const]
+  })
+  const status = message.statusCode ?? 502
+  return { type: 'bytes', status, headers: Object.fromEntries(headers), chunks: message }
+}
+
+function failureOf(nodeId: string, cause: unknown): SwarmError {
+  if (isSwarmError(cause) && cause.code !== 'UNAVAILABLE') return cause
+  const message =
+    `lost the connection to node ${nodeId}, which runs this container ` +
+    '(check it with `skein node ls`)'
+  return new SwarmError('UNAVAILABLE', message, { cause })
+}

@@ -1,0 +1,61 @@
+/** For tests of the container API: runs exec and attach sessions as processes of this host. */
+import { startProgram } from '../../agent/work/extra-program.ts'
+import type { ContainerWork } from '../../api/container-ports.ts'
+import { systemClock } from '../../base/clock.ts'
+import { SwarmError } from '../../base/errors.ts'
+import type { ExtraProgram, ExtraProgramRequest } from '../../base/program-session.ts'
+
+/** Runs programs and records them. Other operations are refused unless a test supplies them. */
+export class HostWork implements Disposable {
+  readonly requests: ExtraProgramRequest[] = []
+  readonly work: ContainerWork
+  /** Number of sessions that were hung up. */
+  hangUps = 0
+  readonly #running = new Set<ExtraProgram>()
+
+  constructor(overrides: Partial<ContainerWork> = {}) {
+    this.work = {
+      run: (_container, request) => this.run(request),
+      attach: () => this.run({ ...PLAIN, argv: ['sh', '-c', 'echo up; exec sleep 300'] }),
+      isFrozen: () => Promise.resolve(false),
+      resize: refuse,
+      ended: refuse,
+      kill: refuse,
+      freeze: refuse,
+      processes: refuse,
+      usage: refuse,
+      logs: refuse,
+      changes: refuse,
+      stat: refuse,
+      read: refuse,
+      write: refuse,
+      ...overrides,
+    }
+  }
+
+  async run(request: ExtraProgramRequest): Promise<ExtraProgram> {
+    this.requests.push(request)
+    const env = { PATH: process.env['PATH'] ?? '' }
+    const program = await startProgram(systemClock, { ...request, env })
+    this.#running.add(program)
+    const hangUp = (): void => {
+      this.hangUps += 1
+      program.hangUp()
+    }
+    const exitCode = program.exitCode.finally(() => this.#running.delete(program))
+    return { ...program, hangUp, exitCode }
+  }
+
+  [Symbol.dispose](): void {
+    for (const program of this.#running) {
+      const pid = program.pid()
+      if (pid !== undefined) process.kill(pid, 'SIGKILL')
+    }
+  }
+}
+
+const PLAIN = { env: [], isPrivileged: false, streams: 'all' } as const
+
+function refuse(): never {
+  throw new SwarmError('UNIMPLEMENTED', 'this test does not provide the operation')
+}
