@@ -2,6 +2,7 @@
 import { z } from 'zod'
 import { SwarmError } from '../base/errors.ts'
 import type { RegistryCredentials } from '../image/ports.ts'
+import { isRecord } from '../store/plain-value.ts'
 
 const text = z.string().nullish()
 const headerSchema = z.object({
@@ -10,6 +11,7 @@ const headerSchema = z.object({
   auth: text,
   identitytoken: text,
   registrytoken: text,
+  serveraddress: text,
 })
 
 /**
@@ -24,9 +26,9 @@ export function decodeRegistryAuth(header: string): RegistryCredentials | undefi
 
 /** Decodes an account as clients write it. @throws INVALID_ARGUMENT with the text `refusal` */
 export function decodeAccount(json: unknown, refusal: string): RegistryCredentials | undefined {
-  const found = headerSchema.safeParse(json)
+  const found = headerSchema.safeParse(withLowerCaseKeys(json))
   if (!found.success) throw new SwarmError('INVALID_ARGUMENT', refusal)
-  const { username, password, auth, identitytoken, registrytoken } = found.data
+  const { username, password, auth, identitytoken, registrytoken, serveraddress } = found.data
   const [name = '', ...rest] = Buffer.from(auth ?? '', 'base64')
     .toString()
     .split(':')
@@ -36,7 +38,19 @@ export function decodeAccount(json: unknown, refusal: string): RegistryCredentia
     identityToken: identitytoken ?? '',
     registryToken: registrytoken ?? '',
   }
-  return Object.values(credentials).some((one) => one !== '') ? credentials : undefined
+  if (Object.values(credentials).every((one) => one === '')) return undefined
+  return serveraddress ? { ...credentials, serverAddress: serveraddress } : credentials
+}
+
+/** The `serveraddress` of a login request; empty for Docker Hub. */
+export function decodeServerAddress(json: unknown): string {
+  return headerSchema.safeParse(withLowerCaseKeys(json)).data?.serveraddress ?? ''
+}
+
+/** dockerd matches keys in any case, and some clients write `serverAddress`. */
+function withLowerCaseKeys(json: unknown): unknown {
+  if (!isRecord(json)) return json
+  return Object.fromEntries(Object.entries(json).map(([key, value]) => [key.toLowerCase(), value]))
 }
 
 function maybeJson(given: string): unknown {

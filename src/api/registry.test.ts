@@ -4,7 +4,7 @@ import { SwarmError } from '../base/errors.ts'
 import type { Images, RegistryImages } from '../image/ports.ts'
 import { FORMAT_FIRST } from '../store/format.ts'
 import { ACCOUNT } from '../store/spec.ts'
-import { decodeRegistryAuth } from './registry-auth.ts'
+import { decodeRegistryAuth, decodeServerAddress } from './registry-auth.ts'
 import { send } from './testing/client.ts'
 import { startFixture } from './testing/fixture.ts'
 
@@ -18,6 +18,10 @@ test('the account of a client is read in each of its forms', (t) => {
   const ann = { ...nothing, username: 'ann', password: 'a:b' }
   t.deepEqual(decodeRegistryAuth(header({ username: 'ann', password: 'a:b' })), ann)
   t.deepEqual(decodeRegistryAuth(header({ auth: btoa('ann:a:b') })), ann)
+  const mixedCase = { Username: 'ann', Password: 'a:b', serverAddress: 'nas' }
+  t.deepEqual(decodeRegistryAuth(header(mixedCase)), { ...ann, serverAddress: 'nas' })
+  t.is(decodeServerAddress(mixedCase), 'nas', 'otherwise the login would go to Docker Hub')
+  t.is(decodeServerAddress({ serveraddress: null }), '')
   const token = { ...nothing, identityToken: 'x' }
   t.deepEqual(decodeRegistryAuth(header({ identitytoken: 'x' })), token)
   t.throws(() => decodeRegistryAuth('?'), { message: /X-Registry-Auth: must be JSON/ })

@@ -115,6 +115,8 @@ export interface RegistryCredentials {
   readonly identityToken: string
   /** A token that is valid as it is. */
   readonly registryToken: string
+  /** The registry they are for, if the client said so: `nas:5000`, `https://nas/v2/`. */
+  readonly serverAddress?: string
 }
 
 /**

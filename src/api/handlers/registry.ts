@@ -2,7 +2,7 @@
 import { SwarmError } from '../../base/errors.ts'
 import type { RegistryImages } from '../../image/ports.ts'
 import type { ApiComponents } from '../ports.ts'
-import { decodeAccount, decodeRegistryAuth } from '../registry-auth.ts'
+import { decodeAccount, decodeRegistryAuth, decodeServerAddress } from '../registry-auth.ts'
 import { json } from '../reply.ts'
 import type { Reply } from '../reply.ts'
 import { jsonBody, parameter } from '../request.ts'
@@ -41,10 +41,8 @@ async function pull(components: ApiComponents, request: ApiRequest): Promise<Rep
 async function login(components: ApiComponents, request: ApiRequest): Promise<Reply> {
   const body = await jsonBody(request)
   const credentials = decodeAccount(body, 'login: must name a user and a password')
-  const address =
-    typeof body === 'object' && body !== null && 'serveraddress' in body ? body.serveraddress : ''
   const { signal } = request
-  await registriesOf(components).login(String(address), { signal, credentials })
+  await registriesOf(components).login(decodeServerAddress(body), { signal, credentials })
   return json({ IdentityToken: '', Status: 'Login Succeeded' })
 }
 

@@ -6,6 +6,7 @@
  * otherwise learn passwords, and say what a tag means.
  */
 import { hostOfImage } from '../../base/image-host.ts'
+import type { RegistryCredentials } from '../ports.ts'
 import { parseReference } from '../reference.ts'
 
 /** The daemon's options, as dockerd has them. */
@@ -30,6 +31,33 @@ export interface Endpoint {
 const HUB_NAME = 'docker.io'
 /** The registry behind it. */
 export const HUB_HOST = 'registry-1.docker.io'
+const HUB: Endpoint = { host: HUB_HOST, protocol: 'https:', takesCredentials: true }
+
+/** Other names under which clients store the credentials for Docker Hub. */
+const HUB_ALIASES = new Set([HUB_NAME, 'index.docker.io', 'registry.hub.docker.com'])
+
+const SERVER_ADDRESS = /^(?:https?:\/\/)?((?:[\w.-]+|\[[\da-f:.]+\])(?::\d+)?)(?:\/.*)?$/i
+
+/**
+ * The registry that a client means by a server address (`nas`, `https://nas:5000/v2/`; empty for
+ * Docker Hub). Unlike in an image name, a word without a dot is a host.
+ * Returns undefined if the address is malformed.
+ */
+export function endpointAt(address: string): Endpoint | undefined {
+  const host = address === '' ? HUB_NAME : SERVER_ADDRESS.exec(address)?.[1]?.toLowerCase()
+  if (host === undefined || !URL.canParse(`https://${host}`)) return undefined
+  return HUB_ALIASES.has(host) ? HUB : { host, takesCredentials: true }
+}
+
+/** Whether `credentials` may be sent to `endpoint`: not to a mirror, nor if they name another. */
+export function mayReceive(endpoint: Endpoint, { serverAddress }: RegistryCredentials): boolean {
+  if (!endpoint.takesCredentials) return false
+  if (serverAddress === undefined) return true
+  const [named, asked] = [serverAddress, endpoint.host].map((address) =>
+    endpointAt(address)?.host.replace(/:443$/, ''),
+  )
+  return named !== undefined && named === asked
+}
 
 /** A repository's registry and its path there: `docker.io`, `library/web`. */
 export function splitName(name: string): { readonly host: string; readonly path: string } {
@@ -40,8 +68,7 @@ export function splitName(name: string): { readonly host: string; readonly path:
 /** The places for a repository, best first. */
 export function endpointsOf(host: string, { mirrors }: RegistrySettings): readonly Endpoint[] {
   if (host !== HUB_NAME) return [{ host, takesCredentials: true }]
-  const hub: Endpoint = { host: HUB_HOST, protocol: 'https:', takesCredentials: true }
-  return [...mirrors.map(mirrorOf), hub]
+  return [...mirrors.map(mirrorOf), HUB]
 }
 
 /**

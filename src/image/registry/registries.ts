@@ -7,7 +7,7 @@ import { isImagePlatform, normalisePlatform } from '../platform.ts'
 import type { Platform } from '../platform.ts'
 import { DEFAULT_TAG, parseReference } from '../reference.ts'
 import type { RegistryCredentials } from '../ports.ts'
-import { endpointsForService, endpointsOf, splitName } from './endpoints.ts'
+import { endpointAt, endpointsForService, endpointsOf, mayReceive, splitName } from './endpoints.ts'
 import type { Endpoint, RegistrySettings } from './endpoints.ts'
 import { Repository } from './registry-client.ts'
 import type { ClientComponents, RemoteManifest } from './registry-client.ts'
@@ -73,9 +73,13 @@ export class Registries {
    * @throws PERMISSION_DENIED, UNAVAILABLE, INVALID_ARGUMENT
    */
   async login(address: string, { signal, credentials }: AskOptions): Promise<void> {
-    const host = address.replace(/^https?:\/\//, '').replace(/\/.*/, '')
-    const isHub = host === '' || host === 'index.docker.io'
-    const repository = this.target(`${isHub ? 'docker.io' : host}/login`, credentials)
+    const endpoint = endpointAt(address)
+    if (endpoint === undefined) {
+      const what = `login: ${JSON.stringify(address)} is not a registry address`
+      throw new SwarmError('INVALID_ARGUMENT', `${what}; use HOST or HOST:PORT`)
+    }
+    const place = { endpoint, path: '', subject: 'login', credentials, options: this.#options }
+    const repository = new Repository(this.#components, place)
     const answer = await repository.ask('/v2/', { signal })
     await answer.body?.cancel()
   }
@@ -111,7 +115,7 @@ export class Registries {
       endpoint,
       path,
       subject: `image "${reference}"`,
-      credentials: endpoint.takesCredentials ? credentials : undefined,
+      credentials: credentials && mayReceive(endpoint, credentials) ? credentials : undefined,
       options: this.#options,
     })
   }

@@ -143,6 +143,7 @@ export class Repository {
         ...(body && { body: body(), duplex: 'half' }),
         signal,
       })
+      if (!isHome) await this.#assertNoChallenge(answer, next)
       const location = answer.headers.get('location')
       const isMoved = answer.status >= 300 && answer.status < 400 && location !== null
       if (!isMoved || (method !== 'GET' && method !== 'HEAD')) return answer
@@ -151,6 +152,18 @@ export class Repository {
       next = new URL(location, next)
     }
     throw this.#error('redirects without end')
+  }
+
+  /**
+   * Only the registry itself may name a token server.
+   * @throws PERMISSION_DENIED if `answer`, which came from another host, asks for credentials
+   */
+  async #assertNoChallenge(answer: Response, { host }: URL): Promise<void> {
+    if (answer.status !== 401) return
+    await answer.body?.cancel()
+    const what = `refers to ${host}, which asks for credentials`
+    const rule = `they are sent only to ${this.host} and its token server`
+    throw new SwarmError('PERMISSION_DENIED', `${this.#said(what)}; ${rule}`)
   }
 
   async #send(url: URL, init: RequestInit): Promise<Response> {
