@@ -50,6 +50,7 @@ esac
 if [ "${1:-}" = --tests ] || [ "${1:-}" = --bench ]; then
   wish linux.uml user-mode-linux
   wish ipvsadm ipvsadm
+  wish ps procps
   wish iptables-legacy iptables
   wish modprobe kmod
   wish curl curl

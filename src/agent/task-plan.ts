@@ -15,7 +15,12 @@ import { givenFiles } from './given-files.ts'
 import type { ContentSources } from './given-files.ts'
 import { bridgeName } from './bridge-task-networks.ts'
 import type { ExtraInterface, GivenFile, TaskNetworking, TaskPlan } from './ports.ts'
-import { expandMount, expandTemplate, templateValues } from '../store/task-templates.ts'
+import {
+  expandMount,
+  expandTemplate,
+  expandVariable,
+  templateValues,
+} from '../store/task-templates.ts'
 
 /** Digits of a task id that make the default host name: Docker shows as many of a container's. */
 const HOSTNAME_DIGITS = 12
@@ -45,7 +50,6 @@ export interface PlanInputs extends TaskSurroundings {
 export function makePlan(inputs: PlanInputs): TaskPlan {
   const { task, image, directory, networking } = inputs
   const values = templateValues(inputs)
-  const expand = (text: string): string => expandTemplate(text, values)
   const container = task.spec.ContainerSpec
   const mounts = container.Mounts?.map((mount) => expandMount(mount, values))
   const spec = {
@@ -59,8 +63,8 @@ export function makePlan(inputs: PlanInputs): TaskPlan {
     task: { ...task, spec },
     image,
     directory,
-    hostname: wanted === '' ? usual : expand(wanted),
-    env: inputs.environment.map(expand),
+    hostname: wanted === '' ? usual : expandTemplate(wanted, values),
+    env: inputs.environment.map((one) => expandVariable(one, values)),
     files: filesOf(inputs),
     networking,
     readiness: readinessOf(task, image.config),
@@ -72,7 +76,7 @@ export function filesOf(surroundings: TaskSurroundings): readonly GivenFile[] {
   const { task, contents, environment } = surroundings
   if (contents === undefined) return []
   const values = templateValues(surroundings)
-  const expanded = environment.map((one) => expandTemplate(one, values))
+  const expanded = environment.map((one) => expandVariable(one, values))
   return givenFiles(task, contents, { values, environment: expanded })
 }
 

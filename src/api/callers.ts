@@ -4,9 +4,6 @@
  */
 import type { Socket } from 'node:net'
 import { SwarmError } from '../base/errors.ts'
-import { withoutPasswords } from '../base/local-volume.ts'
-import { json } from './reply.ts'
-import type { Reply } from './reply.ts'
 
 /** The group whose members may do everything, and the one whose members may look. */
 export const CHANGE_GROUP = 'skein'
@@ -57,33 +54,4 @@ export function assertMay({ user, access }: Caller, required: Access): void {
     'PERMISSION_DENIED',
     `user ${user} ${rule} (as root: ${remedy}; it counts from the next login)`,
   )
-}
-
-/** The reply as `caller` may see it: who only looks gets no secrets, and no values of variables. */
-export function replyFor(caller: Caller | undefined, reply: Reply): Reply {
-  if (caller?.access !== 'look' || reply.type !== 'json') return reply
-  return json(JSON.parse(JSON.stringify(reply.body ?? null), hideSecrets), reply.status)
-}
-
-function hideSecrets(name: string, value: unknown): unknown {
-  switch (name.toLowerCase()) {
-    case 'env':
-      return Array.isArray(value) ? value.map(hideVariable) : value
-    // How a layer of an image was made: `ENV KEY=…`, `RUN |1 KEY=… make`.
-    case 'createdby':
-      return hideVariable(value)
-    // Options of a mount, as of a CIFS share.
-    case 'o':
-      return typeof value === 'string' ? withoutPasswords(value) : value
-    case 'jointokens':
-      return Object.fromEntries(Object.keys(Object(value)).map((role) => [role, HIDDEN]))
-    case 'unlockkey':
-      return value === '' ? value : HIDDEN
-    default:
-      return value
-  }
-}
-
-function hideVariable(text: unknown): unknown {
-  return typeof text === 'string' ? text.replace(/=[^]*/, `=${HIDDEN}`) : text
 }

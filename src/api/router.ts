@@ -17,6 +17,11 @@ export interface Route<H = Handler> {
   readonly pattern: string
   readonly handler: H
   readonly access: Access
+  /**
+   * Refuses query parameters that read-only users may not pass. It runs before the request is
+   * relayed, because the other node may run an older release.
+   */
+  readonly assertReaderQuery?: (query: URLSearchParams) => void
 }
 
 /** A route that matched, and the values of its parameters. */

@@ -6,19 +6,7 @@ import type { Route } from './router.ts'
 import { allRoutes } from './routes.ts'
 import { send } from './testing/client.ts'
 import { startFixture } from './testing/fixture.ts'
-
-/** All that read-only users may call. Before adding a route, check that it returns no secrets. */
-const READER_ROUTES = `
-  /_ping /version /info /system/df /events /swarm /swarm/unlockkey /nodes /nodes/{id}
-  /services /services/{id} /services/{id}/logs /tasks /tasks/{id} /tasks/{id}/logs
-  /images/json /images/{name*}/json /images/{name*}/history /distribution/{name*}/json
-  /networks /networks/{id} /volumes /volumes/{name} /secrets /secrets/{id} /configs /configs/{id}
-  /containers/json /containers/{name}/json /containers/{name}/top /containers/{name}/stats
-  /containers/{name}/changes /containers/{name}/logs /exec/{id}/json
-  /plugins /plugins/{name*}/json
-  /skein/links /skein/images/plan /skein/images/prefetch /skein/audit`
-  .trim()
-  .split(/\s+/)
+import { READER_ROUTES } from './testing/reader-routes.ts'
 
 interface Table {
   readonly routes: readonly Route[]

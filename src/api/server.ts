@@ -11,13 +11,14 @@ import { AssertionError } from '../base/assert.ts'
 import { SwarmError, isSwarmError } from '../base/errors.ts'
 import { newIdentifier } from '../base/identifiers.ts'
 import { ORIGIN_CHARACTERS_MAX } from '../store/audit-note.ts'
-import { assertMay, replyFor } from './callers.ts'
+import { assertMay } from './callers.ts'
 import type { Caller } from './callers.ts'
 import type { NodeContainers } from './container-ports.ts'
 import type { FarRequest } from './far-containers.ts'
 import { containerRoutes } from './handlers/containers.ts'
 import { HttpServer } from './http-server.ts'
 import type { ApiComponents } from './ports.ts'
+import { replyFor } from './reader-view.ts'
 import { errorReply } from './reply.ts'
 import type { Reply } from './reply.ts'
 import { bodyOf } from './request.ts'
@@ -142,7 +143,8 @@ class DockerApiServer implements ApiServer {
     const method = message.method ?? 'GET'
     const caller = this.#components.callers?.identify(message.socket)
     const match = this.#router.match(method, path)
-    if (caller !== undefined) assertMay(caller, match?.access ?? 'look')
+    const search = new URLSearchParams(query)
+    if (caller !== undefined) authorize(caller, match, search)
     if (match === undefined) throw new SwarmError('NOT_FOUND', 'page not found')
     const place = this.#placeOf(path, match.parameters)
     const asker = { user: caller?.user ?? '', command: commandOf(message, path) }
@@ -161,7 +163,7 @@ class DockerApiServer implements ApiServer {
       path,
       apiVersion,
       parameters: place.parameters,
-      query: new URLSearchParams(query),
+      query: search,
       body: bodyOf(message),
       signal,
       requestId: this.#requestId(message),
@@ -219,6 +221,12 @@ interface Place {
   readonly parameters: Match['parameters']
   /** Undefined: this one. */
   readonly nodeId: string | undefined
+}
+
+/** Readers may learn that a path does not exist. @throws PERMISSION_DENIED */
+function authorize(caller: Caller, match: Match | undefined, query: URLSearchParams): void {
+  assertMay(caller, match?.access ?? 'look')
+  if (caller.access === 'look') match?.assertReaderQuery?.(query)
 }
 
 function isKnown(containers: NodeContainers, reference: string): boolean {

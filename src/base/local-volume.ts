@@ -118,7 +118,21 @@ export function isElsewhere({ type = '', device = '' }: Texts = {}): boolean {
   return type !== '' || device !== ''
 }
 
-/** The text of mount options with asterisks in place of passwords. */
+/** What precedes a password in mount options: `password=`, Ceph's `secret=`, `username=ann%`. */
+const PASSWORD_PREFIX =
+  /(?:pass(?:wd|word|phrase)?2?|secret|token|key)=|user(?:name)?=[^,%]{0,256}%/
+
+/**
+ * A password may contain spaces, quoted commas and, for CIFS, doubled commas. So it is taken to end
+ * only at a comma that is clearly followed by another option.
+ */
+const PASSWORD_VALUE = /(?:"[^"]*"|,,|[^,]|,(?!(?:ro|rw)(?:,|$)|[a-z_]+\d?=))*/
+
+const PASSWORD_OPTION = new RegExp(`(${PASSWORD_PREFIX.source})${PASSWORD_VALUE.source}`, 'gi')
+
+/** Mount options or a device (`//ann:password@nas/share`), with passwords masked. */
 export function withoutPasswords(text: string): string {
-  return text.replaceAll(/\b(pass(?:word)?2?=)(?:"[^"]*"|[^,\s]*)/g, '$1********')
+  return text
+    .replaceAll(PASSWORD_OPTION, '$1********')
+    .replace(/(\/\/[^/:%@]*[:%])[^]*@/, '$1********@')
 }

@@ -3,10 +3,12 @@
  * and configs that say `Templating: golang`.
  * Source: Docker docs, "Create services using templates"; swarmkit `template/context.go`.
  */
+import { SwarmError, isSwarmError } from '../base/errors.ts'
 import type { TemplateFunction } from '../base/go-template/evaluator.ts'
 import { expandGoTemplate } from '../base/go-template/template.ts'
 import { TemplateFault, bytesOf, textOf } from '../base/go-template/value.ts'
 import type { Value } from '../base/go-template/value.ts'
+import { withoutPasswords } from '../base/local-volume.ts'
 import type { Labels, MountSpec } from './spec.ts'
 import type { Node } from './tables/nodes.ts'
 import type { Service } from './tables/services.ts'
@@ -54,15 +56,31 @@ const FUNCTIONS: ReadonlyMap<string, TemplateFunction> = new Map([
   ['join', { takes: [1, 1_000], call: (separator, ...texts) => joined(separator, texts) }],
 ])
 
-/** Fills in one text. @throws INVALID_ARGUMENT */
-export function expandTemplate(text: string, values: TemplateValues): string {
+/** Fills in a string. With `isSecret`, errors do not quote it. @throws INVALID_ARGUMENT */
+export function expandTemplate(
+  text: string,
+  values: TemplateValues,
+  { isSecret = false } = {},
+): string {
   if (!text.includes('{{')) return text
-  return textOf(expandGoTemplate(bytesOf(text), { data: dataOf(values), functions: FUNCTIONS }))
+  const world = { data: dataOf(values), functions: FUNCTIONS, isSecret }
+  return textOf(expandGoTemplate(bytesOf(text), world))
+}
+
+/** Fills in `NAME=value`. Errors name the variable but not its value. @throws INVALID_ARGUMENT */
+export function expandVariable(entry: string, values: TemplateValues): string {
+  try {
+    return expandTemplate(entry, values, { isSecret: true })
+  } catch (error) {
+    if (!isSwarmError(error)) throw error
+    throw new SwarmError(error.code, `variable ${entry.split('=', 1)[0]}: ${error.message}`)
+  }
 }
 
 /** Fills in what a mount may have templates in. @throws INVALID_ARGUMENT */
 export function expandMount(mount: MountSpec, values: TemplateValues): MountSpec {
-  const expand = (text: string): string => expandTemplate(text, values)
+  const expand = (text: string): string =>
+    expandTemplate(text, values, { isSecret: withoutPasswords(text) !== text })
   const { Source, VolumeOptions: options } = mount
   const Target = expand(mount.Target)
   const place = Source === undefined ? { Target } : { Target, Source: expand(Source) }

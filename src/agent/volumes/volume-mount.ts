@@ -39,7 +39,7 @@ export class VolumeMounter {
   async mount(volume: Volume, table: string): Promise<void> {
     const { name, mountpoint, options = {} } = volume
     const { type = '', device = '' } = options
-    const subject = `volume "${name}": ${type} ${device}`
+    const subject = `volume "${name}": ${type} ${withoutPasswords(device)}`
     if (!(await isMountPoint(mountpoint))) {
       const line = await this.#tableLine(volume)
       await writeFile(table, line, { mode: 0o600 })
@@ -102,6 +102,11 @@ export class VolumeMounter {
       const found = `addr=${await this.#lookUp(name, host)}`
       return { device, o: o === '' ? found : `${o},${found}` }
     }
+    if (withoutPasswords(device) !== device) {
+      const advice = 'put username= and password= into the option o'
+      const message = `volume "${name}": the device must not contain credentials; ${advice}`
+      throw new SwarmError('RUNTIME_FAILED', message)
+    }
     const host = /^(?:\w+:)?\/\/([^/]+)/.exec(device)?.[1] ?? ''
     return { device: device.replace(host, host === '' ? '' : await this.#lookUp(name, host)), o }
   }
@@ -144,7 +149,7 @@ function assertDone(subject: string, { code, stderr }: CommandResult): void {
   const reason = line.replace(/^\w+: (?:\/[^:]*: )?/, '') || `exit code ${code}`
   // What mount(8) makes of every EACCES.
   const text = reason.includes('is write-protected') ? DENIED : reason
-  throw new SwarmError('RUNTIME_FAILED', withoutPasswords(`${subject}: ${text}`))
+  throw new SwarmError('RUNTIME_FAILED', `${subject}: ${withoutPasswords(text)}`)
 }
 
 function escaped(field: string): string {

@@ -9,6 +9,7 @@ import type { ContainerWork, NodeContainer } from '../container-ports.ts'
 import { usageJson } from '../docker/usage.ts'
 import type { UsageSample } from '../docker/usage.ts'
 import type { ApiComponents } from '../ports.ts'
+import { assertSafePsArguments } from '../reader-view.ts'
 import { empty, json, refusal } from '../reply.ts'
 import type { Reply } from '../reply.ts'
 import { flag, parameter } from '../request.ts'
@@ -36,12 +37,12 @@ export function containerWorkRoutes(components: ApiComponents): readonly Route[]
     route('POST', '/containers/{name}/unpause', 'change', (request) =>
       freeze(work, find(request), false),
     ),
-    route('GET', '/containers/{name}/top', 'look', async (request) => {
-      const container = find(request)
-      if (!isUp(container)) return notRunning(container)
-      const table = await work.processes(container, request.query.get('ps_args') ?? '')
-      return json({ Titles: table.titles, Processes: table.rows })
-    }),
+    {
+      ...route('GET', '/containers/{name}/top', 'look', (request) =>
+        top(work, find(request), request),
+      ),
+      assertReaderQuery: assertSafePsArguments,
+    },
     route('GET', '/containers/{name}/stats', 'look', (request) => {
       return stats({ work, clock }, find(request), request)
     }),
@@ -54,6 +55,16 @@ export function containerWorkRoutes(components: ApiComponents): readonly Route[]
 
 function notRunning({ id }: NodeContainer): Reply {
   return refusal(409, `container ${id} is not running`)
+}
+
+async function top(
+  work: ContainerWork,
+  container: NodeContainer,
+  { query }: ApiRequest,
+): Promise<Reply> {
+  if (!isUp(container)) return notRunning(container)
+  const table = await work.processes(container, query.get('ps_args') ?? '')
+  return json({ Titles: table.titles, Processes: table.rows })
 }
 
 async function kill(

@@ -24,6 +24,7 @@ const TRIALS = {
   'docker-compose': () => refusalOf('docker-compose', '--version'),
   'docker-registry': () => refusalOf('docker-registry', '--version'),
   skopeo: () => refusalOf('skopeo', '--version'),
+  ps: () => refusalOf('ps', '--version'),
   procfs: () => (existsSync('/proc/self/fdinfo') ? undefined : '/proc is not there'),
   ipv6: () => {
     const all = Object.values(networkInterfaces()).flat()

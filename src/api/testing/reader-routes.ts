@@ -1,0 +1,15 @@
+/**
+ * Every route that read-only users may call. `routes.test.ts` compares this list with the route
+ * table, and `cluster-tests/readers.test.ts` searches the response of each route for secrets.
+ */
+export const READER_ROUTES = `
+  /_ping /version /info /system/df /events /swarm /swarm/unlockkey /nodes /nodes/{id}
+  /services /services/{id} /services/{id}/logs /tasks /tasks/{id} /tasks/{id}/logs
+  /images/json /images/{name*}/json /images/{name*}/history /distribution/{name*}/json
+  /networks /networks/{id} /volumes /volumes/{name} /secrets /secrets/{id} /configs /configs/{id}
+  /containers/json /containers/{name}/json /containers/{name}/top /containers/{name}/stats
+  /containers/{name}/changes /containers/{name}/logs /exec/{id}/json
+  /plugins /plugins/{name*}/json
+  /skein/links /skein/images/plan /skein/images/prefetch /skein/audit`
+  .trim()
+  .split(/\s+/)
