@@ -1,7 +1,6 @@
 /**
- * A swarm of the first release, with one node of this one, upgraded while it works. Its users made
- * services that are large beside an entry of the log: the first release took them, and scheduled
- * nothing from then on.
+ * Swarms of earlier releases are upgraded while they work. The one of release 0.1.0 has services
+ * that barely fit into a log entry: that release accepted them and then scheduled nothing more.
  */
 import { execFileSync } from 'node:child_process'
 import { mkdirSync, readFileSync } from 'node:fs'
@@ -150,6 +149,46 @@ upgradeTest('a swarm goes on without a node that is away, until that is upgraded
   await swarm.untilReady(first, 2)
   await swarm.untilRunning(first, 2)
 })
+
+const previous = earlierRelease('0.2.0')
+
+testUnless('need' in previous ? previous : undefined).serial(
+  'a swarm of release 0.2.0 is upgraded with its tasks, secrets and volumes',
+  async (t) => {
+    if ('need' in previous) return
+    const old = { program: { ...previous, flags: ['--isolation', 'copy'] } }
+    await using swarm = new TestSwarm(2, 90, [old, old])
+    const [leader, follower] = [swarm.node(0), swarm.node(1)]
+    await swarm.start()
+    await swarm.form(2)
+    await swarm.forgiveSlowStarts()
+    await swarm.loadImage()
+    await api(leader.socket, 'POST', '/secrets/create', { Name: 'key', Data: btoa('opened') })
+    const options = ['--mode', 'global', '--env', `A=${PASSWORD}`, '--secret', 'key']
+    await skeinOk(leader, 'service', 'create', '--detach', '--name', 'web', ...options, IMAGE)
+    await skeinOk(leader, 'volume', 'create', '--label', 'made-by=0.2.0', 'data')
+    await swarm.untilRunning(leader, 2)
+    const pids = swarm.containerPids()
+
+    await follower.replaceBy()
+    await swarm.leader()
+    t.regex((await skein(follower, 'swarm', 'upgrade')).stderr, /n1 \(runs Skein 0\.2\.0\)/)
+    // To the old manager, the swarm already has the newest format.
+    await skeinOk(leader, 'swarm', 'upgrade')
+    await skeinOk(leader, 'service', 'update', '--detach', '--label-add', 'mixed=yes', 'web')
+    t.deepEqual([formatOf(leader), formatOf(follower)], [2, 2])
+
+    await leader.replaceBy()
+    await until('both to have the new format', () =>
+      Promise.resolve(swarm.daemons.every((daemon) => formatOf(daemon) === FORMAT_NEWEST)),
+    )
+    t.deepEqual(swarm.containerPids(), pids)
+    t.regex(await skeinOk(follower, 'service', 'inspect', 'web'), /"mixed": "yes"[^]*A=correct/)
+    t.regex(await skeinOk(leader, 'volume', 'inspect', 'data'), /"made-by": "0\.2\.0"/)
+    const [task] = await swarm.untilRunning(leader, 2)
+    t.is(await skeinOk(leader, 'exec', task?.ID ?? '', 'cat', '/run/secrets/key'), 'opened')
+  },
+)
 
 /** A manager alone, with the network `back` and the service `web`; made by commit 3e7b31b. */
 const DATA = join(import.meta.dirname, 'testdata/data-0.1.0.tar.gz')

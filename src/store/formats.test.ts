@@ -16,40 +16,42 @@ import { Replica, bytesOf, chunked, refusal } from './testing/replica.ts'
 import { sampleLog } from './testing/sample-log.ts'
 import type { Action, TransactionResult } from './transaction.ts'
 
-/** Written by commit 3e7b31b; see `record-sample.ts`. */
-const sample = JSON.parse(
-  readFileSync(new URL('testing/format-1.json', import.meta.url), 'utf8'),
-) as Sample
-const entries = sample.entries.map((data) => Uint8Array.from(Buffer.from(data, 'base64')))
-const snapshot = Buffer.from(sample.snapshot, 'base64')
-
 /** A result without its text, which is for people. */
 function outline(result: TransactionResult | undefined): unknown {
   return result?.ok === false ? { index: result.index, code: result.code } : result
 }
 
-test('a log of format 1 has the recorded results and ends in the recorded snapshot', async (t) => {
-  const machine = new StoreStateMachine()
-  for (const [position, data] of entries.entries()) {
-    const recorded = sample.results[position]
-    const [result] = machine.apply([{ index: position + 1, term: 1, data }])
-    t.deepEqual(outline(result), outline(recorded), `entry ${position + 1}`)
-  }
-  // It also holds the texts of refusals, which repeated requests get again.
-  t.true(snapshot.equals(await bytesOf(machine)))
-})
+// Written by the commits 3e7b31b and 4849041; see `record-sample.ts`.
+for (const format of [1, 2]) {
+  const sample = JSON.parse(
+    readFileSync(new URL(`testing/format-${format}.json`, import.meta.url), 'utf8'),
+  ) as Sample
+  const entries = sample.entries.map((data) => Uint8Array.from(Buffer.from(data, 'base64')))
+  const snapshot = Buffer.from(sample.snapshot, 'base64')
 
-test('a snapshot of format 1 opens and is written again byte for byte', async (t) => {
-  const machine = new StoreStateMachine()
-  await machine.restore(chunked(snapshot, 500), entries.length)
-  t.true(snapshot.equals(await bytesOf(machine)))
-})
+  test(`a log of format ${format} has the recorded results and ends in the recorded snapshot`, async (t) => {
+    const machine = new StoreStateMachine()
+    for (const [position, data] of entries.entries()) {
+      const recorded = sample.results[position]
+      const [result] = machine.apply([{ index: position + 1, term: 1, data }])
+      t.deepEqual(outline(result), outline(recorded), `entry ${position + 1}`)
+    }
+    // It also holds the texts of refusals, which repeated requests get again.
+    t.true(snapshot.equals(await bytesOf(machine)))
+  })
 
-test('transactions are encoded as in format 1', (t) => {
-  t.deepEqual(sampleLog(encodeTransaction), entries)
-  const first = entries[0] ?? new Uint8Array(0)
-  t.deepEqual(encodeTransaction(decodeTransaction(first)), first)
-})
+  test(`a snapshot of format ${format} opens and is written again byte for byte`, async (t) => {
+    const machine = new StoreStateMachine()
+    await machine.restore(chunked(snapshot, 500), entries.length)
+    t.true(snapshot.equals(await bytesOf(machine)))
+  })
+
+  test(`transactions are encoded as in format ${format}`, (t) => {
+    t.deepEqual(sampleLog(encodeTransaction, format), entries)
+    const first = entries[0] ?? new Uint8Array(0)
+    t.deepEqual(encodeTransaction(decodeTransaction(first), { format }), first)
+  })
+}
 
 const CLUSTER: Action = { type: 'create', table: 'cluster', object: clusterDraft() }
 

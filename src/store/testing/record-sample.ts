@@ -2,7 +2,7 @@
  * Writes a sample of what a release stores: its log entries, what each did, and its snapshot. Run
  * it on a checkout of that release:
  *
- *     node src/store/testing/record-sample.ts CHECKOUT >src/store/testing/format-1.json
+ *     node src/store/testing/record-sample.ts CHECKOUT FORMAT >src/store/testing/format-FORMAT.json
  *
  * `formats.test.ts` holds later code to it.
  */
@@ -20,11 +20,11 @@ export interface Sample {
   readonly snapshot: string
 }
 
-async function record(checkout: string): Promise<Sample> {
+async function record(checkout: string, format: number): Promise<Sample> {
   const room = join(resolve(checkout), 'src/store')
   const { encodeTransaction } = (await import(join(room, 'codec.ts'))) as typeof Codec
   const { StoreStateMachine } = (await import(join(room, 'state-machine.ts'))) as typeof Machine
-  const entries = sampleLog(encodeTransaction)
+  const entries = sampleLog(encodeTransaction, format)
   const machine = new StoreStateMachine()
   const results = machine.apply(
     entries.map((data, position) => ({ index: position + 1, term: 1, data })),
@@ -39,6 +39,6 @@ async function record(checkout: string): Promise<Sample> {
 }
 
 if (import.meta.main) {
-  const sample = await record(process.argv[2] ?? '.')
+  const sample = await record(process.argv[2] ?? '.', Number(process.argv[3]))
   process.stdout.write(`${JSON.stringify(sample, undefined, 1)}\n`)
 }

@@ -1,9 +1,10 @@
 /**
- * A log that has of everything that format 1 knows: each action and table, each refusal, repeated
- * requests and damage. From its recorded effects tests tell whether the format has stayed the same.
+ * A sample log for each released format: its actions and tables, refusals, repeated requests and
+ * damage. Tests compare its effects with those that the release recorded.
  */
+import type { encodeTransaction as Encode } from '../codec.ts'
 import type { TaskStatus } from '../tables/tasks.ts'
-import type { Action, Draft, Transaction } from '../transaction.ts'
+import type { Action, Draft } from '../transaction.ts'
 import {
   clusterDraft,
   nodeDraft,
@@ -154,11 +155,65 @@ function ended(
   return { status: status(state, { err: 'exit (1)', container }), successorStatus: status(next) }
 }
 
-/** The log as a release writes it that has this `encode`. */
-export function sampleLog(encode: (transaction: Transaction) => Uint8Array): Uint8Array[] {
-  const entries = TRANSACTIONS.map((actions, at) => encode(transactionOf(`request-${at}`, actions)))
-  const first = encode(transactionOf('request-0', []))
-  const refused = encode(transactionOf('request-2', []))
+const BOX = Uint8Array.of(1, 2, 3)
+
+/** The actions and tables that format 2 added, applied after {@link TRANSACTIONS}. */
+const SINCE_FORMAT_2: readonly (readonly Action[])[] = [
+  [
+    { type: 'create', table: 'managerKeys', object: { id: 'n1', box: BOX } },
+    { type: 'create', table: 'keys', object: { id: 'k1', box: BOX, under: 'mark' } },
+    { type: 'create', table: 'configs', object: { id: 'c1', spec: { Name: 'site' }, data: BOX } },
+  ],
+  [newSecret('x1')],
+  // The name is taken.
+  [newSecret('x2')],
+  [
+    {
+      type: 'create',
+      table: 'imageNames',
+      object: { id: 'i1', name: 'web:1', nodeId: 'n1', digest: 'd', platforms: [], generation: 1 },
+    },
+    {
+      type: 'create',
+      table: 'imageCopies',
+      object: { id: 'i2', nodeId: 'n2', image: 'web:1', state: 'wanted', message: '' },
+    },
+  ],
+  [{ type: 'observeCopy', id: 'i2', nodeId: 'n1', state: 'full', message: 'no room' }],
+  [{ type: 'observeCopy', id: 'i2', nodeId: 'n2', state: 'present', message: '' }],
+  [{ type: 'reloadTask', id: 't3', configs: [], reload: { specVersion: 9, signal: 'HUP' } }],
+  [{ type: 'useTask', id: 't3' }],
+  [attachTo('net1')],
+  [attachTo('net9')],
+  [{ type: 'seal', service: 's1', version: 1, part: 'SealedEnv', boxes: [], taskKeys: {} }],
+]
+
+function newSecret(id: string): Action {
+  const object = { id, spec: { Name: 'password' }, keyId: 'k1', box: BOX }
+  return { type: 'create', table: 'secrets', object }
+}
+
+function attachTo(networkId: string): Action {
+  const container = { containerId: 'c', name: 'shell', address: '10.0.1.9', nameservers: [] }
+  const networks = [{ networkId, aliases: ['sh'] }]
+  return { type: 'attachContainer', nodeId: 'n2', ...container, networks }
+}
+
+function transactionsOf(format: number): readonly (readonly Action[])[] {
+  if (format === 1) return TRANSACTIONS
+  const [founding = [], ...rest] = TRANSACTIONS
+  const raise: Action = { type: 'raiseFormat', cluster: 'cluster', format: 2, release: '0.2.0' }
+  return [[...founding, raise], ...rest, ...SINCE_FORMAT_2]
+}
+
+/** The log of `format` as a release with this `encodeTransaction` writes it. */
+export function sampleLog(encodeTransaction: typeof Encode, format: number): Uint8Array[] {
+  // Release 0.1.0 ignores the second argument.
+  const encode = (at: number, actions: readonly Action[]): Uint8Array =>
+    encodeTransaction(transactionOf(`request-${at}`, actions), { format })
+  const entries = transactionsOf(format).map((actions, at) => encode(at, actions))
+  const first = encode(0, [])
+  const refused = encode(2, [])
   const cut = first.subarray(0, 9)
   const stranger = Uint8Array.from(first)
   stranger[0] = 99
