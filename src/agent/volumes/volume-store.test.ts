@@ -1,7 +1,7 @@
 /** Volumes of a node: what is kept, who uses them, and mounts that come and go with containers. */
 import { execFileSync } from 'node:child_process'
 import { existsSync, readFileSync } from 'node:fs'
-import { mkdir, mkdtemp, readdir, rm, symlink, writeFile } from 'node:fs/promises'
+import { mkdir, mkdtemp, readdir, rename, rm, symlink, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'ava'
@@ -217,4 +217,33 @@ test('a volume gets other files whole or not at all, and not while a container h
   await mkdir(at('.restored/data'), { recursive: true })
   await open()
   t.false(existsSync(at('.restored')))
+})
+
+test('a restore that was interrupted between its renames leaves the old files', async (t) => {
+  const { volumes, open, at } = await scene(t)
+  await volumes.create({ name: 'data', labels: { a: 'b' } })
+  await writeFile(at('data/old'), '1')
+  await mkdir(at('.restored/data'), { recursive: true })
+  await mkdir(at('.removed/deleted'), { recursive: true })
+  await rename(at('data'), at('.removed/data'))
+  t.like(await (await open()).list(), [{ name: 'data', labels: { a: 'b' } }])
+  t.deepEqual(await readdir(at('data')), ['old'])
+  t.false(existsSync(at('deleted')), 'a volume that was being removed stays removed')
+})
+
+test('a restore whose second rename fails leaves the old files', async (t) => {
+  const { volumes, at } = await scene(t)
+  await volumes.create({ name: 'data' })
+  await writeFile(at('data/old'), '1')
+  await t.throwsAsync(volumes.replace('data', (directory) => rm(directory, { recursive: true })))
+  t.deepEqual(await readdir(at('data')), ['old'])
+})
+
+test('a restore cancels an unfinished copy from the image, which would overwrite it', async (t) => {
+  const { volumes, at } = await scene(t)
+  await volumes.create({ name: 'data' })
+  await mkdir(at('.unfinished'))
+  await writeFile(at('.unfinished/data'), '')
+  await volumes.replace('data', (directory) => writeFile(join(directory, 'new'), '2'))
+  t.deepEqual(await readdir(at('.unfinished')), [])
 })

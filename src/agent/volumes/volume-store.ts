@@ -8,17 +8,26 @@
  * volumes/.removed/…       on its way out
  * volumes/.restored/…      on its way in
  * ```
+ * A restore moves the old files to `.removed` and then the new ones into place. If it is
+ * interrupted in between, the next daemon moves the old files back.
+ *
  * A volume is there when its directory is. Those with options are mounted before the first
  * container that needs them starts, and unmounted after the last, also when the daemon died in
  * between. Their mount points are not looked into here: a dead server would block this process.
  */
 import { randomBytes } from 'node:crypto'
 import { existsSync } from 'node:fs'
-import { mkdir, readdir, realpath, rename, rm, stat } from 'node:fs/promises'
-import { join } from 'node:path'
+import { mkdir, readdir, realpath, rm, stat } from 'node:fs/promises'
+import { dirname, join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
 import type { Clock } from '../../base/clock.ts'
 import { wallTimeText } from '../../base/clock.ts'
+import {
+  makeDirectoryDurably,
+  removeDurably,
+  renameDurably,
+  syncFileSystems,
+} from '../../base/durable-directory.ts'
 import { writeFileDurably } from '../../base/durable-file.ts'
 import { SwarmError, errorText } from '../../base/errors.ts'
 import {
@@ -92,8 +101,9 @@ export class VolumeStore implements NodeVolumes {
   /** Opens the volumes of a data directory, and ends what an earlier daemon began. */
   static async open(components: Components, dataDirectory: string): Promise<VolumeStore> {
     const root = join(dataDirectory, 'volumes')
-    await mkdir(root, { recursive: true, mode: 0o755 })
+    await makeDirectoryDurably(root, 0o755)
     const store = new VolumeStore(components, await realpath(root), dataDirectory)
+    for (const name of await entriesOf(join(root, '.restored'))) await store.#undoRestore(name)
     for (const name of ['.removed', '.restored']) {
       await rm(join(root, name), { recursive: true, force: true })
     }
@@ -146,19 +156,36 @@ export class VolumeStore implements NodeVolumes {
     await this.#queues.run(name, async () => {
       const known = await this.find(name)
       if (known !== undefined) await this.#assertFree(known)
+      // Files left by an earlier removal must not be mistaken for this volume's old files.
+      await removeDurably(this.#removedPath(name))
       const fresh = join(this.#root, '.restored', name)
-      await mkdir(join(this.#root, '.restored'), { recursive: true, mode: 0o700 })
+      await makeDirectoryDurably(dirname(fresh), 0o700)
       try {
         await mkdir(fresh, { mode: 0o755 })
         await fill(fresh)
-        const volume = known ?? (await this.#findOrMake(name, {}))
-        // That took a while.
-        await this.#assertFree(volume)
-        await this.#putAway(volume, () => rename(fresh, volume.mountpoint))
+        await syncFileSystems([this.#root])
+        if (known === undefined) await this.#make(name, {}, fresh)
+        else await this.#swap(known, fresh)
       } finally {
-        await rm(fresh, { recursive: true, force: true })
+        await this.#undoRestore(name)
+        await removeDurably(fresh)
       }
     })
+  }
+
+  async #swap(volume: Volume, fresh: string): Promise<void> {
+    // A container may have started while the archive was unpacked.
+    await this.#assertFree(volume)
+    await this.#putAway(volume, () => renameDurably(fresh, volume.mountpoint))
+  }
+
+  /** Moves the old files back if a restore moved them away and did not put new ones in place. */
+  async #undoRestore(name: string): Promise<void> {
+    const removed = this.#removedPath(name)
+    if (!(await entriesOf(dirname(removed))).includes(name)) return
+    if ((await this.#names()).includes(name)) return
+    await renameDurably(removed, this.#path(name))
+    this.#log.warn({ volume: name }, 'a restore was interrupted; the volume keeps its old files')
   }
 
   async #assertFree({ name, options }: Volume): Promise<void> {
@@ -270,15 +297,25 @@ export class VolumeStore implements NodeVolumes {
       if (isSame || Object.keys(options).length === 0) return known
       throw new SwarmError('ALREADY_EXISTS', otherOptions(name))
     }
+    return this.#make(name, { labels, options })
+  }
+
+  /** Creates a volume that is empty, or that takes over the directory `files`. */
+  async #make(
+    name: string,
+    { labels, options = {} }: Pick<VolumeRequest, 'labels' | 'options'>,
+    files?: string,
+  ): Promise<Volume> {
     const createdAt = wallTimeText(this.#clock.wallMs())
     const said = { createdAt, ...(labels === undefined ? {} : { labels }) }
     const hasOptions = Object.keys(options).length > 0
     const record: VolumeRecord = hasOptions
       ? { ...said, sealedOptions: await this.#seal.seal(JSON.stringify(options)) }
       : said
-    await mkdir(join(this.#root, '.records'), { recursive: true, mode: 0o700 })
+    await makeDirectoryDurably(join(this.#root, '.records'), 0o700)
     await writeFileDurably(this.#recordPath(name), Buffer.from(JSON.stringify(record)))
-    await mkdir(this.#path(name), { mode: 0o755 })
+    if (files === undefined) await makeDirectoryDurably(this.#path(name), 0o755)
+    else await renameDurably(files, this.#path(name))
     this.#tellOf('create', name)
     return { name, mountpoint: this.#path(name), ...said, ...(hasOptions ? { options } : {}) }
   }
@@ -295,11 +332,12 @@ export class VolumeStore implements NodeVolumes {
       const message = `remove ${name}: something is mounted at ${mounted}; unmount it first`
       throw new SwarmError('FAILED_PRECONDITION', message)
     }
-    const removed = join(this.#root, '.removed')
-    const doomed = join(removed, name)
-    await mkdir(removed, { recursive: true, mode: 0o700 })
-    await rename(mountpoint, doomed)
+    const doomed = this.#removedPath(name)
+    await makeDirectoryDurably(dirname(doomed), 0o700)
+    await renameDurably(mountpoint, doomed)
     await next()
+    // With this mark, `oci/volumes.ts` would copy an image's files over the volume's next contents.
+    await removeDurably(join(this.#root, '.unfinished', name))
     await rm(doomed, { recursive: true, force: true })
   }
 
@@ -344,6 +382,14 @@ export class VolumeStore implements NodeVolumes {
   #recordPath(name: string): string {
     return join(this.#root, '.records', name)
   }
+
+  #removedPath(name: string): string {
+    return join(this.#root, '.removed', name)
+  }
+}
+
+async function entriesOf(directory: string): Promise<readonly string[]> {
+  return existsSync(directory) ? await readdir(directory) : []
 }
 
 /** @throws NOT_FOUND in dockerd's words */

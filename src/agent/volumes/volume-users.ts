@@ -35,7 +35,9 @@ export class VolumeUsers {
     this.#containers = join(dataDirectory, 'containers')
   }
 
+  /** Keeps an existing record, so that a new daemon can repeat claims that a power cut lost. */
   async claim(containerId: string, names: readonly string[]): Promise<void> {
+    if ((await this.#read(containerId)) !== undefined) return
     await mkdir(this.#directory, { recursive: true, mode: 0o700 })
     await this.#write(containerId, { names, isOpen: false })
   }

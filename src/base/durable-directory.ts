@@ -1,0 +1,43 @@
+/** Changes to directories that survive a power cut. `durable-file.ts` does the same for files. */
+import { mkdir, rename, rm } from 'node:fs/promises'
+import { dirname } from 'node:path'
+import { syncPath } from './durable-file.ts'
+import { hasErrno } from './json-file.ts'
+import { runTool } from './run-command.ts'
+
+/** Long enough to write gigabytes to a slow memory card. */
+const SYNC_TIMEOUT_MS = 60 * 60_000
+
+/** Creates a directory and its missing parents. */
+export async function makeDirectoryDurably(path: string, mode: number): Promise<void> {
+  const topmost = await mkdir(path, { recursive: true, mode })
+  if (topmost === undefined) return
+  for (let made = path; made.length >= topmost.length; made = dirname(made)) {
+    await syncPath(dirname(made))
+  }
+}
+
+/** Moves a file or a directory within one file system. */
+export async function renameDurably(from: string, to: string): Promise<void> {
+  await rename(from, to)
+  await syncPath(dirname(to))
+  await syncPath(dirname(from))
+}
+
+/** Removes a file or a whole directory, if it exists. */
+export async function removeDurably(path: string): Promise<void> {
+  await rm(path, { recursive: true, force: true })
+  try {
+    await syncPath(dirname(path))
+  } catch (error) {
+    if (!hasErrno(error, 'ENOENT')) throw error
+  }
+}
+
+/**
+ * Flushes the file systems that hold these directories, with syncfs(2). For a tree of many files
+ * that is much faster than an fsync for each. @throws RUNTIME_FAILED
+ */
+export async function syncFileSystems(directories: readonly string[]): Promise<void> {
+  await runTool(['sync', '-f', '--', ...directories], { timeoutMs: SYNC_TIMEOUT_MS })
+}
