@@ -4,18 +4,20 @@
  *
  * ```
  * <data>/containers/<id>/
- *   container.json   what a user made; written through to the disk, for nothing else knows it
+ *   container.json   what a user made
  *   state.json       its last run and how that ended
  *   upper, root      its files (oci/overlay.ts); the rest is as in task-files.ts
  * ```
+ * Both records are synced to disk, because no replica could restore them.
  * One without a readable `container.json` was not made to the end, or is on its way out.
  */
 import { existsSync } from 'node:fs'
-import { mkdir, readdir, rm } from 'node:fs/promises'
+import { readdir } from 'node:fs/promises'
 import { join } from 'node:path'
+import { makeDirectoryDurably, removeDurably } from '../../base/durable-directory.ts'
 import { writeFileDurably } from '../../base/durable-file.ts'
 import type { ContainerWish, ImageDefaults } from '../../store/local-container.ts'
-import { readJsonFile, writeJsonFile } from '../json-file.ts'
+import { readJsonFile } from '../json-file.ts'
 import { CONTAINER_FILE } from '../oci/kept-files.ts'
 import type { TaskRecord } from '../task-directory.ts'
 
@@ -82,21 +84,17 @@ export class ContainerDirectories {
   /** Writes a new container, or another name or wish of one. */
   async define(definition: ContainerDefinition): Promise<void> {
     const directory = this.path(definition.id)
-    await mkdir(directory, { recursive: true, mode: 0o700 })
-    const record = { version: RECORD_VERSION, ...definition }
-    const path = join(directory, CONTAINER_FILE)
-    // One that goes with its end has nothing that a power cut could take.
-    if (definition.wish.isBrief) await writeJsonFile(path, record)
-    else await writeFileDurably(path, Buffer.from(JSON.stringify(record)))
+    await makeDirectoryDurably(directory, 0o700)
+    await writeRecord(join(directory, CONTAINER_FILE), { version: RECORD_VERSION, ...definition })
   }
 
   async writeState(id: string, state: ContainerState): Promise<void> {
-    await writeJsonFile(join(this.path(id), 'state.json'), state)
+    await writeRecord(join(this.path(id), 'state.json'), state)
   }
 
   /** From here on it is forgotten, whatever happens to us. */
   async forget(id: string): Promise<void> {
-    await rm(join(this.path(id), CONTAINER_FILE), { force: true })
+    await removeDurably(join(this.path(id), CONTAINER_FILE))
   }
 
   /** `unreadable` are ids of directories that belong to no container. */
@@ -116,6 +114,10 @@ export class ContainerDirectories {
     }
     return { found, unreadable }
   }
+}
+
+function writeRecord(path: string, record: object): Promise<void> {
+  return writeFileDurably(path, Buffer.from(JSON.stringify(record)))
 }
 
 function decode(value: unknown): ContainerDefinition | undefined {

@@ -21,7 +21,7 @@ import type {
   LocalContainerFacts,
   StopWish,
 } from '../../store/local-container.ts'
-import { isTerminal } from '../../store/tables/tasks.ts'
+import { compareTaskStates, isTerminal } from '../../store/tables/tasks.ts'
 import type { Task, TaskStatus } from '../../store/tables/tasks.ts'
 import { observe } from '../observations.ts'
 import type { Executor, TaskPlan } from '../ports.ts'
@@ -75,6 +75,8 @@ export interface ContainerParts {
   onOver(id: string): Promise<void>
 }
 
+type Redefinition = Partial<Pick<ContainerDefinition, 'name' | 'wish'>>
+
 /** See the module. */
 export class LocalContainer {
   readonly #parts: ContainerParts
@@ -88,8 +90,10 @@ export class LocalContainer {
   #isRemoving = false
   /** What was told last of its process and its health. */
   #told: { readonly pid?: number | undefined; readonly health?: string | undefined } = {}
-  /** It is to start again at once, and stays although it is brief. */
-  #isRestarting = false
+  /** Restarts in progress. While there is one, the end of a run does not remove the container. */
+  #restarts = 0
+  /** Changes to the definition, the planning of runs, and the removal: one at a time. */
+  readonly #changes = new SerialQueue()
   /** Who reads or writes its files between runs; a start and its removal wait for them. */
   readonly #visits = new SerialQueue()
 
@@ -113,6 +117,12 @@ export class LocalContainer {
 
   get isAlive(): boolean {
     return this.#life !== undefined
+  }
+
+  /** Whether the last recorded run has not been seen to end. */
+  get hasUnfinishedRun(): boolean {
+    const { run } = this.#state
+    return run !== undefined && !isTerminal(run.status.state)
   }
 
   /** The last run, or the one that a start would be. */
@@ -151,16 +161,21 @@ export class LocalContainer {
   resume(): void {
     const { run, isStopped, bootId: boot } = this.#state
     const { restart, isBrief } = this.#definition.wish
-    if (run !== undefined && !isTerminal(run.status.state)) this.#begin(run)
+    if (this.hasUnfinishedRun) this.#begin(run)
     else if (isBrief && run !== undefined) this.#life = this.#own(this.#parts.onOver(this.id))
     else if (boot !== bootId() && isStopped && restart.name === 'always') this.#begin(undefined)
   }
 
+  /** Releases what an earlier daemon had set up to copy files while the container was stopped. */
+  async closeAbandonedFiles(): Promise<void> {
+    const files = new TaskFiles(this.#parts.directories.path(this.id))
+    const isLeftOpen = !files.wasStarted() && (await files.readProcess()) !== undefined
+    if (isLeftOpen) await closeFiles(this.#parts.runner, files.directory)
+  }
+
   /** @returns false when it runs already. @throws RUNTIME_FAILED … why it does not */
   async start(): Promise<boolean> {
-    if (this.#isRemoving) {
-      throw new SwarmError('FAILED_PRECONDITION', `container ${this.id}: is being removed`)
-    }
+    this.#assertPresent()
     if (this.#life !== undefined) return false
     this.#begin(undefined)
     await this.#started.promise
@@ -188,12 +203,12 @@ export class LocalContainer {
   }
 
   async restart(wish: StopWish): Promise<void> {
-    this.#isRestarting = true
+    this.#restarts += 1
     try {
       await this.stop(wish)
       await this.start()
     } finally {
-      this.#isRestarting = false
+      this.#restarts -= 1
     }
   }
 
@@ -232,16 +247,26 @@ export class LocalContainer {
     this.#isRemoving = true
     const { directories, executor } = this.#parts
     await this.#visits.settled()
-    await directories.forget(this.id)
-    await this.#parts.overlays?.release(this.id)
-    await executor.remove(directories.path(this.id))
+    await this.#changes.run(async () => {
+      await directories.forget(this.id)
+      await this.#parts.overlays?.release(this.id)
+      await executor.remove(directories.path(this.id))
+    })
   }
 
-  async redefine(changes: Partial<Pick<ContainerDefinition, 'name' | 'wish'>>): Promise<void> {
-    const definition = { ...this.#definition, ...changes }
-    await this.#parts.directories.define(definition)
-    this.#definition = definition
-    this.#parts.onChange(this.id)
+  /**
+   * Stores the changes that `change` derives from the current definition. No other change happens
+   * and no run is planned until they are on disk.
+   * @throws FAILED_PRECONDITION the container is being removed
+   */
+  redefine(change: (definition: ContainerDefinition) => Promise<Redefinition>): Promise<void> {
+    return this.#changes.run(async () => {
+      this.#assertPresent()
+      const definition = { ...this.#definition, ...(await change(this.#definition)) }
+      await this.#parts.directories.define(definition)
+      this.#definition = definition
+      this.#parts.onChange(this.id)
+    })
   }
 
   /** Its signal or its end was a user's wish. */
@@ -252,6 +277,11 @@ export class LocalContainer {
   /** Resolves when nothing of it goes on in this process. */
   async settled(): Promise<void> {
     await this.#life
+  }
+
+  #assertPresent(): void {
+    if (!this.#isRemoving) return
+    throw new SwarmError('FAILED_PRECONDITION', `container ${this.id}: is being removed`)
   }
 
   #status(): ContainerStatus {
@@ -303,17 +333,16 @@ export class LocalContainer {
       if (this.#state.isStopped) runner.update({ ...runner.task, desiredState: 'shutdown' })
       await runner.runOnce()
       await this.#detach()
-      const hasRun = await this.#noteEnd(runner, record === found)
-      const delayMs = this.#delayToRestart(runner, hasRun)
+      const delayMs = await this.#noteEnd(runner, record === found ? found : undefined)
       if (delayMs === undefined) break
       const restartCount = this.#state.restartCount + 1
       this.#state = { ...this.#state, delayMs, restartCount }
       record = { ...(await this.#newRun()), delayNs: delayMs * NANOSECONDS_PER_MS }
       this.#parts.onChange(this.id)
     }
-    const startsAgain = this.#isRestarting && this.#state.isStopped
+    const startsAgain = this.#restarts > 0 && this.#state.isStopped
     if (!startsAgain) await this.#parts.overlays?.release(this.id)
-    const isOver = this.#definition.wish.isBrief && !this.#isRestarting && !this.#isRemoving
+    const isOver = this.#definition.wish.isBrief && this.#restarts === 0 && !this.#isRemoving
     if (isOver) await this.#parts.onOver(this.id)
   }
 
@@ -331,11 +360,8 @@ export class LocalContainer {
   async #newRun(): Promise<TaskRecord> {
     const { directories, clock } = this.#parts
     await this.#visits.settled()
-    const files = new TaskFiles(directories.path(this.id))
-    // A daemon that ended during a copy has left a container that was never started.
-    const isLeftOpen = !files.wasStarted() && (await files.readProcess()) !== undefined
-    if (isLeftOpen) await closeFiles(this.#parts.runner, files.directory)
-    else await files.forgetRun()
+    await this.closeAbandonedFiles()
+    await new TaskFiles(directories.path(this.id)).forgetRun()
     const status = observe(clock, 'accepted')
     const task = { ...containerTask(this.#definition), status }
     return { task, origin: 'store', seenIndex: 0, status, isDelayedFirst: true }
@@ -350,7 +376,8 @@ export class LocalContainer {
         write: (record) => this.#save(record),
         delete: () => Promise.resolve(),
       },
-      plan: (record, signal) => this.#parts.plan(this.#definition, record, signal),
+      plan: (record, signal) =>
+        this.#changes.run(() => this.#parts.plan(this.#definition, record, signal)),
       onUnwanted: () => {},
       onStatus: ({ status }) => this.#onStatus(status),
       onEnded: () => Promise.resolve(undefined),
@@ -377,14 +404,22 @@ export class LocalContainer {
     const { state, timestamp } = record.status
     const startedAt = state === 'starting' ? { startedAt: timestamp } : {}
     this.#state = { ...this.#state, ...startedAt, run: record }
-    await this.#parts.directories.writeState(this.id, this.#state)
+    // `#noteEnd` saves the end of a run, unless a restart follows.
+    if (!isTerminal(state)) await this.#parts.directories.writeState(this.id, this.#state)
   }
 
-  /** Returns whether it had run; `isFound`: an earlier daemon had begun that. */
-  async #noteEnd({ status }: TaskRunner, isFound: boolean): Promise<boolean> {
+  /**
+   * Records the end of a run, and returns the delay before the next one, if any. When a restart is
+   * due, the run stays unfinished on disk, so that a new daemon would also restart the container.
+   * `found` is the run's record if an earlier daemon began it.
+   */
+  async #noteEnd(runner: TaskRunner, found: TaskRecord | undefined): Promise<number | undefined> {
     const { clock, directories } = this.#parts
+    const { status } = runner
     const files = new TaskFiles(directories.path(this.id))
-    const hasRun = status.container !== undefined || (isFound && files.wasStarted())
+    const hasRun =
+      status.container !== undefined ||
+      (found !== undefined && (files.wasStarted() || wasCutOff(found, status)))
     const exit = await files.readExit()
     const { state, err = 'it did not start' } = status
     const fault = startFault(err)
@@ -394,13 +429,13 @@ export class LocalContainer {
       isOutOfMemory: exit?.outOfMemory ?? false,
       exitCode: hasRun ? (exit?.exitCode ?? EXIT_CODE_LOST) : fault.exitCode,
     }
-    await directories.writeState(this.id, this.#state)
-    if (hasRun) this.tell('die', { exitCode: String(this.#state.exitCode) })
-    if (hasRun) return true
+    const delayMs = this.#delayToRestart(runner, hasRun)
+    if (delayMs === undefined) await directories.writeState(this.id, this.#state)
     // A task that was rejected has asked for what cannot be.
     const code = state === 'rejected' ? 'INVALID_ARGUMENT' : 'RUNTIME_FAILED'
-    this.#started.reject(new SwarmError(code, fault.message))
-    return false
+    if (hasRun) this.tell('die', { exitCode: String(this.#state.exitCode) })
+    else this.#started.reject(new SwarmError(code, fault.message))
+    return delayMs
   }
 
   #delayToRestart(runner: TaskRunner, hasRun: boolean): number | undefined {
@@ -410,6 +445,11 @@ export class LocalContainer {
     const run = { exitCode, ranMs: runner.ranMs(), restartCount, delayMs }
     return delayToRestart(this.#definition.wish.restart, run)
   }
+}
+
+/** Whether a run was started and ended with its node. A power cut can lose the `started` file. */
+function wasCutOff(found: TaskRecord, end: TaskStatus): boolean {
+  return compareTaskStates(found.status.state, 'starting') >= 0 && end.state === 'shutdown'
 }
 
 /** Nobody need wait for it. */

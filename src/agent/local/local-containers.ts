@@ -33,6 +33,8 @@ import type { OpenPortReader } from '../health/listening.ts'
 import type { Executor, TaskPlan } from '../ports.ts'
 import type { TaskRecord } from '../task-directory.ts'
 import type { TaskVolumes } from '../task-runner.ts'
+import { namedVolumes } from '../volumes/volume-users.ts'
+import { applyChanges, changesLimits } from './container-changes.ts'
 import { containerPlan } from './container-plan.ts'
 import { ContainerDirectories } from './container-record.ts'
 import type { ContainerDefinition } from './container-record.ts'
@@ -82,7 +84,7 @@ export class LocalContainers implements ContainerLives, AsyncDisposable {
   readonly #directories: ContainerDirectories
   readonly #networks: RunNetworks
   readonly #containers = new Map<string, LocalContainer>()
-  /** Of containers that are being made. */
+  /** Names that containers are being created with or renamed to. */
   readonly #reserved = new Set<string>()
   readonly #listeners = new Set<(id: string) => void>()
   readonly #eventListeners = new Set<(event: ContainerEvent) => void>()
@@ -169,10 +171,15 @@ export class LocalContainers implements ContainerLives, AsyncDisposable {
   }
 
   async create(wish: ContainerWish, { signal }: { readonly signal: AbortSignal }): Promise<string> {
-    const name = this.#nameFor(wish.name)
+    return await this.#withName(wish.name, (name) => this.#create({ ...wish, name }, signal))
+  }
+
+  /** Reserves a name while `use` runs. @throws INVALID_ARGUMENT, ALREADY_EXISTS */
+  async #withName<T>(asked: string, use: (name: string) => Promise<T>): Promise<T> {
+    const name = this.#nameFor(asked)
     this.#reserved.add(name)
     try {
-      return await this.#create({ ...wish, name }, signal)
+      return await use(name)
     } finally {
       this.#reserved.delete(name)
     }
@@ -207,15 +214,17 @@ export class LocalContainers implements ContainerLives, AsyncDisposable {
       defaults: defaultsOf(config),
     }
     await this.#directories.define(definition)
-    const names = mounts.flatMap(({ Type: type, Source: source = '' }) =>
-      type === 'volume' ? [source] : [],
-    )
-    if (names.length > 0) await volumes.claim(id, names)
+    await this.#claimVolumes(definition)
     const made = new LocalContainer(definition, undefined, this.#parts)
     this.#containers.set(id, made)
     made.tell('create')
     this.#tell(id)
     return id
+  }
+
+  async #claimVolumes({ id, wish }: ContainerDefinition): Promise<void> {
+    const names = namedVolumes(wish.spec.ContainerSpec.Mounts).map(({ Source = '' }) => Source)
+    if (names.length > 0) await this.#components.volumes.claim(id, names)
   }
 
   async start(id: string): Promise<boolean> {
@@ -249,35 +258,27 @@ export class LocalContainers implements ContainerLives, AsyncDisposable {
     if (name === '') {
       throw new SwarmError('INVALID_ARGUMENT', 'Neither old nor new names may be empty')
     }
-    const oldName = `/${container.definition.name}`
-    await container.redefine({ name: this.#nameFor(name) })
+    let oldName = ''
+    await this.#withName(name, (newName) =>
+      container.redefine((definition) => {
+        oldName = `/${definition.name}`
+        return Promise.resolve({ name: newName })
+      }),
+    )
     await this.#networks.rename(container.definition)
     container.tell('rename', { oldName })
   }
 
-  async update(
-    id: string,
-    { restart, resources, limits: kernel, ...told }: ContainerChanges,
-  ): Promise<void> {
+  async update(id: string, changes: ContainerChanges): Promise<void> {
     const container = this.#get(id)
-    const { wish } = container.definition
-    const { Limits: limits, Reservations: reservations } = resources ?? {}
-    const Resources = {
-      Limits: { ...wish.spec.Resources?.Limits, ...limits },
-      Reservations: { ...wish.spec.Resources?.Reservations, ...reservations },
-    }
-    const spec = { ...wish.spec, Resources }
-    const local = { ...wish.local, limits: { ...wish.local.limits, ...kernel } }
-    const hasLimits = [limits, reservations, kernel].some(
-      (some) => Object.keys(some ?? {}).length > 0,
-    )
-    if (container.isAlive && hasLimits) {
-      const all = { resources: Resources, kernel: local.limits }
-      await this.#components.executor.limit?.(this.directoryOf(id), all)
-    }
-    const asked = { ...wish.asked, hostConfig: { ...wish.asked.hostConfig, ...told.asked } }
-    const changed = { ...wish, spec, local, asked, restart: restart ?? wish.restart }
-    await container.redefine({ wish: changed })
+    await container.redefine(async (definition) => {
+      const wish = applyChanges(definition.wish, changes)
+      if (container.isAlive && changesLimits(changes)) {
+        const limits = { resources: wish.spec.Resources, kernel: wish.local.limits }
+        await this.#components.executor.limit?.(this.directoryOf(id), limits)
+      }
+      return { wish }
+    })
     container.tell('update')
   }
 
@@ -305,7 +306,19 @@ export class LocalContainers implements ContainerLives, AsyncDisposable {
     for (const { definition, state } of found) {
       this.#containers.set(definition.id, new LocalContainer(definition, state, this.#parts))
     }
+    for (const container of this.#containers.values()) await this.#recover(container)
     for (const container of this.#containers.values()) container.resume()
+  }
+
+  /** Repairs what a crash or a power cut can leave. A failure affects only this container. */
+  async #recover(container: LocalContainer): Promise<void> {
+    try {
+      await this.#claimVolumes(container.definition)
+      if (!container.hasUnfinishedRun) await container.closeAbandonedFiles()
+    } catch (error) {
+      const fields = { container: container.id, err: errorText(error) }
+      this.#components.log.error(fields, 'cannot recover the volumes and files of a container')
+    }
   }
 
   async #removeUnreadable(id: string): Promise<void> {

@@ -86,32 +86,38 @@ export class RunNetworks {
     return { networking: placeOf(attached, network), namespaces }
   }
 
-  async connect(container: LocalContainer, request: EndpointRequest): Promise<void> {
-    const { id, definition, isAlive } = container
-    const { wish } = definition
-    if (wish.network.type !== 'networks') {
-      const kind = wish.network.type
-      const message = `container ${id}: has the network "${kind}", which goes with no other`
-      throw new SwarmError('FAILED_PRECONDITION', message)
-    }
-    const endpoint = this.#checked(request)
-    const others = wish.network.endpoints.filter(({ network }) => network !== endpoint.network)
-    if (isAlive) await this.#plug(definition, endpoint)
-    const network = { ...wish.network, endpoints: [...others, endpoint] }
-    await container.redefine({ wish: { ...wish, network } })
+  connect(container: LocalContainer, request: EndpointRequest): Promise<void> {
+    return container.redefine(async (definition) => {
+      const { id, wish } = definition
+      if (wish.network.type !== 'networks') {
+        const kind = wish.network.type
+        const message = `container ${id}: has the network "${kind}", which goes with no other`
+        throw new SwarmError('FAILED_PRECONDITION', message)
+      }
+      const endpoint = this.#checked(request)
+      const others = wish.network.endpoints.filter(({ network }) => network !== endpoint.network)
+      if (this.#isAttached(container)) await this.#plug(definition, endpoint)
+      return { wish: { ...wish, network: { ...wish.network, endpoints: [...others, endpoint] } } }
+    })
   }
 
-  async disconnect(container: LocalContainer, networkId: string): Promise<void> {
-    const { id, definition, isAlive } = container
-    const { wish } = definition
-    const endpoints = wish.network.type === 'networks' ? wish.network.endpoints : []
-    const others = endpoints.filter(({ network }) => network !== networkId)
-    if (wish.network.type !== 'networks' || others.length === endpoints.length) {
-      const message = `container ${id} is not connected to the network ${networkId}`
-      throw new SwarmError('NOT_FOUND', message)
-    }
-    if (isAlive) await this.#unplug(definition, networkId)
-    await container.redefine({ wish: { ...wish, network: { ...wish.network, endpoints: others } } })
+  disconnect(container: LocalContainer, networkId: string): Promise<void> {
+    return container.redefine(async (definition) => {
+      const { id, wish } = definition
+      const endpoints = wish.network.type === 'networks' ? wish.network.endpoints : []
+      const others = endpoints.filter(({ network }) => network !== networkId)
+      if (wish.network.type !== 'networks' || others.length === endpoints.length) {
+        const message = `container ${id} is not connected to the network ${networkId}`
+        throw new SwarmError('NOT_FOUND', message)
+      }
+      if (this.#isAttached(container)) await this.#unplug(definition, networkId)
+      return { wish: { ...wish, network: { ...wish.network, endpoints: others } } }
+    })
+  }
+
+  /** A container that is about to start has no devices yet; its run will use the new definition. */
+  #isAttached({ id, isAlive }: LocalContainer): boolean {
+    return isAlive && this.#own().attached(id) !== undefined
   }
 
   /** Others find a container by the name that it has now. */

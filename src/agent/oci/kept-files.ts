@@ -11,7 +11,8 @@ import { keepRoot } from './overlay.ts'
 /** What a container of this node alone is; see `agent/local/`. */
 export const CONTAINER_FILE = 'container.json'
 
-const RECORDS = [CONTAINER_FILE, 'state.json', 'task.json']
+/** A user can rename or update a container at any time, so its next record may be half written. */
+const RECORDS = [CONTAINER_FILE, `.${CONTAINER_FILE}.new`, 'state.json', 'task.json']
 const OF_CONTAINER = ['upper', 'root', 'log', 'stdout.log', 'stderr.log']
 
 /** Those of the agent and of the monitor. */

@@ -1,0 +1,231 @@
+/** Standalone containers: their life cycle, concurrent changes, and what a new daemon finds. */
+import { existsSync, readFileSync } from 'node:fs'
+import { mkdtemp, rm, writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import type { ExecutionContext } from 'ava'
+import { decodeContainerWish } from '../../api/schemas/container-create.ts'
+import { at } from '../../base/assert.ts'
+import type { LocalNetworks } from '../../base/local-network.ts'
+import { until } from '../../base/testing/until.ts'
+import type { Images, ImageSummary } from '../../image/ports.ts'
+import { volumeSeal } from '../../node/volume-seal.ts'
+import type { LocalContainerFacts } from '../../store/local-container.ts'
+import { forgetAttempt } from '../oci/kept-files.ts'
+import { AgentGround } from '../testing/agent-world.ts'
+import { COMPONENTS } from '../testing/executors.ts'
+import { imageOf, oneImage } from '../testing/rootfs.ts'
+import { VolumeStore } from '../volumes/volume-store.ts'
+import { LocalContainers } from './local-containers.ts'
+
+const ground = await AgentGround.prepare('local', '10.231.71')
+const test = ground.containerTest
+
+const FORCED = { isForced: true, withVolumes: true }
+const ALWAYS = { name: 'always', attemptsMax: 0 } as const
+const AT_ONCE = { graceMs: 0 }
+
+/** Every name is a network. Only containers that never start are connected to them. */
+const NETWORK_NAMES = {
+  find: (id: string) => ({ id, name: id }),
+  attached: () => undefined,
+  rename: () => Promise.resolve(),
+} as unknown as LocalNetworks
+
+/** A node with real containers and volumes. */
+async function scene(t: ExecutionContext) {
+  const directory = await mkdtemp(join(ground.base, 'data-'))
+  const seal = volumeSeal(COMPONENTS, directory)
+  const volumes = await VolumeStore.open({ ...COMPONENTS, seal }, directory)
+  const images: Images = {
+    ...oneImage(imageOf(ground.rootfs)),
+    find: (id) => Promise.resolve({ id } as ImageSummary),
+  }
+  const executor = at(ground.executors, 0)
+  const parts = { ...COMPONENTS, executor, images, volumes, networks: NETWORK_NAMES }
+  const node = {
+    directory,
+    volumes,
+    containers: await LocalContainers.open(parts, directory),
+    /** Replaces the daemon; `meanwhile` runs while there is none. */
+    async restart(meanwhile?: () => Promise<unknown>): Promise<void> {
+      await node.containers[Symbol.asyncDispose]()
+      await meanwhile?.()
+      node.containers = await LocalContainers.open(parts, directory)
+    },
+    create(name: string, script = 'sleep 600', host: object = {}): Promise<string> {
+      const HostConfig = { NetworkMode: 'none', ...host }
+      const body = { Image: 'busybox:1', Cmd: ['sh', '-c', script], HostConfig }
+      const { signal } = new AbortController()
+      return node.containers.create(decodeContainerWish(body, name), { signal })
+    },
+    names: (): readonly string[] => node.containers.list().map(({ name }) => name),
+    facts: (): LocalContainerFacts => at(node.containers.list(), 0).local,
+    untilStatus: (status: string) => until(() => node.facts().status === status, status),
+  }
+  t.teardown(async () => {
+    for (const { id } of node.containers.list()) await node.containers.remove(id, FORCED)
+    await node.containers[Symbol.asyncDispose]()
+  })
+  return node
+}
+
+test('concurrent rename, update and connect calls all take effect', async (t) => {
+  const node = await scene(t)
+  const id = await node.create('old', 'true', { NetworkMode: 'first' })
+  await Promise.all([
+    node.containers.rename(id, 'new'),
+    node.containers.update(id, { restart: ALWAYS }),
+    node.containers.update(id, { limits: { cpuShares: 512 } }),
+    node.containers.connect(id, { network: 'second' }),
+    node.containers.connect(id, { network: 'third' }),
+    node.containers.disconnect(id, 'first'),
+  ])
+  for (const when of ['in memory', 'on disk']) {
+    t.deepEqual(node.names(), ['new'], when)
+    t.like(node.facts(), { restart: ALWAYS, local: { limits: { cpuShares: 512 } } }, when)
+    t.deepEqual(Object.keys(node.facts().networkNames), ['second', 'third'], when)
+    await node.restart()
+  }
+})
+
+test('only one of several concurrent calls gets a name', async (t) => {
+  const node = await scene(t)
+  const [one, two] = [await node.create('one'), await node.create('two')]
+  const results = await Promise.allSettled([
+    node.containers.rename(one, 'wanted'),
+    node.containers.rename(two, 'wanted'),
+    node.create('wanted'),
+  ])
+  t.is(results.filter(({ status }) => status === 'fulfilled').length, 1)
+  t.is(node.names().filter((name) => name === 'wanted').length, 1)
+})
+
+test('a change that overlaps a removal does not bring the container back', async (t) => {
+  const node = await scene(t)
+  const id = await node.create('old')
+  const removal = node.containers.remove(id, FORCED)
+  await t.throwsAsync(node.containers.rename(id, 'new'), { message: /is being removed/ })
+  await removal
+  await node.restart()
+  t.deepEqual(node.names(), [])
+})
+
+test('a change succeeds while a run cleans up the container directory', async (t) => {
+  const node = await scene(t)
+  const id = await node.create('name-0')
+  for (let round = 1; round <= 10; round += 1) {
+    const renaming = { isOver: false }
+    const rename = node.containers
+      .rename(id, `name-${round}`)
+      .finally(() => (renaming.isOver = true))
+    const cleanUp = async (): Promise<void> => {
+      while (!renaming.isOver) await forgetAttempt(node.containers.directoryOf(id))
+    }
+    await Promise.all([rename, cleanUp()])
+  }
+  t.deepEqual(node.names(), ['name-10'])
+})
+
+test('on-failure restarts a container as often as it allows, and keeps its files', async (t) => {
+  const node = await scene(t)
+  const RestartPolicy = { Name: 'on-failure', MaximumRetryCount: 2 }
+  const id = await node.create('app', 'echo >>/runs; exit $(wc -l </runs)', { RestartPolicy })
+  await node.containers.start(id)
+  await node.untilStatus('exited')
+  await node.restart()
+  t.like(node.facts(), { status: 'exited', exitCode: 3, restartCount: 2 })
+})
+
+test('a new daemon adopts a running container, and leaves a stopped one alone', async (t) => {
+  const node = await scene(t)
+  const id = await node.create('app', 'sleep 600', { RestartPolicy: { Name: 'always' } })
+  const pid = (): number | undefined => at(node.containers.list(), 0).task.status.container?.pid
+  t.true(await node.containers.start(id))
+  const first = pid()
+  await node.restart()
+  await node.untilStatus('running')
+  t.is(pid(), first)
+  t.false(await node.containers.start(id))
+  await t.throwsAsync(node.containers.remove(id, { ...FORCED, isForced: false }), {
+    code: 'FAILED_PRECONDITION',
+  })
+  t.true(await node.containers.stop(id, AT_ONCE))
+  await node.restart()
+  t.like(node.facts(), { status: 'exited', exitCode: 137 })
+})
+
+test('a restart that is due survives a daemon that dies as the container exits', async (t) => {
+  const node = await scene(t)
+  const script = 'test -e /ran && exec sleep 600; touch /ran; exit 1'
+  const id = await node.create('app', script, { RestartPolicy: { Name: 'always' } })
+  const path = join(node.containers.directoryOf(id), 'state.json')
+  const atExit = new Promise<string>((resolve) => {
+    node.containers.onEvent(({ action }) => action === 'die' && resolve(readFileSync(path, 'utf8')))
+  })
+  await node.containers.start(id)
+  const state = await atExit
+  await node.containers.stop(id, AT_ONCE)
+  await node.restart(() => writeFile(path, state))
+  t.true(await node.containers.stop(id, AT_ONCE), 'the new daemon is running it')
+})
+
+test('a container is restarted when a power cut lost the files of its run', async (t) => {
+  const node = await scene(t)
+  const id = await node.create('app', 'sleep 600', { RestartPolicy: { Name: 'unless-stopped' } })
+  await node.containers.start(id)
+  const directory = node.containers.directoryOf(id)
+  await node.restart(async () => {
+    const executor = at(ground.executors, 0)
+    await executor.stop(directory, { signalName: 'SIGKILL', graceMs: 0 })
+    await executor.release(directory)
+    await forgetAttempt(directory)
+  })
+  await until(
+    () =>
+      ['running', 'exited'].includes(node.facts().status) && node.facts().finishedAt !== undefined,
+    'its end',
+  )
+  t.is(node.facts().restartCount, 1)
+  await node.untilStatus('running')
+})
+
+test('a container that cannot start says why, and is not retried', async (t) => {
+  const node = await scene(t)
+  const body = {
+    Image: 'busybox:1',
+    Cmd: ['no-such-program'],
+    HostConfig: { NetworkMode: 'none', RestartPolicy: { Name: 'always' } },
+  }
+  const { signal } = new AbortController()
+  const id = await node.containers.create(decodeContainerWish(body, 'app'), { signal })
+  await t.throwsAsync(node.containers.start(id), { message: /executable file not found/ })
+  await until(() => node.facts().exitCode === 127, 'its exit code')
+  t.is(node.facts().restartCount, 0)
+})
+
+test('--rm removes the container and its anonymous volumes, but no named ones', async (t) => {
+  const node = await scene(t)
+  const Mounts = [
+    { Type: 'volume', Target: '/anonymous' },
+    { Type: 'volume', Source: 'named', Target: '/named' },
+  ]
+  const id = await node.create('app', 'true', { AutoRemove: true, Mounts })
+  t.is((await node.volumes.list()).length, 2)
+  const destroyed = new Promise<void>((resolve) => {
+    node.containers.onEvent(({ action }) => action === 'destroy' && resolve())
+  })
+  await node.containers.start(id)
+  await destroyed
+  t.false(existsSync(node.containers.directoryOf(id)))
+  t.deepEqual(
+    (await node.volumes.list()).map(({ name }) => name),
+    ['named'],
+  )
+})
+
+test('the volumes of a container stay in use when their usage record is lost', async (t) => {
+  const node = await scene(t)
+  await node.create('app', 'true', { Binds: ['data:/data'] })
+  await node.restart(() => rm(join(node.directory, 'volumes/.users'), { recursive: true }))
+  await t.throwsAsync(node.volumes.remove('data'), { message: /volume is in use/ })
+})
