@@ -5,13 +5,16 @@ import { chmod, chown, mkdtemp, readdir, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
+import { assert } from '../base/assert.ts'
 import { until } from '../base/testing/until.ts'
 import { lackOf, testUnless } from '../base/testing/needs.ts'
 import type { Lack } from '../base/testing/needs.ts'
 import { successorTaskId } from '../store/restart-policy.ts'
 import type { TaskSpec } from '../store/spec.ts'
+import { isTerminal } from '../store/tables/tasks.ts'
 import { UNTOLD_RESTARTS_MAX } from './local-restarts.ts'
 import { markProcess } from './process-mark.ts'
+import { TaskFiles } from './task-files.ts'
 import type { DaemonArguments } from './testing/agent-daemon.ts'
 import { TestCluster } from './testing/test-cluster.ts'
 import { AgentGround, AT_ONCE, NEVER, collect } from './testing/agent-world.ts'
@@ -46,6 +49,30 @@ real('an exit while no agent ran is found with its code', async (t) => {
   await world.restart()
   const failed = await world.cluster.untilState(id, 'failed')
   t.is(failed.status.err, 'task: non-zero exit (23)')
+})
+
+real('after a reboot, an unobserved exit 0 completes a job but interrupts a service', async (t) => {
+  const world = await ground.world(t)
+  const Command = ['sh', '-c', 'while [ ! -e /tmp/go ]; do sleep 0.05; done']
+  const spec = { ContainerSpec: { Image: 'busybox:1', Command }, RestartPolicy: NEVER }
+  const assign = (fields: { jobIteration?: number }): Promise<string> =>
+    world.cluster.assign(ground.nodeId, spec, { address: ground.nextAddress(), ...fields })
+  const [job, service] = [await assign({ jobIteration: 0 }), await assign({})]
+  for (const id of [job, service]) await world.cluster.untilState(id, 'running')
+  await world.agent.stop()
+  for (const id of [job, service]) {
+    const files = new TaskFiles(join(world.dataDirectory, 'tasks', id))
+    const mark = await files.readProcess()
+    assert(mark !== undefined, 'a running task has a process')
+    await writeFile(`/proc/${mark.pid}/root/tmp/go`, '')
+    await until(async () => (await files.readExit()) !== undefined, 'its end')
+    await files.writeProcess({ ...mark, bootId: 'the last one' })
+  }
+  await world.restart()
+  await until(() => isTerminal(world.cluster.task(job).status.state), 'the end of the job')
+  t.is(world.cluster.task(job).status.state, 'complete')
+  t.is(world.cluster.store.get('tasks', successorTaskId(job)), undefined)
+  await world.cluster.untilState(service, 'shutdown')
 })
 
 ground.containerTest(

@@ -8,6 +8,7 @@ import type { FSWatcher } from 'node:fs'
 import { delay } from '../base/clock.ts'
 import type { Clock } from '../base/clock.ts'
 import { SwarmError } from '../base/errors.ts'
+import type { Task } from '../store/tables/tasks.ts'
 import { hasErrno } from './json-file.ts'
 import type { TaskExit } from './ports.ts'
 import { isAlive, isOfFormerRun } from './process-mark.ts'
@@ -63,9 +64,15 @@ export async function readExitOrLoss(
 /**
  * How a task ended that nobody watched. The node's end is that of a process of its last run,
  * whatever code it left when it was told to stop; and what left neither a code nor a mark was
- * not begun well enough to fail.
+ * not begun well enough to fail. A job that exited with 0 is the exception: it has reported that
+ * its work is done, and doing that work again could be harmful.
  */
-export async function foundExit(files: TaskFiles, exit: TaskExit): Promise<TaskExit> {
+export async function foundExit(
+  files: TaskFiles,
+  exit: TaskExit,
+  { jobIteration }: Pick<Task, 'jobIteration'>,
+): Promise<TaskExit> {
+  if (jobIteration !== undefined && exit.exitCode === 0) return exit
   const mark = await files.readProcess()
   const isNodesEnd = mark === undefined ? exit.exitCode === undefined : isOfFormerRun(mark)
   return { ...exit, isNodesEnd }

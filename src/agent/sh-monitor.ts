@@ -1,7 +1,8 @@
 /**
  * The monitor that is always there: `/bin/sh` waits for one command and writes its exit code. Used
  * for OCI runtimes where conmon is missing, and by the process executor. Its log is raw: one file a
- * stream, no times.
+ * stream, no times. It then flushes the file system, so that the exit code survives a power cut
+ * even while the daemon is down. Its standard error is the task's log, so `sync` stays silent.
  *
  * The shell catches HUP, INT and TERM with an empty handler rather than ignoring them: an ignored
  * signal would stay ignored in the command, a handled one is reset. The command runs in the
@@ -18,6 +19,7 @@ const SCRIPT = `trap : HUP INT TERM
 exit_file=$1; shift
 "$@" </dev/null
 echo "$?" >"$exit_file.tmp" && mv "$exit_file.tmp" "$exit_file"
+sync -f "$exit_file" 2>/dev/null
 `
 
 /** What the monitor runs. */

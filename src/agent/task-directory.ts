@@ -9,6 +9,7 @@
  */
 import { mkdir, readdir, rm } from 'node:fs/promises'
 import { join } from 'node:path'
+import { writeFileDurably } from '../base/durable-file.ts'
 import type { Task, TaskStatus } from '../store/tables/tasks.ts'
 import type { Readiness } from './health/readiness.ts'
 import { readJsonFile, writeJsonFile } from './json-file.ts'
@@ -58,7 +59,12 @@ export class TaskDirectories {
   async write(record: TaskRecord): Promise<void> {
     const directory = this.path(record.task.id)
     await mkdir(directory, { recursive: true, mode: 0o700 })
-    await writeJsonFile(join(directory, 'task.json'), { version: RECORD_VERSION, ...record })
+    const path = join(directory, 'task.json')
+    const content = { version: RECORD_VERSION, ...record }
+    // Without a leader, only this record keeps a task that ended from running again after a reboot.
+    const hasEnded = record.status.state === 'complete' || record.status.state === 'failed'
+    if (hasEnded) await writeFileDurably(path, Buffer.from(JSON.stringify(content)))
+    else await writeJsonFile(path, content)
   }
 
   /**

@@ -225,7 +225,7 @@ export class TaskRunner {
     signal.throwIfAborted()
     switch (presence.state) {
       case 'exited':
-        return this.#exitStatus(await foundExit(new TaskFiles(directory), presence.exit))
+        return this.#exitStatus(await foundExit(new TaskFiles(directory), presence.exit, this.task))
       case 'running':
         return this.#watch(presence)
       case 'created':

@@ -9,12 +9,13 @@
  */
 import { spawn } from 'node:child_process'
 import { closeSync, openSync } from 'node:fs'
-import { basename } from 'node:path'
+import { basename, dirname } from 'node:path'
 import type { Readable, Writable } from 'node:stream'
 import { assert } from '../../base/assert.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { toolEnvironment } from '../../base/run-command.ts'
 import { maybeRunProgram } from '../../base/run-program.ts'
+import { findTool } from '../find-tool.ts'
 import { readTextFile } from '../json-file.ts'
 import type { TaskFiles } from '../task-files.ts'
 import { readPidFile } from '../task-files.ts'
@@ -134,8 +135,18 @@ function conmonArguments(
     `--log-size-max=${logBytesMax}`,
     '--log-level=error',
     '--no-sync-log',
+    ...syncAfterExit(files),
     '--full-attach',
   ]
+}
+
+/**
+ * conmon does not sync the exit file, and the daemon may be down when the container exits. Flushing
+ * the whole file system also saves the files that a job wrote before it reported success.
+ */
+function syncAfterExit({ directory }: TaskFiles): string[] {
+  const words = ['-f', dirname(directory)].map((word) => `--exit-command-arg=${word}`)
+  return [`--exit-command=${findTool('sync') ?? '/bin/sync'}`, ...words]
 }
 
 function release(pipe: Writable): void {
