@@ -1,7 +1,10 @@
 /** Where an archive goes that the daemon sends. */
 import { createWriteStream } from 'node:fs'
 import { rename, rm, stat } from 'node:fs/promises'
+import { dirname } from 'node:path'
 import { pipeline } from 'node:stream/promises'
+import { syncPath } from '../base/durable-file.ts'
+import { hasErrno } from '../base/json-file.ts'
 import { CommandError } from './command.ts'
 import type { Console } from './command.ts'
 import { openError } from './commands/image.ts'
@@ -31,7 +34,7 @@ export async function saveArchive(
   return pipeline(archive, process.stdout, { end: false })
 }
 
-/** A file gets its name when it is whole; a device or pipe is written to as it is. */
+/** A file gets its name when it is whole and on disk; a device or pipe is written to as it is. */
 export async function writeWhole(path: string, archive: AsyncIterable<Uint8Array>): Promise<void> {
   const isSpecial = await stat(path).then(
     (found) => !found.isFile(),
@@ -39,11 +42,21 @@ export async function writeWhole(path: string, archive: AsyncIterable<Uint8Array
   )
   const target = isSpecial ? path : `${path}.part`
   try {
-    await pipeline(archive, createWriteStream(target, { mode: FILE_MODE }))
-    if (!isSpecial) await rename(target, path)
+    await pipeline(archive, createWriteStream(target, { mode: FILE_MODE, flush: !isSpecial }))
+    if (!isSpecial) await moveIntoPlace(target, path)
   } catch (error) {
     if (!isSpecial) await rm(target, { force: true })
     const { syscall } = error as NodeJS.ErrnoException
     throw syscall === undefined ? error : new CommandError(openError(path, error as Error))
+  }
+}
+
+async function moveIntoPlace(from: string, to: string): Promise<void> {
+  await rename(from, to)
+  try {
+    await syncPath(dirname(to))
+  } catch (error) {
+    // Write-only directories and those of some network file systems cannot be synced.
+    if (!hasErrno(error, 'EACCES', 'EINVAL', 'ENOTSUP')) throw error
   }
 }

@@ -12,6 +12,7 @@
  */
 import { mkdir, readdir, rm } from 'node:fs/promises'
 import { join } from 'node:path'
+import { removeDurably } from '../base/durable-directory.ts'
 import { writeFileDurably } from '../base/durable-file.ts'
 import { SwarmError, errorText } from '../base/errors.ts'
 import type { Logger } from '../base/log.ts'
@@ -94,9 +95,9 @@ export async function assertLogThere(directory: string): Promise<void> {
 
 /** Forgets the swarm: the membership first, so that a crash half-way leaves a node in no swarm. */
 export async function removeSwarmDirectory(directory: string): Promise<void> {
-  await rm(join(directory, MEMBERSHIP_FILE), { force: true })
-  await rm(join(directory, NODE_KEY_FILE), { force: true })
-  await rm(directory, { recursive: true, force: true })
+  await removeDurably(join(directory, MEMBERSHIP_FILE))
+  await removeDurably(join(directory, NODE_KEY_FILE))
+  await removeDurably(directory)
 }
 
 async function namesIn(directory: string): Promise<readonly string[]> {

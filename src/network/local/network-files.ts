@@ -6,6 +6,7 @@
 import { mkdir, readdir, rm } from 'node:fs/promises'
 import { basename, join } from 'node:path'
 import { z } from 'zod'
+import { makeDirectoryDurably, removeDurably } from '../../base/durable-directory.ts'
 import { writeFileDurably } from '../../base/durable-file.ts'
 import { readJsonFile, writeJsonFile } from '../../base/json-file.ts'
 import type { HostPortRequest, LocalNetwork, NetworkMember } from '../../base/local-network.ts'
@@ -102,7 +103,7 @@ export class NetworkFiles {
   }
 
   dropNetwork(id: string): Promise<void> {
-    return rm(fileOf(this.#networks, id), { force: true })
+    return removeDurably(fileOf(this.#networks, id))
   }
 
   dropContainer(id: string): Promise<void> {
@@ -110,7 +111,7 @@ export class NetworkFiles {
   }
 
   async #readAll<T>(directory: string, shape: z.ZodType<T>): Promise<T[]> {
-    await mkdir(directory, { recursive: true, mode: 0o700 })
+    await makeDirectoryDurably(directory, 0o700)
     const found: T[] = []
     for (const name of await readdir(directory)) {
       if (!/^[0-9a-z]+\.json$/.test(name)) continue
