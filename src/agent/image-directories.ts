@@ -1,16 +1,16 @@
 /** Gives directories of a container's root the owner and mode that its image wants. */
-import { chmod, chown } from 'node:fs/promises'
-import { join } from 'node:path'
+import { lchown } from 'node:fs/promises'
+import { Directory, nowhere } from '../base/rooted-files.ts'
 import type { ReadyImage } from '../image/ports.ts'
-import { resolveInRoot } from './oci/rootfs-path.ts'
 
-/** To be called when the root is complete and nothing runs in it. */
+/** To be called when the root is complete. */
 export async function giveAttributes(root: string, image: ReadyImage): Promise<void> {
+  await using top = await Directory.openRoot(root)
   for (const { path, uid, gid, mode } of image.directories ?? []) {
-    const place = join(root, path)
+    await using directory = await top.findDirectory(path).catch(nowhere)
     // A later layer may have put a link in its place, or above it.
-    if ((await resolveInRoot(root, path)) !== place) continue
-    if (process.getuid?.() === 0) await chown(place, uid, gid)
-    await chmod(place, mode)
+    if (directory?.path !== path) continue
+    if (process.getuid?.() === 0) await lchown(directory.at('.'), uid, gid)
+    await directory.chmod('.', mode)
   }
 }

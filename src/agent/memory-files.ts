@@ -142,7 +142,7 @@ async function maybeMakePlace(): Promise<string | undefined> {
 
 /** Only root can give a file away; elsewhere the container has no other users. */
 export async function writeOwned(
-  path: string,
+  path: string | Buffer,
   { content, uid, gid, mode }: GivenFile,
 ): Promise<void> {
   await writeFile(path, content, { mode: 0o600 })

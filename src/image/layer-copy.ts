@@ -26,7 +26,7 @@ type HasAttribute = (path: Uint8Array, name: string) => boolean
 /** The {@link LayerCopier} of this machine's files. */
 export const copyLayers: LayerCopier = async (layerDirectories, target, signal) => {
   // Loaded when it is needed: most daemons mount their layers.
-  const { hasXattr } = await import('./unpack/system-calls.ts')
+  const { hasXattr } = await import('../base/system-calls.ts')
   for (const layer of layerDirectories) {
     const merge = new LayerMerge({ layer, target, hasXattr, signal })
     await merge.makeRoom('', true)

@@ -15,6 +15,8 @@ export interface TarMember {
   readonly gid?: number
   readonly modifiedSeconds?: number
   readonly linkPath?: string
+  /** How `path` and `linkPath` become bytes: `latin1` for byte strings. Default: `utf8`. */
+  readonly nameEncoding?: 'utf8' | 'latin1'
   readonly major?: number
   readonly minor?: number
   readonly xattrs?: Readonly<Record<string, Uint8Array>>
@@ -64,13 +66,17 @@ export function tarEnd(): Uint8Array {
   return new Uint8Array(2 * BLOCK_BYTES)
 }
 
+function namesOf(member: TarMember): { readonly path: Buffer; readonly linkPath: Buffer } {
+  const { path, linkPath = '', nameEncoding } = member
+  return { path: Buffer.from(path, nameEncoding), linkPath: Buffer.from(linkPath, nameEncoding) }
+}
+
 function paxRecords(member: TarMember): Uint8Array[] {
   const records: Uint8Array[] = []
-  const { path, linkPath = '', sizeBytes = 0, xattrs = {} } = member
-  if (Buffer.byteLength(path) > NAME_BYTES) records.push(paxRecord('path', Buffer.from(path)))
-  if (Buffer.byteLength(linkPath) > NAME_BYTES) {
-    records.push(paxRecord('linkpath', Buffer.from(linkPath)))
-  }
+  const { sizeBytes = 0, xattrs = {} } = member
+  const { path, linkPath } = namesOf(member)
+  if (path.length > NAME_BYTES) records.push(paxRecord('path', path))
+  if (linkPath.length > NAME_BYTES) records.push(paxRecord('linkpath', linkPath))
   if (sizeBytes > MAX_OCTAL) records.push(paxRecord('size', Buffer.from(String(sizeBytes))))
   for (const [name, value] of Object.entries(xattrs)) {
     records.push(paxRecord(`SCHILY.xattr.${name}`, value))
@@ -93,7 +99,8 @@ function headerBlock(member: TarMember, flag = FLAGS[member.type ?? 'file']): Ui
     block.write(digits.padStart(width - 1, '0'), offset, 'latin1')
   }
   const defaultMode = member.type === 'directory' ? DEFAULT_DIRECTORY_MODE : DEFAULT_FILE_MODE
-  block.set(Buffer.from(member.path).subarray(0, NAME_BYTES), 0)
+  const { path, linkPath } = namesOf(member)
+  block.set(path.subarray(0, NAME_BYTES), 0)
   octal(member.mode ?? defaultMode, 100, 8)
   octal(member.uid ?? 0, 108, 8)
   octal(member.gid ?? 0, 116, 8)
@@ -101,7 +108,7 @@ function headerBlock(member: TarMember, flag = FLAGS[member.type ?? 'file']): Ui
   octal(member.modifiedSeconds ?? 0, 136, 12)
   block.fill(' ', 148, 156)
   block.write(flag, 156, 'latin1')
-  block.set(Buffer.from(member.linkPath ?? '').subarray(0, NAME_BYTES), 157)
+  block.set(linkPath.subarray(0, NAME_BYTES), 157)
   block.write('ustar\x0000', 257, 'latin1')
   octal(member.major ?? 0, 329, 8)
   octal(member.minor ?? 0, 337, 8)

@@ -114,7 +114,7 @@ export async function specMounts(
 }
 
 /** In the order in which none hides another. */
-export function inOrder(mounts: readonly OciMount[]): OciMount[] {
+export function inOrder<Mount extends OciMount>(mounts: readonly Mount[]): Mount[] {
   const depth = ({ destination }: OciMount): number => destination.split('/').length
   return mounts.toSorted((a, b) => depth(a) - depth(b))
 }

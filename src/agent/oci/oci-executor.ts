@@ -13,6 +13,7 @@ import { mkdir, rm } from 'node:fs/promises'
 import { isAbsolute, join } from 'node:path'
 import type { Clock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
+import { readTextInRoot } from '../../base/rooted-files.ts'
 import { SerialQueues } from '../../base/serial-queue.ts'
 import { commandLine, CONTAINER_PATH_DEFAULT, mergeEnvironment } from '../command-line.ts'
 import { readExitOrLoss, waitForExit } from '../exit-watch.ts'
@@ -47,7 +48,6 @@ import type { MountPlace } from './mounts.ts'
 import { makeRoot } from './overlay.ts'
 import type { RootMaker } from './overlay.ts'
 import type { CgroupFacts } from './resources.ts'
-import { readFileInRoot } from './rootfs-path.ts'
 import { containerState, deleteContainer, limitContainer, livingState } from './runtime.ts'
 import type { OciRuntime } from './runtime.ts'
 import { logBytesMax } from '../../store/log-driver.ts'
@@ -347,8 +347,8 @@ async function userOf(plan: TaskPlan): Promise<ContainerUser> {
   const container = plan.task.spec.ContainerSpec
   const root = join(plan.directory, 'rootfs')
   const [passwd, group] = await Promise.all([
-    readFileInRoot(root, '/etc/passwd'),
-    readFileInRoot(root, '/etc/group'),
+    readTextInRoot(root, '/etc/passwd'),
+    readTextInRoot(root, '/etc/group'),
   ])
   const user = container.User ?? plan.image.config.user
   return resolveUser({ user, groups: container.Groups ?? [], passwd, group })

@@ -1,9 +1,8 @@
 import { existsSync } from 'node:fs'
-import { mkdir, mkdtemp, readFile, rm, symlink, writeFile } from 'node:fs/promises'
+import { mkdir, mkdtemp, readFile, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import test from 'ava'
-import { findInRoot, openFile, readTextInRoot } from '../../base/rooted-files.ts'
 import { SerialQueues } from '../../base/serial-queue.ts'
 import type { TaskPlan } from '../ports.ts'
 import { testPlan } from '../testing/test-plans.ts'
@@ -13,7 +12,6 @@ import { searchDomains, writeContainerFiles } from './container-files.ts'
 import { clampLimits, parseLimits, runtimeJson } from './limits-of-host.ts'
 import { inOrder, specMounts, systemMounts, withImageVolumes } from './mounts.ts'
 import { cgroupResources, readCgroupFacts } from './resources.ts'
-import { readFileInRoot } from './rootfs-path.ts'
 import { ownSeccomp } from './own-seccomp.ts'
 import { seccompFilter } from './seccomp.ts'
 import { labelsOf, readSelinuxLabels } from './selinux.ts'
@@ -246,25 +244,6 @@ bad
   t.throws(() => resolve('0:4294967295'), { message: /ids must be between 0/ })
 })
 
-test('a link in the image never leads to a file of the host', async (t) => {
-  const root = await mkdtemp(join(tmpdir(), 'skein-agent-'))
-  t.teardown(() => rm(root, { recursive: true }))
-  await mkdir(join(root, 'r/real/etc'), { recursive: true })
-  await writeFile(join(root, 'passwd'), 'host secret')
-  await writeFile(join(root, 'r/real/etc/passwd'), 'image file')
-  await symlink('/real/etc', join(root, 'r/etc'))
-  await symlink('../../../../passwd', join(root, 'r/up'))
-  await symlink(join(root, 'passwd'), join(root, 'r/absolute'))
-  await symlink('loop', join(root, 'r/loop'))
-  const inside = join(root, 'r')
-  t.is(await readFileInRoot(inside, '/etc/passwd'), 'image file')
-  t.is(await readFileInRoot(inside, '/../../etc/passwd'), 'image file')
-  t.is(await readFileInRoot(inside, '/up'), '')
-  t.is(await readFileInRoot(inside, '/absolute'), '')
-  t.is(await readFileInRoot(inside, '/loop'), '')
-  t.is(await readFileInRoot(inside, '/real'), '')
-})
-
 test('mounts are checked in Docker’s words, read-only ones with all below them', async (t) => {
   const taskDirectory = await mkdtemp(join(tmpdir(), 'skein-agent-'))
   const queues = new SerialQueues()
@@ -437,23 +416,4 @@ test("resolv.conf has the node's resolver, and what the spec says of search and 
   t.regex(onHost, /^nameserver 192.0.2.9$/m)
   t.is(onHost.match(/^nameserver/gm)?.length, 1, "in place of the host's")
   t.is(onHost.match(/^search/gm)?.length, 1)
-})
-
-test('no link in a root leads out of it', async (t) => {
-  const root = await mkdtemp(join(tmpdir(), 'skein-root-'))
-  t.teardown(() => rm(root, { recursive: true }))
-  await mkdir(join(root, 'etc'))
-  await writeFile(join(root, 'etc/passwd'), 'own')
-  const links = { up: '../../..', absolute: '/etc', host: '/proc/self/environ', loop: 'loop' }
-  for (const [name, target] of Object.entries(links)) await symlink(target, join(root, name))
-  for (const path of ['/absolute/passwd', 'up/etc/passwd', '/etc/../../etc/passwd']) {
-    await using place = await findInRoot(root, path, { followsLast: true })
-    t.is(place.seenAs, '/etc/passwd')
-    t.is(await readTextInRoot(root, path), 'own')
-  }
-  await t.throwsAsync(readTextInRoot(root, '/host'), { code: 'NOT_FOUND' })
-  await t.throwsAsync(readTextInRoot(root, '/loop'), { code: 'INVALID_ARGUMENT' })
-  await using link = await findInRoot(root, '/host', { followsLast: false })
-  t.true(link.stats?.isSymbolicLink())
-  t.is(await openFile(link.path), undefined)
 })

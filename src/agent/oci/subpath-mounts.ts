@@ -37,7 +37,7 @@ export class SubpathMounts {
       await mkdir(source, { recursive: true, mode: 0o700 })
       // Private, or unmounting it would also unmount what is mounted inside the volume.
       const bind = ['mount', '--no-canonicalize', '--rbind', '--make-rprivate']
-      await runTool([...bind, '/proc/self/fd/3', source], { descriptors: [directory.fd] })
+      await runTool([...bind, '/proc/self/fd/3', source], { descriptors: [directory.descriptor] })
       pinned.push({ ...mount, source })
     }
     return pinned

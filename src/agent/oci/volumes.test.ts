@@ -1,11 +1,17 @@
 /** Volumes begin with the image's files, and keep what containers write. */
 import { chmod, mkdir, mkdtemp, readFile, rm, stat, symlink, writeFile } from 'node:fs/promises'
-import { existsSync } from 'node:fs'
+import { execFileSync } from 'node:child_process'
+import { existsSync, mkdirSync, statSync, symlinkSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'ava'
 import type { ExecutionContext } from 'ava'
+import { Directory } from '../../base/rooted-files.ts'
 import { SerialQueues } from '../../base/serial-queue.ts'
+import { readXattrs, setXattr } from '../../base/system-calls.ts'
+import { RaceScene, atEveryStep } from '../../base/testing/file-races.ts'
+import { needing } from '../../base/testing/needs.ts'
+import { copyTree } from '../../base/tree-copy.ts'
 import type { MountSpec } from '../../store/spec.ts'
 import { openSubpath, volumeDirectory } from './volumes.ts'
 
@@ -82,8 +88,57 @@ test('a part of a volume must be a directory in it', async (t) => {
   await symlink(base, join(directory, 'out'))
   const part = (subpath: string) => openSubpath(directory, subpath)
   await using opened = await part('part')
-  t.is((await opened.stat()).ino, (await stat(join(directory, 'part'))).ino)
+  t.is((await stat(opened.at('.'))).ino, (await stat(join(directory, 'part'))).ino)
   for (const path of ['none', 'seed', 'out']) {
     await t.throwsAsync(part(path), { message: `volume "db": has no directory "${path}"` })
   }
+})
+
+/** Fills the volume that is the scene's root from `image/data`. */
+function fill({ base }: RaceScene): Promise<string> {
+  const place = { volumesDirectory: base, taskDirectory: base, queues: new SerialQueues() }
+  const mount = { Type: 'volume', Source: 'root', Target: '/data' } as const
+  return volumeDirectory(mount, { ...place, root: join(base, 'image') })
+}
+
+needing('root').serial(
+  'a new volume keeps owners, times, links, holes and attributes',
+  async (t) => {
+    using files = new RaceScene()
+    const data = join(files.base, 'image/data')
+    mkdirSync(data, { recursive: true })
+    const script = `mkdir deep; echo x >deep/tool; chown -R 7:8 .; chmod 4750 deep/tool; mkfifo pipe
+    ln deep/tool alias; ln -s /etc link; truncate -s 9M hole; echo >"$(printf 'caf\\351')"
+    find . -exec touch -h -d 2001-02-03T04:05:06.25 {} +`
+    execFileSync('sh', ['-ec', script], { cwd: data })
+    const capability = Buffer.from('0100000200040000000000000000000000000000', 'hex')
+    setXattr(Buffer.from(join(data, 'alias')), 'security.capability', capability)
+    await fill(files)
+    const listing = String.raw`find . -printf '%p %M %U:%G %n %s %l %T@\n' | LC_ALL=C sort`
+    const list = (cwd: string) => execFileSync('sh', ['-c', listing], { cwd, encoding: 'latin1' })
+    t.is(list(files.root), list(data))
+    t.is(statSync(join(files.root, 'hole')).blocks, 0)
+    const xattrs = readXattrs(Buffer.from(join(files.root, 'deep/tool')))
+    t.deepEqual(xattrs.get('security.capability'), capability)
+  },
+)
+
+test.serial('a container that shares a new volume cannot lead the copy to the host', async (t) => {
+  await atEveryStep(async (files, race) => {
+    mkdirSync(join(files.base, 'image/data/inner'), { recursive: true })
+    for (const name of ['inner/secret', 'secret']) {
+      writeFileSync(join(files.base, 'image/data', name), 'image')
+    }
+    const before = files.hostState()
+    await using image = await Directory.openRoot(join(files.base, 'image/data'))
+    await race(
+      () => copyTree(image, files.root),
+      () => {
+        files.swap('inner', 'inner')
+        if (existsSync(join(files.root, 'secret'))) return
+        symlinkSync(join(files.host, 'secret'), join(files.root, 'secret'))
+      },
+    )
+    t.deepEqual(files.hostState(), before)
+  })
 })

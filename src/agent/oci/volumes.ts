@@ -6,18 +6,16 @@
  * that the image's own user can write there.
  */
 import { existsSync } from 'node:fs'
-import { mkdir, readdir, rm, stat } from 'node:fs/promises'
-import type { FileHandle } from 'node:fs/promises'
+import { mkdir, readdir, rm } from 'node:fs/promises'
 import { basename, join } from 'node:path'
 import { syncPath, writeFileDurably } from '../../base/durable-file.ts'
-import { SwarmError, isSwarmError } from '../../base/errors.ts'
+import { SwarmError } from '../../base/errors.ts'
 import { VOLUME_NAME } from '../../base/local-volume.ts'
-import { findInRoot, openDirectory } from '../../base/rooted-files.ts'
+import { openInRoot } from '../../base/rooted-files.ts'
+import type { Directory } from '../../base/rooted-files.ts'
 import { runTool } from '../../base/run-command.ts'
 import type { SerialQueues } from '../../base/serial-queue.ts'
 import type { MountSpec } from '../../store/spec.ts'
-import { hasErrno } from '../json-file.ts'
-import { resolveInRoot } from './rootfs-path.ts'
 import { relabel } from './selinux.ts'
 
 /** Where a task's volumes are. */
@@ -34,20 +32,17 @@ export interface VolumePlace {
   readonly queues: SerialQueues
 }
 
-/** Longest copy of an image's files, milliseconds: gigabytes on a slow card. */
-const COPY_TIMEOUT_MS = 60 * 60_000
-
 /** The host's directory for a mount of type `volume`, made if need be. @throws INVALID_ARGUMENT */
 export async function volumeDirectory(mount: MountSpec, place: VolumePlace): Promise<string> {
   const { Source: name = '', VolumeOptions: options = {} } = mount
-  const source =
+  await using source =
     options.NoCopy === true || place.root === undefined
       ? undefined
-      : await resolveInRoot(place.root, mount.Target)
+      : await openInRoot(place.root, mount.Target)
   if (name === '') {
     const directory = join(place.taskDirectory, 'volumes', encodeURIComponent(mount.Target))
     await mkdir(directory, { recursive: true, mode: 0o755 })
-    if (source !== undefined && (await isDirectory(source))) await copyFiles(source, directory)
+    if (source !== undefined) await copyFiles(source, directory)
     if (place.label !== undefined) await relabel(place.label, [directory])
     return directory
   }
@@ -73,15 +68,11 @@ export function subpathOf({
  * Opens a directory inside the volume at `directory`. Mount the descriptor, never the path: running
  * containers may share the volume. @throws INVALID_ARGUMENT
  */
-export async function openSubpath(directory: string, subpath: string): Promise<FileHandle> {
-  try {
-    await using place = await findInRoot(directory, subpath, { followsLast: true })
-    return await openDirectory(place.path)
-  } catch (cause) {
-    if (!isSwarmError(cause) && !hasErrno(cause, 'ENOENT', 'ENOTDIR')) throw cause
-    const message = `volume "${basename(directory)}": has no directory "${subpath}"`
-    throw new SwarmError('INVALID_ARGUMENT', message, { cause })
-  }
+export async function openSubpath(directory: string, subpath: string): Promise<Directory> {
+  const inside = await openInRoot(directory, subpath)
+  if (inside !== undefined) return inside
+  const message = `volume "${basename(directory)}": has no directory "${subpath}"`
+  throw new SwarmError('INVALID_ARGUMENT', message)
 }
 
 /**
@@ -90,41 +81,28 @@ export async function openSubpath(directory: string, subpath: string): Promise<F
  */
 async function begin(
   directory: string,
-  source: string | undefined,
+  source: Directory | undefined,
   { volumesDirectory, label }: VolumePlace,
 ): Promise<void> {
   const marks = join(volumesDirectory, '.unfinished')
   const mark = join(marks, basename(directory))
   const isEmpty = (await readdir(directory)).length === 0
   if (!isEmpty && !existsSync(mark)) return
-  if (source !== undefined && (await hasFiles(source))) {
+  if (source !== undefined && (await source.names()).length > 0) {
     await mkdir(marks, { recursive: true, mode: 0o755 })
     await writeFileDurably(mark, new Uint8Array())
     await copyFiles(source, directory)
     await runTool(['sync', '--file-system', directory])
     await rm(mark)
     await syncPath(marks)
-  } else if (source !== undefined && (await isDirectory(source))) {
+  } else if (source !== undefined) {
     await copyFiles(source, directory)
   }
   if (label !== undefined) await relabel(label, [directory])
 }
 
 /** With the owner and mode of `source` itself. */
-async function copyFiles(source: string, directory: string): Promise<void> {
-  const argv = ['cp', '--archive', '--reflink=auto', '--', `${source}/.`, directory]
-  await runTool(argv, { timeoutMs: COPY_TIMEOUT_MS })
-}
-
-async function hasFiles(path: string): Promise<boolean> {
-  return (await isDirectory(path)) && (await readdir(path)).length > 0
-}
-
-async function isDirectory(path: string): Promise<boolean> {
-  try {
-    return (await stat(path)).isDirectory()
-  } catch (error) {
-    if (hasErrno(error, 'ENOENT', 'ENOTDIR')) return false
-    throw error
-  }
+async function copyFiles(source: Directory, directory: string): Promise<void> {
+  const { copyTree } = await import('../../base/tree-copy.ts')
+  await copyTree(source, directory)
 }

@@ -11,7 +11,7 @@ import { writeHidden } from '../memory-files.ts'
 import type { CheckResult } from '../ports.ts'
 import { isAlive } from '../process-mark.ts'
 import type { TaskFiles } from '../task-files.ts'
-import { canMount, enterRoot } from './launch-script.ts'
+import { canMount, enterRoot, joinNamespaces } from './launch-script.ts'
 import type { Entry, EntryTools, ProcessMode } from './launch-script.ts'
 
 const CHECK_FILE = 'check.json'
@@ -63,13 +63,8 @@ export function commandBeside(
   const env = Object.fromEntries(check.env.map(variable))
   const root = canMount(mode) ? `/proc/${pid}/root` : join(directory, 'rootfs')
   const [tool = '', ...words] = enterRoot(mode, tools, { root, cwd, user, shown }, 'check')
-  const namespaces = {
-    chroot: [`--target=${pid}`, '--mount'],
-    'user-chroot': [`--target=${pid}`, '--user', '--preserve-credentials', '--mount'],
-    copy: [],
-    proot: [],
-  }
-  return { argv: [tool, ...namespaces[mode], ...words, ...argv], env }
+  const namespaces = canMount(mode) ? joinNamespaces(mode, pid) : []
+  return { argv: [tool, ...namespaces, ...words, ...argv], env }
 }
 
 /** Files of older releases, which had no copies, do not name a mode. */

@@ -1,13 +1,11 @@
 /**
- * The small shell script that turns the monitor's child into the task: it completes the root
- * directory, then one `exec` follows another, so that the pid never changes. Generated with every
- * value quoted, readable by its owner only: environments hold secrets, and arguments show in `ps`.
+ * The small shell script that turns the monitor's child into the task: one `exec` follows another,
+ * so that the pid never changes. Generated with every value quoted, readable by its owner only:
+ * environments hold secrets, and arguments show in `ps`.
  *
- * The image's symbolic links are followed inside its root only, by the script's function `inside`:
- * an image with `/var/run -> /run` must not lead a mount to the host's `/run`.
+ * It resolves no path of the image. The daemon has completed the root directory before it runs
+ * (`mounted-root.ts`, `root-files.ts`).
  */
-import type { DirectoryAttributes } from '../../image/ports.ts'
-import type { TaskMount } from '../oci/mounts.ts'
 import { GUEST_INIT } from './guest-init.ts'
 
 /** How a task without a container gets its image's files as root directory. */
@@ -21,8 +19,11 @@ export type ProcessMode =
   /** A copy, and a proot(1) that pretends it is the root directory; without root. */
   | 'proot'
 
+/** The modes in which a task has a mount namespace. */
+export type MountingMode = Extract<ProcessMode, 'chroot' | 'user-chroot'>
+
 /** Whether `mode` can mount anything. */
-export function canMount(mode: ProcessMode): boolean {
+export function canMount(mode: ProcessMode): mode is MountingMode {
   return mode === 'chroot' || mode === 'user-chroot'
 }
 
@@ -50,28 +51,14 @@ export interface LaunchRequest extends Omit<Entry, 'root'> {
   readonly tools: EntryTools
   /** Absolute. */
   readonly directory: string
-  /** Overlay's lower directories, topmost first, relative to `directory`; unused by copies. */
-  readonly lower: readonly string[]
-  /** Their owner and mode are set in the mounted root. */
-  readonly directories: readonly DirectoryAttributes[]
-  readonly mounts: readonly TaskMount[]
   readonly argv: readonly string[]
   readonly env: readonly string[]
 }
 
-/** Prefix of the command that runs the script: a session of its own, and namespaces by mode. */
-export function launchPrefix(mode: ProcessMode): readonly string[] {
-  switch (mode) {
-    case 'chroot':
-      return ['setsid', 'unshare', '--mount', '--propagation', 'private', 'sh']
-    case 'user-chroot':
-      return ['setsid', 'unshare', '--map-root-user', '--mount', 'sh']
-    case 'copy':
-    case 'proot':
-      return ['setsid', 'sh']
-    default:
-      return mode satisfies never
-  }
+/** The options of nsenter(1) that join the namespaces of the process `pid`. */
+export function joinNamespaces(mode: MountingMode, pid: number): readonly string[] {
+  const user = mode === 'user-chroot' ? ['--user', '--preserve-credentials'] : []
+  return [`--target=${pid}`, ...user, '--mount']
 }
 
 /**
@@ -112,10 +99,7 @@ export function launchScript(request: LaunchRequest): string {
     'set -e',
     'umask 022',
     `cd ${quote(request.directory)}`,
-    INSIDE,
-    ...(canMount(mode) ? mountedRoot(request) : []),
     ...(mode === 'copy' ? COPIED_DEVICES : []),
-    ...directory(cwd),
     // The first process inside a proot writes its own pid.
     ...(mode === 'proot' ? ['exec 3>pid'] : ['echo $$ >pid.tmp', 'mv pid.tmp pid']),
     `exec env -i ${[...request.env, ...command].map(quote).join(' ')}`,
@@ -123,95 +107,12 @@ export function launchScript(request: LaunchRequest): string {
   return `${lines.join('\n')}\n`
 }
 
-/** `inside PATH` sets `at` to where PATH leads below `rootfs`, its links resolved. */
-const INSIDE = `inside() {
-  rest=$1 at=rootfs links=0
-  while [ -n "$rest" ]; do
-    name=\${rest%%/*}
-    case $rest in */*) rest=\${rest#*/} ;; *) rest= ;; esac
-    case $name in
-      '' | .) continue ;;
-      ..) [ "$at" = rootfs ] || at=\${at%/*}; continue ;;
-    esac
-    if [ -h "$at/$name" ]; then
-      links=$((links + 1))
-      [ $links -le 40 ] || { echo "$1: too many symbolic links in the image" >&2; exit 1; }
-      target=$(readlink "$at/$name")
-      case $target in /*) at=rootfs ;; esac
-      rest=$target/$rest
-    else
-      at=$at/$name
-    fi
-  done
-}`
-
-function directory(path: string): string[] {
-  return [`inside ${quote(path)}`, 'mkdir -p "$at"']
-}
-
-function mountedRoot(request: LaunchRequest): string[] {
-  const extra = request.mode === 'user-chroot' ? ',userxattr' : ''
-  const options = `lowerdir=${request.lower.join(':')},upperdir=upper,workdir=work${extra}`
-  return [
-    `mount -t overlay overlay -o ${quote(options)} rootfs`,
-    ...request.directories.flatMap((attributes) => attributeLines(request.mode, attributes)),
-    ...['/proc', '/sys', '/dev'].flatMap((path) => [
-      ...directory(path),
-      `mount --rbind ${path} "$at"`,
-    ]),
-    'inside /etc/resolv.conf',
-    'if [ -e "$at" ]; then mount --bind /etc/resolv.conf "$at"; fi',
-    ...request.mounts.flatMap(mountLines),
-  ]
-}
-
-/** In a user namespace of one id there are no other owners. */
-function attributeLines(
-  mode: ProcessMode,
-  { path, uid, gid, mode: bits }: DirectoryAttributes,
-): string[] {
-  const owner = mode === 'chroot' ? [`chown ${uid}:${gid} "$at"`] : []
-  return [`inside ${quote(path)}`, ...owner, `chmod ${bits.toString(8)} "$at"`]
-}
-
-const MOUNT_FLAGS: ReadonlySet<string> = new Set(['ro', 'nosuid', 'nodev', 'noexec'])
-
-function mountLines(mount: TaskMount): string[] {
-  const source = quote(mount.source)
-  if (mount.type === 'tmpfs') {
-    const options = quote(mount.options.join(','))
-    return [...directory(mount.destination), `mount -t tmpfs -o ${options} tmpfs "$at"`]
-  }
-  const flags = mount.options.filter((option) => MOUNT_FLAGS.has(option))
-  return [
-    `inside ${quote(mount.destination)}`,
-    `if [ -d ${source} ]; then mkdir -p "$at"; else mkdir -p "\${at%/*}"; : >>"$at"; fi`,
-    ...(mount.subpath === undefined
-      ? [`mount --rbind ${source} "$at"`]
-      : subpathLines(mount.source, mount.subpath)),
-    ...(flags.includes('ro') ? [`mount -o remount,bind,${flags.join(',')} "$at"`] : []),
-  ]
-}
-
-/** Opens the directory, checks that it lies in the volume, and mounts the descriptor. */
-function subpathLines(volume: string, subpath: string): string[] {
-  return [
-    `volume=$(readlink -f ${quote(volume)})`,
-    `exec 4<"$volume"/${quote(subpath)}/.`,
-    'case $(readlink /proc/self/fd/4)/ in "$volume"/*) ;; *)',
-    `  printf '%s\\n' ${quote(`subpath "${subpath}" leads out of its volume`)} >&2; exit 1`,
-    'esac',
-    'mount --no-canonicalize --rbind /proc/self/fd/4 "$at"',
-    'exec 4<&-',
-  ]
-}
-
 /**
  * What programs expect although nothing can be mounted. `/dev/stdout` and `/dev/stderr` are pipes
  * to the task's own streams: without /proc there is no other name for those.
  */
 const COPIED_DEVICES = [
-  ...directory('/dev'),
+  'at=rootfs/dev',
   'for device in null:3 zero:5 full:7 random:8 urandom:9; do',
   '  rm -rf "$at/${device%:*}"',
   '  mknod -m 666 "$at/${device%:*}" c 1 "${device#*:}"',
@@ -222,8 +123,6 @@ const COPIED_DEVICES = [
   '(cat <>"$at/stdout" &)',
   '(cat <>"$at/stderr" >&2 &)',
   'mkdir -p -m 1777 "$at/shm"',
-  'inside /etc/resolv.conf',
-  'if [ -e "$at" ]; then cat /etc/resolv.conf >"$at"; fi',
 ]
 
 /** One word for the shell, whatever is in it. */

@@ -9,12 +9,13 @@
  * that an earlier daemon started: an image's command never runs on the host's files.
  */
 import { existsSync } from 'node:fs'
-import { mkdir, rm, symlink } from 'node:fs/promises'
-import { dirname, isAbsolute, join } from 'node:path'
+import { mkdir, rm, symlink, writeFile } from 'node:fs/promises'
+import { isAbsolute, join } from 'node:path'
 import { assert } from '../../base/assert.ts'
 import type { Clock } from '../../base/clock.ts'
 import { delay } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
+import { readTextInRoot } from '../../base/rooted-files.ts'
 import { toolEnvironment } from '../../base/run-command.ts'
 import { SerialQueues } from '../../base/serial-queue.ts'
 import type { LayerCopier } from '../../image/ports.ts'
@@ -24,20 +25,12 @@ import { forgetAttempt, forgetEnded } from '../oci/kept-files.ts'
 import { giveAttributes } from '../image-directories.ts'
 import { readExitOrLoss, waitForExit } from '../exit-watch.ts'
 import { readJsonFile, readTextFile, writeJsonFile } from '../json-file.ts'
-import { forgetMemoryFiles, writeHidden, writeMemoryFiles, writeOwned } from '../memory-files.ts'
-import { specMounts } from '../oci/mounts.ts'
-import type { MountPlace, OciMount } from '../oci/mounts.ts'
-import { readFileInRoot, resolveInRoot } from '../oci/rootfs-path.ts'
+import { forgetMemoryFiles, writeHidden, writeMemoryFiles } from '../memory-files.ts'
+import { inOrder, specMounts } from '../oci/mounts.ts'
+import type { MountPlace, OciMount, TaskMount } from '../oci/mounts.ts'
 import { resolveUser } from '../oci/user.ts'
 import type { ContainerUser } from '../oci/user.ts'
-import type {
-  CheckResult,
-  Executor,
-  GivenFile,
-  TaskExit,
-  TaskPlan,
-  TaskPresence,
-} from '../ports.ts'
+import type { CheckResult, Executor, TaskExit, TaskPlan, TaskPresence } from '../ports.ts'
 import { isAlive, killOrphans, markStarted, signalProcess } from '../process-mark.ts'
 import { canReplaceMounts } from '../replace-mount.ts'
 import { spawnShMonitor } from '../sh-monitor.ts'
@@ -46,10 +39,12 @@ import { TaskFiles, readPidFile } from '../task-files.ts'
 import { scopeOf } from '../task-scope.ts'
 import { checkProcess, writeProcessCheck } from './check-process.ts'
 import { writeGuestInit } from './guest-init.ts'
-import { canMount, launchPrefix, launchScript } from './launch-script.ts'
-import type { EntryTools, ProcessMode } from './launch-script.ts'
+import { canMount, launchScript } from './launch-script.ts'
+import type { EntryTools, MountingMode, ProcessMode } from './launch-script.ts'
 import { freeLoopbackPort } from './loopback-ports.ts'
+import { MountedRoot } from './mounted-root.ts'
 import { ProcessWork } from './process-work.ts'
+import { completeCopy, makeWorkingDirectory, writeInRoot } from './root-files.ts'
 
 /** Longest wait for the script to reach the task's own program, milliseconds. */
 const START_TIMEOUT_MS = 30_000
@@ -91,6 +86,16 @@ const ISOLATION: Readonly<Record<ProcessOptions['mode'], string>> = {
 }
 
 type TaskPorts = NonNullable<TaskStatus['ports']>
+
+/** What `prepare` leaves for `start` to mount. */
+interface RootPlan {
+  /** As in `mounted-root.ts`. */
+  readonly lower: readonly string[]
+  readonly mounts: readonly TaskMount[]
+  readonly cwd: string
+}
+
+const ROOT_PLAN_FILE = 'mounts.json'
 
 /** Processes under the sh monitor. */
 export class ProcessExecutor implements Executor {
@@ -136,13 +141,15 @@ export class ProcessExecutor implements Executor {
     const identity = { ...(await this.#identity(plan, ports, mode)), shown }
     const check = plan.readiness?.type === 'check' ? plan.readiness.check.argv : []
     await writeProcessCheck(directory, { ...identity, mode, argv: check })
+    const mounts = inOrder([...(await this.#mounts(plan, mode)), ...given])
+    if (canMount(mode)) {
+      const root: RootPlan = { lower: await linkLayers(plan), mounts, cwd: identity.cwd }
+      await writeFile(join(directory, ROOT_PLAN_FILE), JSON.stringify(root))
+    } else await makeWorkingDirectory(join(directory, 'rootfs'), identity.cwd)
     const script = launchScript({
       mode,
       tools,
       directory,
-      lower: canMount(mode) ? await linkLayers(plan) : [],
-      directories: canMount(mode) ? (plan.image.directories ?? []) : [],
-      mounts: [...(await this.#mounts(plan, mode)), ...given],
       argv: commandLine(plan.image.config, plan.task.spec.ContainerSpec),
       ...identity,
     })
@@ -153,9 +160,10 @@ export class ProcessExecutor implements Executor {
     const files = new TaskFiles(plan.directory)
     const { mode } = this.#options
     assert(mode !== 'none', 'nothing was prepared')
+    using root = canMount(mode) ? await this.#openRoot(plan, mode) : undefined
     await files.markStarted()
     await this.work.onStart(plan.directory)
-    const argv = [...launchPrefix(mode), join(plan.directory, 'launch')]
+    const argv = ['setsid', ...(root?.enter ?? []), 'sh', join(plan.directory, 'launch')]
     const scope = this.#options.hasScopes ? scopeOf(plan) : undefined
     await spawnShMonitor(files, { argv, cwd: plan.directory, env: toolEnvironment(), scope })
     const pid = await this.#awaitPid(files)
@@ -226,6 +234,25 @@ export class ProcessExecutor implements Executor {
     await this.#components.copyLayers(plan.image.layerDirectories, root, signal)
     await giveAttributes(root, plan.image)
     if (mode === 'proot') await writeGuestInit(root, this.#options.tools.busybox)
+    else await completeCopy(root)
+  }
+
+  /** The image's files with all mounts of the task, in a new namespace. */
+  async #openRoot({ directory, image }: TaskPlan, mode: MountingMode): Promise<MountedRoot> {
+    // Only `prepare` writes the file.
+    const { lower, mounts, cwd } = (await readJsonFile(join(directory, ROOT_PLAN_FILE))) as RootPlan
+    const { nsenter } = this.#options.tools
+    const root = await MountedRoot.open({ mode, nsenter, directory, lower })
+    try {
+      await giveAttributes(root.path, image)
+      await root.mountSystem()
+      for (const mount of mounts) await root.mount(mount)
+      await makeWorkingDirectory(root.path, cwd)
+      return root
+    } catch (error) {
+      root[Symbol.dispose]()
+      throw error
+    }
   }
 
   /** Secrets and configs; gives what is to be mounted or shown. */
@@ -301,19 +328,6 @@ export class ProcessExecutor implements Executor {
   }
 }
 
-async function writeInRoot(root: string, file: GivenFile): Promise<void> {
-  const path = await resolveInRoot(root, file.path)
-  if (path === undefined) {
-    throw new SwarmError(
-      'INVALID_ARGUMENT',
-      `config ${file.path}: its directory is a loop of links`,
-    )
-  }
-  await mkdir(dirname(path), { recursive: true })
-  await rm(path, { force: true })
-  await writeOwned(path, file)
-}
-
 async function allocatePorts(plan: TaskPlan): Promise<TaskPorts> {
   const exposed = plan.image.config.exposedPorts
     .filter((port) => !port.includes('/') || port.endsWith('/tcp'))
@@ -355,7 +369,7 @@ async function userOf(plan: TaskPlan): Promise<ContainerUser> {
   const layers = plan.image.layerDirectories.toReversed()
   const find = async (path: string): Promise<string> => {
     for (const layer of layers) {
-      const text = await readFileInRoot(layer, path)
+      const text = await readTextInRoot(layer, path)
       if (text !== '') return text
     }
     return ''

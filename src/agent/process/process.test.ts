@@ -1,4 +1,4 @@
-import { existsSync } from 'node:fs'
+import { existsSync, mkdirSync } from 'node:fs'
 import { mkdir, mkdtemp, readFile, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -9,6 +9,7 @@ import { systemClock } from '../../base/clock.ts'
 import { errorText } from '../../base/errors.ts'
 import { silentLogger } from '../../base/log.ts'
 import { systemRandom } from '../../base/random.ts'
+import { atEveryStep } from '../../base/testing/file-races.ts'
 import { lackOf, testUnless } from '../../base/testing/needs.ts'
 import type { Lack } from '../../base/testing/needs.ts'
 import { copyLayers } from '../../image/layer-copy.ts'
@@ -29,6 +30,7 @@ import { testPlan } from '../testing/test-plans.ts'
 import { workConformance } from '../testing/work-conformance.ts'
 import { canMount, launchScript, quote } from './launch-script.ts'
 import type { ProcessMode } from './launch-script.ts'
+import { MountedRoot } from './mounted-root.ts'
 import { ProcessExecutor } from './process-executor.ts'
 
 const dataDirectory = await mkdtemp(join(tmpdir(), 'skein-agent-process-'))
@@ -185,6 +187,45 @@ withMounts('working directory, user and mounts are as asked', async (t) => {
   t.false(existsSync('/etc/within'), 'a link of the image does not lead a mount to the host')
 })
 
+withMounts('files and tmpfs are mounted, and a missing subpath is named', async (t) => {
+  const Source = join(dataDirectory, 'word')
+  await writeFile(Source, 'hello\n')
+  const Mounts = [
+    { Type: 'bind' as const, Source, Target: '/new/deep/word', ReadOnly: true },
+    { Type: 'tmpfs' as const, Target: '/new' },
+  ]
+  const script = 'cat /new/deep/word; stat -f -c %T /new; touch /new/deep/word 2>/dev/null; echo $?'
+  const { output } = await runTask(t, mounted ?? missing(), { script, container: { Mounts } })
+  t.deepEqual(output, ['stdout:hello', 'stdout:tmpfs', 'stdout:1'])
+  const part = {
+    Type: 'volume' as const,
+    Source: 'empty',
+    Target: '/v',
+    VolumeOptions: { Subpath: 'x' },
+  }
+  const attempt = startTask(t, mounted ?? missing(), { script, container: { Mounts: [part] } })
+  await t.throwsAsync(attempt, { message: 'volume "empty": has no directory "x"' })
+})
+
+withMounts.serial('a mount point in a shared volume is never created on the host', async (t) => {
+  const mode = isRoot ? 'chroot' : 'user-chroot'
+  await atEveryStep(async (scene, race) => {
+    const directory = scene.base
+    for (const name of ['rootfs', 'upper', 'work', 'empty', 'root/inner']) {
+      mkdirSync(join(directory, name))
+    }
+    using root = await MountedRoot.open({ mode, nsenter, directory, lower: ['empty'] })
+    const bind = { type: 'bind', options: [] }
+    await root.mount({ ...bind, source: scene.root, destination: '/volume' })
+    const before = scene.hostState()
+    await race(
+      () => root.mount({ ...bind, source: busybox, destination: '/volume/inner/new/file' }),
+      () => scene.swap('inner'),
+    )
+    t.deepEqual(scene.hostState(), before)
+  })
+})
+
 const copied = places.get('copy') ?? places.get('proot')
 const withCopy = testUnless(copied === undefined ? lacks.get('proot') : undefined)
 
@@ -241,9 +282,6 @@ test('every word of a launch script is quoted', (t) => {
     mode: 'copy',
     tools,
     directory: '/d',
-    lower: [],
-    directories: [],
-    mounts: [],
     argv: ['echo', '$(reboot)'],
     env: ['A=`reboot`'],
     cwd: '/it is',

@@ -111,7 +111,7 @@ const BOMBS: Readonly<Record<string, readonly [Iterable<Uint8Array>, RegExp]>> =
   ],
   'two thousand directories in each other': [
     [tarOf([{ path: `${'d/'.repeat(2_000)}f` }])],
-    /more than 256 directories in each other/,
+    /more than 256 directories deep/,
   ],
   'directories with long names without an end': [
     endless(longNames(0), (index) => longNames(index + 1)),

@@ -6,7 +6,10 @@
 import { closeSync, openSync, writeFileSync, writeSync } from 'node:fs'
 import { flushCompileCache } from 'node:module'
 import { errorText, isSwarmError } from '../../base/errors.ts'
+import { blockingCalls } from '../../base/file-calls.ts'
+import { Directory } from '../../base/rooted-files.ts'
 import { asStorageError, systemCode } from '../../base/storage-error.ts'
+import { changeRoot, syncFileSystem } from '../../base/system-calls.ts'
 import { digestOfUnpacked } from '../chunks/index-builder.ts'
 import { encodeIndex, tarBytesOf } from '../chunks/layer-index.ts'
 import { encodePlaces } from '../chunks/layer-places.ts'
@@ -14,7 +17,6 @@ import { LayerTar } from './layer-tar.ts'
 import type { AppliedTar } from './layer-tar.ts'
 import { DESCRIPTION_FILES } from './protocol.ts'
 import type { UnpackOrder, UnpackReport, UnpackSummary } from './protocol.ts'
-import { changeRoot, syncFileSystem } from './system-calls.ts'
 
 const SAFE_UMASK = 0o022
 
@@ -39,12 +41,18 @@ async function unpack(order: UnpackOrder): Promise<UnpackSummary> {
   // Touched before the root changes: nothing is loaded afterwards, and nothing left to store.
   const input = process.stdin
   flushCompileCache()
+  // The new root has no /proc, so descriptors are named relative to the working directory. Every
+  // such path leads straight into a directory of the layer, where the chroot confines it.
+  process.chdir(blockingCalls.descriptors)
+  const calls = { ...blockingCalls, descriptors: '.' }
   if (order.mode === 'overlay') changeRoot(order.directory)
   const root = order.mode === 'overlay' ? '' : order.directory
   const { isThere } = order
-  const layer = new LayerTar({ root, restFile: DESCRIPTION_FILES.rest, isThere }, order)
-  for await (const chunk of input) layer.push(chunk as Uint8Array)
-  const applied = layer.finish()
+  await using directory = await Directory.openRoot(`${root}/`, calls)
+  const place = { root: directory, restFile: DESCRIPTION_FILES.rest, isThere }
+  await using layer = new LayerTar(place, order)
+  for await (const chunk of input) await layer.push(chunk as Uint8Array)
+  const applied = await layer.finish()
   const tarBytes = describe(applied, order, root)
   sync(root === '' ? '/' : root)
   return { ...applied.summary, ...(tarBytes === undefined ? {} : { tarBytes }) }

@@ -24,13 +24,15 @@ import {
 } from 'node:fs'
 import * as fc from 'fast-check'
 import koffi from 'koffi'
+import { blockingCalls } from '../../base/file-calls.ts'
+import { Directory } from '../../base/rooted-files.ts'
+import type { SpecialFile } from '../../base/system-calls.ts'
+import { makeNode, setXattr } from '../../base/system-calls.ts'
 import { needing } from '../../base/testing/needs.ts'
 import { digestOfUnpacked } from '../chunks/index-builder.ts'
 import { sha256 } from '../digest.ts'
 import { temporaryDirectory } from '../testing/image-fixtures.ts'
 import { LayerTar } from './layer-tar.ts'
-import type { SpecialFile } from './system-calls.ts'
-import { makeNode, setXattr } from './system-calls.ts'
 
 const TREES = Number(process.env['SKEIN_TREES'] ?? 3)
 /** Names that an old format has no room for. */
@@ -223,16 +225,17 @@ function seen(root: string): string[] {
 }
 
 /** Returns the digest of the tar that comes back from the files; undefined: some were replaced. */
-function unpack(root: string, tar: Buffer, piece: number): string | undefined {
+async function unpack(root: string, tar: Buffer, piece: number): Promise<string | undefined> {
   const limits = { maxEntries: 1_000, maxBytes: 1e9 }
   const restFile = openSync(`${root}-rest`, 'w+')
   try {
     const how = { mode: 'overlay', allowDevices: true, ...limits } as const
-    const layer = new LayerTar({ root, restFile }, how)
+    await using directory = await Directory.openRoot(root, blockingCalls)
+    await using layer = new LayerTar({ root: directory, restFile }, how)
     for (let offset = 0; offset < tar.length; offset += piece) {
-      layer.push(tar.subarray(offset, offset + piece))
+      await layer.push(tar.subarray(offset, offset + piece))
     }
-    const { description } = layer.finish()
+    const { description } = await layer.finish()
     return description && digestOfUnpacked(description, restFile, root)
   } finally {
     closeSync(restFile)
@@ -243,10 +246,10 @@ for (const [name, format] of Object.entries(FORMATS)) {
   needing('root')(`random trees unpack as tar -x unpacks them: ${name}`, async (t) => {
     await using directory = await temporaryDirectory()
     let count = 0
-    const property = fc.property(
+    const property = fc.asyncProperty(
       fc.array(nodes(format), { minLength: 1, maxLength: 30 }),
       fc.integer({ min: 1, max: 100_000 }),
-      (tree, piece) => {
+      async (tree, piece) => {
         const place = `${directory.path}/${count++}`
         for (const each of ['source', 'theirs', 'ours'])
           mkdirSync(`${place}/${each}`, { recursive: true })
@@ -257,11 +260,11 @@ for (const [name, format] of Object.entries(FORMATS)) {
         fc.pre(status !== TOO_LONG)
         t.is(status, 0, stderr.toString())
         const tar = readFileSync(`${place}/packed`)
-        t.is(unpack(`${place}/ours`, tar, piece), sha256(tar))
+        t.is(await unpack(`${place}/ours`, tar, piece), sha256(tar))
         t.deepEqual(seen(`${place}/ours`), seen(`${place}/theirs`))
         rmSync(place, { recursive: true })
       },
     )
-    fc.assert(property, { numRuns: TREES, endOnFailure: true })
+    await fc.assert(property, { numRuns: TREES, endOnFailure: true })
   })
 }

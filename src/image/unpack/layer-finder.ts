@@ -2,24 +2,21 @@
  * Finds the files of a layer that was unpacked before, in place of {@link LayerWriter}: so a layer
  * that an older release unpacked can be described without touching what containers use.
  */
+import type { Directory } from '../../base/rooted-files.ts'
+import { findEntry } from '../../base/tree-writer.ts'
 import type { FileWithContent } from '../chunks/index-builder.ts'
 import type { TarEntry } from '../tar-header.ts'
-import { LayerPaths, join } from './layer-path.ts'
 import type { LayerWriter } from './layer-writer.ts'
 
 /** Writes nothing. */
-export class LayerFinder implements Pick<
-  LayerWriter,
-  'plainFile' | 'hasReplaced' | 'begin' | 'write' | 'skip' | 'end' | 'finish'
-> {
-  readonly #paths: LayerPaths
+export class LayerFinder implements Pick<LayerWriter, keyof LayerWriter> {
+  readonly #root: Directory
   readonly #found = new Set<string>()
   #file: FileWithContent | undefined
   #hasReplaced = false
 
-  /** `root` as for {@link LayerWriter}. */
-  constructor(root: string) {
-    this.#paths = new LayerPaths(root)
+  constructor(root: Directory) {
+    this.#root = root
   }
 
   get plainFile(): FileWithContent | undefined {
@@ -30,16 +27,17 @@ export class LayerFinder implements Pick<
     return this.#hasReplaced
   }
 
-  begin({ type, path, sizeBytes, sparse }: TarEntry): void {
+  async begin({ type, path, sizeBytes, sparse }: TarEntry): Promise<void> {
     if (type !== 'file' || sizeBytes === 0) return
-    const place = join(this.#paths.locate(path))
-    const isThere = this.#paths.stat(place)?.isFile() === true
-    this.#hasReplaced ||= this.#found.has(place)
-    this.#found.add(place)
-    if (isThere && sparse === undefined) this.#file = { path: place, sizeBytes }
+    await using place = await findEntry(this.#root, path)
+    if (place === undefined) return
+    this.#hasReplaced ||= this.#found.has(place.path)
+    this.#found.add(place.path)
+    const isThere = place.stats?.isFile() === true
+    if (isThere && sparse === undefined) this.#file = { path: place.path, sizeBytes }
   }
 
-  write(): void {
+  async write(): Promise<void> {
     // It is there.
   }
 
@@ -47,12 +45,12 @@ export class LayerFinder implements Pick<
     // It is there.
   }
 
-  end(): void {
+  async end(): Promise<void> {
     this.#file = undefined
   }
 
   /** What is known of the layer already says more. */
-  finish(): ReturnType<LayerWriter['finish']> {
+  async finish(): ReturnType<LayerWriter['finish']> {
     return {
       entries: 0,
       sizeBytes: 0,
@@ -61,5 +59,9 @@ export class LayerFinder implements Pick<
       plainMarks: 0,
       impliedDirectories: [],
     }
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    // Nothing stays open between entries.
   }
 }

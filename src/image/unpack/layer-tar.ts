@@ -1,4 +1,5 @@
 /** Takes the tar of a layer apart: files are written, and the whole is described as chunks. */
+import type { Directory } from '../../base/rooted-files.ts'
 import { IndexBuilder } from '../chunks/index-builder.ts'
 import type { LayerIndex } from '../chunks/layer-index.ts'
 import type { LayerPlaces } from '../chunks/layer-places.ts'
@@ -11,8 +12,8 @@ import type { UnpackSummary } from './protocol.ts'
 
 /** Where the parts go. */
 export interface LayerPlace {
-  /** `''` inside a chroot, else the layer's directory. */
-  readonly root: string
+  /** The layer's directory. */
+  readonly root: Directory
   /** An open, empty file for what the layer's files do not hold. */
   readonly restFile: number
   /** The files are there: nothing is written. */
@@ -27,7 +28,7 @@ export interface AppliedTar {
 }
 
 /** Applies one tar, which comes in pieces. */
-export class LayerTar {
+export class LayerTar implements AsyncDisposable {
   readonly #writer: LayerWriter | LayerFinder
   readonly #reader: TarReader
   readonly #builder: IndexBuilder
@@ -39,14 +40,14 @@ export class LayerTar {
   }
 
   /** @throws INVALID_ARGUMENT, RESOURCE_EXHAUSTED, system errors */
-  push(piece: Uint8Array): void {
+  async push(piece: Uint8Array): Promise<void> {
     const [writer, builder] = [this.#writer, this.#builder]
     /** Bytes of `piece` that the builder has. */
     let taken = 0
     for (const event of this.#reader.push(piece)) {
       switch (event.type) {
         case 'entry':
-          writer.begin(event.entry)
+          await writer.begin(event.entry)
           break
         case 'data': {
           const file = writer.plainFile
@@ -56,14 +57,14 @@ export class LayerTar {
             builder.content(event.bytes, file)
             taken = start + event.bytes.length
           }
-          writer.write(event.bytes)
+          await writer.write(event.bytes)
           break
         }
         case 'hole':
           writer.skip(event.sizeBytes)
           break
         case 'entryEnd':
-          writer.end()
+          await writer.end()
           break
         default:
           event satisfies never
@@ -73,9 +74,13 @@ export class LayerTar {
   }
 
   /** The tar has ended. @throws INVALID_ARGUMENT when it is cut short */
-  finish(): AppliedTar {
+  async finish(): Promise<AppliedTar> {
     this.#reader.finish()
-    const summary = this.#writer.finish()
+    const summary = await this.#writer.finish()
     return this.#writer.hasReplaced ? { summary } : { summary, description: this.#builder.finish() }
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.#writer[Symbol.asyncDispose]()
   }
 }

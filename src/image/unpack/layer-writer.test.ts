@@ -3,6 +3,8 @@ import { mkdir, rm, writeFile } from 'node:fs/promises'
 import test from 'ava'
 import * as fc from 'fast-check'
 import { isSwarmError } from '../../base/errors.ts'
+import { blockingCalls } from '../../base/file-calls.ts'
+import { Directory } from '../../base/rooted-files.ts'
 import { systemCode } from '../../base/storage-error.ts'
 import type { TarEntry, TarEntryType } from '../tar-header.ts'
 import { temporaryDirectory } from '../testing/image-fixtures.ts'
@@ -27,18 +29,23 @@ const entry = fc.record({ type, path, linkPath: path }).map((parts): TarEntry =>
 }))
 
 /** Applies entries without any chroot: only the path logic stands between them and the host. */
-function apply(root: string, options: WriterOptions, entries: readonly TarEntry[]): void {
-  const writer = new LayerWriter(options, root)
+async function apply(
+  root: string,
+  options: WriterOptions,
+  entries: readonly TarEntry[],
+): Promise<void> {
+  await using directory = await Directory.openRoot(root, blockingCalls)
+  await using writer = new LayerWriter(options, directory)
   for (const one of entries) {
     try {
-      writer.begin(one)
-      if (one.type === 'file') writer.write(Buffer.from('evil'))
-      writer.end()
+      await writer.begin(one)
+      if (one.type === 'file') await writer.write(Buffer.from('evil'))
+      await writer.end()
     } catch (error) {
       if (!isSwarmError(error) && systemCode(error) === undefined) throw error
     }
   }
-  writer.finish()
+  await writer.finish()
 }
 
 test('no sequence of entries leaves the layer, even without a chroot', async (t) => {
@@ -50,7 +57,7 @@ test('no sequence of entries leaves the layer, even without a chroot', async (t)
     await rm(outer, { recursive: true, force: true })
     await mkdir(root, { recursive: true })
     for (const name of ['a', 'b', 'c']) await writeFile(`${outer}/x/${name}`, 'host')
-    apply(root, options, entries)
+    await apply(root, options, entries)
     t.deepEqual(readdirSync(outer), ['x'])
     t.deepEqual(readdirSync(`${outer}/x`).toSorted(), ['a', 'b', 'c', 'root'])
     for (const name of ['a', 'b', 'c']) t.is(readFileSync(`${outer}/x/${name}`, 'utf8'), 'host')

@@ -4,11 +4,11 @@
  * `filesystems/overlayfs.rst`.
  */
 import { existsSync } from 'node:fs'
-import { lstat, readdir } from 'node:fs/promises'
-import { dirname, join } from 'node:path'
+import type { Stats } from 'node:fs'
+import { dirname } from 'node:path'
 import type { FileChange } from '../../api/container-ports.ts'
 import { SwarmError } from '../../base/errors.ts'
-import { openDirectory, pathOf } from '../../base/rooted-files.ts'
+import { Directory, textOf } from '../../base/rooted-files.ts'
 
 /** Where something is mounted in every container, on a file that is made for that. */
 const GIVEN_FILES = ['/etc/hosts', '/etc/hostname', '/etc/resolv.conf'] as const
@@ -26,46 +26,58 @@ export async function changesOf(
     const reason = 'this node copies an image for each container, or the container has gone'
     throw new SwarmError('UNAVAILABLE', `diff: nobody knows what has changed: ${reason}`)
   }
+  await using opened = new AsyncDisposableStack()
+  const below: Directory[] = []
+  for (const layer of layers.toReversed()) below.push(opened.use(await Directory.openRoot(layer)))
   const changes: FileChange[] = []
-  await collect(upper, '', { layers, changes })
+  await collect(opened.use(await Directory.openRoot(upper)), below, changes)
   return changes
 }
 
+/** `below` holds the same directory in each layer that contributes to it, topmost first. */
 async function collect(
-  directory: string,
-  path: string,
-  found: { readonly layers: readonly string[]; readonly changes: FileChange[] },
+  upper: Directory,
+  below: readonly Directory[],
+  changes: FileChange[],
 ): Promise<void> {
-  await using opened = await openDirectory(directory)
-  for (const name of (await readdir(pathOf(opened))).toSorted()) {
-    const place = `${pathOf(opened)}/${name}`
-    const seenAs = `${path}/${name}`
-    const stats = await lstat(place)
-    if (stats.isCharacterDevice() && stats.rdev === 0) {
-      found.changes.push({ path: seenAs, kind: 'deleted' })
+  for (const name of await upper.names()) {
+    const { stats, path: bytes } = await upper.entry(name)
+    const path = `/${textOf(bytes)}`
+    // The container may have removed it meanwhile.
+    if (stats === undefined || (GIVEN.has(path) && stats.size === 0 && !isWhiteout(stats))) continue
+    if (isWhiteout(stats)) {
+      changes.push({ path, kind: 'deleted' })
       continue
     }
-    if (GIVEN.has(seenAs) && stats.size === 0) continue
-    const isOld = await isInLayers(found.layers, seenAs)
-    const known = found.changes.length
-    found.changes.push({ path: seenAs, kind: isOld ? 'modified' : 'added' })
-    if (stats.isDirectory()) await collect(place, seenAs, found)
-    const isAlone = found.changes.length === known + 1
+    await using opened = new AsyncDisposableStack()
+    const { isOld, directories } = await inLayers(below, name, opened)
+    const count = changes.push({ path, kind: isOld ? 'modified' : 'added' })
+    const inner = opened.use(stats.isDirectory() ? await upper.open(name) : undefined)
+    if (inner !== undefined) await collect(inner, directories, changes)
     // There because of the files that every container is given.
-    if (isAlone && isOld && seenAs === dirname(GIVEN_FILES[0])) found.changes.pop()
+    if (changes.length === count && isOld && path === dirname(GIVEN_FILES[0])) changes.pop()
   }
 }
 
-/** The topmost layer that says anything of it decides. */
-async function isInLayers(layers: readonly string[], path: string): Promise<boolean> {
-  for (const layer of layers.toReversed()) {
-    try {
-      const stats = await lstat(join(layer, path))
-      return !(stats.isCharacterDevice() && stats.rdev === 0)
-    } catch (error) {
-      const code = error instanceof Error && 'code' in error ? error.code : undefined
-      if (code !== 'ENOENT' && code !== 'ENOTDIR') throw error
+/** Whether the image has `name`, and its directories down to the first layer that hides them. */
+async function inLayers(
+  layers: readonly Directory[],
+  name: string,
+  opened: AsyncDisposableStack,
+): Promise<{ readonly isOld: boolean; readonly directories: readonly Directory[] }> {
+  const directories: Directory[] = []
+  for (const layer of layers) {
+    const { stats } = await layer.entry(name)
+    if (stats === undefined) continue
+    const directory = stats.isDirectory() ? await layer.open(name) : undefined
+    if (directory === undefined) {
+      return { isOld: directories.length > 0 || !isWhiteout(stats), directories }
     }
+    directories.push(opened.use(directory))
   }
-  return false
+  return { isOld: directories.length > 0, directories }
+}
+
+function isWhiteout(stats: Stats): boolean {
+  return stats.isCharacterDevice() && stats.rdev === 0
 }

@@ -1,16 +1,86 @@
-import { mkdirSync, writeFileSync } from 'node:fs'
+import {
+  lstatSync,
+  mkdirSync,
+  readFileSync,
+  readdirSync,
+  symlinkSync,
+  writeFileSync,
+} from 'node:fs'
 import test from 'ava'
-import { atEveryStep } from '../../base/testing/file-races.ts'
+import { RaceScene, atEveryStep } from '../../base/testing/file-races.ts'
+import { needing } from '../../base/testing/needs.ts'
 import { stream, tarOf } from '../../image/testing/image-fixtures.ts'
 import type { Member } from '../../image/testing/image-fixtures.ts'
 import { unpackInRoot } from './tar-in.ts'
+import type { UnpackOptions } from './tar-in.ts'
 
-const OWNER = { uid: process.getuid?.() ?? 0, gid: process.getgid?.() ?? 0 }
-
-function copyIn(root: string, members: readonly Member[], path = '/'): Promise<void> {
-  const tar = stream(tarOf(members.map((member) => ({ ...OWNER, ...member }))))
-  return unpackInRoot(root, path, { tar, keepsKinds: false })
+function copyIn(
+  root: string,
+  members: readonly Member[],
+  { path = '/', ...options }: Partial<UnpackOptions> & { readonly path?: string } = {},
+): Promise<void> {
+  return unpackInRoot(root, path, { tar: stream(tarOf(members)), keepsKinds: false, ...options })
 }
+
+test.serial('entries get their content, mode and time, and missing parents', async (t) => {
+  using scene = new RaceScene()
+  await copyIn(scene.root, [
+    { path: 'größe/', type: 'directory', mode: 0o1750, modifiedSeconds: 1_000 },
+    { path: 'größe/deep/file', content: 'text', mode: 0o4711, modifiedSeconds: 2_000 },
+    { path: 'alias', type: 'hardlink', linkPath: 'größe/deep/file' },
+    { path: 'link', type: 'symlink', linkPath: 'größe/deep', modifiedSeconds: 3_000 },
+  ])
+  t.is(readFileSync(`${scene.root}/link/file`, 'utf8'), 'text')
+  t.like(lstatSync(`${scene.root}/größe`), { mode: 0o41750, mtimeMs: 1_000_000 })
+  t.like(lstatSync(`${scene.root}/alias`), { mode: 0o104711, mtimeMs: 2_000_000, nlink: 2 })
+  t.like(lstatSync(`${scene.root}/link`), { mtimeMs: 3_000_000 })
+})
+
+test.serial('.. stays in the target directory, and links stay in the root', async (t) => {
+  using scene = new RaceScene()
+  const before = scene.hostState()
+  mkdirSync(`${scene.root}/target`)
+  symlinkSync('/target', `${scene.root}/link`)
+  symlinkSync('../../host', `${scene.root}/target/out`)
+  symlinkSync(`${scene.host}/secret`, `${scene.root}/target/secret`)
+  const members = ['../../up', 'out/secret', 'secret'].map((path) => ({ path, content: 'new' }))
+  await copyIn(scene.root, members, { path: '/link' })
+  for (const path of ['target/up', 'host/secret', 'target/secret']) {
+    t.is(readFileSync(`${scene.root}/${path}`, 'utf8'), 'new')
+  }
+  t.deepEqual(scene.hostState(), before)
+})
+
+needing('root').serial('the owner is the archive’s, or a user of the container', async (t) => {
+  using scene = new RaceScene()
+  await copyIn(scene.root, [{ path: 'etc/passwd', content: 'web:x:70:71::/:\n', uid: 5, gid: 6 }])
+  await copyIn(scene.root, [{ path: 'owned', uid: 5, gid: 6 }], { owner: 'web' })
+  t.like(lstatSync(`${scene.root}/etc/passwd`), { uid: 5, gid: 6 })
+  t.like(lstatSync(`${scene.root}/owned`), { uid: 70, gid: 71 })
+})
+
+test.serial('a refused entry removes nothing and leaves no descriptor open', async (t) => {
+  using scene = new RaceScene()
+  await copyIn(scene.root, [{ path: 'data/file', content: 'kept' }])
+  const before = readdirSync('/proc/self/fd').length
+  const cut = stream(tarOf([{ path: 'cut', content: 'x'.repeat(2_000) }]).subarray(0, 1_000))
+  const refusals: readonly [Member, Parameters<typeof copyIn>[2], RegExp][] = [
+    [{ path: 'data' }, { keepsKinds: true }, /overwrite directory "\/data" with non-directory/],
+    [{ path: 'data/file', type: 'directory' }, { keepsKinds: true }, /overwrite non-directory/],
+    [{ path: '.' }, { path: '/data' }, /root is not a directory/],
+    [{ path: 'data/file', type: 'hardlink', linkPath: 'none' }, {}, /none does not exist/],
+    [{ path: 'data/file', type: 'hardlink', linkPath: 'data/file' }, {}, /points to itself/],
+    [{ path: 'data/file/below' }, {}, /parent data\/file is not a directory/],
+    [{ path: 'x' }, { path: '/data/file' }, /extraction point is not a directory/],
+    [{ path: 'x' }, { path: '/none' }, /Could not find the file \/none/],
+    [{ path: 'x' }, { tar: cut }, /cut short/],
+  ]
+  for (const [member, options, message] of refusals) {
+    await t.throwsAsync(copyIn(scene.root, [member], options), { message })
+  }
+  t.is(readFileSync(`${scene.root}/data/file`, 'utf8'), 'kept')
+  t.is(readdirSync('/proc/self/fd').length, before)
+})
 
 /** What is copied, the path that becomes a link meanwhile, and the link's target on the host. */
 const RACES: Readonly<Record<string, readonly [readonly Member[], string, string]>> = {

@@ -1,39 +1,31 @@
-/**
- * Files of a container as a tar archive, for `cp` and `export`. Its programs may change them
- * meanwhile: no link leads out of its root (`base/rooted-files.ts`), and a file that grows or
- * shrinks has the length that its header says.
- */
-import type { Stats } from 'node:fs'
-import { lstat, readdir, readlink } from 'node:fs/promises'
+/** Files of a container or a volume as a tar archive, for `cp`, `export` and `backup`. */
 import { basename } from 'node:path'
 import type { ContainerFile } from '../../api/container-ports.ts'
-import { SwarmError, isSwarmError } from '../../base/errors.ts'
-import { findInRoot, openDirectory, openFile, pathOf } from '../../base/rooted-files.ts'
+import { SwarmError } from '../../base/errors.ts'
+import { Directory, findInRoot, nowhere, textOf } from '../../base/rooted-files.ts'
+import type { OpenPlace, Place } from '../../base/rooted-files.ts'
+import { TreeReader, linkTarget } from '../../base/tree-reader.ts'
+import type { TreeItem } from '../../base/tree-reader.ts'
 import { tarEnd, tarHeader, tarPadding } from '../../image/tar-writer.ts'
-import type { TarMember } from '../../image/tar-writer.ts'
-
-const READ_BYTES = 256 * 1024
-const S_IFMT = 0o170000
 
 /** @throws NOT_FOUND */
 export async function statInRoot(root: string, path: string): Promise<ContainerFile> {
-  await using place = await findInRoot(root, path, { followsLast: path.endsWith('/') })
-  const { stats, seenAs } = place
+  await using place = await find(root, path)
+  const { stats } = place
   if (stats === undefined) throw absent(path)
-  const linkTarget = stats.isSymbolicLink() ? await targetOf(root, path, place.path) : ''
-  const name = basename(seenAs) || '/'
-  return { name, sizeBytes: stats.size, mode: stats.mode, modifiedMs: stats.mtimeMs, linkTarget }
+  return {
+    name: textOf(nameOf(place)),
+    sizeBytes: stats.size,
+    mode: stats.mode,
+    modifiedMs: stats.mtimeMs,
+    linkTarget: stats.isSymbolicLink() ? textOf(await finalTarget(root, path, place)) : '',
+  }
 }
 
-/** Where a link leads in the end, as Docker says it; what it says itself when that is nowhere. */
-async function targetOf(root: string, path: string, place: string): Promise<string> {
-  try {
-    await using target = await findInRoot(root, path, { followsLast: true })
-    return target.seenAs
-  } catch (error) {
-    if (isSwarmError(error, 'NOT_FOUND')) return readlink(place)
-    throw error
-  }
+/** Where a link leads in the end, as Docker reports it; its own text if it leads nowhere. */
+async function finalTarget(root: string, path: string, link: Place): Promise<string> {
+  await using target = await findInRoot(root, path, { followsLast: true }).catch(nowhere)
+  return target === undefined ? await linkTarget(link) : `/${target.path}`
 }
 
 /**
@@ -42,12 +34,11 @@ async function targetOf(root: string, path: string, place: string): Promise<stri
  * @throws NOT_FOUND
  */
 export async function* tarOf(root: string, path: string): AsyncGenerator<Uint8Array> {
-  await using place = await findInRoot(root, path, { followsLast: path.endsWith('/') })
+  await using place = await find(root, path)
   if (place.stats === undefined) throw absent(path)
   // `DIRECTORY/.` means what is in it.
-  const name = /(^|\/)\.$/.test(path) ? '.' : basename(place.seenAs) || '/'
-  yield* new Archive().add(place.path, name, place.stats)
-  yield tarEnd()
+  const name = /(^|\/)\.$/.test(path) ? '.' : nameOf(place)
+  yield* archive(new TreeReader().read(place, name))
 }
 
 /**
@@ -55,108 +46,29 @@ export async function* tarOf(root: string, path: string): AsyncGenerator<Uint8Ar
  * @yields the archive
  */
 export async function* tarOfAll(root: string): AsyncGenerator<Uint8Array> {
-  await using place = await findInRoot(root, '/', { followsLast: true })
-  const device = place.stats?.dev
-  yield* new Archive(device).addAllIn(place.path, '')
+  await using directory = await Directory.openRoot(root)
+  const { stats } = await directory.entry('.')
+  yield* archive(new TreeReader(stats?.dev).readAll(directory, ''))
+}
+
+async function* archive(items: AsyncIterable<TreeItem>): AsyncGenerator<Uint8Array> {
+  for await (const { entry, content } of items) {
+    const modifiedSeconds = Math.floor(entry.modifiedSeconds)
+    yield tarHeader({ ...entry, modifiedSeconds, xattrs: {}, nameEncoding: 'latin1' })
+    if (content === undefined) continue
+    yield* content
+    yield tarPadding(entry.sizeBytes)
+  }
   yield tarEnd()
 }
 
-class Archive {
-  /** Absent: of every file system. */
-  readonly #device: number | undefined
-  /** The first name of each file that has several. */
-  readonly #names = new Map<string, string>()
-
-  constructor(device?: number) {
-    this.#device = device
-  }
-
-  async *add(place: string, name: string, stats: Stats): AsyncGenerator<Uint8Array> {
-    const member = memberOf(name, stats)
-    if (member === undefined) return
-    if (stats.isDirectory()) {
-      yield tarHeader({ ...member, path: `${name.replace(/\/$/, '')}/` })
-      if (this.#device === undefined || stats.dev === this.#device) {
-        yield* this.addAllIn(place, `${name.replace(/\/$/, '')}/`)
-      }
-      return
-    }
-    const key = `${stats.dev}:${stats.ino}`
-    const known = stats.nlink > 1 ? this.#names.get(key) : undefined
-    if (known !== undefined) {
-      yield tarHeader({ ...member, type: 'hardlink', linkPath: known })
-      return
-    }
-    if (stats.nlink > 1) this.#names.set(key, name)
-    if (stats.isFile()) yield* content(place, member)
-    else if (stats.isSymbolicLink()) {
-      yield tarHeader({ ...member, linkPath: await readlink(place) })
-    } else yield tarHeader(member)
-  }
-
-  async *addAllIn(place: string, prefix: string): AsyncGenerator<Uint8Array> {
-    await using directory = await openDirectory(place)
-    for (const name of (await readdir(pathOf(directory))).toSorted()) {
-      const at = `${pathOf(directory)}/${name}`
-      const stats = await maybeStats(at)
-      if (stats !== undefined) yield* this.add(at, `${prefix}${name}`, stats)
-    }
-  }
+/** A link at the end is followed only if a slash comes after it. */
+function find(root: string, path: string): Promise<OpenPlace> {
+  return findInRoot(root, path, { followsLast: path.endsWith('/') })
 }
 
-/** Undefined for sockets, which no archive has. */
-function memberOf(path: string, stats: Stats): TarMember | undefined {
-  const type = stats.isFile()
-    ? 'file'
-    : stats.isDirectory()
-      ? 'directory'
-      : stats.isSymbolicLink()
-        ? 'symlink'
-        : stats.isFIFO()
-          ? 'fifo'
-          : stats.isCharacterDevice()
-            ? 'characterDevice'
-            : stats.isBlockDevice()
-              ? 'blockDevice'
-              : undefined
-  if (type === undefined) return undefined
-  const { uid, gid, mode, mtimeMs, rdev } = stats
-  return {
-    path,
-    type,
-    uid,
-    gid,
-    mode: mode & ~S_IFMT,
-    modifiedSeconds: Math.max(0, Math.floor(mtimeMs / 1000)),
-    // Linux' encoding of device numbers, in what fits into 32 bits.
-    major: (rdev >> 8) & 0xfff,
-    minor: (rdev & 0xff) | ((rdev >> 12) & 0xfff00),
-  }
-}
-
-async function* content(place: string, member: TarMember): AsyncGenerator<Uint8Array> {
-  await using file = await openFile(place)
-  if (file === undefined) return
-  const { size } = await file.stat()
-  yield tarHeader({ ...member, sizeBytes: size })
-  for (let offset = 0; offset < size;) {
-    const buffer = Buffer.alloc(Math.min(READ_BYTES, size - offset))
-    const { bytesRead } = await file.read(buffer, 0, buffer.length, offset)
-    // The rest of a file that has shrunk is zeros.
-    offset += bytesRead === 0 ? buffer.length : bytesRead
-    yield bytesRead === 0 ? buffer : buffer.subarray(0, bytesRead)
-  }
-  yield tarPadding(size)
-}
-
-/** Undefined: it has gone meanwhile. */
-async function maybeStats(path: string): Promise<Stats | undefined> {
-  try {
-    return await lstat(path)
-  } catch (error) {
-    if (error instanceof Error && 'code' in error && error.code === 'ENOENT') return undefined
-    throw error
-  }
+function nameOf({ path }: Place): string {
+  return basename(path) || '/'
 }
 
 function absent(path: string): SwarmError {

@@ -1,8 +1,8 @@
 /**
- * The system calls that Node lacks, through koffi, for the unpacking child and for copies of
- * layers. A daemon that mounts layers never loads this. Paths are bytes. Each throws an error with
- * the system's code.
+ * The system calls that Node lacks, through koffi, for writing trees of files. The daemon loads
+ * this module on first use. Paths are bytes. Each call throws an error with the system's code.
  */
+import { constants } from 'node:os'
 import { getSystemErrorName } from 'node:util'
 import koffi from 'koffi'
 
@@ -19,6 +19,7 @@ const setXattrCall = libc.func(
 const getXattrCall = libc.func(
   'intptr_t lgetxattr(const void *path, const void *name, void *value, size_t size)',
 )
+const listXattrCall = libc.func('intptr_t llistxattr(const void *path, void *names, size_t size)')
 const syncCall = libc.func('int syncfs(int descriptor)')
 
 /** An error of the operating system, with the shape of Node's. */
@@ -32,10 +33,9 @@ class SystemCallError extends Error {
   }
 }
 
-/** Makes `directory` the root of this process, and its working directory. */
+/** Makes `directory` the root of this process. The working directory stays where it is. */
 export function changeRoot(directory: string): void {
   check(chrootCall(cString(Buffer.from(directory))), 'chroot')
-  process.chdir('/')
 }
 
 /** Kinds of special files. */
@@ -70,6 +70,30 @@ export function setXattr(path: Uint8Array, name: string, value: Uint8Array): voi
 export function hasXattr(path: Uint8Array, name: string): boolean {
   const size: unknown = getXattrCall(cString(path), cString(Buffer.from(name)), null, 0)
   return Number(size) >= 0
+}
+
+/** The extended attributes of the file itself; none on a file system that has none. */
+export function readXattrs(path: Uint8Array): Map<string, Uint8Array> {
+  const list = filled('llistxattr', (into, size) => listXattrCall(cString(path), into, size))
+  const names = list.toString().split('\0').slice(0, -1)
+  return new Map(
+    names.map((name) => {
+      const key = cString(Buffer.from(name))
+      return [
+        name,
+        filled('lgetxattr', (into, size) => getXattrCall(cString(path), key, into, size)),
+      ]
+    }),
+  )
+}
+
+/** For calls that report the size they need when they are given no buffer. */
+function filled(name: string, call: (into: Buffer | null, size: number) => unknown): Buffer {
+  const size = Number(call(null, 0))
+  if (size === 0 || (size < 0 && koffi.errno() === constants.errno.ENOTSUP)) return Buffer.alloc(0)
+  const buffer = Buffer.alloc(Math.max(0, size))
+  if (size < 0 || Number(call(buffer, size)) < 0) check(-1, name)
+  return buffer
 }
 
 /** Writes the whole file system that holds `descriptor` to the disk. */

@@ -1,0 +1,94 @@
+/**
+ * The system calls behind `rooted-files.ts`, in two flavours. The daemon must never block on a
+ * disk or a file server, so its calls go through the thread pool. The child that unpacks layers has
+ * nothing else to do and makes them directly, which is much faster for small files.
+ */
+import fs from 'node:fs'
+import type { PathLike, Stats } from 'node:fs'
+import { promisify } from 'node:util'
+import { hasErrno } from './json-file.ts'
+
+type Result<T = void> = T | Promise<T>
+
+/** Node's functions of the same names. Names that they return are byte strings. */
+export interface FileCalls {
+  /** Where this process finds its `/proc/self/fd`. */
+  readonly descriptors: string
+  /** Undefined if there is no such file. */
+  lstat(path: PathLike): Result<Stats | undefined>
+  open(path: PathLike, flags: number, mode: number): Result<number>
+  close(descriptor: number): Result
+  readdir(path: PathLike, encoding: 'latin1'): Result<string[]>
+  readlink(path: PathLike, encoding: 'latin1'): Result<string>
+  mkdir(path: PathLike, mode: number): Result<unknown>
+  symlink(target: PathLike, path: PathLike): Result
+  link(target: PathLike, path: PathLike): Result
+  unlink(path: PathLike): Result
+  rmdir(path: PathLike): Result
+  chmod(path: PathLike, mode: number): Result
+  lchown(path: PathLike, uid: number, gid: number): Result
+  lutimes(path: PathLike, accessedSeconds: number, modifiedSeconds: number): Result
+  /** Returns the number of bytes written. */
+  write(descriptor: number, bytes: Uint8Array, position: number): Result<number>
+  fstat(descriptor: number): Result<Stats>
+  ftruncate(descriptor: number, sizeBytes: number): Result
+  fchown(descriptor: number, uid: number, gid: number): Result
+  fchmod(descriptor: number, mode: number): Result
+  futimes(descriptor: number, accessedSeconds: number, modifiedSeconds: number): Result
+}
+
+const write = promisify(fs.write)
+
+/** Calls that run in the thread pool. */
+export const pooledCalls: FileCalls = {
+  descriptors: '/proc/self/fd',
+  lstat: (path) =>
+    fs.promises.lstat(path).catch((error: unknown) => {
+      if (hasErrno(error, 'ENOENT')) return undefined
+      throw error
+    }),
+  open: promisify(fs.open),
+  close: promisify(fs.close),
+  readdir: fs.promises.readdir,
+  readlink: fs.promises.readlink,
+  mkdir: fs.promises.mkdir,
+  symlink: fs.promises.symlink,
+  link: fs.promises.link,
+  unlink: fs.promises.unlink,
+  rmdir: fs.promises.rmdir,
+  chmod: fs.promises.chmod,
+  lchown: fs.promises.lchown,
+  lutimes: fs.promises.lutimes,
+  write: async (descriptor, bytes, position) =>
+    (await write(descriptor, bytes, 0, bytes.length, position)).bytesWritten,
+  fstat: promisify(fs.fstat),
+  ftruncate: promisify(fs.ftruncate),
+  fchown: promisify(fs.fchown),
+  fchmod: promisify(fs.fchmod),
+  futimes: promisify(fs.futimes),
+}
+
+/** Calls that block the process. */
+export const blockingCalls: FileCalls = {
+  descriptors: '/proc/self/fd',
+  lstat: (path) => fs.lstatSync(path, { throwIfNoEntry: false }),
+  open: fs.openSync,
+  close: fs.closeSync,
+  readdir: fs.readdirSync,
+  readlink: fs.readlinkSync,
+  mkdir: fs.mkdirSync,
+  symlink: fs.symlinkSync,
+  link: fs.linkSync,
+  unlink: fs.unlinkSync,
+  rmdir: fs.rmdirSync,
+  chmod: fs.chmodSync,
+  lchown: fs.lchownSync,
+  lutimes: fs.lutimesSync,
+  write: (descriptor, bytes, position) =>
+    fs.writeSync(descriptor, bytes, 0, bytes.length, position),
+  fstat: fs.fstatSync,
+  ftruncate: fs.ftruncateSync,
+  fchown: fs.fchownSync,
+  fchmod: fs.fchmodSync,
+  futimes: fs.futimesSync,
+}

@@ -1,0 +1,70 @@
+import { mkdirSync, readdirSync, symlinkSync, writeFileSync } from 'node:fs'
+import { execFileSync } from 'node:child_process'
+import test from 'ava'
+import { findInRoot, openFile, openInRoot, readTextInRoot } from './rooted-files.ts'
+import { RaceScene, atEveryStep } from './testing/file-races.ts'
+
+function makeFiles({ root, host }: RaceScene): void {
+  mkdirSync(`${root}/etc`)
+  writeFileSync(`${root}/etc/passwd`, 'own')
+  execFileSync('mkfifo', [`${root}/pipe`])
+  const links = {
+    up: '../../..',
+    absolute: '/etc',
+    beside: '../host/secret',
+    host: `${host}/secret`,
+    loop: 'loop',
+  }
+  for (const [name, target] of Object.entries(links)) symlinkSync(target, `${root}/${name}`)
+}
+
+test.serial('links and .. are resolved inside the root', async (t) => {
+  using scene = new RaceScene()
+  makeFiles(scene)
+  for (const path of ['/absolute/passwd', 'up/etc/passwd', '/etc/../../etc/passwd']) {
+    await using place = await findInRoot(scene.root, path, { followsLast: true })
+    t.is(place.path, 'etc/passwd')
+    t.is(await readTextInRoot(scene.root, path), 'own')
+  }
+  await using link = await findInRoot(scene.root, '/host', { followsLast: false })
+  t.true(link.stats?.isSymbolicLink())
+  t.is(await openFile(link), undefined)
+})
+
+test.serial('a path that does not lead to a regular file reads as empty', async (t) => {
+  using scene = new RaceScene()
+  makeFiles(scene)
+  for (const path of ['/host', '/beside', '/loop', '/etc', '/pipe', '/none/passwd', '/pipe/x']) {
+    t.is(await readTextInRoot(scene.root, path), '', path)
+  }
+})
+
+test.serial('failed lookups say why, and no lookup leaks a descriptor', async (t) => {
+  using scene = new RaceScene()
+  makeFiles(scene)
+  const before = readdirSync('/proc/self/fd').length
+  const find = (path: string) => findInRoot(scene.root, path, { followsLast: true })
+  await t.throwsAsync(find('/etc/none/x'), { code: 'NOT_FOUND', message: /no such file/ })
+  await t.throwsAsync(find('/etc/passwd/x'), { code: 'NOT_FOUND', message: /not a directory/ })
+  await t.throwsAsync(find('/loop'), { code: 'INVALID_ARGUMENT', message: /too many symbolic/ })
+  t.is(await openInRoot(scene.root, '/etc/passwd'), undefined)
+  for (const path of ['/', '/absolute/passwd']) await (await find(path))[Symbol.asyncDispose]()
+  t.is(readdirSync('/proc/self/fd').length, before)
+})
+
+for (const [swapped, target] of [
+  ['etc', ''],
+  ['etc/secret', 'secret'],
+] as const) {
+  test.serial(`the host is not read when ${swapped} is swapped for a symbolic link`, async (t) => {
+    await atEveryStep(async (scene, race) => {
+      mkdirSync(`${scene.root}/etc`)
+      writeFileSync(`${scene.root}/etc/secret`, 'own')
+      const result = await race(
+        () => readTextInRoot(scene.root, '/etc/secret'),
+        () => scene.swap(swapped, target),
+      )
+      t.regex(result.status === 'fulfilled' ? result.value : String(result.reason), /^(own)?$/)
+    })
+  })
+}

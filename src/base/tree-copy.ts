@@ -1,0 +1,37 @@
+/**
+ * Copies a tree into a directory that running containers may share. cp(1) writes by path, so it
+ * would follow a symbolic link that one of them puts in its way.
+ */
+import { hasErrno } from './json-file.ts'
+import { Directory } from './rooted-files.ts'
+import { makeNode, readXattrs, setXattr } from './system-calls.ts'
+import { TreeReader } from './tree-reader.ts'
+import { TreeWriter } from './tree-writer.ts'
+
+/**
+ * Gives `target` the files of `source`, and its owner and mode. Keeps owners, times, hard links,
+ * holes, and extended attributes where the target's file system has them.
+ */
+export async function copyTree(source: Directory, target: string): Promise<void> {
+  await using root = await Directory.openRoot(target)
+  const rules = { setsOwners: process.geteuid?.() === 0, makesHoles: true, makeNode }
+  await using writer = new TreeWriter(root, { ...rules, setXattr: copyXattr })
+  const items = new TreeReader().read(await source.entry('.'), '.')
+  for await (const { entry, place, content } of items) {
+    const xattrs = readXattrs(place.directory.at(place.name))
+    await writer.create({ ...entry, xattrs }, await writer.locate(entry.path))
+    for await (const chunk of content ?? []) await writer.write(chunk)
+    await writer.end()
+  }
+  await writer.finish()
+}
+
+function copyXattr(path: Uint8Array, name: string, value: Uint8Array): void {
+  // SELinux labels belong to the place, not to the file.
+  if (name === 'security.selinux') return
+  try {
+    setXattr(path, name, value)
+  } catch (error) {
+    if (!hasErrno(error, 'ENOTSUP', 'EOPNOTSUPP', 'EPERM', 'ENOSPC', 'E2BIG')) throw error
+  }
+}

@@ -1,0 +1,75 @@
+import { execFileSync } from 'node:child_process'
+import { mkdirSync, symlinkSync, writeFileSync } from 'node:fs'
+import { dirname, join } from 'node:path'
+import test from 'ava'
+import { RaceScene, atEveryStep } from '../../base/testing/file-races.ts'
+import { needing } from '../../base/testing/needs.ts'
+import { changesOf } from './file-changes.ts'
+
+/** Creates empty files with their parents; returns `directory`. */
+function withFiles(directory: string, ...paths: readonly string[]): string {
+  for (const path of paths) {
+    mkdirSync(dirname(join(directory, path)), { recursive: true })
+    writeFileSync(join(directory, path), '')
+  }
+  return directory
+}
+
+async function listChanges(upper: string, ...layers: readonly string[]): Promise<string[]> {
+  return (await changesOf(upper, layers)).map(({ kind, path }) => `${kind} ${path}`)
+}
+
+test.serial('a file is modified if a layer has it, and added otherwise', async (t) => {
+  using scene = new RaceScene()
+  const low = withFiles(`${scene.base}/low`, 'usr/low', 'etc/passwd')
+  const high = withFiles(`${scene.base}/high`, 'usr/high')
+  withFiles(scene.root, 'usr/low', 'usr/high', 'usr/größe', 'new/file', 'etc/hosts')
+  t.deepEqual(await listChanges(scene.root, low, high), [
+    'added /new',
+    'added /new/file',
+    'modified /usr',
+    'added /usr/größe',
+    'modified /usr/high',
+    'modified /usr/low',
+  ])
+})
+
+needing('root', 'mounts').serial('a whiteout deletes a file, also in a layer', async (t) => {
+  using scene = new RaceScene()
+  const low = withFiles(`${scene.base}/low`, 'gone', 'again/file')
+  const high = withFiles(`${scene.base}/high`, 'other')
+  withFiles(scene.root, 'again/file')
+  for (const path of [`${scene.root}/gone`, `${high}/again`]) {
+    execFileSync('mknod', [path, 'c', '0', '0'])
+  }
+  t.deepEqual(await listChanges(scene.root, low, high), [
+    'added /again',
+    'added /again/file',
+    'deleted /gone',
+  ])
+})
+
+test.serial('a link in a layer does not reveal which files the host has', async (t) => {
+  using scene = new RaceScene()
+  const layer = withFiles(`${scene.base}/layer`, 'other')
+  symlinkSync(scene.host, `${layer}/out`)
+  withFiles(scene.root, 'out/secret')
+  t.deepEqual(await listChanges(scene.root, layer), ['modified /out', 'added /out/secret'])
+})
+
+test.serial('a directory swapped for a symbolic link does not list the host', async (t) => {
+  await atEveryStep(async (scene, race) => {
+    withFiles(scene.root, 'data/own')
+    const result = await race(
+      () => listChanges(scene.root),
+      () => scene.swap('data'),
+    )
+    if (result.status === 'rejected') throw result.reason
+    t.notRegex(result.value.join('\n'), /secret/)
+  })
+})
+
+test.serial('without an overlay the changes are unknown', async (t) => {
+  using scene = new RaceScene()
+  await t.throwsAsync(changesOf(`${scene.root}/upper`, []), { code: 'UNAVAILABLE' })
+})
