@@ -241,6 +241,7 @@ export class PeerFetcher implements ImageSource {
   async #downloadFrom(peer: string, wanted: Attempt, signal: AbortSignal): Promise<Ending> {
     const { digest, blob, sizeBytes, failures } = wanted
     using watch = new StallWatch(this.#components.clock, signal)
+    let isWriting = false
     try {
       const { index } = this.#components.access
       const question = { digest, offset: blob.sizeBytes, index }
@@ -249,11 +250,14 @@ export class PeerFetcher implements ImageSource {
       for await (const chunk of chunks) {
         watch.progress()
         if (blob.sizeBytes + chunk.length > sizeBytes) return 'lied'
+        isWriting = true
         await blob.append(chunk)
+        isWriting = false
       }
     } catch (error) {
       if (signal.aborted) throw withdrawn(`blob ${digest}`, signal)
-      if (isSwarmError(error, 'STORAGE_FULL')) throw error
+      // This node's disk failed. The blob already counts the lost bytes, so it must not be resumed.
+      if (isWriting) throw error
       failures.push(`${peer}: ${errorText(error)}`)
       this.#components.log.debug({ peer, blob: digest, err: error }, 'blob download failed')
       return 'broken'

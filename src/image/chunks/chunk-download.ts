@@ -1,4 +1,5 @@
 /** The chunks of one layer, from all nodes that have some (`layer-exchange.ts` finds them). */
+import { at } from '../../base/assert.ts'
 import { delay } from '../../base/clock.ts'
 import type { Clock } from '../../base/clock.ts'
 import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
@@ -17,8 +18,9 @@ import { CHUNK_METHODS, URGENCY, decodeChunkBody } from './chunk-protocol.ts'
 import type { ChunksQuestion, LayerAnswer } from './chunk-protocol.ts'
 import { ChunkSet } from './chunk-set.ts'
 import { areRight } from './chunked-stream.ts'
+import { ExpectedFrames, assertDictionary } from './expected-frames.ts'
 import { FRAME_BYTES_MAX, pack, readFrames, unpack } from './frame.ts'
-import type { ChunkRun, Frame } from './frame.ts'
+import type { ChunkRun, Frame, FrameHeader } from './frame.ts'
 import type { LayerIndex } from './layer-index.ts'
 
 /** Requests of one layer that are on their way at once. */
@@ -92,6 +94,14 @@ interface ActiveRequest {
   readonly runs: ChunkRun[]
 }
 
+/** Chunks that match the index. */
+interface VerifiedRun {
+  readonly run: ChunkRun
+  readonly bytes: Uint8Array
+  /** The frame as it came, if it can be read alone: complete, and packed without a dictionary. */
+  readonly packed: Uint8Array | undefined
+}
+
 /** Fills an {@link ArrivingLayer}. */
 export class ChunkDownload {
   readonly #parts: DownloadParts
@@ -112,7 +122,7 @@ export class ChunkDownload {
     for (const [nodeId, answer] of task.answers) this.#learn(nodeId, answer)
   }
 
-  /** Resolves when all is here. @throws UNAVAILABLE, STORAGE_FULL, ABORTED */
+  /** Resolves when all is here. @throws UNAVAILABLE, ABORTED, or this node's storage error */
   async run(signal: AbortSignal): Promise<void> {
     const { diffId, arriving } = this.#task
     const stop = new AbortController()
@@ -154,6 +164,7 @@ export class ChunkDownload {
 
   #hasHope(): boolean {
     const { clock, peers } = this.#parts
+    if (this.#peers.size === 0) return false
     const isReachable = peers.peers().some((nodeId) => this.#peers.has(nodeId))
     return (isReachable || this.#hasBegun) && clock.monotonicMs() - this.#newsMs < PATIENCE_MS
   }
@@ -212,8 +223,19 @@ export class ChunkDownload {
     return hasOthers ? URGENCY.some : URGENCY.high
   }
 
-  /** Asks for chunks and stores what comes. @throws STORAGE_FULL, ABORTED */
+  /** Asks for chunks and stores what comes. @throws ABORTED, or this node's storage error */
   async #take(peer: Peer, wanted: ChunkSet, signal: AbortSignal): Promise<void> {
+    for await (const { run, bytes, packed } of this.#receive(peer, wanted, signal)) {
+      await this.#task.arriving.add(run, packed ?? (await pack(bytes, 'little')))
+    }
+  }
+
+  /**
+   * Makes one request. A failure in here counts against the peer and ends the request quietly.
+   * @yields the chunks that were verified
+   * @throws ABORTED
+   */
+  async *#receive(peer: Peer, wanted: ChunkSet, signal: AbortSignal): AsyncGenerator<VerifiedRun> {
     const { clock, peers, access, log } = this.#parts
     const { diffId, arriving } = this.#task
     const question: ChunksQuestion = {
@@ -234,10 +256,15 @@ export class ChunkDownload {
     try {
       const options = { signal: watch.signal }
       const source = peers.download(peer.nodeId, CHUNK_METHODS.chunks, question, options)
-      const onHeader = (run: ChunkRun): void => void request.runs.push(run)
+      const expected = new ExpectedFrames(arriving.index, question)
+      const onHeader = (header: FrameHeader): void => {
+        expected.accept(header)
+        request.runs.push(header)
+      }
       for await (const frame of readFrames(progressing(source, watch), onHeader)) {
         bytes += frame.packed.length
-        await this.#store(frame)
+        const verified = await this.#verify(frame, question.bases)
+        if (verified !== undefined && verified.run.count > 0) yield verified
         peer.failures = 0
         this.#hasBegun = true
         this.#newsMs = clock.monotonicMs()
@@ -251,7 +278,6 @@ export class ChunkDownload {
       await this.#onReferral(peer, signal)
     } catch (error) {
       if (signal.aborted) throw withdrawn(`layer ${diffId}`, signal)
-      if (isSwarmError(error, 'STORAGE_FULL')) throw error
       log.debug({ peer: peer.nodeId, layer: diffId, err: errorText(error) }, 'no chunks')
       this.#onFailure(peer, error)
     } finally {
@@ -269,50 +295,27 @@ export class ChunkDownload {
     peer.restsUntilMs = isAlone ? 0 : this.#newsMs + restMs
   }
 
-  /** Checks a frame and keeps it. @throws INVALID_ARGUMENT, STORAGE_FULL */
-  async #store(frame: Frame): Promise<void> {
-    const { arriving } = this.#task
-    const { index } = arriving
-    const { first, count, dictionary } = frame.header
-    const end = first < index.restCount ? index.restCount : index.sizes.length
-    const sizeBytes = bytesOf(index, { first, count: Math.min(count, end - first) })
-    if (count === 0 || first + count > end || sizeBytes > FRAME_BYTES_MAX) {
-      throw new SwarmError('INVALID_ARGUMENT', 'chunks: are not those of the layer')
-    }
-    const { run, bytes } = await this.#unpacked(frame, sizeBytes).catch((error: unknown) => {
-      if (dictionary === undefined || !isSwarmError(error, 'INVALID_ARGUMENT')) throw error
-      // The fault may be this node's: it is tried without.
+  /** Undefined when its dictionary cannot be read here. @throws INVALID_ARGUMENT, UNAVAILABLE */
+  async #verify(frame: Frame, bases: readonly Digest[]): Promise<VerifiedRun | undefined> {
+    const { arriving, diffId } = this.#task
+    const { dictionary } = frame.header
+    if (dictionary === undefined) return verifiedRun(arriving.index, frame)
+    const base = at(bases, dictionary.base - 1)
+    try {
+      const layer = await this.#parts.layers.open(base)
+      assertDictionary(layer.index, dictionary)
+      const bytes = await layer.read(dictionary.first, dictionary.count)
+      return await verifiedRun(arriving.index, frame, bytes)
+    } catch (error) {
+      // The fault may be this node's, so further requests go without a dictionary.
       arriving.forgetBases()
-      throw new SwarmError('UNAVAILABLE', 'chunks: do not fit the former version that is here')
-    })
-    if (run.count === 0) return
-    // Stored so that it can be read alone, without another layer.
-    const isAlone = dictionary === undefined && run.count === count
-    await arriving.add(run, isAlone ? frame.packed : await pack(bytes, 'little'))
-  }
-
-  /** The whole chunks of a frame. @throws INVALID_ARGUMENT when they are not those of the index */
-  async #unpacked(
-    frame: Frame,
-    sizeBytes: number,
-  ): Promise<{ readonly run: ChunkRun; readonly bytes: Uint8Array }> {
-    const { index } = this.#task.arriving
-    const { first, dictionary } = frame.header
-    const content = await unpack(frame, sizeBytes, await this.#dictionary(dictionary))
-    const run = { first, count: wholeChunks(index, frame.header, content.length) }
-    const bytes = content.subarray(0, bytesOf(index, run))
-    if (areRight(index, run, bytes)) return { run, bytes }
-    throw new SwarmError('INVALID_ARGUMENT', 'chunks: have other content')
-  }
-
-  async #dictionary(place: Frame['header']['dictionary']): Promise<Uint8Array | undefined> {
-    if (place === undefined) return undefined
-    const diffId = this.#task.arriving.bases[place.base - 1]
-    const layer = diffId && (await this.#parts.layers.open(diffId))
-    if (layer !== undefined && place.first + place.count <= layer.index.sizes.length) {
-      return await layer.read(place.first, place.count)
+      if (isSwarmError(error, 'INVALID_ARGUMENT')) {
+        throw new SwarmError('UNAVAILABLE', 'chunks: do not fit the former version that is here')
+      }
+      const fields = { layer: diffId, base, err: errorText(error) }
+      this.#parts.log.warn(fields, 'cannot read the former version of a layer')
+      return undefined
     }
-    throw new SwarmError('INVALID_ARGUMENT', 'chunks: are packed with a layer that is not here')
   }
 
   #adapt(peer: Peer, bytes: number, tookMs: number): void {
@@ -401,6 +404,23 @@ export class ChunkDownload {
   }
 }
 
+/** The complete chunks of a frame. @throws INVALID_ARGUMENT when they do not match the index */
+async function verifiedRun(
+  index: LayerIndex,
+  frame: Frame,
+  dictionary?: Uint8Array,
+): Promise<VerifiedRun> {
+  const { header } = frame
+  const content = await unpack(frame, bytesOf(index, header), dictionary)
+  const run = { first: header.first, count: wholeChunks(index, header, content.length) }
+  const bytes = content.subarray(0, bytesOf(index, run))
+  if (!areRight(index, run, bytes)) {
+    throw new SwarmError('INVALID_ARGUMENT', 'chunks: have other content')
+  }
+  const isAlone = dictionary === undefined && run.count === header.count
+  return { run, bytes, packed: isAlone ? frame.packed : undefined }
+}
+
 /** How many chunks of a run are in its first `bytes`. */
 function wholeChunks({ sizes }: LayerIndex, { first, count }: ChunkRun, bytes: number): number {
   let whole = 0
@@ -412,7 +432,7 @@ function wholeChunks({ sizes }: LayerIndex, { first, count }: ChunkRun, bytes: n
 }
 
 function hasAny(held: ChunkSet | undefined, wanted: ChunkSet): boolean {
-  return held === undefined || held.bytes.some((byte, at) => (byte & (wanted.bytes[at] ?? 0)) !== 0)
+  return held === undefined || held.bytes.some((byte, n) => (byte & (wanted.bytes[n] ?? 0)) !== 0)
 }
 
 async function* progressing(

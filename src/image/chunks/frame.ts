@@ -104,7 +104,8 @@ export function encodeHeader({ header, packed }: Frame): Uint8Array {
 }
 
 /**
- * Frames from bytes as they come. `onHeader` hears of each before its content is there.
+ * Frames from bytes as they come. `onHeader` hears of each before its content is there, and
+ * refuses it by throwing.
  * @yields each as soon as it is there, and what there is of the last one when the connection breaks
  * @throws INVALID_ARGUMENT for what is no frame; UNAVAILABLE, or what `source` throws, when one is
  * cut
@@ -167,8 +168,9 @@ class FrameReader {
     if (this.#packedBytes > 2 * FRAME_BYTES_MAX) {
       throw new SwarmError('INVALID_ARGUMENT', 'chunks: a frame is too large')
     }
-    this.#header = decodeHeader(head)
-    this.#onHeader(this.#header)
+    const header = decodeHeader(head)
+    this.#onHeader(header)
+    this.#header = header
     return true
   }
 }
