@@ -359,6 +359,26 @@ test.serial('an admission that fails is reported with its own code', async (t) =
   t.is((await failure(attempt(mesh, token(cluster)))).code, 'NO_LEADER')
 })
 
+test.serial('a connection lost during the admission fails the join and nothing else', async (t) => {
+  for (const outcome of ['resolve', 'reject'] as const) {
+    const cluster = newCluster()
+    await using mesh = await loopbackMesh()
+    const [begun, admission] = [Promise.withResolvers<void>(), Promise.withResolvers<unknown>()]
+    mesh.serveJoins({
+      ...authorityOf(cluster, mesh.self.peerId),
+      admit: () => {
+        begun.resolve()
+        return admission.promise
+      },
+    })
+    const joining = failure(attempt(mesh, token(cluster)))
+    await begun.promise
+    await mesh.close()
+    admission[outcome](new SwarmError('NO_LEADER', 'swarm: no leader'))
+    t.is((await joining).code, 'UNAVAILABLE')
+  }
+})
+
 test.serial('after many failures an address has to wait', async (t) => {
   const cluster = newCluster()
   await using mesh = await manager(cluster)
