@@ -1,6 +1,7 @@
 /* The exec routes through a real server, with processes of this host as the container's programs. */
 import { once } from 'node:events'
 import { connect } from 'node:net'
+import { Readable } from 'node:stream'
 import type { Duplex } from 'node:stream'
 import { text } from 'node:stream/consumers'
 import test from 'ava'
@@ -8,6 +9,7 @@ import { SwarmError } from '../../base/errors.ts'
 import { until } from '../../base/testing/until.ts'
 import { ApiClient } from '../../cli/connection.ts'
 import { readFrames } from '../../cli/log-stream.ts'
+import { runSkein } from '../../cli/testing/skein.ts'
 import { AllContainers } from '../../node/containers/all-containers.ts'
 import { HostWork } from '../../node/testing/host-work.ts'
 import type { Task } from '../../store/tables/tasks.ts'
@@ -130,6 +132,26 @@ test('sessions end with an error when the daemon stops', async (t) => {
     text(terminal).then((shown) => t.regex(shown, /the daemon is stopping/)),
     daemon.fixture.close(),
   ])
+})
+
+test('skein exec fails when its session ends while the command still runs', async (t) => {
+  await using daemon: Awaited<ReturnType<typeof startDaemon>> = await startDaemon({
+    async run(_container, request) {
+      const program = await daemon.host.run(request)
+      // The session ends with no error frame, as it does when a daemon of 0.2.0 stops.
+      const cut = (): Readable =>
+        new Readable({
+          read() {
+            this.destroy()
+          },
+        })
+      return { ...program, output: cut(), errors: cut() }
+    },
+  })
+  const host = `unix://${daemon.fixture.socketPath}`
+  const outcome = await runSkein({ args: ['--host', host, 'exec', 'up', 'sleep', '300'] })
+  t.is(outcome.exitCode, 1)
+  t.regex(outcome.err, /the session was cut before the command finished/)
 })
 
 test('a command is hung up when its client leaves while it is starting', async (t) => {
