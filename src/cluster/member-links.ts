@@ -20,8 +20,11 @@ import type { MembershipRecord } from './membership-file.ts'
 
 interface Components {
   readonly store: StoreView
-  readonly raft: SwarmRaft
-  readonly mesh: Mesh
+  readonly raft: Pick<
+    SwarmRaft,
+    'leader' | 'appliedIndex' | 'commitIndex' | 'onLeadership' | 'waitApplied'
+  >
+  readonly mesh: Pick<Mesh, 'peers' | 'onPeer' | 'setMembers'>
   readonly log: Logger
 }
 
@@ -55,6 +58,8 @@ export class MemberLinks {
   #members: readonly Member[] = []
   #written: string
   #settled = false
+  #isCatchingUp = false
+  readonly #stop = new AbortController()
 
   constructor(components: Components, options: Options) {
     this.#components = components
@@ -77,6 +82,7 @@ export class MemberLinks {
 
   async stop(): Promise<void> {
     this.#undo()
+    this.#stop.abort()
     await this.#file.settled()
   }
 
@@ -148,6 +154,7 @@ export class MemberLinks {
     const members = membersOf(store)
     this.#settled ||= raft.leader !== undefined && raft.appliedIndex >= raft.commitIndex
     if (!this.#settled) {
+      if (raft.leader !== undefined && !this.#isCatchingUp) void this.#settleWhenApplied()
       const known = new Set(members.map((member) => member.nodeId))
       const hints = this.#options.record.members.filter((member) => !known.has(member.nodeId))
       this.#members = [...members, ...hints]
@@ -158,6 +165,25 @@ export class MemberLinks {
     this.#members = members
     this.#dial()
     this.#store()
+  }
+
+  /**
+   * The store reports a commit before Raft counts it as applied, so `#follow` alone would never see
+   * the end of catching up, and the hints would keep removed nodes connected.
+   */
+  async #settleWhenApplied(): Promise<void> {
+    const { raft, log } = this.#components
+    const { signal } = this.#stop
+    this.#isCatchingUp = true
+    try {
+      await raft.waitApplied(raft.commitIndex, { signal, timeoutMs: Number.POSITIVE_INFINITY })
+    } catch (error) {
+      log.debug({ err: errorText(error) }, 'member stopped before it had caught up')
+      return
+    }
+    if (signal.aborted) return
+    this.#settled = true
+    this.#follow()
   }
 
   #withPrices(members: readonly Member[]): readonly Member[] {
