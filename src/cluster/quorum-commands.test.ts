@@ -66,6 +66,16 @@ test('managers that leave give up their votes first', async (t) => {
   t.deepEqual(votersOf(b.member), [b.id])
 })
 
+test('a manager that leaves before it has heard of its demotion gives up its vote', async (t) => {
+  await using swarm = await liveSwarm(2)
+  const { a, b } = swarm
+  const [leader, leaver] = a.swarm.leaderId() === a.id ? [a, b] : [b, a]
+  await Promise.all([leader.demote(leaver), leaver.swarm.leave({ force: true })])
+  await leader.write('alone')
+  t.deepEqual(votersOf(leader.member), [leader.id])
+  t.is(leader.recordOf(leaver)?.status.message, 'left the swarm')
+})
+
 test('a manager that leaves right after its demotion does not take the quorum along', async (t) => {
   await using swarm = await liveSwarm(2)
   const { a, b } = swarm

@@ -1,15 +1,18 @@
 /** What a node tells the swarm when it leaves, and which managers it can name in its place. */
 import type { Clock } from '../base/clock.ts'
+import { isSwarmError } from '../base/errors.ts'
 import { hostPortOf, hostPortText } from '../mesh/addresses.ts'
 import type { Node } from '../store/tables/nodes.ts'
 import type { Mesh } from '../mesh/ports.ts'
 import { askerIn } from '../store/audit-note.ts'
 import type { Asker } from '../base/asker.ts'
+import { isOutOfSequence } from '../store/contended-proposal.ts'
 import { waitForDemotion } from '../store/demotion.ts'
 import { onBehalf } from '../store/transaction.ts'
 import type { Action, Proposer } from '../store/transaction.ts'
 import type { StoreView } from '../store/view.ts'
 import { managerLeaves, voterLeaves } from './refusals.ts'
+import type { SwarmRaft } from './swarm-raft.ts'
 import { votersMissedWithout, votersOf } from './votes.ts'
 import type { VotingMember } from './votes.ts'
 
@@ -19,7 +22,7 @@ export interface Leaver {
   readonly store: StoreView
   readonly proposer: Proposer
   readonly mesh: Mesh
-  readonly raft: { readonly leader: string | undefined }
+  readonly raft: Pick<SwarmRaft, 'leader' | 'read'>
 }
 
 /**
@@ -50,7 +53,8 @@ interface Retirement {
  * manager no longer a voter, so that the quorum shrinks with it (Swarm leaves a dead voter behind,
  * moby#26491). Best effort: without a leader the node leaves all the same.
  */
-export async function retire(member: Leaver, { signal, asker, clock }: Retirement): Promise<void> {
+export async function retire(member: Leaver, retirement: Retirement): Promise<void> {
+  const { signal, asker, clock } = retirement
   const node = member.store.get('nodes', member.nodeId)
   if (node === undefined) return
   const managers = member.store.list('nodes').filter((one) => one.spec.Role === 'manager')
@@ -70,7 +74,14 @@ export async function retire(member: Leaver, { signal, asker, clock }: Retiremen
         version: meta.version,
       },
     ]
-    await onBehalf(member.proposer, asker, node.id).propose(actions, { signal })
+    try {
+      await onBehalf(member.proposer, asker, node.id).propose(actions, { signal })
+    } catch (error) {
+      if (!isOutOfSequence(error) && !isSwarmError(error, 'PERMISSION_DENIED')) throw error
+      // The record has changed, perhaps by a demotion that this replica has not seen yet.
+      await member.raft.read(() => {}, { signal })
+      await retire(member, retirement)
+    }
     // The leader may need this node's answer to commit the removal of its vote.
     await waitForDemotion({ store: member.store, clock }, node.id)
     return
