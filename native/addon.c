@@ -293,6 +293,19 @@ static napi_value js_receive(napi_env env, napi_callback_info info) {
   return error == 0 ? undefined_value(env, NULL) : throw_errno(env, error, "receive");
 }
 
+/* ---- setPaused(handle, paused): stops or resumes the delivery; does nothing after close ---- */
+
+static napi_value js_set_paused(napi_env env, napi_callback_info info) {
+  napi_value arguments[2];
+  bool paused;
+  if (!read_arguments(env, info, 2, arguments)) return NULL;
+  struct nl_socket *socket = read_socket(env, arguments[0], "setPaused");
+  if (socket == NULL) return NULL;
+  if (napi_get_value_bool(env, arguments[1], &paused) != napi_ok) return throw_errno(env, EINVAL, "setPaused");
+  if (socket->monitor != NULL) monitor_set_paused(socket->monitor, paused);
+  return undefined_value(env, NULL);
+}
+
 /* ---- send(handle, bytes): gives the kernel a frame or an echo request; 0, or why it was not taken ---- */
 
 static napi_value js_send(napi_env env, napi_callback_info info) {
@@ -465,6 +478,7 @@ NAPI_MODULE_INIT() {
       {"openPing", NULL, js_open_ping, NULL, NULL, NULL, napi_enumerable, NULL},
       {"openAttach", NULL, js_open_attach, NULL, NULL, NULL, napi_enumerable, NULL},
       {"receive", NULL, js_receive, NULL, NULL, NULL, napi_enumerable, NULL},
+      {"setPaused", NULL, js_set_paused, NULL, NULL, NULL, napi_enumerable, NULL},
       {"send", NULL, js_send, NULL, NULL, NULL, napi_enumerable, NULL},
       {"exchange", NULL, js_exchange, NULL, NULL, NULL, napi_enumerable, NULL},
       {"subscribe", NULL, js_subscribe, NULL, NULL, NULL, napi_enumerable, NULL},

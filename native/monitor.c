@@ -25,6 +25,8 @@ struct monitor {
   napi_threadsafe_function function;
   read_function *read;
   int fd, wake;
+  pthread_mutex_t gate; /* held by the JavaScript thread while `paused`; the reader waits for it */
+  bool paused;
 };
 
 struct chunk {
@@ -98,6 +100,8 @@ static void *monitor_main(void *data) {
   bool ended = false;
   if (chunk == NULL) status = hand_over(monitor, NULL, 0, ENOMEM);
   while (chunk != NULL && status == napi_ok && !ended) {
+    pthread_mutex_lock(&monitor->gate);
+    pthread_mutex_unlock(&monitor->gate);
     struct pollfd fds[2] = {{.fd = monitor->fd, .events = POLLIN},
                             {.fd = monitor->wake, .events = POLLIN}};
     if (poll(fds, 2, -1) < 0 && errno != EINTR) break;
@@ -124,6 +128,7 @@ static int start_thread(struct monitor *monitor) {
 int monitor_start(napi_env env, struct nl_socket *socket, napi_value callback) {
   struct monitor *monitor = calloc(1, sizeof *monitor);
   if (monitor == NULL) return ENOMEM;
+  monitor->gate = (pthread_mutex_t)PTHREAD_MUTEX_INITIALIZER;
   monitor->read = socket->read;
   monitor->fd = socket->fd;
   monitor->wake = socket->wake;
@@ -146,10 +151,19 @@ int monitor_start(napi_env env, struct nl_socket *socket, napi_value callback) {
   return 0;
 }
 
+/* Stops or resumes reading. Chunks that were already read are still delivered. */
+void monitor_set_paused(struct monitor *monitor, bool paused) {
+  if (monitor->paused == paused) return;
+  monitor->paused = paused;
+  if (paused) pthread_mutex_lock(&monitor->gate);
+  else pthread_mutex_unlock(&monitor->gate);
+}
+
 /* The socket's `wake` is readable already. Abort frees a reader that waits for room, so the join ends. */
 void monitor_stop(struct nl_socket *socket) {
   struct monitor *monitor = socket->monitor;
   socket->monitor = NULL;
+  monitor_set_paused(monitor, false);
   (void)napi_release_threadsafe_function(monitor->function, napi_tsfn_abort);
   pthread_join(monitor->thread, NULL);
   free(monitor);

@@ -108,6 +108,7 @@ int exchange_run(struct exchange *exchange);
 
 /* monitor.c */
 int monitor_start(napi_env env, struct nl_socket *socket, napi_value callback);
+void monitor_set_paused(struct monitor *monitor, bool paused);
 void monitor_stop(struct nl_socket *socket);
 
 /* namespace.c */

@@ -49,6 +49,8 @@ int attach_open(const char *path) {
 /* One packet, and before it its length, big-endian. The container's end is EPIPE. */
 ssize_t attach_read(int fd, uint8_t *room) {
   ssize_t got = recv(fd, room + LENGTH_BYTES, DATAGRAM_BYTES_MAX - LENGTH_BYTES, MSG_DONTWAIT);
+  /* conmon exited with input unread. The kernel reports that once, ahead of the output that is still queued. */
+  if (got < 0 && errno == ECONNRESET) return 0;
   if (got < 0) return -errno;
   if (got == 0) return -EPIPE;
   for (int index = 0; index < LENGTH_BYTES; index++)

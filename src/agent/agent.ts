@@ -231,6 +231,7 @@ export class Agent {
     }
     return readTaskLog(new TaskFiles(directory), query, {
       clock: this.#parts.clock,
+      readers: this.#parts.executor.work.logReaders,
       isFinished: () => {
         const status = this.#runners.get(taskId)?.runner.status
         return Promise.resolve(status === undefined || isTerminal(status.state))

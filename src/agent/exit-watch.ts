@@ -12,7 +12,6 @@ import type { Task } from '../store/tables/tasks.ts'
 import { hasErrno } from './json-file.ts'
 import type { TaskExit } from './ports.ts'
 import { isAlive, isOfFormerRun } from './process-mark.ts'
-import { trimRawLogs } from './task-log.ts'
 import type { TaskFiles } from './task-files.ts'
 
 /** Milliseconds between looks at the exit file when no hint comes. */
@@ -38,7 +37,6 @@ export async function waitForExit(
     // While nothing has changed, a look needs no other thread and makes no errors: both cost.
     const isRunning = () => mark !== undefined && isAlive(mark) && !existsSync(files.exit)
     do {
-      await trimRawLogs(files)
       await hints.next(clock, signal)
     } while (isRunning())
   }

@@ -10,6 +10,7 @@
  *   exits/<id>     exit code in decimal, written atomically by the monitor
  *   exits/oom      the kernel killed it for memory
  *   log            lines `<RFC 3339 ns> <stream> <F|P> <text>` (conmon)
+ *   logs/          its rotated files (logs/conmon-rotation.ts), or where raw logs start
  *   stdout.log, stderr.log   raw bytes (sh monitor)
  * ```
  */
@@ -56,6 +57,11 @@ export class TaskFiles {
   /** conmon's log. */
   get log(): string {
     return join(this.directory, 'log')
+  }
+
+  /** What the rotation of the log keeps. */
+  get logDirectory(): string {
+    return join(this.directory, 'logs')
   }
 
   /** The sh monitor's raw log of one stream. */

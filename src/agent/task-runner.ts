@@ -21,9 +21,12 @@ import { within } from '../base/deadline.ts'
 import { withoutUndefined } from '../base/without-undefined.ts'
 import { errorText, isSwarmError } from '../base/errors.ts'
 import type { Semaphore } from '../base/semaphore.ts'
+import { logDriverOf } from '../store/log-driver.ts'
 import { compareTaskStates, isTerminal } from '../store/tables/tasks.ts'
 import type { Task, TaskState, TaskStatus } from '../store/tables/tasks.ts'
 import { foundExit } from './exit-watch.ts'
+import { logLimits } from './logs/log-limits.ts'
+import { LogRotation } from './logs/log-rotation.ts'
 import { observe, observeExit } from './observations.ts'
 import type { TaskExit, TaskPlan } from './ports.ts'
 import type { TaskDirectories, TaskRecord } from './task-directory.ts'
@@ -227,7 +230,7 @@ export class TaskRunner {
       case 'exited':
         return this.#exitStatus(await foundExit(new TaskFiles(directory), presence.exit, this.task))
       case 'running':
-        return this.#watch(presence)
+        return this.#logRotation().during(() => this.#watch(presence))
       case 'created':
         // It never ran, whatever our record planned; it is prepared anew.
         return this.#stopping.signal.aborted ? this.#observe('shutdown') : this.#prepareAndRun()
@@ -258,7 +261,16 @@ export class TaskRunner {
     await this.#until(() => this.task.desiredState !== 'ready' || stopping.aborted)
     if (!isDelayedFirst) await this.#wait(delayMs, either)
     either.throwIfAborted()
-    return this.#watch(await slots.run(either, () => this.#start(plan)))
+    return this.#logRotation().during(async () =>
+      this.#watch(await slots.run(either, () => this.#start(plan))),
+    )
+  }
+
+  #logRotation(): LogRotation {
+    const { clock, log, executor, directories } = this.#parts
+    const parts = { clock, log, readers: executor.work.logReaders }
+    const files = new TaskFiles(directories.path(this.id))
+    return new LogRotation(parts, files, logLimits(logDriverOf(this.task)))
   }
 
   async #wait(delayMs: number, signal: AbortSignal): Promise<void> {
@@ -359,6 +371,7 @@ export class TaskRunner {
 
   /** A node that cannot clean up one task must still go on with the others, and say so. */
   async #release(): Promise<void> {
+    await this.#logRotation().finish()
     try {
       await this.#parts.executor.release(this.#parts.directories.path(this.id))
       await this.#parts.volumes?.release(this.id)

@@ -12,7 +12,7 @@ import { gatewayOf, subnetOf } from '../base/ipv4.ts'
 import { signalNumber } from '../base/signals.ts'
 import { Semaphore } from '../base/semaphore.ts'
 import { TaskFiles } from './task-files.ts'
-import { LOG_BYTES_MAX, readTaskLog, trimRawLogs } from './task-log.ts'
+import { readTaskLog } from './task-log.ts'
 import type { LogLine, LogQuery } from './task-log.ts'
 import { expandMount, expandTemplate } from '../store/task-templates.ts'
 import { taskNetworking } from './task-plan.ts'
@@ -259,18 +259,6 @@ test('a follower sees appended lines, survives a cut or replaced file, ends with
     ])
     finished = true
     t.is(await next(), undefined)
-  })
-})
-
-test('a raw log that has become too long starts anew', async (t) => {
-  await withLog(async (files, read) => {
-    await writeFile(files.rawLog('stdout'), 'x')
-    await truncate(files.rawLog('stdout'), LOG_BYTES_MAX + 1)
-    await trimRawLogs(files)
-    await appendFile(files.rawLog('stdout'), 'fresh\n')
-    t.deepEqual(await collect(read()), ['stdout:fresh'])
-    await trimRawLogs(files)
-    t.deepEqual(await collect(read()), ['stdout:fresh'])
   })
 })
 

@@ -19,7 +19,10 @@ export interface CarryOptions {
   readonly signal: AbortSignal
 }
 
-/** Resolves when the program has written all, or the client is to get no more. */
+/**
+ * Resolves when all output has been written to the connection, or the client has left.
+ * @throws the error of an output stream that is incomplete
+ */
 export async function carrySession(
   connection: Duplex,
   session: ProgramSession,
@@ -28,8 +31,9 @@ export async function carrySession(
   const { signal, detachKeys } = options
   const detached = new AbortController()
   if (options.hasInput) {
-    // Who reads no more is not told: what it writes may still come.
-    session.input.on('error', () => connection.resume())
+    // Unread input would block the client and hide its disconnect. Output may still follow.
+    const discardInput = (): void => void connection.unpipe().resume()
+    session.input.on('error', discardInput).on('close', discardInput)
     const typed =
       detachKeys === undefined
         ? connection
@@ -48,6 +52,10 @@ export async function carrySession(
         ? carry(errors, target, framed(FRAME_STREAMS.stderr))
         : errors?.resume(),
     ])
+    await flushed(target)
+  } catch (error) {
+    session.hangUp()
+    throw error
   } finally {
     if (signal.aborted) session.hangUp()
     else if (detached.signal.aborted) {
@@ -58,10 +66,28 @@ export async function carrySession(
   }
 }
 
+interface Target {
+  readonly connection: Duplex
+  readonly ends: AbortSignal
+}
+
+/** Resolves when the connection has passed on everything written to it, or when `ends` aborts. */
+function flushed({ connection, ends }: Target): Promise<void> {
+  if (ends.aborted || connection.writableLength === 0) return Promise.resolve()
+  return new Promise((resolve) => {
+    const stop = (): void => {
+      ends.removeEventListener('abort', stop)
+      resolve()
+    }
+    ends.addEventListener('abort', stop, { once: true })
+    connection.write(new Uint8Array(), stop)
+  })
+}
+
 /** To the stream's end, or until `ends` aborts. */
 function carry(
   from: Readable,
-  { connection, ends }: { readonly connection: Duplex; readonly ends: AbortSignal },
+  { connection, ends }: Target,
   encode: (chunk: Uint8Array) => Uint8Array,
 ): Promise<void> {
   return new Promise((resolve, reject) => {
@@ -74,6 +100,10 @@ function carry(
       connection.off('drain', onDrain)
       ends.removeEventListener('abort', stop)
       resolve()
+    }
+    if (from.errored !== null) {
+      reject(from.errored)
+      return
     }
     if (ends.aborted || from.readableEnded) {
       resolve()

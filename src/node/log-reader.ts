@@ -27,7 +27,7 @@ import type { LogQuestion } from './log-protocol.ts'
 import { readLocalLog } from './log-server.ts'
 import type { LocalLogs } from './log-server.ts'
 
-/** Logs read at once when none is followed: each holds its tail in memory. */
+/** Logs read at once when none is followed: each holds its files open. */
 export const READ_LOGS_MAX = 8
 
 /** Tasks that one reader follows at once; more is RESOURCE_EXHAUSTED. */
@@ -42,6 +42,13 @@ export interface LogReaderComponents {
   readonly agent: LocalLogs
   readonly mesh: Pick<Mesh, 'openStream'>
   readonly clock: Clock
+}
+
+/** How far a follower has come. conmon gives all lines of one write the same time. */
+interface Position {
+  readonly time: string
+  /** How many lines with that time have been read. */
+  readonly count: number
 }
 
 /** Reads logs of the whole swarm. */
@@ -69,7 +76,7 @@ export class SwarmLogReader implements LogReader {
     signal.addEventListener('abort', onAbort, { once: true })
     if (signal.aborted) onAbort()
     const stopWatching = options.follow
-      ? this.#followAll(merge, target, { ...options, signal })
+      ? this.#followAll(merge, target, { options: { ...options, signal }, failures })
       : this.#readAll(merge, target, { options: { ...options, signal }, failures })
     try {
       yield* merge.read()
@@ -125,7 +132,11 @@ export class SwarmLogReader implements LogReader {
   }
 
   /** Follows existing and future tasks; returns a function that stops it. */
-  #followAll(merge: LogMerge<LogRecord>, target: LogTarget, options: LogOptions): () => void {
+  #followAll(
+    merge: LogMerge<LogRecord>,
+    target: LogTarget,
+    { options, failures }: { readonly options: LogOptions; readonly failures: Map<string, string> },
+  ): () => void {
     const { store } = this.#components
     let followed = new Set<string>()
     // Of a task that comes later, nothing has been written yet that would have to be cut.
@@ -140,7 +151,7 @@ export class SwarmLogReader implements LogReader {
           return
         }
         followed.add(task.id)
-        merge.add(this.#follow(task, wanted))
+        merge.add(this.#follow(task, wanted, failures))
       }
       if (this.#isComplete(target, followed)) merge.seal()
     }
@@ -157,25 +168,33 @@ export class SwarmLogReader implements LogReader {
     return followed.size > 0 || store.get('tasks', target.taskId) === undefined
   }
 
-  async *#follow(task: Task, options: LogOptions): AsyncGenerator<LogRecord> {
+  async *#follow(
+    task: Task,
+    options: LogOptions,
+    failures: Map<string, string>,
+  ): AsyncGenerator<LogRecord> {
     const { clock } = this.#components
-    let last: string | undefined
+    let last: Position | undefined
     let warned = false
     for (;;) {
       try {
         for await (const line of this.#lines(task, options, last)) {
           warned = false
-          last = line.time
+          last = { time: line.time, count: line.time === last?.time ? last.count + 1 : 1 }
           yield logRecord(task, line)
         }
         return
       } catch (error) {
         if (options.signal.aborted) return
         if (!isSwarmError(error)) throw error
-        if (!this.#maybeWrites(task)) return
-        if (error.code !== 'NOT_FOUND' && !warned) {
+        const isMissing = error.code !== 'NOT_FOUND'
+        if (isMissing && !warned) {
           warned = true
           yield logRecord(task, missingLine(reasonText(task, error), clock.wallMs()))
+        }
+        if (!this.#maybeWrites(task)) {
+          if (isMissing) failures.set(task.nodeId, reasonText(task, error))
+          return
         }
       }
       if (!(await paused(clock, options.signal))) return
@@ -203,10 +222,10 @@ export class SwarmLogReader implements LogReader {
       .toSorted((a, b) => a.meta.createdVersion - b.meta.createdVersion || a.slot - b.slot)
   }
 
-  // Lines of one task; with `after`, only those later than it.
-  async *#lines(task: Task, options: LogOptions, after?: string): AsyncGenerator<LogLine> {
+  // Lines of one task; with `after`, only those that follow it.
+  async *#lines(task: Task, options: LogOptions, after?: Position): AsyncGenerator<LogLine> {
     const { stdout, stderr, follow, tail, sinceMs, signal } = options
-    const since = after ?? (sinceMs === undefined ? undefined : wallTimeText(sinceMs))
+    const since = after?.time ?? (sinceMs === undefined ? undefined : wallTimeText(sinceMs))
     const question: LogQuestion = {
       taskId: task.id,
       stdout,
@@ -218,7 +237,11 @@ export class SwarmLogReader implements LogReader {
       task.nodeId === this.#nodeId
         ? readLocalLog(this.#components.agent, question, signal)
         : this.#remoteLines(task.nodeId, question, signal)
-    for await (const line of lines) if (line.time !== after) yield line
+    let repeated = after?.count ?? 0
+    for await (const line of lines) {
+      if (repeated > 0 && line.time === after?.time) repeated -= 1
+      else yield line
+    }
   }
 
   async *#remoteLines(
@@ -266,14 +289,14 @@ async function paused(clock: Clock, signal: AbortSignal): Promise<boolean> {
 }
 
 /** A line of a task's log as the API has it. */
-export function logRecord(task: Task, { stream, time, line }: LogLine): LogRecord {
+export function logRecord(task: Task, { stream, time, line, isPartial }: LogLine): LogRecord {
   return {
     taskId: task.id,
     nodeId: task.nodeId,
     serviceId: task.serviceId,
     stream,
     timestamp: utcTime(time),
-    line: Buffer.from(`${line}\n`),
+    line: Buffer.from(isPartial === true ? line : `${line}\n`),
   }
 }
 

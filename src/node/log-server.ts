@@ -11,14 +11,14 @@ import { BatchWriter } from './batch-writer.ts'
 import { decodeQuestion, encodeLine } from './log-protocol.ts'
 import type { LogQuestion } from './log-protocol.ts'
 
-/** Most logs given out at once; each holds three files open. More is RESOURCE_EXHAUSTED. */
+/** Most logs given out at once; each holds its files open. More is RESOURCE_EXHAUSTED. */
 export const SERVED_LOGS_MAX = 256
 
 /** What reads the logs of this node. */
 export type LocalLogs = Pick<Agent, 'readLogs'>
 
 /**
- * Lines of a task of this node.
+ * Lines of a task of this node. They are merged with other tasks' lines, so none stays partial.
  * @yields them in the order of the log
  * @throws NOT_FOUND
  */
@@ -29,8 +29,8 @@ export async function* readLocalLog(
 ): AsyncGenerator<LogLine> {
   const { taskId, stdout, stderr, follow, tail, since } = question
   const lines = agent.readLogs(taskId, { follow, signal, tail, since })
-  for await (const line of lines) {
-    if (line.stream === 'stdout' ? stdout : stderr) yield line
+  for await (const { stream, time, line } of lines) {
+    if (stream === 'stdout' ? stdout : stderr) yield { stream, time, line }
   }
 }
 
@@ -66,10 +66,14 @@ export class LogServer {
     const signal = AbortSignal.any([withdrawn.signal, this.#closing.signal])
     const writer = new BatchWriter(stream)
     try {
-      for await (const line of readLocalLog(this.#agent, question, signal)) {
-        await writer.write(encodeLine(line))
+      try {
+        for await (const line of readLocalLog(this.#agent, question, signal)) {
+          await writer.write(encodeLine(line))
+        }
+      } finally {
+        // An incomplete log fails after its last line.
+        await writer.flush()
       }
-      await writer.flush()
       if (this.#closing.signal.aborted) throw this.#closing.signal.reason as Error
     } finally {
       this.#served -= 1

@@ -317,6 +317,35 @@ test('a follower says what is missing, and goes on without repeating', async (t)
   )
 })
 
+test('a follower that reconnects gets the rest of the lines that share a time', async (t) => {
+  const sites = await startSites(t)
+  const { manager, worker } = sites
+  addTask(sites, 'far', worker, lineOf('one'), lineOf('two'))
+  const reading = new Reading(manager, SERVICE, { follow: true })
+  await until(() => reading.lines.includes('far: two'))
+  worker.server.close()
+  await until(() => reading.lines.some((line) => line.includes('missing')))
+  worker.logs.write('far', lineOf('three'), lineOf('four', 1))
+  worker.server = new LogServer({ store: sites.store, agent: worker.logs })
+  await until(() => reading.lines.includes('far: four'))
+  reading.withdraw()
+  await reading.done
+  t.deepEqual(
+    reading.lines.filter((line) => !line.includes('missing')),
+    ['far: one', 'far: two', 'far: three', 'far: four'],
+  )
+})
+
+test('a follower fails when a task is gone before its log was read to the end', async (t) => {
+  const sites = await startSites(t)
+  addTask(sites, 'far', sites.worker, lineOf('one'))
+  const reading = new Reading(sites.manager, { taskId: 'far' }, { follow: true })
+  await until(() => reading.lines.includes('far: one'))
+  sites.apply({ type: 'remove', table: 'tasks', id: 'far' })
+  sites.worker.server.close()
+  await t.throwsAsync(reading.done, { message: /incomplete log stream/ })
+})
+
 test('records survive the wire; what is malformed or endless is refused', (t) => {
   const line = { ...lineOf('tea for two ☕'), stream: 'stderr' } as const
   t.deepEqual(decodeLine(encodeLine(line).subarray(4)), line)

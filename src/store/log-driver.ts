@@ -11,8 +11,8 @@ export function logDriverOf({ spec, logDriver }: Pick<Task, 'spec' | 'logDriver'
 }
 
 /**
- * Bytes after which the log of a task begins anew: what Docker keeps in `max-file` files of
- * `max-size`. Undefined: the service does not say. NaN: it says something that is no size.
+ * The size limit of a task's log in bytes: `max-file` files of `max-size`.
+ * Returns undefined if `max-size` is not set, and NaN if an option is not valid.
  */
 export function logBytesMax(driver: LogDriver): number | undefined {
   const { 'max-size': size, 'max-file': files = '1' } = driver?.Options ?? {}

@@ -9,6 +9,8 @@ import type {
   ProgramSession,
   TerminalSize,
 } from '../../base/program-session.ts'
+import { OpenReaders } from '../logs/open-readers.ts'
+import { isAlive } from '../process-mark.ts'
 import { TaskFiles } from '../task-files.ts'
 import { openAttachSocket } from '../work/attach-socket.ts'
 import { AwaitedStarts } from '../work/awaited-starts.ts'
@@ -24,6 +26,7 @@ import type { ExtraProgramParts } from './extra-container-program.ts'
 
 /** See the module. */
 export class ContainerWork implements TaskWork {
+  readonly logReaders = new OpenReaders()
   readonly #parts: ExtraProgramParts
   readonly #starts = new AwaitedStarts()
 
@@ -99,9 +102,13 @@ export class ContainerWork implements TaskWork {
 
   async #attach(files: TaskFiles): Promise<ProgramSession> {
     const path = join(files.directory, 'attach')
-    if (!existsSync(path)) return followLog(this.#parts.clock, files)
+    if (!existsSync(path)) {
+      return followLog({ clock: this.#parts.clock, readers: this.logReaders }, files)
+    }
     const hasTerminal = (await processOf(files))['terminal'] === true
-    return openAttachSocket(path, { hasTerminal })
+    const mark = await files.readProcess()
+    const hasExited = (): boolean => mark === undefined || !isAlive(mark)
+    return openAttachSocket(this.#parts.clock, path, { hasTerminal, hasExited })
   }
 }
 

@@ -13,7 +13,7 @@ export const CONTAINER_FILE = 'container.json'
 
 /** A user can rename or update a container at any time, so its next record may be half written. */
 const RECORDS = [CONTAINER_FILE, `.${CONTAINER_FILE}.new`, 'state.json', 'task.json']
-const OF_CONTAINER = ['upper', 'root', 'log', 'stdout.log', 'stderr.log']
+const OF_CONTAINER = ['upper', 'root', 'log', 'logs', 'stdout.log', 'stderr.log']
 
 /** Those of the agent and of the monitor. */
 const OF_ENDED = [
@@ -21,6 +21,7 @@ const OF_ENDED = [
   'started',
   'exits',
   'log',
+  'logs',
   'stdout.log',
   'stderr.log',
   'monitor.log',

@@ -12,7 +12,7 @@ export interface MonitorWishes {
   readonly hasTerminal: boolean
   /** False: what it prints is dropped. */
   readonly keepsLog: boolean
-  /** Bytes after which its log begins anew. Only conmon can be told. */
+  /** Size at which the monitor replaces its log file by itself. Only conmon can be told. */
   readonly logBytesMax: number
   /** Whether it has standard input, and when that ends. Only conmon can be told. */
   readonly input: 'none' | 'first client' | 'never'

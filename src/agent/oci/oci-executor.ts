@@ -17,6 +17,7 @@ import { readTextInRoot } from '../../base/rooted-files.ts'
 import { SerialQueues } from '../../base/serial-queue.ts'
 import { commandLine, CONTAINER_PATH_DEFAULT, mergeEnvironment } from '../command-line.ts'
 import { readExitOrLoss, waitForExit } from '../exit-watch.ts'
+import { logLimits } from '../logs/log-limits.ts'
 import { forgetMemoryFiles, writeHidden, writeMemoryFiles } from '../memory-files.ts'
 import type {
   CheckResult,
@@ -50,8 +51,6 @@ import type { RootMaker } from './overlay.ts'
 import type { CgroupFacts } from './resources.ts'
 import { containerState, deleteContainer, limitContainer, livingState } from './runtime.ts'
 import type { OciRuntime } from './runtime.ts'
-import { logBytesMax } from '../../store/log-driver.ts'
-import { LOG_BYTES_MAX } from '../task-log.ts'
 import type { SeccompFilter } from './seccomp.ts'
 import { labelsOf, relabel } from './selinux.ts'
 import type { SelinuxLabels } from './selinux.ts'
@@ -242,7 +241,7 @@ export class OciExecutor implements Executor {
     return {
       hasTerminal: container.TTY === true && this.#parts.monitor.name === 'conmon',
       keepsLog: driver?.Name !== 'none',
-      logBytesMax: logBytesMax(driver) || LOG_BYTES_MAX,
+      logBytesMax: logLimits(driver).conmonFileBytes,
       input: container.OpenStdin === true ? inputEnd : 'none',
       scope: this.#options.hasScopes ? scopeOf(plan) : undefined,
     }

@@ -10,6 +10,7 @@ import type {
   ProgramSession,
 } from '../../base/program-session.ts'
 import { mergeEnvironment } from '../command-line.ts'
+import { OpenReaders } from '../logs/open-readers.ts'
 import { resolveUser } from '../oci/user.ts'
 import { TaskFiles } from '../task-files.ts'
 import { AwaitedStarts } from '../work/awaited-starts.ts'
@@ -32,6 +33,7 @@ export interface ProcessWorkParts {
 
 /** See the module. */
 export class ProcessWork implements TaskWork {
+  readonly logReaders = new OpenReaders()
   readonly #parts: ProcessWorkParts
   readonly #starts = new AwaitedStarts()
 
@@ -53,7 +55,7 @@ export class ProcessWork implements TaskWork {
   async attach(directory: string): Promise<ProgramSession> {
     const files = new TaskFiles(directory)
     await runningProcess(files)
-    return followLog(this.#parts.clock, files)
+    return this.#follow(files)
   }
 
   attachAtStart(directory: string, signal: AbortSignal): Promise<ProgramSession> {
@@ -63,7 +65,7 @@ export class ProcessWork implements TaskWork {
   /** To be called when the program is about to run. */
   async onStart(directory: string): Promise<void> {
     const files = new TaskFiles(directory)
-    await this.#starts.begin(directory, () => Promise.resolve(followLog(this.#parts.clock, files)))
+    await this.#starts.begin(directory, () => Promise.resolve(this.#follow(files)))
   }
 
   /** None of these has a terminal. */
@@ -101,6 +103,10 @@ export class ProcessWork implements TaskWork {
     const { pid } = await runningProcess(files)
     const isMounted = canMount(modeOf(await entryOf(files)))
     return isMounted ? `/proc/${pid}/root` : join(directory, 'rootfs')
+  }
+
+  #follow(files: TaskFiles): ProgramSession {
+    return followLog({ clock: this.#parts.clock, readers: this.logReaders }, files)
   }
 }
 

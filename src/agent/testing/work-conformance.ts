@@ -5,6 +5,7 @@ import { readTextInRoot } from '../../base/rooted-files.ts'
 import type { Declare } from '../../base/testing/needs.ts'
 import { startTask, untilOutput } from './executor-conformance.ts'
 import type { ExecutorPlace } from './executor-conformance.ts'
+import { outputConformance } from './output-conformance.ts'
 
 const PLAIN = { env: [], isPrivileged: false, streams: 'all' } as const
 const SIZE = { rows: 31, columns: 97 }
@@ -25,6 +26,8 @@ async function untilShown({ output }: ExtraProgram, wanted: string): Promise<str
 
 /** Adds the tests to `test`, as `executorConformance`. */
 export function workConformance(test: Declare, name: string, place: () => ExecutorPlace): void {
+  outputConformance(test, name, place)
+
   test(`${name}: a program beside the task has its files, streams and exit code`, async (t) => {
     const { work } = place().executor
     const script = 'echo here >/tmp/note; echo up; sleep 600'

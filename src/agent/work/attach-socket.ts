@@ -1,24 +1,24 @@
 /**
  * The streams of a container's first program, by the socket on which conmon gives them
- * (`native/terminal.c`). Whoever reads slowly is cut off rather than slowing the container down.
+ * (`native/terminal.c`). A slow client slows the container down (`program-output.ts`).
  * Source: conmon `src/conn_sock.c`.
  */
-import { PassThrough } from 'node:stream'
 import type { Writable } from 'node:stream'
+import type { Clock } from '../../base/clock.ts'
 import { SwarmError, errorText } from '../../base/errors.ts'
 import { ADDON_PATH, loadAddon } from '../../base/program-files.ts'
 import type { ProgramSession } from '../../base/program-session.ts'
 import { patientWriter } from './patient-writer.ts'
+import { ProgramOutput } from './program-output.ts'
+import type { OutputSource } from './program-output.ts'
 
 /** First byte of a packet of standard error; 2 is standard output. */
 const ERRORS = 3
 const LENGTH_BYTES = 4
 /** conmon reads packets of up to 32 KiB. */
 const INPUT_BYTES_MAX = 16 * 1024
-/** Most bytes that wait for a slow reader. */
-const WAITING_BYTES_MAX = 4 * 1024 * 1024
 
-const { EAGAIN, EPIPE } = process.getBuiltinModule('node:os').constants.errno
+const { EAGAIN, ECONNRESET, EPIPE } = process.getBuiltinModule('node:os').constants.errno
 
 interface Socket {
   readonly attachSocket: never
@@ -27,51 +27,49 @@ interface Socket {
 interface Sockets {
   openAttach(netns: null, path: string): Promise<Socket>
   receive(socket: Socket, onPackets: (bytes: Buffer, errno: number) => void): void
+  setPaused(socket: Socket, isPaused: boolean): void
   /** 0, or the `errno` for which it was not taken. No bytes: no more will come. */
   send(socket: Socket, bytes: Uint8Array): number
   close(socket: Socket): void
 }
 
+type AttachedProgram = Pick<OutputSource, 'hasTerminal' | 'hasExited'>
+
 /** By conmon's socket. @throws UNAVAILABLE without the addon, or when conmon has ended */
 export async function openAttachSocket(
+  clock: Clock,
   path: string,
-  { hasTerminal }: { readonly hasTerminal: boolean },
+  program: AttachedProgram,
 ): Promise<ProgramSession> {
   try {
     const sockets = loadAddon(ADDON_PATH) as Sockets
-    return sessionOf(sockets, await sockets.openAttach(null, path), hasTerminal)
+    const socket = await sockets.openAttach(null, path)
+    const streams = new ProgramOutput(clock, {
+      ...program,
+      setPaused: (isPaused) => sockets.setPaused(socket, isPaused),
+      close: () => sockets.close(socket),
+    })
+    return sessionOf(sockets, socket, streams)
   } catch (cause) {
     const [reason] = errorText(cause).split('\n')
     throw new SwarmError('UNAVAILABLE', `cannot attach to the container: ${reason}`, { cause })
   }
 }
 
-function sessionOf(sockets: Sockets, socket: Socket, hasTerminal: boolean): ProgramSession {
-  const output = new PassThrough()
-  const errors = hasTerminal ? undefined : new PassThrough()
-  const close = (): void => sockets.close(socket)
-  const end = (error?: Error): void => {
-    close()
-    for (const stream of [output, errors]) {
-      if (error === undefined) stream?.end()
-      else stream?.destroy(error)
-    }
-  }
+function sessionOf(sockets: Sockets, socket: Socket, streams: ProgramOutput): ProgramSession {
   sockets.receive(socket, (bytes, errno) => {
+    // One write per stream: a buffer of many tiny packets would cost far more than its bytes.
+    const parts = { stdout: new Array<Buffer>(), stderr: new Array<Buffer>() }
     for (const packet of packetsOf(bytes)) {
-      const target = packet[0] === ERRORS ? (errors ?? output) : output
-      if (!target.writable) continue
-      target.write(packet.subarray(1))
-      if (target.writableLength > WAITING_BYTES_MAX) {
-        end(new SwarmError('RESOURCE_EXHAUSTED', 'attach: the client reads too slowly'))
-        return
-      }
+      parts[packet[0] === ERRORS ? 'stderr' : 'stdout'].push(packet.subarray(1))
     }
-    if (errno === EPIPE) end()
-    else if (errno !== 0) end(new SwarmError('UNAVAILABLE', `attach: errno ${errno}`))
+    streams.write('stdout', Buffer.concat(parts.stdout))
+    streams.write('stderr', Buffer.concat(parts.stderr))
+    if (errno === EPIPE) streams.end()
+    else if (errno !== 0) streams.end(new SwarmError('UNAVAILABLE', `attach: errno ${errno}`))
   })
-  const input = inputOf(sockets, socket)
-  return { input, output, errors, hangUp: () => end() }
+  const { output, errors } = streams
+  return { input: inputOf(sockets, socket), output, errors, hangUp: () => streams.end() }
 }
 
 function* packetsOf(bytes: Buffer): Generator<Buffer> {
@@ -88,7 +86,7 @@ function inputOf(sockets: Sockets, socket: Socket): Writable {
     const errno = sockets.send(socket, packet)
     if (errno === EAGAIN) return 0
     // Whoever has ended reads no more: its output ends too.
-    if (errno === 0 || errno === EPIPE) return packet.length
+    if (errno === 0 || errno === EPIPE || errno === ECONNRESET) return packet.length
     throw new Error(`attach: errno ${errno}`)
   }
   return patientWriter({ take, end: () => void sockets.send(socket, new Uint8Array()) })

@@ -5,12 +5,15 @@
 import { spawn } from 'node:child_process'
 import type { ChildProcess } from 'node:child_process'
 import { Socket } from 'node:net'
-import { PassThrough, Readable, Writable } from 'node:stream'
+import { PassThrough, Readable, Writable, pipeline } from 'node:stream'
 import { delay } from '../../base/clock.ts'
 import type { Clock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
 import type { ExtraProgram, ExtraProgramRequest, TerminalSize } from '../../base/program-session.ts'
+import { findTool } from '../find-tool.ts'
 import { hasErrno } from '../json-file.ts'
+import { markProcess } from '../process-mark.ts'
+import { ProgramOutput } from './program-output.ts'
 import { Terminal, resizeTerminalOf } from './terminal.ts'
 
 /** Exit codes of shells: 128 and the signal. */
@@ -40,11 +43,11 @@ export async function startProgram(clock: Clock, command: ProgramCommand): Promi
 async function withPipes(command: ProgramCommand): Promise<ExtraProgram> {
   const { argv, env, streams } = command
   const [file = '', ...words] = argv
-  const output = streams === 'none' ? 'ignore' : 'pipe'
+  const stdio = streams === 'none' ? 'ignore' : 'pipe'
   const child = spawn(file, words, {
     // A session of its own: no signal to the daemon reaches it.
     detached: true,
-    stdio: [streams === 'all' ? 'pipe' : 'ignore', output, output],
+    stdio: [streams === 'all' ? 'pipe' : 'ignore', stdio, stdio],
     env: { ...env },
   })
   const exitCode = exitCodeOf(child)
@@ -53,16 +56,18 @@ async function withPipes(command: ProgramCommand): Promise<ExtraProgram> {
   const { stdin, stdout, stderr } = child
   // It may end without reading all of it.
   stdin?.on('error', () => {})
+  const [output, errors] = [retained(stdout), retained(stderr)]
   return {
     input: stdin ?? nowhere(),
-    output: stdout ?? Readable.from([]),
-    errors: stderr ?? Readable.from([]),
+    output,
+    errors,
     resize: () => {},
     hangUp: () => {
       child.unref()
       stdin?.end()
+      output.resume()
+      errors.resume()
       for (const stream of [stdout, stderr]) {
-        stream?.resume()
         // What nobody reads does not keep the daemon.
         if (stream instanceof Socket) stream.unref()
       }
@@ -70,6 +75,15 @@ async function withPipes(command: ProgramCommand): Promise<ExtraProgram> {
     pid: command.pid ?? (() => child.pid),
     exitCode,
   }
+}
+
+/** Node discards the output of a child that exits before anything reads it. */
+function retained(stream: Readable | null): Readable {
+  if (stream === null) return Readable.from([])
+  const copy = new PassThrough()
+  // The reader of the copy gets the error.
+  pipeline(stream, copy, () => {})
+  return copy
 }
 
 async function withTerminal(
@@ -80,7 +94,8 @@ async function withTerminal(
   const terminal = Terminal.open(size)
   const { descriptor, input, output } = terminal
   // setsid makes it the terminal of the command's session, or nobody would get its signals.
-  const child = spawn('setsid', ['-c', ...argv], {
+  // It is looked up here, because `spawn` would search the host with the container's PATH.
+  const child = spawn(findTool('setsid') ?? '/usr/bin/setsid', ['-c', ...argv], {
     stdio: [descriptor, descriptor, descriptor],
     env: { ...env },
   })
@@ -101,30 +116,41 @@ async function withTerminal(
     const found = pid()
     if (found !== undefined) resizeTerminalOf(found, wanted)
   }
+  const streams = outputOf(clock, terminal, pid)
   return {
     input,
-    output: untilHangUp(output),
+    output: streams.output,
     errors: undefined,
     resize: (next) => {
       wanted = next
       terminal.resize(next)
       void resizeInside()
     },
-    hangUp: () => output.destroy(),
+    hangUp: () => streams.end(),
     pid,
     exitCode,
   }
 }
 
-/** What comes from a terminal: the program's end is told as an error there. */
-function untilHangUp(stream: Readable): Readable {
-  const output = new PassThrough()
-  stream.on('error', (error) => {
-    if (hasErrno(error, 'EIO')) output.end()
-    else output.destroy(error)
+function outputOf(clock: Clock, terminal: Terminal, pid: () => number | undefined): ProgramOutput {
+  const { output } = terminal
+  const streams = new ProgramOutput(clock, {
+    hasTerminal: true,
+    setPaused: (isPaused) => void (isPaused ? output.pause() : output.resume()),
+    hasExited: () => {
+      const found = pid()
+      return found !== undefined && markProcess(found) === undefined
+    },
+    close: () => void output.destroy(),
   })
-  stream.on('close', () => output.end())
-  return stream.pipe(output)
+  output.on('data', (chunk: Uint8Array) => streams.write('stdout', chunk))
+  output.once('end', () => {
+    streams.write('stdout', Buffer.concat([...terminal.readRest()]))
+    streams.end()
+  })
+  // A terminal reports the program's exit as EIO.
+  output.on('error', (error) => streams.end(hasErrno(error, 'EIO') ? undefined : error))
+  return streams
 }
 
 async function untilStarted(child: ChildProcess): Promise<void> {

@@ -9,9 +9,12 @@ import type {
   ProgramSession,
   TerminalSize,
 } from '../../base/program-session.ts'
+import type { OpenReaders } from '../logs/open-readers.ts'
 
 /** See the module. All of it throws FAILED_PRECONDITION for a task that does not run. */
 export interface TaskWork {
+  /** The clients that are reading the tasks' logs. */
+  readonly logReaders: OpenReaders
   /** Starts a program beside the task's own, in its namespaces. @throws INVALID_ARGUMENT */
   run(directory: string, request: ExtraProgramRequest): Promise<ExtraProgram>
   /** The streams of the task's own program, from now on. */

@@ -1,5 +1,5 @@
 /** Terminals for programs beside a container's first one (`native/terminal.c`). */
-import { closeSync, constants, openSync, writeSync } from 'node:fs'
+import { closeSync, constants, openSync, readSync, writeSync } from 'node:fs'
 import type { Writable } from 'node:stream'
 import { ReadStream } from 'node:tty'
 import { SwarmError, errorText } from '../../base/errors.ts'
@@ -10,6 +10,8 @@ import { patientWriter } from './patient-writer.ts'
 
 /** Ctrl-D */
 const END_OF_INPUT = Uint8Array.of(4)
+
+const READ_BYTES = 4096
 
 interface Terminals {
   /** Ours and the program's side. */
@@ -61,6 +63,24 @@ export class Terminal {
 
   resize({ rows, columns }: TerminalSize): void {
     if (!this.output.destroyed) this.#terminals.resizeTerminal(this.#own, rows, columns)
+  }
+
+  /**
+   * Reads what is left when {@link output} emits `end`. libuv takes a short read after a hang-up
+   * for the end, but a terminal returns at most 4 KiB at a time.
+   * @yields the rest of the program's output
+   */
+  *readRest(): Generator<Uint8Array> {
+    try {
+      for (;;) {
+        const buffer = Buffer.alloc(READ_BYTES)
+        const length = readSync(this.#own, buffer)
+        if (length === 0) return
+        yield buffer.subarray(0, length)
+      }
+    } catch (error) {
+      if (!hasErrno(error, 'EIO', 'EAGAIN')) throw error
+    }
   }
 
   #take(bytes: Uint8Array): number {

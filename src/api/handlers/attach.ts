@@ -1,5 +1,6 @@
 /** `docker attach`: the streams of a container's own program; and `wait`, for its end. */
 import { SwarmError } from '../../base/errors.ts'
+import { AttachedClients } from '../attached-clients.ts'
 import { carrySession } from '../carry-session.ts'
 import { isUp } from '../container-filters.ts'
 import type { ContainerWork, NodeContainer } from '../container-ports.ts'
@@ -17,27 +18,33 @@ import { sizeParameter } from './exec.ts'
 /** What `wait` may wait for. */
 const CONDITIONS = ['not-running', 'next-exit', 'removed'] as const
 
+interface Parts {
+  readonly work: ContainerWork
+  readonly clients: AttachedClients
+}
+
 /** Routes of containers' own streams, and of their end. */
 export function attachRoutes(components: ApiComponents): readonly Route[] {
   const { work, containers } = components
   if (work === undefined) return []
   const find = (request: ApiRequest): NodeContainer => containers.find(parameter(request, 'name'))
+  const parts = { work, clients: new AttachedClients() }
   return [
     route('POST', '/containers/{name}/attach', 'change', (request) =>
-      attach(work, find(request), request),
+      attach(parts, find(request), request),
     ),
     route('POST', '/containers/{name}/resize', 'change', async (request) => {
       await work.resize(find(request), sizeParameter(request))
       return empty()
     }),
     route('POST', '/containers/{name}/wait', 'change', (request) =>
-      wait(work, find(request), request),
+      wait(parts, find(request), request),
     ),
   ]
 }
 
 async function attach(
-  work: ContainerWork,
+  { work, clients }: Parts,
   container: NodeContainer,
   request: ApiRequest,
 ): Promise<Reply> {
@@ -58,19 +65,23 @@ async function attach(
     type: 'session',
     contentType: streamType(request, hasTerminal),
     carry: async (connection) => {
-      await carrySession(connection, await attached, {
+      const carried = carrySession(connection, await attached, {
         hasInput: flag(request, 'stdin'),
         hasOutput: flag(request, 'stdout'),
         hasErrors: flag(request, 'stderr'),
         detachKeys,
         signal,
       })
+      await clients.track(container.id, carried, signal)
     },
   }
 }
 
-/** The headers go at once: a client that waits for them starts the container next. */
-function wait(work: ContainerWork, container: NodeContainer, request: ApiRequest): Reply {
+/**
+ * The headers go at once: a client that waits for them starts the container next. `docker run` uses
+ * `next-exit` or `removed`, so those also wait for the output to reach attached clients.
+ */
+function wait({ work, clients }: Parts, container: NodeContainer, request: ApiRequest): Reply {
   const text = request.query.get('condition') || 'not-running'
   const condition = CONDITIONS.find((one) => one === text)
   if (condition === undefined) {
@@ -78,7 +89,10 @@ function wait(work: ContainerWork, container: NodeContainer, request: ApiRequest
   }
   const ended = work.ended(container, { condition, signal: request.signal })
   const answer = async function* (): AsyncGenerator<string> {
-    yield `${JSON.stringify({ StatusCode: await ended, Error: null })}\n`
+    const code = await ended
+    const failure = condition === 'not-running' ? undefined : await clients.failure(container.id)
+    const error = failure === undefined ? null : { Message: `the output is incomplete: ${failure}` }
+    yield `${JSON.stringify({ StatusCode: code, Error: error })}\n`
   }
   // Who goes before that gets no answer.
   ended.catch(() => {})

@@ -61,6 +61,8 @@ interface KnownProgram {
   program?: ExtraProgram
   isStarted: boolean
   exitCode?: number
+  /** The session broke off before all output was delivered. */
+  isCut?: boolean
 }
 
 /** Routes of programs beside containers. */
@@ -129,13 +131,19 @@ class Programs {
       type: 'session',
       contentType: streamType(request, hasTerminal),
       carry: async (connection) => {
-        await carrySession(connection, program, {
+        const carried = carrySession(connection, program, {
           hasInput,
           hasOutput: wishes.AttachStdout ?? false,
           hasErrors: wishes.AttachStderr ?? false,
           detachKeys: keys,
           signal: request.signal,
         })
+        await carried.catch((error: unknown) => {
+          known.isCut = true
+          throw error
+        })
+        // A terminal has no error frames, so only the exit code can tell a relayed client.
+        if (hasTerminal && request.signal.aborted) known.isCut = true
         // Clients ask for it when the connection has ended.
         if (program.output.readableEnded) await program.exitCode
       },
@@ -150,12 +158,13 @@ class Programs {
   }
 
   inspect(request: ApiRequest): object {
-    const { id, container, wishes, exitCode, program } = this.#find(request)
+    const known = this.#find(request)
+    const { id, container, wishes, exitCode, program } = known
     const [entrypoint = '', ...words] = wishes.Cmd ?? []
     return {
       ID: id,
       Running: program !== undefined && exitCode === undefined,
-      ExitCode: exitCode ?? null,
+      ExitCode: reportedExitCode(known),
       ProcessConfig: {
         tty: wishes.Tty ?? false,
         entrypoint,
@@ -226,6 +235,11 @@ function programRequest(
     terminal: wishes.Tty === true ? sizeOf(size) : undefined,
     streams: isDetached ? 'none' : streams,
   }
+}
+
+/** Clients take both 0 and null for success, which a session that was cut is not. */
+function reportedExitCode({ exitCode, isCut = false }: KnownProgram): number | null {
+  return isCut ? exitCode || EXIT_CODE_UNKNOWN : (exitCode ?? null)
 }
 
 function isOver({ isStarted, exitCode }: KnownProgram): boolean {

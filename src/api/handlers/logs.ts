@@ -95,6 +95,7 @@ function logReply(
       terminal,
       timestamps: flag(request, 'timestamps'),
       details,
+      signal: request.signal,
     }),
   }
 }
@@ -122,6 +123,7 @@ interface EncodeOptions {
   readonly terminal: boolean
   readonly timestamps: boolean
   readonly details: boolean
+  readonly signal: AbortSignal
 }
 
 async function* encode(
@@ -133,10 +135,14 @@ async function* encode(
       const payload = Buffer.concat([Buffer.from(prefix(record, options)), record.line])
       yield options.terminal ? payload : frame(FRAME_STREAMS[record.stream], payload)
     }
+    // The records also end when the daemon stops, which a client must not take for the log's end.
+    options.signal.throwIfAborted()
   } catch (error) {
     if (!isSwarmError(error)) throw error
     const payload = Buffer.from(`Error grabbing logs: ${errorText(error)}\n`)
     yield options.terminal ? payload : frame(FRAME_STREAMS.error, payload)
+    // Without frames, only a broken response makes the client fail.
+    if (options.terminal) throw error
   }
 }
 

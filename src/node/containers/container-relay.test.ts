@@ -5,6 +5,7 @@
 import { once } from 'node:events'
 import { request as httpRequest } from 'node:http'
 import type { IncomingMessage } from 'node:http'
+import { PassThrough } from 'node:stream'
 import type { Duplex } from 'node:stream'
 import { buffer, text } from 'node:stream/consumers'
 import test from 'ava'
@@ -315,4 +316,36 @@ test.serial('containers are found by task name or id, and programs by their id',
   t.throws(() => relay.find('web'), { code: 'INVALID_ARGUMENT', message: /web\.1.*web\.2|2.*1/ })
   t.is(relay.nodeOfProgram(`${nodeId}0123`), nodeId)
   t.is(relay.nodeOfProgram('0'.repeat(64)), undefined)
+})
+
+test.serial('the wait of docker run reports output that was not delivered', async (t) => {
+  const output = new PassThrough()
+  const session = { input: new PassThrough(), output, errors: undefined, hangUp: () => {} }
+  await using site = await startSite({
+    attach: () => Promise.resolve(session),
+    ended: () => Promise.resolve(0),
+  })
+  const wait = (condition: string): Promise<IncomingMessage> =>
+    open(site.socketPath, { method: 'POST', path: `/containers/web.1/wait?condition=${condition}` })
+  const attached = await site.client.openSession('/containers/web.1/attach?stream=1&stdout=1')
+  const held = await wait('next-exit')
+  t.deepEqual(JSON.parse(await text(await wait('not-running'))), { StatusCode: 0, Error: null })
+  output.destroy(new Error('broken'))
+  const failed = { StatusCode: 0, Error: { Message: 'the output is incomplete: broken' } }
+  t.deepEqual(JSON.parse(await text(held)), failed)
+  attached.destroy()
+})
+
+test.serial('an exec whose terminal output was cut does not report success', async (t) => {
+  await using site = await startSite()
+  const { client } = site
+  const body = { Cmd: ['sh', '-c', 'trap "" HUP; yes; exit 0'], Tty: true, AttachStdout: true }
+  const { Id } = (await client.call('POST', '/containers/web.1/exec', { body })) as { Id: string }
+  const session = await client.openSession(`/exec/${Id}/start`)
+  await once(session, 'data')
+  session.destroy()
+  const inspect = async () =>
+    (await client.get(`/exec/${Id}/json`)) as { Running: boolean; ExitCode: number | null }
+  await until(async () => !(await inspect()).Running)
+  t.is((await inspect()).ExitCode, 255)
 })

@@ -1,0 +1,47 @@
+/** How much of a task's log is kept, according to the log options `max-size` and `max-file`. */
+import { parseUint } from '../../base/quantity.ts'
+import { logBytesMax } from '../../store/log-driver.ts'
+import type { TaskSpec } from '../../store/spec.ts'
+
+/** The limit without `max-size`: an endless log must not fill a flash card. */
+const TOTAL_BYTES_DEFAULT = 10 * 1024 * 1024
+const FILES_DEFAULT = 5
+
+/** With a single file, every rotation would empty the log. */
+const FILES_MIN = 2
+
+/**
+ * conmon replaces its file unasked only at this size or more. That bounds the log while the daemon
+ * is down, and leaves a running daemon time to save each file of even the fastest writer.
+ */
+const CONMON_FILE_BYTES_MIN = 16 * 1024 * 1024
+
+/**
+ * How much rotated output is kept on disk for a reader that has not read it yet. A reader that
+ * falls further behind skips some and gets an error.
+ */
+export const READER_LAG_BYTES_MAX = 64 * 1024 * 1024
+
+/** The limits of one task's log. */
+export interface LogLimits {
+  /** Size at which the current file is rotated. */
+  readonly fileBytes: number
+  /** Size of all rotated files together. */
+  readonly rotatedBytes: number
+  /** Size at which conmon replaces the current file by itself. */
+  readonly conmonFileBytes: number
+}
+
+/** Invalid options count as absent; the API has warned about them. */
+export function logLimits(driver: TaskSpec['LogDriver']): LogLimits {
+  const requestedBytes = logBytesMax(driver)
+  const totalBytes = requestedBytes || TOTAL_BYTES_DEFAULT
+  const requestedFiles = parseUint(driver?.Options?.['max-file'] ?? '')
+  const files = Math.max(FILES_MIN, requestedFiles || (requestedBytes ? 1 : FILES_DEFAULT))
+  const fileBytes = Math.ceil(totalBytes / files)
+  return {
+    fileBytes,
+    rotatedBytes: totalBytes - fileBytes,
+    conmonFileBytes: Math.max(fileBytes, CONMON_FILE_BYTES_MIN),
+  }
+}

@@ -1,0 +1,28 @@
+/** The readers of each task's log, which rotation consults before it deletes anything. */
+import type { LogReader } from './log-file.ts'
+
+interface TaskDirectory {
+  readonly directory: string
+}
+
+/** The open readers of one executor's tasks. */
+export class OpenReaders {
+  /** The task directory of each reader. */
+  readonly #directories = new Map<LogReader, string>()
+
+  /** Registers `reader` until `scope` is disposed, and then disposes it. */
+  add<Reader extends LogReader>(
+    files: TaskDirectory,
+    reader: Reader,
+    scope: DisposableStack,
+  ): Reader {
+    this.#directories.set(reader, files.directory)
+    scope.defer(() => this.#directories.delete(reader))
+    return scope.use(reader)
+  }
+
+  of(files: TaskDirectory): LogReader[] {
+    const entries = [...this.#directories].filter(([, directory]) => directory === files.directory)
+    return entries.map(([reader]) => reader)
+  }
+}

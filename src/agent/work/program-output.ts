@@ -1,0 +1,94 @@
+/**
+ * Buffers a program's output for a client, and slows the program down when the client is slow.
+ *
+ * The output passes through a helper (conmon, or `crun exec` with a terminal) that blocks while we
+ * do not read, and a blocked helper does not reap the program. `kill`, `stop` and `rm -f` would
+ * then wait for the client. So back-pressure ends with the program: what is still in the kernel's
+ * buffers at that point is read into memory.
+ */
+import { PassThrough } from 'node:stream'
+import type { Clock, Timer } from '../../base/clock.ts'
+import { SwarmError } from '../../base/errors.ts'
+
+/**
+ * Limit of each stream's buffer; beyond it the streams fail. Only a process that outlives the
+ * program and keeps writing to its output can reach it.
+ */
+const BUFFER_BYTES_MAX = 16 * 1024 * 1024
+
+/** How often a program that is held back is checked for having exited. */
+const EXIT_POLL_MS = 50
+
+/** The socket or terminal that delivers the output. */
+export interface OutputSource {
+  readonly hasTerminal: boolean
+  setPaused(isPaused: boolean): void
+  hasExited(): boolean
+  close(): void
+}
+
+/** The output streams of one session. They fail with an error if they are incomplete. */
+export class ProgramOutput {
+  readonly output: PassThrough
+  /** Undefined with a terminal. */
+  readonly errors: PassThrough | undefined
+  readonly #clock: Clock
+  readonly #source: OutputSource
+  /** Set while the source is paused. */
+  #exitPoll: Timer | undefined
+  #hasExited = false
+
+  constructor(clock: Clock, source: OutputSource) {
+    this.#clock = clock
+    this.#source = source
+    this.output = this.#newStream()
+    this.errors = source.hasTerminal ? undefined : this.#newStream()
+  }
+
+  write(stream: 'stdout' | 'stderr', bytes: Uint8Array): void {
+    const target = stream === 'stderr' ? (this.errors ?? this.output) : this.output
+    if (!target.writable || bytes.length === 0 || target.write(bytes)) return
+    if (target.writableLength > BUFFER_BYTES_MAX) {
+      const message = 'a process that outlived the program writes faster than the client reads'
+      this.end(new SwarmError('RESOURCE_EXHAUSTED', message))
+    } else if (this.#exitPoll === undefined && !this.#hasExited) {
+      this.#source.setPaused(true)
+      this.#pollExit()
+    }
+  }
+
+  /** Closes the source. Without an error, the client can still read what is buffered. */
+  end(error?: Error): void {
+    this.#exitPoll?.cancel()
+    this.#exitPoll = undefined
+    this.#source.close()
+    for (const stream of [this.output, this.errors]) {
+      if (error === undefined) stream?.end()
+      else stream?.destroy(error)
+    }
+  }
+
+  #newStream(): PassThrough {
+    const stream = new PassThrough()
+    stream.on('drain', () => {
+      if (!this.output.writableNeedDrain && this.errors?.writableNeedDrain !== true) this.#resume()
+    })
+    // A reader that starts later finds the error in `errored`.
+    return stream.on('error', () => {})
+  }
+
+  #pollExit(): void {
+    this.#exitPoll = this.#clock.after(EXIT_POLL_MS, () => {
+      this.#hasExited = this.#source.hasExited()
+      if (this.#hasExited) this.#resume()
+      else this.#pollExit()
+    })
+  }
+
+  #resume(): void {
+    if (this.#exitPoll === undefined) return
+    this.#exitPoll.cancel()
+    this.#exitPoll = undefined
+    this.#source.setPaused(false)
+  }
+}
