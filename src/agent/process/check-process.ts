@@ -11,6 +11,7 @@ import { writeHidden } from '../memory-files.ts'
 import type { CheckResult } from '../ports.ts'
 import { isAlive } from '../process-mark.ts'
 import type { TaskFiles } from '../task-files.ts'
+import { withSafeEnvironment } from './guest-environment.ts'
 import { canMount, enterRoot, joinNamespaces } from './launch-script.ts'
 import type { Entry, EntryTools, ProcessMode } from './launch-script.ts'
 
@@ -58,9 +59,10 @@ export function commandBeside(
   tools: EntryTools,
   { pid, directory }: { readonly pid: number; readonly directory: string },
 ): Pick<CheckCommand, 'argv' | 'env'> {
-  const { argv, cwd, user, shown } = check
+  const { cwd, user, shown } = check
+  const { argv, env: variables } = withSafeEnvironment(check)
   const mode = modeOf(check)
-  const env = Object.fromEntries(check.env.map(variable))
+  const env = Object.fromEntries(variables.map(variable))
   const root = canMount(mode) ? `/proc/${pid}/root` : join(directory, 'rootfs')
   const [tool = '', ...words] = enterRoot(mode, tools, { root, cwd, user, shown }, 'check')
   const namespaces = canMount(mode) ? joinNamespaces(mode, pid) : []

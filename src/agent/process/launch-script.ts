@@ -6,6 +6,7 @@
  * It resolves no path of the image. The daemon has completed the root directory before it runs
  * (`mounted-root.ts`, `root-files.ts`).
  */
+import { withSafeEnvironment } from './guest-environment.ts'
 import { GUEST_INIT } from './guest-init.ts'
 
 /** How a task without a container gets its image's files as root directory. */
@@ -93,7 +94,8 @@ export function enterRoot(
 export function launchScript(request: LaunchRequest): string {
   const { mode, tools, cwd, user, shown } = request
   const entry = { root: 'rootfs', cwd, user, shown }
-  const command = [...enterRoot(mode, tools, entry, 'task'), ...request.argv]
+  const { argv, env } = withSafeEnvironment(request)
+  const command = [...enterRoot(mode, tools, entry, 'task'), ...argv]
   const lines = [
     '#!/bin/sh',
     'set -e',
@@ -102,7 +104,7 @@ export function launchScript(request: LaunchRequest): string {
     ...(mode === 'copy' ? COPIED_DEVICES : []),
     // The first process inside a proot writes its own pid.
     ...(mode === 'proot' ? ['exec 3>pid'] : ['echo $$ >pid.tmp', 'mv pid.tmp pid']),
-    `exec env -i ${[...request.env, ...command].map(quote).join(' ')}`,
+    `exec env -i -- ${[...env, ...command].map(quote).join(' ')}`,
   ]
   return `${lines.join('\n')}\n`
 }

@@ -38,6 +38,7 @@ import { stopTask } from '../stop-process.ts'
 import { TaskFiles, readPidFile } from '../task-files.ts'
 import { scopeOf } from '../task-scope.ts'
 import { checkProcess, writeProcessCheck } from './check-process.ts'
+import { assertEnvironmentFits } from './guest-environment.ts'
 import { writeGuestInit } from './guest-init.ts'
 import { canMount, launchScript } from './launch-script.ts'
 import type { EntryTools, MountingMode, ProcessMode } from './launch-script.ts'
@@ -139,6 +140,7 @@ export class ProcessExecutor implements Executor {
     const given = await this.#give(plan, mode)
     const shown = given.map(({ source, destination }) => `${source}:${destination}`)
     const identity = { ...(await this.#identity(plan, ports, mode)), shown }
+    await assertEnvironmentFits(identity.env, plan.image.layerDirectories)
     const check = plan.readiness?.type === 'check' ? plan.readiness.check.argv : []
     await writeProcessCheck(directory, { ...identity, mode, argv: check })
     const mounts = inOrder([...(await this.#mounts(plan, mode)), ...given])

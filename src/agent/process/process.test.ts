@@ -2,6 +2,7 @@ import { existsSync, mkdirSync } from 'node:fs'
 import { mkdir, mkdtemp, readFile, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { text } from 'node:stream/consumers'
 import test from 'ava'
 import type { ExecutionContext } from 'ava'
 import { patience, until } from '../../base/testing/until.ts'
@@ -19,6 +20,7 @@ import { findTool } from '../find-tool.ts'
 import { runProbe } from '../oci/probe-run.ts'
 import {
   executorConformance,
+  outputOf,
   runTask,
   startTask,
   untilOutput,
@@ -89,6 +91,43 @@ for (const [mode, lack] of lacks) {
     const script = `cat /etc/passwd | wc -l; cat ${dataDirectory}/secret 2>/dev/null; echo $?`
     const { output } = await runTask(t, place, { script })
     t.deepEqual(output, ['stdout:2', 'stdout:1'])
+  })
+
+  modeTest(`${mode}: the environment reaches the task, but steers no host program`, async (t) => {
+    const place = placeHere()
+    // The host's loader would complain about the library; the image's busybox is static.
+    const env = ['LD_PRELOAD=/missing.so', 'PATH=/nowhere']
+    const script = 'echo "$LD_PRELOAD $PATH"'
+    const wanted = '/missing.so /nowhere'
+    const { directory } = await startTask(t, place, {
+      container: { Command: ['/bin/sh', '-c', `${script}; /bin/sleep 600`] },
+      env,
+    })
+    await untilOutput(directory, wanted)
+    t.deepEqual(await outputOf(directory), [`stdout:${wanted}`])
+    const request = { argv: ['/bin/sh', '-c', script], isPrivileged: false } as const
+    const terminal = { rows: 24, columns: 80 }
+    for (const [added, shown] of [
+      [[], wanted],
+      [['LD_PRELOAD'], ' /nowhere'],
+    ] as const) {
+      const { work } = place.executor
+      const program = await work.run(directory, {
+        ...request,
+        env: added,
+        streams: 'output',
+        terminal,
+      })
+      t.is(await text(program.output), `${shown}\r\n`)
+    }
+  })
+
+  modeTest(`${mode}: LD_PRELOAD is refused for an image that has no env`, async (t) => {
+    const place = { ...placeHere(), rootfs: await mkdtemp(join(dataDirectory, 'empty-')) }
+    await t.throwsAsync(startTask(t, place, { script: 'true', env: ['LD_PRELOAD=/a.so'] }), {
+      code: 'INVALID_ARGUMENT',
+      message: /^variable LD_PRELOAD: .* add \/usr\/bin\/env to the image/,
+    })
   })
 
   modeTest(`${mode}: what a task writes stays out of its image`, async (t) => {
@@ -286,6 +325,6 @@ test('every word of a launch script is quoted', (t) => {
     env: ['A=`reboot`'],
     cwd: '/it is',
   })
-  t.true(script.includes("exec env -i 'A=`reboot`' "))
+  t.true(script.includes("exec env -i -- 'A=`reboot`' "))
   t.true(script.includes("'--wdns=/it is' '--' 'echo' '$(reboot)'"))
 })
