@@ -3,7 +3,7 @@
  * its own dependencies, built once and kept in `build/`.
  */
 import { execFileSync } from 'node:child_process'
-import { existsSync, mkdirSync, renameSync, rmSync } from 'node:fs'
+import { cpSync, existsSync, mkdirSync, renameSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { errorText } from '../../src/base/errors.ts'
 import { SYSTEM_PATH } from '../../src/base/testing/system-path.ts'
@@ -28,6 +28,7 @@ export function earlierRelease(release: Release): Program | Lack {
   }
   try {
     if (!existsSync(directory)) build(commit, directory)
+    buildNative(directory)
   } catch (error) {
     return { need: 'release', reason: `its dependencies cannot be installed (${errorText(error)})` }
   }
@@ -42,15 +43,23 @@ function build(commit: string, directory: string): void {
     const archive = git('archive', commit)
     execFileSync('tar', ['-x', '-C', part], { input: archive })
     execFileSync('npm', INSTALL, { cwd: part, stdio: 'pipe' })
-    execFileSync('sh', ['scripts/build-native.sh'], {
-      cwd: part,
-      stdio: 'pipe',
-      env: { ...process.env, PATH: SYSTEM_PATH },
-    })
     renameSync(part, directory)
   } finally {
     rmSync(part, { recursive: true, force: true })
   }
+}
+
+/** Builds the addon and the keeper unless they exist. Their headers are a development dependency. */
+function buildNative(directory: string): void {
+  const headers = 'node_modules/node-api-headers'
+  if (!existsSync(join(directory, headers))) {
+    cpSync(join(ROOT, headers), join(directory, headers), { recursive: true })
+  }
+  execFileSync('sh', ['scripts/build-native.sh'], {
+    cwd: directory,
+    stdio: 'pipe',
+    env: { ...process.env, PATH: SYSTEM_PATH },
+  })
 }
 
 function git(...words: readonly string[]): Buffer {
