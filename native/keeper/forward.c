@@ -73,7 +73,7 @@ static void fail(struct asked *asked) {
   free(asked);
 }
 
-/* Asks the next server; a failure when there is no other. */
+/* Asks the next server; a failure when there is no other, or no free slot. */
 static void ask_next(struct asked *asked) {
   while (asked->tries < ROUNDS * asked->servers) {
     struct sockaddr_storage address;
@@ -81,19 +81,21 @@ static void ask_next(struct asked *asked) {
     if (length == 0) continue;
     int fd = socket(address.ss_family, SOCK_DGRAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0);
     if (fd < 0) break;
+    struct watch *watch = watch_begin(POOL_FORWARDS, fd, wake, asked);
+    if (watch == NULL) {
+      close(fd);
+      break;
+    }
     uint8_t query[DATAGRAM_BYTES];
     memcpy(query, asked->query, asked->bytes);
     if (getrandom(asked->identifier, 2, GRND_NONBLOCK) == 2) memcpy(query, asked->identifier, 2);
     else memcpy(asked->identifier, query, 2);
-    struct watch *watch = NULL;
     if (connect(fd, (struct sockaddr *)&address, length) == 0 &&
-        send(fd, query, asked->bytes, 0) == (ssize_t)asked->bytes)
-      watch = watch_begin(fd, wake, asked);
-    if (watch != NULL) {
+        send(fd, query, asked->bytes, 0) == (ssize_t)asked->bytes) {
       watch->due_ms = now_ms() + SERVER_TIMEOUT_MS;
       return;
     }
-    close(fd);
+    watch_end(watch);
   }
   fail(asked);
 }

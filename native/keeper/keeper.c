@@ -2,6 +2,9 @@
  * skein-keeper SOCKET, in the data directory: holds the sockets of the API and of the resolver, so that they outlive the daemon, and
  * answers on them while it is away. It opens them, and the daemon borrows them. It ends with the last of
  * those who need it: the daemon and its tasks. src/node/keeper.ts is the daemon's side.
+ *
+ * A keeper that replaces an older one inherits its sockets as descriptors 3, 4 and so on. Further arguments
+ * name them as `listen` does (link.c).
  */
 #define _GNU_SOURCE
 #include "keeper.h"
@@ -24,6 +27,10 @@
 
 #define WATCHES_MAX 256
 #define HELD_MAX 16
+/* Slots for the held sockets, the link, inotify and the daemon's connections; then for clients of the API. */
+#define DAEMON_WATCHES 32
+#define CLIENT_WATCHES 32
+#define FIRST_INHERITED_FD 3
 /* How long clients of the API wait for a daemon that restarts, before they are told that it is away. */
 #define PATIENCE_MS 15000
 /* How often it looks whether a task is left, and how long the daemon may take to call at first. */
@@ -51,8 +58,9 @@ int64_t now_ms(void) {
   return (int64_t)time.tv_sec * 1000 + time.tv_nsec / 1000000;
 }
 
-struct watch *watch_begin(int fd, void (*wake)(struct watch *, bool), void *data) {
-  for (struct watch *watch = watches; watch < watches + WATCHES_MAX; watch++) {
+struct watch *watch_begin(enum pool pool, int fd, void (*wake)(struct watch *, bool), void *data) {
+  static const int starts[] = {0, DAEMON_WATCHES, DAEMON_WATCHES + CLIENT_WATCHES, WATCHES_MAX};
+  for (struct watch *watch = watches + starts[pool]; watch < watches + starts[pool + 1]; watch++) {
     if (watch->fd >= 0) continue;
     *watch = (struct watch){.fd = fd, .wake = wake, .data = data};
     return watch;
@@ -97,7 +105,7 @@ static void choose_watches(void) {
   for (struct held *one = held; one < held + HELD_MAX; one++) {
     if (one->what == NULL) continue;
     if (one->watch->wake == on_client) one->watch->is_off = is_patient;
-    else one->watch->is_off = does_daemon_answer || one->watch->wake == on_nothing;
+    else one->watch->is_off = does_daemon_answer || !table_is_ready() || one->watch->wake == on_nothing;
   }
 }
 
@@ -163,23 +171,18 @@ void drop(const char *what) {
   if (one != NULL) let_go(one);
 }
 
-int hold(const char *what) {
+/* Holds the open socket `fd` under the name `what`. Closes it and returns a negative errno on failure. */
+static int adopt(const char *what, int fd) {
   bool is_unix = strncmp(what, "unix ", 5) == 0;
-  struct held *one = find_held(what);
-  if (one != NULL && (!is_unix || is_own_file(one, what + 5))) return one->watch->fd;
-  if (one != NULL) let_go(one); /* somebody removed its file */
-  for (one = held; one < held + HELD_MAX && one->what != NULL;) one++;
-  if (one == held + HELD_MAX) return -EMFILE;
-  int fd = open_socket(what);
-  if (fd < 0) return fd;
+  struct held *one = held;
+  while (one < held + HELD_MAX && one->what != NULL) one++;
   void (*wake)(struct watch *, bool) = is_unix ? on_client : what[0] == 'u' ? on_question : on_nothing;
-  struct watch *watch = watch_begin(fd, wake, NULL);
-  char *copy = strdup(what);
-  if (watch == NULL || copy == NULL) {
-    if (watch == NULL) close(fd);
-    else watch_end(watch);
+  char *copy = one == held + HELD_MAX ? NULL : strdup(what);
+  struct watch *watch = copy == NULL ? NULL : watch_begin(POOL_DAEMON, fd, wake, NULL);
+  if (watch == NULL) {
+    close(fd);
     free(copy);
-    return -ENOMEM;
+    return -EMFILE;
   }
   *one = (struct held){.what = copy, .watch = watch};
   struct stat found;
@@ -188,6 +191,15 @@ int hold(const char *what) {
     one->inode = found.st_ino;
   }
   return fd;
+}
+
+int hold(const char *what) {
+  bool is_unix = strncmp(what, "unix ", 5) == 0;
+  struct held *one = find_held(what);
+  if (one != NULL && (!is_unix || is_own_file(one, what + 5))) return one->watch->fd;
+  if (one != NULL) let_go(one); /* somebody removed its file */
+  int fd = open_socket(what);
+  return fd < 0 ? fd : adopt(what, fd);
 }
 
 void end(void) {
@@ -265,7 +277,8 @@ static void watch_directory(struct watch *link) {
   snprintf(path, sizeof path, "%.*s/", (int)(strrchr(link_path, '/') - link_path), link_path);
   int fd = inotify_init1(IN_CLOEXEC | IN_NONBLOCK);
   if (fd < 0) return;
-  if (inotify_add_watch(fd, path, IN_CREATE) < 0 || watch_begin(fd, on_directory, link) == NULL) close(fd);
+  if (inotify_add_watch(fd, path, IN_CREATE) < 0 || watch_begin(POOL_DAEMON, fd, on_directory, link) == NULL)
+    close(fd);
 }
 
 /* Until something can be read or is due; at most until the next look for tasks. */
@@ -294,20 +307,25 @@ static void turn(void) {
 }
 
 int main(int count, char **arguments) {
-  if (count != 2 || arguments[1][0] != '/') {
-    fputs("usage: skein-keeper SOCKET\nThe Skein daemon starts it; see docs/upgrading.md.\n", stderr);
+  if (count < 2 || arguments[1][0] != '/') {
+    fputs("usage: skein-keeper SOCKET [INHERITED...]\nThe Skein daemon starts it; see docs/upgrading.md.\n", stderr);
     return 2;
   }
   signal(SIGPIPE, SIG_IGN);
   signal(SIGHUP, SIG_IGN);
   for (int i = 0; i < WATCHES_MAX; i++) watches[i].fd = -1;
   link_path = arguments[1];
+  for (int i = 2; i < count; i++) {
+    if (adopt(arguments[i], FIRST_INHERITED_FD + i - 2) >= 0) continue;
+    fprintf(stderr, "%s: cannot be held\n", arguments[i]);
+    return 1;
+  }
   int fd = link_listen(link_path);
   if (fd < 0) {
     fprintf(stderr, "%s: %s\n", link_path, strerror(-fd));
     return 1;
   }
-  watch_directory(watch_begin(fd, link_wake, NULL));
+  watch_directory(watch_begin(POOL_DAEMON, fd, link_wake, NULL));
   away_ms = now_ms();
   look_ms = away_ms + FIRST_CALL_MS;
   srand((unsigned)away_ms);

@@ -16,6 +16,12 @@
 #include <stddef.h>
 #include <stdint.h>
 
+/*
+ * A daemon replaces a keeper with a lower version. Raise it with every fix that running keepers need, here and
+ * in src/node/keeper-link.ts. The keeper of release 0.2.0 reports none and counts as 1.
+ */
+#define KEEPER_VERSION "2"
+
 /* Bytes of a question or answer by datagram (RFC 1035, and RFC 6891's customary size). */
 #define DATAGRAM_BYTES 512
 #define DATAGRAM_BYTES_MAX 1232
@@ -31,8 +37,11 @@ struct watch {
   void *data;
 };
 
-/* NULL when there are too many; the descriptor is the caller's then. */
-struct watch *watch_begin(int fd, void (*wake)(struct watch *, bool), void *data);
+/* Each use has its own slots, so that neither DNS queries nor API clients can lock the daemon out. */
+enum pool { POOL_DAEMON, POOL_CLIENTS, POOL_FORWARDS };
+
+/* NULL when the pool is full; the descriptor is the caller's then. */
+struct watch *watch_begin(enum pool pool, int fd, void (*wake)(struct watch *, bool), void *data);
 /* Closes the descriptor. */
 void watch_end(struct watch *watch);
 int64_t now_ms(void);
@@ -58,6 +67,8 @@ void link_wake(struct watch *watch, bool is_due);
 void table_renew(void);
 void table_swap(void);
 void table_drop_new(void);
+/* Whether `table_swap` has completed a table. */
+bool table_is_ready(void);
 /* A NULL value removes the key. */
 void table_set(const char *key, const char *value);
 /* The value of a key that is made of two parts; NULL when there is none. */

@@ -4,6 +4,7 @@
  *   listen udp|tcp ADDRESS PORT   answered by `ok` with the socket attached, or `error ERRNO`
  *   listen unix PATH              the same
  *   drop …                        closes a socket that was asked for so
+ *   version                       answered by `version NUMBER`
  *   daemon                        this connection lasts as long as the daemon
  *   renew                         forget all names when `ready` comes
  *   =KEY VALUE, -KEY              names, as names.c has them
@@ -38,16 +39,19 @@ static int peers;
 
 bool link_has_peers(void) { return peers > 0; }
 
+/* Binds beside `path` and renames, so that a keeper which is being replaced stays reachable if this one fails. */
 int link_listen(const char *path) {
   struct sockaddr_un address = {.sun_family = AF_UNIX};
   if (strlen(path) >= sizeof address.sun_path) return -ENAMETOOLONG;
   strcpy(address.sun_path, path);
+  address.sun_path[strlen(path) - 1] = '~';
+  unlink(address.sun_path);
   int fd = socket(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0);
   if (fd < 0) return -errno;
   mode_t before = umask(0177);
   int result = bind(fd, (struct sockaddr *)&address, sizeof address);
   umask(before);
-  if (result == 0 && listen(fd, 16) == 0) return fd;
+  if (result == 0 && listen(fd, 16) == 0 && rename(address.sun_path, path) == 0) return fd;
   int error = errno;
   close(fd);
   return -error;
@@ -70,6 +74,11 @@ static void answer(int fd, int held) {
   (void)!sendmsg(fd, &message, MSG_NOSIGNAL | MSG_DONTWAIT);
 }
 
+static void answer_version(int fd) {
+  static const char text[] = "version " KEEPER_VERSION "\n";
+  (void)!send(fd, text, sizeof text - 1, MSG_NOSIGNAL | MSG_DONTWAIT);
+}
+
 static void obey(struct watch *watch, char *line) {
   char *value = strchr(line, ' ');
   if (line[0] == '=' && value != NULL) {
@@ -78,6 +87,7 @@ static void obey(struct watch *watch, char *line) {
   } else if (line[0] == '-') table_set(line + 1, NULL);
   else if (strncmp(line, "listen ", 7) == 0) answer(watch->fd, hold(line + 7));
   else if (strncmp(line, "drop ", 5) == 0) drop(line + 5);
+  else if (strcmp(line, "version") == 0) answer_version(watch->fd);
   else if (strcmp(line, "daemon") == 0) {
     daemon_watch = watch;
     on_daemon(true, false);
@@ -137,7 +147,7 @@ void link_wake(struct watch *listener, bool is_due) {
   int fd = accept4(listener->fd, NULL, NULL, SOCK_CLOEXEC | SOCK_NONBLOCK);
   if (fd < 0) return;
   struct peer *peer = calloc(1, sizeof *peer);
-  struct watch *watch = peer == NULL ? NULL : watch_begin(fd, read_lines, peer);
+  struct watch *watch = peer == NULL ? NULL : watch_begin(POOL_DAEMON, fd, read_lines, peer);
   if (watch != NULL) {
     peers++;
     return;

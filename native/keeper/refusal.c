@@ -40,7 +40,7 @@ static void wake(struct watch *watch, bool is_due) {
 void refuse_client(int listener) {
   int fd = accept4(listener, NULL, NULL, SOCK_CLOEXEC | SOCK_NONBLOCK);
   if (fd < 0) return;
-  struct watch *watch = watch_begin(fd, wake, NULL);
+  struct watch *watch = watch_begin(POOL_CLIENTS, fd, wake, NULL);
   if (watch == NULL) close(fd);
   else watch->due_ms = now_ms() + CLIENT_TIMEOUT_MS;
 }

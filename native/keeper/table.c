@@ -15,6 +15,7 @@ typedef struct entry *buckets[BUCKETS];
 
 static buckets tables[2];
 static int current, filled;
+static bool is_ready;
 
 static struct entry **find(struct entry **table, const char *first, const char *second) {
   uint32_t hash = 2166136261u; /* FNV-1a */
@@ -52,7 +53,10 @@ void table_swap(void) {
   if (filled == current) return;
   empty(current);
   current = filled;
+  is_ready = true;
 }
+
+bool table_is_ready(void) { return is_ready; }
 
 void table_set(const char *key, const char *value) {
   struct entry **place = find(tables[filled], key, "");

@@ -1,9 +1,19 @@
 /** The keeper as a process: what it says without a daemon is what the daemon said before. */
 import { once } from 'node:events'
-import { mkdirSync, mkdtempSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
+import {
+  closeSync,
+  mkdirSync,
+  mkdtempSync,
+  readFileSync,
+  rmSync,
+  statSync,
+  writeFileSync,
+} from 'node:fs'
 import { createServer, request } from 'node:http'
+import { connect } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { text } from 'node:stream/consumers'
 import type { ExecutionContext } from 'ava'
 import { markProcess } from '../agent/process-mark.ts'
 import { openSocket } from '../api/socket.ts'
@@ -29,6 +39,7 @@ import { ipv6Of } from '../store/ipv6.ts'
 import { taskDraft, writeTo } from '../store/testing/fixtures.ts'
 import { lockDataDirectory } from './data-lock.ts'
 import { Keeper, callKeeper, endKeeper } from './keeper.ts'
+import { CALLER, WEB_ADDRESS, fillForwardingSlots, teachNames } from './testing/keeper-steps.ts'
 
 const load = loadNative()
 const lack = load.type === 'absent' ? { need: 'addon', reason: load.reason } : undefined
@@ -180,6 +191,31 @@ withAddon('a daemon that cannot use it ends it, and has the API’s socket for i
   const found = await Keeper.open({ load: lacking, log: silentLogger }, path)
   t.deepEqual(found, lacking)
   t.false(await isThere(socketPath))
+})
+
+withAddon('DNS queries that wait for a silent server cannot lock the daemon out', async (t) => {
+  const { path } = dataDirectory(t)
+  const keeper = await open(path)
+  const resolver = await teachNames(t, keeper, '127.0.0.54')
+  await keeper.close()
+  await fillForwardingSlots(resolver)
+  // A plain connection, because `Keeper` would retry until a slot is free.
+  const link = connect(join(path, 'keeper.sock'))
+  t.regex(await text(link.end('version\n')), /^version \d+\n$/)
+  t.deepEqual(data(await ask(resolver, CALLER, { name: 'web' })), [WEB_ADDRESS])
+  const next = await callKeeper(path)
+  t.false(next?.isOutdated, 'the versions in C and TypeScript agree')
+  next?.destroy()
+})
+
+withAddon('text with a line break never reaches the keeper as a command', async (t) => {
+  const { path } = dataDirectory(t)
+  const keeper = await open(path)
+  const refused = { code: 'INVALID_ARGUMENT' }
+  t.throws(() => keeper.set('c10.0.0.2', '1 front\nend'), refused)
+  await t.throwsAsync(keeper.listen(`unix ${path}/a\nend`), refused)
+  closeSync(await keeper.listen(`unix ${path}/api.sock`))
+  await keeper.close()
 })
 
 function get(socketPath: string): Promise<string> {

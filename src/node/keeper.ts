@@ -5,30 +5,23 @@
  *
  * It belongs to a data directory, outlives daemons and their upgrades, and ends by itself when
  * neither a daemon nor a task is left. Where there is none, the daemon serves as without it.
+ *
+ * A keeper of an older version is replaced once the daemon has borrowed the API's socket and sent
+ * all names. Until then the old keeper may be the only process that knows the names, as on a locked
+ * manager. The new one inherits the sockets and is sent the names again. The old one is then
+ * killed, because an orderly exit would remove the socket's file.
  */
-import { spawn } from 'node:child_process'
-import { once } from 'node:events'
-import { existsSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
-import { rm } from 'node:fs/promises'
-import { connect } from 'node:net'
-import type { Socket } from 'node:net'
-import { machine, tmpdir } from 'node:os'
-import { dirname, join, resolve } from 'node:path'
+import { closeSync } from 'node:fs'
+import { resolve } from 'node:path'
 import { SwarmError, errorText } from '../base/errors.ts'
 import type { Logger } from '../base/log.ts'
-import { programBytes } from '../base/program-files.ts'
-import { toolEnvironment } from '../base/run-command.ts'
+import { SerialQueue } from '../base/serial-queue.ts'
 import type { NameKeeper } from '../network/dns/kept-names.ts'
 import type { Native, NativeLoad } from '../network/netlink/native.ts'
+import { launchKeeper } from './keeper-launch.ts'
+import { KeeperLink } from './keeper-link.ts'
 
-const PROGRAM = `./build/native/skein-keeper-${machine()}`
 const SOCKET = 'keeper.sock'
-
-/** Longest wait for a keeper to start or to end, milliseconds. */
-const TIMEOUT_MS = 5_000
-
-/** Where systemd runs the machine: outside the daemon's unit, which may be ended with all in it. */
-const SCOPE = ['systemd-run', '--scope', '--quiet', '--collect', '--slice=skein.slice']
 
 /** A keeper, or why there is none. */
 export type FoundKeeper =
@@ -40,16 +33,16 @@ export interface KeeperComponents {
   readonly load: NativeLoad
   readonly log: Logger
   /** From {@link callKeeper}. */
-  readonly link?: Socket | undefined
+  readonly link?: KeeperLink | undefined
 }
 
 /**
  * Calls the keeper of a data directory, if there is one. To be done before the directory is locked:
  * a keeper leaves all to who locks it without a word, which is release 0.1.0.
  */
-export async function callKeeper(dataDirectory: string): Promise<Socket | undefined> {
+export async function callKeeper(dataDirectory: string): Promise<KeeperLink | undefined> {
   try {
-    return await call(resolve(dataDirectory, SOCKET))
+    return await KeeperLink.connect(resolve(dataDirectory, SOCKET))
   } catch {
     // `Keeper.open` meets the same and says it.
     return undefined
@@ -59,14 +52,23 @@ export async function callKeeper(dataDirectory: string): Promise<Socket | undefi
 /** The link to a keeper; closed when the daemon ends. */
 export class Keeper implements NameKeeper {
   readonly #native: Native
+  readonly #log: Logger
   readonly #path: string
-  readonly #link: Socket
+  /** Keeps `listen` and `close` from overlapping a replacement. */
+  readonly #queue = new SerialQueue()
+  /** Names of the sockets that were borrowed and not dropped. */
+  readonly #sockets = new Set<string>()
+  #link: KeeperLink
+  /** The last command on each subject, to repeat to a new keeper. Only while one is needed. */
+  #commands: Map<string, string> | undefined
 
-  private constructor(native: Native, path: string, link: Socket) {
-    this.#native = native
+  private constructor(parts: { native: Native; log: Logger }, path: string, link: KeeperLink) {
+    this.#native = parts.native
+    this.#log = parts.log
     this.#path = path
     this.#link = link
-    this.#say('daemon')
+    this.#commands = link.isOutdated ? new Map() : undefined
+    this.#introduce()
   }
 
   /** The keeper of a data directory, started if need be. Never rejects. */
@@ -81,54 +83,109 @@ export class Keeper implements NameKeeper {
         await endKeeper(dataDirectory)
         return load
       }
-      const link = called ?? (await call(path)) ?? (await startedAt(path))
-      const keeper = new Keeper(load.native, path, link)
-      // Its sockets are ours as well: what it holds goes on working until this daemon ends.
-      link.once('close', () => {
-        if (!link.writableEnded)
-          log.warn({}, 'the keeper has ended; the next daemon starts another')
-      })
-      return { type: 'there', keeper }
+      const link = called ?? (await KeeperLink.connect(path)) ?? (await launchKeeper(path))
+      return { type: 'there', keeper: new Keeper({ native: load.native, log }, path, link) }
     } catch (error) {
       return { type: 'absent', reason: errorText(error) }
     }
   }
 
   listen(what: string): Promise<number> {
-    return this.#native.borrow(this.#path, Buffer.from(`listen ${what}\n`))
+    return this.#queue.run(async () => {
+      const fd = await this.#link.borrow(this.#native, what)
+      this.#sockets.add(what)
+      this.#replaceSoon()
+      return fd
+    })
   }
 
   drop(what: string): void {
-    this.#say(`drop ${what}`)
+    this.#sockets.delete(what)
+    this.#link.send(`drop ${what}`)
   }
 
   renew(): void {
-    this.#say('renew')
+    this.#commands?.clear()
+    this.#send('renew', 'renew')
   }
 
   set(key: string, value: string | undefined): void {
-    this.#say(value === undefined ? `-${key}` : `=${key} ${value}`)
+    this.#send(`=${key}`, value === undefined ? `-${key}` : `=${key} ${value}`)
   }
 
   ready(): void {
-    this.#say('ready')
+    this.#send('ready', 'ready')
+    this.#replaceSoon()
   }
 
   giveNames(to: 'daemon' | 'keeper'): void {
-    this.#say(`names ${to}`)
+    this.#send('names', `names ${to}`)
+  }
+
+  /** Sends an empty table, as a node outside a swarm must. */
+  clearNames(): void {
+    this.renew()
+    this.ready()
   }
 
   /** The daemon goes; from here on the keeper answers. */
-  async close(): Promise<void> {
-    if (this.#link.destroyed) return
-    const closed = once(this.#link, 'close')
-    this.#link.end()
-    this.#link.resume()
-    await closed
+  close(): Promise<void> {
+    return this.#queue.run(() => {
+      this.#commands = undefined
+      return this.#link.close()
+    })
   }
 
-  #say(line: string): void {
-    if (this.#link.writable) this.#link.write(`${line}\n`)
+  #introduce(): void {
+    this.#link.send('daemon')
+    // Its sockets are ours as well: what it holds goes on working until this daemon ends.
+    this.#link.onLost(() => {
+      this.#log.warn({}, 'the keeper has ended; the next daemon starts another')
+    })
+  }
+
+  #send(subject: string, command: string): void {
+    this.#link.send(command)
+    this.#commands?.set(subject, command)
+  }
+
+  #replaceSoon(): void {
+    if (this.#commands === undefined) return
+    this.#queue
+      .run(() => this.#maybeReplace())
+      .catch((error: unknown) => {
+        this.#commands = undefined
+        this.#log.warn({ err: error }, 'an older keeper stays; the next daemon tries again')
+      })
+  }
+
+  async #maybeReplace(): Promise<void> {
+    const commands = this.#commands
+    const sockets = [...this.#sockets]
+    if (commands?.has('ready') !== true || !sockets.some((what) => what.startsWith('unix '))) return
+    const old = this.#link
+    if (old.pid(this.#native) === undefined) {
+      throw new SwarmError('FAILED_PRECONDITION', 'keeper: its process is not visible from here')
+    }
+    this.#link = await this.#launchWith(sockets)
+    this.#commands = undefined
+    this.#introduce()
+    for (const what of sockets) if (!this.#sockets.has(what)) this.drop(what)
+    for (const command of commands.values()) this.#link.send(command)
+    const pid = old.pid(this.#native)
+    old.destroy()
+    if (pid !== undefined) process.kill(pid, 'SIGKILL')
+    this.#log.info({ pid }, 'an older keeper was replaced')
+  }
+
+  async #launchWith(sockets: readonly string[]): Promise<KeeperLink> {
+    const borrowed = new Map<string, number>()
+    try {
+      for (const what of sockets) borrowed.set(what, await this.#link.borrow(this.#native, what))
+      return await launchKeeper(this.#path, borrowed)
+    } finally {
+      for (const fd of borrowed.values()) closeSync(fd)
+    }
   }
 }
 
@@ -144,80 +201,7 @@ export function keeperText(found: FoundKeeper): {
 
 /** Ends the keeper of a data directory, if there is one. */
 export async function endKeeper(dataDirectory: string): Promise<void> {
-  const link = await call(resolve(dataDirectory, SOCKET))
-  if (link === undefined) return
-  const closed = once(link, 'close')
-  link.end('end\n')
-  link.resume()
-  await closed
-}
-
-/** Undefined when nobody answers there. @throws UNAVAILABLE */
-async function call(path: string): Promise<Socket | undefined> {
-  const link = connect(path)
-  try {
-    await once(link, 'connect')
-  } catch (cause) {
-    const { code } = cause as NodeJS.ErrnoException
-    if (code === 'ENOENT' || code === 'ECONNREFUSED') return undefined
-    throw new SwarmError('UNAVAILABLE', `keeper ${path}: cannot be called`, { cause })
-  }
-  // It has gone; `close` follows.
-  link.on('error', () => {})
-  return link
-}
-
-/** Starts a keeper from wherever a program may be run. @throws UNAVAILABLE */
-async function startedAt(path: string): Promise<Socket> {
-  let bytes: Uint8Array
-  try {
-    bytes = programBytes(PROGRAM)
-  } catch (cause) {
-    throw new SwarmError('UNAVAILABLE', 'the keeper was not built: no C compiler', { cause })
-  }
-  const faults: string[] = []
-  const scopes = existsSync('/run/systemd/system') ? [SCOPE, []] : [[]]
-  const places = ['/dev/shm', tmpdir(), dirname(path)]
-  for (const [scope, place] of scopes.flatMap((one) => places.map((two) => [one, two] as const))) {
-    await rm(path, { force: true })
-    try {
-      faults.push(await runFrom(place, { bytes, scope, path }))
-    } catch (error) {
-      faults.push(errorText(error))
-    }
-    const link = await call(path)
-    if (link !== undefined) return link
-  }
-  throw new SwarmError('UNAVAILABLE', `the keeper does not start: ${faults.join('; ')}`)
-}
-
-/** Runs a copy: an upgrade replaces the program while the keeper lives. */
-async function runFrom(
-  place: string,
-  what: { readonly bytes: Uint8Array; readonly scope: readonly string[]; readonly path: string },
-): Promise<string> {
-  const directory = mkdtempSync(join(place, 'skein-'))
-  try {
-    const program = join(directory, 'skein-keeper')
-    writeFileSync(program, what.bytes, { mode: 0o700 })
-    return await run([...what.scope, program, what.path])
-  } finally {
-    rmSync(directory, { recursive: true, force: true })
-  }
-}
-
-/** Resolves when the program closes its output, as it does once it listens; gives what it said. */
-async function run([file = '', ...words]: readonly string[]): Promise<string> {
-  const child = spawn(file, words, {
-    detached: true,
-    cwd: '/',
-    env: toolEnvironment(),
-    stdio: ['ignore', 'ignore', 'pipe'],
-  })
-  let said = ''
-  child.stderr.on('data', (bytes: Buffer) => (said += bytes.toString()))
-  child.once('error', (error) => (said += error.message))
-  child.unref()
-  await once(child.stderr, 'close', { signal: AbortSignal.timeout(TIMEOUT_MS) })
-  return said.trim()
+  const link = await KeeperLink.connect(resolve(dataDirectory, SOCKET))
+  link?.send('end')
+  await link?.close()
 }

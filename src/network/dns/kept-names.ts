@@ -24,8 +24,14 @@ export interface NameKeeper {
   giveNames(to: 'daemon' | 'keeper'): void
 }
 
-/** A key or word that would break a line; nobody can ask for such a name. */
-const UNSPEAKABLE = /[\s\0]/
+/**
+ * What may be a key, or a field of a value, in the keeper's line protocol. Anything else would add
+ * a field or a command, or exceed the keeper's line limit, and is not a usable name or address.
+ */
+const WORD = /^[^\s\p{Cc}]{1,512}$/u
+
+/** The keeper asks only this many of a caller's DNS servers (`native/keeper/forward.c`). */
+const SERVERS_MAX = 3
 
 /** Keeps the keeper's table equal to the names. */
 export class KeptNames implements NamesListener {
@@ -45,7 +51,7 @@ export class KeptNames implements NamesListener {
   }
 
   onReverse(key: string, name: string | undefined): void {
-    this.#set(`r${key}`, name)
+    this.#set(`r${key}`, name !== undefined && WORD.test(name) ? name : undefined)
   }
 
   onNetworks(networks: ReadonlyMap<string, Network>): void {
@@ -68,14 +74,16 @@ export class KeptNames implements NamesListener {
   }
 
   #set(key: string, value: string | undefined): void {
-    if (!UNSPEAKABLE.test(key)) this.#keeper.set(key, value)
+    if (WORD.test(key)) this.#keeper.set(key, value)
   }
 }
 
 function networkLine(network: Network): string {
-  return `${network.spec.Name.toLowerCase()} ${isIpv6Network(network) ? 1 : 0}`
+  const name = WORD.test(network.spec.Name) ? network.spec.Name.toLowerCase() : network.id
+  return `${name} ${isIpv6Network(network) ? 1 : 0}`
 }
 
 function callerLine({ outside, networkIds, servers = [] }: Caller): string {
-  return [outside ? 1 : 0, networkIds.join(','), ...servers].join(' ')
+  const usable = servers.filter((server) => WORD.test(server)).slice(0, SERVERS_MAX)
+  return [outside ? 1 : 0, networkIds.join(','), ...usable].join(' ')
 }

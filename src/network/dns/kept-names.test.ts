@@ -1,0 +1,22 @@
+/** Stored values cannot add lines or fields to what the keeper is sent. */
+import test from 'ava'
+import { KeptNames } from './kept-names.ts'
+import type { NameKeeper } from './kept-names.ts'
+
+test('values that would break a line are left out, and the rest is kept', (t) => {
+  const table = new Map<string, string | undefined>()
+  const keeper: Partial<NameKeeper> = { renew() {}, set: (key, value) => table.set(key, value) }
+  const names = new KeptNames(keeper as NameKeeper)
+  const servers = ['10.0.0.1\nend', '10.0.0.2 10.0.0.3', 'x'.repeat(1 << 20), '10.0.0.4']
+  const caller = { taskId: 'web', outside: true, networkIds: ['front'], servers }
+  names.onCallers(new Map([['10.1.0.2', caller]]))
+  names.onReverse('front/10.1.0.2', 'web\nend')
+  names.onName('front/a\nend', { addresses: ['10.1.0.2'], kind: 'task' })
+  names.onName(`front/${'x'.repeat(1 << 20)}`, { addresses: ['10.1.0.2'], kind: 'task' })
+  t.deepEqual(
+    [...table]
+      .filter(([, value]) => value !== undefined)
+      .map((line) => line.join(' ').slice(0, 60)),
+    ['c10.1.0.2 1 front 10.0.0.4'],
+  )
+})
