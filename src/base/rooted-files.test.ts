@@ -19,7 +19,7 @@ function makeFiles({ root, host }: RaceScene): void {
 }
 
 test.serial('links and .. are resolved inside the root', async (t) => {
-  using scene = new RaceScene()
+  await using scene = new RaceScene()
   makeFiles(scene)
   for (const path of ['/absolute/passwd', 'up/etc/passwd', '/etc/../../etc/passwd']) {
     await using place = await findInRoot(scene.root, path, { followsLast: true })
@@ -32,7 +32,7 @@ test.serial('links and .. are resolved inside the root', async (t) => {
 })
 
 test.serial('a path that does not lead to a regular file reads as empty', async (t) => {
-  using scene = new RaceScene()
+  await using scene = new RaceScene()
   makeFiles(scene)
   for (const path of ['/host', '/beside', '/loop', '/etc', '/pipe', '/none/passwd', '/pipe/x']) {
     t.is(await readTextInRoot(scene.root, path), '', path)
@@ -40,7 +40,7 @@ test.serial('a path that does not lead to a regular file reads as empty', async 
 })
 
 test.serial('failed lookups say why, and no lookup leaks a descriptor', async (t) => {
-  using scene = new RaceScene()
+  await using scene = new RaceScene()
   makeFiles(scene)
   const before = readdirSync('/proc/self/fd').length
   const find = (path: string) => findInRoot(scene.root, path, { followsLast: true })

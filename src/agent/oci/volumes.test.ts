@@ -104,7 +104,7 @@ function fill({ base }: RaceScene): Promise<string> {
 needing('root').serial(
   'a new volume keeps owners, times, links, holes and attributes',
   async (t) => {
-    using files = new RaceScene()
+    await using files = new RaceScene()
     const data = join(files.base, 'image/data')
     mkdirSync(data, { recursive: true })
     const script = `mkdir deep; echo x >deep/tool; chown -R 7:8 .; chmod 4750 deep/tool; mkfifo pipe

@@ -8,11 +8,9 @@
  * a daemon that dies leaves nothing behind.
  */
 import { spawn } from 'node:child_process'
-import { once } from 'node:events'
 import type { Stats } from 'node:fs'
 import { mkdir, readFile, realpath, stat, writeFile } from 'node:fs/promises'
 import type { FileHandle } from 'node:fs/promises'
-import { text } from 'node:stream/consumers'
 import { SwarmError } from '../../base/errors.ts'
 import { findInRoot, pinEntry } from '../../base/rooted-files.ts'
 import type { OpenPlace } from '../../base/rooted-files.ts'
@@ -68,14 +66,17 @@ export class MountedRoot implements Disposable {
     const options = `lowerdir=${lower.join(':')},upperdir=upper,workdir=work${extra}`
     const words = [...UNSHARE[mode], 'sh', '-c', HOLDER, 'skein-mounts', options]
     const holder = spawn('unshare', words, { cwd: directory, env: toolEnvironment() })
-    await once(holder, 'spawn').catch((cause: unknown) => {
-      throw new SwarmError('RUNTIME_FAILED', 'unshare: cannot run it', { cause })
+    let errors = ''
+    holder.stderr.setEncoding('utf8').on('data', (chunk: string) => (errors += chunk))
+    const isMounted = await new Promise<boolean>((resolve, reject) => {
+      holder.stdout.once('data', () => resolve(true))
+      holder.once('close', () => resolve(false))
+      holder.once('error', (cause) => {
+        reject(new SwarmError('RUNTIME_FAILED', 'unshare: cannot run it', { cause }))
+      })
     })
-    // It writes one line when the overlay is mounted, and closes its output if that fails.
-    const { done: hasFailed } = await holder.stdout[Symbol.asyncIterator]().next()
-    if (hasFailed === true || holder.pid === undefined) {
-      const reason = (await text(holder.stderr)).trim()
-      throw new SwarmError('RUNTIME_FAILED', reason || 'the image could not be mounted')
+    if (!isMounted || holder.pid === undefined) {
+      throw new SwarmError('RUNTIME_FAILED', errors.trim() || 'the image could not be mounted')
     }
     return new MountedRoot(request, holder.pid, () => {
       for (const stream of [holder.stdin, holder.stdout, holder.stderr]) stream.destroy()

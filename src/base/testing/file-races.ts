@@ -12,10 +12,10 @@ import {
   readFileSync,
   readdirSync,
   renameSync,
-  rmSync,
   symlinkSync,
   writeFileSync,
 } from 'node:fs'
+import { rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 
@@ -23,7 +23,7 @@ import { join } from 'node:path'
 export const HOST_SECRET = 'only for the host'
 
 /** A container's root, and beside it a directory that stands in for the host's files. */
-export class RaceScene implements Disposable {
+export class RaceScene implements AsyncDisposable {
   readonly base = mkdtempSync(join(tmpdir(), 'skein-race-'))
   readonly root = join(this.base, 'root')
   /** Contains `secret` and `inner/secret`. */
@@ -56,8 +56,8 @@ export class RaceScene implements Disposable {
     })
   }
 
-  [Symbol.dispose](): void {
-    rmSync(this.base, { recursive: true })
+  async [Symbol.asyncDispose](): Promise<void> {
+    await rm(this.base, { recursive: true })
   }
 }
 
@@ -75,7 +75,7 @@ export async function atEveryStep(
   round: (scene: RaceScene, race: Race) => Promise<void>,
 ): Promise<void> {
   for (let step = 1, calls = 1; calls >= step - 1; step += 1) {
-    using scene = new RaceScene()
+    await using scene = new RaceScene()
     calls = 0
     await round(scene, async (work, interfere) => {
       const hook = createHook({

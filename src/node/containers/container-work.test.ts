@@ -1,0 +1,151 @@
+/** With this machine's best executor and real tasks. */
+import { mkdir, mkdtemp, readFile, rm } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { buffer } from 'node:stream/consumers'
+import test from 'ava'
+import type { ExecutionContext } from 'ava'
+import { startTask, untilOutput } from '../../agent/testing/executor-conformance.ts'
+import { executorHere } from '../../agent/testing/executors.ts'
+import { imageOf, makeRootfs, oneImage } from '../../agent/testing/rootfs.ts'
+import type { PlanWishes } from '../../agent/testing/test-plans.ts'
+import type { NodeContainer } from '../../api/container-ports.ts'
+import { systemClock } from '../../base/clock.ts'
+import { lackOf, testUnless } from '../../base/testing/needs.ts'
+import { patience } from '../../base/testing/until.ts'
+import { collected, stream, tarOf } from '../../image/testing/image-fixtures.ts'
+import type { LocalContainerFacts } from '../../store/local-container.ts'
+import type { Task } from '../../store/tables/tasks.ts'
+import { taskDraft } from '../../store/testing/fixtures.ts'
+import { AllContainers } from './all-containers.ts'
+import { NodeContainerWork } from './container-work.ts'
+import type { ContainerWorkComponents } from './container-work.ts'
+
+const dataDirectory = await mkdtemp(join(tmpdir(), 'skein-container-work-'))
+const rootfs = join(dataDirectory, 'rootfs')
+const executor = await executorHere({ dataDirectory })
+const noExecutor = { need: 'executor', reason: executor.reason }
+const lack = lackOf('busybox') ?? (executor.name === 'none' ? noExecutor : undefined)
+if (lack === undefined) await makeRootfs(rootfs)
+const withTasks = testUnless(lack)
+
+test.after.always(async () => {
+  await executor.dispose()
+  await rm(dataDirectory, { recursive: true, force: true })
+})
+
+type Lives = ContainerWorkComponents['lives']
+
+function workWith(list: readonly NodeContainer[], lives: Partial<Lives> = {}): NodeContainerWork {
+  const components = {
+    executor,
+    clock: systemClock,
+    containers: new AllContainers([() => list]),
+    images: oneImage(imageOf(rootfs)),
+    lives: {
+      openRoot: () => Promise.resolve(undefined),
+      onChange: () => () => {},
+      onEvent: () => () => {},
+      ...lives,
+    },
+  }
+  return new NodeContainerWork(components, dataDirectory)
+}
+
+/** Starts a task, and returns once its script has run and it only sleeps. */
+async function running(
+  t: ExecutionContext,
+  { script = ':', ...wishes }: PlanWishes = {},
+): Promise<{ readonly container: NodeContainer; readonly work: NodeContainerWork }> {
+  const place = { executor, dataDirectory, rootfs }
+  const all = { ...wishes, script: `${script}; echo up; sleep 600` }
+  const { task, directory } = await startTask(t, place, all)
+  await untilOutput(directory, 'up')
+  const container = { id: task.id, name: 'web', task }
+  return { container, work: workWith([container]) }
+}
+
+function copyOf(path: string, content: string): Parameters<NodeContainerWork['write']>[2] {
+  return { tar: stream(tarOf([{ path, content }])), keepsKinds: false, ownedByUser: false }
+}
+
+withTasks('files are copied into and out of a running container', async (t) => {
+  const { container, work } = await running(t, { script: 'echo from-inside >/tmp/made' })
+  await work.write(container, '/link', copyOf('given', 'from-outside'))
+  t.like(await work.stat(container, '/etc/given'), { name: 'given', sizeBytes: 12 })
+  t.true((await buffer(work.read(container, '/tmp/made'))).includes('from-inside'))
+  const exported = await buffer(work.read(container))
+  t.true(exported.includes('from-inside') && exported.includes('from-outside'))
+  await t.throwsAsync(work.stat(container, dataDirectory), { code: 'NOT_FOUND' })
+})
+
+withTasks('nothing is copied into a read-only container', async (t) => {
+  const { container, work } = await running(t, { container: { ReadOnly: true } })
+  const attempt = work.write(container, '/tmp', copyOf('given', 'text'))
+  await t.throwsAsync(attempt, { code: 'FAILED_PRECONDITION', message: /read-only/ })
+  await t.throwsAsync(work.stat(container, '/tmp/given'), { code: 'NOT_FOUND' })
+})
+
+testUnless(lack ?? lackOf('overlays'))('changes are those against the image', async (t) => {
+  const { container, work } = await running(t, { script: 'touch /var/new; rm /bin/yes' })
+  const changes = (await work.changes(container)).map(({ kind, path }) => `${kind} ${path}`)
+  t.deepEqual(
+    changes.filter((change) => / \/(?:bin|var)/.test(change)),
+    ['modified /bin', 'deleted /bin/yes', 'modified /var', 'added /var/new'],
+  )
+})
+
+withTasks('logs contain only the requested streams, and kill ends the wait', async (t) => {
+  const { container, work } = await running(t, { script: 'echo problem >&2' })
+  const ended = work.ended(container, { condition: 'not-running', signal: patience() })
+  await work.kill(container, 'KILL')
+  t.is(await ended, 137)
+  const options = { stdout: true, stderr: false, follow: false, signal: patience() }
+  const records = await collected(work.logs(container, options))
+  t.deepEqual(
+    records.map(({ line }) => Buffer.from(line).toString()),
+    ['up\n'],
+  )
+})
+
+/** A container of this node alone; only the facts that are read here are filled in. */
+function localContainer(status: LocalContainerFacts['status'], exitCode: number): NodeContainer {
+  const task = taskDraft('own') as Task
+  return { id: 'own', name: 'own', task, local: { status, exitCode } as LocalContainerFacts }
+}
+
+test('the root of a stopped container is closed again, also after a failure', async (t) => {
+  const path = join(dataDirectory, 'resting')
+  await mkdir(path)
+  let open = 0
+  const openRoot: Lives['openRoot'] = async () => {
+    open += 1
+    return { path, [Symbol.asyncDispose]: async () => void (open -= 1) }
+  }
+  const container = localContainer('exited', 0)
+  const work = workWith([container], { openRoot })
+  await work.write(container, '/', copyOf('given', 'text'))
+  t.is(await readFile(join(path, 'given'), 'utf8'), 'text')
+  await t.throwsAsync(buffer(work.read(container, '/none')), { code: 'NOT_FOUND' })
+  t.is(open, 0)
+})
+
+test('a wait for a local container ends with its exit or with the caller', async (t) => {
+  const container = localContainer('running', 0)
+  const list = [container]
+  const listeners = new Set<(id: string) => void>()
+  const onChange: Lives['onChange'] = (listener) => {
+    listeners.add(listener)
+    return () => listeners.delete(listener)
+  }
+  const work = workWith(list, { onChange })
+  const stopped = work.ended(container, { condition: 'not-running', signal: patience() })
+  const caller = new AbortController()
+  const removed = work.ended(container, { condition: 'removed', signal: caller.signal })
+  list[0] = localContainer('exited', 3)
+  for (const listener of listeners) listener('own')
+  t.is(await stopped, 3)
+  caller.abort(new Error('the caller left'))
+  await t.throwsAsync(removed, { message: 'the caller left' })
+  t.is(listeners.size, 0)
+})
