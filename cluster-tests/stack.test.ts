@@ -31,7 +31,7 @@ services:
     healthcheck: {test: "true", interval: 1s}
 networks:
   front: {attachable: true}
-  default: {labels: {x: y}}
+  default: {labels: {x: z}}
 volumes:
   data:
 configs:

@@ -353,7 +353,11 @@ withDocker('docker save and skein save write what both load', async (t) => {
   t.deepEqual(await readFile(first), await readFile(second))
   t.is((await skein(fixture, 'save', 'web:1', 'web:2')).out, await readFile(first, 'utf8'))
   const platform = ['save', '--platform', 'linux/riscv64', '-o', first, 'web:1']
-  t.regex((await docker(fixture, ...platform)).err, /no matching manifest for linux\/riscv64/)
+  // Debian's docker CLI 26 does not have this flag.
+  const client = (await docker(fixture, 'save', '--help')).out.includes('--platform')
+    ? docker
+    : skein
+  t.regex((await client(fixture, ...platform)).err, /no matching manifest for linux\/riscv64/)
   const loaded = 'Loaded image: web:1\nLoaded image: web:2\n'
   t.is((await docker(fixture, 'load', '-i', second)).out, loaded)
   t.regex((await docker(fixture, 'save', '-o', first, 'no')).err, /No such image: no/)
