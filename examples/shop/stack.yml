@@ -1,6 +1,7 @@
 # PostgreSQL, Redis, a Java program and nginx in front of them, from the images of ../debian-images:
 #   skein stack deploy --compose-file examples/shop/stack.yml shop
-# What keeps data stays on the manager. With more than one, name a node: DATA_NODE='node.hostname == box1'
+# Services with data first start on a manager, or on the node that you name: DATA_NODE='node.hostname == box1'
+# The label skein.volumes=pin then keeps each of them on the node that has its volume.
 version: '3.8'
 
 services:
@@ -13,6 +14,8 @@ services:
     networks: [data]
     stop_grace_period: 30s
     deploy: &keeper
+      labels:
+        skein.volumes: pin
       placement:
         constraints: ['${DATA_NODE:-node.role == manager}']
       restart_policy:

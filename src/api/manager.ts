@@ -5,7 +5,7 @@
 import { SwarmError } from '../base/errors.ts'
 import { identifierFrom } from '../base/identifiers.ts'
 import { proposeContended } from '../store/contended-proposal.ts'
-import type { Action, Proposer } from '../store/transaction.ts'
+import type { Action, ProposeOptions, Proposer } from '../store/transaction.ts'
 import type { StoreView } from '../store/view.ts'
 import type { ApiComponents, SwarmContext } from './ports.ts'
 import type { ApiRequest } from './request.ts'
@@ -32,13 +32,17 @@ export interface Writer {
 }
 
 /** To write. @throws as {@link requireManager} */
-export function requireWriter(components: ApiComponents, request: ApiRequest): Writer {
+export function requireWriter(
+  components: ApiComponents,
+  request: ApiRequest,
+  options: Pick<ProposeOptions, 'minimumFormat'> = {},
+): Writer {
   const { store, nodeId, proposer } = managerContext(components)
   const { requestId, signal, asker } = request
   const origin = { ...asker, nodeId }
   const propose = async (actions: readonly Action[], part = 0): ReturnType<Proposer['propose']> => {
     const id = part === 0 ? requestId : identifierFrom('part', `${requestId} ${part}`)
-    return await proposer.propose(actions, { requestId: id, signal, origin })
+    return await proposer.propose(actions, { ...options, requestId: id, signal, origin })
   }
   return {
     store,

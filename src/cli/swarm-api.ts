@@ -76,6 +76,8 @@ export interface TaskJson extends ObjectJson {
   readonly Slot?: number
   readonly NodeID?: string
   readonly DesiredState: string
+  /** Present if the task's slot left data on the node `NodeID`. */
+  readonly SkeinVolumeMove?: { readonly Message: string; readonly NodeID: string }
   readonly Status: {
     readonly Timestamp: string
     readonly State: string

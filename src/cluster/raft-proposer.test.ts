@@ -97,8 +97,11 @@ test('what only newer nodes know is refused until the format is raised, and who 
       'this needs Skein 0.2.0 or later on every node: n2 (runs Skein 0.1.0), n3 (is away); upgrade them, ' +
       'or continue without them: skein swarm upgrade --force',
   })
+  await t.throwsAsync(node.proposer.propose([], { minimumFormat: 2 }), {
+    message: /every node: n2 /,
+  })
   t.is(node.attempts.length, 1)
-  await node.proposer.propose([raiseFormat('cluster')])
+  await node.proposer.propose([raiseFormat('cluster', 2)])
   await node.proposer.propose([lamp])
   t.deepEqual(node.formats, [1, 2, 2])
   t.truthy(node.store.get('lamps' as TableName, 'lamp'))

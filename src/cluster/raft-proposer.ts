@@ -74,7 +74,7 @@ export class RaftProposer implements Proposer {
     const { clock, random, store, tables } = this.#components
     const requestId = options.requestId ?? newIdentifier(random)
     const at = wallTimeText(clock.wallMs())
-    const format = this.#formatFor(actions)
+    const format = this.#formatFor(actions, options.minimumFormat)
     const origin = format < AUDIT_FORMAT ? undefined : options.origin
     const sealed = this.#components.sealed?.(actions) ?? actions
     const transaction = {
@@ -100,12 +100,16 @@ export class RaftProposer implements Proposer {
   }
 
   /** What is in force, or what `actions` raise it to. @throws FAILED_PRECONDITION they need more */
-  #formatFor(actions: readonly Action[]): number {
+  #formatFor(actions: readonly Action[], minimum = 0): number {
     const { store, formats, tables } = this.#components
     const inForce = formatOf(store)
     const raise = actions.find((action) => action.type === 'raiseFormat')
     if (raise !== undefined) return raise.format
-    const needed = Math.max(inForce, ...actions.map((action) => formatNeeded(action, tables)))
+    const needed = Math.max(
+      inForce,
+      minimum,
+      ...actions.map((action) => formatNeeded(action, tables)),
+    )
     if (needed === inForce) return inForce
     const lacking = formats.lacking(needed).join(', ') || 'the last one was upgraded just now'
     throw new SwarmError(

@@ -20,7 +20,7 @@ import { parseConstraints } from './constraints.ts'
 import { assertSpecSize } from './entry-size.ts'
 import { assertFiles } from './file-references.ts'
 import { assertHealthcheck } from './healthcheck.ts'
-import { assertMounts } from './mounts.ts'
+import { assertMounts, assertVolumeOptionsKept } from './mounts.ts'
 import { INGRESS_NETWORK, ownIngress } from './ingress.ts'
 import { attachmentsOf, hasOwnStack, withNetworkIds } from './networks.ts'
 import { assertPortsFree } from './published-ports.ts'
@@ -90,6 +90,7 @@ export function updateService(store: StoreView, request: ServiceUpdate): Action[
   assertFiles(store, spec)
   assertLabels(spec)
   if (request.rollback !== true) assertMounts(store, spec, service.spec)
+  assertVolumeOptionsKept(store, service, spec)
   // What it has or waits for already is the allocator's to settle, as in swarmkit.
   if (!isDeepStrictEqual(spec.EndpointSpec, service.spec.EndpointSpec)) {
     assertPortsFree(store, spec, service.id)

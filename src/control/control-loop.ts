@@ -18,7 +18,7 @@ import type { Task } from '../store/tables/tasks.ts'
 import type { Action, Proposer } from '../store/transaction.ts'
 import type { Change, Commit, StoreView } from '../store/view.ts'
 import { NodePlanner, type Reachability } from './node-planner.ts'
-import { Plan } from './plan.ts'
+import { Plan, type TaskOpener } from './plan.ts'
 import { planPass } from './planner.ts'
 import { isAllocated } from './endpoints.ts'
 import { Observations } from './observations.ts'
@@ -41,6 +41,8 @@ export interface ControlComponents {
   readonly random: Random
   readonly log: Logger
   readonly reachability: Reachability
+  /** Absent where nothing is sealed. */
+  readonly sealedSpecs?: TaskOpener
 }
 
 /** Options of a control plane. */
@@ -165,7 +167,7 @@ export class ControlLoop {
     this.#dirtyNodes.clear()
     this.#dirty = false
     const moment = { nowMs: clock.monotonicMs(), at: wallTimeText(clock.wallMs()), random }
-    const plan = new Plan(store, moment)
+    const plan = new Plan(store, moment, this.#components.sealedSpecs)
     planPass(plan, { services, nodes }, { nodes: this.#nodes, observations: this.#observations })
     for (const [serviceId, atMs] of plan.wakes) this.#wakes.set(serviceId, atMs)
     for (const [id, reason] of plan.unstorable) this.#noteUnstorable(id, reason)
@@ -260,8 +262,8 @@ export class ControlLoop {
     this.#dirty = true
   }
 
-  #markOwners(tasks: readonly Task[]): void {
-    for (const task of tasks) this.#dirtyServices.add(task.serviceId)
+  #markOwners(objects: readonly { readonly serviceId: string }[]): void {
+    for (const { serviceId } of objects) if (serviceId !== '') this.#dirtyServices.add(serviceId)
   }
 
   /** Services that wait for ports or addresses: another one may have given up its own. */
@@ -284,6 +286,7 @@ export class ControlLoop {
     this.#observations.begin(store)
     this.#markServices()
     this.#markOwners(store.list('tasks'))
+    this.#markOwners(store.list('slotVolumes'))
     for (const node of store.list('nodes')) this.#dirtyNodes.add(node.id)
   }
 

@@ -3,13 +3,15 @@ import test from 'ava'
 import * as fc from 'fast-check'
 import { assert } from '../base/assert.ts'
 import { SwarmError } from '../base/errors.ts'
+import { FORMAT_FIRST, FORMAT_NEWEST } from '../store/format.ts'
 import type { ServiceSpec } from '../store/spec.ts'
 import type { Service } from '../store/tables/services.ts'
 import { serviceSpec, taskSpec } from '../store/testing/fixtures.ts'
 import { meetsConstraintTexts } from './constraints.ts'
 import { isUsable } from './slots.ts'
 import { FakeSwarm } from './testing/fake-swarm.ts'
-import { image } from './testing/specs.ts'
+import { image, mounting, volume } from './testing/specs.ts'
+import { VolumeOracle } from './testing/volume-oracle.ts'
 
 /** Something that users, nodes or accidents do. */
 type Event =
@@ -22,9 +24,11 @@ type Event =
       /** What each node has once; only one service asks for the processors. */
       readonly takes?: 'processors' | 'host port'
       readonly isGlobal?: boolean
+      readonly data?: 'movable' | 'pinned'
     }
   | { readonly type: 'scale'; readonly which: number; readonly replicas: number }
   | { readonly type: 'image'; readonly which: number; readonly version: number }
+  | { readonly type: 'rollback'; readonly which: number }
   | { readonly type: 'remove'; readonly which: number }
   | { readonly type: 'node'; readonly which: number; readonly do: 'drain' | 'pause' | 'active' }
   | { readonly type: 'label'; readonly which: number; readonly disk: 'ssd' | 'hdd' }
@@ -37,25 +41,28 @@ type Event =
   | { readonly type: 'wait'; readonly forMs: number }
 
 const which = fc.nat(20)
+const anyCreation = fc.record(
+  {
+    type: fc.constant('create' as const),
+    replicas: fc.nat(8),
+    port: fc.constantFrom(0, 0, 8080, 8081),
+    mostANode: fc.constantFrom(0, 1, 2),
+    order: fc.constantFrom('start-first' as const, 'stop-first' as const),
+    takes: fc.constantFrom('processors' as const, 'host port' as const),
+    isGlobal: fc.constantFrom(false, false, true),
+    data: fc.constantFrom('movable' as const, 'pinned' as const),
+  },
+  { requiredKeys: ['type', 'replicas', 'port', 'mostANode', 'order'] },
+)
 const anyEvent: fc.Arbitrary<Event> = fc.oneof(
-  fc.record(
-    {
-      type: fc.constant('create' as const),
-      replicas: fc.nat(8),
-      port: fc.constantFrom(0, 0, 8080, 8081),
-      mostANode: fc.constantFrom(0, 1, 2),
-      order: fc.constantFrom('start-first' as const, 'stop-first' as const),
-      takes: fc.constantFrom('processors' as const, 'host port' as const),
-      isGlobal: fc.constantFrom(false, false, true),
-    },
-    { requiredKeys: ['type', 'replicas', 'port', 'mostANode', 'order'] },
-  ),
+  anyCreation,
   fc.record({ type: fc.constant('scale' as const), which, replicas: fc.nat(10) }),
   fc.record({
     type: fc.constant('image' as const),
     which,
     version: fc.integer({ min: 1, max: 3 }),
   }),
+  fc.record({ type: fc.constant('rollback' as const), which }),
   fc.record({ type: fc.constant('remove' as const), which }),
   fc.record({
     type: fc.constant('node' as const),
@@ -88,6 +95,7 @@ async function happen(swarm: FakeSwarm, event: Event): Promise<void> {
     case 'create':
     case 'scale':
     case 'image':
+    case 'rollback':
     case 'remove':
       onUserEvent(swarm, event)
       return
@@ -118,7 +126,7 @@ async function happen(swarm: FakeSwarm, event: Event): Promise<void> {
 
 function onUserEvent(
   swarm: FakeSwarm,
-  event: Extract<Event, { readonly type: 'create' | 'scale' | 'image' | 'remove' }>,
+  event: Extract<Event, { readonly type: 'create' | 'scale' | 'image' | 'rollback' | 'remove' }>,
 ): void {
   const services = swarm.store.list('services')
   if (event.type === 'create') {
@@ -129,6 +137,10 @@ function onUserEvent(
   if (service === undefined) return
   if (event.type === 'remove') {
     swarm.write([{ type: 'remove', table: 'services', id: service.id }])
+    return
+  }
+  if (event.type === 'rollback') {
+    if (service.previousSpec !== undefined) swarm.updateService(service.id, (spec) => spec, true)
     return
   }
   swarm.updateService(service.id, (spec) =>
@@ -162,6 +174,7 @@ function createUnchecked(
     event.takes === 'processors' && !swarm.store.list('services').some(takesProcessors)
   const spec = serviceSpec(`s${swarm.store.index}`, event.replicas, {
     ...(event.isGlobal === true ? { Mode: { Global: {} } } : {}),
+    ...(event.data === 'pinned' ? { Labels: { 'skein.volumes': 'pin' } } : {}),
     EndpointSpec: { Ports },
     UpdateConfig: {
       ...{ Parallelism: 1, Monitor: 100 * 1_000_000 },
@@ -172,7 +185,8 @@ function createUnchecked(
       ...(isHeavy ? { Resources: { Reservations: { NanoCPUs: 3e9 } } } : {}),
     }),
   })
-  const object = { id: spec.Name, spec, specVersion: 0 }
+  const withData = event.data === undefined ? spec : mounting(spec, volume('data-{{.Task.Slot}}'))
+  const object = { id: spec.Name, spec: withData, specVersion: 0 }
   swarm.write([{ type: 'create', table: 'services', object }])
 }
 
@@ -200,8 +214,14 @@ function killOne(swarm: FakeSwarm, index: number): void {
 }
 
 /** Plays `events`, then an update of all services, then removes what stands in their way. */
-async function converge(events: readonly Event[], seed: number, latencyMs: number): Promise<void> {
-  const swarm = new FakeSwarm(seed, 27)
+async function converge(
+  events: readonly Event[],
+  seed: number,
+  latencyMs: number,
+  format = FORMAT_FIRST,
+): Promise<void> {
+  const swarm = new FakeSwarm(seed, 27, format)
+  const oracle = new VolumeOracle(swarm, mostANode)
   swarm.latencyMs = latencyMs
   await swarm.begin(3)
   for (const event of events) {
@@ -221,6 +241,7 @@ async function converge(events: readonly Event[], seed: number, latencyMs: numbe
   }
   await swarm.settle(45_000)
   assertConverged(swarm)
+  oracle.assertKept()
   await swarm.depose()
   assert(swarm.clock.pending === 0, 'no timer is left')
 }
@@ -231,15 +252,50 @@ test('whatever happens, services converge and no invariant breaks on the way', a
       fc.array(anyEvent, { minLength: 3, maxLength: 18 }),
       fc.integer({ min: 1, max: 1_000_000 }),
       fc.constantFrom(0, 7, 35),
-      converge,
+      (events, seed, latencyMs) => converge(events.map(withoutData), seed, latencyMs),
     ),
     { numRuns: 60 },
   )
   t.pass()
 })
 
+function withoutData(event: Event): Event {
+  if (event.type !== 'create') return event
+  const { data: _data, ...rest } = event
+  return rest
+}
+
+test('whatever happens, a slot leaves its data only when it must, and the move is reported', async (t) => {
+  await fc.assert(
+    fc.asyncProperty(
+      anyCreation,
+      fc.array(anyEvent, { minLength: 3, maxLength: 18 }),
+      fc.integer({ min: 1, max: 1_000_000 }),
+      fc.constantFrom(0, 7, 35),
+      (creation, events, seed, latencyMs) => {
+        const start: Event[] = [
+          { data: 'movable', ...creation },
+          { type: 'wait', forMs: 300 },
+        ]
+        return converge([...start, ...events], seed, latencyMs, FORMAT_NEWEST)
+      },
+    ),
+    { numRuns: 40 },
+  )
+  t.pass()
+})
+
 /** Histories that broke the property once. */
 const HISTORIES: Readonly<Record<string, Parameters<typeof converge>>> = {
+  'an update while the first task on a volume is starting': [
+    [
+      { type: 'create', replicas: 1, port: 0, mostANode: 0, order: 'start-first', data: 'movable' },
+      { type: 'refuse' },
+    ],
+    1,
+    7,
+    FORMAT_NEWEST,
+  ],
   'an update while a task waits for its restart on a full node': [
     [
       { type: 'create', replicas: 5, port: 0, mostANode: 1, order: 'start-first' },

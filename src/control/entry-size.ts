@@ -46,7 +46,7 @@ const LENGTHS = new WeakMap<object, number>()
 
 /** Bytes of an action that writes `object`, or a few more. */
 export function weightOf(object: Tables[TableName]): number {
-  let weight = ACTION_BYTES + ('slot' in object ? keyBytes(object) : 0)
+  let weight = ACTION_BYTES + ('desiredState' in object ? keyBytes(object) : 0)
   for (const name of Object.keys(object)) {
     if (name === 'meta' || name === 'previousSpec') continue
     weight += HEADER_BYTES + name.length + lengthOf(Reflect.get(object, name))

@@ -5,13 +5,14 @@
  */
 import { SwarmError } from '../base/errors.ts'
 import { fileReferences } from '../store/file-references.ts'
-import type { ConfigSpec, SecretSpec } from '../store/spec.ts'
+import type { ConfigSpec, SecretSpec, TaskSpec } from '../store/spec.ts'
 import type { Config } from '../store/tables/configs.ts'
 import { CONTENT } from '../store/tables/secrets.ts'
 import type { Secret } from '../store/tables/secrets.ts'
 import type { Action } from '../store/transaction.ts'
 import type { StoreView } from '../store/view.ts'
 import { assertSpecSize } from './entry-size.ts'
+import { unfinishedUpdates, updateText } from './update-needs.ts'
 
 /** The tables of such files. */
 export type FileTable = 'secrets' | 'configs'
@@ -102,17 +103,22 @@ function isContentOf(file: Secret | Config, content: Uint8Array): boolean {
 
 /** Takes a file away. @throws INVALID_ARGUMENT with the names of the services that use it */
 export function removeFile(store: StoreView, table: FileTable, file: Secret | Config): Action[] {
+  const uses = ({ ContainerSpec }: TaskSpec): boolean =>
+    fileReferences(ContainerSpec).some(({ id }) => id === file.id)
   const users = store
     .list('services')
-    .filter(({ spec }) => {
-      return fileReferences(spec.TaskTemplate.ContainerSpec).some(({ id }) => id === file.id)
-    })
+    .filter(({ spec }) => uses(spec.TaskTemplate))
     .map(({ spec }) => spec.Name)
     .toSorted()
   if (users.length > 0) {
     const services = users.length === 1 ? 'service' : 'services'
     const use = `is in use by the following ${services}: ${users.join(', ')}`
     throw new SwarmError('INVALID_ARGUMENT', `${nounOf(table)} '${file.spec.Name}' ${use}`)
+  }
+  const update = unfinishedUpdates(store).find(({ templates }) => templates.some(uses))
+  if (update !== undefined) {
+    const message = `${nounOf(table)} '${file.spec.Name}' is in use by ${updateText(update)}`
+    throw new SwarmError('INVALID_ARGUMENT', message)
   }
   return [{ type: 'remove', table, id: file.id, version: file.meta.version }]
 }

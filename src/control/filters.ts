@@ -160,6 +160,16 @@ const ALL_FILTERS: readonly Filter[] = [
   address,
 ]
 
+/**
+ * Why a node cannot run a task whose data it holds; undefined if it can. The caller judges its
+ * availability: a paused node takes no new slots, but it keeps those that it has.
+ */
+export function refusalOf(demand: Demand, usage: NodeUsage): string | undefined {
+  return ALL_FILTERS.find((filter) => filter !== ready && !filter.accepts(demand, usage))?.explain(
+    1,
+  )
+}
+
 /** Whether all of `filters` accept the node. */
 export function passes(filters: readonly Filter[], demand: Demand, usage: NodeUsage): boolean {
   return filters.every((filter) => filter.accepts(demand, usage))

@@ -7,7 +7,11 @@ import { SwarmError } from '../base/errors.ts'
 import { LOCAL_DRIVER, volumeOptionFault } from '../base/local-volume.ts'
 import { FORMAT_FIRST, formatOf } from '../store/format.ts'
 import type { MountSpec, ServiceSpec } from '../store/spec.ts'
+import type { Service } from '../store/tables/services.ts'
+import type { Task } from '../store/tables/tasks.ts'
 import type { StoreView } from '../store/view.ts'
+import { isLost, isWanted } from './slots.ts'
+import { hasStarted, lastingMounts, optionsOf } from './task-volumes.ts'
 
 /** Refuses what no node can mount. What `before` has may stay. @throws INVALID_ARGUMENT */
 export function assertMounts(
@@ -22,6 +26,77 @@ export function assertMounts(
     const message = `service "${spec.Name}": mount at ${mount.Target}: ${fault}`
     throw new SwarmError('INVALID_ARGUMENT', message)
   }
+}
+
+/**
+ * A node rejects a task that asks for an existing volume with other options, and by then the update
+ * has stopped the old task. So such an update is refused while the volume is in use on a node of
+ * the service. @throws INVALID_ARGUMENT
+ */
+export function assertVolumeOptionsKept(
+  store: StoreView,
+  service: Service,
+  next: ServiceSpec,
+): void {
+  const known = mountsOf(service.spec)
+  const changed = lastingMounts(next.TaskTemplate).filter((mount) => {
+    // Without options, a mount takes the volume as it is.
+    return hasOptions(mount) && !known.some((old) => isSameVolume(old, mount))
+  })
+  if (changed.length === 0) return
+  const isActive = (task: Task): boolean =>
+    isWanted(task) && hasStarted(task) && !isLost(store, task)
+  const own = store.find('tasks', 'serviceId', service.id).filter(isActive)
+  const nodeIds = [...new Set(own.map(({ nodeId }) => nodeId))]
+  const tasks = nodeIds.flatMap((nodeId) => store.find('tasks', 'nodeId', nodeId).filter(isActive))
+  for (const mount of changed) {
+    const users = tasks.filter(({ spec }) => {
+      return lastingMounts(spec).some(
+        (old) => old.Source === mount.Source && !isSameVolume(old, mount),
+      )
+    })
+    if (users.length > 0) throw optionsChanged(store, { service, mount, users })
+  }
+}
+
+function optionsChanged(
+  store: StoreView,
+  conflict: {
+    readonly service: Service
+    readonly mount: MountSpec
+    readonly users: readonly Task[]
+  },
+): SwarmError {
+  const { service, mount, users } = conflict
+  const hostnames = users.map(({ nodeId }) => store.get('nodes', nodeId)?.description.hostname)
+  const nodes = [...new Set(hostnames.filter((name) => name !== undefined))].toSorted().join(', ')
+  const scales = [...new Set(users.map(({ serviceName }) => serviceName))].toSorted().join(', ')
+  return new SwarmError(
+    'INVALID_ARGUMENT',
+    `service "${service.spec.Name}": volume ${mount.Source} exists with other options (driver_opts), ` +
+      'and the options of a volume cannot change. Give the volume a new name; or scale to 0 or remove ' +
+      `${scales}, run "skein volume rm ${mount.Source}" on ${nodes}, and try again`,
+  )
+}
+
+/** A warning for each volume that keeps its options although `next` no longer states them. */
+export function droppedOptionWarnings(before: ServiceSpec, next: ServiceSpec): readonly string[] {
+  const known = lastingMounts(before.TaskTemplate).filter(hasOptions)
+  return lastingMounts(next.TaskTemplate)
+    .filter((mount) => !hasOptions(mount) && known.some((old) => old.Source === mount.Source))
+    .map(
+      ({ Source: name }) =>
+        `volume ${name}: keeps its options on the nodes that have it, and is a plain directory on other nodes`,
+    )
+}
+
+function hasOptions(mount: MountSpec): boolean {
+  return Object.keys(optionsOf(mount)).length > 0
+}
+
+function isSameVolume(one: MountSpec, other: MountSpec): boolean {
+  if (one.Source !== other.Source) return false
+  return isDeepStrictEqual({ ...optionsOf(one) }, { ...optionsOf(other) })
 }
 
 function mountsOf(spec: ServiceSpec | undefined): readonly MountSpec[] {

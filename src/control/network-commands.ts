@@ -9,7 +9,7 @@ import { FORMAT_FIRST, formatOf } from '../store/format.ts'
 import { ENCRYPTED_OPTION, isEncrypted } from '../store/tables/networks.ts'
 import type { Network } from '../store/tables/networks.ts'
 import type { Task } from '../store/tables/tasks.ts'
-import type { NetworkSpec } from '../store/spec.ts'
+import type { NetworkSpec, ServiceSpec } from '../store/spec.ts'
 import type { Action } from '../store/transaction.ts'
 import type { StoreView } from '../store/view.ts'
 import { assertSpecSize } from './entry-size.ts'
@@ -24,6 +24,7 @@ import {
 } from './networks.ts'
 import type { Plan } from './plan.ts'
 import { hasStopped, isWanted } from './slots.ts'
+import { unfinishedUpdates, updateText } from './update-needs.ts'
 
 /** A new network. @throws ALREADY_EXISTS, INVALID_ARGUMENT, PERMISSION_DENIED, UNIMPLEMENTED */
 export function createNetwork(
@@ -98,19 +99,26 @@ const REMOVED_SINCE = 2
 /** Users that a refusal names. */
 const USERS_NAMED_MAX = 8
 
-/** Services on the network, also those to come; and others' tasks that are to run on. */
+/** The services, rollbacks, tasks and containers that use the network or are about to. */
 function usersOf(store: StoreView, id: string): string[] {
+  const asksFor = (spec: ServiceSpec | undefined): boolean => {
+    const wanted = spec === undefined ? [] : attachmentsOf(store, spec)
+    return typeof wanted !== 'string' && uses(wanted, id)
+  }
   const services = store.list('services').filter(({ endpoint, spec }) => {
-    const wanted = attachmentsOf(store, spec)
-    return uses(endpoint?.networks, id) || (typeof wanted !== 'string' && uses(wanted, id))
+    return uses(endpoint?.networks, id) || asksFor(spec)
   })
   const known = new Set(services.map((service) => service.id))
+  const updates = unfinishedUpdates(store).filter(({ service, rollbackSpec }) => {
+    return !known.has(service.id) && asksFor(rollbackSpec)
+  })
   const tasks = tasksOn(store, id).filter((task) => {
     const isOwned = store.get('services', task.serviceId) !== undefined
     return isOwned && isWanted(task) && !known.has(task.serviceId)
   })
   return [
     ...services.map((service) => `service ${service.spec.Name} (${service.id})`).toSorted(),
+    ...updates.map(updateText),
     ...tasks.map((task) => `task ${task.id} of ${task.serviceName}`),
     ...containersOn(store, id),
   ]

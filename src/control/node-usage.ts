@@ -99,6 +99,15 @@ export function hostPortsOf(task: Pick<Task, 'ports'>): string[] {
     .map((port) => `${port.protocol}/${port.publishedPort}`)
 }
 
+/** The load of one node if it had only the tasks for which `counts` is true. */
+export function usageOf(plan: Plan, node: Node, counts: (task: Task) => boolean): NodeUsage {
+  const usage = new NodeUsage(node)
+  for (const task of plan.tasksOfNode(node.id)) {
+    if (!isUnassigned(task) && counts(task)) usage.add(task)
+  }
+  return usage
+}
+
 /** The load of every node, as the plan has it so far. */
 export function measureNodes(plan: Plan): Map<string, NodeUsage> {
   const usages = new Map<string, NodeUsage>()

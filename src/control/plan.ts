@@ -9,7 +9,8 @@ import { withoutUndefined } from '../base/without-undefined.ts'
 import { Overlay } from '../store/overlay.ts'
 import { TABLES, tableNames } from '../store/tables.ts'
 import type { TableName, Tables } from '../store/tables.ts'
-import { compareTaskStates } from '../store/tables/tasks.ts'
+import type { Meta } from '../store/table-definition.ts'
+import { compareTaskStates, slotKey } from '../store/tables/tasks.ts'
 import type { Task, TaskState, TaskStatus } from '../store/tables/tasks.ts'
 import { TRANSACTION_ACTIONS_MAX, type Action, type Draft } from '../store/transaction.ts'
 import type { StoreView } from '../store/view.ts'
@@ -27,6 +28,11 @@ export interface PlanMoment {
   readonly random: Random
 }
 
+/** Decrypts the sealed parts of a task's spec, as far as this node can. */
+export interface TaskOpener {
+  openedTask(task: Task): Task
+}
+
 /** Creation order of objects that are not yet in the store: after all that are. */
 const NOT_STORED = Number.MAX_SAFE_INTEGER
 
@@ -34,6 +40,7 @@ const NOT_STORED = Number.MAX_SAFE_INTEGER
 export class Plan {
   readonly store: StoreView
   readonly moment: PlanMoment
+  readonly #opener: TaskOpener | undefined
   readonly #overlay = new Overlay()
   #changes = 0
   #bytes = 0
@@ -45,7 +52,8 @@ export class Plan {
   /** Service id → when to plan it again although nothing is committed; monotonic. */
   readonly #wakes = new Map<string, number>()
 
-  constructor(store: StoreView, moment: PlanMoment) {
+  constructor(store: StoreView, moment: PlanMoment, opener?: TaskOpener) {
+    this.#opener = opener
     this.store = store
     this.moment = moment
   }
@@ -82,6 +90,17 @@ export class Plan {
     return this.#merge('tasks', stored, (task) => task.nodeId === nodeId)
   }
 
+  /** The tasks in the slot of `task`, as they were before this plan. */
+  tasksOfSlot(task: Task): Task[] {
+    return this.store.find('tasks', 'slot', slotKey(task))
+  }
+
+  /** The task with the options of its volumes in clear text. Only for reading: never write it. */
+  opened(task: Task): Task {
+    if (task.spec.ContainerSpec.SealedOptions === undefined) return task
+    return this.#opener?.openedTask(task) ?? task
+  }
+
   /** Tasks that this plan has written so far. */
   touchedTasks(): Task[] {
     return [...this.#overlay.of('tasks').values()].filter((task) => task !== undefined)
@@ -113,9 +132,13 @@ export class Plan {
 
   /** Makes a task if it fits together with `others` wishes; returns whether it does. */
   maybeCreateTask(draft: Draft<Task>, others = 0): boolean {
+    return this.maybePut('tasks', { ...draft, meta: this.newMeta() }, others)
+  }
+
+  /** Metadata for an object that is not in the store yet. */
+  newMeta(): Meta {
     const { at } = this.moment
-    const meta = { version: 0, createdVersion: NOT_STORED, createdAt: at, updatedAt: at }
-    return this.maybePut('tasks', { ...draft, meta }, others)
+    return { version: 0, createdVersion: NOT_STORED, createdAt: at, updatedAt: at }
   }
 
   /**

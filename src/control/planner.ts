@@ -1,7 +1,7 @@
 /**
- * One pass over what is dirty, all planners in order: nodes, constraints, then each service (ports,
- * tasks, update, history), then the scheduler over everything that waits for a node. Synchronous
- * and deterministic: store, observations, moment in; actions out.
+ * One pass over what is dirty, all planners in order: nodes, constraints, then each service
+ * (volumes, ports, tasks, update, history), then the scheduler over everything that waits for a
+ * node. Synchronous and deterministic: store, observations, moment in; actions out.
  */
 import type { Service } from '../store/tables/services.ts'
 import { enforceConstraints } from './constraint-enforcer.ts'
@@ -17,6 +17,7 @@ import { scheduleTasks } from './scheduler.ts'
 import { serviceMode } from './service-mode.ts'
 import type { Observations } from './observations.ts'
 import { reapOrphans, reapTasks } from './task-reaper.ts'
+import { recordVolumes, releaseVolumes } from './volume-records.ts'
 
 /** What may need work. */
 export interface Dirty {
@@ -66,8 +67,11 @@ function planService(
   const service = plan.get('services', serviceId)
   if (service === undefined) {
     reapOrphans(plan, serviceId)
+    releaseVolumes(plan, serviceId)
     return undefined
   }
+  // No task may be replaced or reaped before the location of its data is on record.
+  if (!recordVolumes(plan, service)) return undefined
   const blocked = allocateEndpoint(plan, service)
   const current = plan.get('services', serviceId) ?? service
   orchestrate(plan, current, observations)

@@ -1,6 +1,7 @@
 /**
  * Replicated services: as many held slots as replicas. Scaling up fills the lowest free numbers;
- * scaling down takes from the nodes with most copies first, then what does not run yet.
+ * scaling down takes from the nodes with most copies first, then what does not run yet. A
+ * service with node-local data instead keeps and refills the lowest slots that have data.
  * Source: swarmkit `manager/orchestrator/replicated/{services,slot}.go`, in their behaviour.
  */
 import type { Service } from '../store/tables/services.ts'
@@ -18,6 +19,7 @@ import {
   slotsOf,
   type Slot,
 } from './slots.ts'
+import { hasLocalData, slotsWithData } from './volume-records.ts'
 
 /** Brings one replicated service closer to its spec. */
 export function planReplicated(context: ServiceContext): void {
@@ -26,7 +28,7 @@ export function planReplicated(context: ServiceContext): void {
   const held = slotsOf(plan, service).filter(isHeld)
   const replicas = replicasOf(service.spec)
   if (held.length > replicas) {
-    for (const slot of surplusSlots(plan, held, replicas)) removeSlot(plan, slot)
+    for (const slot of surplusSlots(context, held, replicas)) removeSlot(plan, slot)
   } else if (held.length < replicas) {
     fillSlots(plan, service, held, replicas)
   }
@@ -36,12 +38,13 @@ export function planReplicated(context: ServiceContext): void {
 
 function fillSlots(plan: Plan, service: Service, held: readonly Slot[], replicas: number): void {
   const numbers = new Set(held.map((slot) => slot.number))
-  let missing = replicas - held.length
-  for (let number = 1; missing > 0; number += 1) {
+  const preferred = slotsWithData(plan, service).values()
+  for (let lowest = 1; numbers.size < replicas;) {
+    const number = preferred.next().value ?? lowest++
     if (numbers.has(number)) continue
     const seed = { number, nodeId: '', desiredState: 'running' } as const
     if (!maybeCreateTask(plan, service, seed)) return
-    missing -= 1
+    numbers.add(number)
   }
 }
 
@@ -49,7 +52,16 @@ function fillSlots(plan: Plan, service: Service, held: readonly Slot[], replicas
  * The slots to give up: of each node's copies the later ones first, those not running before
  * others.
  */
-function surplusSlots(plan: Plan, held: readonly Slot[], replicas: number): Slot[] {
+function surplusSlots(
+  { plan, service }: ServiceContext,
+  held: readonly Slot[],
+  replicas: number,
+): Slot[] {
+  if (held.some(({ live }) => live.some((task) => hasLocalData(plan, task)))) {
+    const withData = new Set(slotsWithData(plan, service))
+    const rank = ({ number }: Slot): number => Number(!withData.has(number))
+    return held.toSorted((a, b) => rank(a) - rank(b) || a.number - b.number).slice(replicas)
+  }
   const serves = (slot: Slot): number => Number(slot.live.some((task) => isServing(plan, task)))
   const runningFirst = held.toSorted((a, b) => serves(b) - serves(a) || a.number - b.number)
   const copies = new Map<string, number>()

@@ -37,6 +37,7 @@ import {
   type Slot,
 } from './slots.ts'
 import { isSameTemplate } from './task-template.ts'
+import { awaitsVolumeOf } from './volume-placement.ts'
 
 /** How long a new task is watched when the configuration does not say: 5 s. */
 export const UPDATE_MONITOR_DEFAULT_MS = 5_000
@@ -71,7 +72,7 @@ export function planUpdate(context: ServiceContext): void {
   const pace = paceOf(service)
   const slots = slotsOf(plan, service).filter((slot) => !isSetAside(plan, slot))
   const progress = slots.map((slot) => progressOf(context, slot, pace))
-  stopOutdated(plan, progress)
+  stopOutdated(plan, progress, pace)
   const dirty = progress.filter((one) => one.state === 'dirty')
   const busy = progress.filter((one) => one.state === 'busy' || one.state === 'blocked')
   const state = service.updateStatus?.state
@@ -225,18 +226,26 @@ function unplaced(spec: TaskSpec): Omit<TaskSpec, 'Placement'> {
 /**
  * Where a new task runs beside an old one, the old one goes. So does one in whose place the new
  * one is to run, while no other slot is without a task for that; and one that the new task waits
- * for, which its node restarted before it heard of the update.
+ * for, which its node restarted before it heard of the update. With `stop-first`, so does one
+ * whose node has returned and whose volume the new task is about to use.
  */
-function stopOutdated(plan: Plan, progress: readonly SlotProgress[]): void {
+function stopOutdated(plan: Plan, progress: readonly SlotProgress[], pace: Pace): void {
   const isOneEmpty = progress.some((one) => one.state === 'busy' && one.outdated.length === 0)
   const next = isOneEmpty ? undefined : progress.find((one) => one.state === 'blocked')
   for (const one of progress) {
     const isDue = one.fresh.some(({ status, desiredState }) => {
       return status.state === 'running' || desiredState === 'ready'
     })
-    if (one !== next && !isDue) continue
+    const mustYield = pace.order === 'stop-first' && blocksVolume(plan, one)
+    if (one !== next && !isDue && !mustYield) continue
     for (const task of one.outdated) if (plan.room()) plan.desire(task, 'shutdown')
   }
+}
+
+function blocksVolume(plan: Plan, { outdated, fresh }: SlotProgress): boolean {
+  return outdated.some((old) => {
+    return !isLost(plan, old) && fresh.some((task) => awaitsVolumeOf(plan, task, old))
+  })
 }
 
 function begin(plan: Plan, service: Service): void {

@@ -2,12 +2,14 @@
  * Whether a task would get a node. Updates ask it before they wait for one, stop another task for
  * it, or go on with the next slot.
  */
+import type { Node } from '../store/tables/nodes.ts'
 import type { Service } from '../store/tables/services.ts'
 import type { Task } from '../store/tables/tasks.ts'
 import { LOAD_FILTERS, STATIC_FILTERS, demandOf, passes } from './filters.ts'
 import { withTaskAddresses } from './networks.ts'
-import { NodeUsage } from './node-usage.ts'
-import { isUnassigned, type Plan } from './plan.ts'
+import { NodeUsage, usageOf } from './node-usage.ts'
+import type { Plan } from './plan.ts'
+import { homeOf } from './volume-placement.ts'
 
 /** Whether any node would take `task`, or would when the tasks `gone` had ended. */
 export function wouldFit(
@@ -21,13 +23,17 @@ export function wouldFit(
   if (typeof withTaskAddresses(plan, attachments) === 'string') return false
   const demand = demandOf(task, service, plan.store)
   const ids = new Set(gone.map(({ id }) => id))
+  const hasCapacity = (node: Node | undefined): boolean => {
+    if (node === undefined) return false
+    const usage = usageOf(plan, node, ({ id }) => !ids.has(id))
+    return passes(LOAD_FILTERS, demand, usage)
+  }
+  const home = homeOf(plan, service, task)
+  if (home !== undefined) {
+    return home.obstacle === undefined && hasCapacity(plan.get('nodes', home.nodeId))
+  }
   return plan.list('nodes').some((node) => {
     if (task.nodeId !== '' && node.id !== task.nodeId) return false
-    const usage = new NodeUsage(node)
-    if (!passes(STATIC_FILTERS, demand, usage)) return false
-    for (const other of plan.tasksOfNode(node.id)) {
-      if (!ids.has(other.id) && !isUnassigned(other)) usage.add(other)
-    }
-    return passes(LOAD_FILTERS, demand, usage)
+    return passes(STATIC_FILTERS, demand, new NodeUsage(node)) && hasCapacity(node)
   })
 }

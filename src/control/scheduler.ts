@@ -2,7 +2,8 @@
  * The scheduler: gives each pending task a node and, with it, an address. Nodes that pass the
  * filters are ranked: fewer recent failures if somebody has many, the emptier branch of the spread
  * preferences, fewer tasks of the service, fewer tasks. Every tie is broken by id: the same input
- * gives the same output. A task that fits nowhere keeps pending and says why.
+ * gives the same output. A task that fits nowhere keeps pending and says why. Tasks whose data is
+ * on a node are placed first, and only there (`volume-placement.ts`).
  * Source: swarmkit `manager/scheduler/{scheduler,nodeset,decision_tree}.go`, in their behaviour.
  */
 import { withoutUndefined } from '../base/without-undefined.ts'
@@ -23,6 +24,8 @@ import { isUnassigned, type Plan } from './plan.ts'
 import { isAllocated } from './endpoints.ts'
 import { hasOwnStack, withTaskAddresses } from './networks.ts'
 import type { Observations } from './observations.ts'
+import { homeOf, isHomeReady, needsReservation, waitingReason } from './volume-placement.ts'
+import { dataOf } from './volume-records.ts'
 
 /** Recent failures that make a node the last choice (swarmkit `maxFailures`). */
 export const NODE_FAILURES_MAX = 5
@@ -38,15 +41,19 @@ export function scheduleTasks(
 ): void {
   const groups = pendingGroups(plan, observations)
   if (groups.size === 0) return
-  const usages = measureNodes(plan)
+  const scheduler = new GroupScheduler(plan, observations, measureNodes(plan))
+  const homeless: (readonly [Service, readonly Task[]])[] = []
   for (const tasks of groups.values()) {
     const [first] = tasks
     const service = first === undefined ? undefined : plan.get('services', first.serviceId)
     if (service === undefined) continue
     const reason = blocked.get(service.id)
-    if (isAllocated(service)) new GroupScheduler(plan, observations, usages).place(service, tasks)
+    if (isAllocated(service)) homeless.push([service, scheduler.placeAtHome(service, tasks)])
     else if (reason !== undefined) holdAll(plan, tasks, reason)
   }
+  // Last, so that they cannot use capacity that a task needs on the node with its data.
+  scheduler.reserveHomes()
+  for (const [service, tasks] of homeless) scheduler.place(service, tasks)
 }
 
 /** Pending tasks by service and spec version, in order of creation. */
@@ -83,11 +90,44 @@ class GroupScheduler {
   readonly #plan: Plan
   readonly #observations: Observations
   readonly #usages: ReadonlyMap<string, NodeUsage>
+  /** Tasks that will be assigned to `nodeId` as soon as others have stopped there. */
+  readonly #expected: Task[] = []
 
   constructor(plan: Plan, observations: Observations, usages: ReadonlyMap<string, NodeUsage>) {
     this.#plan = plan
     this.#observations = observations
     this.#usages = usages
+  }
+
+  /** Assigns or holds the tasks that have a home, and returns the others. */
+  placeAtHome(service: Service, tasks: readonly Task[]): readonly Task[] {
+    const plan = this.#plan
+    const others: Task[] = []
+    for (const task of tasks) {
+      const home = homeOf(plan, service, task)
+      if (home === undefined) {
+        others.push(task)
+        continue
+      }
+      const demand = demandOf(task, service, plan.store)
+      const usage = this.#usages.get(home.nodeId)
+      if (usage && isHomeReady(plan, task, home) && passes(LOAD_FILTERS, demand, usage)) {
+        if (!this.#assign(service, task, usage, demand.resources)) break
+        continue
+      }
+      if (needsReservation(plan, task, home)) {
+        const genericResources = usage?.free.grant(demand.resources) ?? []
+        const ports = service.endpoint?.ports ?? []
+        this.#expected.push({ ...task, nodeId: home.nodeId, ports, genericResources })
+      }
+      if (!hold(plan, task, waitingReason(home))) break
+    }
+    return others
+  }
+
+  /** Counts the tasks that wait for their home as if they were there, for the rest of this pass. */
+  reserveHomes(): void {
+    for (const task of this.#expected) this.#usages.get(task.nodeId)?.add(task)
   }
 
   place(service: Service, tasks: readonly Task[]): void {
@@ -110,12 +150,20 @@ class GroupScheduler {
     // Tasks of global services come with their node.
     const own = task.nodeId === '' ? fit : fit.filter((usage) => usage.node.id === task.nodeId)
     const able = own.filter((usage) => passes(LOAD_FILTERS, demand, usage))
-    const branch = this.#emptiestBranch(task, fit, able)
+    const branch = this.#emptiestBranch(task, fit, this.#withoutOldData(task, able))
     let best: NodeUsage | undefined
     for (const usage of branch) {
       if (best === undefined || this.#compare(task, usage, best) < 0) best = usage
     }
     return best
+  }
+
+  /** A slot returns to data that it abandoned only if no other node can run it. */
+  #withoutOldData(task: Task, able: readonly NodeUsage[]): readonly NodeUsage[] {
+    const abandoned = dataOf(this.#plan, task)?.abandoned ?? []
+    if (abandoned.length === 0) return able
+    const others = able.filter(({ node }) => abandoned.every(({ nodeId }) => nodeId !== node.id))
+    return others.length > 0 ? others : able
   }
 
   /**

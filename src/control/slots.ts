@@ -57,7 +57,8 @@ function slotOf(key: string, tasks: Task[]): Slot {
   }
 }
 
-function byAge(a: Task, b: Task): number {
+/** Orders tasks oldest first. */
+export function byAge(a: Task, b: Task): number {
   return (
     a.meta.createdVersion - b.meta.createdVersion || a.attempt - b.attempt || (a.id < b.id ? -1 : 1)
   )
@@ -88,9 +89,9 @@ export function isHeld(slot: Slot): boolean {
 }
 
 /** Whether the task's node can no longer be counted on: gone, down or drained. */
-export function isLost(plan: Plan, task: Task): boolean {
+export function isLost(store: Pick<StoreView, 'get'>, task: Task): boolean {
   if (isUnassigned(task)) return false
-  const node = plan.get('nodes', task.nodeId)
+  const node = store.get('nodes', task.nodeId)
   return node === undefined || !isUsable(node)
 }
 

@@ -2,7 +2,9 @@
 import { FORMAT_FIRST, releaseOf } from '../store/format.ts'
 import { logBytesMax } from '../store/log-driver.ts'
 import { WINDOW_ATTEMPTS_MAX, firstRestarts } from '../store/restart-policy.ts'
+import { labelWarnings } from '../store/service-labels.ts'
 import type { ServiceSpec, TaskSpec } from '../store/spec.ts'
+import { pinWarnings } from './volume-notices.ts'
 
 const UPGRADED = `all nodes have Skein ${releaseOf(FORMAT_FIRST + 1)} or later`
 
@@ -19,16 +21,16 @@ const LOG_OPTIONS: ReadonlySet<string> = new Set([
 ])
 
 /** Warnings for a user who creates or updates the service. */
-export function taskWarnings(
-  { TaskTemplate: task, Networks = [] }: ServiceSpec,
-  format: number,
-): readonly string[] {
+export function taskWarnings(spec: ServiceSpec, format: number): readonly string[] {
+  const { TaskTemplate: task, Networks = [] } = spec
   const { Seccomp: seccomp, AppArmor: armor } = task.ContainerSpec.Privileges ?? {}
   const { GenericResources: resources = [] } = task.Resources?.Reservations ?? {}
   const networks = [...(task.Networks ?? []), ...Networks]
   const runtime = task.Runtime || 'container'
   const isAttachment = task.NetworkAttachmentSpec !== undefined
   return [
+    ...labelWarnings(spec),
+    ...pinWarnings(spec),
     ...logWarnings(task.LogDriver),
     ...when(
       resources.length > 0 && format === FORMAT_FIRST,

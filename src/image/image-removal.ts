@@ -35,7 +35,8 @@ export function planRemoval(question: RemovalQuestion): RemovalPlan {
   if (names.length < all.length) return { names, deletes: false }
   if (isInUse && !(force && found.name !== undefined)) {
     const how = force ? 'cannot be forced' : 'must be forced'
-    throw conflict(question.reference, `(${how}) - image is being used by running tasks`)
+    const users = 'running tasks or an unfinished service update'
+    throw conflict(question.reference, `(${how}) - image is being used by ${users}`)
   }
   if (names.length > 1 && !force) {
     const what = 'image is referenced in multiple repositories'

@@ -1,7 +1,8 @@
-/**
- * Labels of services that Skein itself obeys: the API checks them, the load balancer applies them.
- */
+/** The `skein.*` labels of services. One table declares them and drives their validation. */
 import { isSignal } from '../base/signals.ts'
+import { FORMAT_FIRST } from './format.ts'
+import type { Labels, ServiceSpec } from './spec.ts'
+import { SLOT_VOLUMES_SINCE } from './tables/slot-volumes.ts'
 
 /** `client-ip` sends a client to the same replica, whichever node it asks. */
 export const AFFINITY_LABEL = 'skein.affinity'
@@ -17,6 +18,10 @@ export const PROXY_PROTOCOL_LABEL = 'skein.proxy-protocol'
  * they get the new contents, and their process the signal.
  */
 export const CONFIG_UPDATE_LABEL = 'skein.config-update'
+
+/** With the value {@link PIN}, a task waits for the node that has its volumes and never moves. */
+export const VOLUMES_LABEL = 'skein.volumes'
+export const PIN = 'pin'
 
 /** How a kernel driver picks a backend; IPVS' names. Others take `wrr` for all but `mh`. */
 export const SCHEDULERS = [
@@ -35,24 +40,74 @@ export const SCHEDULERS = [
   'mh',
 ] as const
 
-/** What each of the labels may be. */
-const LABEL_VALUES: Readonly<Record<string, readonly string[]>> = {
-  [AFFINITY_LABEL]: ['client-ip'],
-  [SCHEDULER_LABEL]: SCHEDULERS,
-  [PROXY_PROTOCOL_LABEL]: ['v2'],
+interface LabelRule {
+  readonly accepts: (value: string) => boolean
+  /** The accepted values, for a refusal. */
+  readonly expected: string
+  /** The first format in which every node obeys the label; absent: any. */
+  readonly since?: number
 }
 
+function oneOf(values: readonly string[]): LabelRule {
+  const quoted = values.map((value) => `"${value}"`).join(', ')
+  const expected = values.length === 1 ? quoted : `one of ${quoted}`
+  return { accepts: (value) => values.includes(value), expected }
+}
+
+/** Every label that Skein obeys. */
+export const SERVICE_LABELS: ReadonlyMap<string, LabelRule> = new Map([
+  [AFFINITY_LABEL, oneOf(['client-ip'])],
+  [
+    CONFIG_UPDATE_LABEL,
+    {
+      accepts: (value) => configSignal({ [CONFIG_UPDATE_LABEL]: value }) !== undefined,
+      expected: '"signal:" and the name of a signal, as "signal:HUP"',
+    },
+  ],
+  [PROXY_PROTOCOL_LABEL, oneOf(['v2'])],
+  [SCHEDULER_LABEL, oneOf(SCHEDULERS)],
+  [VOLUMES_LABEL, { ...oneOf([PIN]), since: SLOT_VOLUMES_SINCE }],
+])
+
 /** Why a service's labels cannot be obeyed; undefined: they can. */
-export function labelFault(labels: Readonly<Record<string, string>>): string | undefined {
-  for (const [label, values] of Object.entries(LABEL_VALUES)) {
+export function labelFault(labels: Labels): string | undefined {
+  for (const [label, { accepts, expected }] of SERVICE_LABELS) {
     const value = labels[label]
-    if (value === undefined || values.includes(value)) continue
-    const known = values.map((one) => `"${one}"`).join(', ')
-    return `label ${label} "${value}" is not ${values.length === 1 ? known : `one of ${known}`}`
+    if (value === undefined || accepts(value)) continue
+    return `label ${label} "${value}" is not ${expected}`
   }
-  const value = labels[CONFIG_UPDATE_LABEL]
-  if (value === undefined || configSignal(labels) !== undefined) return undefined
-  return `label ${CONFIG_UPDATE_LABEL} "${value}" is not "signal:" and the name of a signal, as "signal:HUP"`
+  return undefined
+}
+
+/** The format that a swarm needs for the labels that `labels` adds to `before`. */
+export function formatForLabels(labels: Labels = {}, before: Labels = {}): number {
+  const added = Object.keys(labels).filter((label) => before[label] === undefined)
+  const formats = added.map((label) => SERVICE_LABELS.get(label)?.since ?? FORMAT_FIRST)
+  return Math.max(FORMAT_FIRST, ...new Set(formats))
+}
+
+/** Warnings about `skein.*` labels that are unknown, or are set on the containers by mistake. */
+export function labelWarnings(spec: ServiceSpec): readonly string[] {
+  const own = spec.Labels ?? {}
+  const known = [...SERVICE_LABELS.keys()].join(', ')
+  const unknown = Object.keys(own).filter((label) => {
+    return label.startsWith('skein.') && !SERVICE_LABELS.has(label)
+  })
+  const misplaced = Object.keys(spec.TaskTemplate.ContainerSpec.Labels ?? {}).filter((label) => {
+    return SERVICE_LABELS.has(label) && own[label] === undefined
+  })
+  return [
+    ...unknown.map((label) => `label ${label}: is unknown and has no effect; Skein knows ${known}`),
+    ...misplaced.map(
+      (label) =>
+        `container label ${label}: has no effect; set it on the service (--label, or deploy.labels in a stack file)`,
+    ),
+  ]
+}
+
+/** Whether a service's tasks wait for the node that has their volumes. */
+export function isPinned(labels: Labels | undefined): boolean {
+  return labels?.[VOLUMES_LABEL] === PIN
 }
 
 /** The signal that processes get when their configs have changed; undefined: they are replaced. */

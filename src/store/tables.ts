@@ -23,6 +23,7 @@ import { networks } from './tables/networks.ts'
 import { nodes } from './tables/nodes.ts'
 import { secrets } from './tables/secrets.ts'
 import { services } from './tables/services.ts'
+import { slotVolumes } from './tables/slot-volumes.ts'
 import { tasks } from './tables/tasks.ts'
 
 /** Every table by its name. */
@@ -39,6 +40,7 @@ export const TABLES = {
   secrets,
   configs,
   attachments,
+  slotVolumes,
 }
 
 /** The name of a table. */

@@ -221,6 +221,8 @@ export interface ProposeOptions {
   readonly signal?: AbortSignal
   /** Who asked for it, to be noted; left out while the swarm's format has no place for it. */
   readonly origin?: Origin | undefined
+  /** Refuses the proposal in an older format, whose releases would store it but not obey it. */
+  readonly minimumFormat?: number | undefined
 }
 
 /**

@@ -2,6 +2,7 @@
 import type { Task, TaskState } from '../../store/tables/tasks.ts'
 import { INGRESS_NETWORK, ownIngress } from '../../control/ingress.ts'
 import { driverOf } from '../../control/networks.ts'
+import { moveNotice } from '../../control/volume-notices.ts'
 import { hasIpv6, isIpv6Network } from '../../store/ipv6.ts'
 import type { Network } from '../../store/tables/networks.ts'
 import type { StoreView } from '../../store/view.ts'
@@ -12,6 +13,7 @@ import { ipv6WithPrefix, iterationJson, portJson, withPrefix } from './service.t
 /** One element of `GET /tasks`. */
 export function taskJson(task: Task, store: StoreView): object {
   const places = placesOf(task, store)
+  const move = moveNotice(store, task)
   return {
     ID: task.id,
     Version: { Index: task.meta.version },
@@ -22,7 +24,10 @@ export function taskJson(task: Task, store: StoreView): object {
     ServiceID: task.serviceId,
     ...(task.slot > 0 ? { Slot: task.slot } : {}),
     ...(task.nodeId === '' ? {} : { NodeID: task.nodeId }),
-    Status: statusJson(task),
+    Status: statusJson(task, move?.message),
+    ...(move === undefined
+      ? {}
+      : { SkeinVolumeMove: { Message: move.message, NodeID: move.nodeId } }),
     DesiredState: shownWish(task),
     ...genericJson(task.genericResources),
     ...(task.jobIteration === undefined ? {} : { JobIteration: iterationJson(task.jobIteration) }),
@@ -37,14 +42,16 @@ export function shownWish({ desiredState, jobIteration }: Task): TaskState {
   return jobIteration !== undefined && desiredState === 'running' ? 'complete' : desiredState
 }
 
-function statusJson(task: Task): object {
+/** `Err` is the only text that the docker CLI shows of a running task, so a notice goes there. */
+function statusJson(task: Task, notice: string | undefined): object {
   const { status } = task
+  const errors = [status.err, notice].filter((text) => text !== undefined)
   const hostPorts = task.ports.filter((port) => port.publishMode === 'host')
   return {
     Timestamp: status.timestamp,
     State: status.state,
     Message: status.message,
-    Err: status.err,
+    Err: errors.length === 0 ? undefined : errors.join('; '),
     ...(status.container === undefined
       ? {}
       : {

@@ -4,6 +4,7 @@
 import { z } from 'zod'
 import type { Asker } from '../../base/asker.ts'
 import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
+import { unfinishedUpdates } from '../../control/update-needs.ts'
 import { isTerminal } from '../../store/tables/tasks.ts'
 import { historyJson, imageInspectJson, imageJson, repositoryOf } from '../docker/image.ts'
 import { Filters } from '../filters.ts'
@@ -245,7 +246,7 @@ async function removeImage(
   }
 }
 
-/** References of the images of this node's living tasks, and of all its own containers. */
+/** Images of this node's living tasks and containers, and those that unfinished updates need. */
 export function imagesInUse(
   components: Pick<ApiComponents, 'context' | 'containers'>,
 ): ReadonlySet<string> {
@@ -253,7 +254,12 @@ export function imagesInUse(
   const tasks = context?.store.find('tasks', 'nodeId', context.nodeId) ?? []
   const living = tasks.filter((task) => !isTerminal(task.status.state))
   const own = components.containers.list().flatMap(({ local }) => local?.imageId ?? [])
-  return new Set([...living.map((task) => task.spec.ContainerSpec.Image), ...own])
+  const updates = context === undefined ? [] : unfinishedUpdates(context.store)
+  const specs = [
+    ...living.map(({ spec }) => spec),
+    ...updates.flatMap(({ templates }) => templates),
+  ]
+  return new Set([...specs.map(({ ContainerSpec }) => ContainerSpec.Image), ...own])
 }
 
 async function distribution(components: ApiComponents, request: ApiRequest): Promise<Reply> {

@@ -1,9 +1,13 @@
 /** `/services*` but for logs. */
 import { formatOf } from '../../store/format.ts'
+import { formatForLabels } from '../../store/service-labels.ts'
+import { SLOT_VOLUMES_SINCE } from '../../store/tables/slot-volumes.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { ServiceSpec } from '../../store/spec.ts'
 import type { StoreView } from '../../store/view.ts'
 import { wallTimeText } from '../../base/clock.ts'
+import { droppedOptionWarnings } from '../../control/mounts.ts'
+import { acceptMoves, pinAdvice } from '../../control/volume-notices.ts'
 import { networkWarnings } from '../../control/network-warnings.ts'
 import { sctpWarnings } from '../../control/sctp-ports.ts'
 import { taskWarnings } from '../../control/task-warnings.ts'
@@ -42,6 +46,9 @@ export function serviceRoutes(components: ApiComponents): readonly Route[] {
     }),
     route('POST', '/services/{id}/update', 'change', (request) => update(components, request)),
     route('DELETE', '/services/{id}', 'change', (request) => remove(components, request)),
+    route('POST', '/skein/services/{id}/accept-volumes', 'change', (request) =>
+      acceptVolumes(components, request),
+    ),
   ]
 }
 
@@ -81,20 +88,21 @@ function warningsOf(store: StoreView, spec: ServiceSpec): readonly string[] {
 }
 
 async function create(components: ApiComponents, request: ApiRequest): Promise<Reply> {
-  const { store, propose } = requireWriter(components, request)
+  const { store } = requireManager(components)
   const asked = decodeServiceSpec(await jsonBody(request))
   const named = asked.Name === '' ? { ...asked, Name: inventName(store, request.requestId) } : asked
   const whole = withSentAccount(named, request)
   const pinned = await pinImage(components, whole, request.signal)
   const spec = await withAdoptedNetworks(components, request, pinned.spec)
-  const warnings = [...pinned.warnings, ...warningsOf(store, spec)]
+  const warnings = [...pinned.warnings, ...warningsOf(store, spec), ...pinAdvice(store, spec)]
   const { id, actions } = createServiceActions(store, { spec, requestId: request.requestId })
-  await propose(actions)
+  const minimumFormat = formatForLabels(spec.Labels)
+  await requireWriter(components, request, { minimumFormat }).propose(actions)
   return json({ ID: id, ...(warnings.length === 0 ? {} : { Warnings: warnings }) }, 201)
 }
 
 async function update(components: ApiComponents, request: ApiRequest): Promise<Reply> {
-  const { store, change } = requireWriter(components, request)
+  const { store } = requireManager(components)
   const service = findService(store, parameter(request, 'id'))
   const version = versionParameter(request, 'service')
   const given = asStored(decodeServiceSpec(await jsonBody(request)), service.spec)
@@ -104,9 +112,15 @@ async function update(components: ApiComponents, request: ApiRequest): Promise<R
     ? { spec: asked, warnings: [] }
     : await pinChangedImage(components, request, { service, asked })
   const spec = await withAdoptedNetworks(components, request, pinned.spec)
-  const warnings = [...pinned.warnings, ...warningsOf(store, spec)]
+  const warnings = [
+    ...pinned.warnings,
+    ...warningsOf(store, spec),
+    ...droppedOptionWarnings(service.spec, spec),
+  ]
   if (!rollback) assertSpecTexts(spec)
   const at = wallTimeText(components.clock.wallMs())
+  const minimumFormat = formatForLabels(spec.Labels, service.spec.Labels)
+  const { change } = requireWriter(components, request, { minimumFormat })
   await change(() => updateService(store, { id: service.id, version, spec, rollback, at }))
   return json({ Warnings: warnings.length === 0 ? null : warnings })
 }
@@ -133,4 +147,17 @@ async function remove(components: ApiComponents, request: ApiRequest): Promise<R
   const actions = removeService(store, service.id)
   await propose(actions)
   return empty()
+}
+
+/** Ends the notices that the service's tasks started on different volumes. */
+async function acceptVolumes(components: ApiComponents, request: ApiRequest): Promise<Reply> {
+  const { store, propose } = requireWriter(components, request, {
+    minimumFormat: SLOT_VOLUMES_SINCE,
+  })
+  const { id } = findService(store, parameter(request, 'id'))
+  // The first proposal is made even if it is empty, so that an older swarm refuses it.
+  let part = 0
+  do await propose(acceptMoves(store, id), part++)
+  while (acceptMoves(store, id).length > 0)
+  return empty(204)
 }

@@ -2,6 +2,8 @@
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import { ANONYMOUS_LABEL, LOCAL_DRIVER } from '../../base/local-volume.ts'
 import type { NodeVolumes, Volume } from '../../base/local-volume.ts'
+import { updateText, volumesOfUpdates } from '../../control/update-needs.ts'
+import type { UnfinishedUpdate } from '../../control/update-needs.ts'
 import { hasOwnFiles, volumeJson } from '../docker/volume.ts'
 import { Filters } from '../filters.ts'
 import type { ApiComponents } from '../ports.ts'
@@ -25,21 +27,22 @@ const TRUE_WORDS: ReadonlySet<string> = new Set(['1', 't', 'T', 'true', 'TRUE', 
 const FALSE_WORDS: ReadonlySet<string> = new Set(['0', 'f', 'F', 'false', 'FALSE', 'False'])
 
 /** Routes of volumes. */
-export function volumeRoutes({ volumes }: ApiComponents): readonly Route[] {
+export function volumeRoutes(components: ApiComponents): readonly Route[] {
+  const { volumes } = components
   return [
     route('GET', '/volumes', 'look', (request) => list(volumes, request)),
     route('POST', '/volumes/create', 'change', async (request) => {
       const asked = decodeVolumeRequest(await jsonBody(request))
       return json(volumeJson(await volumes.create(asked)), 201)
     }),
-    route('POST', '/volumes/prune', 'change', (request) => prune(volumes, request)),
+    route('POST', '/volumes/prune', 'change', (request) => prune(components, request)),
     route('GET', '/volumes/{name}', 'look', async (request) => {
       const name = parameter(request, 'name')
       const volume = await volumes.find(name)
       if (volume === undefined) throw new SwarmError('NOT_FOUND', `get ${name}: no such volume`)
       return json(volumeJson(volume))
     }),
-    route('DELETE', '/volumes/{name}', 'change', (request) => remove(volumes, request)),
+    route('DELETE', '/volumes/{name}', 'change', (request) => remove(components, request)),
   ]
 }
 
@@ -57,9 +60,21 @@ async function list(volumes: NodeVolumes, request: ApiRequest): Promise<Reply> {
   return json({ Volumes: found.map(volumeJson), Warnings: null })
 }
 
-async function remove(volumes: NodeVolumes, request: ApiRequest): Promise<Reply> {
+/** Between an old task and its successor or its rollback, no container holds a volume. */
+function neededByUpdates(components: ApiComponents): ReadonlyMap<string, UnfinishedUpdate> {
+  const context = components.context()
+  return context === undefined ? new Map() : volumesOfUpdates(context.store, context.nodeId)
+}
+
+async function remove(components: ApiComponents, request: ApiRequest): Promise<Reply> {
+  const { volumes } = components
+  const name = parameter(request, 'name')
+  const update = neededByUpdates(components).get(name)
+  if (update !== undefined && (await volumes.find(name)) !== undefined) {
+    return refusal(409, `remove ${name}: volume is in use by ${updateText(update)}`)
+  }
   try {
-    await volumes.remove(parameter(request, 'name'))
+    await volumes.remove(name)
   } catch (error) {
     if (isSwarmError(error, 'FAILED_PRECONDITION')) return refusal(409, error.message)
     if (!isSwarmError(error, 'NOT_FOUND') || !flag(request, 'force')) throw error
@@ -67,17 +82,19 @@ async function remove(volumes: NodeVolumes, request: ApiRequest): Promise<Reply>
   return empty(204)
 }
 
-async function prune(volumes: NodeVolumes, request: ApiRequest): Promise<Reply> {
+async function prune(components: ApiComponents, request: ApiRequest): Promise<Reply> {
+  const { volumes } = components
   const filters = Filters.parse(request.query, PRUNE_FILTERS)
   const takesAll =
     compareVersions(request.apiVersion, PRUNES_ANONYMOUS_SINCE) < 0 ||
     truthOf(filters, 'all') === true
   const isChosen = pruneChoice(filters, 0)
   const users = await volumes.users()
+  const needed = neededByUpdates(components)
   const chosen = (await volumes.list()).filter((volume) => {
     const { name, labels = {}, createdAt } = volume
     const isMeant = takesAll || labels[ANONYMOUS_LABEL] !== undefined
-    const isFree = hasOwnFiles(volume) && users(name).length === 0
+    const isFree = hasOwnFiles(volume) && users(name).length === 0 && !needed.has(name)
     return isMeant && isFree && isChosen({ labels, createdAt })
   })
   const removed: string[] = []

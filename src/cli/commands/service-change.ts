@@ -1,4 +1,4 @@
-/** `skein service scale` and `skein service rm` */
+/** `skein service scale`, `skein service rm` and `skein service accept-volumes` */
 import { CommandError } from '../command.ts'
 import type { Command, CommandContext } from '../command.ts'
 import { ApiError } from '../connection.ts'
@@ -18,6 +18,20 @@ export const remove: Command = {
   run: (context, given) =>
     forEach(context, given.positionals, async (reference) => {
       await context.client.call('DELETE', `/services/${encodeURIComponent(reference)}`)
+      return reference
+    }),
+}
+
+/** `service accept-volumes` */
+export const acceptVolumes: Command = {
+  usage: 'SERVICE [SERVICE...]',
+  short: 'Dismiss the notice that tasks started on different volumes',
+  minimum: 1,
+  flags: [],
+  run: (context, given) =>
+    forEach(context, given.positionals, async (reference) => {
+      const path = `/skein/services/${encodeURIComponent(reference)}/accept-volumes`
+      await context.client.call('POST', path)
       return reference
     }),
 }

@@ -96,6 +96,7 @@ function swarmReport(
         : [{ Subject: info.Name, State: 'error', Reason: info.Swarm.Error, Advice: 'skein info' }]),
       ...(managers.length === 1 && nodes.length === 1 ? [] : spareProblem(spare, managers.length)),
       ...nodes.toSorted(byHostname).flatMap(nodeProblem),
+      ...moveProblems(services, tasks),
       ...short.toSorted((a, b) => byName(a.Subject, b.Subject)),
     ],
   }
@@ -157,6 +158,24 @@ function serviceProblem(service: ServiceJson, tasks: readonly TaskJson[]): Probl
   return [{ Subject, State, Reason, Advice: adviceFor(Reason, Subject, Spec.TaskTemplate) }]
 }
 
+/** Tasks that run without their slot's data, one problem for each service. */
+function moveProblems(services: readonly ServiceJson[], tasks: readonly TaskJson[]): Problem[] {
+  const moved = tasks.filter((task) => task.SkeinVolumeMove !== undefined)
+  const byService = Map.groupBy(moved, (task) => task.ServiceID)
+  const problems = services.flatMap(({ ID, Spec: { Name: name, Mode: mode } }) => {
+    const move = byService.get(ID)?.[0]?.SkeinVolumeMove
+    if (move === undefined) return []
+    // A constraint would apply to every replica.
+    const other =
+      (mode?.Replicated?.Replicas ?? 1) === 1
+        ? `to go back: skein service update --constraint-add node.id==${move.NodeID} ${name}`
+        : `to see all tasks: skein service ps ${name}`
+    const Advice = `to carry on: skein service accept-volumes ${name}; ${other}`
+    return [{ Subject: name, State: 'moved', Reason: move.Message, Advice }]
+  })
+  return problems.toSorted((a, b) => byName(a.Subject, b.Subject))
+}
+
 function adviceFor(
   reason: string,
   name: string,
@@ -164,6 +183,9 @@ function adviceFor(
 ): string {
   if (/image .*not found|on no node|No such image/.test(reason)) {
     return `skein image load --input FILE, with ${ContainerSpec.Image.split('@', 1)[0]} in it`
+  }
+  if (reason.includes('(skein.volumes=pin)')) {
+    return `make that node available; to start without the data: skein service update --label-rm skein.volumes ${name}`
   }
   if (/non-zero exit|unhealthy/.test(reason)) return `skein logs ${name}`
   const [constraint] = Placement?.Constraints ?? []

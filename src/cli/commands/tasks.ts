@@ -108,6 +108,11 @@ export async function printTasks(
     }),
   )
   await printRows(context, rows, { given, identifier: 'ID', columns: COLUMNS })
+  // The table cuts a notice short before it names the node.
+  for (const { task, names } of isIndented && !whole ? named : []) {
+    if (task.SkeinVolumeMove === undefined) continue
+    context.console.writeError(`${names.task} ${task.SkeinVolumeMove.Message}\n`)
+  }
   return rows.length
 }
 

@@ -98,6 +98,10 @@ export const node: Group = {
 export const service: Group = {
   short: 'Manage Swarm services',
   entries: {
+    'accept-volumes': {
+      short: 'Dismiss the notice that tasks started on different volumes',
+      load: async () => (await import('../commands/service-change.ts')).acceptVolumes,
+    },
     create: {
       short: 'Create a new service',
       load: async () => (await import('../commands/service-create.ts')).create,

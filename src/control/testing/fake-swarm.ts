@@ -155,7 +155,7 @@ export class FakeSwarm implements Proposer {
 
   /** Ends a running task as its node would see it. */
   end(task: Task, state: 'failed' | 'complete'): void {
-    const status = { state, timestamp: '', message: state }
+    const status = { state, timestamp: '', message: state, container: { id: task.id, pid: 0 } }
     this.write([{ type: 'observeTask', id: task.id, nodeId: task.nodeId, status }])
   }
 
@@ -280,7 +280,9 @@ export class FakeSwarm implements Proposer {
   }
 
   #report(task: Task, state: TaskState, more: Partial<TaskStatus> = {}): void {
-    const status = { state, timestamp: '', message: state, ...more }
+    const hasContainer = state === 'running' || task.status.container !== undefined
+    const container = hasContainer ? { container: { id: task.id, pid: 1 } } : {}
+    const status = { state, timestamp: '', message: state, ...container, ...more }
     this.#apply(
       [{ type: 'observeTask', id: task.id, nodeId: task.nodeId, status }],
       newIdentifier(this.random),

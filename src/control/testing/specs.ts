@@ -1,6 +1,7 @@
 /** Specs and tasks as the tests of the control plane change and read them. */
+import { withoutUndefined } from '../../base/without-undefined.ts'
 import type { Task } from '../../store/tables/tasks.ts'
-import type { ServiceSpec } from '../../store/spec.ts'
+import type { Labels, MountSpec, ServiceSpec } from '../../store/spec.ts'
 
 /** Nanoseconds, as specs count. */
 export const SECOND_NS = 1_000_000_000
@@ -15,7 +16,19 @@ export function withTemplate(
 
 /** `spec` with containers of the image `name`. */
 export function image(spec: ServiceSpec, name: string): ServiceSpec {
-  return withTemplate(spec, { ContainerSpec: { Image: name } })
+  const { Mounts } = spec.TaskTemplate.ContainerSpec
+  return withTemplate(spec, { ContainerSpec: { Image: name, ...withoutUndefined({ Mounts }) } })
+}
+
+/** A mount of the named volume `name`. */
+export function volume(name: string, Options?: Labels): MountSpec {
+  const options = Options === undefined ? {} : { VolumeOptions: { DriverConfig: { Options } } }
+  return { Type: 'volume', Source: name, Target: '/data', ...options }
+}
+
+/** `spec` with these mounts. */
+export function mounting(spec: ServiceSpec, ...Mounts: readonly MountSpec[]): ServiceSpec {
+  return withTemplate(spec, { ContainerSpec: { ...spec.TaskTemplate.ContainerSpec, Mounts } })
 }
 
 /** The tasks' slots in order. */
