@@ -6,6 +6,7 @@
 import { errorText, isSwarmError } from '../base/errors.ts'
 import type { Logger } from '../base/log.ts'
 import type { Random } from '../base/random.ts'
+import { asStorageError } from '../base/storage-error.ts'
 import { storeNodeKey } from '../identity/node-key.ts'
 import type { StoreView } from '../store/view.ts'
 import type { ClusterKeys } from './cluster-keys.ts'
@@ -34,6 +35,8 @@ export class KeyLock {
   readonly #undo: () => void
   readonly #task: LatestTask<Uint8Array | undefined>
   #present: Uint8Array | undefined
+  /** Why the last write failed; the next commit tries again. */
+  #failure: Error | undefined
 
   constructor(components: Components, key: LockedKey, nodeId: string) {
     this.#components = components
@@ -45,6 +48,7 @@ export class KeyLock {
       (error) => {
         components.log.error({ err: errorText(error) }, "could not lock or unlock this node's key")
         this.#present = undefined
+        this.#failure = asStorageError("this node's key", error)
       },
     )
     this.#undo = components.store.onCommit(() => this.#follow())
@@ -54,6 +58,12 @@ export class KeyLock {
   /** What the file is sealed under. */
   get unlockKey(): Uint8Array | undefined {
     return this.#present
+  }
+
+  /** Waits for the write that the last commit caused. @throws the error of that write */
+  async untilStored(): Promise<void> {
+    await this.#task.settled()
+    if (this.#failure !== undefined) throw this.#failure
   }
 
   async stop(): Promise<void> {
@@ -87,6 +97,7 @@ export class KeyLock {
   async #store(unlockKey: Uint8Array | undefined): Promise<void> {
     const { path, seed } = this.#key
     await storeNodeKey(this.#components, { path, unlockKey }, seed)
+    this.#failure = undefined
     this.#components.log.info(
       { locked: unlockKey !== undefined },
       "this node's key was stored anew",

@@ -50,6 +50,8 @@ export class Management implements SwarmManagement {
 
   async newUnlockKey(asker?: Asker): Promise<void> {
     await this.#change(asker, (keys, store) => [keys.newUnlockKey(store)])
+    // The caller may discard the old unlock key as soon as it has the answer.
+    await this.#manager().untilKeyStored()
   }
 
   async rotateRoot(asker?: Asker): Promise<void> {

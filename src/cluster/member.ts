@@ -298,6 +298,11 @@ export class SwarmMember {
     return this.#keyLock.unlockKey
   }
 
+  /** Resolves when this node's key is on disk, locked or not as its replica says. */
+  untilKeyStored(): Promise<void> {
+    return this.#keyLock.untilStored()
+  }
+
   /** The role that the replica says this node has. */
   get role(): 'manager' | 'worker' | undefined {
     return this.store.get('nodes', this.nodeId)?.spec.Role
