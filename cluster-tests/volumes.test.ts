@@ -3,7 +3,8 @@ import { existsSync, mkdirSync, readFileSync, statSync, writeFileSync } from 'no
 import { join } from 'node:path'
 import { mountsIn } from '../src/agent/volumes/volume-mount.ts'
 import { needing } from '../src/base/testing/needs.ts'
-import { run, skein, skeinOk, until } from './harness/daemon.ts'
+import { api, run, skein, skeinOk, until } from './harness/daemon.ts'
+import type { Daemon } from './harness/daemon.ts'
 import { docker } from './harness/docker.ts'
 import { IMAGE, TestSwarm } from './harness/swarm.ts'
 
@@ -73,6 +74,21 @@ volumeTest(
   },
 )
 
+/** Kills the daemon while a backup of the volume `db`, at `place`, has paused the task `db.1`. */
+async function killDuringBackup(node: Daemon, place: string): Promise<void> {
+  for (let index = 0; index < 300; index += 1) writeFileSync(join(place, `file-${index}`), 'x')
+  const backUp = async (): Promise<void> => {
+    while (node.running) await skein(node, 'volume', 'backup', '--output', '/dev/null', 'db')
+  }
+  const backups = backUp()
+  await until('a backup to pause the container', async () => {
+    const found = await api(node.socket, 'GET', '/containers/db.1/json')
+    return (found as { State: { Paused: boolean } }).State.Paused
+  })
+  await node.kill()
+  await backups
+}
+
 volumeTest('a volume is saved as it is at one moment, and comes back', async (t) => {
   await using swarm = new TestSwarm(1, 83)
   const [node] = [swarm.node(0)]
@@ -92,6 +108,10 @@ volumeTest('a volume is saved as it is at one moment, and comes back', async (t)
   const count = (): number => Number(readFileSync(join(place.trim(), 'one'), 'utf8'))
   const before = count()
   await until('the container to go on', () => Promise.resolve(count() > before))
+  await killDuringBackup(node, place.trim())
+  await node.start()
+  const atRestart = count()
+  await until('the container to resume', () => Promise.resolve(count() > atRestart))
   await run('gzip', [file])
   await skeinOk(node, 'volume', 'restore', '--input', `${file}.gz`, 'copy')
   const copy = join(place.trim(), '../copy')

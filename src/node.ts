@@ -33,6 +33,7 @@ import type { AttachmentComponents } from './node/attachment.ts'
 import { AllContainers, taskContainers } from './node/containers/all-containers.ts'
 import { ContainerDoor, ContainerRelay } from './node/containers/container-relay.ts'
 import { NodeContainerWork } from './node/containers/container-work.ts'
+import { ContainerPauses } from './node/containers/pauses.ts'
 import { callersOf, openToGroups } from './node/callers.ts'
 import { assertReadable } from './node/data-version.ts'
 import { lockDataDirectory } from './node/data-lock.ts'
@@ -129,9 +130,10 @@ async function startNode(options: DaemonOptions, log: Logger): Promise<AsyncDisp
   const { openPorts } = openPortReader(native)
   const shared = { ...system, log, executor, images, imageSwarm, kernel, addresses, keeper }
   const alone = { ...shared, openPorts, volumes, overlays, networks: localNetworks }
+  const pauses = await ContainerPauses.open({ executor, log }, dataDirectory)
   const lives = started.use(await LocalContainers.open(alone, dataDirectory))
   imageSwarm.access.lives = lives
-  const parts = { ...alone, lives, localNetworks, containerDoor: new ContainerDoor() }
+  const parts = { ...alone, lives, pauses, localNetworks, containerDoor: new ContainerDoor() }
   const swarm = await openSwarm(options, parts, facts).finally(() => overlays.onOpened())
   started.defer(() => swarm.close())
   started.use(apiSocket)
@@ -139,11 +141,8 @@ async function startNode(options: DaemonOptions, log: Logger): Promise<AsyncDisp
   if (swarm.status().state === 'inactive') await tidyOutside(parts)
   const callers = callersOf(native, options.socketPath)
   const told = { ...apiComponents(parts, swarm, options), callers, keeper: keeperText(found) }
-  const registryEndpoint = await openRegistry(
-    { ...told, endpoint: images.endpoint },
-    options,
-    native,
-  )
+  const registryParts = { ...told, endpoint: images.endpoint }
+  const registryEndpoint = await openRegistry(registryParts, options, native)
   if (registryEndpoint !== undefined) started.use(registryEndpoint)
   started.use(await openApi({ ...told, registryEndpoint }, options, parts))
   apiSocket.open(options.socketPath)
@@ -225,6 +224,7 @@ interface Parts extends AttachmentComponents {
   readonly images: ImageStore
   readonly addresses: AddressWatch
   readonly lives: LocalContainers
+  readonly pauses: ContainerPauses
 }
 
 function openSwarm(

@@ -73,7 +73,11 @@ export interface ContainerWork {
   ): Promise<number>
   /** @throws INVALID_ARGUMENT no such signal, FAILED_PRECONDITION it does not run */
   kill(container: NodeContainer, signalName: string): Promise<void>
-  freeze(container: NodeContainer, isFrozen: boolean): Promise<void>
+  /**
+   * A user's `pause` or `unpause`. Returns false if the container is in that state already.
+   * @throws FAILED_PRECONDITION only a volume backup has paused it
+   */
+  freeze(container: NodeContainer, isFrozen: boolean): Promise<boolean>
   isFrozen(container: NodeContainer): Promise<boolean>
   /** As ps(1) shows them, by its own arguments. */
   processes(

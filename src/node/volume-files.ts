@@ -5,18 +5,20 @@
  * over a slow line must not hold a service up. The copy has no name, so nothing of it outlives this
  * process.
  */
-import { open, rm } from 'node:fs/promises'
+import { open, rm, stat } from 'node:fs/promises'
 import type { FileHandle } from 'node:fs/promises'
 import { join } from 'node:path'
 import { elsewhere } from '../agent/volumes/volume-store.ts'
 import type { VolumeStore } from '../agent/volumes/volume-store.ts'
-import type { ContainerWork, NodeContainer, NodeContainers } from '../api/container-ports.ts'
+import type { NodeContainer, NodeContainers } from '../api/container-ports.ts'
 import { isUp } from '../api/container-filters.ts'
 import { lendableBytes } from '../base/disk-space.ts'
 import { SwarmError } from '../base/errors.ts'
+import { hasErrno } from '../base/json-file.ts'
 import { isElsewhere } from '../base/local-volume.ts'
 import type { Volume, VolumeFiles } from '../base/local-volume.ts'
 import { expanded } from '../image/expansion.ts'
+import type { NodeContainerWork } from './containers/container-work.ts'
 import { unpackInRoot } from './containers/tar-in.ts'
 import { tarOf } from './containers/tar-out.ts'
 
@@ -24,7 +26,7 @@ import { tarOf } from './containers/tar-out.ts'
 export interface VolumeFilesComponents {
   readonly volumes: Pick<VolumeStore, 'find' | 'users' | 'sizeOf' | 'replace'>
   readonly containers: Pick<NodeContainers, 'list'>
-  readonly work: Pick<ContainerWork, 'freeze' | 'isFrozen'>
+  readonly work: Pick<NodeContainerWork, 'hold' | 'isFrozen' | 'isPausedByUser'>
 }
 
 /** Files of this node's volumes. */
@@ -45,8 +47,10 @@ export class NodeVolumeFiles implements VolumeFiles {
     if (volume === undefined) throw new SwarmError('NOT_FOUND', `get ${name}: no such volume`)
     if (isElsewhere(volume.options)) throw elsewhere(name)
     const users = isPaused ? await this.#runningWith(name) : []
-    const files = tarOf(volume.mountpoint, '/.')
-    return users.length === 0 ? files : await this.#copied(volume, { files, users, signal })
+    const files = archiveOf(volume)
+    const { work } = this.#components
+    const paused = await Promise.all(users.map((one) => work.isPausedByUser(one)))
+    return paused.every(Boolean) ? files : await this.#copied(volume, { files, signal })
   }
 
   async replace(name: string, archive: AsyncIterable<Uint8Array>): Promise<void> {
@@ -57,27 +61,19 @@ export class NodeVolumeFiles implements VolumeFiles {
     )
   }
 
-  /** Those that run and are not paused by somebody. */
   async #runningWith(name: string): Promise<readonly NodeContainer[]> {
-    const { volumes, containers, work } = this.#components
+    const { volumes, containers } = this.#components
     const users = (await volumes.users())(name)
-    const running = containers.list().filter((one) => isUp(one) && users.includes(one.task.id))
-    const found: NodeContainer[] = []
-    for (const one of running) if (!(await work.isFrozen(one))) found.push(one)
-    return found
+    return containers
+      .list()
+      .filter(
+        (one) => isUp(one) && one.local?.status !== 'restarting' && users.includes(one.task.id),
+      )
   }
 
   async #copied(
     volume: Volume,
-    {
-      files,
-      users,
-      signal,
-    }: {
-      readonly files: AsyncIterable<Uint8Array>
-      readonly users: readonly NodeContainer[]
-      readonly signal: AbortSignal
-    },
+    { files, signal }: { readonly files: AsyncIterable<Uint8Array>; readonly signal: AbortSignal },
   ): Promise<AsyncIterable<Uint8Array>> {
     const needed = await this.#components.volumes.sizeOf(volume)
     if (needed > (await lendableBytes(this.#dataDirectory))) {
@@ -86,24 +82,58 @@ export class NodeVolumeFiles implements VolumeFiles {
       throw new SwarmError('STORAGE_FULL', `${what} ${hint}`)
     }
     const copy = await unnamedFile(this.#dataDirectory)
-    const frozen: NodeContainer[] = []
     try {
-      for (const one of users) {
-        frozen.push(one)
-        await this.#components.work.freeze(one, true)
-      }
+      await using holds = new AsyncDisposableStack()
+      const users = await this.#runningWith(volume.name)
+      for (const one of users) holds.use(await this.#components.work.hold(one))
       for await (const chunk of files) {
         signal.throwIfAborted()
-        await copy.write(chunk)
+        await copy.writeFile(chunk)
       }
+      await this.#assertUndisturbed(volume.name, users)
       return readBack(copy)
     } catch (error) {
       await copy.close()
       throw error
-    } finally {
-      for (const one of frozen) await this.#components.work.freeze(one, false)
     }
   }
+
+  /** `stop` and `kill` resume a paused container, and a new one starts unpaused. @throws ABORTED */
+  async #assertUndisturbed(name: string, held: readonly NodeContainer[]): Promise<void> {
+    const heldPids = new Set(held.map(pidOf))
+    for (const one of [...held, ...(await this.#runningWith(name))]) {
+      if (heldPids.has(pidOf(one)) && (await this.#components.work.isFrozen(one))) continue
+      const what = `container ${one.name} started or stopped during the backup`
+      const message = `volume ${name}: ${what}, so the copy may be inconsistent; try again`
+      throw new SwarmError('ABORTED', message)
+    }
+  }
+}
+
+/**
+ * @yields the volume's files as a tar archive
+ * @throws ABORTED a restore or a removal deleted the files that were being read
+ */
+async function* archiveOf({ name, mountpoint }: Volume): AsyncGenerator<Uint8Array> {
+  const before = await inodeOf(mountpoint)
+  yield* tarOf(mountpoint, '/.')
+  if ((await inodeOf(mountpoint)) === before) return
+  const message = `volume ${name}: was restored or removed during the backup; try again`
+  throw new SwarmError('ABORTED', message)
+}
+
+/** Undefined if the directory is gone. */
+async function inodeOf(directory: string): Promise<number | undefined> {
+  try {
+    return (await stat(directory)).ino
+  } catch (error) {
+    if (hasErrno(error, 'ENOENT')) return undefined
+    throw error
+  }
+}
+
+function pidOf({ task }: NodeContainer): number | undefined {
+  return task.status.container?.pid
 }
 
 async function unnamedFile(directory: string): Promise<FileHandle> {

@@ -131,9 +131,14 @@ interface Place {
 
 /** Mount points at or below `directory`, from the kernel's list: nothing is asked of any server. */
 export async function mountsIn(directory: string): Promise<readonly string[]> {
-  const table = await readFile('/proc/self/mountinfo', 'utf8')
-  const points = table.split('\n').map((line) => unescaped(line.split(' ')[4] ?? ''))
+  const points = await mountPointsOf('self')
   return points.filter((point) => point === directory || point.startsWith(`${directory}/`))
+}
+
+/** All mount points that a process sees, relative to its root. */
+export async function mountPointsOf(pid: string): Promise<readonly string[]> {
+  const lines = (await readFile(`/proc/${pid}/mountinfo`, 'utf8')).trimEnd().split('\n')
+  return lines.map((line) => unescaped(line.split(' ')[4] ?? ''))
 }
 
 async function isMountPoint(directory: string): Promise<boolean> {

@@ -83,11 +83,8 @@ async function freeze(
   isWanted: boolean,
 ): Promise<Reply> {
   if (!isUp(container)) return notRunning(container)
-  if ((await work.isFrozen(container)) === isWanted) {
-    return refusal(409, `Container ${container.id} is ${isWanted ? 'already' : 'not'} paused`)
-  }
-  await work.freeze(container, isWanted)
-  return empty(204)
+  if (await work.freeze(container, isWanted)) return empty(204)
+  return refusal(409, `Container ${container.id} is ${isWanted ? 'already' : 'not'} paused`)
 }
 
 type Parts = Pick<ApiComponents, 'clock'> & { readonly work: ContainerWork }

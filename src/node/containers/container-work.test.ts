@@ -11,6 +11,7 @@ import { imageOf, makeRootfs, oneImage } from '../../agent/testing/rootfs.ts'
 import type { PlanWishes } from '../../agent/testing/test-plans.ts'
 import type { NodeContainer } from '../../api/container-ports.ts'
 import { systemClock } from '../../base/clock.ts'
+import { silentLogger } from '../../base/log.ts'
 import { lackOf, testUnless } from '../../base/testing/needs.ts'
 import { patience } from '../../base/testing/until.ts'
 import { collected, stream, tarOf } from '../../image/testing/image-fixtures.ts'
@@ -20,10 +21,12 @@ import { taskDraft } from '../../store/testing/fixtures.ts'
 import { AllContainers } from './all-containers.ts'
 import { NodeContainerWork } from './container-work.ts'
 import type { ContainerWorkComponents } from './container-work.ts'
+import { ContainerPauses } from './pauses.ts'
 
 const dataDirectory = await mkdtemp(join(tmpdir(), 'skein-container-work-'))
 const rootfs = join(dataDirectory, 'rootfs')
 const executor = await executorHere({ dataDirectory })
+const pauses = await ContainerPauses.open({ executor, log: silentLogger }, dataDirectory)
 const noExecutor = { need: 'executor', reason: executor.reason }
 const lack = lackOf('busybox') ?? (executor.name === 'none' ? noExecutor : undefined)
 if (lack === undefined) await makeRootfs(rootfs)
@@ -39,6 +42,7 @@ type Lives = ContainerWorkComponents['lives']
 function workWith(list: readonly NodeContainer[], lives: Partial<Lives> = {}): NodeContainerWork {
   const components = {
     executor,
+    pauses,
     clock: systemClock,
     containers: new AllContainers([() => list]),
     images: oneImage(imageOf(rootfs)),

@@ -32,8 +32,10 @@ import { withoutUndefined } from '../../base/without-undefined.ts'
 import type { Images } from '../../image/ports.ts'
 import { logRecord } from '../log-reader.ts'
 import { changesOf } from './file-changes.ts'
+import type { ContainerPauses } from './pauses.ts'
 import { readProcessTable } from './process-table.ts'
 import type { ProcessTable } from './process-table.ts'
+import { syncRoot } from './root-sync.ts'
 import { statInRoot, tarOf, tarOfAll } from './tar-out.ts'
 import { unpackInRoot } from './tar-in.ts'
 
@@ -47,6 +49,7 @@ export interface ContainerWorkComponents {
   readonly containers: NodeContainers
   readonly lives: Pick<LocalContainers, 'openRoot' | 'onChange' | 'onEvent'>
   readonly images: Pick<Images, 'ensure'>
+  readonly pauses: ContainerPauses
 }
 
 /** See the module. */
@@ -98,8 +101,19 @@ export class NodeContainerWork implements ContainerWork {
     }
   }
 
-  freeze(container: NodeContainer, isFrozen: boolean): Promise<void> {
-    return this.#work.freeze(this.#directory(container), isFrozen)
+  freeze(container: NodeContainer, isFrozen: boolean): Promise<boolean> {
+    const { pauses } = this.#components
+    const directory = this.#directory(container)
+    return isFrozen ? pauses.pause(directory) : pauses.unpause(directory)
+  }
+
+  /** Keeps a container paused for a backup until the result is disposed of. */
+  hold(container: NodeContainer): Promise<AsyncDisposable> {
+    return this.#components.pauses.hold(this.#directory(container))
+  }
+
+  isPausedByUser(container: NodeContainer): Promise<boolean> {
+    return this.#components.pauses.isPausedByUser(this.#directory(container))
   }
 
   isFrozen(container: NodeContainer): Promise<boolean> {
@@ -162,6 +176,7 @@ export class NodeContainerWork implements ContainerWork {
     const owner = ownedByUser ? (user ?? '') : undefined
     await using root = await this.#root(container, true)
     await unpackInRoot(root.path, path, { tar, keepsKinds, owner })
+    await syncRoot(root.path)
   }
 
   get #work(): Executor['work'] {

@@ -1,0 +1,139 @@
+/**
+ * Tracks why a container is paused: because a user asked, because backups are reading its volumes,
+ * or both. It resumes only when no reason is left.
+ *
+ * While backups are the only reason, the container's directory holds a marker file, written before
+ * the freeze and removed after the thaw. A new daemon resumes every container that has one. The
+ * marker is not synced, since no container stays frozen through a power cut.
+ */
+import { existsSync } from 'node:fs'
+import { readdir, rm, writeFile } from 'node:fs/promises'
+import { basename, join } from 'node:path'
+import type { Executor } from '../../agent/ports.ts'
+import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
+import type { Logger } from '../../base/log.ts'
+import { SerialQueues } from '../../base/serial-queue.ts'
+
+const MARKER_FILE = 'paused-for-backup'
+
+interface Components {
+  readonly executor: { readonly work: Pick<Executor['work'], 'freeze' | 'isFrozen'> }
+  readonly log: Logger
+}
+
+/** Containers are identified by their directories. */
+export class ContainerPauses {
+  readonly #components: Components
+  readonly #queues = new SerialQueues()
+  /** How many backups hold each container; never 0. */
+  readonly #holds = new Map<string, number>()
+
+  private constructor(components: Components) {
+    this.#components = components
+  }
+
+  /** Resumes the containers that an earlier daemon had paused for a backup. */
+  static async open(components: Components, dataDirectory: string): Promise<ContainerPauses> {
+    const pauses = new ContainerPauses(components)
+    for (const kind of ['tasks', 'containers']) {
+      const parent = join(dataDirectory, kind)
+      for (const id of existsSync(parent) ? await readdir(parent) : []) {
+        try {
+          await pauses.#thawIfMarked(join(parent, id))
+        } catch (error) {
+          const fields = { container: id, err: errorText(error) }
+          components.log.error(fields, 'cannot resume a container that a backup had paused')
+        }
+      }
+    }
+    return pauses
+  }
+
+  /** A user's `pause`. Returns false if a user has paused the container already. */
+  pause(directory: string): Promise<boolean> {
+    return this.#queues.run(directory, async () => {
+      if (await this.#isPausedByUser(directory)) return false
+      await this.#work.freeze(directory, true)
+      await rm(markerIn(directory), { force: true })
+      return true
+    })
+  }
+
+  /**
+   * A user's `unpause`. Returns false if the container is not paused. During a backup it ends the
+   * user's pause, and the container resumes when the backup is done.
+   * @throws FAILED_PRECONDITION only a backup has paused it
+   */
+  unpause(directory: string): Promise<boolean> {
+    return this.#queues.run(directory, async () => {
+      if (!(await this.#work.isFrozen(directory))) return false
+      if (!this.#holds.has(directory)) await this.#thaw(directory)
+      else if (existsSync(markerIn(directory))) throw pausedForBackup(directory)
+      else await writeFile(markerIn(directory), '')
+      return true
+    })
+  }
+
+  isPausedByUser(directory: string): Promise<boolean> {
+    return this.#queues.run(directory, () => this.#isPausedByUser(directory))
+  }
+
+  /** Keeps a container paused for a backup until the result is disposed of. */
+  async hold(directory: string): Promise<AsyncDisposable> {
+    const release = (): Promise<void> => this.#queues.run(directory, () => this.#release(directory))
+    try {
+      await this.#queues.run(directory, async () => {
+        this.#holds.set(directory, (this.#holds.get(directory) ?? 0) + 1)
+        if (await this.#work.isFrozen(directory)) return
+        await writeFile(markerIn(directory), '')
+        await this.#work.freeze(directory, true)
+      })
+    } catch (error) {
+      await release()
+      throw error
+    }
+    return { [Symbol.asyncDispose]: release }
+  }
+
+  get #work(): Components['executor']['work'] {
+    return this.#components.executor.work
+  }
+
+  async #release(directory: string): Promise<void> {
+    const left = (this.#holds.get(directory) ?? 1) - 1
+    if (left > 0) {
+      this.#holds.set(directory, left)
+      return
+    }
+    this.#holds.delete(directory)
+    await this.#thawIfMarked(directory)
+  }
+
+  async #isPausedByUser(directory: string): Promise<boolean> {
+    return (await this.#work.isFrozen(directory)) && !existsSync(markerIn(directory))
+  }
+
+  async #thawIfMarked(directory: string): Promise<void> {
+    if (existsSync(markerIn(directory))) await this.#thaw(directory)
+  }
+
+  async #thaw(directory: string): Promise<void> {
+    try {
+      await this.#work.freeze(directory, false)
+    } catch (error) {
+      // A container that has exited, or that cannot be paused on this node, is not frozen.
+      const codes = ['FAILED_PRECONDITION', 'UNAVAILABLE'] as const
+      if (!codes.some((code) => isSwarmError(error, code))) throw error
+    }
+    await rm(markerIn(directory), { force: true })
+  }
+}
+
+function markerIn(directory: string): string {
+  return join(directory, MARKER_FILE)
+}
+
+function pausedForBackup(directory: string): SwarmError {
+  const reason = 'a volume backup has paused it; it resumes when the backup is done or cancelled'
+  return new SwarmError('FAILED_PRECONDITION', `container ${basename(directory)}: ${reason}`)
+}

@@ -1,0 +1,136 @@
+/** Backups of a volume that a real container uses: when it is paused, and when it resumes. */
+import { writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { text } from 'node:stream/consumers'
+import type { ExecutionContext } from 'ava'
+import type { LocalContainers } from '../agent/local/local-containers.ts'
+import { AgentGround, NEVER } from '../agent/testing/agent-world.ts'
+import { COMPONENTS } from '../agent/testing/executors.ts'
+import { imageOf, oneImage } from '../agent/testing/rootfs.ts'
+import { TestCluster } from '../agent/testing/test-cluster.ts'
+import { VolumeStore } from '../agent/volumes/volume-store.ts'
+import { at } from '../base/assert.ts'
+import { testUnless } from '../base/testing/needs.ts'
+import { AllContainers, taskContainers } from './containers/all-containers.ts'
+import { NodeContainerWork } from './containers/container-work.ts'
+import { ContainerPauses } from './containers/pauses.ts'
+import { NodeVolumeFiles } from './volume-files.ts'
+import { volumeSeal } from './volume-seal.ts'
+
+const ground = await AgentGround.prepare('backup', '10.231.72')
+const test = ground.executors[0]?.name.endsWith('without cgroups')
+  ? testUnless({ need: 'cgroups', reason: 'containers have none here' }).serial
+  : ground.containerTest
+
+/** A running task with the volume `db`. */
+async function scene(t: ExecutionContext) {
+  const directory = ground.base
+  const world = await ground.world(t, new TestCluster(), directory)
+  const Mounts = [{ Type: 'volume' as const, Source: 'db', Target: '/data' }]
+  const ContainerSpec = { Image: 'busybox:1', Mounts, StopGracePeriod: 0 }
+  const id = await world.run({ script: 'sleep 600', ContainerSpec, RestartPolicy: NEVER })
+  await world.cluster.untilState(id, 'running')
+  await writeFile(join(directory, 'volumes/db/table'), 'some rows')
+  const parts = {
+    ...COMPONENTS,
+    executor: at(ground.executors, 0),
+    containers: new AllContainers([taskContainers(() => world.agent.tasks())]),
+    images: oneImage(imageOf(ground.rootfs)),
+    // Only standalone containers need it.
+    lives: {} as LocalContainers,
+    seal: volumeSeal(COMPONENTS, directory),
+  }
+  const restart = (): Promise<ContainerPauses> => ContainerPauses.open(parts, directory)
+  const work = new NodeContainerWork({ ...parts, pauses: await restart() }, directory)
+  const volumes = await VolumeStore.open(parts, directory)
+  const container = parts.containers.find(id)
+  /** Backs the volume up; `meanwhile` runs while the backup holds the container. */
+  const backUp = async (meanwhile: () => Promise<unknown>): Promise<string> => {
+    const interrupted = {
+      isFrozen: work.isFrozen.bind(work),
+      isPausedByUser: work.isPausedByUser.bind(work),
+      async hold(): Promise<AsyncDisposable> {
+        const hold = await work.hold(container)
+        await meanwhile()
+        return hold
+      },
+    }
+    const files = new NodeVolumeFiles({ ...parts, volumes, work: interrupted }, directory)
+    const { signal } = new AbortController()
+    return await text(await files.read('db', { isPaused: true, signal }))
+  }
+  return {
+    work,
+    container,
+    restart,
+    volumes,
+    files: new NodeVolumeFiles({ ...parts, volumes, work }, directory),
+    backUp,
+    isFrozen: () => work.isFrozen(container),
+  }
+}
+
+test('overlapping backups keep the container paused until the last one ends', async (t) => {
+  const { work, container, backUp, isFrozen } = await scene(t)
+  const first = await work.hold(container)
+  const archive = await backUp(async () => {
+    await first[Symbol.asyncDispose]()
+    t.true(await isFrozen())
+  })
+  t.regex(archive, /some rows/)
+  t.false(await isFrozen())
+})
+
+test('a backup does not undo a pause from before it or during it', async (t) => {
+  const { work, container, backUp, isFrozen } = await scene(t)
+  await backUp(async () => t.true(await work.freeze(container, true)))
+  t.true(await isFrozen())
+  t.false(await work.freeze(container, true), 'it is paused already')
+  t.regex(await backUp(() => Promise.resolve()), /some rows/)
+  t.true(await isFrozen())
+  t.true(await work.freeze(container, false))
+  t.false(await isFrozen())
+})
+
+test('unpause does not resume a container in the middle of a backup', async (t) => {
+  const { work, container, backUp, isFrozen } = await scene(t)
+  await backUp(async () => {
+    await t.throwsAsync(work.freeze(container, false), { message: /a volume backup has paused it/ })
+    await work.freeze(container, true)
+    t.true(await work.freeze(container, false))
+    t.true(await isFrozen())
+  })
+  t.false(await isFrozen())
+})
+
+test('a new daemon ends the pause of a backup, but not that of a user', async (t) => {
+  const { work, container, restart, isFrozen } = await scene(t)
+  await work.hold(container)
+  await restart()
+  t.false(await isFrozen())
+  await work.freeze(container, true)
+  await work.hold(container)
+  await restart()
+  t.true(await isFrozen())
+})
+
+test('a backup fails if its container is stopped in the middle of it', async (t) => {
+  const { work, container, backUp } = await scene(t)
+  await t.throwsAsync(
+    backUp(() => work.kill(container, 'KILL')),
+    { message: /^volume db: container .* started or stopped during the backup/ },
+  )
+})
+
+test('a backup fails if its volume is restored in the middle of it', async (t) => {
+  const { volumes, files } = await scene(t)
+  const fill = (directory: string): Promise<void> => writeFile(join(directory, 'table'), 'rows')
+  await volumes.replace('idle', fill)
+  const { signal } = new AbortController()
+  const chunks = (await files.read('idle', { isPaused: true, signal }))[Symbol.asyncIterator]()
+  await chunks.next()
+  await volumes.replace('idle', fill)
+  await t.throwsAsync(text({ [Symbol.asyncIterator]: () => chunks }), {
+    message: /restored or removed during the backup/,
+  })
+})
