@@ -3,7 +3,7 @@
  * synced, as after a real cut.
  */
 import { execFileSync } from 'node:child_process'
-import { mkdirSync, mkdtempSync, rmSync } from 'node:fs'
+import { mkdirSync, mkdtempSync, rmSync, statSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { until } from './daemon.ts'
@@ -35,6 +35,10 @@ export class PowerDisk implements Disposable {
 
   /** Forgets what was not synced, and is there again. What used it must have been killed. */
   async cutPower(): Promise<void> {
+    // An earlier cut may have failed halfway. The ioctl would then stop the host's file system.
+    if (statSync(this.path).dev === statSync(this.#directory).dev) {
+      throw new Error(`disk ${this.path}: is not mounted, so its power cannot be cut`)
+    }
     execFileSync('perl', ['-e', STOP_WRITING, this.path])
     this.#unmount()
     // What was killed uses it until its last process is gone.
