@@ -1,5 +1,13 @@
 /** A swarm of real daemons on loopback addresses, made for one test and removed with all it left. */
-import { existsSync, mkdtempSync, readFileSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
+import {
+  existsSync,
+  mkdtempSync,
+  readFileSync,
+  readdirSync,
+  rmSync,
+  statSync,
+  writeFileSync,
+} from 'node:fs'
 import { rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -48,11 +56,12 @@ function taskPids(tasks: string, file: 'pid' | 'monitor.pid' = 'pid'): number[] 
 }
 
 /** Lets the machine's next boot begin: it has another id, so that nobody looks for what ran before. */
-function beginBoot(tasks: string): void {
+export function beginBoot(tasks: string): void {
   if (!existsSync(tasks)) return
   for (const task of readdirSync(tasks)) {
     const path = join(tasks, task, 'process.json')
-    if (!existsSync(path)) continue
+    // A power cut may have left the file empty.
+    if (!existsSync(path) || statSync(path).size === 0) continue
     const mark = JSON.parse(readFileSync(path, 'utf8')) as object
     writeFileSync(path, JSON.stringify({ ...mark, bootId: 'the last one' }))
   }
