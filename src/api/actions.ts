@@ -7,12 +7,13 @@
 import { SwarmError } from '../base/errors.ts'
 import { identifierFrom } from '../base/identifiers.ts'
 import { createService } from '../control/commands.ts'
+import { assertNameSettings } from '../store/name-settings.ts'
 import type { ServiceSpec } from '../store/spec.ts'
 import type { Action } from '../store/transaction.ts'
 import type { StoreView } from '../store/view.ts'
 
 /** Docker's rule for service names: a DNS name component. */
-const SERVICE_NAME = /^[a-zA-Z0-9](?:[-_]*[A-Za-z0-9]+)*$/
+const SERVICE_NAME = /^[a-zA-Z0-9](?:[\w-]*[A-Za-z0-9])?$/
 
 /** Longest service name: a DNS label. */
 const SERVICE_NAME_MAX = 63
@@ -37,8 +38,11 @@ export function createServiceActions(
   return { id, actions: createService(store, { id, spec }) }
 }
 
-/** @throws INVALID_ARGUMENT for a name or image that Docker refuses, in its words */
-export function assertSpecTexts(spec: ServiceSpec): void {
+/**
+ * `before` is the spec that an update replaces.
+ * @throws INVALID_ARGUMENT for a bad name, image, hostname, extra host or DNS setting
+ */
+export function assertSpecTexts(spec: ServiceSpec, before?: ServiceSpec): void {
   if (spec.Name.length > SERVICE_NAME_MAX) {
     throw new SwarmError('INVALID_ARGUMENT', `name must be ${SERVICE_NAME_MAX} characters or fewer`)
   }
@@ -48,4 +52,5 @@ export function assertSpecTexts(spec: ServiceSpec): void {
   if (spec.TaskTemplate.ContainerSpec.Image === '') {
     throw new SwarmError('INVALID_ARGUMENT', 'ContainerSpec: image reference must be provided')
   }
+  assertNameSettings(spec.TaskTemplate.ContainerSpec, before?.TaskTemplate.ContainerSpec)
 }

@@ -1,9 +1,10 @@
 /**
  * The files that a container sees bind-mounted from its task directory: hosts, resolv.conf,
- * hostname.
+ * hostname. A value that would break its line is left out (`store/name-settings.ts`).
  */
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
+import { isOneLine, safeHostname } from '../../store/name-settings.ts'
 import type { DnsConfig } from '../../store/spec.ts'
 import { readTextFile } from '../json-file.ts'
 import type { TaskPlan } from '../ports.ts'
@@ -22,7 +23,7 @@ ff02::2\tip6-allrouters
 export async function writeContainerFiles(plan: TaskPlan): Promise<OciMount[]> {
   const contents = {
     hosts: await hostsFile(plan),
-    hostname: `${plan.hostname}\n`,
+    hostname: `${safeHostname(plan.hostname)}\n`,
     'resolv.conf': await resolverFile(plan),
   }
   return Promise.all(
@@ -81,7 +82,9 @@ export function searchDomains(text: string): readonly string[] {
 }
 
 function resolverLines(config: DnsConfig): string {
-  const { Nameservers: servers = [], Search: search = [], Options: options = [] } = config
+  const servers = (config.Nameservers ?? []).filter(isOneLine)
+  const search = (config.Search ?? []).filter(isOneLine)
+  const options = (config.Options ?? []).filter(isOneLine)
   return [
     ...servers.map((address) => `nameserver ${address}\n`),
     ...(search.length === 0 ? [] : [`search ${search.join(' ')}\n`]),
@@ -91,12 +94,13 @@ function resolverLines(config: DnsConfig): string {
 
 /** On the host's network its own names, too. */
 async function hostsFile(plan: TaskPlan): Promise<string> {
-  const extra = (plan.task.spec.ContainerSpec.Hosts ?? []).map((line) => `${line}\n`)
+  const hosts = plan.task.spec.ContainerSpec.Hosts ?? []
+  const extra = hosts.filter(isOneLine).map((line) => `${line}\n`)
   if (isOnHostNetwork(plan.task)) {
     const host = (await readTextFile('/etc/hosts')) ?? LOCAL_HOSTS
     return [host.replace(/\n*$/, '\n'), ...extra].join('')
   }
   const address = plan.networking?.cidr.split('/')[0]
-  const own = address === undefined ? '' : `${address}\t${plan.hostname}\n`
+  const own = address === undefined ? '' : `${address}\t${safeHostname(plan.hostname)}\n`
   return LOCAL_HOSTS + own + extra.join('')
 }

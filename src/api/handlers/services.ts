@@ -117,7 +117,7 @@ async function update(components: ApiComponents, request: ApiRequest): Promise<R
     ...warningsOf(store, spec),
     ...droppedOptionWarnings(service.spec, spec),
   ]
-  if (!rollback) assertSpecTexts(spec)
+  if (!rollback) assertSpecTexts(spec, service.spec)
   const at = wallTimeText(components.clock.wallMs())
   const minimumFormat = formatForLabels(spec.Labels, service.spec.Labels)
   const { change } = requireWriter(components, request, { minimumFormat })

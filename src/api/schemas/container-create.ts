@@ -7,6 +7,7 @@ import type {
   LocalSettings,
   SharedNamespace,
 } from '../../store/local-container.ts'
+import { assertNameSettings } from '../../store/name-settings.ts'
 import type { ContainerSpec, TaskSpec } from '../../store/spec.ts'
 import { containerBody, updateBody } from './container-body.ts'
 import type { ContainerBody, HostConfig } from './container-body.ts'
@@ -20,10 +21,12 @@ export function decodeContainerWish(value: unknown, name: string): ContainerWish
   const body = decode(containerBody, value)
   const { HostConfig: host = {}, NetworkingConfig: _networking, ...config } = body
   assertSupported(body, host)
+  const container = containerSpec(body, host)
+  assertNameSettings(container)
   return {
     name,
     spec: {
-      ContainerSpec: containerSpec(body, host),
+      ContainerSpec: container,
       Resources: resourcesOf(host),
       ...logDriver(host),
     },

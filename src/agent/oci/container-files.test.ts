@@ -1,0 +1,26 @@
+/** Values that an earlier release accepted, or that a template produced, cannot add lines. */
+import { mkdtemp, readFile, rm } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import test from 'ava'
+import { testPlan } from '../testing/test-plans.ts'
+import { replaceNameservers, writeContainerFiles } from './container-files.ts'
+
+test('each stored value stays on its own line of hosts, hostname and resolv.conf', async (t) => {
+  const dataDirectory = await mkdtemp(join(tmpdir(), 'skein-files-'))
+  t.teardown(() => rm(dataDirectory, { recursive: true }))
+  const nameservers = ['10.0.0.1', '10.0.0.2\nnameserver 10.6.6.6']
+  const networking = { cidr: '10.0.0.9/24', gateway: '10.0.0.1', bridge: 'sk0', nameservers }
+  const container = {
+    Hosts: ['10.0.0.3 db', '10.0.0.4 a\n10.6.6.6 bank'],
+    DNSConfig: { Search: ['example', 'a\nnameserver 10.6.6.6'], Options: ['a\nsearch b'] },
+  }
+  const plan = await testPlan({ dataDirectory, rootfs: '/' }, { container, networking })
+  await writeContainerFiles({ ...plan, hostname: 'web\n10.6.6.6 bank' })
+  const read = (name: string): Promise<string> => readFile(join(plan.directory, name), 'utf8')
+  t.is(await read('hostname'), 'web-10.6.6.6-bank\n')
+  t.regex(await read('hosts'), /allrouters\n10.0.0.9\tweb-10.6.6.6-bank\n10.0.0.3 db\n$/)
+  t.is(await read('resolv.conf'), 'nameserver 10.0.0.1\nsearch example\n')
+  await replaceNameservers(plan.directory, nameservers.toReversed())
+  t.is(await read('resolv.conf'), 'nameserver 10.0.0.1\nsearch example\n')
+})

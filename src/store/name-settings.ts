@@ -1,0 +1,65 @@
+/**
+ * Rules for the settings of a container that end up in line-oriented files: /etc/hostname,
+ * /etc/hosts and /etc/resolv.conf. The API refuses values that break them. The writers of those
+ * files check again, because earlier releases stored any string.
+ */
+import { isIP } from 'node:net'
+import { SwarmError } from '../base/errors.ts'
+import type { ContainerSpec } from './spec.ts'
+
+/** Longest part of a value that an error quotes, in characters. */
+const QUOTED_MAX = 100
+
+/** Whether `text` has no line breaks or other control characters, except for tabs. */
+export function isOneLine(text: string): boolean {
+  return !/\p{Cc}/u.test(text.replaceAll('\t', ''))
+}
+
+/** An IP address, optionally followed by `#PORT`. */
+export function isNameserver(text: string): boolean {
+  return isIP(text.replace(/#\d{1,5}$/, '')) !== 0
+}
+
+/** `hostname` as a single word: white space and control characters become hyphens. */
+export function safeHostname(hostname: string): string {
+  return hostname.replaceAll(/[\s\p{Cc}]/gu, '-')
+}
+
+/**
+ * `before` is the spec that an update replaces. Its values may stay, so that a service which an
+ * earlier release accepted can still be scaled and updated.
+ * @throws INVALID_ARGUMENT naming the first bad value
+ */
+export function assertNameSettings(spec: ContainerSpec, before?: ContainerSpec): void {
+  const known = new Set(before === undefined ? [] : faultsOf(before))
+  const fault = faultsOf(spec).find((one) => !known.has(one))
+  if (fault !== undefined) throw new SwarmError('INVALID_ARGUMENT', fault)
+}
+
+function faultsOf({ Hostname, Hosts, DNSConfig: dns }: ContainerSpec): string[] {
+  const oneLine = 'must not contain line breaks or control characters'
+  const rules = [
+    ['hostname', [Hostname ?? ''], isHostname, 'must not contain spaces or control characters'],
+    ['extra host', Hosts, isHostsLine, 'must be an IP address and host names, on one line'],
+    ['DNS server', dns?.Nameservers, isNameserver, 'must be an IP address'],
+    ['DNS search domain', dns?.Search, isOneLine, oneLine],
+    ['DNS option', dns?.Options, isOneLine, oneLine],
+  ] as const
+  return rules.flatMap(([setting, values, isValid, rule]) =>
+    (values ?? [])
+      .filter((value) => !isValid(value))
+      .map((value) => `${setting} ${JSON.stringify(value.slice(0, QUOTED_MAX))}: ${rule}`),
+  )
+}
+
+/** The actions of a template (`{{ .Node.ID }}`) may contain spaces. */
+function isHostname(text: string): boolean {
+  const literal = text.replaceAll(/\{\{[^{}]*\}\}/g, '')
+  return safeHostname(literal) === literal
+}
+
+function isHostsLine(line: string): boolean {
+  const [address = '', ...names] = line.trim().split(/\s+/)
+  const isAddress = address === 'host-gateway' || isIP(address.replace(/^\[(.*)\]$/, '$1')) !== 0
+  return isOneLine(line) && isAddress && names.length > 0
+}
