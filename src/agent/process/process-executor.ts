@@ -9,7 +9,7 @@
  * that an earlier daemon started: an image's command never runs on the host's files.
  */
 import { existsSync } from 'node:fs'
-import { mkdir, rm, symlink, writeFile } from 'node:fs/promises'
+import { chmod, mkdir, rm, symlink, writeFile } from 'node:fs/promises'
 import { isAbsolute, join } from 'node:path'
 import { assert } from '../../base/assert.ts'
 import type { Clock } from '../../base/clock.ts'
@@ -129,6 +129,7 @@ export class ProcessExecutor implements Executor {
       throw new SwarmError('UNAVAILABLE', `this node cannot run tasks: ${this.reason}`)
     }
     await forgetMemoryFiles(directory)
+    await unlockWork(directory)
     await forgetAttempt(directory)
     options.signal.throwIfAborted()
     for (const name of ['exits', 'rootfs', 'upper', 'work', 'l']) {
@@ -216,6 +217,7 @@ export class ProcessExecutor implements Executor {
     if (mark !== undefined) killOrphans(mark)
     await forgetMemoryFiles(directory)
     if (!existsSync(join(directory, 'rootfs'))) return
+    await unlockWork(directory)
     await forgetEnded(directory)
   }
 
@@ -223,6 +225,7 @@ export class ProcessExecutor implements Executor {
     if (!existsSync(directory)) return
     await this.stop(directory, { signalName: 'SIGKILL', graceMs: 0 })
     await forgetMemoryFiles(directory)
+    await unlockWork(directory)
     await rm(directory, { recursive: true, force: true })
   }
 
@@ -328,6 +331,12 @@ export class ProcessExecutor implements Executor {
       await delay(this.#components.clock, POLL_MS)
     }
   }
+}
+
+/** overlayfs leaves whiteouts in a directory of mode 0, which only root could delete as it is. */
+async function unlockWork(directory: string): Promise<void> {
+  const work = join(directory, 'work/work')
+  if (existsSync(work)) await chmod(work, 0o700)
 }
 
 async function allocatePorts(plan: TaskPlan): Promise<TaskPorts> {
