@@ -114,14 +114,40 @@ needing('root').serial(
     const capability = Buffer.from('0100000200040000000000000000000000000000', 'hex')
     setXattr(Buffer.from(join(data, 'alias')), 'security.capability', capability)
     await fill(files)
+    // A volume on another file system is filled in a different way.
+    const share = join(files.base, 'share')
+    mkdirSync(share)
+    await using image = await Directory.openRoot(data)
+    await copyTree(image, share)
     const listing = String.raw`find . -printf '%p %M %U:%G %n %s %l %T@\n' | LC_ALL=C sort`
     const list = (cwd: string) => execFileSync('sh', ['-c', listing], { cwd, encoding: 'latin1' })
-    t.is(list(files.root), list(data))
-    t.is(statSync(join(files.root, 'hole')).blocks, 0)
-    const xattrs = readXattrs(Buffer.from(join(files.root, 'deep/tool')))
-    t.deepEqual(xattrs.get('security.capability'), capability)
+    for (const volume of [files.root, share]) {
+      t.is(list(volume), list(data))
+      t.is(statSync(join(volume, 'hole')).blocks, 0)
+      const xattrs = readXattrs(Buffer.from(join(volume, 'deep/tool')))
+      t.deepEqual(xattrs.get('security.capability'), capability)
+    }
   },
 )
+
+test.serial('an interrupted copy is completed without following the volume’s links', async (t) => {
+  await using files = new RaceScene()
+  for (const path of ['image/data/inner', 'image/data/zone', 'root/zone', '.unfinished']) {
+    mkdirSync(join(files.base, path), { recursive: true })
+  }
+  const written = ['image/data/secret', 'image/data/inner/secret', 'image/data/zone/new']
+  for (const path of [...written, 'root/zone/old', '.unfinished/root']) {
+    writeFileSync(join(files.base, path), 'text')
+  }
+  for (const name of ['secret', 'inner'])
+    symlinkSync(join(files.host, name), join(files.root, name))
+  const before = files.hostState()
+  await fill(files)
+  t.deepEqual(files.hostState(), before)
+  for (const path of ['secret', 'inner/secret', 'zone/new', 'zone/old']) {
+    t.is(await readFile(join(files.root, path), 'utf8'), 'text')
+  }
+})
 
 test.serial('a container that shares a new volume cannot lead the copy to the host', async (t) => {
   await atEveryStep(async (files, race) => {

@@ -17,6 +17,7 @@ import { runTool } from '../../base/run-command.ts'
 import type { SerialQueues } from '../../base/serial-queue.ts'
 import type { MountSpec } from '../../store/spec.ts'
 import { relabel } from './selinux.ts'
+import { seedPrivate, seedShared } from './volume-seed.ts'
 
 /** Where a task's volumes are. */
 export interface VolumePlace {
@@ -42,7 +43,7 @@ export async function volumeDirectory(mount: MountSpec, place: VolumePlace): Pro
   if (name === '') {
     const directory = join(place.taskDirectory, 'volumes', encodeURIComponent(mount.Target))
     await mkdir(directory, { recursive: true, mode: 0o755 })
-    if (source !== undefined) await copyFiles(source, directory)
+    if (source !== undefined) await seedPrivate(source, directory)
     if (place.label !== undefined) await relabel(place.label, [directory])
     return directory
   }
@@ -82,7 +83,7 @@ export async function openSubpath(directory: string, subpath: string): Promise<D
 async function begin(
   directory: string,
   source: Directory | undefined,
-  { volumesDirectory, label }: VolumePlace,
+  { volumesDirectory, taskDirectory, label }: VolumePlace,
 ): Promise<void> {
   const marks = join(volumesDirectory, '.unfinished')
   const mark = join(marks, basename(directory))
@@ -91,18 +92,12 @@ async function begin(
   if (source !== undefined && (await source.names()).length > 0) {
     await mkdir(marks, { recursive: true, mode: 0o755 })
     await writeFileDurably(mark, new Uint8Array())
-    await copyFiles(source, directory)
+    await seedShared(source, directory, taskDirectory)
     await runTool(['sync', '--file-system', directory])
     await rm(mark)
     await syncPath(marks)
   } else if (source !== undefined) {
-    await copyFiles(source, directory)
+    await seedShared(source, directory, taskDirectory)
   }
   if (label !== undefined) await relabel(label, [directory])
-}
-
-/** With the owner and mode of `source` itself. */
-async function copyFiles(source: Directory, directory: string): Promise<void> {
-  const { copyTree } = await import('../../base/tree-copy.ts')
-  await copyTree(source, directory)
 }
