@@ -140,7 +140,8 @@ export class NodeContainerWork implements ContainerWork {
     }
     const query = withoutUndefined({ follow, tail, since, signal })
     const files = new TaskFiles(this.#directory(container))
-    for await (const line of readTaskLog(files, query, { clock, isFinished })) {
+    const readers = this.#work.logReaders
+    for await (const line of readTaskLog(files, query, { clock, isFinished, readers })) {
       if (wanted[line.stream]) yield logRecord(container.task, line)
     }
   }
