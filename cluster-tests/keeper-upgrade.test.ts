@@ -18,7 +18,7 @@ import {
   fillForwardingSlots,
   teachNames,
 } from '../src/node/testing/keeper-steps.ts'
-import { skeinOk, until } from './harness/daemon.ts'
+import { api, skeinOk, until } from './harness/daemon.ts'
 import { HostSwarm, TestHosts } from './harness/hosts.ts'
 import { earlierRelease } from './harness/releases.ts'
 import { IMAGE } from './harness/swarm.ts'
@@ -120,4 +120,23 @@ kernelTest('containers keep their names and the API socket across the replacemen
   await daemon.start()
   t.is(statSync(daemon.socket).ino, inode)
   t.deepEqual(resolve(task, 'web'), addresses)
+})
+
+kernelTest('a node outside a swarm replaces its keeper too', async (t) => {
+  using hosts = new TestHosts('sktku', '172.31.141', 1)
+  await using swarm = new HostSwarm(hosts, 1, [{ program: defined(old, 'release 0.2.0') }])
+  const daemon = swarm.node(0)
+  await swarm.start()
+  await swarm.loadImage()
+  // A running container keeps the keeper alive between the two daemons.
+  const container = { Image: IMAGE, StopSignal: 'KILL', HostConfig: { NetworkMode: 'none' } }
+  await api(daemon.socket, 'POST', '/containers/create?name=alone', container)
+  await api(daemon.socket, 'POST', '/containers/alone/start')
+  const { ino: inode } = statSync(daemon.socket)
+  await daemon.replaceBy()
+  await until('the replacement', () => {
+    return Promise.resolve(swarm.logs().includes('an older keeper was replaced'))
+  })
+  t.false(await isOutdated(daemon.dataDirectory))
+  t.is(statSync(daemon.socket).ino, inode)
 })

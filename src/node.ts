@@ -94,7 +94,7 @@ async function startNode(options: DaemonOptions, log: Logger): Promise<AsyncDisp
   const { dataDirectory } = options
   await using started = new AsyncDisposableStack()
   const link = await callKeeper(dataDirectory)
-  started.defer(() => void link?.destroy())
+  started.defer(() => link?.destroy())
   const lock = await lockDataDirectory(dataDirectory)
   started.defer(() => lock.release())
   await assertReadable(dataDirectory)
@@ -150,7 +150,8 @@ async function startNode(options: DaemonOptions, log: Logger): Promise<AsyncDisp
 }
 
 /** Of a node that is in no swarm, and may have ended on its way into one or out of it. */
-async function tidyOutside({ imageSwarm, kernel, localNetworks }: Parts): Promise<void> {
+async function tidyOutside({ imageSwarm, kernel, localNetworks, keeper }: Parts): Promise<void> {
+  keeper?.clearNames()
   await localNetworks.leaveSwarm()
   imageSwarm.names.onOutside()
   if ((await kernel.claimant()) !== undefined) await kernel.leaveOrSay()

@@ -89,9 +89,8 @@ export class KeeperLink {
     await closed
   }
 
-  destroy(): this {
+  destroy(): void {
     this.#socket.destroy()
-    return this
   }
 }
 
