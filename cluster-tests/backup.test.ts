@@ -3,7 +3,8 @@ import { spawnSync } from 'node:child_process'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import test from 'ava'
-import { SKEIN, skein, skeinOk } from './harness/daemon.ts'
+import { needing } from '../src/base/testing/needs.ts'
+import { SKEIN, skein, skeinOk, until } from './harness/daemon.ts'
 import { IMAGE, TestSwarm } from './harness/swarm.ts'
 
 /** Serves only with what it was promised. */
@@ -52,5 +53,85 @@ test.serial(
     await swarm.untilRunning(fresh, 1)
     t.is(restore(key).stdout, '', 'a second time there is nothing left to make')
     t.regex((await skein(fresh, 'service', 'ls')).stdout, /app +replicated +1\/1/)
+  },
+)
+
+needing('root', 'mounts').serial(
+  'after the loss of all managers, services get their data back and jobs stay done',
+  async (t) => {
+    await using swarm = new TestSwarm(3, 99)
+    await swarm.start()
+    const [lost, survivor, fresh] = [swarm.node(0), swarm.node(1), swarm.node(2)]
+    const file = (name: string): string => join(swarm.directory, name)
+    await skeinOk(lost, 'swarm', 'init')
+    await swarm.loadImage()
+    await swarm.join(survivor, 'worker')
+    for (const [name, node] of [
+      ['db', 'n1'],
+      ['cache', 'n2'],
+    ] as const) {
+      await skeinOk(
+        lost,
+        ...['service', 'create', '--detach', '--name', name, '--stop-signal', 'KILL'],
+        ...['--mount', `src=${name},dst=/data`, '--constraint', `node.hostname==${node}`],
+        ...[IMAGE, 'sh', '-c', 'echo start >>/data/log; exec sleep 1000'],
+      )
+    }
+    const job = ['--name', 'migrate', '--mode', 'replicated-job', IMAGE, 'true']
+    await skeinOk(lost, 'service', 'create', '--quiet', ...job)
+    const untilLog = (daemon: typeof lost, name: string, text: string) =>
+      until(`the log of ${name}`, async () => {
+        return (await skein(daemon, 'exec', `${name}.1`, 'cat', '/data/log')).stdout === text
+      })
+    for (const name of ['db', 'cache']) await untilLog(lost, name, 'start\n')
+    // From now on only the recorded location keeps each service with its data.
+    const monitor = ['--quiet', '--update-monitor', '1ms']
+    await skeinOk(
+      lost,
+      'service',
+      'update',
+      ...monitor,
+      '--constraint-rm',
+      'node.hostname==n1',
+      'db',
+    )
+    await skeinOk(
+      lost,
+      'service',
+      'update',
+      ...monitor,
+      '--constraint-rm',
+      'node.hostname==n2',
+      'cache',
+    )
+    const logOf = async (name: string): Promise<string> =>
+      (await skein(lost, 'exec', `${name}.1`, 'cat', '/data/log')).stdout
+    const before = { db: await logOf('db'), cache: await logOf('cache') }
+    await skeinOk(lost, 'volume', 'backup', '--output', file('db.tar'), 'db')
+    const input = await skeinOk(lost, 'swarm', 'backup', '--quiet', file('swarm.backup'))
+    await swarm.cutPower(lost)
+
+    await skeinOk(fresh, 'swarm', 'init')
+    await swarm.loadImage(fresh)
+    const words = ['--host', `unix://${fresh.socket}`, 'swarm', 'restore', file('swarm.backup')]
+    const { status, stderr } = spawnSync(SKEIN, words, { input, encoding: 'utf8' })
+    t.is(status, 0, stderr)
+    t.regex(stderr, /service db: restored from a backup and waiting for volume db on n1; /)
+    t.regex(stderr, /service migrate: this job is not run again/)
+    t.regex(await skeinOk(fresh, 'status'), /db 0\/1: restored .*\n.*skein service resume db/)
+    const early = await skein(fresh, 'service', 'resume', 'cache')
+    t.regex(early.stderr, /node n2 is not in this swarm; join it/)
+
+    await skeinOk(survivor, 'swarm', 'leave')
+    const token = await skeinOk(fresh, 'swarm', 'join-token', '--quiet', 'worker')
+    await skeinOk(survivor, 'swarm', 'join', '--token', token, fresh.options.listenAddress)
+    await swarm.untilReady(fresh, 2)
+    await skeinOk(fresh, 'volume', 'restore', '--input', file('db.tar'), 'db')
+    await skeinOk(fresh, 'service', 'resume', '--detach', '--node', 'n3', 'db')
+    await skeinOk(fresh, 'service', 'resume', 'cache')
+    await untilLog(fresh, 'db', `${before.db}start\n`)
+    await untilLog(fresh, 'cache', `${before.cache}start\n`)
+    t.is((await swarm.tasks(fresh)).length, 2, 'the job has no task')
+    t.regex(await skeinOk(fresh, 'service', 'ls'), /migrate .*1\/1 completed/)
   },
 )

@@ -67,6 +67,8 @@ export interface ServiceJson extends ObjectJson {
     readonly CompletedTasks: number
   }
   readonly UpdateStatus?: { readonly State: string; readonly Message: string }
+  /** Present while a restored service waits for its volumes. */
+  readonly SkeinHold?: { readonly Reason: string; readonly Advice: string }
 }
 
 /** A task. */

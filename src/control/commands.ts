@@ -24,6 +24,7 @@ import { assertMounts, assertVolumeOptionsKept } from './mounts.ts'
 import { INGRESS_NETWORK, ownIngress } from './ingress.ts'
 import { attachmentsOf, hasOwnStack, withNetworkIds } from './networks.ts'
 import { assertPortsFree } from './published-ports.ts'
+import { assertNotOnHold } from './restored-volumes.ts'
 import { isJob, iterationOf, replicasOf, serviceMode } from './service-mode.ts'
 import { isEligible } from './global.ts'
 import { completedCount, jobSize } from './jobs.ts'
@@ -31,9 +32,8 @@ import { completedCount, jobSize } from './jobs.ts'
 /** A new service. @throws ALREADY_EXISTS, INVALID_ARGUMENT, UNIMPLEMENTED */
 export function createService(
   store: StoreView,
-  request: { readonly id: string; readonly spec: ServiceSpec },
+  request: Pick<Service, 'id' | 'spec' | 'jobStatus' | 'awaitedVolumes'>,
 ): Action[] {
-  const { id } = request
   const spec = withNetworkIds(store, request.spec)
   assertSpec(spec)
   assertJob(store, spec)
@@ -50,7 +50,7 @@ export function createService(
   assertLabels(spec)
   assertMounts(store, spec)
   assertPortsFree(store, spec)
-  return [{ type: 'create', table: 'services', object: { id, spec, specVersion: 0 } }]
+  return [{ type: 'create', table: 'services', object: { ...request, spec, specVersion: 0 } }]
 }
 
 /** What `service update` asks for. */
@@ -72,6 +72,7 @@ export interface ServiceUpdate {
 export function updateService(store: StoreView, request: ServiceUpdate): Action[] {
   const service = expectService(store, request.id)
   assertVersion(service, request.version)
+  assertNotOnHold(service)
   const spec =
     request.rollback === true ? previousSpecOf(service) : withNetworkIds(store, request.spec)
   assertSpec(spec)
@@ -243,6 +244,7 @@ function jobCounts(
   if (serviceMode(service.spec) === 'replicated-job') {
     return { desiredTasks: jobSize(service.spec).concurrent, completedTasks }
   }
+  if (service.jobStatus?.restored !== undefined) return { desiredTasks: 0, completedTasks }
   const desiredTasks = Math.max(0, eligibleCount(store, service) - completedTasks)
   return { desiredTasks, completedTasks }
 }

@@ -22,6 +22,7 @@ import { mayComeBack, maybeCreateTask, slotsOf, type Slot } from './slots.ts'
 /** Brings a job closer to its end. */
 export function planJob(context: ServiceContext): void {
   const { plan, service } = context
+  if (service.jobStatus?.restored !== undefined) return
   endFormerIterations(plan, service)
   const nodes = plan.list('nodes')
   const isGlobal = service.spec.Mode?.ReplicatedJob === undefined
@@ -55,6 +56,8 @@ export function jobSize({ Mode: mode }: ServiceSpec): {
 
 /** Places of the job that have completed in this iteration. */
 export function completedCount(service: Service, tasks: readonly Task[]): number {
+  const restored = service.jobStatus?.restored
+  if (restored !== undefined) return restored.completed
   const current = tasks.filter((task) => task.jobIteration === iterationOf(service))
   const completed = current.filter(({ status }) => status.state === 'complete')
   return new Set(completed.map((task) => (task.slot === 0 ? task.nodeId : task.slot))).size

@@ -74,7 +74,7 @@ function planService(
   if (!recordVolumes(plan, service)) return undefined
   const blocked = allocateEndpoint(plan, service)
   const current = plan.get('services', serviceId) ?? service
-  orchestrate(plan, current, observations)
+  if (current.awaitedVolumes === undefined) orchestrate(plan, current, observations)
   reapTasks(plan, current)
   return blocked
 }

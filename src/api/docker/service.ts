@@ -4,6 +4,7 @@
  */
 import type { ServiceCounts } from '../../control/commands.ts'
 import { ownIngress } from '../../control/ingress.ts'
+import { holdAdvice, holdReason } from '../../control/restored-volumes.ts'
 import { isJob, iterationOf } from '../../control/service-mode.ts'
 import { withTemplateDefaults } from '../../control/task-template.ts'
 import { ipv6Of, ipv6PrefixOf, isIpv6Network } from '../../store/ipv6.ts'
@@ -39,6 +40,7 @@ export function serviceJson(
     UpdateStatus: updateStatusJson(service.updateStatus),
     JobStatus: jobStatusJson(service),
     ServiceStatus: countsJson(options.counts),
+    SkeinHold: holdJson(service),
   }
 }
 
@@ -120,6 +122,11 @@ function updateStatusJson(status: Service['updateStatus']): object | undefined {
     CompletedAt: status.completedAt,
     Message: status.message,
   }
+}
+
+function holdJson(service: Service): object | undefined {
+  const Reason = holdReason(service)
+  return Reason === undefined ? undefined : { Reason, Advice: holdAdvice(service.spec.Name) }
 }
 
 function jobStatusJson(service: Service): object | undefined {

@@ -141,10 +141,11 @@ function nodeProblem({ Description, Status, Spec }: NodeJson): Problem[] {
 }
 
 function serviceProblem(service: ServiceJson, tasks: readonly TaskJson[]): Problem[] {
-  const { ServiceStatus, UpdateStatus, Spec } = service
+  const { ServiceStatus, UpdateStatus, Spec, SkeinHold } = service
   const { RunningTasks: running = 0, DesiredTasks: wanted = 0 } = ServiceStatus ?? {}
   const { Name: Subject } = Spec
   const State = `${running}/${wanted}`
+  if (SkeinHold !== undefined) return [{ Subject, State, ...SkeinHold }]
   if (UpdateStatus?.State.endsWith('paused') === true) {
     const Advice = `skein service rollback ${Subject}`
     return [{ Subject, State, Reason: `update paused: ${UpdateStatus.Message}`, Advice }]

@@ -123,6 +123,10 @@ export const service: Group = {
       short: 'List the tasks of one or more services',
       load: async () => (await import('../commands/tasks.ts')).serviceTasks,
     },
+    resume: {
+      short: 'Start restored services that are waiting for their volumes',
+      load: async () => (await import('../commands/swarm-backup.ts')).resume,
+    },
     rm: {
       short: 'Remove one or more services',
       aliases: ['remove'],

@@ -16,6 +16,17 @@ export interface AllocatedPort {
   readonly publishMode: 'ingress' | 'host'
 }
 
+/** The first format in which a restored service can wait for its volumes or stay unstarted. */
+export const RESTORE_HOLD_SINCE = 3
+
+/** Where the node-local volumes of a slot were when a backup was made. */
+export interface SavedVolumes {
+  readonly slot: number
+  /** Empty if the backup does not say. */
+  readonly hostname: string
+  readonly volumes: readonly string[]
+}
+
 /** A service: the spec, what the allocator made of it, and how its update goes. */
 export interface Service extends StoredObject {
   readonly spec: ServiceSpec
@@ -40,7 +51,14 @@ export interface Service extends StoredObject {
     readonly networks?: readonly NetworkAttachment[]
   }
   /** Of a job: how often it was begun anew, and when last (RFC 3339). From format 2 on. */
-  readonly jobStatus?: { readonly iteration: number; readonly lastExecution: string }
+  readonly jobStatus?: {
+    readonly iteration: number
+    readonly lastExecution: string
+    /** Present if this iteration ran before a backup. The job gets no tasks until it is updated. */
+    readonly restored?: { readonly completed: number }
+  }
+  /** Present while a restored service waits for its data (`control/restored-volumes.ts`). */
+  readonly awaitedVolumes?: readonly SavedVolumes[]
   readonly updateStatus?: {
     readonly state:
       | 'updating'
@@ -94,6 +112,7 @@ export const services: TableDefinition<Service, 'name'> = {
       }),
     ),
     jobStatus: maybe(fields({ iteration: natural, lastExecution: text })),
+    awaitedVolumes: maybe(listOf(fields({ slot: natural, hostname: text, volumes: listOf(text) }))),
     updateStatus: maybe(fields({ state: text, startedAt: text, message: text })),
   }),
   complete: versioned,
