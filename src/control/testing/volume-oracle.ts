@@ -66,7 +66,10 @@ export class VolumeOracle {
 
   #mayMove(task: Task): boolean {
     const { store, clock, latencyMs } = this.#swarm
-    if (isPinned(store.get('services', task.serviceId)?.spec.Labels)) return false
+    const service = store.get('services', task.serviceId)
+    // The service was removed while the proposal was on its way, so there is nothing to judge by.
+    if (service === undefined) return true
+    if (isPinned(service.spec.Labels)) return false
     // The leader decided before its proposal arrived.
     return (this.#unableMs.get(slotKey(task)) ?? -Infinity) >= clock.monotonicMs() - latencyMs
   }
