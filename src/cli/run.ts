@@ -13,6 +13,7 @@ import { defaultSocketPath } from './default-places.ts'
 import { commandHelp, groupHelp, optionsText, usageLine } from './help.ts'
 import { chosenHost } from './hosts.ts'
 import { meantText } from './nearest.ts'
+import { safeConsole } from './safe-console.ts'
 import { ownSurroundings } from './surroundings.ts'
 import type { Surroundings } from './surroundings.ts'
 import { packageVersion } from '../base/program-files.ts'
@@ -45,8 +46,9 @@ const PROGRAM: Command = {
 /** Runs the command line; resolves to the exit code. */
 export async function run(
   args: readonly string[],
-  around: Surroundings = ownSurroundings(),
+  surroundings: Surroundings = ownSurroundings(),
 ): Promise<number> {
+  const around = { ...surroundings, console: safeConsole(surroundings.console) }
   try {
     return await dispatch(args, around)
   } catch (error) {

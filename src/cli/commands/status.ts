@@ -1,4 +1,5 @@
 /** `skein status`: on one screen how the swarm is, what it lacks, why, and what to do. */
+import { printableData } from '../../base/printable.ts'
 import { coloured } from '../colours.ts'
 import { OBJECT_FORMAT_FLAG } from '../command.ts'
 import type { Command } from '../command.ts'
@@ -46,7 +47,7 @@ export const status: Command = {
     const report = seen === undefined ? ownReport(info) : swarmReport(info, ...seen)
     if (await printObject(context, given, report)) return 0
     const paint = console.hasColours === true ? coloured : (text: string): string => text
-    console.write(reportText(report, paint))
+    console.write(reportText(printableData(report), paint), 'verbatim')
     return 0
   },
 }
@@ -202,8 +203,7 @@ function reportText(report: Report, paint: (text: string) => string): string {
     .filter((name) => report[name] !== '')
     .map((name) => `${`${name}:`.padEnd(10)}${paint(report[name])}\n`)
   const shown = report.Problems.slice(0, PROBLEMS_MAX).map(({ Subject, State, Reason, Advice }) => {
-    const reason =
-      Reason === '' ? '' : `: ${shortened(Reason.replaceAll('\n', ' '), REASON_LENGTH_MAX)}`
+    const reason = Reason === '' ? '' : `: ${shortened(Reason, REASON_LENGTH_MAX)}`
     return `\n${Subject} ${paint(State)}${reason}\n${Advice === '' ? '' : `  → ${Advice}\n`}`
   })
   const more = report.Problems.length - shown.length

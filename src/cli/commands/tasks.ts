@@ -1,6 +1,7 @@
 /**
  * `skein service ps` and `skein node ps`: tasks, newest first in each slot, older ones indented.
  */
+import { printableLine } from '../../base/printable.ts'
 import type { Arguments } from '../arguments.ts'
 import { CommandError, FILTER_FLAG, FORMAT_FLAG, NO_TRUNC_FLAG, QUIET_FLAG } from '../command.ts'
 import type { Command, CommandContext } from '../command.ts'
@@ -111,7 +112,7 @@ export async function printTasks(
   // The table cuts a notice short before it names the node.
   for (const { task, names } of isIndented && !whole ? named : []) {
     if (task.SkeinVolumeMove === undefined) continue
-    context.console.writeError(`${names.task} ${task.SkeinVolumeMove.Message}\n`)
+    context.console.writeError(`${names.task} ${printableLine(task.SkeinVolumeMove.Message)}\n`)
   }
   return rows.length
 }
