@@ -133,8 +133,14 @@ volumeTest(
     await skeinOk(node, 'swarm', 'init')
     await swarm.loadImage()
     const program = (await run('sh', ['-c', 'command -v docker'])).stdout.trim()
+    // Docker's own build is static; Debian's needs the C library.
+    const libraries = (await run('ldd', [program])).stdout.match(/\/\S+/g) ?? []
     const create = async (name: string, ...more: readonly string[]): Promise<void> => {
-      const mounts = [`src=${HOST_SOCKET},dst=${HOST_SOCKET}`, `src=${program},dst=/docker,ro`]
+      const mounts = [
+        `src=${HOST_SOCKET},dst=${HOST_SOCKET}`,
+        `src=${program},dst=/docker,ro`,
+        ...libraries.map((path) => `src=${path},dst=${path},ro`),
+      ]
       const words = mounts.flatMap((mount) => ['--mount', `type=bind,${mount}`])
       const script = '/docker node ls; sleep 1000'
       const all = ['--name', name, '--detach', ...words, ...more, IMAGE, 'sh', '-c', script]
