@@ -117,6 +117,8 @@ needing('docker', 'root').serial(
         !before.includes(pid) && readFileSync(inside(pid, '/run/secrets/db'), 'utf8').endsWith('-2')
       )
     })
+    // A container exists before the leader lets it start, and a lone node would not start it.
+    await swarm.untilRunning(first, 2)
 
     await first.kill('SIGKILL')
     await second.kill('SIGKILL')
