@@ -75,6 +75,8 @@ export interface SwarmUpgrade {
 export interface NodeRevocation {
   readonly name: string
   readonly wasManager: boolean
+  /** The swarm has format 1, so only the join tokens were replaced. */
+  readonly keepsKeys?: boolean
   /** Names of the secrets that it could read. */
   readonly secrets: readonly string[]
   /** Whose secrets it could read. */
@@ -123,10 +125,14 @@ export interface SwarmManagement {
   /** Replaces the root key, and with it certificates and join tokens. */
   rotateRoot(asker?: Asker): Promise<void>
   /**
-   * Removes a node that can no longer be trusted, and replaces keys and tokens.
-   * @throws NOT_FOUND, FAILED_PRECONDITION
+   * Removes a node that can no longer be trusted, and replaces keys and tokens. A manager on
+   * which the quorum depends requires `force`. @throws NOT_FOUND, FAILED_PRECONDITION, NO_LEADER
    */
-  revoke(nodeId: string, asker?: Asker): Promise<NodeRevocation>
+  revoke(
+    nodeId: string,
+    options: { readonly force: boolean },
+    asker?: Asker,
+  ): Promise<NodeRevocation>
   /** Seals what the swarm defines under a new key. */
   sealBackup(content: Uint8Array): Promise<{ readonly key: string; readonly box: Uint8Array }>
   /** @throws INVALID_ARGUMENT */

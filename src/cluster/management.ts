@@ -11,13 +11,16 @@ import { proposeContended } from '../store/contended-proposal.ts'
 import type { SwarmMember } from './member.ts'
 import { revokeNode } from './revocation.ts'
 import { upgradeSwarm } from './upgrade.ts'
+import type { Managing } from './vote-removal.ts'
 
 /** Works on whatever manager `member` gives, which throws where this node is none. */
 export class Management implements SwarmManagement {
+  readonly #swarm: Managing<SwarmMember>
   readonly #manager: () => SwarmMember
 
-  constructor(member: () => SwarmMember) {
-    this.#manager = member
+  constructor(swarm: Managing<SwarmMember>) {
+    this.#swarm = swarm
+    this.#manager = swarm.manager
   }
 
   async joinTokens(): Promise<{ readonly worker: string; readonly manager: string }> {
@@ -58,8 +61,8 @@ export class Management implements SwarmManagement {
     await this.#change(asker, (keys, store) => keys.rekeyed(store, { root: true }))
   }
 
-  revoke(nodeId: string, asker?: Asker): Promise<NodeRevocation> {
-    return revokeNode(this.#manager(), nodeId, asker)
+  revoke(id: string, options: { readonly force: boolean }, asker?: Asker): Promise<NodeRevocation> {
+    return revokeNode(this.#swarm, { id, ...options, asker })
   }
 
   sealBackup(content: Uint8Array): ReturnType<SwarmManagement['sealBackup']> {

@@ -5,6 +5,10 @@ import { liveSwarm } from './testing/live-swarm.ts'
 import type { LiveNode } from './testing/live-swarm.ts'
 import { votersOf } from './votes.ts'
 
+function revoke(by: LiveNode, node: LiveNode, options = { force: false }) {
+  return by.swarm.management.revoke(node.id, options)
+}
+
 async function untilHave(label: string, nodes: readonly LiveNode[]): Promise<void> {
   await until(() => nodes.every((node) => node.labels.includes(label)), label)
 }
@@ -52,6 +56,59 @@ test('two survivors that were both forced show each other as down and say why', 
     await until(() => self.swarm.status().error.includes(`${other.name} leads a separately forced`))
     t.deepEqual(self.labels, [`of ${self.name}`])
   }
+})
+
+for (const target of ['leader', 'follower']) {
+  test(`one of two managers continues alone after it revokes the ${target}`, async (t) => {
+    await using swarm = await liveSwarm(2)
+    const { a, b } = swarm
+    const [stays, goes] = (a.swarm.leaderId() === a.id) === (target === 'leader') ? [b, a] : [a, b]
+    const root = stays.member.store.cluster()?.rootPublicKey
+    await t.throwsAsync(revoke(stays, stays), { message: /is this node itself/ })
+    t.true((await revoke(stays, goes)).wasManager)
+    t.deepEqual([votersOf(stays.member), stays.recordOf(goes)], [[stays.id], undefined])
+    t.notDeepEqual(stays.member.store.cluster()?.rootPublicKey, root)
+    await stays.write('alone')
+  })
+}
+
+test('with one of three managers down, revoking another one requires force', async (t) => {
+  await using swarm = await liveSwarm(3)
+  const { a, b, c } = swarm
+  await c.stop()
+  await t.throwsAsync(revoke(b, a), { message: /these managers are down: c\..* --force/ })
+  t.is(b.recordOf(a)?.spec.Role, 'manager')
+  await revoke(b, a, { force: true })
+  t.deepEqual(votersOf(b.member), [b.id])
+  await b.write('alone')
+  await c.start()
+  await until(() => votersOf(c.member).length === 2 && c.labels.includes('alone'))
+  await until(() => c.member.keys.dataKey(c.member.store) !== undefined)
+  t.deepEqual(await c.swarm.management.joinTokens(), await b.swarm.management.joinTokens())
+  await until(() => a.swarm.status().state === 'inactive')
+})
+
+test('revoking the only other manager while it is down requires force', async (t) => {
+  await using swarm = await liveSwarm(2)
+  const { a, b } = swarm
+  const root = a.member.store.cluster()?.rootPublicKey
+  await b.stop()
+  await t.throwsAsync(revoke(a, b), {
+    message: /With --force, this node first forces a new cluster/,
+  })
+  t.true((await revoke(a, b, { force: true })).wasManager)
+  t.notDeepEqual(a.member.store.cluster()?.rootPublicKey, root)
+  await a.write('alone')
+  t.is(a.recordOf(b), undefined)
+})
+
+test('a manager without a quorum does not force a cluster of three by revoking', async (t) => {
+  await using swarm = await liveSwarm(3)
+  const { a, b, c } = swarm
+  await b.stop()
+  await c.stop()
+  await t.throwsAsync(revoke(a, b, { force: true }), { code: 'NO_LEADER' })
+  t.is(votersOf(a.member).length, 3)
 })
 
 test('managers that leave give up their votes first', async (t) => {

@@ -1,6 +1,7 @@
 /**
- * What follows when a node can no longer be trusted: it was stolen, or is given away. One
- * transaction removes it and makes everything new that it knew and others rely on.
+ * What follows when a node can no longer be trusted: it was stolen, or is given away. A manager
+ * first loses its vote (`vote-removal.ts`). Then the node is removed, and everything that it knew
+ * and others rely on is replaced. Format 1 can replace the join tokens only.
  */
 import type { NodeRevocation } from '../api/ports.ts'
 import { SwarmError } from '../base/errors.ts'
@@ -11,59 +12,88 @@ import { ACCOUNT } from '../store/spec.ts'
 import type { MountSpec } from '../store/spec.ts'
 import type { Service } from '../store/tables/services.ts'
 import { TRANSACTION_ACTIONS_MAX, onBehalf } from '../store/transaction.ts'
-import type { Action, Proposer } from '../store/transaction.ts'
+import type { Action } from '../store/transaction.ts'
 import { hasRecordedKeys } from './cluster-keys.ts'
 import type { ClusterKeys } from './cluster-keys.ts'
 import { proposeContended } from '../store/contended-proposal.ts'
 import type { StoreView } from '../store/view.ts'
+import { isKeyContention, removeVote } from './vote-removal.ts'
+import type { Managing, RevokeRequest, VoteRemover } from './vote-removal.ts'
+import { votersOf } from './votes.ts'
 
 /** A manager, as far as revoking concerns it. */
-interface Revoker {
-  readonly nodeId: string
-  readonly store: StoreView
-  readonly keys: Pick<ClusterKeys, 'rekeyed'>
-  readonly proposer: Proposer
+interface Revoker extends VoteRemover {
+  readonly keys: Pick<ClusterKeys, 'rekeyed' | 'rotation'>
   /** Specs are in clear text there. */
   readonly context: { readonly store: StoreView }
 }
 
 /**
- * Removes a node for good, whatever its role. @throws NOT_FOUND; FAILED_PRECONDITION for this node
- * itself, the last manager, and while not all nodes can read format 2
+ * Removes a node for good, whatever its role.
+ * @throws NOT_FOUND; FAILED_PRECONDITION for this node itself; as {@link removeVote}
  */
 export async function revokeNode(
-  { store, keys, proposer, nodeId, context }: Revoker,
-  id: string,
-  asker: Asker | undefined,
+  swarm: Managing<Revoker>,
+  request: RevokeRequest,
 ): Promise<NodeRevocation> {
-  const node = store.get('nodes', id)
-  if (node === undefined) throw new SwarmError('NOT_FOUND', `node ${id} not found`)
-  if (id === nodeId) {
+  const { id, asker } = request
+  const member = swarm.manager()
+  if (id === member.nodeId) {
     const message = `node ${id}: is this node itself; revoke it on another manager`
     throw new SwarmError('FAILED_PRECONDITION', message)
   }
-  if (!hasRecordedKeys(store)) {
-    const message = 'node revoke: not every node can do that yet; see `skein swarm upgrade`'
-    throw new SwarmError('FAILED_PRECONDITION', message)
-  }
-  const wasManager = node.spec.Role === 'manager' || store.get('managerKeys', id) !== undefined
+  const revocation = exposureOf(member, id)
+  if (revocation.wasManager) await removeVote(swarm, request)
+  await expel(swarm.manager(), id, asker)
+  return revocation
+}
+
+/** What the node could read. @throws NOT_FOUND */
+function exposureOf(member: Revoker, id: string): NodeRevocation {
+  const { store, context } = member
+  const node = store.get('nodes', id)
+  if (node === undefined) throw new SwarmError('NOT_FOUND', `node ${id} not found`)
+  const wasManager =
+    node.spec.Role === 'manager' ||
+    node.certificate !== undefined ||
+    store.get('managerKeys', id) !== undefined ||
+    votersOf(member).includes(id)
+  // In format 1 every node stores every environment in clear text.
+  const keepsKeys = !hasRecordedKeys(store)
   const services = context.store.list('services').filter(({ id: serviceId }) => {
-    return (
-      wasManager || store.find('tasks', 'serviceId', serviceId).some((one) => one.nodeId === id)
-    )
+    if (wasManager || keepsKeys) return true
+    return store.find('tasks', 'serviceId', serviceId).some((one) => one.nodeId === id)
   })
   const secrets = secretsOf(store, id, wasManager)
-  const renewal = { without: [id], root: wasManager, tokens: true }
-  await proposeContended(onBehalf(proposer, asker, nodeId), () => [
-    { type: 'remove', table: 'nodes', id },
-    ...keys.rekeyed(store, renewal),
-  ])
+  const { hostname: name } = node.description
+  return { name, wasManager, keepsKeys, secrets, services: services.flatMap(seenOf) }
+}
+
+/** Removes a node that the quorum does not need, and replaces the data key and the join tokens. */
+export async function expel(
+  member: Pick<Revoker, 'nodeId' | 'store' | 'keys' | 'proposer'>,
+  id: string,
+  asker: Asker | undefined,
+): Promise<void> {
+  const { store, keys, nodeId } = member
+  const proposer = onBehalf(member.proposer, asker, nodeId)
+  const removal: Action = { type: 'remove', table: 'nodes', id }
+  if (hasRecordedKeys(store)) {
+    const renewal = { without: [id], tokens: true }
+    const derive = (): readonly Action[] => [
+      ...(store.get('nodes', id) === undefined ? [] : [removal]),
+      ...keys.rekeyed(store, renewal),
+    ]
+    await proposeContended(proposer, derive, isKeyContention)
+  } else {
+    // The node may have the data key, which format 1 cannot replace, so it must not get this entry.
+    await proposer.propose([removal])
+    await proposeContended(proposer, () => [keys.rotation(store, { worker: true, manager: true })])
+  }
   // Only when it can give no more.
   while (imageNamesOf(store, id).length > 0) {
-    await proposeContended(onBehalf(proposer, asker, nodeId), () => imageNamesOf(store, id))
+    await proposeContended(proposer, () => imageNamesOf(store, id))
   }
-  const { hostname } = node.description
-  return { name: hostname, wasManager, secrets, services: services.flatMap(seenOf) }
 }
 
 /** Removes what image names mean by the word of the node; a part at a time. */

@@ -121,7 +121,7 @@ export class Swarm<A extends Attachment> implements SwarmControl {
   readonly #options: SwarmOptions
   readonly #resumption: Resumption
   readonly #listeners = new Set<(commit: Commit) => void>()
-  readonly management = new Management(() => this.#manager())
+  readonly management: Management
   #state: State<A> = { type: 'inactive' }
   /** The last one that this node was given, or had. */
   #unlockKey: Uint8Array | undefined
@@ -133,6 +133,11 @@ export class Swarm<A extends Attachment> implements SwarmControl {
   private constructor(components: SwarmComponents<A>, options: SwarmOptions) {
     this.#components = components
     this.#options = options
+    this.management = new Management({
+      manager: () => this.#manager(),
+      goOnAlone: (asker) => this.#resumption.suspendFor(() => this.#goOnAlone(asker)),
+      clock: components.clock,
+    })
     this.#resumption = new Resumption(components, {
       wanted: () => this.#state.type === 'error' && this.#mayPass(this.#state.failure),
       attempt: (log) => this.#resume(log),

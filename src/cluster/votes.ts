@@ -30,6 +30,13 @@ export async function votersMissedWithout(
   return down.length * 2 >= staying.length ? down : []
 }
 
+/** Whether a majority of the voters is up, with `silent` counted as down. */
+export async function isMajorityUp(member: VotingMember, silent?: string): Promise<boolean> {
+  const voters = votersOf(member)
+  const others = voters.filter((id) => id !== silent)
+  return (others.length - (await downAmong(member, others)).length) * 2 > voters.length
+}
+
 /** Host names for a message. */
 export function namesOf(store: StoreView, ids: readonly string[]): string {
   const names = ids.map((id) => store.get('nodes', id)?.description.hostname ?? id)

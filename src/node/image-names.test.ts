@@ -1,7 +1,7 @@
 /** What image names mean in a swarm: image stores of several nodes over one replicated table. */
 import test from 'ava'
 import { until } from '../base/testing/until.ts'
-import { revokeNode } from '../cluster/revocation.ts'
+import { expel } from '../cluster/revocation.ts'
 import type { ImageStore } from '../image/image-store.ts'
 import { load, refusal } from '../image/testing/store-steps.ts'
 import { IMAGE_NAMES_MAX, imageNameId } from '../store/tables/image-names.ts'
@@ -171,8 +171,8 @@ test('what a stolen manager says of names is over when it is revoked', async (t)
   await load(m2, imageOf('bad', 'web:1', ...names))
   t.is(await meaning('web:1', m1), await digestOf(m2, 'web:1'))
   const { store, proposer } = world
-  const revoker = { nodeId: 'm1', store, proposer, context: { store }, keys: { rekeyed: () => [] } }
-  await revokeNode(revoker, 'm2', undefined)
+  const keys = { rekeyed: () => [], rotation: () => t.fail('only format 1 rotates tokens alone') }
+  await expel({ nodeId: 'm1', store, proposer, keys }, 'm2', undefined)
   t.is(await meaning('web:1', m1), await digestOf(m1, 'web:1'))
   t.is(store.list('imageNames').length, 1)
 })

@@ -113,11 +113,13 @@ async function revoke(components: ApiComponents, request: ApiRequest): Promise<R
   const { store } = requireManager(components)
   const { id } = findNode(store, parameter(request, 'id'))
   const { management } = components.swarm
-  const { name, wasManager, secrets, services } = await management.revoke(id, request.asker)
+  const revocation = await management.revoke(id, { force: flag(request, 'force') }, request.asker)
+  const { name, wasManager, keepsKeys = false, secrets, services } = revocation
   return json({
     ID: id,
     Name: name,
     WasManager: wasManager,
+    KeepsKeys: keepsKeys,
     Secrets: secrets,
     Services: services.map((one) => ({
       Name: one.name,

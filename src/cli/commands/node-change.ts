@@ -120,20 +120,30 @@ export const reach: Command = {
 
 /** `node revoke` */
 export const revoke: Command = {
-  usage: 'NODE [NODE...]',
+  usage: '[OPTIONS] NODE [NODE...]',
   short: 'Remove nodes that were stolen or given away, and make new keys and tokens',
   minimum: 1,
-  flags: [],
+  flags: [
+    {
+      name: 'force',
+      short: 'f',
+      kind: 'boolean',
+      help: 'Revoke a manager even if the quorum depends on it',
+    },
+  ],
   run: (context, given) =>
     forEach(context, given.positionals, async (reference) => {
       const path = `/skein/nodes/${encodeURIComponent(reference)}/revoke`
-      return revocationText((await context.client.call('POST', path)) as RevocationJson)
+      const query = given.flag('force') ? { force: '1' } : {}
+      return revocationText((await context.client.call('POST', path, { query })) as RevocationJson)
     }),
 }
 
 interface RevocationJson {
   readonly Name: string
   readonly WasManager: boolean
+  /** Absent: an older daemon. */
+  readonly KeepsKeys?: boolean
   /** Absent: an older daemon. */
   readonly Secrets?: readonly string[]
   readonly Services: readonly {
@@ -145,17 +155,21 @@ interface RevocationJson {
   }[]
 }
 
-function revocationText({
-  Name: name,
-  WasManager: wasManager,
-  Secrets: secrets = [],
-  Services: services,
-}: RevocationJson): string {
-  const made = wasManager
-    ? 'the root key, the data key and both join tokens'
-    : 'the data key and both join tokens'
+function renewalText({ WasManager: wasManager, KeepsKeys: keepsKeys }: RevocationJson): string {
+  if (keepsKeys !== true) {
+    return `New are ${wasManager ? 'the root key, ' : ''}the data key and both join tokens.`
+  }
+  if (!wasManager) return 'Both join tokens were replaced.'
+  return (
+    'Both join tokens were replaced.\nWARNING: it still has the root key, which a swarm in the ' +
+    'format of Skein 0.1.0 cannot replace. Upgrade all nodes, then run `skein swarm ca --rotate`.'
+  )
+}
+
+function revocationText(revocation: RevocationJson): string {
+  const { Name: name, Secrets: secrets = [], Services: services } = revocation
   const lines = [
-    `${name} is out of the swarm. New are ${made}.`,
+    `${name} is out of the swarm. ${renewalText(revocation)}`,
     ...(secrets.length === 0
       ? []
       : [`It could read these secrets. Replace them: ${secrets.join(', ')}`]),

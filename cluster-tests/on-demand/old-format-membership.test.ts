@@ -1,0 +1,78 @@
+/** Forced recovery and revocation in swarms that nodes of earlier releases keep in an old format. */
+import { testUnless } from '../../src/base/testing/needs.ts'
+import { skein, skeinOk, until } from '../harness/daemon.ts'
+import { earlierRelease } from '../harness/releases.ts'
+import { IMAGE, TestSwarm } from '../harness/swarm.ts'
+
+for (const release of ['0.1.0', '0.2.0'] as const) {
+  const found = earlierRelease(release)
+  const oldTest = testUnless('need' in found ? found : undefined).serial
+
+  oldTest(`nodes of ${release} that are ahead adopt a forced cluster`, async (t) => {
+    if ('need' in found) return
+    const old = { program: found }
+    await using swarm = new TestSwarm(4, 151, [old, {}, old, {}])
+    await swarm.start()
+    await swarm.form(3)
+    await swarm.forgiveSlowStarts()
+    await swarm.loadImage()
+    const [first, survivor, third, worker] = [
+      swarm.node(0),
+      swarm.node(1),
+      swarm.node(2),
+      swarm.node(3),
+    ]
+    const create = ['service', 'create', '--detach', '--mode', 'global', '--name']
+    await skeinOk(first, ...create, 'web', IMAGE)
+    await swarm.untilRunning(survivor, 4)
+    const before = swarm.containerPids().toSorted((a, b) => a - b)
+    await survivor.kill('SIGKILL')
+    await skeinOk(first, ...create, 'lost', IMAGE)
+    await swarm.untilRunning(first, 7)
+    await Promise.all([first.kill('SIGKILL'), third.kill('SIGKILL')])
+
+    await survivor.start()
+    await skeinOk(survivor, 'swarm', 'init', '--force-new-cluster')
+    await Promise.all([first.start(), third.start()])
+    await until('the lost service to be gone', () =>
+      Promise.resolve(swarm.containerPids().length === 4),
+    )
+    t.deepEqual(
+      swarm.containerPids().toSorted((a, b) => a - b),
+      before,
+    )
+    await skeinOk(survivor, ...create, 'later', IMAGE)
+    await swarm.untilRunning(survivor, 8)
+    t.regex((await skein(first, 'node', 'ls')).stderr, /not a swarm manager/)
+    t.regex(await skeinOk(worker, 'info'), /Swarm: active/)
+
+    await skeinOk(survivor, 'node', 'promote', 'n1')
+    await first.kill('SIGKILL')
+    await first.start()
+    await until('the old node to manage the new history', async () => {
+      return (await skein(first, 'service', 'ls')).stdout.includes('later')
+    })
+  })
+
+  oldTest(`a leader of ${release} is revoked`, async (t) => {
+    if ('need' in found) return
+    const old = { program: found }
+    await using swarm = new TestSwarm(4, 151, [old, {}, old, old])
+    await swarm.start()
+    await swarm.form(3)
+    const [own, third] = [swarm.node(1), swarm.node(2)]
+    const token = (): Promise<string> => skeinOk(own, 'swarm', 'join-token', '-q', 'manager')
+    const before = await token()
+    await third.kill('SIGKILL')
+    t.regex((await skein(own, 'node', 'revoke', 'n1')).stderr, /managers are down: n3\..*--force/)
+    const said = await skeinOk(own, 'node', 'revoke', '--force', 'n1')
+    t.regex(said, release === '0.1.0' ? /it still has the root key/ : /New are the root key/)
+    t.not(await token(), before)
+    await skeinOk(own, 'node', 'update', '--label-add', 'seen=alone', 'n2')
+    await third.start()
+    await until('the third manager to catch up', async () => {
+      return (await skein(third, 'node', 'inspect', 'n2')).stdout.includes('"seen": "alone"')
+    })
+    t.is((await swarm.nodes(third)).length, 3)
+  })
+}
