@@ -24,6 +24,7 @@ const UNIT_TESTS = [
   'raft/transport/group',
   // TCP and UDP on the loopback interface.
   'cluster/outage-notices',
+  'cluster/quorum-commands',
   'cluster/swarm',
   'mesh/host',
   'mesh/join',

@@ -27,7 +27,6 @@ import type { VotingMember } from './votes.ts'
 interface Components {
   /** The replica on disk, which no member may be using. */
   readonly stores: Stores
-
   readonly clock: Clock
   readonly random: Random
 }
