@@ -3,7 +3,7 @@
  * exit code asked for afterwards; this daemon remembers the last of them.
  */
 import { z } from 'zod'
-import { SwarmError, errorText } from '../../base/errors.ts'
+import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
 import { NOT_RUNNABLE } from '../../base/program-session.ts'
 import type { ExtraProgram, ExtraProgramRequest, TerminalSize } from '../../base/program-session.ts'
 import { isUp } from '../container-filters.ts'
@@ -142,8 +142,10 @@ class Programs {
           known.isCut = true
           throw error
         })
-        // A terminal has no error frames, so only the exit code can tell a relayed client.
-        if (hasTerminal && request.signal.aborted) known.isCut = true
+        // Only the exit code can tell a client that got no error frame: a terminal has none, and a
+        // relaying manager that is killed sends none.
+        const isRelayLost = isSwarmError(connection.errored, 'UNAVAILABLE')
+        if (request.signal.aborted && (hasTerminal || isRelayLost)) known.isCut = true
         // Clients ask for it when the connection has ended.
         if (program.output.readableEnded) await program.exitCode
       },

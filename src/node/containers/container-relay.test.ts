@@ -15,6 +15,7 @@ import { FRAME_STREAMS, frame } from '../../api/stream-frames.ts'
 import { open, send } from '../../api/testing/client.ts'
 import { startFixture } from '../../api/testing/fixture.ts'
 import { at } from '../../base/assert.ts'
+import type { ExtraProgram } from '../../base/program-session.ts'
 import { until } from '../../base/testing/until.ts'
 import { ApiClient } from '../../cli/connection.ts'
 import { readFrames } from '../../cli/log-stream.ts'
@@ -348,4 +349,41 @@ test.serial('an exec whose terminal output was cut does not report success', asy
     (await client.get(`/exec/${Id}/json`)) as { Running: boolean; ExitCode: number | null }
   await until(async () => !(await inspect()).Running)
   t.is((await inspect()).ExitCode, 255)
+})
+
+test.serial('an exec whose last output was lost fails even when the link is back', async (t) => {
+  const started = Promise.withResolvers<ExtraProgram>()
+  await using site: Site = await startSite({
+    run(_container, request) {
+      started.resolve(site.host.run(request))
+      return started.promise
+    },
+  })
+  const { client, net } = site
+  const body = { Cmd: ['head', '-n1'], Tty: true, AttachStdin: true, AttachStdout: true }
+  const { Id } = (await client.call('POST', '/containers/web.1/exec', { body })) as { Id: string }
+  const session = await client.openSession(`/exec/${Id}/start`)
+  const program = await started.promise
+  net.set([0, 1], 'silent')
+  program.input.write('last\n')
+  await program.exitCode
+  await until(() => program.output.readableEnded)
+  net.set([0, 1], 'cut')
+  t.regex(await text(session), /^\s*skein: lost the connection/)
+  net.set([0, 1], 'whole')
+  await until(() => net.way(0, 1) !== 'none')
+  await t.throwsAsync(client.get(`/exec/${Id}/json`), { message: /session was cut/ })
+})
+
+test.serial('an exec without a terminal does not report success after a reset', async (t) => {
+  await using site = await startSite()
+  const { client } = site
+  const body = { Cmd: ['yes'], AttachStdout: true }
+  const { Id } = (await client.call('POST', '/containers/web.1/exec', { body })) as { Id: string }
+  const session = await client.openSession(`/exec/${Id}/start`)
+  await once(session, 'data')
+  // To the worker this looks like a manager that was killed, and so could not send an error frame.
+  session.destroy()
+  await site.idle()
+  t.like(await client.get(`/exec/${Id}/json`), { Running: true, ExitCode: 255 })
 })

@@ -10,7 +10,7 @@ import type { FarContainers, FarRequest } from '../../api/far-containers.ts'
 import type { Caller } from '../../api/callers.ts'
 import type { SwarmContext } from '../../api/ports.ts'
 import type { Reply } from '../../api/reply.ts'
-import { SwarmError } from '../../base/errors.ts'
+import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import type { Duplex as MeshStream, Mesh } from '../../mesh/ports.ts'
 import { streamOfConnection } from '../../network/userspace/remote-stream.ts'
 import type { Task } from '../../store/tables/tasks.ts'
@@ -23,6 +23,11 @@ export const CONTAINERS_METHOD = 'agent.containers'
 
 /** Digits of a node's id, with which ids of programs beside containers begin. */
 const NODE_ID_LENGTH = 25
+
+/** How many cut exec sessions a manager remembers; the oldest are forgotten. */
+const CUT_EXECS_MAX = 1_000
+
+const EXEC_PATH = /^\/v[^/]+\/exec\/([^/]+)\/(start|json)\?/
 
 const callerSchema = z.object({
   user: z.string().max(120),
@@ -85,6 +90,8 @@ export interface ContainerRelayComponents {
 /** See the module. */
 export class ContainerRelay implements FarContainers {
   readonly #components: ContainerRelayComponents
+  /** Ids of execs whose output did not all arrive here. Their own node may not know that. */
+  readonly #cutExecs = new Set<string>()
 
   constructor(components: ContainerRelayComponents) {
     this.#components = components
@@ -110,9 +117,29 @@ export class ContainerRelay implements FarContainers {
       const message = `this container runs on node ${nodeId}, and this one is a worker: ${advice}`
       throw new SwarmError('FAILED_PRECONDITION', message)
     }
-    const { caller, signal } = request
+    const { caller, signal, path } = request
+    const [, execId, action] = EXEC_PATH.exec(path) ?? []
+    // A terminal has no error frames, so its client learns of a failure only from this request.
+    if (execId !== undefined && action === 'json' && this.#cutExecs.has(execId)) {
+      const message =
+        'the exec session was cut: its output is incomplete, and it may still be running'
+      throw new SwarmError('FAILED_PRECONDITION', message)
+    }
     const stream = await mesh.openStream(nodeId, CONTAINERS_METHOD, caller, { signal })
-    return relayRequest(stream, request)
+    const reply = await relayRequest(stream, request)
+    if (execId === undefined || reply.type !== 'session') return reply
+    const carry = (client: Duplex): Promise<void> =>
+      reply.carry(client).catch((error: unknown) => {
+        if (isSwarmError(error, 'UNAVAILABLE')) this.#rememberCut(execId)
+        throw error
+      })
+    return { ...reply, carry }
+  }
+
+  #rememberCut(execId: string): void {
+    this.#cutExecs.add(execId)
+    const [oldest = ''] = this.#cutExecs
+    if (this.#cutExecs.size > CUT_EXECS_MAX) this.#cutExecs.delete(oldest)
   }
 }
 

@@ -82,7 +82,8 @@ function sessionReply(
       })
     } catch (error) {
       connection.destroy()
-      throw explain(error)
+      // Writing to a client that has left can fail before its request is aborted.
+      throw client.errored ?? explain(error)
     }
   }
   return { type: 'session', contentType, carry }
