@@ -193,12 +193,12 @@ export class RaftCore {
     return this.#raft.log.committed
   }
 
-  /** Whom leadership is being handed to; 0 when no transfer runs. */
   /** The term of the entry at `index`; 0 when the log does not hold it. */
   termAt(index: Index): Term {
     return this.#raft.log.termOrZero(index)
   }
 
+  /** Whom leadership is being handed to; 0 when no transfer runs. */
   get transferee(): PeerId {
     return this.#raft.leader?.transferee ?? NO_PEER
   }
