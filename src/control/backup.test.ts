@@ -9,7 +9,7 @@ import type { Saved } from './backup.ts'
 import { serviceCounts } from './commands.ts'
 import { resumeService } from './restored-volumes.ts'
 import { FakeSwarm } from './testing/fake-swarm.ts'
-import { mounting, volume } from './testing/specs.ts'
+import { mounting, volume, withTemplate } from './testing/specs.ts'
 
 const DATABASE = mounting(serviceSpec('db', 2), volume('data'))
 
@@ -106,6 +106,21 @@ test('a service is not resumed where a slot would start without its data', async
   await restore(twins, saved)
   await t.throwsAsync(resume(twins, saved.id), { message: /several nodes are called b/ })
 })
+
+for (const Mode of [{ Replicated: { Replicas: 1 } }, { ReplicatedJob: {} }]) {
+  test(`a waiting ${Object.keys(Mode).join()} service can drop a constraint on a lost node`, async (t) => {
+    const Placement = { Constraints: ['node.hostname==b'] }
+    const saved = await backupOf(withTemplate({ ...DATABASE, Mode }, { Placement }))
+    const swarm = await swarmOf(['a', 'new'])
+    await restore(swarm, saved)
+    await t.throwsAsync(resume(swarm, saved.id, { 1: 'n1' }), { message: /--constraint-rm/ })
+    swarm.updateService(saved.id, (spec) => withTemplate(spec, { Placement: {} }))
+    await swarm.settle()
+    t.deepEqual(swarm.tasks(saved.id), [])
+    await resume(swarm, saved.id, { 1: 'n1' })
+    t.deepEqual(hosts(swarm, saved.id), 'Replicated' in Mode ? ['new'] : [])
+  })
+}
 
 test('a service with more slots than one transaction holds is resumed whole', async (t) => {
   const spec = mounting(serviceSpec('db', 1), volume('data'))

@@ -72,9 +72,9 @@ export interface ServiceUpdate {
 export function updateService(store: StoreView, request: ServiceUpdate): Action[] {
   const service = expectService(store, request.id)
   assertVersion(service, request.version)
-  assertNotOnHold(service)
   const spec =
     request.rollback === true ? previousSpecOf(service) : withNetworkIds(store, request.spec)
+  assertNotOnHold(service, spec)
   assertSpec(spec)
   assertJob(store, spec)
   if (request.rollback !== true) {
@@ -113,7 +113,8 @@ export function updateService(store: StoreView, request: ServiceUpdate): Action[
     ...rest,
     spec,
     updatedFrom: service.specVersion,
-    ...(isJob(spec) ? { jobStatus } : {}),
+    // Correcting the constraints of a job on hold does not ask for another run.
+    ...(isJob(spec) && service.awaitedVolumes === undefined ? { jobStatus } : {}),
     ...(request.rollback === true ? { updateStatus: rollbackStatus } : {}),
   }
   return [{ type: 'update', table: 'services', object, version: service.meta.version }]

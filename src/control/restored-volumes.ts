@@ -3,6 +3,7 @@
  * tasks, which would start on empty volumes and then block `volume restore`. A user resumes it once
  * the data is in place. Nodes have new ids in a new swarm, so locations are saved by host name.
  */
+import { isDeepStrictEqual } from 'node:util'
 import { SwarmError } from '../base/errors.ts'
 import type { ServiceSpec } from '../store/spec.ts'
 import type { Node } from '../store/tables/nodes.ts'
@@ -75,10 +76,15 @@ export function holdAdvice(name: string): string {
   return `put the data in place (skein volume restore), then run: skein service resume ${name}`
 }
 
-/** @throws FAILED_PRECONDITION while the service is on hold, since its update could not finish */
-export function assertNotOnHold(service: Service): void {
+/**
+ * Refuses to update a service on hold, since the update could not finish. A change of constraints
+ * is allowed: one that names a lost node would otherwise make it impossible to resume the service.
+ * @throws FAILED_PRECONDITION
+ */
+export function assertNotOnHold(service: Service, next: ServiceSpec): void {
   const reason = holdReason(service)
   if (reason === undefined) return
+  if (!isDeepStrictEqual(constraintsOf(service.spec), constraintsOf(next))) return
   const { Name: name } = service.spec
   throw new SwarmError('FAILED_PRECONDITION', `service "${name}": ${reason}; ${holdAdvice(name)}`)
 }
@@ -142,7 +148,13 @@ function homeAmong(
   })
   if (rival !== undefined) throw refuse(`several nodes are called ${name};`)
   if (home !== undefined) return home
-  throw refuse(`node ${name} is down, drained or excluded by a constraint; correct that, or`)
+  const update = `skein service update --detach --constraint-rm CONSTRAINT ${service.spec.Name}`
+  const problem = `node ${name} is down, drained or excluded by a constraint`
+  throw refuse(`${problem}; make it available, remove the constraint (${update}), or`)
+}
+
+function constraintsOf({ TaskTemplate }: ServiceSpec): readonly string[] {
+  return (TaskTemplate.Placement?.Constraints ?? []).toSorted()
 }
 
 function localVolumeNames(spec: ServiceSpec): readonly string[] {
