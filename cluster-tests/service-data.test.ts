@@ -84,13 +84,14 @@ dataTest('a service keeps its volume, waits for it when pinned, and reports a mo
     (await skein(manager, 'service', 'ps', 's_db')).stderr,
     /^s_db\.1 started on a .* node n2/,
   )
+  await update('--label-add', 'skein.volumes=pin')
   const status = await ok('status')
   t.regex(status, /s_db moved: started on a different volume; the old data is on node n2/)
   // Its options are sealed, and say that its volume is in memory.
   t.notRegex(status, /s_scratch/)
 
   await setAvailability(worker.options.name, 'active')
-  await update('--constraint-add', /--constraint-add (\S+)/.exec(status)?.[1] ?? '')
+  await update(...(/to go back: skein service update (.*) s_db/.exec(status)?.[1] ?? '').split(' '))
   await untilStarts(3)
   await ok('service', 'accept-volumes', 's_db')
   await untilTask(/^n2 Running [^"]*$/)

@@ -164,13 +164,16 @@ function serviceProblem(service: ServiceJson, tasks: readonly TaskJson[]): Probl
 function moveProblems(services: readonly ServiceJson[], tasks: readonly TaskJson[]): Problem[] {
   const moved = tasks.filter((task) => task.SkeinVolumeMove !== undefined)
   const byService = Map.groupBy(moved, (task) => task.ServiceID)
-  const problems = services.flatMap(({ ID, Spec: { Name: name, Mode: mode } }) => {
+  const problems = services.flatMap(({ ID, Spec: { Name: name, Mode: mode, Labels: labels } }) => {
     const move = byService.get(ID)?.[0]?.SkeinVolumeMove
     if (move === undefined) return []
+    // A pin would keep the task waiting for the node that it moved to.
+    const unpin = labels?.['skein.volumes'] === 'pin' ? ' --label-rm skein.volumes' : ''
+    const back = `--constraint-add node.id==${move.NodeID}${unpin}`
     // A constraint would apply to every replica.
     const other =
       (mode?.Replicated?.Replicas ?? 1) === 1
-        ? `to go back: skein service update --constraint-add node.id==${move.NodeID} ${name}`
+        ? `to go back: skein service update ${back} ${name}`
         : `to see all tasks: skein service ps ${name}`
     const Advice = `to carry on: skein service accept-volumes ${name}; ${other}`
     return [{ Subject: name, State: 'moved', Reason: move.Message, Advice }]
