@@ -134,12 +134,16 @@ export class TarReader {
     }
   }
 
-  /** Marks the end of the input. @throws INVALID_ARGUMENT when the archive is cut short */
-  finish(): void {
+  /**
+   * Marks the end of the input. Without `needsEndMarker`, it may end after any entry.
+   * @throws INVALID_ARGUMENT when the archive is cut short
+   */
+  finish({ needsEndMarker = false } = {}): void {
     const isWhole = this.#state.name === 'header' && this.#blockFilled === 0
     if (this.#state.name === 'ended') return
     if (!isWhole || this.#metadataHeaders > 0) throw badTar('archive is cut short')
     if (this.#entries === 0) throw badTar('not a tar archive')
+    if (needsEndMarker) throw badTar('archive is cut short: its end marker is missing')
   }
 
   #fillBlock(rest: Uint8Array): Uint8Array {

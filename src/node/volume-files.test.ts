@@ -1,7 +1,7 @@
 /** Backups of a volume that a real container uses: when it is paused, and when it resumes. */
-import { writeFile } from 'node:fs/promises'
+import { readdir, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { text } from 'node:stream/consumers'
+import { buffer, text } from 'node:stream/consumers'
 import type { ExecutionContext } from 'ava'
 import type { LocalContainers } from '../agent/local/local-containers.ts'
 import { AgentGround, NEVER } from '../agent/testing/agent-world.ts'
@@ -11,6 +11,7 @@ import { TestCluster } from '../agent/testing/test-cluster.ts'
 import { VolumeStore } from '../agent/volumes/volume-store.ts'
 import { at } from '../base/assert.ts'
 import { testUnless } from '../base/testing/needs.ts'
+import { stream } from '../image/testing/image-fixtures.ts'
 import { AllContainers, taskContainers } from './containers/all-containers.ts'
 import { NodeContainerWork } from './containers/container-work.ts'
 import { ContainerPauses } from './containers/pauses.ts'
@@ -127,10 +128,27 @@ test('a backup fails if its volume is restored in the middle of it', async (t) =
   const fill = (directory: string): Promise<void> => writeFile(join(directory, 'table'), 'rows')
   await volumes.replace('idle', fill)
   const { signal } = new AbortController()
-  const chunks = (await files.read('idle', { isPaused: true, signal }))[Symbol.asyncIterator]()
-  await chunks.next()
-  await volumes.replace('idle', fill)
-  await t.throwsAsync(text({ [Symbol.asyncIterator]: () => chunks }), {
-    message: /restored or removed during the backup/,
+  const received: Uint8Array[] = []
+  const download = async (): Promise<void> => {
+    for await (const chunk of await files.read('idle', { isPaused: true, signal })) {
+      if (received.push(chunk) === 1) await volumes.replace('idle', fill)
+    }
+  }
+  await t.throwsAsync(download, { message: /restored or removed during the backup/ })
+  await t.throwsAsync(files.replace('idle', stream(Buffer.concat(received))), {
+    message: /cut short/,
   })
+})
+
+test('a backup that was cut off between two files is not restored', async (t) => {
+  const { volumes, files } = await scene(t)
+  await volumes.replace('pair', async (directory) => {
+    for (const name of ['a', 'b']) await writeFile(join(directory, name), 'rows')
+  })
+  const { signal } = new AbortController()
+  const archive = await buffer(await files.read('pair', { isPaused: true, signal }))
+  const cut = archive.subarray(0, archive.indexOf('./b\0'))
+  t.is(cut.length % 512, 0)
+  await t.throwsAsync(files.replace('pair', stream(cut)), { message: /cut short/ })
+  t.deepEqual((await readdir(join(ground.base, 'volumes/pair'))).toSorted(), ['a', 'b'])
 })

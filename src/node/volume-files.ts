@@ -57,7 +57,7 @@ export class NodeVolumeFiles implements VolumeFiles {
     const maxOutputBytes = Math.max(0, await lendableBytes(this.#dataDirectory))
     const tar = expanded(archive, { subject: `volume ${name}`, maxOutputBytes })
     await this.#components.volumes.replace(name, (directory) =>
-      unpackInRoot(directory, '/', { tar, keepsKinds: false }),
+      unpackInRoot(directory, '/', { tar, keepsKinds: false, needsEndMarker: true }),
     )
   }
 
@@ -116,10 +116,17 @@ export class NodeVolumeFiles implements VolumeFiles {
  */
 async function* archiveOf({ name, mountpoint }: Volume): AsyncGenerator<Uint8Array> {
   const before = await inodeOf(mountpoint)
-  yield* tarOf(mountpoint, '/.')
-  if ((await inodeOf(mountpoint)) === before) return
-  const message = `volume ${name}: was restored or removed during the backup; try again`
-  throw new SwarmError('ABORTED', message)
+  // The last chunk is the end marker. It is held back so that a failed backup cannot be restored.
+  let last: Uint8Array | undefined
+  for await (const chunk of tarOf(mountpoint, '/.')) {
+    if (last !== undefined) yield last
+    last = chunk
+  }
+  if ((await inodeOf(mountpoint)) !== before) {
+    const message = `volume ${name}: was restored or removed during the backup; try again`
+    throw new SwarmError('ABORTED', message)
+  }
+  if (last !== undefined) yield last
 }
 
 /** Undefined if the directory is gone. */

@@ -18,6 +18,8 @@ export interface UnpackOptions {
   readonly keepsKinds: boolean
   /** Whose all of it becomes, as `USER:GROUP`; absent: as the archive says. */
   readonly owner?: string | undefined
+  /** Refuses an archive that stops between two entries, as an interrupted backup can. */
+  readonly needsEndMarker?: boolean
 }
 
 type Owner = Pick<TarEntry, 'uid' | 'gid'>
@@ -31,7 +33,7 @@ export function copyReader(): TarReader {
 export async function unpackInRoot(
   root: string,
   path: string,
-  { tar, keepsKinds, owner }: UnpackOptions,
+  { tar, keepsKinds, owner, needsEndMarker = false }: UnpackOptions,
 ): Promise<void> {
   await using directory = await Directory.openRoot(root)
   const target = await targetOf(directory, path)
@@ -55,7 +57,7 @@ export async function unpackInRoot(
         else await writer.end()
       }
     }
-    reader.finish()
+    reader.finish({ needsEndMarker })
     await writer.finish()
   } catch (error) {
     if (!hasErrno(error, 'EROFS')) throw error
