@@ -142,7 +142,7 @@ refuses('the 1,001st program of exec', /1000 programs run/, async () => {
   return failed.includes(' 200 ') ? failed : oneMore(1_000, () => exec({ Cmd }))
 })
 
-test.serial('a larger --tail gives the last 100,000 lines', async (t) => {
+test.serial('a --tail beyond the length of the log gives every line', async (t) => {
   cap(FILLING_S)
   const create = ['service', 'create', '--detach', '--name=long', '--restart-condition=none']
   await skeinOk(daemon, ...create, IMAGE, 'seq', '100500')
@@ -150,7 +150,7 @@ test.serial('a larger --tail gives the last 100,000 lines', async (t) => {
     return (await swarm.tasks(daemon)).some(({ Status }) => Status.State === 'complete')
   })
   const lines = await skeinOk(daemon, 'service', 'logs', '--raw', '--tail=1000000000', 'long')
-  t.true(lines === many(100_000, (index) => index + 501).join('\n'), lines.slice(0, 100))
+  t.true(lines === many(100_500, (index) => index + 1).join('\n'), lines.slice(0, 100))
   await skeinOk(daemon, 'service', 'rm', 'long')
 })
 
