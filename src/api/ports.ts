@@ -126,7 +126,7 @@ export interface SwarmManagement {
   rotateRoot(asker?: Asker): Promise<void>
   /**
    * Removes a node that can no longer be trusted, and replaces keys and tokens. A manager on
-   * which the quorum depends requires `force`. @throws NOT_FOUND, FAILED_PRECONDITION, NO_LEADER
+   * which the quorum depends requires `force`. @throws NOT_FOUND, FAILED_PRECONDITION, UNAVAILABLE
    */
   revoke(
     nodeId: string,

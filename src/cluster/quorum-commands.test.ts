@@ -1,5 +1,6 @@
 /** Commands that take managers away or force a cluster, on real members with real links. */
 import test from 'ava'
+import { errorAnswer } from '../api/status.ts'
 import { until } from '../base/testing/until.ts'
 import { liveSwarm } from './testing/live-swarm.ts'
 import type { LiveNode } from './testing/live-swarm.ts'
@@ -107,7 +108,9 @@ test('a manager without a quorum does not force a cluster of three by revoking',
   const { a, b, c } = swarm
   await b.stop()
   await c.stop()
-  await t.throwsAsync(revoke(a, b, { force: true }), { code: 'NO_LEADER' })
+  const { status, message } = errorAnswer(await t.throwsAsync(revoke(a, b, { force: true })))
+  t.is(status, 503)
+  t.regex(message, /cannot be revoked .* --force-new-cluster/)
   t.is(votersOf(a.member).length, 3)
 })
 

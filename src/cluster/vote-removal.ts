@@ -48,7 +48,7 @@ export interface RevokeRequest {
 
 /**
  * Demotes a manager and replaces the root key. Resolves when the swarm no longer needs the node.
- * @throws FAILED_PRECONDITION without `force` where it is needed, NO_LEADER, TIMED_OUT
+ * @throws FAILED_PRECONDITION without `force` where it is needed, UNAVAILABLE, TIMED_OUT
  */
 export async function removeVote(
   swarm: Managing<VoteRemover>,
@@ -87,8 +87,9 @@ function assertMayGoOnAlone(member: VoteRemover, { id, force }: RevokeRequest): 
   const voters = votersOf(member)
   const name = namesOf(member.store, [id])
   if (voters.length !== 2 || !voters.includes(id) || !voters.includes(member.nodeId)) {
+    // Not NO_LEADER, whose message the API replaces with Docker's.
     throw new SwarmError(
-      'NO_LEADER',
+      'UNAVAILABLE',
       `node ${name}: cannot be revoked while the swarm has no leader. Bring a majority of the ` +
         'managers back. If they are lost, run `skein swarm init --force-new-cluster`, revoke the ' +
         'node, and run `skein swarm ca --rotate`',
