@@ -89,7 +89,9 @@ async function* readBatches(
   for (const batches of counted) counts.push(tail === 0 ? Infinity : await count(batches))
   countingScope.dispose()
   for (const [index, batches] of existing.entries()) {
-    yield* skip(batches, (counts[index] ?? 0) - (tail ?? 0))
+    // A gap in a raw log arises while it is read, so it makes the count wrong.
+    const keepsGaps = cursors[index]?.reader instanceof RawReader
+    yield* skip(batches, (counts[index] ?? 0) - (tail ?? 0), { keepsGaps })
   }
   while (query.follow === true && !isFinished && (await waitForNextPoll(parts.clock, signal))) {
     isFinished = await parts.isFinished()
@@ -126,10 +128,11 @@ async function count(batches: AsyncIterable<readonly LogLine[]>): Promise<number
 async function* skip(
   batches: AsyncIterable<readonly LogLine[]>,
   lineCount: number,
+  { keepsGaps }: { readonly keepsGaps: boolean },
 ): AsyncGenerator<readonly LogLine[]> {
   let remaining = lineCount
   for await (const lines of batches) {
-    yield remaining > 0 ? lines.slice(remaining) : lines
+    yield lines.filter((line, index) => index >= remaining || (keepsGaps && line.isGap === true))
     remaining -= lines.length
   }
 }

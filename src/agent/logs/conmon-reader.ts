@@ -27,6 +27,8 @@ export class ConmonReader implements LogReader {
   readonly #open = new Set<OpenFile>()
   #reading: OpenFile | undefined
   #lastNumber: number | undefined
+  /** The files of the first read. They are never skipped: the log's own limit bounds them. */
+  #initial: ReadonlySet<OpenFile> | undefined
 
   constructor(files: TaskFiles) {
     this.#files = files
@@ -51,6 +53,7 @@ export class ConmonReader implements LogReader {
 
   read(): AsyncIterable<LogChunk> {
     this.openNewFiles()
+    this.#initial ??= new Set(this.#open)
     const ends = [...this.#open].map((file) => [file, fstatSync(file.descriptor).size] as const)
     return this.#readTo(new Map(ends))
   }
@@ -90,6 +93,7 @@ export class ConmonReader implements LogReader {
     let deletedBytes = 0
     let successor: OpenFile | undefined
     for (const file of [...this.#open].toReversed()) {
+      if (this.#initial?.has(file) === true) return
       const { nlink, size } = fstatSync(file.descriptor)
       const isHeld = nlink === 0 && file.position < size && file !== this.#reading
       if (isHeld) {

@@ -13,9 +13,11 @@ import { readTaskLog } from '../task-log.ts'
 import type { LogLine, LogQuery } from '../task-log.ts'
 import { followLog } from '../work/followed-log.ts'
 import { ConmonRotation } from './conmon-rotation.ts'
+import type { LogReader } from './log-file.ts'
 import { READER_LAG_BYTES_MAX, logLimits } from './log-limits.ts'
 import { LogRotation } from './log-rotation.ts'
 import { OpenReaders } from './open-readers.ts'
+import { RawReader } from './raw-log.ts'
 
 const TIME = '2026-01-01T10:00:00.000000001+00:00'
 const LIMITS = logLimits({ Options: { 'max-size': '1k', 'max-file': '3' } })
@@ -160,6 +162,45 @@ test('a follower that falls too far behind gets a notice, the rest, and an error
   rotation.step()
   log.isFinished = true
   t.deepEqual(await readIncomplete(t, follower), ['gap', ...numbers(1000, 60)])
+})
+
+test('a tail is complete however much the task writes while it is read', async (t) => {
+  const log = new TestLog(t)
+  const rotation = log.rotation()
+  log.isFinished = false
+  for (const line of ['a', 'b', 'c']) {
+    log.write(line)
+    rotation.step()
+    log.reopen()
+  }
+  const tail = log.read({ tail: 2 })
+  const first = tail.next()
+  // The reader opens its files at once, and reads them only in later turns of the event loop.
+  while (log.parts.readers.of(log.files).length === 0) await Promise.resolve()
+  truncateSync(log.files.log, READER_LAG_BYTES_MAX + 1)
+  for (const from of [1000, 1020, 1040, 1060, 1080]) {
+    rotation.step()
+    log.reopen()
+    log.write(...numbers(from, 20))
+  }
+  t.like(await first, { value: { line: 'b' } })
+  t.deepEqual(
+    (await collect(tail)).map(({ line }) => line),
+    ['c'],
+  )
+})
+
+test('a tail of a raw log reports the lines that it had to skip', async (t) => {
+  const log = new TestLog(t)
+  const path = log.files.rawLog('stdout')
+  writeFileSync(path, 'a\nb\nc\n')
+  const tail = readIncomplete(t, log.read({ tail: 1 }))
+  const readers = (): LogReader[] => log.parts.readers.of(log.files)
+  while (readers().length === 0) await Promise.resolve()
+  readers()
+    .find((reader) => reader instanceof RawReader)
+    ?.skipTo(4)
+  t.is((await tail)[0], 'gap')
 })
 
 test('while the daemon is down, conmon can replace its file once without any loss', async (t) => {
