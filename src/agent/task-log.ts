@@ -76,22 +76,26 @@ async function* readBatches(
   const { tail, signal } = query
   const since = query.since === undefined ? undefined : timeKey(query.since)
   let isFinished = await parts.isFinished()
-  // Everything up to the next `await` sees the same state of the files.
+  // The rotation cannot delete anything before the next `await`.
   const read = ({ reader, decoder }: Cursor): AsyncIterable<readonly LogLine[]> =>
     decode(reader.read(), decoder, { isFinished, since })
   using scope = new DisposableStack()
   using countingScope = new DisposableStack()
+  // An extra pass counts the lines first, so that a long tail needs no memory. It is opened first
+  // too: the task may write in between, and every line that it counts must also be read.
+  const counted = tail === undefined ? [] : openCursors(files, parts, countingScope).map(read)
   const cursors = openCursors(files, parts, scope)
   const existing = cursors.map(read)
-  // A second pass counts the lines first, so that a long tail needs no memory.
-  const counted = tail === undefined ? [] : openCursors(files, parts, countingScope).map(read)
   const counts = []
   for (const batches of counted) counts.push(tail === 0 ? Infinity : await count(batches))
   countingScope.dispose()
   for (const [index, batches] of existing.entries()) {
+    const lineCount = counts[index]
+    const start = (lineCount ?? 0) - (tail ?? 0)
+    const end = query.follow === true ? Infinity : (lineCount ?? Infinity)
     // A gap in a raw log arises while it is read, so it makes the count wrong.
     const keepsGaps = cursors[index]?.reader instanceof RawReader
-    yield* skip(batches, (counts[index] ?? 0) - (tail ?? 0), { keepsGaps })
+    yield* slice(batches, { start, end, keepsGaps })
   }
   while (query.follow === true && !isFinished && (await waitForNextPoll(parts.clock, signal))) {
     isFinished = await parts.isFinished()
@@ -125,15 +129,23 @@ async function count(batches: AsyncIterable<readonly LogLine[]>): Promise<number
   return sum
 }
 
-async function* skip(
+interface LineRange {
+  readonly start: number
+  readonly end: number
+  /** Notices of gaps are kept outside the range too. */
+  readonly keepsGaps: boolean
+}
+
+async function* slice(
   batches: AsyncIterable<readonly LogLine[]>,
-  lineCount: number,
-  { keepsGaps }: { readonly keepsGaps: boolean },
+  { start, end, keepsGaps }: LineRange,
 ): AsyncGenerator<readonly LogLine[]> {
-  let remaining = lineCount
+  let offset = 0
+  const isKept = (line: LogLine, index: number): boolean =>
+    (offset + index >= start && offset + index < end) || (keepsGaps && line.isGap === true)
   for await (const lines of batches) {
-    yield lines.filter((line, index) => index >= remaining || (keepsGaps && line.isGap === true))
-    remaining -= lines.length
+    yield lines.filter(isKept)
+    offset += lines.length
   }
 }
 

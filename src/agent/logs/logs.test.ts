@@ -175,7 +175,7 @@ test('a tail is complete however much the task writes while it is read', async (
   }
   const tail = log.read({ tail: 2 })
   const first = tail.next()
-  // The reader opens its files at once, and reads them only in later turns of the event loop.
+  // The reader opens its files immediately, and reads them only in later turns of the event loop.
   while (log.parts.readers.of(log.files).length === 0) await Promise.resolve()
   truncateSync(log.files.log, READER_LAG_BYTES_MAX + 1)
   for (const from of [1000, 1020, 1040, 1060, 1080]) {
@@ -190,6 +190,17 @@ test('a tail is complete however much the task writes while it is read', async (
   )
 })
 
+test('a tail has the right length when the task writes while the log is opened', async (t) => {
+  const log = new TestLog(t)
+  const { readers } = log.parts
+  const add = readers.add.bind(readers)
+  readers.add = (...parameters) => {
+    log.write('y')
+    return add(...parameters)
+  }
+  t.is(await log.text({ tail: 2 }), 'y\ny\n')
+})
+
 test('a tail of a raw log reports the lines that it had to skip', async (t) => {
   const log = new TestLog(t)
   const path = log.files.rawLog('stdout')
@@ -198,7 +209,7 @@ test('a tail of a raw log reports the lines that it had to skip', async (t) => {
   const readers = (): LogReader[] => log.parts.readers.of(log.files)
   while (readers().length === 0) await Promise.resolve()
   readers()
-    .find((reader) => reader instanceof RawReader)
+    .findLast((reader): reader is RawReader => reader instanceof RawReader && reader.path === path)
     ?.skipTo(4)
   t.is((await tail)[0], 'gap')
 })
