@@ -164,18 +164,26 @@ test('a context gives a daemon a name', async (t) => {
   t.regex((await type('-c goose node ls')).err, /^context "goose" does not exist/)
 })
 
-/** Puts an `ssh` in the PATH that runs here what it is to run on the other machine. */
-async function otherMachine({ directory, fixture }: Scene): Promise<Record<string, string>> {
+/**
+ * Puts an `ssh` in the PATH that runs the remote command locally. As with real SSH, that command can
+ * outlive the client, and it writes its compile cache when it exits. It therefore holds a lock, which
+ * the teardown waits for before the directory is removed.
+ */
+async function otherMachine(
+  t: ExecutionContext,
+  { directory, fixture }: Scene,
+): Promise<Record<string, string>> {
   const ssh = join(directory, 'ssh')
   const there = join(directory, 'there')
   await mkdir(there)
+  t.teardown(() => promisify(execFile)('flock', ['--exclusive', there, 'true']))
   await symlink(SKEIN, join(there, 'skein'))
   // There, `docker` is another name of Skein.
   await symlink(SKEIN, join(there, 'docker'))
   const lines = [
     'while [ "$1" != -- ]; do shift; done; shift 2',
     `export SKEIN_HOST=unix://${fixture.socketPath} PATH=${there}:$PATH`,
-    'exec sh -c "$*"',
+    `exec flock --shared ${there} sh -c "$*"`,
   ]
   await writeFile(ssh, `#!/bin/sh\n${lines.join('\n')}\n`)
   await chmod(ssh, 0o755)
@@ -186,7 +194,7 @@ const NODE_NAMES = ['node', 'ls', '--format', '{{.Hostname}}']
 
 test('-H ssh:// speaks to the daemon of another machine; TCP is refused with the reason', async (t) => {
   const here = await scene(t)
-  const environment = await otherMachine(here)
+  const environment = await otherMachine(t, here)
   const args = ['-H', 'ssh://ann@ship:2222', ...NODE_NAMES]
   t.deepEqual(await runSkein({ args, environment }), { exitCode: 0, out: 'goose\n', err: '' })
   for (const [host, reason] of [
@@ -200,7 +208,7 @@ test('-H ssh:// speaks to the daemon of another machine; TCP is refused with the
 
 test('-H ssh:// tries a login that fails once, however many calls a command makes', async (t) => {
   const here = await scene(t)
-  const environment = await otherMachine(here)
+  const environment = await otherMachine(t, here)
   const logins = join(here.directory, 'logins')
   await writeFile(join(here.directory, 'ssh'), `#!/bin/sh\necho login >>${logins}\nexit 255\n`)
   const { err } = await runSkein({ args: ['-H', 'ssh://ship', 'ps'], environment })
@@ -211,7 +219,7 @@ test('-H ssh:// tries a login that fails once, however many calls a command make
 needing('docker')(
   'docker -H ssh:// speaks to a node where Skein is called docker, too',
   async (t) => {
-    const env = await otherMachine(await scene(t))
+    const env = await otherMachine(t, await scene(t))
     const args = ['-H', 'ssh://ann@ship', ...NODE_NAMES]
     t.is((await promisify(execFile)('docker', args, { env })).stdout, 'goose\n')
   },
