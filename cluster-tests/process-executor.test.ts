@@ -2,14 +2,14 @@
 import { chmodSync, chownSync, existsSync, mkdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import test from 'ava'
+import { NOBODY, needing } from '../src/base/testing/needs.ts'
 import { skeinOk, until } from './harness/daemon.ts'
 import { answers, fetchText } from './harness/http.ts'
 import { IMAGE, TestSwarm } from './harness/swarm.ts'
 import { createWeb, nodeIdOf, pids } from './harness/web.ts'
 
-/** `nobody`, who owns nothing and may do nothing. */
-const NOBODY = 65_534
+const test = needing('root', 'nobody')
+
 const AS_NOBODY = [
   ...['setpriv', `--reuid=${NOBODY}`, `--regid=${NOBODY}`, '--clear-groups'],
   ...['--bounding-set=-all', '--no-new-privs'],

@@ -1,5 +1,5 @@
 /** What outlives the agent: tasks that it finds again, and what it did while it was alone. */
-import { spawn, spawnSync } from 'node:child_process'
+import { spawn } from 'node:child_process'
 import { existsSync, readFileSync, readdirSync } from 'node:fs'
 import { chmod, chown, mkdtemp, readdir, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
@@ -7,8 +7,7 @@ import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { assert } from '../base/assert.ts'
 import { until } from '../base/testing/until.ts'
-import { lackOf, testUnless } from '../base/testing/needs.ts'
-import type { Lack } from '../base/testing/needs.ts'
+import { NOBODY, needing } from '../base/testing/needs.ts'
 import { successorTaskId } from '../store/restart-policy.ts'
 import type { TaskSpec } from '../store/spec.ts'
 import { isTerminal } from '../store/tables/tasks.ts'
@@ -21,9 +20,6 @@ import { AgentGround, AT_ONCE, NEVER, collect } from './testing/agent-world.ts'
 
 const ground = await AgentGround.prepare('adoption', '10.213.44')
 const real = ground.test
-
-/** An ordinary user; Debian's `nobody`. */
-const NOBODY = 65_534
 
 real('a restarted agent adopts what runs without touching it', async (t) => {
   const world = await ground.world(t)
@@ -246,13 +242,7 @@ for (const wanted of ['auto', 'process'] as const) {
   })
 }
 
-/** As `nobody` only root can start something, and not from a checkout in its own home. */
-function lackOfNobody(): Lack | undefined {
-  const refusal = spawnSync(process.execPath, ['--version'], { uid: NOBODY, gid: NOBODY }).error
-  return refusal && { need: 'nobody', reason: refusal.message }
-}
-
-testUnless(lackOf('root', 'busybox') ?? lackOfNobody()).serial(
+needing('root', 'busybox', 'nobody').serial(
   'a daemon without root runs the image’s program as a process of its user',
   async (t) => {
     const home = await mkdtemp(join(tmpdir(), 'skein-agent-user-'))

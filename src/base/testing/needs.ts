@@ -15,9 +15,13 @@ import { SYSTEM_PATH } from './system-path.ts'
 
 const REASON_LENGTH_MAX = 160
 
+/** User and group ID of `nobody`, for tests that run Skein without privileges. */
+export const NOBODY = 65_534
+
 /** How each need is tried; gives the reason why it is missing, or undefined. */
 const TRIALS = {
   root: () => (process.getuid?.() === 0 ? undefined : 'this is an ordinary user'),
+  nobody: nobodyRefusal,
   busybox: busyboxRefusal,
   ptrace: ptraceRefusal,
   docker: () => refusalOf('docker', '--version'),
@@ -99,6 +103,12 @@ function refusalOf(command: string, ...words: readonly string[]): string | undef
   const { status, error, stderr } = spawnSync(command, words, { encoding: 'utf8', env })
   if (status === 0) return undefined
   return error === undefined ? stderr.trim() || `${command} exits with ${status}` : error.message
+}
+
+/** Only root can switch to `nobody`, who cannot read a checkout in a private directory. */
+function nobodyRefusal(): string | undefined {
+  const identity = [`--reuid=${NOBODY}`, `--regid=${NOBODY}`, '--clear-groups']
+  return refusalOf('setpriv', ...identity, 'head', '-c1', import.meta.filename, process.execPath)
 }
 
 const CAP_SYS_PTRACE = 1n << 19n
