@@ -38,7 +38,14 @@ for (const { title } of DAEMON_CASES) {
     running ??= pastCrashes('qemu', runCases)
     const { results, rest } = await running
     const result = results.get(title)
-    if (result === undefined) return t.fail(`the guest ended before this case\n${rest}`)
+    if (result === undefined) {
+      const hasFailure = [...results.values()].some(({ isPassed }) => !isPassed)
+      return t.fail(
+        hasFailure
+          ? 'not run: an earlier case failed'
+          : `the guest ended before this case\n${rest}`,
+      )
+    }
     for (const note of result.notes) t.log(note)
     t.log(`${Math.round(result.durationMs / 1_000)} s`)
     if (!result.isPassed) t.log(rest)

@@ -6,7 +6,8 @@ import { ROOT } from '../harness/daemon.ts'
 import type { GuestResult } from './guest-run.ts'
 import { runInGuest } from './run-in-guest.ts'
 
-const TIMEOUT_MS = 1_800_000
+/** The IPVS cases can take half an hour on a slow machine. */
+const TIMEOUT_MS = 3_600_000
 /** Three daemons, their containers' files and a kernel, all in memory. */
 const MEMORY_MIB = 3_072
 /** How much longer than elsewhere all limits of the harness are. */

@@ -19,7 +19,7 @@ export const SKEIN = process.env['SKEIN_TEST_PROGRAM'] ?? join(ROOT, 'skein')
 /** How many times slower than usual this machine may be: in an emulated one all times are longer. */
 const SLOWNESS = Number(process.env['SKEIN_TEST_PATIENCE'] ?? 1)
 /** Only what fails waits to its limit, and a busy machine takes several times as long. */
-const PATIENCE = 3 * SLOWNESS
+const PATIENCE = Math.max(3, SLOWNESS)
 const START_LIMIT_MS = 120_000
 const COMMAND_LIMIT_MS = 60_000
 const PING_INTERVAL_MS = 50

@@ -11,7 +11,7 @@ import type { World } from './world.ts'
 const FAILURES_SHOWN = 5
 const COUNTED_WITHIN_MS = 5_000
 
-/** A case that says what a host's kernel and daemon knew when it fails. */
+/** A case that prints the state of each host's kernel and daemon when it fails. */
 export function inWorld(
   title: string,
   run: (world: World, note: (text: string) => void) => Promise<void>,
@@ -26,7 +26,9 @@ export function inWorld(
           progress(text)
         })
       } catch (error) {
-        progress(own.diagnosis(0))
+        for (let host = 0; host < HOSTS; host += 1) {
+          progress(`host ${host + 1}:\n${own.diagnosis(host)}`)
+        }
         throw error
       }
     },

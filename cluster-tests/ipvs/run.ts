@@ -21,8 +21,19 @@ export interface CaseResult {
   readonly durationMs: number
 }
 
-/** Runs the cases one after another, each within the limit. */
-export async function runCases(cases: readonly Case[], limitMs = CASE_TIMEOUT_MS): Promise<void> {
+/** How cases are run. */
+export interface RunOptions {
+  /** Time limit of each case; default {@link CASE_TIMEOUT_MS}. */
+  readonly limitMs?: number
+  /** Whether to stop at the first failure, for cases that build on each other. */
+  readonly failFast?: boolean
+}
+
+/** Runs the cases one after another, then ends the process. */
+export async function runCases(
+  cases: readonly Case[],
+  { limitMs = CASE_TIMEOUT_MS, failFast = false }: RunOptions = {},
+): Promise<void> {
   const load = loadNative()
   if (load.type === 'absent') throw new Error(load.reason)
   const { native } = load
@@ -39,6 +50,7 @@ export async function runCases(cases: readonly Case[], limitMs = CASE_TIMEOUT_MS
     const durationMs = Math.round(performance.now() - beganMs)
     const line: CaseResult = { title, ...result, notes, durationMs }
     writeSync(1, `${JSON.stringify(line)}\n`)
+    if (failFast && !line.isPassed) break
   }
   // A case that failed may have left something running.
   process.exit()
