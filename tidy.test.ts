@@ -6,7 +6,7 @@ import { globSync, readFileSync } from 'node:fs'
 import { dirname, join, relative } from 'node:path'
 import test from 'ava'
 import { ON_PURPOSE } from './cluster-tests/docker-answers/differences.ts'
-import { PROOFS } from './cluster-tests/proofs.ts'
+import { CI_PROOFS } from './cluster-tests/proofs.ts'
 import { RETRIED_FILES } from './cluster-tests/retried-files.ts'
 import { TABLES, tableNames } from './src/store/tables.ts'
 
@@ -235,6 +235,9 @@ test('every file on the retry list exists', (t) => {
   t.deepEqual(missing, [])
 })
 
-test('the long proofs together stay under an hour', (t) => {
-  t.true(PROOFS.reduce((sum, { minutes }) => sum + minutes, 0) < 60)
+/** What `.ci/run` needs before the proofs, to install its tools and run `npm cit`. */
+const MINUTES_BEFORE_PROOFS = 15
+
+test('the stated minutes of a CI run add up to less than an hour', (t) => {
+  t.true(CI_PROOFS.reduce((sum, { minutes }) => sum + minutes, MINUTES_BEFORE_PROOFS) < 60)
 })

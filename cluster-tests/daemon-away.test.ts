@@ -92,34 +92,39 @@ kernelTest('while a daemon is away names are answered, and its socket stays', as
   t.deepEqual(pids(await swarm.untilRunning(first, 1)), pids(before))
 })
 
-kernelTest('answers that flow through published ports flow on while daemons restart', async (t) => {
-  const world = await World.start()
-  using _hosts = world.hosts
-  await using swarm = world.swarm
-  await swarm.forgiveSlowStarts()
-  const first = swarm.node(0)
-  await skeinOk(first, 'network', 'create', 'front')
-  await world.createService('web', { network: 'front', replicas: HOSTS, port: PORT })
-  await swarm.untilRunning(first, HOSTS)
-  await untilSpread(world, HOSTS)
-  // Each host leads to every replica, its own too.
-  const streams = Array.from({ length: HOSTS * HOSTS }, (_, index) => {
-    return new Stream(world.client, world.published(index % HOSTS, 'ticks'))
-  })
-  const flowOn = (): Promise<unknown> => {
-    const before = streams.map(({ lines }) => lines)
-    return until('all answers to flow', () => {
-      return Promise.resolve(streams.every(({ lines }, index) => lines > (before[index] ?? 0) + 4))
+kernelTest(
+  'answers that flow through published ports flow on while daemons restart (long)',
+  async (t) => {
+    const world = await World.start()
+    using _hosts = world.hosts
+    await using swarm = world.swarm
+    await swarm.forgiveSlowStarts()
+    const first = swarm.node(0)
+    await skeinOk(first, 'network', 'create', 'front')
+    await world.createService('web', { network: 'front', replicas: HOSTS, port: PORT })
+    await swarm.untilRunning(first, HOSTS)
+    await untilSpread(world, HOSTS)
+    // Each host leads to every replica, its own too.
+    const streams = Array.from({ length: HOSTS * HOSTS }, (_, index) => {
+      return new Stream(world.client, world.published(index % HOSTS, 'ticks'))
     })
-  }
-  await flowOn()
-  await Promise.all([swarm.node(1).kill('SIGTERM'), swarm.node(2).kill('SIGKILL')])
-  await Promise.all([swarm.node(1).start(), swarm.node(2).start()])
-  await swarm.untilReady(first, HOSTS)
-  await flowOn()
-  t.true(streams.every(({ isOpen }) => isOpen))
-  for (const stream of streams) stream.close()
-})
+    const flowOn = (): Promise<unknown> => {
+      const before = streams.map(({ lines }) => lines)
+      return until('all answers to flow', () => {
+        return Promise.resolve(
+          streams.every(({ lines }, index) => lines > (before[index] ?? 0) + 4),
+        )
+      })
+    }
+    await flowOn()
+    await Promise.all([swarm.node(1).kill('SIGTERM'), swarm.node(2).kill('SIGKILL')])
+    await Promise.all([swarm.node(1).start(), swarm.node(2).start()])
+    await swarm.untilReady(first, HOSTS)
+    await flowOn()
+    t.true(streams.every(({ isOpen }) => isOpen))
+    for (const stream of streams) stream.close()
+  },
+)
 
 /** Milliseconds until a restarted daemon knows of so many running containers. */
 async function restartMs(daemon: Daemon, containers: number): Promise<number> {
@@ -149,7 +154,7 @@ interface InfoJson {
   readonly Swarm: { readonly LocalNodeState: string }
 }
 
-kernelTest(`a daemon takes up ${MANY} running containers`, async (t) => {
+kernelTest(`a daemon takes up ${MANY} running containers (long)`, async (t) => {
   using hosts = new TestHosts(PREFIX, NETWORK, 1)
   await using swarm = await HostSwarm.formed(hosts, 1)
   await swarm.forgiveSlowStarts()

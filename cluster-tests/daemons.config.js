@@ -1,7 +1,19 @@
 // Daemons on this machine, without what `npm test` and other proofs run of them.
 import all from './ava.config.js'
+import emulated from './emulated.config.js'
 import guests from './guests.config.js'
+import { LONG_TAG } from './on-demand.config.js'
 import short from './short.config.js'
 
-const others = [...guests.files, ...short.files, 'cluster-tests/software.test.ts']
-export default { ...all, files: [...all.files, ...others.map((files) => `!${files}`)] }
+const others = [
+  ...guests.files,
+  ...emulated.files,
+  ...short.files,
+  'cluster-tests/software.test.ts',
+]
+
+export default {
+  ...all,
+  files: [...all.files, ...others.map((files) => `!${files}`)],
+  match: [`!*${LONG_TAG}`],
+}

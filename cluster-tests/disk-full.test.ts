@@ -131,55 +131,61 @@ async function limitFiles(daemon: Daemon, sizeBytes: number | 'unlimited'): Prom
   if (code !== 0) throw new Error(stderr)
 }
 
-test.serial('a disk that refuses writes for a while costs nothing acknowledged', async (t) => {
-  await using swarm = new TestSwarm(1, 41, [{ wrapper: ['env', '--ignore-signal=XFSZ'] }])
-  await swarm.start()
-  await swarm.form(1)
-  const daemon = swarm.node(0)
-  const id = await nodeIdOf(daemon)
-  const write = (name: string): Promise<CommandResult> => {
-    return skein(daemon, 'node', 'update', '--label-add', `${name}=${'x'.repeat(70_000)}`, id)
-  }
-  for (const name of ['a', 'b', 'c', 'd']) t.is((await write(name)).code, 0)
-  await limitFiles(daemon, 300_000)
-  t.regex((await write('e')).stderr, /File too large/)
-  const isInVain = async (): Promise<boolean> => {
-    return (await skeinOk(daemon, 'info')).includes('could not be taken up again')
-  }
-  await until('an attempt to fail', isInVain)
-  await limitFiles(daemon, 'unlimited')
-  await untilActive(t, daemon)
-  const text = await skeinOk(daemon, 'node', 'inspect', id)
-  for (const name of ['a', 'b', 'c', 'd']) t.true(text.includes(`"${name}": "xxx`), name)
+test.serial(
+  'a disk that refuses writes for a while costs nothing acknowledged (long)',
+  async (t) => {
+    await using swarm = new TestSwarm(1, 41, [{ wrapper: ['env', '--ignore-signal=XFSZ'] }])
+    await swarm.start()
+    await swarm.form(1)
+    const daemon = swarm.node(0)
+    const id = await nodeIdOf(daemon)
+    const write = (name: string): Promise<CommandResult> => {
+      return skein(daemon, 'node', 'update', '--label-add', `${name}=${'x'.repeat(70_000)}`, id)
+    }
+    for (const name of ['a', 'b', 'c', 'd']) t.is((await write(name)).code, 0)
+    await limitFiles(daemon, 300_000)
+    t.regex((await write('e')).stderr, /File too large/)
+    const isInVain = async (): Promise<boolean> => {
+      return (await skeinOk(daemon, 'info')).includes('could not be taken up again')
+    }
+    await until('an attempt to fail', isInVain)
+    await limitFiles(daemon, 'unlimited')
+    await untilActive(t, daemon)
+    const text = await skeinOk(daemon, 'node', 'inspect', id)
+    for (const name of ['a', 'b', 'c', 'd']) t.true(text.includes(`"${name}": "xxx`), name)
 
-  await limitFiles(daemon, 300_000)
-  t.not((await write('f')).code, 0)
-  rmSync(join(daemon.dataDirectory, 'swarm', 'raft'), { recursive: true })
-  await limitFiles(daemon, 'unlimited')
-  const info = await until('it to refuse a log that begins anew', async () => {
-    const now = await skeinOk(daemon, 'info')
-    return now.includes('is missing') && now
-  })
-  t.regex(info, /Swarm: error[^]* Error: .*follow docs\/recovery\.md/)
-})
+    await limitFiles(daemon, 300_000)
+    t.not((await write('f')).code, 0)
+    rmSync(join(daemon.dataDirectory, 'swarm', 'raft'), { recursive: true })
+    await limitFiles(daemon, 'unlimited')
+    const info = await until('it to refuse a log that begins anew', async () => {
+      const now = await skeinOk(daemon, 'info')
+      return now.includes('is missing') && now
+    })
+    t.regex(info, /Swarm: error[^]* Error: .*follow docs\/recovery\.md/)
+  },
+)
 
-diskTest('a daemon that starts on a full disk refuses clearly, and starts later', async (t) => {
-  using disk = new SmallDisk(DISK_MIB)
-  await using swarm = new TestSwarm(1, 42, [{ dataDirectory: join(disk.path, 'n1') }])
-  await swarm.start()
-  await swarm.form(1)
-  const daemon = swarm.node(0)
-  const before = pids(await createWeb(swarm, 1, 8042))
-  await daemon.kill('SIGTERM')
-  disk.fill()
-  const failure = await t.throwsAsync(daemon.start())
-  t.log(daemon.log().trim().split('\n').at(-1))
-  t.regex(failure.message, /disk is full/)
-  for (const pid of before) t.notThrows(() => process.kill(pid, 0), 'the container goes on')
-  disk.free()
-  await daemon.start()
-  t.deepEqual(pids(await swarm.untilRunning(daemon, 1)), before)
-})
+diskTest(
+  'a daemon that starts on a full disk refuses clearly, and starts later (long)',
+  async (t) => {
+    using disk = new SmallDisk(DISK_MIB)
+    await using swarm = new TestSwarm(1, 42, [{ dataDirectory: join(disk.path, 'n1') }])
+    await swarm.start()
+    await swarm.form(1)
+    const daemon = swarm.node(0)
+    const before = pids(await createWeb(swarm, 1, 8042))
+    await daemon.kill('SIGTERM')
+    disk.fill()
+    const failure = await t.throwsAsync(daemon.start())
+    t.log(daemon.log().trim().split('\n').at(-1))
+    t.regex(failure.message, /disk is full/)
+    for (const pid of before) t.notThrows(() => process.kill(pid, 0), 'the container goes on')
+    disk.free()
+    await daemon.start()
+    t.deepEqual(pids(await swarm.untilRunning(daemon, 1)), before)
+  },
+)
 
 diskTest('an image that does not fit is refused clearly and leaves room', async (t) => {
   using disk = new SmallDisk(DISK_MIB)
@@ -200,7 +206,7 @@ for (const [who, full] of [
   ['the leader', 0],
   ['a follower', 2],
 ] as const) {
-  diskTest(`${who} of three managers has a full disk: the others go on`, async (t) => {
+  diskTest(`${who} of three managers has a full disk: the others go on (long)`, async (t) => {
     using disk = new SmallDisk(DISK_MIB)
     const small = { dataDirectory: join(disk.path, `n${full + 1}`) }
     const settings = [{}, {}, {}].map((none, index) => (index === full ? small : none))
@@ -246,7 +252,7 @@ for (const [who, full] of [
 }
 
 diskTest(
-  'an image that fills the disks of most managers is refused there, not the swarm',
+  'an image that fills the disks of most managers is refused there, not the swarm (long)',
   async (t) => {
     using small = new SmallDisk(64)
     using other = new SmallDisk(64)

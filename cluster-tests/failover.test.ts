@@ -5,18 +5,21 @@ import { answers, fetchText } from './harness/http.ts'
 import { IMAGE, TestSwarm } from './harness/swarm.ts'
 import { createWeb, nodeIdOf, pids } from './harness/web.ts'
 
-test.serial('a published port answers on every node and spreads over all replicas', async (t) => {
-  await using swarm = new TestSwarm(3, 21)
-  await swarm.start()
-  await swarm.form(1)
-  const tasks = await createWeb(swarm, 3, 8021)
-  t.is(new Set(tasks.map((task) => task.NodeID)).size, 3, 'one replica a node')
-  for (const daemon of swarm.daemons) {
-    await until(`three replicas through ${daemon.host}`, async () => {
-      return (await answers(daemon.host, 8021, 6)).size === 3
-    })
-  }
-})
+test.serial(
+  'a published port answers on every node and spreads over all replicas (long)',
+  async (t) => {
+    await using swarm = new TestSwarm(3, 21)
+    await swarm.start()
+    await swarm.form(1)
+    const tasks = await createWeb(swarm, 3, 8021)
+    t.is(new Set(tasks.map((task) => task.NodeID)).size, 3, 'one replica a node')
+    for (const daemon of swarm.daemons) {
+      await until(`three replicas through ${daemon.host}`, async () => {
+        return (await answers(daemon.host, 8021, 6)).size === 3
+      })
+    }
+  },
+)
 
 test.serial('the leader is killed: another leads, writes go on, its replica returns', async (t) => {
   await using swarm = new TestSwarm(3, 22)
@@ -41,7 +44,7 @@ test.serial('the leader is killed: another leads, writes go on, its replica retu
   t.pass()
 })
 
-test.serial('a worker is killed: its replicas run elsewhere', async (t) => {
+test.serial('a worker is killed: its replicas run elsewhere (long)', async (t) => {
   await using swarm = new TestSwarm(3, 23)
   await swarm.start()
   await swarm.form(1)
@@ -95,31 +98,34 @@ test.serial('a daemon crash touches no container; the new daemon adopts them', a
   })
 })
 
-test.serial('all daemons are killed at once: same nodes, services, tokens, replicas', async (t) => {
-  await using swarm = new TestSwarm(3, 25)
-  await swarm.start()
-  await swarm.form(3)
-  await createWeb(swarm, 3, 8025)
-  const first = swarm.node(0)
-  const facts = async (): Promise<object> => ({
-    nodes: (await swarm.nodes(first)).map((node) => node.ID),
-    services: await skeinOk(first, 'service', 'ls', '--quiet'),
-    worker: await skeinOk(first, 'swarm', 'join-token', '--quiet', 'worker'),
-    manager: await skeinOk(first, 'swarm', 'join-token', '--quiet', 'manager'),
-  })
-  const before = await facts()
-  await Promise.all(swarm.daemons.map((daemon) => daemon.kill('SIGKILL')))
-  for (const pid of swarm.containerPids()) process.kill(pid, 'SIGKILL')
-  await swarm.start()
-  await swarm.leader()
-  t.deepEqual(await facts(), before)
-  await swarm.untilRunning(first, 3)
-  for (const daemon of swarm.daemons) {
-    await until('an answer', () => fetchText(daemon.host, 8025))
-  }
-})
+test.serial(
+  'all daemons are killed at once: same nodes, services, tokens, replicas (long)',
+  async (t) => {
+    await using swarm = new TestSwarm(3, 25)
+    await swarm.start()
+    await swarm.form(3)
+    await createWeb(swarm, 3, 8025)
+    const first = swarm.node(0)
+    const facts = async (): Promise<object> => ({
+      nodes: (await swarm.nodes(first)).map((node) => node.ID),
+      services: await skeinOk(first, 'service', 'ls', '--quiet'),
+      worker: await skeinOk(first, 'swarm', 'join-token', '--quiet', 'worker'),
+      manager: await skeinOk(first, 'swarm', 'join-token', '--quiet', 'manager'),
+    })
+    const before = await facts()
+    await Promise.all(swarm.daemons.map((daemon) => daemon.kill('SIGKILL')))
+    for (const pid of swarm.containerPids()) process.kill(pid, 'SIGKILL')
+    await swarm.start()
+    await swarm.leader()
+    t.deepEqual(await facts(), before)
+    await swarm.untilRunning(first, 3)
+    for (const daemon of swarm.daemons) {
+      await until('an answer', () => fetchText(daemon.host, 8025))
+    }
+  },
+)
 
-test.serial('without a quorum a write fails with the reason, and reads go on', async (t) => {
+test.serial('without a quorum a write fails with the reason, and reads go on (long)', async (t) => {
   await using swarm = new TestSwarm(3, 26)
   await swarm.start()
   await swarm.form(3)

@@ -1,13 +1,14 @@
 // Tests that boot kernels of their own.
 import all from './ava.config.js'
 
-const isLongest = (file) => file.endsWith('ipvs-daemons.test.ts')
+const names = ['guest', 'ipvs', 'ipvs-conformance', 'shares', 'wireguard']
+const isLong = (file) => /(wireguard|ipvs-conformance)\.test\.ts$/.test(file)
 
 export default {
   ...all,
-  files: ['guest', 'ipvs*', 'shares'].map((name) => `cluster-tests/${name}.test.ts`),
-  // A guest has a world of its own, and an emulated one a single thread. The longest comes first.
+  files: names.map((name) => `cluster-tests/${name}.test.ts`),
+  // A guest has a world of its own, and an emulated one a single thread. The longest come first.
   serial: false,
   concurrency: 2,
-  sortTestFiles: (one, other) => Number(isLongest(other)) - Number(isLongest(one)),
+  sortTestFiles: (one, other) => Number(isLong(other)) - Number(isLong(one)),
 }

@@ -170,20 +170,22 @@ interface Kind {
   readonly run: (t: ExecutionContext, body: Body) => Promise<void>
   readonly test: PlacedTest
   readonly action: 'pause' | 'rollback'
+  /** End of the tests' titles. */
+  readonly tag: string
 }
 
 const onHosts = needing('namespaces', 'nftables')
 const KINDS: readonly Kind[] = [
-  { name: 'kernel', run: onKernel, test: onHosts, action: 'rollback' },
-  { name: 'userspace', run: inUserspace, test: needing(), action: 'pause' },
+  { name: 'kernel', run: onKernel, test: onHosts, action: 'rollback', tag: '' },
+  { name: 'userspace', run: inUserspace, test: needing(), action: 'pause', tag: ' (long)' },
 ]
 
-for (const { name, run, test, action } of KINDS) {
-  test.serial(`${name}: slow programs get no connection before they listen`, async (t) => {
+for (const { name, run, test, action, tag } of KINDS) {
+  test.serial(`${name}: slow programs get no connection before they listen${tag}`, async (t) => {
     await run(t, scaleAndRoll)
   })
   test.serial(
-    `${name}: an ill replica is replaced, and a version never well stopped`,
+    `${name}: an ill replica is replaced, and a version never well stopped${tag}`,
     async (t) => {
       await run(t, fallIll(action))
     },

@@ -52,7 +52,7 @@ function echo(socket: Socket): Promise<string> {
   })
 }
 
-test.serial('600 connections stay open through a node without the replica', async (t) => {
+test.serial('600 connections stay open through a node without the replica (long)', async (t) => {
   await using swarm = new TestSwarm(2, 119)
   const [manager, other] = [swarm.node(0), swarm.node(1)]
   await swarm.start()

@@ -56,7 +56,7 @@ function untilCopies(daemon: Daemon, expected: Readonly<Record<string, string>>)
 }
 
 needing('mounts').serial(
-  'a node without room is passed over, and counts when it has room',
+  'a node without room is passed over, and counts when it has room (long)',
   async (t) => {
     using disk = new SmallDisk(64)
     await using swarm = new TestSwarm(4, 98, [{}, { dataDirectory: join(disk.path, 'n2') }])

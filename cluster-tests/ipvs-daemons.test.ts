@@ -1,7 +1,7 @@
 /**
  * Real daemons and real containers on a kernel with IPVS and nftables: one QEMU guest, in it three
- * hosts and a client outside. Each case is a test here. An emulated machine takes ten minutes
- * for all, and the first test waits for them.
+ * hosts and a client outside. Each case is a test here, and the first test waits for all of them.
+ * Under emulation that takes too long for CI: `npm run proofs -- emulated`.
  */
 import { join } from 'node:path'
 import { DAEMON_GUEST_MS, runWithDaemons } from './guest/daemon-guest.ts'

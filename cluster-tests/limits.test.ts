@@ -136,7 +136,7 @@ async function exec(wishes: object): Promise<string> {
 }
 
 // The user is looked up at the start: a program that fails there must not keep its place.
-refuses('the 1,001st program of exec', /1000 programs run/, async () => {
+refuses('the 1,001st program of exec (long)', /1000 programs run/, async () => {
   const Cmd = ['sleep', '3600']
   const failed = await exec({ Cmd, User: 'unknown' })
   return failed.includes(' 200 ') ? failed : oneMore(1_000, () => exec({ Cmd }))
@@ -155,7 +155,7 @@ test.serial('a --tail beyond the length of the log gives every line', async (t) 
 })
 
 // Without the daemon, which would first write a million files for minutes.
-test.serial('the reader of cp refuses the 1,000,001st entry', async (t) => {
+test.serial('the reader of cp refuses the 1,000,001st entry (long)', async (t) => {
   const program = [process.execPath, join(import.meta.dirname, 'limits/many-entries.ts')]
   const caps = ['--core=0', MEMORY_CAP, `--cpu=${FILLING_S}`]
   const { stdout, stderr } = await run('prlimit', [...caps, ...program], { timeoutMs: 300_000 })

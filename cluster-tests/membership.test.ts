@@ -132,30 +132,35 @@ test.serial('a worker leaves, shows as down, is removed, and joins anew', async 
   t.false((await swarm.nodes(first)).some((node) => node.ID === before))
 })
 
-test.serial('a node that slept through a change of all managers follows the new one', async (t) => {
-  await using swarm = new TestSwarm(3, 19)
-  await swarm.start()
-  await swarm.form(1)
-  const [first, second, asleep] = [swarm.node(0), swarm.node(1), swarm.node(2)]
-  await asleep.kill()
-  await skeinOk(first, 'node', 'promote', 'n2')
-  await until('n2 to be a manager', async () => (await skein(second, 'node', 'ls')).code === 0)
-  await skeinOk(second, 'node', 'demote', 'n1')
-  await until('n1 to vote no more', async () => {
-    const managers = (await swarm.nodes(second)).filter((node) => node.ManagerStatus !== undefined)
-    return managers.length === 1
-  })
-  await first.kill()
-  await skeinOk(second, 'node', 'update', '--label-add', 'seen=late', 'n3')
-  await asleep.start()
-  await until('n3 to follow', async () => {
-    const nodes = await swarm.nodes(second)
-    return nodes.filter((node) => node.Status.State === 'ready').length === 2
-  })
-  await skeinOk(second, 'node', 'promote', 'n3')
-  await until('n3 to have caught up', async () => (await skein(asleep, 'node', 'ls')).code === 0)
-  t.regex(await skeinOk(asleep, 'node', 'inspect', 'n3'), /"seen": "late"/)
-})
+test.serial(
+  'a node that slept through a change of all managers follows the new one (long)',
+  async (t) => {
+    await using swarm = new TestSwarm(3, 19)
+    await swarm.start()
+    await swarm.form(1)
+    const [first, second, asleep] = [swarm.node(0), swarm.node(1), swarm.node(2)]
+    await asleep.kill()
+    await skeinOk(first, 'node', 'promote', 'n2')
+    await until('n2 to be a manager', async () => (await skein(second, 'node', 'ls')).code === 0)
+    await skeinOk(second, 'node', 'demote', 'n1')
+    await until('n1 to vote no more', async () => {
+      const managers = (await swarm.nodes(second)).filter(
+        (node) => node.ManagerStatus !== undefined,
+      )
+      return managers.length === 1
+    })
+    await first.kill()
+    await skeinOk(second, 'node', 'update', '--label-add', 'seen=late', 'n3')
+    await asleep.start()
+    await until('n3 to follow', async () => {
+      const nodes = await swarm.nodes(second)
+      return nodes.filter((node) => node.Status.State === 'ready').length === 2
+    })
+    await skeinOk(second, 'node', 'promote', 'n3')
+    await until('n3 to have caught up', async () => (await skein(asleep, 'node', 'ls')).code === 0)
+    t.regex(await skeinOk(asleep, 'node', 'inspect', 'n3'), /"seen": "late"/)
+  },
+)
 
 /** What a node says that is in no swarm any more, or that no manager knows. */
 function untilTold(daemon: Daemon, pattern: RegExp): Promise<string> {
@@ -165,7 +170,7 @@ function untilTold(daemon: Daemon, pattern: RegExp): Promise<string> {
   })
 }
 
-test.serial('a removed node is told, ends its tasks and forgets the swarm', async (t) => {
+test.serial('a removed node is told, ends its tasks and forgets the swarm (long)', async (t) => {
   await using swarm = new TestSwarm(3, 17)
   await swarm.start()
   await swarm.form(1)
@@ -191,7 +196,7 @@ test.serial('a removed node is told, ends its tasks and forgets the swarm', asyn
   await swarm.untilRunning(first, 2)
 })
 
-test.serial('a swarm that was restored from a backup removes nobody', async (t) => {
+test.serial('a swarm that was restored from a backup removes nobody (long)', async (t) => {
   await using swarm = new TestSwarm(2, 18)
   await swarm.start()
   const [first, second] = [swarm.node(0), swarm.node(1)]

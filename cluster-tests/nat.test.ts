@@ -123,7 +123,7 @@ needing('namespaces', 'nftables').serial(
 )
 
 needing('namespaces', 'nftables').serial(
-  'of two sites behind routers one forwards a port, which is enough, also after a power cut',
+  'of two sites behind routers one forwards a port, which is enough, also after a power cut (long)',
   async (t) => {
     t.timeout(240_000)
     using open = new TestHosts('skt-n', '203.0.113', 2)

@@ -1,4 +1,4 @@
-/** Fetches what the proof `daemons` needs, before its files run in worlds without a way outside. */
+/** Fetches the earlier releases that tests need, before they run without outside access. */
 import { RELEASE_COMMITS, earlierRelease } from './harness/releases.ts'
 import type { Release } from './harness/releases.ts'
 

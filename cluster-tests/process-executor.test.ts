@@ -97,7 +97,7 @@ test.serial(
   },
 )
 
-test.serial('without a leader a restarted process answers on its new port', async (t) => {
+test.serial('without a leader a restarted process answers on its new port (long)', async (t) => {
   await using swarm = unprivilegedSwarm(2, 45)
   await swarm.start()
   await swarm.form(1)

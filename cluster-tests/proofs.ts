@@ -1,6 +1,6 @@
 /**
  * The long proofs, one after another: what takes too long for `npm test`. Each states its minutes on
- * two processors; `tidy.test.ts` bounds their sum.
+ * two slow (2 GHz) processors; `tidy.test.ts` bounds the sum of those that CI runs.
  */
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -19,7 +19,11 @@ interface Proof {
 
 const SIDE_BY_SIDE = 'node cluster-tests/side-by-side.ts cluster-tests'
 
-export const PROOFS: readonly Proof[] = [
+const withDaemons = (config: string): string =>
+  `node cluster-tests/prepare-daemons.ts && ${SIDE_BY_SIDE}/${config}`
+
+/** What CI runs after `npm cit`. */
+export const CI_PROOFS: readonly Proof[] = [
   {
     name: 'container',
     minutes: 2,
@@ -28,55 +32,85 @@ export const PROOFS: readonly Proof[] = [
   },
   {
     name: 'install',
-    minutes: 8,
+    minutes: 6,
     what: 'each way of the README to install Skein, on a minimal Debian',
-    command: 'cluster-tests/install/run.sh',
+    command: 'cluster-tests/install/run.sh npm git executable debian',
   },
   {
     name: 'daemons',
-    minutes: 20,
+    minutes: 23,
     what: 'daemons that are killed, cut off, full, upgraded and under load',
-    command: `node cluster-tests/prepare-daemons.ts && ${SIDE_BY_SIDE}/daemons.config.js`,
-  },
-  {
-    name: 'software',
-    minutes: 3,
-    what: 'PostgreSQL, Redis, nginx and Java keep data and connections',
-    command: 'cluster-tests/software/run.sh',
-  },
-  {
-    name: 'churn',
-    minutes: 3,
-    what: 'nothing grows while services, networks and nodes come and go',
-    command: 'npm run churn',
+    command: withDaemons('daemons.config.js'),
   },
   {
     name: 'raft',
-    minutes: 1,
+    minutes: 2,
     what: 'Raft groups keep their promises under simulated faults',
     command: 'npm run sim',
   },
   {
-    name: 'layers',
-    minutes: 3,
-    what: 'images arrive whole: random trees, a hundred kills, a crowd that loses links',
-    command: 'cluster-tests/layers.sh',
-  },
-  {
     name: 'guests',
-    minutes: 13,
+    minutes: 8,
     what: 'IPVS, WireGuard, and volumes on NFS and CIFS servers, on kernels that have them',
     command: `${SIDE_BY_SIDE}/guests.config.js`,
   },
 ]
 
-const USAGE = `Usage: npm run proofs [-- NAME...]
+const ON_DEMAND_PROOFS: readonly Proof[] = [
+  {
+    name: 'long',
+    minutes: 25,
+    what: 'the tests of daemons that CI leaves out',
+    command: withDaemons('on-demand.config.js'),
+  },
+  {
+    name: 'software',
+    minutes: 4,
+    what: 'PostgreSQL, Redis, nginx and Java keep data and connections',
+    command: 'cluster-tests/software/run.sh',
+  },
+  {
+    name: 'churn',
+    minutes: 4,
+    what: 'nothing grows while services, networks and nodes come and go',
+    command: 'npm run churn',
+  },
+  {
+    name: 'layers',
+    minutes: 5,
+    what: 'images arrive whole: random trees, a hundred kills, a crowd that loses links',
+    command: 'cluster-tests/layers.sh',
+  },
+  {
+    name: 'older-npm',
+    minutes: 3,
+    what: 'npm 10 and 11 install Skein from git',
+    command: 'cluster-tests/install/from-git.sh 10 11',
+  },
+  {
+    name: 'systemd',
+    minutes: 7,
+    what: 'containers survive restarts and an upgrade of the Debian package (amd64 only)',
+    command: 'cluster-tests/install/run.sh systemd',
+  },
+  {
+    name: 'emulated',
+    minutes: 25,
+    what: 'whole daemons under load on a kernel with IPVS and nftables, in QEMU',
+    command: `${SIDE_BY_SIDE}/emulated.config.js`,
+  },
+]
 
-Runs the long proofs, or those with the given names, and says at the end which cases failed.
+const PROOFS: readonly Proof[] = [...CI_PROOFS, ...ON_DEMAND_PROOFS]
+
+const USAGE = `Usage: npm run proofs [-- --on-demand | NAME...]
+
+Runs the proofs that CI runs, or those with the given names, and says at the end which cases failed.
 Ends with 0 when all passed.
 
-  --list      names, minutes and what they prove
-  -h, --help  this text
+  --on-demand  run the proofs that are too long for CI instead
+  --list       names, minutes and what they prove
+  -h, --help   this text
 `
 
 interface Result {
@@ -117,25 +151,35 @@ async function run({ name, minutes, command }: Proof): Promise<Result> {
   const took = ((performance.now() - began) / 60_000).toFixed(1)
   const result = code === 0 ? 'passed' : `FAILED (${signal ?? `exit code ${code}`})`
   const notes = [...(code === 0 ? [] : failures), ...unsteady].map((note) => `  ${note}`)
-  return { isPassed: code === 0, lines: [`${name.padEnd(12)}${result}, ${took} min`, ...notes] }
+  return {
+    isPassed: code === 0,
+    lines: [`${name.padEnd(12)}${result}, ${took} min (stated: ${minutes})`, ...notes],
+  }
 }
 
-function chosen(names: readonly string[]): readonly Proof[] {
+function chosen(names: readonly string[], isOnDemand: boolean): readonly Proof[] {
   const unknown = names.filter((name) => PROOFS.every((proof) => proof.name !== name))
   if (unknown.length > 0) endWithUsage(USAGE, `no such proof: ${unknown.join(', ')}`)
-  return names.length === 0 ? PROOFS : PROOFS.filter(({ name }) => names.includes(name))
+  if (names.length > 0) return PROOFS.filter(({ name }) => names.includes(name))
+  return isOnDemand ? ON_DEMAND_PROOFS : CI_PROOFS
+}
+
+function list(heading: string, proofs: readonly Proof[]): void {
+  process.stdout.write(`${heading}\n`)
+  for (const { name, minutes, what } of proofs) {
+    process.stdout.write(`  ${name.padEnd(12)}${String(minutes).padStart(2)} min  ${what}\n`)
+  }
 }
 
 async function main(): Promise<void> {
   const { values, positionals } = parseCommandLine(USAGE, {
-    options: { list: { type: 'boolean' }, help: HELP },
+    options: { 'on-demand': { type: 'boolean' }, list: { type: 'boolean' }, help: HELP },
     allowPositionals: true,
   })
-  const proofs = chosen(positionals)
+  const proofs = chosen(positionals, values['on-demand'] === true)
   if (values.list === true) {
-    for (const { name, minutes, what } of proofs) {
-      process.stdout.write(`${name.padEnd(12)}${String(minutes).padStart(2)} min  ${what}\n`)
-    }
+    list('In CI:', CI_PROOFS)
+    list('On demand:', ON_DEMAND_PROOFS)
     return
   }
   // A terminal's Ctrl-C reaches the running proof by itself, which then cleans up.

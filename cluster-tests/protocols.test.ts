@@ -343,48 +343,51 @@ kernelTest('SCTP passes published ports of every host, in both families', async 
   await skeinOk(swarm.node(0), 'service', 'rm', 'signal')
 })
 
-kernelTest('nodes that balance in userspace do the same with datagrams and affinity', async (t) => {
-  await using swarm = new TestSwarm(NODES, LOOPBACK_SUBNET)
-  await swarm.start()
-  await swarm.form(NODES)
-  const first = swarm.node(0)
-  await loadSpeaker(first)
-  const create = ['service', 'create', '--detach', '--restart-delay', '0s', '--replicas', '4']
-  const ports = ['-p', `${PORT.web}:80`, '-p', `${PORT.udp}:53/udp`]
-  const free = ['--name', 'free', '--stop-grace-period', '5s', ...ports]
-  const sticky = ['--name', 'sticky', '-p', `${PORT.sticky}:80`]
-  await skeinOk(first, ...create, ...free, ...speakerCommand('ipv4'))
-  const label = ['--label', 'skein.affinity=client-ip']
-  await skeinOk(first, ...create, ...sticky, ...label, ...speakerCommand('ipv4'))
-  await swarm.untilRunning(first, 8, 120_000)
-  await sleep(1_000)
-  const hosts = swarm.daemons.map((daemon) => daemon.host)
+kernelTest(
+  'nodes that balance in userspace do the same with datagrams and affinity (long)',
+  async (t) => {
+    await using swarm = new TestSwarm(NODES, LOOPBACK_SUBNET)
+    await swarm.start()
+    await swarm.form(NODES)
+    const first = swarm.node(0)
+    await loadSpeaker(first)
+    const create = ['service', 'create', '--detach', '--restart-delay', '0s', '--replicas', '4']
+    const ports = ['-p', `${PORT.web}:80`, '-p', `${PORT.udp}:53/udp`]
+    const free = ['--name', 'free', '--stop-grace-period', '5s', ...ports]
+    const sticky = ['--name', 'sticky', '-p', `${PORT.sticky}:80`]
+    await skeinOk(first, ...create, ...free, ...speakerCommand('ipv4'))
+    const label = ['--label', 'skein.affinity=client-ip']
+    await skeinOk(first, ...create, ...sticky, ...label, ...speakerCommand('ipv4'))
+    await swarm.untilRunning(first, 8, 120_000)
+    await sleep(1_000)
+    const hosts = swarm.daemons.map((daemon) => daemon.host)
 
-  const replicas = new Set<string>()
-  for (const client of LOOPBACK_STAGE.neighbours) {
-    const own = new Set<string>()
-    for (const host of hosts) {
-      const { names, failed } = await census(client, host, PORT.sticky, 4)
-      t.is(failed, 0)
-      for (const name of names.keys()) own.add(name)
+    const replicas = new Set<string>()
+    for (const client of LOOPBACK_STAGE.neighbours) {
+      const own = new Set<string>()
+      for (const host of hosts) {
+        const { names, failed } = await census(client, host, PORT.sticky, 4)
+        t.is(failed, 0)
+        for (const name of names.keys()) own.add(name)
+      }
+      t.is(own.size, 1, `${client.address} has one replica through every node`)
+      for (const name of own) replicas.add(name)
     }
-    t.is(own.size, 1, `${client.address} has one replica through every node`)
-    for (const name of own) replicas.add(name)
-  }
-  t.log(`${LOOPBACK_STAGE.neighbours.length} clients have ${replicas.size} of 4 replicas`)
-  t.true(replicas.size >= 3)
+    t.log(`${LOOPBACK_STAGE.neighbours.length} clients have ${replicas.size} of 4 replicas`)
+    t.true(replicas.size >= 3)
 
-  const flows = await openFlows(hosts, LOOPBACK_STAGE.clients, PORT.udp)
-  t.teardown(() => flows.forEach((flow) => flow[Symbol.dispose]()))
-  const answers = await Promise.all(flows.map((flow) => flow.ask()))
-  t.is(new Set(answers.map((answer) => answer?.split(' ')[0])).size, 4)
-  const asking = askAll(flows, PATIENT_MS)
-  await skeinOk(first, 'service', 'scale', '--detach', 'free=2')
-  await sleep(6_000)
-  const { asked, lost } = await asking.report()
-  t.log(`scaled down: ${lost} of ${asked} datagrams without an answer`)
-  t.true(lost <= flows.length, 'at most what was on its way to a node that had not heard')
-  const signal = [...create, '--name', 'signal', '-p', `${PORT.sctp}:9100/sctp`]
-  const refusal = await t.throwsAsync(skeinOk(first, ...signal, ...speakerCommand('ipv4')))
-  t.regex(refusal.message, /port 9000\/sctp: no node balances in its kernel/)
-})
+    const flows = await openFlows(hosts, LOOPBACK_STAGE.clients, PORT.udp)
+    t.teardown(() => flows.forEach((flow) => flow[Symbol.dispose]()))
+    const answers = await Promise.all(flows.map((flow) => flow.ask()))
+    t.is(new Set(answers.map((answer) => answer?.split(' ')[0])).size, 4)
+    const asking = askAll(flows, PATIENT_MS)
+    await skeinOk(first, 'service', 'scale', '--detach', 'free=2')
+    await sleep(6_000)
+    const { asked, lost } = await asking.report()
+    t.log(`scaled down: ${lost} of ${asked} datagrams without an answer`)
+    t.true(lost <= flows.length, 'at most what was on its way to a node that had not heard')
+    const signal = [...create, '--name', 'signal', '-p', `${PORT.sctp}:9100/sctp`]
+    const refusal = await t.throwsAsync(skeinOk(first, ...signal, ...speakerCommand('ipv4')))
+    t.regex(refusal.message, /port 9000\/sctp: no node balances in its kernel/)
+  },
+)

@@ -40,7 +40,7 @@ function tell(t: ExecutionContext, report: LoadReport & { readonly awayMs: numbe
   for (const failure of failures) t.log(failureText(failure))
 }
 
-test.serial('replicas elsewhere: not one request fails, whoever is replaced', async (t) => {
+test.serial('replicas elsewhere: not one request fails, whoever is replaced (long)', async (t) => {
   await using swarm = new TestSwarm(3, 41)
   await swarm.start()
   await swarm.form(3)

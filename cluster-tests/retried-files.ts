@@ -71,6 +71,7 @@ export const RETRIED_FILES: readonly string[] = [
   'cluster-tests/raft-crash/raft-crash.test.ts',
   // These start real daemons or guest kernels.
   'cluster-tests/*.test.ts',
+  'cluster-tests/on-demand/*.test.ts',
 ]
 
 /** Whether a failure in this file is followed by a second run. */

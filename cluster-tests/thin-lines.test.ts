@@ -20,7 +20,7 @@ function losses(daemon: Daemon): number {
 }
 
 needing('namespaces', 'nftables').serial(
-  'beats pass beside an image over 32 kB/s, which goes on where it was after a pause',
+  'beats pass beside an image over 32 kB/s, which goes on where it was after a pause (long)',
   async (t) => {
     using hosts = new TestHosts('thin', '10.67.8', 2)
     await using swarm = await HostSwarm.formed(hosts, 2, { managers: 1 })

@@ -71,22 +71,25 @@ test.serial(
   },
 )
 
-test.serial('damage in the middle makes the node refuse; purged, it joins anew', async (t) => {
-  await using swarm = new TestSwarm(3, 47)
-  const victim = await killedManager(swarm, 8047)
-  const first = swarm.node(0)
-  const oldId = (await swarm.nodes(first)).find((node) => node.Status.Addr === victim.host)?.ID
-  damage(newestLogFile(victim), 0.5)
-  await victim.start()
-  await assertRefused(t, victim)
-  await victim.kill('SIGTERM')
-  const purged = await run(SKEIN, ['daemon', '--data-dir', victim.dataDirectory, '--purge'])
-  t.is(purged.code, 0, purged.stderr)
-  t.deepEqual(swarm.containerPids([victim]), [])
-  await victim.start()
-  await replace(swarm, victim, { id: oldId ?? '', port: 8047 })
-  t.pass()
-})
+test.serial(
+  'damage in the middle makes the node refuse; purged, it joins anew (long)',
+  async (t) => {
+    await using swarm = new TestSwarm(3, 47)
+    const victim = await killedManager(swarm, 8047)
+    const first = swarm.node(0)
+    const oldId = (await swarm.nodes(first)).find((node) => node.Status.Addr === victim.host)?.ID
+    damage(newestLogFile(victim), 0.5)
+    await victim.start()
+    await assertRefused(t, victim)
+    await victim.kill('SIGTERM')
+    const purged = await run(SKEIN, ['daemon', '--data-dir', victim.dataDirectory, '--purge'])
+    t.is(purged.code, 0, purged.stderr)
+    t.deepEqual(swarm.containerPids([victim]), [])
+    await victim.start()
+    await replace(swarm, victim, { id: oldId ?? '', port: 8047 })
+    t.pass()
+  },
+)
 
 test.serial(
   'a lone manager whose log is damaged refuses too, and its containers go on',

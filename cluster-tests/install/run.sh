@@ -10,7 +10,7 @@ Usage: cluster-tests/install/run.sh [WAY...]
 Installs this checkout's HEAD by each WAY (default: all) and runs a service with it. Needs root and amd64 or arm64.
 
   npm         the package that `npm run package` makes
-  git         npm from a git URL; npm 10 and 11 only install it, in the background
+  git         npm from a git URL
   executable  the one file that `npm run executable` makes
   debian      the Debian package of that file
   systemd     the same package under systemd, in an emulated machine: restarts, an upgrade; amd64 only
@@ -79,20 +79,7 @@ case " ${ways[*]} " in *' systemd '*)
 esac
 
 export SKEIN_INSTALL_PLACE=$place SKEIN_INSTALL_TOOLS=$tools SKEIN_INSTALL_PACKAGES=$packages
-status=0
-older_npm=''
-case " ${ways[*]} " in *' git '*)
-  # At the lowest priority, so that it uses the processor time that the other ways leave idle.
-  nice -n 19 cluster-tests/install/from-git.sh 10 11 >"$place/work/older-npm.log" 2>&1 9>&- &
-  older_npm=$! ;;
-esac
 for way in "${ways[@]}"; do
   echo "== $way"
-  unshare --mount --net --pid --uts --ipc --fork --kill-child cluster-tests/install/machine.sh "$way" ||
-    { status=$?; break; }
+  unshare --mount --net --pid --uts --ipc --fork --kill-child cluster-tests/install/machine.sh "$way"
 done
-if [ -n "$older_npm" ]; then
-  wait "$older_npm" || status=$?
-  cat "$place/work/older-npm.log"
-fi
-exit "$status"

@@ -21,7 +21,7 @@ export interface CaseResult {
   readonly durationMs: number
 }
 
-/** How cases are run. */
+/** Options for {@link runCases}. */
 export interface RunOptions {
   /** Time limit of each case; default {@link CASE_TIMEOUT_MS}. */
   readonly limitMs?: number

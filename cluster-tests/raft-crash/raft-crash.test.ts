@@ -13,14 +13,15 @@ import { ownHost } from './own-host.ts'
 const ROUNDS = 12
 
 const SETTINGS = [
-  { transport: 'tcp', log: 'level' },
-  { transport: 'tcp', log: 'file' },
-  { transport: 'mesh', log: 'level' },
+  { transport: 'tcp', log: 'level', tag: ' (long)' },
+  { transport: 'tcp', log: 'file', tag: ' (long)' },
+  // What the daemon uses.
+  { transport: 'mesh', log: 'level', tag: '' },
 ] as const
 
-for (const { transport, log } of SETTINGS) {
-  const name = `${transport}, ${log} log`
-  test.serial(`no acknowledged write is lost when processes are killed (${name})`, async (t) => {
+for (const { transport, log, tag } of SETTINGS) {
+  const name = `(${transport}, ${log} log)${tag}`
+  test.serial(`no acknowledged write is lost when processes are killed ${name}`, async (t) => {
     t.timeout(240_000)
     const directory = mkdtempSync(join(tmpdir(), `raft-crash-${transport}-${log}-`))
     t.log(`seed ${TEST_SEED}`)

@@ -2,11 +2,11 @@
  * Three managers at sites that only a satellite joins: 600 ms there and back, one packet in twenty
  * lost. They keep their leader, and every write succeeds, whichever site it is made at.
  */
-import { needing } from '../src/base/testing/needs.ts'
-import { skein } from './harness/daemon.ts'
-import type { Daemon } from './harness/daemon.ts'
-import { HostSwarm, TestHosts } from './harness/hosts.ts'
-import { SlowNetwork } from './harness/slow-network.ts'
+import { needing } from '../../src/base/testing/needs.ts'
+import { skein } from '../harness/daemon.ts'
+import type { Daemon } from '../harness/daemon.ts'
+import { HostSwarm, TestHosts } from '../harness/hosts.ts'
+import { SlowNetwork } from '../harness/slow-network.ts'
 
 const DELAY_MS = 300
 const ROUNDS = 10

@@ -4,10 +4,10 @@
  * ready all the same.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
-import { needing } from '../src/base/testing/needs.ts'
-import { skeinOk, until } from './harness/daemon.ts'
-import { HostSwarm, TestHosts } from './harness/hosts.ts'
-import { wakesOf } from './harness/wakes.ts'
+import { needing } from '../../src/base/testing/needs.ts'
+import { skeinOk, until } from '../harness/daemon.ts'
+import { HostSwarm, TestHosts } from '../harness/hosts.ts'
+import { wakesOf } from '../harness/wakes.ts'
 
 /** Two beats on a metered link of three nodes. */
 const WINDOW_MS = 20_000

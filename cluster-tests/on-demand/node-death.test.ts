@@ -7,22 +7,26 @@
  * beginning, the length, and where the asked host's kernel had sent it.
  */
 import type { ExecutionContext } from 'ava'
-import { needing } from '../src/base/testing/needs.ts'
-import { systemClock } from '../src/base/clock.ts'
-import { at } from '../src/base/assert.ts'
-import { decodeConnection, dumpConnections, isAnswered } from '../src/network/netlink/conntrack.ts'
-import type { Connection } from '../src/network/netlink/conntrack.ts'
-import { loadNative } from '../src/network/netlink/native.ts'
-import { NetlinkSocket } from '../src/network/netlink/socket.ts'
-import { skeinOk, until } from './harness/daemon.ts'
-import type { Daemon } from './harness/daemon.ts'
-import { HostSwarm, TestHosts } from './harness/hosts.ts'
-import { failureText, nowMs } from './harness/load.ts'
-import type { LoadReport, LoadRequest } from './harness/load.ts'
-import { startLoad } from './harness/load-process.ts'
-import type { LoadProcess } from './harness/load-process.ts'
-import { IMAGE, type TaskJson } from './harness/swarm.ts'
-import { nodeIdOf } from './harness/web.ts'
+import { needing } from '../../src/base/testing/needs.ts'
+import { systemClock } from '../../src/base/clock.ts'
+import { at } from '../../src/base/assert.ts'
+import {
+  decodeConnection,
+  dumpConnections,
+  isAnswered,
+} from '../../src/network/netlink/conntrack.ts'
+import type { Connection } from '../../src/network/netlink/conntrack.ts'
+import { loadNative } from '../../src/network/netlink/native.ts'
+import { NetlinkSocket } from '../../src/network/netlink/socket.ts'
+import { skeinOk, until } from '../harness/daemon.ts'
+import type { Daemon } from '../harness/daemon.ts'
+import { HostSwarm, TestHosts } from '../harness/hosts.ts'
+import { failureText, nowMs } from '../harness/load.ts'
+import type { LoadReport, LoadRequest } from '../harness/load.ts'
+import { startLoad } from '../harness/load-process.ts'
+import type { LoadProcess } from '../harness/load-process.ts'
+import { IMAGE, type TaskJson } from '../harness/swarm.ts'
+import { nodeIdOf } from '../harness/web.ts'
 
 const PORT = 8079
 const CLIENT = 3

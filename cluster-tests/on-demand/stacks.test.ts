@@ -1,18 +1,18 @@
 /**
- * Twelve stacks (`testdata/stacks/`), which together use what public stack files do: deployed, scaled, updated and
+ * Twelve stacks (`../testdata/stacks/`), which together use what public stack files do: deployed, scaled, updated and
  * removed by the docker CLI. Each service looks for itself whether it got what its file promises, and
  * serves only then, so a stack that runs is right.
  */
 import { mkdirSync, readdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { ExecutionContext } from 'ava'
-import { lackOf, testUnless } from '../src/base/testing/needs.ts'
-import { api, run, until } from './harness/daemon.ts'
-import type { CommandResult, Daemon } from './harness/daemon.ts'
-import { HostSwarm, TestHosts } from './harness/hosts.ts'
-import { nodeIdOf } from './harness/web.ts'
+import { lackOf, testUnless } from '../../src/base/testing/needs.ts'
+import { api, run, until } from '../harness/daemon.ts'
+import type { CommandResult, Daemon } from '../harness/daemon.ts'
+import { HostSwarm, TestHosts } from '../harness/hosts.ts'
+import { nodeIdOf } from '../harness/web.ts'
 
-const FILES = join(import.meta.dirname, 'testdata/stacks')
+const FILES = join(import.meta.dirname, '../testdata/stacks')
 /** Of all services together, on a machine that does nothing else. */
 const PATIENCE_MS = 120_000
 

@@ -4,14 +4,14 @@
  * until it has heard. Three hosts as network namespaces, and a client outside that asks all of them.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
-import { needing } from '../src/base/testing/needs.ts'
-import { at } from '../src/base/assert.ts'
-import { api, skeinOk, until } from './harness/daemon.ts'
-import type { Daemon } from './harness/daemon.ts'
-import { HostSwarm, TestHosts } from './harness/hosts.ts'
-import { failureText } from './harness/load.ts'
-import { startLoad } from './harness/load-process.ts'
-import { IMAGE } from './harness/swarm.ts'
+import { needing } from '../../src/base/testing/needs.ts'
+import { at } from '../../src/base/assert.ts'
+import { api, skeinOk, until } from '../harness/daemon.ts'
+import type { Daemon } from '../harness/daemon.ts'
+import { HostSwarm, TestHosts } from '../harness/hosts.ts'
+import { failureText } from '../harness/load.ts'
+import { startLoad } from '../harness/load-process.ts'
+import { IMAGE } from '../harness/swarm.ts'
 
 const PORT = 8079
 const HOSTS = 3
