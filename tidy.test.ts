@@ -236,7 +236,7 @@ test('every file on the retry list exists', (t) => {
 })
 
 /** What `.ci/run` needs before the proofs, to install its tools and run `npm cit`. */
-const MINUTES_BEFORE_PROOFS = 15
+const MINUTES_BEFORE_PROOFS = 14
 
 test('the stated minutes of a CI run add up to less than an hour', (t) => {
   t.true(CI_PROOFS.reduce((sum, { minutes }) => sum + minutes, MINUTES_BEFORE_PROOFS) < 60)

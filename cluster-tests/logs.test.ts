@@ -133,7 +133,7 @@ test.serial('a manager gives out the logs of a service’s tasks on all nodes', 
   t.is(missing.stderr, 'no such task or service: none\n')
 })
 
-timedTest('the last lines of each task are given out, and those since a time', async (t) => {
+timedTest('the last lines of each task are given out, and those since a time (long)', async (t) => {
   await using swarm = new TestSwarm(2, 36)
   await swarm.start()
   await swarm.form(1)

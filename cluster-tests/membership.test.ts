@@ -35,7 +35,7 @@ test.serial('three nodes form a swarm; roles follow promote and demote', async (
   await until('two managers', async () => (await roles(swarm)) === 'manager manager worker')
 })
 
-test.serial('a worker refuses commands for managers, as docker does', async (t) => {
+test.serial('a worker refuses commands for managers, as docker does (long)', async (t) => {
   await using swarm = new TestSwarm(2, 12)
   await swarm.start()
   await swarm.form(1)
@@ -75,7 +75,7 @@ test.serial('wrong, foreign, rotated and malformed tokens change nothing', async
   await swarm.untilReady(first, 2)
 })
 
-test.serial('a one-time token admits one node and no second', async (t) => {
+test.serial('a one-time token admits one node and no second (long)', async (t) => {
   await using swarm = new TestSwarm(4, 16)
   await swarm.start()
   const [first, second] = [swarm.node(0), swarm.node(1)]

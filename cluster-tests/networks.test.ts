@@ -169,7 +169,7 @@ kernelTest('where some nodes have no plane, ports answer everywhere, and it is s
   }
 })
 
-kernelTest('what stops the network of a host is said by its daemon', async (t) => {
+kernelTest('what stops the network of a host is said by its daemon (long)', async (t) => {
   using hosts = new TestHosts(PREFIX, '172.31.84', 1)
   await using swarm = await start(hosts)
   const first = swarm.node(0)
@@ -200,7 +200,7 @@ kernelTest('what stops the network of a host is said by its daemon', async (t) =
   t.true(await warned(/chain FORWARD of the host's table ip filter drops by default/))
 })
 
-kernelTest('a parent that is not there is said in the state of the task', async (t) => {
+kernelTest('a parent that is not there is said in the state of the task (long)', async (t) => {
   using hosts = new TestHosts(PREFIX, '172.31.84', 1)
   await using swarm = await start(hosts)
   const first = swarm.node(0)

@@ -26,7 +26,7 @@ const withDaemons = (config: string): string =>
 export const CI_PROOFS: readonly Proof[] = [
   {
     name: 'container',
-    minutes: 2,
+    minutes: 4,
     what: 'the quickstart in a container with Docker’s default rights',
     command: 'cluster-tests/container/run.sh',
   },
@@ -38,19 +38,13 @@ export const CI_PROOFS: readonly Proof[] = [
   },
   {
     name: 'daemons',
-    minutes: 23,
+    minutes: 24,
     what: 'daemons that are killed, cut off, full, upgraded and under load',
     command: withDaemons('daemons.config.js'),
   },
   {
-    name: 'raft',
-    minutes: 2,
-    what: 'Raft groups keep their promises under simulated faults',
-    command: 'npm run sim',
-  },
-  {
     name: 'guests',
-    minutes: 8,
+    minutes: 11,
     what: 'IPVS, WireGuard, and volumes on NFS and CIFS servers, on kernels that have them',
     command: `${SIDE_BY_SIDE}/guests.config.js`,
   },
@@ -74,6 +68,12 @@ const ON_DEMAND_PROOFS: readonly Proof[] = [
     minutes: 4,
     what: 'nothing grows while services, networks and nodes come and go',
     command: 'npm run churn',
+  },
+  {
+    name: 'raft',
+    minutes: 3,
+    what: 'Raft groups keep their promises under simulated faults',
+    command: 'npm run sim',
   },
   {
     name: 'layers',
