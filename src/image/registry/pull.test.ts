@@ -256,6 +256,27 @@ test('an image that no node has is pulled by one node, and fetched by the others
   t.is((await stores[1]?.resolve(name))?.digest, built.root.digest)
 })
 
+test('an image is not pulled again when a peer finishes its pull between two requests', async (t) => {
+  await using registry = await TestRegistry.start()
+  await using place = await registryWorld()
+  const built = image(bigLayer)
+  registry.add('web', '1', built)
+  const pinned = `${registry.host}/web:1@${built.root.digest}`
+  const network = new PeerNetwork()
+  const first = await place.store({ peers: network.node('a') })
+  const peers = network.node('b')
+  const request = peers.request.bind(peers)
+  // The first node pulls the image right after it answered that it does not have it.
+  peers.request = async (...question) => {
+    peers.request = request
+    const answer = await request(...question)
+    await first.ensure(pinned)
+    return answer
+  }
+  await (await place.store({ peers })).ensure(pinned)
+  t.is(registry.count(/blobs/), 2, 'the config and the layer, once each')
+})
+
 test('a service’s account is shown to the registry, also beside one that has none', async (t) => {
   await using registry = await TestRegistry.start()
   await using place = await registryWorld()

@@ -120,19 +120,24 @@ export class ServiceImages {
   async fetch(reference: string, digest: Digest, fetch: ServiceFetch): Promise<void> {
     const { clock, fetcher, registries } = this.#parts
     const endMs = clock.monotonicMs() + PULL_PATIENCE_MS
+    const fromPeers = async (): Promise<void> => {
+      if (fetcher === undefined) throw notFound(fetch.subject)
+      await fetchImage({ ...fetch, source: fetcher }, digest)
+    }
     for (let pauseMs = FIRST_PAUSE_MS; ; pauseMs = Math.min(pauseMs * 2, PAUSE_MS_MAX)) {
       try {
-        if (fetcher === undefined) throw notFound(fetch.subject)
-        await fetchImage({ ...fetch, source: fetcher }, digest)
-        return
+        return await fromPeers()
       } catch (error) {
         if (!isAbsence(error) || registries?.serves(reference) !== true) throw error
       }
       const isPatient = clock.monotonicMs() < endMs
       if (await this.#drawTicket(digest, { signal: fetch.signal, isPatient })) {
         try {
-          await this.#pull(registries, reference, { digest, fetch })
-          return
+          // A peer may have finished its pull since it was asked for the image.
+          return await fromPeers()
+        } catch (error) {
+          if (!isAbsence(error)) throw error
+          return await this.#pull(registries, reference, { digest, fetch })
         } finally {
           this.#tickets.delete(digest)
         }
