@@ -1,6 +1,6 @@
 /**
  * The written rules of layout, executed: who may import whom, how long files and lines may be, what may
- * not appear where. The folders are those of `docs/architecture.md`; a finding says what to do instead.
+ * not appear where. The folders are those of `docs/internals/architecture.md`; a finding says what to do instead.
  */
 import { globSync, readFileSync } from 'node:fs'
 import { dirname, join, relative } from 'node:path'
@@ -49,7 +49,7 @@ const BANNED: readonly Ban[] = [
   { where: /^src\//, what: /\b(?:FIXME|XXX)\b/, instead: 'finish it' },
   {
     where: /^src\//,
-    what: /reference\/\w|DESIGN\.md|first-design|\b[Bb]ugs? \d|(?<!docs\/)\b(?:raft|network|libp2p)\.md/,
+    what: /(?<!docs\/)reference\/\w|DESIGN\.md|first-design|\b[Bb]ugs? \d|(?<!docs\/internals\/)\b(?:raft|network|libp2p)\.md/,
     instead: 'say the fact itself, or cite a page of docs/ or a public source',
   },
   {
@@ -203,12 +203,12 @@ test('no two files import each other, not even types, directly or through others
   )
 })
 
-test('every dependency has a line of reason in docs/decisions', (t) => {
+test('every dependency has a line of reason in docs/internals/decisions', (t) => {
   const manifest = JSON.parse(readFileSync('package.json', 'utf8')) as {
     dependencies: Record<string, string>
     devDependencies: Record<string, string>
   }
-  const reasons = readFileSync('docs/decisions/0001-dependencies.md', 'utf8')
+  const reasons = readFileSync('docs/internals/decisions/0001-dependencies.md', 'utf8')
   for (const name of Object.keys({ ...manifest.dependencies, ...manifest.devDependencies })) {
     t.true(reasons.includes(`\`${name}\``), `${name} has no reason`)
   }
@@ -224,8 +224,8 @@ test('the package carries its dependencies, all but the one with prebuilt parts'
   t.deepEqual(others, ['koffi'])
 })
 
-test('what differs from dockerd on purpose stands with its reason in docs/docker.md', (t) => {
-  const docs = readFileSync('docs/docker.md', 'utf8')
+test('what differs from dockerd on purpose stands with its reason in docs/reference/docker-compatibility.md', (t) => {
+  const docs = readFileSync('docs/reference/docker-compatibility.md', 'utf8')
   const silent = ON_PURPOSE.filter(({ why }) => !docs.includes(`- ${why}\n`))
   t.deepEqual(silent, [])
 })

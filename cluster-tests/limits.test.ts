@@ -1,5 +1,5 @@
 /**
- * The limits of `docs/limits.md`, on a daemon and a CLI that the kernel ends when they take too much
+ * The limits of `docs/reference/limits.md`, on a daemon and a CLI that the kernel ends when they take too much
  * memory or processor time. Each refusal names its limit, and the daemon's service goes on.
  */
 import { execFileSync } from 'node:child_process'

@@ -1,4 +1,4 @@
-/** Tries each cell of the table in docs/security.md, by commands and by reading disks. */
+/** Tries each cell of the table in docs/reference/security.md, by commands and by reading disks. */
 import { execFile } from 'node:child_process'
 import { chmodSync, existsSync, readFileSync, readdirSync } from 'node:fs'
 import { join } from 'node:path'
@@ -162,7 +162,7 @@ async function asNobody(...words: readonly string[]): Promise<string> {
 
 /** The documented table: its columns, and each row's cells. */
 function documented(): { readonly columns: string[]; readonly rows: Map<string, string[]> } {
-  const text = readFileSync(join(import.meta.dirname, '../docs/security.md'), 'utf8')
+  const text = readFileSync(join(import.meta.dirname, '../docs/reference/security.md'), 'utf8')
   const table = text.slice(text.indexOf('| | stranger')).split('\n\n')[0] ?? ''
   const [head = [], _line, ...rows] = table.split('\n').map((line) => {
     return line

@@ -1,4 +1,4 @@
-/** Who can read and change what (docs/security.md), with real daemons and clients. */
+/** Who can read and change what (docs/reference/security.md), with real daemons and clients. */
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'

@@ -1,6 +1,6 @@
 /**
  * Damage to a killed manager's log: what was torn in flight is cut and said, what may have been
- * acknowledged makes the node refuse, and `docs/recovery.md` brings it back. Never silently.
+ * acknowledged makes the node refuse, and `docs/guides/troubleshooting.md` brings it back. Never silently.
  */
 import { appendFileSync } from 'node:fs'
 import test from 'ava'
@@ -113,7 +113,7 @@ interface Old {
   readonly port: number
 }
 
-/** As docs/recovery.md says: the old name goes, a new one comes, and it does its share. */
+/** As docs/guides/troubleshooting.md says: the old name goes, a new one comes, and it does its share. */
 async function replace(swarm: TestSwarm, victim: Daemon, old: Old): Promise<void> {
   const { id: oldId, port } = old
   const first = swarm.node(0)

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Builds the netlink addon (docs/decisions/0005-netlink-addon.md) and the keeper (native/keeper/), each by one compiler
+# Builds the netlink addon (docs/internals/decisions/0005-netlink-addon.md) and the keeper (native/keeper/), each by one compiler
 # command. They are optional: where there is no compiler this says so in one sentence and succeeds, and Skein balances
 # in userspace.
 #   build-native.sh [MACHINE]   for this machine, or by a cross compiler for another one, as `uname -m` names it

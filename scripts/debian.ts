@@ -40,7 +40,7 @@ const AFTER_INSTALL = `#!/bin/sh
 set -e
 if [ "$1" = configure ]; then
   rm -rf /var/lib/skein/for-purge
-  # Who may use the API: docs/access.md.
+  # Who may use the API: docs/reference/access.md.
   for group in skein skein-readers; do
     getent group $group >/dev/null || groupadd --system $group
   done

@@ -5,7 +5,7 @@
  *   node scripts/raft-families.ts [--only NAME,NAME] [--write]
  *
  * Each file of tests is run once without a mistake first: there they must pass. `--write` makes
- * `docs/raft-families.md`. Exits with 1 when a mistake was not noticed.
+ * `docs/internals/raft-bug-families.md`. Exits with 1 when a mistake was not noticed.
  */
 import { spawnSync } from 'node:child_process'
 import { writeFileSync } from 'node:fs'
@@ -16,7 +16,7 @@ import { HELP, parseCommandLine } from './usage.ts'
 const ROOT = fileURLToPath(new URL('..', import.meta.url))
 const AVA = fileURLToPath(new URL('../node_modules/.bin/ava', import.meta.url))
 const PRELOAD = new URL('../src/raft/testing/plant-mistake.ts', import.meta.url).href
-const PAGE = new URL('../docs/raft-families.md', import.meta.url)
+const PAGE = new URL('../docs/internals/raft-bug-families.md', import.meta.url)
 
 /** Titles of the tests that passed and failed. */
 interface Outcome {

@@ -1,6 +1,6 @@
 /**
  * Where answers differ from dockerd's on purpose. Each reason stands word for word in
- * `docs/docker.md`; that something is not built is none.
+ * `docs/reference/docker-compatibility.md`; that something is not built is none.
  */
 
 export interface Purpose {

@@ -13,7 +13,7 @@ const USAGE = `Usage: npm run compare [-- [OPTIONS] [SEQUENCE...]]
 
 Asks daemons of this checkout what the docker CLI asked dockerd in ${readRecordings().length} recorded commands, and
 compares status, members and values. Ends with 1 when something differs that is not in the list of
-what differs on purpose (docs/docker.md).
+what differs on purpose (docs/reference/docker-compatibility.md).
 
 Sequences: ${SEQUENCES.map(({ name }) => name).join(', ')} (default: all)
 

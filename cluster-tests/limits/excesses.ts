@@ -1,4 +1,4 @@
-/** Something past each limit of `docs/limits.md` that is cheap to reach, and the refusal it gets. */
+/** Something past each limit of `docs/reference/limits.md` that is cheap to reach, and the refusal it gets. */
 import { gzipSync } from 'node:zlib'
 import { MEDIA_TYPES } from '../../src/image/oci-document.ts'
 import { sha256 } from '../../src/image/digest.ts'

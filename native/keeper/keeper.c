@@ -308,7 +308,7 @@ static void turn(void) {
 
 int main(int count, char **arguments) {
   if (count < 2 || arguments[1][0] != '/') {
-    fputs("usage: skein-keeper SOCKET [INHERITED...]\nThe Skein daemon starts it; see docs/upgrading.md.\n", stderr);
+    fputs("usage: skein-keeper SOCKET [INHERITED...]\nThe Skein daemon starts it; see docs/guides/upgrading.md.\n", stderr);
     return 2;
   }
   signal(SIGPIPE, SIG_IGN);

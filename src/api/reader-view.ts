@@ -1,6 +1,7 @@
 /**
- * What read-only users may see (docs/access.md). Secrets are masked in every JSON response by the
- * name of the member that holds them, so a new route is covered without doing anything.
+ * What read-only users may see (docs/reference/access.md). Secrets are masked in every JSON
+ * response by the name of the member that holds them, so a new route is covered without doing
+ * anything.
  */
 import { SwarmError } from '../base/errors.ts'
 import { withoutPasswords } from '../base/local-volume.ts'

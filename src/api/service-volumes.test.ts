@@ -88,6 +88,6 @@ test('rm and prune leave the volume and the image that a rollback needs', async 
 })
 
 test('the reference lists exactly the labels that Skein obeys', (t) => {
-  const page = readFileSync(new URL('../../docs/labels.md', import.meta.url), 'utf8')
+  const page = readFileSync(new URL('../../docs/reference/labels.md', import.meta.url), 'utf8')
   t.deepEqual(page.match(/(?<=^\| `)skein\.[^`]+/gm), [...SERVICE_LABELS.keys()])
 })

@@ -23,7 +23,7 @@ export const ERROR_CODES = {
   ALREADY_SWARM_MEMBER: 'this node is in a swarm already; leave it first',
   NOT_MANAGER: 'this node is a worker; run the command on a manager',
   NO_LEADER: 'no leader, usually because too few managers are reachable; wait or restore them',
-  STORAGE_CORRUPT: 'durable data is damaged; follow docs/recovery.md',
+  STORAGE_CORRUPT: 'durable data is damaged; follow docs/guides/troubleshooting.md',
   NEWER_FORMAT: 'a newer release of Skein wrote this; install that release on this node',
   LOCKED: 'keys of this manager are locked; run `skein swarm unlock`',
   RUNTIME_FAILED: 'the container runtime refused; its message follows',

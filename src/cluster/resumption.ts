@@ -4,10 +4,10 @@
  * does when it starts, from what is on disk; no state of the failed member is reused.
  *
  * Except after STORAGE_CORRUPT: what this node promised may be lost, so it must not vote again
- * before an operator has decided (`docs/recovery.md`), and each opening would let the database
- * rewrite files that may be needed for that. And after NEWER_FORMAT, which needs another release,
- * and LOCKED, which needs the unlock key. Everything else is retried, as a supervisor would by
- * starting the daemon again.
+ * before an operator has decided (`docs/guides/troubleshooting.md`), and each opening would let the
+ * database rewrite files that may be needed for that. And after NEWER_FORMAT, which needs another
+ * release, and LOCKED, which needs the unlock key. Everything else is retried, as a supervisor
+ * would by starting the daemon again.
  */
 import type { Clock } from '../base/clock.ts'
 import { ERROR_CODES, SwarmError, errorText, isSwarmError } from '../base/errors.ts'

@@ -1,7 +1,7 @@
 /**
  * Which tasks and services have IPv6 addresses. None is allocated: the IPv6 address is the
  * cluster's prefix followed by the IPv4 address, so every node computes the same one, and none is
- * stored (`docs/decisions/0006-data-plane.md`).
+ * stored (`docs/internals/decisions/0006-data-plane.md`).
  */
 import { createHash } from 'node:crypto'
 import { ipv4Number, ipv4Range, ipv4Text } from '../base/ipv4.ts'

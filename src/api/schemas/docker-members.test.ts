@@ -1,7 +1,7 @@
 /**
  * Nothing is accepted and forgotten: each member of the bodies of Docker's API is read by the code,
- * answered with a warning, refused, or listed in `docs/docker.md` as one that changes nothing. Who
- * adds a member to the list says here which.
+ * answered with a warning, refused, or listed in `docs/reference/docker-compatibility.md` as one
+ * that changes nothing. Who adds a member to the list says here which.
  */
 import { readFileSync } from 'node:fs'
 import test from 'ava'
@@ -200,7 +200,7 @@ const SAID_OF: Readonly<Record<string, RegExp>> = {
   NodeCertExpiry: /--cert-expiry has no effect/,
 }
 
-/** Members that change nothing; `docs/docker.md` says why. */
+/** Members that change nothing; `docs/reference/docker-compatibility.md` says why. */
 const HARMLESS: readonly string[] = [
   `${CONTAINER}.Isolation`,
   `${CONTAINER}.Privileges.CredentialSpec`,
@@ -240,7 +240,10 @@ function bodyWith(place: string, value: unknown): object {
 }
 
 test('each member of Docker’s API is read, answered or listed as harmless', (t) => {
-  const docs = readFileSync(new URL('../../../docs/docker.md', import.meta.url), 'utf8')
+  const docs = readFileSync(
+    new URL('../../../docs/reference/docker-compatibility.md', import.meta.url),
+    'utf8',
+  )
   const known = new Map<string, string>()
   const claim = (place: string, by: string): readonly string[] => {
     const members = membersAt(place)
@@ -264,7 +267,7 @@ test('each member of Docker’s API is read, answered or listed as harmless', (t
     const name = place.split('.').at(-1) ?? ''
     t.true(
       docs.includes(`\`${name.replace('[]', '')}\``),
-      `docs/docker.md does not say why ${place} is harmless`,
+      `docs/reference/docker-compatibility.md does not say why ${place} is harmless`,
     )
   }
   const forgotten = PLACES.filter((place) => !known.has(place))

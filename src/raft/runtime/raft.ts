@@ -3,7 +3,7 @@
  * and its transport from `open` to `shutdown`. Reads of state are synchronous and of this member's
  * knowledge; whatever waits takes `{ signal, timeoutMs }`.
  *
- * What a failed call means, by code (all are `RaftError`s; `docs/raft.md` has the table):
+ * What a failed call means, by code (all are `RaftError`s; `docs/internals/raft.md` has the table):
  * NOT_LEADER: it took no effect, ask `leader`. UNAVAILABLE: leadership is on its way to another or
  * a restore runs, it took no effect, repeat it. TIMED_OUT, ABORTED: it may still take effect.
  * RESOURCE_EXHAUSTED: too much waits, it took no effect. SHUTTING_DOWN, STORAGE_…, INTERNAL: this

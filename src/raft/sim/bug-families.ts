@@ -1,7 +1,7 @@
 /**
  * Families of bugs that other implementations of Raft had, by the names that comments and tests of
- * raft-ts call them: what went wrong, and where. `docs/raft-families.md` shows them with the tests
- * that notice each.
+ * raft-ts call them: what went wrong, and where. `docs/internals/raft-bug-families.md` shows them
+ * with the tests that notice each.
  */
 export const BUG_FAMILIES = {
   'returning-member':

@@ -58,6 +58,6 @@ test('every test that notices a mistake exists', (t) => {
 })
 
 test('the documented page is that of the tests', (t) => {
-  const page = new URL('../../../docs/raft-families.md', import.meta.url)
+  const page = new URL('../../../docs/internals/raft-bug-families.md', import.meta.url)
   t.is(readFileSync(page, 'utf8'), familiesPage(), 'node scripts/raft-families.ts --write')
 })

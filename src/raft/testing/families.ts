@@ -214,7 +214,7 @@ export function mistakeOf({ mistake }: Proof): Mutant {
   return defined(mistakeNamed(mistake), `the mistake "${mistake}"`)
 }
 
-/** `docs/raft-families.md`. */
+/** `docs/internals/raft-bug-families.md`. */
 export function familiesPage(): string {
   const mistakes = PROOFS.map((proof) => {
     const { family, name, mistake } = mistakeOf(proof)

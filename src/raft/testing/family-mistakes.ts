@@ -38,7 +38,8 @@ export const familyMistakes: readonly Mutant[] = [
       },
     ],
   },
-  // The runtime cannot get to these two (docs/raft-mutations.md); users of the core alone can.
+  // The runtime cannot get to these two (docs/internals/raft-mutations.md); users of the core alone
+  // can.
   {
     name: 'commits-beyond-match',
     family: 'early-commit',
