@@ -20,7 +20,7 @@ const LARGE_BYTES = 200_000
 const WITHOUT_EFFECT: ReadonlySet<string> = new Set([
   'NOT_LEADER',
   'RESOURCE_EXHAUSTED',
-  // Leadership is on its way to another: refused before it entered the log (runtime/proposals.ts).
+  // Leadership is on its way to another: refused before it entered the log (runtime/log/proposals.ts).
   'UNAVAILABLE',
 ])
 

@@ -1,5 +1,5 @@
 import test from 'ava'
-import { SimulatedClock } from '../raft/runtime/simulated-clock.ts'
+import { SimulatedClock } from '../raft/runtime/in-memory/simulated-clock.ts'
 import { RateLimit } from './rate-limit.ts'
 
 /** Reads all of it; when each piece came, and how many bytes had come by then. */

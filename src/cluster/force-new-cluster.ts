@@ -1,8 +1,8 @@
 /**
  * `swarm init --force-new-cluster`: after a majority is lost for good, one manager starts a new
- * history with everything that it knows (`raft/runtime/fork.ts`). Every other node replaces its
- * replica with that history's first snapshot. This needs nothing new in the log or on the wire, so
- * it works in every format and with nodes of older releases.
+ * history with everything that it knows (`raft/runtime/recovery/fork.ts`). Every other node
+ * replaces its replica with that history's first snapshot. This needs nothing new in the log or on
+ * the wire, so it works in every format and with nodes of older releases.
  *
  * The same snapshot makes the other managers workers and voids their certificates. A crash
  * therefore leaves either the old cluster or the whole new one.

@@ -7,7 +7,7 @@ import type { Clock } from '../base/clock.ts'
 import { SwarmError } from '../base/errors.ts'
 import type { Mesh, PeerState } from '../mesh/ports.ts'
 import { TWINS_NAMED_MS } from '../mesh/twin-watch.ts'
-import { Row } from '../raft/runtime/row-reader.ts'
+import { Row } from '../raft/runtime/wire/row-reader.ts'
 import type { StoreView } from '../store/view.ts'
 
 const METHOD = 'cluster.twins'

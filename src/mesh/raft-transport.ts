@@ -18,7 +18,7 @@ import {
   decodeTransferHeader,
   encodeMessages,
   encodeTransferHeader,
-} from '../raft/runtime/codec.ts'
+} from '../raft/runtime/wire/codec.ts'
 import type { Line, SnapshotTransfer, Transport } from '../raft/runtime/ports.ts'
 import type { TransportHandler } from '../raft/runtime/ports.ts'
 import type { RaftLane } from './mesh.ts'
@@ -38,7 +38,7 @@ export const SNAPSHOT_OPEN_TIMEOUT_MS = 5_000
 
 /** Frames that are worth compressing for a long line. */
 const PACKED_BYTES_MIN = 512
-/** Of zstd's magic number; no frame of Raft's begins so (`raft/runtime/codec.ts`). */
+/** Of zstd's magic number; no frame of Raft's begins so (`raft/runtime/wire/codec.ts`). */
 const PACKED_FIRST_BYTE = 0x28
 
 /** The receiver's first bytes on a snapshot's stream: an offset, big-endian. */

@@ -6,7 +6,7 @@ import type { ExecutionContext } from 'ava'
 import type { NetworkRate } from '../cli/daemon-options.ts'
 import { connectAll, connected, loopbackMesh } from '../mesh/testing/swarm.ts'
 import type { Duplex, Mesh, PeerState } from '../mesh/ports.ts'
-import { SimulatedClock } from '../raft/runtime/simulated-clock.ts'
+import { SimulatedClock } from '../raft/runtime/in-memory/simulated-clock.ts'
 import { ImageRates } from './image-rates.ts'
 import { MeshImagePeers } from './mesh-image-peers.ts'
 

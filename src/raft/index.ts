@@ -5,16 +5,16 @@
  */
 export { Raft } from './runtime/raft.ts'
 export type { StartSettings } from './runtime/start.ts'
-export { JsonMachine } from './runtime/json-machine.ts'
+export { JsonMachine } from './runtime/in-memory/json-machine.ts'
 export { isRaftError, RAFT_ERROR_CODES, RaftError } from './base/errors.ts'
 export type { LeaderAddress, RaftErrorCode } from './base/errors.ts'
 export type { Clock, Timer } from './base/clock.ts'
 export type { Logger } from './base/log.ts'
 export type { Random } from './base/random.ts'
 export type { AddVoterOptions, RaftStats, ReadOptions } from './runtime/raft.ts'
-export { forkCluster, historyOf, type ForkOptions } from './runtime/fork.ts'
-export type { Leadership } from './runtime/handover.ts'
-export { OBSERVATIONS_MAX, type ObservationStream } from './runtime/observations.ts'
+export { forkCluster, historyOf, type ForkOptions } from './runtime/recovery/fork.ts'
+export type { Leadership } from './runtime/leadership/handover.ts'
+export { OBSERVATIONS_MAX, type ObservationStream } from './runtime/observability/observations.ts'
 export type {
   Observation,
   ObservationFilter,
@@ -22,19 +22,27 @@ export type {
   ObserveOptions,
   StagingPhase,
   TransferPhase,
-} from './runtime/observations.ts'
-export { COUNTERS, GAUGES, TIMINGS } from './runtime/metrics.ts'
-export type { CounterName, GaugeName, MetricsSink, TimingName } from './runtime/metrics.ts'
+} from './runtime/observability/observations.ts'
+export { COUNTERS, GAUGES, TIMINGS } from './runtime/observability/metrics.ts'
+export type {
+  CounterName,
+  GaugeName,
+  MetricsSink,
+  TimingName,
+} from './runtime/observability/metrics.ts'
 export type { ReloadableConfig } from './runtime/reloadable-config.ts'
-export type { RestoreOptions } from './runtime/restore.ts'
+export type { RestoreOptions } from './runtime/recovery/restore.ts'
 export type { Stores } from './runtime/stored-state.ts'
-export type { MemberProgress } from './runtime/succession.ts'
-export type { MembershipChange, MembershipOptions } from './runtime/membership-changes.ts'
+export type { MemberProgress } from './runtime/leadership/succession.ts'
+export type {
+  MembershipChange,
+  MembershipOptions,
+} from './runtime/membership/membership-changes.ts'
 export { resolveRaftOptions } from './runtime/options.ts'
 export type { OpenComponents, RaftComponents } from './runtime/options.ts'
 export type { RaftOptions, ResolvedRaftOptions } from './runtime/options.ts'
-export type { CallOptions } from './runtime/pending-calls.ts'
-export type { Applied } from './runtime/proposals.ts'
+export type { CallOptions } from './runtime/log/pending-calls.ts'
+export type { Applied } from './runtime/log/proposals.ts'
 export type {
   CommittedEntry,
   Configuration,
@@ -53,9 +61,9 @@ export {
   decodeTransferHeader,
   encodeMessages,
   encodeTransferHeader,
-} from './runtime/codec.ts'
-export { MemoryNetwork } from './runtime/memory-transport.ts'
-export { SimulatedClock } from './runtime/simulated-clock.ts'
+} from './runtime/wire/codec.ts'
+export { MemoryNetwork } from './runtime/in-memory/memory-transport.ts'
+export { SimulatedClock } from './runtime/in-memory/simulated-clock.ts'
 export { FileLogStore } from './storage/file-log-store.ts'
 export type { FileLogStoreOptions } from './storage/file-log-store.ts'
 export { LevelLogStore } from './storage/level-log-store.ts'
@@ -77,6 +85,6 @@ export { TcpTransport } from './transport/tcp-transport.ts'
 export type { TcpTransportComponents, TcpTransportOptions } from './transport/tcp-transport.ts'
 export type { TlsSettings } from './transport/tcp-tls.ts'
 export type { Message } from './core/message.ts'
-export type { Entry, EntryId, HardState, Index } from './core/entry.ts'
-export type { SnapshotMetadata, Term } from './core/entry.ts'
+export type { Entry, EntryId, HardState, Index } from './core/log/entry.ts'
+export type { SnapshotMetadata, Term } from './core/log/entry.ts'
 export type { Role } from './core/ready.ts'

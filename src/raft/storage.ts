@@ -1,8 +1,11 @@
 /** raft-ts for who writes a store: the ports, and the suites that every store must pass. */
-export { logStoreConformance, snapshotStoreConformance } from './storage/conformance.ts'
+export {
+  logStoreConformance,
+  snapshotStoreConformance,
+} from './storage/conformance/store-conformance.ts'
 export type { StoragePlace } from './storage/storage-place.ts'
 export type * from './storage/ports.ts'
-export type { Entry, HardState, SnapshotMetadata } from './core/entry.ts'
+export type { Entry, HardState, SnapshotMetadata } from './core/log/entry.ts'
 export { FileLogStore } from './storage/file-log-store.ts'
 export { FileSnapshotStore } from './storage/file-snapshot-store.ts'
 export { LevelLogStore } from './storage/level-log-store.ts'

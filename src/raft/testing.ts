@@ -1,6 +1,6 @@
 /** raft-ts for tests: groups inside one process, on a clock that the test moves. */
-export { MemoryNetwork } from './runtime/memory-transport.ts'
-export { SimulatedClock } from './runtime/simulated-clock.ts'
+export { MemoryNetwork } from './runtime/in-memory/memory-transport.ts'
+export { SimulatedClock } from './runtime/in-memory/simulated-clock.ts'
 export { MemoryLogStore } from './storage/memory-log-store.ts'
 export { MemorySnapshotStore } from './storage/memory-snapshot-store.ts'
 export { seededRandom } from './base/random.ts'

@@ -4,7 +4,7 @@ export {
   decodeTransferHeader,
   encodeMessages,
   encodeTransferHeader,
-} from './runtime/codec.ts'
+} from './runtime/wire/codec.ts'
 export type {
   Server,
   ServerId,
@@ -13,7 +13,7 @@ export type {
   Transport,
   TransportHandler,
 } from './runtime/ports.ts'
-export type { EntryId } from './core/entry.ts'
+export type { EntryId } from './core/log/entry.ts'
 export type { Message } from './core/message.ts'
 export { TcpTransport } from './transport/tcp-transport.ts'
 export type { TcpTransportComponents, TcpTransportOptions } from './transport/tcp-transport.ts'

@@ -5,7 +5,7 @@
  * replica differ.
  */
 import { SwarmError, isSwarmError } from '../base/errors.ts'
-import type { Index } from '../raft/core/entry.ts'
+import type { Index } from '../raft/core/log/entry.ts'
 import type { CommittedEntry, StateMachine } from '../raft/runtime/ports.ts'
 import { decodeTransaction, formatIn } from './codec.ts'
 import { formatOf } from './format.ts'

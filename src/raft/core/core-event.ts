@@ -2,7 +2,7 @@
  * What the core finds worth telling, as data. The core does not log: the runtime turns events into
  * structured log lines and metrics, the script harness into etcd's wording.
  */
-import type { ConfChange, ConfState, EntryId, Index, PeerId, Term } from './entry.ts'
+import type { ConfChange, ConfState, EntryId, Index, PeerId, Term } from './log/entry.ts'
 import type { MessageType } from './message.ts'
 import type { Role } from './ready.ts'
 import type { ProgressStatus } from './status.ts'

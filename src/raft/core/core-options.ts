@@ -5,7 +5,7 @@
 import { assert } from '../base/assert.ts'
 import type { Random } from '../base/random.ts'
 import type { CoreEvent } from './core-event.ts'
-import { NO_PEER, type Entry, type Index, type PeerId } from './entry.ts'
+import { NO_PEER, type Entry, type Index, type PeerId } from './log/entry.ts'
 
 /** How read indexes are confirmed: by a round of heartbeats, or by the leader's lease. */
 export type ReadOnlyMode = 'safe' | 'lease'

@@ -1,5 +1,5 @@
 /**
- * Bug families of others (`../sim/bug-families.ts`) that no other test of the core would notice.
+ * Bug families of others (`../sim/mutants/bug-families.ts`) that no other test of the core would notice.
  * `../testing/families.ts` holds the mistakes and the tests that must fail with each.
  */
 import test from 'ava'
@@ -7,7 +7,7 @@ import { seededRandom } from '../base/random.ts'
 import { ofType } from '../testing/core-messages.ts'
 import { EMPTY_SNAPSHOT, MemoryLog } from '../testing/memory-log.ts'
 import { normal, SAFE, TestGroup, TestMember, TEST_TICKS } from '../testing/test-member.ts'
-import type { PeerId, Snapshot, Term } from './entry.ts'
+import type { PeerId, Snapshot, Term } from './log/entry.ts'
 import type { Message } from './message.ts'
 import { RaftCore } from './raft-core.ts'
 

@@ -3,7 +3,7 @@
  * threads when writes are asynchronous. A union of literals, each with the fields that its kind
  * has. Source: etcd-io/raft `raftpb/raft.proto` (`MessageType`), `doc.go`.
  */
-import type { Entry, EntryId, HardState, Index, PeerId, Snapshot, Term } from './entry.ts'
+import type { Entry, EntryId, HardState, Index, PeerId, Snapshot, Term } from './log/entry.ts'
 
 interface Envelope {
   readonly from: PeerId

@@ -8,11 +8,11 @@
  * member told itself. Source: etcd-io/raft `rawnode.go`, in its semantics.
  */
 import { assert } from '../base/assert.ts'
-import type { Entry, HardState } from './entry.ts'
+import type { Entry, HardState } from './log/entry.ts'
 import { APPEND_THREAD, APPLY_THREAD } from './message.ts'
 import type { Message, StorageAppend, StorageApply, StorageApplyResponse } from './message.ts'
 import type { Raft } from './raft.ts'
-import { totalBytes } from './raft-log.ts'
+import { totalBytes } from './log/raft-log.ts'
 import type { Ready, SoftState } from './ready.ts'
 
 type Forming = { -readonly [Field in keyof Ready]: Ready[Field] }

@@ -2,7 +2,7 @@
 import test from 'ava'
 import { seededRandom } from '../base/random.ts'
 import { firstPeers, normal, SAFE, TestGroup, TestMember } from '../testing/test-member.ts'
-import type { PeerId } from './entry.ts'
+import type { PeerId } from './log/entry.ts'
 import type { Message } from './message.ts'
 import type { Pace } from './pace.ts'
 

@@ -8,8 +8,8 @@
  * `electionTicks`, on which leases count (`reads.ts`), whatever each member measures.
  */
 import type { ResolvedOptions } from './core-options.ts'
-import { NO_PEER, type PeerId } from './entry.ts'
-import type { Tracker } from './tracker.ts'
+import { NO_PEER, type PeerId } from './log/entry.ts'
+import type { Tracker } from './membership/tracker.ts'
 
 /**
  * A member whose silence the transport notices by itself, however rarely Raft has something to say

@@ -2,12 +2,12 @@
 import test from 'ava'
 import * as fc from 'fast-check'
 import { isRaftError } from '../base/errors.ts'
-import { decodeConfChange, encodeConfChange } from './conf-change-codec.ts'
-import { ConfChanger, restoreTracker } from './conf-changer.ts'
-import type { ConfChange, ConfChangeSingle, ConfState, PeerId } from './entry.ts'
-import { Inflights } from './inflights.ts'
-import { JointConfig, MajorityConfig } from './quorum.ts'
-import { Tracker } from './tracker.ts'
+import { decodeConfChange, encodeConfChange } from './membership/conf-change-codec.ts'
+import { ConfChanger, restoreTracker } from './membership/conf-changer.ts'
+import type { ConfChange, ConfChangeSingle, ConfState, PeerId } from './log/entry.ts'
+import { Inflights } from './membership/inflights.ts'
+import { JointConfig, MajorityConfig } from './membership/quorum.ts'
+import { Tracker } from './membership/tracker.ts'
 
 const LIMITS = { maxInflightMessages: 10, maxInflightBytes: 1000 }
 const peer = fc.integer({ min: 1, max: 7 })

@@ -10,7 +10,7 @@ import {
   TestMember,
   TEST_TICKS,
 } from '../testing/test-member.ts'
-import type { Term } from './entry.ts'
+import type { Term } from './log/entry.ts'
 import type { Message } from './message.ts'
 
 const { electionTicks } = TEST_TICKS

@@ -21,15 +21,15 @@
 import { assert } from '../base/assert.ts'
 import type { CoreEvent } from './core-event.ts'
 import type { ResolvedOptions } from './core-options.ts'
-import { restoreTracker } from './conf-changer.ts'
-import { NO_PEER, type HardState, type Index, type PeerId, type Term } from './entry.ts'
-import { ForwardedReads } from './forwarded-reads.ts'
+import { restoreTracker } from './membership/conf-changer.ts'
+import { NO_PEER, type HardState, type Index, type PeerId, type Term } from './log/entry.ts'
+import { ForwardedReads } from './reads/forwarded-reads.ts'
 import { isSilent, patienceTicks, type Pace } from './pace.ts'
-import { LeaderReads, type PendingRead } from './reads.ts'
+import { LeaderReads, type PendingRead } from './reads/reads.ts'
 import type { Message } from './message.ts'
-import { RaftLog } from './raft-log.ts'
+import { RaftLog } from './log/raft-log.ts'
 import type { LogView, ReadState, Role } from './ready.ts'
-import { Tracker } from './tracker.ts'
+import { Tracker } from './membership/tracker.ts'
 
 /**
  * What exists only while leading; it dies with the role, and no flag outlives it

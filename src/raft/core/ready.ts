@@ -2,7 +2,7 @@
  * The core's two borders: what it reads (`LogView`) and what it wants done (`Ready`).
  * Source: etcd-io/raft `storage.go`, `rawnode.go`, `node.go`.
  */
-import type { ConfState, Entry, HardState, Index, PeerId, Snapshot, Term } from './entry.ts'
+import type { ConfState, Entry, HardState, Index, PeerId, Snapshot, Term } from './log/entry.ts'
 import type { Message } from './message.ts'
 
 export type Role = 'follower' | 'preCandidate' | 'candidate' | 'leader'

@@ -1,5 +1,5 @@
 /** What the core tells about itself. Copies, safe to keep. Source: etcd-io/raft `status.go`. */
-import type { ConfState, HardState, Index, PeerId } from './entry.ts'
+import type { ConfState, HardState, Index, PeerId } from './log/entry.ts'
 import type { SoftState } from './ready.ts'
 
 /** How a leader replicates to one member. */

@@ -2,8 +2,8 @@
  * The step function: first the term, then what every role does alike, then the role.
  * Source: Raft §5.1; etcd-io/raft `raft.go` (`Step`), in its semantics.
  */
-import { onEntriesApplied, onSnapshotApplied } from './applied.ts'
-import { stepCandidate } from './candidate.ts'
+import { onEntriesApplied, onSnapshotApplied } from './log/applied.ts'
+import { stepCandidate } from './roles/candidate.ts'
 import {
   hup,
   ignoresVote,
@@ -11,13 +11,13 @@ import {
   onVoteRequest,
   ownKind,
   refuseOldPreVote,
-} from './elections.ts'
-import { NO_PEER } from './entry.ts'
-import { stepFollower } from './follower.ts'
-import { stepLeader } from './leader.ts'
+} from './roles/elections.ts'
+import { NO_PEER } from './log/entry.ts'
+import { stepFollower } from './roles/follower.ts'
+import { stepLeader } from './roles/leader.ts'
 import { isOneOf, type Message, type StorageAppendResponse } from './message.ts'
 import type { Raft } from './raft.ts'
-import { sendAcceptance } from './replication.ts'
+import { sendAcceptance } from './roles/replication.ts'
 import type { StepResult } from './step-result.ts'
 
 const concernsEveryRole = isOneOf([

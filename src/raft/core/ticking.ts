@@ -1,9 +1,9 @@
 /** Logical time: election timeouts, heartbeats, quorum checks. Source: etcd-io/raft `raft.go`. */
-import { maybeLeaveJoint } from './applied.ts'
-import { hup, informVoters, ownKind } from './elections.ts'
-import { NO_PEER } from './entry.ts'
+import { maybeLeaveJoint } from './log/applied.ts'
+import { hup, informVoters, ownKind } from './roles/elections.ts'
+import { NO_PEER } from './log/entry.ts'
 import { answerTicks, patienceTicks, silentTicks } from './pace.ts'
-import { needsNoBeat } from './leader.ts'
+import { needsNoBeat } from './roles/leader.ts'
 import type { LeaderState, Raft } from './raft.ts'
 import { step } from './step.ts'
 

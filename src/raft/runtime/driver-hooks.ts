@@ -1,7 +1,7 @@
 /** What the driver tells the `Raft` above it. */
 import type { RaftError } from '../base/errors.ts'
-import type { EntryId } from '../core/entry.ts'
-import type { Observation } from './observations.ts'
+import type { EntryId } from '../core/log/entry.ts'
+import type { Observation } from './observability/observations.ts'
 
 /** What the driver tells the `Raft` above it. */
 export interface DriverHooks {

@@ -20,9 +20,9 @@ import {
   numbered,
   others,
   writeAll,
-} from './cluster-steps.ts'
-import { MemoryCluster } from './memory-cluster.ts'
-import { memberNumber } from './member-numbers.ts'
+} from './membership/cluster-steps.ts'
+import { MemoryCluster } from './in-memory/memory-cluster.ts'
+import { memberNumber } from './membership/member-numbers.ts'
 import { Raft } from './raft.ts'
 
 // --- Start, stop, bootstrap

@@ -2,8 +2,14 @@
 import test from 'ava'
 import { at } from '../base/assert.ts'
 import { seededRandom } from '../base/random.ts'
-import { SMALL_SNAPSHOTS as small, agree, numbered, others, writeAll } from './cluster-steps.ts'
-import { MemoryCluster } from './memory-cluster.ts'
+import {
+  SMALL_SNAPSHOTS as small,
+  agree,
+  numbered,
+  others,
+  writeAll,
+} from './membership/cluster-steps.ts'
+import { MemoryCluster } from './in-memory/memory-cluster.ts'
 
 test('fuzzy: the leader and others are cut off again and again', async (t) => {
   await using cluster = await MemoryCluster.start(5, { seed: 11 })

@@ -5,7 +5,7 @@ import type { Logger } from '../base/log.ts'
 import type { Random } from '../base/random.ts'
 import type { Surroundings } from '../base/surroundings.ts'
 import type { LogStore, SnapshotStore } from '../storage/ports.ts'
-import type { MetricsSink } from './metrics.ts'
+import type { MetricsSink } from './observability/metrics.ts'
 import type { ServerId, StateMachine, Transport } from './ports.ts'
 
 /** What a `Raft` works with. It opens and closes the stores and the transport. */

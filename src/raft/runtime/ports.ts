@@ -3,7 +3,7 @@
  * `ServerId` (any string) here; the core's numbers stay inside (`member-numbers.ts`).
  * Source: hashicorp/raft `fsm.go`, `transport.go`.
  */
-import type { EntryId, Index, Term } from '../core/entry.ts'
+import type { EntryId, Index, Term } from '../core/log/entry.ts'
 import type { Message } from '../core/message.ts'
 import type { SnapshotIdentity } from '../storage/ports.ts'
 

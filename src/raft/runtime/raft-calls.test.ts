@@ -1,7 +1,15 @@
 import test from 'ava'
 import { at } from '../base/assert.ts'
-import { bytes, codeOf, fateOf, follower, numbered, others, source } from './cluster-steps.ts'
-import { MemoryCluster } from './memory-cluster.ts'
+import {
+  bytes,
+  codeOf,
+  fateOf,
+  follower,
+  numbered,
+  others,
+  source,
+} from './membership/cluster-steps.ts'
+import { MemoryCluster } from './in-memory/memory-cluster.ts'
 
 test('a batch of commands enters the log in order, together', async (t) => {
   await using cluster = await MemoryCluster.start(3)

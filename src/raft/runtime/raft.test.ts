@@ -7,8 +7,14 @@ import { RaftError } from '../base/errors.ts'
 import { FileSnapshotStore } from '../storage/file-snapshot-store.ts'
 import { LevelLogStore } from '../storage/level-log-store.ts'
 import { MemoryLogStore } from '../storage/memory-log-store.ts'
-import { SMALL_SNAPSHOTS as small, bytes, codeOf, numbered, others } from './cluster-steps.ts'
-import { MemoryCluster } from './memory-cluster.ts'
+import {
+  SMALL_SNAPSHOTS as small,
+  bytes,
+  codeOf,
+  numbered,
+  others,
+} from './membership/cluster-steps.ts'
+import { MemoryCluster } from './in-memory/memory-cluster.ts'
 import { Raft } from './raft.ts'
 
 for (const size of [1, 3, 5]) {

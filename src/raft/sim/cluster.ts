@@ -1,13 +1,13 @@
 /** All nodes of a simulation, present and gone, and who leads them. */
 import { AssertionError } from '../base/assert.ts'
-import type { PeerId } from '../core/entry.ts'
+import type { PeerId } from '../core/log/entry.ts'
 import type { Server } from '../runtime/ports.ts'
 import { Dice } from './dice.ts'
-import type { EventLoop } from './event-loop.ts'
-import { SimDisk, type DiskManners, type DiskWatch } from './sim-disk.ts'
-import type { SimNetwork } from './sim-network.ts'
-import { SimNode, type NodeWorld } from './sim-node.ts'
-import type { Who } from './actions.ts'
+import type { EventLoop } from './environment/event-loop.ts'
+import { SimDisk, type DiskManners, type DiskWatch } from './environment/sim-disk.ts'
+import type { SimNetwork } from './environment/sim-network.ts'
+import { SimNode, type NodeWorld } from './environment/sim-node.ts'
+import type { Who } from './scenarios/actions.ts'
 
 /** Nodes that a run may come to have, gone ones included. */
 const NODES_MAX = 14

@@ -4,9 +4,9 @@
  * data, so that a trace file can hold it.
  */
 import type { Dice } from './dice.ts'
-import type { DiskManners } from './sim-disk.ts'
-import type { NetworkManners } from './sim-network.ts'
-import type { Focus } from './foci.ts'
+import type { DiskManners } from './environment/sim-disk.ts'
+import type { NetworkManners } from './environment/sim-network.ts'
+import type { Focus } from './scenarios/foci.ts'
 
 export type OperationKind = 'leaseRead' | 'cutLeader' | 'stage' | 'restore' | 'reload' | 'leave'
 

@@ -9,7 +9,7 @@ import { shrink } from './shrink.ts'
 import type { SeedOutcome, WorkerTask } from './sim-worker.ts'
 import { scriptOf, simulate } from './simulation.ts'
 import { readTrace, writeTrace } from './trace-file.ts'
-import type { Invariant } from './verdict.ts'
+import type { Invariant } from './checks/verdict.ts'
 
 const DIRECTORY = new URL('regressions/', import.meta.url)
 

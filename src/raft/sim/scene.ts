@@ -2,7 +2,7 @@
 import type { Dice } from './dice.ts'
 import { electionMs, type Plan } from './plan.ts'
 import { NUMBERS } from './schedule.ts'
-import type { Action, Change, Shape, Who } from './actions.ts'
+import type { Action, Change, Shape, Who } from './scenarios/actions.ts'
 
 /** Draws actions of one episode. */
 export type Episode = (scene: Scene) => void

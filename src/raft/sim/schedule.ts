@@ -5,10 +5,10 @@
  * rest of a list keeps its meaning when a part is taken out.
  */
 import type { Dice } from './dice.ts'
-import { WRITE_KINDS } from './sim-disk.ts'
+import { WRITE_KINDS } from './environment/sim-disk.ts'
 import { electionMs, type Plan, type Weights } from './plan.ts'
-import { SHAPES, CHANGES } from './actions.ts'
-import type { Who, Action } from './actions.ts'
+import { SHAPES, CHANGES } from './scenarios/actions.ts'
+import type { Who, Action } from './scenarios/actions.ts'
 
 type FaultKind = keyof Weights
 

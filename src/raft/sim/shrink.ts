@@ -4,7 +4,7 @@
  */
 import type { Plan } from './plan.ts'
 import type { Script } from './simulation.ts'
-import type { Invariant } from './verdict.ts'
+import type { Invariant } from './checks/verdict.ts'
 
 /** Runs a script; says which invariant it breaks. */
 export type Try = (script: Script) => Promise<Invariant | undefined>

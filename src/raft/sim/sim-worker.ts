@@ -4,8 +4,8 @@
  */
 import { parentPort, workerData } from 'node:worker_threads'
 import { defined } from '../base/assert.ts'
-import { plant } from './mutation-loader.ts'
-import { mutantNamed } from './mutants.ts'
+import { plant } from './mutants/mutation-loader.ts'
+import { mutantNamed } from './mutants/mutants.ts'
 import type { Outcome } from './simulation.ts'
 
 /** What a worker is made with. */

@@ -5,8 +5,8 @@
 import { RaftError } from '../base/errors.ts'
 import type { Plan } from './plan.ts'
 import type { Script } from './simulation.ts'
-import type { Failure } from './verdict.ts'
-import type { Action } from './actions.ts'
+import type { Failure } from './checks/verdict.ts'
+import type { Action } from './scenarios/actions.ts'
 
 interface Head {
   readonly seed: number

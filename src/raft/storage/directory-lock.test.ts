@@ -5,7 +5,7 @@ import test, { type ExecutionContext } from 'ava'
 import { systemRandom } from '../base/random.ts'
 import { FileLogStore } from './file-log-store.ts'
 import { LevelLogStore } from './level-log-store.ts'
-import { logLockConformance } from './lock-conformance.ts'
+import { logLockConformance } from './conformance/lock-conformance.ts'
 
 const SEGMENT_BYTES = 64 * 1024
 

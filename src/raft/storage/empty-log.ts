@@ -1,5 +1,5 @@
 /** The starting points of a log: nothing known, nobody a member. */
-import type { ConfState, HardState } from '../core/entry.ts'
+import type { ConfState, HardState } from '../core/log/entry.ts'
 import type { LogContents } from './ports.ts'
 
 export const EMPTY_CONFIGURATION: ConfState = {

@@ -10,7 +10,7 @@
  * Source: "Protocol-Aware Recovery" (FAST '18).
  */
 import { at } from '../base/assert.ts'
-import type { Entry, Index, Term } from '../core/entry.ts'
+import type { Entry, Index, Term } from '../core/log/entry.ts'
 import { EMPTY_BASE, EMPTY_HARD_STATE } from './empty-log.ts'
 import * as records from './file-log-records.ts'
 import type { SegmentDirectory } from './file-log-segment.ts'

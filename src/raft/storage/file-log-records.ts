@@ -16,7 +16,7 @@
 import { crc32 } from 'node:zlib'
 import { Packr } from 'msgpackr'
 import { at } from '../base/assert.ts'
-import type { ConfState, Entry, EntryType, HardState, Index } from '../core/entry.ts'
+import type { ConfState, Entry, EntryType, HardState, Index } from '../core/log/entry.ts'
 import { corrupt } from './log-records.ts'
 import type { AppendBatch, LogContents } from './ports.ts'
 

@@ -7,15 +7,15 @@ import test, { type ExecutionContext } from 'ava'
 import { isRaftError } from '../base/errors.ts'
 import { seededRandom } from '../base/random.ts'
 import { needing } from '../../base/testing/needs.ts'
-import type { Entry } from '../core/entry.ts'
-import { entriesFrom, logStoreConformance } from './conformance.ts'
+import type { Entry } from '../core/log/entry.ts'
+import { entriesFrom, logStoreConformance } from './conformance/store-conformance.ts'
 import { EMPTY_CONFIGURATION } from './empty-log.ts'
 import { readFileLog } from './file-log-opening.ts'
 import { readRecord } from './file-log-records.ts'
 import { FileLogStore } from './file-log-store.ts'
 
 const SMALL_SEGMENT_BYTES = 2048
-const crashWriter = new URL('crash-writer.ts', import.meta.url).pathname
+const crashWriter = new URL('conformance/crash-writer.ts', import.meta.url).pathname
 
 const newDirectory = (): Promise<string> => mkdtemp(join(tmpdir(), 'skein-raft-file-log-'))
 

@@ -13,7 +13,7 @@ import { syncPath } from '../base/durable-file.ts'
 import { RaftError, errorText, isRaftError } from '../base/errors.ts'
 import { silentLogger, type Logger } from '../base/log.ts'
 import { asStorageError } from '../base/storage-error.ts'
-import type { SnapshotMetadata } from '../core/entry.ts'
+import type { SnapshotMetadata } from '../core/log/entry.ts'
 import { FilePartialSink, FileSink } from './file-snapshot-sinks.ts'
 import { MARKS_SUFFIX, PARTIAL_SUFFIX, PartialSnapshotFile } from './partial-snapshot-file.ts'
 import type {

@@ -8,7 +8,7 @@
  * apart.
  */
 import type { Level } from 'level'
-import type { Entry, Index } from '../core/entry.ts'
+import type { Entry, Index } from '../core/log/entry.ts'
 import { EMPTY_BASE, EMPTY_HARD_STATE } from './empty-log.ts'
 import * as records from './log-records.ts'
 import type { LogContents } from './ports.ts'

@@ -13,7 +13,7 @@
 import { crc32 } from 'node:zlib'
 import { Packr } from 'msgpackr'
 import { RaftError } from '../base/errors.ts'
-import type { Entry, EntryType, HardState, Index } from '../core/entry.ts'
+import type { Entry, EntryType, HardState, Index } from '../core/log/entry.ts'
 import type { LogContents } from './ports.ts'
 
 /** Version of the record layout; another one is refused. */

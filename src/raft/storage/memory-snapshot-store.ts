@@ -1,6 +1,6 @@
 /** Snapshots in memory: for tests and simulations. Keeps its contents over `close` and `open`. */
 import { RaftError } from '../base/errors.ts'
-import type { SnapshotMetadata } from '../core/entry.ts'
+import type { SnapshotMetadata } from '../core/log/entry.ts'
 import type {
   PartialSink,
   SnapshotIdentity,

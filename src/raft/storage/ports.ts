@@ -4,7 +4,14 @@
  * node: never guess (`failed-write`). Own room, so that a log on files or in memory can stand in.
  * Source: hashicorp/raft `LogStore`, `SnapshotStore`.
  */
-import type { ConfState, Entry, HardState, Index, SnapshotMetadata, Term } from '../core/entry.ts'
+import type {
+  ConfState,
+  Entry,
+  HardState,
+  Index,
+  SnapshotMetadata,
+  Term,
+} from '../core/log/entry.ts'
 
 /** One atomic durable write. */
 export interface AppendBatch {

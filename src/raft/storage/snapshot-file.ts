@@ -12,7 +12,7 @@ import { crc32 } from 'node:zlib'
 import type { FileHandle } from 'node:fs/promises'
 import { Packr } from 'msgpackr'
 import { RaftError } from '../base/errors.ts'
-import type { ConfState, SnapshotMetadata } from '../core/entry.ts'
+import type { ConfState, SnapshotMetadata } from '../core/log/entry.ts'
 import { seal, unseal } from './log-records.ts'
 
 const MAGIC = new TextEncoder().encode('SKSNAP02')

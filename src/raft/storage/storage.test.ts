@@ -9,7 +9,11 @@ import type { ExecutionContext } from 'ava'
 import { Level } from 'level'
 import { isRaftError } from '../base/errors.ts'
 import { needing } from '../../base/testing/needs.ts'
-import { entriesFrom, logStoreConformance, snapshotStoreConformance } from './conformance.ts'
+import {
+  entriesFrom,
+  logStoreConformance,
+  snapshotStoreConformance,
+} from './conformance/store-conformance.ts'
 import { FileSnapshotStore } from './file-snapshot-store.ts'
 import { LevelLogStore } from './level-log-store.ts'
 import { STATE_KEY, batchKey, encodeBatch, encodeState } from './log-records.ts'
@@ -19,7 +23,7 @@ import { encodeHeader } from './snapshot-file.ts'
 import { digestOf } from './snapshot-generations.ts'
 import { asStorageError } from '../base/storage-error.ts'
 
-const crashWriter = new URL('crash-writer.ts', import.meta.url).pathname
+const crashWriter = new URL('conformance/crash-writer.ts', import.meta.url).pathname
 
 const newDirectory = (): Promise<string> => mkdtemp(join(tmpdir(), 'skein-raft-storage-'))
 

@@ -3,9 +3,9 @@
  * configuration that starts empty. Source: etcd-io/raft `confchange/datadriven_test.go`, in its
  * observable behaviour.
  */
-import { ConfChanger, type ChangeResult } from '../core/conf-changer.ts'
-import type { ConfChangeSingle } from '../core/entry.ts'
-import { Tracker } from '../core/tracker.ts'
+import { ConfChanger, type ChangeResult } from '../core/membership/conf-changer.ts'
+import type { ConfChangeSingle } from '../core/log/entry.ts'
+import { Tracker } from '../core/membership/tracker.ts'
 import { CHANGE_LETTERS, describeConf, describeProgressMap } from './describe.ts'
 import { CommandError, valueOf, type ScriptCase } from './script.ts'
 

@@ -1,5 +1,5 @@
 /** Messages and snapshots for tests of the core, short to write. */
-import type { ConfChange, Index, PeerId, Snapshot, Term } from '../core/entry.ts'
+import type { ConfChange, Index, PeerId, Snapshot, Term } from '../core/log/entry.ts'
 import type { AppendRequest, Message, MessageOf, MessageType } from '../core/message.ts'
 import { EMPTY_SNAPSHOT } from './memory-log.ts'
 

@@ -3,8 +3,8 @@
  * entries. Source: the expected outputs of etcd-io/raft's test data; etcd-io/raft `util.go`,
  * `tracker/`.
  */
-import { decodeConfChange } from '../core/conf-change-codec.ts'
-import type { ConfChange, ConfState, Entry, EntryType, PeerId } from '../core/entry.ts'
+import { decodeConfChange } from '../core/membership/conf-change-codec.ts'
+import type { ConfChange, ConfState, Entry, EntryType, PeerId } from '../core/log/entry.ts'
 import type { Role } from '../core/ready.ts'
 import type { ProgressMode, ProgressStatus } from '../core/status.ts'
 

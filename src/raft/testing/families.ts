@@ -1,13 +1,14 @@
 /**
- * For each bug family (`../sim/bug-families.ts`): mistakes, and the test that must fail with each.
- * `scripts/raft-families.ts` plants and runs them; `families.test.ts` checks that nothing named
- * here is lost. A mistake that several tests notice stands here with the one that means it.
+ * For each bug family (`../sim/mutants/bug-families.ts`): mistakes, and the test that must fail
+ * with each. `scripts/raft-families.ts` plants and runs them; `families.test.ts` checks that
+ * nothing named here is lost. A mistake that several tests notice stands here with the one that
+ * means it.
  */
 import { defined } from '../base/assert.ts'
-import { BUG_FAMILIES, byFamily } from '../sim/bug-families.ts'
-import { MUTANTS } from '../sim/mutants.ts'
+import { BUG_FAMILIES, byFamily } from '../sim/mutants/bug-families.ts'
+import { MUTANTS } from '../sim/mutants/mutants.ts'
 import { familyMistakes } from './family-mistakes.ts'
-import type { Mutant } from '../sim/mutant.ts'
+import type { Mutant } from '../sim/mutants/mutant.ts'
 
 /** A mistake and the test that notices it. */
 export interface Proof {
@@ -27,14 +28,14 @@ export function mistakeNamed(name: string): Mutant | undefined {
 
 /** Test titles by file, and by title the mistakes that it must notice. */
 const NOTICED: Readonly<Record<string, Readonly<Record<string, readonly string[]>>>> = {
-  'core/paper-elections.test.ts': {
+  'core/roles/paper-elections.test.ts': {
     '§5.2: a member votes once a term, for who asks first, and again for the same': [
       'any-vote',
       'vote-not-loaded',
       'repeated-vote-refused',
     ],
   },
-  'core/paper-replication.test.ts': {
+  'core/roles/paper-replication.test.ts': {
     '§5.4.1: a voter with a newer log refuses': ['log-not-compared'],
     '§5.4.2: only entries of its own term does a leader commit by counting': [
       'commits-older-terms',
@@ -71,7 +72,7 @@ const NOTICED: Readonly<Record<string, Readonly<Record<string, readonly string[]
     'what is on its way to a follower is limited in messages and in bytes': ['window-unlimited'],
     'a follower commits no entry that the leader has not confirmed': ['commits-beyond-match'],
   },
-  'core/conf-changes.test.ts': {
+  'core/membership/conf-changes.test.ts': {
     'a learner gets everything, counts for nothing, and does not campaign': ['learner-campaigns'],
     'one configuration change at a time, and none before a new leader has caught up': [
       'change-before-own-commit',
@@ -88,7 +89,7 @@ const NOTICED: Readonly<Record<string, Readonly<Record<string, readonly string[]
       'campaign-with-unapplied-change',
     ],
   },
-  'core/reads.test.ts': {
+  'core/reads/reads.test.ts': {
     'a read waits for the first commit of its leader': [
       'reads-before-first-commit',
       'only-voter-reads-at-once',
@@ -102,7 +103,7 @@ const NOTICED: Readonly<Record<string, Readonly<Record<string, readonly string[]
       'lease-outlives-transfer',
     ],
   },
-  'core/storage.test.ts': {
+  'core/log/storage.test.ts': {
     'a follower behind the log gets a snapshot, then the rest; a lost one is sent again': [
       'no-snapshot-when-compacted',
       'snapshot-failure-ignored',
@@ -114,7 +115,7 @@ const NOTICED: Readonly<Record<string, Readonly<Record<string, readonly string[]
     'a log with another term at the snapshot is dropped as a whole': ['snapshot-over-other-log'],
     'votes and acknowledgements wait for the write that they promise': ['vote-before-sync'],
   },
-  'core/transfer.test.ts': {
+  'core/roles/transfer.test.ts': {
     'a transfer that fails is given up after an election timeout': ['transfer-never-given-up'],
     'the target is brought up to date first, also when a follower asks': ['transfer-to-one-behind'],
     'leadership is handed over at once, and the old leader follows': ['writes-during-transfer'],
@@ -136,7 +137,7 @@ const NOTICED: Readonly<Record<string, Readonly<Record<string, readonly string[]
       'idle-follower-stays-probed',
     ],
   },
-  'runtime/append-writer.test.ts': {
+  'runtime/log/append-writer.test.ts': {
     'a vote without a new term is written before its answer leaves, too': ['vote-not-written'],
     'after a failed write nothing is answered and nothing is written any more': [
       'goes-on-after-failed-write',
@@ -146,13 +147,13 @@ const NOTICED: Readonly<Record<string, Readonly<Record<string, readonly string[]
       'two-writes-at-once',
     ],
   },
-  'runtime/recovery.test.ts': {
+  'runtime/recovery/recovery.test.ts': {
     'a snapshot beyond the log or of another term replaces the log': ['log-not-aligned'],
     'a log without its beginning and without a snapshot is corrupt': [
       'log-without-beginning-opened',
     ],
   },
-  'runtime/proposals.test.ts': {
+  'runtime/log/proposals.test.ts': {
     'what has timed out before it was handed over is not proposed': ['withdrawn-batch-proposed'],
   },
   'runtime/raft.test.ts': {
@@ -164,17 +165,17 @@ const NOTICED: Readonly<Record<string, Readonly<Record<string, readonly string[]
       'refused-though-in-the-log',
     ],
   },
-  'runtime/membership.test.ts': {
+  'runtime/membership/membership.test.ts': {
     'a leader that removes itself makes room for another': ['removed-leader-stays'],
   },
-  'runtime/snapshots.test.ts': {
+  'runtime/snapshots/snapshots.test.ts': {
     'a follower and a new learner that are far behind get a snapshot': ['empty-log-not-aligned'],
     'a slow transfer is not overtaken by newer snapshots: one is enough': ['snapshot-not-pinned'],
     'after a cold boot alone a member applies all that it knew to be committed': [
       'commit-never-written',
     ],
   },
-  'runtime/reads.test.ts': {
+  'runtime/reads/reads.test.ts': {
     'a leader that was stopped for longer than its lease finds it over at the read': [
       'lease-not-looked-at',
     ],

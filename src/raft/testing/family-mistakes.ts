@@ -1,13 +1,13 @@
 /**
- * Mistakes of the bug families (`../sim/bug-families.ts`) that the simulator's list
- * (`../sim/mutants.ts`) leaves out: most concern what it does not simulate, leases, LevelDB, or
- * one branch only.
+ * Mistakes of the bug families (`../sim/mutants/bug-families.ts`) that the simulator's list
+ * (`../sim/mutants/mutants.ts`) leaves out: most concern what it does not simulate, leases,
+ * LevelDB, or one branch only.
  */
 import type { StorageAppendResponse } from '../core/message.ts'
-import type { Progress } from '../core/progress.ts'
-import type { RaftLog } from '../core/raft-log.ts'
+import type { Progress } from '../core/membership/progress.ts'
+import type { RaftLog } from '../core/log/raft-log.ts'
 import type { Raft } from '../core/raft.ts'
-import type { Mutant } from '../sim/mutant.ts'
+import type { Mutant } from '../sim/mutants/mutant.ts'
 
 /** In addition to `MUTANTS`. */
 export const familyMistakes: readonly Mutant[] = [
@@ -46,7 +46,7 @@ export const familyMistakes: readonly Mutant[] = [
     mistake: 'a follower commits up to its own last entry, not that of the message',
     patches: [
       {
-        file: 'core/raft-log.ts',
+        file: 'core/log/raft-log.ts',
         find: 'this.commitTo(Math.min(commit, last))',
         replace: 'this.commitTo(Math.min(commit, CODE(this)))',
         code: ({ lastIndex }: RaftLog) => lastIndex,
@@ -90,7 +90,7 @@ export const familyMistakes: readonly Mutant[] = [
       'a follower that has everything is never sent the probe that ends probing (etcd 10308)',
     patches: [
       {
-        file: 'core/leader.ts',
+        file: 'core/roles/leader.ts',
         find: "progress.match < raft.log.lastIndex || progress.mode === 'probe'",
         replace: 'progress.match < raft.log.lastIndex',
       },
@@ -102,7 +102,7 @@ export const familyMistakes: readonly Mutant[] = [
     mistake: 'nothing at all is sent while the window is full (etcd 14633)',
     patches: [
       {
-        file: 'core/progress.ts',
+        file: 'core/membership/progress.ts',
         find: "return this.mode === 'snapshot' || this.flowPaused",
         replace: "return this.mode === 'snapshot' || this.flowPaused || CODE(this)",
         code: ({ inflights }: Progress) => inflights.full,
@@ -115,7 +115,7 @@ export const familyMistakes: readonly Mutant[] = [
     mistake: 'a leader that is told that a snapshot was lost goes on waiting for it (dgraph 2707)',
     patches: [
       {
-        file: 'core/leader.ts',
+        file: 'core/roles/leader.ts',
         find: `
           { ok, progress }: { readonly ok: boolean; readonly progress: Progress },
           ): void {
@@ -133,7 +133,7 @@ export const familyMistakes: readonly Mutant[] = [
     mistake: 'a snapshot from before the start of the log is installed',
     patches: [
       {
-        file: 'core/append-handler.ts',
+        file: 'core/roles/append-handler.ts',
         find: 'if (index <= raft.log.committed) return false',
         replace: '',
       },
@@ -145,7 +145,7 @@ export const familyMistakes: readonly Mutant[] = [
     mistake: 'the log is compacted past a snapshot on its way, so that the next is needed at once',
     patches: [
       {
-        file: 'runtime/log-holds.ts',
+        file: 'runtime/log/log-holds.ts',
         find: 'this.#holds.set(peer, { index, sinceMs: undefined })',
         replace: 'void [peer, index]',
       },
@@ -157,7 +157,7 @@ export const familyMistakes: readonly Mutant[] = [
     mistake: 'a log that starts behind every snapshot is opened (hashicorp 85)',
     patches: [
       {
-        file: 'runtime/recovery.ts',
+        file: 'runtime/recovery/recovery.ts',
         find: 'if (base.index > 0) {',
         replace: 'if (base.index < 0) {',
       },
@@ -169,7 +169,7 @@ export const familyMistakes: readonly Mutant[] = [
     mistake: 'a log without entries behind its snapshot is not known to continue it (hashicorp 86)',
     patches: [
       {
-        file: 'runtime/recovery.ts',
+        file: 'runtime/recovery/recovery.ts',
         find: 'if (index === base.index) return base.term',
         replace: '',
       },
@@ -181,7 +181,7 @@ export const familyMistakes: readonly Mutant[] = [
     mistake: 'a new leader appends no entry of its own term (redisraft)',
     patches: [
       {
-        file: 'core/elections.ts',
+        file: 'core/roles/elections.ts',
         find: `
           appendEntries(raft, leader, [{ type: 'normal', data: new Uint8Array() }])`,
         replace: `
@@ -195,7 +195,7 @@ export const familyMistakes: readonly Mutant[] = [
     mistake: 'voters that were not heard from yet do not count for the quorum (openraft 364)',
     patches: [
       {
-        file: 'core/quorum.ts',
+        file: 'core/membership/quorum.ts',
         find: 'return at(indexes, this.size - (Math.floor(this.size / 2) + 1))',
         replace: `
           const heard = indexes.filter((each) => each > 0)
@@ -211,7 +211,7 @@ export const familyMistakes: readonly Mutant[] = [
     mistake: 'the lease is not compared with the clock at the moment of the read (sofa-jraft 25)',
     patches: [
       {
-        file: 'runtime/lease.ts',
+        file: 'runtime/reads/lease.ts',
         find: 'return start !== undefined && nowMs - start.atMs < durationMs',
         replace: 'return start !== undefined && nowMs + durationMs > 0',
       },
@@ -224,7 +224,7 @@ export const familyMistakes: readonly Mutant[] = [
     mistake: 'the commit index is not written in rest, and unknown after a cold boot',
     patches: [
       {
-        file: 'runtime/append-writer.ts',
+        file: 'runtime/log/append-writer.ts',
         find: `
           #writeCommit(): void {
             this.#push({
@@ -255,7 +255,7 @@ export const familyMistakes: readonly Mutant[] = [
     mistake: 'a leader takes proposals while it hands over (hashicorp 487)',
     patches: [
       {
-        file: 'core/leader.ts',
+        file: 'core/roles/leader.ts',
         find: 'if (removed || leader.transferee !== NO_PEER) {',
         replace: 'if (removed) {',
       },

@@ -4,8 +4,8 @@
  */
 import { APPEND_THREAD, APPLY_THREAD, isOneOf } from '../core/message.ts'
 import type { Message, MessageType } from '../core/message.ts'
-import type { Entry, HardState, Index, PeerId, Snapshot, Term } from '../core/entry.ts'
-import { NO_PEER } from '../core/entry.ts'
+import type { Entry, HardState, Index, PeerId, Snapshot, Term } from '../core/log/entry.ts'
+import { NO_PEER } from '../core/log/entry.ts'
 import type { Ready } from '../core/ready.ts'
 import { describeEntry, describeRole } from './describe.ts'
 

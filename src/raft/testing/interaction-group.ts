@@ -2,7 +2,7 @@
  * The members of an interaction script and the network between them, which keeps every message
  * until it is told to deliver it. Source: etcd-io/raft `rafttest/`, in its observable behaviour.
  */
-import type { Snapshot } from '../core/entry.ts'
+import type { Snapshot } from '../core/log/entry.ts'
 import type { Message } from '../core/message.ts'
 import { describeMessage, describeReady, messageName } from './interaction-describe.ts'
 import { DROPPED_TEXT, logLine } from './interaction-log.ts'

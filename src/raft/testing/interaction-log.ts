@@ -4,7 +4,7 @@
  * that no script has.
  */
 import type { CoreEvent } from '../core/core-event.ts'
-import type { ConfChange, ConfChangeSingle, ConfState, EntryId, PeerId } from '../core/entry.ts'
+import type { ConfChange, ConfChangeSingle, ConfState, EntryId, PeerId } from '../core/log/entry.ts'
 import { describeConf, describeProgress, describeRole } from './describe.ts'
 import { hex, messageName } from './interaction-describe.ts'
 

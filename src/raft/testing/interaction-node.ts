@@ -5,9 +5,9 @@
  */
 import { assert, at } from '../base/assert.ts'
 import { seededRandom } from '../base/random.ts'
-import { decodeConfChange } from '../core/conf-change-codec.ts'
+import { decodeConfChange } from '../core/membership/conf-change-codec.ts'
 import type { CoreOptions } from '../core/core-options.ts'
-import type { ConfState, Entry, HardState, Snapshot } from '../core/entry.ts'
+import type { ConfState, Entry, HardState, Snapshot } from '../core/log/entry.ts'
 import type { StorageAppend, StorageApply } from '../core/message.ts'
 import { RaftCore } from '../core/raft-core.ts'
 import { MemoryLog } from './memory-log.ts'

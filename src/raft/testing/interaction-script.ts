@@ -4,8 +4,8 @@
  * `rafttest/`, in its observable behaviour.
  */
 import { assert, at } from '../base/assert.ts'
-import { encodeConfChange } from '../core/conf-change-codec.ts'
-import type { ConfChange, PeerId, Snapshot } from '../core/entry.ts'
+import { encodeConfChange } from '../core/membership/conf-change-codec.ts'
+import type { ConfChange, PeerId, Snapshot } from '../core/log/entry.ts'
 import type { SnapshotRequest } from '../core/message.ts'
 import type { StepResult } from '../core/step-result.ts'
 import { parseChanges } from './confchange-script.ts'

@@ -4,8 +4,8 @@
  * (`MemoryStorage`).
  */
 import { assert, at } from '../base/assert.ts'
-import type { ConfState, Entry, HardState, Index, Snapshot, Term } from '../core/entry.ts'
-import { totalBytes, type EntrySize } from '../core/raft-log.ts'
+import type { ConfState, Entry, HardState, Index, Snapshot, Term } from '../core/log/entry.ts'
+import { totalBytes, type EntrySize } from '../core/log/raft-log.ts'
 import type { LogView } from '../core/ready.ts'
 
 const NO_CONF: ConfState = {

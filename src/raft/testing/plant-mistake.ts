@@ -3,7 +3,7 @@
  * plants the mistake whose name stands in RAFT_MISTAKE before anything of `src/raft` is loaded.
  */
 import { defined } from '../base/assert.ts'
-import { plant } from '../sim/mutation-loader.ts'
+import { plant } from '../sim/mutants/mutation-loader.ts'
 import { mistakeNamed } from './families.ts'
 
 const name = process.env['RAFT_MISTAKE']

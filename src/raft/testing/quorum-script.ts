@@ -4,8 +4,8 @@
  * Source: etcd-io/raft `quorum/datadriven_test.go`, in its observable behaviour.
  */
 import { assert, at } from '../base/assert.ts'
-import type { Index, PeerId } from '../core/entry.ts'
-import { ascending, JointConfig, MajorityConfig } from '../core/quorum.ts'
+import type { Index, PeerId } from '../core/log/entry.ts'
+import { ascending, JointConfig, MajorityConfig } from '../core/membership/quorum.ts'
 import { argument, type ScriptCase } from './script.ts'
 
 const WORDS = { won: 'VoteWon', lost: 'VoteLost', pending: 'VotePending' } as const

@@ -1,6 +1,6 @@
 /** A snapshot to send in tests of transports, and what a receiver of it does at least. */
 import type { SnapshotTransfer } from '../runtime/ports.ts'
-import { decodeChunks, encodeChunks } from '../runtime/snapshot-chunks.ts'
+import { decodeChunks, encodeChunks } from '../runtime/snapshots/snapshot-chunks.ts'
 import { digestOf, skipBytes } from '../storage/snapshot-generations.ts'
 
 const CONFIGURATION = {

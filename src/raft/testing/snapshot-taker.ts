@@ -8,7 +8,7 @@ import { systemClock } from '../base/clock.ts'
 import { silentLogger } from '../base/log.ts'
 import { systemRandom } from '../base/random.ts'
 import type { SnapshotTransfer } from '../runtime/ports.ts'
-import { SnapshotReceiver } from '../runtime/snapshot-receiver.ts'
+import { SnapshotReceiver } from '../runtime/snapshots/snapshot-receiver.ts'
 import { FileSnapshotStore } from '../storage/file-snapshot-store.ts'
 import { TcpTransport } from '../transport/tcp-transport.ts'
 

@@ -4,9 +4,9 @@
  */
 import { assert, defined } from '../base/assert.ts'
 import { seededRandom } from '../base/random.ts'
-import { decodeConfChange } from '../core/conf-change-codec.ts'
+import { decodeConfChange } from '../core/membership/conf-change-codec.ts'
 import type { CoreOptions } from '../core/core-options.ts'
-import type { ConfState, Entry, HardState, PeerId, Snapshot, Term } from '../core/entry.ts'
+import type { ConfState, Entry, HardState, PeerId, Snapshot, Term } from '../core/log/entry.ts'
 import type { Message, ProposedEntry } from '../core/message.ts'
 import { RaftCore } from '../core/raft-core.ts'
 import type { ReadState, Ready } from '../core/ready.ts'

@@ -6,7 +6,7 @@
 import { Packr } from 'msgpackr'
 import { RAFT_ERROR_CODES, RaftError, errorText, isRaftError } from '../base/errors.ts'
 import type { RaftErrorCode } from '../base/errors.ts'
-import type { EntryId } from '../core/entry.ts'
+import type { EntryId } from '../core/log/entry.ts'
 import type { Connection, ConnectionEvents } from './tcp-connection.ts'
 import { FRAME, type FrameKind } from './tcp-frames.ts'
 

@@ -5,7 +5,7 @@
  */
 import { Packr } from 'msgpackr'
 import { RaftError } from '../base/errors.ts'
-import { CODEC_VERSION } from '../runtime/codec.ts'
+import { CODEC_VERSION } from '../runtime/wire/codec.ts'
 import type { ServerId } from '../runtime/ports.ts'
 
 const HELLO_VERSION = 1

@@ -4,7 +4,7 @@
  * sides hold a few chunks at most.
  */
 import { RaftError, errorText } from '../base/errors.ts'
-import { decodeTransferHeader, encodeTransferHeader } from '../runtime/codec.ts'
+import { decodeTransferHeader, encodeTransferHeader } from '../runtime/wire/codec.ts'
 import type { SnapshotOffer, SnapshotTransfer } from '../runtime/ports.ts'
 import type { Connection } from './tcp-connection.ts'
 import { FRAME, type FrameKind } from './tcp-frames.ts'

@@ -1,0 +1,108 @@
+/**
+ * Leadership that moves because somebody asked: hand-over, giving up, asking for votes.
+ * Source: Ongaro §3.10; hashicorp/raft `LeadershipTransfer`.
+ */
+import { RaftError, isRaftError } from '../../base/errors.ts'
+import { NO_PEER, type Term } from '../../core/log/entry.ts'
+import type { Role } from '../../core/ready.ts'
+import type { Driver } from '../driver.ts'
+import { memberNumber } from '../membership/member-numbers.ts'
+import type { CallOptions } from '../log/pending-calls.ts'
+import type { ServerId } from '../ports.ts'
+import { bestSuccessor, type Leader } from './succession.ts'
+
+/** Who leads, as this member sees it. */
+export interface Leadership {
+  readonly leader: ServerId | undefined
+  readonly term: Term
+  /**
+   * Whether this member leads. Its state machine may not hold all earlier writes yet: `barrier`.
+   */
+  readonly isLeader: boolean
+}
+
+/** The member that is asked. */
+interface HandingOver extends Leader {
+  readonly role: Role
+  onLeadership(listener: (leadership: Leadership) => void): () => void
+}
+
+/** What leadership is moved with. */
+export interface HandoverParts {
+  readonly raft: HandingOver
+  readonly driver: Pick<
+    Driver<unknown>,
+    'announcer' | 'calls' | 'act' | 'core' | 'lines' | 'membership' | 'options' | 'isRunning'
+  >
+}
+
+/** Hands over to `to`, or to the best voter. The caller has checked that this member leads. */
+export async function transferLeadership(
+  { raft, driver }: HandoverParts,
+  to: ServerId | undefined,
+  options: CallOptions,
+): Promise<void> {
+  const target = to ?? bestSuccessor(raft, driver.announcer.contacts)
+  if (target === raft.id) return
+  if (driver.membership.suffrageOf(target) !== 'voter') {
+    throw new RaftError('NOT_FOUND', `server ${target}: is no voter`)
+  }
+  const number = memberNumber(target)
+  if (driver.core.transferee !== NO_PEER && driver.core.transferee !== number) {
+    throw new RaftError('FAILED_PRECONDITION', 'raft: leadership is being handed over already')
+  }
+  const message = `raft: server ${target} did not take over in time`
+  const timeoutMs = options.timeoutMs ?? 2 * electionMs(driver)
+  const call = driver.calls.start<void>({ ...options, timeoutMs }, message)
+  const undo = raft.onLeadership(({ isLeader, leader }) => {
+    if (!isLeader && leader !== undefined) call.resolve()
+  })
+  try {
+    driver.act(() => driver.core.transferLeader(number))
+    await call.promise
+  } finally {
+    undo()
+  }
+}
+
+/** Hands over if somebody takes it; leads no more in any case. */
+export async function stepDown(parts: HandoverParts, options: CallOptions): Promise<void> {
+  const { raft, driver } = parts
+  if (driver.membership.conf.voters.length < 2) {
+    throw new RaftError('FAILED_PRECONDITION', 'raft: there is no other voter to lead')
+  }
+  try {
+    await transferLeadership(parts, undefined, options)
+  } catch (error) {
+    if (!isRaftError(error, 'TIMED_OUT') && !isRaftError(error, 'FAILED_PRECONDITION')) throw error
+    if (raft.role !== 'leader' || !driver.isRunning) return
+    driver.act(() => driver.core.stepDown())
+  }
+}
+
+/** Asks for votes now. */
+export async function campaign(
+  { raft, driver }: HandoverParts,
+  options: CallOptions,
+): Promise<void> {
+  if (raft.role === 'leader') return
+  if (driver.membership.suffrageOf(raft.id) !== 'voter') {
+    throw new RaftError('FAILED_PRECONDITION', `server ${raft.id}: is no voter`)
+  }
+  const timeoutMs = options.timeoutMs ?? 2 * electionMs(driver)
+  const message = `raft: server ${raft.id} was not elected in time`
+  const call = driver.calls.start<void>({ ...options, timeoutMs }, message)
+  const undo = raft.onLeadership(({ isLeader }) => {
+    if (isLeader) call.resolve()
+  })
+  try {
+    driver.act(() => driver.core.campaign())
+    await call.promise
+  } finally {
+    undo()
+  }
+}
+
+function electionMs({ options, lines }: HandoverParts['driver']): number {
+  return options.tickMs * options.electionTicks + lines.lateMs
+}

@@ -1,0 +1,133 @@
+/* Commands that any member takes, and what is refused before it enters the log. */
+import test from 'ava'
+import { at } from '../../base/assert.ts'
+import { isRaftError } from '../../base/errors.ts'
+import type { Logger } from '../../base/log.ts'
+import { silentLogger } from '../../base/log.ts'
+import { bytes, codeOf, fateOf, follower, others } from '../membership/cluster-steps.ts'
+import { JsonMachine } from '../in-memory/json-machine.ts'
+import { MemoryCluster } from '../in-memory/memory-cluster.ts'
+import { MemoryLogStore } from '../../storage/memory-log-store.ts'
+import { MemorySnapshotStore } from '../../storage/memory-snapshot-store.ts'
+import { Raft } from '../raft.ts'
+
+test('what is no Uint8Array is refused and changes nothing', async (t) => {
+  await using cluster = await MemoryCluster.start(3)
+  const leader = await cluster.leader()
+  const { lastIndex } = leader
+  const wrong: unknown[] = [
+    'text',
+    { add: 1 },
+    [1, 2],
+    7,
+    undefined,
+    null,
+    new Uint16Array(4),
+    new ArrayBuffer(4),
+  ]
+  for (const each of wrong) {
+    t.is(await codeOf(leader.apply(each as Uint8Array)), 'INVALID_ARGUMENT')
+    t.is(await codeOf(leader.submit(each as Uint8Array)), 'INVALID_ARGUMENT')
+    t.is(await codeOf(leader.applyBatch([bytes('good'), each as Uint8Array])), 'INVALID_ARGUMENT')
+  }
+  await cluster.clock.advance(500)
+  t.is(leader.lastIndex, lastIndex)
+  t.is((await cluster.settled(leader.apply(Buffer.from('a')))).response, 1)
+})
+
+test('every member takes commands, and has the answer of its own state machine', async (t) => {
+  await using cluster = await MemoryCluster.start(3)
+  const leader = await cluster.leader()
+  const [one, two] = others(cluster, leader.id).map((id) => cluster.raft(id))
+  const first = await cluster.settled(
+    at([one], 0)?.submit(bytes('a')) ?? Promise.reject(new Error()),
+  )
+  t.is(first.response, 1)
+  t.is(first.term, leader.term)
+  const all = [leader, one, two].flatMap((raft) =>
+    raft === undefined ? [] : [raft.submit(bytes('b'))],
+  )
+  const answers = await cluster.settled(Promise.all(all))
+  t.deepEqual(new Set(answers.map(({ response }) => response)), new Set([2, 3, 4]))
+  await cluster.converged()
+  for (const id of cluster.places.keys()) t.deepEqual(cluster.commands(id), ['a', 'b', 'b', 'b'])
+})
+
+test('a submitted command waits for the next leader, and fails without effect when none comes', async (t) => {
+  await using cluster = await MemoryCluster.start(3)
+  const leader = await cluster.leader()
+  const member = follower(cluster, leader)
+  await cluster.down(leader.id)
+  t.is((await cluster.settled(member.submit(bytes('a')))).response, 1)
+  const [last] = others(cluster, member.id).filter((id) => id !== leader.id)
+  await cluster.down(last ?? '')
+  await cluster.clock.advance(5000)
+  t.is(await fateOf(cluster, member.submit(bytes('b'), { timeoutMs: 3000 })), 'UNAVAILABLE')
+  t.deepEqual(cluster.commands(member.id), ['a'])
+})
+
+test('a refusal names the leader and its address', async (t) => {
+  await using cluster = await MemoryCluster.start(3)
+  const leader = await cluster.leader()
+  const error = await t.throwsAsync(follower(cluster, leader).apply(bytes('a')))
+  t.true(isRaftError(error, 'NOT_LEADER'))
+  t.deepEqual(isRaftError(error) ? error.leader : undefined, {
+    id: leader.id,
+    address: `at-${leader.id}`,
+  })
+})
+
+test('a leader that stops hands over to who lives, and the last one does not wait', async (t) => {
+  await using cluster = await MemoryCluster.start(3)
+  for (const expected of ['follower', 'follower', 'leader']) {
+    const leader = await cluster.leader()
+    const startMs = cluster.clock.monotonicMs()
+    const stopped = cluster.settled(leader.shutdown({ transfer: true }))
+    if (expected === 'follower') await cluster.until(() => leader.role === expected, 'a hand-over')
+    await stopped
+    t.true(
+      cluster.clock.monotonicMs() - startMs < 500,
+      `${cluster.clock.monotonicMs() - startMs} ms`,
+    )
+    await cluster.down(leader.id, { closed: true })
+    await cluster.clock.advance(10)
+    if (cluster.running.length === 1) break
+  }
+  const [last] = cluster.running
+  t.is(last?.role, 'leader')
+  const startMs = cluster.clock.monotonicMs()
+  if (last !== undefined) await cluster.settled(last.shutdown({ transfer: true }))
+  t.true(cluster.clock.monotonicMs() - startMs < 500)
+})
+
+test('a JSON machine counts, refuses what is no JSON, and starts again from a snapshot', async (t) => {
+  await using cluster = new MemoryCluster()
+  const { clock } = cluster
+  const stores = { logStore: new MemoryLogStore(), snapshotStore: new MemorySnapshotStore() }
+  const newMachine = (): JsonMachine<{ value: number }, number, number> =>
+    new JsonMachine({ value: 0 }, (state, add) => (state.value += add))
+  await Raft.bootstrap(stores, [{ id: 'a', address: 'at-a', suffrage: 'voter' }])
+  const told: string[] = []
+  const note = (fields: object): void => void told.push(String(Object.entries(fields)[0]))
+  const log: Logger = { ...silentLogger, debug: note }
+  const open = (
+    stateMachine: JsonMachine<{ value: number }, number, number>,
+  ): Promise<Raft<number>> =>
+    Raft.open(
+      { ...stores, clock, log, stateMachine, transport: cluster.network.transport('a') },
+      { id: 'a', address: 'at-a' },
+    )
+  const machine = newMachine()
+  const raft = await cluster.settled(open(machine))
+  t.is((await cluster.settled(raft.submit(machine.encode(2)))).response, 2)
+  t.true(told.includes('event,electionStarted'), told.join(' '))
+  t.is(await codeOf(raft.apply(bytes('{'))), 'INVALID_ARGUMENT')
+  t.throws(() => machine.encode(undefined as never), { code: 'INVALID_ARGUMENT' })
+  await cluster.settled(raft.snapshot())
+  t.is((await cluster.settled(raft.submit(machine.encode(3)))).response, 5)
+  await cluster.settled(raft.shutdown())
+  const second = newMachine()
+  const again = await cluster.settled(open(second))
+  await cluster.until(() => second.state.value === 5, 'the state')
+  await cluster.settled(again.shutdown())
+})

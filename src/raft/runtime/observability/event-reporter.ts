@@ -1,0 +1,63 @@
+/**
+ * Brings what the core finds worth telling to the log and the metrics. Changes of role are logged
+ * by the driver; all this is `debug`, except what an operator should know of.
+ */
+import type { Logger } from '../../base/log.ts'
+import type { CoreEvent } from '../../core/core-event.ts'
+import type { PeerId } from '../../core/log/entry.ts'
+import type { CounterName, MetricsSink } from './metrics.ts'
+import type { ServerId } from '../ports.ts'
+
+/** Events that are counted. */
+const COUNTED: Partial<Record<CoreEvent['type'], CounterName>> = {
+  electionStarted: 'raft_elections_started_total',
+  quorumLost: 'raft_quorum_lost_total',
+  proposalDropped: 'raft_proposals_dropped_total',
+  appendRefusal: 'raft_appends_refused_total',
+  conflictFound: 'raft_log_conflicts_total',
+  peerUnreachable: 'raft_peers_unreachable_total',
+}
+
+/** Events that somebody should look at. */
+const WARNINGS: Partial<Record<CoreEvent['type'], string>> = {
+  quorumLost: 'raft leader steps down: it does not hear a majority of the voters',
+  snapshotRefused: 'raft refused a snapshot',
+}
+
+/** Fields of events that hold a member's number. */
+const PEER_FIELDS = ['from', 'to', 'peer', 'leader', 'candidate', 'vote'] as const
+
+/** Tells log and metrics of one member. */
+export class EventReporter {
+  readonly #log: Logger
+  readonly #metrics: MetricsSink | undefined
+  readonly #nameOf: (peer: PeerId) => ServerId | undefined
+
+  constructor(
+    components: { readonly log: Logger; readonly metrics?: MetricsSink },
+    nameOf: (peer: PeerId) => ServerId | undefined,
+  ) {
+    this.#log = components.log
+    this.#metrics = components.metrics
+    this.#nameOf = nameOf
+  }
+
+  report(event: CoreEvent): void {
+    const counter = COUNTED[event.type]
+    if (counter !== undefined) this.#metrics?.count(counter, 1)
+    const warning = WARNINGS[event.type]
+    if (warning === undefined) this.#log.debug(this.#fields(event), 'raft core event')
+    else this.#log.warn(this.#fields(event), warning)
+  }
+
+  /** The event with names instead of numbers. */
+  #fields({ type, ...details }: CoreEvent): object {
+    const fields: Record<string, unknown> = { event: type, ...details }
+    for (const key of PEER_FIELDS) {
+      const value = fields[key]
+      // In some events `from` is a place in the log, which has no name.
+      if (typeof value === 'number') fields[key] = this.#nameOf(value) ?? value
+    }
+    return fields
+  }
+}

@@ -1,0 +1,115 @@
+/**
+ * Starts a new history on one survivor of a lost quorum. Unlike `recoverCluster`, it does not
+ * continue the log: other members may hold different entries under the next indexes and terms, and
+ * Raft would take those for the survivor's. The survivor's state becomes a snapshot whose index and
+ * term are far above those of any other member. Each member that returns is therefore behind, and
+ * replaces its whole log and state with that snapshot under Raft's ordinary rules.
+ *
+ * Terms are divided into ranges, one per history, so every message tells which history it is from.
+ * Storing the snapshot is the only step that matters after a crash: a start resets the log to it.
+ */
+import { RaftError } from '../../base/errors.ts'
+import { silentLogger } from '../../base/log.ts'
+import type { Random } from '../../base/random.ts'
+import type { Entry, Index, Term } from '../../core/log/entry.ts'
+import type { SnapshotSink } from '../../storage/ports.ts'
+import { memberNumber } from '../membership/member-numbers.ts'
+import type { Membership } from '../membership/membership.ts'
+import type { ServerId, StateMachine } from '../ports.ts'
+import { restoreStored } from './recovery.ts'
+import { contentOf, RestoreAssembler } from './restore-entries.ts'
+import { membershipAfter, withOpen, type Stores } from '../stored-state.ts'
+
+/** Terms and indexes per history: enough for ten entries a second for 13 years. */
+const HISTORY_SPAN = 2 ** 32
+/**
+ * A fork skips a random number of histories up to this one, so that two survivors that were both
+ * forked can be told apart. Safe integers leave room for at least 512 forks.
+ */
+const HISTORY_STEP_MAX = 4_096
+
+/** The number of the history that a term belongs to; 0 until a group is forked. */
+export function historyOf(term: Term): number {
+  return Math.floor(term / HISTORY_SPAN)
+}
+
+/** Options of `forkCluster`. */
+export interface ForkOptions {
+  /** The survivor. It becomes the only voter, and all other members become learners. */
+  readonly id: ServerId
+  /** An empty state machine, into which the stores are replayed. */
+  readonly stateMachine: StateMachine<unknown>
+  readonly random: Random
+  /** Drops the entries that the survivor does not know to be committed; by default they count. */
+  readonly committedOnly?: boolean
+  /** May change the replayed state before it is stored at `index`, or throw to store nothing. */
+  readonly amend?: (index: Index) => void
+}
+
+/**
+ * Forks a stopped member's stores. Whatever only other members had is lost, acknowledged or not.
+ * @throws FAILED_PRECONDITION while a `Raft` uses the stores or when `id` is not a member,
+ * RESOURCE_EXHAUSTED after hundreds of forks, STORAGE_CORRUPT, STORAGE_FULL
+ */
+export function forkCluster(stores: Stores, options: ForkOptions): Promise<void> {
+  const { id, stateMachine, random, committedOnly = false } = options
+  return withOpen(stores, async (contents) => {
+    const found = await restoreStored({ ...stores, stateMachine, log: silentLogger }, contents)
+    const { term, commit } = found.hardState
+    const entries = found.entries.filter(({ index }) => {
+      return index > found.applied.index && (!committedOnly || index <= commit)
+    })
+    await replay(stateMachine, entries)
+    const start = nextHistoryStart(Math.max(term, commit, contents.lastIndex), random)
+    const membership = withOnlyVoter(membershipAfter(found.membership, entries), id, start)
+    options.amend?.(start)
+    const metadata = { index: start, term: start, conf: membership.conf }
+    await fill(await stores.snapshotStore.create(metadata, membership.encode()), stateMachine)
+    await stores.logStore.reset(metadata, { term: start, vote: 0, commit: start })
+  })
+}
+
+async function replay(machine: StateMachine<unknown>, entries: readonly Entry[]): Promise<void> {
+  const restores = new RestoreAssembler()
+  for (const entry of entries) {
+    if (entry.type === 'restore') {
+      const state = restores.take(entry, entry)
+      if (state !== undefined) await machine.restore(contentOf(state), entry.index)
+      continue
+    }
+    restores.onOther()
+    if (entry.type === 'normal' && entry.data.length > 0) machine.apply([entry])
+  }
+}
+
+/** The first term and index of a history above `highest`. */
+function nextHistoryStart(highest: number, random: Random): number {
+  const history = historyOf(highest) + 1 + random.integer(HISTORY_STEP_MAX)
+  if (Number.isSafeInteger((history + 1) * HISTORY_SPAN)) return history * HISTORY_SPAN
+  const message = 'raft: this group was forked too often; restore its state into a new group'
+  throw new RaftError('RESOURCE_EXHAUSTED', message)
+}
+
+function withOnlyVoter(membership: Membership, id: ServerId, index: Index): Membership {
+  if (!membership.has(id)) {
+    throw new RaftError('FAILED_PRECONDITION', `raft: ${id} is not a member in these stores`)
+  }
+  const conf = {
+    voters: [memberNumber(id)],
+    learners: membership.ids.filter((other) => other !== id).map(memberNumber),
+    votersOutgoing: [],
+    learnersNext: [],
+    autoLeave: false,
+  }
+  return membership.changed(conf, [], index)
+}
+
+async function fill(sink: SnapshotSink, machine: StateMachine<unknown>): Promise<void> {
+  try {
+    for await (const chunk of machine.snapshot()) await sink.write(chunk)
+    await sink.commit()
+  } catch (error) {
+    await sink.cancel()
+    throw error
+  }
+}

@@ -1,0 +1,211 @@
+/* What stores hold, and going on after the loss of a quorum. */
+import test from 'ava'
+import { seededRandom } from '../../base/random.ts'
+import { MemoryLogStore } from '../../storage/memory-log-store.ts'
+import { MemorySnapshotStore } from '../../storage/memory-snapshot-store.ts'
+import { bytes, codeOf, numbered, others } from '../membership/cluster-steps.ts'
+import { forkCluster, historyOf } from './fork.ts'
+import { ListMachine, MemoryCluster } from '../in-memory/memory-cluster.ts'
+import { Raft } from '../raft.ts'
+
+test('stores tell whether they hold anything and who the members are', async (t) => {
+  const cluster = new MemoryCluster()
+  const place = cluster.place('n1')
+  t.false(await Raft.hasExistingState(place))
+  t.is(await Raft.readConfiguration(place), undefined)
+  await Raft.bootstrap(place, [{ id: 'n1', address: 'at-n1', suffrage: 'voter' }])
+  t.true(await Raft.hasExistingState(place))
+  await cluster.up('n1')
+  const leader = await cluster.leader()
+  await cluster.settled(leader.addLearner('n2', 'at-n2'))
+  await cluster.settled(leader.snapshot())
+  await cluster.settled(leader.addLearner('n3', 'at-n3'))
+  const { configuration } = leader
+  t.is(await codeOf(Raft.hasExistingState(place)), 'FAILED_PRECONDITION', 'in use')
+  await cluster.down('n1')
+  t.deepEqual(await Raft.readConfiguration(place), configuration)
+})
+
+test('after the loss of a quorum one survivor goes on with what it has', async (t) => {
+  for (const withSnapshot of [false, true]) {
+    await using cluster = await MemoryCluster.start(3)
+    const leader = await cluster.leader()
+    await cluster.apply(leader, ['a', 'b'])
+    await cluster.converged()
+    if (withSnapshot) await cluster.settled(leader.snapshot())
+    const place = cluster.place(leader.id)
+    const servers = [{ id: leader.id, address: 'new', suffrage: 'voter' }] as const
+    t.is(await codeOf(Raft.recover(place, servers)), 'FAILED_PRECONDITION', 'it runs')
+    for (const id of cluster.places.keys()) await cluster.down(id)
+    t.is(await codeOf(Raft.recover(place, [])), 'INVALID_ARGUMENT')
+    await Raft.recover(place, servers)
+    const survivor = await cluster.up(leader.id)
+    await cluster.leader()
+    t.deepEqual(survivor.configuration.servers, servers)
+    t.deepEqual(cluster.commands(leader.id), ['a', 'b'])
+    await cluster.apply(survivor, ['c'])
+    await cluster.up('n9')
+    await cluster.settled(survivor.addVoter('n9', 'at-n9', { staging: true }))
+    await cluster.converged()
+    t.deepEqual(cluster.commands('n9'), ['a', 'b', 'c'])
+  }
+})
+
+test('a survivor that never knew of a commit takes what is in its log for committed', async (t) => {
+  await using cluster = await MemoryCluster.start(3)
+  const leader = await cluster.leader()
+  cluster.network.cut([leader.id], others(cluster, leader.id))
+  void codeOf(leader.apply(bytes('unknown')))
+  await cluster.clock.advance(50)
+  for (const id of cluster.places.keys()) await cluster.down(id)
+  await Raft.recover(cluster.place(leader.id), [{ id: leader.id, address: 'x', suffrage: 'voter' }])
+  await cluster.up(leader.id)
+  await cluster.leader()
+  t.deepEqual(cluster.commands(leader.id), ['unknown'])
+})
+
+test('a recovery leaves a joint configuration and can keep several members', async (t) => {
+  await using cluster = await MemoryCluster.start(3)
+  const leader = await cluster.leader()
+  const [kept = '', lost = ''] = others(cluster, leader.id)
+  await cluster.settled(leader.addLearner('n4', 'at-n4'))
+  await cluster.converged()
+  // The leader appends the joint change and nothing after it.
+  cluster.network.cut([leader.id], [kept, lost])
+  void codeOf(
+    leader.changeMembership([
+      { type: 'removeServer', id: lost },
+      { type: 'addVoter', id: 'n4', address: 'at-n4' },
+    ]),
+  )
+  await cluster.clock.advance(50)
+  for (const { id } of cluster.running) await cluster.down(id)
+  const servers = [leader.id, kept].map(
+    (id) => ({ id, address: `at-${id}`, suffrage: 'voter' }) as const,
+  )
+  await Raft.recover(cluster.place(leader.id), servers)
+  cluster.network.heal()
+  await cluster.up(leader.id)
+  await cluster.up(kept)
+  const next = await cluster.leader()
+  t.is(next.id, leader.id, 'the other has the shorter log')
+  t.false(next.configuration.joint)
+  t.deepEqual(
+    next.configuration.servers.map(({ id }) => id),
+    servers.map(({ id }) => id).toSorted(),
+  )
+  await cluster.apply(next, ['a'])
+  await cluster.converged()
+})
+
+/** A stopped group whose `survivor` has 'a', and whose other members have committed `lost`, too. */
+async function diverged(lost: readonly string[]) {
+  const cluster = await MemoryCluster.start(3)
+  const leader = await cluster.leader()
+  await cluster.apply(leader, ['a'])
+  await cluster.converged()
+  const [survivor = ''] = others(cluster, leader.id)
+  const returning = others(cluster, survivor)
+  await cluster.down(survivor)
+  await cluster.apply(leader, lost)
+  await cluster.converged(returning)
+  for (const id of returning) await cluster.down(id)
+  const options = () => ({ id: survivor, stateMachine: new ListMachine(), random: seededRandom(1) })
+  return { cluster, survivor, returning, options }
+}
+
+test('members that are ahead of a forked survivor replace their state with its own', async (t) => {
+  for (const count of [1, 4, 60]) {
+    const scene = await diverged(numbered(0, count))
+    await using cluster = scene.cluster
+    // Among themselves, the others also reach a higher term.
+    for (let round = 0; round < 3; round += 1) {
+      for (const id of scene.returning) await cluster.up(id)
+      await cluster.leader()
+      for (const id of scene.returning) await cluster.down(id)
+    }
+    await forkCluster(cluster.place(scene.survivor), scene.options())
+    const survivor = await cluster.up(scene.survivor)
+    await cluster.apply(await cluster.leader(), ['b'])
+    for (const id of scene.returning) await cluster.up(id)
+    await cluster.apply(survivor, ['c'])
+    await cluster.converged()
+    for (const id of scene.returning) t.deepEqual(cluster.commands(id), ['a', 'b', 'c'])
+    t.true(historyOf(survivor.term) > 0)
+  }
+})
+
+test('a fork that is interrupted leaves the old history or the whole new one', async (t) => {
+  const scene = await diverged(['lost'])
+  await using cluster = scene.cluster
+  const place = cluster.place(scene.survivor)
+  const crash = (): never => {
+    throw new Error('power cut')
+  }
+  const voters = async (): Promise<number> => {
+    const { configuration } = await cluster.up(scene.survivor)
+    await cluster.down(scene.survivor)
+    return configuration.servers.filter(({ suffrage }) => suffrage === 'voter').length
+  }
+  const before = await Raft.readConfiguration(place)
+  await t.throwsAsync(forkCluster(place, { ...scene.options(), amend: crash }))
+  t.deepEqual(await Raft.readConfiguration(place), before)
+
+  const reset = place.logStore.reset.bind(place.logStore)
+  place.logStore.reset = crash
+  await t.throwsAsync(forkCluster(place, scene.options()), { message: 'power cut' })
+  place.logStore.reset = reset
+  t.is(await voters(), 1)
+  for (const id of [scene.survivor, ...scene.returning]) await cluster.up(id)
+  await cluster.apply(await cluster.leader([scene.survivor]), ['b'])
+  await cluster.converged()
+  for (const id of scene.returning) t.deepEqual(cluster.commands(id), ['a', 'b'])
+})
+
+test('a member stops when a recovered leader lacks entries that it has committed', async (t) => {
+  const scene = await diverged(numbered(0, 12))
+  await using cluster = scene.cluster
+  const [back = ''] = scene.returning
+  await Raft.recover(cluster.place(scene.survivor), [
+    { id: scene.survivor, address: 'x', suffrage: 'voter' },
+    { id: back, address: 'y', suffrage: 'learner' },
+  ])
+  await cluster.up(scene.survivor)
+  await cluster.leader()
+  const failure = Promise.withResolvers<Error>()
+  ;(await cluster.up(back)).onFatal(failure.resolve)
+  const { message } = await cluster.settled(failure.promise)
+  t.regex(message, /entry \d+ is committed here, and the leader has a different one/)
+})
+
+test('empty stores cannot be recovered', async (t) => {
+  const stores = { logStore: new MemoryLogStore(), snapshotStore: new MemorySnapshotStore() }
+  const servers = [{ id: 'n1', address: 'x', suffrage: 'voter' }] as const
+  t.is(await codeOf(Raft.recover(stores, servers)), 'FAILED_PRECONDITION')
+})
+
+test('a member whose disk is an old copy takes no part any more, and says why', async (t) => {
+  await using cluster = await MemoryCluster.start(3)
+  const leader = await cluster.leader()
+  await cluster.apply(leader, ['a', 'b'])
+  await cluster.converged()
+  const [id = ''] = others(cluster, leader.id)
+  const { logStore } = cluster.place(id)
+  const { term, commitIndex, lastIndex } = cluster.raft(id).stats()
+  const copy = new MemoryLogStore()
+  await copy.open()
+  const entries = await logStore.read(1, lastIndex + 1)
+  await copy.append({ entries, hardState: { term, vote: 0, commit: commitIndex } })
+  await copy.close()
+  await cluster.apply(leader, ['c', 'd'])
+  await cluster.converged()
+  await cluster.down(id)
+  cluster.places.set(id, { ...cluster.place(id), logStore: copy })
+  const restored = await cluster.up(id)
+  const failure = Promise.withResolvers<Error>()
+  restored.onFatal(failure.resolve)
+  const { message } = await cluster.settled(failure.promise)
+  t.regex(message, /ends at entry \d+, and this member has acknowledged \d+: its disk was restored/)
+  t.is(await codeOf(restored.readIndex()), 'STORAGE_CORRUPT')
+  await cluster.apply(leader, ['e'])
+})

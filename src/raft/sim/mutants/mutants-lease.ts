@@ -1,0 +1,221 @@
+/** Mistakes in leases, and in what a lone voter may answer after a restart. */
+import type { Clock } from '../../base/clock.ts'
+import type { Raft } from '../../core/raft.ts'
+import type { Mutant } from './mutant.ts'
+
+/** See `mutants.ts`. */
+export const leaseMutants: readonly Mutant[] = [
+  {
+    name: 'lease-outlives-transfer',
+    family: 'long-lease',
+    mistake: 'a lease goes on after its leader has told another to campaign',
+    patches: [
+      { file: 'core/roles/transfer.ts', find: '  leader.reads.forfeitLease()\n', replace: '' },
+    ],
+  },
+  {
+    name: 'lease-by-wall-clock',
+    family: 'long-lease',
+    mistake: 'a lease is measured on the wall clock, which somebody sets back',
+    patches: [
+      {
+        file: 'runtime/reads/lease.ts',
+        find: 'const nowMs = this.#components.clock.monotonicMs()',
+        replace: 'const nowMs = CODE(this.#components.clock)',
+        code: (clock: Clock) => clock.wallMs(),
+      },
+      {
+        file: 'runtime/driver.ts',
+        find: 'const startMs = this.#components.clock.monotonicMs()',
+        replace: 'const startMs = CODE(this.#components.clock)',
+        code: (clock: Clock) => clock.wallMs(),
+      },
+    ],
+  },
+  {
+    name: 'lease-checked-by-timer',
+    family: 'long-lease',
+    mistake: 'whether the lease holds is looked at by a timer, not at the read',
+    patches: [
+      {
+        file: 'runtime/reads/lease.ts',
+        find: 'const nowMs = this.#components.clock.monotonicMs()',
+        replace: 'const nowMs = this.lookedMs ?? 0',
+      },
+      {
+        file: 'runtime/reads/lease.ts',
+        find: `
+          }: { readonly startMs: number; readonly openedRound: number | undefined },
+          ): void {
+            if (!leaseReads) return`,
+        replace: `
+          }: { readonly startMs: number; readonly openedRound: number | undefined },
+          ): void {
+            if (!leaseReads) return
+            this.lookedMs = startMs`,
+      },
+    ],
+  },
+  {
+    name: 'lease-twice-as-long',
+    family: 'long-lease',
+    mistake: 'a lease lasts as long as the longest election timeout that is drawn',
+    patches: [
+      {
+        file: 'runtime/reads/lease.ts',
+        find: 'return Math.max(0, electionTicks - EDGE_TICKS) * tickMs * (1 - DRIFT_PART)',
+        replace: 'return (2 * electionTicks - EDGE_TICKS) * tickMs * (1 - DRIFT_PART)',
+      },
+    ],
+  },
+  {
+    name: 'lease-without-margins',
+    family: 'long-lease',
+    mistake: 'a lease lasts an election timeout, with nothing off for ticks and drift',
+    patches: [
+      {
+        file: 'runtime/reads/lease.ts',
+        find: 'return Math.max(0, electionTicks - EDGE_TICKS) * tickMs * (1 - DRIFT_PART)',
+        replace:
+          'return Math.max(0, electionTicks - 0 * EDGE_TICKS) * tickMs * (1 - 0 * DRIFT_PART)',
+      },
+    ],
+  },
+  {
+    name: 'bounded-from-the-answer',
+    family: 'long-lease',
+    mistake: 'the age of a state counts from the answer that proves it, not from the question',
+    patches: [
+      {
+        file: 'runtime/reads/freshness.ts',
+        find: `
+          this.#clock = clock
+          }
+          note(askedAtMs: number, index: Index): void {`,
+        replace: `
+          this.#clock = clock
+          }
+          note(askedAtMs: number, index: Index): void {
+            askedAtMs = CODE(this.#clock)`,
+        code: (clock: Clock) => clock.monotonicMs(),
+      },
+    ],
+  },
+  {
+    name: 'bounded-not-applied',
+    family: 'long-lease',
+    mistake: 'an answer proves the age of a state that has not applied it',
+    patches: [
+      {
+        file: 'runtime/reads/freshness.ts',
+        find: 'index <= appliedIndex',
+        replace: 'index > 0 || appliedIndex > 0',
+      },
+    ],
+  },
+  {
+    name: 'lease-from-the-answer',
+    family: 'long-lease',
+    mistake: 'a lease counts from the answer of a round, not from its sending',
+    patches: [
+      {
+        file: 'runtime/reads/lease.ts',
+        find: `
+          const start = this.#sent.findLast(({ round }) => round <= rounds.confirmedRound)
+          return start !== undefined && nowMs - start.atMs < durationMs`,
+        replace: `
+          if ((this.seen?.of === rounds ? this.seen.upTo : 0) < rounds.confirmedRound) {
+            this.seen = { of: rounds, upTo: rounds.confirmedRound, atMs: nowMs }
+          }
+          const start = this.seen?.of === rounds ? this.seen : undefined
+          return start !== undefined && nowMs - start.atMs < durationMs`,
+      },
+    ],
+  },
+  {
+    name: 'lease-forgotten-at-restart',
+    family: 'long-lease',
+    mistake: 'a restarted voter votes at once, though it may have granted a lease',
+    patches: [
+      {
+        file: 'core/raft.ts',
+        find: 'this.#silentUntil = this.options.electionTicks',
+        replace: 'this.#silentUntil = 0',
+      },
+    ],
+  },
+  {
+    name: 'lease-forgotten-with-connection',
+    family: 'long-lease',
+    mistake: 'a follower whose connection to the leader broke votes, in spite of the lease',
+    patches: [
+      {
+        file: 'core/roles/follower.ts',
+        find: `
+          if (raft.options.readOnly === 'lease') {
+            raft.tell({ type: 'forgetLeaderRefused' })
+            return
+          }
+          if (raft.lead === NO_PEER) return`,
+        replace: 'if (raft.lead === NO_PEER) return',
+      },
+    ],
+  },
+  {
+    name: 'lease-before-first-commit',
+    family: 'long-lease',
+    mistake: 'a new leader answers by lease before it has committed anything',
+    patches: [
+      {
+        file: 'core/raft-core.ts',
+        find: 'return committedInTerm(this.#raft) ? leader.reads : undefined',
+        replace: 'return leader.reads',
+      },
+    ],
+  },
+  {
+    name: 'lease-read-not-applied',
+    family: 'long-lease',
+    mistake: 'a read by lease does not wait for what is committed to be applied',
+    patches: [
+      {
+        file: 'runtime/raft.ts',
+        find: 'await this.waitApplied(this.commitIndex, call)',
+        replace: 'await this.waitApplied(0 * this.commitIndex, call)',
+      },
+    ],
+  },
+  {
+    name: 'only-voter-reads-at-once',
+    family: 'lone-voter',
+    mistake: 'a lone voter names a read index after a restart before it has committed anything',
+    patches: [
+      {
+        file: 'core/reads/read-requests.ts',
+        find: `
+          if (committedInTerm(raft)) {
+            serve(`,
+        replace: `
+          if (committedInTerm(raft) || CODE(raft)) {
+            serve(`,
+        code: ({ tracker }: Raft) => tracker.membership.voters.isSingleton,
+      },
+    ],
+  },
+  {
+    name: 'only-voter-holds-lease-at-once',
+    family: 'lone-voter',
+    mistake: 'a lone voter has its lease from the start, before it knows what is committed',
+    patches: [
+      {
+        file: 'runtime/reads/lease.ts',
+        find: `
+          if (!leaseReads || leaseRounds === undefined) return false
+          if (isOnlyVoter) return true`,
+        replace: `
+          if (leaseReads && isOnlyVoter) return true
+          if (!leaseReads || leaseRounds === undefined) return false`,
+      },
+    ],
+  },
+]

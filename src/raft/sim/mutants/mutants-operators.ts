@@ -1,0 +1,226 @@
+/** Mistakes in staging and in restores. */
+import type { Membership } from '../../runtime/membership/membership.ts'
+import type { Mutant } from './mutant.ts'
+
+/** See `mutants.ts`. */
+export const operatorMutants: readonly Mutant[] = [
+  {
+    name: 'recovery-keeps-the-lost',
+    family: 'joint-configuration',
+    mistake: 'a survivor that is forced to go on alone still counts on those who are lost',
+    patches: [
+      {
+        file: 'runtime/stored-state.ts',
+        find: "...gone.map((id) => single({ type: 'remove', peer: memberNumber(id) })),",
+        replace:
+          "...gone.slice(1).map((id) => single({ type: 'remove', peer: memberNumber(id) })),",
+      },
+    ],
+  },
+  {
+    name: 'recovery-not-committed',
+    family: 'joint-configuration',
+    mistake: 'the configuration that an operator forces does not count as committed',
+    patches: [
+      {
+        file: 'runtime/stored-state.ts',
+        find: `
+          const { hardState, lastIndex } = contents
+          const membership = await membershipAt(stores, contents, lastIndex)
+          if (membership === Membership.none) {
+            throw new RaftError('FAILED_PRECONDITION', 'raft: there is no state to recover')
+          }
+          const last = { index: lastIndex, term: hardState.term + 1 }
+          const entries = forcedEntries(membership, servers, last)
+          const commit = lastIndex + entries.length`,
+        replace: `
+          const { hardState, lastIndex } = contents
+          const membership = await membershipAt(stores, contents, lastIndex)
+          if (membership === Membership.none) {
+            throw new RaftError('FAILED_PRECONDITION', 'raft: there is no state to recover')
+          }
+          const last = { index: lastIndex, term: hardState.term + 1 }
+          const entries = forcedEntries(membership, servers, last)
+          const { commit } = hardState`,
+      },
+    ],
+  },
+  {
+    name: 'recovery-reads-only-the-snapshot',
+    family: 'joint-configuration',
+    mistake: 'a recovery takes the members of the snapshot for those of the log',
+    patches: [
+      {
+        file: 'runtime/stored-state.ts',
+        find: 'if (end <= start) return from',
+        replace: 'if (end <= start || CODE(from)) return from',
+        code: ({ ids }: Membership) => ids.length > 0,
+      },
+    ],
+  },
+  {
+    name: 'promoted-before-caught-up',
+    family: 'overlapping-changes',
+    mistake: 'a staged server becomes a voter before it has what the leader has',
+    patches: [
+      {
+        file: 'runtime/membership/staging.ts',
+        find: 'if (match >= target && this.#isHeard(candidate.id)) return',
+        replace: 'if (match >= 0 * target) return',
+      },
+    ],
+  },
+  {
+    name: 'promoted-twice',
+    family: 'overlapping-changes',
+    mistake: 'a server is staged twice at once, and both are told that they made it a voter',
+    patches: [
+      {
+        file: 'runtime/membership/staging.ts',
+        find: 'if (this.#candidates.has(id)) {',
+        replace: "if (id === '' && this.#candidates.has(id)) {",
+      },
+    ],
+  },
+  {
+    name: 'promoted-after-removal',
+    family: 'overlapping-changes',
+    mistake: 'a server that was removed while it waited for its promotion is promoted all the same',
+    patches: [
+      {
+        file: 'runtime/membership/staging.ts',
+        find: 'if (!this.#isMember(candidate.id)) throw removed(candidate)',
+        replace: 'if (!this.#isMember(candidate.id)) return',
+      },
+    ],
+  },
+  {
+    name: 'snapshot-inside-restore',
+    family: 'snapshot-race',
+    mistake: 'a snapshot in the middle of a restore claims the pieces, which it does not hold',
+    patches: [
+      {
+        file: 'runtime/log/applier.ts',
+        find: 'return this.#restores.before ?? { index',
+        replace: 'return { index',
+      },
+    ],
+  },
+  {
+    name: 'no-snapshot-inside-restore',
+    family: 'stuck-follower',
+    mistake:
+      'no snapshot is taken in a restore, though the next piece may need a voter who needs one',
+    patches: [
+      {
+        file: 'runtime/log/applier.ts',
+        find: `
+          return this.#isRestoring
+          }
+          get snapshotPosition(): EntryId {
+            return this.#restores.before ??`,
+        replace: `
+          return this.#restores.before !== undefined || this.#isRestoring
+          }
+          get snapshotPosition(): EntryId {
+            return this.#restores.before ??`,
+      },
+    ],
+  },
+  {
+    name: 'restore-end-denied',
+    family: 'wrong-answer',
+    mistake: 'a restore whose end has an open fate is said to have had no effect',
+    patches: [
+      {
+        file: 'runtime/recovery/restore.ts',
+        find: `
+          const { index, term } = await this.#propose('end')
+          this.#assertTerm(term)
+          if (index === begin.index + this.#pieces + 1) return index
+          const interrupted = 'restore: another entry came in between; nothing happened, repeat it'
+          throw new RaftError('UNAVAILABLE', interrupted)`,
+        replace: `
+          const { index, term } = await this.#propose('end').catch((reason) => {
+            throw new RaftError('NOT_LEADER', String(reason))
+          })
+          this.#assertTerm(term)
+          if (index === begin.index + this.#pieces + 1) return index
+          const interrupted = 'restore: another entry came in between; nothing happened, repeat it'
+          throw new RaftError('UNAVAILABLE', interrupted)`,
+      },
+    ],
+  },
+  {
+    name: 'restore-interrupted-unseen',
+    family: 'wrong-answer',
+    mistake: 'a restore that another entry has interrupted is told as done',
+    patches: [
+      {
+        file: 'runtime/recovery/restore.ts',
+        find: 'if (index === begin.index + this.#pieces + 1) return index',
+        replace: 'if (index > begin.index) return index',
+      },
+    ],
+  },
+  {
+    name: 'restore-in-part',
+    family: 'wrong-answer',
+    mistake: 'a restore whose source broke ends instead of being called off',
+    patches: [
+      {
+        file: 'runtime/recovery/restore.ts',
+        find: "data: encodeRestore('cancel')",
+        replace: "data: encodeRestore('end')",
+      },
+    ],
+  },
+  {
+    name: 'restore-of-another-size',
+    family: 'wrong-answer',
+    mistake: 'a restore whose source gives other bytes than announced is put in force',
+    patches: [
+      {
+        file: 'runtime/recovery/restore.ts',
+        find: 'if (sizeBytes === undefined || sizeBytes === this.#sizeBytes) return',
+        replace: 'if (sizeBytes !== 0) return',
+      },
+    ],
+  },
+  {
+    name: 'restore-denies-open-writes',
+    family: 'wrong-answer',
+    mistake: 'writes that a restore finds in the log are said to have no effect',
+    patches: [
+      {
+        file: 'runtime/recovery/restore.ts',
+        find: "new RaftError('ABORTED', message)",
+        replace: "new RaftError('NOT_LEADER', message)",
+      },
+    ],
+  },
+  {
+    name: 'restore-goes-on-after-others',
+    family: 'snapshot-race',
+    mistake: 'entries of another kind do not end a restore that has begun',
+    patches: [
+      {
+        file: 'runtime/recovery/restore-entries.ts',
+        find: `
+          return this.#open?.before
+          }
+          onOther(): void {
+            this.#open = undefined`,
+        replace: `
+          return this.#open?.before
+          }
+          onOther(): void {`,
+      },
+      {
+        file: 'runtime/recovery/restore-entries.ts',
+        find: 'if (this.#open !== undefined && term !== this.#open.term) this.#open = undefined',
+        replace: 'if (term < 0) this.#open = undefined',
+      },
+    ],
+  },
+]

@@ -1,0 +1,253 @@
+/** Mistakes in what drives the core: writes, snapshots, answers to clients. */
+import type { RaftError } from '../../base/errors.ts'
+import type { Index } from '../../core/log/entry.ts'
+import type { LogCache } from '../../runtime/log/log-cache.ts'
+import type { Proposals } from '../../runtime/log/proposals.ts'
+import type { Mutant } from './mutant.ts'
+
+/** See `mutants.ts`. */
+export const runtimeMutants: readonly Mutant[] = [
+  {
+    name: 'vote-not-written',
+    family: 'torn-vote',
+    mistake: 'a vote without a new term is not written',
+    patches: [
+      {
+        file: 'runtime/log/append-writer.ts',
+        find: 'return this.#wanted.term !== this.#written.term || this.#wanted.vote !== this.#written.vote',
+        replace: 'return this.#wanted.term !== this.#written.term',
+      },
+    ],
+  },
+  {
+    name: 'snapshot-failure-unreported',
+    family: 'stuck-follower',
+    mistake: 'a transfer that broke is not tried again, nor reported: nothing is sent any more',
+    patches: [
+      {
+        file: 'runtime/driver.ts',
+        find: 'this.act(() => this.core.reportSnapshot(peer, ok))',
+        replace: 'if (ok) this.act(() => this.core.reportSnapshot(peer, ok))',
+      },
+      {
+        file: 'runtime/snapshots/snapshot-sender.ts',
+        find: 'if (!this.#mayTryAgain()) throw error',
+        replace: 'if (error !== undefined || !this.#mayTryAgain()) throw error',
+      },
+    ],
+  },
+  {
+    name: 'goes-on-after-failed-write',
+    family: 'failed-write',
+    mistake: 'a node goes on after a write to its log failed',
+    patches: [
+      {
+        file: 'runtime/log/append-writer.ts',
+        find: `
+          this.abort()
+          this.#hooks.onFailure(error)`,
+        replace: '      if (error === undefined) this.abort()',
+      },
+    ],
+  },
+  {
+    name: 'log-not-aligned',
+    family: 'other-log',
+    mistake: 'after a crash between a received snapshot and the reset of the log, the log is kept',
+    patches: [
+      {
+        file: 'runtime/recovery/recovery.ts',
+        find: 'if ((await termAt(logStore, contents, index)) === term)',
+        replace: 'if ((await termAt(logStore, contents, index)) !== 0)',
+      },
+    ],
+  },
+  {
+    name: 'compacts-what-no-snapshot-holds',
+    family: 'lost-beginning',
+    mistake: 'the log is compacted beyond its snapshot',
+    patches: [
+      {
+        file: 'runtime/snapshots/snapshot-keeper.ts',
+        find: `
+          const wanted = Math.max(
+            snapshotIndex - trailingEntries, cache.indexBeforeBytes(trailingBytes))
+          const index = Math.min(snapshotIndex, wanted)`,
+        replace: `
+          const wanted = Math.max(
+            snapshotIndex - trailingEntries, cache.indexBeforeBytes(trailingBytes))
+          const index = CODE(cache, wanted)`,
+        code: (cache: LogCache, wanted: Index) => Math.min(wanted + 1, cache.lastIndex()),
+      },
+    ],
+  },
+  {
+    name: 'compacts-before-snapshot-is-stored',
+    family: 'lost-beginning',
+    mistake: 'the log is compacted while the snapshot is still being written',
+    patches: [
+      {
+        file: 'runtime/snapshots/snapshot-keeper.ts',
+        find: `
+          metadata, membership.encode())
+          const stored = await this.#write(sink, chunks, first)
+          this.#components.log.info({ index, term, sizeBytes: stored.sizeBytes }, 'took a snapshot')
+          if (index > (this.#newest?.metadata.index ?? 0)) this.#newest = stored
+          this.compact()`,
+        replace: `
+          metadata, membership.encode())
+          this.#newest = { metadata }
+          this.compact()
+          const stored = await this.#write(sink, chunks, first)
+          this.#components.log.info({ index, term, sizeBytes: stored.sizeBytes }, 'took a snapshot')
+          this.#newest = stored
+          this.compact()`,
+      },
+    ],
+  },
+  {
+    name: 'snapshot-acknowledged-early',
+    family: 'snapshot-race',
+    mistake: 'a received snapshot is acknowledged before it is in force',
+    patches: [
+      {
+        file: 'runtime/log/append-writer.ts',
+        find: `
+          await this.#hooks.install(metadata, hardState)
+          this.#installs -= 1
+          this.#written = hardState
+          this.#wanted = { ...wanted, commit: Math.max(wanted.commit, metadata.index) }
+          if (message.entries.length > 0) await this.#write([message])
+          this.#hooks.onDurable(message.responses)`,
+        replace: `
+          this.#hooks.onDurable(message.responses)
+          await this.#hooks.install(metadata, hardState)
+          this.#installs -= 1
+          this.#written = hardState
+          this.#wanted = { ...wanted, commit: Math.max(wanted.commit, metadata.index) }
+          if (message.entries.length > 0) await this.#write([message])
+          this.#hooks.onDurable(message.responses)`,
+      },
+    ],
+  },
+  {
+    name: 'snapshot-of-a-moving-state',
+    family: 'snapshot-race',
+    mistake: 'a snapshot says an earlier index than its state has',
+    patches: [
+      {
+        file: 'runtime/snapshots/snapshot-keeper.ts',
+        find: 'const metadata = { index, term, conf: membership.conf }',
+        replace: 'const metadata = { index: Math.max(1, index - 1), term, conf: membership.conf }',
+      },
+    ],
+  },
+  {
+    name: 'forwarded-read-numbers-reused',
+    family: 'reused-read-number',
+    mistake: 'a restarted member numbers its reads anew from the beginning',
+    patches: [
+      {
+        file: 'core/reads/forwarded-reads.ts',
+        find: 'this.#next = this.#random.integer(EPOCHS) * READS_PER_EPOCH + 1',
+        replace: 'this.#next = 0 * this.#random.integer(EPOCHS) * READS_PER_EPOCH + 1',
+      },
+      {
+        file: 'runtime/reads/reads.ts',
+        find: 'components.random.integer(LIVES) * NUMBERS_PER_LIFE',
+        replace: '0 * components.random.integer(LIVES) * NUMBERS_PER_LIFE',
+      },
+    ],
+  },
+  {
+    name: 'read-answered-before-applied',
+    family: 'early-read',
+    mistake: 'a read does not wait until its index is applied',
+    patches: [
+      {
+        file: 'runtime/raft.ts',
+        find: `
+          if (this.appliedIndex >= index) return`,
+        replace: `
+          if (this.appliedIndex >= 0 * index) return`,
+      },
+    ],
+  },
+  {
+    name: 'acknowledged-before-sync',
+    family: 'unsynced-promise',
+    mistake: 'what depends on a write leaves before the write is done',
+    patches: [
+      {
+        file: 'runtime/log/append-writer.ts',
+        find: `
+          await this.#write(group)
+          this.#hooks.onDurable(group.flatMap(({ responses }) => responses))`,
+        replace: `
+          const writing = this.#write(group)
+          this.#hooks.onDurable(group.flatMap(({ responses }) => responses))
+          await writing`,
+      },
+    ],
+  },
+  {
+    name: 'two-writes-at-once',
+    family: 'unsynced-promise',
+    mistake: 'the next write begins before the last is done',
+    patches: [
+      {
+        file: 'runtime/log/append-writer.ts',
+        find: `
+          await this.#components.logStore.append({ entries, hardState })`,
+        replace: `
+          void this.#components.logStore.append({ entries, hardState })`,
+      },
+    ],
+  },
+  {
+    name: 'refused-though-in-the-log',
+    family: 'wrong-answer',
+    mistake: 'a deposed leader says that open proposals took no effect',
+    patches: [
+      {
+        file: 'runtime/log/proposals.ts',
+        find: `
+          const error = new RaftError('NOT_LEADER', 'raft proposal: this node no longer leads')
+          for (const { call } of forming) call.reject(error)`,
+        replace: `
+          const error = new RaftError('NOT_LEADER', 'raft proposal: this node no longer leads')
+          for (const { call } of forming) call.reject(error)
+          void CODE(this, error)`,
+        code: (proposals: Proposals<unknown>, error: RaftError) => proposals.abort(error),
+      },
+    ],
+  },
+  {
+    name: 'answer-of-another-entry',
+    family: 'wrong-answer',
+    mistake: 'a proposal is answered with what another leader put at its place',
+    patches: [
+      {
+        file: 'runtime/log/proposals.ts',
+        find: `
+          const calls = this.#waiting.get(term)
+          calls?.get(index)`,
+        replace: `
+          const calls = [...this.#waiting.values()].find((each) => each.has(index))
+          calls?.get(index)`,
+      },
+    ],
+  },
+  {
+    name: 'withdrawn-batch-proposed',
+    family: 'wrong-answer',
+    mistake: 'a batch of which all calls have timed out is proposed, and the process stops',
+    patches: [
+      {
+        file: 'runtime/log/proposals.ts',
+        find: 'if (batch.length === 0) continue',
+        replace: '',
+      },
+    ],
+  },
+]

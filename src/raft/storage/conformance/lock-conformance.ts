@@ -1,0 +1,81 @@
+/**
+ * Part of the suite of `LogStore` for those on disk: a log belongs to one process, and what that
+ * has acknowledged outlives it.
+ */
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
+import process from 'node:process'
+import { createInterface } from 'node:readline'
+import type { ExecutionContext, TestFn } from 'ava'
+import { isRaftError } from '../../base/errors.ts'
+import { entriesFrom } from './store-conformance.ts'
+import type { LogStore } from '../ports.ts'
+
+const writer = new URL('crash-writer.ts', import.meta.url).pathname
+
+/** The code of opening; closes what was opened. */
+async function openingCode(store: LogStore): Promise<string> {
+  try {
+    await store.open()
+    return 'opened'
+  } catch (error) {
+    if (isRaftError(error)) return error.code
+    throw error
+  } finally {
+    await store.close()
+  }
+}
+
+/**
+ * What must hold of a log on disk when processes meet or die; `store` and `kind` (of
+ * `crash-writer.ts`) agree.
+ */
+export function logLockConformance(
+  test: TestFn,
+  kind: 'level' | 'file',
+  parts: {
+    readonly location: (t: ExecutionContext) => Promise<string>
+    readonly store: (location: string) => LogStore
+  },
+): void {
+  test(`${kind}: a log that is open is refused to others until it is closed`, async (t) => {
+    const location = await parts.location(t)
+    const first = parts.store(location)
+    await first.open()
+    t.is(await openingCode(parts.store(location)), 'FAILED_PRECONDITION')
+    await first.append({ entries: entriesFrom(1, 3, 1) })
+    const stranger = spawn(process.execPath, [writer, location, 'look', kind], {
+      stdio: ['ignore', 'pipe', 'inherit'],
+    })
+    t.is(String((await once(stranger.stdout, 'data'))[0]).trim(), 'FAILED_PRECONDITION')
+    await first.close()
+    t.is(await openingCode(parts.store(location)), 'opened')
+  })
+
+  test(`${kind}: SIGKILL in the middle of writing frees the log and loses nothing`, async (t) => {
+    const location = await parts.location(t)
+    for (const writes of [40, 77, 114]) {
+      const child = spawn(process.execPath, [writer, location, 'write', kind], {
+        stdio: ['ignore', 'pipe', 'inherit'],
+      })
+      t.teardown(() => child.kill('SIGKILL'))
+      const exited = once(child, 'exit')
+      let acknowledged = 0
+      let seen = 0
+      for await (const line of createInterface({ input: child.stdout })) {
+        acknowledged = Number(line)
+        seen += 1
+        if (seen === 1) t.is(await openingCode(parts.store(location)), 'FAILED_PRECONDITION')
+        if (seen === writes) child.kill('SIGKILL')
+      }
+      await exited
+      const store = parts.store(location)
+      const { lastIndex, hardState } = await store.open()
+      t.true(lastIndex >= acknowledged, `${acknowledged} were acknowledged, ${lastIndex} are there`)
+      const entries = await store.read(1, lastIndex + 1)
+      t.true(entries.every(({ data, index }) => data[0] === index % 256))
+      t.is(hardState.commit, lastIndex)
+      await store.close()
+    }
+  })
+}
