@@ -55,7 +55,7 @@ const BANNED: readonly Ban[] = [
   {
     where: /^src\/(?!base\/run-nft\.ts|.*\.test\.ts|.*\/testing\/)/,
     what: /['"]nft['"]/,
-    instead: 'base/run-nft.ts starts nft, nothing else does',
+    instead: 'host/run-nft.ts starts nft, nothing else does',
   },
   {
     where: /^src\/network\/(?:ipvs|nftables|nft)\/(?!.*\.test\.ts)/,

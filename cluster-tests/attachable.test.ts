@@ -3,7 +3,7 @@
  * worker on two hosts, and a client on a third. The cases build on each other.
  */
 import { at } from '../src/base/assert.ts'
-import { kernelNames, namespaceName } from '../src/base/kernel-names.ts'
+import { kernelNames, namespaceName } from '../src/host/kernel-names.ts'
 import { needing } from '../src/base/testing/needs.ts'
 import type { ExecutionContext } from 'ava'
 import { run, until } from './harness/daemon.ts'

@@ -4,14 +4,14 @@ import { once } from 'node:events'
 import { closeSync, mkdirSync, mkdtempSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import { machine, tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
-import { markProcess } from '../src/agent/process-mark.ts'
+import { markProcess } from '../src/host/process-identity.ts'
 import { defined } from '../src/base/assert.ts'
 import { silentLogger } from '../src/base/log.ts'
 import { lackOf, testUnless } from '../src/base/testing/needs.ts'
 import { ask, data } from '../src/network/dns/testing/scene.ts'
-import { loadNative } from '../src/network/netlink/native.ts'
+import { loadNative } from '../src/host/addon.ts'
 import { lockDataDirectory } from '../src/node/data-lock.ts'
-import { Keeper, callKeeper, endKeeper } from '../src/node/keeper.ts'
+import { Keeper, callKeeper, endKeeper } from '../src/host/keeper/keeper.ts'
 import {
   CALLER,
   WEB_ADDRESS,

@@ -19,7 +19,7 @@ const UNIT_TESTS = [
   'cli/service-commands',
   'node/containers/container-work',
   'node/drain',
-  'node/keeper',
+  'host/keeper/keeper',
   'node/volume-files',
   'raft/transport/group',
   // TCP and UDP on the loopback interface.

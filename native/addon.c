@@ -1,4 +1,4 @@
-/* The functions that JavaScript sees (src/network/netlink/native.ts has their types) and their clean-up. */
+/* The functions that JavaScript sees (src/host/addon.ts has their types) and their clean-up. */
 #include "native.h"
 #include <errno.h>
 #include <linux/netlink.h>

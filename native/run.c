@@ -18,7 +18,7 @@
 #include <time.h>
 #include <unistd.h>
 
-/* Most bytes kept of each output; the rest is read and dropped. src/base/run-command.ts says the same. */
+/* Most bytes kept of each output; the rest is read and dropped. src/host/run-command.ts says the same. */
 #define OUTPUT_BYTES_MAX (256u << 10)
 /* Descriptors of the program: input, output, errors, answer, start. */
 #define DESCRIPTORS 5

@@ -7,7 +7,7 @@ import { build } from 'esbuild'
 import type { BuildOptions, Plugin } from 'esbuild'
 
 const ROOT = join(import.meta.dirname, '..')
-const PROGRAM_FILES = join(ROOT, 'src/base/program-files.ts')
+const PROGRAM_FILES = join(ROOT, 'src/host/program-files.ts')
 
 /** What packages with native parts look for on the disk, and what they get instead. */
 const REPLACED: readonly { readonly file: RegExp; readonly code: string }[] = [

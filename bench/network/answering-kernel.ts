@@ -12,7 +12,7 @@ import {
   NLMSG_ERROR,
   NLM_F_DUMP,
 } from '../../src/network/netlink/message.ts'
-import type { Native, NativeSocket } from '../../src/network/netlink/native.ts'
+import type { Native, NativeSocket } from '../../src/host/addon.ts'
 
 const CONTROLLER = 16
 const FAMILY_ID = { attribute: 1, value: 33 }

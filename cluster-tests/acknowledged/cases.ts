@@ -5,7 +5,7 @@
 import { readFileSync } from 'node:fs'
 import test from 'ava'
 import type { ExecutionContext } from 'ava'
-import { isAlive, markProcess } from '../../src/agent/process-mark.ts'
+import { isAlive, markProcess } from '../../src/host/process-identity.ts'
 import { lackOf, testUnless } from '../../src/base/testing/needs.ts'
 import { dockerArchive, tarOf } from '../../src/image/testing/image-fixtures.ts'
 import { api, skeinOk, until } from '../harness/daemon.ts'

@@ -2,8 +2,8 @@
  * A network that is late and loses packets, between the hosts of a test: their cables are replaced
  * by devices whose frames pass through this process. What is lost here their kernels send again.
  */
-import { loadNative } from '../../src/network/netlink/native.ts'
-import type { Native, NativeSocket } from '../../src/network/netlink/native.ts'
+import { loadNative } from '../../src/host/addon.ts'
+import type { Native, NativeSocket } from '../../src/host/addon.ts'
 import type { TestHosts } from './hosts.ts'
 
 /** How the network treats each frame. */

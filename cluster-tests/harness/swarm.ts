@@ -12,7 +12,7 @@ import { rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { makeDemoImage } from '../../scripts/make-image.ts'
-import { killGroup } from '../../src/agent/process-mark.ts'
+import { killGroup } from '../../src/host/process-identity.ts'
 import { Daemon, SKEIN, api, run, skeinOk, until } from './daemon.ts'
 import type { DaemonOptions } from './daemon.ts'
 

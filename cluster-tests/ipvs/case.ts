@@ -2,7 +2,7 @@
 import { execFileSync } from 'node:child_process'
 import { systemClock } from '../../src/base/clock.ts'
 import { silentLogger } from '../../src/base/log.ts'
-import type { Native } from '../../src/network/netlink/native.ts'
+import type { Native } from '../../src/host/addon.ts'
 import { IpvsBalancer } from '../../src/network/ipvs/ipvs-balancer.ts'
 import type { IpvsOptions } from '../../src/network/ipvs/ipvs-balancer.ts'
 import { KernelTable } from '../../src/network/ipvs/kernel-table.ts'

@@ -1,7 +1,7 @@
 /** Who marks packets in a guest: nftables where its kernel has them, as the guest's tier says. */
 import { NftMarks } from '../../src/network/ipvs/nft-marks.ts'
 import type { PacketMarks } from '../../src/network/ipvs/packet-marks.ts'
-import type { Native } from '../../src/network/netlink/native.ts'
+import type { Native } from '../../src/host/addon.ts'
 import { IptablesMarks } from './iptables-marks.ts'
 
 /** Marks in a namespace of this guest. */

@@ -4,7 +4,7 @@
  */
 import { execFileSync } from 'node:child_process'
 import { mkdirSync, writeSync } from 'node:fs'
-import { loadNative } from '../../src/network/netlink/native.ts'
+import { loadNative } from '../../src/host/addon.ts'
 import { TaskLinks } from '../../src/network/plane/task-links.ts'
 
 const DIRECTORY = '/tmp/ipvlan-tasks'

@@ -5,7 +5,7 @@
 import { writeSync } from 'node:fs'
 import { setTimeout } from 'node:timers/promises'
 import { errorText } from '../../src/base/errors.ts'
-import { loadNative } from '../../src/network/netlink/native.ts'
+import { loadNative } from '../../src/host/addon.ts'
 import type { Case } from './case.ts'
 
 /** The longest takes a minute; a guest under load is several times slower. */

@@ -16,7 +16,7 @@ import {
   isAnswered,
 } from '../../src/network/netlink/conntrack.ts'
 import type { Connection } from '../../src/network/netlink/conntrack.ts'
-import { loadNative } from '../../src/network/netlink/native.ts'
+import { loadNative } from '../../src/host/addon.ts'
 import { NetlinkSocket } from '../../src/network/netlink/socket.ts'
 import { skeinOk, until } from '../harness/daemon.ts'
 import type { Daemon } from '../harness/daemon.ts'

@@ -1,7 +1,7 @@
 /** The servers' packages, unpacked into a cache folder. */
 import { execFileSync } from 'node:child_process'
 import { join } from 'node:path'
-import { toolEnvironment } from '../../src/base/run-command.ts'
+import { toolEnvironment } from '../../src/host/run-command.ts'
 
 const FETCH_TIMEOUT_MS = 120_000
 

@@ -1,8 +1,8 @@
 /** Encrypted networks over the kernel's WireGuard. The cases share one scene, in this order. */
 import assert from 'node:assert/strict'
 import { at } from '../../src/base/assert.ts'
-import { kernelNames, macOfNode } from '../../src/base/kernel-names.ts'
-import type { Native } from '../../src/network/netlink/native.ts'
+import { kernelNames, macOfNode } from '../../src/host/kernel-names.ts'
+import type { Native } from '../../src/host/addon.ts'
 import { CLIENT_ADDRESS } from '../../src/network/plane/testing/overlay.ts'
 import type { OverlayTask } from '../../src/network/plane/testing/overlay.ts'
 import { innerIdOf } from '../../src/network/wireguard/layout.ts'

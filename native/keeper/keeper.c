@@ -1,7 +1,7 @@
 /*
  * skein-keeper SOCKET, in the data directory: holds the sockets of the API and of the resolver, so that they outlive the daemon, and
  * answers on them while it is away. It opens them, and the daemon borrows them. It ends with the last of
- * those who need it: the daemon and its tasks. src/node/keeper.ts is the daemon's side.
+ * those who need it: the daemon and its tasks. src/host/keeper/keeper.ts is the daemon's side.
  *
  * A keeper that replaces an older one inherits its sockets as descriptors 3, 4 and so on. Further arguments
  * name them as `listen` does (link.c).
@@ -223,7 +223,7 @@ static size_t read_text(int directory, const char *path, char *text, size_t byte
   return length < 0 ? 0 : (size_t)length;
 }
 
-/* Whether a task's first process lives: its number and start time are in its directory (src/agent/process-mark.ts). */
+/* Whether a task's first process lives: its number and start time are in its directory (src/host/process-identity.ts). */
 static bool is_alive(int tasks, const char *id) {
   char path[NAME_MAX + 16], mark[512], stat[1024], state;
   snprintf(path, sizeof path, "%s/process.json", id);

@@ -18,7 +18,7 @@
 
 /*
  * A daemon replaces a keeper with a lower version. Raise it with every fix that running keepers need, here and
- * in src/node/keeper-link.ts. The keeper of release 0.2.0 reports none and counts as 1.
+ * in src/host/keeper/keeper-connection.ts. The keeper of release 0.2.0 reports none and counts as 1.
  */
 #define KEEPER_VERSION "2"
 

@@ -4,7 +4,7 @@
  * network namespace per task, and an nftables table that lets containers reach the outside under
  * the node's address.
  *
- * Names and MACs are those of the data plane (`base/kernel-names.ts`). Detaching deletes the veth
+ * Names and MACs are those of the data plane (`host/kernel-names.ts`). Detaching deletes the veth
  * first: it vanishes at once, while the kernel destroys a namespace at leisure.
  */
 import { existsSync } from 'node:fs'
@@ -18,10 +18,10 @@ import {
   namespaceName,
   probeBridgeName,
   vethName,
-} from '../base/kernel-names.ts'
+} from '../host/kernel-names.ts'
 import type { Logger } from '../base/log.ts'
-import { runCommand, runTool } from '../base/run-command.ts'
-import { runNft } from '../base/run-nft.ts'
+import { runCommand, runTool } from '../host/run-command.ts'
+import { runNft } from '../host/run-nft.ts'
 import { cannotEncrypt } from './cannot-encrypt.ts'
 import type { TaskNetworking, TaskNetworks } from './ports.ts'
 

@@ -11,7 +11,7 @@ import { SwarmError } from '../base/errors.ts'
 import type { Task } from '../store/tables/tasks.ts'
 import { hasErrno } from './json-file.ts'
 import type { TaskExit } from './ports.ts'
-import { isAlive, isOfFormerRun } from './process-mark.ts'
+import { isAlive, isOfFormerRun } from '../host/process-identity.ts'
 import type { TaskFiles } from './task-files.ts'
 
 /** Milliseconds between looks at the exit file when no hint comes. */

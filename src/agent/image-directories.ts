@@ -1,6 +1,6 @@
 /** Gives directories of a container's root the owner and mode that its image wants. */
 import { lchown } from 'node:fs/promises'
-import { Directory, nowhere } from '../base/rooted-files.ts'
+import { Directory, nowhere } from '../host/files/rooted-files.ts'
 import type { ReadyImage } from '../image/ports.ts'
 
 /** To be called when the root is complete. */

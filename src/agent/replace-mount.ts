@@ -1,7 +1,7 @@
 /** Other files in the place of those that are mounted in a container (`native/replace.c`). */
 import { SwarmError, errorText } from '../base/errors.ts'
-import { ADDON_PATH, loadAddon } from '../base/program-files.ts'
-import { isLinuxFrom } from './kernel-version.ts'
+import { ADDON_PATH, loadAddon } from '../host/program-files.ts'
+import { isLinuxFrom } from '../host/kernel-version.ts'
 
 interface Replacer {
   replaceMount(pid: number, source: string, target: string): Promise<void>

@@ -19,8 +19,8 @@ import { rm, writeFile } from 'node:fs/promises'
 import { basename, join } from 'node:path'
 import { readJsonFile, readTextFile, writeJsonFile } from './json-file.ts'
 import type { TaskExit } from './ports.ts'
-import { decodeProcessMark } from './process-mark.ts'
-import type { ProcessMark } from './process-mark.ts'
+import { decodeProcessMark } from '../host/process-identity.ts'
+import type { ProcessMark } from '../host/process-identity.ts'
 
 /** Names of everything in one task directory. */
 export class TaskFiles {

@@ -9,8 +9,8 @@
  */
 import { existsSync } from 'node:fs'
 import { SwarmError, errorText } from '../base/errors.ts'
-import { runCommand, runTool } from '../base/run-command.ts'
-import { findTool } from './find-tool.ts'
+import { runCommand, runTool } from '../host/run-command.ts'
+import { findTool } from '../host/find-tool.ts'
 import type { TaskPlan } from './ports.ts'
 import { stopGraceMs } from './stop-process.ts'
 

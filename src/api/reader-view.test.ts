@@ -2,7 +2,7 @@
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import test from 'ava'
-import { runCommand } from '../base/run-command.ts'
+import { runCommand } from '../host/run-command.ts'
 import { needing } from '../base/testing/needs.ts'
 import { SYSTEM_PATH } from '../base/testing/system-path.ts'
 import { assertSafePsArguments } from './reader-view.ts'

@@ -16,7 +16,7 @@ import { meantText } from './nearest.ts'
 import { safeConsole } from './safe-console.ts'
 import { ownSurroundings } from './surroundings.ts'
 import type { Surroundings } from './surroundings.ts'
-import { packageVersion } from '../base/program-files.ts'
+import { packageVersion } from '../host/program-files.ts'
 
 /** What stands before the command. */
 const PROGRAM: Command = {

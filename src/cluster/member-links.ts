@@ -4,7 +4,7 @@
  * before it has read its replica. The file also has the swarm's format.
  */
 import { errorText } from '../base/errors.ts'
-import { isLinkLocal } from '../base/host-addresses.ts'
+import { isLinkLocal } from '../host/host-addresses.ts'
 import type { Logger } from '../base/log.ts'
 import { hostPortOf, multiaddrOf } from '../mesh/addresses.ts'
 import type { Member, Mesh, PeerState } from '../mesh/ports.ts'

@@ -3,7 +3,7 @@ import { mkdir, mkdtemp, readdir, rm, stat, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'ava'
-import type { Interfaces } from '../base/host-addresses.ts'
+import type { Interfaces } from '../host/host-addresses.ts'
 import { isWildcard, parseHostPort } from '../mesh/addresses.ts'
 import { Store } from '../store/store.ts'
 import {

@@ -1,6 +1,6 @@
 import test from 'ava'
 import { tmpdir } from 'node:os'
-import { lendableBytes } from '../base/disk-space.ts'
+import { lendableBytes } from '../host/disk-space.ts'
 import { DiskRoom } from './disk-room.ts'
 
 test('what the disk has is lent, and no more', async (t) => {

@@ -3,7 +3,7 @@
  * cannot grow takes no part any more, and when one large image fills the disks of most managers, so
  * does the swarm.
  */
-import { lendableBytes } from '../base/disk-space.ts'
+import { lendableBytes } from '../host/disk-space.ts'
 import { SwarmError } from '../base/errors.ts'
 
 /** Bytes that may be written between two looks at the disk: less than is reserved. */

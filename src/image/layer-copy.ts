@@ -10,7 +10,7 @@
 import type { Dirent, Stats } from 'node:fs'
 import { lstat, readdir, rm } from 'node:fs/promises'
 import { SwarmError } from '../base/errors.ts'
-import { runCommand } from '../base/run-command.ts'
+import { runCommand } from '../host/run-command.ts'
 import { systemCode } from '../base/storage-error.ts'
 import type { LayerCopier } from './ports.ts'
 import { withdrawn } from './shared-work.ts'
@@ -26,7 +26,7 @@ type HasAttribute = (path: Uint8Array, name: string) => boolean
 /** The {@link LayerCopier} of this machine's files. */
 export const copyLayers: LayerCopier = async (layerDirectories, target, signal) => {
   // Loaded when it is needed: most daemons mount their layers.
-  const { hasXattr } = await import('../base/system-calls.ts')
+  const { hasXattr } = await import('../host/system-calls.ts')
   for (const layer of layerDirectories) {
     const merge = new LayerMerge({ layer, target, hasXattr, signal })
     await merge.makeRoom('', true)

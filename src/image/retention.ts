@@ -6,7 +6,7 @@
  * another image; it was used within `UNUSED_MS`; the disk has room.
  */
 import type { Clock } from '../base/clock.ts'
-import { FREE_BYTES_MIN, freeBytes } from '../base/disk-space.ts'
+import { FREE_BYTES_MIN, freeBytes } from '../host/disk-space.ts'
 import type { Logger } from '../base/log.ts'
 import type { Digest } from './digest.ts'
 import type { ImageTree } from './image-tree.ts'

@@ -7,7 +7,7 @@ import { once } from 'node:events'
 import { Readable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
 import { SwarmError } from '../base/errors.ts'
-import { toolEnvironment } from '../base/run-command.ts'
+import { toolEnvironment } from '../host/run-command.ts'
 import { systemCode } from '../base/storage-error.ts'
 
 /** The largest dictionary that `xz -9` writes takes 65 MiB; more is refused as damaged. */

@@ -4,7 +4,7 @@
  */
 import { isIP } from 'node:net'
 import { SwarmError } from '../base/errors.ts'
-import { isLinkLocal } from '../base/host-addresses.ts'
+import { isLinkLocal } from '../host/host-addresses.ts'
 
 /** Docker's port for cluster traffic. */
 export const DEFAULT_MESH_PORT = 2377

@@ -8,8 +8,8 @@
 import { Socket } from 'node:net'
 import type { Connection, MessageStream } from '@libp2p/interface'
 import { noise } from '@libp2p/noise'
-import { ADDON_PATH, loadAddon } from '../base/program-files.ts'
-import { descriptorOf, setReading } from '../base/socket-descriptor.ts'
+import { ADDON_PATH, loadAddon } from '../host/program-files.ts'
+import { descriptorOf, setReading } from '../host/socket-descriptor.ts'
 import { aroundSecuring } from './around-securing.ts'
 import { WatchedCrypto, type TransportCiphers } from './transport-cipher.ts'
 

@@ -13,8 +13,8 @@
  */
 import { Server, Socket } from 'node:net'
 import type { Connection, Transport } from '@libp2p/interface'
-import { ADDON_PATH, loadAddon } from '../base/program-files.ts'
-import { descriptorOf } from '../base/socket-descriptor.ts'
+import { ADDON_PATH, loadAddon } from '../host/program-files.ts'
+import { descriptorOf } from '../host/socket-descriptor.ts'
 
 /** 1280 bytes less the headers of IPv6 and TCP. */
 export const SEGMENT_BYTES = 1220

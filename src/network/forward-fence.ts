@@ -5,8 +5,8 @@
  * has redirected, and what comes in by a device of the set `routed`: at first those that forwarded
  * before. So engines of containers and virtual machines that start later work as without us.
  */
-import { runNft } from '../base/run-nft.ts'
-import type { Native } from './netlink/native.ts'
+import { runNft } from '../host/run-nft.ts'
+import type { Native } from '../host/addon.ts'
 import { NetlinkSocket } from './netlink/socket.ts'
 import { KernelRules } from './nft/kernel-rules.ts'
 import { removalScript, setRules } from './nft/table-rules.ts'

@@ -1,7 +1,7 @@
 /** Files that keep network namespaces of containers, by the addon. */
 import { mkdirSync } from 'node:fs'
 import { dirname } from 'node:path'
-import type { Native } from './netlink/native.ts'
+import type { Native } from '../host/addon.ts'
 import { fromNative, isNetlinkError } from './netlink/netlink-error.ts'
 
 /** Makes a namespace that lives as long as the new file. @throws NetlinkError */

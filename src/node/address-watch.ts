@@ -12,7 +12,7 @@ import type { Clock, Timer } from '../base/clock.ts'
 import { errorText } from '../base/errors.ts'
 import type { Logger } from '../base/log.ts'
 import { NetlinkMonitor } from '../network/netlink/monitor.ts'
-import type { Native, NativeLoad } from '../network/netlink/native.ts'
+import type { Native, NativeLoad } from '../host/addon.ts'
 import { isNetlinkError } from '../network/netlink/netlink-error.ts'
 import { RTNLGRP } from '../network/netlink/route-layout.ts'
 

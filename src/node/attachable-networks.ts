@@ -4,7 +4,7 @@
  */
 import { taskNetworking } from '../agent/task-plan.ts'
 import { SwarmError } from '../base/errors.ts'
-import { macOfTask } from '../base/kernel-names.ts'
+import { macOfTask } from '../host/kernel-names.ts'
 import { ipv4Range } from '../base/ipv4.ts'
 import { isOfSwarm } from '../base/local-network.ts'
 import type {

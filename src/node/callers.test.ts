@@ -12,7 +12,7 @@ import { createApiServer } from '../api/server.ts'
 import { send } from '../api/testing/client.ts'
 import { manager } from '../api/testing/manager-steps.ts'
 import { lackOf, testUnless } from '../base/testing/needs.ts'
-import { loadNative } from '../network/netlink/native.ts'
+import { loadNative } from '../host/addon.ts'
 import { callersOf, openToGroups } from './callers.ts'
 
 const native = loadNative()

@@ -9,10 +9,10 @@ import type { Socket } from 'node:net'
 import { dirname } from 'node:path'
 import { CHANGE_GROUP, LOOK_GROUP } from '../api/callers.ts'
 import type { Caller, Callers } from '../api/callers.ts'
-import { descriptorOf } from '../base/socket-descriptor.ts'
-import { parseGroups, parsePasswd } from '../base/user-database.ts'
+import { descriptorOf } from '../host/socket-descriptor.ts'
+import { parseGroups, parsePasswd } from '../host/user-database.ts'
 import { SOCKET_PATH_DEFAULT } from '../cli/daemon-options.ts'
-import type { Native, NativeLoad } from '../network/netlink/native.ts'
+import type { Native, NativeLoad } from '../host/addon.ts'
 
 /** What a process has for its login's user when nobody logged in. */
 const NO_LOGIN = 2 ** 32 - 1

@@ -3,9 +3,9 @@
  * but for its addresses.
  */
 import { arch, availableParallelism, hostname, totalmem } from 'node:os'
-import { globalAddresses } from '../base/host-addresses.ts'
-import type { Interfaces } from '../base/host-addresses.ts'
-import { packageVersion } from '../base/program-files.ts'
+import { globalAddresses } from '../host/host-addresses.ts'
+import type { Interfaces } from '../host/host-addresses.ts'
+import { packageVersion } from '../host/program-files.ts'
 import type { GenericResource } from '../base/generic-resources.ts'
 import type { NodeDescription } from '../store/tables/nodes.ts'
 

@@ -5,7 +5,7 @@
 import { existsSync } from 'node:fs'
 import { mkdir, readlink, rename, rm, symlink } from 'node:fs/promises'
 import { dirname, resolve } from 'node:path'
-import { findTool } from '../agent/find-tool.ts'
+import { findTool } from '../host/find-tool.ts'
 import { hasErrno } from '../agent/json-file.ts'
 import { errorText } from '../base/errors.ts'
 

@@ -3,7 +3,7 @@
  * runtime works (nothing can be prepared) and take its running containers for something else;
  * better it says what is wrong and leaves them alone.
  */
-import { freeBytes } from '../base/disk-space.ts'
+import { freeBytes } from '../host/disk-space.ts'
 import { SwarmError } from '../base/errors.ts'
 
 /**

@@ -10,7 +10,7 @@ import type { ExecutionContext } from 'ava'
 import type { LocalCallers } from '../api/callers.ts'
 import { lackOf, testUnless } from '../base/testing/needs.ts'
 import { addonLack } from '../network/netlink/testing/sandbox.ts'
-import { loadNative } from '../network/netlink/native.ts'
+import { loadNative } from '../host/addon.ts'
 import { localCallersOf } from './local-callers.ts'
 
 const [SKEIN, ANN] = [12_001, 12_010]

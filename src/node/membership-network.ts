@@ -33,7 +33,7 @@ import { WireguardWays } from '../network/wireguard/wireguard-ways.ts'
 import type { WireguardComponents } from '../network/wireguard/wireguard-ways.ts'
 import type { Task } from '../store/tables/tasks.ts'
 import type { StoreView } from '../store/view.ts'
-import type { Keeper } from './keeper.ts'
+import type { Keeper } from '../host/keeper/keeper.ts'
 import type { KernelBalancer, HostKernel } from './host-kernel.ts'
 import type { TaskPlane } from './plane-task-networks.ts'
 

@@ -9,7 +9,7 @@ import { missingPorts } from '../agent/health/listening.ts'
 import type { ListenWish, ServedPort } from '../agent/health/readiness.ts'
 import { addonLack, kernelTest } from '../network/netlink/testing/sandbox.ts'
 import { lackOf, testUnless } from '../base/testing/needs.ts'
-import { loadNative } from '../network/netlink/native.ts'
+import { loadNative } from '../host/addon.ts'
 import { openPortReader } from './open-ports.ts'
 
 /** No process has it. */

@@ -3,8 +3,8 @@
  * (sock_diag): it gives listeners alone, where its files make it walk all connections.
  */
 import type { OpenPort, OpenPortReader } from '../agent/health/listening.ts'
-import { netnsOfProcess } from '../network/netlink/native.ts'
-import type { NativeLoad } from '../network/netlink/native.ts'
+import { netnsOfProcess } from '../host/addon.ts'
+import type { NativeLoad } from '../host/addon.ts'
 import { isNetlinkError } from '../network/netlink/netlink-error.ts'
 import { decodeOpenSocket, dumpOpenSockets } from '../network/netlink/sock-diag.ts'
 import type { OpenSocket } from '../network/netlink/sock-diag.ts'

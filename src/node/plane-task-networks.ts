@@ -6,7 +6,7 @@
 import type { TaskNetworking, TaskNetworks } from '../agent/ports.ts'
 import { cannotEncrypt } from '../agent/cannot-encrypt.ts'
 import { SwarmError } from '../base/errors.ts'
-import type { Native } from '../network/netlink/native.ts'
+import type { Native } from '../host/addon.ts'
 import { ipv6Of } from '../store/ipv6.ts'
 import { TaskLinks } from '../network/plane/task-links.ts'
 import type { CableEnd, TaskLink } from '../network/plane/task-links.ts'

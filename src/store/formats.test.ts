@@ -1,7 +1,7 @@
 /** Formats are promises: what a release stored opens, and does in later code what it did there. */
 import { readFileSync } from 'node:fs'
 import test from 'ava'
-import { packageVersion } from '../base/program-files.ts'
+import { packageVersion } from '../host/program-files.ts'
 import { decodeTransaction, encodeTransaction, pack } from './codec.ts'
 import { FORMAT_NEWEST, formatOf, releaseOf } from './format.ts'
 import { fields, text } from './shape.ts'

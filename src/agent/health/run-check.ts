@@ -12,7 +12,7 @@ import { setImmediate } from 'node:timers/promises'
 import type { Clock } from '../../base/clock.ts'
 import { errorText } from '../../base/errors.ts'
 import type { CheckResult } from '../ports.ts'
-import { killGroup, killGroupLeftBy } from '../process-mark.ts'
+import { killGroup, killGroupLeftBy } from '../../host/process-identity.ts'
 
 /** Most bytes kept of what a check prints: Docker's. */
 export const CHECK_OUTPUT_BYTES_MAX = 4096

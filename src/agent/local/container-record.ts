@@ -14,7 +14,7 @@
 import { existsSync } from 'node:fs'
 import { readdir } from 'node:fs/promises'
 import { join } from 'node:path'
-import { makeDirectoryDurably, removeDurably } from '../../base/durable-directory.ts'
+import { makeDirectoryDurably, removeDurably } from '../../host/files/durable-directory.ts'
 import { writeFileDurably } from '../../base/durable-file.ts'
 import type { ContainerWish, ImageDefaults } from '../../store/local-container.ts'
 import { readJsonFile } from '../json-file.ts'

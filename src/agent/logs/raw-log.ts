@@ -7,7 +7,7 @@
 import { closeSync, fstatSync, readFileSync } from 'node:fs'
 import { mkdir, rename, rm, truncate, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { runTool } from '../../base/run-command.ts'
+import { runTool } from '../../host/run-command.ts'
 import { hasErrno } from '../json-file.ts'
 import type { TaskFiles } from '../task-files.ts'
 import { lineStart, openIfExists, readChunk, statIfExists } from './log-file.ts'

@@ -9,8 +9,8 @@
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { SwarmError } from '../../base/errors.ts'
-import { runTool } from '../../base/run-command.ts'
-import { findTool } from '../find-tool.ts'
+import { runTool } from '../../host/run-command.ts'
+import { findTool } from '../../host/find-tool.ts'
 import { readTextFile } from '../json-file.ts'
 
 /** The name that Docker's tools and administrators know. */

@@ -10,7 +10,7 @@ import type {
   TerminalSize,
 } from '../../base/program-session.ts'
 import { OpenReaders } from '../logs/open-readers.ts'
-import { isAlive } from '../process-mark.ts'
+import { isAlive } from '../../host/process-identity.ts'
 import { TaskFiles } from '../task-files.ts'
 import { openAttachSocket } from '../work/attach-socket.ts'
 import { AwaitedStarts } from '../work/awaited-starts.ts'

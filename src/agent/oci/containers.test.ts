@@ -34,7 +34,7 @@ import {
   labelOf,
   probeRuntimes,
 } from './probe.ts'
-import { findTool } from '../find-tool.ts'
+import { findTool } from '../../host/find-tool.ts'
 import { TaskFiles } from '../task-files.ts'
 import { initMount } from './init.ts'
 import type { RuntimeCandidate } from './probe.ts'

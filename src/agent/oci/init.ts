@@ -2,7 +2,7 @@
  * `--init`: a first process for containers whose program collects no orphans and handles no
  * signals. It comes from the host, statically linked, since any image may get it.
  */
-import { findTool } from '../find-tool.ts'
+import { findTool } from '../../host/find-tool.ts'
 import type { OciMount } from './mounts.ts'
 
 /** Debian's packages tini, docker.io and catatonit. */

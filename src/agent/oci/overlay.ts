@@ -10,8 +10,8 @@ import { isSwarmError } from '../../base/errors.ts'
 import type { LayerCopier } from '../../image/ports.ts'
 import { giveAttributes } from '../image-directories.ts'
 import type { TaskPlan } from '../ports.ts'
-import { MOUNT_OPTIONS_BYTES_MAX } from '../syscalls.ts'
-import type { Mounter } from '../syscalls.ts'
+import { MOUNT_OPTIONS_BYTES_MAX } from '../../host/mount.ts'
+import type { Mounter } from '../../host/mount.ts'
 import { relabel } from './selinux.ts'
 
 /** How roots are made on this host. */

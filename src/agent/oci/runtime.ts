@@ -10,8 +10,8 @@ import { existsSync } from 'node:fs'
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { SwarmError } from '../../base/errors.ts'
-import { runCommand, runTool } from '../../base/run-command.ts'
-import { findTool } from '../find-tool.ts'
+import { runCommand, runTool } from '../../host/run-command.ts'
+import { findTool } from '../../host/find-tool.ts'
 import type { TaskFiles } from '../task-files.ts'
 
 /** The extra cgroup tree that crun 1.8 stumbles over. */

@@ -7,7 +7,7 @@
 import { createHash } from 'node:crypto'
 import { existsSync } from 'node:fs'
 import type { ContainerSpec } from '../../store/spec.ts'
-import { runTool } from '../../base/run-command.ts'
+import { runTool } from '../../host/run-command.ts'
 import { readTextFile } from '../json-file.ts'
 
 /** Labels as `user:role:type:level`. */

@@ -9,8 +9,8 @@
 import { existsSync } from 'node:fs'
 import { mkdir, readdir, rmdir } from 'node:fs/promises'
 import { join } from 'node:path'
-import { runTool } from '../../base/run-command.ts'
-import type { Mounter } from '../syscalls.ts'
+import { runTool } from '../../host/run-command.ts'
+import type { Mounter } from '../../host/mount.ts'
 import type { OciMount, TaskMount } from './mounts.ts'
 import { openSubpath } from './volumes.ts'
 

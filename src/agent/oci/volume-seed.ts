@@ -8,8 +8,8 @@
  */
 import { lutimes, mkdtemp, rename, rm, stat } from 'node:fs/promises'
 import { join } from 'node:path'
-import { Directory } from '../../base/rooted-files.ts'
-import { runTool } from '../../base/run-command.ts'
+import { Directory } from '../../host/files/rooted-files.ts'
+import { runTool } from '../../host/run-command.ts'
 import { hasErrno } from '../json-file.ts'
 
 /** Longest copy of an image's files, milliseconds: gigabytes on a slow card. */
@@ -29,7 +29,7 @@ export async function seedShared(
 ): Promise<void> {
   const isSameDisk = (await stat(volume)).dev === (await stat(scratch)).dev
   if (isSameDisk && (await maybeMoveIn(source, volume, scratch))) return
-  const { copyTree } = await import('../../base/tree-copy.ts')
+  const { copyTree } = await import('../../host/files/tree-copy.ts')
   await copyTree(source, volume)
 }
 

@@ -6,7 +6,7 @@
  * Source: ld.so(8), "Secure-execution mode".
  */
 import { SwarmError } from '../../base/errors.ts'
-import { findInRoot, nowhere } from '../../base/rooted-files.ts'
+import { findInRoot, nowhere } from '../../host/files/rooted-files.ts'
 import { CONTAINER_PATH_DEFAULT, mergeEnvironment } from '../command-line.ts'
 
 const WITHHELD = [

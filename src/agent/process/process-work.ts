@@ -2,7 +2,7 @@
 import { join } from 'node:path'
 import type { Clock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
-import { readTextInRoot } from '../../base/rooted-files.ts'
+import { readTextInRoot } from '../../host/files/rooted-files.ts'
 import type {
   ContainerUsage,
   ExtraProgram,

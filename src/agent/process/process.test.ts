@@ -16,7 +16,7 @@ import type { Lack } from '../../base/testing/needs.ts'
 import { copyLayers } from '../../image/layer-copy.ts'
 import { chooseExecutor } from '../choose-executor.ts'
 import type { ChooseOptions } from '../choose-executor.ts'
-import { findTool } from '../find-tool.ts'
+import { findTool } from '../../host/find-tool.ts'
 import { runProbe } from '../oci/probe-run.ts'
 import {
   executorConformance,

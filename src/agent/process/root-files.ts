@@ -1,7 +1,7 @@
 /** What the daemon puts into the root of a supervised process before it starts. */
 import { mkdir, writeFile } from 'node:fs/promises'
-import { Directory, bytesOf, findInRoot, nowhere } from '../../base/rooted-files.ts'
-import type { OpenPlace, Place } from '../../base/rooted-files.ts'
+import { Directory, bytesOf, findInRoot, nowhere } from '../../host/files/rooted-files.ts'
+import type { OpenPlace, Place } from '../../host/files/rooted-files.ts'
 import { readTextFile } from '../json-file.ts'
 import { writeOwned } from '../memory-files.ts'
 import type { GivenFile } from '../ports.ts'

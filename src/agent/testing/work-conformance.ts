@@ -1,7 +1,7 @@
 /** What every executor must let people do with a running task; part of its conformance suite. */
 import { text } from 'node:stream/consumers'
 import type { ExtraProgram, ExtraProgramRequest } from '../../base/program-session.ts'
-import { readTextInRoot } from '../../base/rooted-files.ts'
+import { readTextInRoot } from '../../host/files/rooted-files.ts'
 import type { Declare } from '../../base/testing/needs.ts'
 import { startTask, untilOutput } from './executor-conformance.ts'
 import type { ExecutorPlace } from './executor-conformance.ts'

@@ -11,8 +11,8 @@ import { deadline, within } from '../../base/deadline.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { withoutPasswords } from '../../base/local-volume.ts'
 import type { Volume } from '../../base/local-volume.ts'
-import { runCommand } from '../../base/run-command.ts'
-import type { CommandResult } from '../../base/run-command.ts'
+import { runCommand } from '../../host/run-command.ts'
+import type { CommandResult } from '../../host/run-command.ts'
 
 /** Longest wait for a server or a disk, milliseconds. */
 export const MOUNT_TIMEOUT_MS = 30_000

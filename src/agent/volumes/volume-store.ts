@@ -27,7 +27,7 @@ import {
   removeDurably,
   renameDurably,
   syncFileSystems,
-} from '../../base/durable-directory.ts'
+} from '../../host/files/durable-directory.ts'
 import { writeFileDurably } from '../../base/durable-file.ts'
 import { SwarmError, errorText } from '../../base/errors.ts'
 import {
@@ -39,7 +39,7 @@ import {
 } from '../../base/local-volume.ts'
 import type { NodeVolumes, Volume, VolumeEvent, VolumeRequest } from '../../base/local-volume.ts'
 import type { Logger } from '../../base/log.ts'
-import { runCommand } from '../../base/run-command.ts'
+import { runCommand } from '../../host/run-command.ts'
 import { SerialQueues } from '../../base/serial-queue.ts'
 import type { MountSpec } from '../../store/spec.ts'
 import { hasErrno, readJsonFile } from '../json-file.ts'

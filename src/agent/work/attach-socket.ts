@@ -6,7 +6,7 @@
 import type { Writable } from 'node:stream'
 import type { Clock } from '../../base/clock.ts'
 import { SwarmError, errorText } from '../../base/errors.ts'
-import { ADDON_PATH, loadAddon } from '../../base/program-files.ts'
+import { ADDON_PATH, loadAddon } from '../../host/program-files.ts'
 import type { ProgramSession } from '../../base/program-session.ts'
 import { patientWriter } from './patient-writer.ts'
 import { ProgramOutput } from './program-output.ts'

@@ -1,7 +1,7 @@
 /** The first process of a task. */
 import { SwarmError } from '../../base/errors.ts'
-import { isAlive, signalProcess } from '../process-mark.ts'
-import type { ProcessMark } from '../process-mark.ts'
+import { isAlive, signalProcess } from '../../host/process-identity.ts'
+import type { ProcessMark } from '../../host/process-identity.ts'
 import type { TaskFiles } from '../task-files.ts'
 
 /** @throws FAILED_PRECONDITION it does not run */

@@ -4,7 +4,7 @@ import { printableData } from '../../base/printable.ts'
 import { OBJECT_FORMAT_FLAG } from '../command.ts'
 import type { Command } from '../command.ts'
 import { API_VERSION } from '../connection.ts'
-import { packageVersion } from '../../base/program-files.ts'
+import { packageVersion } from '../../host/program-files.ts'
 import { printObject } from './inspect.ts'
 
 /** `version` */

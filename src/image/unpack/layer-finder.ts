@@ -2,8 +2,8 @@
  * Finds the files of a layer that was unpacked before, in place of {@link LayerWriter}: so a layer
  * that an older release unpacked can be described without touching what containers use.
  */
-import type { Directory } from '../../base/rooted-files.ts'
-import { findEntry } from '../../base/tree-writer.ts'
+import type { Directory } from '../../host/files/rooted-files.ts'
+import { findEntry } from '../../host/files/tree-writer.ts'
 import type { FileWithContent } from '../chunks/index-builder.ts'
 import type { TarEntry } from '../tar-header.ts'
 import type { LayerWriter } from './layer-writer.ts'

@@ -1,5 +1,5 @@
 /** Takes the tar of a layer apart: files are written, and the whole is described as chunks. */
-import type { Directory } from '../../base/rooted-files.ts'
+import type { Directory } from '../../host/files/rooted-files.ts'
 import { IndexBuilder } from '../chunks/index-builder.ts'
 import type { LayerIndex } from '../chunks/layer-index.ts'
 import type { LayerPlaces } from '../chunks/layer-places.ts'

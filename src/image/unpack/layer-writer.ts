@@ -1,5 +1,5 @@
 /**
- * The rules that make a tar a layer for overlayfs. `base/tree-writer.ts` writes the files.
+ * The rules that make a tar a layer for overlayfs. `host/files/tree-writer.ts` writes the files.
  *
  * - `.wh.X` becomes a character device 0:0, `.wh..wh..opq` the parent's opaque mark; other
  *   `.wh..wh.` names are aufs' own and left out; `.wh.`, `.wh..`, `.wh...` are refused (they would
@@ -13,10 +13,10 @@
 import { closeSync, constants, openSync } from 'node:fs'
 import type { Stats } from 'node:fs'
 import { SwarmError } from '../../base/errors.ts'
-import type { Directory, Place } from '../../base/rooted-files.ts'
+import type { Directory, Place } from '../../host/files/rooted-files.ts'
 import { systemCode } from '../../base/storage-error.ts'
-import { makeNode, setXattr } from '../../base/system-calls.ts'
-import { TreeWriter, findEntry, isWithin } from '../../base/tree-writer.ts'
+import { makeNode, setXattr } from '../../host/system-calls.ts'
+import { TreeWriter, findEntry, isWithin } from '../../host/files/tree-writer.ts'
 import type { FileWithContent } from '../chunks/index-builder.ts'
 import { badTar } from '../tar-error.ts'
 import type { TarEntry } from '../tar-header.ts'

@@ -6,7 +6,7 @@
  * compares what it believes with what is there, after each error above all.
  */
 import { withoutUndefined } from '../../base/without-undefined.ts'
-import type { Native } from '../netlink/native.ts'
+import type { Native } from '../../host/addon.ts'
 import type { NetlinkRequest } from '../netlink/message-writer.ts'
 import { NetlinkSocket } from '../netlink/socket.ts'
 import { resolveFamily } from '../netlink/generic.ts'

@@ -1,5 +1,5 @@
 /** Marks packets with a table of nftables that is this driver's own. */
-import type { Native } from '../netlink/native.ts'
+import type { Native } from '../../host/addon.ts'
 import { NetlinkSocket } from '../netlink/socket.ts'
 import { MirroredTable } from '../nft/mirrored-table.ts'
 import type { SetElement } from '../nft/set-element.ts'

@@ -11,11 +11,11 @@ import {
   macOfBridge,
   macOfTask,
   namespaceName,
-} from '../../base/kernel-names.ts'
+} from '../../host/kernel-names.ts'
 import { makeNamespace, removeNamespace } from '../namespaces.ts'
 import { decodeLink } from '../netlink/link-reply.ts'
 import { dumpLinks, newLink, setBridgePort, setLink } from '../netlink/link.ts'
-import type { Native } from '../netlink/native.ts'
+import type { Native } from '../../host/addon.ts'
 import {
   decodeAddress,
   decodeRoute,

@@ -3,14 +3,14 @@
  * rules (`rules.ts`), and that the host forwards packets. All of it is made when the first
  * container needs it, and stays when the daemon ends.
  */
-import { localBridgeName } from '../../base/kernel-names.ts'
-import type { LocalKernelNames } from '../../base/kernel-names.ts'
+import { localBridgeName } from '../../host/kernel-names.ts'
+import type { LocalKernelNames } from '../../host/kernel-names.ts'
 import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
 import type { LocalNetwork } from '../../base/local-network.ts'
 import { BRIDGE_OPTION, mtuOf } from '../../base/network-options.ts'
 import type { Logger } from '../../base/log.ts'
-import { runNft } from '../../base/run-nft.ts'
-import type { Native } from '../netlink/native.ts'
+import { runNft } from '../../host/run-nft.ts'
+import type { Native } from '../../host/addon.ts'
 import { isNetlinkError } from '../netlink/netlink-error.ts'
 import { NetlinkSocket } from '../netlink/socket.ts'
 import { hostFirewallFaults } from '../plane/host-firewall.ts'

@@ -11,7 +11,7 @@ import { existsSync } from 'node:fs'
 import type { Timer } from '../../base/clock.ts'
 import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
 import { gatewayOf } from '../../base/ipv4.ts'
-import { localKernelNames } from '../../base/kernel-names.ts'
+import { localKernelNames } from '../../host/kernel-names.ts'
 import { isOfSwarm } from '../../base/local-network.ts'
 import type {
   AttachedContainer,
@@ -25,7 +25,7 @@ import type {
 } from '../../base/local-network.ts'
 import { SerialQueue } from '../../base/serial-queue.ts'
 import type { KnownNames } from '../dns/responder.ts'
-import type { NativeLoad } from '../netlink/native.ts'
+import type { NativeLoad } from '../../host/addon.ts'
 import { isNetlinkError } from '../netlink/netlink-error.ts'
 import { chooseAddress } from './addresses.ts'
 import { LocalKernel, refusal } from './local-kernel.ts'

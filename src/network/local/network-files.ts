@@ -6,7 +6,7 @@
 import { mkdir, readdir, rm } from 'node:fs/promises'
 import { basename, join } from 'node:path'
 import { z } from 'zod'
-import { makeDirectoryDurably, removeDurably } from '../../base/durable-directory.ts'
+import { makeDirectoryDurably, removeDurably } from '../../host/files/durable-directory.ts'
 import { writeFileDurably } from '../../base/durable-file.ts'
 import { readJsonFile, writeJsonFile } from '../../base/json-file.ts'
 import type { HostPortRequest, LocalNetwork, NetworkMember } from '../../base/local-network.ts'

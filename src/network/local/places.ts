@@ -2,7 +2,7 @@
  * A container's devices. It has one for each network of its node, and one for all networks of the
  * swarm together: that one is a task's cable to the plane.
  */
-import { localCableName, vethName } from '../../base/kernel-names.ts'
+import { localCableName, vethName } from '../../host/kernel-names.ts'
 import { isOfSwarm } from '../../base/local-network.ts'
 import type { Endpoint } from '../../base/local-network.ts'
 import type { KnownNames } from '../dns/responder.ts'

@@ -4,7 +4,7 @@
  */
 import { readMessages } from './message.ts'
 import type { NetlinkMessage } from './message.ts'
-import type { Native, NativeSocket } from './native.ts'
+import type { Native, NativeSocket } from '../../host/addon.ts'
 import { NetlinkError, errnoName, fromNative } from './netlink-error.ts'
 import { PROTOCOLS, RECEIVE_BYTES } from './socket.ts'
 import type { SocketOptions } from './socket.ts'

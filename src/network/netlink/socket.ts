@@ -40,7 +40,7 @@ import {
   readOutcome,
 } from './message.ts'
 import type { NetlinkMessage, Outcome } from './message.ts'
-import type { Native, NativeSocket } from './native.ts'
+import type { Native, NativeSocket } from '../../host/addon.ts'
 import { NetlinkError, errnoName, fromNative } from './netlink-error.ts'
 import { beginBatch, endBatch } from './nfnetlink.ts'
 import { StepSlices } from '../time-slices.ts'

@@ -2,7 +2,7 @@
  * Settings under `/proc/sys` in any network namespace: those of `net/` belong to the namespace of
  * the thread that reads or writes, so a short-lived thread of the addon enters it.
  */
-import type { Native } from './native.ts'
+import type { Native } from '../../host/addon.ts'
 import { fromNative } from './netlink-error.ts'
 
 /** Where a setting is. */

@@ -2,7 +2,7 @@
  * A table of ours in the kernel. Its rules are ours when the set that names their version is there
  * and nobody added or removed any; an older daemon's, or what somebody changed, is replaced.
  */
-import { runNft } from '../../base/run-nft.ts'
+import { runNft } from '../../host/run-nft.ts'
 import type { NetlinkRequest } from '../netlink/message-writer.ts'
 import { isNetlinkError } from '../netlink/netlink-error.ts'
 import { NFNL_SUBSYS_NFTABLES } from '../netlink/nfnetlink.ts'

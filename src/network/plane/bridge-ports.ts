@@ -7,7 +7,7 @@
  * ports would lose it. Ports are therefore open where the guard keeps tasks apart
  * (`port-guard.ts`), and isolated elsewhere.
  */
-import { vethName } from '../../base/kernel-names.ts'
+import { vethName } from '../../host/kernel-names.ts'
 import type { HostSettings } from '../host-settings.ts'
 import { decodeLink } from '../netlink/link-reply.ts'
 import { dumpLinks, setBridgePort } from '../netlink/link.ts'

@@ -28,7 +28,7 @@ import type { NetlinkSocket } from '../netlink/socket.ts'
 import type { ForeignAddress } from './conflicts.ts'
 import { difference } from './difference.ts'
 import { ipv6Of } from '../../store/ipv6.ts'
-import { kernelNames, macOfBridge, macOfNode } from '../../base/kernel-names.ts'
+import { kernelNames, macOfBridge, macOfNode } from '../../host/kernel-names.ts'
 import type { WantedPlane, WireguardPeers } from './wanted-plane.ts'
 
 /** Bytes that VXLAN puts around a packet: Ethernet, VXLAN, UDP, and the underlay's IP header. */

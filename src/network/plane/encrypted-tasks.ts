@@ -5,7 +5,7 @@
  * who is at the other end; the firewall drops what would still go another way (`skeleton.ts`).
  */
 import { rangeText, ipv4Range } from '../../base/ipv4.ts'
-import { kernelNames } from '../../base/kernel-names.ts'
+import { kernelNames } from '../../host/kernel-names.ts'
 import type { NetlinkRequest } from '../netlink/message-writer.ts'
 import { deleteRoute, setRoute } from '../netlink/route.ts'
 import type { Route } from '../netlink/route.ts'

@@ -6,7 +6,7 @@ import { basename, dirname } from 'node:path'
 import { at } from '../../base/assert.ts'
 import { kernelTest } from '../netlink/testing/sandbox.ts'
 import { ipv6Of } from '../../store/ipv6.ts'
-import { kernelNames } from '../../base/kernel-names.ts'
+import { kernelNames } from '../../host/kernel-names.ts'
 import { CLIENT_ADDRESS, Overlay } from './testing/overlay.ts'
 
 /** More than waits anywhere on the way. */

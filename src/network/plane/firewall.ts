@@ -2,7 +2,7 @@
  * The plane's nftables table in one family. Some sets are as large as the networks of this
  * node's tasks: while the caller says who came and went, nobody else is looked at.
  */
-import type { KernelNames } from '../../base/kernel-names.ts'
+import type { KernelNames } from '../../host/kernel-names.ts'
 import type { NftPlace } from '../nft/kernel-rules.ts'
 import { MirroredTable } from '../nft/mirrored-table.ts'
 import type { TouchedMembers } from './plane-derivation.ts'

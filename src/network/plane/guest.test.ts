@@ -1,6 +1,6 @@
 /** The plane on hosts that have rules of their own: it breaks none, and none breaks it. */
 import { at } from '../../base/assert.ts'
-import { macOfTask } from '../../base/kernel-names.ts'
+import { macOfTask } from '../../host/kernel-names.ts'
 import { kernelTest } from '../netlink/testing/sandbox.ts'
 import { sendFrame, udpFrame } from '../testing/raw-frames.ts'
 import { EXIT_NODE } from '../testing/vpn.ts'

@@ -6,7 +6,7 @@ import { at } from '../../base/assert.ts'
 import { NetlinkSocket } from '../netlink/socket.ts'
 import { kernelTest } from '../netlink/testing/sandbox.ts'
 import { hostFirewallFaults } from './host-firewall.ts'
-import { kernelNames } from '../../base/kernel-names.ts'
+import { kernelNames } from '../../host/kernel-names.ts'
 import { Overlay } from './testing/overlay.ts'
 
 /** A table as Docker's or ufw's, with these rules. */

@@ -7,7 +7,7 @@
  * as firewalld does, in tables in which no rule names the plane's devices (its bridge, or all as
  * `sk*`): who names them has thought of them. Rules of `iptables-legacy` are not seen.
  */
-import { readNft } from '../../base/run-nft.ts'
+import { readNft } from '../../host/run-nft.ts'
 import { dumpChains, decodeBaseChain } from '../netlink/nft-chain-reader.ts'
 import type { BaseChain } from '../netlink/nft-chain-reader.ts'
 import type { NetlinkSocket } from '../netlink/socket.ts'

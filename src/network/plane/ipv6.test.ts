@@ -14,7 +14,7 @@ import type { Sandbox } from '../netlink/testing/sandbox.ts'
 import { NftablesBalancer } from '../nftables/balancer.ts'
 import { wantedServers } from '../wanted-servers.ts'
 import { ipv6Of } from '../../store/ipv6.ts'
-import { kernelNames } from '../../base/kernel-names.ts'
+import { kernelNames } from '../../host/kernel-names.ts'
 import { CLIENT_ADDRESS_6, Overlay } from './testing/overlay.ts'
 import type { OverlayTask } from './testing/overlay.ts'
 

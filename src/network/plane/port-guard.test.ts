@@ -3,7 +3,7 @@ import { at } from '../../base/assert.ts'
 import { kernelTest } from '../netlink/testing/sandbox.ts'
 import { arpFrame, sendFrame, solicitationFrame, udpFrame } from '../testing/raw-frames.ts'
 import { ipv6Of } from '../../store/ipv6.ts'
-import { kernelNames, macOfBridge, macOfTask, vethName } from '../../base/kernel-names.ts'
+import { kernelNames, macOfBridge, macOfTask, vethName } from '../../host/kernel-names.ts'
 import { Overlay } from './testing/overlay.ts'
 import type { OverlayTask } from './testing/overlay.ts'
 

@@ -14,8 +14,8 @@
  * What answers a question about an address that nobody has is not looked at here: this node does
  * not ask on its bridge (`settings.ts`), and knows its tasks without.
  */
-import { vethName } from '../../base/kernel-names.ts'
-import type { KernelNames } from '../../base/kernel-names.ts'
+import { vethName } from '../../host/kernel-names.ts'
+import type { KernelNames } from '../../host/kernel-names.ts'
 import { ipv6Of } from '../../store/ipv6.ts'
 import type { NftPlace } from '../nft/kernel-rules.ts'
 import { MirroredTable } from '../nft/mirrored-table.ts'

@@ -42,8 +42,8 @@
  * What enters the tunnel loses its mark: the outer packet inherits it, and IPVS, which takes marked
  * packets on their way out of the node, would balance that one, too, into the tunnel again.
  */
-import { LOCAL_BRIDGES } from '../../base/kernel-names.ts'
-import type { KernelNames } from '../../base/kernel-names.ts'
+import { LOCAL_BRIDGES } from '../../host/kernel-names.ts'
+import type { KernelNames } from '../../host/kernel-names.ts'
 import { setRules } from '../nft/table-rules.ts'
 import type { SetRules } from '../nft/table-rules.ts'
 import { PLANE_SETS } from './plane-elements.ts'

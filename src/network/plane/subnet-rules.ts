@@ -6,7 +6,7 @@
  * A rule to a subnet names no device, so its owner stands in it as a mark of which no bit counts:
  * several daemons on one host leave each other's rules alone.
  */
-import { ownerMarkOf } from '../../base/kernel-names.ts'
+import { ownerMarkOf } from '../../host/kernel-names.ts'
 import { isNetlinkError } from '../netlink/netlink-error.ts'
 import { TABLE_MAIN } from '../netlink/route-layout.ts'
 import { deleteRule, newRule } from '../netlink/rule.ts'

@@ -14,7 +14,7 @@ import { SwarmError } from '../../base/errors.ts'
 import { makeNamespace, removeNamespace } from '../namespaces.ts'
 import { newLink, setBridgePort, setLink } from '../netlink/link.ts'
 import type { LinkKind } from '../netlink/link.ts'
-import type { Native } from '../netlink/native.ts'
+import type { Native } from '../../host/addon.ts'
 import { setBridgeEntry } from '../netlink/neighbour.ts'
 import { setAddress, setRoute } from '../netlink/route.ts'
 import { NetlinkSocket } from '../netlink/socket.ts'
@@ -26,7 +26,7 @@ import {
   namespaceName,
   probeBridgeName,
   vethName,
-} from '../../base/kernel-names.ts'
+} from '../../host/kernel-names.ts'
 
 const ONLY_CABLE: CableEnd = { device: 'eth0', ranges: ['0.0.0.0/0'] }
 

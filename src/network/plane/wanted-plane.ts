@@ -20,7 +20,7 @@ import { ipv6PrefixOf } from '../../store/ipv6.ts'
 import { hasPlane, isTunnelEnd, overlayWay, tunnelRefusal } from '../underlay.ts'
 import type { TunnelPassing } from '../underlay.ts'
 import { baseOf, gatewayOf, ipv4Number } from '../../base/ipv4.ts'
-import { macOfNode, macOfTask, vxlanIdOf } from '../../base/kernel-names.ts'
+import { macOfNode, macOfTask, vxlanIdOf } from '../../host/kernel-names.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
 
 /** Port of VXLAN (RFC 7348), where the swarm has no other. */

@@ -15,7 +15,7 @@ import { join } from 'node:path'
 import { SYSTEM_PATH } from '../../base/testing/system-path.ts'
 import { NEIGHBOURS } from '../conformance-peers.ts'
 import type { ClientPlace, Stage } from '../conformance-peers.ts'
-import type { Native } from '../netlink/native.ts'
+import type { Native } from '../../host/addon.ts'
 import { netnsPlace } from './netns-sockets.ts'
 
 /** Address of the node for clients. */

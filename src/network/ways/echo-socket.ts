@@ -5,7 +5,7 @@
  * Source: RFC 792.
  */
 import { AF_INET, addressBytes, addressText } from '../netlink/address.ts'
-import type { Native, NativeSocket } from '../netlink/native.ts'
+import type { Native, NativeSocket } from '../../host/addon.ts'
 import { fromNative } from '../netlink/netlink-error.ts'
 
 const IP_BYTES = 20

@@ -7,10 +7,10 @@
  * again interrupts nothing.
  */
 import { randomBytes } from 'node:crypto'
-import { kernelNames } from '../../base/kernel-names.ts'
+import { kernelNames } from '../../host/kernel-names.ts'
 import { resolveFamily } from '../netlink/generic.ts'
 import type { Link } from '../netlink/link-reply.ts'
-import type { Native } from '../netlink/native.ts'
+import type { Native } from '../../host/addon.ts'
 import { isNetlinkError } from '../netlink/netlink-error.ts'
 import { TABLE_MAIN } from '../netlink/route-layout.ts'
 import { deleteRoute, setAddress, setRoute } from '../netlink/route.ts'

@@ -6,7 +6,7 @@
  * - As over the mesh, a node speaks for its own tasks and for clients outside the cluster.
  * - Tasks have the MTU of the plain overlay, so TCP is told the smaller one in its handshake.
  */
-import { kernelNames } from '../../base/kernel-names.ts'
+import { kernelNames } from '../../host/kernel-names.ts'
 import { ipv6RangeOf } from '../../store/ipv6.ts'
 import { countRules, digestOf, tableScript } from '../nft/table-rules.ts'
 import type { RuledTable, TableRules } from '../nft/table-rules.ts'

@@ -27,7 +27,7 @@ import type {
   ProgramSession,
   TerminalSize,
 } from '../../base/program-session.ts'
-import { signalNumber } from '../../base/signals.ts'
+import { signalNumber } from '../../host/signals.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import type { Images } from '../../image/ports.ts'
 import { logRecord } from '../log-reader.ts'

@@ -2,10 +2,10 @@
 import { resolveUser } from '../../agent/oci/user.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { hasErrno } from '../../base/json-file.ts'
-import { Directory, bytesOf, readTextInRoot, textOf } from '../../base/rooted-files.ts'
-import type { Place } from '../../base/rooted-files.ts'
-import { TreeWriter } from '../../base/tree-writer.ts'
-import type { WriteRules } from '../../base/tree-writer.ts'
+import { Directory, bytesOf, readTextInRoot, textOf } from '../../host/files/rooted-files.ts'
+import type { Place } from '../../host/files/rooted-files.ts'
+import { TreeWriter } from '../../host/files/tree-writer.ts'
+import type { WriteRules } from '../../host/files/tree-writer.ts'
 import type { TarEntry } from '../../image/tar-header.ts'
 import { TarReader } from '../../image/tar-reader.ts'
 
@@ -100,6 +100,6 @@ function assertSameKind({ path, stats }: Place, isDirectory: boolean): void {
 
 /** Loads the system call on first use: few archives contain devices or pipes. */
 async function makeNode(...words: Parameters<WriteRules['makeNode']>): Promise<void> {
-  const calls = await import('../../base/system-calls.ts')
+  const calls = await import('../../host/system-calls.ts')
   calls.makeNode(...words)
 }

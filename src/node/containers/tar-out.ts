@@ -2,10 +2,10 @@
 import { basename } from 'node:path'
 import type { ContainerFile } from '../../api/container-ports.ts'
 import { SwarmError } from '../../base/errors.ts'
-import { Directory, findInRoot, nowhere, textOf } from '../../base/rooted-files.ts'
-import type { OpenPlace, Place } from '../../base/rooted-files.ts'
-import { TreeReader, linkTarget } from '../../base/tree-reader.ts'
-import type { TreeItem } from '../../base/tree-reader.ts'
+import { Directory, findInRoot, nowhere, textOf } from '../../host/files/rooted-files.ts'
+import type { OpenPlace, Place } from '../../host/files/rooted-files.ts'
+import { TreeReader, linkTarget } from '../../host/files/tree-reader.ts'
+import type { TreeItem } from '../../host/files/tree-reader.ts'
 import { tarEnd, tarHeader, tarPadding } from '../../image/tar-writer.ts'
 
 /** @throws NOT_FOUND */

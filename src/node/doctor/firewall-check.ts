@@ -1,7 +1,7 @@
 /** Firewalls of the host that would stop what containers send and are sent. */
 import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { loadNative } from '../../network/netlink/native.ts'
+import { loadNative } from '../../host/addon.ts'
 import { NetlinkSocket } from '../../network/netlink/socket.ts'
 import { hostFirewallFaults } from '../../network/plane/host-firewall.ts'
 import { pass, warn } from './finding.ts'

@@ -1,10 +1,10 @@
-/** Whether a keeper (`node/keeper.ts`) runs here: starts one and ends it. */
+/** Whether a keeper (`host/keeper/keeper.ts`) runs here: starts one and ends it. */
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { silentLogger } from '../../base/log.ts'
-import { loadNative } from '../../network/netlink/native.ts'
-import { Keeper, endKeeper } from '../keeper.ts'
+import { loadNative } from '../../host/addon.ts'
+import { Keeper, endKeeper } from '../../host/keeper/keeper.ts'
 import { pass, warn } from './finding.ts'
 import type { Check, Finding } from './finding.ts'
 

@@ -8,7 +8,7 @@ import { dirname, join } from 'node:path'
 import type { Clock } from '../../base/clock.ts'
 import { CLEAR_TEXT_FILE } from '../../cluster/clear-text.ts'
 import { MEMBERSHIP_FILE } from '../../cluster/membership-file.ts'
-import { FREE_BYTES_MIN } from '../../base/disk-space.ts'
+import { FREE_BYTES_MIN } from '../../host/disk-space.ts'
 import { fail, pass, warn } from './finding.ts'
 import type { Check, Finding } from './finding.ts'
 

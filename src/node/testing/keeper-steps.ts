@@ -5,7 +5,7 @@ import { closeSync } from 'node:fs'
 import { setImmediate } from 'node:timers/promises'
 import type { ExecutionContext } from 'ava'
 import { encode } from 'dns-packet'
-import type { Keeper } from '../keeper.ts'
+import type { Keeper } from '../../host/keeper/keeper.ts'
 
 export const CALLER = '127.0.0.11'
 export const WEB_ADDRESS = '10.96.0.3'

@@ -1,8 +1,8 @@
 /** Where the host's own programs are. */
 import { accessSync, constants } from 'node:fs'
 import { join } from 'node:path'
-import { TOOL_PATH } from '../base/run-command.ts'
-import { hasErrno } from './json-file.ts'
+import { TOOL_PATH } from './run-command.ts'
+import { hasErrno } from '../agent/json-file.ts'
 
 /** The path of an executable, or undefined. */
 export function findTool(name: string): string | undefined {

@@ -4,7 +4,7 @@
  */
 import { spawn } from 'node:child_process'
 import type { SpawnOptions } from 'node:child_process'
-import { SwarmError } from './errors.ts'
+import { SwarmError } from '../base/errors.ts'
 import { maybeRunProgram } from './run-program.ts'
 
 /**

@@ -2,7 +2,7 @@
  * Runs `nft`; nothing else does. A script is one transaction. It is for rules, which rarely change:
  * elements of sets go by netlink (`network/nft/`).
  */
-import { SwarmError, isSwarmError } from './errors.ts'
+import { SwarmError, isSwarmError } from '../base/errors.ts'
 import { runCommand } from './run-command.ts'
 import type { CommandResult } from './run-command.ts'
 

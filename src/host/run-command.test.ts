@@ -2,11 +2,11 @@ import test from 'ava'
 import { mkdtempSync, readFileSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { errorText } from './errors.ts'
+import { errorText } from '../base/errors.ts'
 import { ADDON_PATH, loadAddon } from './program-files.ts'
 import { COMMAND_OUTPUT_BYTES_MAX, runCommand, toolEnvironment } from './run-command.ts'
 import { maybeRunProgram } from './run-program.ts'
-import { testUnless } from './testing/needs.ts'
+import { testUnless } from '../base/testing/needs.ts'
 
 const lack = lackOfAddon()
 

@@ -2,7 +2,7 @@ import { mkdirSync, readdirSync, symlinkSync, writeFileSync } from 'node:fs'
 import { execFileSync } from 'node:child_process'
 import test from 'ava'
 import { findInRoot, openFile, openInRoot, readTextInRoot } from './rooted-files.ts'
-import { RaceScene, atEveryStep } from './testing/file-races.ts'
+import { RaceScene, atEveryStep } from '../../base/testing/file-races.ts'
 
 function makeFiles({ root, host }: RaceScene): void {
   mkdirSync(`${root}/etc`)

@@ -14,11 +14,11 @@ import type { Stats } from 'node:fs'
 import { constants } from 'node:fs'
 import { open } from 'node:fs/promises'
 import type { FileHandle } from 'node:fs/promises'
-import { assert } from './assert.ts'
-import { SwarmError, isSwarmError } from './errors.ts'
+import { assert } from '../../base/assert.ts'
+import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import { pooledCalls } from './file-calls.ts'
 import type { FileCalls } from './file-calls.ts'
-import { hasErrno } from './json-file.ts'
+import { hasErrno } from '../../base/json-file.ts'
 
 /** Most links followed in one path; the kernel's limit. */
 const LINKS_MAX = 40

@@ -15,13 +15,13 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { text } from 'node:stream/consumers'
 import type { ExecutionContext } from 'ava'
-import { markProcess } from '../agent/process-mark.ts'
-import { openSocket } from '../api/socket.ts'
-import { delay, systemClock } from '../base/clock.ts'
-import { silentLogger } from '../base/log.ts'
-import { seededRandom } from '../base/random.ts'
-import { testUnless } from '../base/testing/needs.ts'
-import { DnsService } from '../network/dns/dns-service.ts'
+import { markProcess } from '../process-identity.ts'
+import { openSocket } from '../../api/socket.ts'
+import { delay, systemClock } from '../../base/clock.ts'
+import { silentLogger } from '../../base/log.ts'
+import { seededRandom } from '../../base/random.ts'
+import { testUnless } from '../../base/testing/needs.ts'
+import { DnsService } from '../../network/dns/dns-service.ts'
 import {
   ALONE,
   BACK,
@@ -33,13 +33,18 @@ import {
   outside,
   rcode,
   scene,
-} from '../network/dns/testing/scene.ts'
-import { loadNative } from '../network/netlink/native.ts'
-import { ipv6Of } from '../store/ipv6.ts'
-import { taskDraft, writeTo } from '../store/testing/fixtures.ts'
-import { lockDataDirectory } from './data-lock.ts'
+} from '../../network/dns/testing/scene.ts'
+import { loadNative } from '../addon.ts'
+import { ipv6Of } from '../../store/ipv6.ts'
+import { taskDraft, writeTo } from '../../store/testing/fixtures.ts'
+import { lockDataDirectory } from '../../node/data-lock.ts'
 import { Keeper, callKeeper, endKeeper } from './keeper.ts'
-import { CALLER, WEB_ADDRESS, fillForwardingSlots, teachNames } from './testing/keeper-steps.ts'
+import {
+  CALLER,
+  WEB_ADDRESS,
+  fillForwardingSlots,
+  teachNames,
+} from '../../node/testing/keeper-steps.ts'
 
 const load = loadNative()
 const lack = load.type === 'absent' ? { need: 'addon', reason: load.reason } : undefined

@@ -6,7 +6,7 @@
 import type { Stats } from 'node:fs'
 import { lstat } from 'node:fs/promises'
 import type { FileHandle } from 'node:fs/promises'
-import { hasErrno } from './json-file.ts'
+import { hasErrno } from '../../base/json-file.ts'
 import { openFile } from './rooted-files.ts'
 import type { Directory, Place } from './rooted-files.ts'
 import type { TreeEntry } from './tree-writer.ts'

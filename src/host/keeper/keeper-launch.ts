@@ -4,11 +4,11 @@ import { once } from 'node:events'
 import { existsSync, mkdtempSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import { machine, tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
-import { defined } from '../base/assert.ts'
-import { SwarmError, errorText } from '../base/errors.ts'
-import { programBytes } from '../base/program-files.ts'
-import { toolEnvironment } from '../base/run-command.ts'
-import { KeeperLink } from './keeper-link.ts'
+import { defined } from '../../base/assert.ts'
+import { SwarmError, errorText } from '../../base/errors.ts'
+import { programBytes } from '../program-files.ts'
+import { toolEnvironment } from '../run-command.ts'
+import { KeeperLink } from './keeper-connection.ts'
 
 const PROGRAM = `./build/native/skein-keeper-${machine()}`
 

@@ -2,8 +2,8 @@
  * The C addon (`native/`): its functions as types, and its loading. It is optional. Where it was
  * not built, the reason is one sentence, and Skein balances in userspace.
  */
-import { errorText } from '../../base/errors.ts'
-import { ADDON_PATH, loadAddon } from '../../base/program-files.ts'
+import { errorText } from '../base/errors.ts'
+import { ADDON_PATH, loadAddon } from './program-files.ts'
 
 /** An open socket. Opaque; closed by `close` or when it is collected. */
 export interface NativeSocket {
@@ -11,7 +11,7 @@ export interface NativeSocket {
 }
 
 /**
- * The addon's functions, without `run`, which `base/run-program.ts` has. Every error has a positive
+ * The addon's functions, without `run`, which `host/run-program.ts` has. Every error has a positive
  * `errno`. `netns` is a path or null = this one.
  */
 export interface Native {

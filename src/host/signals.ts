@@ -1,6 +1,6 @@
 /** Signal names as Docker's API writes them (`SIGTERM`, `TERM`, `15`, `SIGRTMIN+3`) to numbers. */
 import { constants } from 'node:os'
-import { SwarmError } from './errors.ts'
+import { SwarmError } from '../base/errors.ts'
 
 /** What stops a task whose spec and image name no signal. */
 export const STOP_SIGNAL_DEFAULT = 'SIGTERM'

@@ -5,7 +5,7 @@
  */
 import { constants } from 'node:os'
 import { SwarmError } from '../base/errors.ts'
-import { runTool } from '../base/run-command.ts'
+import { runTool } from './run-command.ts'
 
 /** Longest option text that mount(2) takes: one page, with its final zero. */
 export const MOUNT_OPTIONS_BYTES_MAX = 4095

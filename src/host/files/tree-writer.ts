@@ -10,11 +10,11 @@
  *   of directories are set last.
  */
 import { constants } from 'node:fs'
-import { assert } from './assert.ts'
-import { SwarmError } from './errors.ts'
+import { assert } from '../../base/assert.ts'
+import { SwarmError } from '../../base/errors.ts'
 import { nowhere, textOf } from './rooted-files.ts'
 import type { Directory, OpenPlace, Place } from './rooted-files.ts'
-import type { SpecialFile } from './system-calls.ts'
+import type { SpecialFile } from '../system-calls.ts'
 
 /** `NAME_MAX` of Linux. */
 const NAME_BYTES_MAX = 255

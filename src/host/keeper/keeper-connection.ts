@@ -4,9 +4,9 @@ import { connect } from 'node:net'
 import type { Socket } from 'node:net'
 import { constants } from 'node:os'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { SwarmError } from '../base/errors.ts'
-import { descriptorOf } from '../base/socket-descriptor.ts'
-import type { Native } from '../network/netlink/native.ts'
+import { SwarmError } from '../../base/errors.ts'
+import { descriptorOf } from '../socket-descriptor.ts'
+import type { Native } from '../addon.ts'
 
 /** `KEEPER_VERSION` of `native/keeper/keeper.h`. */
 const VERSION = 2

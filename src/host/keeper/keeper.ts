@@ -13,13 +13,13 @@
  */
 import { closeSync } from 'node:fs'
 import { resolve } from 'node:path'
-import { SwarmError, errorText } from '../base/errors.ts'
-import type { Logger } from '../base/log.ts'
-import { SerialQueue } from '../base/serial-queue.ts'
-import type { NameKeeper } from '../network/dns/kept-names.ts'
-import type { Native, NativeLoad } from '../network/netlink/native.ts'
+import { SwarmError, errorText } from '../../base/errors.ts'
+import type { Logger } from '../../base/log.ts'
+import { SerialQueue } from '../../base/serial-queue.ts'
+import type { NameKeeper } from '../../network/dns/kept-names.ts'
+import type { Native, NativeLoad } from '../addon.ts'
 import { launchKeeper } from './keeper-launch.ts'
-import { KeeperLink } from './keeper-link.ts'
+import { KeeperLink } from './keeper-connection.ts'
 
 const SOCKET = 'keeper.sock'
 

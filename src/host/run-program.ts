@@ -4,7 +4,7 @@
  * 15 ms, and a container's start takes five programs. Without the addon callers take `spawn`.
  */
 import { ADDON_PATH, loadAddon } from './program-files.ts'
-import { SwarmError } from './errors.ts'
+import { SwarmError } from '../base/errors.ts'
 
 /** What to run, and how. */
 export interface ProgramRequest {

@@ -1,9 +1,9 @@
 /** Changes to directories that survive a power cut. `durable-file.ts` does the same for files. */
 import { mkdir, rename, rm } from 'node:fs/promises'
 import { dirname } from 'node:path'
-import { syncPath } from './durable-file.ts'
-import { hasErrno } from './json-file.ts'
-import { runTool } from './run-command.ts'
+import { syncPath } from '../../base/durable-file.ts'
+import { hasErrno } from '../../base/json-file.ts'
+import { runTool } from '../run-command.ts'
 
 /** Long enough to write gigabytes to a slow memory card. */
 const SYNC_TIMEOUT_MS = 60 * 60_000

@@ -2,9 +2,9 @@
  * Copies a tree into a directory that running containers may share. cp(1) writes by path, so it
  * would follow a symbolic link that one of them puts in its way.
  */
-import { hasErrno } from './json-file.ts'
+import { hasErrno } from '../../base/json-file.ts'
 import { Directory } from './rooted-files.ts'
-import { makeNode, readXattrs, setXattr } from './system-calls.ts'
+import { makeNode, readXattrs, setXattr } from '../system-calls.ts'
 import { TreeReader } from './tree-reader.ts'
 import { TreeWriter } from './tree-writer.ts'
 
