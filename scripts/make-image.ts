@@ -20,8 +20,8 @@ import { MEDIA_TYPES } from '../src/image/oci-document.ts'
 import { hostPlatform, normalisePlatform } from '../src/image/platform.ts'
 import type { Platform } from '../src/image/platform.ts'
 import { canonicalTag, familiar, parseReference } from '../src/image/reference.ts'
-import { tarEnd, tarMember } from '../src/image/tar-writer.ts'
-import type { TarMember } from '../src/image/tar-writer.ts'
+import { tarEnd, tarMember } from '../src/formats/tar/tar-writer.ts'
+import type { TarMember } from '../src/formats/tar/tar-writer.ts'
 
 /** What was made. */
 export interface DemoImage {

@@ -10,7 +10,7 @@ import { MEDIA_TYPES } from '../../src/image/oci-document.ts'
 import { canonicalTag, parseReference } from '../../src/image/reference.ts'
 import { configOf } from '../../src/image/testing/image-fixtures.ts'
 import type { Blob } from '../../src/image/testing/image-fixtures.ts'
-import { tarEnd, tarMember } from '../../src/image/tar-writer.ts'
+import { tarEnd, tarMember } from '../../src/formats/tar/tar-writer.ts'
 
 /** What `layers.sh` builds. */
 export type LayerName = 'minbase' | 'minbase-updated' | 'node' | 'app' | 'app-changed'

@@ -1,5 +1,5 @@
 /** Gives the reader of `cp` more entries than it takes, and prints how many it took. */
-import { BLOCK_BYTES } from '../../src/image/tar-header.ts'
+import { BLOCK_BYTES } from '../../src/formats/tar/tar-header.ts'
 import { tarOf } from '../../src/image/testing/image-fixtures.ts'
 import { copyReader } from '../../src/node/containers/tar-in.ts'
 

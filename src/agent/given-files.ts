@@ -4,7 +4,7 @@
  * Source: swarmkit `template/getter.go`, moby `daemon/container_operations_unix.go`, in behaviour.
  */
 import { SwarmError, errorText } from '../base/errors.ts'
-import { TemplateFault } from '../base/go-template/value.ts'
+import { TemplateFault } from '../formats/go-template/value.ts'
 import { ID_MAX, parseId } from '../host/user-database.ts'
 import { filePath, fileReferences } from '../store/file-references.ts'
 import type { FileReference } from '../store/file-references.ts'

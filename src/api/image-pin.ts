@@ -7,7 +7,7 @@
 import { deadline } from '../base/deadline.ts'
 import { errorText, isSwarmError } from '../base/errors.ts'
 import type { SwarmError } from '../base/errors.ts'
-import { hostOfImage } from '../base/image-host.ts'
+import { hostOfImage } from '../formats/image-registry.ts'
 import type { RegistryOptions, ResolvedImage } from '../image/ports.ts'
 import { formatOf } from '../store/format.ts'
 import { ACCOUNT } from '../store/spec.ts'

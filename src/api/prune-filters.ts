@@ -1,6 +1,6 @@
 /** Docker's filters of `prune`, which are the same for all kinds of objects. */
 import { SwarmError } from '../base/errors.ts'
-import { parseMoment } from '../base/quantity.ts'
+import { parseMoment } from '../formats/quantity.ts'
 import type { Filters } from './filters.ts'
 
 /** Their keys. */

@@ -3,7 +3,7 @@
  * never read it, so an update goes on with the one that is there unless it brings another.
  */
 import { SwarmError } from '../base/errors.ts'
-import { hostOfImage } from '../base/image-host.ts'
+import { hostOfImage } from '../formats/image-registry.ts'
 import { SEALED_SINCE, formatOf } from '../store/format.ts'
 import { ACCOUNT } from '../store/spec.ts'
 import type { ServiceSpec } from '../store/spec.ts'

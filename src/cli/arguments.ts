@@ -1,5 +1,5 @@
 /** What was given on a command line, as the command reads it; `parse-arguments.ts` makes it. */
-import { QUANTITIES } from '../base/quantity.ts'
+import { QUANTITIES } from '../formats/quantity.ts'
 
 /** What was given on the command line. */
 export class Arguments {

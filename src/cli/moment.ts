@@ -1,6 +1,6 @@
 /** Times on the command line, as `--since` takes them. */
 import { CommandError } from './command.ts'
-import { parseMoment } from '../base/quantity.ts'
+import { parseMoment } from '../formats/quantity.ts'
 
 /** How help shows what {@link momentText} reads. */
 export const MOMENT_EXAMPLES = '(e.g. "2013-01-02T13:23:37Z") or relative (e.g. "42m")'

@@ -3,7 +3,7 @@
  * `"volume-opt=o=addr=nas,rw"`. Source: docker `opts.MountOpt`, in its behaviour.
  */
 import { isAbsolute, resolve } from 'node:path'
-import { parseBytes } from '../base/quantity.ts'
+import { parseBytes } from '../formats/quantity.ts'
 import type { Labels, MountSpec } from '../store/spec.ts'
 import { CommandError, EXIT_WRONG_FLAG } from './command.ts'
 import { csvFields } from './csv.ts'

@@ -7,7 +7,7 @@ import { parseArgs } from 'node:util'
 import { Arguments } from './arguments.ts'
 import { CommandError, EXIT_WRONG_FLAG, flagsOf } from './command.ts'
 import type { Command, Flag } from './command.ts'
-import { QUANTITIES } from '../base/quantity.ts'
+import { QUANTITIES } from '../formats/quantity.ts'
 import { meantText } from './nearest.ts'
 
 /** Taken before the command and after it. */

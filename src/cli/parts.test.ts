@@ -13,7 +13,13 @@ import { defaultDataDirectory, defaultSocketPath } from './default-places.ts'
 import { agoText, durationText, imageText, memoryText, shortened, sizeText } from './human.ts'
 import { parseMount } from './mount.ts'
 import { parsePublish } from './publish.ts'
-import { parseBytes, parseCpus, parseDuration, parseMoment, parseUint } from '../base/quantity.ts'
+import {
+  parseBytes,
+  parseCpus,
+  parseDuration,
+  parseMoment,
+  parseUint,
+} from '../formats/quantity.ts'
 import { tableText } from './table.ts'
 
 const COMMAND: Command = {

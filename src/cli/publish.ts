@@ -3,7 +3,7 @@
  * `published=8080,target=80,protocol=tcp,mode=host`. Source: docker `opts.PortOpt`, in its
  * behaviour.
  */
-import { hostAddressRefusal } from '../base/host-address.ts'
+import { hostAddressRefusal } from '../formats/published-address.ts'
 import { withoutUndefined } from '../base/without-undefined.ts'
 import type { PortConfig } from '../store/spec.ts'
 import { CommandError } from './command.ts'

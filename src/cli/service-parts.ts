@@ -1,5 +1,5 @@
 /** Parts of a service's spec that `service create` and `service update` read from equal flags. */
-import { shellWords } from '../base/shell-words.ts'
+import { shellWords } from '../formats/shell-words.ts'
 import { withoutUndefined } from '../base/without-undefined.ts'
 import type {
   ContainerSpec,

@@ -5,8 +5,8 @@
  * behaviour.
  */
 import { errorText, isSwarmError } from '../base/errors.ts'
-import type { TemplateFunction } from '../base/go-template/evaluator.ts'
-import { expandGoTemplate } from '../base/go-template/template.ts'
+import type { TemplateFunction } from '../formats/go-template/evaluator.ts'
+import { expandGoTemplate } from '../formats/go-template/template.ts'
 import {
   TemplateFault,
   bytesOf,
@@ -14,8 +14,8 @@ import {
   isMap,
   isStruct,
   textOf,
-} from '../base/go-template/value.ts'
-import type { Value } from '../base/go-template/value.ts'
+} from '../formats/go-template/value.ts'
+import type { Value } from '../formats/go-template/value.ts'
 import { CommandError } from './command.ts'
 import { meantText } from './nearest.ts'
 

@@ -6,7 +6,7 @@
 import type { NodeRevocation } from '../api/ports.ts'
 import { SwarmError } from '../base/errors.ts'
 import { withoutPasswords } from '../base/local-volume.ts'
-import { hostOfImage } from '../base/image-host.ts'
+import { hostOfImage } from '../formats/image-registry.ts'
 import type { Asker } from '../base/asker.ts'
 import { ACCOUNT } from '../store/spec.ts'
 import type { MountSpec } from '../store/spec.ts'

@@ -4,8 +4,8 @@
  */
 import { z } from 'zod'
 import type { core } from 'zod'
-import { parseBytes, parseDuration } from '../base/quantity.ts'
-import { shellWords } from '../base/shell-words.ts'
+import { parseBytes, parseDuration } from '../formats/quantity.ts'
+import { shellWords } from '../formats/shell-words.ts'
 
 /** How far a name may be from a known one to be taken for a slip. */
 const SLIP_EDITS_MAX = 2

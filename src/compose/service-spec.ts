@@ -3,8 +3,8 @@
  * that either tool may update what the other one made without replacing a task.
  * Source: docker/cli `cli/compose/convert/service.go`, in its behaviour.
  */
-import { hostAddressRefusal } from '../base/host-address.ts'
-import { parseCpus } from '../base/quantity.ts'
+import { hostAddressRefusal } from '../formats/published-address.ts'
+import { parseCpus } from '../formats/quantity.ts'
 import { withoutUndefined } from '../base/without-undefined.ts'
 import type { PortConfig, ServiceSpec, TaskSpec, UpdateConfig } from '../store/spec.ts'
 import { containerSpec } from './container-spec.ts'

@@ -21,7 +21,7 @@ import type { ImageTree, PlatformImage } from './image-tree.ts'
 import { MEDIA_TYPES, decodeImageDocument } from './oci-document.ts'
 import type { Descriptor, ManifestDocument } from './oci-document.ts'
 import { familiar } from './reference.ts'
-import { tarEnd, tarHeader, tarMember, tarPadding } from './tar-writer.ts'
+import { tarEnd, tarHeader, tarMember, tarPadding } from '../formats/tar/tar-writer.ts'
 
 /** An image on its way into an archive. */
 export interface SavedImage {

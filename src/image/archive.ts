@@ -10,8 +10,8 @@ import type { Digest } from './digest.ts'
 import { expanded } from './expansion.ts'
 import type { BlobReader } from './image-tree.ts'
 import { withdrawn } from './shared-work.ts'
-import { TarReader } from './tar-reader.ts'
-import type { TarEntry } from './tar-header.ts'
+import { TarReader } from '../formats/tar/tar-reader.ts'
+import type { TarEntry } from '../formats/tar/tar-header.ts'
 
 /** Members of one archive: images × layers × three files. */
 const MAX_ARCHIVE_ENTRIES = 20_000

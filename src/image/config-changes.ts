@@ -6,7 +6,7 @@
  */
 import { posix } from 'node:path'
 import { SwarmError } from '../base/errors.ts'
-import { parseDuration, parseUint } from '../base/quantity.ts'
+import { parseDuration, parseUint } from '../formats/quantity.ts'
 import type { ConfigDocument } from './oci-document.ts'
 
 /** What containers of an image have unless a service says otherwise. */

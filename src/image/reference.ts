@@ -5,7 +5,7 @@
  *
  * Source: the grammar of distribution/reference.
  */
-import { hostOfImage } from '../base/image-host.ts'
+import { hostOfImage } from '../formats/image-registry.ts'
 import { withoutUndefined } from '../base/without-undefined.ts'
 import { SwarmError } from '../base/errors.ts'
 import { isDigest } from './digest.ts'

@@ -4,10 +4,10 @@
  * Source: Docker docs, "Create services using templates"; swarmkit `template/context.go`.
  */
 import { SwarmError, isSwarmError } from '../base/errors.ts'
-import type { TemplateFunction } from '../base/go-template/evaluator.ts'
-import { expandGoTemplate } from '../base/go-template/template.ts'
-import { TemplateFault, bytesOf, textOf } from '../base/go-template/value.ts'
-import type { Value } from '../base/go-template/value.ts'
+import type { TemplateFunction } from '../formats/go-template/evaluator.ts'
+import { expandGoTemplate } from '../formats/go-template/template.ts'
+import { TemplateFault, bytesOf, textOf } from '../formats/go-template/value.ts'
+import type { Value } from '../formats/go-template/value.ts'
 import { withoutPasswords } from '../base/local-volume.ts'
 import type { Labels, MountSpec } from './spec.ts'
 import type { Node } from './tables/nodes.ts'

@@ -1,5 +1,5 @@
 /** How much of a task's log is kept, according to the log options `max-size` and `max-file`. */
-import { parseUint } from '../../base/quantity.ts'
+import { parseUint } from '../../formats/quantity.ts'
 import { logBytesMax } from '../../store/log-driver.ts'
 import type { TaskSpec } from '../../store/spec.ts'
 

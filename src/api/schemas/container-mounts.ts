@@ -1,7 +1,7 @@
 /** What a container mounts: `-v`, `--mount`, `--tmpfs` and the volumes of its own, as one list. */
 import { isAbsolute, resolve } from 'node:path'
 import { SwarmError } from '../../base/errors.ts'
-import { parseBytes } from '../../base/quantity.ts'
+import { parseBytes } from '../../formats/quantity.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import type { MountSpec } from '../../store/spec.ts'
 import type { ContainerBody, HostConfig } from './container-body.ts'

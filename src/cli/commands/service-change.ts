@@ -5,7 +5,7 @@ import { ApiError } from '../connection.ts'
 import { meantObject } from '../object-names.ts'
 import { TIMEOUT_FLAG } from '../patience.ts'
 import { waitForService } from '../progress.ts'
-import { parseUint } from '../../base/quantity.ts'
+import { parseUint } from '../../formats/quantity.ts'
 import { SwarmApi } from '../swarm-api.ts'
 import { forEach } from './each.ts'
 

@@ -5,7 +5,7 @@
  * (`--insecure-registry`, or a mirror with `http://`). Who reads or changes the traffic could
  * otherwise learn passwords, and say what a tag means.
  */
-import { hostOfImage } from '../../base/image-host.ts'
+import { hostOfImage } from '../../formats/image-registry.ts'
 import type { RegistryCredentials } from '../ports.ts'
 import { parseReference } from '../reference.ts'
 

@@ -10,8 +10,8 @@ import type { Digest } from '../digest.ts'
 import { MEDIA_TYPES } from '../oci-document.ts'
 import { hostPlatform } from '../platform.ts'
 import type { Platform } from '../platform.ts'
-import { tarEnd, tarMember } from '../tar-writer.ts'
-import type { TarMember } from '../tar-writer.ts'
+import { tarEnd, tarMember } from '../../formats/tar/tar-writer.ts'
+import type { TarMember } from '../../formats/tar/tar-writer.ts'
 
 /** One member of a tar: a header and its content. */
 export type Member = TarMember & { readonly content?: Uint8Array | string }

@@ -1,5 +1,5 @@
 /** Blocks of archives that no honest writer makes, for tests. */
-import { tarHeader, tarPadding } from '../tar-writer.ts'
+import { tarHeader, tarPadding } from '../../formats/tar/tar-writer.ts'
 
 /** A member of type `flag`, which says something of the next one. */
 export function metadata(flag: string, body: string): Buffer {

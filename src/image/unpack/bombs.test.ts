@@ -11,7 +11,7 @@ import test from 'ava'
 import { metadata, writeChecksum } from '../testing/tar-blocks.ts'
 import { tarOf, temporaryDirectory } from '../testing/image-fixtures.ts'
 import { startUnpacking } from '../testing/unpack-child.ts'
-import { tarEnd, tarHeader, tarMember } from '../tar-writer.ts'
+import { tarEnd, tarHeader, tarMember } from '../../formats/tar/tar-writer.ts'
 import { DEFAULT_UNPACK_LIMITS } from './layer-unpacker.ts'
 import type { UnpackReport } from './protocol.ts'
 

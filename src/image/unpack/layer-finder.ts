@@ -5,7 +5,7 @@
 import type { Directory } from '../../host/files/rooted-files.ts'
 import { findEntry } from '../../host/files/tree-writer.ts'
 import type { FileWithContent } from '../chunks/index-builder.ts'
-import type { TarEntry } from '../tar-header.ts'
+import type { TarEntry } from '../../formats/tar/tar-header.ts'
 import type { LayerWriter } from './layer-writer.ts'
 
 /** Writes nothing. */

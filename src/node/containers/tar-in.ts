@@ -6,8 +6,8 @@ import { Directory, bytesOf, readTextInRoot, textOf } from '../../host/files/roo
 import type { Place } from '../../host/files/rooted-files.ts'
 import { TreeWriter } from '../../host/files/tree-writer.ts'
 import type { WriteRules } from '../../host/files/tree-writer.ts'
-import type { TarEntry } from '../../image/tar-header.ts'
-import { TarReader } from '../../image/tar-reader.ts'
+import type { TarEntry } from '../../formats/tar/tar-header.ts'
+import { TarReader } from '../../formats/tar/tar-reader.ts'
 
 const ENTRIES_MAX = 1_000_000
 

@@ -6,7 +6,7 @@ import { Directory, findInRoot, nowhere, textOf } from '../../host/files/rooted-
 import type { OpenPlace, Place } from '../../host/files/rooted-files.ts'
 import { TreeReader, linkTarget } from '../../host/files/tree-reader.ts'
 import type { TreeItem } from '../../host/files/tree-reader.ts'
-import { tarEnd, tarHeader, tarPadding } from '../../image/tar-writer.ts'
+import { tarEnd, tarHeader, tarPadding } from '../../formats/tar/tar-writer.ts'
 
 /** @throws NOT_FOUND */
 export async function statInRoot(root: string, path: string): Promise<ContainerFile> {

@@ -1,4 +1,4 @@
-import { SwarmError } from '../base/errors.ts'
+import { SwarmError } from '../../base/errors.ts'
 
 /** The error for a malformed archive. */
 export function badTar(what: string): SwarmError {

@@ -3,7 +3,7 @@
  * map stands in the header (`S`, with blocks after it), in PAX records (0.0 and 0.1), or at the
  * beginning of the content (1.0). Source: GNU tar manual, "Storing Sparse Files".
  */
-import type { SwarmError } from '../base/errors.ts'
+import type { SwarmError } from '../../base/errors.ts'
 import { badTar } from './tar-error.ts'
 
 /** A piece of content. */

@@ -6,7 +6,7 @@
  *
  * Untrusted: an expansion ends after a bounded number of steps, and reaches nothing but its data.
  */
-import { SwarmError } from '../errors.ts'
+import { SwarmError } from '../../base/errors.ts'
 import { Evaluator } from './evaluator.ts'
 import type { TemplateNames } from './evaluator.ts'
 import { FUNCTIONS } from './functions.ts'

@@ -13,8 +13,8 @@
  *    └──zero block──► ended (the rest is ignored)
  * ```
  */
-import { assert } from '../base/assert.ts'
-import { SwarmError } from '../base/errors.ts'
+import { assert } from '../../base/assert.ts'
+import { SwarmError } from '../../base/errors.ts'
 import {
   BLOCK_BYTES,
   hasChecksum,
