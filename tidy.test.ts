@@ -24,8 +24,8 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
   network: ['base', 'store'],
   cluster: ['base', 'raft', 'mesh', 'identity', 'store', 'control', 'api/ports.ts'],
   api: ['base', 'store', 'control', 'image/ports.ts', 'image/endpoint/ports.ts'],
-  compose: ['base', 'store/spec.ts'],
-  cli: ['base', 'api', 'compose', 'store/spec.ts', 'node.ts', 'node/doctor/doctor.ts'],
+  compose: ['base', 'store/specs/spec.ts'],
+  cli: ['base', 'api', 'compose', 'store/specs/spec.ts', 'node.ts', 'node/doctor/doctor.ts'],
 }
 
 interface Ban {

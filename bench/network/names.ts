@@ -19,7 +19,7 @@ import {
   taskDraft,
   writeTo,
 } from '../../src/store/testing/fixtures.ts'
-import type { Action } from '../../src/store/transaction.ts'
+import type { Action } from '../../src/store/transactions/transaction.ts'
 import { markdownTable, rangeText, summarise } from '../statistics.ts'
 import { HeldLoop } from './held-loop.ts'
 import type { Held } from './held-loop.ts'

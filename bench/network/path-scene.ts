@@ -32,7 +32,7 @@ import {
 } from '../../src/store/testing/fixtures.ts'
 import type { AllocatedPort } from '../../src/store/tables/services.ts'
 import type { Task } from '../../src/store/tables/tasks.ts'
-import type { Action, Draft } from '../../src/store/transaction.ts'
+import type { Action, Draft } from '../../src/store/transactions/transaction.ts'
 import { NO_MARKS, within } from '../../cluster-tests/ipvs/case.ts'
 import { AT_ONCE, Applications } from './applications.ts'
 

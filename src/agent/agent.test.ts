@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { until } from '../base/testing/until.ts'
 import { newIdentifier } from '../base/identifiers.ts'
 import { systemRandom } from '../base/random.ts'
-import { successorTaskId } from '../store/restart-policy.ts'
+import { successorTaskId } from '../store/specs/restart-policy.ts'
 import { networkNamespacePath } from './bridge-task-networks.ts'
 import { AgentGround, AT_ONCE, NEVER, collect, logOf } from './testing/agent-world.ts'
 

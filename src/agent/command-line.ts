@@ -6,7 +6,7 @@
  */
 import { SwarmError } from '../base/errors.ts'
 import type { ReadyImage } from '../image/ports.ts'
-import type { ContainerSpec } from '../store/spec.ts'
+import type { ContainerSpec } from '../store/specs/spec.ts'
 
 /** Where programs are looked for when neither image nor spec names a PATH. */
 export const CONTAINER_PATH_DEFAULT = '/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin'

@@ -1,7 +1,7 @@
 /** Containers whose configs change while they run. */
 import { until } from '../base/testing/until.ts'
-import type { ConfigReference } from '../store/spec.ts'
-import type { Action } from '../store/transaction.ts'
+import type { ConfigReference } from '../store/specs/spec.ts'
+import type { Action } from '../store/transactions/transaction.ts'
 import { AgentGround, NEVER, logOf } from './testing/agent-world.ts'
 import type { World } from './testing/agent-world.ts'
 

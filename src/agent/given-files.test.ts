@@ -1,8 +1,8 @@
 import test from 'ava'
-import type { ContainerSpec, SecretSpec } from '../store/spec.ts'
+import type { ContainerSpec, SecretSpec } from '../store/specs/spec.ts'
 import { Store } from '../store/store.ts'
 import { FIXTURE_TIME, taskDraft, transactionOf } from '../store/testing/fixtures.ts'
-import type { Action } from '../store/transaction.ts'
+import type { Action } from '../store/transactions/transaction.ts'
 import { givenFiles } from './given-files.ts'
 import type { GivenFile } from './ports.ts'
 

@@ -6,15 +6,15 @@
 import { SwarmError, errorText } from '../base/errors.ts'
 import { TemplateFault } from '../formats/go-template/value.ts'
 import { ID_MAX, parseId } from '../host/user-database.ts'
-import { filePath, fileReferences } from '../store/file-references.ts'
-import type { FileReference } from '../store/file-references.ts'
-import type { FileTarget, TemplatingSpec } from '../store/spec.ts'
+import { filePath, fileReferences } from '../store/specs/file-references.ts'
+import type { FileReference } from '../store/specs/file-references.ts'
+import type { FileTarget, TemplatingSpec } from '../store/specs/spec.ts'
 import type { Secret } from '../store/tables/secrets.ts'
 import type { Task } from '../store/tables/tasks.ts'
 import type { StoreView } from '../store/view.ts'
 import type { GivenFile } from './ports.ts'
-import { expandContent } from '../store/task-templates.ts'
-import type { TemplateValues } from '../store/task-templates.ts'
+import { expandContent } from '../store/specs/task-templates.ts'
+import type { TemplateValues } from '../store/specs/task-templates.ts'
 
 /** Everybody in the container may read, nobody may write. */
 const MODE_DEFAULT = 0o444

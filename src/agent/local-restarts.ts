@@ -21,8 +21,8 @@ import {
   successorOf,
   successorTaskId,
   wantsRestart,
-} from '../store/restart-policy.ts'
-import type { Proposer, RestartTaskAction } from '../store/transaction.ts'
+} from '../store/specs/restart-policy.ts'
+import type { Proposer, RestartTaskAction } from '../store/transactions/transaction.ts'
 import { observe, reportable } from './observations.ts'
 import { RETRY_MS_MAX, RETRY_MS_MIN, pause } from './status-reporter.ts'
 import type { TaskRecord } from './task-directory.ts'

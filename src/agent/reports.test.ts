@@ -4,10 +4,10 @@ import { SwarmError } from '../base/errors.ts'
 import { silentLogger } from '../base/log.ts'
 import { seededRandom } from '../base/random.ts'
 import type { Task, TaskState, TaskStatus } from '../store/tables/tasks.ts'
-import { firstRestarts, successorTaskId } from '../store/restart-policy.ts'
-import type { RestartPolicy } from '../store/spec.ts'
+import { firstRestarts, successorTaskId } from '../store/specs/restart-policy.ts'
+import type { RestartPolicy } from '../store/specs/spec.ts'
 import { FIXTURE_TIME, taskDraft, taskSpec } from '../store/testing/fixtures.ts'
-import type { Action, ProposeOptions } from '../store/transaction.ts'
+import type { Action, ProposeOptions } from '../store/transactions/transaction.ts'
 import {
   RAPID_FREE_ATTEMPTS,
   RAPID_RESTART_NS,

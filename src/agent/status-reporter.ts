@@ -12,8 +12,8 @@ import { newIdentifier } from '../base/identifiers.ts'
 import type { Logger } from '../base/log.ts'
 import type { Random } from '../base/random.ts'
 import type { TaskStatus } from '../store/tables/tasks.ts'
-import { TRANSACTION_ACTIONS_MAX } from '../store/transaction.ts'
-import type { ObserveTaskAction, Proposer } from '../store/transaction.ts'
+import { TRANSACTION_ACTIONS_MAX } from '../store/transactions/transaction.ts'
+import type { ObserveTaskAction, Proposer } from '../store/transactions/transaction.ts'
 import { reportable } from './observations.ts'
 
 /** Milliseconds that reports wait for others. */

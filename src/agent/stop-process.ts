@@ -2,7 +2,7 @@
 import type { Clock } from '../base/clock.ts'
 import { isSwarmError } from '../base/errors.ts'
 import { signalNumber } from '../host/signals.ts'
-import type { ContainerSpec } from '../store/spec.ts'
+import type { ContainerSpec } from '../store/specs/spec.ts'
 import { waitForExit } from './exit-watch.ts'
 import type { TaskFiles } from './task-files.ts'
 

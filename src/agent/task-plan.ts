@@ -1,10 +1,10 @@
 /** From a task and its image to everything that an executor needs. */
 import { hostname } from 'node:os'
 import { gatewayOf } from '../base/ipv4.ts'
-import { MTU_OPTION } from '../base/network-options.ts'
+import { MTU_OPTION } from '../store/specs/network-options.ts'
 import { withoutUndefined } from '../base/without-undefined.ts'
 import type { ReadyImage } from '../image/ports.ts'
-import { logDriverOf } from '../store/log-driver.ts'
+import { logDriverOf } from '../store/specs/log-driver.ts'
 import { isEncrypted } from '../store/tables/networks.ts'
 import type { Network } from '../store/tables/networks.ts'
 import type { Node } from '../store/tables/nodes.ts'
@@ -20,7 +20,7 @@ import {
   expandTemplate,
   expandVariable,
   templateValues,
-} from '../store/task-templates.ts'
+} from '../store/specs/task-templates.ts'
 
 /** Digits of a task id that make the default host name: Docker shows as many of a container's. */
 const HOSTNAME_DIGITS = 12

@@ -7,9 +7,9 @@
 import { SwarmError } from '../base/errors.ts'
 import { identifierFrom } from '../base/identifiers.ts'
 import { createService } from '../control/commands.ts'
-import { assertNameSettings } from '../store/name-settings.ts'
-import type { ServiceSpec } from '../store/spec.ts'
-import type { Action } from '../store/transaction.ts'
+import { assertNameSettings } from '../store/specs/name-settings.ts'
+import type { ServiceSpec } from '../store/specs/spec.ts'
+import type { Action } from '../store/transactions/transaction.ts'
 import type { StoreView } from '../store/view.ts'
 
 /** Docker's rule for service names: a DNS name component. */

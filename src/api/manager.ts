@@ -4,8 +4,8 @@
  */
 import { SwarmError } from '../base/errors.ts'
 import { identifierFrom } from '../base/identifiers.ts'
-import { proposeContended } from '../store/contended-proposal.ts'
-import type { Action, ProposeOptions, Proposer } from '../store/transaction.ts'
+import { proposeContended } from '../store/transactions/contended-proposal.ts'
+import type { Action, ProposeOptions, Proposer } from '../store/transactions/transaction.ts'
 import type { StoreView } from '../store/view.ts'
 import type { ApiComponents, SwarmContext } from './ports.ts'
 import type { ApiRequest } from './request.ts'

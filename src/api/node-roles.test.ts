@@ -5,7 +5,7 @@ import { defined } from '../base/assert.ts'
 import { systemClock } from '../base/clock.ts'
 import type { Clock } from '../base/clock.ts'
 import { withRole } from '../store/demotion.ts'
-import { versionOfSpec } from '../store/spec-version.ts'
+import { versionOfSpec } from '../store/specs/spec-version.ts'
 import { send } from './testing/client.ts'
 import { startFixture } from './testing/fixture.ts'
 

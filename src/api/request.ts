@@ -4,7 +4,7 @@
  */
 import type { Readable } from 'node:stream'
 import { SwarmError } from '../base/errors.ts'
-import type { Asker } from '../base/asker.ts'
+import type { Asker } from '../store/audit/requester.ts'
 import { parseJson } from './schemas/go-json.ts'
 
 /**

@@ -14,7 +14,7 @@ import type {
   ServiceSpec,
   TaskSpec,
   UpdateConfig,
-} from '../store/spec.ts'
+} from '../store/specs/spec.ts'
 import type { Arguments } from './arguments.ts'
 import { CommandError } from './command.ts'
 import { containerExtras, logDriver } from './container-flags.ts'

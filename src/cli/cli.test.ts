@@ -5,7 +5,7 @@ import { dirname, join } from 'node:path'
 import test from 'ava'
 import { decodeRegistryAuth } from '../api/registry-auth.ts'
 import { startFixture } from '../api/testing/fixture.ts'
-import { ACCOUNT } from '../store/spec.ts'
+import { ACCOUNT } from '../store/specs/spec.ts'
 import { SKEIN, runSkein, skein, manager } from './testing/skein.ts'
 
 test('without a daemon, a command says where it looked', async (t) => {

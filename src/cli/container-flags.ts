@@ -4,7 +4,7 @@
  */
 import { readEnvFile } from '../compose/variable-files.ts'
 import { withoutUndefined } from '../base/without-undefined.ts'
-import type { ContainerSpec, TaskSpec } from '../store/spec.ts'
+import type { ContainerSpec, TaskSpec } from '../store/specs/spec.ts'
 import type { Arguments } from './arguments.ts'
 import { CommandError, EXIT_WRONG_FLAG } from './command.ts'
 import type { Flag } from './command.ts'

@@ -1,6 +1,6 @@
 /** The options of `skein daemon`; `node.ts` builds the node from them. */
 
-import type { GenericResource } from '../base/generic-resources.ts'
+import type { GenericResource } from '../store/specs/generic-resources.ts'
 
 /** Log levels. */
 export const LOG_LEVELS = ['debug', 'info', 'warn', 'error'] as const

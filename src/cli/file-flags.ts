@@ -3,7 +3,12 @@
  * come of them: a spec names a secret or config by name and id. Source: docker `opts.SecretOpt`,
  * `service.ParseSecrets`, in their behaviour.
  */
-import type { ConfigReference, ContainerSpec, FileTarget, SecretReference } from '../store/spec.ts'
+import type {
+  ConfigReference,
+  ContainerSpec,
+  FileTarget,
+  SecretReference,
+} from '../store/specs/spec.ts'
 import type { Arguments } from './arguments.ts'
 import { CommandError, EXIT_WRONG_FLAG } from './command.ts'
 import { filterQuery } from './swarm-api.ts'

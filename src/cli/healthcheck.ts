@@ -3,7 +3,7 @@
  * spec.
  */
 import { withoutUndefined } from '../base/without-undefined.ts'
-import type { ContainerSpec, HealthcheckSpec } from '../store/spec.ts'
+import type { ContainerSpec, HealthcheckSpec } from '../store/specs/spec.ts'
 import type { Arguments } from './arguments.ts'
 import { CommandError } from './command.ts'
 

@@ -4,7 +4,7 @@
  */
 import { isAbsolute, resolve } from 'node:path'
 import { parseBytes } from '../formats/quantity.ts'
-import type { Labels, MountSpec } from '../store/spec.ts'
+import type { Labels, MountSpec } from '../store/specs/spec.ts'
 import { CommandError, EXIT_WRONG_FLAG } from './command.ts'
 import { csvFields } from './csv.ts'
 

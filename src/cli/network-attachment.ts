@@ -1,5 +1,5 @@
 /** The value of `--network`: a name, or docker's long form with aliases. */
-import type { TaskSpec } from '../store/spec.ts'
+import type { TaskSpec } from '../store/specs/spec.ts'
 import { CommandError } from './command.ts'
 
 /** `NAME` or `name=NAME[,alias=ALIAS]…`. @throws CommandError */

@@ -5,7 +5,7 @@
  */
 import { hostAddressRefusal } from '../formats/published-address.ts'
 import { withoutUndefined } from '../base/without-undefined.ts'
-import type { PortConfig } from '../store/spec.ts'
+import type { PortConfig } from '../store/specs/spec.ts'
 import { CommandError } from './command.ts'
 
 const PORT_MAX = 65_535

@@ -7,7 +7,7 @@ import type {
   Placement,
   ResourceSpec,
   RestartPolicy,
-} from '../store/spec.ts'
+} from '../store/specs/spec.ts'
 import type { Arguments } from './arguments.ts'
 import { CommandError, EXIT_WRONG_FLAG } from './command.ts'
 

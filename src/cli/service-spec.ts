@@ -3,7 +3,7 @@
  * sends.
  */
 import { withoutUndefined } from '../base/without-undefined.ts'
-import type { ContainerSpec, Placement, ServiceSpec, TaskSpec } from '../store/spec.ts'
+import type { ContainerSpec, Placement, ServiceSpec, TaskSpec } from '../store/specs/spec.ts'
 import type { Arguments } from './arguments.ts'
 import { CommandError } from './command.ts'
 import { containerExtras, fileEnvironment, logDriver } from './container-flags.ts'

@@ -1,7 +1,7 @@
 /** `./skein service update` and `rollback`: every part of a spec, against a real API server. */
 import test from 'ava'
 import type { ExecutionContext } from 'ava'
-import type { ServiceSpec } from '../store/spec.ts'
+import type { ServiceSpec } from '../store/specs/spec.ts'
 import { manager, skein } from './testing/skein.ts'
 
 interface Scene {

@@ -9,7 +9,7 @@ import type {
   NodeSpec,
   ServiceSpec,
   TemplatingSpec,
-} from '../store/spec.ts'
+} from '../store/specs/spec.ts'
 import { ApiError } from './connection.ts'
 import type { ApiClient, CallOptions, Query } from './connection.ts'
 

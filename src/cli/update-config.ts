@@ -1,6 +1,6 @@
 /** `--update-*` and `--rollback-*`. Source: docker `updateOptions`, in its behaviour. */
 import { withoutUndefined } from '../base/without-undefined.ts'
-import type { UpdateConfig } from '../store/spec.ts'
+import type { UpdateConfig } from '../store/specs/spec.ts'
 import type { Arguments } from './arguments.ts'
 import { CommandError, EXIT_WRONG_FLAG } from './command.ts'
 

@@ -6,8 +6,8 @@
  * node id is proven by the mesh.
  */
 import { SwarmError } from '../base/errors.ts'
-import type { Origin } from '../store/audit-note.ts'
-import { packedLength } from '../store/codec.ts'
+import type { Origin } from '../store/audit/audit-event.ts'
+import { packedLength } from '../store/transactions/codec.ts'
 import { FORMAT_FIRST, formatOf } from '../store/format.ts'
 import {
   NODE_REPORT_BYTES_MAX,
@@ -15,7 +15,7 @@ import {
   STATUS_PORT_BYTES_MAX,
 } from '../store/report-limits.ts'
 import type { TaskStatus } from '../store/tables/tasks.ts'
-import type { Action } from '../store/transaction.ts'
+import type { Action } from '../store/transactions/transaction.ts'
 import type { StoreView } from '../store/view.ts'
 
 /**

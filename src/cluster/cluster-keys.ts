@@ -39,7 +39,7 @@ import type { Cluster } from '../store/tables/cluster.ts'
 import { SEALED_SINCE, formatOf } from '../store/format.ts'
 import type { SealedKey } from '../store/tables/keys.ts'
 import type { Node } from '../store/tables/nodes.ts'
-import type { Action, UpdateAction } from '../store/transaction.ts'
+import type { Action, UpdateAction } from '../store/transactions/transaction.ts'
 import type { StoreView } from '../store/view.ts'
 
 const DATA_KEY_FILE = 'data.key'

@@ -1,6 +1,6 @@
 /** Which workers share one copy of the log's entries (`mesh/site-feed.ts`). */
 import { FORMAT_FIRST } from '../store/format.ts'
-import { isMetered, SITE_LABEL } from '../store/node-labels.ts'
+import { isMetered, SITE_LABEL } from '../store/specs/node-labels.ts'
 import type { StoreView } from '../store/view.ts'
 import type { MemberFormats } from './member-formats.ts'
 

@@ -7,7 +7,7 @@
  * The same snapshot makes the other managers workers and voids their certificates. A crash
  * therefore leaves either the old cluster or the whole new one.
  */
-import type { Asker } from '../base/asker.ts'
+import type { Asker } from '../store/audit/requester.ts'
 import { wallTimeText } from '../base/clock.ts'
 import type { Clock } from '../base/clock.ts'
 import { SwarmError, isSwarmError } from '../base/errors.ts'
@@ -18,7 +18,7 @@ import type { Stores } from '../raft/index.ts'
 import { withRole } from '../store/demotion.ts'
 import { formatOf } from '../store/format.ts'
 import { StoreStateMachine } from '../store/state-machine.ts'
-import type { Action } from '../store/transaction.ts'
+import type { Action } from '../store/transactions/transaction.ts'
 import type { StoreView } from '../store/view.ts'
 import type { ClusterKeys } from './cluster-keys.ts'
 import { votersOf } from './votes.ts'

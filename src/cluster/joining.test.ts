@@ -14,9 +14,12 @@ import { ONCE_TOKENS_MAX } from '../identity/once-secrets.ts'
 import type { JoinAuthority, Joiner } from '../mesh/join-server.ts'
 import { Store } from '../store/store.ts'
 import { clusterDraft, FIXTURE_TIME, nodeDraft } from '../store/testing/fixtures.ts'
-import type { Action, Proposer } from '../store/transaction.ts'
+import type { Action, Proposer } from '../store/transactions/transaction.ts'
 import { ClusterKeys } from './cluster-keys.ts'
-import { CONTENDED_ATTEMPTS_MAX, proposeContended } from '../store/contended-proposal.ts'
+import {
+  CONTENDED_ATTEMPTS_MAX,
+  proposeContended,
+} from '../store/transactions/contended-proposal.ts'
 import { joinAuthority, type Admission } from './join-authority.ts'
 
 type Teardown = (clean: () => Promise<void>) => void

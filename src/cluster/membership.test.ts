@@ -13,7 +13,7 @@ import {
   taskDraft,
   writeTo,
 } from '../store/testing/fixtures.ts'
-import type { Action } from '../store/transaction.ts'
+import type { Action } from '../store/transactions/transaction.ts'
 import {
   advertisedNow,
   chooseAdvertised,

@@ -2,7 +2,7 @@
  * The store as users of the API see it: specs in clear text on a manager, and without their secrets
  * where this node may not know them. Commits are passed on as they are.
  */
-import type { AuditNote } from '../store/audit-note.ts'
+import type { AuditNote } from '../store/audit/audit-event.ts'
 import type { Indexes, TableName, Tables } from '../store/tables.ts'
 import type { Secret } from '../store/tables/secrets.ts'
 import type { Service } from '../store/tables/services.ts'

@@ -13,13 +13,18 @@ import { newIdentifier } from '../base/identifiers.ts'
 import type { Random } from '../base/random.ts'
 import { deadline } from '../base/deadline.ts'
 import type { Mesh } from '../mesh/ports.ts'
-import { AUDIT_FORMAT } from '../store/audit-note.ts'
-import { decodeTransaction, encodeTransaction } from '../store/codec.ts'
-import type { Action, ProposeOptions, Proposer, TransactionResult } from '../store/transaction.ts'
+import { AUDIT_FORMAT } from '../store/audit/audit-event.ts'
+import { decodeTransaction, encodeTransaction } from '../store/transactions/codec.ts'
+import type {
+  Action,
+  ProposeOptions,
+  Proposer,
+  TransactionResult,
+} from '../store/transactions/transaction.ts'
 import type { StoreView } from '../store/view.ts'
 import { formatOf, releaseOf } from '../store/format.ts'
 import type { TableDefinitions } from '../store/tables.ts'
-import { formatNeeded } from '../store/transaction-shape.ts'
+import { formatNeeded } from '../store/transactions/transaction-shape.ts'
 import { authorize, isBounded } from './authorization.ts'
 import { PROPOSE_ATTEMPT_TIMEOUT_MS, PROPOSE_RETRY_MS, PROPOSE_TIMEOUT_MS } from './limits.ts'
 import type { MemberFormats } from './member-formats.ts'

@@ -11,7 +11,7 @@ import { SimulatedClock } from '../raft/index.ts'
 import { Store } from '../store/store.ts'
 import { clusterDraft, nodeDraft, transactionOf, writeTo } from '../store/testing/fixtures.ts'
 import { create } from '../store/testing/replica.ts'
-import { REQUEST_HISTORY_MAX } from '../store/transaction.ts'
+import { REQUEST_HISTORY_MAX } from '../store/transactions/transaction.ts'
 import { ManagerProofs } from './manager-proofs.ts'
 import { RemovalWatch } from './removal.ts'
 

@@ -4,7 +4,7 @@ import { silentLogger } from '../base/log.ts'
 import { ManualClock } from '../control/testing/manual-clock.ts'
 import { Store } from '../store/store.ts'
 import { nodeDraft, transactionOf } from '../store/testing/fixtures.ts'
-import type { Action, Proposer } from '../store/transaction.ts'
+import type { Action, Proposer } from '../store/transactions/transaction.ts'
 import { SelfReport } from './self-report.ts'
 
 /** A store that has this node's record, and what the node says of itself. */

@@ -11,7 +11,7 @@ import { SwarmError, errorText, isSwarmError } from '../base/errors.ts'
 import type { Logger } from '../base/log.ts'
 import type { Node, NodeDescription } from '../store/tables/nodes.ts'
 import { reportText } from '../store/report-limits.ts'
-import type { Proposer } from '../store/transaction.ts'
+import type { Proposer } from '../store/transactions/transaction.ts'
 import type { StoreView } from '../store/view.ts'
 import { LatestTask } from './latest-task.ts'
 

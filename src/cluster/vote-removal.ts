@@ -9,13 +9,13 @@
  *   no quorum, and it is the only other voter   ─► --force: force a new cluster here
  *   no quorum otherwise                         ─► refuse, since the others may have one elsewhere
  */
-import type { Asker } from '../base/asker.ts'
+import type { Asker } from '../store/audit/requester.ts'
 import type { Clock } from '../base/clock.ts'
 import { SwarmError, isSwarmError } from '../base/errors.ts'
-import { isOutOfSequence, proposeContended } from '../store/contended-proposal.ts'
+import { isOutOfSequence, proposeContended } from '../store/transactions/contended-proposal.ts'
 import { waitForDemotion, withRole } from '../store/demotion.ts'
-import { onBehalf } from '../store/transaction.ts'
-import type { Action, Proposer } from '../store/transaction.ts'
+import { onBehalf } from '../store/transactions/transaction.ts'
+import type { Action, Proposer } from '../store/transactions/transaction.ts'
 import { hasRecordedKeys } from './cluster-keys.ts'
 import type { ClusterKeys } from './cluster-keys.ts'
 import { PROPOSE_TIMEOUT_MS } from './limits.ts'

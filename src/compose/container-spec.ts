@@ -1,6 +1,6 @@
 /** What runs in the containers of a service, as the API takes it. */
 import { withoutUndefined } from '../base/without-undefined.ts'
-import type { ContainerSpec, HealthcheckSpec } from '../store/spec.ts'
+import type { ContainerSpec, HealthcheckSpec } from '../store/specs/spec.ts'
 import { configReferences, identified, secretReferences } from './file-references.ts'
 import type { StackContext } from './file-references.ts'
 import { mountSpec } from './mount-spec.ts'

@@ -1,5 +1,5 @@
 /** The secrets and configs of a service as the API takes them. */
-import type { ConfigReference, FileTarget, SecretReference } from '../store/spec.ts'
+import type { ConfigReference, FileTarget, SecretReference } from '../store/specs/spec.ts'
 import type { Stack } from './load.ts'
 import { PathError } from './problem.ts'
 import type { Path } from './problem.ts'

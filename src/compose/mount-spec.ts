@@ -1,6 +1,6 @@
 /** Mounts of a service as the API takes them. */
 import { withoutUndefined } from '../base/without-undefined.ts'
-import type { MountSpec } from '../store/spec.ts'
+import type { MountSpec } from '../store/specs/spec.ts'
 import type { Stack } from './load.ts'
 import { PathError } from './problem.ts'
 import type { Path } from './problem.ts'

@@ -1,6 +1,6 @@
 /** The networks, secrets and configs of a stack as the API takes them. */
 import { withoutUndefined } from '../base/without-undefined.ts'
-import type { Labels, NetworkSpec, SecretSpec } from '../store/spec.ts'
+import type { Labels, NetworkSpec, SecretSpec } from '../store/specs/spec.ts'
 import type { Variables } from './interpolate.ts'
 import type { Stack } from './load.ts'
 import { PathError } from './problem.ts'

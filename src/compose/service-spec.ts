@@ -6,7 +6,7 @@
 import { hostAddressRefusal } from '../formats/published-address.ts'
 import { parseCpus } from '../formats/quantity.ts'
 import { withoutUndefined } from '../base/without-undefined.ts'
-import type { PortConfig, ServiceSpec, TaskSpec, UpdateConfig } from '../store/spec.ts'
+import type { PortConfig, ServiceSpec, TaskSpec, UpdateConfig } from '../store/specs/spec.ts'
 import { containerSpec } from './container-spec.ts'
 import type { StackContext } from './file-references.ts'
 import { networkNames } from './object-specs.ts'

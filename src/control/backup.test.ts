@@ -2,7 +2,7 @@
 import test from 'ava'
 import { defined } from '../base/assert.ts'
 import { FORMAT_NEWEST } from '../store/format.ts'
-import type { ServiceSpec } from '../store/spec.ts'
+import type { ServiceSpec } from '../store/specs/spec.ts'
 import { nodeDraft, serviceSpec } from '../store/testing/fixtures.ts'
 import { restoreDefinition, saveDefinitions, savedDefinitions } from './backup.ts'
 import type { Saved } from './backup.ts'

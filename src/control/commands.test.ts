@@ -1,6 +1,6 @@
 import test from 'ava'
-import { encodeTransaction } from '../store/codec.ts'
-import type { MountSpec, ServiceSpec } from '../store/spec.ts'
+import { encodeTransaction } from '../store/transactions/codec.ts'
+import type { MountSpec, ServiceSpec } from '../store/specs/spec.ts'
 import { StoreStateMachine } from '../store/state-machine.ts'
 import type { Store } from '../store/store.ts'
 import {
@@ -11,7 +11,7 @@ import {
   taskSpec,
   transactionOf,
 } from '../store/testing/fixtures.ts'
-import type { Action } from '../store/transaction.ts'
+import type { Action } from '../store/transactions/transaction.ts'
 import {
   createService,
   removeNode,

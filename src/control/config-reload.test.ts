@@ -1,7 +1,7 @@
 /** Updates that give running containers other configs. */
 import test from 'ava'
-import { CONFIG_UPDATE_LABEL, labelFault } from '../store/service-labels.ts'
-import type { ServiceSpec, UpdateConfig } from '../store/spec.ts'
+import { CONFIG_UPDATE_LABEL, labelFault } from '../store/specs/service-labels.ts'
+import type { ServiceSpec, UpdateConfig } from '../store/specs/spec.ts'
 import type { Task } from '../store/tables/tasks.ts'
 import { nodeDraft, serviceSpec } from '../store/testing/fixtures.ts'
 import { isReloading } from './config-reload.ts'

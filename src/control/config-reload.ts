@@ -1,12 +1,12 @@
 /**
  * Updates that replace no task: where a service's label asks for it, and nothing but the sources of
- * its configs changes, running containers get the new contents (`store/service-labels.ts`).
+ * its configs changes, running containers get the new contents (`store/specs/service-labels.ts`).
  *
  * The leader writes the configs into the task; its node gives them to the container, sends the
  * signal, and reports `TaskStatus.reload`. Until then the task counts as one that is being updated.
  */
-import { configSignal } from '../store/service-labels.ts'
-import type { TaskSpec } from '../store/spec.ts'
+import { configSignal } from '../store/specs/service-labels.ts'
+import type { TaskSpec } from '../store/specs/spec.ts'
 import type { Service } from '../store/tables/services.ts'
 import type { Task } from '../store/tables/tasks.ts'
 import type { Plan } from './plan.ts'

@@ -6,7 +6,7 @@
  * Source: swarmkit `manager/orchestrator/constraintenforcer/constraint_enforcer.go`, in its
  * behaviour.
  */
-import { FreeResources } from '../base/generic-resources.ts'
+import { FreeResources } from '../store/specs/generic-resources.ts'
 import type { Node } from '../store/tables/nodes.ts'
 import { isTerminal } from '../store/tables/tasks.ts'
 import type { Task } from '../store/tables/tasks.ts'

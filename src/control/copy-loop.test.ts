@@ -11,7 +11,7 @@ import {
   taskDraft,
   writeTo,
 } from '../store/testing/fixtures.ts'
-import type { Action } from '../store/transaction.ts'
+import type { Action } from '../store/transactions/transaction.ts'
 import { COPY_SETTLE_MS, CopyLoop, LOST_AFTER_MS } from './copy-loop.ts'
 import { ManualClock } from './testing/manual-clock.ts'
 

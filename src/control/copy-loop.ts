@@ -10,7 +10,7 @@ import type { Random } from '../base/random.ts'
 import { RetryLoop } from '../base/retry-loop.ts'
 import { FORMAT_FIRST, formatOf } from '../store/format.ts'
 import { imageCopies } from '../store/tables/image-copies.ts'
-import type { Proposer } from '../store/transaction.ts'
+import type { Proposer } from '../store/transactions/transaction.ts'
 import type { StoreView } from '../store/view.ts'
 import { planCopies } from './copy-plan.ts'
 

@@ -2,7 +2,7 @@
 import test from 'ava'
 import * as fc from 'fast-check'
 import { imageHolders } from '../store/image-holders.ts'
-import type { TaskSpec } from '../store/spec.ts'
+import type { TaskSpec } from '../store/specs/spec.ts'
 import { Store } from '../store/store.ts'
 import { imageCopyId } from '../store/tables/image-copies.ts'
 import type { Node } from '../store/tables/nodes.ts'
@@ -13,7 +13,7 @@ import {
   taskDraft,
   writeTo,
 } from '../store/testing/fixtures.ts'
-import type { Action } from '../store/transaction.ts'
+import type { Action } from '../store/transactions/transaction.ts'
 import { COPIES_MIN, MANAGERS_MIN, REFUSALS_MAX, planCopies } from './copy-plan.ts'
 
 const NOW = Date.parse('2026-01-01T00:00:00Z')

@@ -10,15 +10,15 @@
  * hash of node and image decides (rendezvous hashing): it spreads images evenly, and every leader
  * chooses alike.
  */
-import type { TaskSpec } from '../store/spec.ts'
+import type { TaskSpec } from '../store/specs/spec.ts'
 import { imageHolders } from '../store/image-holders.ts'
 import type { Holding, ImageHolders } from '../store/image-holders.ts'
 import { imageCopyId, imageKey } from '../store/tables/image-copies.ts'
 import type { ImageCopy } from '../store/tables/image-copies.ts'
 import type { Node } from '../store/tables/nodes.ts'
 import { compareTaskStates } from '../store/tables/tasks.ts'
-import { TRANSACTION_ACTIONS_MAX } from '../store/transaction.ts'
-import type { Action } from '../store/transaction.ts'
+import { TRANSACTION_ACTIONS_MAX } from '../store/transactions/transaction.ts'
+import type { Action } from '../store/transactions/transaction.ts'
 import type { StoreView } from '../store/view.ts'
 import { meetsConstraintTexts } from './constraints.ts'
 import { meetsPlatforms } from './filters.ts'

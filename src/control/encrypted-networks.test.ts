@@ -1,7 +1,7 @@
 /** Encrypted networks: when there can be one, and which nodes get its tasks. */
 import test from 'ava'
 import { serviceSpec, nodeDraft } from '../store/testing/fixtures.ts'
-import type { NetworkSpec } from '../store/spec.ts'
+import type { NetworkSpec } from '../store/specs/spec.ts'
 import { createNetwork } from './network-commands.ts'
 import { networkWarnings } from './network-warnings.ts'
 import { FakeSwarm } from './testing/fake-swarm.ts'

@@ -6,11 +6,11 @@
  * {@link SPEC_BYTES_MAX} these three still share an entry.
  */
 import { SwarmError } from '../base/errors.ts'
-import { packedLength } from '../store/codec.ts'
+import { packedLength } from '../store/transactions/codec.ts'
 import type { TableName, Tables } from '../store/tables.ts'
 import { missingSecrets } from '../store/tables/tasks.ts'
 import type { Task } from '../store/tables/tasks.ts'
-import { TRANSACTION_BYTES_MAX } from '../store/transaction.ts'
+import { TRANSACTION_BYTES_MAX } from '../store/transactions/transaction.ts'
 
 /** Most bytes of a service's, node's, network's or swarm's spec, encoded: 500 KB. */
 export const SPEC_BYTES_MAX = 500_000

@@ -4,12 +4,12 @@
  * carry Docker's texts. Source: swarmkit `manager/controlapi/{secret,config}.go`, in its behaviour.
  */
 import { SwarmError } from '../base/errors.ts'
-import { fileReferences } from '../store/file-references.ts'
-import type { ConfigSpec, SecretSpec, TaskSpec } from '../store/spec.ts'
+import { fileReferences } from '../store/specs/file-references.ts'
+import type { ConfigSpec, SecretSpec, TaskSpec } from '../store/specs/spec.ts'
 import type { Config } from '../store/tables/configs.ts'
 import { CONTENT } from '../store/tables/secrets.ts'
 import type { Secret } from '../store/tables/secrets.ts'
-import type { Action } from '../store/transaction.ts'
+import type { Action } from '../store/transactions/transaction.ts'
 import type { StoreView } from '../store/view.ts'
 import { assertSpecSize } from './entry-size.ts'
 import { unfinishedUpdates, updateText } from './update-needs.ts'

@@ -4,9 +4,9 @@
  */
 import { SwarmError } from '../base/errors.ts'
 import { ID_MAX, parseId } from '../host/user-database.ts'
-import { filePath, fileReferences } from '../store/file-references.ts'
-import type { FileReference } from '../store/file-references.ts'
-import type { ServiceSpec } from '../store/spec.ts'
+import { filePath, fileReferences } from '../store/specs/file-references.ts'
+import type { FileReference } from '../store/specs/file-references.ts'
+import type { ServiceSpec } from '../store/specs/spec.ts'
 import type { StoreView } from '../store/view.ts'
 
 /** @throws INVALID_ARGUMENT */

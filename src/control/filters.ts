@@ -3,8 +3,8 @@
  * asked in this order, and a node counts for the first that refuses it.
  * Source: swarmkit `manager/scheduler/filter.go` for order and texts.
  */
-import { reservedResources } from '../store/reserved-resources.ts'
-import type { GenericResource } from '../base/generic-resources.ts'
+import { reservedResources } from '../store/specs/reserved-resources.ts'
+import type { GenericResource } from '../store/specs/generic-resources.ts'
 import { isEncrypted } from '../store/tables/networks.ts'
 import type { Node } from '../store/tables/nodes.ts'
 import type { Service } from '../store/tables/services.ts'

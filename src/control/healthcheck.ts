@@ -4,7 +4,7 @@
  * Source: swarmkit `manager/controlapi/service.go`, `validateHealthCheck`, in its behaviour.
  */
 import { SwarmError } from '../base/errors.ts'
-import type { HealthcheckSpec } from '../store/spec.ts'
+import type { HealthcheckSpec } from '../store/specs/spec.ts'
 
 /** 1 ms in nanoseconds: the least that Docker takes for a duration that is not 0. */
 export const HEALTH_DURATION_NS_MIN = 1_000_000

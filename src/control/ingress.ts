@@ -7,9 +7,9 @@
  */
 import { SwarmError } from '../base/errors.ts'
 import { formatOf, releaseOf } from '../store/format.ts'
-import type { NetworkSpec, ServiceSpec } from '../store/spec.ts'
+import type { NetworkSpec, ServiceSpec } from '../store/specs/spec.ts'
 import type { Network } from '../store/tables/networks.ts'
-import type { Action } from '../store/transaction.ts'
+import type { Action } from '../store/transactions/transaction.ts'
 import type { StoreView } from '../store/view.ts'
 import { driverOf, networksOf } from './networks.ts'
 

@@ -1,6 +1,6 @@
 /** Jobs on the real store and control loop. */
 import test from 'ava'
-import type { ServiceSpec } from '../store/spec.ts'
+import type { ServiceSpec } from '../store/specs/spec.ts'
 import { serviceSpec } from '../store/testing/fixtures.ts'
 import { serviceCounts } from './commands.ts'
 import { FakeSwarm } from './testing/fake-swarm.ts'

@@ -8,7 +8,7 @@
  * Docker. One whose node is lost is replaced, so a slot may do its work twice, but counts once.
  * Source: swarmkit `manager/orchestrator/jobs`, in its behaviour.
  */
-import type { ServiceSpec } from '../store/spec.ts'
+import type { ServiceSpec } from '../store/specs/spec.ts'
 import type { Service } from '../store/tables/services.ts'
 import type { Task } from '../store/tables/tasks.ts'
 import { isTerminal } from '../store/tables/tasks.ts'

@@ -4,13 +4,13 @@
  * behaviour.
  */
 import { SwarmError } from '../base/errors.ts'
-import { MTU_OPTION, assertNetworkName, mtuOf } from '../base/network-options.ts'
+import { MTU_OPTION, assertNetworkName, mtuOf } from '../store/specs/network-options.ts'
 import { FORMAT_FIRST, formatOf } from '../store/format.ts'
 import { ENCRYPTED_OPTION, isEncrypted } from '../store/tables/networks.ts'
 import type { Network } from '../store/tables/networks.ts'
 import type { Task } from '../store/tables/tasks.ts'
-import type { NetworkSpec, ServiceSpec } from '../store/spec.ts'
-import type { Action } from '../store/transaction.ts'
+import type { NetworkSpec, ServiceSpec } from '../store/specs/spec.ts'
+import type { Action } from '../store/transactions/transaction.ts'
 import type { StoreView } from '../store/view.ts'
 import { assertSpecSize } from './entry-size.ts'
 import { INGRESS_NETWORK, assertIngress, assertIngressIdle } from './ingress.ts'

@@ -11,7 +11,7 @@ import {
   rangesOverlap,
   rangeText,
 } from '../base/ipv4.ts'
-import type { IpamConfig, NetworkSpec } from '../store/spec.ts'
+import type { IpamConfig, NetworkSpec } from '../store/specs/spec.ts'
 import type { StoreView } from '../store/view.ts'
 import { driverOf, givesAddresses, takenRanges } from './networks.ts'
 

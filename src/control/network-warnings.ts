@@ -3,7 +3,7 @@
  * encrypted networks run only where packets can be encrypted. A user who creates
  * a service on networks is warned of them, by what nodes report of themselves.
  */
-import type { ServiceSpec } from '../store/spec.ts'
+import type { ServiceSpec } from '../store/specs/spec.ts'
 import { isEncrypted } from '../store/tables/networks.ts'
 import type { StoreView } from '../store/view.ts'
 import { maybeParse, meetsConstraints } from './constraints.ts'

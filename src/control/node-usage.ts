@@ -3,7 +3,7 @@
  * each assignment. A task holds its resources, host ports and address until it has ended and is no
  * longer wanted: before that its node may start a successor in its place, without asking.
  */
-import { FreeResources } from '../base/generic-resources.ts'
+import { FreeResources } from '../store/specs/generic-resources.ts'
 import type { Node } from '../store/tables/nodes.ts'
 import { holdsPlace } from '../store/tables/tasks.ts'
 import type { Task } from '../store/tables/tasks.ts'

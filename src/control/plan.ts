@@ -6,13 +6,17 @@
 import { newIdentifier } from '../base/identifiers.ts'
 import type { Random } from '../base/random.ts'
 import { withoutUndefined } from '../base/without-undefined.ts'
-import { Overlay } from '../store/overlay.ts'
+import { Overlay } from '../store/transactions/overlay.ts'
 import { TABLES, tableNames } from '../store/tables.ts'
 import type { TableName, Tables } from '../store/tables.ts'
 import type { Meta } from '../store/table-definition.ts'
 import { compareTaskStates, slotKey } from '../store/tables/tasks.ts'
 import type { Task, TaskState, TaskStatus } from '../store/tables/tasks.ts'
-import { TRANSACTION_ACTIONS_MAX, type Action, type Draft } from '../store/transaction.ts'
+import {
+  TRANSACTION_ACTIONS_MAX,
+  type Action,
+  type Draft,
+} from '../store/transactions/transaction.ts'
 import type { StoreView } from '../store/view.ts'
 import { PLAN_BYTES_MAX, draftOf, sizeFault, weightOf } from './entry-size.ts'
 

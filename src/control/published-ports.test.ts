@@ -1,6 +1,6 @@
 /** Published ports as the leader gives them out, on the real store and control plane. */
 import test from 'ava'
-import type { PortConfig, ServiceSpec } from '../store/spec.ts'
+import type { PortConfig, ServiceSpec } from '../store/specs/spec.ts'
 import { serviceSpec } from '../store/testing/fixtures.ts'
 import { FakeSwarm } from './testing/fake-swarm.ts'
 

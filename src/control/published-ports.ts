@@ -8,7 +8,7 @@
 import { isDeepStrictEqual } from 'node:util'
 import { SwarmError } from '../base/errors.ts'
 import type { AllocatedPort, Service } from '../store/tables/services.ts'
-import type { PortConfig, ServiceSpec } from '../store/spec.ts'
+import type { PortConfig, ServiceSpec } from '../store/specs/spec.ts'
 import type { StoreView } from '../store/view.ts'
 import { NO_INGRESS_TEXT, hasFirstIngress, needsIngress, ownIngress } from './ingress.ts'
 import type { Plan } from './plan.ts'

@@ -1,6 +1,6 @@
 /* What follows a task that ended: restarts and replacements. */
 import test from 'ava'
-import { successorTaskId } from '../store/restart-policy.ts'
+import { successorTaskId } from '../store/specs/restart-policy.ts'
 import { serviceSpec } from '../store/testing/fixtures.ts'
 import { LEADER_RESTART_GRACE_MS } from './restarts.ts'
 import { FakeSwarm } from './testing/fake-swarm.ts'

@@ -16,7 +16,7 @@ import {
   restartDelayNs,
   successorOf,
   wantsRestart,
-} from '../store/restart-policy.ts'
+} from '../store/specs/restart-policy.ts'
 import type { Plan } from './plan.ts'
 import type { Observations } from './observations.ts'
 import { hasStopped, isLost, isServing, mayComeBack, maybeCreateTask, type Slot } from './slots.ts'

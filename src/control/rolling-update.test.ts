@@ -1,6 +1,6 @@
 /* Updates of services, slot by slot. */
 import test from 'ava'
-import type { Labels, ServiceSpec } from '../store/spec.ts'
+import type { Labels, ServiceSpec } from '../store/specs/spec.ts'
 import { serviceSpec } from '../store/testing/fixtures.ts'
 import { FakeSwarm } from './testing/fake-swarm.ts'
 import { SECOND_NS, image, perNode, withTemplate } from './testing/specs.ts'

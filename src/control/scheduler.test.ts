@@ -1,7 +1,7 @@
 /* Which node a task goes to. */
 import test from 'ava'
-import { parseNodeResources, resourceVariables } from '../base/generic-resources.ts'
-import type { ServiceSpec } from '../store/spec.ts'
+import { parseNodeResources, resourceVariables } from '../store/specs/generic-resources.ts'
+import type { ServiceSpec } from '../store/specs/spec.ts'
 import { serviceSpec } from '../store/testing/fixtures.ts'
 import { FakeSwarm } from './testing/fake-swarm.ts'
 import { image, perNode, withTemplate } from './testing/specs.ts'

@@ -4,7 +4,7 @@
  * nodes that will not.
  */
 import { SwarmError } from '../base/errors.ts'
-import type { ServiceSpec } from '../store/spec.ts'
+import type { ServiceSpec } from '../store/specs/spec.ts'
 import type { StoreView } from '../store/view.ts'
 
 /** Names of nodes in a warning; more are counted. */

@@ -1,5 +1,5 @@
 /** How many tasks a service should have, by its spec. */
-import type { ServiceSpec } from '../store/spec.ts'
+import type { ServiceSpec } from '../store/specs/spec.ts'
 import type { Service } from '../store/tables/services.ts'
 
 /** Kinds of services. */

@@ -6,8 +6,8 @@
 import { isDeepStrictEqual } from 'node:util'
 import { isRecord } from '../store/plain-value.ts'
 import type { PlainRecord } from '../store/plain-value.ts'
-import { RESTART_DELAY_DEFAULT_NS } from '../store/restart-policy.ts'
-import type { TaskSpec } from '../store/spec.ts'
+import { RESTART_DELAY_DEFAULT_NS } from '../store/specs/restart-policy.ts'
+import type { TaskSpec } from '../store/specs/spec.ts'
 
 /** What a container has between its stop signal and its end when the template names no time. */
 const STOP_GRACE_DEFAULT_NS = 10_000_000_000

@@ -4,9 +4,9 @@
  * The specs passed in must have their volume options in clear text.
  */
 import { isSwarmError } from '../base/errors.ts'
-import type { Labels, MountSpec, TaskSpec } from '../store/spec.ts'
+import type { Labels, MountSpec, TaskSpec } from '../store/specs/spec.ts'
 import type { Task } from '../store/tables/tasks.ts'
-import { expandTemplate, templateValues } from '../store/task-templates.ts'
+import { expandTemplate, templateValues } from '../store/specs/task-templates.ts'
 import type { StoreView } from '../store/view.ts'
 
 /** File system types that keep their files on a server or in memory. */

@@ -1,9 +1,9 @@
 /** Warnings for options of a service that Skein does not support; the service runs without them. */
 import { FORMAT_FIRST, releaseOf } from '../store/format.ts'
-import { logBytesMax } from '../store/log-driver.ts'
-import { WINDOW_ATTEMPTS_MAX, firstRestarts } from '../store/restart-policy.ts'
-import { labelWarnings } from '../store/service-labels.ts'
-import type { ServiceSpec, TaskSpec } from '../store/spec.ts'
+import { logBytesMax } from '../store/specs/log-driver.ts'
+import { WINDOW_ATTEMPTS_MAX, firstRestarts } from '../store/specs/restart-policy.ts'
+import { labelWarnings } from '../store/specs/service-labels.ts'
+import type { ServiceSpec, TaskSpec } from '../store/specs/spec.ts'
 import { pinWarnings } from './volume-notices.ts'
 
 const UPGRADED = `all nodes have Skein ${releaseOf(FORMAT_FIRST + 1)} or later`

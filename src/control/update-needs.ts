@@ -5,7 +5,7 @@
  * can, and a rollback that misses a secret, config or network is refused before anything stops.
  */
 import { withoutUndefined } from '../base/without-undefined.ts'
-import type { ServiceSpec, TaskSpec } from '../store/spec.ts'
+import type { ServiceSpec, TaskSpec } from '../store/specs/spec.ts'
 import type { Service } from '../store/tables/services.ts'
 import type { Task } from '../store/tables/tasks.ts'
 import type { StoreView } from '../store/view.ts'

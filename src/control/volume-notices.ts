@@ -1,10 +1,10 @@
 /** What users are told about services with node-local data, and how they accept a move. */
-import { PIN, VOLUMES_LABEL, isPinned } from '../store/service-labels.ts'
-import type { ServiceSpec } from '../store/spec.ts'
+import { PIN, VOLUMES_LABEL, isPinned } from '../store/specs/service-labels.ts'
+import type { ServiceSpec } from '../store/specs/spec.ts'
 import type { VolumeLocation } from '../store/tables/slot-volumes.ts'
 import { compareTaskStates } from '../store/tables/tasks.ts'
 import type { Task } from '../store/tables/tasks.ts'
-import { TRANSACTION_ACTIONS_MAX, type Action } from '../store/transaction.ts'
+import { TRANSACTION_ACTIONS_MAX, type Action } from '../store/transactions/transaction.ts'
 import type { StoreView } from '../store/view.ts'
 import { replicasOf, serviceMode } from './service-mode.ts'
 import { hasStarted, localMounts, volumesText } from './task-volumes.ts'

@@ -4,7 +4,7 @@
  * have stopped. Failures and rejections never move it: most of them would recur on any node, and
  * the one attempt that succeeded elsewhere would start without the data. A pinned task never moves.
  */
-import { PIN, VOLUMES_LABEL, isPinned } from '../store/service-labels.ts'
+import { PIN, VOLUMES_LABEL, isPinned } from '../store/specs/service-labels.ts'
 import type { Node } from '../store/tables/nodes.ts'
 import type { Service } from '../store/tables/services.ts'
 import type { VolumeLocation } from '../store/tables/slot-volumes.ts'

@@ -2,7 +2,7 @@
  * What the rest of Skein needs of images. The agent asks for an image to be ready on this node;
  * `image/` decides where its bytes come from (loaded here, or fetched from a peer that has them).
  */
-import type { Asker } from '../base/asker.ts'
+import type { Asker } from '../store/audit/requester.ts'
 import type { Digest } from './digest.ts'
 import type { ConfigDocument } from './oci-document.ts'
 

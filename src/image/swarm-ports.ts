@@ -1,5 +1,5 @@
 /** What `image/` asks of the swarm; `node.ts` builds it from the replicated store. */
-import type { Asker } from '../base/asker.ts'
+import type { Asker } from '../store/audit/requester.ts'
 import type { Digest } from './digest.ts'
 import type { ImagePlatform } from './ports.ts'
 

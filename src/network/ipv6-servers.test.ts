@@ -12,7 +12,7 @@ import {
   taskDraft,
   writeTo,
 } from '../store/testing/fixtures.ts'
-import type { Action, Draft } from '../store/transaction.ts'
+import type { Action, Draft } from '../store/transactions/transaction.ts'
 import { ipv6Of, ipv6PrefixOf } from '../store/ipv6.ts'
 import type { VirtualServer } from './ports.ts'
 import { wantedServers } from './wanted-servers.ts'

@@ -6,7 +6,7 @@
  * A server is of one address family, that of its address. What answers in both is two servers.
  */
 import { isIPv6 } from 'node:net'
-import type { SCHEDULERS } from '../store/service-labels.ts'
+import type { SCHEDULERS } from '../store/specs/service-labels.ts'
 
 /** A family of addresses. */
 export type AddressFamily = 'ipv4' | 'ipv6'

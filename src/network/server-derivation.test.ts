@@ -3,7 +3,7 @@ import test from 'ava'
 import { at } from '../base/assert.ts'
 import { Store } from '../store/store.ts'
 import { nodeDraft, serviceDraft, serviceSpec, writeTo } from '../store/testing/fixtures.ts'
-import type { Action } from '../store/transaction.ts'
+import type { Action } from '../store/transactions/transaction.ts'
 import { ServerDerivation } from './server-derivation.ts'
 import { TimeSlices } from './time-slices.ts'
 

@@ -23,7 +23,7 @@ import {
   PROXY_PROTOCOL_LABEL,
   SCHEDULERS,
   SCHEDULER_LABEL,
-} from '../store/service-labels.ts'
+} from '../store/specs/service-labels.ts'
 import type { StoreView } from '../store/view.ts'
 import type { Backend, Scheduler, VirtualServer } from './ports.ts'
 import { publishedInIpv6, virtualInIpv6 } from './ipv6-servers.ts'

@@ -22,7 +22,7 @@ import {
   writeTo,
 } from '../store/testing/fixtures.ts'
 import { create } from '../store/testing/replica.ts'
-import type { Action } from '../store/transaction.ts'
+import type { Action } from '../store/transactions/transaction.ts'
 import { NodeAttachableNetworks } from './attachable-networks.ts'
 import { AttachmentReporter } from './attachment-reporter.ts'
 import type { ReporterComponents } from './attachment-reporter.ts'

@@ -18,10 +18,10 @@ import type { Random } from '../base/random.ts'
 import { RetryLoop } from '../base/retry-loop.ts'
 import { NodeUsage } from '../control/node-usage.ts'
 import type { PlacedContainer } from '../network/local/network-files.ts'
-import { proposeContended } from '../store/contended-proposal.ts'
+import { proposeContended } from '../store/transactions/contended-proposal.ts'
 import { attachmentId } from '../store/tables/attachments.ts'
 import type { ContainerPlace } from '../store/tables/attachments.ts'
-import type { Action, Proposer } from '../store/transaction.ts'
+import type { Action, Proposer } from '../store/transactions/transaction.ts'
 import type { StoreView } from '../store/view.ts'
 
 const RETRIES = { backoffMinMs: 500, backoffMaxMs: 10_000 }

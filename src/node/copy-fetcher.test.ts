@@ -6,7 +6,7 @@ import type { ReadyImage } from '../image/ports.ts'
 import { Store } from '../store/store.ts'
 import type { ImageCopy } from '../store/tables/image-copies.ts'
 import { writeTo } from '../store/testing/fixtures.ts'
-import type { Action } from '../store/transaction.ts'
+import type { Action } from '../store/transactions/transaction.ts'
 import { CopyFetcher } from './copy-fetcher.ts'
 
 /** A node with a disk and links that a test rules. */

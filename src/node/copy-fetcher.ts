@@ -12,7 +12,7 @@ import { LatestTask } from '../cluster/latest-task.ts'
 import type { Images } from '../image/ports.ts'
 import { reportText } from '../store/report-limits.ts'
 import type { ImageCopy } from '../store/tables/image-copies.ts'
-import type { Proposer } from '../store/transaction.ts'
+import type { Proposer } from '../store/transactions/transaction.ts'
 import type { StoreView } from '../store/view.ts'
 
 /** First and longest pause after an image could not be fetched, milliseconds; doubles between. */

@@ -6,7 +6,7 @@ import { arch, availableParallelism, hostname, totalmem } from 'node:os'
 import { globalAddresses } from '../host/host-addresses.ts'
 import type { Interfaces } from '../host/host-addresses.ts'
 import { packageVersion } from '../host/program-files.ts'
-import type { GenericResource } from '../base/generic-resources.ts'
+import type { GenericResource } from '../store/specs/generic-resources.ts'
 import type { NodeDescription } from '../store/tables/nodes.ts'
 
 /** Docker prints the kernel's names of architectures, not Node's. */

@@ -27,7 +27,7 @@ import { StreamDialer } from '../network/remote-dial.ts'
 import { UserspaceBalancer } from '../network/userspace/balancer.ts'
 import { Store } from '../store/store.ts'
 import { FIXTURE_TIME, serviceDraft, serviceSpec } from '../store/testing/fixtures.ts'
-import type { Action, ProposeOptions } from '../store/transaction.ts'
+import type { Action, ProposeOptions } from '../store/transactions/transaction.ts'
 import { MeshPeerLinks } from './peer-links.ts'
 
 const SUBNET = '10.213.47.0/24'

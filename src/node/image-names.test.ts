@@ -5,7 +5,7 @@ import { expel } from '../cluster/revocation.ts'
 import type { ImageStore } from '../image/image-store.ts'
 import { load, refusal } from '../image/testing/store-steps.ts'
 import { IMAGE_NAMES_MAX, imageNameId } from '../store/tables/image-names.ts'
-import type { Action } from '../store/transaction.ts'
+import type { Action } from '../store/transactions/transaction.ts'
 import { ImageWorld, imageOf } from './testing/image-world.ts'
 
 async function digestOf(images: ImageStore, name: string): Promise<string> {

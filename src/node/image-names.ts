@@ -8,7 +8,7 @@
  * The replicated table follows from what the image store has, so nothing is written while both are
  * the same.
  */
-import type { Asker } from '../base/asker.ts'
+import type { Asker } from '../store/audit/requester.ts'
 import type { Clock } from '../base/clock.ts'
 import { delay } from '../base/clock.ts'
 import { deadline, within } from '../base/deadline.ts'
@@ -28,8 +28,8 @@ import {
   tooManyNames,
 } from '../store/tables/image-names.ts'
 import type { ImageName } from '../store/tables/image-names.ts'
-import { TRANSACTION_ACTIONS_MAX, onBehalf } from '../store/transaction.ts'
-import type { Action, Proposer } from '../store/transaction.ts'
+import { TRANSACTION_ACTIONS_MAX, onBehalf } from '../store/transactions/transaction.ts'
+import type { Action, Proposer } from '../store/transactions/transaction.ts'
 import type { Commit } from '../store/view.ts'
 
 /** A membership, as far as names need it. */

@@ -16,7 +16,7 @@ import { connectAll, connected, failure, loopbackMesh } from '../mesh/testing/sw
 import { Store } from '../store/store.ts'
 import { nodeDraft, serviceDraft, serviceSpec, taskDraft } from '../store/testing/fixtures.ts'
 import { transactionOf } from '../store/testing/fixtures.ts'
-import type { Action } from '../store/transaction.ts'
+import type { Action } from '../store/transactions/transaction.ts'
 import { BATCH_BYTES_MAX, BatchWriter } from './batch-writer.ts'
 import { LogMerge, MERGED_RECORDS_MAX } from './log-merge.ts'
 import {

@@ -5,7 +5,7 @@
  */
 import type { Clock } from '../base/clock.ts'
 import type { Node } from './tables/nodes.ts'
-import type { UpdateAction } from './transaction.ts'
+import type { UpdateAction } from './transactions/transaction.ts'
 import type { StoreView } from './view.ts'
 
 /** Longest wait for the leader's part, which may include handing leadership over. */

@@ -2,9 +2,9 @@
 import { readFileSync } from 'node:fs'
 import test from 'ava'
 import { packageVersion } from '../host/program-files.ts'
-import { decodeTransaction, encodeTransaction, pack } from './codec.ts'
+import { decodeTransaction, encodeTransaction, pack } from './transactions/codec.ts'
 import { FORMAT_NEWEST, formatOf, releaseOf } from './format.ts'
-import { fields, text } from './shape.ts'
+import { fields, text } from './transactions/shape.ts'
 import { StoreStateMachine } from './state-machine.ts'
 import { Store } from './store.ts'
 import type { StoredObject, TableDefinition } from './table-definition.ts'
@@ -14,7 +14,7 @@ import { clusterDraft, transactionOf } from './testing/fixtures.ts'
 import type { Sample } from './testing/record-sample.ts'
 import { Replica, bytesOf, chunked, refusal } from './testing/replica.ts'
 import { sampleLog } from './testing/sample-log.ts'
-import type { Action, TransactionResult } from './transaction.ts'
+import type { Action, TransactionResult } from './transactions/transaction.ts'
 
 /** A result without its text, which is for people. */
 function outline(result: TransactionResult | undefined): unknown {

@@ -5,7 +5,7 @@
  */
 import type { AttachedContainer, EndpointRequest, HostPortRequest } from '../base/local-network.ts'
 import type { PlainRecord } from './plain-value.ts'
-import type { TaskSpec } from './spec.ts'
+import type { TaskSpec } from './specs/spec.ts'
 
 /** A device of the node that a container may use. */
 export interface DeviceWish {

@@ -5,16 +5,16 @@
  * chunks.
  */
 import { SwarmError } from '../base/errors.ts'
-import { auditNote } from './audit-note.ts'
-import type { AuditNote } from './audit-note.ts'
-import { pack, unpack } from './codec.ts'
+import { auditNote } from './audit/audit-event.ts'
+import type { AuditNote } from './audit/audit-event.ts'
+import { pack, unpack } from './transactions/codec.ts'
 import { FORMAT_FIRST, FORMAT_NEWEST, formatOf, newerFormat, releaseOf } from './format.ts'
 import { isRecord } from './plain-value.ts'
 import type { StoreImage } from './store.ts'
 import { TABLES, definitionOf, tableNames } from './tables.ts'
 import type { AnyObject, TableDefinitions, TableName } from './tables.ts'
 import type { Cluster } from './tables/cluster.ts'
-import type { TransactionResult } from './transaction.ts'
+import type { TransactionResult } from './transactions/transaction.ts'
 
 /** Objects or requests in one frame; writing yields between frames. */
 export const SNAPSHOT_FRAME_ITEMS = 100

@@ -7,11 +7,11 @@
 import { SwarmError, isSwarmError } from '../base/errors.ts'
 import type { Index } from '../raft/core/log/entry.ts'
 import type { CommittedEntry, StateMachine } from '../raft/runtime/ports.ts'
-import { decodeTransaction, formatIn } from './codec.ts'
+import { decodeTransaction, formatIn } from './transactions/codec.ts'
 import { formatOf } from './format.ts'
 import { readSnapshot, writeSnapshot } from './snapshot.ts'
 import { Store, refused } from './store.ts'
-import type { Transaction, TransactionResult } from './transaction.ts'
+import type { Transaction, TransactionResult } from './transactions/transaction.ts'
 
 /** Applies the Raft log to a {@link Store}. */
 export class StoreStateMachine implements StateMachine<TransactionResult> {

@@ -1,11 +1,11 @@
 /** Properties of the store against a naive oracle. */
 import test from 'ava'
 import * as fc from 'fast-check'
-import { encodeTransaction } from './codec.ts'
+import { encodeTransaction } from './transactions/codec.ts'
 import { serviceDraft, serviceSpec, taskDraft, transactionOf } from './testing/fixtures.ts'
 import type { TaskState } from './tables/tasks.ts'
 import { StoreStateMachine } from './state-machine.ts'
-import { type Action } from './transaction.ts'
+import { type Action } from './transactions/transaction.ts'
 import { Replica, create, status, observe, bytesOf, chunked } from './testing/replica.ts'
 
 /** Random actions over a few ids, so that they meet. */

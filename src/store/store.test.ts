@@ -1,7 +1,7 @@
 /** What the store promises its readers: commits, indexes, order, snapshots; and bad entries. */
 import test from 'ava'
 import * as fc from 'fast-check'
-import { decodeTransaction, encodeTransaction } from './codec.ts'
+import { decodeTransaction, encodeTransaction } from './transactions/codec.ts'
 import { FORMAT_FIRST } from './format.ts'
 import { clusterDraft, nodeDraft, taskDraft, taskSpec, transactionOf } from './testing/fixtures.ts'
 import type { Network } from './tables/networks.ts'
@@ -12,7 +12,7 @@ import {
   REQUEST_HISTORY_MAX,
   TRANSACTION_ACTIONS_MAX,
   TRANSACTION_BYTES_MAX,
-} from './transaction.ts'
+} from './transactions/transaction.ts'
 import type { Commit } from './view.ts'
 import { AT, Replica, create, bytesOf, collect, chunked, refusal } from './testing/replica.ts'
 

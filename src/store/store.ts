@@ -6,17 +6,21 @@
  */
 import { defined } from '../base/assert.ts'
 import { isSwarmError, type SwarmError } from '../base/errors.ts'
-import { performAction } from './actions.ts'
-import { AUDIT_FORMAT, AUDIT_NOTES_MAX } from './audit-note.ts'
-import type { AuditNote } from './audit-note.ts'
-import { noteOf } from './audit.ts'
+import { performAction } from './transactions/actions.ts'
+import { AUDIT_FORMAT, AUDIT_NOTES_MAX } from './audit/audit-event.ts'
+import type { AuditNote } from './audit/audit-event.ts'
+import { noteOf } from './audit/audit.ts'
 import { FORMAT_FIRST } from './format.ts'
-import { Staging } from './staging.ts'
-import type { EntryStamp } from './staging.ts'
+import { Staging } from './transactions/staging.ts'
+import type { EntryStamp } from './transactions/staging.ts'
 import { Table } from './table.ts'
 import { TABLES, definitionOf, tableNames } from './tables.ts'
 import type { AnyObject, Indexes, TableDefinitions, TableName, Tables } from './tables.ts'
-import { REQUEST_HISTORY_MAX, type Transaction, type TransactionResult } from './transaction.ts'
+import {
+  REQUEST_HISTORY_MAX,
+  type Transaction,
+  type TransactionResult,
+} from './transactions/transaction.ts'
 import type { Change, Commit, StoreView } from './view.ts'
 
 /** Everything a snapshot holds, captured at one index. */

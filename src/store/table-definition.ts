@@ -2,7 +2,7 @@
  * What a table of the store is made of: its objects' least shape, its indexes, and the rules that
  * every replica holds its writes to. `tables.ts` lists the tables; all else follows from there.
  */
-import type { Rule } from './shape.ts'
+import type { Rule } from './transactions/shape.ts'
 
 /** Kept by the state machine, never set by a caller. */
 export interface Meta {

@@ -1,7 +1,7 @@
 /** A table needs no more than its definition and a line in the list. */
 import test from 'ava'
-import { encodeTransaction } from './codec.ts'
-import { fields, identifier, text } from './shape.ts'
+import { encodeTransaction } from './transactions/codec.ts'
+import { fields, identifier, text } from './transactions/shape.ts'
 import { StoreStateMachine } from './state-machine.ts'
 import { Store } from './store.ts'
 import type { StoredObject, TableDefinition } from './table-definition.ts'
@@ -9,7 +9,7 @@ import { TABLES } from './tables.ts'
 import type { TableName } from './tables.ts'
 import { transactionOf } from './testing/fixtures.ts'
 import { bytesOf, chunked } from './testing/replica.ts'
-import type { Action } from './transaction.ts'
+import type { Action } from './transactions/transaction.ts'
 import type { Commit } from './view.ts'
 
 interface Lamp extends StoredObject {

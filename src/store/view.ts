@@ -2,7 +2,7 @@
  * How components see the store: synchronous reads of the local replica and a stream of commits.
  * The replica may be behind the leader; what decides (control) runs on the leader only.
  */
-import type { AuditNote } from './audit-note.ts'
+import type { AuditNote } from './audit/audit-event.ts'
 import type { Indexes, TableName, Tables } from './tables.ts'
 
 /** One object before and after a transaction: created, updated or removed. */

@@ -4,7 +4,7 @@
  * Source: moby `daemon/health.go`, `daemon/commit.go` (`merge`), in their behaviour.
  */
 import type { ReadyImage } from '../../image/ports.ts'
-import type { HealthcheckSpec } from '../../store/spec.ts'
+import type { HealthcheckSpec } from '../../store/specs/spec.ts'
 
 /** Docker's defaults, milliseconds and failures. */
 export const HEALTH_DEFAULTS = {

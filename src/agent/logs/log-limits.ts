@@ -1,7 +1,7 @@
 /** How much of a task's log is kept, according to the log options `max-size` and `max-file`. */
 import { parseUint } from '../../formats/quantity.ts'
-import { logBytesMax } from '../../store/log-driver.ts'
-import type { TaskSpec } from '../../store/spec.ts'
+import { logBytesMax } from '../../store/specs/log-driver.ts'
+import type { TaskSpec } from '../../store/specs/spec.ts'
 
 /** The limit without `max-size`: an endless log must not fill a flash card. */
 const TOTAL_BYTES_DEFAULT = 10 * 1024 * 1024

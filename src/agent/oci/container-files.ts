@@ -1,11 +1,11 @@
 /**
  * The files that a container sees bind-mounted from its task directory: hosts, resolv.conf,
- * hostname. A value that would break its line is left out (`store/name-settings.ts`).
+ * hostname. A value that would break its line is left out (`store/specs/name-settings.ts`).
  */
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { isOneLine, safeHostname } from '../../store/name-settings.ts'
-import type { DnsConfig } from '../../store/spec.ts'
+import { isOneLine, safeHostname } from '../../store/specs/name-settings.ts'
+import type { DnsConfig } from '../../store/specs/spec.ts'
 import { readTextFile } from '../json-file.ts'
 import type { TaskPlan } from '../ports.ts'
 import { isOnHostNetwork } from '../task-plan.ts'

@@ -2,7 +2,7 @@
  * Limits and reservations as cgroup settings, in the OCI form that both cgroup versions understand.
  */
 import { existsSync, readFileSync } from 'node:fs'
-import type { TaskSpec } from '../../store/spec.ts'
+import type { TaskSpec } from '../../store/specs/spec.ts'
 
 /** `linux.resources` of the OCI runtime specification, as far as we set it. */
 export interface CgroupResources {

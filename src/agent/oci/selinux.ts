@@ -6,7 +6,7 @@
  */
 import { createHash } from 'node:crypto'
 import { existsSync } from 'node:fs'
-import type { ContainerSpec } from '../../store/spec.ts'
+import type { ContainerSpec } from '../../store/specs/spec.ts'
 import { runTool } from '../../host/run-command.ts'
 import { readTextFile } from '../json-file.ts'
 

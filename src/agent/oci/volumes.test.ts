@@ -12,7 +12,7 @@ import { readXattrs, setXattr } from '../../host/system-calls.ts'
 import { RaceScene, atEveryStep } from '../../base/testing/file-races.ts'
 import { needing } from '../../base/testing/needs.ts'
 import { copyTree } from '../../host/files/tree-copy.ts'
-import type { MountSpec } from '../../store/spec.ts'
+import type { MountSpec } from '../../store/specs/spec.ts'
 import { openSubpath, volumeDirectory } from './volumes.ts'
 
 /** A root with `/data` (mode 0700, one file) and `/link` to it. */

@@ -15,7 +15,7 @@ import { openInRoot } from '../../host/files/rooted-files.ts'
 import type { Directory } from '../../host/files/rooted-files.ts'
 import { runTool } from '../../host/run-command.ts'
 import type { SerialQueues } from '../../base/serial-queue.ts'
-import type { MountSpec } from '../../store/spec.ts'
+import type { MountSpec } from '../../store/specs/spec.ts'
 import { relabel } from './selinux.ts'
 import { seedPrivate, seedShared } from './volume-seed.ts'
 

@@ -7,7 +7,7 @@ import { newIdentifier } from '../../base/identifiers.ts'
 import { systemRandom } from '../../base/random.ts'
 import { PATIENCE_MS } from '../../base/testing/until.ts'
 import type { Task } from '../../store/tables/tasks.ts'
-import type { TaskSpec } from '../../store/spec.ts'
+import type { TaskSpec } from '../../store/specs/spec.ts'
 import { Store } from '../../store/store.ts'
 import {
   FIXTURE_TIME,
@@ -16,7 +16,12 @@ import {
   serviceSpec,
   taskDraft,
 } from '../../store/testing/fixtures.ts'
-import type { Action, Draft, Proposer, ProposeOptions } from '../../store/transaction.ts'
+import type {
+  Action,
+  Draft,
+  Proposer,
+  ProposeOptions,
+} from '../../store/transactions/transaction.ts'
 
 /** Store and proposer. */
 export class TestCluster implements Proposer {

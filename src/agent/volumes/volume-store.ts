@@ -41,7 +41,7 @@ import type { NodeVolumes, Volume, VolumeEvent, VolumeRequest } from '../../base
 import type { Logger } from '../../base/log.ts'
 import { runCommand } from '../../host/run-command.ts'
 import { SerialQueues } from '../../base/serial-queue.ts'
-import type { MountSpec } from '../../store/spec.ts'
+import type { MountSpec } from '../../store/specs/spec.ts'
 import { hasErrno, readJsonFile } from '../json-file.ts'
 import type { TaskPlan } from '../ports.ts'
 import { VolumeMounter, mountsIn } from './volume-mount.ts'

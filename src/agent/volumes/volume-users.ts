@@ -6,7 +6,7 @@
 import { existsSync } from 'node:fs'
 import { mkdir, readdir, rm } from 'node:fs/promises'
 import { join } from 'node:path'
-import type { MountSpec } from '../../store/spec.ts'
+import type { MountSpec } from '../../store/specs/spec.ts'
 import { readJsonFile, writeJsonFile } from '../json-file.ts'
 import { TaskDirectories } from '../task-directory.ts'
 

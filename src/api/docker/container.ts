@@ -1,7 +1,7 @@
 /** `GET /containers/{id}/json`: a container of this node, as `docker inspect` shows it. */
 import type { ImageDetails } from '../../image/ports.ts'
-import { logDriverOf } from '../../store/log-driver.ts'
-import type { ResourceSpec } from '../../store/spec.ts'
+import { logDriverOf } from '../../store/specs/log-driver.ts'
+import type { ResourceSpec } from '../../store/specs/spec.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { isTerminal } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'

@@ -6,7 +6,7 @@
 import { existsSync, readFileSync } from 'node:fs'
 import { release } from 'node:os'
 import { wallTimeText } from '../../base/clock.ts'
-import type { ClusterSpec } from '../../store/spec.ts'
+import type { ClusterSpec } from '../../store/specs/spec.ts'
 import type { NodeDescription } from '../../store/tables/nodes.ts'
 import { logWarnings } from '../../control/task-warnings.ts'
 import { lastCopies } from '../image-places.ts'

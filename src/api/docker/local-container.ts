@@ -2,7 +2,7 @@
 import { join } from 'node:path'
 import type { Endpoint, HostPortRequest } from '../../base/local-network.ts'
 import type { LocalContainerFacts } from '../../store/local-container.ts'
-import type { MountSpec } from '../../store/spec.ts'
+import type { MountSpec } from '../../store/specs/spec.ts'
 import type { NodeContainer } from '../container-ports.ts'
 import { elapsedText } from './elapsed.ts'
 import { withExposed } from './task-container.ts'

@@ -6,7 +6,7 @@ import { createHash } from 'node:crypto'
 import { SwarmError } from '../../base/errors.ts'
 import type { LocalNetwork, LocalNetworkRequest, NetworkMember } from '../../base/local-network.ts'
 import { isPredefined } from '../../control/networks.ts'
-import type { NetworkSpec } from '../../store/spec.ts'
+import type { NetworkSpec } from '../../store/specs/spec.ts'
 import { commonNetworkJson } from './network.ts'
 import type { NetworkJson } from './network.ts'
 

@@ -1,9 +1,9 @@
 /** A node as Docker shows it. Source: swarmkit `api/objects.proto`; `npm run compare`: 210. */
 import { createPublicKey } from 'node:crypto'
-import type { GenericResource } from '../../base/generic-resources.ts'
+import type { GenericResource } from '../../store/specs/generic-resources.ts'
 import type { Cluster } from '../../store/tables/cluster.ts'
 import type { Node, NodeDescription } from '../../store/tables/nodes.ts'
-import { versionOfSpec } from '../../store/spec-version.ts'
+import { versionOfSpec } from '../../store/specs/spec-version.ts'
 import type { LinkState, SwarmControl } from '../ports.ts'
 import { PLUGINS } from './plugins.ts'
 

@@ -5,7 +5,7 @@
  */
 import { isDeepStrictEqual } from 'node:util'
 import { isRecord } from '../../store/plain-value.ts'
-import type { ServiceSpec, TaskSpec, UpdateConfig } from '../../store/spec.ts'
+import type { ServiceSpec, TaskSpec, UpdateConfig } from '../../store/specs/spec.ts'
 
 /** What dockerd fills in where an update configuration is given, and says nothing of it. */
 const UPDATE_ADDED: UpdateConfig = {

@@ -1,7 +1,7 @@
 /** The cluster as `GET /swarm` and `GET /info` show it, and Docker's defaults of its spec. */
-import { versionOfSpec } from '../../store/spec-version.ts'
+import { versionOfSpec } from '../../store/specs/spec-version.ts'
 import type { Cluster } from '../../store/tables/cluster.ts'
-import type { ClusterSpec } from '../../store/spec.ts'
+import type { ClusterSpec } from '../../store/specs/spec.ts'
 import { tlsInfoJson } from './node.ts'
 
 /** Docker's default of the overlay's VXLAN port. */

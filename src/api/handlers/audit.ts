@@ -1,5 +1,5 @@
 /** `GET /skein/audit`, not Docker's: who changed what, oldest first. */
-import type { AuditNote, NotedChange } from '../../store/audit-note.ts'
+import type { AuditNote, NotedChange } from '../../store/audit/audit-event.ts'
 import { shortName } from '../docker/image.ts'
 import { Filters } from '../filters.ts'
 import { requireManager } from '../manager.ts'

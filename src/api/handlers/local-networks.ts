@@ -1,8 +1,8 @@
 /** `/networks*` for networks of this node alone: which requests mean them, and what they do. */
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import type { LocalNetworks } from '../../base/local-network.ts'
-import { MTU_OPTION } from '../../base/network-options.ts'
-import type { NetworkSpec } from '../../store/spec.ts'
+import { MTU_OPTION } from '../../store/specs/network-options.ts'
+import type { NetworkSpec } from '../../store/specs/spec.ts'
 import { localNetworkRequest } from '../docker/local-network.ts'
 import type { ApiComponents } from '../ports.ts'
 import type { Prunable } from '../prune-filters.ts'

@@ -4,7 +4,7 @@
  * Source: Docker Engine API, "Stream format".
  */
 import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
-import type { TaskSpec } from '../../store/spec.ts'
+import type { TaskSpec } from '../../store/specs/spec.ts'
 import { findService, findTask } from '../lookup.ts'
 import { requireManager } from '../manager.ts'
 import type { LogOptions, LogRecord } from '../log-ports.ts'

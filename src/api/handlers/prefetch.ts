@@ -9,7 +9,7 @@ import {
   prefetchNodes,
   prefetchedCopies,
 } from '../../control/prefetch.ts'
-import type { Action } from '../../store/transaction.ts'
+import type { Action } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
 import { placeJson } from '../docker/image.ts'
 import { askForImage, pinTemplate } from '../image-pin.ts'

@@ -1,9 +1,9 @@
 /** `/services*` but for logs. */
 import { formatOf } from '../../store/format.ts'
-import { formatForLabels } from '../../store/service-labels.ts'
+import { formatForLabels } from '../../store/specs/service-labels.ts'
 import { SLOT_VOLUMES_SINCE } from '../../store/tables/slot-volumes.ts'
 import type { Service } from '../../store/tables/services.ts'
-import type { ServiceSpec } from '../../store/spec.ts'
+import type { ServiceSpec } from '../../store/specs/spec.ts'
 import type { StoreView } from '../../store/view.ts'
 import { wallTimeText } from '../../base/clock.ts'
 import { droppedOptionWarnings } from '../../control/mounts.ts'

@@ -20,7 +20,7 @@ import {
   decodeUnlock,
 } from '../schemas/swarm.ts'
 import type { InitBody } from '../schemas/swarm.ts'
-import type { ClusterSpec } from '../../store/spec.ts'
+import type { ClusterSpec } from '../../store/specs/spec.ts'
 
 /**
  * What the docker CLI sends when the user named no listen address. It cannot leave the member out,

@@ -7,8 +7,8 @@ import type {
   LocalSettings,
   SharedNamespace,
 } from '../../store/local-container.ts'
-import { assertNameSettings } from '../../store/name-settings.ts'
-import type { ContainerSpec, TaskSpec } from '../../store/spec.ts'
+import { assertNameSettings } from '../../store/specs/name-settings.ts'
+import type { ContainerSpec, TaskSpec } from '../../store/specs/spec.ts'
 import { containerBody, updateBody } from './container-body.ts'
 import type { ContainerBody, HostConfig } from './container-body.ts'
 import { wantedMounts } from './container-mounts.ts'

@@ -3,7 +3,7 @@ import { isAbsolute, resolve } from 'node:path'
 import { SwarmError } from '../../base/errors.ts'
 import { parseBytes } from '../../formats/quantity.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
-import type { MountSpec } from '../../store/spec.ts'
+import type { MountSpec } from '../../store/specs/spec.ts'
 import type { ContainerBody, HostConfig } from './container-body.ts'
 
 const PROPAGATION = /^r?(?:private|shared|slave)$/

@@ -2,7 +2,7 @@
 import { SwarmError } from '../../base/errors.ts'
 import { assertHealthcheck } from '../../control/healthcheck.ts'
 import type { RestartWish } from '../../store/local-container.ts'
-import type { ContainerSpec } from '../../store/spec.ts'
+import type { ContainerSpec } from '../../store/specs/spec.ts'
 import type { ContainerBody, HostConfig } from './container-body.ts'
 
 /** Members of the host's part that must be absent, empty or 0, and what to do instead. */

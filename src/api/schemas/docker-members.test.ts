@@ -127,16 +127,16 @@ const READ_BY: Readonly<Record<string, readonly string[]>> = {
   'cluster/raft-settings.ts': [
     ...['swarm.Raft.SnapshotInterval', 'swarm.Raft.LogEntriesForSlowFollowers'],
   ],
-  'store/reserved-resources.ts': [`${TASK}.Resources.Reservations.GenericResources`],
-  'store/restart-policy.ts': [`${TASK}.RestartPolicy`],
-  'store/log-driver.ts': [`${TASK}.LogDriver.Options`],
+  'store/specs/reserved-resources.ts': [`${TASK}.Resources.Reservations.GenericResources`],
+  'store/specs/restart-policy.ts': [`${TASK}.RestartPolicy`],
+  'store/specs/log-driver.ts': [`${TASK}.LogDriver.Options`],
   'agent/command-line.ts': [`${CONTAINER}.Command`, `${CONTAINER}.Args`],
   'agent/task-plan.ts': [`${CONTAINER}.Hostname`],
   'agent/task-watch.ts': [`${CONTAINER}.StopSignal`],
   'agent/stop-process.ts': [`${CONTAINER}.StopGracePeriod`],
   'agent/health/health-check.ts': [`${CONTAINER}.Healthcheck`],
   'agent/given-files.ts': ['Secrets', 'Configs'].map((it) => `${CONTAINER}.${it}[].File`),
-  'store/file-references.ts': [
+  'store/specs/file-references.ts': [
     ...['Secrets[].SecretID', 'Secrets[].SecretName', 'Configs[].ConfigID', 'Configs[].ConfigName'],
   ].map((it) => `${CONTAINER}.${it}`),
   'agent/oci/container-files.ts': [`${CONTAINER}.Hosts`, `${CONTAINER}.DNSConfig`],

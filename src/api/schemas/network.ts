@@ -4,7 +4,7 @@
  */
 import { z } from 'zod'
 import { SwarmError } from '../../base/errors.ts'
-import type { NetworkSpec } from '../../store/spec.ts'
+import type { NetworkSpec } from '../../store/specs/spec.ts'
 import { endpointSettings } from './container-body.ts'
 import { decode } from './decode.ts'
 import { labels } from './members.ts'

@@ -5,7 +5,7 @@
  */
 import { z } from 'zod'
 import { SwarmError } from '../../base/errors.ts'
-import type { ServiceSpec } from '../../store/spec.ts'
+import type { ServiceSpec } from '../../store/specs/spec.ts'
 import { containerSpec } from './container.ts'
 import { decode } from './decode.ts'
 import { anyCase, counter, driver, integer, labels, texts, whole } from './members.ts'

@@ -3,7 +3,7 @@
  * Source: Docker Engine API 1.50.
  */
 import { z } from 'zod'
-import type { ClusterSpec, NodeSpec } from '../../store/spec.ts'
+import type { ClusterSpec, NodeSpec } from '../../store/specs/spec.ts'
 import { decode } from './decode.ts'
 import { anyCase, driver, integer, labels, texts, whole } from './members.ts'
 

@@ -20,7 +20,7 @@ import { updateCluster } from '../../control/commands.ts'
 import type { NodeDescription } from '../../store/tables/nodes.ts'
 import { FORMAT_NEWEST } from '../../store/format.ts'
 import { Store } from '../../store/store.ts'
-import type { Action, ProposeOptions, Proposer } from '../../store/transaction.ts'
+import type { Action, ProposeOptions, Proposer } from '../../store/transactions/transaction.ts'
 import type {
   ApiComponents,
   InitRequest,

@@ -5,7 +5,7 @@ import type { Random } from '../../base/random.ts'
 import type { Store } from '../../store/store.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
-import type { Action, Proposer } from '../../store/transaction.ts'
+import type { Action, Proposer } from '../../store/transactions/transaction.ts'
 
 /** Where it works. */
 interface Swarm {

@@ -1,6 +1,6 @@
 /** `skein network create`, `ls`, `inspect`, `prune` and `rm` */
 import { withoutUndefined } from '../../base/without-undefined.ts'
-import type { NetworkSpec } from '../../store/spec.ts'
+import type { NetworkSpec } from '../../store/specs/spec.ts'
 import type { Arguments } from '../arguments.ts'
 import { CommandError, FILTER_FLAG, FORMAT_FLAG, NO_TRUNC_FLAG, QUIET_FLAG } from '../command.ts'
 import type { Command } from '../command.ts'

@@ -1,5 +1,5 @@
 /** `skein node promote | demote | update | rm | reach | revoke` */
-import type { NodeSpec } from '../../store/spec.ts'
+import type { NodeSpec } from '../../store/specs/spec.ts'
 import { CommandError } from '../command.ts'
 import type { Command, CommandContext } from '../command.ts'
 import { SwarmApi } from '../swarm-api.ts'

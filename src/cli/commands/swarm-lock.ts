@@ -2,7 +2,7 @@
 import { text as readAll } from 'node:stream/consumers'
 import { CommandError } from '../command.ts'
 import type { Command, CommandContext } from '../command.ts'
-import type { ClusterSpec } from '../../store/spec.ts'
+import type { ClusterSpec } from '../../store/specs/spec.ts'
 import { SwarmApi } from '../swarm-api.ts'
 import { SETTING_FLAGS, changedSettings } from './swarm-settings.ts'
 

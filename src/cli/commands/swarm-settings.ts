@@ -1,6 +1,6 @@
 /** Flags by which `swarm init` and `swarm update` change the settings of the swarm. */
 import { withoutUndefined } from '../../base/without-undefined.ts'
-import type { ClusterSpec } from '../../store/spec.ts'
+import type { ClusterSpec } from '../../store/specs/spec.ts'
 import type { Arguments } from '../arguments.ts'
 import { CommandError } from '../command.ts'
 import type { Flag } from '../command.ts'

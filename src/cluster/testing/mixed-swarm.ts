@@ -16,13 +16,18 @@ import {
   SimulatedClock,
 } from '../../raft/index.ts'
 import type { CommittedEntry, Server, StateMachine, Transport } from '../../raft/index.ts'
-import { encodeTransaction, formatIn } from '../../store/codec.ts'
+import { encodeTransaction, formatIn } from '../../store/transactions/codec.ts'
 import { FORMAT_FIRST, FORMAT_NEWEST, formatOf } from '../../store/format.ts'
 import { StoreStateMachine } from '../../store/state-machine.ts'
 import { clusterDraft, nodeDraft, transactionOf } from '../../store/testing/fixtures.ts'
 import { create } from '../../store/testing/replica.ts'
 import type { Node } from '../../store/tables/nodes.ts'
-import type { Action, Draft, Proposer, TransactionResult } from '../../store/transaction.ts'
+import type {
+  Action,
+  Draft,
+  Proposer,
+  TransactionResult,
+} from '../../store/transactions/transaction.ts'
 import { AuthorityGate } from '../authority-gate.ts'
 import { FormatGate } from '../format-gate.ts'
 import { FormatSwitch } from '../format-switch.ts'

@@ -9,18 +9,23 @@ import { silentLogger } from '../../base/log.ts'
 import { newIdentifier } from '../../base/identifiers.ts'
 import { parseIpv4, parseIpv4Range } from '../../base/ipv4.ts'
 import { seededRandom, type Random } from '../../base/random.ts'
-import { encodeTransaction } from '../../store/codec.ts'
+import { encodeTransaction } from '../../store/transactions/codec.ts'
 import { formatOf } from '../../store/format.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import type { Service } from '../../store/tables/services.ts'
 import { compareTaskStates, isTerminal } from '../../store/tables/tasks.ts'
 import type { Task, TaskState, TaskStatus } from '../../store/tables/tasks.ts'
-import { wantsRestart } from '../../store/restart-policy.ts'
-import type { ServiceSpec } from '../../store/spec.ts'
+import { wantsRestart } from '../../store/specs/restart-policy.ts'
+import type { ServiceSpec } from '../../store/specs/spec.ts'
 import { StoreStateMachine } from '../../store/state-machine.ts'
 import type { Store } from '../../store/store.ts'
 import { clusterDraft, nodeDraft } from '../../store/testing/fixtures.ts'
-import type { Action, Draft, ProposeOptions, Proposer } from '../../store/transaction.ts'
+import type {
+  Action,
+  Draft,
+  ProposeOptions,
+  Proposer,
+} from '../../store/transactions/transaction.ts'
 import { isReloading } from '../config-reload.ts'
 import { createService, updateService } from '../commands.ts'
 import { ControlPlane } from '../control-plane.ts'

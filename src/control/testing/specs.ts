@@ -1,7 +1,7 @@
 /** Specs and tasks as the tests of the control plane change and read them. */
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import type { Task } from '../../store/tables/tasks.ts'
-import type { Labels, MountSpec, ServiceSpec } from '../../store/spec.ts'
+import type { Labels, MountSpec, ServiceSpec } from '../../store/specs/spec.ts'
 
 /** Nanoseconds, as specs count. */
 export const SECOND_NS = 1_000_000_000

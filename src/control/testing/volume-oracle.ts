@@ -3,7 +3,7 @@
  * slot ran last, and judges every assignment without reading the control plane's records.
  */
 import { assert } from '../../base/assert.ts'
-import { isPinned } from '../../store/service-labels.ts'
+import { isPinned } from '../../store/specs/service-labels.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import type { Service } from '../../store/tables/services.ts'
 import { slotKey } from '../../store/tables/tasks.ts'

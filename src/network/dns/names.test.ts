@@ -10,7 +10,7 @@ import {
   taskDraft,
   writeTo,
 } from '../../store/testing/fixtures.ts'
-import type { Action } from '../../store/transaction.ts'
+import type { Action } from '../../store/transactions/transaction.ts'
 import type { Indexes } from '../../store/tables.ts'
 import { TimeSlices } from '../time-slices.ts'
 import { Names } from './names.ts'

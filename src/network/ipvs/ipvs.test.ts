@@ -2,7 +2,7 @@
 import test from 'ava'
 import * as fc from 'fast-check'
 import { kernelTest } from '../netlink/testing/sandbox.ts'
-import { SCHEDULERS } from '../../store/service-labels.ts'
+import { SCHEDULERS } from '../../store/specs/service-labels.ts'
 import type { Backend, VirtualServer } from '../ports.ts'
 import { AppliedMarks } from './applied-marks.ts'
 import { NftMarks } from './nft-marks.ts'

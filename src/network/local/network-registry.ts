@@ -7,7 +7,12 @@ import { wallTimeText } from '../../base/clock.ts'
 import type { Clock } from '../../base/clock.ts'
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import type { LocalNetwork, LocalNetworkRequest } from '../../base/local-network.ts'
-import { BRIDGE_OPTION, MTU_OPTION, assertNetworkName, mtuOf } from '../../base/network-options.ts'
+import {
+  BRIDGE_OPTION,
+  MTU_OPTION,
+  assertNetworkName,
+  mtuOf,
+} from '../../store/specs/network-options.ts'
 import type { Random } from '../../base/random.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import { chooseRange } from './addresses.ts'

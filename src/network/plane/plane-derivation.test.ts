@@ -3,7 +3,7 @@ import test from 'ava'
 import { at } from '../../base/assert.ts'
 import { Store } from '../../store/store.ts'
 import { clusterDraft, nodeDraft, taskDraft, writeTo } from '../../store/testing/fixtures.ts'
-import type { Action } from '../../store/transaction.ts'
+import type { Action } from '../../store/transactions/transaction.ts'
 import { TimeSlices } from '../time-slices.ts'
 import { PlaneDerivation } from './plane-derivation.ts'
 

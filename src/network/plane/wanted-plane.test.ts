@@ -15,7 +15,7 @@ import {
   taskDraft,
   writeTo,
 } from '../../store/testing/fixtures.ts'
-import type { Action, Draft } from '../../store/transaction.ts'
+import type { Action, Draft } from '../../store/transactions/transaction.ts'
 import { addressText } from '../netlink/address.ts'
 import { conflictsOf, withoutRanges } from './conflicts.ts'
 import { ipv6Of, ipv6PrefixOf, ipv6RangeOf } from '../../store/ipv6.ts'

@@ -24,7 +24,7 @@ import {
   taskSpec,
   writeTo,
 } from '../../store/testing/fixtures.ts'
-import type { Action, CreateAction, Draft } from '../../store/transaction.ts'
+import type { Action, CreateAction, Draft } from '../../store/transactions/transaction.ts'
 import type { Commit } from '../../store/view.ts'
 import type { LinkState } from '../wanted-servers.ts'
 

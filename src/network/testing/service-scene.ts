@@ -13,7 +13,7 @@ import {
 import type { Node } from '../../store/tables/nodes.ts'
 import type { AllocatedPort } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
-import type { Action, Draft } from '../../store/transaction.ts'
+import type { Action, Draft } from '../../store/transactions/transaction.ts'
 import type { TestBackend } from '../conformance-peers.ts'
 import { LOOPBACK } from '../conformance-peers.ts'
 import { StreamDialer } from '../remote-dial.ts'

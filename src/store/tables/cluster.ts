@@ -1,8 +1,16 @@
 /** The table of the cluster itself, which has one object. */
 import { withoutUndefined } from '../../base/without-undefined.ts'
-import { byteArray, fields, identifier, listOf, maybe, natural, text } from '../shape.ts'
-import type { ClusterSpec } from '../spec.ts'
-import { withSpecVersion } from '../spec-version.ts'
+import {
+  byteArray,
+  fields,
+  identifier,
+  listOf,
+  maybe,
+  natural,
+  text,
+} from '../transactions/shape.ts'
+import type { ClusterSpec } from '../specs/spec.ts'
+import { withSpecVersion } from '../specs/spec-version.ts'
 import type { StoredObject, TableDefinition } from '../table-definition.ts'
 
 const FORMAT_FIRST = 1

@@ -1,6 +1,6 @@
 /** The table of configs: small files for tasks, which every node may read. */
-import { byteArray, fields, identifier, text } from '../shape.ts'
-import type { ConfigSpec } from '../spec.ts'
+import { byteArray, fields, identifier, text } from '../transactions/shape.ts'
+import type { ConfigSpec } from '../specs/spec.ts'
 import type { StoredObject, TableDefinition } from '../table-definition.ts'
 
 /** A config. Only its labels ever change. */

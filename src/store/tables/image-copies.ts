@@ -5,7 +5,7 @@
  * to have (`observeCopy`), so that a worker gets no image by its own wish.
  */
 import { identifierFrom } from '../../base/identifiers.ts'
-import { fields, identifier, maybe, oneOf, text } from '../shape.ts'
+import { fields, identifier, maybe, oneOf, text } from '../transactions/shape.ts'
 import type { StoredObject, TableDefinition } from '../table-definition.ts'
 
 export const COPY_STATES = ['wanted', 'present', 'full'] as const

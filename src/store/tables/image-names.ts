@@ -5,7 +5,7 @@
  */
 import { SwarmError } from '../../base/errors.ts'
 import { identifierFrom } from '../../base/identifiers.ts'
-import { fields, identifier, listOf, natural, text } from '../shape.ts'
+import { fields, identifier, listOf, natural, text } from '../transactions/shape.ts'
 import type { StoredObject, TableDefinition, TableWrites } from '../table-definition.ts'
 
 /** An image that was loaded on a manager under a name. */

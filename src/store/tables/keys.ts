@@ -3,7 +3,7 @@
  * environment of a service, and is itself sealed under the data key, which only managers hold. So a
  * new data key changes these rows and nothing that users made.
  */
-import { byteArray, fields, identifier, text } from '../shape.ts'
+import { byteArray, fields, identifier, text } from '../transactions/shape.ts'
 import type { StoredObject, TableDefinition } from '../table-definition.ts'
 
 /** A key under the data key. */

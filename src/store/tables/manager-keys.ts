@@ -4,7 +4,7 @@
  * key changes all rows, and nobody's record.
  */
 import { SwarmError } from '../../base/errors.ts'
-import { byteArray, fields, identifier } from '../shape.ts'
+import { byteArray, fields, identifier } from '../transactions/shape.ts'
 import type { StoredObject, TableDefinition } from '../table-definition.ts'
 
 /** The data key (`identity/sealing.ts`) for one manager alone (`identity/node-box.ts`). */

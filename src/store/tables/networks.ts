@@ -1,7 +1,7 @@
 /** The table of networks, and how tasks and services are on them. */
 import { SwarmError } from '../../base/errors.ts'
-import { fields, identifier, listOf, maybe, record, text } from '../shape.ts'
-import type { NetworkSpec } from '../spec.ts'
+import { fields, identifier, listOf, maybe, record, text } from '../transactions/shape.ts'
+import type { NetworkSpec } from '../specs/spec.ts'
 import type { StoredObject, TableDefinition } from '../table-definition.ts'
 
 /**

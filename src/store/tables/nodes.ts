@@ -1,10 +1,19 @@
 /** The table of nodes, the members of the swarm. */
 import { SwarmError } from '../../base/errors.ts'
-import { genericResources } from '../reserved-resources.ts'
-import type { GenericResource } from '../../base/generic-resources.ts'
-import { fields, identifier, listOf, maybe, natural, oneOf, record, text } from '../shape.ts'
-import type { NodeSpec } from '../spec.ts'
-import { withSpecVersion } from '../spec-version.ts'
+import { genericResources } from '../specs/reserved-resources.ts'
+import type { GenericResource } from '../specs/generic-resources.ts'
+import {
+  fields,
+  identifier,
+  listOf,
+  maybe,
+  natural,
+  oneOf,
+  record,
+  text,
+} from '../transactions/shape.ts'
+import type { NodeSpec } from '../specs/spec.ts'
+import { withSpecVersion } from '../specs/spec-version.ts'
 import type { StoredObject, TableDefinition, TableWrites } from '../table-definition.ts'
 
 /** What a node says of itself; it proposes a new one when it changed. */

@@ -2,8 +2,8 @@
  * The table of secrets: small files for tasks that name them in their service's spec. Every node
  * has the box; managers can open it, and nodes that run such a task (`Task.secretKeys`).
  */
-import { byteArray, fields, identifier, text } from '../shape.ts'
-import type { SecretSpec } from '../spec.ts'
+import { byteArray, fields, identifier, text } from '../transactions/shape.ts'
+import type { SecretSpec } from '../specs/spec.ts'
 import type { StoredObject, TableDefinition } from '../table-definition.ts'
 
 /**

@@ -1,8 +1,17 @@
 /** The table of services: what users want to run. */
 import { isDeepStrictEqual } from 'node:util'
 import { withoutUndefined } from '../../base/without-undefined.ts'
-import { fields, identifier, listOf, maybe, natural, oneOf, record, text } from '../shape.ts'
-import type { ServiceSpec } from '../spec.ts'
+import {
+  fields,
+  identifier,
+  listOf,
+  maybe,
+  natural,
+  oneOf,
+  record,
+  text,
+} from '../transactions/shape.ts'
+import type { ServiceSpec } from '../specs/spec.ts'
 import type { StoredObject, TableDefinition } from '../table-definition.ts'
 import { networkAttachments } from './networks.ts'
 import type { NetworkAttachment, VirtualAddress } from './networks.ts'

@@ -5,7 +5,7 @@
  * service.
  */
 import { identifierFrom } from '../../base/identifiers.ts'
-import { fields, identifier, listOf, natural, text } from '../shape.ts'
+import { fields, identifier, listOf, natural, text } from '../transactions/shape.ts'
 import type { StoredObject, TableDefinition } from '../table-definition.ts'
 
 /** The first format that has this table. */

@@ -1,9 +1,18 @@
 /** The table of tasks: attempts to run a service's container. */
 import { SwarmError } from '../../base/errors.ts'
-import { genericResources } from '../reserved-resources.ts'
-import type { GenericResource } from '../../base/generic-resources.ts'
-import { fields, identifier, listOf, maybe, natural, oneOf, record, text } from '../shape.ts'
-import type { TaskSpec } from '../spec.ts'
+import { genericResources } from '../specs/reserved-resources.ts'
+import type { GenericResource } from '../specs/generic-resources.ts'
+import {
+  fields,
+  identifier,
+  listOf,
+  maybe,
+  natural,
+  oneOf,
+  record,
+  text,
+} from '../transactions/shape.ts'
+import type { TaskSpec } from '../specs/spec.ts'
 import type { StoredObject, TableDefinition } from '../table-definition.ts'
 import { networkAttachments } from './networks.ts'
 import type { NetworkAttachment } from './networks.ts'

@@ -6,9 +6,9 @@ import type { Cluster } from '../tables/cluster.ts'
 import type { Node } from '../tables/nodes.ts'
 import type { Service } from '../tables/services.ts'
 import type { Task } from '../tables/tasks.ts'
-import type { ServiceSpec, TaskSpec } from '../spec.ts'
+import type { ServiceSpec, TaskSpec } from '../specs/spec.ts'
 import type { Store } from '../store.ts'
-import type { Action, Draft, Transaction, TransactionResult } from '../transaction.ts'
+import type { Action, Draft, Transaction, TransactionResult } from '../transactions/transaction.ts'
 
 /** A wall time for drafts; nothing decides by it. */
 export const FIXTURE_TIME = '2026-01-01T00:00:00.000Z'

@@ -7,9 +7,9 @@
  * `formats.test.ts` holds later code to it.
  */
 import { join, resolve } from 'node:path'
-import type * as Codec from '../codec.ts'
+import type * as Codec from '../transactions/codec.ts'
 import type * as Machine from '../state-machine.ts'
-import type { TransactionResult } from '../transaction.ts'
+import type { TransactionResult } from '../transactions/transaction.ts'
 import { sampleLog } from './sample-log.ts'
 
 /** A recorded sample; bytes in base64. */

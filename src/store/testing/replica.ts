@@ -1,13 +1,13 @@
 /** What tests of the store write and read: a store that is fed entry by entry, and its actions. */
 import { setImmediate } from 'node:timers/promises'
 import { type ExecutionContext } from 'ava'
-import { encodeTransaction } from '../codec.ts'
+import { encodeTransaction } from '../transactions/codec.ts'
 import type { nodeDraft } from './fixtures.ts'
 import { serviceDraft, serviceSpec, transactionOf } from './fixtures.ts'
 import type { Task, TaskState, TaskStatus } from '../tables/tasks.ts'
 import { StoreStateMachine } from '../state-machine.ts'
 import type { Store } from '../store.ts'
-import type { Action, Draft, TransactionResult } from '../transaction.ts'
+import type { Action, Draft, TransactionResult } from '../transactions/transaction.ts'
 
 /** The time of every action. */
 export const AT = '2026-01-01T00:00:00.000Z'

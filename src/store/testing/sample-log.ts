@@ -2,9 +2,9 @@
  * A sample log for each released format: its actions and tables, refusals, repeated requests and
  * damage. Tests compare its effects with those that the release recorded.
  */
-import type { encodeTransaction as Encode } from '../codec.ts'
+import type { encodeTransaction as Encode } from '../transactions/codec.ts'
 import type { TaskStatus } from '../tables/tasks.ts'
-import type { Action, Draft } from '../transaction.ts'
+import type { Action, Draft } from '../transactions/transaction.ts'
 import {
   clusterDraft,
   nodeDraft,

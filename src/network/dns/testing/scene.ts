@@ -18,7 +18,7 @@ import {
   taskDraft,
   writeTo,
 } from '../../../store/testing/fixtures.ts'
-import type { Action, Draft } from '../../../store/transaction.ts'
+import type { Action, Draft } from '../../../store/transactions/transaction.ts'
 import { frameOf, messagesIn } from '../stream-frames.ts'
 
 export const FRONT = '127.0.0.11'

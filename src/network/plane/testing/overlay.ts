@@ -25,7 +25,7 @@ import {
   taskDraft,
   writeTo,
 } from '../../../store/testing/fixtures.ts'
-import type { Action, Draft } from '../../../store/transaction.ts'
+import type { Action, Draft } from '../../../store/transactions/transaction.ts'
 import { SYSTEM_PATH } from '../../../base/testing/system-path.ts'
 import type { Sandbox } from '../../netlink/testing/sandbox.ts'
 import { ipv6Of } from '../../../store/ipv6.ts'

@@ -2,7 +2,7 @@
  * Proposals that read an object and write it back: when another proposal wrote it in between, the
  * state machine refuses them (OUT_OF_SEQUENCE), and they are derived again from the newer object.
  */
-import { SwarmError, isSwarmError } from '../base/errors.ts'
+import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import type { Action, Proposer } from './transaction.ts'
 
 /**

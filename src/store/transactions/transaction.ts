@@ -7,16 +7,16 @@
  * of the last `REQUEST_HISTORY_MAX` ids and gives the first result again.
  * Source: swarmkit `design/store.md`; Ongaro §6.3 (exactly-once).
  */
-import type { ErrorCode } from '../base/errors.ts'
-import type { Asker } from '../base/asker.ts'
-import type { Origin } from './audit-note.ts'
-import type { Part } from './sealed-parts.ts'
-import type { ConfigReference } from './spec.ts'
-import type { TableName, Tables } from './tables.ts'
-import type { ContainerPlace } from './tables/attachments.ts'
-import type { CopyState } from './tables/image-copies.ts'
-import type { NodeDescription } from './tables/nodes.ts'
-import type { TaskReload, TaskState, TaskStatus } from './tables/tasks.ts'
+import type { ErrorCode } from '../../base/errors.ts'
+import type { Asker } from '../audit/requester.ts'
+import type { Origin } from '../audit/audit-event.ts'
+import type { Part } from '../specs/sealed-parts.ts'
+import type { ConfigReference } from '../specs/spec.ts'
+import type { TableName, Tables } from '../tables.ts'
+import type { ContainerPlace } from '../tables/attachments.ts'
+import type { CopyState } from '../tables/image-copies.ts'
+import type { NodeDescription } from '../tables/nodes.ts'
+import type { TaskReload, TaskState, TaskStatus } from '../tables/tasks.ts'
 
 /** An object as a proposer gives it: the state machine adds `meta`. */
 export type Draft<T> = Omit<T, 'meta'>

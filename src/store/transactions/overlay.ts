@@ -1,8 +1,8 @@
 /**
  * Objects written over a store and not yet in it: those of a transaction under way, or of a plan.
  */
-import type { StoredObject } from './table-definition.ts'
-import type { TableName, Tables } from './tables.ts'
+import type { StoredObject } from '../table-definition.ts'
+import type { TableName, Tables } from '../tables.ts'
 
 /** Written objects by table and id. */
 export class Overlay {

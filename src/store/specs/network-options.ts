@@ -1,5 +1,5 @@
 /** Rules that hold for networks of the swarm and of one node alike. */
-import { SwarmError } from './errors.ts'
+import { SwarmError } from '../../base/errors.ts'
 
 /** Option that sets the MTU of containers on the network. */
 export const MTU_OPTION = 'com.docker.network.driver.mtu'

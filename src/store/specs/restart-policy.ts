@@ -6,10 +6,10 @@
  * failure nor its end: it is followed by another one whatever the policy says, and no attempt.
  * Source: swarmkit `manager/orchestrator/restart/restart.go` for the conditions.
  */
-import { identifierFrom } from '../base/identifiers.ts'
+import { identifierFrom } from '../../base/identifiers.ts'
 import type { RestartPolicy } from './spec.ts'
-import type { Task, TaskStatus } from './tables/tasks.ts'
-import type { Draft } from './transaction.ts'
+import type { Task, TaskStatus } from '../tables/tasks.ts'
+import type { Draft } from '../transactions/transaction.ts'
 
 /** Delay before a replacement runs when the policy names none: 5 s, in nanoseconds. */
 export const RESTART_DELAY_DEFAULT_NS = 5_000_000_000

@@ -1,9 +1,11 @@
-/** Generic resources (`base/generic-resources.ts`) as the store has them, and as services do. */
-import type { GenericResource } from '../base/generic-resources.ts'
-import { FORMAT_FIRST, formatOf } from './format.ts'
-import { fields, listOf, maybe, natural, text } from './shape.ts'
+/**
+ * Generic resources (`store/specs/generic-resources.ts`) as the store has them, and as services do.
+ */
+import type { GenericResource } from './generic-resources.ts'
+import { FORMAT_FIRST, formatOf } from '../format.ts'
+import { fields, listOf, maybe, natural, text } from '../transactions/shape.ts'
 import type { TaskSpec } from './spec.ts'
-import type { Cluster } from './tables/cluster.ts'
+import type { Cluster } from '../tables/cluster.ts'
 
 /** The least shape of a list of them. */
 export const genericResources = maybe(

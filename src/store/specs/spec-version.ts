@@ -4,7 +4,7 @@
  * long as no other user did.
  */
 import { isDeepStrictEqual } from 'node:util'
-import type { StoredObject } from './table-definition.ts'
+import type { StoredObject } from '../table-definition.ts'
 
 /** An object whose user owns a part of it. */
 interface WithSpec extends StoredObject {

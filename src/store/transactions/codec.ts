@@ -4,10 +4,10 @@
  * is refused the same way on every replica.
  */
 import { Packr } from 'msgpackr'
-import { SwarmError, errorText, isSwarmError } from '../base/errors.ts'
-import { FORMAT_FIRST, FORMAT_NEWEST, newerFormat } from './format.ts'
-import { isRecord, toPlain } from './plain-value.ts'
-import type { TableDefinitions } from './tables.ts'
+import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
+import { FORMAT_FIRST, FORMAT_NEWEST, newerFormat } from '../format.ts'
+import { isRecord, toPlain } from '../plain-value.ts'
+import type { TableDefinitions } from '../tables.ts'
 import { asTransaction } from './transaction-shape.ts'
 import type { TransactionRules } from './transaction-shape.ts'
 import { TRANSACTION_BYTES_MAX, type Transaction } from './transaction.ts'

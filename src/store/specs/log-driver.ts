@@ -1,7 +1,7 @@
 /** What a service asks of its logs, which lie on the nodes of its tasks. */
-import { parseBytes, parseUint } from '../formats/quantity.ts'
+import { parseBytes, parseUint } from '../../formats/quantity.ts'
 import type { TaskSpec } from './spec.ts'
-import type { Task } from './tables/tasks.ts'
+import type { Task } from '../tables/tasks.ts'
 
 type LogDriver = TaskSpec['LogDriver']
 

@@ -1,8 +1,8 @@
 /** What is noted of changes that users ask for; `audit.ts` makes the notes. */
-import type { Asker } from '../base/asker.ts'
-import { fields, identifier, listOf, natural, text } from './shape.ts'
-import type { Rule } from './shape.ts'
-import type { TableName } from './tables.ts'
+import type { Asker } from './requester.ts'
+import { fields, identifier, listOf, natural, text } from '../transactions/shape.ts'
+import type { Rule } from '../transactions/shape.ts'
+import type { TableName } from '../tables.ts'
 
 /** The first format whose transactions say where they come from. */
 export const AUDIT_FORMAT = 2

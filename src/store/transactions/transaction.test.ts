@@ -10,12 +10,12 @@ import {
   taskDraft,
   transactionOf,
   writeTo,
-} from './testing/fixtures.ts'
-import type { TaskState } from './tables/tasks.ts'
-import { successorTaskId } from './restart-policy.ts'
-import { Store } from './store.ts'
+} from '../testing/fixtures.ts'
+import type { TaskState } from '../tables/tasks.ts'
+import { successorTaskId } from '../specs/restart-policy.ts'
+import { Store } from '../store.ts'
 import type { Action } from './transaction.ts'
-import { AT, Replica, create, status, observe, refusal } from './testing/replica.ts'
+import { AT, Replica, create, status, observe, refusal } from '../testing/replica.ts'
 
 test('a created object has the index as version and the proposer’s time', (t) => {
   const replica = new Replica()

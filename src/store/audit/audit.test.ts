@@ -1,17 +1,17 @@
 /** Notes of who changed what, as every replica makes and keeps them. */
 import test from 'ava'
-import { AUDIT_NOTES_MAX } from './audit-note.ts'
-import { encodeTransaction } from './codec.ts'
-import { StoreStateMachine } from './state-machine.ts'
+import { AUDIT_NOTES_MAX } from './audit-event.ts'
+import { encodeTransaction } from '../transactions/codec.ts'
+import { StoreStateMachine } from '../state-machine.ts'
 import {
   clusterDraft,
   nodeDraft,
   serviceDraft,
   serviceSpec,
   taskDraft,
-} from './testing/fixtures.ts'
-import { AT, Replica, bytesOf, chunked, create, refusal } from './testing/replica.ts'
-import type { Action, TransactionResult } from './transaction.ts'
+} from '../testing/fixtures.ts'
+import { AT, Replica, bytesOf, chunked, create, refusal } from '../testing/replica.ts'
+import type { Action, TransactionResult } from '../transactions/transaction.ts'
 
 const ANN = { user: 'ann', nodeId: 'n1', command: 'service update' }
 

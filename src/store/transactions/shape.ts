@@ -3,7 +3,7 @@
  * be safe on them. Not validation of users' input, which is the API's: they refuse what no working
  * node sends, the same way everywhere. Unknown fields pass (a newer node may know them).
  */
-import { isRecord } from './plain-value.ts'
+import { isRecord } from '../plain-value.ts'
 
 /** Longest identifier or request id, in characters. */
 export const STORED_ID_LENGTH_MAX = 64

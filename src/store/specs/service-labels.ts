@@ -1,8 +1,8 @@
 /** The `skein.*` labels of services. One table declares them and drives their validation. */
-import { isSignal } from '../host/signals.ts'
-import { FORMAT_FIRST } from './format.ts'
+import { isSignal } from '../../host/signals.ts'
+import { FORMAT_FIRST } from '../format.ts'
 import type { Labels, ServiceSpec } from './spec.ts'
-import { SLOT_VOLUMES_SINCE } from './tables/slot-volumes.ts'
+import { SLOT_VOLUMES_SINCE } from '../tables/slot-volumes.ts'
 
 /** `client-ip` sends a client to the same replica, whichever node it asks. */
 export const AFFINITY_LABEL = 'skein.affinity'

@@ -1,5 +1,5 @@
 /** Labels of nodes that Skein itself obeys. */
-import type { Node } from './tables/nodes.ts'
+import type { Node } from '../tables/nodes.ts'
 
 /** `metered`: each byte to or from this node costs, so an idle swarm says little there. */
 export const LINK_LABEL = 'skein.link'

@@ -1,11 +1,11 @@
 /** What the action `seal` does: see `SealAction` in `transaction.ts`. */
 import { isDeepStrictEqual } from 'node:util'
-import { ONCE_CLEAR } from './sealed-parts.ts'
-import type { Part, Plain } from './sealed-parts.ts'
+import { ONCE_CLEAR } from '../specs/sealed-parts.ts'
+import type { Part, Plain } from '../specs/sealed-parts.ts'
 import type { Staging } from './staging.ts'
-import type { TaskSpec } from './spec.ts'
-import type { Service } from './tables/services.ts'
-import type { Task } from './tables/tasks.ts'
+import type { TaskSpec } from '../specs/spec.ts'
+import type { Service } from '../tables/services.ts'
+import type { Task } from '../tables/tasks.ts'
 import type { SealAction } from './transaction.ts'
 
 /** A part in clear text, and its box. */

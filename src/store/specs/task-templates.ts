@@ -3,16 +3,16 @@
  * and configs that say `Templating: golang`.
  * Source: Docker docs, "Create services using templates"; swarmkit `template/context.go`.
  */
-import { SwarmError, isSwarmError } from '../base/errors.ts'
-import type { TemplateFunction } from '../formats/go-template/evaluator.ts'
-import { expandGoTemplate } from '../formats/go-template/template.ts'
-import { TemplateFault, bytesOf, textOf } from '../formats/go-template/value.ts'
-import type { Value } from '../formats/go-template/value.ts'
-import { withoutPasswords } from '../base/local-volume.ts'
+import { SwarmError, isSwarmError } from '../../base/errors.ts'
+import type { TemplateFunction } from '../../formats/go-template/evaluator.ts'
+import { expandGoTemplate } from '../../formats/go-template/template.ts'
+import { TemplateFault, bytesOf, textOf } from '../../formats/go-template/value.ts'
+import type { Value } from '../../formats/go-template/value.ts'
+import { withoutPasswords } from '../../base/local-volume.ts'
 import type { Labels, MountSpec } from './spec.ts'
-import type { Node } from './tables/nodes.ts'
-import type { Service } from './tables/services.ts'
-import type { Task } from './tables/tasks.ts'
+import type { Node } from '../tables/nodes.ts'
+import type { Service } from '../tables/services.ts'
+import type { Task } from '../tables/tasks.ts'
 
 /** What a template can name. */
 export interface TemplateValues {

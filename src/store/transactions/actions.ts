@@ -3,12 +3,12 @@
  * objects have the same effect on every replica.
  */
 import { isDeepStrictEqual } from 'node:util'
-import { SwarmError } from '../base/errors.ts'
-import { compareTaskStates, isTerminal, type Task, type TaskStatus } from './tables/tasks.ts'
+import { SwarmError } from '../../base/errors.ts'
+import { compareTaskStates, isTerminal, type Task, type TaskStatus } from '../tables/tasks.ts'
 import { assertNotAttached, attachContainer, detachNode } from './attach-container.ts'
-import { FORMAT_FIRST } from './format.ts'
+import { FORMAT_FIRST } from '../format.ts'
 import { sealClearText } from './seal-clear-text.ts'
-import { successorOf, successorTaskId } from './restart-policy.ts'
+import { successorOf, successorTaskId } from '../specs/restart-policy.ts'
 import type { Staging } from './staging.ts'
 import type {
   Action,

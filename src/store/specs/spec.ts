@@ -199,8 +199,8 @@ export interface ContainerSpec {
 }
 
 /**
- * So many of what nodes have (`base/generic-resources.ts`). Services cannot ask for one by its
- * name.
+ * So many of what nodes have (`store/specs/generic-resources.ts`). Services cannot ask for one by
+ * its name.
  */
 export interface GenericResourceSpec {
   readonly DiscreteResourceSpec?: { readonly Kind?: string; readonly Value?: number }

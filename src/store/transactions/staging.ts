@@ -3,14 +3,14 @@
  * the whole. Throws SwarmError at the first rule that an action breaks; the store is then
  * untouched.
  */
-import { SwarmError } from '../base/errors.ts'
-import { withoutUndefined } from '../base/without-undefined.ts'
+import { SwarmError } from '../../base/errors.ts'
+import { withoutUndefined } from '../../base/without-undefined.ts'
 import { Overlay } from './overlay.ts'
-import type { Meta } from './table-definition.ts'
-import { definitionOf, tableNames } from './tables.ts'
-import type { TableDefinitions, TableName, Tables } from './tables.ts'
+import type { Meta } from '../table-definition.ts'
+import { definitionOf, tableNames } from '../tables.ts'
+import type { TableDefinitions, TableName, Tables } from '../tables.ts'
 import type { Draft } from './transaction.ts'
-import type { Change } from './view.ts'
+import type { Change } from '../view.ts'
 
 /** Where staging reads what it has not written itself. */
 export interface StagingSource {

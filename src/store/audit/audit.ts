@@ -6,10 +6,10 @@
  * Notes name objects and the members that changed, never values: those may be secrets.
  */
 import { isDeepStrictEqual } from 'node:util'
-import type { AuditNote, NotedChange, Origin } from './audit-note.ts'
-import { isRecord } from './plain-value.ts'
-import type { Action } from './transaction.ts'
-import type { Change, StoreView } from './view.ts'
+import type { AuditNote, NotedChange, Origin } from './audit-event.ts'
+import { isRecord } from '../plain-value.ts'
+import type { Action } from '../transactions/transaction.ts'
+import type { Change, StoreView } from '../view.ts'
 
 /** Objects named in one note, and members named of each; more are counted, or left out. */
 const OBJECTS_MAX = 10

@@ -4,7 +4,7 @@
  * files check again, because earlier releases stored any string.
  */
 import { isIP } from 'node:net'
-import { SwarmError } from '../base/errors.ts'
+import { SwarmError } from '../../base/errors.ts'
 import type { ContainerSpec } from './spec.ts'
 
 /** Longest part of a value that an error quotes, in characters. */

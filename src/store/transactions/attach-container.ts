@@ -5,14 +5,14 @@
  * The leader gives tasks addresses of the same subnet. Whoever comes second is refused with
  * OUT_OF_SEQUENCE and chooses again.
  */
-import { SwarmError } from '../base/errors.ts'
-import { ipv4Number, ipv4Range, ipv4Text, isInRange } from '../base/ipv4.ts'
+import { SwarmError } from '../../base/errors.ts'
+import { ipv4Number, ipv4Range, ipv4Text, isInRange } from '../../base/ipv4.ts'
 import type { Staging } from './staging.ts'
-import { attachmentId } from './tables/attachments.ts'
-import type { ContainerPlace } from './tables/attachments.ts'
-import { assertAttachable } from './tables/networks.ts'
-import { holdsPlace } from './tables/tasks.ts'
-import type { Task } from './tables/tasks.ts'
+import { attachmentId } from '../tables/attachments.ts'
+import type { ContainerPlace } from '../tables/attachments.ts'
+import { assertAttachable } from '../tables/networks.ts'
+import { holdsPlace } from '../tables/tasks.ts'
+import type { Task } from '../tables/tasks.ts'
 import type { Draft } from './transaction.ts'
 
 /** A node with this many attachments gets no more, however large its subnet is. */
