@@ -5,7 +5,7 @@
 import { spawn } from 'node:child_process'
 import type { ChildProcess } from 'node:child_process'
 import test from 'ava'
-import { findLackOfContainers } from '../src/agent/testing/executors.ts'
+import { findLackOfContainers } from '../src/runtime/testing/executors.ts'
 import { needing, testUnless } from '../src/base/testing/needs.ts'
 import { SKEIN, skein, skeinOk, until } from './harness/daemon.ts'
 import type { Daemon } from './harness/daemon.ts'

@@ -8,11 +8,11 @@ import { matchesGlob } from 'node:path'
 const UNIT_TESTS = [
   // Containers and other child processes.
   'agent/adoption',
-  'agent/health/attendant',
+  'agent/health/health-monitor',
   'agent/health/health',
   'agent/local/local-containers',
-  'agent/oci/containers',
-  'agent/process/process',
+  'runtime/oci/containers',
+  'runtime/process/process',
   'api/docker-cli',
   'api/handlers/exec',
   'api/socket',

@@ -7,10 +7,10 @@
  * outlive all of it. The only place that names the system's clock and random numbers.
  */
 import { join } from 'node:path'
-import { chooseExecutor } from './agent/choose-executor.ts'
-import { openExecutor } from './agent/late-executor.ts'
+import { chooseExecutor } from './runtime/choose-executor.ts'
+import { openExecutor } from './runtime/late-executor.ts'
 import { LocalContainers } from './agent/local/local-containers.ts'
-import type { Executor } from './agent/ports.ts'
+import type { Executor } from './runtime/executor.ts'
 import { VolumeStore } from './agent/volumes/volume-store.ts'
 import { startRegistryServer } from './api/registry/registry-server.ts'
 import type { RegistryServer } from './api/registry/registry-server.ts'

@@ -2,7 +2,7 @@
 import { execFileSync } from 'node:child_process'
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { makeRootfs } from '../../src/agent/testing/rootfs.ts'
+import { makeRootfs } from '../../src/runtime/testing/rootfs.ts'
 import { SKEIN, api, skeinOk, until } from '../harness/daemon.ts'
 import { TestSwarm } from '../harness/swarm.ts'
 import type { NodeJson } from '../harness/swarm.ts'

@@ -45,7 +45,7 @@ export interface NodeJson {
   readonly ManagerStatus?: { readonly Leader?: boolean; readonly Reachability: string }
 }
 
-/** Processes that a daemon's task directories name (`src/agent/task-files.ts`). */
+/** Processes that a daemon's task directories name (`src/runtime/shared/task-files.ts`). */
 function taskPids(tasks: string, file: 'pid' | 'monitor.pid' = 'pid'): number[] {
   if (!existsSync(tasks)) return []
   return readdirSync(tasks).flatMap((task) => {

@@ -6,7 +6,7 @@ import { until } from '../base/testing/until.ts'
 import { newIdentifier } from '../base/identifiers.ts'
 import { systemRandom } from '../base/random.ts'
 import { successorTaskId } from '../store/specs/restart-policy.ts'
-import { networkNamespacePath } from './bridge-task-networks.ts'
+import { networkNamespacePath } from '../runtime/bridge-task-networks.ts'
 import { AgentGround, AT_ONCE, NEVER, collect, logOf } from './testing/agent-world.ts'
 
 const ground = await AgentGround.prepare('tasks', '10.213.42')

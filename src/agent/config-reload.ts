@@ -12,12 +12,12 @@ import { signalNumber } from '../host/signals.ts'
 import { reportText } from '../store/report-limits.ts'
 import type { Task, TaskReload, TaskState, TaskStatus } from '../store/tables/tasks.ts'
 import { readTextFile } from './json-file.ts'
-import { replaceMemoryFiles, toldOfFiles } from './memory-files.ts'
-import type { GivenFile } from './ports.ts'
+import { replaceMemoryFiles, toldOfFiles } from '../runtime/shared/memory-files.ts'
+import type { GivenFile } from '../runtime/executor.ts'
 import { signalProcess } from '../host/process-identity.ts'
 import { pause } from './status-reporter.ts'
-import type { TaskRecord } from './task-directory.ts'
-import { TaskFiles } from './task-files.ts'
+import type { TaskRecord } from '../runtime/task-directory.ts'
+import { TaskFiles } from '../runtime/shared/task-files.ts'
 
 /** Longest wait for a program to handle the signal, from its start; then it gets it anyway. */
 const HANDLER_WAIT_MS_MAX = 10_000

@@ -25,7 +25,7 @@ import {
 import type { Proposer, RestartTaskAction } from '../store/transactions/transaction.ts'
 import { observe, reportable } from './observations.ts'
 import { RETRY_MS_MAX, RETRY_MS_MIN, pause } from './status-reporter.ts'
-import type { TaskRecord } from './task-directory.ts'
+import type { TaskRecord } from '../runtime/task-directory.ts'
 
 /** A task that ran for less, milliseconds, ended rapidly. */
 export const RAPID_END_MS = 1_000

@@ -4,7 +4,7 @@ import type { Clock } from '../base/clock.ts'
 import { withoutUndefined } from '../base/without-undefined.ts'
 import { reportText } from '../store/report-limits.ts'
 import type { TaskState, TaskStatus } from '../store/tables/tasks.ts'
-import type { TaskExit } from './ports.ts'
+import type { TaskExit } from '../runtime/executor.ts'
 
 /** What happened, for people, by state. */
 const MESSAGES: Readonly<Partial<Record<TaskState, string>>> = {

@@ -7,7 +7,7 @@ import type { Task, TaskStatus } from '../store/tables/tasks.ts'
 import { FIXTURE_TIME, serviceDraft, serviceSpec, taskDraft } from '../store/testing/fixtures.ts'
 import { quiesce, reachOf } from './quiesce.ts'
 import type { Balancers } from './quiesce.ts'
-import type { TaskRecord } from './task-directory.ts'
+import type { TaskRecord } from '../runtime/task-directory.ts'
 import { TestCluster } from './testing/test-cluster.ts'
 
 const never = new AbortController().signal

@@ -11,7 +11,7 @@ import { delay } from '../base/clock.ts'
 import type { Clock } from '../base/clock.ts'
 import type { Service } from '../store/tables/services.ts'
 import type { StoreView } from '../store/view.ts'
-import type { TaskRecord } from './task-directory.ts'
+import type { TaskRecord } from '../runtime/task-directory.ts'
 
 /** Milliseconds that the cluster may take to hear that a task is unhealthy before it is stopped. */
 const TELL_MS_MAX = 2_000

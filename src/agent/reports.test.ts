@@ -16,7 +16,7 @@ import {
   successorRecord,
 } from './local-restarts.ts'
 import { StatusReporter } from './status-reporter.ts'
-import type { TaskRecord } from './task-directory.ts'
+import type { TaskRecord } from '../runtime/task-directory.ts'
 
 const META = { version: 1, createdVersion: 1, createdAt: FIXTURE_TIME, updatedAt: FIXTURE_TIME }
 

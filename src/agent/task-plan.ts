@@ -10,11 +10,11 @@ import type { Network } from '../store/tables/networks.ts'
 import type { Node } from '../store/tables/nodes.ts'
 import type { Service } from '../store/tables/services.ts'
 import type { Task } from '../store/tables/tasks.ts'
-import { readinessOf } from './health/readiness.ts'
-import { givenFiles } from './given-files.ts'
-import type { ContentSources } from './given-files.ts'
-import { bridgeName } from './bridge-task-networks.ts'
-import type { ExtraInterface, GivenFile, TaskNetworking, TaskPlan } from './ports.ts'
+import { readinessOf } from '../runtime/health/readiness.ts'
+import { givenFiles } from './secret-files.ts'
+import type { ContentSources } from './secret-files.ts'
+import { bridgeName } from '../runtime/bridge-task-networks.ts'
+import type { ExtraInterface, GivenFile, TaskNetworking, TaskPlan } from '../runtime/executor.ts'
 import {
   expandMount,
   expandTemplate,

@@ -10,15 +10,15 @@
 import { STOP_SIGNAL_DEFAULT } from '../host/signals.ts'
 import { withoutUndefined } from '../base/without-undefined.ts'
 import type { TaskState, TaskStatus } from '../store/tables/tasks.ts'
-import { attend } from './health/attendant.ts'
-import type { AttendantParts } from './health/attendant.ts'
+import { attend } from './health/health-monitor.ts'
+import type { AttendantParts } from './health/health-monitor.ts'
 import { keepConfigs } from './config-reload.ts'
 import type { ReloadParts, ReloadedTask } from './config-reload.ts'
-import type { Executor, TaskExit } from './ports.ts'
+import type { Executor, TaskExit } from '../runtime/executor.ts'
 import { quiesce } from './quiesce.ts'
 import type { QuiesceParts } from './quiesce.ts'
-import { stopGraceMs } from './stop-process.ts'
-import type { TaskRecord } from './task-directory.ts'
+import { stopGraceMs } from '../runtime/shared/stop-process.ts'
+import type { TaskRecord } from '../runtime/task-directory.ts'
 
 /** What watching needs of the agent. */
 export interface WatchParts extends Omit<AttendantParts, 'executor'>, QuiesceParts, ReloadParts {

@@ -4,7 +4,7 @@
  * goes on; whoever just goes hangs up.
  */
 import type { Duplex, Readable } from 'node:stream'
-import type { ProgramSession } from '../base/program-session.ts'
+import type { ProgramSession } from '../runtime/operations/process-session.ts'
 import { withoutDetachKeys } from './detach-keys.ts'
 import { FRAME_STREAMS, frame } from './stream-frames.ts'
 

@@ -5,8 +5,8 @@ import type {
   ExtraProgramRequest,
   ProgramSession,
   TerminalSize,
-} from '../base/program-session.ts'
-import type { LocalContainerFacts } from '../store/local-container.ts'
+} from '../runtime/operations/process-session.ts'
+import type { LocalContainerFacts } from '../runtime/standalone-container.ts'
 import type { Task } from '../store/tables/tasks.ts'
 import type { LogOptions, LogRecord } from './log-ports.ts'
 

@@ -6,7 +6,7 @@
  * Invariants: a replica is a backend while it is observed running on a node that is not down; it
  * gets new connections only while it is also wanted running, so a replica that is being stopped
  * drains through its grace period; so does one that is unhealthy. RUNNING means that it listens and
- * is healthy as far as can be known (`agent/health/readiness.ts`). Of its own replicas the node
+ * is healthy as far as can be known (`runtime/health/readiness.ts`). Of its own replicas the node
  * believes itself: they answer through it also when no leader has heard of their restart. A replica
  * behind a link that is dead gets no new connection from that moment on, unless there is no other:
  * then a daemon that restarts for an upgrade, whose containers go on, costs nothing. Otherwise it

@@ -7,9 +7,9 @@
  * share one kernel, whose ports and marks can only belong to one node, so such a node balances in
  * userspace.
  */
-import type { SwarmFacts } from '../agent/choose-executor.ts'
-import { BridgeTaskNetworks } from '../agent/bridge-task-networks.ts'
-import type { TaskNetworks } from '../agent/ports.ts'
+import type { SwarmFacts } from '../runtime/choose-executor.ts'
+import { BridgeTaskNetworks } from '../runtime/bridge-task-networks.ts'
+import type { TaskNetworks } from '../runtime/executor.ts'
 import type { Clock } from '../base/clock.ts'
 import { SwarmError, errorText, isSwarmError } from '../base/errors.ts'
 import type { Logger } from '../base/log.ts'

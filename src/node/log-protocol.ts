@@ -6,7 +6,7 @@
  */
 import { decode, encode } from 'msgpackr'
 import { z } from 'zod'
-import type { LogLine } from '../agent/task-log.ts'
+import type { LogLine } from '../runtime/output/task-log.ts'
 import { SwarmError } from '../base/errors.ts'
 import { encodeFrame } from '../mesh/frames.ts'
 

@@ -8,7 +8,7 @@
  * back: with conmon's log without gap or repetition; the times of other logs are coarse, so lines
  * around the gap may come twice.
  */
-import type { LogLine } from '../agent/task-log.ts'
+import type { LogLine } from '../runtime/output/task-log.ts'
 import type { LogOptions, LogRecord } from '../api/log-ports.ts'
 import type { LogReader, LogTarget } from '../api/ports.ts'
 import { delay, wallTimeText } from '../base/clock.ts'

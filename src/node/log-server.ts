@@ -3,7 +3,7 @@
  * asks, and this node's replica says whether it is a manager, so a captured worker learns nothing.
  */
 import type { Agent } from '../agent/agent.ts'
-import type { LogLine } from '../agent/task-log.ts'
+import type { LogLine } from '../runtime/output/task-log.ts'
 import { SwarmError } from '../base/errors.ts'
 import type { Duplex } from '../mesh/ports.ts'
 import type { StoreView } from '../store/view.ts'

@@ -5,7 +5,7 @@
 import test from 'ava'
 import type { ExecutionContext } from 'ava'
 import { until } from '../base/testing/until.ts'
-import type { LogLine } from '../agent/task-log.ts'
+import type { LogLine } from '../runtime/output/task-log.ts'
 import type { LogOptions, LogRecord } from '../api/log-ports.ts'
 import type { LogTarget } from '../api/ports.ts'
 import { systemClock } from '../base/clock.ts'

@@ -1,10 +1,10 @@
 /**
  * Connects tasks by netlink to the kernel's data plane, while this node has one; else as
- * `agent/bridge-task-networks.ts` does. Disconnecting and removing are the same for both: names
+ * `runtime/bridge-task-networks.ts` does. Disconnecting and removing are the same for both: names
  * are.
  */
-import type { TaskNetworking, TaskNetworks } from '../agent/ports.ts'
-import { cannotEncrypt } from '../agent/cannot-encrypt.ts'
+import type { TaskNetworking, TaskNetworks } from '../runtime/executor.ts'
+import { cannotEncrypt } from '../runtime/cannot-encrypt.ts'
 import { SwarmError } from '../base/errors.ts'
 import type { Native } from '../host/addon.ts'
 import { ipv6Of } from '../store/ipv6.ts'

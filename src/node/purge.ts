@@ -5,9 +5,9 @@
  */
 import { mkdir, readFile, readdir, realpath, rm, rmdir } from 'node:fs/promises'
 import { basename, join } from 'node:path'
-import { chooseExecutor } from '../agent/choose-executor.ts'
+import { chooseExecutor } from '../runtime/choose-executor.ts'
 import { hasErrno } from '../agent/json-file.ts'
-import type { Executor } from '../agent/ports.ts'
+import type { Executor } from '../runtime/executor.ts'
 import { VolumeStore } from '../agent/volumes/volume-store.ts'
 import { delay } from '../base/clock.ts'
 import type { Clock } from '../base/clock.ts'

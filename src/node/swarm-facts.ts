@@ -1,5 +1,5 @@
 /** What the executor, which is chosen before this node is in a swarm, asks of the swarm later. */
-import type { SwarmFacts } from '../agent/choose-executor.ts'
+import type { SwarmFacts } from '../runtime/choose-executor.ts'
 import type { SwarmMember } from '../cluster/member.ts'
 
 /** Filled in by the attachment of each membership. */

@@ -13,7 +13,7 @@
  * (`handleProbeResult`, `monitor`), in its behaviour.
  */
 import { assert } from '../../base/assert.ts'
-import type { HealthCheck } from './health-check.ts'
+import type { HealthCheck } from '../../runtime/health/health-check.ts'
 
 /** See the module. */
 export type HealthStatus = 'starting' | 'healthy' | 'unhealthy'

@@ -5,13 +5,13 @@ import test from 'ava'
 import type { ReadyImage } from '../../image/ports.ts'
 import type { AllocatedPort } from '../../store/tables/services.ts'
 import type { ContainerSpec } from '../../store/specs/spec.ts'
-import { imageOf } from '../testing/rootfs.ts'
-import { HEALTH_DEFAULTS, effectiveCheck } from './health-check.ts'
-import type { HealthCheck } from './health-check.ts'
+import { imageOf } from '../../runtime/testing/rootfs.ts'
+import { HEALTH_DEFAULTS, effectiveCheck } from '../../runtime/health/health-check.ts'
+import type { HealthCheck } from '../../runtime/health/health-check.ts'
 import { HealthState } from './health-state.ts'
 import { isServed, missingPorts, openPorts } from './listening.ts'
-import { readinessOf, wishText } from './readiness.ts'
-import type { Readiness } from './readiness.ts'
+import { readinessOf, wishText } from '../../runtime/health/readiness.ts'
+import type { Readiness } from '../../runtime/health/readiness.ts'
 
 const SECOND = 1_000_000_000
 const CHECK: HealthCheck = { argv: ['true'], ...HEALTH_DEFAULTS }

@@ -8,7 +8,7 @@
  * Source: proc_net(5), Linux `net/ipv4/tcp_ipv4.c` (`get_openreq4`), `net/ipv4/udp.c`.
  */
 import { readTextFile } from '../json-file.ts'
-import type { ListenWish, ServedPort } from './readiness.ts'
+import type { ListenWish, ServedPort } from '../../runtime/health/readiness.ts'
 
 /** Column of the local address, `<hexadecimal address>:<hexadecimal port>`. */
 const LOCAL_COLUMN = 1

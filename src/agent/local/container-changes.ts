@@ -1,5 +1,5 @@
 /** How `docker update` changes a standalone container's settings. */
-import type { ContainerChanges, ContainerWish } from '../../store/local-container.ts'
+import type { ContainerChanges, ContainerWish } from '../../runtime/standalone-container.ts'
 
 /** Applies `changes`; settings that they do not mention stay as they are. */
 export function applyChanges(wish: ContainerWish, changes: ContainerChanges): ContainerWish {

@@ -5,11 +5,11 @@
 import { hostname } from 'node:os'
 import type { AttachedContainer } from '../../base/local-network.ts'
 import type { ReadyImage } from '../../image/ports.ts'
-import type { NetworkWish } from '../../store/local-container.ts'
+import type { NetworkWish } from '../../runtime/standalone-container.ts'
 import type { Task } from '../../store/tables/tasks.ts'
-import { commandLine } from '../command-line.ts'
-import { readinessOf } from '../health/readiness.ts'
-import type { SharedNamespaces, TaskNetworking, TaskPlan } from '../ports.ts'
+import { commandLine } from '../../runtime/shared/command-line.ts'
+import { readinessOf } from '../../runtime/health/readiness.ts'
+import type { SharedNamespaces, TaskNetworking, TaskPlan } from '../../runtime/executor.ts'
 import type { ContainerDefinition } from './container-record.ts'
 
 /** Digits of an id that make the default host name. */

@@ -16,10 +16,10 @@ import { readdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { makeDirectoryDurably, removeDurably } from '../../host/files/durable-directory.ts'
 import { writeFileDurably } from '../../base/durable-file.ts'
-import type { ContainerWish, ImageDefaults } from '../../store/local-container.ts'
+import type { ContainerWish, ImageDefaults } from '../../runtime/standalone-container.ts'
 import { readJsonFile } from '../json-file.ts'
-import { CONTAINER_FILE } from '../oci/kept-files.ts'
-import type { TaskRecord } from '../task-directory.ts'
+import { CONTAINER_FILE } from '../../runtime/shared/kept-files.ts'
+import type { TaskRecord } from '../../runtime/task-directory.ts'
 
 /** Version of the record; another version is not read. */
 const RECORD_VERSION = 1

@@ -6,7 +6,7 @@ import { resolve } from 'node:path'
 import { isSwarmError } from '../../base/errors.ts'
 import type { NodeVolumes } from '../../base/local-volume.ts'
 import type { MountSpec } from '../../store/specs/spec.ts'
-import { withImageVolumes } from '../oci/mounts.ts'
+import { withImageVolumes } from '../../runtime/shared/mounts.ts'
 
 /** A container's mounts, each with a path or a name. */
 export interface NamedMounts {

@@ -20,14 +20,14 @@ import type {
   ContainerStatus,
   LocalContainerFacts,
   StopWish,
-} from '../../store/local-container.ts'
+} from '../../runtime/standalone-container.ts'
 import { compareTaskStates, isTerminal } from '../../store/tables/tasks.ts'
 import type { Task, TaskStatus } from '../../store/tables/tasks.ts'
 import { observe } from '../observations.ts'
-import type { Executor, TaskPlan } from '../ports.ts'
+import type { Executor, TaskPlan } from '../../runtime/executor.ts'
 import { bootId } from '../../host/process-identity.ts'
-import type { TaskRecord } from '../task-directory.ts'
-import { TaskFiles } from '../task-files.ts'
+import type { TaskRecord } from '../../runtime/task-directory.ts'
+import { TaskFiles } from '../../runtime/shared/task-files.ts'
 import { TaskRunner } from '../task-runner.ts'
 import type { RunnerParts } from '../task-runner.ts'
 import type {

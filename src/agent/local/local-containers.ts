@@ -24,14 +24,14 @@ import type {
   ImageDefaults,
   LocalContainerFacts,
   StopWish,
-} from '../../store/local-container.ts'
+} from '../../runtime/standalone-container.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { START_CONCURRENCY_DEFAULT } from '../agent.ts'
-import { commandLine } from '../command-line.ts'
-import { CHECKS_AT_ONCE_MAX } from '../health/attendant.ts'
+import { commandLine } from '../../runtime/shared/command-line.ts'
+import { CHECKS_AT_ONCE_MAX } from '../health/health-monitor.ts'
 import type { OpenPortReader } from '../health/listening.ts'
-import type { Executor, TaskPlan } from '../ports.ts'
-import type { TaskRecord } from '../task-directory.ts'
+import type { Executor, TaskPlan } from '../../runtime/executor.ts'
+import type { TaskRecord } from '../../runtime/task-directory.ts'
 import type { TaskVolumes } from '../task-runner.ts'
 import { namedVolumes } from '../volumes/volume-users.ts'
 import { applyChanges, changesLimits } from './container-changes.ts'

@@ -2,7 +2,7 @@
  * When a container of this node alone is started again after its end. Source: moby
  * `restartmanager/restartmanager.go`, in its behaviour.
  */
-import type { RestartWish } from '../../store/local-container.ts'
+import type { RestartWish } from '../../runtime/standalone-container.ts'
 
 /** The first delay, which doubles with each start up to the last, milliseconds. */
 const DELAY_MS_MIN = 100

@@ -9,8 +9,8 @@ import { systemRandom } from '../../base/random.ts'
 import { copyLayers } from '../../image/layer-copy.ts'
 import type { TaskSpec } from '../../store/specs/spec.ts'
 import { Agent } from '../agent.ts'
-import { chooseExecutor } from '../choose-executor.ts'
-import { imageOf, oneImage } from './rootfs.ts'
+import { chooseExecutor } from '../../runtime/choose-executor.ts'
+import { imageOf, oneImage } from '../../runtime/testing/rootfs.ts'
 import { TestCluster } from './test-cluster.ts'
 
 /** What the test gives as the one argument, in JSON. */

@@ -13,9 +13,9 @@ import { lackOf, testUnless } from '../../base/testing/needs.ts'
 import type { Lack, PlacedTest } from '../../base/testing/needs.ts'
 import type { RestartPolicy, TaskSpec } from '../../store/specs/spec.ts'
 import { Agent } from '../agent.ts'
-import type { Executor } from '../ports.ts'
-import { COMPONENTS, executorHere, lackOfContainers } from './executors.ts'
-import { imageOf, makeRootfs, oneImage } from './rootfs.ts'
+import type { Executor } from '../../runtime/executor.ts'
+import { COMPONENTS, executorHere, lackOfContainers } from '../../runtime/testing/executors.ts'
+import { imageOf, makeRootfs, oneImage } from '../../runtime/testing/rootfs.ts'
 import { TestCluster } from './test-cluster.ts'
 
 export const NEVER: RestartPolicy = { Condition: 'none' }

@@ -14,7 +14,7 @@ import { systemRandom } from '../../base/random.ts'
 import { needing } from '../../base/testing/needs.ts'
 import { volumeSeal } from '../../node/volume-seal.ts'
 import type { MountSpec } from '../../store/specs/spec.ts'
-import { testPlan } from '../testing/test-plans.ts'
+import { testPlan } from '../../runtime/testing/test-plans.ts'
 import { mountsIn } from './volume-mount.ts'
 import { VolumeStore } from './volume-store.ts'
 

@@ -43,7 +43,7 @@ import { runCommand } from '../../host/run-command.ts'
 import { SerialQueues } from '../../base/serial-queue.ts'
 import type { MountSpec } from '../../store/specs/spec.ts'
 import { hasErrno, readJsonFile } from '../json-file.ts'
-import type { TaskPlan } from '../ports.ts'
+import type { TaskPlan } from '../../runtime/executor.ts'
 import { VolumeMounter, mountsIn } from './volume-mount.ts'
 import { VolumeUsers, namedVolumes } from './volume-users.ts'
 

@@ -8,7 +8,7 @@ import { mkdir, readdir, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { MountSpec } from '../../store/specs/spec.ts'
 import { readJsonFile, writeJsonFile } from '../json-file.ts'
-import { TaskDirectories } from '../task-directory.ts'
+import { TaskDirectories } from '../../runtime/task-directory.ts'
 
 /** What a task has of volumes. */
 interface Use {

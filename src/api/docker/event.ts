@@ -3,7 +3,7 @@
  * Source: moby `daemon/cluster/noderunner.go` (`clusterUpdate`).
  */
 import type { VolumeEvent } from '../../base/local-volume.ts'
-import type { ContainerEvent } from '../../store/local-container.ts'
+import type { ContainerEvent } from '../../runtime/standalone-container.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { Change } from '../../store/view.ts'

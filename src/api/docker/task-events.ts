@@ -1,5 +1,5 @@
 /** Events of the containers of this node's tasks, made of what the node reported to the swarm. */
-import type { ContainerEvent } from '../../store/local-container.ts'
+import type { ContainerEvent } from '../../runtime/standalone-container.ts'
 import { isTerminal } from '../../store/tables/tasks.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { Change } from '../../store/view.ts'

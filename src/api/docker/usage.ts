@@ -1,6 +1,6 @@
 /** What a container takes, as `GET /containers/{id}/stats` says it. */
 import { totalmem } from 'node:os'
-import type { ContainerUsage, TrafficCount } from '../../base/program-session.ts'
+import type { ContainerUsage, TrafficCount } from '../../runtime/operations/process-session.ts'
 import type { NodeContainer } from '../container-ports.ts'
 
 /** Two of them make a percentage. */

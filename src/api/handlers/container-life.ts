@@ -5,7 +5,7 @@
  */
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import { logWarnings } from '../../control/task-warnings.ts'
-import type { ContainerLives, StopWish } from '../../store/local-container.ts'
+import type { ContainerLives, StopWish } from '../../runtime/standalone-container.ts'
 import { isUp } from '../container-filters.ts'
 import type { NodeContainer } from '../container-ports.ts'
 import { Filters } from '../filters.ts'

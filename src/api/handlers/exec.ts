@@ -4,8 +4,12 @@
  */
 import { z } from 'zod'
 import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
-import { NOT_RUNNABLE } from '../../base/program-session.ts'
-import type { ExtraProgram, ExtraProgramRequest, TerminalSize } from '../../base/program-session.ts'
+import { NOT_RUNNABLE } from '../../runtime/operations/process-session.ts'
+import type {
+  ExtraProgram,
+  ExtraProgramRequest,
+  TerminalSize,
+} from '../../runtime/operations/process-session.ts'
 import { isUp } from '../container-filters.ts'
 import type { ContainerWork, NodeContainer } from '../container-ports.ts'
 import { carrySession } from '../carry-session.ts'

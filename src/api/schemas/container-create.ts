@@ -6,7 +6,7 @@ import type {
   KernelLimits,
   LocalSettings,
   SharedNamespace,
-} from '../../store/local-container.ts'
+} from '../../runtime/standalone-container.ts'
 import { assertNameSettings } from '../../store/specs/name-settings.ts'
 import type { ContainerSpec, TaskSpec } from '../../store/specs/spec.ts'
 import { containerBody, updateBody } from './container-body.ts'

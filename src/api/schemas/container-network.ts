@@ -3,7 +3,7 @@ import type { z } from 'zod'
 import { SwarmError } from '../../base/errors.ts'
 import type { EndpointRequest, HostPortRequest } from '../../base/local-network.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
-import type { NetworkWish } from '../../store/local-container.ts'
+import type { NetworkWish } from '../../runtime/standalone-container.ts'
 import type { ContainerBody, HostConfig, endpointSettings } from './container-body.ts'
 
 /** The network that containers are on unless they say otherwise. */

@@ -130,34 +130,34 @@ const READ_BY: Readonly<Record<string, readonly string[]>> = {
   'store/specs/reserved-resources.ts': [`${TASK}.Resources.Reservations.GenericResources`],
   'store/specs/restart-policy.ts': [`${TASK}.RestartPolicy`],
   'store/specs/log-driver.ts': [`${TASK}.LogDriver.Options`],
-  'agent/command-line.ts': [`${CONTAINER}.Command`, `${CONTAINER}.Args`],
+  'runtime/shared/command-line.ts': [`${CONTAINER}.Command`, `${CONTAINER}.Args`],
   'agent/task-plan.ts': [`${CONTAINER}.Hostname`],
   'agent/task-watch.ts': [`${CONTAINER}.StopSignal`],
-  'agent/stop-process.ts': [`${CONTAINER}.StopGracePeriod`],
-  'agent/health/health-check.ts': [`${CONTAINER}.Healthcheck`],
-  'agent/given-files.ts': ['Secrets', 'Configs'].map((it) => `${CONTAINER}.${it}[].File`),
+  'runtime/shared/stop-process.ts': [`${CONTAINER}.StopGracePeriod`],
+  'runtime/health/health-check.ts': [`${CONTAINER}.Healthcheck`],
+  'agent/secret-files.ts': ['Secrets', 'Configs'].map((it) => `${CONTAINER}.${it}[].File`),
   'store/specs/file-references.ts': [
     ...['Secrets[].SecretID', 'Secrets[].SecretName', 'Configs[].ConfigID', 'Configs[].ConfigName'],
   ].map((it) => `${CONTAINER}.${it}`),
-  'agent/oci/container-files.ts': [`${CONTAINER}.Hosts`, `${CONTAINER}.DNSConfig`],
-  'agent/oci/limits-of-host.ts': [`${CONTAINER}.Ulimits`],
-  'agent/oci/mounts.ts': [
+  'runtime/oci/container-files.ts': [`${CONTAINER}.Hosts`, `${CONTAINER}.DNSConfig`],
+  'runtime/oci/host-limits.ts': [`${CONTAINER}.Ulimits`],
+  'runtime/shared/mounts.ts': [
     ...['Target', 'Source', 'Type', 'ReadOnly', 'BindOptions', 'TmpfsOptions'].map(
       (it) => `${MOUNT}.${it}`,
     ),
   ],
-  'agent/oci/volumes.ts': ['NoCopy', 'Subpath'].map((it) => `${MOUNT}.VolumeOptions.${it}`),
+  'runtime/shared/volumes.ts': ['NoCopy', 'Subpath'].map((it) => `${MOUNT}.VolumeOptions.${it}`),
   'agent/volumes/volume-store.ts': ['Labels', 'DriverConfig.Options'].map(
     (it) => `${MOUNT}.VolumeOptions.${it}`,
   ),
   'control/mounts.ts': [`${MOUNT}.VolumeOptions.DriverConfig.Name`],
-  'agent/oci/oci-executor.ts': [
+  'runtime/oci/oci-executor.ts': [
     ...['Dir', 'Init', 'TTY', 'OpenStdin', 'User', 'Groups'].map((it) => `${CONTAINER}.${it}`),
     `${TASK}.LogDriver.Name`,
   ],
-  'agent/oci/resources.ts': [`${TASK}.Resources.Limits`],
-  'agent/oci/selinux.ts': [`${CONTAINER}.Privileges.SELinuxContext`],
-  'agent/oci/spec.ts': [
+  'runtime/oci/resources.ts': [`${TASK}.Resources.Limits`],
+  'runtime/oci/security/selinux.ts': [`${CONTAINER}.Privileges.SELinuxContext`],
+  'runtime/oci/spec.ts': [
     ...['ReadOnly', 'CapabilityAdd', 'CapabilityDrop', 'OomScoreAdj', 'Sysctls'],
     ...['Privileges.Seccomp', 'Privileges.AppArmor', 'Privileges.NoNewPrivileges'],
   ].map((it) => `${CONTAINER}.${it}`),

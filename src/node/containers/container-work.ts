@@ -5,9 +5,9 @@
 import { join } from 'node:path'
 import type { LocalContainers } from '../../agent/local/local-containers.ts'
 import type { OpenRoot } from '../../agent/local/resting-files.ts'
-import type { Executor } from '../../agent/ports.ts'
-import { TaskFiles } from '../../agent/task-files.ts'
-import { readTaskLog } from '../../agent/task-log.ts'
+import type { Executor } from '../../runtime/executor.ts'
+import { TaskFiles } from '../../runtime/shared/task-files.ts'
+import { readTaskLog } from '../../runtime/output/task-log.ts'
 import { exitCodeOf, isUp } from '../../api/container-filters.ts'
 import type {
   ContainerFile,
@@ -26,7 +26,7 @@ import type {
   ExtraProgramRequest,
   ProgramSession,
   TerminalSize,
-} from '../../base/program-session.ts'
+} from '../../runtime/operations/process-session.ts'
 import { signalNumber } from '../../host/signals.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import type { Images } from '../../image/ports.ts'

@@ -1,5 +1,5 @@
 /** Unpacks a tar archive in a directory of a container or a volume, for `cp` and `restore`. */
-import { resolveUser } from '../../agent/oci/user.ts'
+import { resolveUser } from '../../runtime/shared/user.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { hasErrno } from '../../base/json-file.ts'
 import { Directory, bytesOf, readTextInRoot, textOf } from '../../host/files/rooted-files.ts'

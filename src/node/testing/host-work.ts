@@ -1,9 +1,9 @@
 /** For tests of the container API: runs exec and attach sessions as processes of this host. */
-import { startProgram } from '../../agent/work/extra-program.ts'
+import { startProgram } from '../../runtime/operations/exec-process.ts'
 import type { ContainerWork } from '../../api/container-ports.ts'
 import { systemClock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
-import type { ExtraProgram, ExtraProgramRequest } from '../../base/program-session.ts'
+import type { ExtraProgram, ExtraProgramRequest } from '../../runtime/operations/process-session.ts'
 
 /** Runs programs and records them. Other operations are refused unless a test supplies them. */
 export class HostWork implements Disposable {

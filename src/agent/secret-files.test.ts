@@ -1,0 +1,101 @@
+import test from 'ava'
+import type { ContainerSpec, SecretSpec } from '../store/specs/spec.ts'
+import { Store } from '../store/store.ts'
+import { FIXTURE_TIME, taskDraft, transactionOf } from '../store/testing/fixtures.ts'
+import type { Action } from '../store/transactions/transaction.ts'
+import { givenFiles } from './secret-files.ts'
+import type { GivenFile } from '../runtime/executor.ts'
+
+const bytes = (text: string): Uint8Array => new TextEncoder().encode(text)
+
+const store = new Store()
+const golang = { Name: 'golang' }
+
+function add(table: 'secrets' | 'configs', spec: SecretSpec, data: string): Action {
+  const content = table === 'secrets' ? { keyId: 'key', box: bytes(data) } : { data: bytes(data) }
+  return { type: 'create', table, object: { id: spec.Name, spec, ...content } } as Action
+}
+
+const created = store.applyTransaction(
+  transactionOf('content', [
+    add('secrets', { Name: 'db' }, 'hunter2'),
+    add('secrets', { Name: 'url', Templating: golang }, 'db://{{secret "db"}}@{{env "HOST"}}'),
+    add('secrets', { Name: 'bad', Templating: golang }, 'a\n{{"hunter2" | none}}'),
+    add('configs', { Name: 'plain' }, '{{.Nothing}}'),
+    add('configs', { Name: 'app', Templating: golang }, '{{.Task.Slot}} {{config "/etc/plain"}}'),
+    add('configs', { Name: 'open', Templating: golang }, '{{if env "HOST"}}{{secret "db"}}{{end}}'),
+    add('configs', { Name: 'lost', Templating: golang }, '{{secret "plain"}}'),
+    add('configs', { Name: 'odd', Templating: { Name: 'jinja' } }, ''),
+  ]),
+  1,
+  2,
+)
+
+function filesOf(container: Partial<ContainerSpec>): readonly GivenFile[] {
+  const meta = { version: 1, createdVersion: 1, createdAt: FIXTURE_TIME, updatedAt: FIXTURE_TIME }
+  const spec = { ContainerSpec: { Image: 'web:1', ...container } }
+  const values = {
+    service: { id: 's', name: 'web', labels: {} },
+    node: { id: 'n', hostname: 'host', os: 'linux', architecture: 'x86_64' },
+    task: { id: 't', name: 'web.2.t', slot: '2' },
+  }
+  return givenFiles(
+    { ...taskDraft('task', { spec }), meta },
+    { store, secretOf: (_, secret) => secret.box },
+    { values, environment: ['HOST=a=b'] },
+  )
+}
+
+const secret = (name: string, File = { Name: name }) => {
+  return { SecretID: name, SecretName: name, File }
+}
+const config = (name: string, File = { Name: name }) => {
+  return { ConfigID: name, ConfigName: name, File }
+}
+
+test('secrets are below /run/secrets, configs below /, where the target is relative', (t) => {
+  t.true(created.ok)
+  const places = (container: Partial<ContainerSpec>): readonly string[] => {
+    return filesOf(container).map(({ path, uid, gid, mode }) => `${path} ${uid} ${gid} ${mode}`)
+  }
+  const owned = { Name: '/etc/./db', UID: '5', GID: '6', Mode: 0o1_000_600 }
+  t.deepEqual(
+    places({ Secrets: [secret('db'), secret('db', owned)], Configs: [config('plain')] }),
+    ['/run/secrets/db 0 0 292', '/etc/db 5 6 384', '/plain 0 0 292'],
+  )
+  t.deepEqual(places({ Secrets: [{ SecretID: 'db', SecretName: 'db' }] }), [
+    '/run/secrets/db 0 0 292',
+  ])
+  for (const File of [{ Name: '' }, { Name: '/' }, { Name: 'a/' }, { Name: 'a', UID: 'web' }]) {
+    const message = /^secret "db": (target|owner) /
+    t.throws(() => filesOf({ Secrets: [secret('db', File)] }), { message })
+  }
+})
+
+test('templates know the task, its environment and its other files; a secret stays one', (t) => {
+  const Secrets = [secret('db'), secret('url')]
+  const Configs = [config('plain', { Name: '/etc/plain' }), config('app'), config('open')]
+  t.deepEqual(
+    filesOf({ Secrets, Configs }).map((one) => [Buffer.from(one.content).toString(), one.isSecret]),
+    [
+      ['hunter2', true],
+      ['db://hunter2@a=b', true],
+      ['{{.Nothing}}', false],
+      ['2 {{.Nothing}}', false],
+      ['hunter2', true],
+    ],
+  )
+})
+
+test('what is wrong with a template is told without what is secret', (t) => {
+  const refused: readonly (readonly [Partial<ContainerSpec>, string])[] = [
+    [{ Secrets: [secret('bad')] }, 'secret "bad": expanding template, line 2: unknown function'],
+    [
+      { Configs: [config('lost')] },
+      'config "lost": expanding template {{secret "plain"}}: the task has no secret with this target',
+    ],
+    [{ Configs: [config('odd')] }, 'config "odd": "jinja" is no template language; use "golang"'],
+    [{ Configs: [config('gone')] }, 'config "gone": is not there any more'],
+  ]
+  for (const [container, message] of refused) t.throws(() => filesOf(container), { message })
+})

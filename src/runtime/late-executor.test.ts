@@ -1,0 +1,30 @@
+import { setTimeout as sleep } from 'node:timers/promises'
+import test from 'ava'
+import { systemClock } from '../base/clock.ts'
+import { silentLogger } from '../base/log.ts'
+import { systemRandom } from '../base/random.ts'
+import { openExecutor } from './late-executor.ts'
+import type { Executor } from './executor.ts'
+
+const components = { clock: systemClock, random: systemRandom, log: silentLogger }
+const timers = { backoffMinMs: 5, backoffMaxMs: 10 }
+
+test('a node that can run no tasks tests again until it can, and then no more', async (t) => {
+  let tests = 0
+  const choose = (): Promise<Executor> => {
+    tests += 1
+    if (tests === 2) throw new Error('the disk is full')
+    const name = tests < 4 ? 'none' : 'crun+conmon'
+    const remove = (directory: string): Promise<void> =>
+      Promise.reject(new Error(`${name}: ${directory}`))
+    return Promise.resolve({ name, hasNetwork: name !== 'none', remove } as Executor)
+  }
+  await using executor = await openExecutor(components, choose, timers)
+  t.is(executor.name, 'none')
+  await t.throwsAsync(executor.remove('a'), { message: 'none: a' })
+  while (executor.name === 'none') await sleep(1)
+  t.true(executor.hasNetwork)
+  await t.throwsAsync(executor.remove('a'), { message: 'crun+conmon: a' })
+  await sleep(50)
+  t.is(tests, 4)
+})

@@ -1,0 +1,141 @@
+/**
+ * The executor of a node where nothing that may run tasks passed its test. Nobody need be there to
+ * restart the daemon: the test is repeated, for it may have failed in the bustle of a boot, and
+ * somebody may have installed a runtime. Until then what an earlier daemon started is looked after.
+ */
+import type { Clock } from '../base/clock.ts'
+import type { Logger } from '../base/log.ts'
+import type { Random } from '../base/random.ts'
+import { RetryLoop } from '../base/retry-loop.ts'
+import type { BackoffTimers } from '../base/retry-loop.ts'
+import type {
+  CheckResult,
+  Executor,
+  TaskExit,
+  TaskLimits,
+  TaskPlan,
+  TaskPresence,
+} from './executor.ts'
+
+/** Waits between two tests, milliseconds. A test takes about a second of a small processor. */
+const TIMERS: BackoffTimers = { backoffMinMs: 60_000, backoffMaxMs: 600_000 }
+
+/** Chooses an executor, as at the daemon's start. */
+export type Choose = () => Promise<Executor>
+
+interface Components {
+  readonly clock: Clock
+  readonly random: Random
+  readonly log: Logger
+}
+
+/** What `choose` gives; when that can run no tasks, it is asked again until it gives what can. */
+export async function openExecutor(
+  components: Components,
+  choose: Choose,
+  timers: BackoffTimers = TIMERS,
+): Promise<Executor & AsyncDisposable> {
+  return new LateExecutor(components, { first: await choose(), choose, timers })
+}
+
+class LateExecutor implements Executor, AsyncDisposable {
+  #chosen: Executor
+  readonly #loop: RetryLoop
+
+  constructor(
+    components: Components,
+    {
+      first,
+      choose,
+      timers,
+    }: { readonly first: Executor; readonly choose: Choose; readonly timers: BackoffTimers },
+  ) {
+    this.#chosen = first
+    this.#loop = new RetryLoop(components, timers, {
+      wanted: () => this.name === 'none',
+      attempt: async () => {
+        try {
+          this.#chosen = await choose()
+        } catch (error) {
+          components.log.error({ err: error }, 'could not test again how tasks can run here')
+        }
+        const { name, reason } = this.#chosen
+        if (name !== 'none') components.log.info({ executor: name, reason }, 'tasks can run here')
+      },
+    })
+    this.#loop.schedule(timers.backoffMinMs)
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    this.#loop.stop()
+    await this.#loop.settled()
+  }
+
+  get name(): string {
+    return this.#chosen.name
+  }
+
+  get isolation(): string {
+    return this.#chosen.isolation
+  }
+
+  get hasNetwork(): boolean {
+    return this.#chosen.hasNetwork
+  }
+
+  get canReload(): boolean {
+    return this.#chosen.canReload
+  }
+
+  get work(): Executor['work'] {
+    return this.#chosen.work
+  }
+
+  get reason(): string {
+    return this.#chosen.reason
+  }
+
+  get needs(): Executor['needs'] {
+    return this.#chosen.needs
+  }
+
+  prepare(plan: TaskPlan, options: { readonly signal: AbortSignal }): Promise<void> {
+    return this.#chosen.prepare(plan, options)
+  }
+
+  start(plan: TaskPlan): ReturnType<Executor['start']> {
+    return this.#chosen.start(plan)
+  }
+
+  check(directory: string, options: Parameters<Executor['check']>[1]): Promise<CheckResult> {
+    return this.#chosen.check(directory, options)
+  }
+
+  async limit(directory: string, limits: TaskLimits): Promise<void> {
+    await this.#chosen.limit?.(directory, limits)
+  }
+
+  inspect(directory: string): Promise<TaskPresence> {
+    return this.#chosen.inspect(directory)
+  }
+
+  wait(directory: string, options: { readonly signal: AbortSignal }): Promise<TaskExit> {
+    return this.#chosen.wait(directory, options)
+  }
+
+  stop(directory: string, options: Parameters<Executor['stop']>[1]): Promise<void> {
+    return this.#chosen.stop(directory, options)
+  }
+
+  release(directory: string): Promise<void> {
+    return this.#chosen.release(directory)
+  }
+
+  remove(directory: string): Promise<void> {
+    return this.#chosen.remove(directory)
+  }
+
+  dispose(): Promise<void> {
+    return this.#chosen.dispose()
+  }
+}

@@ -1,0 +1,180 @@
+/**
+ * conmon as the monitor: 2 MB a container, log lines with time and stream, exit code and
+ * out-of-memory mark in files.
+ *
+ * Protocol: conmon waits for a byte on `_OCI_STARTPIPE`, forks away into its own session, runs
+ * `<runtime> create`, and writes one JSON line to `_OCI_SYNCPIPE`: `{"data": pid}`, or a negative
+ * number with the runtime's words in `message`. The descriptors' numbers go by environment.
+ * Source: conmon 2.1 `src/conmon.c`, `write_sync_fd`.
+ */
+import { spawn } from 'node:child_process'
+import { closeSync, openSync } from 'node:fs'
+import { basename, dirname } from 'node:path'
+import type { Readable, Writable } from 'node:stream'
+import { assert } from '../../base/assert.ts'
+import { SwarmError } from '../../base/errors.ts'
+import { toolEnvironment } from '../../host/run-command.ts'
+import { maybeRunProgram } from '../../host/run-program.ts'
+import { findTool } from '../../host/find-tool.ts'
+import { readTextFile } from '../../agent/json-file.ts'
+import type { TaskFiles } from '../shared/task-files.ts'
+import { readPidFile } from '../shared/task-files.ts'
+import { inScope } from '../shared/task-scope.ts'
+import type { Monitor, MonitorWishes } from './monitor.ts'
+import { createOptions, runtimeCommand, startContainer, wrapForCreate } from './runtime.ts'
+import type { OciRuntime } from './runtime.ts'
+
+const SYNC_DESCRIPTOR = 3
+const START_DESCRIPTOR = 4
+
+/** The byte that conmon waits for; we have nothing left to do before it creates. */
+const GO = '\0'
+
+/** Longest wait for conmon's answer: the runtime makes the container in it. */
+const CREATE_TIMEOUT_MS = 120_000
+
+/** Most bytes read of conmon's answer. */
+const ANSWER_BYTES_MAX = 64 * 1024
+
+interface ConmonRequest {
+  readonly argv: readonly string[]
+  readonly environment: Readonly<Record<string, string>>
+  readonly cwd: string
+  readonly log: string
+}
+
+/** conmon at `path`. */
+export class ConmonMonitor implements Monitor {
+  readonly name = 'conmon'
+  readonly #path: string
+
+  constructor(path: string) {
+    this.#path = path
+  }
+
+  async create(runtime: OciRuntime, files: TaskFiles, wishes: MonitorWishes): Promise<number> {
+    const argv = inScope(wishes.scope, [this.#path, ...conmonArguments(runtime, files, wishes)])
+    const answer = parseAnswer(await this.#run(argv, files))
+    const pid = answer['data'] ?? answer['pid']
+    if (typeof pid === 'number' && pid > 0) return pid
+    const { message } = answer
+    // conmon says nothing when it cannot start itself.
+    const words = typeof message === 'string' ? message : await readTextFile(files.monitorLog)
+    throw new SwarmError('RUNTIME_FAILED', `container ${files.id}: ${words?.trim() || 'no answer'}`)
+  }
+
+  async start(runtime: OciRuntime, files: TaskFiles): Promise<number> {
+    await startContainer(runtime, files.id)
+    const pid = await readPidFile(files.pid)
+    assert(pid !== undefined, `container ${files.id}: started without a pid file`)
+    return pid
+  }
+
+  async #run(argv: readonly string[], files: TaskFiles): Promise<string> {
+    const environment = {
+      ...toolEnvironment(),
+      _OCI_SYNCPIPE: String(SYNC_DESCRIPTOR),
+      _OCI_STARTPIPE: String(START_DESCRIPTOR),
+    }
+    const { directory: cwd, monitorLog: log } = files
+    const request = { argv, environment, cwd, log, input: GO, timeoutMs: CREATE_TIMEOUT_MS }
+    const result = await maybeRunProgram(request)
+    return result === undefined ? this.#spawn(request) : firstLine(result.output)
+  }
+
+  #spawn({ argv, environment, cwd, log }: ConmonRequest): Promise<string> {
+    const output = openSync(log, 'a', 0o600)
+    try {
+      const [file = '', ...args] = argv
+      const child = spawn(file, args, {
+        detached: true,
+        stdio: ['ignore', output, output, 'pipe', 'pipe'],
+        cwd,
+        env: environment,
+      })
+      const failure = new Promise<never>((_, reject) => {
+        child.once('error', (cause) => {
+          reject(new SwarmError('RUNTIME_FAILED', `${file}: cannot run it`, { cause }))
+        })
+      })
+      child.unref()
+      // Node types the extra descriptors loosely; 'pipe' above makes them what is said here.
+      release(child.stdio[START_DESCRIPTOR] as Writable)
+      return Promise.race([readAnswer(child.stdio[SYNC_DESCRIPTOR] as Readable), failure])
+    } finally {
+      closeSync(output)
+    }
+  }
+}
+
+function conmonArguments(
+  runtime: OciRuntime,
+  files: TaskFiles,
+  { hasTerminal, keepsLog, logBytesMax, input }: MonitorWishes,
+): string[] {
+  // Only the runtime is wrapped: conmon stays as long as the container, among the host's mounts.
+  const [path, ...before] = wrapForCreate(runtime, runtimeCommand(runtime))
+  return [
+    '--api-version=1',
+    `--cid=${files.id}`,
+    `--cuuid=${files.id}`,
+    `--name=${files.id}`,
+    `--runtime=${path}`,
+    ...before.map((word) => `--runtime-arg=${word}`),
+    ...createOptions(runtime),
+    `--bundle=${files.directory}`,
+    `--container-pidfile=${files.pid}`,
+    `--conmon-pidfile=${files.monitorPid}`,
+    `--exit-dir=${files.exitDirectory}`,
+    `--persist-dir=${files.exitDirectory}`,
+    // Relative to the bundle: conmon takes what is before a colon for a driver's name.
+    keepsLog ? `--log-path=k8s-file:${basename(files.log)}` : '--log-path=none:',
+    ...(hasTerminal ? ['--terminal'] : []),
+    ...(input === 'none' ? [] : ['--stdin']),
+    ...(input === 'never' ? ['--leave-stdin-open'] : []),
+    `--log-size-max=${logBytesMax}`,
+    '--log-level=error',
+    '--no-sync-log',
+    ...syncAfterExit(files),
+    '--full-attach',
+  ]
+}
+
+/**
+ * conmon does not sync the exit file, and the daemon may be down when the container exits. Flushing
+ * the whole file system also saves the files that a job wrote before it reported success.
+ */
+function syncAfterExit({ directory }: TaskFiles): string[] {
+  const words = ['-f', dirname(directory)].map((word) => `--exit-command-arg=${word}`)
+  return [`--exit-command=${findTool('sync') ?? '/bin/sync'}`, ...words]
+}
+
+function release(pipe: Writable): void {
+  // conmon may have failed already; its answer says so, not this pipe.
+  pipe.on('error', () => {})
+  pipe.end(GO)
+}
+
+async function readAnswer(pipe: Readable): Promise<string> {
+  let text = ''
+  for await (const chunk of pipe as AsyncIterable<Buffer>) {
+    text += chunk.toString('utf8')
+    if (text.includes('\n') || text.length > ANSWER_BYTES_MAX) break
+  }
+  return firstLine(text)
+}
+
+function firstLine(text: string): string {
+  return text.split('\n')[0] ?? ''
+}
+
+function parseAnswer(
+  answer: string,
+): Readonly<Partial<Record<'data' | 'pid' | 'message', unknown>>> {
+  try {
+    return JSON.parse(answer) as ReturnType<typeof parseAnswer>
+  } catch {
+    // Not JSON: conmon died before it could answer. The caller says so.
+    return {}
+  }
+}

@@ -1,0 +1,106 @@
+/**
+ * The files that a container sees bind-mounted from its task directory: hosts, resolv.conf,
+ * hostname. A value that would break its line is left out (`store/specs/name-settings.ts`).
+ */
+import { writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { isOneLine, safeHostname } from '../../store/specs/name-settings.ts'
+import type { DnsConfig } from '../../store/specs/spec.ts'
+import { readTextFile } from '../../agent/json-file.ts'
+import type { TaskPlan } from '../executor.ts'
+import { isOnHostNetwork } from '../../agent/task-plan.ts'
+import type { OciMount } from '../shared/mounts.ts'
+
+const LOCAL_HOSTS = `127.0.0.1\tlocalhost
+::1\tlocalhost ip6-localhost ip6-loopback
+fe00::\tip6-localnet
+ff00::\tip6-mcastprefix
+ff02::1\tip6-allnodes
+ff02::2\tip6-allrouters
+`
+
+/** Writes the files and gives their mounts. */
+export async function writeContainerFiles(plan: TaskPlan): Promise<OciMount[]> {
+  const contents = {
+    hosts: await hostsFile(plan),
+    hostname: `${safeHostname(plan.hostname)}\n`,
+    'resolv.conf': await resolverFile(plan),
+  }
+  return Promise.all(
+    Object.entries(contents).map(async ([name, content]) => {
+      const source = join(plan.directory, name)
+      await writeFile(source, content, { mode: 0o644 })
+      const options = ['rbind', 'rprivate']
+      return { destination: `/etc/${name}`, type: 'bind', source, options }
+    }),
+  )
+}
+
+/** Gives a container that runs other servers. Written in place, because the file is mounted. */
+export async function replaceNameservers(
+  directory: string,
+  servers: readonly string[],
+): Promise<void> {
+  const path = join(directory, 'resolv.conf')
+  const before = await readTextFile(path)
+  if (before === undefined) return
+  const after =
+    resolverLines({ Nameservers: servers }) + before.replaceAll(/^nameserver .*\n/gm, '')
+  if (after !== before) await writeFile(path, after)
+}
+
+/**
+ * On the host's network the host's own file, which may name servers on loopback, but for what the
+ * spec says. Elsewhere the resolver that the plan names, which asks the spec's servers itself, and
+ * the host's domains: but a name is first looked up as it is, so that `web` is the swarm's.
+ */
+async function resolverFile(plan: TaskPlan): Promise<string> {
+  const { Nameservers: servers = [], ...rest } = plan.task.spec.ContainerSpec.DNSConfig ?? {}
+  const host = (await readTextFile('/etc/resolv.conf')) ?? ''
+  if (!isOnHostNetwork(plan.task)) {
+    const Nameservers = plan.networking?.nameservers ?? []
+    if (rest.Search !== undefined) return resolverLines({ ...rest, Nameservers })
+    const { Options: options = [] } = rest
+    const Search = searchDomains(host)
+    const isFree = Search.length > 0 && !options.some((option) => option.startsWith('ndots:'))
+    const Options = isFree ? [...options, 'ndots:0'] : options
+    return resolverLines({ Nameservers, Search, Options })
+  }
+  const kept = host.split('\n').filter((line) => {
+    const isReplaced =
+      (servers.length > 0 && /^\s*nameserver\s/.test(line)) ||
+      (rest.Search !== undefined && /^\s*(search|domain)\s/.test(line))
+    return !isReplaced && line !== ''
+  })
+  return kept.map((line) => `${line}\n`).join('') + resolverLines({ ...rest, Nameservers: servers })
+}
+
+/** Those of the last line that has any, as resolv.conf(5) says. */
+export function searchDomains(text: string): readonly string[] {
+  const lines = [...text.matchAll(/^\s*(?:search|domain)\s+(.*)$/gm)]
+  return (lines.at(-1)?.[1] ?? '').split(/\s+/).filter((domain) => domain !== '' && domain !== '.')
+}
+
+function resolverLines(config: DnsConfig): string {
+  const servers = (config.Nameservers ?? []).filter(isOneLine)
+  const search = (config.Search ?? []).filter(isOneLine)
+  const options = (config.Options ?? []).filter(isOneLine)
+  return [
+    ...servers.map((address) => `nameserver ${address}\n`),
+    ...(search.length === 0 ? [] : [`search ${search.join(' ')}\n`]),
+    ...(options.length === 0 ? [] : [`options ${options.join(' ')}\n`]),
+  ].join('')
+}
+
+/** On the host's network its own names, too. */
+async function hostsFile(plan: TaskPlan): Promise<string> {
+  const hosts = plan.task.spec.ContainerSpec.Hosts ?? []
+  const extra = hosts.filter(isOneLine).map((line) => `${line}\n`)
+  if (isOnHostNetwork(plan.task)) {
+    const host = (await readTextFile('/etc/hosts')) ?? LOCAL_HOSTS
+    return [host.replace(/\n*$/, '\n'), ...extra].join('')
+  }
+  const address = plan.networking?.cidr.split('/')[0]
+  const own = address === undefined ? '' : `${address}\t${safeHostname(plan.hostname)}\n`
+  return LOCAL_HOSTS + own + extra.join('')
+}

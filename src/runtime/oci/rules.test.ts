@@ -1,0 +1,419 @@
+import { existsSync } from 'node:fs'
+import { mkdir, mkdtemp, readFile, rm, writeFile } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { dirname, join } from 'node:path'
+import test from 'ava'
+import { SerialQueues } from '../../base/serial-queue.ts'
+import type { TaskPlan } from '../executor.ts'
+import { testPlan } from '../testing/test-plans.ts'
+import { containerCapabilities, decodeCapabilityMask } from './security/capabilities.ts'
+import { ALL_CAPABILITIES, DEFAULT_CAPABILITIES } from './security/capabilities.ts'
+import { searchDomains, writeContainerFiles } from './container-files.ts'
+import { clampLimits, parseLimits, runtimeJson } from './host-limits.ts'
+import { inOrder, specMounts, systemMounts, withImageVolumes } from '../shared/mounts.ts'
+import { cgroupResources, readCgroupFacts } from './resources.ts'
+import { ownSeccomp } from './security/custom-seccomp.ts'
+import { seccompFilter } from './security/seccomp.ts'
+import { labelsOf, readSelinuxLabels } from './security/selinux.ts'
+import type { SelinuxLabels } from './security/selinux.ts'
+import { ociSpec } from './spec.ts'
+import { resolveUser } from '../shared/user.ts'
+
+const ALL = new Set(ALL_CAPABILITIES)
+const HOST = {
+  capabilities: ALL,
+  hard: new Map(),
+  oomScoreAdj: -500,
+  setsNetwork: true,
+  thermalPaths: ['/hot'],
+}
+const CGROUPS = { mode: 'v2', limitsMemory: true, limitsSwap: true, isReadOnly: false } as const
+
+interface SpecShape {
+  readonly root: { readonly readonly: boolean }
+  readonly process: {
+    readonly noNewPrivileges: boolean
+    readonly capabilities: { readonly ambient: readonly string[] }
+    readonly oomScoreAdj: number
+    readonly apparmorProfile?: string
+    readonly selinuxLabel?: string
+  }
+  readonly mounts: readonly { readonly destination: string }[]
+  readonly linux: {
+    readonly namespaces: readonly { type: string; path?: string }[]
+    readonly maskedPaths: readonly string[]
+    readonly sysctl: Readonly<Record<string, string>>
+    readonly mountLabel?: string
+    readonly seccomp?: object
+  }
+}
+
+test('a container gets Docker’s fourteen capabilities', (t) => {
+  t.deepEqual(containerCapabilities([], [], ALL), DEFAULT_CAPABILITIES)
+  t.is(DEFAULT_CAPABILITIES.length, 14)
+})
+
+test('capabilities are added and dropped with or without CAP_, and ALL means all', (t) => {
+  t.deepEqual(containerCapabilities(['net_admin'], ['ALL'], ALL), ['CAP_NET_ADMIN'])
+  t.deepEqual(containerCapabilities(['ALL'], [], ALL), [...ALL_CAPABILITIES].toSorted())
+  t.false(containerCapabilities([], ['CAP_CHOWN'], ALL).includes('CAP_CHOWN'))
+  t.throws(() => containerCapabilities(['FLY'], [], ALL), { message: /"FLY"/ })
+})
+
+test('no capability is asked for that the agent itself lacks', (t) => {
+  const own = decodeCapabilityMask('00000000000000ff')
+  t.deepEqual([...own], ALL_CAPABILITIES.slice(0, 8))
+  t.true(containerCapabilities(['SYS_ADMIN'], [], own).every((name) => own.has(name)))
+})
+
+test('resource limits are clamped to our own hard limits when we cannot raise them', (t) => {
+  const text = `Limit                     Soft Limit           Hard Limit           Units
+Max open files            1024                 4096                 files
+Max processes             unlimited            unlimited            processes
+`
+  const hard = parseLimits(text)
+  t.is(hard.get('RLIMIT_NOFILE'), 4096)
+  const wishes = [{ Name: 'nproc', Soft: 10, Hard: 20 }]
+  const own = { ...HOST, hard }
+  t.deepEqual(clampLimits(wishes, { ...own, capabilities: new Set() }), [
+    { type: 'RLIMIT_NOFILE', soft: 4096, hard: 4096 },
+    { type: 'RLIMIT_NPROC', soft: 10, hard: 20 },
+  ])
+  t.deepEqual(clampLimits([], own)[0], { type: 'RLIMIT_NOFILE', soft: 1_048_576, hard: 1_048_576 })
+})
+
+test('an unlimited resource is what the kernel calls so, and no text of a user changes', (t) => {
+  const rlimits = clampLimits([{ Name: 'core', Soft: -1, Hard: -1 }], HOST)
+  const text = '"hard":18446744073709552000'
+  const written = runtimeJson({ rlimits, text })
+  t.regex(written, /"type":"RLIMIT_CORE","soft":18446744073709551615,"hard":18446744073709551615/)
+  t.is((JSON.parse(written) as { text: string }).text, text)
+})
+
+test('the cgroup layout is recognised: version 2, version 1, hybrid, none', (t) => {
+  const v2 = 'cgroup2 /sys/fs/cgroup cgroup2 rw 0 0\n'
+  const v1 = 'tmpfs /none/cg tmpfs rw 0 0\ncgroup /none/cg/memory cgroup rw,memory 0 0\n'
+  const hybrid = `${v1}cgroup2 /none/cg/unified cgroup2 rw 0 0\n`
+  t.deepEqual(readCgroupFacts(v2.replace('/sys/fs/cgroup', '/none/cg'), '/none/cg'), CGROUPS)
+  t.is(readCgroupFacts(v1, '/none/cg').mode, 'v1')
+  t.true(readCgroupFacts(v1, '/none/cg').limitsMemory)
+  const board = v1.replaceAll('memory', 'cpu')
+  t.false(readCgroupFacts(board, '/none/cg').limitsMemory, 'as on a Raspberry Pi')
+  t.is(readCgroupFacts(hybrid, '/none/cg').mode, 'hybrid')
+  t.is(readCgroupFacts('', '/none/cg').mode, 'none')
+  t.true(readCgroupFacts(v2.replace('rw', 'ro,nosuid')).isReadOnly, 'as in a container')
+})
+
+test('limits become quota, memory with swap, and pids; reserved processors cost nothing', (t) => {
+  const resources = {
+    Limits: { NanoCPUs: 500_000_000, MemoryBytes: 64 * 1024 * 1024, Pids: 20 },
+    Reservations: { NanoCPUs: 2_000_000_000, MemoryBytes: 1024 },
+  }
+  t.deepEqual(cgroupResources(resources, CGROUPS), {
+    devices: [{ allow: false, access: 'rwm' }],
+    memory: { limit: 67_108_864, swap: 67_108_864, reservation: 1024 },
+    cpu: { quota: 50_000, period: 100_000 },
+    pids: { limit: 20 },
+  })
+  const withoutSwap = cgroupResources(resources, { ...CGROUPS, mode: 'v1', limitsSwap: false })
+  t.is(withoutSwap.memory?.swap, undefined)
+  t.is(cgroupResources(resources, { ...CGROUPS, limitsMemory: false }).memory, undefined)
+  t.deepEqual(cgroupResources(undefined, CGROUPS), {
+    devices: [{ allow: false, access: 'rwm' }],
+  })
+})
+
+test('containers see cgroups read-only wherever there are any', (t) => {
+  const modes = ['v1', 'v2', 'hybrid', 'none'] as const
+  const seen = modes.filter((mode) =>
+    systemMounts({ ...CGROUPS, mode }).some((mount) => mount.type === 'cgroup'),
+  )
+  t.deepEqual(seen, ['v1', 'v2', 'hybrid'])
+})
+
+test('the namespaces fit the cgroup version, and a given network is joined', async (t) => {
+  const place = { dataDirectory: await mkdtemp(join(tmpdir(), 'skein-agent-')), rootfs: '/none' }
+  t.teardown(() => rm(place.dataDirectory, { recursive: true }))
+  const Sysctls = { 'net.ipv4.ping_group_range': '5 5' }
+  const container = { ReadOnly: true, Sysctls, OomScoreAdj: 500 }
+  const plan = await testPlan(place, { container })
+  const make = (mode: 'v1' | 'v2', networkNamespace: string, its = plan): SpecShape =>
+    ociSpec({
+      devices: { nodes: [], rules: [] },
+      plan: its,
+      argv: ['sh'],
+      env: [],
+      cwd: '/',
+      user: { uid: 0, gid: 0, additionalGids: [], home: '/root' },
+      rootPath: 'rootfs',
+      mounts: ['/etc/hosts', '/etc'].map((destination) => {
+        return { destination, type: 'bind', source: '/', options: [] }
+      }),
+      hasTerminal: false,
+      noNewPrivileges: false,
+      networkNamespace,
+      cgroupsPath: '/skein/x',
+      host: HOST,
+      appArmorProfile: 'docker-default',
+      labels: { process: 'p', files: 'f' },
+      cgroups: { ...CGROUPS, mode },
+      seccomp: (capabilities) => seccompFilter(capabilities, 'x64'),
+    }) as unknown as SpecShape
+  const types = (spec: SpecShape): string[] => spec.linux.namespaces.map(({ type }) => type)
+  const v2 = make('v2', '/run/netns/n')
+  t.deepEqual(types(v2), ['pid', 'ipc', 'uts', 'mount', 'network', 'cgroup'])
+  t.is(v2.linux.namespaces.find(({ type }) => type === 'network')?.path, '/run/netns/n')
+  t.true(v2.root.readonly)
+  t.false(v2.process.noNewPrivileges, 'setuid programs work as under Docker')
+  t.is(v2.process.oomScoreAdj, 500)
+  t.is(v2.process.apparmorProfile, 'docker-default')
+  t.deepEqual([v2.process.selinuxLabel, v2.linux.mountLabel], ['p', 'f'])
+  const Privileges = { AppArmor: { Mode: 'disabled' }, Seccomp: { Mode: 'unconfined' } }
+  const free = make('v2', '', await testPlan(place, { container: { Privileges } }))
+  t.deepEqual([free.process.apparmorProfile, free.linux.seccomp], [undefined, undefined])
+  t.is(free.process.oomScoreAdj, 0, "not the daemon's")
+  t.true(v2.linux.maskedPaths.includes('/hot'))
+  const settings = { 'net.ipv4.ip_unprivileged_port_start': '0', ...Sysctls }
+  t.deepEqual(v2.linux.sysctl, settings, 'the user’s words come last')
+  const etc = v2.mounts.map(({ destination }) => destination).filter((at) => at.startsWith('/etc'))
+  t.deepEqual(etc, ['/etc', '/etc/hosts'], 'no mount hides another')
+  t.deepEqual(v2.process.capabilities.ambient, [])
+  t.false(types(make('v1', '/run/netns/n')).includes('cgroup'))
+  const task = { ...plan.task, networks: [{ networkId: 'host', aliases: [] }] }
+  const onHost = make('v2', '/run/netns/n', { ...plan, task })
+  t.false(types(onHost).includes('network'), "the host's")
+  t.deepEqual(onHost.linux.sysctl, Sysctls, "the host's settings stay")
+})
+
+test('SELinux: each container has categories of its own, and what its service wants', async (t) => {
+  const root = await mkdtemp(join(tmpdir(), 'skein-agent-'))
+  t.teardown(() => rm(root, { recursive: true }))
+  const write = async (path: string, text: string): Promise<void> => {
+    await mkdir(dirname(join(root, path)), { recursive: true })
+    await writeFile(join(root, path), text)
+  }
+  t.is(await readSelinuxLabels(`${root}/`), undefined, 'the kernel has none')
+  await write('sys/fs/selinux/enforce', '1')
+  t.is(await readSelinuxLabels(`${root}/`), undefined, 'its policy knows no containers')
+  await write('etc/selinux/config', '# SELINUXTYPE=\nSELINUXTYPE=mls\n')
+  const contexts = 'process = "u:r:container_t:s0"\nfile = "u:object_r:files_t:s0"\n'
+  await write('etc/selinux/mls/contexts/lxc_contexts', contexts)
+  const host = { process: 'u:r:container_t:s0', files: 'u:object_r:files_t:s0' }
+  t.deepEqual(await readSelinuxLabels(`${root}/`), host)
+
+  const { process, files } = labelsOf('one', host)
+  const level = /^u:r:container_t:(s0:c\d+,c\d+)$/.exec(process ?? '')?.[1]
+  t.is(files, `u:object_r:files_t:${level}`)
+  t.deepEqual(labelsOf('one', host), { process, files } as SelinuxLabels, 'also after a restart')
+  t.not(labelsOf('other', host).files, files)
+  t.deepEqual(labelsOf('one', host, { Type: 'spc_t', Level: 's0:c7' }), {
+    process: 'u:r:spc_t:s0:c7',
+    files: 'u:object_r:files_t:s0:c7',
+  })
+  t.is(labelsOf('one', host, { Disable: true }).process, undefined)
+})
+
+test('users are found by name and number in the image’s own files', (t) => {
+  const passwd = `root:x:0:0:root:/root:/bin/sh
+web:x:1000:1001::/home/web:/bin/sh
+1234:x:0:0::/:/bin/sh
+# x
+bad
+`
+  const group = 'root:x:0:\nweb:x:1001:\nextra:x:1005:web,other\n77:x:0:\n'
+  const resolve = (user: string, groups: readonly string[] = []): object =>
+    resolveUser({ user, groups, passwd, group })
+  t.deepEqual(resolve(''), { uid: 0, gid: 0, additionalGids: [0], home: '/root' })
+  t.deepEqual(resolve('web'), {
+    uid: 1000,
+    gid: 1001,
+    additionalGids: [1001, 1005],
+    home: '/home/web',
+  })
+  t.deepEqual(resolve('1000:0'), { uid: 1000, gid: 0, additionalGids: [0], home: '/home/web' })
+  t.deepEqual(resolve('77:extra', ['9']), {
+    uid: 77,
+    gid: 1005,
+    additionalGids: [1005, 9],
+    home: '/',
+  })
+  t.deepEqual(resolve('1234:77'), { uid: 1234, gid: 77, additionalGids: [77], home: '/' })
+  t.throws(() => resolve('nobody'), { message: /unable to find user nobody/ })
+  t.throws(() => resolve('0:nobody'), { message: /unable to find group nobody/ })
+  t.throws(() => resolve('2147483648'), { message: /user 2147483648: ids must be between 0/ })
+  t.throws(() => resolve('0:4294967295'), { message: /ids must be between 0/ })
+})
+
+test('mounts are checked in Docker’s words, read-only ones with all below them', async (t) => {
+  const taskDirectory = await mkdtemp(join(tmpdir(), 'skein-agent-'))
+  const queues = new SerialQueues()
+  const place = { volumesDirectory: join(taskDirectory, 'named'), taskDirectory, queues }
+  t.teardown(() => rm(taskDirectory, { recursive: true }))
+  const mounts = await specMounts(
+    [
+      { Type: 'tmpfs', Target: '/a/b/c', TmpfsOptions: { SizeBytes: 4096, Mode: 0o700 } },
+      { Type: 'bind', Source: '/etc', Target: '/a', ReadOnly: true },
+      { Type: 'volume', Source: 'data', Target: '/a/b' },
+    ],
+    place,
+  )
+  t.deepEqual(
+    inOrder(mounts).map((mount) => [mount.destination, mount.options.join()]),
+    [
+      ['/a', 'rbind,ro,rro,rprivate'],
+      ['/a/b', 'rbind,rw,rprivate'],
+      ['/a/b/c', 'nosuid,nodev,noexec,mode=700,size=4096'],
+    ],
+  )
+  const missing = { Type: 'bind', Source: '/does/not/exist', Target: '/x' } as const
+  await t.throwsAsync(specMounts([missing], place), {
+    message:
+      'invalid mount config for type "bind": bind source path does not exist: /does/not/exist',
+  })
+  const escape = { Type: 'volume', Source: '../x', Target: '/x' } as const
+  await t.throwsAsync(specMounts([escape], place), { message: /invalid volume name/ })
+  const memory = (...Options: string[][]) => {
+    return specMounts([{ Type: 'tmpfs', Target: '/x', TmpfsOptions: { Options } }], place)
+  }
+  t.deepEqual((await memory(['exec']))[0]?.options.slice(0, 3), ['nosuid', 'nodev', 'exec'])
+  await t.throwsAsync(memory(['uid', '0']), { message: /invalid option: uid=0$/ })
+})
+
+test('who mounts Docker’s socket gets this node’s API where there is no dockerd', async (t) => {
+  const base = { volumesDirectory: '/none', taskDirectory: '/none', queues: new SerialQueues() }
+  const place = { ...base, apiSocket: () => Promise.resolve('/run/skein/skein.sock') }
+  const sourceOf = async (Source: string, at: Parameters<typeof specMounts>[1] = place) => {
+    return (await specMounts([{ Type: 'bind', Source, Target: '/x' }], at))[0]?.source
+  }
+  for (const path of ['/var/run/docker.sock', '/run/docker.sock']) {
+    t.is(await sourceOf(path), existsSync(path) ? path : '/run/skein/skein.sock')
+  }
+  await t.throwsAsync(sourceOf('/run/other.sock'), { message: /does not exist/ })
+})
+
+test('an image’s volumes hide nothing that the service keeps', (t) => {
+  const mounts = [
+    { Type: 'volume', Source: 'db', Target: '/data' },
+    { Type: 'volume', Source: 'log', Target: '/var/log/' },
+  ] as const
+  const wanted = ['/data/', '/data/db', '/var/log', '/database/', '/database', 'relative']
+  const added = withImageVolumes(mounts, wanted).slice(mounts.length)
+  t.deepEqual(
+    added.map(({ Target }) => Target),
+    ['/database', '/relative'],
+  )
+})
+
+function names(capabilities: readonly string[], architecture = 'x64'): ReadonlySet<string> {
+  return new Set(seccompFilter(capabilities, architecture).syscalls[0]?.names)
+}
+
+test('the system call filter allows ordinary calls and widens only with capabilities', (t) => {
+  const plain = names(DEFAULT_CAPABILITIES)
+  for (const name of ['read', 'openat', 'futex', 'epoll_wait', 'chroot', 'arch_prctl']) {
+    t.true(plain.has(name), name)
+  }
+  for (const name of ['mount', 'bpf', 'init_module', 'kexec_load', 'keyctl', 'reboot', 'unshare']) {
+    t.false(plain.has(name), name)
+  }
+  t.true(names([...DEFAULT_CAPABILITIES, 'CAP_SYS_ADMIN']).has('mount'))
+  t.false(names([]).has('chroot'))
+  t.true(names([], 'arm64').has('cacheflush'))
+  t.true(names([], 'vax').has('read'), 'no machine goes without')
+})
+
+test('without CAP_SYS_ADMIN clone makes no namespaces and clone3 says it does not exist', (t) => {
+  const rules = seccompFilter(DEFAULT_CAPABILITIES, 'x64').syscalls
+  const clone = rules.find((rule) => rule.names.includes('clone'))
+  t.is(clone?.args?.[0]?.op, 'SCMP_CMP_MASKED_EQ')
+  const clone3 = rules.find((rule) => rule.names.includes('clone3'))
+  t.is(clone3?.errnoRet, 38)
+  const mighty = seccompFilter(['CAP_SYS_ADMIN'], 'x64').syscalls[0]
+  t.true(mighty?.names.includes('clone3'))
+})
+
+test('a seccomp profile of one’s own has rules for processors, capabilities and kernels', (t) => {
+  const rule = (name: string, more: object = {}): object => ({
+    names: [name],
+    action: 'SCMP_ACT_ALLOW',
+    args: null,
+    ...more,
+  })
+  const profile = {
+    defaultAction: 'SCMP_ACT_ERRNO',
+    archMap: [{ architecture: 'SCMP_ARCH_X86_64', subArchitectures: ['SCMP_ARCH_X86'] }],
+    syscalls: [
+      rule('read'),
+      rule('arm', { includes: { arches: ['arm64'] } }),
+      rule('mount', { includes: { caps: ['CAP_SYS_ADMIN'] } }),
+      rule('clone', { excludes: { caps: ['CAP_SYS_ADMIN'] } }),
+      rule('ptrace', { includes: { minKernel: '4.8' } }),
+      rule('new', { includes: { minKernel: '7.0' } }),
+    ],
+  }
+  const text = Buffer.from(JSON.stringify(profile)).toString('base64')
+  const place = { architecture: 'x64', kernel: '6.1.0-13-amd64' }
+  const allowed = (capabilities: readonly string[]): readonly string[] =>
+    ownSeccomp(text, { ...place, capabilities }).syscalls.flatMap((one) => one.names)
+  t.deepEqual(allowed([]), ['read', 'clone', 'ptrace'])
+  t.deepEqual(allowed(['CAP_SYS_ADMIN']), ['read', 'mount', 'ptrace'])
+  const { architectures } = ownSeccomp(JSON.stringify(profile), { ...place, capabilities: [] })
+  t.deepEqual(architectures, ['SCMP_ARCH_X86_64', 'SCMP_ARCH_X86'])
+  t.throws(() => ownSeccomp('{}', { ...place, capabilities: [] }), { code: 'INVALID_ARGUMENT' })
+})
+
+test('no container opens sockets to the hypervisor or the kernel’s ciphers', (t) => {
+  const rules = seccompFilter(DEFAULT_CAPABILITIES, 'x64').syscalls
+  const sockets = rules
+    .filter((rule) => rule.names.includes('socket'))
+    .map((rule) => rule.args?.[0])
+  const holds: Readonly<Record<string, (family: number, value: number) => boolean>> = {
+    SCMP_CMP_LT: (family, value) => family < value,
+    SCMP_CMP_EQ: (family, value) => family === value,
+    SCMP_CMP_GT: (family, value) => family > value,
+  }
+  const [alg, vsock, last] = [38, 40, 45]
+  for (let family = 0; family <= last; family += 1) {
+    const isAllowed = sockets.some((rule) => {
+      return holds[rule?.op ?? '']?.(family, rule?.value ?? 0)
+    })
+    t.is(isAllowed, family !== alg && family !== vsock, `family ${family}`)
+  }
+})
+
+test("resolv.conf has the node's resolver, and what the spec says of search and options", async (t) => {
+  const dataDirectory = await mkdtemp(join(tmpdir(), 'skein-rules-'))
+  t.teardown(() => rm(dataDirectory, { recursive: true }))
+  const place = { dataDirectory, rootfs: '/' }
+  const DNSConfig = {
+    Nameservers: ['192.0.2.9'],
+    Search: ['corp.example', 'example'],
+    Options: ['ndots:2'],
+  }
+  const text = async (plan: TaskPlan): Promise<string> => {
+    await writeContainerFiles(plan)
+    return await readFile(join(plan.directory, 'resolv.conf'), 'utf8')
+  }
+  const networking = {
+    cidr: '10.0.0.2/24',
+    gateway: '10.0.0.1',
+    bridge: 'sk0',
+    nameservers: ['10.0.0.1'],
+  }
+  const plan = await testPlan(place, { container: { DNSConfig }, networking })
+  t.is(
+    await text(plan),
+    'nameserver 10.0.0.1\nsearch corp.example example\noptions ndots:2\n',
+    'the resolver asks the servers of the spec itself',
+  )
+  t.deepEqual(searchDomains('search old\nsearch  corp.example example\n'), [
+    'corp.example',
+    'example',
+  ])
+  t.deepEqual(searchDomains('# search none\nsearch .\nnameserver ::1\n'), [])
+  const networks = [{ networkId: 'host', aliases: [] }]
+  const onHost = await text({ ...plan, task: { ...plan.task, networks } })
+  t.regex(onHost, /^nameserver 192.0.2.9$/m)
+  t.is(onHost.match(/^nameserver/gm)?.length, 1, "in place of the host's")
+  t.is(onHost.match(/^search/gm)?.length, 1)
+})

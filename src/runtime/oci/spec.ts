@@ -1,0 +1,197 @@
+/**
+ * The OCI `config.json` of a task: pure, from values that were looked up before. Version 1.0.2 is
+ * what both old and new runtimes accept.
+ * Source: OCI runtime-spec 1.0.2 `config.md`, `config-linux.md`; Docker's defaults.
+ */
+import type { TaskPlan } from '../executor.ts'
+import { isOnHostNetwork } from '../../agent/task-plan.ts'
+import { containerCapabilities } from './security/capabilities.ts'
+import type { ContainerDevices } from './devices.ts'
+import { clampLimits } from './host-limits.ts'
+import type { HostLimits } from './host-limits.ts'
+import { guardedPaths, allLimits, namespaceOf, withSettings } from './standalone-spec.ts'
+import { inOrder, systemMounts } from '../shared/mounts.ts'
+import type { OciMount } from '../shared/mounts.ts'
+import { ownSeccomp } from './security/custom-seccomp.ts'
+import { cgroupResources } from './resources.ts'
+import type { CgroupFacts } from './resources.ts'
+import type { SeccompFilter } from './security/seccomp.ts'
+import type { SelinuxLabels } from './security/selinux.ts'
+import type { ContainerUser } from '../shared/user.ts'
+
+/** Kernel files that reveal or change too much about the host. */
+const MASKED_PATHS: readonly string[] = [
+  '/proc/acpi',
+  '/proc/asound',
+  '/proc/interrupts',
+  '/proc/kcore',
+  '/proc/keys',
+  '/proc/latency_stats',
+  '/proc/sched_debug',
+  '/proc/scsi',
+  '/proc/timer_list',
+  '/proc/timer_stats',
+  '/sys/devices/virtual/powercap',
+  '/sys/firmware',
+]
+
+/** Kernel files that may be read but not written. */
+const READONLY_PATHS: readonly string[] = [
+  '/proc/bus',
+  '/proc/fs',
+  '/proc/irq',
+  '/proc/sys',
+  '/proc/sysrq-trigger',
+]
+
+/**
+ * As Docker has them: on a network of its own a container's ordinary users may listen on every port
+ * and ping.
+ */
+const NETWORK_SETTINGS: Readonly<Record<string, string>> = {
+  'net.ipv4.ip_unprivileged_port_start': '0',
+  'net.ipv4.ping_group_range': '0 2147483647',
+}
+
+/** Values that the pure part needs. */
+export interface SpecInputs {
+  readonly plan: TaskPlan
+  readonly argv: readonly string[]
+  readonly env: readonly string[]
+  readonly cwd: string
+  readonly user: ContainerUser
+  readonly devices: ContainerDevices
+  /** Relative to the bundle, or absolute. */
+  readonly rootPath: string
+  readonly mounts: readonly OciMount[]
+  /** Undefined: a namespace of its own with nothing but loopback. */
+  readonly networkNamespace?: string
+  readonly cgroupsPath: string
+  /** Standard input and output are a terminal. */
+  readonly hasTerminal: boolean
+  /** Whether programs cannot gain rights, unless the spec says. */
+  readonly noNewPrivileges: boolean
+  readonly host: HostLimits
+  /** Absent on hosts without AppArmor. */
+  readonly appArmorProfile?: string | undefined
+  /** Absent on hosts without SELinux. */
+  readonly labels?: SelinuxLabels | undefined
+  readonly cgroups: CgroupFacts
+  /** The filter for a set of capabilities. */
+  readonly seccomp: (capabilities: readonly string[]) => SeccompFilter
+}
+
+/** The part of a `config.json` that others than the runtime look at. */
+export interface OciSpec {
+  /** Also what a health check runs as, but for its arguments. */
+  readonly process: { readonly env: readonly string[]; readonly [member: string]: unknown }
+  readonly [section: string]: unknown
+}
+
+/** Makes `config.json`. @throws INVALID_ARGUMENT for a capability that does not exist */
+export function ociSpec(inputs: SpecInputs): OciSpec {
+  const { plan, host } = inputs
+  const container = plan.task.spec.ContainerSpec
+  const { isPrivileged = false, annotations } = plan.local ?? {}
+  const capabilities = containerCapabilities(
+    isPrivileged ? ['ALL'] : (container.CapabilityAdd ?? []),
+    isPrivileged ? [] : (container.CapabilityDrop ?? []),
+    host.capabilities,
+  )
+  const mounts = withSettings(systemMounts(inputs.cgroups), plan)
+  return {
+    ociVersion: '1.0.2',
+    process: processSection(inputs, capabilities),
+    root: { path: inputs.rootPath, readonly: container.ReadOnly === true },
+    ...(plan.namespaces?.uts === undefined ? { hostname: plan.hostname } : {}),
+    mounts: inOrder([...mounts, ...inputs.mounts]),
+    annotations: { ...annotations, 'skein.task.id': plan.task.id },
+    linux: linuxSection(inputs, capabilities),
+  }
+}
+
+function processSection(inputs: SpecInputs, capabilities: readonly string[]): OciSpec['process'] {
+  const { user, plan, hasTerminal } = inputs
+  const {
+    Ulimits: ulimits = [],
+    Privileges: privileges,
+    OomScoreAdj: oomScoreAdj,
+  } = plan.task.spec.ContainerSpec
+  // Permitted and effective are for root; the kernel clears them on exec for anyone else.
+  return {
+    terminal: hasTerminal,
+    user: { uid: user.uid, gid: user.gid, additionalGids: user.additionalGids },
+    args: inputs.argv,
+    env: inputs.env,
+    cwd: inputs.cwd,
+    capabilities: {
+      bounding: capabilities,
+      effective: capabilities,
+      permitted: capabilities,
+      inheritable: [],
+      ambient: [],
+    },
+    rlimits: clampLimits(ulimits, inputs.host),
+    noNewPrivileges: privileges?.NoNewPrivileges ?? inputs.noNewPrivileges,
+    // Ours protects the daemon alone.
+    oomScoreAdj: oomScoreAdj ?? Math.max(0, inputs.host.oomScoreAdj),
+    apparmorProfile:
+      isOff(privileges?.AppArmor) || plan.local?.isPrivileged === true
+        ? undefined
+        : inputs.appArmorProfile,
+    selinuxLabel: inputs.labels?.process,
+  }
+}
+
+/** Whether the service goes without a security module. */
+function isOff(module: { readonly Mode?: string } | undefined): boolean {
+  return ['disabled', 'unconfined'].includes(module?.Mode?.toLowerCase() ?? '')
+}
+
+/** None for a task on the network `host`: it keeps the daemon's. */
+function networkNamespace({ plan, networkNamespace: path }: SpecInputs): object[] {
+  if (isOnHostNetwork(plan.task)) return []
+  return [path === undefined ? { type: 'network' } : { type: 'network', path }]
+}
+
+function linuxSection(inputs: SpecInputs, capabilities: readonly string[]): object {
+  const { plan, cgroups, devices, host } = inputs
+  const { task, local } = plan
+  const masked = [...MASKED_PATHS, ...host.thermalPaths]
+  return {
+    namespaces: [
+      ...(['pid', 'ipc', 'uts'] as const).flatMap((type) => namespaceOf(type, plan.namespaces)),
+      { type: 'mount' },
+      ...networkNamespace(inputs),
+      ...(cgroups.mode === 'v2' ? namespaceOf('cgroup', plan.namespaces) : []),
+    ],
+    devices: devices.nodes,
+    resources: resourcesOf(inputs),
+    cgroupsPath: inputs.cgroupsPath,
+    ...guardedPaths(local, { masked, readonly: READONLY_PATHS }),
+    seccomp: seccompSection(inputs, capabilities),
+    mountLabel: inputs.labels?.files,
+    sysctl: { ...networkSettings(inputs), ...task.spec.ContainerSpec.Sysctls },
+  }
+}
+
+function resourcesOf({ plan, cgroups, devices }: SpecInputs): object {
+  const { Resources: resources } = plan.task.spec
+  if (plan.local === undefined) return cgroupResources(resources, cgroups)
+  const all = allLimits(resources, plan.local.limits, cgroups)
+  return { ...all, devices: [...all.devices, ...devices.rules] }
+}
+
+function seccompSection(
+  { plan, seccomp }: SpecInputs,
+  capabilities: readonly string[],
+): SeccompFilter | undefined {
+  const wish = plan.task.spec.ContainerSpec.Privileges?.Seccomp
+  if (isOff(wish) || (plan.local?.isPrivileged === true && wish === undefined)) return undefined
+  if (wish?.Mode?.toLowerCase() !== 'custom') return seccomp(capabilities)
+  return ownSeccomp(wish.Profile ?? '', { capabilities, architecture: process.arch })
+}
+
+function networkSettings({ plan, host }: SpecInputs): Readonly<Record<string, string>> {
+  return host.setsNetwork && !isOnHostNetwork(plan.task) ? NETWORK_SETTINGS : {}
+}

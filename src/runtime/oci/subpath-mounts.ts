@@ -1,0 +1,56 @@
+/**
+ * Volume subpaths for OCI runtimes. A runtime takes a mount's source as a path, and a container
+ * that shares the volume could put a symbolic link on that path. So the daemon opens the directory
+ * and mounts its descriptor at `volumes/.subpaths/TASK/N`, which no container can change.
+ *
+ * These mount points are outside the task directory, which is deleted recursively, and they are
+ * only ever removed with rmdir(2): a mount that was left behind cannot cost a volume its files.
+ */
+import { existsSync } from 'node:fs'
+import { mkdir, readdir, rmdir } from 'node:fs/promises'
+import { join } from 'node:path'
+import { runTool } from '../../host/run-command.ts'
+import type { Mounter } from '../../host/mount.ts'
+import type { OciMount, TaskMount } from '../shared/mounts.ts'
+import { openSubpath } from '../shared/volumes.ts'
+
+/** Mounts and unmounts the subpaths of this node's containers. */
+export class SubpathMounts {
+  readonly #mounter: Mounter
+  readonly #directory: string
+
+  constructor(mounter: Mounter, volumesDirectory: string) {
+    this.#mounter = mounter
+    this.#directory = join(volumesDirectory, '.subpaths')
+  }
+
+  /** Returns the mounts with sources that are safe to use by path. @throws INVALID_ARGUMENT */
+  async pin(taskId: string, mounts: readonly TaskMount[]): Promise<OciMount[]> {
+    const pinned: OciMount[] = []
+    for (const { subpath, ...mount } of mounts) {
+      if (subpath === undefined) {
+        pinned.push(mount)
+        continue
+      }
+      await using directory = await openSubpath(mount.source, subpath)
+      const source = join(this.#directory, taskId, String(pinned.length))
+      await mkdir(source, { recursive: true, mode: 0o700 })
+      // Private, or unmounting it would also unmount what is mounted inside the volume.
+      const bind = ['mount', '--no-canonicalize', '--rbind', '--make-rprivate']
+      await runTool([...bind, '/proc/self/fd/3', source], { descriptors: [directory.descriptor] })
+      pinned.push({ ...mount, source })
+    }
+    return pinned
+  }
+
+  /** Undoes {@link pin}, also one that was interrupted. Idempotent. */
+  async release(taskId: string): Promise<void> {
+    const directory = join(this.#directory, taskId)
+    if (!existsSync(directory)) return
+    for (const name of await readdir(directory)) {
+      await this.#mounter.unmount(join(directory, name))
+      await rmdir(join(directory, name))
+    }
+    await rmdir(directory)
+  }
+}

@@ -1,0 +1,75 @@
+/**
+ * `attach` under the sh monitor, where only the raw log files have the program's output. The bytes
+ * come through unchanged. There is no input, and a slow client does not slow the program down.
+ */
+import { Readable, Writable } from 'node:stream'
+import type { Clock } from '../../base/clock.ts'
+import { SwarmError } from '../../base/errors.ts'
+import type { ProgramSession } from './process-session.ts'
+import { readExitOrLoss } from '../shared/exit-watch.ts'
+import type { OpenReaders } from '../output/open-readers.ts'
+import { RawLog, RawReader } from '../output/raw-log.ts'
+import type { TaskFiles } from '../shared/task-files.ts'
+import { waitForNextPoll } from '../output/task-log.ts'
+
+interface FollowParts {
+  readonly clock: Clock
+  readonly readers: OpenReaders
+}
+
+/** From now on, to the end of the run that there is or is about to begin. */
+export function followLog(parts: FollowParts, files: TaskFiles): ProgramSession {
+  const output = followStream(parts, files, 'stdout')
+  const errors = followStream(parts, files, 'stderr')
+  return {
+    input: new Writable({
+      write: (_chunk, _encoding, done) => {
+        const reason = 'install conmon on this node, and start it again'
+        done(new SwarmError('UNAVAILABLE', `nothing can be typed into this container: ${reason}`))
+      },
+    }),
+    output,
+    errors,
+    hangUp: () => {
+      output.destroy()
+      errors.destroy()
+    },
+  }
+}
+
+function followStream(
+  { clock, readers }: FollowParts,
+  files: TaskFiles,
+  name: 'stdout' | 'stderr',
+): Readable {
+  const scope = new DisposableStack()
+  const reader = readers.add(files, new RawReader(new RawLog(files, name), 'end'), scope)
+  const follow = async function* (): AsyncGenerator<Uint8Array> {
+    let hasGap = false
+    for (let isFinished = false; !isFinished && !stream.destroyed;) {
+      isFinished = await hasEnded(files, clock)
+      for await (const chunk of reader.read()) {
+        if (chunk.type === 'gap') hasGap = true
+        else yield chunk.bytes
+      }
+      if (!isFinished) await waitForNextPoll(clock)
+    }
+    if (hasGap) throw incomplete()
+  }
+  const stream = Readable.from(follow(), { objectMode: false })
+  // A reader that starts later finds the error in `errored`.
+  return stream.on('error', () => {}).once('close', () => scope.dispose())
+}
+
+async function hasEnded(files: TaskFiles, clock: Clock): Promise<boolean> {
+  // The task's directory may be gone by now.
+  if (!files.wasStarted() || (await files.readExit()) !== undefined) return true
+  const isLaunched = (await files.readProcess()) !== undefined
+  return isLaunched && (await readExitOrLoss(files, clock)) !== undefined
+}
+
+function incomplete(): SwarmError {
+  const reason = 'the log was rotated or truncated before the client had read it'
+  const advice = 'install crun and conmon on this node, so that the program waits for the client'
+  return new SwarmError('RESOURCE_EXHAUSTED', `some output is missing: ${reason}; ${advice}`)
+}

@@ -1,0 +1,130 @@
+/** Reads the files of conmon's log (`conmon-rotation.ts`) as one stream of bytes. */
+import { closeSync, fstatSync } from 'node:fs'
+import type { TaskFiles } from '../shared/task-files.ts'
+import { nextFilePath, numberedFiles } from './conmon-rotation.ts'
+import { openIfExists, readChunk, statIfExists } from './log-file.ts'
+import type { LogChunk, LogReader } from './log-file.ts'
+import { READER_LAG_BYTES_MAX } from './log-limits.ts'
+
+/** Limit of deleted files that one reader holds open; it skips the oldest beyond that. */
+const DELETED_FILES_MAX = 256
+
+/** The newest files may get their numbers later. They stay open so that they are recognised. */
+const UNNUMBERED_FILES_MAX = 2
+
+interface OpenFile {
+  readonly descriptor: number
+  readonly inode: number
+  position: number
+  /** Lines may be missing before this file, and that has not been reported yet. */
+  followsGap: boolean
+}
+
+/** Starts at the oldest file. */
+export class ConmonReader implements LogReader {
+  readonly #files: TaskFiles
+  /** Oldest first. */
+  readonly #open = new Set<OpenFile>()
+  #reading: OpenFile | undefined
+  #lastNumber: number | undefined
+  /** The files of the first read. They are never skipped: the log's own limit bounds them. */
+  #initial: ReadonlySet<OpenFile> | undefined
+
+  constructor(files: TaskFiles) {
+    this.#files = files
+  }
+
+  openNewFiles(): void {
+    for (const { number, path } of numberedFiles(this.#files)) {
+      const expected = (this.#lastNumber ?? number - 1) + 1
+      if (number < expected) continue
+      const file = this.#add(openIfExists(path))
+      if (file === undefined) continue
+      if (number > expected) file.followsGap = true
+      this.#lastNumber = number
+    }
+    // Opened before the next file is checked, because conmon can move on at any moment.
+    const current = openIfExists(this.#files.log)
+    const nextPath = nextFilePath(this.#files)
+    if ((statIfExists(nextPath)?.size ?? 0) > 0) this.#add(openIfExists(nextPath))
+    this.#add(current)
+    this.#limitLag()
+  }
+
+  read(): AsyncIterable<LogChunk> {
+    this.openNewFiles()
+    this.#initial ??= new Set(this.#open)
+    const ends = [...this.#open].map((file) => [file, fstatSync(file.descriptor).size] as const)
+    return this.#readTo(new Map(ends))
+  }
+
+  [Symbol.dispose](): void {
+    for (const file of this.#open) this.#close(file)
+  }
+
+  async *#readTo(ends: ReadonlyMap<OpenFile, number>): AsyncGenerator<LogChunk> {
+    let remaining = ends.size
+    for (const [file, end] of ends) {
+      remaining -= 1
+      if (!this.#open.has(file)) {
+        // Skipped. If the file that reports the gap is beyond this read, it is reported here.
+        if (remaining === 0) yield { type: 'gap' }
+        continue
+      }
+      this.#reading = file
+      yield* readFile(file, end)
+      if (remaining >= UNNUMBERED_FILES_MAX) this.#close(file)
+    }
+  }
+
+  #add(descriptor: number | undefined): OpenFile | undefined {
+    if (descriptor === undefined) return undefined
+    const { ino: inode } = fstatSync(descriptor)
+    const known = [...this.#open].findLast((file) => file.inode === inode)
+    if (known !== undefined) closeSync(descriptor)
+    const file = known ?? { descriptor, inode, position: 0, followsGap: false }
+    this.#open.add(file)
+    return file
+  }
+
+  /** Skips the oldest unread files when too many deleted ones are held open. */
+  #limitLag(): void {
+    let deletedFiles = 0
+    let deletedBytes = 0
+    let successor: OpenFile | undefined
+    for (const file of [...this.#open].toReversed()) {
+      if (this.#initial?.has(file) === true) return
+      const { nlink, size } = fstatSync(file.descriptor)
+      const isHeld = nlink === 0 && file.position < size && file !== this.#reading
+      if (isHeld) {
+        deletedFiles += 1
+        deletedBytes += size
+      }
+      const isOverLimit = deletedFiles > DELETED_FILES_MAX || deletedBytes > READER_LAG_BYTES_MAX
+      if (isHeld && isOverLimit && successor !== undefined) {
+        successor.followsGap = true
+        this.#close(file)
+      } else successor = file
+    }
+  }
+
+  #close(file: OpenFile): void {
+    closeSync(file.descriptor)
+    this.#open.delete(file)
+  }
+}
+
+async function* readFile(file: OpenFile, end: number): AsyncGenerator<LogChunk> {
+  if (file.followsGap) {
+    file.followsGap = false
+    yield { type: 'gap' }
+  }
+  // Somebody has emptied the file to free space.
+  if (end < file.position) file.position = 0
+  while (file.position < end) {
+    const bytes = await readChunk(file.descriptor, { start: file.position, end })
+    if (bytes.length === 0) return
+    file.position += bytes.length
+    yield { type: 'bytes', bytes, modifiedMs: 0 }
+  }
+}

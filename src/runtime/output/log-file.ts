@@ -1,0 +1,58 @@
+/** File operations that the readers and the rotation of both log formats share. */
+import { openSync, read, statSync } from 'node:fs'
+import type { Stats } from 'node:fs'
+import { open } from 'node:fs/promises'
+import { promisify } from 'node:util'
+import { hasErrno } from '../../agent/json-file.ts'
+
+const READ_BYTES = 64 * 1024
+const readAsync = promisify(read)
+
+/** The byte that ends a line. */
+export const NEWLINE = 10
+
+/** A piece of a log, or the place where some of it is missing. */
+export type LogChunk =
+  | { readonly type: 'bytes'; readonly bytes: Buffer; readonly modifiedMs: number }
+  | { readonly type: 'gap' }
+
+/** Reads a growing log from where it last stopped. */
+export interface LogReader extends Disposable {
+  /** Opens the files that have appeared, so that they stay readable after they are deleted. */
+  openNewFiles(): void
+  /** Reads what the log holds at the time of the call, however fast the task writes. */
+  read(): AsyncIterable<LogChunk>
+}
+
+/** Undefined if the file does not exist. */
+export function statIfExists(path: string): Stats | undefined {
+  return statSync(path, { throwIfNoEntry: false })
+}
+
+/** A descriptor for reading; undefined if the file does not exist. */
+export function openIfExists(path: string): number | undefined {
+  try {
+    return openSync(path, 'r')
+  } catch (error) {
+    if (hasErrno(error, 'ENOENT')) return undefined
+    throw error
+  }
+}
+
+/** The first bytes of a range; empty if the file ends before it. */
+export async function readChunk(
+  descriptor: number,
+  { start, end }: { readonly start: number; readonly end: number },
+): Promise<Buffer> {
+  const buffer = Buffer.allocUnsafe(Math.min(READ_BYTES, end - start))
+  const { bytesRead } = await readAsync(descriptor, buffer, 0, buffer.length, start)
+  return buffer.subarray(0, bytesRead)
+}
+
+/** Where the line that contains `offset` starts; `offset` itself inside a very long line. */
+export async function lineStart(path: string, offset: number): Promise<number> {
+  await using file = await open(path)
+  const start = Math.max(0, offset - READ_BYTES)
+  const index = (await readChunk(file.fd, { start, end: offset })).lastIndexOf(NEWLINE)
+  return index < 0 && start > 0 ? offset : start + index + 1
+}

@@ -1,0 +1,275 @@
+import { appendFileSync, existsSync, mkdirSync, readdirSync, renameSync, rmSync } from 'node:fs'
+import { mkdtempSync, truncateSync, utimesSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { Readable } from 'node:stream'
+import { buffer } from 'node:stream/consumers'
+import test from 'ava'
+import type { ExecutionContext } from 'ava'
+import { systemClock } from '../../base/clock.ts'
+import { silentLogger } from '../../base/log.ts'
+import { TaskFiles } from '../shared/task-files.ts'
+import { readTaskLog } from './task-log.ts'
+import type { LogLine, LogQuery } from './task-log.ts'
+import { followLog } from '../operations/followed-log.ts'
+import { ConmonRotation } from './conmon-rotation.ts'
+import type { LogReader } from './log-file.ts'
+import { READER_LAG_BYTES_MAX, logLimits } from './log-limits.ts'
+import { LogRotation } from './log-rotation.ts'
+import { OpenReaders } from './open-readers.ts'
+import { RawReader } from './raw-log.ts'
+
+const TIME = '2026-01-01T10:00:00.000000001+00:00'
+const LIMITS = logLimits({ Options: { 'max-size': '1k', 'max-file': '3' } })
+
+/** A task directory, written as conmon writes it. */
+class TestLog {
+  readonly files = new TaskFiles(mkdtempSync(join(tmpdir(), 'skein-logs-')))
+  readonly parts = { clock: systemClock, log: silentLogger, readers: new OpenReaders() }
+  isFinished = true
+
+  constructor(t: ExecutionContext) {
+    t.teardown(() => rmSync(this.files.directory, { recursive: true }))
+  }
+
+  write(...lines: readonly string[]): void {
+    appendFileSync(this.files.log, lines.map((line) => `${TIME} stdout F ${line}\n`).join(''))
+  }
+
+  reopen(): void {
+    writeFileSync(`${this.files.log}.tmp`, '')
+    renameSync(`${this.files.log}.tmp`, this.files.log)
+  }
+
+  /** The rotation of a daemon that has just started. */
+  rotation(): ConmonRotation {
+    return new ConmonRotation(this.files, LIMITS, () => {
+      for (const reader of this.parts.readers.of(this.files)) reader.openNewFiles()
+    })
+  }
+
+  finish(): Promise<void> {
+    return new LogRotation(this.parts, this.files, LIMITS).finish()
+  }
+
+  read(query: LogQuery = {}): AsyncGenerator<LogLine> {
+    const isFinished = (): Promise<boolean> => Promise.resolve(this.isFinished)
+    return readTaskLog(this.files, query, { ...this.parts, isFinished })
+  }
+
+  async text(query: LogQuery = {}): Promise<string> {
+    const lines = await collect(this.read(query))
+    return lines.map(({ line, isPartial }) => (isPartial ? line : `${line}\n`)).join('')
+  }
+}
+
+function collect(lines: AsyncIterable<LogLine>): Promise<LogLine[]> {
+  return Readable.from(lines).toArray()
+}
+
+function numbers(from: number, count: number): string[] {
+  return Array.from({ length: count }, (_, index) => String(from + index))
+}
+
+/** The lines of a log that must end with the error for a gap. */
+async function readIncomplete(t: ExecutionContext, log: AsyncIterable<LogLine>): Promise<string[]> {
+  const lines: string[] = []
+  const readAll = async (): Promise<void> => {
+    for await (const { line, isGap } of log) lines.push(isGap ? 'gap' : line)
+  }
+  await t.throwsAsync(readAll, { code: 'RESOURCE_EXHAUSTED', message: /may be incomplete/ })
+  return lines
+}
+
+test('max-size and max-file set the limits, and a log always has two files or more', (t) => {
+  const sizes = (Options: Record<string, string>): number[] => {
+    const { fileBytes, rotatedBytes } = logLimits({ Options })
+    return [fileBytes / 1024, rotatedBytes / 1024]
+  }
+  t.deepEqual(sizes({ 'max-size': '10k', 'max-file': '5' }), [10, 40])
+  t.deepEqual(sizes({ 'max-size': '10k' }), [5, 5])
+  t.deepEqual(sizes({}), [2048, 8192])
+  t.deepEqual(sizes({ 'max-size': 'big', 'max-file': 'many' }), [2048, 8192])
+})
+
+test('a last line without a newline appears unchanged once the task has ended', async (t) => {
+  const [conmon, raw] = [new TestLog(t), new TestLog(t)]
+  writeFileSync(conmon.files.log, `${TIME} stdout F a\n${TIME} stdout P b\n`)
+  writeFileSync(raw.files.rawLog('stdout'), 'a\nb')
+  for (const log of [conmon, raw]) {
+    t.is(await log.text(), 'a\nb')
+    t.is(await log.text({ follow: true, tail: 1 }), 'b')
+    log.isFinished = false
+    t.is(await log.text(), 'a\n')
+  }
+})
+
+test('a long line and a character stay whole across records and files', async (t) => {
+  const log = new TestLog(t)
+  const part = 'x'.repeat(8000)
+  writeFileSync(log.files.log, `${TIME} stdout P ${part}\n`.repeat(20))
+  appendFileSync(log.files.log, `${TIME} stdout P \u00C3\n`, 'latin1')
+  new ConmonRotation(log.files, logLimits({}), () => {}).step()
+  log.reopen()
+  appendFileSync(log.files.log, `${TIME} stdout F \u00A9\n`, 'latin1')
+  t.true((await log.text()) === `${part.repeat(20)}é\n`)
+})
+
+test('a tail can be longer than 100,000 lines', async (t) => {
+  const log = new TestLog(t)
+  writeFileSync(log.files.rawLog('stdout'), '\n'.repeat(100_010))
+  t.is((await log.text({ tail: 100_005 })).length, 100_005)
+})
+
+test('a stalled follower keeps the files that the rotation deletes', async (t) => {
+  const log = new TestLog(t)
+  const rotation = log.rotation()
+  log.isFinished = false
+  log.write('first')
+  const follower = log.read({ follow: true })
+  await follower.next()
+  for (let from = 1000; from < 1200; from += 20) {
+    log.write(...numbers(from, 20))
+    rotation.step()
+    log.reopen()
+  }
+  log.isFinished = true
+  await log.finish()
+  t.deepEqual(
+    (await collect(follower)).map(({ line }) => line),
+    numbers(1000, 200),
+  )
+  t.is(await log.text(), `${numbers(1160, 40).join('\n')}\n`)
+  t.is(await log.text({ tail: 21 }), `${numbers(1179, 21).join('\n')}\n`)
+  t.deepEqual(log.parts.readers.of(log.files), [])
+})
+
+test('a follower that falls too far behind gets a notice, the rest, and an error', async (t) => {
+  const log = new TestLog(t)
+  const rotation = log.rotation()
+  log.isFinished = false
+  log.write('first')
+  const follower = log.read({ follow: true })
+  await follower.next()
+  rotation.step()
+  log.reopen()
+  truncateSync(log.files.log, READER_LAG_BYTES_MAX + 1)
+  for (const from of [1000, 1020, 1040]) {
+    rotation.step()
+    log.reopen()
+    log.write(...numbers(from, 20))
+  }
+  rotation.step()
+  log.isFinished = true
+  t.deepEqual(await readIncomplete(t, follower), ['gap', ...numbers(1000, 60)])
+})
+
+test('a tail is complete however much the task writes while it is read', async (t) => {
+  const log = new TestLog(t)
+  const rotation = log.rotation()
+  log.isFinished = false
+  for (const line of ['a', 'b', 'c']) {
+    log.write(line)
+    rotation.step()
+    log.reopen()
+  }
+  const tail = log.read({ tail: 2 })
+  const first = tail.next()
+  // The reader opens its files immediately, and reads them only in later turns of the event loop.
+  while (log.parts.readers.of(log.files).length === 0) await Promise.resolve()
+  truncateSync(log.files.log, READER_LAG_BYTES_MAX + 1)
+  for (const from of [1000, 1020, 1040, 1060, 1080]) {
+    rotation.step()
+    log.reopen()
+    log.write(...numbers(from, 20))
+  }
+  t.like(await first, { value: { line: 'b' } })
+  t.deepEqual(
+    (await collect(tail)).map(({ line }) => line),
+    ['c'],
+  )
+})
+
+test('a tail has the right length when the task writes while the log is opened', async (t) => {
+  const log = new TestLog(t)
+  const { readers } = log.parts
+  const add = readers.add.bind(readers)
+  readers.add = (...parameters) => {
+    log.write('y')
+    return add(...parameters)
+  }
+  t.is(await log.text({ tail: 2 }), 'y\ny\n')
+})
+
+test('a tail of a raw log reports the lines that it had to skip', async (t) => {
+  const log = new TestLog(t)
+  const path = log.files.rawLog('stdout')
+  writeFileSync(path, 'a\nb\nc\n')
+  const tail = readIncomplete(t, log.read({ tail: 1 }))
+  const readers = (): LogReader[] => log.parts.readers.of(log.files)
+  while (readers().length === 0) await Promise.resolve()
+  readers()
+    .findLast((reader): reader is RawReader => reader instanceof RawReader && reader.path === path)
+    ?.skipTo(4)
+  t.is((await tail)[0], 'gap')
+})
+
+test('while the daemon is down, conmon can replace its file once without any loss', async (t) => {
+  const log = new TestLog(t)
+  log.write('a')
+  log.rotation().step()
+  log.reopen()
+  log.write('b')
+  t.is(await log.text(), 'a\nb\n')
+  log.rotation().step()
+  t.is(await log.text(), 'a\nb\n')
+})
+
+test('files that conmon replaced while the daemon was down are reported as a gap', async (t) => {
+  const log = new TestLog(t)
+  log.write('a')
+  log.rotation().step()
+  for (const line of ['b', 'lost', 'c']) {
+    log.reopen()
+    log.write(line)
+  }
+  utimesSync(join(log.files.logDirectory, 'next'), 1, 1)
+  log.rotation().step()
+  t.deepEqual(await readIncomplete(t, log.read()), ['a', 'b', 'gap', 'c'])
+  t.is(await log.text({ tail: 1 }), 'c\n')
+})
+
+test('the log of an older release is left alone until it exceeds its limit', async (t) => {
+  const log = new TestLog(t)
+  log.write('a')
+  await log.finish()
+  t.is(await log.text(), 'a\n')
+  t.false(existsSync(log.files.logDirectory))
+  log.write(...numbers(1000, 1000))
+  await log.finish()
+  t.is(await log.text(), `${numbers(1959, 41).join('\n')}\n`)
+  t.deepEqual(readdirSync(log.files.logDirectory).toSorted(), ['1', '2'])
+})
+
+test('a raw log keeps its newest lines, and starts again when the task truncates it', async (t) => {
+  const log = new TestLog(t)
+  const path = log.files.rawLog('stdout')
+  writeFileSync(path, `${numbers(1000, 1000).join('\n')}\n`)
+  await log.finish()
+  t.is(await log.text(), `${numbers(1590, 410).join('\n')}\n`)
+  writeFileSync(path, 'fresh\n')
+  t.is(await log.text(), 'fresh\n')
+})
+
+test('an attached client that falls too far behind a raw log gets an error', async (t) => {
+  const log = new TestLog(t)
+  await log.files.markStarted()
+  const session = followLog(log.parts, log.files)
+  writeFileSync(log.files.rawLog('stdout'), '')
+  truncateSync(log.files.rawLog('stdout'), 2 * READER_LAG_BYTES_MAX)
+  await log.finish()
+  mkdirSync(log.files.exitDirectory)
+  writeFileSync(log.files.exit, '0')
+  await t.throwsAsync(buffer(session.output), { message: /some output is missing/ })
+  session.hangUp()
+})

@@ -1,0 +1,63 @@
+/**
+ * Keeps an image's environment from steering the host's programs. nsenter, setsid and proot must
+ * carry the task's environment into its root, and they run on the host's files with the daemon's
+ * rights. So variables that make a program load or write files are withheld from them, and set by
+ * the image's own `env` once it runs inside the root. No shell of the host sees the environment.
+ * Source: ld.so(8), "Secure-execution mode".
+ */
+import { SwarmError } from '../../base/errors.ts'
+import { findInRoot, nowhere } from '../../host/files/rooted-files.ts'
+import { CONTAINER_PATH_DEFAULT, mergeEnvironment } from '../shared/command-line.ts'
+
+const WITHHELD = [
+  /^(LD|PROOT)_/,
+  /^(GLIBC_TUNABLES|GCONV_PATH|GETCONF_DIR|MALLOC_TRACE|NIS_PATH|HOSTALIASES|RESOLV_HOST_CONF)=/,
+  /^(LOCPATH|MUSL_LOCPATH|NLSPATH|TZDIR)=/,
+  // A locale's name may be a path.
+  /^(LANG|LANGUAGE|LC_\w+)=.*\//s,
+]
+
+/** A command with its `NAME=value` environment. */
+export interface GuestCommand {
+  readonly argv: readonly string[]
+  readonly env: readonly string[]
+}
+
+/** The same command, with an environment that is safe to pass through the host's programs. */
+export function withSafeEnvironment({ argv, env }: GuestCommand): GuestCommand {
+  if (!env.some(isWithheld)) return { argv, env }
+  // The task's own PATH may not lead to `env`.
+  const inside = env.filter((entry) => isWithheld(entry) || entry.startsWith('PATH='))
+  const safe = env.filter((entry) => !isWithheld(entry))
+  return {
+    argv: ['env', ...inside, ...argv],
+    env: mergeEnvironment(safe, [`PATH=${CONTAINER_PATH_DEFAULT}`]),
+  }
+}
+
+/** @throws INVALID_ARGUMENT if `env` needs the image's `env` program and no layer has one */
+export async function assertEnvironmentFits(
+  env: readonly string[],
+  layers: readonly string[],
+): Promise<void> {
+  const name = env.find(isWithheld)?.split('=')[0]
+  if (name === undefined) return
+  for (const layer of layers) {
+    for (const directory of CONTAINER_PATH_DEFAULT.split(':')) {
+      if (await exists(layer, `${directory}/env`)) return
+    }
+  }
+  const message =
+    `variable ${name}: this node runs tasks without containers and can set it only through the ` +
+    "image's `env` program, which is missing; add /usr/bin/env to the image, or install crun here"
+  throw new SwarmError('INVALID_ARGUMENT', message)
+}
+
+function isWithheld(entry: string): boolean {
+  return WITHHELD.some((pattern) => pattern.test(entry))
+}
+
+async function exists(root: string, path: string): Promise<boolean> {
+  await using place = await findInRoot(root, path, { followsLast: false }).catch(nowhere)
+  return place?.stats !== undefined
+}

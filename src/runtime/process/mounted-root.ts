@@ -1,0 +1,169 @@
+/**
+ * The root directory of a supervised process, mounted in a mount namespace of its own.
+ *
+ * A small holder process creates the namespace and mounts the overlay. The daemon looks into the
+ * namespace through `/proc/PID`, resolves every mount point and subpath there, and mounts on the
+ * open descriptors: neither a link of the image nor a container that shares a volume can lead a
+ * mount to the host. The task then joins the namespace. The holder ends when its input closes, so
+ * a daemon that dies leaves nothing behind.
+ */
+import { spawn } from 'node:child_process'
+import type { Stats } from 'node:fs'
+import { mkdir, readFile, realpath, stat, writeFile } from 'node:fs/promises'
+import type { FileHandle } from 'node:fs/promises'
+import { SwarmError } from '../../base/errors.ts'
+import { findInRoot, pinEntry } from '../../host/files/rooted-files.ts'
+import type { OpenPlace } from '../../host/files/rooted-files.ts'
+import { runTool, toolEnvironment } from '../../host/run-command.ts'
+import type { TaskMount } from '../shared/mounts.ts'
+import { openSubpath } from '../shared/volumes.ts'
+import { joinNamespaces } from './launch-script.ts'
+import type { MountingMode } from './launch-script.ts'
+import { RESOLVER_FILE, findResolverFile, makeDirectoryInRoot, makeReadable } from './root-files.ts'
+
+const HOLDER = 'mount -t overlay overlay -o "$1" rootfs && echo mounted && read -r nothing'
+const UNSHARE: Readonly<Record<MountingMode, readonly string[]>> = {
+  chroot: ['--mount', '--propagation', 'private'],
+  'user-chroot': ['--map-root-user', '--mount'],
+}
+const RESTRICTIONS: ReadonlySet<string> = new Set(['ro', 'nosuid', 'nodev', 'noexec'])
+
+/** The descriptors that mount(8) inherits. */
+const TARGET = '/proc/self/fd/3'
+const SOURCE = '/proc/self/fd/4'
+
+/** What the overlay is made of. */
+export interface OverlayRequest {
+  readonly mode: MountingMode
+  /** The path of nsenter(1). */
+  readonly nsenter: string
+  /** The task directory, with `rootfs`, `upper` and `work`. */
+  readonly directory: string
+  /** Topmost first, relative to `directory`. */
+  readonly lower: readonly string[]
+}
+
+/** A namespace with a task's root. Dispose of it once the task has joined. */
+export class MountedRoot implements Disposable {
+  /** The words before a command that run it in the namespace. */
+  readonly enter: readonly string[]
+  /** The root directory, as the daemon reaches it. */
+  readonly path: string
+  readonly #holder: string
+  readonly #release: () => void
+
+  private constructor({ mode, nsenter }: OverlayRequest, pid: number, release: () => void) {
+    this.enter = [nsenter, ...joinNamespaces(mode, pid)]
+    this.#holder = `/proc/${pid}`
+    this.path = `${this.#holder}/cwd/rootfs`
+    this.#release = release
+  }
+
+  /** Creates the namespace and mounts the overlay. @throws RUNTIME_FAILED */
+  static async open(request: OverlayRequest): Promise<MountedRoot> {
+    const { mode, directory, lower } = request
+    const extra = mode === 'user-chroot' ? ',userxattr' : ''
+    const options = `lowerdir=${lower.join(':')},upperdir=upper,workdir=work${extra}`
+    const words = [...UNSHARE[mode], 'sh', '-c', HOLDER, 'skein-mounts', options]
+    const holder = spawn('unshare', words, { cwd: directory, env: toolEnvironment() })
+    let errors = ''
+    holder.stderr.setEncoding('utf8').on('data', (chunk: string) => (errors += chunk))
+    const isMounted = await new Promise<boolean>((resolve, reject) => {
+      holder.stdout.once('data', () => resolve(true))
+      holder.once('close', () => resolve(false))
+      holder.once('error', (cause) => {
+        reject(new SwarmError('RUNTIME_FAILED', 'unshare: cannot run it', { cause }))
+      })
+    })
+    if (!isMounted || holder.pid === undefined) {
+      throw new SwarmError('RUNTIME_FAILED', errors.trim() || 'the image could not be mounted')
+    }
+    return new MountedRoot(request, holder.pid, () => {
+      for (const stream of [holder.stdin, holder.stdout, holder.stderr]) stream.destroy()
+    })
+  }
+
+  /** Mounts the host's `/proc`, `/sys` and `/dev`, and its `resolv.conf` if the image has one. */
+  async mountSystem(): Promise<void> {
+    for (const path of ['/proc', '/sys', '/dev']) await this.mount(sharedPath(path))
+    await using resolver = await findResolverFile(this.path)
+    if (resolver !== undefined) await this.mount(sharedPath(RESOLVER_FILE))
+  }
+
+  /** Creates the mount point if it is missing. @throws INVALID_ARGUMENT, RUNTIME_FAILED */
+  async mount(mount: TaskMount): Promise<void> {
+    const { destination, source, subpath, options } = mount
+    if (mount.type === 'tmpfs') {
+      await using directory = await makeDirectoryInRoot(this.path, destination)
+      await this.#run(['-t', 'tmpfs', '-o', options.join(','), 'tmpfs'], [directory.descriptor])
+      return
+    }
+    // A descriptor can only be mounted in the namespace that it was opened in.
+    await using part =
+      subpath === undefined
+        ? undefined
+        : await openSubpath(`${this.#holder}/root${await realpath(source)}`, subpath)
+    const stats = await stat(part?.at('.') ?? source)
+    await using place = await this.#mountPoint(destination, stats.isDirectory())
+    await using target = await pinMountPoint(place, destination)
+    if (part === undefined) await this.#run(['--rbind', source], [target.fd])
+    else await this.#run(['--rbind', SOURCE], [target.fd, part.descriptor])
+    if (options.includes('ro')) await this.#restrict(mount, place, stats)
+  }
+
+  [Symbol.dispose](): void {
+    this.#release()
+  }
+
+  async #mountPoint(path: string, isDirectory: boolean): Promise<OpenPlace> {
+    const place = await findInRoot(this.path, path, { followsLast: true, onCreate: makeReadable })
+    const { directory, name, stats } = place
+    if (stats !== undefined) return place
+    try {
+      if (isDirectory) await mkdir(directory.at(name), 0o755)
+      else await writeFile(directory.at(name), '', { flag: 'wx', mode: 0o644 })
+      return place
+    } catch (error) {
+      await place[Symbol.asyncDispose]()
+      throw error
+    }
+  }
+
+  /** Makes a new bind mount read-only. The earlier descriptor refers to the file beneath it. */
+  async #restrict(mount: TaskMount, place: OpenPlace, source: Stats): Promise<void> {
+    await using mounted = await pinMountPoint(place, mount.destination)
+    const { dev, ino } = await mounted.stat()
+    if (dev !== source.dev || ino !== source.ino) throw moved(mount.destination)
+    const wanted = [...(await this.#optionsOf(mounted)), ...mount.options]
+    const flags = wanted.filter((option) => RESTRICTIONS.has(option))
+    await this.#run(['-o', ['remount', 'bind', ...flags].join(','), 'none'], [mounted.fd])
+  }
+
+  /** A remount would drop the restrictions that it does not repeat. Source: proc(5). */
+  async #optionsOf({ fd }: FileHandle): Promise<readonly string[]> {
+    const id = /^mnt_id:\s*(\d+)/m.exec(await readFile(`/proc/self/fdinfo/${fd}`, 'utf8'))?.[1]
+    const table = await readFile(`${this.#holder}/mountinfo`, 'utf8')
+    const line = table.split('\n').find((each) => each.startsWith(`${id} `))
+    return line?.split(' ')[5]?.split(',') ?? []
+  }
+
+  /** Runs mount(8) in the namespace, with the first descriptor as its target. */
+  async #run(words: readonly string[], descriptors: readonly number[]): Promise<void> {
+    await runTool([...this.enter, 'mount', '--no-canonicalize', ...words, TARGET], { descriptors })
+  }
+}
+
+function sharedPath(path: string): TaskMount {
+  return { type: 'bind', source: path, destination: path, options: [] }
+}
+
+async function pinMountPoint(place: OpenPlace, destination: string): Promise<FileHandle> {
+  const pinned = await pinEntry(place)
+  if (pinned === undefined) throw moved(destination)
+  return pinned
+}
+
+function moved(destination: string): SwarmError {
+  const reason = 'another container changed the mount point while it was being mounted'
+  return new SwarmError('RUNTIME_FAILED', `mount ${destination}: ${reason}`)
+}

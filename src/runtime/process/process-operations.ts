@@ -1,0 +1,144 @@
+/** {@link TaskWork} with supervised processes: all but what takes a container. */
+import { join } from 'node:path'
+import type { Clock } from '../../base/clock.ts'
+import { SwarmError } from '../../base/errors.ts'
+import { readTextInRoot } from '../../host/files/rooted-files.ts'
+import type {
+  ContainerUsage,
+  ExtraProgram,
+  ExtraProgramRequest,
+  ProgramSession,
+} from '../operations/process-session.ts'
+import { mergeEnvironment } from '../shared/command-line.ts'
+import { OpenReaders } from '../output/open-readers.ts'
+import { resolveUser } from '../shared/user.ts'
+import { TaskFiles } from '../shared/task-files.ts'
+import { AwaitedStarts } from '../operations/awaited-starts.ts'
+import { startProgram } from '../operations/exec-process.ts'
+import { followLog } from '../operations/followed-log.ts'
+import { sessionProcesses } from '../operations/processes.ts'
+import { runningProcess, signalTask } from '../operations/running-process.ts'
+import type { TaskWork } from '../operations/task-operations.ts'
+import { usageOf } from '../operations/usage.ts'
+import { commandBeside, modeOf, readProcessCheck } from './check-process.ts'
+import type { ProcessCheck } from './check-process.ts'
+import { canMount } from './launch-script.ts'
+import type { EntryTools } from './launch-script.ts'
+
+/** What it takes. */
+export interface ProcessWorkParts {
+  readonly clock: Clock
+  readonly tools: EntryTools
+}
+
+/** See the module. */
+export class ProcessWork implements TaskWork {
+  readonly logReaders = new OpenReaders()
+  readonly #parts: ProcessWorkParts
+  readonly #starts = new AwaitedStarts()
+
+  constructor(parts: ProcessWorkParts) {
+    this.#parts = parts
+  }
+
+  async run(directory: string, request: ExtraProgramRequest): Promise<ExtraProgram> {
+    const files = new TaskFiles(directory)
+    const { pid } = await runningProcess(files)
+    const own = await entryOf(files)
+    const { cwd = own.cwd, streams, terminal } = request
+    const { env, user } = await identityFor(own, await this.root(directory), request)
+    const entry = { ...own, argv: request.argv, cwd, env, user }
+    const command = commandBeside(entry, this.#parts.tools, { pid, directory })
+    return startProgram(this.#parts.clock, { ...command, streams, terminal })
+  }
+
+  async attach(directory: string): Promise<ProgramSession> {
+    const files = new TaskFiles(directory)
+    await runningProcess(files)
+    return this.#follow(files)
+  }
+
+  attachAtStart(directory: string, signal: AbortSignal): Promise<ProgramSession> {
+    return this.#starts.next(directory, signal)
+  }
+
+  /** To be called when the program is about to run. */
+  async onStart(directory: string): Promise<void> {
+    const files = new TaskFiles(directory)
+    await this.#starts.begin(directory, () => Promise.resolve(this.#follow(files)))
+  }
+
+  /** None of these has a terminal. */
+  resize(): Promise<void> {
+    return Promise.resolve()
+  }
+
+  signal(directory: string, signalNumber: number): Promise<void> {
+    return signalTask(new TaskFiles(directory), signalNumber)
+  }
+
+  freeze(directory: string): Promise<void> {
+    const { id } = new TaskFiles(directory)
+    const reason = 'this node runs tasks without containers'
+    const message = `container ${id}: it cannot be paused: ${reason}`
+    return Promise.reject(new SwarmError('UNAVAILABLE', message))
+  }
+
+  isFrozen(): Promise<boolean> {
+    return Promise.resolve(false)
+  }
+
+  async processes(directory: string): Promise<readonly number[]> {
+    return sessionProcesses((await runningProcess(new TaskFiles(directory))).pid)
+  }
+
+  async usage(directory: string): Promise<ContainerUsage> {
+    const files = new TaskFiles(directory)
+    const { pid } = await runningProcess(files)
+    return usageOf(pid, files.id, await sessionProcesses(pid))
+  }
+
+  async root(directory: string): Promise<string> {
+    const files = new TaskFiles(directory)
+    const { pid } = await runningProcess(files)
+    const isMounted = canMount(modeOf(await entryOf(files)))
+    return isMounted ? `/proc/${pid}/root` : join(directory, 'rootfs')
+  }
+
+  #follow(files: TaskFiles): ProgramSession {
+    return followLog({ clock: this.#parts.clock, readers: this.logReaders }, files)
+  }
+}
+
+async function entryOf(files: TaskFiles): Promise<ProcessCheck> {
+  const entry = await readProcessCheck(files)
+  if (entry !== undefined) return entry
+  const advice = 'an older release of Skein started it, so it must be started anew first'
+  throw new SwarmError('FAILED_PRECONDITION', `container ${files.id}: ${advice}`)
+}
+
+/** @throws INVALID_ARGUMENT for a user that the image lacks, or that this node cannot take on */
+async function identityFor(
+  own: ProcessCheck,
+  root: string,
+  { env, user: name, isPrivileged, terminal }: ExtraProgramRequest,
+): Promise<Pick<ProcessCheck, 'env' | 'user'>> {
+  const base = mergeEnvironment(terminal === undefined ? [] : ['TERM=xterm'], own.env)
+  if (name === undefined && !isPrivileged) {
+    return { env: mergeEnvironment(base, env), user: own.user }
+  }
+  const [passwd, group] = await Promise.all([
+    readTextInRoot(root, '/etc/passwd'),
+    readTextInRoot(root, '/etc/group'),
+  ])
+  const { uid, gid, home } = resolveUser({ user: name ?? '', groups: [], passwd, group })
+  const canChange = ['chroot', 'copy'].includes(modeOf(own))
+  if (uid !== 0 && !canChange) {
+    const reason = 'the daemon of this node is not root, so there is one user only'
+    throw new SwarmError('INVALID_ARGUMENT', `user ${name}: ${reason}`)
+  }
+  return {
+    env: mergeEnvironment(base, [`HOME=${home}`], env),
+    user: uid === 0 ? undefined : { uid, gid },
+  }
+}

@@ -1,0 +1,330 @@
+import { existsSync, mkdirSync } from 'node:fs'
+import { mkdir, mkdtemp, readFile, rm, writeFile } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { text } from 'node:stream/consumers'
+import test from 'ava'
+import type { ExecutionContext } from 'ava'
+import { patience, until } from '../../base/testing/until.ts'
+import { systemClock } from '../../base/clock.ts'
+import { errorText } from '../../base/errors.ts'
+import { silentLogger } from '../../base/log.ts'
+import { systemRandom } from '../../base/random.ts'
+import { atEveryStep } from '../../base/testing/file-races.ts'
+import { lackOf, testUnless } from '../../base/testing/needs.ts'
+import type { Lack } from '../../base/testing/needs.ts'
+import { copyLayers } from '../../image/layer-copy.ts'
+import { chooseExecutor } from '../choose-executor.ts'
+import type { ChooseOptions } from '../choose-executor.ts'
+import { findTool } from '../../host/find-tool.ts'
+import { runProbe } from '../shared/probe-run.ts'
+import {
+  executorConformance,
+  outputOf,
+  runTask,
+  startTask,
+  untilOutput,
+} from '../testing/executor-conformance.ts'
+import type { ExecutorPlace } from '../testing/executor-conformance.ts'
+import { makeRootfs } from '../testing/rootfs.ts'
+import { subpathConformance } from '../testing/subpath-conformance.ts'
+import { testPlan } from '../testing/test-plans.ts'
+import { workConformance } from '../testing/operations-conformance.ts'
+import { canMount, launchScript, quote } from './launch-script.ts'
+import type { ProcessMode } from './launch-script.ts'
+import { MountedRoot } from './mounted-root.ts'
+import { ProcessExecutor } from './process-executor.ts'
+
+const dataDirectory = await mkdtemp(join(tmpdir(), 'skein-agent-process-'))
+const rootfs = join(dataDirectory, 'rootfs')
+const components = { clock: systemClock, random: systemRandom, log: silentLogger, copyLayers }
+const [nsenter = '', proot = '', busybox = ''] = ['nsenter', 'proot', 'busybox'].map((name) =>
+  findTool(name),
+)
+const tools = { nsenter, proot, busybox }
+const volumesDirectory = join(dataDirectory, 'volumes')
+const places = new Map<ProcessMode, ExecutorPlace>()
+
+const rootfsLack = lackOf('busybox')
+if (rootfsLack === undefined) {
+  await mkdir(rootfs)
+  await makeRootfs(rootfs)
+}
+
+const isRoot = process.getuid?.() === 0
+const MODES: readonly ProcessMode[] = isRoot
+  ? ['chroot', 'copy', 'proot']
+  : ['user-chroot', 'proot']
+
+/** Why tasks cannot run so here. */
+async function lackOfMode(mode: ProcessMode): Promise<Lack | undefined> {
+  if (rootfsLack !== undefined) return rootfsLack
+  if (mode === 'proot' && proot === '') return { need: mode, reason: 'it is not installed' }
+  const options = { mode, tools, volumesDirectory, reason: '', hasScopes: false }
+  const executor = new ProcessExecutor(components, options)
+  try {
+    await runProbe(executor, systemRandom, dataDirectory)
+  } catch (error) {
+    // In `copy` nothing is needed that root cannot have anywhere: there the fault is ours.
+    if (mode === 'copy') throw error
+    return { need: mode, reason: errorText(error) }
+  }
+  places.set(mode, { executor, dataDirectory, rootfs })
+  return undefined
+}
+
+const lacks = new Map<ProcessMode, Lack | undefined>()
+for (const mode of MODES) lacks.set(mode, await lackOfMode(mode))
+
+test.after.always(() => rm(dataDirectory, { recursive: true, force: true }))
+
+for (const [mode, lack] of lacks) {
+  const modeTest = testUnless(lack)
+  const placeHere = (): ExecutorPlace => places.get(mode) ?? missing()
+  executorConformance(modeTest, `process by ${mode}`, placeHere)
+  workConformance(modeTest, `process by ${mode}`, placeHere)
+  if (canMount(mode)) subpathConformance(modeTest, `process by ${mode}`, placeHere)
+
+  modeTest(`${mode}: a process sees its image’s files and not the host’s`, async (t) => {
+    const place = placeHere()
+    await writeFile(join(dataDirectory, 'secret'), 'host')
+    const script = `cat /etc/passwd | wc -l; cat ${dataDirectory}/secret 2>/dev/null; echo $?`
+    const { output } = await runTask(t, place, { script })
+    t.deepEqual(output, ['stdout:2', 'stdout:1'])
+  })
+
+  modeTest(`${mode}: the environment reaches the task, but steers no host program`, async (t) => {
+    const place = placeHere()
+    // The host's loader would complain about the library; the image's busybox is static.
+    const env = ['LD_PRELOAD=/missing.so', 'PATH=/nowhere']
+    const script = 'echo "$LD_PRELOAD $PATH"'
+    const wanted = '/missing.so /nowhere'
+    const { directory } = await startTask(t, place, {
+      container: { Command: ['/bin/sh', '-c', `${script}; /bin/sleep 600`] },
+      env,
+    })
+    await untilOutput(directory, wanted)
+    t.deepEqual(await outputOf(directory), [`stdout:${wanted}`])
+    const request = { argv: ['/bin/sh', '-c', script], isPrivileged: false } as const
+    const terminal = { rows: 24, columns: 80 }
+    for (const [added, shown] of [
+      [[], wanted],
+      [['LD_PRELOAD'], ' /nowhere'],
+    ] as const) {
+      const { work } = place.executor
+      const program = await work.run(directory, {
+        ...request,
+        env: added,
+        streams: 'output',
+        terminal,
+      })
+      t.is(await text(program.output), `${shown}\r\n`)
+    }
+  })
+
+  modeTest(`${mode}: LD_PRELOAD is refused for an image that has no env`, async (t) => {
+    const place = { ...placeHere(), rootfs: await mkdtemp(join(dataDirectory, 'empty-')) }
+    await t.throwsAsync(startTask(t, place, { script: 'true', env: ['LD_PRELOAD=/a.so'] }), {
+      code: 'INVALID_ARGUMENT',
+      message: /^variable LD_PRELOAD: .* add \/usr\/bin\/env to the image/,
+    })
+  })
+
+  modeTest(`${mode}: what a task writes stays out of its image`, async (t) => {
+    const place = placeHere()
+    const script = 'echo changed >/etc/passwd; rm /etc/group; cat /etc/passwd'
+    const { output } = await runTask(t, place, { script })
+    t.deepEqual(output, ['stdout:changed'])
+    t.regex(await readFile(join(rootfs, 'etc/passwd'), 'utf8'), /^root:/)
+  })
+
+  modeTest(`${mode}: devices and the names of the streams work`, async (t) => {
+    const place = placeHere()
+    const script = `echo gone >/dev/null; head -c 3 /dev/zero | wc -c; head -c 5 /dev/urandom | wc -c
+      echo out >>/dev/stdout; echo err >>/dev/stderr; sleep 0.2`
+    const { output } = await runTask(t, place, { script })
+    t.deepEqual(output.toSorted(), ['stderr:err', 'stdout:3', 'stdout:5', 'stdout:out'])
+  })
+
+  modeTest(`${mode}: a working directory behind a link of the image is the image’s`, async (t) => {
+    const place = placeHere()
+    const script = 'pwd; ls; sleep 600'
+    const container = { Dir: '/link/made' }
+    const plan = await startTask(t, place, { script, container, check: 'pwd; ls' })
+    await writeFile(join(dataDirectory, 'secret'), 'host')
+    const signal = patience()
+    const { output } = await place.executor.check(plan.directory, { timeoutMs: 10_000, signal })
+    t.is(output, '/etc/made')
+    t.false(existsSync('/etc/made'))
+  })
+
+  modeTest(
+    `${mode}: target ports become loopback ports, told to the process and reported`,
+    async (t) => {
+      const place = placeHere()
+      const script = 'echo "$PORT $SKEIN_PORT_80 $SKEIN_PORT_443"; echo up; sleep 600'
+      const plan = await startTask(t, place, { script, targetPorts: [80, 443] })
+      await untilOutput(plan.directory, 'up')
+      const presence = await place.executor.inspect(plan.directory)
+      const ports = presence.state === 'running' ? (presence.ports ?? []) : []
+      t.deepEqual(
+        ports.map((port) => port.targetPort),
+        [80, 443],
+      )
+      const [first, second] = ports.map((port) => port.hostPort)
+      const output = await readFile(join(plan.directory, 'stdout.log'), 'utf8')
+      t.is(output, `${first} ${first} ${second}\nup\n`)
+    },
+  )
+
+  modeTest(`${mode}: stopping ends all that the task began`, async (t) => {
+    const place = placeHere()
+    const script = 'sleep 601 & echo "child $!"; echo up; wait'
+    const plan = await startTask(t, place, { script })
+    await untilOutput(plan.directory, 'up')
+    const output = await readFile(join(plan.directory, 'stdout.log'), 'utf8')
+    const child = /child (\d+)/.exec(output)?.[1] ?? '0'
+    await place.executor.stop(plan.directory, { signalName: 'SIGTERM', graceMs: 5_000 })
+    await untilGone(t, child)
+  })
+
+  modeTest(`${mode}: what a short task leaves in the background goes with it`, async (t) => {
+    const place = placeHere()
+    const plan = await startTask(t, place, { script: 'sleep 602 & echo "$!"' })
+    await place.executor.wait(plan.directory, { signal: patience() })
+    const child = (await readFile(join(plan.directory, 'stdout.log'), 'utf8')).trim()
+    await place.executor.release(plan.directory)
+    await untilGone(t, child)
+  })
+}
+
+async function untilGone(t: ExecutionContext, pid: string): Promise<void> {
+  const state = (): Promise<string> => readFile(`/proc/${pid}/stat`, 'utf8').catch(() => 'gone Z ')
+  await until(async () => / [ZX] /.test(await state()))
+  t.pass()
+}
+
+const mounted = places.get('chroot') ?? places.get('user-chroot')
+const withMounts = testUnless(mounted === undefined ? [...lacks.values()][0] : undefined)
+
+withMounts('working directory, user and mounts are as asked', async (t) => {
+  const source = join(dataDirectory, 'shared')
+  await mkdir(source, { recursive: true })
+  await writeFile(join(source, 'word'), 'hello\n')
+  const bind = { Type: 'bind' as const, Source: source, ReadOnly: true }
+  const { output } = await runTask(t, mounted ?? missing(), {
+    script: 'pwd; cat /shared/word; touch /shared/x 2>/dev/null; echo $?; cat /etc/within/word',
+    container: {
+      Dir: '/var',
+      Mounts: [
+        { ...bind, Target: '/shared' },
+        { ...bind, Target: '/link/within' },
+      ],
+    },
+  })
+  t.deepEqual(output, ['stdout:/var', 'stdout:hello', 'stdout:1', 'stdout:hello'])
+  t.false(existsSync('/etc/within'), 'a link of the image does not lead a mount to the host')
+})
+
+withMounts('files and tmpfs are mounted, and a missing subpath is named', async (t) => {
+  const Source = join(dataDirectory, 'word')
+  await writeFile(Source, 'hello\n')
+  const Mounts = [
+    { Type: 'bind' as const, Source, Target: '/new/deep/word', ReadOnly: true },
+    { Type: 'tmpfs' as const, Target: '/new' },
+  ]
+  const script = 'cat /new/deep/word; stat -f -c %T /new; touch /new/deep/word 2>/dev/null; echo $?'
+  const { output } = await runTask(t, mounted ?? missing(), { script, container: { Mounts } })
+  t.deepEqual(output, ['stdout:hello', 'stdout:tmpfs', 'stdout:1'])
+  const part = {
+    Type: 'volume' as const,
+    Source: 'empty',
+    Target: '/v',
+    VolumeOptions: { Subpath: 'x' },
+  }
+  const attempt = startTask(t, mounted ?? missing(), { script, container: { Mounts: [part] } })
+  await t.throwsAsync(attempt, { message: 'volume "empty": has no directory "x"' })
+})
+
+withMounts.serial('a mount point in a shared volume is never created on the host', async (t) => {
+  const mode = isRoot ? 'chroot' : 'user-chroot'
+  await atEveryStep(async (scene, race) => {
+    const directory = scene.base
+    for (const name of ['rootfs', 'upper', 'work', 'empty', 'root/inner']) {
+      mkdirSync(join(directory, name))
+    }
+    using root = await MountedRoot.open({ mode, nsenter, directory, lower: ['empty'] })
+    const bind = { type: 'bind', options: [] }
+    await root.mount({ ...bind, source: scene.root, destination: '/volume' })
+    const before = scene.hostState()
+    await race(
+      () => root.mount({ ...bind, source: busybox, destination: '/volume/inner/new/file' }),
+      () => scene.swap('inner'),
+    )
+    t.deepEqual(scene.hostState(), before)
+  })
+})
+
+const copied = places.get('copy') ?? places.get('proot')
+const withCopy = testUnless(copied === undefined ? lacks.get('proot') : undefined)
+
+withCopy('a copy refuses mounts, which it cannot have, and names them', async (t) => {
+  const container = { Mounts: [{ Type: 'tmpfs' as const, Target: '/x' }] }
+  const attempt = startTask(t, copied ?? missing(), { script: 'true', container })
+  await t.throwsAsync(attempt, { code: 'INVALID_ARGUMENT', message: /cannot mount anything.*\/x/ })
+})
+
+function missing(): never {
+  throw new Error('this test does not run without a place')
+}
+
+const choose = (options: Partial<ChooseOptions>): ReturnType<typeof chooseExecutor> => {
+  const swarm = { nodeId: () => 'process-test', addressPools: () => [] }
+  return chooseExecutor(components, { dataDirectory, wanted: 'process', swarm, ...options })
+}
+
+test('isolation is said honestly, and nobody gets less than was asked for', async (t) => {
+  for (const [mode, { executor }] of places) {
+    t.is(executor.isolation, mode === 'user-chroot' ? 'chroot' : mode)
+  }
+  const none = await choose({ isolation: 'container' })
+  const needs = mounted === undefined ? 'copy' : 'chroot'
+  t.like(none, { name: 'none', isolation: 'none', needs })
+  t.like(await choose({}), { name: 'none', needs })
+  const plan = await testPlan({ dataDirectory, rootfs }, { script: 'true' })
+  const attempt = none.prepare(plan, { signal: patience() })
+  await t.throwsAsync(attempt, { code: 'UNAVAILABLE', message: /this node cannot run tasks: / })
+  const weakest = await choose({ isolation: 'copy' })
+  t.not(weakest.isolation, 'none')
+  t.is(weakest.needs, undefined)
+  const chroot = await choose({ isolation: 'chroot' })
+  t.is(chroot.isolation, mounted === undefined ? 'none' : 'chroot')
+})
+
+withMounts('a node that ran processes before anybody was asked goes on with them', async (t) => {
+  const older = await mkdtemp(join(tmpdir(), 'skein-agent-older-'))
+  t.teardown(() => rm(older, { recursive: true }))
+  const task = { id: 'a', status: {}, seenIndex: 1, version: 1, task: { id: 'a' } }
+  await mkdir(join(older, 'tasks/a'), { recursive: true })
+  await writeFile(join(older, 'tasks/a/task.json'), JSON.stringify(task))
+  t.is((await choose({ dataDirectory: older })).name, 'none', 'it never started')
+  await writeFile(join(older, 'tasks/a/stdout.log'), '')
+  t.like(await choose({ dataDirectory: older }), { isolation: 'chroot', needs: 'chroot' })
+  t.is((await choose({ dataDirectory: older, isolation: 'container' })).name, 'none')
+  await writeFile(join(older, 'tasks/a/runtime.log'), '')
+  t.is((await choose({ dataDirectory: older })).name, 'none', 'it was a container')
+})
+
+test('every word of a launch script is quoted', (t) => {
+  t.is(quote(`it's $HOME`), String.raw`'it'\''s $HOME'`)
+  const script = launchScript({
+    mode: 'copy',
+    tools,
+    directory: '/d',
+    argv: ['echo', '$(reboot)'],
+    env: ['A=`reboot`'],
+    cwd: '/it is',
+  })
+  t.true(script.includes("exec env -i -- 'A=`reboot`' "))
+  t.true(script.includes("'--wdns=/it is' '--' 'echo' '$(reboot)'"))
+})

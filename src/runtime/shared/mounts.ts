@@ -1,0 +1,197 @@
+/**
+ * What is mounted inside a container: the kernel's filesystems, our small files, the spec's mounts.
+ */
+import { existsSync, statSync } from 'node:fs'
+import { mkdir } from 'node:fs/promises'
+import { isAbsolute, resolve } from 'node:path'
+import { SwarmError } from '../../base/errors.ts'
+import type { MountSpec } from '../../store/specs/spec.ts'
+import { isLinuxFrom } from '../../host/kernel-version.ts'
+import type { CgroupFacts } from '../oci/resources.ts'
+import { subpathOf, volumeDirectory } from './volumes.ts'
+import type { VolumePlace } from './volumes.ts'
+
+/** What a task's mounts lead to on its host. */
+export interface MountPlace extends VolumePlace {
+  /** This node's API, for who wants Docker's where there is none. Resolves when it listens. */
+  readonly apiSocket?: (() => Promise<string>) | undefined
+}
+
+/** One mount in the OCI form. */
+export interface OciMount {
+  readonly destination: string
+  readonly type: string
+  readonly source: string
+  readonly options: readonly string[]
+}
+
+/** A mount that a task asks for. */
+export interface TaskMount extends OciMount {
+  /** Only this directory inside the volume at `source` is mounted; see `openSubpath`. */
+  readonly subpath?: string
+}
+
+const PROPAGATIONS: ReadonlySet<string> = new Set([
+  'private',
+  'rprivate',
+  'shared',
+  'rshared',
+  'slave',
+  'rslave',
+])
+/** Where programs look for Docker's API. */
+const DOCKER_SOCKETS: ReadonlySet<string> = new Set(['/var/run/docker.sock', '/run/docker.sock'])
+/** Bits of a tmpfs mode: permissions and sticky. */
+const TMPFS_MODE_DEFAULT = 0o1777
+
+/** The filesystems that every container has. */
+export function systemMounts(facts: CgroupFacts): OciMount[] {
+  const guarded = ['nosuid', 'noexec', 'nodev']
+  const cgroup: OciMount[] =
+    facts.mode === 'none'
+      ? []
+      : [
+          {
+            destination: '/sys/fs/cgroup',
+            type: 'cgroup',
+            source: 'cgroup',
+            options: [...guarded, 'ro'],
+          },
+        ]
+  return [
+    { destination: '/proc', type: 'proc', source: 'proc', options: guarded },
+    {
+      destination: '/dev',
+      type: 'tmpfs',
+      source: 'tmpfs',
+      options: ['nosuid', 'strictatime', 'mode=755', 'size=65536k'],
+    },
+    {
+      destination: '/dev/pts',
+      type: 'devpts',
+      source: 'devpts',
+      options: ['nosuid', 'noexec', 'newinstance', 'ptmxmode=0666', 'mode=0620', 'gid=5'],
+    },
+    {
+      destination: '/dev/shm',
+      type: 'tmpfs',
+      source: 'shm',
+      options: [...guarded, 'mode=1777', 'size=65536k'],
+    },
+    { destination: '/dev/mqueue', type: 'mqueue', source: 'mqueue', options: guarded },
+    { destination: '/sys', type: 'sysfs', source: 'sysfs', options: [...guarded, 'ro'] },
+    ...cgroup,
+  ]
+}
+
+/**
+ * The spec's mounts, and a volume for each directory that the image wants one for. Not below a
+ * mount of the spec: what the service keeps there would be hidden, and new files would go with
+ * their task.
+ */
+export function withImageVolumes(
+  mounts: readonly MountSpec[],
+  directories: readonly string[],
+): readonly MountSpec[] {
+  const taken = mounts.map(({ Target: target }) => resolve('/', target))
+  const isCovered = (path: string): boolean => {
+    return taken.some((target) => path === target || path.startsWith(`${target}/`))
+  }
+  const missing = new Set(
+    directories.map((path) => resolve('/', path)).filter((path) => !isCovered(path)),
+  )
+  return [...mounts, ...[...missing].map((Target): MountSpec => ({ Type: 'volume', Target }))]
+}
+
+/** Translates the spec's mounts. Makes volume directories. @throws INVALID_ARGUMENT */
+export async function specMounts(
+  mounts: readonly MountSpec[],
+  place: MountPlace,
+): Promise<TaskMount[]> {
+  const translated: TaskMount[] = []
+  for (const mount of mounts) translated.push(await specMount(mount, place))
+  return translated
+}
+
+/** In the order in which none hides another. */
+export function inOrder<Mount extends OciMount>(mounts: readonly Mount[]): Mount[] {
+  const depth = ({ destination }: OciMount): number => destination.split('/').length
+  return mounts.toSorted((a, b) => depth(a) - depth(b))
+}
+
+async function specMount(mount: MountSpec, place: MountPlace): Promise<TaskMount> {
+  // Without a slash at the end, which would make another path of the same directory.
+  const destination = resolve('/', mount.Target)
+  if (!isAbsolute(mount.Target) || destination === '/') {
+    throw invalidMount(mount, `invalid mount target "${mount.Target}"`)
+  }
+  switch (mount.Type) {
+    case 'bind':
+      return bindMount(mount, destination, await bindSource(mount, place))
+    case 'volume': {
+      const whole = bindMount(mount, destination, await volumeDirectory(mount, place))
+      const subpath = subpathOf(mount)
+      return subpath === undefined ? whole : { ...whole, subpath }
+    }
+    case 'tmpfs':
+      return tmpfsMount(mount, destination)
+    case 'npipe':
+    case 'cluster':
+      throw invalidMount(mount, 'mount type is not supported')
+    default:
+      return mount.Type satisfies never
+  }
+}
+
+function bindMount(mount: MountSpec, destination: string, source: string): OciMount {
+  const propagation = mount.BindOptions?.Propagation ?? 'rprivate'
+  if (!PROPAGATIONS.has(propagation)) {
+    throw invalidMount(mount, `invalid propagation "${propagation}"`)
+  }
+  const depth = mount.BindOptions?.NonRecursive === true ? 'bind' : 'rbind'
+  const access = mount.ReadOnly === true ? readOnly(mount, source) : ['rw']
+  return { destination, type: 'bind', source, options: [depth, ...access, propagation] }
+}
+
+/**
+ * Also what is mounted below the source, where the kernel can: mount_setattr(2), Linux 5.12.
+ * Nothing is below a file, and crun refuses `rro` there.
+ */
+function readOnly(mount: MountSpec, source: string): readonly string[] {
+  const { ReadOnlyNonRecursive: isShallow, ReadOnlyForceRecursive: isForced } =
+    mount.BindOptions ?? {}
+  const canRecurse = isLinuxFrom(5, 12)
+  if (isForced === true && !canRecurse) {
+    throw invalidMount(mount, 'read-only mounts below it need Linux 5.12 or later')
+  }
+  return canRecurse && isShallow !== true && statSync(source).isDirectory() ? ['ro', 'rro'] : ['ro']
+}
+
+async function bindSource(mount: MountSpec, { apiSocket }: MountPlace): Promise<string> {
+  const source = mount.Source ?? ''
+  if (!isAbsolute(source)) throw invalidMount(mount, 'mount path must be absolute')
+  if (existsSync(source)) return source
+  if (apiSocket !== undefined && DOCKER_SOCKETS.has(resolve(source))) return apiSocket()
+  if (mount.BindOptions?.CreateMountpoint !== true) {
+    throw invalidMount(mount, `bind source path does not exist: ${source}`)
+  }
+  await mkdir(source, { recursive: true })
+  return source
+}
+
+function tmpfsMount(mount: MountSpec, destination: string): OciMount {
+  const size = mount.TmpfsOptions?.SizeBytes ?? 0
+  const mode = mount.TmpfsOptions?.Mode ?? TMPFS_MODE_DEFAULT
+  const asked = (mount.TmpfsOptions?.Options ?? []).map((words) => words.join('='))
+  const unknown = asked.find((option) => option !== 'exec' && option !== 'noexec')
+  if (unknown !== undefined) throw invalidMount(mount, `invalid option: ${unknown}`)
+  const options = ['nosuid', 'nodev', asked.at(-1) ?? 'noexec', `mode=${mode.toString(8)}`]
+  if (size > 0) options.push(`size=${size}`)
+  if (mount.ReadOnly === true) options.push('ro')
+  return { destination, type: 'tmpfs', source: 'tmpfs', options }
+}
+
+function invalidMount(mount: MountSpec, reason: string): SwarmError {
+  const message = `invalid mount config for type "${mount.Type}": ${reason}`
+  return new SwarmError('INVALID_ARGUMENT', message)
+}

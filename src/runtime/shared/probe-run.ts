@@ -1,0 +1,144 @@
+/**
+ * The test of an executor: a task of an image with one program, which must exit with 7. The program
+ * is written here, a few machine instructions, so that the test needs nothing of the host: no
+ * shell, no libraries, and no mounts, which some executors cannot have. A daemon that is killed
+ * meanwhile leaves it behind; the next probe removes it.
+ */
+import { mkdir, readdir, rm, writeFile } from 'node:fs/promises'
+import { endianness } from 'node:os'
+import { join } from 'node:path'
+import { SwarmError, errorText } from '../../base/errors.ts'
+import { newIdentifier } from '../../base/identifiers.ts'
+import type { Random } from '../../base/random.ts'
+import type { Task } from '../../store/tables/tasks.ts'
+import type { Executor, TaskPlan } from '../executor.ts'
+
+const PROBE_EXIT_CODE = 7
+/** Longest a probe may take, milliseconds. */
+const PROBE_TIMEOUT_MS = 30_000
+
+/** `exit_group(7)` in machine code, with the number that ELF gives the machine. */
+const EXIT_PROGRAMS: Readonly<Record<string, { readonly machine: number; readonly code: string }>> =
+  {
+    // mov edi, 7; mov eax, 231; syscall
+    x64: { machine: 62, code: 'bf07000000b8e70000000f05' },
+    // mov x0, #7; mov x8, #94; svc #0
+    arm64: { machine: 183, code: 'e00080d2c80b80d2010000d4' },
+  }
+
+/** Runs the test container to its end. @throws RUNTIME_FAILED when anything is not as expected */
+export async function runProbe(
+  executor: Executor,
+  random: Random,
+  dataDirectory: string,
+): Promise<void> {
+  const places = join(dataDirectory, 'probe')
+  await removeProbes(executor, places)
+  const id = newIdentifier(random)
+  const place = join(places, id)
+  const directory = join(place, id)
+  const layer = join(place, 'layer')
+  const signal = AbortSignal.timeout(PROBE_TIMEOUT_MS)
+  try {
+    await mkdir(directory, { recursive: true, mode: 0o700 })
+    for (const name of ['dev', 'proc', 'sys', 'etc']) {
+      await mkdir(join(layer, name), { recursive: true })
+    }
+    await writeFile(join(layer, 'probe'), exitProgram(process.arch), { mode: 0o755 })
+    const plan = probePlan(id, directory, layer)
+    await executor.prepare(plan, { signal })
+    await executor.start(plan)
+    const { exitCode } = await executor.wait(directory, { signal })
+    if (exitCode !== PROBE_EXIT_CODE) {
+      throw new SwarmError('RUNTIME_FAILED', `the test container ended with ${exitCode}`)
+    }
+  } finally {
+    await removeProbes(executor, places)
+  }
+}
+
+/** Why a trial failed, for people: one line, without the name of the trial's container. */
+export function refusalText(error: unknown): string {
+  const lines = errorText(error).split('\n')
+  const words = lines.map((line) => line.trim()).filter((line) => line !== '')
+  return words.join('; ').replaceAll(/\b(?:process|container) [0-9a-z]{25}: /g, '')
+}
+
+async function removeProbes(executor: Executor, places: string): Promise<void> {
+  await mkdir(places, { recursive: true, mode: 0o700 })
+  for (const id of await readdir(places)) await executor.remove(join(places, id, id))
+  await rm(places, { recursive: true, force: true })
+}
+
+/** A static executable that only ends. @throws UNIMPLEMENTED for a machine that we do not know */
+function exitProgram(architecture: string): Buffer {
+  const program = EXIT_PROGRAMS[architecture]
+  if (program === undefined || endianness() !== 'LE') {
+    throw new SwarmError('UNIMPLEMENTED', `no test program for processors of type ${architecture}`)
+  }
+  const code = Buffer.from(program.code, 'hex')
+  const [headerBytes, segmentBytes, address] = [64, 56, 0x40_0000n]
+  const file = Buffer.alloc(headerBytes + segmentBytes)
+  // The ELF header: 64 bits, little-endian, version 1; an executable with one segment.
+  file.write('\u007FELF\u0002\u0001\u0001', 'latin1')
+  file.writeUInt16LE(2, 16)
+  file.writeUInt16LE(program.machine, 18)
+  file.writeUInt32LE(1, 20)
+  file.writeBigUInt64LE(address + BigInt(file.length), 24)
+  file.writeBigUInt64LE(BigInt(headerBytes), 32)
+  for (const [offset, value] of [headerBytes, segmentBytes, 1].entries()) {
+    file.writeUInt16LE(value, 52 + 2 * offset)
+  }
+  // The segment: the whole file, readable and executable.
+  const sizeBytes = BigInt(file.length + code.length)
+  file.writeUInt32LE(1, headerBytes)
+  file.writeUInt32LE(5, headerBytes + 4)
+  const fields = [0n, address, address, sizeBytes, sizeBytes, 0x1000n]
+  for (const [index, value] of fields.entries()) {
+    file.writeBigUInt64LE(value, headerBytes + 8 + 8 * index)
+  }
+  return Buffer.concat([file, code])
+}
+
+function probePlan(id: string, directory: string, layer: string): TaskPlan {
+  return {
+    task: probeTask(id),
+    image: {
+      digest: '',
+      layerDirectories: [layer],
+      config: {
+        entrypoint: ['/probe'],
+        command: [],
+        env: [],
+        workingDirectory: '/',
+        user: '',
+        labels: {},
+        volumes: [],
+        exposedPorts: [],
+      },
+    },
+    directory,
+    hostname: 'probe',
+    env: [],
+  }
+}
+
+function probeTask(id: string): Task {
+  return {
+    id,
+    meta: { version: 0, createdVersion: 0, createdAt: '', updatedAt: '' },
+    serviceId: '',
+    slot: 1,
+    nodeId: '',
+    spec: {
+      ContainerSpec: { Image: 'probe' },
+      Resources: { Limits: { Pids: 64 } },
+    },
+    specVersion: 0,
+    serviceName: 'probe',
+    desiredState: 'running',
+    status: { state: 'assigned', timestamp: '', message: '' },
+    ports: [],
+    attempt: 0,
+  }
+}

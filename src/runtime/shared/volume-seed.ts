@@ -1,0 +1,55 @@
+/**
+ * Copies an image's files into a new volume.
+ *
+ * cp(1) is fast and shares blocks, but it writes by path, so it may only write where no container
+ * can put a symbolic link in its way. For a named volume it fills a private directory, whose
+ * entries are then renamed into the volume. Where that cannot be done, as on a mounted share, the
+ * files are copied one by one through descriptors.
+ */
+import { lutimes, mkdtemp, rename, rm, stat } from 'node:fs/promises'
+import { join } from 'node:path'
+import { Directory } from '../../host/files/rooted-files.ts'
+import { runTool } from '../../host/run-command.ts'
+import { hasErrno } from '../../agent/json-file.ts'
+
+/** Longest copy of an image's files, milliseconds: gigabytes on a slow card. */
+const COPY_TIMEOUT_MS = 60 * 60_000
+
+/** Fills a directory that no container has. It gets the owner and mode of `source` too. */
+export async function seedPrivate(source: Directory, directory: string): Promise<void> {
+  const argv = ['cp', '--archive', '--reflink=auto', '--', '/proc/self/fd/3/.', directory]
+  await runTool(argv, { timeoutMs: COPY_TIMEOUT_MS, descriptors: [source.descriptor] })
+}
+
+/** Fills a volume that running containers may have. A temporary copy is made in `scratch`. */
+export async function seedShared(
+  source: Directory,
+  volume: string,
+  scratch: string,
+): Promise<void> {
+  const isSameDisk = (await stat(volume)).dev === (await stat(scratch)).dev
+  if (isSameDisk && (await maybeMoveIn(source, volume, scratch))) return
+  const { copyTree } = await import('../../host/files/tree-copy.ts')
+  await copyTree(source, volume)
+}
+
+/** Returns false if the volume is another mount or has files in the way. */
+async function maybeMoveIn(source: Directory, volume: string, scratch: string): Promise<boolean> {
+  const staging = await mkdtemp(join(scratch, 'seed-'))
+  try {
+    await seedPrivate(source, staging)
+    const { atimeMs, mtimeMs } = await stat(staging)
+    await using from = await Directory.openRoot(staging)
+    await using to = await Directory.openRoot(volume)
+    for (const name of await from.names()) await rename(from.at(name), to.at(name))
+    // It is empty now, so this only copies its owner, mode and attributes.
+    await seedPrivate(from, volume)
+    await lutimes(to.at('.'), atimeMs / 1000, mtimeMs / 1000)
+    return true
+  } catch (error) {
+    if (hasErrno(error, 'EXDEV', 'ENOTEMPTY', 'EEXIST', 'EISDIR', 'ENOTDIR')) return false
+    throw error
+  } finally {
+    await rm(staging, { recursive: true, force: true })
+  }
+}

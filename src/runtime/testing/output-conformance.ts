@@ -1,0 +1,143 @@
+/** Every executor delivers all of a task's output, however slowly it is read. */
+import { readdirSync, statSync } from 'node:fs'
+import { join } from 'node:path'
+import { Readable } from 'node:stream'
+import { buffer } from 'node:stream/consumers'
+import type { ExecutionContext } from 'ava'
+import { systemClock } from '../../base/clock.ts'
+import { silentLogger } from '../../base/log.ts'
+import type { ProgramSession } from '../operations/process-session.ts'
+import type { Declare } from '../../base/testing/needs.ts'
+import { patience, until } from '../../base/testing/until.ts'
+import { logLimits } from '../output/log-limits.ts'
+import { LogRotation } from '../output/log-rotation.ts'
+import { TaskFiles } from '../shared/task-files.ts'
+import { readTaskLog } from '../output/task-log.ts'
+import type { LogLine } from '../output/task-log.ts'
+import { outputOf, startTask } from './executor-conformance.ts'
+import type { ExecutorPlace } from './executor-conformance.ts'
+import { testPlan } from './test-plans.ts'
+import type { PlanWishes } from './test-plans.ts'
+
+const KILL = { signalName: 'SIGKILL', graceMs: 0 }
+const TERMINAL = {
+  env: [],
+  isPrivileged: false,
+  streams: 'output',
+  terminal: { rows: 24, columns: 80 },
+} as const
+
+/** Adds the tests to `test`, as `executorConformance`. */
+export function outputConformance(test: Declare, name: string, place: () => ExecutorPlace): void {
+  attachTests(test, name, place)
+  terminalTests(test, name, place)
+  rotationTests(test, name, place)
+}
+
+function attachTests(test: Declare, name: string, place: () => ExecutorPlace): void {
+  test(`${name}: a client that reads late gets every byte, with input left unread`, async (t) => {
+    const script = String.raw`head -c 9000000 /dev/zero; printf '\377no newline'`
+    const session = await startAttached(t, place(), { script, container: { OpenStdin: true } })
+    session.input.on('error', () => {}).write(Buffer.alloc(1_000_000))
+    await untilFull(session.output)
+    const bytes = await readAll(session.output)
+    t.is(bytes.length, 9_000_011)
+    t.is(bytes.toString('latin1', 9_000_000), '\u00FFno newline')
+  })
+
+  test(`${name}: a task is killed and removed while its client does not read`, async (t) => {
+    const { executor } = place()
+    const script = 'head -c 9000000 /dev/zero; sleep 600'
+    const { directory, output } = await startAttached(t, place(), { script })
+    await untilFull(output)
+    await executor.stop(directory, KILL)
+    t.is((await executor.wait(directory, { signal: patience() })).exitCode, 137)
+    const logged = (await outputOf(directory)).join('').replaceAll(/[^\0]/g, '')
+    await executor.remove(directory)
+    t.is((await readAll(output)).length, logged.length)
+  })
+}
+
+function terminalTests(test: Declare, name: string, place: () => ExecutorPlace): void {
+  test(`${name}: a terminal exec delivers its last bytes and never blocks a kill`, async (t) => {
+    const { executor } = place()
+    const { directory } = await startTask(t, place(), { script: 'sleep 600' })
+    const finite = ['head', '-c', '500000', '/dev/zero']
+    const { output } = await executor.work.run(directory, { ...TERMINAL, argv: finite })
+    await untilFull(output)
+    t.is((await buffer(output)).length, 500_000)
+    const endless = await executor.work.run(directory, { ...TERMINAL, argv: ['cat', '/dev/zero'] })
+    await untilFull(endless.output)
+    await executor.stop(directory, KILL)
+    t.is((await executor.wait(directory, { signal: patience() })).exitCode, 137)
+    endless.hangUp()
+  })
+}
+
+function rotationTests(test: Declare, name: string, place: () => ExecutorPlace): void {
+  test(`${name}: a log keeps its newest lines, and a follower sees each line once`, async (t) => {
+    const { executor } = place()
+    const script = 'for i in 0 1 2 3 4; do seq -w ${i}0000 ${i}9999; usleep 30000; done'
+    const plan = await testPlan(place(), { script })
+    t.teardown(() => executor.remove(plan.directory))
+    await executor.prepare(plan, { signal: patience() })
+    const files = new TaskFiles(plan.directory)
+    const parts = { clock: systemClock, log: silentLogger, readers: executor.work.logReaders }
+    const limits = logLimits({ Options: { 'max-size': '4k', 'max-file': '3' } })
+    const rotation = new LogRotation(parts, files, limits)
+    const isFinished = async (): Promise<boolean> => (await files.readExit()) !== undefined
+    const follower = readTaskLog(files, { follow: true }, { ...parts, isFinished })
+    const followed: Promise<LogLine[]> = Readable.from(follower).toArray()
+    await rotation.during(async () => {
+      await executor.start(plan)
+      await executor.wait(plan.directory, { signal: patience() })
+    })
+    const all = Array.from({ length: 50_000 }, (_, index) => String(index).padStart(5, '0'))
+    t.true((await followed).map(({ line }) => line).join() === all.join())
+
+    await rotation.finish()
+    await executor.release(plan.directory)
+    const kept = (await outputOf(plan.directory)).map((line) => line.slice('stdout:'.length))
+    // The oldest line may have lost its beginning.
+    t.deepEqual(kept.slice(1), all.slice(1 - kept.length))
+    // conmon adds 45 bytes to each line; raw logs add nothing.
+    t.true(kept.length > 7000 / 51 && kept.length < 13_500 / 6, `${kept.length} lines`)
+    t.true(diskBytes(files) < 290_000, `${diskBytes(files)} bytes`)
+  })
+}
+
+async function startAttached(
+  t: ExecutionContext,
+  place: ExecutorPlace,
+  wishes: PlanWishes,
+): Promise<ProgramSession & { readonly directory: string }> {
+  const { executor } = place
+  const plan = await testPlan(place, wishes)
+  t.teardown(() => executor.remove(plan.directory))
+  await executor.prepare(plan, { signal: patience() })
+  const attached = executor.work.attachAtStart(plan.directory, patience())
+  await executor.start(plan)
+  const session = await attached
+  t.teardown(() => session.hangUp())
+  session.errors?.resume()
+  return { ...session, directory: plan.directory }
+}
+
+/** Resolves when the stream's buffer is full, without consuming any of it. */
+async function untilFull(stream: Readable): Promise<void> {
+  stream.read(0)
+  await until(() => stream.readableLength >= stream.readableHighWaterMark, 'a full buffer')
+}
+
+/** Waits with a timer, because conmon's socket does not keep the process alive. */
+async function readAll(stream: Readable): Promise<Buffer> {
+  const [bytes] = await Promise.all([buffer(stream), until(() => !stream.readable, 'the end')])
+  return bytes
+}
+
+function diskBytes(files: TaskFiles): number {
+  const numbered = readdirSync(files.logDirectory).map((name) => join(files.logDirectory, name))
+  return [...numbered, files.rawLog('stdout')]
+    .map((path) => statSync(path, { throwIfNoEntry: false })?.blocks ?? 0)
+    .reduce((sum, blocks) => sum + blocks * 512, 0)
+}
