@@ -1,7 +1,7 @@
 /** Volumes with real containers, by the docker CLI: on a directory of the host, through kills and power cuts. */
 import { existsSync, mkdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { mountsIn } from '../src/agent/volumes/volume-mount.ts'
+import { mountsIn } from '../src/volumes/volume-mount.ts'
 import { needing } from '../src/base/testing/needs.ts'
 import { api, run, skein, skeinOk, until } from './harness/daemon.ts'
 import type { Daemon } from './harness/daemon.ts'

@@ -5,7 +5,7 @@
  */
 import type { NodeRevocation } from '../api/ports.ts'
 import { SwarmError } from '../base/errors.ts'
-import { withoutPasswords } from '../base/local-volume.ts'
+import { withoutPasswords } from '../volumes/local-volume.ts'
 import { hostOfImage } from '../formats/image-registry.ts'
 import type { Asker } from '../store/audit/requester.ts'
 import { ACCOUNT } from '../store/specs/spec.ts'

@@ -8,7 +8,7 @@ import { basename, join } from 'node:path'
 import { chooseExecutor } from '../runtime/choose-executor.ts'
 import { hasErrno } from '../agent/json-file.ts'
 import type { Executor } from '../runtime/executor.ts'
-import { VolumeStore } from '../agent/volumes/volume-store.ts'
+import { VolumeStore } from '../volumes/volume-store.ts'
 import { delay } from '../base/clock.ts'
 import type { Clock } from '../base/clock.ts'
 import { SwarmError, isSwarmError } from '../base/errors.ts'
@@ -23,7 +23,7 @@ import { HostKernel } from './host-kernel.ts'
 import { endKeeper } from '../host/keeper/keeper.ts'
 import { purgeLocalNetworks } from './local-networks.ts'
 import { LateSwarmFacts } from './swarm-facts.ts'
-import { volumeSeal } from './volume-seal.ts'
+import { volumeSeal } from '../volumes/option-encryption.ts'
 
 /** How long the daemon may take to end after SIGKILL: it frees its memory first, on any machine. */
 const KILL_TIMEOUT_MS = 30_000

@@ -8,7 +8,7 @@ import { AgentGround, NEVER } from '../agent/testing/agent-world.ts'
 import { COMPONENTS } from '../runtime/testing/executors.ts'
 import { imageOf, oneImage } from '../runtime/testing/rootfs.ts'
 import { TestCluster } from '../agent/testing/test-cluster.ts'
-import { VolumeStore } from '../agent/volumes/volume-store.ts'
+import { VolumeStore } from '../volumes/volume-store.ts'
 import { at } from '../base/assert.ts'
 import { testUnless } from '../base/testing/needs.ts'
 import { stream } from '../image/testing/image-fixtures.ts'
@@ -16,7 +16,7 @@ import { AllContainers, taskContainers } from './containers/all-containers.ts'
 import { NodeContainerWork } from './containers/container-work.ts'
 import { ContainerPauses } from './containers/pauses.ts'
 import { NodeVolumeFiles } from './volume-files.ts'
-import { volumeSeal } from './volume-seal.ts'
+import { volumeSeal } from '../volumes/option-encryption.ts'
 
 const ground = await AgentGround.prepare('backup', '10.231.72')
 const test = ground.executors[0]?.name.endsWith('without cgroups')

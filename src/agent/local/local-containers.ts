@@ -11,7 +11,7 @@ import type {
   EndpointRequest,
   LocalNetworks,
 } from '../../base/local-network.ts'
-import type { NodeVolumes } from '../../base/local-volume.ts'
+import type { NodeVolumes } from '../../volumes/local-volume.ts'
 import type { Logger } from '../../base/log.ts'
 import type { Random } from '../../base/random.ts'
 import { Semaphore } from '../../base/semaphore.ts'
@@ -33,7 +33,7 @@ import type { OpenPortReader } from '../health/listening.ts'
 import type { Executor, TaskPlan } from '../../runtime/executor.ts'
 import type { TaskRecord } from '../../runtime/task-directory.ts'
 import type { TaskVolumes } from '../task-runner.ts'
-import { namedVolumes } from '../volumes/volume-users.ts'
+import { namedVolumes } from '../../volumes/volume-users.ts'
 import { applyChanges, changesLimits } from './container-changes.ts'
 import { containerPlan } from './container-plan.ts'
 import { ContainerDirectories } from './container-record.ts'

@@ -147,7 +147,7 @@ const READ_BY: Readonly<Record<string, readonly string[]>> = {
     ),
   ],
   'runtime/shared/volumes.ts': ['NoCopy', 'Subpath'].map((it) => `${MOUNT}.VolumeOptions.${it}`),
-  'agent/volumes/volume-store.ts': ['Labels', 'DriverConfig.Options'].map(
+  'volumes/volume-store.ts': ['Labels', 'DriverConfig.Options'].map(
     (it) => `${MOUNT}.VolumeOptions.${it}`,
   ),
   'control/mounts.ts': [`${MOUNT}.VolumeOptions.DriverConfig.Name`],

@@ -1,7 +1,7 @@
 /** The body of `POST /volumes/create`. Source: Docker Engine API 1.50, `VolumeCreateOptions`. */
 import { z } from 'zod'
 import { SwarmError } from '../../base/errors.ts'
-import type { VolumeRequest } from '../../base/local-volume.ts'
+import type { VolumeRequest } from '../../volumes/local-volume.ts'
 import { decode } from './decode.ts'
 import { labels } from './members.ts'
 

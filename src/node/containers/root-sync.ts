@@ -1,6 +1,6 @@
 /** Makes files that were copied into a container survive a power cut. */
 import { access, constants } from 'node:fs/promises'
-import { mountPointsOf } from '../../agent/volumes/volume-mount.ts'
+import { mountPointsOf } from '../../volumes/volume-mount.ts'
 import { syncFileSystems } from '../../host/files/durable-directory.ts'
 import { hasErrno } from '../../base/json-file.ts'
 

@@ -6,13 +6,13 @@
  */
 import { readFile, rm, writeFile } from 'node:fs/promises'
 import { isIP, isIPv4 } from 'node:net'
-import type { Clock } from '../../base/clock.ts'
-import { deadline, within } from '../../base/deadline.ts'
-import { SwarmError } from '../../base/errors.ts'
-import { withoutPasswords } from '../../base/local-volume.ts'
-import type { Volume } from '../../base/local-volume.ts'
-import { runCommand } from '../../host/run-command.ts'
-import type { CommandResult } from '../../host/run-command.ts'
+import type { Clock } from '../base/clock.ts'
+import { deadline, within } from '../base/deadline.ts'
+import { SwarmError } from '../base/errors.ts'
+import { withoutPasswords } from './local-volume.ts'
+import type { Volume } from './local-volume.ts'
+import { runCommand } from '../host/run-command.ts'
+import type { CommandResult } from '../host/run-command.ts'
 
 /** Longest wait for a server or a disk, milliseconds. */
 export const MOUNT_TIMEOUT_MS = 30_000

@@ -47,7 +47,7 @@ export interface VolumeEvent {
   readonly attributes: Texts
 }
 
-/** The volumes of this node, in a swarm or not. Implemented by `agent/volumes/`. */
+/** The volumes of this node, in a swarm or not. Implemented by `volumes/`. */
 export interface NodeVolumes {
   /** In the order of their names. */
   list(): Promise<readonly Volume[]>

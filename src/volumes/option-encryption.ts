@@ -4,7 +4,7 @@
  * swarm.
  */
 import { join } from 'node:path'
-import type { OptionsSeal } from '../agent/volumes/volume-store.ts'
+import type { OptionsSeal } from './volume-store.ts'
 import type { Random } from '../base/random.ts'
 import { newDataKey, openSealed, readDataKey, seal, writeDataKey } from '../identity/sealing.ts'
 

@@ -20,30 +20,30 @@ import { existsSync } from 'node:fs'
 import { mkdir, readdir, realpath, rm, stat } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
-import type { Clock } from '../../base/clock.ts'
-import { wallTimeText } from '../../base/clock.ts'
+import type { Clock } from '../base/clock.ts'
+import { wallTimeText } from '../base/clock.ts'
 import {
   makeDirectoryDurably,
   removeDurably,
   renameDurably,
   syncFileSystems,
-} from '../../host/files/durable-directory.ts'
-import { writeFileDurably } from '../../base/durable-file.ts'
-import { SwarmError, errorText } from '../../base/errors.ts'
+} from '../host/files/durable-directory.ts'
+import { writeFileDurably } from '../base/durable-file.ts'
+import { SwarmError, errorText } from '../base/errors.ts'
 import {
   ANONYMOUS_LABEL,
   LOCAL_DRIVER,
   VOLUME_NAME,
   isElsewhere,
   volumeOptionFault,
-} from '../../base/local-volume.ts'
-import type { NodeVolumes, Volume, VolumeEvent, VolumeRequest } from '../../base/local-volume.ts'
-import type { Logger } from '../../base/log.ts'
-import { runCommand } from '../../host/run-command.ts'
-import { SerialQueues } from '../../base/serial-queue.ts'
-import type { MountSpec } from '../../store/specs/spec.ts'
-import { hasErrno, readJsonFile } from '../json-file.ts'
-import type { TaskPlan } from '../../runtime/executor.ts'
+} from './local-volume.ts'
+import type { NodeVolumes, Volume, VolumeEvent, VolumeRequest } from './local-volume.ts'
+import type { Logger } from '../base/log.ts'
+import { runCommand } from '../host/run-command.ts'
+import { SerialQueues } from '../base/serial-queue.ts'
+import type { MountSpec } from '../store/specs/spec.ts'
+import { hasErrno, readJsonFile } from '../agent/json-file.ts'
+import type { TaskPlan } from '../runtime/executor.ts'
 import { VolumeMounter, mountsIn } from './volume-mount.ts'
 import { VolumeUsers, namedVolumes } from './volume-users.ts'
 
