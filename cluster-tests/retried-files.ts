@@ -44,7 +44,7 @@ const UNIT_TESTS = [
   'network/userspace/userspace',
   'node/containers/container-relay',
   'node/link-loss',
-  'node/logs',
+  'logs/logs',
   'node/mesh-image-peers',
   'node/peer-links',
   'raft/transport/tcp-transport',

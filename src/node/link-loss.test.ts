@@ -29,8 +29,8 @@ import { contentOf, sampleTransfer } from '../raft/testing/sample-transfer.ts'
 import { Store } from '../store/store.ts'
 import { nodeDraft, writeTo } from '../store/testing/fixtures.ts'
 import { ImageRates } from './image-rates.ts'
-import { LOGS_METHOD } from './log-protocol.ts'
-import { LogServer } from './log-server.ts'
+import { LOGS_METHOD } from '../logs/log-protocol.ts'
+import { LogServer } from '../logs/log-server.ts'
 import { MeshImagePeers } from './mesh-image-peers.ts'
 
 const { signal } = new AbortController()

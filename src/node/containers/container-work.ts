@@ -30,7 +30,7 @@ import type {
 import { signalNumber } from '../../host/signals.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import type { Images } from '../../image/ports.ts'
-import { logRecord } from '../log-reader.ts'
+import { logRecord } from '../../logs/log-reader.ts'
 import { changesOf } from './file-changes.ts'
 import type { ContainerPauses } from './pauses.ts'
 import { readProcessTable } from './process-table.ts'
