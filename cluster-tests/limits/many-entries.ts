@@ -1,7 +1,7 @@
 /** Gives the reader of `cp` more entries than it takes, and prints how many it took. */
 import { BLOCK_BYTES } from '../../src/formats/tar/tar-header.ts'
 import { tarOf } from '../../src/image/testing/image-fixtures.ts'
-import { copyReader } from '../../src/node/containers/tar-in.ts'
+import { copyReader } from '../../src/containers/tar-in.ts'
 
 const header = tarOf([{ path: 'd', type: 'directory' }]).subarray(0, BLOCK_BYTES)
 const reader = copyReader()

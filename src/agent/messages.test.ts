@@ -2,7 +2,7 @@ import { appendFile, mkdtemp, rename, rm, truncate, writeFile } from 'node:fs/pr
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'ava'
-import { delayToRestart } from './local/restart-rule.ts'
+import { delayToRestart } from '../containers/standalone/restart-rule.ts'
 import { systemClock } from '../base/clock.ts'
 import { commandLine, mergeEnvironment } from '../runtime/shared/command-line.ts'
 import { decodeProcessMark, isAlive, isOfFormerRun, markProcess } from '../host/process-identity.ts'

@@ -1,4 +1,4 @@
-/** The containers of this node, as the API works with them. Implemented by `node/containers/`. */
+/** The containers of this node, as the API works with them. Implemented by `containers/`. */
 import type {
   ContainerUsage,
   ExtraProgram,
@@ -56,7 +56,7 @@ export interface FileChange {
 }
 
 /**
- * What people do with containers besides their lives. Implemented by `node/containers/`. What this
+ * What people do with containers besides their lives. Implemented by `containers/`. What this
  * node cannot do throws UNAVAILABLE with the reason.
  */
 export interface ContainerWork {

@@ -1,4 +1,4 @@
-/** Containers of other nodes of the swarm. Implemented by `node/containers/container-relay.ts`. */
+/** Containers of other nodes of the swarm. Implemented by `containers/container-relay.ts`. */
 import type { Readable } from 'node:stream'
 import type { Caller } from './callers.ts'
 import type { Reply } from './reply.ts'

@@ -159,7 +159,7 @@ export interface ContainerChanges {
 
 /**
  * The lives of this node's own containers, by their whole ids. Containers of tasks live as their
- * service says. Implemented by `agent/local/`.
+ * service says. Implemented by `containers/standalone/`.
  */
 export interface ContainerLives {
   /** @returns its id. @throws NOT_FOUND no such image, ALREADY_EXISTS, INVALID_ARGUMENT */

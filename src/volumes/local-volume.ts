@@ -69,7 +69,7 @@ export interface NodeVolumes {
   onEvent(listener: (event: VolumeEvent) => void): () => void
 }
 
-/** The files of volumes as tar archives. Implemented by `node/volume-files.ts`. */
+/** The files of volumes as tar archives. Implemented by `containers/volume-archives.ts`. */
 export interface VolumeFiles {
   /**
    * All files of a volume. `isPaused`: as they are at one moment, for which the containers that use

@@ -8,7 +8,7 @@ import { readdir, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { keepRoot } from '../oci/overlay.ts'
 
-/** What a container of this node alone is; see `agent/local/`. */
+/** What a container of this node alone is; see `containers/standalone/`. */
 export const CONTAINER_FILE = 'container.json'
 
 /** A user can rename or update a container at any time, so its next record may be half written. */

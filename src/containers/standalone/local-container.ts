@@ -23,13 +23,13 @@ import type {
 } from '../../runtime/standalone-container.ts'
 import { compareTaskStates, isTerminal } from '../../store/tables/tasks.ts'
 import type { Task, TaskStatus } from '../../store/tables/tasks.ts'
-import { observe } from '../observations.ts'
+import { observe } from '../../agent/observations.ts'
 import type { Executor, TaskPlan } from '../../runtime/executor.ts'
 import { bootId } from '../../host/process-identity.ts'
 import type { TaskRecord } from '../../runtime/task-directory.ts'
 import { TaskFiles } from '../../runtime/shared/task-files.ts'
-import { TaskRunner } from '../task-runner.ts'
-import type { RunnerParts } from '../task-runner.ts'
+import { TaskRunner } from '../../agent/task-runner.ts'
+import type { RunnerParts } from '../../agent/task-runner.ts'
 import type {
   ContainerDefinition,
   ContainerDirectories,
@@ -37,9 +37,9 @@ import type {
 } from './container-record.ts'
 import { containerTask } from './container-plan.ts'
 import { delayToRestart } from './restart-rule.ts'
-import { closeFiles, openFiles } from './resting-files.ts'
-import type { OpenRoot } from './resting-files.ts'
-import { startFault } from './start-fault.ts'
+import { closeFiles, openFiles } from './stopped-rootfs.ts'
+import type { OpenRoot } from './stopped-rootfs.ts'
+import { startFault } from './start-error.ts'
 
 const NANOSECONDS_PER_MS = 1e6
 

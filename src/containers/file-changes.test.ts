@@ -2,8 +2,8 @@ import { execFileSync } from 'node:child_process'
 import { mkdirSync, symlinkSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import test from 'ava'
-import { RaceScene, atEveryStep } from '../../base/testing/file-races.ts'
-import { needing } from '../../base/testing/needs.ts'
+import { RaceScene, atEveryStep } from '../base/testing/file-races.ts'
+import { needing } from '../base/testing/needs.ts'
 import { changesOf } from './file-changes.ts'
 
 /** Creates empty files with their parents; returns `directory`. */

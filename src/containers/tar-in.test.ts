@@ -7,10 +7,10 @@ import {
   writeFileSync,
 } from 'node:fs'
 import test from 'ava'
-import { RaceScene, atEveryStep } from '../../base/testing/file-races.ts'
-import { needing } from '../../base/testing/needs.ts'
-import { stream, tarOf } from '../../image/testing/image-fixtures.ts'
-import type { Member } from '../../image/testing/image-fixtures.ts'
+import { RaceScene, atEveryStep } from '../base/testing/file-races.ts'
+import { needing } from '../base/testing/needs.ts'
+import { stream, tarOf } from '../image/testing/image-fixtures.ts'
+import type { Member } from '../image/testing/image-fixtures.ts'
 import { unpackInRoot } from './tar-in.ts'
 import type { UnpackOptions } from './tar-in.ts'
 

@@ -1,8 +1,8 @@
 /** Makes files that were copied into a container survive a power cut. */
 import { access, constants } from 'node:fs/promises'
-import { mountPointsOf } from '../../volumes/volume-mount.ts'
-import { syncFileSystems } from '../../host/files/durable-directory.ts'
-import { hasErrno } from '../../base/json-file.ts'
+import { mountPointsOf } from '../volumes/volume-mount.ts'
+import { syncFileSystems } from '../host/files/durable-directory.ts'
+import { hasErrno } from '../base/json-file.ts'
 
 /**
  * Flushes the file system of a container's root and those of its mounts: an archive's paths and the

@@ -9,10 +9,10 @@
 import { existsSync } from 'node:fs'
 import { readdir, rm, writeFile } from 'node:fs/promises'
 import { basename, join } from 'node:path'
-import type { Executor } from '../../runtime/executor.ts'
-import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
-import type { Logger } from '../../base/log.ts'
-import { SerialQueues } from '../../base/serial-queue.ts'
+import type { Executor } from '../runtime/executor.ts'
+import { SwarmError, errorText, isSwarmError } from '../base/errors.ts'
+import type { Logger } from '../base/log.ts'
+import { SerialQueues } from '../base/serial-queue.ts'
 
 const MARKER_FILE = 'paused-for-backup'
 

@@ -6,9 +6,9 @@
 import { existsSync } from 'node:fs'
 import type { Stats } from 'node:fs'
 import { dirname } from 'node:path'
-import type { FileChange } from '../../api/container-ports.ts'
-import { SwarmError } from '../../base/errors.ts'
-import { Directory, textOf } from '../../host/files/rooted-files.ts'
+import type { FileChange } from '../api/container-ports.ts'
+import { SwarmError } from '../base/errors.ts'
+import { Directory, textOf } from '../host/files/rooted-files.ts'
 
 /** Where something is mounted in every container, on a file that is made for that. */
 const GIVEN_FILES = ['/etc/hosts', '/etc/hostname', '/etc/resolv.conf'] as const

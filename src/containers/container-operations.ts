@@ -3,34 +3,34 @@
  * executor's work, by the directory that each has.
  */
 import { join } from 'node:path'
-import type { LocalContainers } from '../../agent/local/local-containers.ts'
-import type { OpenRoot } from '../../agent/local/resting-files.ts'
-import type { Executor } from '../../runtime/executor.ts'
-import { TaskFiles } from '../../runtime/shared/task-files.ts'
-import { readTaskLog } from '../../runtime/output/task-log.ts'
-import { exitCodeOf, isUp } from '../../api/container-filters.ts'
+import type { LocalContainers } from './standalone/local-containers.ts'
+import type { OpenRoot } from './standalone/stopped-rootfs.ts'
+import type { Executor } from '../runtime/executor.ts'
+import { TaskFiles } from '../runtime/shared/task-files.ts'
+import { readTaskLog } from '../runtime/output/task-log.ts'
+import { exitCodeOf, isUp } from '../api/container-filters.ts'
 import type {
   ContainerFile,
   ContainerWork,
   FileChange,
   NodeContainer,
   NodeContainers,
-} from '../../api/container-ports.ts'
-import type { LogOptions, LogRecord } from '../../api/log-ports.ts'
-import { wallTimeText } from '../../base/clock.ts'
-import type { Clock } from '../../base/clock.ts'
-import { SwarmError, isSwarmError } from '../../base/errors.ts'
+} from '../api/container-ports.ts'
+import type { LogOptions, LogRecord } from '../api/log-ports.ts'
+import { wallTimeText } from '../base/clock.ts'
+import type { Clock } from '../base/clock.ts'
+import { SwarmError, isSwarmError } from '../base/errors.ts'
 import type {
   ContainerUsage,
   ExtraProgram,
   ExtraProgramRequest,
   ProgramSession,
   TerminalSize,
-} from '../../runtime/operations/process-session.ts'
-import { signalNumber } from '../../host/signals.ts'
-import { withoutUndefined } from '../../base/without-undefined.ts'
-import type { Images } from '../../image/ports.ts'
-import { logRecord } from '../../logs/log-reader.ts'
+} from '../runtime/operations/process-session.ts'
+import { signalNumber } from '../host/signals.ts'
+import { withoutUndefined } from '../base/without-undefined.ts'
+import type { Images } from '../image/ports.ts'
+import { logRecord } from '../logs/log-reader.ts'
 import { changesOf } from './file-changes.ts'
 import type { ContainerPauses } from './pauses.ts'
 import { readProcessTable } from './process-table.ts'

@@ -1,13 +1,13 @@
 /** Unpacks a tar archive in a directory of a container or a volume, for `cp` and `restore`. */
-import { resolveUser } from '../../runtime/shared/user.ts'
-import { SwarmError } from '../../base/errors.ts'
-import { hasErrno } from '../../base/json-file.ts'
-import { Directory, bytesOf, readTextInRoot, textOf } from '../../host/files/rooted-files.ts'
-import type { Place } from '../../host/files/rooted-files.ts'
-import { TreeWriter } from '../../host/files/tree-writer.ts'
-import type { WriteRules } from '../../host/files/tree-writer.ts'
-import type { TarEntry } from '../../formats/tar/tar-header.ts'
-import { TarReader } from '../../formats/tar/tar-reader.ts'
+import { resolveUser } from '../runtime/shared/user.ts'
+import { SwarmError } from '../base/errors.ts'
+import { hasErrno } from '../base/json-file.ts'
+import { Directory, bytesOf, readTextInRoot, textOf } from '../host/files/rooted-files.ts'
+import type { Place } from '../host/files/rooted-files.ts'
+import { TreeWriter } from '../host/files/tree-writer.ts'
+import type { WriteRules } from '../host/files/tree-writer.ts'
+import type { TarEntry } from '../formats/tar/tar-header.ts'
+import { TarReader } from '../formats/tar/tar-reader.ts'
 
 const ENTRIES_MAX = 1_000_000
 
@@ -100,6 +100,6 @@ function assertSameKind({ path, stats }: Place, isDirectory: boolean): void {
 
 /** Loads the system call on first use: few archives contain devices or pipes. */
 async function makeNode(...words: Parameters<WriteRules['makeNode']>): Promise<void> {
-  const calls = await import('../../host/system-calls.ts')
+  const calls = await import('../host/system-calls.ts')
   calls.makeNode(...words)
 }

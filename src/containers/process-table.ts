@@ -1,6 +1,6 @@
 /** The processes of a container as ps(1) of this host shows them, in its columns. */
-import { SwarmError } from '../../base/errors.ts'
-import { runCommand } from '../../host/run-command.ts'
+import { SwarmError } from '../base/errors.ts'
+import { runCommand } from '../host/run-command.ts'
 
 /** Docker's. */
 const ARGUMENTS_DEFAULT = '-ef'

@@ -1,12 +1,12 @@
 /** Files of a container or a volume as a tar archive, for `cp`, `export` and `backup`. */
 import { basename } from 'node:path'
-import type { ContainerFile } from '../../api/container-ports.ts'
-import { SwarmError } from '../../base/errors.ts'
-import { Directory, findInRoot, nowhere, textOf } from '../../host/files/rooted-files.ts'
-import type { OpenPlace, Place } from '../../host/files/rooted-files.ts'
-import { TreeReader, linkTarget } from '../../host/files/tree-reader.ts'
-import type { TreeItem } from '../../host/files/tree-reader.ts'
-import { tarEnd, tarHeader, tarPadding } from '../../formats/tar/tar-writer.ts'
+import type { ContainerFile } from '../api/container-ports.ts'
+import { SwarmError } from '../base/errors.ts'
+import { Directory, findInRoot, nowhere, textOf } from '../host/files/rooted-files.ts'
+import type { OpenPlace, Place } from '../host/files/rooted-files.ts'
+import { TreeReader, linkTarget } from '../host/files/tree-reader.ts'
+import type { TreeItem } from '../host/files/tree-reader.ts'
+import { tarEnd, tarHeader, tarPadding } from '../formats/tar/tar-writer.ts'
 
 /** @throws NOT_FOUND */
 export async function statInRoot(root: string, path: string): Promise<ContainerFile> {

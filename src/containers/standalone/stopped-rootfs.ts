@@ -8,7 +8,7 @@ import { SwarmError } from '../../base/errors.ts'
 import type { ReadyImage } from '../../image/ports.ts'
 import type { TaskPlan } from '../../runtime/executor.ts'
 import { TaskFiles } from '../../runtime/shared/task-files.ts'
-import type { RunnerParts } from '../task-runner.ts'
+import type { RunnerParts } from '../../agent/task-runner.ts'
 import { containerTask } from './container-plan.ts'
 import type { ContainerDefinition } from './container-record.ts'
 

@@ -10,7 +10,7 @@ import {
 } from 'node:fs'
 import { buffer } from 'node:stream/consumers'
 import test from 'ava'
-import { HOST_SECRET, RaceScene, atEveryStep } from '../../base/testing/file-races.ts'
+import { HOST_SECRET, RaceScene, atEveryStep } from '../base/testing/file-races.ts'
 import { unpackInRoot } from './tar-in.ts'
 import { statInRoot, tarOf, tarOfAll } from './tar-out.ts'
 

@@ -18,9 +18,9 @@ import { hasErrno } from '../base/json-file.ts'
 import { isElsewhere } from '../volumes/local-volume.ts'
 import type { Volume, VolumeFiles } from '../volumes/local-volume.ts'
 import { expanded } from '../image/expansion.ts'
-import type { NodeContainerWork } from './containers/container-work.ts'
-import { unpackInRoot } from './containers/tar-in.ts'
-import { tarOf } from './containers/tar-out.ts'
+import type { NodeContainerWork } from './container-operations.ts'
+import { unpackInRoot } from './tar-in.ts'
+import { tarOf } from './tar-out.ts'
 
 /** What it works with. */
 export interface VolumeFilesComponents {

@@ -1,9 +1,9 @@
 /** The containers of this node, whoever made them, and how they are looked up. */
-import type { NodeContainer, NodeContainers } from '../../api/container-ports.ts'
-import { taskName } from '../../api/lookup.ts'
-import { at } from '../../base/assert.ts'
-import { SwarmError } from '../../base/errors.ts'
-import type { Task } from '../../store/tables/tasks.ts'
+import type { NodeContainer, NodeContainers } from '../api/container-ports.ts'
+import { taskName } from '../api/lookup.ts'
+import { at } from '../base/assert.ts'
+import { SwarmError } from '../base/errors.ts'
+import type { Task } from '../store/tables/tasks.ts'
 
 /** Gives some of them; asked at each look. */
 export type ContainerSource = () => readonly NodeContainer[]

@@ -1,7 +1,7 @@
 import test from 'ava'
-import type { NodeContainer } from '../../api/container-ports.ts'
-import type { Task } from '../../store/tables/tasks.ts'
-import { taskDraft } from '../../store/testing/fixtures.ts'
+import type { NodeContainer } from '../api/container-ports.ts'
+import type { Task } from '../store/tables/tasks.ts'
+import { taskDraft } from '../store/testing/fixtures.ts'
 import { AllContainers, taskContainers } from './all-containers.ts'
 
 function container(id: string, name: string): NodeContainer {
