@@ -25,7 +25,7 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
   cluster: ['base', 'raft', 'mesh', 'identity', 'store', 'control', 'api/ports.ts'],
   api: ['base', 'store', 'control', 'image/ports.ts', 'image/endpoint/ports.ts'],
   compose: ['base', 'store/specs/spec.ts'],
-  cli: ['base', 'api', 'compose', 'store/specs/spec.ts', 'node.ts', 'node/doctor/doctor.ts'],
+  cli: ['base', 'api', 'compose', 'store/specs/spec.ts', 'node.ts', 'daemon/doctor/doctor.ts'],
 }
 
 interface Ban {

@@ -10,14 +10,14 @@ import { silentLogger } from '../src/base/log.ts'
 import { lackOf, testUnless } from '../src/base/testing/needs.ts'
 import { ask, data } from '../src/network/dns/testing/scene.ts'
 import { loadNative } from '../src/host/addon.ts'
-import { lockDataDirectory } from '../src/node/data-lock.ts'
+import { lockDataDirectory } from '../src/daemon/data-lock.ts'
 import { Keeper, callKeeper, endKeeper } from '../src/host/keeper/keeper.ts'
 import {
   CALLER,
   WEB_ADDRESS,
   fillForwardingSlots,
   teachNames,
-} from '../src/node/testing/keeper-steps.ts'
+} from '../src/host/testing/keeper-steps.ts'
 import { api, skeinOk, until } from './harness/daemon.ts'
 import { HostSwarm, TestHosts } from './harness/hosts.ts'
 import { earlierRelease } from './harness/releases.ts'

@@ -18,7 +18,7 @@ const UNIT_TESTS = [
   'api/socket',
   'cli/service-commands',
   'containers/container-work',
-  'node/drain',
+  'daemon/adapters/network/drain',
   'host/keeper/keeper',
   'containers/volume-archives',
   'raft/transport/group',
@@ -43,10 +43,10 @@ const UNIT_TESTS = [
   'network/userspace/tcp-connection',
   'network/userspace/userspace',
   'containers/container-relay',
-  'node/link-loss',
+  'daemon/adapters/network/link-loss',
   'logs/logs',
-  'node/mesh-image-peers',
-  'node/peer-links',
+  'daemon/adapters/image/mesh-image-peers',
+  'daemon/adapters/network/peer-links',
   'raft/transport/tcp-transport',
   // Sockets in network namespaces.
   'network/local/local-networks',
@@ -61,7 +61,7 @@ const UNIT_TESTS = [
   'network/plane/one-port',
   'network/plane/plane',
   'network/plane/port-guard',
-  'node/open-ports',
+  'daemon/adapters/network/open-ports',
 ]
 
 /** Paths and patterns, relative to the project's root. */

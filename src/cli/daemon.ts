@@ -24,8 +24,8 @@ import {
   REGISTRY_NETWORK,
   SOCKET_NAME,
   SOCKET_PATH_DEFAULT,
-} from './daemon-options.ts'
-import type { DaemonOptions, NetworkRate } from './daemon-options.ts'
+} from '../daemon/options.ts'
+import type { DaemonOptions, NetworkRate } from '../daemon/options.ts'
 import { defaultDataDirectory } from './default-places.ts'
 
 /** What the Domain Name System holds (RFC 1035, 2.3.4). */
@@ -183,7 +183,7 @@ export const daemon: Command = {
       await purge(options)
       return 0
     }
-    const node = await import('../node.ts')
+    const node = await import('../daemon/daemon.ts')
     // Now, and not at the end: a node may be killed at any time, and its next start is to be quick.
     flushCompileCache()
     await node.runDaemon(options)
@@ -193,8 +193,8 @@ export const daemon: Command = {
 
 /** Loads a third of what a node does: the machine may be busy, or slow. */
 async function purge(options: DaemonOptions): Promise<void> {
-  const { openLog } = await import('../node/open-log.ts')
-  const { purgeNode } = await import('../node/purge.ts')
+  const { openLog } = await import('../daemon/open-log.ts')
+  const { purgeNode } = await import('../daemon/purge.ts')
   const log = openLog(options)
   await purgeNode({ clock: systemClock, random: systemRandom, log }, options)
 }

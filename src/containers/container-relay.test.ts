@@ -22,7 +22,7 @@ import { readFrames } from '../cli/log-stream.ts'
 import type { Mesh } from '../mesh/ports.ts'
 import { FaultyLinks } from '../mesh/testing/faulty-links.ts'
 import { connected, failure } from '../mesh/testing/swarm.ts'
-import { HostWork } from '../node/testing/host-work.ts'
+import { HostWork } from './testing/host-operations.ts'
 import { AllContainers, taskContainers } from './all-containers.ts'
 import { CONTAINERS_METHOD, ContainerDoor, ContainerRelay } from './container-relay.ts'
 

@@ -4,7 +4,7 @@ import { daemonOptions } from '../daemon.ts'
 import type { Arguments } from '../arguments.ts'
 import { OBJECT_FORMAT_FLAG } from '../command.ts'
 import type { Command, CommandContext } from '../command.ts'
-import type { Finding } from '../../node/doctor/doctor.ts'
+import type { Finding } from '../../daemon/doctor/doctor.ts'
 import { printObject } from './inspect.ts'
 import { examineLink } from './links.ts'
 import { defaultDataDirectory } from '../default-places.ts'
@@ -37,7 +37,7 @@ export const doctor: Command = {
       isTerminal: false,
       dataDirectory: defaultDataDirectory(environment),
     })
-    const { examine } = await import('../../node/doctor/doctor.ts')
+    const { examine } = await import('../../daemon/doctor/doctor.ts')
     return print(context, given, await examine(options))
   },
 }
@@ -47,7 +47,7 @@ async function print(
   given: Arguments,
   findings: readonly Finding[],
 ): Promise<number> {
-  const { worstLevel } = await import('../../node/doctor/doctor.ts')
+  const { worstLevel } = await import('../../daemon/doctor/doctor.ts')
   const level = worstLevel(findings)
   const exitCode = level === 'fail' ? 1 : 0
   if (await printObject(context, given, { level, findings })) return exitCode

@@ -1,5 +1,5 @@
 /** `skein node ls --links` and `skein doctor NODE`: how the daemon's node reaches others. */
-import type { Finding } from '../../node/doctor/doctor.ts'
+import type { Finding } from '../../daemon/doctor/doctor.ts'
 import type { Arguments } from '../arguments.ts'
 import type { CommandContext } from '../command.ts'
 import { byName, sizeText } from '../human.ts'

@@ -1,0 +1,100 @@
+/** Who connects by TCP: each caller is a process with a user, groups and a root directory of its own. */
+import { execFile } from 'node:child_process'
+import { mkdir, mkdtemp, rm, writeFile } from 'node:fs/promises'
+import { createServer } from 'node:net'
+import type { AddressInfo, Socket } from 'node:net'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { promisify } from 'node:util'
+import type { ExecutionContext } from 'ava'
+import type { LocalCallers } from '../../../api/callers.ts'
+import { lackOf, testUnless } from '../../../base/testing/needs.ts'
+import { addonLack } from '../../../network/netlink/testing/sandbox.ts'
+import { loadNative } from '../../../host/addon.ts'
+import { localCallersOf } from './local-callers.ts'
+
+const [SKEIN, ANN] = [12_001, 12_010]
+type Found = Awaited<ReturnType<LocalCallers['identify']>>
+
+/** A server that tells who came; callers are busybox, which takes no files of its own. */
+async function scene(
+  t: ExecutionContext,
+): Promise<(host: string, ...wrapper: readonly string[]) => Promise<Found>> {
+  const directory = await mkdtemp(join(tmpdir(), 'skein-local-'))
+  const files = { passwd: join(directory, 'passwd'), group: join(directory, 'group') }
+  await writeFile(files.passwd, `root:x:0:0::/:/bin/sh\nann:x:${ANN}:${ANN}::/:/bin/sh\n`)
+  await writeFile(files.group, `skein:x:${SKEIN}:\n`)
+  const callers = localCallersOf(loadNative(), join(directory, 'skein.sock'), files)
+  if (callers === undefined) throw new Error('no addon')
+  t.teardown(() => rm(directory, { recursive: true }))
+  return async (host, ...wrapper) => {
+    const came = Promise.withResolvers<Socket>()
+    const server = createServer((socket) => came.resolve(socket))
+    await new Promise<void>((done) => server.listen(0, host, () => done()))
+    const { port } = server.address() as AddressInfo
+    const words = [...wrapper, '/bin/busybox', 'nc', host, String(port)]
+    const caller = promisify(execFile)('env', words)
+    const socket = await came.promise
+    const found = await callers.identify(socket)
+    t.is(await callers.identify(socket), found)
+    socket.end()
+    caller.child.stdin?.end()
+    await caller
+    server.close()
+    return found
+  }
+}
+
+testUnless(addonLack ?? lackOf('root', 'busybox', 'ptrace'))(
+  'the kernel says who connects; a container on the host’s network is a stranger',
+  async (t) => {
+    const from = await scene(t)
+    const as = (...groups: readonly number[]): string[] => {
+      const all = [ANN, ...groups].join()
+      return ['setpriv', `--reuid=${ANN}`, `--regid=${ANN}`, `--groups=${all}`]
+    }
+    t.deepEqual(await from('127.0.0.1'), { user: 'root', access: 'change', isSelf: false })
+    t.like(await from('127.0.0.1', ...as()), { user: 'ann', access: 'none' })
+    t.like(await from('127.0.0.1', ...as(SKEIN)), { user: 'ann', access: 'change' })
+    if (lackOf('ipv6') === undefined) t.like(await from('::1', ...as()), { user: 'ann' })
+
+    const root = await mkdtemp(join(tmpdir(), 'skein-root-'))
+    t.teardown(() => rm(root, { recursive: true }))
+    await mkdir(join(root, 'bin'))
+    await promisify(execFile)('cp', ['/bin/busybox', join(root, 'bin')])
+    t.like(await from('127.0.0.1', 'chroot', root), { user: 'unknown', access: 'none' })
+  },
+)
+
+testUnless(addonLack)(
+  'the daemon knows itself, and nobody behind a closed connection',
+  async (t) => {
+    const callers = localCallersOf(loadNative(), '/none')
+    const sockets: Socket[] = []
+    const server = createServer({ allowHalfOpen: true }, (socket) => sockets.push(socket))
+    await new Promise<void>((done) => server.listen(0, '127.0.0.1', () => done()))
+    t.teardown(() => server.close())
+    const { port } = server.address() as AddressInfo
+    const connect = async (): Promise<{ own: Socket; other: Socket }> => {
+      const { connect: open } = await import('node:net')
+      const own = open(port, '127.0.0.1')
+      await new Promise((done) => server.once('connection', done))
+      return { own, other: sockets.at(-1) as Socket }
+    }
+    const living = await connect()
+    t.true((await callers?.identify(living.other))?.isSelf)
+    living.own.destroy()
+    living.other.destroy()
+    // Closed by its process, and not yet by us: the kernel calls such a socket root's.
+    const closed = await connect()
+    const ended = new Promise((done) => closed.other.resume().once('end', done))
+    closed.own.destroy()
+    await ended
+    t.deepEqual(await callers?.identify(closed.other), {
+      user: 'unknown',
+      access: 'none',
+      isSelf: false,
+    })
+    closed.other.destroy()
+  },
+)

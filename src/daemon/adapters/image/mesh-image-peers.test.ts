@@ -1,0 +1,139 @@
+/** How fast images travel between real meshes, and which limit counts for which link. */
+import { createServer } from 'node:http'
+import type { AddressInfo } from 'node:net'
+import test from 'ava'
+import type { ExecutionContext } from 'ava'
+import type { NetworkRate } from '../../options.ts'
+import { connectAll, connected, loopbackMesh } from '../../../mesh/testing/swarm.ts'
+import type { Duplex, Mesh, PeerState } from '../../../mesh/ports.ts'
+import { SimulatedClock } from '../../../raft/runtime/in-memory/simulated-clock.ts'
+import { ImageRates } from './image-rates.ts'
+import { MeshImagePeers } from './mesh-image-peers.ts'
+
+function rate(network: string, bytesPerSecond: number): NetworkRate {
+  return { network, bytesPerSecond, text: '' }
+}
+
+/** Lets time pass until `work` is done; how long that was. */
+async function timed<T>(clock: SimulatedClock, work: Promise<T>): Promise<readonly [T, number]> {
+  const startMs = clock.monotonicMs()
+  const progress = { isDone: false }
+  void work.finally(() => (progress.isDone = true))
+  while (!progress.isDone) await clock.advance(5)
+  return [await work, clock.monotonicMs() - startMs]
+}
+
+async function size(source: AsyncIterable<Uint8Array> | Iterable<Uint8Array>): Promise<number> {
+  let bytes = 0
+  for await (const chunk of source) bytes += chunk.length
+  return bytes
+}
+
+/** Two nodes; the second one sends 100 kB when asked. */
+async function pair(
+  t: ExecutionContext,
+  clock: SimulatedClock,
+  rates: readonly [readonly NetworkRate[], readonly NetworkRate[]],
+): Promise<() => Promise<number>> {
+  const meshes = [await loopbackMesh(), await loopbackMesh()] as const
+  const [first, second] = rates.map((one) => new MeshImagePeers(new ImageRates(clock, one)))
+  t.teardown(() => Promise.all(meshes.map((mesh) => mesh.close())))
+  second?.handleDownload('blob', async function* () {
+    await Promise.resolve()
+    yield new Uint8Array(100_000)
+  })
+  first?.attach(meshes[0])
+  second?.attach(meshes[1])
+  connectAll(meshes)
+  await connected(meshes)
+  const { signal } = new AbortController()
+  return () => size(first?.download(meshes[1].self.nodeId, 'blob', {}, { signal }) ?? [])
+}
+
+test('the limit of either end holds, for all downloads together', async (t) => {
+  for (const limited of [0, 1]) {
+    const clock = new SimulatedClock()
+    const rates = [[], []] as [NetworkRate[], NetworkRate[]]
+    rates[limited]?.push(rate('127.0.0.0/8', 50_000), rate('', 1_000))
+    const download = await pair(t, clock, rates)
+    const both = Promise.all([download(), download()])
+    const [bytes, tookMs] = await timed(clock, both)
+    t.deepEqual(bytes, [100_000, 100_000])
+    t.true(tookMs > 3_600, `${tookMs} ms for 200 kB at 50 kB/s`)
+  }
+  const download = await pair(t, new SimulatedClock(), [[], []])
+  t.is(await download(), 100_000, 'no time passes without a limit')
+})
+
+test('the most exact network counts, and of a relayed link the way to the relay', async (t) => {
+  const clock = new SimulatedClock()
+  const rates = new ImageRates(clock, [
+    rate('', 1_000),
+    rate('10.0.0.0/8', 2_000),
+    rate('10.1.0.0/16', 3_000),
+    rate('10.1.0.9', Infinity),
+    rate('fd00::/8', 4_000),
+  ])
+  const found = (address?: string): number | undefined => rates.to(address)?.bytesPerSecond
+  t.is(found('192.0.2.1'), 1_000)
+  t.is(found(undefined), 1_000)
+  t.is(found('10.9.9.9'), 2_000)
+  t.is(found('10.1.2.3'), 3_000)
+  t.is(found('::ffff:10.1.2.3'), 3_000)
+  t.is(found('10.1.0.9'), undefined)
+  t.is(found('fd12::1'), 4_000)
+
+  const up = { reachable: true, sinceMs: 0 }
+  const states: PeerState[] = [
+    { ...up, nodeId: 'far', via: 'relay' },
+    { ...up, nodeId: 'relay', address: '10.1.2.3' },
+  ]
+  const asked: unknown[] = []
+  const openStream = (nodeId: string, _: string, header: unknown): Promise<Duplex> => {
+    asked.push(header)
+    const end = (): Promise<void> => Promise.resolve()
+    const closed = (): Promise<undefined> => Promise.resolve(undefined)
+    return Promise.resolve({ nodeId, source: [] as never, write: end, end, abort() {}, closed })
+  }
+  const peers = new MeshImagePeers(rates)
+  peers.attach({ peers: () => states, openStream } as Partial<Mesh> as Mesh)
+  const { signal } = new AbortController()
+  await size(peers.download('far', 'blob', { offset: 7 }, { signal }))
+  t.deepEqual(asked, [{ offset: 7, bytesPerSecond: 3_000 }])
+})
+
+test('registries are asked at the rate of their own, with whole answers and whole bodies', async (t) => {
+  const sent: unknown[] = []
+  const server = createServer((request, response) => {
+    let bytes = 0
+    request.on('data', (chunk: Buffer) => (bytes += chunk.length))
+    request.on('end', () => {
+      sent.push([request.method, request.headers['content-length'], bytes])
+      response.writeHead(request.method === 'GET' ? 206 : 204, { 'x-kind': 'blob' })
+      response.end(request.method === 'GET' ? Buffer.alloc(100_000) : undefined)
+    })
+  })
+  await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve))
+  t.teardown(() => server.close())
+  const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}/v2/`
+  const clock = new SimulatedClock()
+  const rates = new ImageRates(clock, [rate('', Infinity), rate('registry', 50_000)])
+  const fetch = rates.paced(globalThis.fetch)
+  const get = async (): Promise<number> => {
+    const answer = await fetch(url, {})
+    t.deepEqual([answer.status, answer.url, answer.headers.get('x-kind')], [206, url, 'blob'])
+    return size(answer.body ?? [])
+  }
+  const [bytes, tookMs] = await timed(clock, get())
+  t.is(bytes, 100_000)
+  t.true(tookMs > 1_600, `${tookMs} ms for 100 kB`)
+  const body = new Uint8Array(100_000)
+  const put = fetch(url, { method: 'PUT', body, duplex: 'half', headers: { 'x-a': '1' } })
+  const [answer, putMs] = await timed(clock, put)
+  t.is(answer.status, 204)
+  t.true(putMs > 1_600, `${putMs} ms for 100 kB`)
+  t.deepEqual(sent, [
+    ['GET', undefined, 0],
+    ['PUT', '100000', 100_000],
+  ])
+})

@@ -1,0 +1,172 @@
+/** What the swarm accepts of containers on its networks, and what it makes of them. */
+import test from 'ava'
+import { at } from '../../../base/assert.ts'
+import { systemClock } from '../../../base/clock.ts'
+import { SwarmError } from '../../../base/errors.ts'
+import { silentLogger } from '../../../base/log.ts'
+import { systemRandom } from '../../../base/random.ts'
+import { until } from '../../../base/testing/until.ts'
+import { authorize } from '../../../cluster/authorization.ts'
+import { removeNetwork } from '../../../control/network-commands.ts'
+import { Names } from '../../../network/dns/names.ts'
+import { TimeSlices } from '../../../network/time-slices.ts'
+import { Store } from '../../../store/store.ts'
+import type { ContainerPlace } from '../../../store/tables/attachments.ts'
+import {
+  clusterDraft,
+  nodeDraft,
+  serviceDraft,
+  serviceSpec,
+  taskDraft,
+  transactionOf,
+  writeTo,
+} from '../../../store/testing/fixtures.ts'
+import { create } from '../../../store/testing/replica.ts'
+import type { Action } from '../../../store/transactions/transaction.ts'
+import { NodeAttachableNetworks } from './attachable-networks.ts'
+import { AttachmentReporter } from './attachment-reporter.ts'
+import type { ReporterComponents } from './attachment-reporter.ts'
+
+const on = (networkId: string, ...aliases: string[]) => ({ networkId, aliases })
+
+/** A worker with a task of `db` at 10.0.1.2, which is known on `closed` and also is on `open`. */
+function swarm(format = 2): Store {
+  const store = new Store()
+  const spec = { ...nodeDraft('w').spec, Role: 'worker' } as const
+  const endpoint = { ports: [], allocatedFor: 0, networks: [on('closed')] }
+  const place = { nodeId: 'w', address: '10.0.1.2', networks: [on('open'), on('closed')] }
+  writeTo(
+    store,
+    { type: 'create', table: 'cluster', object: clusterDraft({ format }) },
+    create.node(nodeDraft('m', { subnet: '10.0.0.0/24' })),
+    create.node(nodeDraft('w', { spec, subnet: '10.0.1.0/24' })),
+    {
+      type: 'create',
+      table: 'networks',
+      object: { id: 'open', spec: { Name: 'open', Attachable: true } },
+    },
+    { type: 'create', table: 'networks', object: { id: 'closed', spec: { Name: 'closed' } } },
+    {
+      type: 'create',
+      table: 'services',
+      object: { ...serviceDraft('db', serviceSpec('db')), endpoint },
+    },
+    create.task(taskDraft('t', { serviceId: 'db', ...place })),
+  )
+  return store
+}
+
+function attach(changes: Partial<ContainerPlace> = {}): Action {
+  const box = { nodeId: 'w', containerId: 'c1', name: 'box', address: '10.0.1.3', nameservers: [] }
+  return { type: 'attachContainer', ...box, networks: [on('open')], ...changes }
+}
+
+/** The worker's parts; `before` is called ahead of each of its proposals. */
+function worker(store: Store, before = (): void => {}): ReporterComponents {
+  const propose = (actions: readonly Action[]) => {
+    before()
+    authorize(store, 'w', actions)
+    const result = store.applyTransaction(
+      transactionOf(`r${store.index + 1}`, actions),
+      store.index + 1,
+    )
+    return result.ok
+      ? Promise.resolve(result)
+      : Promise.reject(new SwarmError(result.code, result.message))
+  }
+  const system = { clock: systemClock, random: systemRandom, log: silentLogger }
+  return {
+    ...system,
+    store,
+    nodeId: 'w',
+    proposer: { propose },
+    placed: new Map(),
+    held: new Set(['c1']),
+  }
+}
+
+test('a worker attaches only its own containers, to attachable networks, at free addresses', (t) => {
+  const store = swarm()
+  t.throws(() => authorize(store, 'w', [attach({ nodeId: 'm' })]), { code: 'PERMISSION_DENIED' })
+  const refuses = (action: Action, message: RegExp) =>
+    t.throws(() => writeTo(store, action), { message })
+  refuses(attach({ networks: [on('closed')] }), /not manually attachable/)
+  for (const address of ['10.0.0.3', '10.0.1.1', '10.0.1.255', '10.0.1.02']) {
+    refuses(attach({ address }), /not for containers of node w/)
+  }
+  refuses(attach({ address: '10.0.1.2' }), /taken/)
+  const aliases = Array.from({ length: 500 }, (_, number) => `alias-${number}`)
+  refuses(attach({ networks: [on('open', ...aliases)] }), /too many aliases/)
+  writeTo(store, attach())
+  refuses(attach({ containerId: 'c2' }), /taken/)
+  refuses(create.task(taskDraft('late', { nodeId: 'w', address: '10.0.1.3' })), /taken/)
+})
+
+test('an attachment holds its network, and goes with its node', (t) => {
+  const store = swarm()
+  writeTo(store, attach())
+  t.throws(() => removeNetwork(store, at(store.find('networks', 'name', 'open'), 0)), {
+    message: /container box/,
+  })
+  writeTo(store, { type: 'remove', table: 'nodes', id: 'w' })
+  t.deepEqual(store.list('attachments'), [])
+})
+
+test('a container cannot take the name of a service, not even from another network', async (t) => {
+  const store = swarm()
+  const wanted = ['db', 'DB.closed', 'tasks.db']
+  writeTo(store, attach({ networks: [on('open', ...wanted)] }))
+  const options = { nodeId: 'w', hasVirtualAddresses: true, routed: true }
+  const names = new Names({ store, slices: new TimeSlices(systemClock) }, options)
+  await names.refresh()
+  const caller = names.callerAt('10.0.1.2')
+  const lookup = (name: string) => caller && names.lookup(caller, name)?.addresses
+  for (const name of wanted) t.deepEqual(lookup(name), ['10.0.1.2'], name)
+  t.deepEqual(lookup('box.open'), ['10.0.1.3'])
+})
+
+test('a container gets another address when a task was faster', async (t) => {
+  const store = swarm()
+  const rivals = [create.task(taskDraft('fast', { nodeId: 'w', address: '10.0.1.3' }))]
+  const reporter = new AttachmentReporter(worker(store, () => writeTo(store, ...rivals.splice(0))))
+  t.teardown(() => reporter.stop())
+  const box = { id: 'c1', name: 'box', endpoints: [{ network: 'open' }] }
+  t.like(
+    await reporter.claim(
+      () => box,
+      () => Promise.resolve(reporter.stored('c1')),
+    ),
+    { address: '10.0.1.4' },
+  )
+})
+
+test('the end of a container is reported when there is a leader again', async (t) => {
+  const store = swarm()
+  writeTo(store, attach(), attach({ containerId: 'c2', address: '10.0.1.4' }))
+  let attempts = 0
+  const reporter = new AttachmentReporter(
+    worker(store, () => {
+      attempts += 1
+      if (attempts === 1) throw new SwarmError('NO_LEADER', 'swarm: has no leader')
+    }),
+  )
+  t.teardown(() => reporter.stop())
+  await until(() => reporter.stored('c2') === undefined)
+  t.truthy(reporter.stored('c1'), 'one that will run again keeps its address')
+})
+
+test('nodes of the first release, and a node without an overlay, are named as the reason', async (t) => {
+  const network = {
+    names: () => Promise.resolve(undefined),
+    resolver: () => Promise.resolve(undefined),
+  }
+  for (const [format, message] of [
+    [1, /nodes of Skein 0\.1\.0/],
+    [2, /balances in userspace/],
+  ] as const) {
+    const networks = new NodeAttachableNetworks()
+    networks.start({ ...worker(swarm(format)), network, cables: undefined })
+    t.throws(() => networks.checked({ network: 'open' }), { message })
+    await networks.stop()
+  }
+})

@@ -1,0 +1,240 @@
+/*
+ * Loses the link during and after each kind of traffic that crosses the mesh, and checks that both
+ * ends fail and release what they hold. An unhandled error or rejection fails the whole file.
+ * Container requests are in `containers/container-relay.test.ts`, joins in `mesh/join.test.ts`.
+ */
+import { once } from 'node:events'
+import { buffer } from 'node:stream/consumers'
+import test from 'ava'
+import type { ExecutionContext } from 'ava'
+import { systemClock } from '../../../base/clock.ts'
+import { silentLogger } from '../../../base/log.ts'
+import { unlimitedClock, until } from '../../../base/testing/until.ts'
+import type { MeshHost } from '../../../mesh/mesh.ts'
+import { RaftTransport } from '../../../mesh/raft-transport.ts'
+import { FaultyLinks } from '../../../mesh/testing/faulty-links.ts'
+import { connected, failure } from '../../../mesh/testing/swarm.ts'
+import { PacketLane } from '../../../network/carrier/packet-lane.ts'
+import {
+  TestBackend,
+  TestClient,
+  datagramClient,
+  freePort,
+  udpBackend,
+  virtualServer,
+} from '../../../network/conformance-peers.ts'
+import { DIAL_METHOD, DialServer, StreamDialer } from '../../../network/remote-dial.ts'
+import { ServiceScene, port, running, userspace } from '../../../network/testing/service-scene.ts'
+import { contentOf, sampleTransfer } from '../../../raft/testing/sample-transfer.ts'
+import { Store } from '../../../store/store.ts'
+import { nodeDraft, writeTo } from '../../../store/testing/fixtures.ts'
+import { ImageRates } from '../image/image-rates.ts'
+import { LOGS_METHOD } from '../../../logs/log-protocol.ts'
+import { LogServer } from '../../../logs/log-server.ts'
+import { MeshImagePeers } from '../image/mesh-image-peers.ts'
+
+const { signal } = new AbortController()
+const BLOCK = new Uint8Array(64 * 1024)
+
+interface Ends {
+  readonly near: MeshHost
+  readonly far: MeshHost
+  /** Node id of `far`. */
+  readonly to: string
+}
+
+/** Gets some traffic under way, and returns the check to make after the loss. */
+type Traffic = (t: ExecutionContext, ends: Ends) => Promise<() => Promise<void>>
+
+/** Proposals, drain questions, key exchanges and notices all travel as such requests. */
+const requests: Traffic = async (t, { near, far, to }) => {
+  const [begun, answer] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
+  far.handle('echo', (body) => Promise.resolve(body))
+  far.handle('slow', () => {
+    begun.resolve()
+    return answer.promise
+  })
+  t.is(await near.request(to, 'echo', 1), 1)
+  const pending = failure(near.request(to, 'slow', null, { timeoutMs: 300_000 }))
+  await begun.promise
+  return async () => {
+    t.is((await pending).code, 'UNAVAILABLE')
+    answer.reject(new Error('fails after the caller is gone'))
+  }
+}
+
+const imageDownloads: Traffic = async (t, { near, far, to }) => {
+  const [client, server] = [near, far].map((mesh) => {
+    const peers = new MeshImagePeers(new ImageRates(systemClock, []))
+    peers.attach(mesh)
+    return peers
+  }) as [MeshImagePeers, MeshImagePeers]
+  let sending = 0
+  server.handleDownload('blob', async function* (blocks) {
+    sending += 1
+    try {
+      for (let left = Number(blocks); left > 0; left -= 1) yield await Promise.resolve(BLOCK)
+    } finally {
+      sending -= 1
+    }
+  })
+  t.is((await buffer(client.download(to, 'blob', 1, { signal }))).length, BLOCK.length)
+  const endless = client.download(to, 'blob', Infinity, { signal })
+  await endless[Symbol.asyncIterator]().next()
+  return async () => {
+    t.is((await failure(buffer(endless))).code, 'UNAVAILABLE')
+    await until(() => sending === 0, 'the sender has closed its source')
+  }
+}
+
+const snapshots: Traffic = async (t, { near, far, to }) => {
+  const [begun, lost] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
+  const received = Promise.withResolvers<unknown>()
+  const [sender] = [near, far].map((mesh) => {
+    const transport = new RaftTransport({ mesh, log: silentLogger })
+    transport.start({
+      onMessage() {},
+      onUnreachable() {},
+      async onSnapshot(_from, transfer) {
+        const content = contentOf(transfer)
+        await content[Symbol.asyncIterator]().next()
+        begun.resolve()
+        await lost.promise
+        received.resolve(buffer(content))
+        await received.promise
+      },
+    })
+    return transport
+  }) as [RaftTransport, RaftTransport]
+  const transfer = sampleTransfer(Array.from({ length: 20 }, () => BLOCK))
+  const sent = failure(sender.sendSnapshot(to, transfer, { signal }))
+  await begun.promise
+  return async () => {
+    t.is((await sent).code, 'UNAVAILABLE')
+    lost.resolve()
+    t.is((await failure(received.promise)).code, 'UNAVAILABLE')
+  }
+}
+
+const serviceLogs: Traffic = async (t, { near, far, to }) => {
+  const store = new Store()
+  const spec = { Labels: {}, Role: 'manager', Availability: 'active' } as const
+  writeTo(store, { type: 'create', table: 'nodes', object: nodeDraft(near.self.nodeId, { spec }) })
+  let reading = 0
+  const server = new LogServer({
+    store,
+    agent: {
+      async *readLogs(_taskId, query) {
+        reading += 1
+        yield { stream: 'stdout', time: '2026-01-01T00:00:00Z', line: 'up' }
+        await once(query?.signal ?? signal, 'abort')
+        reading -= 1
+      },
+    },
+  })
+  far.handleStream(LOGS_METHOD, (header, stream) => server.serve(header, stream))
+  const question = { taskId: 'a'.repeat(25), stdout: true, stderr: true, follow: true }
+  const followed = failure(buffer((await near.openStream(to, LOGS_METHOD, question)).source))
+  await until(() => reading === 1)
+  return async () => {
+    t.is((await followed).code, 'UNAVAILABLE')
+    await until(() => reading === 0, 'the log is closed')
+  }
+}
+
+const balancedFlows: Traffic = async (t, { near, far, to }) => {
+  const scene = new ServiceScene()
+  const [tcp, udp] = [await TestBackend.start('tcp'), await udpBackend('udp')]
+  scene.process(tcp, 8080, to)
+  const status = running([{ targetPort: 80, hostPort: udp.backend.port }])
+  scene.task('udp', { nodeId: to, ports: [port(8053, { protocol: 'udp' })], status })
+  const server = new DialServer({ store: scene.store, clock: unlimitedClock }, { nodeId: to })
+  let serving = 0
+  far.handleStream(DIAL_METHOD, async (header, stream) => {
+    serving += 1
+    await server.serve(header, stream).finally(() => (serving -= 1))
+  })
+  const balancer = userspace(
+    new StreamDialer((id, request, options) => near.openStream(id, DIAL_METHOD, request, options)),
+  )
+  const [tcpPort, udpPort] = [await freePort(), await freePort()]
+  const remote = { nodeId: to, local: false }
+  await balancer.apply([
+    virtualServer(tcpPort, [{ ...tcp.backend(), ...remote }]),
+    virtualServer(udpPort, [{ ...udp.backend, ...remote }], 'udp'),
+  ])
+  const [finished, open] = [await TestClient.open(tcpPort), await TestClient.open(tcpPort)]
+  const datagrams = await datagramClient(udpPort)
+  t.teardown(async () => {
+    await balancer.close()
+    for (const part of [server, udp, datagrams]) part.close()
+    tcp.stop()
+  })
+  const answers = [await finished.ask(), await open.ask(), await datagrams.ask('1')]
+  t.deepEqual(answers, ['tcp', 'tcp', 'udp 1'])
+  finished.socket.end()
+  await until(() => serving === 2)
+  return async () => {
+    await until(() => open.socket.destroyed && balancer.connections === 0, 'the client is reset')
+    await until(() => serving === 0 && tcp.sockets.size === 0, 'the task is released')
+  }
+}
+
+const packets: Traffic = async (t, { near, far, to }) => {
+  const [begun, received] = [Promise.withResolvers<void>(), Promise.withResolvers<unknown>()]
+  let opened = 0
+  far.handleStream('packets', async (_header, { source }) => {
+    received.resolve(buffer(source))
+    await received.promise
+  })
+  const broken = failure(received.promise)
+  const lane = new PacketLane(systemClock, async (closing) => {
+    opened += 1
+    const stream = await near.openStream(to, 'packets', {}, { signal: closing })
+    begun.resolve()
+    return stream
+  })
+  t.teardown(() => lane.close())
+  lane.send(BLOCK)
+  await begun.promise
+  return async () => {
+    t.is((await broken).code, 'UNAVAILABLE')
+    await until(() => {
+      lane.send(BLOCK)
+      return opened > 1
+    }, 'the lane tries a new stream')
+  }
+}
+
+const TRAFFIC = [requests, imageDownloads, snapshots, serviceLogs, balancedFlows, packets]
+
+const FAULTS: Readonly<Record<string, (net: FaultyLinks) => void | Promise<void>>> = {
+  'the link is reset': (net) => net.set([0, 1], 'cut'),
+  'the link falls silent': (net) => net.set([0, 1], 'silent'),
+  'the calling node stops': (net) => net.mesh(0).close(),
+  'the serving node stops': (net) => net.mesh(1).close(),
+}
+
+async function lose(t: ExecutionContext, net: FaultyLinks, inject: () => unknown): Promise<void> {
+  net.join()
+  await connected(net.meshes)
+  const ends = { near: net.mesh(0), far: net.mesh(1), to: net.id(1) }
+  const checks = await Promise.all(TRAFFIC.map((start) => start(t, ends)))
+  await inject()
+  await Promise.all(checks.map((check) => check()))
+}
+
+for (const [name, inject] of Object.entries(FAULTS)) {
+  test.serial(`all traffic fails and is released on both nodes when ${name}`, async (t) => {
+    await using net = await FaultyLinks.make(2)
+    await lose(t, net, () => inject(net))
+  })
+}
+
+test.serial(
+  'all traffic in a tunnel fails and is released when its relay is cut off',
+  async (t) => {
+    await using net = await FaultyLinks.make(3, [[0, 1]])
+    await lose(t, net, () => net.setNode(2, 'cut'))
+  },
+)

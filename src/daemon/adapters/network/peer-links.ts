@@ -1,0 +1,49 @@
+/** How the load balancer sees other nodes: the mesh's links, as `network/` names their states. */
+import type { Mesh, RequestOptions } from '../../../mesh/ports.ts'
+import type { AskedPeers } from '../../../network/drain/peer-lanes.ts'
+import { PROGRAMMED_METHOD } from '../../../network/drain/question.ts'
+import type { WayLinks } from '../../../network/ways/overlay-ways.ts'
+import type { LinkState } from '../../../network/wanted-servers.ts'
+import { FORMAT_FIRST } from '../../../store/format.ts'
+
+/** Links of a mesh. */
+export class MeshPeerLinks implements WayLinks, AskedPeers {
+  readonly #mesh: Pick<Mesh, 'peers' | 'onPeer' | 'request'>
+
+  constructor(mesh: Pick<Mesh, 'peers' | 'onPeer' | 'request'>) {
+    this.#mesh = mesh
+  }
+
+  linked(): readonly string[] {
+    return this.#mesh.peers().flatMap(({ nodeId, reachable }) => (reachable ? [nodeId] : []))
+  }
+
+  ask(nodeId: string, body: unknown, options: RequestOptions): Promise<unknown> {
+    return this.#mesh.request(nodeId, PROGRAMMED_METHOD, body, options)
+  }
+
+  /** `none` from the moment at which the link counts as dead, and for non-members. */
+  linkTo(nodeId: string): LinkState {
+    const peer = this.#mesh.peers().find((one) => one.nodeId === nodeId)
+    if (peer?.reachable !== true) return 'none'
+    return peer.via === undefined ? 'direct' : 'relayed'
+  }
+
+  relayTo(nodeId: string): string | undefined {
+    return this.#mesh.peers().find((one) => one.nodeId === nodeId)?.via
+  }
+
+  meteredMs(nodeId: string): number {
+    return this.#mesh.peers().find((one) => one.nodeId === nodeId)?.meteredMs ?? 0
+  }
+
+  /** Nodes of 0.1.0 may answer nothing, and take no packets from the mesh. */
+  answersEcho(nodeId: string): boolean {
+    const format = this.#mesh.peers().find((one) => one.nodeId === nodeId)?.format
+    return format !== undefined && format > FORMAT_FIRST
+  }
+
+  onChange(listener: () => void): () => void {
+    return this.#mesh.onPeer(() => listener())
+  }
+}

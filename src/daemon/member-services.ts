@@ -1,0 +1,232 @@
+/**
+ * What a member does besides being one: runs its tasks, gives out their
+ * logs, answers published ports, and shares images.
+ * Started when the node is in the swarm, stopped before it leaves or the daemon ends.
+ */
+import type { Clock } from '../base/clock.ts'
+import type { Logger } from '../base/log.ts'
+import type { Random } from '../base/random.ts'
+import { Agent } from '../agent/agent.ts'
+import { decodeRegistryAuth } from '../api/registry-auth.ts'
+import type { OpenPortReader } from '../agent/health/listening.ts'
+import type { Executor } from '../runtime/executor.ts'
+import type { VolumeStore } from '../volumes/volume-store.ts'
+import { SwarmError } from '../base/errors.ts'
+import { freeBytes } from '../host/disk-space.ts'
+import { isIpv6Host } from '../host/host-addresses.ts'
+import type { NodeAddresses } from '../cluster/advertise.ts'
+import type { SwarmMember } from '../cluster/member.ts'
+import type { Attachment } from '../cluster/swarm.ts'
+import type { Images } from '../image/ports.ts'
+import { PACKETS_METHOD } from '../network/carrier/packet-carrier.ts'
+import { DrainBarrier } from '../network/drain/drain-barrier.ts'
+import { PROGRAMMED_METHOD, ProgrammedServer } from '../network/drain/question.ts'
+import { DIAL_METHOD, DialServer, StreamDialer } from '../network/remote-dial.ts'
+import type { OverlayWay } from '../network/underlay.ts'
+import { KEYS_METHOD } from '../network/wireguard/wireguard-ways.ts'
+import type { NodeLocalNetworks } from '../network/local/local-networks.ts'
+import type { NodeAttachableNetworks } from './adapters/network/attachable-networks.ts'
+import { CONTAINERS_METHOD } from '../containers/container-relay.ts'
+import type { ContainerDoor } from '../containers/container-relay.ts'
+import { CopyFetcher } from './adapters/image/copy-fetcher.ts'
+import type { HostKernel } from './adapters/network/host-kernel.ts'
+import type { SwarmImageNames } from './adapters/image/image-names.ts'
+import type { Keeper } from '../host/keeper/keeper.ts'
+import { LOGS_METHOD } from '../logs/log-protocol.ts'
+import { SwarmLogReader } from '../logs/log-reader.ts'
+import { LogServer } from '../logs/log-server.ts'
+import { MembershipNetwork } from './adapters/network/membership-network.ts'
+import type { MembershipNetworkComponents } from './adapters/network/membership-network.ts'
+import type { MeshImagePeers } from './adapters/image/mesh-image-peers.ts'
+import { MeshPeerLinks } from './adapters/network/peer-links.ts'
+
+/**
+ * Milliseconds that connections through this process may take to end when it stops, clients' and
+ * other nodes': an upgrade breaks no short one, and a long one does not hold it up.
+ */
+const DRAIN_MS = 1_000
+
+/** Milliseconds for a stream to open that packets wait for: older ones are sent again anyway. */
+const PACKETS_TIMEOUT_MS = 2_000
+
+/** What an attachment is built from. */
+export interface AttachmentComponents {
+  readonly executor: Executor
+  readonly volumes: VolumeStore
+  readonly images: Images
+  readonly imageSwarm: { readonly peers: MeshImagePeers; readonly names: SwarmImageNames }
+  readonly kernel: HostKernel
+  readonly clock: Clock
+  readonly random: Random
+  readonly log: Logger
+  readonly openPorts?: OpenPortReader | undefined
+  readonly keeper?: Keeper | undefined
+  /** Where managers ask for this node's containers. */
+  readonly containerDoor: ContainerDoor
+  readonly localNetworks: NodeLocalNetworks
+  readonly overlays: NodeAttachableNetworks
+}
+
+/** Agent, network, logs and image exchange of one membership. */
+export class NodeAttachment implements Attachment {
+  readonly agent: Agent
+  readonly logs: SwarmLogReader
+  readonly #logServer: LogServer
+  readonly #imageSwarm: AttachmentComponents['imageSwarm']
+  readonly #copies: CopyFetcher
+  readonly #startNetwork: () => Promise<MembershipNetwork>
+  #network: MembershipNetwork | undefined
+  readonly #dialServer: DialServer
+  readonly #components: AttachmentComponents
+  readonly #drainBarrier: DrainBarrier
+
+  private constructor(
+    components: AttachmentComponents,
+    member: SwarmMember,
+    options: { readonly dataDirectory: string; readonly addresses: NodeAddresses },
+  ) {
+    const { clock, random, log, executor, volumes, images, openPorts } = components
+    const { nodeId, store, proposer, mesh } = member
+    const shared = { store, proposer, clock, random, log }
+    const links = new MeshPeerLinks(mesh)
+    const own = () => this.#network?.programmed
+    const programmed = new ProgrammedServer({ clock, own })
+    mesh.handle(PROGRAMMED_METHOD, (body) => programmed.answer(body))
+    this.#drainBarrier = new DrainBarrier({ store, clock, log, own, peers: links })
+    this.agent = new Agent(
+      {
+        ...shared,
+        executor,
+        volumes,
+        images,
+        balancers: this.#drainBarrier,
+        openPorts,
+        checkHostPorts: async (task) => await this.#network?.checkHostPorts(task),
+        environmentOf: (task) => member.environmentOf(task),
+        mountsOf: (task) => member.mountsOf(task),
+        secretOf: (task, secret) => member.secretOf(task, secret),
+        accountOf: (task) => decodeRegistryAuth(member.accountOf(task) ?? ''),
+      },
+      {
+        nodeId,
+        dataDirectory: options.dataDirectory,
+        resolver: async () => await this.#network?.resolver(),
+      },
+    )
+    this.logs = new SwarmLogReader({ store, agent: this.agent, mesh, clock }, { nodeId })
+    this.#logServer = new LogServer({ store, agent: this.agent })
+    mesh.handleStream(LOGS_METHOD, (header, stream) => this.#logServer.serve(header, stream))
+    this.#imageSwarm = components.imageSwarm
+    this.#copies = new CopyFetcher(
+      { ...shared, images, freeBytes: () => freeBytes(options.dataDirectory) },
+      nodeId,
+    )
+    const dialer = new StreamDialer((to, request, { signal }) =>
+      mesh.openStream(to, DIAL_METHOD, request, { signal }),
+    )
+    this.#dialServer = new DialServer({ store, clock }, { nodeId })
+    mesh.handleStream(DIAL_METHOD, (header, stream) => this.#dialServer.serve(header, stream))
+    const calls = this.#networkCalls(mesh)
+    const { kernel, keeper } = components
+    this.#components = components
+    const parts = { ...shared, ...calls, kernel, keeper, dialer, ownTasks: this.agent, links }
+    const listenAddress = publishedOn(options.addresses.listen.host)
+    const hasIpv6 = isIpv6Host()
+    this.#startNetwork = () => MembershipNetwork.start(parts, { nodeId, listenAddress, hasIpv6 })
+  }
+
+  /** Answers the networks of other nodes, and gives the same calls to them. */
+  #networkCalls(
+    mesh: SwarmMember['mesh'],
+  ): Pick<MembershipNetworkComponents, 'openPackets' | 'swapKeys'> {
+    mesh.handleStream(PACKETS_METHOD, async (_header, stream) => {
+      if (this.#network === undefined) throw new SwarmError('UNAVAILABLE', 'packets: not yet')
+      await this.#network.accept(stream.nodeId, stream)
+    })
+    mesh.handle(KEYS_METHOD, (key, from) =>
+      Promise.resolve(this.#network?.swapKeys(from, key) ?? ''),
+    )
+    return {
+      openPackets: (to, signal) =>
+        mesh.openStream(to, PACKETS_METHOD, {}, { signal, timeoutMs: PACKETS_TIMEOUT_MS }),
+      swapKeys: (to, key) => mesh.request(to, KEYS_METHOD, key),
+    }
+  }
+
+  static async start(
+    components: AttachmentComponents,
+    member: SwarmMember,
+    options: { readonly dataDirectory: string; readonly addresses: NodeAddresses },
+  ): Promise<NodeAttachment> {
+    const attachment = new NodeAttachment(components, member, options)
+    member.mesh.handleStream(CONTAINERS_METHOD, (header, stream) =>
+      components.containerDoor.serve(member.store, header, stream),
+    )
+    try {
+      await components.kernel.claim(member.nodeId)
+      components.imageSwarm.peers.attach(member.mesh)
+      components.imageSwarm.names.attach(member)
+      attachment.#network = await attachment.#startNetwork()
+      await attachment.agent.start()
+      attachment.#network.startServing()
+      attachment.#copies.start()
+      const { clock, random, log, kernel, overlays, localNetworks } = components
+      const { nodeId, store, proposer } = member
+      const own = {
+        network: attachment.#network,
+        cables: kernel.networks,
+        placed: localNetworks.placed,
+      }
+      overlays.start({ ...own, nodeId, store, proposer, clock, random, log })
+      return attachment
+    } catch (error) {
+      await attachment.stop({ purge: false })
+      throw error
+    }
+  }
+
+  /** What of the network does not work on this node, for people. */
+  networkFaults(): readonly string[] {
+    return this.#network?.faults() ?? []
+  }
+
+  /** How this node's containers reach those of another, and why so; undefined: not known. */
+  overlayWayTo(nodeId: string): OverlayWay | undefined {
+    return this.#network?.wayTo(nodeId)
+  }
+
+  async stop(options: { readonly purge: boolean }): Promise<void> {
+    const { kernel, log, overlays, localNetworks } = this.#components
+    this.#logServer.close()
+    this.logs.close()
+    // First, so that no task begins without its network.
+    if (!options.purge) await this.agent.stop()
+    await overlays.stop()
+    if (options.purge) await localNetworks.leaveSwarm()
+    const [clients = { open: 0, cut: 0 }, nodes] = await Promise.all([
+      this.#network?.stop({ remove: options.purge, drainMs: DRAIN_MS }),
+      this.#dialServer.drain(DRAIN_MS),
+    ])
+    if (clients.open + nodes.open > 0) {
+      log.info({ clients, nodes }, 'connections through this daemon have ended')
+    }
+    if (options.purge) {
+      await this.agent.removeAll()
+      await kernel.leaveOrSay()
+    }
+    this.#drainBarrier.close()
+    await this.#copies.stop()
+    this.#imageSwarm.peers.detach()
+    await this.#imageSwarm.names.detach()
+    if (options.purge) this.#imageSwarm.names.onOutside()
+  }
+}
+
+/**
+ * Where published ports answer: on all addresses of the host, as Docker's do. A node that listens
+ * on a loopback address is one of several on this host, and keeps to its own.
+ */
+function publishedOn(listenHost: string): string {
+  const isLoopback = listenHost.startsWith('127.') || listenHost === '::1'
+  return isLoopback ? listenHost : '0.0.0.0'
+}

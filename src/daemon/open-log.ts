@@ -1,0 +1,14 @@
+/** The log of a daemon, as its options want it. */
+import { pino } from 'pino'
+import type { Logger } from '../base/log.ts'
+import type { DaemonOptions } from './options.ts'
+import { textLogStream } from './log-text.ts'
+
+/** Lines of JSON or for people. */
+export function openLog({
+  logLevel,
+  logFormat,
+}: Pick<DaemonOptions, 'logLevel' | 'logFormat'>): Logger {
+  const settings = { level: logLevel, base: null, timestamp: pino.stdTimeFunctions.isoTime }
+  return logFormat === 'json' ? pino(settings) : pino(settings, textLogStream())
+}

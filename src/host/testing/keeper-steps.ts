@@ -1,0 +1,48 @@
+/** For tests: gives a keeper names, and keeps it busy with DNS queries. All on loopback. */
+import { createSocket } from 'node:dgram'
+import { once } from 'node:events'
+import { closeSync } from 'node:fs'
+import { setImmediate } from 'node:timers/promises'
+import type { ExecutionContext } from 'ava'
+import { encode } from 'dns-packet'
+import type { Keeper } from '../keeper/keeper.ts'
+
+export const CALLER = '127.0.0.11'
+export const WEB_ADDRESS = '10.96.0.3'
+
+/** Where the keeper answers DNS queries. */
+export interface ResolverAddress {
+  readonly host: string
+  readonly port: number
+}
+
+/** Sends the name `web`, and gives {@link CALLER} an upstream server that never answers. */
+export async function teachNames(
+  t: ExecutionContext,
+  keeper: Keeper,
+  host: string,
+): Promise<ResolverAddress> {
+  const silent = createSocket('udp4').bind({ address: '127.0.0.1' })
+  t.teardown(() => void silent.close())
+  await once(silent, 'listening')
+  const port = 20_000 + (process.pid % 10_000)
+  keeper.renew()
+  keeper.set(`c${CALLER}`, `1 front 127.0.0.1#${silent.address().port}`)
+  keeper.set('nfront/web', `1 ${WEB_ADDRESS}`)
+  closeSync(await keeper.listen(`udp ${host} ${port}`))
+  keeper.ready()
+  return { host, port }
+}
+
+/** Sends queries for the silent server until the keeper fails one, as it does without a slot. */
+export async function fillForwardingSlots({ host, port }: ResolverAddress): Promise<void> {
+  const socket = createSocket('udp4').bind({ address: CALLER })
+  const state = { isFull: false }
+  socket.once('message', () => (state.isFull = true))
+  const query = encode({ type: 'query', questions: [{ name: 'outside.test', type: 'A' }] })
+  while (!state.isFull) {
+    socket.send(query, port, host)
+    await setImmediate()
+  }
+  socket.close()
+}
