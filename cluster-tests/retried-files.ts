@@ -23,8 +23,8 @@ const UNIT_TESTS = [
   'containers/volume-archives',
   'raft/transport/group',
   // TCP and UDP on the loopback interface.
-  'cluster/outage-notices',
-  'cluster/quorum-commands',
+  'cluster/links/outage-notices',
+  'cluster/roles/quorum-commands',
   'cluster/swarm',
   'mesh/host',
   'mesh/join',

@@ -1,17 +1,17 @@
 /** What managers decide about the swarm itself: its settings, keys, tokens and release. */
 import type { NodeRevocation, SwarmManagement, SwarmUpgrade } from '../api/ports.ts'
-import { openBackup } from '../identity/backup-box.ts'
+import { openBackup } from '../identity/backup-encryption.ts'
 import { updateCluster } from '../control/commands.ts'
 import type { Asker } from '../store/audit/requester.ts'
 import { onBehalf } from '../store/transactions/transaction.ts'
 import type { Action } from '../store/transactions/transaction.ts'
 import type { StoreView } from '../store/view.ts'
-import type { ClusterKeys } from './cluster-keys.ts'
+import type { ClusterKeys } from './keys/cluster-keys.ts'
 import { proposeContended } from '../store/transactions/contended-proposal.ts'
 import type { SwarmMember } from './member.ts'
-import { revokeNode } from './revocation.ts'
-import { upgradeSwarm } from './upgrade.ts'
-import type { Managing } from './vote-removal.ts'
+import { revokeNode } from './roles/revocation.ts'
+import { upgradeSwarm } from './upgrade/upgrade.ts'
+import type { Managing } from './roles/vote-removal.ts'
 
 /** Works on whatever manager `member` gives, which throws where this node is none. */
 export class Management implements SwarmManagement {

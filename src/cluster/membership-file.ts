@@ -11,7 +11,7 @@ import { withoutUndefined } from '../base/without-undefined.ts'
 import { isRecord } from '../identity/fields.ts'
 import { readPrivateFile } from '../identity/key-file.ts'
 import type { Member } from '../mesh/ports.ts'
-import type { AddressesByNode } from './known-addresses.ts'
+import type { AddressesByNode } from './discovery/known-addresses.ts'
 import { FORMAT_FIRST, FORMAT_NEWEST, newerFormat, releaseOf } from '../store/format.ts'
 
 /** The swarm at the admission of a node. */

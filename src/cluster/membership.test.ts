@@ -20,11 +20,11 @@ import {
   nodeAddresses,
   toldAddresses,
   withOrigin,
-} from './advertise.ts'
-import { authorize } from './authorization.ts'
-import { KnownAddresses } from './known-addresses.ts'
-import { LatestTask } from './latest-task.ts'
-import { addressesOf, continued } from './start.ts'
+} from './discovery/advertise.ts'
+import { authorize } from './roles/authorization.ts'
+import { KnownAddresses } from './discovery/known-addresses.ts'
+import { LatestTask } from '../base/latest-task.ts'
+import { addressesOf, continued } from './join/start.ts'
 import { FORMAT_NEWEST } from '../store/format.ts'
 import { reportText } from '../store/report-limits.ts'
 import { readMembership, writeMembership, type MembershipRecord } from './membership-file.ts'

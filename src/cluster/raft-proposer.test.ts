@@ -12,10 +12,10 @@ import { TABLES } from '../store/tables.ts'
 import type { TableName } from '../store/tables.ts'
 import { FIXTURE_TIME, clusterDraft, nodeDraft } from '../store/testing/fixtures.ts'
 import type { Action, TransactionResult } from '../store/transactions/transaction.ts'
-import { raiseFormat } from './format-switch.ts'
+import { raiseFormat } from './upgrade/format-switch.ts'
 import { PROPOSE_TIMEOUT_MS } from './limits.ts'
 import { RaftProposer, type ProposerRaft } from './raft-proposer.ts'
-import { REPORT_BURST_BYTES, REPORT_BYTES_PER_SECOND } from './report-rate.ts'
+import { REPORT_BURST_BYTES, REPORT_BYTES_PER_SECOND } from './roles/report-rate.ts'
 
 /** A table of the second format. */
 const lamps: TableDefinition<StoredObject> = {

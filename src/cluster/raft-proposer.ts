@@ -25,10 +25,10 @@ import type { StoreView } from '../store/view.ts'
 import { formatOf, releaseOf } from '../store/format.ts'
 import type { TableDefinitions } from '../store/tables.ts'
 import { formatNeeded } from '../store/transactions/transaction-shape.ts'
-import { authorize, isBounded } from './authorization.ts'
+import { authorize, isBounded } from './roles/authorization.ts'
 import { PROPOSE_ATTEMPT_TIMEOUT_MS, PROPOSE_RETRY_MS, PROPOSE_TIMEOUT_MS } from './limits.ts'
-import type { MemberFormats } from './member-formats.ts'
-import { ReportRate } from './report-rate.ts'
+import type { MemberFormats } from './upgrade/member-formats.ts'
+import { ReportRate } from './roles/report-rate.ts'
 import type { SwarmRaft } from './swarm-raft.ts'
 
 /** Name of the forwarding request; its body is an encoded transaction. */

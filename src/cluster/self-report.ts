@@ -13,7 +13,7 @@ import type { Node, NodeDescription } from '../store/tables/nodes.ts'
 import { reportText } from '../store/report-limits.ts'
 import type { Proposer } from '../store/transactions/transaction.ts'
 import type { StoreView } from '../store/view.ts'
-import { LatestTask } from './latest-task.ts'
+import { LatestTask } from '../base/latest-task.ts'
 
 /** Pause before a refused or unanswered report is tried again. */
 const RETRY_MS = 1_000

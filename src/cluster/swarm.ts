@@ -33,12 +33,12 @@ import { parseUnlockKey, readUnlockKey } from '../identity/unlock-key.ts'
 import type { PeerState } from '../mesh/ports.ts'
 import type { Asker } from '../store/audit/requester.ts'
 import type { Commit } from '../store/view.ts'
-import type { NodeAddresses } from './advertise.ts'
+import type { NodeAddresses } from './discovery/advertise.ts'
 import { Management } from './management.ts'
-import { assertForceable, forceNewCluster } from './force-new-cluster.ts'
-import { foundCluster } from './found-cluster.ts'
-import { reportLinks } from './link-report.ts'
-import { joinCluster, joiningText, untilCaughtUp } from './join-cluster.ts'
+import { assertForceable, forceNewCluster } from './join/force-new-cluster.ts'
+import { foundCluster } from './join/found-cluster.ts'
+import { reportLinks } from './links/link-report.ts'
+import { joinCluster, joiningText, untilCaughtUp } from './join/join-cluster.ts'
 import { INIT_TIMEOUT_MS, LEAVE_NOTICE_TIMEOUT_MS } from './limits.ts'
 import type { SwarmMember } from './member.ts'
 import { readMembership, writeMembership } from './membership-file.ts'
@@ -51,10 +51,10 @@ import {
   notManager,
   removedReason,
   wrongUnlockKey,
-} from './refusals.ts'
-import { prepareLeave, remoteManagers, retire } from './retire.ts'
-import { addressesFor, addressesOf, continued, openMember, openStart } from './start.ts'
-import type { Start, StartComponents, StartOptions } from './start.ts'
+} from './membership-errors.ts'
+import { prepareLeave, remoteManagers, retire } from './join/retire.ts'
+import { addressesFor, addressesOf, continued, openMember, openStart } from './join/start.ts'
+import type { Start, StartComponents, StartOptions } from './join/start.ts'
 import {
   clearAttempt,
   raftStores,

@@ -18,7 +18,7 @@ import {
   type JoinExchange,
 } from './join-proof.ts'
 import { formatJoinToken, newJoinSecret, parseJoinToken } from './join-token.ts'
-import { openForNode, sealForNode } from './node-box.ts'
+import { openForNode, sealForNode } from './node-encryption.ts'
 import { loadOrCreateNodeKey, nodeKey, storeNodeKey } from './node-key.ts'
 import {
   isUsedBy,
@@ -27,7 +27,7 @@ import {
   withoutUnused,
   withUsedOnceSecret,
   type OnceSecret,
-} from './once-secrets.ts'
+} from './one-time-secrets.ts'
 import { decodeSuccessions, newestRoot, withSuccessor } from './root-succession.ts'
 import type { RootSuccession } from './root-succession.ts'
 import { publicKeyOf } from './peer-id.ts'

@@ -11,7 +11,7 @@
 import { createHmac, timingSafeEqual } from 'node:crypto'
 import { lengthPrefixed } from './fields.ts'
 import type { JoinRole } from './join-token.ts'
-import type { OnceSecret } from './once-secrets.ts'
+import type { OnceSecret } from './one-time-secrets.ts'
 
 /** Bytes of each side's nonce. */
 export const JOIN_NONCE_BYTES = 32

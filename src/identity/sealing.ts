@@ -14,8 +14,8 @@ import { SwarmError } from '../base/errors.ts'
 import type { Random } from '../base/random.ts'
 import { isRecord } from './fields.ts'
 import { readKeyFile } from './key-file.ts'
-import { decodeOnceSecrets } from './once-secrets.ts'
-import type { OnceSecret } from './once-secrets.ts'
+import { decodeOnceSecrets } from './one-time-secrets.ts'
+import type { OnceSecret } from './one-time-secrets.ts'
 
 /** Length of a data key. */
 export const DATA_KEY_BYTES = 32

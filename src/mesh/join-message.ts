@@ -12,7 +12,7 @@
  */
 import { decode, encode } from 'msgpackr'
 import { errorText, isSwarmError, SwarmError } from '../base/errors.ts'
-import { ONCE_TOKENS_MAX } from '../identity/once-secrets.ts'
+import { ONCE_TOKENS_MAX } from '../identity/one-time-secrets.ts'
 import { asFields, binary, integer, text } from './control-message.ts'
 
 /** Strangers reach this protocol, `inquiry.ts`, and no other. */

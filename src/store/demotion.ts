@@ -1,7 +1,8 @@
 /**
  * A demotion takes two steps. A user changes the node's role; then the leader removes its vote, as
- * soon as that does not cost the quorum, and finally its certificate (`cluster/role-steps.ts`).
- * Until then the swarm may depend on the node, so it must not be removed or leave.
+ * soon as that does not cost the quorum, and finally its certificate
+ * (`cluster/roles/role-steps.ts`). Until then the swarm may depend on the node, so it must not be
+ * removed or leave.
  */
 import type { Clock } from '../base/clock.ts'
 import type { Node } from './tables/nodes.ts'

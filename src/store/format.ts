@@ -4,9 +4,9 @@
  * either is a new format. Entries carry their number and keep its rules for ever, in replays too.
  *
  * A swarm begins with the newest format of the release that founds it, and raises it by an entry of
- * its own (`raiseFormat`); `cluster/format-switch.ts` says when. That entry, and the header of a
- * snapshot, name the oldest release that can read what follows: a release that cannot stops and
- * says so.
+ * its own (`raiseFormat`); `cluster/upgrade/format-switch.ts` says when. That entry, and the header
+ * of a snapshot, name the oldest release that can read what follows: a release that cannot stops
+ * and says so.
  */
 import { SwarmError } from '../base/errors.ts'
 import type { Cluster } from './tables/cluster.ts'

@@ -162,7 +162,7 @@ const READ_BY: Readonly<Record<string, readonly string[]>> = {
     ...['Privileges.Seccomp', 'Privileges.AppArmor', 'Privileges.NoNewPrivileges'],
   ].map((it) => `${CONTAINER}.${it}`),
   'api/image-pin.ts': [`${CONTAINER}.Image`],
-  'cluster/sealed-specs.ts': [`${CONTAINER}.Env`],
+  'cluster/keys/sealed-specs.ts': [`${CONTAINER}.Env`],
 }
 
 /** Members that are refused or warned of, with a value that is. */

@@ -12,11 +12,11 @@ import { proposeContended } from '../../store/transactions/contended-proposal.ts
 import { withRole } from '../../store/demotion.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import { nodeDraft } from '../../store/testing/fixtures.ts'
-import { currentCluster } from '../cluster-keys.ts'
+import { currentCluster } from '../keys/cluster-keys.ts'
 import type { SwarmMember } from '../member.ts'
 import { Swarm } from '../swarm.ts'
 import type { Attachment } from '../swarm.ts'
-import { votersOf } from '../votes.ts'
+import { votersOf } from '../roles/votes.ts'
 
 const ENTRY = { listenAddress: '', advertiseAddress: '', availability: 'active' } as const
 const INIT = { ...ENTRY, forceNewCluster: false, addressPools: ['10.240.0.0/16'], subnetSize: 24 }

@@ -28,12 +28,12 @@ import type {
   Proposer,
   TransactionResult,
 } from '../../store/transactions/transaction.ts'
-import { AuthorityGate } from '../authority-gate.ts'
-import { FormatGate } from '../format-gate.ts'
-import { FormatSwitch } from '../format-switch.ts'
-import { HistoryWatch } from '../history-watch.ts'
-import { ManagerProofs } from '../manager-proofs.ts'
-import { MemberFormats } from '../member-formats.ts'
+import { AuthorityGate } from '../roles/authority-gate.ts'
+import { FormatGate } from '../upgrade/format-gate.ts'
+import { FormatSwitch } from '../upgrade/format-switch.ts'
+import { HistoryWatch } from '../links/history-watch.ts'
+import { ManagerProofs } from '../roles/manager-proofs.ts'
+import { MemberFormats } from '../upgrade/member-formats.ts'
 
 /** How long `until` waits at most, simulated milliseconds. */
 const LIMIT_MS = 120_000

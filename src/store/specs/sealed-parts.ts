@@ -1,6 +1,6 @@
 /**
  * What may be secret in a container's spec, so that it stands sealed in the swarm's log from format
- * 2 on (`cluster/sealed-specs.ts`).
+ * 2 on (`cluster/keys/sealed-specs.ts`).
  */
 import { ACCOUNT } from './spec.ts'
 import type { ContainerSpec, Labels, MountSpec } from './spec.ts'

@@ -144,8 +144,8 @@ export interface ContainerSpec {
   readonly Isolation?: string
   readonly Env?: readonly string[]
   /**
-   * `Env` as the swarm's log has it from format 2 on (`cluster/sealed-specs.ts`): the id of its key
-   * (`tables/keys.ts`), a dot, and its box in base64. Users neither write nor see it.
+   * `Env` as the swarm's log has it from format 2 on (`cluster/keys/sealed-specs.ts`): the id of
+   * its key (`tables/keys.ts`), a dot, and its box in base64. Users neither write nor see it.
    */
   readonly SealedEnv?: string
   /** By which nodes pull the image, as `X-Registry-Auth` has it. */

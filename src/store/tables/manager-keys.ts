@@ -7,7 +7,7 @@ import { SwarmError } from '../../base/errors.ts'
 import { byteArray, fields, identifier } from '../transactions/shape.ts'
 import type { StoredObject, TableDefinition } from '../table-definition.ts'
 
-/** The data key (`identity/sealing.ts`) for one manager alone (`identity/node-box.ts`). */
+/** The data key (`identity/sealing.ts`) for one manager alone (`identity/node-encryption.ts`). */
 export interface ManagerKey extends StoredObject {
   readonly box: Uint8Array
 }

@@ -124,7 +124,10 @@ export interface Task extends StoredObject {
   readonly logDriver?: NonNullable<TaskSpec['LogDriver']>
   /** Which of its node's generic resources it holds; absent: none. */
   readonly genericResources?: readonly GenericResource[]
-  /** The key of its sealed environment, for its node alone (`identity/node-box.ts`), in base64. */
+  /**
+   * The key of its sealed environment, for its node alone (`identity/node-encryption.ts`), in
+   * base64.
+   */
   readonly environmentKey?: string
   /** The same of its sealed account. */
   readonly accountKey?: string

@@ -8,7 +8,7 @@
 import type { Clock, Timer } from '../../../base/clock.ts'
 import { SwarmError, errorText, isSwarmError } from '../../../base/errors.ts'
 import type { Logger } from '../../../base/log.ts'
-import { LatestTask } from '../../../cluster/latest-task.ts'
+import { LatestTask } from '../../../base/latest-task.ts'
 import type { Images } from '../../../image/ports.ts'
 import { reportText } from '../../../store/report-limits.ts'
 import type { ImageCopy } from '../../../store/tables/image-copies.ts'

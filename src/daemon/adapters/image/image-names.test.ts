@@ -1,7 +1,7 @@
 /** What image names mean in a swarm: image stores of several nodes over one replicated table. */
 import test from 'ava'
 import { until } from '../../../base/testing/until.ts'
-import { expel } from '../../../cluster/revocation.ts'
+import { expel } from '../../../cluster/roles/revocation.ts'
 import type { ImageStore } from '../../../image/image-store.ts'
 import { load, refusal } from '../../../image/testing/store-steps.ts'
 import { IMAGE_NAMES_MAX, imageNameId } from '../../../store/tables/image-names.ts'

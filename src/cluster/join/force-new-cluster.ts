@@ -1,0 +1,97 @@
+/**
+ * `swarm init --force-new-cluster`: after a majority is lost for good, one manager starts a new
+ * history with everything that it knows (`raft/runtime/recovery/fork.ts`). Every other node
+ * replaces its replica with that history's first snapshot. This needs nothing new in the log or on
+ * the wire, so it works in every format and with nodes of older releases.
+ *
+ * The same snapshot makes the other managers workers and voids their certificates. A crash
+ * therefore leaves either the old cluster or the whole new one.
+ */
+import type { Asker } from '../../store/audit/requester.ts'
+import { wallTimeText } from '../../base/clock.ts'
+import type { Clock } from '../../base/clock.ts'
+import { SwarmError, isSwarmError } from '../../base/errors.ts'
+import { newIdentifier } from '../../base/identifiers.ts'
+import type { Random } from '../../base/random.ts'
+import { forkCluster } from '../../raft/index.ts'
+import type { Stores } from '../../raft/index.ts'
+import { withRole } from '../../store/demotion.ts'
+import { formatOf } from '../../store/format.ts'
+import { StoreStateMachine } from '../../store/state-machine.ts'
+import type { Action } from '../../store/transactions/transaction.ts'
+import type { StoreView } from '../../store/view.ts'
+import type { ClusterKeys } from '../keys/cluster-keys.ts'
+import { votersOf } from '../roles/votes.ts'
+import type { VotingMember } from '../roles/votes.ts'
+
+interface Components {
+  /** The replica on disk, which no member may be using. */
+  readonly stores: Stores
+  readonly clock: Clock
+  readonly random: Random
+}
+
+/** @throws FAILED_PRECONDITION for a manager whose promotion was never completed */
+export function assertForceable(
+  member: Pick<VotingMember, 'nodeId' | 'store' | 'raft'> & { readonly keys: ClusterKeys },
+): void {
+  const { nodeId, store, keys } = member
+  if (votersOf(member).includes(nodeId) && keys.dataKey(store) !== undefined) return
+  throw new SwarmError(
+    'FAILED_PRECONDITION',
+    'swarm init: the promotion of this node is not complete; force the cluster on another manager',
+  )
+}
+
+/** Makes `nodeId` the only manager of a new history. @throws STORAGE_CORRUPT, STORAGE_FULL */
+export async function forceNewCluster(
+  components: Components,
+  nodeId: string,
+  asker: Asker | undefined,
+): Promise<void> {
+  try {
+    await fork(components, { nodeId, asker, committedOnly: false })
+  } catch (error) {
+    if (!isSwarmError(error, 'NOT_MANAGER')) throw error
+    // The lost leader had begun to demote this node, and it may be the only manager left.
+    await fork(components, { nodeId, asker, committedOnly: true })
+  }
+}
+
+interface Fork {
+  readonly nodeId: string
+  readonly asker: Asker | undefined
+  readonly committedOnly: boolean
+}
+
+/** @throws NOT_MANAGER when the log ends with this node's demotion or removal */
+async function fork(
+  { stores, clock, random }: Components,
+  { nodeId, asker, committedOnly }: Fork,
+): Promise<void> {
+  const stateMachine = new StoreStateMachine()
+  const { store } = stateMachine
+  const amend = (index: number): void => {
+    if (store.get('nodes', nodeId)?.spec.Role !== 'manager') {
+      throw new SwarmError('NOT_MANAGER', 'swarm init: this node was demoted in the meantime')
+    }
+    const transaction = {
+      requestId: newIdentifier(random),
+      at: wallTimeText(clock.wallMs()),
+      actions: demotionOfOthers(store, nodeId),
+      ...(asker === undefined ? {} : { origin: { ...asker, nodeId } }),
+    }
+    const result = store.applyTransaction(transaction, index, formatOf(store))
+    if (!result.ok) throw new SwarmError(result.code, result.message)
+  }
+  await forkCluster(stores, { id: nodeId, stateMachine, random, committedOnly, amend })
+}
+
+function demotionOfOthers(store: StoreView, nodeId: string): readonly Action[] {
+  return store
+    .list('nodes')
+    .filter(({ id, spec, certificate }) => {
+      return id !== nodeId && (spec.Role === 'manager' || certificate !== undefined)
+    })
+    .map(({ certificate: _void, ...node }) => withRole(node, 'worker'))
+}

@@ -1,0 +1,119 @@
+/** Forced clusters and removed voters behind the authority gate, on a simulated network. */
+import test from 'ava'
+import { defined } from '../../base/assert.ts'
+import { seededRandom } from '../../base/random.ts'
+import { formatOf } from '../../store/format.ts'
+import { nodeDraft } from '../../store/testing/fixtures.ts'
+import { create } from '../../store/testing/replica.ts'
+import { encodeTransaction } from '../../store/transactions/codec.ts'
+import { transactionOf } from '../../store/testing/fixtures.ts'
+import { withRole } from '../../store/demotion.ts'
+import { forceNewCluster } from './force-new-cluster.ts'
+import { MixedSwarm } from '../testing/mixed-swarm.ts'
+
+/** Three managers of this release; a worker of 0.1.0 keeps the swarm in format 1. */
+function firstFormatSwarm(): Promise<MixedSwarm> {
+  return MixedSwarm.start(3, 1, [2, 2, 2, 1])
+}
+
+/** Forces a cluster on a running node. */
+async function force(swarm: MixedSwarm, id: string): Promise<void> {
+  await swarm.down(id)
+  const { logStore, snapshotStore, format } = swarm.place(id)
+  const random = seededRandom(Number(id.slice(1)))
+  const components = { stores: { logStore, snapshotStore }, clock: swarm.clock, random }
+  await swarm.settled(forceNewCluster(components, id, undefined))
+  await swarm.up(id, format)
+}
+
+function has(swarm: MixedSwarm, id: string, record: string): boolean {
+  return swarm.place(id).machine.store.get('nodes', record) !== undefined
+}
+
+function leaders(swarm: MixedSwarm): readonly string[] {
+  return swarm.places.flatMap(({ id, raft }) => (raft?.role === 'leader' ? id : []))
+}
+
+/** `n1` is cut off while the others commit the record `lost`, and is then forced. */
+async function forcedApart(): Promise<MixedSwarm> {
+  const swarm = await firstFormatSwarm()
+  await swarm.until(() => swarm.places.every(({ id }) => has(swarm, id, 'n4')), 'all records')
+  swarm.network.cut(['n1'], ['n2', 'n3', 'n4'])
+  await swarm.until(() => leaders(swarm).length === 1 && swarm.leader?.id !== 'n1', 'a new leader')
+  await swarm.write(create.node(nodeDraft('lost')))
+  await swarm.until(() => has(swarm, 'n4', 'lost'), 'the worker to have it')
+  await force(swarm, 'n1')
+  return swarm
+}
+
+test('in format 1 an old majority and a worker of 0.1.0 adopt the forced history', async (t) => {
+  const swarm = await forcedApart()
+  await swarm.until(() => leaders(swarm).length === 2, 'both sides to have a leader')
+  swarm.heal()
+  await swarm.until(
+    () => swarm.places.every(({ id }) => !has(swarm, id, 'lost')),
+    'the new history',
+  )
+  await swarm.write(create.node(nodeDraft('new')))
+  await swarm.until(() => swarm.places.every(({ id }) => has(swarm, id, 'new')), 'a new entry')
+  t.deepEqual([leaders(swarm), formatOf(swarm.place('n1').machine.store)], [['n1'], 1])
+  t.deepEqual(await swarm.end(), [])
+})
+
+test('managers that have heard of a forced cluster no longer continue the old one', async (t) => {
+  const swarm = await forcedApart()
+  await swarm.until(() => leaders(swarm).length === 2, 'both sides to have a leader')
+  swarm.heal()
+  swarm.network.drop((from, _to, { type }) => from === 'n1' && type !== 'heartbeat')
+  await swarm.until(() => leaders(swarm).length === 1, 'the old leader to step down')
+  swarm.network.cut(['n1'], ['n2', 'n3', 'n4'])
+  await swarm.clock.advance(20_000)
+  t.deepEqual([leaders(swarm), has(swarm, 'n2', 'lost')], [['n1'], true])
+  swarm.heal()
+  await swarm.until(
+    () => swarm.places.every(({ id }) => !has(swarm, id, 'lost')),
+    'the new history',
+  )
+  await swarm.end()
+})
+
+test('in format 1 two forced survivors do not depose each other', async (t) => {
+  const swarm = await forcedApart()
+  await force(swarm, 'n2')
+  await swarm.clock.advance(5_000)
+  const terms = () => ['n1', 'n2'].map((id) => swarm.place(id).raft?.term)
+  const before = terms()
+  swarm.heal()
+  await swarm.clock.advance(20_000)
+  t.deepEqual([leaders(swarm), terms()], [['n1', 'n2'], before])
+  t.false(swarm.place('n1').histories?.follows('n2'))
+  t.false(swarm.place('n2').histories?.follows('n1'))
+  await swarm.end()
+})
+
+test('a cluster can be forced on a manager whose log ends with its own demotion', async (t) => {
+  const swarm = await firstFormatSwarm()
+  const { id, raft, machine } = defined(swarm.leader, 'leader')
+  for (const other of swarm.places) if (other.id !== id) await swarm.down(other.id)
+  const demotion = withRole(defined(machine.store.get('nodes', id), id), 'worker')
+  const data = encodeTransaction(transactionOf('demotion', [demotion]), { format: 1 })
+  await t.throwsAsync(swarm.settled(defined(raft, id).apply(data)))
+  await force(swarm, id)
+  t.is(swarm.place(id).machine.store.get('nodes', id)?.spec.Role, 'manager')
+  await swarm.end()
+})
+
+test('a node that was removed while it still had its vote is not elected', async (t) => {
+  const swarm = await firstFormatSwarm()
+  const leader = defined(swarm.leader, 'leader').id
+  const [removed = '', other = ''] = ['n1', 'n2', 'n3'].filter((id) => id !== leader)
+  await swarm.down(other)
+  await swarm.write({ type: 'remove', table: 'nodes', id: removed })
+  await swarm.until(() => !has(swarm, removed, removed), 'it to know')
+  await swarm.down(leader)
+  // Only the removed node has a log that is long enough to win.
+  await swarm.up(other, 2)
+  await swarm.clock.advance(20_000)
+  t.deepEqual(leaders(swarm), [])
+  await swarm.end()
+})

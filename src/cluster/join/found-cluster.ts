@@ -1,0 +1,108 @@
+/**
+ * `swarm init`: a cluster of one. The Raft group is founded with this node as its only voter; the
+ * first transaction writes the cluster object and this node's record; the membership file, written
+ * last, keeps the node in the cluster across restarts.
+ */
+import type { InitRequest } from '../../api/ports.ts'
+import { newIdentifier } from '../../base/identifiers.ts'
+import type { Asker } from '../../store/audit/requester.ts'
+import { onBehalf } from '../../store/transactions/transaction.ts'
+import type { Action, Draft, Proposer } from '../../store/transactions/transaction.ts'
+import type { Cluster } from '../../store/tables/cluster.ts'
+import type { Node } from '../../store/tables/nodes.ts'
+import type { ClusterSpec } from '../../store/specs/spec.ts'
+import { defaultPool } from './address-pool.ts'
+import { raiseFormat } from '../upgrade/format-switch.ts'
+import { nodeOf } from './join-authority.ts'
+import { INIT_TIMEOUT_MS, SUBNET_SIZE_DEFAULT } from '../limits.ts'
+import type { SwarmMember } from '../member.ts'
+import type { NewClusterKeys } from '../keys/cluster-keys.ts'
+import { writeMembership } from '../membership-file.ts'
+import { membershipRecord, openMember, ownDetails } from './start.ts'
+import type { Start } from './start.ts'
+
+/** Docker's defaults. */
+const CLUSTER_SPEC_DEFAULT: ClusterSpec = {
+  Name: 'default',
+  Labels: {},
+  Orchestration: { TaskHistoryRetentionLimit: 5 },
+  Raft: {
+    SnapshotInterval: 10_000,
+    KeepOldSnapshots: 0,
+    LogEntriesForSlowFollowers: 500,
+    ElectionTick: 10,
+    HeartbeatTick: 1,
+  },
+  Dispatcher: { HeartbeatPeriod: 5_000_000_000 },
+  CAConfig: { NodeCertExpiry: 7_776_000_000_000_000 },
+  TaskDefaults: {},
+  EncryptionConfig: { AutoLockManagers: false },
+}
+
+/** Founds a cluster with this node as its first manager. */
+export async function foundCluster(
+  start: Start,
+  request: InitRequest,
+  asker: Asker | undefined,
+): Promise<SwarmMember> {
+  const { random } = start.components
+  const clusterId = newIdentifier(random)
+  const keys = await start.keys.create(start.key.peerId)
+  const node = firstNode(start, keys, request)
+  const { id: nodeId, peerId, addresses } = node
+  const record = membershipRecord(start, {
+    clusterId,
+    members: [{ nodeId, peerId, addresses }],
+    rootPublicKey: keys.rootPublicKey,
+  })
+  const named = request.addressPools
+  const addressPools = named.length > 0 ? named : [await defaultPool(random)]
+  const cluster = clusterObject(clusterId, keys, { ...request, addressPools })
+  const member = await openMember(start, record, { bootstrap: true })
+  try {
+    const proposer = onBehalf(member.proposer, asker, nodeId)
+    await firstTransaction(proposer, cluster, { self: node, dataKey: keys.dataKey })
+    await writeMembership(start.directory, record)
+  } catch (error) {
+    await member.close({ transfer: false })
+    throw error
+  }
+  return member
+}
+
+function firstNode(start: Start, keys: NewClusterKeys, request: InitRequest): Draft<Node> {
+  const { nodeId, peerId } = start.key
+  const details = ownDetails(start, request.availability)
+  return {
+    ...nodeOf({ nodeId, peerId, role: 'manager' }, details),
+    status: { state: 'ready', message: '' },
+    certificate: keys.certificate,
+  }
+}
+
+function clusterObject(id: string, keys: NewClusterKeys, request: InitRequest): Draft<Cluster> {
+  return {
+    id,
+    spec: { ...CLUSTER_SPEC_DEFAULT, ...request.spec },
+    rootPublicKey: keys.rootPublicKey,
+    sealedSecrets: keys.sealedSecrets,
+    clearUntil: 0,
+    addressPools: request.addressPools,
+    ...(request.dataPathPort === undefined ? {} : { dataPathPort: request.dataPathPort }),
+    subnetSize: request.subnetSize > 0 ? request.subnetSize : SUBNET_SIZE_DEFAULT,
+  }
+}
+
+async function firstTransaction(
+  proposer: Proposer,
+  cluster: Draft<Cluster>,
+  { self, dataKey }: { readonly self: Draft<Node>; readonly dataKey: Uint8Array },
+): Promise<void> {
+  const actions: Action[] = [
+    { type: 'create', table: 'cluster', object: cluster },
+    { type: 'create', table: 'nodes', object: self },
+    { type: 'create', table: 'managerKeys', object: { id: self.id, box: dataKey } },
+    raiseFormat(cluster.id),
+  ]
+  await proposer.propose(actions, { signal: AbortSignal.timeout(INIT_TIMEOUT_MS) })
+}

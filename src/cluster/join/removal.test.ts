@@ -1,0 +1,134 @@
+/* How a node learns that it was removed, and whom it does not believe. */
+import test from 'ava'
+import { SwarmError } from '../../base/errors.ts'
+import { silentLogger } from '../../base/log.ts'
+import { seededRandom } from '../../base/random.ts'
+import { issueCertificate } from '../../identity/certificate.ts'
+import { signingKey } from '../../identity/ed25519.ts'
+import type { InquiryHandler, Question } from '../../mesh/inquiry.ts'
+import type { Member, PeerState } from '../../mesh/ports.ts'
+import { SimulatedClock } from '../../raft/index.ts'
+import { Store } from '../../store/store.ts'
+import { clusterDraft, nodeDraft, transactionOf, writeTo } from '../../store/testing/fixtures.ts'
+import { create } from '../../store/testing/replica.ts'
+import { REQUEST_HISTORY_MAX } from '../../store/transactions/transaction.ts'
+import { ManagerProofs } from '../roles/manager-proofs.ts'
+import { RemovalWatch } from './removal.ts'
+
+const ROOT = signingKey(new Uint8Array(32).fill(3))
+
+/** Nodes whose links are all down, and that can ask each other. */
+class World {
+  readonly clock = new SimulatedClock()
+  readonly handlers = new Map<string, InquiryHandler>()
+  readonly removed: string[] = []
+  readonly listeners = new Set<(peer: PeerState) => void>()
+  reachable = false
+
+  /** The replica of a swarm with the manager `m` and the workers `w` and `x`. */
+  replica(): Store {
+    const store = new Store()
+    const identity = { peerId: 'peer-m', role: 'manager', serial: 0 } as const
+    const manager = nodeDraft('m', {
+      spec: { Role: 'manager', Availability: 'active' },
+      certificate: issueCertificate(ROOT, identity),
+    })
+    const object = clusterDraft({ rootPublicKey: ROOT.publicKey })
+    const nodes = [manager, nodeDraft('w'), nodeDraft('x')].map((draft) => create.node(draft))
+    writeTo(store, { type: 'create', table: 'cluster', object }, ...nodes)
+    return store
+  }
+
+  watch(id: string, store: Store, canRead = true): RemovalWatch {
+    const peers = (): PeerState[] => [{ nodeId: 'm', reachable: this.reachable, sinceMs: 0 }]
+    const mesh = {
+      peers,
+      onPeer: (listener: (peer: PeerState) => void) => {
+        this.listeners.add(listener)
+        return () => this.listeners.delete(listener)
+      },
+      serveInquiries: (handler: InquiryHandler) => void this.handlers.set(id, handler),
+      inquire: async ({ nodeId }: Member, { body }: Question) => {
+        const handler = this.handlers.get(nodeId)
+        if (handler === undefined) throw new SwarmError('UNAVAILABLE', 'no answer')
+        return handler(body, id)
+      },
+      handle: () => {},
+      request: () => Promise.reject(new SwarmError('UNAVAILABLE', 'no link')),
+    }
+    const read = async <T>(reader: (index: number) => T): Promise<T> => {
+      if (!canRead) throw new SwarmError('TIMED_OUT', 'no leader')
+      return Promise.resolve(reader(store.index))
+    }
+    const shared = { mesh, store, clock: this.clock, log: silentLogger }
+    const rootPublicKey = Buffer.from(ROOT.publicKey).toString('base64')
+    const known = { version: 2, nodeId: id, rootPublicKey, members: [] }
+    const proofs = new ManagerProofs(shared, known)
+    proofs.setServers([{ id: 'm', address: '', suffrage: 'voter' }])
+    const parts = { ...shared, proofs, raft: { read }, random: seededRandom(1) }
+    const watch = new RemovalWatch(parts, id, (manager) => this.removed.push(manager))
+    watch.start()
+    return watch
+  }
+}
+
+/** Removes `w` from a replica. */
+function remove(store: Store): void {
+  const version = store.get('nodes', 'w')?.meta.version ?? 0
+  writeTo(store, { type: 'remove', table: 'nodes', id: 'w', version })
+}
+
+test('a node that no manager can be reached from asks whether it was removed', async (t) => {
+  const world = new World()
+  const swarm = world.replica()
+  const watches = [world.watch('m', swarm), world.watch('w', world.replica())]
+  await world.clock.advance(200_000)
+  t.deepEqual(world.removed, [], 'a member goes on')
+  remove(swarm)
+  await world.clock.advance(70_000)
+  t.is(world.removed[0], 'host-m')
+  for (const watch of watches) await watch.stop()
+  t.is(world.clock.pendingTimers, 0)
+})
+
+test('neither a manager without a leader nor a worker removes anybody', async (t) => {
+  const world = new World()
+  const swarm = world.replica()
+  remove(swarm)
+  world.watch('m', swarm, false)
+  world.watch('x', swarm)
+  // A worker that claims what a manager would say.
+  world.handlers.set('x', () => Promise.resolve({ isMember: false, certificate, continues: true }))
+  const certificate = swarm.get('nodes', 'm')?.certificate
+  world.watch('w', world.replica())
+  await world.clock.advance(200_000)
+  t.deepEqual(world.removed, [])
+})
+
+test('a node whose past the manager does not know keeps all, and says so until it is linked', async (t) => {
+  const world = new World()
+  const swarm = world.replica()
+  const own = world.replica()
+  remove(swarm)
+  // What the swarm did after the backup that it was restored from, in a place that is taken now.
+  own.applyTransaction(transactionOf('lost', [create.service('a', 'a')]), own.index + 1)
+  world.watch('m', swarm)
+  const watch = world.watch('w', own)
+  await world.clock.advance(70_000)
+  t.regex(watch.notice ?? '', /^manager host-m does not know this node/)
+  t.deepEqual(world.removed, [])
+  world.reachable = true
+  for (const listener of world.listeners) listener({ nodeId: 'm', reachable: true, sinceMs: 0 })
+  t.is(watch.notice, undefined)
+})
+
+test('a past that is too long ago to be remembered counts as the same', (t) => {
+  const store = new Store()
+  for (let index = 1; index <= REQUEST_HISTORY_MAX + 2; index += 1) {
+    store.applyTransaction(transactionOf(`r${index}`, []), index)
+  }
+  t.true(store.continues({ requestId: 'r1', index: 1 }))
+  t.true(store.continues({ requestId: 'r9', index: 9 }))
+  t.false(store.continues({ requestId: 'other', index: 9 }))
+  t.deepEqual(store.historyMark, { requestId: 'r10002', index: 10_002 })
+})

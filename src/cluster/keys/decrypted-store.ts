@@ -1,0 +1,77 @@
+/**
+ * The store as users of the API see it: specs in clear text on a manager, and without their secrets
+ * where this node may not know them. Commits are passed on as they are.
+ */
+import type { AuditNote } from '../../store/audit/audit-event.ts'
+import type { Indexes, TableName, Tables } from '../../store/tables.ts'
+import type { Secret } from '../../store/tables/secrets.ts'
+import type { Service } from '../../store/tables/services.ts'
+import type { Task } from '../../store/tables/tasks.ts'
+import type { Commit, StoreView } from '../../store/view.ts'
+import type { SealedSpecs } from './sealed-specs.ts'
+
+/** Opens what it gives out. */
+export class OpenedStore implements StoreView {
+  readonly #store: StoreView
+  readonly #sealedSpecs: SealedSpecs
+
+  constructor(store: StoreView, sealedSpecs: SealedSpecs) {
+    this.#store = store
+    this.#sealedSpecs = sealedSpecs
+  }
+
+  get index(): number {
+    return this.#store.index
+  }
+
+  get<T extends TableName>(table: T, id: string): Tables[T] | undefined {
+    const object = this.#store.get(table, id)
+    return object === undefined ? undefined : this.#opened(table, object)
+  }
+
+  list<T extends TableName>(table: T): Tables[T][] {
+    return this.#all(table, this.#store.list(table))
+  }
+
+  find<T extends TableName, I extends keyof Indexes[T] & string>(
+    table: T,
+    index: I,
+    key: string,
+  ): Tables[T][] {
+    return this.#all(table, this.#store.find(table, index, key))
+  }
+
+  findByIdPrefix<T extends TableName>(table: T, prefix: string): Tables[T][] {
+    return this.#all(table, this.#store.findByIdPrefix(table, prefix))
+  }
+
+  cluster(): Tables['cluster'] | undefined {
+    return this.#store.cluster()
+  }
+
+  audit(): readonly AuditNote[] {
+    return this.#store.audit()
+  }
+
+  onCommit(listener: (commit: Commit) => void): () => void {
+    return this.#store.onCommit(listener)
+  }
+
+  waitForIndex(index: number, options?: { readonly signal?: AbortSignal }): Promise<void> {
+    return this.#store.waitForIndex(index, options)
+  }
+
+  #all<T extends TableName>(table: T, objects: Tables[T][]): Tables[T][] {
+    if (table !== 'services' && table !== 'tasks' && table !== 'secrets') return objects
+    return objects.map((object) => this.#opened(table, object))
+  }
+
+  /** A table's name says of what type its objects are, which the compiler cannot follow. */
+  #opened<T extends TableName>(table: T, object: Tables[T]): Tables[T] {
+    const sealedSpecs = this.#sealedSpecs
+    if (table === 'services') return sealedSpecs.openedService(object as Service) as Tables[T]
+    if (table === 'tasks') return sealedSpecs.openedTask(object as Task) as Tables[T]
+    if (table === 'secrets') return sealedSpecs.openedSecret(object as Secret) as Tables[T]
+    return object
+  }
+}

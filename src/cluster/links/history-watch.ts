@@ -1,0 +1,79 @@
+/**
+ * Notices members that are connected but do not share this node's history, so that neither side
+ * looks healthy. That happens when a cluster was forced on two managers, or on one that the others
+ * had demoted (`force-new-cluster.ts`). Nobody yields on the word of a node that it does not know
+ * as a manager, so an operator must choose.
+ */
+import type { Clock } from '../../base/clock.ts'
+import { historyOf } from '../../raft/index.ts'
+import type { Message } from '../../raft/index.ts'
+import type { StoreView } from '../../store/view.ts'
+import type { MemberFormats } from '../upgrade/member-formats.ts'
+
+/** How long the notice outlasts the last heartbeat of a refused leader. */
+const NOTICE_MS = 10_000
+
+interface Components {
+  readonly store: StoreView
+  readonly formats: Pick<MemberFormats, 'linked'>
+  readonly clock: Clock
+  /** Raft's term here. */
+  readonly term: () => number
+}
+
+/** Fed by the authority gate. */
+export class HistoryWatch {
+  readonly #components: Components
+  /** By node id: whether Raft could use the member's last answer. */
+  readonly #answers = new Map<string, boolean>()
+  /** The leader of another forced cluster, and when it was last refused (monotonic). */
+  #rival: { readonly nodeId: string; readonly atMs: number } | undefined
+
+  constructor(components: Components) {
+    this.#components = components
+  }
+
+  /** Called with each answer of a follower, after Raft has had the chance to adopt its term. */
+  onAnswer(nodeId: string, { term }: Message): void {
+    this.#answers.set(nodeId, term <= this.#components.term())
+  }
+
+  /** Called with each message that was refused because its sender is not a manager. */
+  onRefused(nodeId: string, { type, term }: Message): void {
+    const history = historyOf(term)
+    if (type !== 'heartbeat' || history === 0 || history === this.#history) return
+    this.#rival = { nodeId, atMs: this.#components.clock.monotonicMs() }
+  }
+
+  /** Whether a member accepts this node as leader. In a forced cluster it must have shown that. */
+  follows(nodeId: string): boolean {
+    return this.#answers.get(nodeId) ?? this.#history === 0
+  }
+
+  /** Why a connected member is down; undefined when it follows or is not connected. */
+  reasonOf(nodeId: string): string | undefined {
+    if (this.follows(nodeId) || this.#components.formats.linked(nodeId) === undefined)
+      return undefined
+    return (
+      "is connected but does not accept this swarm's leader, probably because a cluster was " +
+      'forced elsewhere; run `skein swarm leave --force` on it and join it again'
+    )
+  }
+
+  /** What to tell this node's operator while it refuses the leader of another forced cluster. */
+  get notice(): string | undefined {
+    const { store, clock } = this.#components
+    const rival = this.#rival
+    if (rival === undefined || clock.monotonicMs() - rival.atMs > NOTICE_MS) return undefined
+    const name = store.get('nodes', rival.nodeId)?.description.hostname ?? rival.nodeId
+    return (
+      `${name} leads a separately forced cluster. This node does not follow it, because ${name} ` +
+      'is not a manager here. Choose one cluster, then run `skein swarm leave --force` on the ' +
+      'nodes of the other and join them again'
+    )
+  }
+
+  get #history(): number {
+    return historyOf(this.#components.term())
+  }
+}

@@ -1,0 +1,43 @@
+import { mkdtemp, rm } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import test from 'ava'
+import { silentLogger } from '../../base/log.ts'
+import type { Member } from '../../mesh/ports.ts'
+import { Store } from '../../store/store.ts'
+import { nodeDraft, writeTo } from '../../store/testing/fixtures.ts'
+import { create } from '../../store/testing/replica.ts'
+import { membersOf } from '../join/join-authority.ts'
+import { MemberLinks } from './member-links.ts'
+
+test('a node that hears its leader while it is behind drops the link to a removed node', async (t) => {
+  const directory = await mkdtemp(join(tmpdir(), 'skein-links-'))
+  t.teardown(() => rm(directory, { recursive: true, force: true }))
+  const store = new Store()
+  writeTo(store, ...['self', 'leader', 'revoked'].map((id) => create.node(nodeDraft(id))))
+  const applied = Promise.withResolvers<void>()
+  const raft = {
+    leader: 'leader',
+    appliedIndex: store.index,
+    commitIndex: store.index + 2,
+    onLeadership: () => () => {},
+    waitApplied: () => applied.promise,
+  }
+  let linked: readonly string[] = []
+  const mesh = {
+    peers: () => [],
+    onPeer: () => () => {},
+    setMembers: (members: readonly Member[]) => (linked = members.map(({ nodeId }) => nodeId)),
+  }
+  const addresses = { listenAddress: '127.0.0.1:1', advertiseAddress: '127.0.0.1:1' }
+  const ids = { nodeId: 'self', clusterId: 'c', rootPublicKey: 'AA==' }
+  const record = { version: 1, ...ids, ...addresses, members: membersOf(store) }
+  const links = new MemberLinks({ store, raft, mesh, log: silentLogger }, { record, directory })
+  // Raft advances its applied index only after the store has told its listeners.
+  writeTo(store, { type: 'remove', table: 'nodes', id: 'revoked' })
+  raft.appliedIndex = raft.commitIndex
+  applied.resolve()
+  await applied.promise
+  await links.stop()
+  t.deepEqual(linked.toSorted(), ['leader', 'self'])
+})

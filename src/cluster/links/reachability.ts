@@ -1,0 +1,35 @@
+/** What the leader's node monitor is told about each member: whether it takes part, and why not. */
+import type { Clock } from '../../base/clock.ts'
+import type { Reachability } from '../../control/node-planner.ts'
+import type { Mesh } from '../../mesh/ports.ts'
+import type { HistoryWatch } from './history-watch.ts'
+import type { MemberFormats } from '../upgrade/member-formats.ts'
+import type { OutageNotices } from './outage-notices.ts'
+
+interface Components {
+  readonly mesh: Pick<Mesh, 'peers'>
+  readonly formats: MemberFormats
+  readonly histories: HistoryWatch
+  readonly notices: OutageNotices
+  readonly clock: Clock
+}
+
+/** A member that has a link but cannot or does not follow the log counts as unreachable. */
+export function reachabilityOf(
+  { mesh, formats, histories, notices, clock }: Components,
+  self: string,
+): Reachability {
+  return {
+    lastReachableMs: (id) => {
+      if (id === self) return clock.monotonicMs()
+      if (formats.isBehind(id) || !histories.follows(id)) return undefined
+      const peer = mesh.peers().find(({ nodeId }) => nodeId === id)
+      return peer?.reachable === true ? clock.monotonicMs() : peer?.sinceMs
+    },
+    outageOf: (id) => {
+      if (id === self) return undefined
+      return formats.reasonOf(id) ?? notices.reasonOf(id) ?? histories.reasonOf(id)
+    },
+    isRestarting: (id) => notices.isStopped(id),
+  }
+}

@@ -1,0 +1,204 @@
+/* Only managers lead: what a member's word counts for, on a simulated network. */
+import test from 'ava'
+import { defined } from '../../base/assert.ts'
+import { silentLogger } from '../../base/log.ts'
+import { issueCertificate } from '../../identity/certificate.ts'
+import { signingKey, type SigningKey } from '../../identity/ed25519.ts'
+import { SimulatedClock } from '../../raft/index.ts'
+import type { Message } from '../../raft/index.ts'
+import { memberNumber } from '../../raft/runtime/membership/member-numbers.ts'
+import { sampleTransfer } from '../../raft/testing/sample-transfer.ts'
+import { FORMAT_NEWEST } from '../../store/format.ts'
+import { Store } from '../../store/store.ts'
+import { clusterDraft, nodeDraft, writeTo } from '../../store/testing/fixtures.ts'
+import { create } from '../../store/testing/replica.ts'
+import { WORKER_READ_PAUSE_MS } from './authority-gate.ts'
+import { ManagerProofs } from './manager-proofs.ts'
+import { MixedSwarm, led } from '../testing/mixed-swarm.ts'
+
+/** Of a term far above all others. */
+const TERM = 1_000
+
+/** All that one member can tell another in Raft, as a member would that wants to lead. */
+function usurpations(from: string, to: string, last: { index: number; term: number }): Message[] {
+  const head = { from: memberNumber(from), to: memberNumber(to), term: TERM }
+  const position = { index: last.index, logTerm: last.term }
+  const entry = {
+    index: last.index + 1,
+    term: TERM,
+    type: 'normal',
+    data: new Uint8Array(),
+  } as const
+  const conf = { voters: [head.from], votersOutgoing: [], learners: [], learnersNext: [] }
+  const metadata = { index: last.index + 9, term: TERM, conf: { ...conf, autoLeave: false } }
+  return [
+    { type: 'vote', ...head, ...position, transfer: true },
+    { type: 'preVote', ...head, ...position, transfer: true },
+    { type: 'voteResp', ...head, reject: true, committed: last },
+    { type: 'preVoteResp', ...head, reject: true, committed: last },
+    { type: 'app', ...head, ...position, entries: [entry], commit: last.index + 1 },
+    { type: 'appResp', ...head, ...position, reject: false, rejectHint: 0, commit: 0 },
+    { type: 'heartbeat', ...head, commit: 0, context: 0 },
+    { type: 'heartbeatResp', ...head, context: 0 },
+    { type: 'snap', ...head, snapshot: { metadata } },
+    { type: 'timeoutNow', ...head },
+    { type: 'transferLeader', ...head },
+    { type: 'prop', ...head, entries: [entry] },
+    { type: 'readIndex', ...head, context: 1 },
+    { type: 'readIndexResp', ...head, index: 1, context: 1 },
+  ]
+}
+
+async function upgraded(voters: number, learners: number): Promise<MixedSwarm> {
+  const formats = Array.from({ length: voters + learners }, () => FORMAT_NEWEST)
+  const swarm = await MixedSwarm.start(voters, learners, formats)
+  const isUpgraded = (): boolean =>
+    swarm.places.every(({ machine }) => machine.store.cluster()?.format === FORMAT_NEWEST)
+  await swarm.until(isUpgraded, 'the newest format')
+  return swarm
+}
+
+/** Whatever `from` says to the others changes neither leader nor term. */
+async function isHarmless(swarm: MixedSwarm, from: string): Promise<boolean> {
+  const { network, places, leader } = swarm
+  const raft = defined(leader?.raft, 'leader')
+  const before = { id: raft.id, term: raft.term }
+  for (const { id, raft: other } of places) {
+    if (id === from || other === undefined) continue
+    const last = { index: other.lastIndex, term: before.term }
+    for (const message of usurpations(from, id, last)) {
+      network.deliver(from, id, [message])
+      await swarm.clock.advance(20)
+    }
+  }
+  await swarm.clock.advance(5_000)
+  const terms = places.map((place) => place.raft?.term)
+  return swarm.leader?.id === before.id && terms.every((term) => term === before.term)
+}
+
+test("a worker's votes and appends are refused, and its high terms change nothing", async (t) => {
+  const swarm = await upgraded(3, 2)
+  t.true(await isHarmless(swarm, 'n5'))
+  const target = defined(swarm.network.reach('n5', 'n1'), 'n1')
+  const offered = target.onSnapshot('n5', sampleTransfer([]))
+  await t.throwsAsync(swarm.settled(offered), { code: 'PERMISSION_DENIED' })
+  await swarm.end()
+})
+
+test("a worker's reads are answered, and do not keep the managers busy", async (t) => {
+  const swarm = await upgraded(3, 1)
+  const { id, raft } = defined(swarm.leader, 'leader')
+  const worker = defined(swarm.place('n4').raft, 'n4')
+  t.is(await swarm.settled(worker.readIndex()), raft?.commitIndex ?? 0)
+  await swarm.clock.advance(WORKER_READ_PAUSE_MS)
+  let answers = 0
+  swarm.network.drop((_from, to, { type }) => {
+    if (to === 'n4' && type === 'readIndexResp') answers += 1
+    return false
+  })
+  const head = {
+    type: 'readIndex',
+    from: memberNumber('n4'),
+    to: memberNumber(id),
+    term: 0,
+  } as const
+  for (let context = 1; context <= 100; context += 1) {
+    swarm.network.deliver('n4', id, [{ ...head, context }])
+  }
+  await swarm.clock.advance(1_000)
+  t.is(answers, 1)
+  await swarm.end()
+})
+
+test('nodes that slept through a promotion follow the new manager', async (t) => {
+  const swarm = await upgraded(3, 2)
+  for (const id of ['n3', 'n5']) await swarm.down(id)
+  await swarm.promote('n4')
+  await led(swarm, 'n4')
+  for (const id of ['n3', 'n5']) await swarm.up(id, FORMAT_NEWEST)
+  const follow = (id: string): boolean => swarm.place(id).raft?.leader === 'n4'
+  await swarm.until(() => follow('n3') && follow('n5'), 'both to follow')
+  // Long enough for a snapshot.
+  await swarm.down('n5')
+  for (let name = 0; name < 40; name += 1) await swarm.write(create.service(`s${name}`, `s${name}`))
+  await swarm.up('n5', FORMAT_NEWEST)
+  await swarm.until(() => swarm.place('n5').machine.store.list('services').length === 40, 'all')
+  t.is(swarm.leader?.id, 'n4')
+  await swarm.end()
+})
+
+test('a demoted manager is refused with the certificate that it kept', async (t) => {
+  const swarm = await upgraded(3, 1)
+  const place = swarm.place('n3')
+  const kept = place.machine.store.get('nodes', 'n3')?.certificate
+  await led(swarm, 'n1')
+  await swarm.demote('n3')
+  await swarm.clock.advance(1_000)
+  place.handlers.set('cluster.certificate', () => Promise.resolve({ certificate: kept, roots: [] }))
+  t.true(await isHarmless(swarm, 'n3'))
+  await swarm.end()
+})
+
+test('a certificate counts no longer than the root key that signed it', async (t) => {
+  const [root, next] = [1, 2].map((seed) => signingKey(new Uint8Array(32).fill(seed)))
+  const store = new Store()
+  const replaced = (key?: SigningKey) =>
+    clusterDraft({ rootPublicKey: defined(key, 'key').publicKey })
+  const node = create.node(nodeDraft('a'))
+  writeTo(store, { type: 'create', table: 'cluster', object: replaced(root) }, node)
+  const identity = { peerId: 'peer-a', role: 'manager', serial: 1_000 } as const
+  const shown = { certificate: issueCertificate(defined(root, 'root'), identity) }
+  const mesh = { handle: () => {}, request: () => Promise.resolve(shown) }
+  const proofs = new ManagerProofs(
+    { store, mesh, clock: new SimulatedClock(), log: silentLogger },
+    { version: 2, nodeId: 'self', rootPublicKey: '', members: [] },
+  )
+  t.true(await proofs.prove('a'))
+  const object = replaced(next)
+  writeTo(store, { type: 'update', table: 'cluster', object, version: 1 })
+  t.false(proofs.isManager('a'))
+})
+
+test('a node that joins goes by its admission until it has caught up', async (t) => {
+  const root = signingKey(new Uint8Array(32).fill(7))
+  const store = new Store()
+  const shown = new Map([
+    ['old', 3],
+    ['new', 20],
+  ])
+  const certificate = (id: string): Uint8Array => {
+    const serial = shown.get(id) ?? 0
+    return issueCertificate(root, { peerId: `peer-${id}`, role: 'manager', serial })
+  }
+  const mesh = {
+    handle: () => {},
+    request: (id: string) => Promise.resolve({ certificate: certificate(id), roots: [] }),
+  }
+  const ids = ['first', 'old', 'new', 'worker']
+  const proofs = new ManagerProofs(
+    { store, mesh, clock: new SimulatedClock(), log: silentLogger },
+    {
+      version: 2,
+      nodeId: 'self',
+      rootPublicKey: Buffer.from(root.publicKey).toString('base64'),
+      members: ids.map((id) => ({ nodeId: id, peerId: `peer-${id}`, addresses: [] })),
+      admission: { index: 4, managers: ['first'] },
+    },
+  )
+  t.true(proofs.isRequired, 'with an empty replica, too')
+  t.true(proofs.isManager('first'))
+  const provable = async (): Promise<string[]> => {
+    for (const id of ids) await proofs.prove(id)
+    return ids.filter((id) => proofs.isManager(id))
+  }
+  t.deepEqual(await provable(), ['first', 'new'])
+  // The swarm's past: `old` was a voter then.
+  const object = clusterDraft({ rootPublicKey: root.publicKey })
+  writeTo(store, { type: 'create', table: 'cluster', object }, create.node(nodeDraft('old')))
+  proofs.setServers([{ id: 'old', address: '', suffrage: 'voter' }])
+  t.deepEqual(await provable(), ['first', 'new'])
+  proofs.setServers([{ id: 'first', address: '', suffrage: 'voter' }])
+  for (const id of ['a', 'b']) writeTo(store, create.node(nodeDraft(id)))
+  writeTo(store, { type: 'update', table: 'nodes', object: nodeDraft('old'), version: 1 })
+  t.deepEqual(await provable(), ['first', 'new'])
+})

@@ -1,0 +1,146 @@
+/** Commands that take managers away or force a cluster, on real members with real links. */
+import test from 'ava'
+import { errorAnswer } from '../../api/status.ts'
+import { until } from '../../base/testing/until.ts'
+import { liveSwarm } from '../testing/live-swarm.ts'
+import type { LiveNode } from '../testing/live-swarm.ts'
+import { votersOf } from './votes.ts'
+
+function revoke(by: LiveNode, node: LiveNode, options = { force: false }) {
+  return by.swarm.management.revoke(node.id, options)
+}
+
+async function untilHave(label: string, nodes: readonly LiveNode[]): Promise<void> {
+  await until(() => nodes.every((node) => node.labels.includes(label)), label)
+}
+
+test('nodes that return to a forced cluster with a longer log take its history', async (t) => {
+  await using swarm = await liveSwarm(3, 1)
+  const { a, b, c, d } = swarm
+  await b.write('shared')
+  await b.stop()
+  for (let count = 0; count < 12; count += 1) await a.write(`lost${count}`)
+  await untilHave('lost11', [c, d])
+  await Promise.all([a, c, d].map((node) => node.stop()))
+  await b.start()
+  await b.force()
+  await b.write('forced')
+  await d.start()
+  await untilHave('forced', [d])
+  await b.force()
+  await Promise.all([a.start(), c.start()])
+  await b.write('twice')
+  await untilHave('twice', [a, c, d])
+  for (const node of [a, c, d]) {
+    t.deepEqual([node.labels, node.member.role], [['shared', 'forced', 'twice'], 'worker'])
+    await until(() => b.recordOf(node)?.status.state === 'ready')
+  }
+})
+
+test('two survivors that were both forced show each other as down and say why', async (t) => {
+  await using swarm = await liveSwarm(2)
+  const { a, b } = swarm
+  await b.stop()
+  await a.force()
+  await a.write('of a')
+  await a.stop()
+  await b.start()
+  await b.force()
+  await b.write('of b')
+  await a.start()
+  for (const [self, other] of [
+    [a, b],
+    [b, a],
+  ] as const) {
+    await until(() => self.recordOf(other)?.status.message.includes('does not accept') === true)
+    t.is(self.recordOf(other)?.status.state, 'down')
+    await until(() => self.swarm.status().error.includes(`${other.name} leads a separately forced`))
+    t.deepEqual(self.labels, [`of ${self.name}`])
+  }
+})
+
+for (const target of ['leader', 'follower']) {
+  test(`one of two managers continues alone after it revokes the ${target}`, async (t) => {
+    await using swarm = await liveSwarm(2)
+    const { a, b } = swarm
+    const [stays, goes] = (a.swarm.leaderId() === a.id) === (target === 'leader') ? [b, a] : [a, b]
+    const root = stays.member.store.cluster()?.rootPublicKey
+    await t.throwsAsync(revoke(stays, stays), { message: /is this node itself/ })
+    t.true((await revoke(stays, goes)).wasManager)
+    t.deepEqual([votersOf(stays.member), stays.recordOf(goes)], [[stays.id], undefined])
+    t.notDeepEqual(stays.member.store.cluster()?.rootPublicKey, root)
+    await stays.write('alone')
+  })
+}
+
+test('with one of three managers down, revoking another one requires force', async (t) => {
+  await using swarm = await liveSwarm(3)
+  const { a, b, c } = swarm
+  await c.stop()
+  await t.throwsAsync(revoke(b, a), { message: /these managers are down: c\..* --force/ })
+  t.is(b.recordOf(a)?.spec.Role, 'manager')
+  await revoke(b, a, { force: true })
+  t.deepEqual(votersOf(b.member), [b.id])
+  await b.write('alone')
+  await c.start()
+  await until(() => votersOf(c.member).length === 2 && c.labels.includes('alone'))
+  await until(() => c.member.keys.dataKey(c.member.store) !== undefined)
+  t.deepEqual(await c.swarm.management.joinTokens(), await b.swarm.management.joinTokens())
+  await until(() => a.swarm.status().state === 'inactive')
+})
+
+test('revoking the only other manager while it is down requires force', async (t) => {
+  await using swarm = await liveSwarm(2)
+  const { a, b } = swarm
+  const root = a.member.store.cluster()?.rootPublicKey
+  await b.stop()
+  await t.throwsAsync(revoke(a, b), {
+    message: /With --force, this node first forces a new cluster/,
+  })
+  t.true((await revoke(a, b, { force: true })).wasManager)
+  t.notDeepEqual(a.member.store.cluster()?.rootPublicKey, root)
+  await a.write('alone')
+  t.is(a.recordOf(b), undefined)
+})
+
+test('a manager without a quorum does not force a cluster of three by revoking', async (t) => {
+  await using swarm = await liveSwarm(3)
+  const { a, b, c } = swarm
+  await b.stop()
+  await c.stop()
+  const { status, message } = errorAnswer(await t.throwsAsync(revoke(a, b, { force: true })))
+  t.is(status, 503)
+  t.regex(message, /cannot be revoked .* --force-new-cluster/)
+  t.is(votersOf(a.member).length, 3)
+})
+
+test('managers that leave give up their votes first', async (t) => {
+  await using swarm = await liveSwarm(3)
+  const { a, b, c } = swarm
+  await c.stop()
+  await t.throwsAsync(b.swarm.leave({ force: false }), { message: /will lose its quorum.*: c\./ })
+  await a.demote(c)
+  await until(() => votersOf(b.member).length === 2)
+  await a.swarm.leave({ force: true })
+  await b.write('alone')
+  t.deepEqual(votersOf(b.member), [b.id])
+})
+
+test('a manager that leaves before it has heard of its demotion gives up its vote', async (t) => {
+  await using swarm = await liveSwarm(2)
+  const { a, b } = swarm
+  const [leader, leaver] = a.swarm.leaderId() === a.id ? [a, b] : [b, a]
+  await Promise.all([leader.demote(leaver), leaver.swarm.leave({ force: true })])
+  await leader.write('alone')
+  t.deepEqual(votersOf(leader.member), [leader.id])
+  t.is(leader.recordOf(leaver)?.status.message, 'left the swarm')
+})
+
+test('a manager that leaves right after its demotion does not take the quorum along', async (t) => {
+  await using swarm = await liveSwarm(2)
+  const { a, b } = swarm
+  await a.demote(a)
+  await a.swarm.leave({ force: false })
+  await b.write('alone')
+  t.deepEqual(votersOf(b.member), [b.id])
+})

@@ -1,0 +1,63 @@
+/** Raft's voters, as the commands that take a manager away need to see them. */
+import { isSwarmError } from '../../base/errors.ts'
+import type { Mesh } from '../../mesh/ports.ts'
+import type { StoreView } from '../../store/view.ts'
+import { CERTIFICATE_METHOD } from './manager-proofs.ts'
+import type { MemberFormats } from '../upgrade/member-formats.ts'
+import type { SwarmRaft } from '../swarm-raft.ts'
+
+/** A member, as far as votes concern it. */
+export interface VotingMember {
+  readonly nodeId: string
+  readonly store: StoreView
+  readonly raft: Pick<SwarmRaft, 'configuration'>
+  readonly mesh: Pick<Mesh, 'request'>
+  readonly formats: Pick<MemberFormats, 'isBehind'>
+}
+
+/** Ids of the voters in the configuration that is in force on this member. */
+export function votersOf({ raft }: Pick<VotingMember, 'raft'>): readonly string[] {
+  return raft.configuration.servers.flatMap(({ id, suffrage }) => (suffrage === 'voter' ? id : []))
+}
+
+/** The voters that are down, if the others are not a majority without `leaving`; else none. */
+export async function votersMissedWithout(
+  member: VotingMember,
+  leaving: string,
+): Promise<readonly string[]> {
+  const staying = [...new Set([...votersOf(member), member.nodeId])].filter((id) => id !== leaving)
+  const down = await downAmong(member, staying)
+  return down.length * 2 >= staying.length ? down : []
+}
+
+/** Whether a majority of the voters is up, with `silent` counted as down. */
+export async function isMajorityUp(member: VotingMember, silent?: string): Promise<boolean> {
+  const voters = votersOf(member)
+  const others = voters.filter((id) => id !== silent)
+  return (others.length - (await downAmong(member, others)).length) * 2 > voters.length
+}
+
+/** Host names for a message. */
+export function namesOf(store: StoreView, ids: readonly string[]): string {
+  const names = ids.map((id) => store.get('nodes', id)?.description.hostname ?? id)
+  return names.toSorted().join(', ')
+}
+
+async function downAmong(member: VotingMember, ids: readonly string[]): Promise<readonly string[]> {
+  const areUp = await Promise.all(ids.map((id) => isUp(member, id)))
+  return ids.filter((_, position) => areUp[position] === false)
+}
+
+/** Sends a request, because a link that was just cut still looks fine for a few seconds. */
+async function isUp({ nodeId, mesh, formats }: VotingMember, id: string): Promise<boolean> {
+  if (id === nodeId) return true
+  if (formats.isBehind(id)) return false
+  try {
+    await mesh.request(id, CERTIFICATE_METHOD, undefined)
+    return true
+  } catch (error) {
+    if (!isSwarmError(error)) throw error
+    // Release 0.1.0 does not know the method, but it has answered.
+    return error.code === 'UNIMPLEMENTED'
+  }
+}

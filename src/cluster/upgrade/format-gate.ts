@@ -1,0 +1,69 @@
+/**
+ * Sends no member what it cannot read. The first release skips log entries of formats that it does
+ * not know, and its replica would differ silently from then on. So it gets no such entries, and no
+ * Raft messages at all once it cannot read the swarm's format, as if it were disconnected. Its
+ * tasks run on, and it catches up when it comes back with a newer release.
+ */
+import { SwarmError } from '../../base/errors.ts'
+import type { Line, Message, SnapshotTransfer, Transport } from '../../raft/index.ts'
+import type { TransportHandler } from '../../raft/index.ts'
+import { formatIn } from '../../store/transactions/codec.ts'
+import { FORMAT_NEWEST } from '../../store/format.ts'
+import type { MemberFormats } from './member-formats.ts'
+
+/** A transport with a gate before each member. */
+export class FormatGate implements Transport {
+  readonly #transport: Transport
+  readonly #formats: Pick<MemberFormats, 'linked' | 'isBehind'>
+
+  constructor(transport: Transport, formats: Pick<MemberFormats, 'linked' | 'isBehind'>) {
+    this.#transport = transport
+    this.#formats = formats
+  }
+
+  start(handler: TransportHandler): void {
+    this.#transport.start({
+      onMessage: (from, message) => {
+        if (!this.#formats.isBehind(from)) handler.onMessage(from, message)
+      },
+      onSnapshot: (from, transfer) => handler.onSnapshot(from, transfer),
+      onUnreachable: (peer, reason) => handler.onUnreachable(peer, reason),
+    })
+  }
+
+  send(to: string, messages: readonly Message[]): void {
+    if (this.#formats.isBehind(to)) return
+    const format = this.#formats.linked(to) ?? FORMAT_NEWEST
+    const readable =
+      format >= FORMAT_NEWEST ? messages : messages.filter((one) => isReadable(one, format))
+    if (readable.length > 0) this.#transport.send(to, readable)
+  }
+
+  async sendSnapshot(
+    to: string,
+    transfer: SnapshotTransfer,
+    options: { readonly signal: AbortSignal },
+  ): Promise<void> {
+    if (this.#formats.isBehind(to)) {
+      throw new SwarmError(
+        'FAILED_PRECONDITION',
+        `snapshot to node ${to}: it runs an older release`,
+      )
+    }
+    await this.#transport.sendSnapshot(to, transfer, options)
+  }
+
+  line(peer: string): Line | undefined {
+    return this.#transport.line?.(peer)
+  }
+
+  close(): Promise<void> {
+    return this.#transport.close()
+  }
+}
+
+/** Configuration changes are Raft's own, and the same in all formats. */
+function isReadable(message: Message, format: number): boolean {
+  if (message.type !== 'app') return true
+  return message.entries.every(({ type, data }) => type !== 'normal' || formatIn(data) <= format)
+}

@@ -1,0 +1,48 @@
+/** `swarm upgrade` between managers of different releases. */
+import test from 'ava'
+import { FORMAT_NEWEST } from '../../store/format.ts'
+import { clusterDraft, nodeDraft } from '../../store/testing/fixtures.ts'
+import { Replica, create } from '../../store/testing/replica.ts'
+import { serveUpgrades, upgradeSwarm } from './upgrade.ts'
+
+function storeWithManager(): Replica['store'] {
+  const replica = new Replica()
+  const manager = nodeDraft('n1', { spec: { Role: 'manager', Availability: 'active' } })
+  replica.apply([
+    { type: 'create', table: 'cluster', object: clusterDraft() },
+    create.node(manager),
+  ])
+  return replica.store
+}
+
+test('the leader raises the format no further than the asking manager has checked', async (t) => {
+  const raised: number[] = []
+  const handlers: ((body: unknown, from: string) => unknown)[] = []
+  serveUpgrades(
+    { store: storeWithManager(), raiseFormat: async (format) => void raised.push(format) },
+    { handle: (_method, handler) => void handlers.push(handler) },
+  )
+  const ask = async (body: unknown): Promise<unknown> => handlers[0]?.(body, 'n1')
+  // The first two are what release 0.2.0 sends.
+  await ask(undefined)
+  await ask({ user: 'root', command: 'swarm upgrade' })
+  await ask({ format: FORMAT_NEWEST })
+  for (const format of [FORMAT_NEWEST + 1, 0, 1.5, '3']) {
+    await t.throwsAsync(ask({ format }), { code: 'INVALID_ARGUMENT' })
+  }
+  t.deepEqual(raised, [2, 2, FORMAT_NEWEST])
+})
+
+test('an upgrade is refused while the leader runs an older release', async (t) => {
+  const member = {
+    nodeId: 'n2',
+    store: storeWithManager(),
+    mesh: { request: async () => t.fail('the leader was asked') },
+    raft: { leader: 'n1' },
+    formats: { lacking: () => ['host-n1 (runs Skein 0.2.0)'], linked: () => 2 },
+    raiseFormat: async () => t.fail('a follower raised the format'),
+  }
+  await t.throwsAsync(upgradeSwarm(member, { force: true }), {
+    message: 'swarm: its leader, host-n1, runs an older release; upgrade that node first',
+  })
+})
