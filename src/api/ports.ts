@@ -15,10 +15,10 @@ import type { ContainerLives, StopWish } from '../runtime/standalone-container.t
 import type { ClusterSpec } from '../store/specs/spec.ts'
 import type { Proposer } from '../store/transactions/transaction.ts'
 import type { Commit, StoreView } from '../store/view.ts'
-import type { Callers } from './callers.ts'
-import type { FarContainers } from './far-containers.ts'
-import type { LogOptions, LogRecord } from './log-ports.ts'
-import type { ContainerWork, NodeContainers } from './container-ports.ts'
+import type { Callers } from './access/callers.ts'
+import type { FarContainers } from './containers/remote-containers.ts'
+import type { LogOptions, LogRecord } from './services/log-ports.ts'
+import type { ContainerWork, NodeContainers } from './containers/container-ports.ts'
 
 /** Whether and how this node is in a swarm. */
 export interface SwarmStatus {

@@ -4,7 +4,7 @@ import { SwarmError } from '../base/errors.ts'
 import type { Images, RegistryImages } from '../image/ports.ts'
 import { FORMAT_FIRST } from '../store/format.ts'
 import { ACCOUNT } from '../store/specs/spec.ts'
-import { decodeRegistryAuth, decodeServerAddress } from './registry-auth.ts'
+import { decodeRegistryAuth, decodeServerAddress } from './images/registry-auth.ts'
 import { send } from './testing/client.ts'
 import { startFixture } from './testing/fixture.ts'
 

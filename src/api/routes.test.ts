@@ -1,8 +1,8 @@
 /** The access that each route of the table requires, checked through a real server. */
 import test from 'ava'
 import type { ExecutionContext } from 'ava'
-import type { Caller } from './callers.ts'
-import type { Route } from './router.ts'
+import type { Caller } from './access/callers.ts'
+import type { Route } from './http/router.ts'
 import { allRoutes } from './routes.ts'
 import { send } from './testing/client.ts'
 import { startFixture } from './testing/fixture.ts'

@@ -1,8 +1,8 @@
 /**
  * Operating errors: everything that can go wrong without a bug. Callers compare `code`, never
  * texts. A message begins with its subject (`service "web": name is taken`). One table maps codes
- * to HTTP status and exit code, at the edge (`src/api/status.ts`). The codes of raft-ts are among
- * them, and what it throws is a `SwarmError`, too.
+ * to HTTP status and exit code, at the edge (`src/api/http/status.ts`). The codes of raft-ts are
+ * among them, and what it throws is a `SwarmError`, too.
  */
 import { RAFT_ERROR_CODES, RaftError } from '../raft/base/errors.ts'
 

@@ -6,7 +6,7 @@ import type { IncomingMessage, RequestOptions } from 'node:http'
 import type { Duplex, Readable } from 'node:stream'
 import { indentedMessage } from '../base/printable.ts'
 import { IDENTIFIER_BYTES, IDENTIFIER_DIGITS, base36 } from '../base/identifiers.ts'
-import { parseJson } from '../api/schemas/go-json.ts'
+import { parseJson } from '../api/http/go-json.ts'
 
 /**
  * Not imported: an `import` evaluates every export of the module at once, and `node:http` has some

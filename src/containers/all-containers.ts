@@ -1,5 +1,5 @@
 /** The containers of this node, whoever made them, and how they are looked up. */
-import type { NodeContainer, NodeContainers } from '../api/container-ports.ts'
+import type { NodeContainer, NodeContainers } from '../api/containers/container-ports.ts'
 import { taskName } from '../api/lookup.ts'
 import { at } from '../base/assert.ts'
 import { SwarmError } from '../base/errors.ts'

@@ -9,7 +9,7 @@ import { startTask, untilOutput } from '../runtime/testing/executor-conformance.
 import { executorHere } from '../runtime/testing/executors.ts'
 import { imageOf, makeRootfs, oneImage } from '../runtime/testing/rootfs.ts'
 import type { PlanWishes } from '../runtime/testing/test-plans.ts'
-import type { NodeContainer } from '../api/container-ports.ts'
+import type { NodeContainer } from '../api/containers/container-ports.ts'
 import { systemClock } from '../base/clock.ts'
 import { silentLogger } from '../base/log.ts'
 import { lackOf, testUnless } from '../base/testing/needs.ts'

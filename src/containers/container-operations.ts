@@ -8,15 +8,15 @@ import type { OpenRoot } from './standalone/stopped-rootfs.ts'
 import type { Executor } from '../runtime/executor.ts'
 import { TaskFiles } from '../runtime/shared/task-files.ts'
 import { readTaskLog } from '../runtime/output/task-log.ts'
-import { exitCodeOf, isUp } from '../api/container-filters.ts'
+import { exitCodeOf, isUp } from '../api/containers/container-filters.ts'
 import type {
   ContainerFile,
   ContainerWork,
   FileChange,
   NodeContainer,
   NodeContainers,
-} from '../api/container-ports.ts'
-import type { LogOptions, LogRecord } from '../api/log-ports.ts'
+} from '../api/containers/container-ports.ts'
+import type { LogOptions, LogRecord } from '../api/services/log-ports.ts'
 import { wallTimeText } from '../base/clock.ts'
 import type { Clock } from '../base/clock.ts'
 import { SwarmError, isSwarmError } from '../base/errors.ts'

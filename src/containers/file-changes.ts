@@ -6,7 +6,7 @@
 import { existsSync } from 'node:fs'
 import type { Stats } from 'node:fs'
 import { dirname } from 'node:path'
-import type { FileChange } from '../api/container-ports.ts'
+import type { FileChange } from '../api/containers/container-ports.ts'
 import { SwarmError } from '../base/errors.ts'
 import { Directory, textOf } from '../host/files/rooted-files.ts'
 

@@ -7,14 +7,14 @@
 import type { IncomingMessage } from 'node:http'
 import type { Duplex } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
-import type { FarRequest } from '../api/far-containers.ts'
-import type { Reply } from '../api/reply.ts'
-import { FRAMED_TYPE, wholeFrames } from '../api/stream-frames.ts'
+import type { FarRequest } from '../api/containers/remote-containers.ts'
+import type { Reply } from '../api/http/reply.ts'
+import { FRAMED_TYPE, wholeFrames } from '../api/http/stream-frames.ts'
 import { SwarmError, isSwarmError } from '../base/errors.ts'
 import type { Duplex as MeshStream } from '../mesh/ports.ts'
 import { streamOfConnection } from '../network/userspace/remote-stream.ts'
 
-/** As in `api/http-server.ts`, for the same reason. */
+/** As in `api/http/http-server.ts`, for the same reason. */
 const { request: httpRequest } = process.getBuiltinModule('node:http')
 
 /** Headers that belong to one connection. */

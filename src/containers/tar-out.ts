@@ -1,6 +1,6 @@
 /** Files of a container or a volume as a tar archive, for `cp`, `export` and `backup`. */
 import { basename } from 'node:path'
-import type { ContainerFile } from '../api/container-ports.ts'
+import type { ContainerFile } from '../api/containers/container-ports.ts'
 import { SwarmError } from '../base/errors.ts'
 import { Directory, findInRoot, nowhere, textOf } from '../host/files/rooted-files.ts'
 import type { OpenPlace, Place } from '../host/files/rooted-files.ts'

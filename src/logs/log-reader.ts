@@ -9,7 +9,7 @@
  * around the gap may come twice.
  */
 import type { LogLine } from '../runtime/output/task-log.ts'
-import type { LogOptions, LogRecord } from '../api/log-ports.ts'
+import type { LogOptions, LogRecord } from '../api/services/log-ports.ts'
 import type { LogReader, LogTarget } from '../api/ports.ts'
 import { delay, wallTimeText } from '../base/clock.ts'
 import type { Clock } from '../base/clock.ts'

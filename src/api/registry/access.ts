@@ -9,8 +9,8 @@
  */
 import type { IncomingMessage } from 'node:http'
 import { SwarmError } from '../../base/errors.ts'
-import { CHANGE_GROUP } from '../callers.ts'
-import type { LocalCallers } from '../callers.ts'
+import { CHANGE_GROUP } from '../access/callers.ts'
+import type { LocalCallers } from '../access/callers.ts'
 import type { RegistryPasswords } from './passwords.ts'
 
 /** The token of those who have no password. */

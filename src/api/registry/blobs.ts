@@ -1,9 +1,9 @@
 /** Blobs of the registry endpoint: read whole or in part, uploaded at once or piece by piece. */
 import { SwarmError } from '../../base/errors.ts'
 import type { EndpointImages } from '../../image/endpoint/ports.ts'
-import type { Reply } from '../reply.ts'
-import { route } from '../router.ts'
-import type { Route } from '../router.ts'
+import type { Reply } from '../http/reply.ts'
+import { route } from '../http/router.ts'
+import type { Route } from '../http/router.ts'
 import type { RegistryHandler, RegistryRequest } from './ports.ts'
 import { done, unknown } from './replies.ts'
 

@@ -2,9 +2,9 @@
 import type { IncomingHttpHeaders } from 'node:http'
 import type { Asker } from '../../store/audit/requester.ts'
 import type { EndpointImages } from '../../image/endpoint/ports.ts'
-import type { LocalCallers } from '../callers.ts'
+import type { LocalCallers } from '../access/callers.ts'
 import type { ApiComponents } from '../ports.ts'
-import type { Reply } from '../reply.ts'
+import type { Reply } from '../http/reply.ts'
 
 /** Everything the endpoint needs. */
 export type RegistryComponents = Pick<

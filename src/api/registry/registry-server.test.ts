@@ -17,7 +17,7 @@ import { Layout, json, temporaryDirectory } from '../../image/testing/image-fixt
 import type { Blob } from '../../image/testing/image-fixtures.ts'
 import { appLayer, baseLayer, load, open } from '../../image/testing/store-steps.ts'
 import { dockerArchive } from '../../image/testing/image-fixtures.ts'
-import type { Caller } from '../callers.ts'
+import type { Caller } from '../access/callers.ts'
 import { createService, manager } from '../testing/manager-steps.ts'
 import { startRegistryServer } from './registry-server.ts'
 import type { RegistryServer } from './registry-server.ts'

@@ -4,8 +4,8 @@
  */
 import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
 import type { ErrorCode } from '../../base/errors.ts'
-import type { Reply } from '../reply.ts'
-import { HTTP_STATUS } from '../status.ts'
+import type { Reply } from '../http/reply.ts'
+import { HTTP_STATUS } from '../http/status.ts'
 
 type Headers = Readonly<Record<string, string | number>>
 

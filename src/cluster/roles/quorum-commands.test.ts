@@ -1,6 +1,6 @@
 /** Commands that take managers away or force a cluster, on real members with real links. */
 import test from 'ava'
-import { errorAnswer } from '../../api/status.ts'
+import { errorAnswer } from '../../api/http/status.ts'
 import { until } from '../../base/testing/until.ts'
 import { liveSwarm } from '../testing/live-swarm.ts'
 import type { LiveNode } from '../testing/live-swarm.ts'

@@ -1,6 +1,6 @@
 /** For tests of the container API: runs exec and attach sessions as processes of this host. */
 import { startProgram } from '../../runtime/operations/exec-process.ts'
-import type { ContainerWork } from '../../api/container-ports.ts'
+import type { ContainerWork } from '../../api/containers/container-ports.ts'
 import { systemClock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
 import type { ExtraProgram, ExtraProgramRequest } from '../../runtime/operations/process-session.ts'

@@ -1,0 +1,43 @@
+/**
+ * A promoted node answers as a manager before the leader has given it the data key. Until then it
+ * cannot decrypt environments, registry credentials, volume options or secrets, and would show
+ * specs without them. A client that wrote such a spec back would erase them, so reads wait as well.
+ */
+import { deadline } from '../../base/deadline.ts'
+import { isSwarmError } from '../../base/errors.ts'
+import { SEALED_SINCE, formatOf } from '../../store/format.ts'
+import { noDataKey } from '../../store/tables/manager-keys.ts'
+import { requireManager } from './manager.ts'
+import type { ApiComponents, SwarmContext } from '../ports.ts'
+import type { Route } from '../http/router.ts'
+
+/** With a leader, the key arrives one or two log entries after the promotion. */
+export const DATA_KEY_TIMEOUT_MS = 10_000
+
+/** The same routes, each of which first waits for the data key. */
+export function needingDataKey(components: ApiComponents, routes: readonly Route[]): Route[] {
+  return routes.map((route) => ({
+    ...route,
+    handler: async (request) => {
+      await untilDataKey(components, request.signal)
+      return await route.handler(request)
+    },
+  }))
+}
+
+async function untilDataKey(components: ApiComponents, signal: AbortSignal): Promise<void> {
+  if (!components.swarm.status().controlAvailable) return
+  const context = requireManager(components)
+  if (hasDataKey(context)) return
+  using limit = deadline(components.clock, DATA_KEY_TIMEOUT_MS, 'data key', signal)
+  const { store } = context
+  try {
+    while (!hasDataKey(context)) await store.waitForIndex(store.index + 1, limit)
+  } catch (error) {
+    throw isSwarmError(error, 'TIMED_OUT') ? noDataKey() : error
+  }
+}
+
+function hasDataKey({ store, nodeId }: Omit<SwarmContext, 'proposer'>): boolean {
+  return formatOf(store) < SEALED_SINCE || store.get('managerKeys', nodeId) !== undefined
+}

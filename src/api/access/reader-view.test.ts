@@ -1,0 +1,45 @@
+/** The ps options that read-only users may pass, tried against the real ps(1). */
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
+import test from 'ava'
+import { runCommand } from '../../host/run-command.ts'
+import { needing } from '../../base/testing/needs.ts'
+import { SYSTEM_PATH } from '../../base/testing/system-path.ts'
+import { assertSafePsArguments } from './reader-view.ts'
+
+const ALLOWED = ['-e', '-ef', '-eF', '-el', '-elf', '-eLf', '-efww', 'aux', '-aux', 'ax ww']
+const WITH_COLUMNS = ['-eo pid,etime,args', '-e -o user,pid,%cpu,cmd', 'axo pid,user,command']
+const REVEALING = ['axeww', 'e -A ww', '-exww', 'axwwo pid,args e']
+
+const check = (words: string): void =>
+  assertSafePsArguments(new URLSearchParams({ ps_args: words }))
+
+/** The output of ps, which is empty when it rejects the arguments. */
+async function ps(words: string): Promise<string> {
+  return (await runCommand(['ps', ...words.split(' ').filter(Boolean)])).stdout
+}
+
+test('readers may pass common ps options, but none that could print environments', (t) => {
+  for (const words of ['', ...ALLOWED, ...WITH_COLUMNS]) t.notThrows(() => check(words), words)
+  for (const words of [
+    ...REVEALING,
+    '-ef -o pid,args',
+    '-A -o pid,environ',
+    '-eo pid --format=environ',
+    'aux\te',
+  ]) {
+    t.throws(() => check(words), { code: 'PERMISSION_DENIED' }, words)
+  }
+})
+
+needing('ps')('ps prints environments only with refused options', async (t) => {
+  const marker = `marker-${process.pid}`
+  const child = spawn('sleep', ['600'], { env: { PASSWORD: marker, PATH: SYSTEM_PATH } })
+  t.teardown(() => void child.kill())
+  await once(child, 'spawn')
+  for (const words of [...ALLOWED, ...WITH_COLUMNS, ...REVEALING]) {
+    const table = await ps(words)
+    t.regex(table, new RegExp(`\\b${child.pid}\\b`), words)
+    t.is(table.includes(marker), REVEALING.includes(words), words)
+  }
+})

@@ -1,0 +1,75 @@
+/**
+ * What read-only users may see (docs/reference/access.md). Secrets are masked in every JSON
+ * response by the name of the member that holds them, so a new route is covered without doing
+ * anything.
+ */
+import { SwarmError } from '../../base/errors.ts'
+import { withoutPasswords } from '../../volumes/local-volume.ts'
+import { CHANGE_GROUP, HIDDEN } from './callers.ts'
+import type { Caller } from './callers.ts'
+import { json } from '../http/reply.ts'
+import type { Reply } from '../http/reply.ts'
+
+/** The reply as `caller` may see it. */
+export function replyFor(caller: Caller | undefined, reply: Reply): Reply {
+  if (caller?.access !== 'look' || reply.type !== 'json') return reply
+  return json(JSON.parse(JSON.stringify(reply.body ?? null), hideSecrets), reply.status)
+}
+
+function hideSecrets(name: string, value: unknown): unknown {
+  switch (name.toLowerCase()) {
+    case 'env':
+      return Array.isArray(value) ? hide(value, /(=)[^]*/) : value
+    // Build steps of an image: `ENV KEY=…`, `ENV KEY …`, `RUN |1 KEY=… make`.
+    case 'createdby':
+    case 'onbuild':
+      return hide(value, /(=|\bENV\s+[^\s=]+\s)[^]*/i)
+    // Options of a volume, such as a CIFS share.
+    case 'o':
+    case 'device':
+      return typeof value === 'string' ? withoutPasswords(value) : value
+    // The output of a health check, and the quote from a template that could not be expanded.
+    case 'err':
+    case 'error':
+      return hide(value, /(unhealthy container: |expanding template )[^]*/)
+    case 'jointokens':
+      return Object.fromEntries(Object.keys(Object(value)).map((role) => [role, HIDDEN]))
+    case 'unlockkey':
+      return value === '' ? value : HIDDEN
+    default:
+      return value
+  }
+}
+
+/** Masks what `pattern` matches after its first group, in a string or a list of strings. */
+function hide(value: unknown, pattern: RegExp): unknown {
+  if (Array.isArray(value)) return value.map((item) => hide(item, pattern))
+  return typeof value === 'string' ? value.replace(pattern, `$1${HIDDEN}`) : value
+}
+
+const PS_FLAGS = '[aAuxwflFjHLT]'
+const PS_COLUMN =
+  '(?:pid|ppid|pgid|sid|tid|nlwp|user|uid|group|gid|comm|args|cmd|command|stat|state|tty|ni|nice|' +
+  'pri|psr|time|etime|etimes|start|stime|lstart|pcpu|%cpu|pmem|%mem|rss|vsz|wchan)'
+const PS_COLUMNS = `${PS_COLUMN}(?:,${PS_COLUMN})*`
+
+/**
+ * Arguments with which ps(1) prints no environment. `-e` selects all processes, but when ps cannot
+ * parse its arguments as Unix options it tries them as BSD options, where `e` prints environments
+ * (`-ex`). So `-e` is allowed only in combinations that are valid Unix options.
+ */
+const SAFE_PS_ARGUMENTS = [
+  new RegExp(`^(?:-?${PS_FLAGS}+ )*(?:-?${PS_FLAGS}+|-?${PS_FLAGS}*o ${PS_COLUMNS})?$`),
+  new RegExp(`^-e(?:(?:f|F|l|lf|Lf)?w{0,2}|(?: -)?o ${PS_COLUMNS})$`),
+]
+
+/** @throws PERMISSION_DENIED when the `ps_args` of `top` could reveal environment variables */
+export function assertSafePsArguments(query: URLSearchParams): void {
+  const words = (query.get('ps_args') ?? '').trim().replaceAll(/\s+/g, ' ')
+  if (SAFE_PS_ARGUMENTS.some((pattern) => pattern.test(words))) return
+  throw new SwarmError(
+    'PERMISSION_DENIED',
+    `top: the ps options ${JSON.stringify(words)} could reveal environment variables and require ` +
+      `the group ${CHANGE_GROUP}; read-only users can use options such as -ef, aux or -eo pid,args`,
+  )
+}

@@ -1,0 +1,81 @@
+/** `docker cp` both ways, and `docker export`. */
+import { wallTimeText } from '../../base/clock.ts'
+import { SwarmError } from '../../base/errors.ts'
+import type { ContainerFile, ContainerWork, NodeContainer } from './container-ports.ts'
+import type { ApiComponents } from '../ports.ts'
+import { empty } from '../http/reply.ts'
+import type { Reply } from '../http/reply.ts'
+import { flag, parameter } from '../http/request.ts'
+import type { ApiRequest } from '../http/request.ts'
+import { route } from '../http/router.ts'
+import type { Route } from '../http/router.ts'
+
+const TAR = 'application/x-tar'
+
+/** Their routes. Who may only look gets no files: they may hold secrets. */
+export function containerFileRoutes(components: ApiComponents): readonly Route[] {
+  const { work, containers } = components
+  if (work === undefined) return []
+  const find = (request: ApiRequest): NodeContainer => containers.find(parameter(request, 'name'))
+  return [
+    route('GET', '/containers/{name}/archive', 'change', (request) =>
+      copyOut(work, find(request), request),
+    ),
+    route('PUT', '/containers/{name}/archive', 'change', async (request) => {
+      await work.write(find(request), pathParameter(request), {
+        tar: request.body,
+        keepsKinds: flag(request, 'noOverwriteDirNonDir'),
+        ownedByUser: flag(request, 'copyUIDGID'),
+      })
+      return empty()
+    }),
+    route('GET', '/containers/{name}/export', 'change', (request) => {
+      const chunks = work.read(find(request))
+      return { type: 'stream', status: 200, contentType: 'application/octet-stream', chunks }
+    }),
+  ]
+}
+
+async function copyOut(
+  work: ContainerWork,
+  container: NodeContainer,
+  request: ApiRequest,
+): Promise<Reply> {
+  const path = pathParameter(request)
+  const headers = {
+    'Content-Type': TAR,
+    'X-Docker-Container-Path-Stat': statText(await work.stat(container, path)),
+  }
+  const chunks = request.method === 'HEAD' ? undefined : work.read(container, path)
+  return { type: 'bytes', status: 200, headers, chunks }
+}
+
+/** @throws INVALID_ARGUMENT */
+function pathParameter({ query }: ApiRequest): string {
+  const path = query.get('path') ?? ''
+  if (path !== '') return path
+  throw new SwarmError('INVALID_ARGUMENT', "missing parameter: 'path'")
+}
+
+/** Bits of Go's `fs.FileMode` for those of stat(2) beyond the rights. */
+const GO_KINDS: ReadonlyMap<number, number> = new Map([
+  [0o040000, 0x8000_0000],
+  [0o120000, 0x0800_0000],
+  [0o060000, 0x0400_0000],
+  [0o020000, 0x0420_0000],
+  [0o010000, 0x0200_0000],
+  [0o140000, 0x0100_0000],
+])
+const GO_FLAGS = [
+  [0o4000, 0x0080_0000],
+  [0o2000, 0x0040_0000],
+  [0o1000, 0x0010_0000],
+] as const
+
+function statText({ name, sizeBytes, mode, modifiedMs, linkTarget }: ContainerFile): string {
+  const flags = GO_FLAGS.filter(([bit]) => (mode & bit) !== 0).map(([, flagBit]) => flagBit)
+  const kind = GO_KINDS.get(mode & 0o170000) ?? 0
+  const goMode = flags.reduce((sum, bit) => sum + bit, kind + (mode & 0o777))
+  const stat = { name, size: sizeBytes, mode: goMode, mtime: wallTimeText(modifiedMs), linkTarget }
+  return Buffer.from(JSON.stringify(stat)).toString('base64')
+}

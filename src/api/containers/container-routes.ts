@@ -1,0 +1,167 @@
+/** `/containers*`: the containers of this node, as `docker ps` lists them. */
+import { join } from 'node:path'
+import { isSwarmError } from '../../base/errors.ts'
+import type { ImageDetails } from '../../image/ports.ts'
+import type { Task } from '../../store/tables/tasks.ts'
+import { isTerminal } from '../../store/tables/tasks.ts'
+import type { StoreView } from '../../store/view.ts'
+import {
+  CONTAINER_FILTERS,
+  containerChoice,
+  containerLabels,
+  containerState,
+  isUp,
+} from './container-filters.ts'
+import { elapsedText } from '../system/elapsed.ts'
+import { containerInspectJson } from './container-json.ts'
+import { isLocal, localInspectJson, localListJson, mountJson } from './standalone-json.ts'
+import { commandOf, portsOf } from './task-container-json.ts'
+import { containerNetworks } from '../services/task-json.ts'
+import { Filters } from '../http/filters.ts'
+import type { NodeContainer } from './container-ports.ts'
+import type { ApiComponents } from '../ports.ts'
+import { json } from '../http/reply.ts'
+import type { Reply } from '../http/reply.ts'
+import { flag, parameter } from '../http/request.ts'
+import type { ApiRequest } from '../http/request.ts'
+import { route } from '../http/router.ts'
+import type { Route } from '../http/router.ts'
+
+/** Routes of containers. */
+export function containerRoutes(components: ApiComponents): readonly Route[] {
+  return [
+    route('GET', '/containers/json', 'look', (request) => list(components, request)),
+    route('GET', '/containers/{name}/json', 'look', (request) => inspect(components, request)),
+  ]
+}
+
+async function list(components: ApiComponents, request: ApiRequest): Promise<Reply> {
+  const filters = Filters.parse(request.query, CONTAINER_FILTERS)
+  filters.requireOneOf('health', ['starting', 'healthy', 'unhealthy', 'none'])
+  const limit = Number(request.query.get('limit') ?? '') || 0
+  const all =
+    flag(request, 'all') || limit > 0 || ['status', 'exited'].some((key) => filters.has(key))
+  const isWanted = containerChoice(components.containers, filters, components.context()?.store)
+  const listed = await listContainers(components, (container) => {
+    return (all || isUp(container)) && isWanted(container)
+  })
+  // Only the list says which ones are paused.
+  const found = listed.filter((one) => filters.some('status', (state) => state === one['State']))
+  return json(limit > 0 ? found.slice(0, limit) : found)
+}
+
+async function inspect(components: ApiComponents, request: ApiRequest): Promise<Reply> {
+  const container = components.containers.find(parameter(request, 'name'))
+  const store = components.context()?.store
+  const volumesDirectory = join(components.dataDirectory, 'volumes')
+  const isPaused = await components.work?.isFrozen(container)
+  const shown = isLocal(container)
+    ? localInspectJson(container, volumesDirectory)
+    : containerInspectJson(container, {
+        store,
+        image: await imageOf(components, container.task.spec.ContainerSpec.Image),
+        volumesDirectory,
+      })
+  return json(isPaused === true ? pausedInspectJson(shown) : shown)
+}
+
+async function imageOf(
+  { imageCommands }: ApiComponents,
+  reference: string,
+): Promise<ImageDetails | undefined> {
+  try {
+    return await imageCommands?.inspect(reference)
+  } catch (error) {
+    // A short id that has become ambiguous, or an image that is being removed.
+    if (isSwarmError(error, 'INVALID_ARGUMENT') || isSwarmError(error, 'NOT_FOUND'))
+      return undefined
+    throw error
+  }
+}
+
+function pausedListJson(shown: ContainerJson): ContainerJson {
+  return { ...shown, State: 'paused', Status: `${String(shown['Status'])} (Paused)` }
+}
+
+function pausedInspectJson(shown: object): object {
+  const state = 'State' in shown ? shown.State : {}
+  return { ...shown, State: { ...Object(state), Status: 'paused', Paused: true } }
+}
+
+/** One element of the list. */
+export interface ContainerJson {
+  /** As the service names it. */
+  readonly Image: string
+  readonly [member: string]: unknown
+}
+
+/** The containers of this node, by default also those that have ended. */
+export async function listContainers(
+  components: ApiComponents,
+  isWanted: (container: NodeContainer) => boolean = () => true,
+): Promise<readonly ContainerJson[]> {
+  const store = components.context()?.store
+  const nowMs = components.clock.wallMs()
+  const newestFirst = components.containers
+    .list()
+    .toSorted((a, b) => b.task.meta.createdAt.localeCompare(a.task.meta.createdAt))
+  const images = new Map<string, Promise<ImageDetails | undefined>>()
+  const show = async (container: NodeContainer): Promise<ContainerJson> => {
+    if (isLocal(container)) return localListJson(container, nowMs)
+    const { Image: reference } = container.task.spec.ContainerSpec
+    if (!images.has(reference)) images.set(reference, imageOf(components, reference))
+    const Networks = networksOf(container.task, store)
+    const shown = containerJson(container, await images.get(reference), nowMs)
+    return { ...shown, NetworkSettings: { Networks } }
+  }
+  return await Promise.all(
+    newestFirst.filter(isWanted).map(async (container) => {
+      const isPaused = await components.work?.isFrozen(container)
+      const shown = await show(container)
+      return isPaused === true ? pausedListJson(shown) : shown
+    }),
+  )
+}
+
+function containerJson(
+  { id, name, task }: NodeContainer,
+  image: ImageDetails | undefined,
+  nowMs: number,
+): ContainerJson {
+  return {
+    Id: id,
+    Names: [`/${name}`],
+    Image: task.spec.ContainerSpec.Image,
+    ImageID: image?.id ?? '',
+    Command: commandOf(task, image).join(' '),
+    Created: Math.floor(Date.parse(task.meta.createdAt) / 1000) || 0,
+    Ports: isTerminal(task.status.state) ? [] : portsOf(task, image),
+    Labels: containerLabels(task),
+    State: containerState(task),
+    Status: statusText(task, nowMs),
+    HostConfig: { NetworkMode: 'default' },
+    Mounts: (task.spec.ContainerSpec.Mounts ?? []).map(mountJson),
+  }
+}
+
+/** One that has ended is on none. */
+function networksOf(task: Task, store: StoreView | undefined): object {
+  return store === undefined || isTerminal(task.status.state) ? {} : containerNetworks(task, store)
+}
+
+/** `Up 3 minutes (healthy)`, `Exited (0) 5 seconds ago`, as clients print it. */
+function statusText(task: Task, nowMs: number): string {
+  const { container, message, timestamp } = task.status
+  const state = containerState(task)
+  const elapsed = elapsedText(nowMs - Date.parse(timestamp))
+  if (state === 'running') return `Up ${elapsed}${healthText(task)}`
+  const exitCode = container?.exitCode
+  return state !== 'exited' || exitCode === undefined
+    ? message
+    : `Exited (${exitCode}) ${elapsed} ago`
+}
+
+function healthText({ status: { health } }: Task): string {
+  if (health === undefined) return ''
+  return health === 'starting' ? ' (health: starting)' : ` (${health})`
+}

@@ -1,0 +1,176 @@
+/* The exec routes through a real server, with processes of this host as the container's programs. */
+import { once } from 'node:events'
+import { connect } from 'node:net'
+import { Readable } from 'node:stream'
+import type { Duplex } from 'node:stream'
+import { text } from 'node:stream/consumers'
+import test from 'ava'
+import { SwarmError } from '../../base/errors.ts'
+import { until } from '../../base/testing/until.ts'
+import { ApiClient } from '../../cli/connection.ts'
+import { readFrames } from '../../cli/log-stream.ts'
+import { runSkein } from '../../cli/testing/skein.ts'
+import { AllContainers } from '../../containers/all-containers.ts'
+import { HostWork } from '../../containers/testing/host-operations.ts'
+import type { Task } from '../../store/tables/tasks.ts'
+import { taskDraft } from '../../store/testing/fixtures.ts'
+import type { ContainerWork, NodeContainer } from './container-ports.ts'
+import { startFixture } from '../testing/fixture.ts'
+
+interface ExecJson {
+  readonly Running: boolean
+  readonly ExitCode: number | null
+}
+
+function container(name: string, state: Task['status']['state']): NodeContainer {
+  const draft = taskDraft(name)
+  return { id: name, name, task: { ...draft, status: { ...draft.status, state } } as Task }
+}
+
+/** A daemon with the containers `up` and `down`. */
+async function startDaemon(overrides: Partial<ContainerWork> = {}) {
+  const host = new HostWork(overrides)
+  const containers = new AllContainers([
+    () => [container('up', 'running'), container('down', 'complete')],
+  ])
+  const fixture = await startFixture({ work: host.work, containers })
+  const client = new ApiClient(`unix://${fixture.socketPath}`, 'test')
+  const create = async (body: object, name = 'up'): Promise<string> =>
+    ((await client.call('POST', `/containers/${name}/exec`, { body })) as { Id: string }).Id
+  return {
+    host,
+    fixture,
+    client,
+    create,
+    shell: (script: string, more: object = {}) =>
+      create({ Cmd: ['sh', '-c', script], AttachStdout: true, AttachStderr: true, ...more }),
+    start: (id: string) => client.openSession(`/exec/${id}/start`),
+    inspect: async (id: string) => (await client.get(`/exec/${id}/json`)) as ExecJson,
+    async [Symbol.asyncDispose]() {
+      await fixture.close()
+      host[Symbol.dispose]()
+    },
+  }
+}
+
+async function outputsOf(session: Duplex): Promise<{ stdout: string; stderr: string }> {
+  const outputs = { stdout: '', stderr: '' }
+  for await (const { stream, bytes } of readFrames(session)) outputs[stream] += bytes.toString()
+  return outputs
+}
+
+test('a command gets its input and options, and reports its outputs and exit code', async (t) => {
+  await using daemon = await startDaemon()
+  const options = { AttachStdin: true, Env: ['A=b'], WorkingDir: '/tmp', User: '5:6' }
+  const id = await daemon.shell('cat; echo oops >&2; exit 7', options)
+  t.like(await daemon.inspect(id), { Running: false, ExitCode: null, ContainerID: 'up' })
+  const session = await daemon.start(id)
+  t.like(await daemon.inspect(id), { Running: true, ExitCode: null })
+  t.deepEqual(await outputsOf(session.end('typed')), { stdout: 'typed', stderr: 'oops\n' })
+  t.like(await daemon.inspect(id), { Running: false, ExitCode: 7 })
+  t.like(daemon.host.requests, [{ env: ['A=b'], cwd: '/tmp', user: '5:6', streams: 'all' }])
+  await t.throwsAsync(daemon.start(id), { message: /has been started already/ })
+})
+
+test('a detached command runs without a session', async (t) => {
+  await using daemon = await startDaemon()
+  const id = await daemon.shell('exit 3')
+  await daemon.client.call('POST', `/exec/${id}/start`, { body: { Detach: true } })
+  await until(async () => (await daemon.inspect(id)).ExitCode === 3)
+  t.like(daemon.host.requests, [{ streams: 'none' }])
+})
+
+test('invalid requests are refused before anything runs', async (t) => {
+  let isFrozen = false
+  await using daemon = await startDaemon({ isFrozen: () => Promise.resolve(isFrozen) })
+  const { create, client } = daemon
+  const Cmd = ['true']
+  await t.throwsAsync(create({ Cmd: [] }), { message: 'No exec command specified' })
+  await t.throwsAsync(create({ Cmd, WorkingDir: 'tmp' }), { message: /absolute path/ })
+  await t.throwsAsync(create({ Cmd, DetachKeys: 'ctrl-é' }), { message: /Unknown character/ })
+  await t.throwsAsync(create({ Cmd }, 'down'), { message: /is not running/ })
+  await t.throwsAsync(create({ Cmd }, 'absent'), { message: /No such container/ })
+  await t.throwsAsync(daemon.start('absent'), { message: /No such exec instance/ })
+  const resize = client.call('POST', `/exec/${await create({ Cmd })}/resize`, { query: { h: 'x' } })
+  await t.throwsAsync(resize, { message: /must be numbers/ })
+  isFrozen = true
+  await t.throwsAsync(create({ Cmd }), { message: /is paused/ })
+  t.deepEqual(daemon.host.requests, [])
+})
+
+test('a command that cannot be started has exit code 126', async (t) => {
+  await using daemon = await startDaemon()
+  const id = await daemon.create({ Cmd: ['/no/such/program'] })
+  await t.throwsAsync(daemon.start(id), { message: /cannot run it/ })
+  t.like(await daemon.inspect(id), { Running: false, ExitCode: 126 })
+})
+
+test('a failure to obtain the exit code fails the command, not the daemon', async (t) => {
+  await using daemon: Awaited<ReturnType<typeof startDaemon>> = await startDaemon({
+    async run(_container, request) {
+      const program = await daemon.host.run(request)
+      const exitCode = program.exitCode.then(() => {
+        throw new SwarmError('INTERNAL', 'the clean-up failed')
+      })
+      return { ...program, exitCode }
+    },
+  })
+  const attached = await daemon.shell('true')
+  await t.throwsAsync(outputsOf(await daemon.start(attached)), { message: /the clean-up failed/ })
+  t.like(await daemon.inspect(attached), { Running: false, ExitCode: 255 })
+  const detached = await daemon.shell('true')
+  await daemon.client.call('POST', `/exec/${detached}/start`, { body: { Detach: true } })
+  await until(async () => (await daemon.inspect(detached)).ExitCode === 255)
+})
+
+test('sessions end with an error when the daemon stops', async (t) => {
+  await using daemon = await startDaemon()
+  const piped = await daemon.start(await daemon.shell('exec sleep 300'))
+  const terminal = await daemon.start(await daemon.shell('exec sleep 300', { Tty: true }))
+  await Promise.all([
+    t.throwsAsync(outputsOf(piped), { message: /the daemon is stopping/ }),
+    text(terminal).then((shown) => t.regex(shown, /the daemon is stopping/)),
+    daemon.fixture.close(),
+  ])
+})
+
+test('skein exec fails when its session ends while the command still runs', async (t) => {
+  await using daemon: Awaited<ReturnType<typeof startDaemon>> = await startDaemon({
+    async run(_container, request) {
+      const program = await daemon.host.run(request)
+      // The session ends with no error frame, as it does when a daemon of 0.2.0 stops.
+      const cut = (): Readable =>
+        new Readable({
+          read() {
+            this.destroy()
+          },
+        })
+      return { ...program, output: cut(), errors: cut() }
+    },
+  })
+  const host = `unix://${daemon.fixture.socketPath}`
+  const outcome = await runSkein({ args: ['--host', host, 'exec', 'up', 'sleep', '300'] })
+  t.is(outcome.exitCode, 1)
+  t.regex(outcome.err, /the session was cut before the command finished/)
+})
+
+test('a command is hung up when its client leaves while it is starting', async (t) => {
+  const starting = Promise.withResolvers<void>()
+  const left = Promise.withResolvers<void>()
+  await using daemon: Awaited<ReturnType<typeof startDaemon>> = await startDaemon({
+    async run(_container, request) {
+      starting.resolve()
+      await left.promise
+      return daemon.host.run(request)
+    },
+  })
+  const id = await daemon.shell('exec sleep 300')
+  const socket = connect(daemon.fixture.socketPath)
+  socket.write(`POST /exec/${id}/start HTTP/1.1\r\nHost: a\r\nContent-Length: 2\r\n\r\n{}`)
+  await starting.promise
+  await once(socket.end().resume(), 'close')
+  await daemon.inspect(id)
+  left.resolve()
+  await until(() => daemon.host.hangUps === 1)
+  t.is(daemon.host.requests.length, 1)
+})

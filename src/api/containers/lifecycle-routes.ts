@@ -1,0 +1,144 @@
+/**
+ * The life of this node's own containers (`docker run`): create, start, stop, restart, rename,
+ * update, remove, prune. Containers of tasks live as their service says: who stops one has it
+ * replaced.
+ */
+import { SwarmError, isSwarmError } from '../../base/errors.ts'
+import { logWarnings } from '../../control/task-warnings.ts'
+import type { ContainerLives, StopWish } from '../../runtime/standalone-container.ts'
+import { isUp } from './container-filters.ts'
+import type { NodeContainer } from './container-ports.ts'
+import { Filters } from '../http/filters.ts'
+import { ensureTwin } from '../networks/unscoped-networks.ts'
+import type { ApiComponents } from '../ports.ts'
+import { PRUNE_FILTERS, pruneChoice } from '../http/prune-filters.ts'
+import { empty, json, refusal } from '../http/reply.ts'
+import type { Reply } from '../http/reply.ts'
+import { flag, jsonBody, parameter } from '../http/request.ts'
+import type { ApiRequest } from '../http/request.ts'
+import { route } from '../http/router.ts'
+import type { Route } from '../http/router.ts'
+import { decodeContainerChanges, decodeContainerWish } from './schemas/container-create.ts'
+
+/** Routes of containers' lives. */
+export function containerLifeRoutes(components: ApiComponents): readonly Route[] {
+  const { lives } = components
+  if (lives === undefined) return []
+  const idOf = (request: ApiRequest): string => ownId(components, request)
+  return [
+    route('POST', '/containers/create', 'change', (request) => create(components, lives, request)),
+    route('POST', '/containers/prune', 'change', (request) => prune(components, lives, request)),
+    route('POST', '/containers/{name}/start', 'change', async (request) =>
+      empty((await lives.start(idOf(request))) ? 204 : 304),
+    ),
+    route('POST', '/containers/{name}/stop', 'change', async (request) => {
+      const isOfTask = await stopTask(components, request)
+      if (isOfTask !== undefined) return empty(isOfTask ? 204 : 304)
+      return empty((await lives.stop(idOf(request), stopWish(request))) ? 204 : 304)
+    }),
+    route('POST', '/containers/{name}/restart', 'change', async (request) => {
+      if ((await stopTask(components, request)) === true) return empty(204)
+      await lives.restart(idOf(request), stopWish(request))
+      return empty(204)
+    }),
+    route('POST', '/containers/{name}/rename', 'change', async (request) => {
+      await lives.rename(idOf(request), request.query.get('name') ?? '')
+      return empty(204)
+    }),
+    route('POST', '/containers/{name}/update', 'change', async (request) => {
+      await lives.update(idOf(request), decodeContainerChanges(await jsonBody(request)))
+      return json({ Warnings: [] })
+    }),
+    route('DELETE', '/containers/{name}', 'change', (request) =>
+      remove(lives, idOf(request), request),
+    ),
+  ]
+}
+
+async function create(
+  components: ApiComponents,
+  lives: ContainerLives,
+  request: ApiRequest,
+): Promise<Reply> {
+  const wish = decodeContainerWish(await jsonBody(request), request.query.get('name') ?? '')
+  const endpoints = wish.network.type === 'networks' ? wish.network.endpoints : []
+  for (const { network } of endpoints) await ensureTwin(components, network)
+  const Id = await lives.create(wish, { signal: request.signal })
+  return json({ Id, Warnings: logWarnings(wish.spec.LogDriver) }, 201)
+}
+
+/** @throws NOT_FOUND, FAILED_PRECONDITION it is that of a task */
+function ownId({ containers }: ApiComponents, request: ApiRequest): string {
+  const { id, name, local, task } = containers.find(parameter(request, 'name'))
+  if (local !== undefined) return id
+  const message =
+    `container ${name} runs a task of the service ${task.serviceName}, which decides about it: ` +
+    'use `service update --force`, `service scale` or `service rm`'
+  throw new SwarmError('FAILED_PRECONDITION', message)
+}
+
+/** Ends the container of a task; whether it ran. Undefined: it is no task's. */
+async function stopTask(
+  { containers, stopTask: stop }: ApiComponents,
+  request: ApiRequest,
+): Promise<boolean | undefined> {
+  const container = containers.find(parameter(request, 'name'))
+  if (container.local !== undefined || stop === undefined) return undefined
+  if (!isUp(container)) return false
+  await stop(container.task.id, stopWish(request))
+  return true
+}
+
+/** @throws INVALID_ARGUMENT */
+function stopWish({ query }: ApiRequest): StopWish {
+  const text = query.get('t') ?? ''
+  const seconds = Number(text)
+  if (Number.isNaN(seconds)) {
+    throw new SwarmError('INVALID_ARGUMENT', `invalid number of seconds: ${JSON.stringify(text)}`)
+  }
+  const patience = seconds < 0 ? Infinity : seconds * 1000
+  return {
+    signalName: query.get('signal') || undefined,
+    graceMs: text === '' ? undefined : patience,
+  }
+}
+
+async function remove(lives: ContainerLives, id: string, request: ApiRequest): Promise<Reply> {
+  if (flag(request, 'link')) {
+    throw new SwarmError('UNIMPLEMENTED', 'links are not supported; use networks')
+  }
+  try {
+    await lives.remove(id, { isForced: flag(request, 'force'), withVolumes: flag(request, 'v') })
+  } catch (error) {
+    if (isSwarmError(error, 'FAILED_PRECONDITION')) return refusal(409, error.message)
+    throw error
+  }
+  return empty(204)
+}
+
+async function prune(
+  { containers, clock }: ApiComponents,
+  lives: ContainerLives,
+  request: ApiRequest,
+): Promise<Reply> {
+  const filters = Filters.parse(request.query, PRUNE_FILTERS)
+  const isChosen = pruneChoice(filters, clock.wallMs())
+  const isOver = (container: NodeContainer): boolean => {
+    const { local, task } = container
+    if (local === undefined || isUp(container)) return false
+    const { Labels: labels = {} } = task.spec.ContainerSpec
+    return isChosen({ labels, createdAt: task.meta.createdAt })
+  }
+  const removed: string[] = []
+  for (const { id } of containers.list().filter(isOver)) {
+    try {
+      await lives.remove(id, { isForced: false, withVolumes: false })
+      removed.push(id)
+    } catch (error) {
+      // Somebody started or removed it meanwhile.
+      const isFine = isSwarmError(error, 'FAILED_PRECONDITION') || isSwarmError(error, 'NOT_FOUND')
+      if (!isFine) throw error
+    }
+  }
+  return json({ ContainersDeleted: removed, SpaceReclaimed: 0 })
+}

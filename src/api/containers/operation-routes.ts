@@ -1,0 +1,136 @@
+/** `docker kill`, `pause`, `unpause`, `top`, `stats`, `diff`, and the logs of one container. */
+import { cpus } from 'node:os'
+import { readFile } from 'node:fs/promises'
+import { delay, wallTimeText } from '../../base/clock.ts'
+import type { Clock } from '../../base/clock.ts'
+import { isSwarmError } from '../../base/errors.ts'
+import { isUp } from './container-filters.ts'
+import type { ContainerWork, NodeContainer } from './container-ports.ts'
+import { usageJson } from './stats-json.ts'
+import type { UsageSample } from './stats-json.ts'
+import type { ApiComponents } from '../ports.ts'
+import { assertSafePsArguments } from '../access/reader-view.ts'
+import { empty, json, refusal } from '../http/reply.ts'
+import type { Reply } from '../http/reply.ts'
+import { flag, parameter } from '../http/request.ts'
+import type { ApiRequest } from '../http/request.ts'
+import { route } from '../http/router.ts'
+import type { Route } from '../http/router.ts'
+
+/** Milliseconds between two lines of `stats`: Docker's. */
+const SAMPLE_MS = 1_000
+
+const KINDS = { modified: 0, added: 1, deleted: 2 } as const
+
+/** Their routes. */
+export function containerWorkRoutes(components: ApiComponents): readonly Route[] {
+  const { work, containers, clock } = components
+  if (work === undefined) return []
+  const find = (request: ApiRequest): NodeContainer => containers.find(parameter(request, 'name'))
+  return [
+    route('POST', '/containers/{name}/kill', 'change', (request) =>
+      kill(work, find(request), request),
+    ),
+    route('POST', '/containers/{name}/pause', 'change', (request) =>
+      freeze(work, find(request), true),
+    ),
+    route('POST', '/containers/{name}/unpause', 'change', (request) =>
+      freeze(work, find(request), false),
+    ),
+    {
+      ...route('GET', '/containers/{name}/top', 'look', (request) =>
+        top(work, find(request), request),
+      ),
+      assertReaderQuery: assertSafePsArguments,
+    },
+    route('GET', '/containers/{name}/stats', 'look', (request) => {
+      return stats({ work, clock }, find(request), request)
+    }),
+    route('GET', '/containers/{name}/changes', 'look', async (request) => {
+      const changes = await work.changes(find(request))
+      return json(changes.map(({ path, kind }) => ({ Path: path, Kind: KINDS[kind] })))
+    }),
+  ]
+}
+
+function notRunning({ id }: NodeContainer): Reply {
+  return refusal(409, `container ${id} is not running`)
+}
+
+async function top(
+  work: ContainerWork,
+  container: NodeContainer,
+  { query }: ApiRequest,
+): Promise<Reply> {
+  if (!isUp(container)) return notRunning(container)
+  const table = await work.processes(container, query.get('ps_args') ?? '')
+  return json({ Titles: table.titles, Processes: table.rows })
+}
+
+async function kill(
+  work: ContainerWork,
+  container: NodeContainer,
+  { query }: ApiRequest,
+): Promise<Reply> {
+  if (!isUp(container)) return notRunning(container)
+  await work.kill(container, query.get('signal') || 'KILL')
+  return empty(204)
+}
+
+async function freeze(
+  work: ContainerWork,
+  container: NodeContainer,
+  isWanted: boolean,
+): Promise<Reply> {
+  if (!isUp(container)) return notRunning(container)
+  if (await work.freeze(container, isWanted)) return empty(204)
+  return refusal(409, `Container ${container.id} is ${isWanted ? 'already' : 'not'} paused`)
+}
+
+type Parts = Pick<ApiComponents, 'clock'> & { readonly work: ContainerWork }
+
+/** A line a second, or one; each has the sample before it, since clients show differences. */
+function stats(parts: Parts, container: NodeContainer, request: ApiRequest): Reply {
+  const isStream = !request.query.has('stream') || flag(request, 'stream')
+  const isAtOnce = flag(request, 'one-shot')
+  const lines = async function* (): AsyncGenerator<string> {
+    let before = isStream || isAtOnce ? undefined : await sample(parts, container)
+    for (;;) {
+      if (before !== undefined) await delay(parts.clock, SAMPLE_MS, request.signal)
+      const now = await sample(parts, container)
+      yield `${JSON.stringify(usageJson(container, now, before))}\n`
+      if (!isStream) return
+      before = now
+    }
+  }
+  return { type: 'stream', status: 200, contentType: 'application/json', chunks: lines() }
+}
+
+async function sample(
+  { work, clock }: { readonly work: ContainerWork; readonly clock: Clock },
+  container: NodeContainer,
+): Promise<UsageSample> {
+  const [usage, hostCpuNs] = await Promise.all([usageOf(work, container), readHostCpuNs()])
+  const at = wallTimeText(clock.wallMs())
+  return { at, usage, hostCpuNs, processors: cpus().length }
+}
+
+/** Undefined: it does not run, which Docker tells by zeros. */
+async function usageOf(
+  work: ContainerWork,
+  container: NodeContainer,
+): Promise<UsageSample['usage']> {
+  try {
+    return await work.usage(container)
+  } catch (error) {
+    if (isSwarmError(error, 'FAILED_PRECONDITION')) return undefined
+    throw error
+  }
+}
+
+/** Of all processors together; `USER_HZ` is 100. */
+async function readHostCpuNs(): Promise<number> {
+  const [, ...fields] =
+    (await readFile('/proc/stat', 'latin1')).split('\n', 1)[0]?.split(/ +/) ?? []
+  return fields.slice(0, 8).reduce((sum, ticks) => sum + Number(ticks), 0) * 1e7
+}

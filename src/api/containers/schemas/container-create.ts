@@ -1,0 +1,169 @@
+/** The container that the body of `POST /containers/create` asks for, in the node's own words. */
+import { withoutUndefined } from '../../../base/without-undefined.ts'
+import type {
+  ContainerChanges,
+  ContainerWish,
+  KernelLimits,
+  LocalSettings,
+  SharedNamespace,
+} from '../../../runtime/standalone-container.ts'
+import { assertNameSettings } from '../../../store/specs/name-settings.ts'
+import type { ContainerSpec, TaskSpec } from '../../../store/specs/spec.ts'
+import { containerBody, updateBody } from './container-body.ts'
+import type { ContainerBody, HostConfig } from './container-body.ts'
+import { wantedMounts } from './container-mounts.ts'
+import { wantedNetwork } from './container-network.ts'
+import { assertSupported, isEmpty, privilegesOf, restartWish } from './container-validation.ts'
+import { decode } from '../../http/decode.ts'
+
+/** What container is asked for. @throws INVALID_ARGUMENT, UNIMPLEMENTED for what Skein has not */
+export function decodeContainerWish(value: unknown, name: string): ContainerWish {
+  const body = decode(containerBody, value)
+  const { HostConfig: host = {}, NetworkingConfig: _networking, ...config } = body
+  assertSupported(body, host)
+  const container = containerSpec(body, host)
+  assertNameSettings(container)
+  return {
+    name,
+    spec: {
+      ContainerSpec: container,
+      Resources: resourcesOf(host),
+      ...logDriver(host),
+    },
+    local: { ...localSettings(host), ...(body.StdinOnce === true && { endsInput: true }) },
+    network: wantedNetwork(body, host),
+    restart: restartWish(host),
+    isBrief: host.AutoRemove === true,
+    volumesFrom: host.VolumesFrom ?? [],
+    asked: { config, hostConfig: host },
+  }
+}
+
+/** What `update` changes; absent members stay. @throws INVALID_ARGUMENT, UNIMPLEMENTED */
+export function decodeContainerChanges(value: unknown): ContainerChanges {
+  const host = decode(updateBody, value)
+  assertSupported({}, host)
+  // The docker CLI sends all members, empty or 0 where nothing was said.
+  const restart = (host.RestartPolicy?.Name ?? '') === '' ? undefined : restartWish(host)
+  const asked = Object.fromEntries(Object.entries(host).filter(([, one]) => !isEmpty(one)))
+  return { restart, resources: resourcesOf(host), limits: kernelLimits(host), asked }
+}
+
+function containerSpec(body: ContainerBody, host: HostConfig): ContainerSpec {
+  const { StopTimeout: stopSeconds, Domainname: domain = '', Image = '' } = body
+  const sysctls = { ...host.Sysctls, ...(domain === '' ? {} : { 'kernel.domainname': domain }) }
+  const members = {
+    ...commandOf(body),
+    Labels: body.Labels,
+    Hostname: body.Hostname || undefined,
+    Env: body.Env,
+    Dir: body.WorkingDir || undefined,
+    User: body.User || undefined,
+    Groups: host.GroupAdd,
+    Privileges: privilegesOf(host),
+    Init: host.Init,
+    StopSignal: body.StopSignal || undefined,
+    TTY: body.Tty,
+    OpenStdin: body.OpenStdin,
+    ReadOnly: host.ReadonlyRootfs,
+    Mounts: wantedMounts(body, host),
+    StopGracePeriod: stopSeconds === undefined ? undefined : stopSeconds * 1e9,
+    Healthcheck: body.Healthcheck,
+    DNSConfig: {
+      ...withoutUndefined({ Nameservers: host.Dns, Search: host.DnsSearch }),
+      ...withoutUndefined({ Options: host.DnsOptions }),
+    },
+    Hosts: host.ExtraHosts?.map(hostsLine),
+    Sysctls: sysctls,
+    CapabilityAdd: host.CapAdd === undefined ? undefined : listOf(host.CapAdd),
+    CapabilityDrop: host.CapDrop === undefined ? undefined : listOf(host.CapDrop),
+    Ulimits: host.Ulimits,
+    OomScoreAdj: host.OomScoreAdj || undefined,
+  }
+  return { Image, ...withoutUndefined(members) }
+}
+
+/**
+ * In a service's words. An entry point that is an empty text takes the image's away, and with it
+ * the image's arguments.
+ */
+function commandOf({ Entrypoint, Cmd }: ContainerBody): Pick<ContainerSpec, 'Command' | 'Args'> {
+  const args = listOf(Cmd ?? [])
+  const command = listOf(Entrypoint ?? [])
+  const isReset = command.length === 1 && command[0] === ''
+  if (isReset) return { Command: args.slice(0, 1), Args: args.slice(1) }
+  return withoutUndefined({
+    Command: command.length > 0 ? command : undefined,
+    Args: args.length > 0 ? args : undefined,
+  })
+}
+
+/** `db:10.0.0.5` as a line of /etc/hosts. */
+function hostsLine(entry: string): string {
+  const [, name = '', address = ''] = /^([^:=]+)[:=](.+)$/.exec(entry) ?? []
+  return `${address.replaceAll(/[[\]]/g, '')}\t${name}`
+}
+
+/** In a service's words. */
+function resourcesOf(host: HostConfig): NonNullable<TaskSpec['Resources']> {
+  const { Memory: MemoryBytes, NanoCpus: NanoCPUs, PidsLimit: pids = 0 } = host
+  const { MemoryReservation: reserved } = host
+  const Pids = pids > 0 ? pids : undefined
+  return {
+    Limits: withoutUndefined({
+      MemoryBytes: MemoryBytes || undefined,
+      NanoCPUs: NanoCPUs || undefined,
+      Pids,
+    }),
+    Reservations: withoutUndefined({ MemoryBytes: reserved || undefined }),
+  }
+}
+
+function logDriver({ LogConfig: log }: HostConfig): Pick<TaskSpec, 'LogDriver'> {
+  const { Type: Name = '', Config: Options = {} } = log ?? {}
+  return Name === '' && Object.keys(Options).length === 0 ? {} : { LogDriver: { Name, Options } }
+}
+
+function localSettings(host: HostConfig): LocalSettings {
+  const settings = {
+    isPrivileged: host.Privileged,
+    devices: host.Devices?.map(({ PathOnHost: source = '', PathInContainer: target, ...more }) => {
+      return { source, target: target || source, access: more.CgroupPermissions || 'rwm' }
+    }),
+    deviceRules: host.DeviceCgroupRules,
+    shmBytes: host.ShmSize || undefined,
+    limits: kernelLimits(host),
+    processes: sharedNamespace(host.PidMode),
+    ipc: sharedNamespace(host.IpcMode),
+    hasHostName: host.UTSMode === 'host' || undefined,
+    hasHostCgroups: host.CgroupnsMode === 'host' || undefined,
+    maskedPaths: host.MaskedPaths,
+    readonlyPaths: host.ReadonlyPaths,
+    annotations: host.Annotations,
+  }
+  return withoutUndefined(settings)
+}
+
+function kernelLimits(host: HostConfig): KernelLimits {
+  return withoutUndefined({
+    cpuShares: host.CpuShares || undefined,
+    cpuPeriod: host.CpuPeriod || undefined,
+    cpuQuota: host.CpuQuota || undefined,
+    cpus: host.CpusetCpus || undefined,
+    memoryNodes: host.CpusetMems || undefined,
+    memoryAndSwap: host.MemorySwap || undefined,
+    // Docker's CLI writes -1 for "not given".
+    swappiness: (host.MemorySwappiness ?? -1) < 0 ? undefined : host.MemorySwappiness,
+    blockWeight: host.BlkioWeight || undefined,
+  })
+}
+
+/** Others than these are one of its own; `assertSupported` has looked at them. */
+function sharedNamespace(mode = ''): SharedNamespace | undefined {
+  if (mode === 'host') return 'host'
+  return mode.startsWith('container:') ? { container: mode.slice('container:'.length) } : undefined
+}
+
+function listOf(value: string | readonly string[]): readonly string[] {
+  return typeof value === 'string' ? [value] : value
+}

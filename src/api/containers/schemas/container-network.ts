@@ -1,0 +1,85 @@
+/** How a container is to be connected: `--network`, `-p`, and what clients say of each network. */
+import type { z } from 'zod'
+import { SwarmError } from '../../../base/errors.ts'
+import type { EndpointRequest, HostPortRequest } from '../../../base/local-network.ts'
+import { withoutUndefined } from '../../../base/without-undefined.ts'
+import type { NetworkWish } from '../../../runtime/standalone-container.ts'
+import type { ContainerBody, HostConfig, endpointSettings } from './container-body.ts'
+
+/** The network that containers are on unless they say otherwise. */
+const DEFAULT_NETWORK = 'bridge'
+
+/** @throws INVALID_ARGUMENT, UNIMPLEMENTED */
+export function wantedNetwork(body: ContainerBody, host: HostConfig): NetworkWish {
+  const mode = networkName(host.NetworkMode ?? '')
+  if (body.NetworkDisabled === true || mode === 'none') return { type: 'none' }
+  if (mode === 'host') return { type: 'host' }
+  if (mode.startsWith('container:')) {
+    return { type: 'container', reference: mode.slice('container:'.length) }
+  }
+  const settings = Object.entries(body.NetworkingConfig?.EndpointsConfig ?? {}).map(
+    ([name, endpoint]) => [networkName(name), endpoint] as const,
+  )
+  const isNamed = settings.some(([name]) => name === mode)
+  const all = isNamed ? settings : [[mode, {}] as const, ...settings]
+  return {
+    type: 'networks',
+    endpoints: all.map(([name, endpoint]) => endpointRequest(name, endpoint)),
+    ports: Object.entries(host.PortBindings ?? {}).flatMap(([port, bindings]) => {
+      return (bindings.length === 0 ? [{}] : bindings).map((binding) => hostPort(port, binding))
+    }),
+    publishesAll: host.PublishAllPorts === true,
+  }
+}
+
+function networkName(name: string): string {
+  return name === '' || name === 'default' ? DEFAULT_NETWORK : name
+}
+
+/** @throws UNIMPLEMENTED */
+export function endpointRequest(
+  network: string,
+  settings: z.output<typeof endpointSettings>,
+): EndpointRequest {
+  const { IPAMConfig: addresses = {}, Links: links = [], DriverOpts: options = {} } = settings
+  const isPlainLink = links.every((link) => {
+    const [name, alias = name] = link.split(':')
+    return alias === name
+  })
+  const refused = [
+    ['addresses of IPv6', (addresses.IPv6Address ?? '') !== ''],
+    ['link-local addresses', (addresses.LinkLocalIPs ?? []).length > 0],
+    ['hardware addresses of one’s own', (settings.MacAddress ?? '') !== ''],
+    ['options of drivers', Object.keys(options).length > 0],
+    ['links with another name (use a network alias)', !isPlainLink],
+  ] as const
+  const [fault] = refused.find(([, isAsked]) => isAsked) ?? []
+  if (fault !== undefined) {
+    throw new SwarmError('UNIMPLEMENTED', `network ${network}: ${fault} are not supported`)
+  }
+  const address = addresses.IPv4Address || undefined
+  return { network, ...withoutUndefined({ address, aliases: settings.Aliases }) }
+}
+
+/** `80/tcp` and where it is to answer. @throws INVALID_ARGUMENT */
+function hostPort(
+  port: string,
+  { HostIp: hostAddress = '', HostPort: wanted = '' }: { HostIp?: string; HostPort?: string },
+): HostPortRequest {
+  const [, digits = '', protocol = 'tcp'] = /^(\d{1,5})(?:\/(tcp|udp|sctp))?$/i.exec(port) ?? []
+  const [, first = '', last] = /^(\d{0,5})(?:-(\d{1,5}))?$/.exec(wanted) ?? []
+  const containerPort = Number(digits)
+  const numbers = [containerPort, Number(first), Number(last ?? first)]
+  const isValid = digits !== '' && (first !== '' || wanted === '')
+  if (!isValid || numbers.some((number) => number > 65_535)) {
+    const message = `invalid port specification: "${wanted}:${port}"`
+    throw new SwarmError('INVALID_ARGUMENT', message)
+  }
+  return {
+    containerPort,
+    protocol: protocol.toLowerCase() as HostPortRequest['protocol'],
+    hostAddress,
+    hostPort: Number(first),
+    ...(last === undefined ? {} : { hostPortLast: Number(last) }),
+  }
+}

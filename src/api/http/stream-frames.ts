@@ -1,0 +1,73 @@
+/**
+ * Docker's framing of a program's streams: before each piece eight bytes, its stream, three zeros
+ * and its length. With a terminal there is one stream, and its bytes go as they are. Source: Docker
+ * Engine API, "Stream format".
+ */
+import { SwarmError } from '../../base/errors.ts'
+import type { ApiRequest } from './request.ts'
+import { compareVersions } from './version.ts'
+
+/** Older clients know from the container whether there are frames. */
+const FRAMES_TOLD_SINCE = '1.42'
+
+/** First byte of a frame. What went wrong has its own: the status is sent already. */
+export const FRAME_STREAMS = { stdout: 1, stderr: 2, error: 3 } as const
+
+/** Content type of a stream that consists of frames. */
+export const FRAMED_TYPE = 'application/vnd.docker.multiplexed-stream'
+const RAW_TYPE = 'application/vnd.docker.raw-stream'
+
+const HEADER_BYTES = 8
+
+/** Largest payload that {@link wholeFrames} buffers; a daemon's frames are far smaller. */
+const PAYLOAD_BYTES_MAX = 16 * 1024 * 1024
+
+/** `payload` with its header. */
+export function frame(stream: number, payload: Uint8Array): Uint8Array {
+  const header = Buffer.alloc(HEADER_BYTES)
+  header.writeUInt8(stream, 0)
+  header.writeUInt32BE(payload.byteLength, 4)
+  return Buffer.concat([header, payload])
+}
+
+/** The content type of streams, as the client knows it. */
+export function streamType({ apiVersion }: ApiRequest, hasTerminal: boolean): string {
+  const isTold = compareVersions(apiVersion, FRAMES_TOLD_SINCE) >= 0
+  return isTold && !hasTerminal ? FRAMED_TYPE : RAW_TYPE
+}
+
+/** The last bytes of a session that failed: an error frame, or a line for the terminal. */
+export function failureNotice(contentType: string, message: string): Uint8Array {
+  return contentType === FRAMED_TYPE
+    ? frame(FRAME_STREAMS.error, Buffer.from(message))
+    : Buffer.from(`\r\nskein: ${message}\r\n`)
+}
+
+/**
+ * Holds back an incomplete frame, so that an error frame can follow wherever `chunks` breaks off.
+ * @yields the same bytes, split only between frames
+ * @throws UNAVAILABLE when the last frame is incomplete; INVALID_ARGUMENT when one is too large
+ */
+export async function* wholeFrames(chunks: AsyncIterable<Buffer>): AsyncGenerator<Buffer> {
+  let rest: Buffer = Buffer.alloc(0)
+  for await (const chunk of chunks) {
+    rest = rest.length === 0 ? chunk : Buffer.concat([rest, chunk])
+    const length = wholeFramesLength(rest)
+    if (length > 0) yield rest.subarray(0, length)
+    rest = rest.subarray(length)
+  }
+  if (rest.length > 0) throw new SwarmError('UNAVAILABLE', 'the output ends inside a frame')
+}
+
+function wholeFramesLength(bytes: Buffer): number {
+  let length = 0
+  while (length + HEADER_BYTES <= bytes.length) {
+    const payloadBytes = bytes.readUInt32BE(length + 4)
+    if (payloadBytes > PAYLOAD_BYTES_MAX) {
+      throw new SwarmError('INVALID_ARGUMENT', `a frame of ${payloadBytes} bytes is too large`)
+    }
+    if (length + HEADER_BYTES + payloadBytes > bytes.length) break
+    length += HEADER_BYTES + payloadBytes
+  }
+  return length
+}

@@ -1,0 +1,67 @@
+/** `/skein/images/plan`, not Docker's: what nodes would fetch of an image, and over which links. */
+import { SwarmError } from '../../base/errors.ts'
+import { nodesFor } from '../../control/prefetch.ts'
+import type { ImageCost } from '../../image/ports.ts'
+import { imageHolders } from '../../store/image-holders.ts'
+import type { Node } from '../../store/tables/nodes.ts'
+import { askForImage, pinTemplate } from '../services/image-pin.ts'
+import { requireManager } from '../access/manager.ts'
+import type { ApiComponents } from '../ports.ts'
+import { json } from '../http/reply.ts'
+import type { Reply } from '../http/reply.ts'
+import type { ApiRequest } from '../http/request.ts'
+import { route } from '../http/router.ts'
+import type { Route } from '../http/router.ts'
+
+/** Routes of plans. */
+export function imagePlanRoutes(components: ApiComponents): readonly Route[] {
+  return [route('GET', '/skein/images/plan', 'look', (request) => plan(components, request))]
+}
+
+async function plan(components: ApiComponents, { query, signal }: ApiRequest): Promise<Reply> {
+  const { store, nodeId: ownId } = requireManager(components)
+  const Image = query.get('image') ?? ''
+  const found = await askForImage(components, Image, { signal })
+  if (found === undefined || (await components.images.find(found.digest)) === undefined) {
+    const advice = 'load or pull it here first, or ask a manager that has it (skein image inspect)'
+    throw new SwarmError('NOT_FOUND', `image ${Image}: is not on this node; ${advice}`)
+  }
+  const template = {
+    ContainerSpec: { Image },
+    Placement: { Constraints: query.getAll('constraint') },
+  }
+  const nodes = nodesFor(store, pinTemplate(template, found)).filter(({ id }) => id !== ownId)
+  const known = [...(imageHolders(store).get(found.digest) ?? [])]
+  const holders = [ownId, ...known.flatMap(([id, held]) => (held === 'present' ? [id] : []))]
+  const up = nodes.filter(({ status }) => status.state === 'ready').map(({ id }) => id)
+  const options = { nodeIds: up, holders: [...new Set(holders)], signal }
+  const costs = (await components.imageCommands?.costs(found.digest, options)) ?? []
+  const nameOf = (id: string | undefined): string =>
+    (id === undefined ? undefined : store.get('nodes', id)?.description.hostname) ?? ''
+  return json(
+    nodes.map((node) =>
+      costJson(
+        node,
+        costs.find(({ nodeId }) => nodeId === node.id),
+        nameOf,
+      ),
+    ),
+  )
+}
+
+function costJson(
+  node: Node,
+  cost: ImageCost | undefined,
+  nameOf: (id: string | undefined) => string,
+): object {
+  const { bytes, from, link = {}, problem } = cost ?? { problem: 'is down' }
+  return {
+    NodeID: node.id,
+    Hostname: node.description.hostname,
+    Bytes: bytes ?? null,
+    From: nameOf(from),
+    Via: nameOf(link.via),
+    RoundTrip: link.rttMs ?? null,
+    Message: problem ?? '',
+  }
+}

@@ -1,0 +1,283 @@
+/**
+ * `/images*` and `/distribution/*`: what this node has, and what the swarm knows of a reference.
+ */
+import { z } from 'zod'
+import type { Asker } from '../../store/audit/requester.ts'
+import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
+import { unfinishedUpdates } from '../../control/update-needs.ts'
+import { isTerminal } from '../../store/tables/tasks.ts'
+import { historyJson, imageInspectJson, imageJson, repositoryOf } from './image-json.ts'
+import { Filters } from '../http/filters.ts'
+import { askForImage, isUnknown } from '../services/image-pin.ts'
+import { imagePlaces } from './image-locations.ts'
+import type { ApiComponents } from '../ports.ts'
+import { empty, json, refusal } from '../http/reply.ts'
+import { PRUNE_FILTERS, pruneChoice } from '../http/prune-filters.ts'
+import { decodeRegistryAuth } from './registry-auth.ts'
+import type { Reply } from '../http/reply.ts'
+import { flag, parameter } from '../http/request.ts'
+import type { ApiRequest } from '../http/request.ts'
+import { route } from '../http/router.ts'
+import type { Route } from '../http/router.ts'
+import { errorLine, jsonLine, stepStream } from '../http/progress-stream.ts'
+import type { ImageCommands, ImageDetails, ImageSummary } from '../../image/ports.ts'
+
+type Removed = Awaited<ReturnType<ApiComponents['images']['remove']>>
+
+const IMAGE_FILTERS = ['reference', 'dangling', 'label', 'before', 'since', 'until'] as const
+
+const platformSchema = z.object({
+  os: z.string(),
+  architecture: z.string(),
+  variant: z.string().optional(),
+})
+
+const MANIFEST_MEDIA_TYPE = 'application/vnd.oci.image.manifest.v1+json'
+
+/** Routes of images. */
+export function imageRoutes(components: ApiComponents): readonly Route[] {
+  return [
+    route('GET', '/images/json', 'look', (request) => list(components, request)),
+    route('POST', '/images/load', 'change', (request) => load(components, request)),
+    route('GET', '/images/get', 'change', (request) => save(components, request)),
+    route('GET', '/images/{name*}/get', 'change', (request) => save(components, request)),
+    route('GET', '/images/{name*}/json', 'look', async (request) => {
+      const image = await detailsOf(components, request)
+      return json(imageInspectJson(image, request.apiVersion, imagePlaces(components)?.(image)))
+    }),
+    route('GET', '/images/{name*}/history', 'look', async (request) =>
+      json(historyJson(await detailsOf(components, request))),
+    ),
+    route('POST', '/images/{name*}/tag', 'change', (request) => tagImage(components, request)),
+    route('POST', '/images/prune', 'change', (request) => prune(components, request)),
+    route('DELETE', '/images/{name*}', 'change', (request) => remove(components, request)),
+    route('GET', '/distribution/{name*}/json', 'look', (request) =>
+      distribution(components, request),
+    ),
+  ]
+}
+
+async function list(components: ApiComponents, request: ApiRequest): Promise<Reply> {
+  const filters = Filters.parse(request.query, IMAGE_FILTERS)
+  for (const key of ['before', 'since', 'until']) {
+    if (filters.has(key))
+      throw new SwarmError('UNIMPLEMENTED', `images: filter "${key}" is not supported`)
+  }
+  const images = await components.images.list()
+  const newestFirst = images.toSorted((a, b) => b.createdAt.localeCompare(a.createdAt))
+  const places = imagePlaces(components)
+  const chosen = newestFirst.filter((image) => matches(image, filters))
+  return json(chosen.map((image) => imageJson(image, request.apiVersion, places?.(image))))
+}
+
+function matches(image: ImageSummary, filters: Filters): boolean {
+  const dangling = image.tags.length === 0
+  return (
+    filters.some('reference', (pattern) => image.tags.some((tag) => likeTag(tag, pattern))) &&
+    filters.some('dangling', (value) => dangling === ['1', 'true'].includes(value)) &&
+    filters.labels('label', image.labels)
+  )
+}
+
+/** Docker's `reference` filter: a glob over the name with or without its tag. */
+function likeTag(tag: string, pattern: string): boolean {
+  const source = pattern
+    .replaceAll(/[.+^$()|[\]{}\\]/g, String.raw`\$&`)
+    .replaceAll('*', '[^/]*')
+    .replaceAll('?', '[^/]')
+  const expression = new RegExp(`^${source}$`)
+  return expression.test(tag) || expression.test(repositoryOf(tag))
+}
+
+/**
+ * The first line is awaited before the status is sent, so that a bad archive is a 400, not a 200.
+ */
+async function load(components: ApiComponents, request: ApiRequest): Promise<Reply> {
+  const tar = request.body
+  const lines = components.images.load(tar, {
+    signal: request.signal,
+    asker: request.asker,
+  })
+  const iterator = lines[Symbol.asyncIterator]()
+  const first = await iterator.next()
+  return {
+    type: 'stream',
+    status: 200,
+    contentType: 'application/json',
+    chunks: loadLines(first, iterator),
+  }
+}
+
+async function* loadLines(
+  first: IteratorResult<string>,
+  rest: AsyncIterator<string>,
+): AsyncGenerator<string> {
+  try {
+    for (let next = first; next.done !== true; next = await rest.next()) {
+      yield jsonLine({ stream: `${next.value}\n` })
+    }
+  } catch (error) {
+    yield errorLine(error)
+  }
+}
+
+async function save(components: ApiComponents, request: ApiRequest): Promise<Reply> {
+  const { name } = request.parameters
+  const names = name === undefined ? request.query.getAll('names') : [name]
+  if (names.length === 0) {
+    throw new SwarmError('INVALID_ARGUMENT', 'images: name at least one image to save')
+  }
+  const platform = platformText(request.query.get('platform') ?? '')
+  const chunks = await commandsOf(components).save(names, { platform })
+  return { type: 'stream', status: 200, contentType: 'application/x-tar', chunks }
+}
+
+/** Docker's clients send `{"os":"linux","architecture":"arm64"}`, `skein` linux/arm64. */
+function platformText(given: string): string | undefined {
+  if (!given.startsWith('{')) return given === '' ? undefined : given
+  try {
+    const { os, architecture, variant } = platformSchema.parse(JSON.parse(given))
+    return [os, architecture, ...(variant ? [variant] : [])].join('/')
+  } catch (cause) {
+    throw new SwarmError('INVALID_ARGUMENT', `invalid platform ${given}`, { cause })
+  }
+}
+
+async function detailsOf(components: ApiComponents, request: ApiRequest): Promise<ImageDetails> {
+  const name = await knownImage(components, request)
+  const image = await commandsOf(components).inspect(name)
+  if (image !== undefined) return image
+  throw new SwarmError('STORAGE_CORRUPT', `image ${name}: is damaged; load or pull it again`)
+}
+
+/** The image that the path names. @throws NOT_FOUND in Docker's words */
+async function knownImage(components: ApiComponents, request: ApiRequest): Promise<string> {
+  const name = parameter(request, 'name')
+  if ((await components.images.find(name)) !== undefined) return name
+  throw new SwarmError('NOT_FOUND', `No such image: ${name}`)
+}
+
+/** Docker's clients ignore the body, which says when services do not use the image. */
+async function tagImage(components: ApiComponents, request: ApiRequest): Promise<Reply> {
+  const name = nameToGive(request)
+  const source = await knownImage(components, request)
+  const warnings = await commandsOf(components).tag(source, name, request.asker)
+  return warnings.length === 0 ? empty(201) : json({ Warnings: warnings }, 201)
+}
+
+/** Clients send the tag beside the name; it counts more than one in the name. */
+function nameToGive({ query }: ApiRequest): string {
+  const repository = query.get('repo') ?? ''
+  const version = query.get('tag') ?? ''
+  const isWhole = version === '' || repository.includes('@')
+  return isWhole ? repository : `${repositoryOf(repository)}:${version}`
+}
+
+/** `POST /images/create?fromSrc=-`: the body is a tar with the files of an image. */
+export async function importImage(components: ApiComponents, request: ApiRequest): Promise<Reply> {
+  const { query, signal, asker } = request
+  const source = query.get('fromSrc') ?? ''
+  if (source !== '-') {
+    const advice = `curl -L ${JSON.stringify(source)} | skein image import - NAME`
+    throw new SwarmError('UNIMPLEMENTED', `image import: the daemon fetches no files: ${advice}`)
+  }
+  const tar = request.body
+  return await stepStream(async (onStep) => {
+    const { id, notes } = await commandsOf(components).import(tar, {
+      name: nameToGive(request) || undefined,
+      message: query.get('message') || undefined,
+      changes: query.getAll('changes'),
+      platform: platformText(query.get('platform') ?? ''),
+      signal,
+      asker,
+    })
+    for (const status of [...notes, id]) onStep({ status })
+  })
+}
+
+function commandsOf({ imageCommands }: ApiComponents): ImageCommands {
+  if (imageCommands !== undefined) return imageCommands
+  throw new SwarmError('UNIMPLEMENTED', 'images: this node has no commands for them')
+}
+
+async function remove(components: ApiComponents, request: ApiRequest): Promise<Reply> {
+  const name = parameter(request, 'name')
+  const removed = await removeImage(components, name, {
+    force: flag(request, 'force'),
+    asker: request.asker,
+  })
+  if ('type' in removed) return removed
+  return json(removalJson(removed))
+}
+
+/** Without the filter `dangling=false` only images without a name go. */
+async function prune(components: ApiComponents, request: ApiRequest): Promise<Reply> {
+  const filters = Filters.parse(request.query, ['dangling', ...PRUNE_FILTERS])
+  filters.requireOneOf('dangling', ['true', '1', 'false', '0'])
+  const { untagged, deleted, freedBytes } = await commandsOf(components).prune({
+    isAll:
+      filters.has('dangling') && filters.some('dangling', (value) => /^(?:false|0)$/.test(value)),
+    isChosen: pruneChoice(filters, components.clock.wallMs()),
+    inUse: imagesInUse(components),
+    asker: request.asker,
+  })
+  const lines = removalJson({ untagged, deleted })
+  return json({ ImagesDeleted: lines.length === 0 ? null : lines, SpaceReclaimed: freedBytes })
+}
+
+function removalJson(removed: Removed): object[] {
+  return [
+    ...removed.untagged.map((tag) => ({ Untagged: tag })),
+    ...removed.deleted.map((digest) => ({ Deleted: digest })),
+  ]
+}
+
+/** Docker answers 409, not 400, for an image that is in use. */
+async function removeImage(
+  components: ApiComponents,
+  name: string,
+  options: { readonly force: boolean; readonly asker: Asker },
+): Promise<Reply | Removed> {
+  try {
+    return await components.images.remove(name, { ...options, inUse: imagesInUse(components) })
+  } catch (error) {
+    if (isSwarmError(error, 'FAILED_PRECONDITION')) return refusal(409, error.message)
+    throw error
+  }
+}
+
+/** Images of this node's living tasks and containers, and those that unfinished updates need. */
+export function imagesInUse(
+  components: Pick<ApiComponents, 'context' | 'containers'>,
+): ReadonlySet<string> {
+  const context = components.context()
+  const tasks = context?.store.find('tasks', 'nodeId', context.nodeId) ?? []
+  const living = tasks.filter((task) => !isTerminal(task.status.state))
+  const own = components.containers.list().flatMap(({ local }) => local?.imageId ?? [])
+  const updates = context === undefined ? [] : unfinishedUpdates(context.store)
+  const specs = [
+    ...living.map(({ spec }) => spec),
+    ...updates.flatMap(({ templates }) => templates),
+  ]
+  return new Set([...specs.map(({ ContainerSpec }) => ContainerSpec.Image), ...own])
+}
+
+async function distribution(components: ApiComponents, request: ApiRequest): Promise<Reply> {
+  const name = parameter(request, 'name')
+  const credentials = decodeRegistryAuth(request.registryAuth)
+  const { signal } = request
+  const resolved = await askForImage(components, name, { signal, credentials }).catch(
+    (error: unknown) => {
+      if (signal.aborted || !isUnknown(error)) throw error
+      throw new SwarmError('NOT_FOUND', errorText(error), { cause: error })
+    },
+  )
+  if (resolved === undefined) {
+    throw new SwarmError('NOT_FOUND', `image ${name}: not found on any reachable node`)
+  }
+  const { mediaType = MANIFEST_MEDIA_TYPE, size = 0 } = resolved.manifest ?? {}
+  return json({
+    Descriptor: { mediaType, digest: resolved.digest, size },
+    Platforms: resolved.platforms.map(({ os, architecture }) => ({ architecture, os })),
+  })
+}

@@ -1,0 +1,75 @@
+/** `login`, `pull` and `push`: images on their way between this node and registries. */
+import { SwarmError } from '../../base/errors.ts'
+import type { RegistryImages } from '../../image/ports.ts'
+import type { ApiComponents } from '../ports.ts'
+import { decodeAccount, decodeRegistryAuth, decodeServerAddress } from './registry-auth.ts'
+import { json } from '../http/reply.ts'
+import type { Reply } from '../http/reply.ts'
+import { jsonBody, parameter } from '../http/request.ts'
+import type { ApiRequest } from '../http/request.ts'
+import { route } from '../http/router.ts'
+import type { Route } from '../http/router.ts'
+import { stepStream } from '../http/progress-stream.ts'
+import { importImage } from './image-routes.ts'
+
+/** Routes of registries. */
+export function registryRoutes(components: ApiComponents): readonly Route[] {
+  return [
+    route('POST', '/auth', 'change', (request) => login(components, request)),
+    route('POST', '/images/create', 'change', (request) =>
+      request.query.has('fromSrc') ? importImage(components, request) : pull(components, request),
+    ),
+    route('POST', '/images/{name*}/push', 'change', (request) => push(components, request)),
+  ]
+}
+
+async function pull(components: ApiComponents, request: ApiRequest): Promise<Reply> {
+  const { query, signal, asker } = request
+  const from = query.get('fromImage') ?? ''
+  if (from === '') throw new SwarmError('INVALID_ARGUMENT', 'images: name one to pull or import')
+  const reference = withTag(from, query.get('tag') ?? '')
+  const credentials = decodeRegistryAuth(request.registryAuth)
+  const platform = query.get('platform') || undefined
+  const registries = registriesOf(components)
+  return await stepStream(async (onStep) => {
+    const options = { onStep, signal, asker, credentials, platform }
+    for (const status of await registries.pull(reference, options)) onStep({ status })
+  })
+}
+
+/** `docker login`: the client keeps the account, if the registry takes it. */
+async function login(components: ApiComponents, request: ApiRequest): Promise<Reply> {
+  const body = await jsonBody(request)
+  const credentials = decodeAccount(body, 'login: must name a user and a password')
+  const { signal } = request
+  await registriesOf(components).login(decodeServerAddress(body), { signal, credentials })
+  return json({ IdentityToken: '', Status: 'Login Succeeded' })
+}
+
+async function push(components: ApiComponents, request: ApiRequest): Promise<Reply> {
+  const { query, signal, asker } = request
+  const reference = withTag(parameter(request, 'name'), query.get('tag') ?? '')
+  const credentials = decodeRegistryAuth(request.registryAuth)
+  const registries = registriesOf(components)
+  return await stepStream((onStep) =>
+    registries.push(reference, { onStep, signal, asker, credentials }),
+  )
+}
+
+/** Clients send the tag or digest beside the name; it counts more than one in the name. */
+function withTag(from: string, tag: string): string {
+  if (tag.startsWith('sha256:')) return `${from}@${tag}`
+  const hasTag = from.includes('@') || /:[^/]*$/.test(from)
+  if (tag !== '') return hasTag ? from.replace(/:[^/:@]*$/, `:${tag}`) : `${from}:${tag}`
+  if (hasTag) return from
+  const advice = `name one: ${from}:latest`
+  throw new SwarmError(
+    'UNIMPLEMENTED',
+    `image "${from}": all tags at once are not supported; ${advice}`,
+  )
+}
+
+function registriesOf({ registries }: ApiComponents): RegistryImages {
+  if (registries !== undefined) return registries
+  throw new SwarmError('UNIMPLEMENTED', 'images: this node asks no registries')
+}

@@ -1,0 +1,62 @@
+/** The header by which the docker CLI sends an account at a registry. */
+import { z } from 'zod'
+import { SwarmError } from '../../base/errors.ts'
+import type { RegistryCredentials } from '../../image/ports.ts'
+import { isRecord } from '../../store/plain-value.ts'
+
+const text = z.string().nullish()
+const headerSchema = z.object({
+  username: text,
+  password: text,
+  auth: text,
+  identitytoken: text,
+  registrytoken: text,
+  serveraddress: text,
+})
+
+/**
+ * Decodes the header by which the docker CLI sends an account; undefined: it has none for this
+ * registry. @throws INVALID_ARGUMENT
+ */
+export function decodeRegistryAuth(header: string): RegistryCredentials | undefined {
+  if (header === '') return undefined
+  const json = maybeJson(Buffer.from(header, 'base64url').toString())
+  return decodeAccount(json, 'X-Registry-Auth: must be JSON in base64url')
+}
+
+/** Decodes an account as clients write it. @throws INVALID_ARGUMENT with the text `refusal` */
+export function decodeAccount(json: unknown, refusal: string): RegistryCredentials | undefined {
+  const found = headerSchema.safeParse(withLowerCaseKeys(json))
+  if (!found.success) throw new SwarmError('INVALID_ARGUMENT', refusal)
+  const { username, password, auth, identitytoken, registrytoken, serveraddress } = found.data
+  const [name = '', ...rest] = Buffer.from(auth ?? '', 'base64')
+    .toString()
+    .split(':')
+  const credentials = {
+    username: username || name,
+    password: password || rest.join(':'),
+    identityToken: identitytoken ?? '',
+    registryToken: registrytoken ?? '',
+  }
+  if (Object.values(credentials).every((one) => one === '')) return undefined
+  return serveraddress ? { ...credentials, serverAddress: serveraddress } : credentials
+}
+
+/** The `serveraddress` of a login request; empty for Docker Hub. */
+export function decodeServerAddress(json: unknown): string {
+  return headerSchema.safeParse(withLowerCaseKeys(json)).data?.serveraddress ?? ''
+}
+
+/** dockerd matches keys in any case, and some clients write `serverAddress`. */
+function withLowerCaseKeys(json: unknown): unknown {
+  if (!isRecord(json)) return json
+  return Object.fromEntries(Object.entries(json).map(([key, value]) => [key.toLowerCase(), value]))
+}
+
+function maybeJson(given: string): unknown {
+  try {
+    return JSON.parse(given)
+  } catch {
+    return undefined
+  }
+}

@@ -1,0 +1,308 @@
+/** `/networks*` */
+import { createHash } from 'node:crypto'
+import { SwarmError, isSwarmError } from '../../base/errors.ts'
+import { isOfSwarm } from '../../base/local-network.ts'
+import { IDENTIFIER_BYTES, IDENTIFIER_DIGITS, base36 } from '../../base/identifiers.ts'
+import { createNetwork, removeNetwork, unusedNetworks } from '../../control/network-commands.ts'
+import { removeFirstIngress } from '../../control/ingress.ts'
+import { isPredefined, networksOf } from '../../control/networks.ts'
+import type { NetworkSpec } from '../../store/specs/spec.ts'
+import { assertAttachable } from '../../store/tables/networks.ts'
+import type { Action } from '../../store/transactions/transaction.ts'
+import type { StoreView } from '../../store/view.ts'
+import { adoptable, ensureTwin, originalOf, twinId } from './unscoped-networks.ts'
+import { localNetworkJson, localNetworkRequest, membersJson } from './local-network-json.ts'
+import { isCustom, networkList, swarmPredefined } from './network-json.ts'
+import type { NetworkJson } from './network-json.ts'
+import { Filters } from '../http/filters.ts'
+import { taskName } from '../lookup.ts'
+import { requireWriter } from '../access/manager.ts'
+import { PRUNE_FILTERS, pruneChoice } from '../http/prune-filters.ts'
+import type { ApiComponents, SwarmContext } from '../ports.ts'
+import { empty, json } from '../http/reply.ts'
+import type { Reply } from '../http/reply.ts'
+import { flag, jsonBody, parameter } from '../http/request.ts'
+import type { ApiRequest } from '../http/request.ts'
+import { route } from '../http/router.ts'
+import type { Route } from '../http/router.ts'
+import { decodeNetworkSpec } from './network-schema.ts'
+import {
+  changePlace,
+  createLocal,
+  isLocalWish,
+  pruneLocal,
+  suitsServices,
+} from './local-network-routes.ts'
+
+const NETWORK_FILTERS = ['id', 'name', 'driver', 'scope', 'type', 'label', 'dangling'] as const
+
+/** Routes of networks. */
+export function networkRoutes(components: ApiComponents): readonly Route[] {
+  return [
+    route('GET', '/networks', 'look', (request) => list(components, request)),
+    route('POST', '/networks/create', 'change', (request) => create(components, request)),
+    route('POST', '/networks/prune', 'change', (request) => prune(components, request)),
+    route('GET', '/networks/{id}', 'look', (request) => {
+      const store = components.context()?.store
+      const name = parameter(request, 'id')
+      const own = adoptable(components, name)
+      const found =
+        findJson(components, name, request.query.get('scope') ?? '') ??
+        (own && localNetworkJson(own))
+      if (found === undefined) throw notFound(name)
+      const verbose = store !== undefined && flag(request, 'verbose') && isCustom(found)
+      return json({
+        ...found,
+        Containers: containersOn(components, found.Id),
+        ...(verbose ? { Services: servicesOn(store, found.Id) } : {}),
+      })
+    }),
+    route('DELETE', '/networks/{id}', 'change', (request) => remove(components, request)),
+    ...(['connect', 'disconnect'] as const).map((verb) =>
+      route('POST', `/networks/{id}/${verb}`, 'change', async (request) => {
+        const isGoing = verb === 'disconnect'
+        const network = parameter(request, 'id')
+        if (!isGoing) await ensureTwin(components, network)
+        // A container still names a network that was removed, or whose swarm this node has left.
+        const isGone =
+          isGoing && isOfSwarm({ network }) && findJson(components, network) === undefined
+        const networkId = isGone ? network : attachableId(components, network)
+        return changePlace(components, request, { networkId, isGoing })
+      }),
+    ),
+  ]
+}
+
+function list(components: ApiComponents, request: ApiRequest): Reply {
+  const filters = Filters.parse(request.query, NETWORK_FILTERS)
+  filters.requireOneOf('type', ['custom', 'builtin'])
+  const store = components.context()?.store
+  const services = store?.list('services') ?? []
+  const { localNetworks } = components
+  const own = localNetworks?.list() ?? []
+  const used = new Set([
+    ...services.flatMap(({ endpoint }) => endpoint?.networks?.map(idOf) ?? []),
+    ...(store?.list('attachments') ?? []).flatMap(({ networks }) => networks.map(idOf)),
+    ...own.map(({ id }) => id).filter((id) => localNetworks?.endpointsOf(id).size !== 0),
+  ])
+  return json(listed(components).filter((network) => matches(network, filters, used)))
+}
+
+/** All networks that this node shows; a twin stands for the swarm's network. */
+function listed(components: ApiComponents): readonly NetworkJson[] {
+  const own = (components.localNetworks?.list() ?? []).map((network): NetworkJson => {
+    const Scope = originalOf(components, network.id) === undefined ? 'local' : 'swarm'
+    return { ...localNetworkJson(network), Scope }
+  })
+  const hidden = new Set(own.map(({ Id }) => originalOf(components, Id)?.id))
+  return networkList(components.context()?.store, own).filter(({ Id }) => !hidden.has(Id))
+}
+
+function idOf(attachment: { readonly networkId: string }): string {
+  return attachment.networkId
+}
+
+function matches(network: NetworkJson, filters: Filters, used: ReadonlySet<string>): boolean {
+  const dangling = isCustom(network) && !used.has(network.Id)
+  return (
+    filters.prefix('id', network.Id) &&
+    filters.some('name', (name) => network.Name.includes(name)) &&
+    filters.some('driver', (driver) => driver === network.Driver) &&
+    filters.some('scope', (scope) => scope === network.Scope) &&
+    filters.some('type', (type) => (type === 'builtin') === isPredefined(network.Name)) &&
+    filters.some('dangling', (value) => ['1', 'true'].includes(value) === dangling) &&
+    filters.labels('label', network.Labels ?? {})
+  )
+}
+
+async function create(components: ApiComponents, request: ApiRequest): Promise<Reply> {
+  const body = await jsonBody(request)
+  const spec = decodeNetworkSpec(body)
+  const { localNetworks } = components
+  const { state, controlAvailable, failure } = components.swarm.status()
+  const how = { isDriverNull: isNull(body), isInSwarm: state !== 'inactive' }
+  const own = isLocalWish(spec, how) ? localNetworks : undefined
+  const isPlain = controlAvailable && failure === undefined && suitsServices(spec)
+  if (own !== undefined && (!isPlain || own.find(spec.Name)?.name === spec.Name)) {
+    return json({ Id: await createLocal(own, spec, components), Warning: '' }, 201)
+  }
+  const { store, propose } = requireWriter(components, request)
+  const { id, actions } = creation(store, spec, request.requestId)
+  try {
+    await propose(actions)
+    return json({ Id: id, Warning: '' }, 201)
+  } catch (error) {
+    const isAlone = isSwarmError(error, 'NO_LEADER') || isSwarmError(error, 'TIMED_OUT')
+    if (own === undefined || !isAlone) throw error
+    // As a twin, since the proposal may still take effect.
+    const { id: Id } = await own.create({ ...localNetworkRequest(spec), id: twinId(id) })
+    const Warning = `network ${spec.Name}: the swarm has no leader, so only this node has it`
+    return json({ Id, Warning }, 201)
+  }
+}
+
+/** The id of a network that containers can be put on by hand. @throws NOT_FOUND … */
+function attachableId(components: ApiComponents, reference: string): string {
+  const { Id: id, Name: name } = findJson(components, reference) ?? {}
+  if (id === undefined) throw notFound(reference)
+  const ofSwarm = components.context()?.store.get('networks', id)
+  if (ofSwarm !== undefined) assertAttachable(ofSwarm)
+  if ((ofSwarm ?? components.localNetworks?.find(id)) !== undefined) return id
+  const message = `network ${name}: is predefined; containers cannot be connected to it`
+  throw new SwarmError('FAILED_PRECONDITION', message)
+}
+
+/** Whether a client of Docker's left the driver out. */
+function isNull(body: unknown): boolean {
+  return typeof body === 'object' && body !== null && 'Driver' in body && body.Driver === null
+}
+
+/** The same request again means the same network and has its first result. */
+function creation(
+  store: StoreView,
+  spec: NetworkSpec,
+  requestId: string,
+): { readonly id: string; readonly actions: readonly Action[] } {
+  const hash = createHash('sha256').update('skein network\0').update(requestId).digest()
+  const id = base36(hash.subarray(0, IDENTIFIER_BYTES), IDENTIFIER_DIGITS)
+  if (store.get('networks', id) === undefined) {
+    return { id, actions: createNetwork(store, { id, spec }) }
+  }
+  return { id, actions: [{ type: 'create', table: 'networks', object: { id, spec } }] }
+}
+
+async function remove(components: ApiComponents, request: ApiRequest): Promise<Reply> {
+  const name = parameter(request, 'id')
+  const { localNetworks } = components
+  const { Id: id, Name: known } = findJson(components, name) ?? {}
+  if (id !== undefined && localNetworks?.find(id)?.id === id) {
+    const original = originalOf(components, id)
+    const isIdle = localNetworks.endpointsOf(id).size === 0
+    if (original !== undefined && isIdle && components.swarm.status().controlAvailable) {
+      const { store, change } = requireWriter(components, request)
+      await change(() => removeNetwork(store, originalOf(components, id) ?? original))
+    }
+    await localNetworks.remove(id)
+    return empty(204)
+  }
+  const { store, change } = requireWriter(components, request)
+  if (id === undefined) throw notFound(name)
+  if (isPredefined(id)) {
+    const message = `${known} is a pre-defined network and cannot be removed`
+    throw new SwarmError('PERMISSION_DENIED', message)
+  }
+  await change(() => {
+    const network = store.get('networks', id)
+    if (network !== undefined) return removeNetwork(store, network)
+    if (id === store.cluster()?.id) return removeFirstIngress(store)
+    throw notFound(name)
+  })
+  return empty(204)
+}
+
+/** Removes unused networks: this node's, and on a manager the swarm's. */
+async function prune(components: ApiComponents, request: ApiRequest): Promise<Reply> {
+  const { localNetworks, swarm } = components
+  const filters = Filters.parse(request.query, PRUNE_FILTERS)
+  const isChosen = pruneChoice(filters, components.clock.wallMs())
+  const own = localNetworks === undefined ? [] : await pruneLocal(localNetworks, isChosen)
+  const isManager = swarm.status().controlAvailable
+  const ofSwarm =
+    isManager || localNetworks === undefined ? await pruneSwarm(components, request, isChosen) : []
+  const names = [...new Set([...own, ...ofSwarm])]
+  return json({ NetworksDeleted: names.length === 0 ? null : names })
+}
+
+async function pruneSwarm(
+  components: ApiComponents,
+  request: ApiRequest,
+  isChosen: ReturnType<typeof pruneChoice>,
+): Promise<readonly string[]> {
+  const { store, change } = requireWriter(components, request)
+  let names: readonly string[] = []
+  await change(() => {
+    const chosen = networksOf(store).filter(({ id, spec, meta }) => {
+      // A twin that is still there has containers.
+      const isOrdinary = spec.Ingress !== true && !components.localNetworks?.find(id)
+      return isOrdinary && isChosen({ labels: spec.Labels ?? {}, createdAt: meta.createdAt })
+    })
+    const removed = unusedNetworks(store, chosen)
+    names = removed.map(({ spec }) => spec.Name).toSorted()
+    return removed.flatMap((network) => removeNetwork(store, network))
+  })
+  return names
+}
+
+/** `scope` is empty or the only one to look in. */
+function findJson(
+  components: ApiComponents,
+  reference: string,
+  scope = '',
+): NetworkJson | undefined {
+  const store = components.context()?.store
+  const known =
+    scope === 'swarm' ? [...networkList(store), ...swarmPredefined(store)] : listed(components)
+  const all = known.filter((network) => scope === '' || network.Scope === scope)
+  const exact =
+    all.find((network) => network.Id === reference) ??
+    all.find((network) => network.Name === reference)
+  if (exact !== undefined || reference === '') return exact
+  const prefixed = all.filter((network) => network.Id.startsWith(reference))
+  if (prefixed.length > 1) {
+    const count = `${prefixed.length} matches found on ID prefix`
+    const message = `network ${reference} is ambiguous (${count})`
+    throw new SwarmError('INVALID_ARGUMENT', message)
+  }
+  return prefixed[0]
+}
+
+/** This node's containers on the network, as Docker shows them. */
+function containersOn(components: ApiComponents, networkId: string): object {
+  const own = membersJson(components.localNetworks?.endpointsOf(networkId) ?? new Map())
+  const swarm = components.context()
+  return swarm === undefined ? own : { ...own, ...tasksOn(swarm, networkId) }
+}
+
+function tasksOn({ store, nodeId }: SwarmContext, networkId: string): object {
+  const running = store.find('tasks', 'nodeId', nodeId).filter(({ status, networks = [] }) => {
+    return status.state === 'running' && networks.some((one) => one.networkId === networkId)
+  })
+  const shown = running.map((task) => {
+    const own = task.networks?.find((one) => one.networkId === networkId)?.address ?? task.address
+    const IPv4Address = own === undefined ? '' : `${own}/32`
+    const place = { EndpointID: task.id, MacAddress: '', IPv4Address, IPv6Address: '' }
+    return [task.status.container?.id ?? '', { Name: taskName(task), ...place }] as const
+  })
+  return Object.fromEntries(shown)
+}
+
+/** What `--verbose` shows: the services on the network, their addresses, ports and tasks. */
+function servicesOn(store: StoreView, networkId: string): object {
+  const shown = store.list('services').flatMap((service) => {
+    const on = service.endpoint?.networks?.some((one) => one.networkId === networkId)
+    if (on !== true) return []
+    const tasks = store.find('tasks', 'serviceId', service.id)
+    const running = tasks.filter((task) => task.status.state === 'running')
+    const virtual = service.endpoint?.virtualAddresses?.find((one) => one.networkId === networkId)
+    const ports = (service.endpoint?.ports ?? []).map(
+      (port) => `Target: ${port.targetPort}, Publish: ${port.publishedPort}`,
+    )
+    const entry = {
+      VIP: virtual?.address ?? '',
+      Ports: ports,
+      LocalLBIndex: 0,
+      Tasks: running.map((task) => ({
+        Name: `${task.serviceName}.${task.slot > 0 ? task.slot : task.nodeId}.${task.id}`,
+        EndpointID: task.id,
+        EndpointIP: task.address ?? '',
+        Info: { 'Host IP': store.get('nodes', task.nodeId)?.advertiseHost ?? '' },
+      })),
+    }
+    return [[service.spec.Name, entry] as const]
+  })
+  return Object.fromEntries(shown)
+}
+
+function notFound(name: string): SwarmError {
+  return new SwarmError('NOT_FOUND', `network ${name} not found`)
+}

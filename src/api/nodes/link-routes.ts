@@ -1,0 +1,64 @@
+/** `GET /skein/links`, not Docker's: how this node reaches the others. Workers answer, too. */
+import { SwarmError } from '../../base/errors.ts'
+import type { Node } from '../../store/tables/nodes.ts'
+import { findNode } from '../lookup.ts'
+import type { ApiComponents, LinkReport } from '../ports.ts'
+import { json } from '../http/reply.ts'
+import type { Reply } from '../http/reply.ts'
+import type { ApiRequest } from '../http/request.ts'
+import { route } from '../http/router.ts'
+import type { Route } from '../http/router.ts'
+import { NOT_IN_SWARM_TEXT } from '../http/status.ts'
+
+/** Routes of links. */
+export function linkRoutes(components: ApiComponents): readonly Route[] {
+  return [route('GET', '/skein/links', 'look', (request) => list(components, request))]
+}
+
+async function list(components: ApiComponents, { query }: ApiRequest): Promise<Reply> {
+  const context = components.context()
+  if (context === undefined) throw new SwarmError('NOT_SWARM_MEMBER', NOT_IN_SWARM_TEXT)
+  const { store, nodeId: ownId } = context
+  const reference = query.get('node') ?? undefined
+  const nodes = reference === undefined ? store.list('nodes') : [findNode(store, reference)]
+  const only = reference === undefined ? undefined : nodes[0]?.id
+  const links = (await components.swarm.links?.(only)) ?? []
+  const nameOf = (id = ''): string => store.get('nodes', id)?.description.hostname ?? id
+  return json(
+    nodes.map((node) => {
+      const link = links.find(({ nodeId }) => nodeId === node.id)
+      const containers = node.id === ownId ? undefined : components.overlayWayTo?.(node.id)
+      return {
+        ...linkJson(node, node.id === ownId ? 'self' : link, nameOf),
+        ...(containers && { Containers: { Way: containers.way, Why: containers.why } }),
+      }
+    }),
+  )
+}
+
+function linkJson(
+  { id, description }: Node,
+  link: LinkReport | 'self' | undefined,
+  nameOf: (id: string | undefined) => string,
+): object {
+  const named = { ID: id, Hostname: description.hostname }
+  if (link === 'self') return { ...named, Way: 'self' }
+  const { way = 'none', via, address, delayMs, packetBytes, line } = link ?? {}
+  return {
+    ...named,
+    Way: way,
+    ...(via === undefined ? {} : { Via: nameOf(via) }),
+    ...(address === undefined ? {} : { Address: address }),
+    ...(delayMs === undefined ? {} : { DelayMs: delayMs }),
+    ...(packetBytes === undefined ? {} : { PacketBytes: packetBytes }),
+    ...(line === undefined
+      ? {}
+      : {
+          InterfacePacketBytes: line.packetBytes,
+          SentPackets: line.sentPackets,
+          RepeatedPackets: line.repeatedPackets,
+          SentBytes: line.sentBytes,
+          ReceivedBytes: line.receivedBytes,
+        }),
+  }
+}

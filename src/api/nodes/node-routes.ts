@@ -1,0 +1,131 @@
+/**
+ * `/nodes*`. Roles and availability are changed by writing the node's spec; `cluster/` acts on it.
+ */
+import { SwarmError } from '../../base/errors.ts'
+import { waitForDemotion } from '../../store/demotion.ts'
+import type { Node } from '../../store/tables/nodes.ts'
+import { removeNode, updateNode } from '../../control/commands.ts'
+import { nodeJson } from './node-json.ts'
+import { Filters } from '../http/filters.ts'
+import { findNode } from '../lookup.ts'
+import { requireManager, requireWriter } from '../access/manager.ts'
+import type { ApiComponents } from '../ports.ts'
+import { empty, json } from '../http/reply.ts'
+import type { Reply } from '../http/reply.ts'
+import { flag, jsonBody, parameter, versionParameter } from '../http/request.ts'
+import type { ApiRequest } from '../http/request.ts'
+import { route } from '../http/router.ts'
+import type { Route } from '../http/router.ts'
+import { decodeNodeSpec, decodeReach } from '../swarm/swarm-schema.ts'
+
+const NODE_FILTERS = ['id', 'name', 'role', 'membership', 'label', 'node.label'] as const
+
+/** Routes of nodes. */
+export function nodeRoutes(components: ApiComponents): readonly Route[] {
+  const show = (node: Node, context: ReturnType<typeof requireManager>): object =>
+    nodeJson(node, { swarm: components.swarm, cluster: context.store.cluster() })
+  return [
+    route('GET', '/nodes', 'look', (request) => {
+      const context = requireManager(components)
+      const filters = Filters.parse(request.query, NODE_FILTERS)
+      filters.requireOneOf('role', ['manager', 'worker'])
+      filters.requireOneOf('membership', ['accepted', 'pending'])
+      const nodes = context.store.list('nodes').filter((node) => matches(node, filters))
+      return json(nodes.map((node) => show(node, context)))
+    }),
+    route('GET', '/nodes/{id}', 'look', (request) => {
+      const context = requireManager(components)
+      return json(show(findNode(context.store, parameter(request, 'id')), context))
+    }),
+    route('POST', '/nodes/{id}/update', 'change', (request) => update(components, request)),
+    route('POST', '/skein/nodes/{id}/reach', 'change', (request) => reach(components, request)),
+    route('POST', '/skein/nodes/{id}/revoke', 'change', (request) => revoke(components, request)),
+    route('DELETE', '/nodes/{id}', 'change', (request) => remove(components, request)),
+  ]
+}
+
+function matches(node: Node, filters: Filters): boolean {
+  return (
+    filters.prefix('id', node.id) &&
+    filters.prefix('name', node.spec.Name ?? '', node.description.hostname) &&
+    filters.some('role', (role) => node.spec.Role === role) &&
+    filters.some('membership', (membership) => membership === 'accepted') &&
+    filters.labels('label', node.description.engineLabels) &&
+    filters.labels('node.label', node.spec.Labels)
+  )
+}
+
+async function update(components: ApiComponents, request: ApiRequest): Promise<Reply> {
+  const { store, change } = requireWriter(components, request)
+  const node = findNode(store, parameter(request, 'id'))
+  const version = versionParameter(request, 'node')
+  const spec = decodeNodeSpec(await jsonBody(request))
+  await change(() => {
+    const actions = updateNode(store, { id: node.id, version, spec })
+    if (node.spec.Role === 'manager' && spec.Role === 'worker') assertManagerStays(components, node)
+    return actions
+  })
+  return empty()
+}
+
+/** @throws FAILED_PRECONDITION when all other managers are down */
+function assertManagerStays(components: ApiComponents, demoted: Node): void {
+  const { store } = requireManager(components)
+  const isAnotherUp = store.list('nodes').some(({ id, spec }) => {
+    const isOther = id !== demoted.id && spec.Role === 'manager'
+    return isOther && components.swarm.reachability(id) === 'reachable'
+  })
+  if (isAnotherUp) return
+  throw new SwarmError(
+    'FAILED_PRECONDITION',
+    `node ${demoted.description.hostname}: is the only manager that is up, so the swarm ` +
+      'could not be managed without it; bring another manager back or promote a worker first',
+  )
+}
+
+async function remove(components: ApiComponents, request: ApiRequest): Promise<Reply> {
+  const { store, propose } = requireWriter(components, request)
+  const node = findNode(store, parameter(request, 'id'))
+  if (!(await waitForDemotion({ store, clock: components.clock }, node.id))) {
+    throw new SwarmError(
+      'FAILED_PRECONDITION',
+      `node ${node.description.hostname}: was demoted but still has its vote, and removing it ` +
+        'could cost the swarm its quorum; bring the other managers back or demote those that are ' +
+        'down, then try again',
+    )
+  }
+  const actions = removeNode(store, { id: node.id, force: flag(request, 'force') })
+  await propose(actions)
+  return empty()
+}
+
+/** Not Docker's: any node may be told, also while there is no leader. */
+async function reach(components: ApiComponents, request: ApiRequest): Promise<Reply> {
+  const context = components.context()
+  if (context === undefined) throw new SwarmError('NOT_SWARM_MEMBER', 'this node is in no swarm')
+  const { id } = findNode(context.store, parameter(request, 'id'))
+  const { Address: address } = decodeReach(await jsonBody(request))
+  return json({ Answers: await components.swarm.reach(id, address) })
+}
+
+/** Not Docker's: the node is out, and so is all that it knew. */
+async function revoke(components: ApiComponents, request: ApiRequest): Promise<Reply> {
+  const { store } = requireManager(components)
+  const { id } = findNode(store, parameter(request, 'id'))
+  const { management } = components.swarm
+  const revocation = await management.revoke(id, { force: flag(request, 'force') }, request.asker)
+  const { name, wasManager, keepsKeys = false, secrets, services } = revocation
+  return json({
+    ID: id,
+    Name: name,
+    WasManager: wasManager,
+    KeepsKeys: keepsKeys,
+    Secrets: secrets,
+    Services: services.map((one) => ({
+      Name: one.name,
+      Variables: one.variables,
+      Registries: one.registries,
+      Volumes: one.volumes,
+    })),
+  })
+}

@@ -1,0 +1,39 @@
+/**
+ * `POST /skein/registry/password`, not Docker's: the password with which a user pushes images to
+ * this node's registry.
+ */
+import { z } from 'zod'
+import { SwarmError } from '../../base/errors.ts'
+import type { ApiComponents } from '../ports.ts'
+import { json } from '../http/reply.ts'
+import type { Reply } from '../http/reply.ts'
+import { jsonBody } from '../http/request.ts'
+import type { ApiRequest } from '../http/request.ts'
+import { route } from '../http/router.ts'
+import type { Route } from '../http/router.ts'
+
+const bodySchema = z.object({ User: z.string().default(''), Rotate: z.boolean().default(false) })
+
+/** The route of passwords. */
+export function registryPasswordRoutes(components: ApiComponents): readonly Route[] {
+  return [
+    route('POST', '/skein/registry/password', 'change', (request) => show(components, request)),
+  ]
+}
+
+async function show({ registryEndpoint }: ApiComponents, request: ApiRequest): Promise<Reply> {
+  const found = bodySchema.safeParse(await jsonBody(request))
+  if (!found.success) {
+    throw new SwarmError('INVALID_ARGUMENT', 'request body: must be {"User":"ann","Rotate":false}')
+  }
+  if (registryEndpoint === undefined) {
+    const advice = 'start the daemon without --registry-listen off'
+    throw new SwarmError('FAILED_PRECONDITION', `registry: is off on this node; ${advice}`)
+  }
+  const { User, Rotate: isNew } = found.data
+  // `ann as root` is ann; a daemon that does not know who calls has one user.
+  const user = User || request.asker.user.replace(/ as .*/, '') || 'skein'
+  const { address, fault } = registryEndpoint
+  const Password = await registryEndpoint.password(user, { isNew })
+  return json({ User: user, Password, Address: address, Warning: fault ?? '' })
+}

@@ -1,0 +1,156 @@
+/**
+ * Logs of services and tasks in Docker's framing: an 8-byte header (stream, three zeros, length)
+ * before each record; with a terminal, the bytes alone. The details stand after the timestamp.
+ * Source: Docker Engine API, "Stream format".
+ */
+import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
+import type { TaskSpec } from '../../store/specs/spec.ts'
+import { findService, findTask } from '../lookup.ts'
+import { requireManager } from '../access/manager.ts'
+import type { LogOptions, LogRecord } from './log-ports.ts'
+import type { ApiComponents, LogTarget } from '../ports.ts'
+import type { Reply } from '../http/reply.ts'
+import { flag, momentParameter, parameter } from '../http/request.ts'
+import type { ApiRequest } from '../http/request.ts'
+import { route } from '../http/router.ts'
+import type { Route } from '../http/router.ts'
+import { FRAME_STREAMS, frame, streamType } from '../http/stream-frames.ts'
+
+/** Routes of logs. */
+export function logRoutes(components: ApiComponents): readonly Route[] {
+  return [
+    route('GET', '/services/{id}/logs', 'look', (request) => {
+      const { store } = requireManager(components)
+      const service = findService(store, parameter(request, 'id'))
+      const target = { serviceId: service.id }
+      return taskLogs(components, request, { target, spec: service.spec.TaskTemplate })
+    }),
+    route('GET', '/tasks/{id}/logs', 'look', (request) => {
+      const { store } = requireManager(components)
+      const task = findTask(store, parameter(request, 'id'))
+      return taskLogs(components, request, { target: { taskId: task.id }, spec: task.spec })
+    }),
+  ]
+}
+
+/** The route of one container's log. */
+export function containerLogRoutes(components: ApiComponents): readonly Route[] {
+  return [
+    route('GET', '/containers/{name}/logs', 'look', (request) =>
+      containerLogs(components, request),
+    ),
+  ]
+}
+
+function containerLogs({ containers, work }: ApiComponents, request: ApiRequest): Reply {
+  const container = containers.find(parameter(request, 'name'))
+  if (work === undefined) throw new SwarmError('UNIMPLEMENTED', 'logs: not available on this node')
+  const untilMs = momentParameter(request, 'until') ?? 0
+  const records = work.logs(container, logOptions(request))
+  const wanted = untilMs === 0 ? records : recordsUntil(records, untilMs)
+  const { TTY: isTerminal = false } = container.task.spec.ContainerSpec
+  return logReply(request, { records: wanted, isTerminal, hasOrigin: false })
+}
+
+async function* recordsUntil(
+  records: AsyncIterable<LogRecord>,
+  untilMs: number,
+): AsyncGenerator<LogRecord> {
+  for await (const record of records) {
+    if (Date.parse(record.timestamp) > untilMs) return
+    yield record
+  }
+}
+
+function taskLogs(
+  components: ApiComponents,
+  request: ApiRequest,
+  { target, spec }: { readonly target: LogTarget; readonly spec: TaskSpec },
+): Reply {
+  if (components.logs === undefined) {
+    throw new SwarmError('UNIMPLEMENTED', 'logs: not available on this node')
+  }
+  const records = components.logs.read(target, logOptions(request))
+  const isTerminal = spec.ContainerSpec.TTY === true
+  return logReply(request, { records, isTerminal, hasOrigin: flag(request, 'details') })
+}
+
+/** Lines, and how they are to be shown. */
+interface ShownLogs {
+  readonly records: AsyncIterable<LogRecord>
+  readonly isTerminal: boolean
+  /** Whether each says of which task it is. */
+  readonly hasOrigin: boolean
+}
+
+function logReply(
+  request: ApiRequest,
+  { records, isTerminal: terminal, hasOrigin: details }: ShownLogs,
+): Reply {
+  return {
+    type: 'stream',
+    status: 200,
+    contentType: streamType(request, terminal),
+    chunks: encode(records, {
+      terminal,
+      timestamps: flag(request, 'timestamps'),
+      details,
+      signal: request.signal,
+    }),
+  }
+}
+
+/** @throws INVALID_ARGUMENT when neither stream is asked for, in Docker's words */
+function logOptions(request: ApiRequest): LogOptions {
+  const stdout = flag(request, 'stdout')
+  const stderr = flag(request, 'stderr')
+  if (!stdout && !stderr) {
+    throw new SwarmError('INVALID_ARGUMENT', 'Bad parameters: you must choose at least one stream')
+  }
+  const tail = request.query.get('tail') ?? ''
+  const sinceMs = momentParameter(request, 'since') ?? 0
+  return {
+    stdout,
+    stderr,
+    follow: flag(request, 'follow'),
+    ...(/^\d+$/.test(tail) ? { tail: Number(tail) } : {}),
+    ...(sinceMs === 0 ? {} : { sinceMs }),
+    signal: request.signal,
+  }
+}
+
+interface EncodeOptions {
+  readonly terminal: boolean
+  readonly timestamps: boolean
+  readonly details: boolean
+  readonly signal: AbortSignal
+}
+
+async function* encode(
+  records: AsyncIterable<LogRecord>,
+  options: EncodeOptions,
+): AsyncGenerator<Uint8Array> {
+  try {
+    for await (const record of records) {
+      const payload = Buffer.concat([Buffer.from(prefix(record, options)), record.line])
+      yield options.terminal ? payload : frame(FRAME_STREAMS[record.stream], payload)
+    }
+    // The records also end when the daemon stops, which a client must not take for the log's end.
+    options.signal.throwIfAborted()
+  } catch (error) {
+    if (!isSwarmError(error)) throw error
+    const payload = Buffer.from(`Error grabbing logs: ${errorText(error)}\n`)
+    yield options.terminal ? payload : frame(FRAME_STREAMS.error, payload)
+    // Without frames, only a broken response makes the client fail.
+    if (options.terminal) throw error
+  }
+}
+
+function prefix(record: LogRecord, { timestamps, details }: EncodeOptions): string {
+  const time = timestamps ? `${record.timestamp} ` : ''
+  const origin = details
+    ? `com.docker.swarm.node.id=${record.nodeId},com.docker.swarm.service.id=` +
+      `${record.serviceId},com.docker.swarm.task.id=${record.taskId} `
+    : ''
+  return time + origin
+}

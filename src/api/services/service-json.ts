@@ -1,0 +1,169 @@
+/**
+ * Services and their endpoints as Docker's API shows them. Source: `npm run compare`: 254, 258,
+ * 356.
+ */
+import type { ServiceCounts } from '../../control/commands.ts'
+import { ownIngress } from '../../control/ingress.ts'
+import { holdAdvice, holdReason } from '../../control/restored-volumes.ts'
+import { isJob, iterationOf } from '../../control/service-mode.ts'
+import { withTemplateDefaults } from '../../control/task-template.ts'
+import { ipv6Of, ipv6PrefixOf, isIpv6Network } from '../../store/ipv6.ts'
+import type { Network } from '../../store/tables/networks.ts'
+import type { AllocatedPort, Service } from '../../store/tables/services.ts'
+import type { ServiceSpec, UpdateConfig } from '../../store/specs/spec.ts'
+import { versionOfSpec } from '../../store/specs/spec-version.ts'
+import type { StoreView } from '../../store/view.ts'
+import { specJson } from './service-spec-json.ts'
+
+/** Bits of an address. */
+const IPV4_BITS = 32
+const IPV6_BITS = 128
+
+/** One service; `insertDefaults` fills in what the user left to Skein. */
+export function serviceJson(
+  service: Service,
+  store: StoreView,
+  options: { readonly insertDefaults?: boolean; readonly counts?: ServiceCounts } = {},
+): object {
+  const { spec } = service
+  // Updaters such as shepherd compare the two specs to learn whether their update changed anything.
+  const previousSpec = service.updatedFrom === service.specVersion ? spec : service.previousSpec
+  const shown = options.insertDefaults === true ? withServiceDefaults(spec) : spec
+  return {
+    ID: service.id,
+    Version: { Index: versionOfSpec(service) },
+    CreatedAt: service.meta.createdAt,
+    UpdatedAt: service.meta.updatedAt,
+    Spec: specJson(shown),
+    PreviousSpec: previousSpec && specJson(previousSpec),
+    Endpoint: endpointJson(service, store),
+    UpdateStatus: updateStatusJson(service.updateStatus),
+    JobStatus: jobStatusJson(service),
+    ServiceStatus: countsJson(options.counts),
+    SkeinHold: holdJson(service),
+  }
+}
+
+/** A port in Docker's spelling. */
+export function portJson(port: AllocatedPort): object {
+  return {
+    Name: port.name,
+    Protocol: port.protocol,
+    TargetPort: port.targetPort,
+    PublishedPort: port.publishedPort,
+    PublishMode: port.publishMode,
+  }
+}
+
+function endpointJson(service: Service, store: StoreView): object {
+  if (service.endpoint === undefined) return { Spec: {} }
+  const ports = service.endpoint.ports.map(portJson)
+  const addresses = virtualAddresses(service, store)
+  if (ports.length === 0 && addresses.length === 0) return { Spec: {} }
+  return {
+    Spec: { Mode: 'vip', ...service.spec.EndpointSpec },
+    ...(ports.length === 0 ? {} : { Ports: ports }),
+    ...(addresses.length === 0 ? {} : { VirtualIPs: addresses }),
+  }
+}
+
+/**
+ * Where published ports answer: on every node. Clients such as Prometheus find them by an address
+ * of the ingress network, so one node stands for all.
+ */
+function publishedAddresses({ endpoint }: Service, store: StoreView): object[] {
+  const isPublished = endpoint?.ports.some(({ publishMode }) => publishMode === 'ingress')
+  const node = store.list('nodes').find(({ spec, status }) => {
+    return spec.Role === 'manager' && status.state === 'ready'
+  })
+  if (isPublished !== true || node === undefined) return []
+  const bits = node.advertiseHost.includes(':') ? IPV6_BITS : IPV4_BITS
+  const NetworkID = ownIngress(store)?.id ?? store.cluster()?.id
+  return [{ NetworkID, Addr: `${node.advertiseHost}/${bits}` }]
+}
+
+/** Those of IPv4 first: clients that know one address of a service take the first. */
+function virtualAddresses(service: Service, store: StoreView): object[] {
+  const all = service.endpoint?.virtualAddresses ?? []
+  const ipv4 = all.map(({ networkId, address }) => ({
+    NetworkID: networkId,
+    Addr: withPrefix(address, store.get('networks', networkId)),
+  }))
+  const ipv6 = all.flatMap(({ networkId, address }) => {
+    const network = store.get('networks', networkId)
+    if (!isIpv6Network(network)) return []
+    return ipv6WithPrefix(address, network, store).map((Addr) => ({ NetworkID: networkId, Addr }))
+  })
+  return [...publishedAddresses(service, store), ...ipv4, ...ipv6]
+}
+
+/** `10.0.1.2/24` of an address on a network. */
+export function withPrefix(address: string, network: Network | undefined): string {
+  return `${address}/${network?.subnet?.split('/')[1] ?? IPV4_BITS}`
+}
+
+/** The same of the IPv6 address that belongs to an IPv4 one; none outside a cluster. */
+export function ipv6WithPrefix(
+  address: string,
+  network: Network | undefined,
+  store: StoreView,
+): readonly string[] {
+  const cluster = store.cluster()
+  if (cluster === undefined) return []
+  const bits = IPV6_BITS - IPV4_BITS + Number(network?.subnet?.split('/')[1] ?? IPV4_BITS)
+  return [`${ipv6Of(ipv6PrefixOf(cluster.id), address)}/${bits}`]
+}
+
+function updateStatusJson(status: Service['updateStatus']): object | undefined {
+  if (status === undefined) return undefined
+  return {
+    State: status.state,
+    StartedAt: status.startedAt,
+    CompletedAt: status.completedAt,
+    Message: status.message,
+  }
+}
+
+function holdJson(service: Service): object | undefined {
+  const Reason = holdReason(service)
+  return Reason === undefined ? undefined : { Reason, Advice: holdAdvice(service.spec.Name) }
+}
+
+function jobStatusJson(service: Service): object | undefined {
+  if (!isJob(service.spec)) return undefined
+  const LastExecution = service.jobStatus?.lastExecution ?? service.meta.createdAt
+  return { JobIteration: iterationJson(iterationOf(service)), LastExecution }
+}
+
+/** Go leaves out a 0. */
+export function iterationJson(iteration: number): object {
+  return iteration === 0 ? {} : { Index: iteration }
+}
+
+function countsJson(counts: ServiceCounts | undefined): object | undefined {
+  if (counts === undefined) return undefined
+  return {
+    RunningTasks: counts.runningTasks,
+    DesiredTasks: counts.desiredTasks,
+    CompletedTasks: counts.completedTasks,
+  }
+}
+
+const UPDATE_DEFAULTS: UpdateConfig = {
+  Parallelism: 1,
+  FailureAction: 'pause',
+  Monitor: 5_000_000_000,
+  MaxFailureRatio: 0,
+  Order: 'stop-first',
+}
+
+/** The spec as it acts (`?insertDefaults=true`). */
+function withServiceDefaults(spec: ServiceSpec): ServiceSpec {
+  return {
+    ...spec,
+    TaskTemplate: withTemplateDefaults(spec.TaskTemplate),
+    UpdateConfig: { ...UPDATE_DEFAULTS, ...spec.UpdateConfig },
+    RollbackConfig: { ...UPDATE_DEFAULTS, ...spec.RollbackConfig },
+    EndpointSpec: { Mode: 'vip', ...spec.EndpointSpec },
+  }
+}

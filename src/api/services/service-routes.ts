@@ -1,0 +1,163 @@
+/** `/services*` but for logs. */
+import { formatOf } from '../../store/format.ts'
+import { formatForLabels } from '../../store/specs/service-labels.ts'
+import { SLOT_VOLUMES_SINCE } from '../../store/tables/slot-volumes.ts'
+import type { Service } from '../../store/tables/services.ts'
+import type { ServiceSpec } from '../../store/specs/spec.ts'
+import type { StoreView } from '../../store/view.ts'
+import { wallTimeText } from '../../base/clock.ts'
+import { droppedOptionWarnings } from '../../control/mounts.ts'
+import { acceptMoves, pinAdvice } from '../../control/volume-notices.ts'
+import { networkWarnings } from '../../control/network-warnings.ts'
+import { sctpWarnings } from '../../control/sctp-ports.ts'
+import { taskWarnings } from '../../control/task-warnings.ts'
+import { removeService, serviceCounts, updateService } from '../../control/commands.ts'
+import { serviceMode } from '../../control/service-mode.ts'
+import { assertSpecTexts, createServiceActions } from '../actions.ts'
+import { asStored } from './service-spec-json.ts'
+import { serviceJson } from './service-json.ts'
+import { Filters } from '../http/filters.ts'
+import { pinImage } from './image-pin.ts'
+import { findService } from '../lookup.ts'
+import { requireManager, requireWriter } from '../access/manager.ts'
+import type { ApiComponents } from '../ports.ts'
+import { empty, json } from '../http/reply.ts'
+import type { Reply } from '../http/reply.ts'
+import { flag, jsonBody, parameter, versionParameter } from '../http/request.ts'
+import type { ApiRequest } from '../http/request.ts'
+import { route } from '../http/router.ts'
+import type { Route } from '../http/router.ts'
+import { decodeServiceSpec } from './service-schema.ts'
+import { withAdoptedNetworks } from '../networks/unscoped-networks.ts'
+import { accountWarnings, withAccountOf, withSentAccount } from './registry-credentials.ts'
+import { inventName } from './service-name.ts'
+
+const SERVICE_FILTERS = ['id', 'name', 'label', 'mode', 'runtime'] as const
+
+/** Routes of services. */
+export function serviceRoutes(components: ApiComponents): readonly Route[] {
+  return [
+    route('GET', '/services', 'look', (request) => list(components, request)),
+    route('POST', '/services/create', 'change', (request) => create(components, request)),
+    route('GET', '/services/{id}', 'look', (request) => {
+      const { store } = requireManager(components)
+      const service = findService(store, parameter(request, 'id'))
+      return json(serviceJson(service, store, { insertDefaults: flag(request, 'insertDefaults') }))
+    }),
+    route('POST', '/services/{id}/update', 'change', (request) => update(components, request)),
+    route('DELETE', '/services/{id}', 'change', (request) => remove(components, request)),
+    route('POST', '/skein/services/{id}/accept-volumes', 'change', (request) =>
+      acceptVolumes(components, request),
+    ),
+  ]
+}
+
+function list(components: ApiComponents, request: ApiRequest): Reply {
+  const { store } = requireManager(components)
+  const filters = Filters.parse(request.query, SERVICE_FILTERS)
+  filters.requireOneOf('mode', ['replicated', 'global', 'replicated-job', 'global-job'])
+  const withStatus = flag(request, 'status')
+  const services = store.list('services').filter((service) => matches(service, filters))
+  return json(
+    services.map((service) =>
+      serviceJson(service, store, withStatus ? { counts: serviceCounts(store, service) } : {}),
+    ),
+  )
+}
+
+function matches(service: Service, filters: Filters): boolean {
+  return (
+    filters.prefix('id', service.id) &&
+    filters.prefix('name', service.spec.Name) &&
+    filters.labels('label', service.spec.Labels) &&
+    filters.some('mode', (mode) => serviceMode(service.spec) === mode) &&
+    filters.some(
+      'runtime',
+      (runtime) => runtime === (service.spec.TaskTemplate.Runtime ?? 'container'),
+    )
+  )
+}
+
+function warningsOf(store: StoreView, spec: ServiceSpec): readonly string[] {
+  return [
+    ...accountWarnings(store, spec),
+    ...taskWarnings(spec, formatOf(store)),
+    ...sctpWarnings(store, spec),
+    ...networkWarnings(store, spec),
+  ]
+}
+
+async function create(components: ApiComponents, request: ApiRequest): Promise<Reply> {
+  const { store } = requireManager(components)
+  const asked = decodeServiceSpec(await jsonBody(request))
+  const named = asked.Name === '' ? { ...asked, Name: inventName(store, request.requestId) } : asked
+  const whole = withSentAccount(named, request)
+  const pinned = await pinImage(components, whole, request.signal)
+  const spec = await withAdoptedNetworks(components, request, pinned.spec)
+  const warnings = [...pinned.warnings, ...warningsOf(store, spec), ...pinAdvice(store, spec)]
+  const { id, actions } = createServiceActions(store, { spec, requestId: request.requestId })
+  const minimumFormat = formatForLabels(spec.Labels)
+  await requireWriter(components, request, { minimumFormat }).propose(actions)
+  return json({ ID: id, ...(warnings.length === 0 ? {} : { Warnings: warnings }) }, 201)
+}
+
+async function update(components: ApiComponents, request: ApiRequest): Promise<Reply> {
+  const { store } = requireManager(components)
+  const service = findService(store, parameter(request, 'id'))
+  const version = versionParameter(request, 'service')
+  const given = asStored(decodeServiceSpec(await jsonBody(request)), service.spec)
+  const rollback = request.query.get('rollback') === 'previous'
+  const asked = rollback ? given : withAccountOf(service, given, request)
+  const pinned = rollback
+    ? { spec: asked, warnings: [] }
+    : await pinChangedImage(components, request, { service, asked })
+  const spec = await withAdoptedNetworks(components, request, pinned.spec)
+  const warnings = [
+    ...pinned.warnings,
+    ...warningsOf(store, spec),
+    ...droppedOptionWarnings(service.spec, spec),
+  ]
+  if (!rollback) assertSpecTexts(spec, service.spec)
+  const at = wallTimeText(components.clock.wallMs())
+  const minimumFormat = formatForLabels(spec.Labels, service.spec.Labels)
+  const { change } = requireWriter(components, request, { minimumFormat })
+  await change(() => updateService(store, { id: service.id, version, spec, rollback, at }))
+  return json({ Warnings: warnings.length === 0 ? null : warnings })
+}
+
+/** An image that the update leaves alone keeps the digest, or the lack of one, that it has. */
+async function pinChangedImage(
+  components: ApiComponents,
+  request: ApiRequest,
+  { service, asked }: { readonly service: Service; readonly asked: Service['spec'] },
+): ReturnType<typeof pinImage> {
+  const { ContainerSpec: before, ImagePlatforms } = service.spec.TaskTemplate
+  if (asked.TaskTemplate.ContainerSpec.Image === before.Image) {
+    const isKept =
+      ImagePlatforms !== undefined && asked.TaskTemplate.Placement?.Platforms === undefined
+    const TaskTemplate = { ...asked.TaskTemplate, ...(isKept ? { ImagePlatforms } : {}) }
+    return { spec: { ...asked, TaskTemplate }, warnings: [] }
+  }
+  return await pinImage(components, asked, request.signal)
+}
+
+async function remove(components: ApiComponents, request: ApiRequest): Promise<Reply> {
+  const { store, propose } = requireWriter(components, request)
+  const service = findService(store, parameter(request, 'id'))
+  const actions = removeService(store, service.id)
+  await propose(actions)
+  return empty()
+}
+
+/** Ends the notices that the service's tasks started on different volumes. */
+async function acceptVolumes(components: ApiComponents, request: ApiRequest): Promise<Reply> {
+  const { store, propose } = requireWriter(components, request, {
+    minimumFormat: SLOT_VOLUMES_SINCE,
+  })
+  const { id } = findService(store, parameter(request, 'id'))
+  // The first proposal is made even if it is empty, so that an older swarm refuses it.
+  let part = 0
+  do await propose(acceptMoves(store, id), part++)
+  while (acceptMoves(store, id).length > 0)
+  return empty(204)
+}

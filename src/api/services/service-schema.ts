@@ -1,0 +1,163 @@
+/**
+ * The shape of a service spec as clients send it. Types only: what a name, a port or a constraint
+ * may be is checked by the command (`control/`). Members that Skein does not know pass through.
+ * Source: Docker Engine API 1.50, `ServiceSpec`.
+ */
+import { z } from 'zod'
+import { SwarmError } from '../../base/errors.ts'
+import type { ServiceSpec } from '../../store/specs/spec.ts'
+import { containerSpec } from './container-spec-schema.ts'
+import { decode } from '../http/decode.ts'
+import { anyCase, counter, driver, integer, labels, texts, whole } from '../http/schema-fields.ts'
+
+const text = z.string()
+const port = z.int().min(0).max(65_535)
+
+const networks = z.array(
+  z.looseObject({
+    Target: text,
+    Aliases: texts.exactOptional(),
+    DriverOpts: labels.exactOptional(),
+  }),
+)
+
+/** A generic resource of a node: an amount, or one named item. */
+const genericResource = z
+  .looseObject({
+    NamedResourceSpec: z.looseObject({ Kind: text, Value: text }).exactPartial(),
+    DiscreteResourceSpec: z.looseObject({ Kind: text, Value: integer }).exactPartial(),
+  })
+  .exactPartial()
+
+const resources = z
+  .looseObject({
+    Limits: z.looseObject({ NanoCPUs: whole, MemoryBytes: whole, Pids: z.int() }).exactPartial(),
+    Reservations: z
+      .looseObject({
+        NanoCPUs: whole,
+        MemoryBytes: whole,
+        GenericResources: z.array(genericResource),
+      })
+      .exactPartial(),
+  })
+  .exactPartial()
+
+const restartPolicy = z
+  .looseObject({
+    Condition: z.enum(['none', 'on-failure', 'any']),
+    Delay: whole,
+    MaxAttempts: whole,
+    Window: whole,
+  })
+  .exactPartial()
+
+const placement = z
+  .looseObject({
+    Constraints: texts,
+    Preferences: z.array(
+      z.looseObject({ Spread: z.looseObject({ SpreadDescriptor: text }) }).exactPartial(),
+    ),
+    MaxReplicas: whole,
+    Platforms: z.array(z.looseObject({ Architecture: text, OS: text }).exactPartial()),
+  })
+  .exactPartial()
+
+/** Docker writes these in small letters. */
+const pluginSpec = z
+  .looseObject({
+    name: text,
+    remote: text,
+    privileges: z.array(
+      z.looseObject({ name: text, description: text, value: texts }).exactPartial(),
+    ),
+    disabled: z.boolean(),
+    env: texts,
+  })
+  .exactPartial()
+
+const taskTemplate = z
+  .looseObject({
+    ContainerSpec: containerSpec,
+    PluginSpec: pluginSpec,
+    NetworkAttachmentSpec: z.looseObject({ ContainerID: text }).exactPartial(),
+    Resources: resources,
+    RestartPolicy: restartPolicy,
+    Placement: placement,
+    Networks: networks,
+    LogDriver: driver,
+    ForceUpdate: counter,
+    Runtime: text,
+  })
+  .exactPartial()
+  .extend({ ContainerSpec: containerSpec.prefault({}) })
+
+const updateConfig = z
+  .looseObject({
+    Parallelism: whole,
+    Delay: whole,
+    FailureAction: z.enum(['pause', 'continue', 'rollback']),
+    Monitor: whole,
+    MaxFailureRatio: z.number().min(0).max(1),
+    Order: z.enum(['stop-first', 'start-first']),
+  })
+  .exactPartial()
+
+const mode = z
+  .looseObject({
+    Replicated: z.looseObject({ Replicas: whole }).exactPartial(),
+    Global: z.looseObject({}),
+    ReplicatedJob: z.looseObject({ MaxConcurrent: whole, TotalCompletions: whole }).exactPartial(),
+    GlobalJob: z.looseObject({}),
+  })
+  .exactPartial()
+
+const endpointSpec = z
+  .looseObject({
+    Mode: z.enum(['vip', 'dnsrr']),
+    Ports: z.array(
+      z.looseObject({
+        Name: text.exactOptional(),
+        Protocol: anyCase(['tcp', 'udp', 'sctp']).exactOptional(),
+        TargetPort: port.default(0),
+        PublishedPort: port.exactOptional(),
+        PublishMode: anyCase(['ingress', 'host']).exactOptional(),
+      }),
+    ),
+  })
+  .exactPartial()
+
+/** `POST /services/create` and `/services/{id}/update`. */
+export const serviceSpec = z
+  .looseObject({
+    Name: text,
+    Labels: labels,
+    TaskTemplate: taskTemplate,
+    Mode: mode,
+    UpdateConfig: updateConfig,
+    RollbackConfig: updateConfig,
+    Networks: networks,
+    EndpointSpec: endpointSpec,
+  })
+  .exactPartial()
+  .extend({ Name: text.default(''), TaskTemplate: taskTemplate.prefault({}) })
+
+/** A service spec with its mode made explicit. @throws INVALID_ARGUMENT */
+export function decodeServiceSpec(body: unknown): ServiceSpec {
+  const spec = decode(serviceSpec, body)
+  return { ...spec, Mode: explicitMode(spec.Mode) }
+}
+
+const MODES = ['Replicated', 'Global', 'ReplicatedJob', 'GlobalJob'] as const
+
+/**
+ * No mode, and no count of replicas, mean one replica: clients refuse to show a spec without it.
+ * @throws INVALID_ARGUMENT for two modes, in Docker's words
+ */
+function explicitMode(given: ServiceSpec['Mode'] = {}): NonNullable<ServiceSpec['Mode']> {
+  const chosen = MODES.filter((name) => given[name] !== undefined)
+  if (chosen.length > 1) {
+    throw new SwarmError('INVALID_ARGUMENT', 'must specify only one service mode')
+  }
+  if (chosen.length === 1 && given.Replicated === undefined) return given
+  return { ...given, Replicated: { Replicas: 1, ...given.Replicated } }
+}

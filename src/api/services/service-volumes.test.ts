@@ -1,0 +1,93 @@
+/** Labels, volumes and images of services over the API. */
+import { readFileSync } from 'node:fs'
+import test from 'ava'
+import type { ExecutionContext } from 'ava'
+import { defined } from '../../base/assert.ts'
+import { manager } from '../../cli/testing/skein.ts'
+import { mounting, volume } from '../../control/testing/specs.ts'
+import { SERVICE_LABELS } from '../../store/specs/service-labels.ts'
+import type { ServiceSpec } from '../../store/specs/spec.ts'
+import { serviceSpec } from '../../store/testing/fixtures.ts'
+import { imagesInUse } from '../images/image-routes.ts'
+import { send } from '../testing/client.ts'
+
+const DATABASE = mounting(serviceSpec('db'), volume('data'))
+const PIN = { 'skein.volumes': 'pin' }
+
+async function start(t: ExecutionContext) {
+  const fixture = await manager()
+  t.teardown(() => fixture.close())
+  const call = (method: string, path: string, body?: unknown) =>
+    send(fixture.socketPath, { method, path, body })
+  let count = 0
+  /** Resolves to the warnings, or to the refusal. */
+  const create = async (spec: ServiceSpec): Promise<string> => {
+    const answer = await call('POST', '/services/create', { ...spec, Name: `s${count++}` })
+    const { Warnings = [], message } = answer.json() as { Warnings?: string[]; message?: string }
+    return message === undefined ? Warnings.join('\n') : `${answer.status} ${message}`
+  }
+  return { fixture, call, create }
+}
+
+test('only a new single replica with local data in a swarm of several nodes hears of the pin', async (t) => {
+  const { fixture, create } = await start(t)
+  t.is(await create(DATABASE), '')
+  await fixture.swarm.addNode({ role: 'worker', host: '127.0.0.2' })
+  t.regex(await create(DATABASE), /keeps volume data on one node.* label skein\.volumes=pin /)
+  t.is(await create({ ...DATABASE, Labels: PIN }), '')
+  t.is(await create({ ...DATABASE, Mode: { Replicated: { Replicas: 2 } } }), '')
+  t.is(await create({ ...DATABASE, Mode: { Global: {} } }), '')
+  t.is(await create(mounting(DATABASE, volume('nas', { type: 'nfs', device: ':/nas' }))), '')
+})
+
+test('a skein label is obeyed, refused or answered with a warning', async (t) => {
+  const { call, create } = await start(t)
+  const bad = { ...DATABASE, Labels: { 'skein.volumes': 'yes' } }
+  t.is(await create(bad), '400 service "s0": label skein.volumes "yes" is not "pin"')
+  const unknown = { ...DATABASE, Labels: { 'skein.volume': 'pin' } }
+  t.regex(await create(unknown), /^label skein\.volume: is unknown .* skein\.volumes$/)
+  const { Version } = (await call('GET', '/services/s1')).json() as { Version: { Index: number } }
+  const update = await call('POST', `/services/s1/update?version=${Version.Index}`, {
+    ...bad,
+    Name: 's1',
+  })
+  t.regex(update.text, /is not \\"pin\\"/)
+  t.regex(await create(serviceSpec('web', 1, { Labels: PIN })), /has no named local volume/)
+  const TaskTemplate = { ContainerSpec: { Image: 'web:1', Labels: PIN } }
+  t.regex(
+    await create({ ...DATABASE, TaskTemplate }),
+    /^container label skein\.volumes: has no effect/,
+  )
+})
+
+test('rm and prune leave the volume and the image that a rollback needs', async (t) => {
+  const { fixture, call, create } = await start(t)
+  const { store, proposer } = fixture.swarm
+  await call('POST', '/volumes/create', { Name: 'data' })
+  await create(DATABASE)
+  const stored = () => defined(store.list('services')[0], 'service')
+  const oldImage = stored().spec.TaskTemplate.ContainerSpec.Image
+  const setState = async (state: 'updating' | 'completed'): Promise<void> => {
+    const { meta, spec, ...rest } = stored()
+    const next = { ...spec, TaskTemplate: { ContainerSpec: { Image: 'web:2' } } }
+    const object = { ...rest, spec: next, updateStatus: { state, startedAt: '', message: '' } }
+    await proposer.propose([{ type: 'update', table: 'services', object, version: meta.version }])
+  }
+  const { id } = defined(store.list('tasks')[0], 'task')
+  await proposer.propose([{ type: 'remove', table: 'tasks', id }])
+  await setState('updating')
+  const prune = `/volumes/prune?filters=${encodeURIComponent('{"all":["true"]}')}`
+  const refused = await call('DELETE', '/volumes/data?force=1')
+  t.is(refused.status, 409)
+  t.regex(refused.text, /volume is in use by the unfinished update of service s0 \(try again/)
+  t.deepEqual((await call('POST', prune)).json(), { VolumesDeleted: [], SpaceReclaimed: 0 })
+  t.true(imagesInUse(fixture.components).has(oldImage))
+  await setState('completed')
+  t.like((await call('POST', prune)).json(), { VolumesDeleted: ['data'] })
+  t.false(imagesInUse(fixture.components).has(oldImage))
+})
+
+test('the reference lists exactly the labels that Skein obeys', (t) => {
+  const page = readFileSync(new URL('../../../docs/reference/labels.md', import.meta.url), 'utf8')
+  t.deepEqual(page.match(/(?<=^\| `)skein\.[^`]+/gm), [...SERVICE_LABELS.keys()])
+})

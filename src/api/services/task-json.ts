@@ -1,0 +1,167 @@
+/** Tasks as Docker's API shows them. Source: `npm run compare`, 256. */
+import type { Task, TaskState } from '../../store/tables/tasks.ts'
+import { INGRESS_NETWORK, ownIngress } from '../../control/ingress.ts'
+import { driverOf } from '../../control/networks.ts'
+import { moveNotice } from '../../control/volume-notices.ts'
+import { hasIpv6, isIpv6Network } from '../../store/ipv6.ts'
+import type { Network } from '../../store/tables/networks.ts'
+import type { StoreView } from '../../store/view.ts'
+import { genericJson } from '../nodes/node-json.ts'
+import { templateJson } from './service-spec-json.ts'
+import { ipv6WithPrefix, iterationJson, portJson, withPrefix } from './service-json.ts'
+
+/** One element of `GET /tasks`. */
+export function taskJson(task: Task, store: StoreView): object {
+  const places = placesOf(task, store)
+  const move = moveNotice(store, task)
+  return {
+    ID: task.id,
+    Version: { Index: task.meta.version },
+    CreatedAt: task.meta.createdAt,
+    UpdatedAt: task.meta.updatedAt,
+    Labels: {},
+    Spec: templateJson(task.spec),
+    ServiceID: task.serviceId,
+    ...(task.slot > 0 ? { Slot: task.slot } : {}),
+    ...(task.nodeId === '' ? {} : { NodeID: task.nodeId }),
+    Status: statusJson(task, move?.message),
+    ...(move === undefined
+      ? {}
+      : { SkeinVolumeMove: { Message: move.message, NodeID: move.nodeId } }),
+    DesiredState: shownWish(task),
+    ...genericJson(task.genericResources),
+    ...(task.jobIteration === undefined ? {} : { JobIteration: iterationJson(task.jobIteration) }),
+    ...(places.length === 0
+      ? {}
+      : { NetworksAttachments: places.map((place) => attachmentJson(place, store)) }),
+  }
+}
+
+/** The desired state as clients know it: a task of a job is to complete, not only to run. */
+export function shownWish({ desiredState, jobIteration }: Task): TaskState {
+  return jobIteration !== undefined && desiredState === 'running' ? 'complete' : desiredState
+}
+
+/** `Err` is the only text that the docker CLI shows of a running task, so a notice goes there. */
+function statusJson(task: Task, notice: string | undefined): object {
+  const { status } = task
+  const errors = [status.err, notice].filter((text) => text !== undefined)
+  const hostPorts = task.ports.filter((port) => port.publishMode === 'host')
+  return {
+    Timestamp: status.timestamp,
+    State: status.state,
+    Message: status.message,
+    Err: errors.length === 0 ? undefined : errors.join('; '),
+    ...(status.container === undefined
+      ? {}
+      : {
+          ContainerStatus: {
+            ContainerID: status.container.id,
+            PID: status.container.pid,
+            ExitCode: status.container.exitCode ?? 0,
+          },
+        }),
+    PortStatus: hostPorts.length === 0 ? {} : { Ports: hostPorts.map(portJson) },
+  }
+}
+
+/** A network that a task is on. */
+interface Place {
+  readonly id: string
+  readonly isIngress?: boolean
+  readonly name: string
+  readonly labels: Readonly<Record<string, string>>
+  readonly driver: string
+  /** `10.0.1.5/24`; that of IPv6 behind it. */
+  readonly addresses: readonly string[]
+}
+
+/**
+ * The task's networks with its addresses there: the same on all but those with their own, and one
+ * of IPv6 where the network has it.
+ */
+function placesOf(task: Task, store: StoreView): Place[] {
+  const { address } = task
+  if (address === undefined) return []
+  const ipv6 = hasIpv6(store, task) ? ipv6WithPrefix(address, undefined, store) : []
+  const own = (task.networks ?? []).flatMap((attachment): Place[] => {
+    const network = store.get('networks', attachment.networkId)
+    if (network === undefined) return []
+    const found = attachment.address
+    const shown = found === undefined ? `${address}/32` : withPrefix(found, network)
+    const { Name: name, Labels: labels = {} } = network.spec
+    const addresses = isIpv6Network(network) ? [shown, ...ipv6] : [shown]
+    return [{ id: network.id, name, labels, driver: driverOf(network), addresses }]
+  })
+  const published = task.ports.some((port) => port.publishMode === 'ingress')
+  if (own.length > 0 && !published) return own
+  return [...own, { ...ingressOf(store), addresses: [`${address}/32`, ...ipv6] }]
+}
+
+function ingressOf(store: StoreView): Omit<Place, 'addresses'> {
+  const own = ownIngress(store)
+  const { Name: name, Labels: labels = {} } = own?.spec ?? { Name: INGRESS_NETWORK }
+  const id = own?.id ?? store.cluster()?.id ?? ''
+  return { id, name, labels, driver: 'overlay', isIngress: true }
+}
+
+/** Go leaves out what is false. */
+function settingsOf(network: Network): object {
+  const { Internal: internal, Attachable: attachable } = network.spec
+  return {
+    DriverConfiguration: { Name: driverOf(network) },
+    Internal: internal || undefined,
+    Attachable: attachable || undefined,
+  }
+}
+
+function addressOptions(network: Network | undefined): object {
+  const Driver = { Name: 'default' }
+  if (network?.subnet === undefined) return { Driver }
+  return { Driver, Configs: [{ Subnet: network.subnet, Gateway: network.gateway }] }
+}
+
+/** The network with what swarmkit says of it. */
+function attachmentJson(place: Place, store: StoreView): object {
+  const { id, name, labels, driver, isIngress, addresses } = place
+  const network = store.get('networks', id)
+  const meta = network?.meta ?? store.cluster()?.meta
+  const IPAMOptions = addressOptions(network)
+  const own = network === undefined ? { DriverConfiguration: {} } : settingsOf(network)
+  const Spec = {
+    Name: name,
+    Labels: labels,
+    ...own,
+    Ingress: isIngress,
+    IPAMOptions,
+    Scope: 'swarm',
+  }
+  const Network = {
+    ID: id,
+    Version: { Index: meta?.createdVersion },
+    CreatedAt: meta?.createdAt,
+    UpdatedAt: meta?.updatedAt,
+    Spec,
+    DriverState: { Name: driver },
+    IPAMOptions,
+  }
+  return { Network, Addresses: addresses }
+}
+
+/** The networks of a task's container by name, as `GET /containers/json` has them. */
+export function containerNetworks(task: Task, store: StoreView): Readonly<Record<string, object>> {
+  return Object.fromEntries(
+    placesOf(task, store).map(({ id, name, addresses }) => {
+      const [ipv4 = '', ipv4Bits = '0'] = addresses[0]?.split('/') ?? []
+      const [ipv6 = '', ipv6Bits = '0'] = addresses[1]?.split('/') ?? []
+      const endpoint = {
+        NetworkID: id,
+        IPAddress: ipv4,
+        IPPrefixLen: Number(ipv4Bits),
+        GlobalIPv6Address: ipv6,
+        GlobalIPv6PrefixLen: Number(ipv6Bits),
+      }
+      return [name, endpoint]
+    }),
+  )
+}

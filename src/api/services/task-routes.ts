@@ -1,0 +1,88 @@
+/** `/tasks*`. The `_up-to-date` filter is what the docker CLI's progress display asks with. */
+import { isDirty } from '../../control/rolling-update.ts'
+import { isJob, iterationOf } from '../../control/service-mode.ts'
+import type { Service } from '../../store/tables/services.ts'
+import type { Task } from '../../store/tables/tasks.ts'
+import type { StoreView } from '../../store/view.ts'
+import { shownWish, taskJson } from './task-json.ts'
+import { Filters } from '../http/filters.ts'
+import { findNode, findService, findTask, taskName } from '../lookup.ts'
+import { requireManager } from '../access/manager.ts'
+import type { ApiComponents } from '../ports.ts'
+import { json } from '../http/reply.ts'
+import type { Reply } from '../http/reply.ts'
+import { parameter } from '../http/request.ts'
+import type { ApiRequest } from '../http/request.ts'
+import { route } from '../http/router.ts'
+import type { Route } from '../http/router.ts'
+
+const TASK_FILTERS = [
+  'id',
+  'label',
+  'name',
+  'node',
+  'service',
+  'desired-state',
+  'runtime',
+  '_up-to-date',
+] as const
+
+/** Routes of tasks but for their logs. */
+export function taskRoutes(components: ApiComponents): readonly Route[] {
+  return [
+    route('GET', '/tasks', 'look', (request) => list(components, request)),
+    route('GET', '/tasks/{id}', 'look', (request) => {
+      const { store } = requireManager(components)
+      return json(taskJson(findTask(store, parameter(request, 'id')), store))
+    }),
+  ]
+}
+
+function list(components: ApiComponents, request: ApiRequest): Reply {
+  const { store, nodeId } = requireManager(components)
+  const filters = Filters.parse(request.query, TASK_FILTERS)
+  filters.requireOneOf('desired-state', ['running', 'shutdown', 'accepted'])
+  const services = new Set(
+    filters.values('service').map((reference) => findService(store, reference).id),
+  )
+  const nodes = new Set(
+    filters
+      .values('node')
+      .map((reference) => (reference === 'self' ? nodeId : findNode(store, reference).id)),
+  )
+  const wanted = (task: Task): boolean =>
+    (services.size === 0 || services.has(task.serviceId)) &&
+    (nodes.size === 0 || nodes.has(task.nodeId)) &&
+    matches(store, task, filters)
+  return json(
+    candidates(store, services)
+      .filter(wanted)
+      .map((task) => taskJson(task, store)),
+  )
+}
+
+/** The tasks of the named services by index, or all. */
+function candidates(store: StoreView, services: ReadonlySet<string>): Task[] {
+  if (services.size === 0) return store.list('tasks')
+  return [...services].flatMap((id) => store.find('tasks', 'serviceId', id))
+}
+
+function matches(store: StoreView, task: Task, filters: Filters): boolean {
+  return (
+    filters.prefix('id', task.id) &&
+    filters.prefix('name', taskName(task)) &&
+    filters.labels('label', task.spec.ContainerSpec.Labels) &&
+    filters.some('desired-state', (state) => shownWish(task) === state) &&
+    filters.some('runtime', (runtime) => runtime === (task.spec.Runtime ?? 'container')) &&
+    filters.some('_up-to-date', (value) => {
+      const service = store.get('services', task.serviceId)
+      return value !== 'true' || (service !== undefined && isUpToDate(store, service, task))
+    })
+  )
+}
+
+/** Whether the service leaves the task as it is: scaling alone outdates nothing. */
+export function isUpToDate(store: StoreView, service: Service, task: Task): boolean {
+  if (isJob(service.spec)) return task.jobIteration === iterationOf(service)
+  return !isDirty(store, service, task)
+}

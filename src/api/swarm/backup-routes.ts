@@ -1,0 +1,119 @@
+/** `/skein/backup`, not Docker's: what a swarm defines, sealed, and back. */
+import { z } from 'zod'
+import { wallTimeText } from '../../base/clock.ts'
+import { SwarmError, isSwarmError } from '../../base/errors.ts'
+import type { ErrorCode } from '../../base/errors.ts'
+import { restoreDefinition, saveDefinitions, savedDefinitions } from '../../control/backup.ts'
+import { resumeService } from '../../control/restored-volumes.ts'
+import { isOutOfSequence } from '../../store/transactions/contended-proposal.ts'
+import { RESTORE_HOLD_SINCE } from '../../store/tables/services.ts'
+import { findNode, findService } from '../lookup.ts'
+import { requireManager, requireWriter } from '../access/manager.ts'
+import type { ApiComponents } from '../ports.ts'
+import { empty, json } from '../http/reply.ts'
+import type { Reply } from '../http/reply.ts'
+import { jsonBody, parameter, wholeBody } from '../http/request.ts'
+import type { ApiRequest } from '../http/request.ts'
+import { route } from '../http/router.ts'
+import type { Route } from '../http/router.ts'
+import { decode } from '../http/decode.ts'
+
+/** Most bytes of a backup: some hundred services with their files take a few MB. */
+const BACKUP_BYTES_MAX = 64 * 1024 * 1024
+
+/** Codes that speak of one object: the others can be made all the same. */
+const REFUSALS: readonly ErrorCode[] = [
+  'ALREADY_EXISTS',
+  'FAILED_PRECONDITION',
+  'INVALID_ARGUMENT',
+  'NOT_FOUND',
+  'PERMISSION_DENIED',
+  'UNIMPLEMENTED',
+]
+
+type RestoreAnswer = Record<'Restored' | 'Kept' | 'Refused' | 'Notes', string[]>
+
+/** Nodes that have a service's data, by slot number; `Node` applies to all other slots. */
+const resumeBody = z
+  .looseObject({ Node: z.string(), Slots: z.record(z.string().regex(/^\d+$/), z.string()) })
+  .exactPartial()
+
+/** Routes of backups. */
+export function backupRoutes(components: ApiComponents): readonly Route[] {
+  return [
+    route('GET', '/skein/backup', 'change', () => save(components)),
+    route('POST', '/skein/backup', 'change', (request) => restore(components, request)),
+    route('POST', '/skein/services/{id}/resume', 'change', (request) =>
+      resume(components, request),
+    ),
+  ]
+}
+
+async function save(components: ApiComponents): Promise<Reply> {
+  const { store } = requireManager(components)
+  const { key, box } = await components.swarm.management.sealBackup(saveDefinitions(store))
+  if (`${key}\n`.length + box.length > BACKUP_BYTES_MAX) {
+    const what = `too large to be restored; the limit is ${BACKUP_BYTES_MAX} bytes`
+    throw new SwarmError('RESOURCE_EXHAUSTED', `backup: ${what}; remove unused configs and secrets`)
+  }
+  return json({ Key: key, Data: Buffer.from(box).toString('base64') })
+}
+
+/** The body is the key, a line feed, and the sealed definitions. */
+async function restore(components: ApiComponents, request: ApiRequest): Promise<Reply> {
+  const { store } = requireManager(components)
+  const body = Buffer.from(await wholeBody(request.body, BACKUP_BYTES_MAX))
+  const end = body.indexOf('\n')
+  const key = body.subarray(0, end).toString()
+  const { management } = components.swarm
+  const objects = savedDefinitions(await management.openBackup(key, body.subarray(end + 1)))
+  const ids = new Map<string, string>()
+  const at = wallTimeText(components.clock.wallMs())
+  const answer: RestoreAnswer = { Restored: [], Kept: [], Refused: [], Notes: [] }
+  for (const [part, saved] of objects.entries()) {
+    const name = `${saved.table.slice(0, -1)} ${saved.spec.Name}`
+    try {
+      const restoration = restoreDefinition(store, saved, { ids, at })
+      if (restoration === undefined) {
+        answer.Kept.push(name)
+        continue
+      }
+      const { actions, notes } = restoration
+      // A leader of an older release would start the service at once.
+      const options = notes.length > 0 ? { minimumFormat: RESTORE_HOLD_SINCE } : {}
+      await requireWriter(components, request, options).propose(actions, part)
+      answer.Restored.push(name)
+      answer.Notes.push(...notes.map((note) => `${name}: ${note}`))
+    } catch (error) {
+      if (!isSwarmError(error) || !REFUSALS.includes(error.code)) throw error
+      answer.Refused.push(`${name}: ${error.message}`)
+    }
+  }
+  return json(answer)
+}
+
+/** Starts a restored service that waits for its volumes. It can be repeated after a failure. */
+async function resume(components: ApiComponents, request: ApiRequest): Promise<Reply> {
+  const { store, propose } = requireWriter(components, request)
+  const { Node: others, Slots: slots = {} } = decode(resumeBody, await jsonBody(request))
+  const chosen = {
+    others: others === undefined ? undefined : findNode(store, others),
+    bySlot: new Map(
+      Object.entries(slots).map(([slot, node]) => [Number(slot), findNode(store, node)]),
+    ),
+  }
+  const { id, spec, awaitedVolumes } = findService(store, parameter(request, 'id'))
+  if (awaitedVolumes === undefined && (others !== undefined || chosen.bySlot.size > 0)) {
+    const problem = 'is not waiting for its volumes; to move it, use a constraint'
+    throw new SwarmError('FAILED_PRECONDITION', `service "${spec.Name}": ${problem}`)
+  }
+  for (let part = 0; findService(store, id).awaitedVolumes !== undefined; part += 1) {
+    try {
+      await propose(resumeService(store, findService(store, id), chosen), part)
+    } catch (error) {
+      // The leader wrote the service meanwhile, as it does when it allocates its ports.
+      if (!isOutOfSequence(error)) throw error
+    }
+  }
+  return empty()
+}

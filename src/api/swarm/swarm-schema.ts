@@ -1,0 +1,159 @@
+/**
+ * Bodies of `/swarm/*` and `/nodes/{id}/update`, and of Skein's own `/skein/swarm/join-tokens`.
+ * Source: Docker Engine API 1.50.
+ */
+import { z } from 'zod'
+import type { ClusterSpec, NodeSpec } from '../../store/specs/spec.ts'
+import { decode } from '../http/decode.ts'
+import { anyCase, driver, integer, labels, texts, whole } from '../http/schema-fields.ts'
+
+const text = z.string()
+const availability = anyCase(['', 'active', 'pause', 'drain']).default('')
+
+const raft = z
+  .looseObject({
+    SnapshotInterval: whole,
+    KeepOldSnapshots: whole,
+    LogEntriesForSlowFollowers: whole,
+    ElectionTick: whole,
+    HeartbeatTick: whole,
+  })
+  .exactPartial()
+
+const externalAuthority = z
+  .looseObject({ Protocol: text, URL: text, Options: labels, CACert: text })
+  .exactPartial()
+
+const authority = z
+  .looseObject({
+    NodeCertExpiry: integer,
+    ExternalCAs: z.array(externalAuthority),
+    SigningCACert: text,
+    SigningCAKey: text,
+    ForceRotate: whole,
+  })
+  .exactPartial()
+
+/** `POST /swarm/update`. */
+export const clusterSpec = z
+  .looseObject({
+    Name: text,
+    Labels: labels,
+    Orchestration: z.looseObject({ TaskHistoryRetentionLimit: z.int() }).exactPartial(),
+    Raft: raft,
+    Dispatcher: z.looseObject({ HeartbeatPeriod: whole }).exactPartial(),
+    CAConfig: authority,
+    TaskDefaults: z.looseObject({ LogDriver: driver }).exactPartial(),
+    EncryptionConfig: z.looseObject({ AutoLockManagers: z.boolean() }).exactPartial(),
+  })
+  .exactPartial()
+
+/** `POST /swarm/init`. */
+export const initBody = z.looseObject({
+  ListenAddr: text.default(''),
+  AdvertiseAddr: text.default(''),
+  ForceNewCluster: z.boolean().default(false),
+  Availability: availability,
+  AutoLockManagers: z.boolean().default(false),
+  DataPathAddr: text.default(''),
+  DataPathPort: whole.default(0),
+  DefaultAddrPool: texts.default([]),
+  SubnetSize: whole.default(0),
+  Spec: clusterSpec.exactOptional(),
+})
+
+/** `POST /swarm/join`. */
+export const joinBody = z.looseObject({
+  ListenAddr: text.default(''),
+  AdvertiseAddr: text.default(''),
+  DataPathAddr: text.default(''),
+  RemoteAddrs: texts.default([]),
+  JoinToken: text.default(''),
+  Availability: availability,
+})
+
+const role = anyCase(['manager', 'worker'], 'Role: must be "worker" or "manager"')
+
+/** `POST /swarm/unlock`. */
+const unlockBody = z.looseObject({ UnlockKey: z.string() })
+
+/** `POST /skein/swarm/join-tokens`. */
+const joinTokenRequest = z.looseObject({ Role: role })
+
+/** `POST /skein/nodes/{id}/reach`. */
+const reachRequest = z.looseObject({ Address: z.string() })
+
+/** `POST /nodes/{id}/update`. */
+export const nodeSpec = z.looseObject({
+  Name: text.exactOptional(),
+  Labels: labels.exactOptional(),
+  Role: role,
+  Availability: anyCase(
+    ['active', 'pause', 'drain'],
+    'Availability: must be "active", "pause" or "drain"',
+  ),
+})
+
+/** `POST /swarm/init`. */
+export interface InitBody {
+  readonly ListenAddr: string
+  readonly AdvertiseAddr: string
+  readonly ForceNewCluster: boolean
+  readonly Availability: '' | 'active' | 'pause' | 'drain'
+  readonly AutoLockManagers: boolean
+  readonly DataPathAddr: string
+  readonly DataPathPort: number
+  readonly DefaultAddrPool: readonly string[]
+  readonly SubnetSize: number
+  readonly Spec?: Partial<ClusterSpec>
+}
+
+/** `POST /swarm/join`. */
+export interface JoinBody {
+  readonly ListenAddr: string
+  readonly AdvertiseAddr: string
+  readonly DataPathAddr: string
+  readonly RemoteAddrs: readonly string[]
+  readonly JoinToken: string
+  readonly Availability: '' | 'active' | 'pause' | 'drain'
+}
+
+/** @throws INVALID_ARGUMENT */
+export function decodeInit(body: unknown): InitBody {
+  return decode(initBody, body)
+}
+
+/** @throws INVALID_ARGUMENT */
+export function decodeJoin(body: unknown): JoinBody {
+  return decode(joinBody, body)
+}
+
+/** `POST /skein/swarm/join-tokens`. */
+export interface JoinTokenRequest {
+  readonly Role: 'manager' | 'worker'
+}
+
+/** @throws INVALID_ARGUMENT */
+export function decodeJoinTokenRequest(body: unknown): JoinTokenRequest {
+  return decode(joinTokenRequest, body)
+}
+
+/** `POST /skein/nodes/{id}/reach`. @throws INVALID_ARGUMENT */
+export function decodeReach(body: unknown): { readonly Address: string } {
+  return decode(reachRequest, body)
+}
+
+/** `POST /swarm/unlock`. @throws INVALID_ARGUMENT */
+export function decodeUnlock(body: unknown): { readonly UnlockKey: string } {
+  return decode(unlockBody, body)
+}
+
+/** @throws INVALID_ARGUMENT */
+export function decodeClusterSpec(body: unknown): Partial<ClusterSpec> {
+  return decode(clusterSpec, body)
+}
+
+/** @throws INVALID_ARGUMENT */
+export function decodeNodeSpec(body: unknown): NodeSpec {
+  return decode(nodeSpec, body)
+}

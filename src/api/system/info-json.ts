@@ -1,0 +1,257 @@
+/**
+ * `GET /info`. The docker CLI takes from it whether this node is a manager
+ * (`Swarm.ControlAvailable`), which node it is (`Swarm.NodeID`), and prints the rest. Source:
+ * `npm run compare`: 001, 201.
+ */
+import { existsSync, readFileSync } from 'node:fs'
+import { release } from 'node:os'
+import { wallTimeText } from '../../base/clock.ts'
+import type { ClusterSpec } from '../../store/specs/spec.ts'
+import type { NodeDescription } from '../../store/tables/nodes.ts'
+import { logWarnings } from '../../control/task-warnings.ts'
+import { lastCopies } from '../images/image-locations.ts'
+import type { StoreView } from '../../store/view.ts'
+import type { ApiComponents } from '../ports.ts'
+import { CERTIFICATE_EXPIRY_NS, clusterJson } from '../swarm/swarm-json.ts'
+import { driverLabels, linkFault, genericJson, refusalOf } from '../nodes/node-json.ts'
+import { LOCKED_TEXT } from '../http/status.ts'
+import { DOCKER_VERSION, membersUntil } from '../http/version.ts'
+import { PLUGINS } from './plugins.ts'
+
+/** The whole answer. */
+export function infoJson(
+  components: ApiComponents,
+  asked: { readonly imageCount: number; readonly apiVersion: string },
+): object {
+  const description = components.describe()
+  const containers = components.containerCounts()
+  return {
+    ID: components.swarm.status().nodeId,
+    Containers: containers.total,
+    ContainersRunning: containers.running,
+    ContainersPaused: 0,
+    ContainersStopped: containers.total - containers.running,
+    Images: asked.imageCount,
+    Driver: 'overlay',
+    DriverStatus: [
+      ['Executor', executorText(description.executor)],
+      ['Executor Reason', description.executor.reason],
+      ['Balancer', description.balancer.name],
+      ['Balancer Reason', description.balancer.reason],
+      ...keeperStatus(components),
+      ...registryStatus(components),
+      ...imageRates(components),
+      ...(components.callers === undefined ? [['Socket', SOCKET_ALONE]] : []),
+    ],
+    Plugins: { ...PLUGINS, Authorization: null },
+    ...hostFacts(components, asked.apiVersion),
+    NCPU: Math.round(description.resources.nanoCpus / 1e9),
+    MemTotal: description.resources.memoryBytes,
+    Name: description.hostname,
+    Labels: Object.entries({ ...description.engineLabels, ...driverLabels(description) }).map(
+      ([name, value]) => `${name}=${value}`,
+    ),
+    ServerVersion: DOCKER_VERSION,
+    SkeinVersion: description.engineVersion,
+    Runtimes: { [description.executor.name]: { path: description.executor.name } },
+    DefaultRuntime: description.executor.name,
+    OSType: description.platform.os,
+    Architecture: description.platform.architecture,
+    Swarm: swarmInfo(components),
+    Warnings: warnings(components),
+  }
+}
+
+function keeperStatus({ keeper }: ApiComponents): readonly (readonly [string, string])[] {
+  if (keeper === undefined) return []
+  const { state, reason } = keeper
+  return [['Keeper', state], ...(reason === undefined ? [] : [['Keeper Reason', reason] as const])]
+}
+
+function registryStatus({ registryEndpoint: endpoint }: ApiComponents): readonly string[][] {
+  if (endpoint === undefined) return [['Registry', 'off']]
+  if (endpoint.fault === undefined) return [['Registry', endpoint.address]]
+  return [
+    ['Registry', 'not reachable'],
+    ['Registry Reason', endpoint.fault],
+  ]
+}
+
+function imageRates({ imageRates: rates = [] }: ApiComponents): readonly string[][] {
+  return rates.length === 0 ? [] : [['Image Rate', rates.join(', ')]]
+}
+
+const SOCKET_ALONE = 'whoever can connect may change everything: the netlink addon is not built'
+
+/** Values that are the same for every Skein node, and facts about the host. */
+function hostFacts(components: ApiComponents, apiVersion: string): object {
+  const cgroupVersion = existsSync('/sys/fs/cgroup/cgroup.controllers') ? '2' : '1'
+  const hasOldLimits = cgroupVersion === '1'
+  return {
+    MemoryLimit: true,
+    SwapLimit: true,
+    CpuCfsPeriod: true,
+    CpuCfsQuota: true,
+    CPUShares: true,
+    CPUSet: true,
+    PidsLimit: true,
+    IPv4Forwarding: true,
+    Debug: false,
+    OomKillDisable: hasOldLimits,
+    KernelMemoryTCP: hasOldLimits,
+    ...membersUntil('1.42', apiVersion, { KernelMemory: hasOldLimits }),
+    // Clients warn where this is false, though no network here needs it.
+    ...membersUntil('1.50', apiVersion, { BridgeNfIptables: true, BridgeNfIp6tables: true }),
+    SystemTime: wallTimeText(components.clock.wallMs()),
+    LoggingDriver: 'json-file',
+    CgroupDriver: 'cgroupfs',
+    CgroupVersion: cgroupVersion,
+    KernelVersion: release(),
+    OperatingSystem: releaseFact('PRETTY_NAME') ?? 'Linux',
+    OSVersion: releaseFact('VERSION_ID') ?? '',
+    IndexServerAddress: 'https://index.docker.io/v1/',
+    RegistryConfig: registryConfig(components, apiVersion),
+    GenericResources: null,
+    ...genericJson(components.describe().resources.generic),
+    DockerRootDir: components.dataDirectory,
+    HttpProxy: '',
+    HttpsProxy: '',
+    NoProxy: '',
+    ExperimentalBuild: false,
+    LiveRestoreEnabled: true,
+    Isolation: '',
+    InitBinary: '',
+    ContainerdCommit: { ID: '' },
+    RuncCommit: { ID: '' },
+    InitCommit: { ID: '' },
+    SecurityOptions: securityOptions(components.describe()),
+  }
+}
+
+/** What os-release(5) says under this name. */
+function releaseFact(name: string): string | undefined {
+  if (!existsSync('/etc/os-release')) return undefined
+  const text = readFileSync('/etc/os-release', 'utf8')
+  return new RegExp(`^${name}="?([^"\n]*)"?$`, 'm').exec(text)?.[1]
+}
+
+/** Registries that may be asked without encryption, and those that are asked before Docker Hub. */
+function registryConfig({ registryMirrors = [] }: ApiComponents, apiVersion: string): object {
+  const hub = { Name: 'docker.io', Mirrors: registryMirrors, Secure: true, Official: true }
+  const noForeignLayers = {
+    AllowNondistributableArtifactsCIDRs: [],
+    AllowNondistributableArtifactsHostnames: [],
+  }
+  return {
+    ...membersUntil('1.49', apiVersion, noForeignLayers),
+    InsecureRegistryCIDRs: ['127.0.0.0/8'],
+    IndexConfigs: { 'docker.io': hub },
+    Mirrors: registryMirrors,
+  }
+}
+
+const APPARMOR = '/sys/module/apparmor/parameters/enabled'
+
+/** What holds the programs of containers; the others have nothing of it. */
+function securityOptions({ executor }: NodeDescription): readonly string[] {
+  if (executor.isolation !== 'container') return []
+  const hasAppArmor = existsSync(APPARMOR) && readFileSync(APPARMOR, 'utf8').startsWith('Y')
+  return [...(hasAppArmor ? ['name=apparmor'] : []), 'name=seccomp,profile=default']
+}
+
+/** In dockerd's words. */
+const TWO_MANAGERS = `WARNING: Running Swarm in a two-manager configuration. \
+This configuration provides
+         no fault tolerance, and poses a high risk to lose control over the cluster.
+         Refer to https://docs.docker.com/engine/swarm/admin_guide/ to configure the
+         Swarm for fault-tolerance.`
+
+/** `Swarm`: state, and what only managers show. */
+function swarmInfo(components: ApiComponents): object {
+  const status = components.swarm.status()
+  const managers = status.remoteManagers.map((manager) => ({
+    NodeID: manager.nodeId,
+    Addr: manager.address,
+  }))
+  return {
+    NodeID: status.nodeId,
+    NodeAddr: status.nodeAddress,
+    LocalNodeState: status.state,
+    ControlAvailable: status.controlAvailable,
+    Error: status.state === 'locked' ? LOCKED_TEXT : status.error,
+    RemoteManagers: managers.length === 0 ? null : managers,
+    ...(status.controlAvailable ? managerInfo(components) : {}),
+  }
+}
+
+function managerInfo(components: ApiComponents): object {
+  const store = components.context()?.store
+  const cluster = store?.cluster()
+  if (store === undefined || cluster === undefined) return {}
+  const nodes = store.list('nodes')
+  const managerCount = countManagers(store)
+  return {
+    Nodes: nodes.length,
+    Managers: managerCount,
+    Cluster: clusterJson(cluster),
+    ...(managerCount === 2 && { Warnings: [TWO_MANAGERS] }),
+  }
+}
+
+function countManagers(store: StoreView): number {
+  return store.list('nodes').filter((node) => node.spec.Role === 'manager').length
+}
+
+function executorText({ name, isolation }: NodeDescription['executor']): string {
+  return name === isolation ? name : `${name} (${isolation})`
+}
+
+function faultyLinks(components: ApiComponents): readonly string[] {
+  const { swarm } = components
+  const nodes = components.context()?.store.list('nodes') ?? []
+  return nodes.flatMap(({ id, description }) => {
+    const fault = linkFault(swarm.linkState?.(id))
+    return fault === undefined ? [] : [`node ${description.hostname} ${fault}`]
+  })
+}
+
+/** Settings of the swarm that are taken, since they harm nobody, and have no effect. */
+function settingWarnings({
+  CAConfig,
+  Raft,
+  TaskDefaults,
+}: Partial<ClusterSpec>): readonly string[] {
+  const { NodeCertExpiry: expiry = CERTIFICATE_EXPIRY_NS } = CAConfig ?? {}
+  const { KeepOldSnapshots: kept = 0, ElectionTick = 10, HeartbeatTick = 1 } = Raft ?? {}
+  return [
+    ...(expiry === CERTIFICATE_EXPIRY_NS
+      ? []
+      : ['--cert-expiry has no effect: certificates are valid until their node is removed']),
+    ...(kept <= 1 ? [] : [`--max-snapshots ${kept} has no effect: one old snapshot is kept`]),
+    ...(ElectionTick === 10 && HeartbeatTick === 1
+      ? []
+      : ['ElectionTick and HeartbeatTick have no effect: managers keep their own time']),
+    ...logWarnings(TaskDefaults?.LogDriver).map((text) => `the swarm's default ${text}`),
+  ]
+}
+
+function warnings(components: ApiComponents): string[] | null {
+  const { executor } = components.describe()
+  const { controlAvailable } = components.swarm.status()
+  const store = controlAvailable ? components.context()?.store : undefined
+  const refuses = refusalOf(executor)
+  const isWeak = refuses === undefined && executor.name === 'process'
+  const found = [
+    ...(refuses === undefined ? [] : [`this node ${refuses}`]),
+    ...(isWeak ? [`tasks run as plain processes on this host: ${executor.reason}`] : []),
+    ...faultyLinks(components),
+    ...(store === undefined ? [] : lastCopies(store)),
+    ...settingWarnings(store?.cluster()?.spec ?? {}),
+    ...(components.networkFaults?.() ?? []).map((fault) => `network: ${fault}`),
+  ].map((text) => `WARNING: ${text}`)
+  const all = [
+    ...(store !== undefined && countManagers(store) === 2 ? [TWO_MANAGERS] : []),
+    ...found,
+  ]
+  return all.length === 0 ? null : all
+}

@@ -1,0 +1,36 @@
+/** `_ping`, `version`, `info`: what every client asks first. */
+import { infoJson } from './info-json.ts'
+import { versionJson } from './version-json.ts'
+import type { ApiComponents } from '../ports.ts'
+import { json } from '../http/reply.ts'
+import type { Reply } from '../http/reply.ts'
+import { route } from '../http/router.ts'
+import type { Route } from '../http/router.ts'
+
+/** Routes of the daemon itself. */
+export function systemRoutes(components: ApiComponents): readonly Route[] {
+  return [
+    route('GET', '/_ping', 'look', () => ping(components)),
+    route('GET', '/version', 'look', () => json(versionJson(components.describe()))),
+    route('GET', '/info', 'look', async ({ apiVersion }) => {
+      const images = await components.images.list()
+      return json(infoJson(components, { imageCount: images.length, apiVersion }))
+    }),
+  ]
+}
+
+/** The `Swarm` header only hides subcommands in the docker CLI's help. */
+function ping(components: ApiComponents): Reply {
+  const status = components.swarm.status()
+  const role = status.controlAvailable ? 'active/manager' : 'active/worker'
+  return {
+    type: 'text',
+    status: 200,
+    text: 'OK',
+    headers: {
+      Swarm: status.state === 'active' ? role : status.state,
+      'Cache-Control': 'no-cache, no-store, must-revalidate',
+      Pragma: 'no-cache',
+    },
+  }
+}

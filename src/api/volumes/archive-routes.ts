@@ -1,0 +1,23 @@
+/** `/skein/volumes/{name}/files`: a volume as a tar archive, and back. */
+import type { ApiComponents } from '../ports.ts'
+import { empty } from '../http/reply.ts'
+import { flag, parameter } from '../http/request.ts'
+import { route } from '../http/router.ts'
+import type { Route } from '../http/router.ts'
+
+/** Their routes. Who may only look gets no files: they may hold secrets. */
+export function volumeFileRoutes({ volumeFiles }: ApiComponents): readonly Route[] {
+  if (volumeFiles === undefined) return []
+  const path = '/skein/volumes/{name}/files'
+  return [
+    route('GET', path, 'change', async (request) => {
+      const options = { isPaused: flag(request, 'pause'), signal: request.signal }
+      const chunks = await volumeFiles.read(parameter(request, 'name'), options)
+      return { type: 'stream', status: 200, contentType: 'application/x-tar', chunks }
+    }),
+    route('POST', path, 'change', async (request) => {
+      await volumeFiles.replace(parameter(request, 'name'), request.body)
+      return empty(204)
+    }),
+  ]
+}

@@ -1,0 +1,138 @@
+/** `/volumes*`: the volumes of this node, whether it is in a swarm or not. */
+import { SwarmError, isSwarmError } from '../../base/errors.ts'
+import { ANONYMOUS_LABEL, LOCAL_DRIVER } from '../../volumes/local-volume.ts'
+import type { NodeVolumes, Volume } from '../../volumes/local-volume.ts'
+import { updateText, volumesOfUpdates } from '../../control/update-needs.ts'
+import type { UnfinishedUpdate } from '../../control/update-needs.ts'
+import { hasOwnFiles, volumeJson } from './volume-json.ts'
+import { Filters } from '../http/filters.ts'
+import type { ApiComponents } from '../ports.ts'
+import { pruneChoice } from '../http/prune-filters.ts'
+import { empty, json, refusal } from '../http/reply.ts'
+import type { Reply } from '../http/reply.ts'
+import { flag, jsonBody, parameter } from '../http/request.ts'
+import type { ApiRequest } from '../http/request.ts'
+import { route } from '../http/router.ts'
+import type { Route } from '../http/router.ts'
+import { decodeVolumeRequest } from './volume-schema.ts'
+import { compareVersions } from '../http/version.ts'
+
+const VOLUME_FILTERS = ['dangling', 'driver', 'label', 'name'] as const
+const PRUNE_FILTERS = ['all', 'label', 'label!'] as const
+
+/** From this version of the API on, `prune` takes only volumes without a name of the user's. */
+const PRUNES_ANONYMOUS_SINCE = '1.42'
+
+const TRUE_WORDS: ReadonlySet<string> = new Set(['1', 't', 'T', 'true', 'TRUE', 'True'])
+const FALSE_WORDS: ReadonlySet<string> = new Set(['0', 'f', 'F', 'false', 'FALSE', 'False'])
+
+/** Routes of volumes. */
+export function volumeRoutes(components: ApiComponents): readonly Route[] {
+  const { volumes } = components
+  return [
+    route('GET', '/volumes', 'look', (request) => list(volumes, request)),
+    route('POST', '/volumes/create', 'change', async (request) => {
+      const asked = decodeVolumeRequest(await jsonBody(request))
+      return json(volumeJson(await volumes.create(asked)), 201)
+    }),
+    route('POST', '/volumes/prune', 'change', (request) => prune(components, request)),
+    route('GET', '/volumes/{name}', 'look', async (request) => {
+      const name = parameter(request, 'name')
+      const volume = await volumes.find(name)
+      if (volume === undefined) throw new SwarmError('NOT_FOUND', `get ${name}: no such volume`)
+      return json(volumeJson(volume))
+    }),
+    route('DELETE', '/volumes/{name}', 'change', (request) => remove(components, request)),
+  ]
+}
+
+async function list(volumes: NodeVolumes, request: ApiRequest): Promise<Reply> {
+  const filters = Filters.parse(request.query, VOLUME_FILTERS)
+  const isDangling = truthOf(filters, 'dangling')
+  const users = await volumes.users()
+  const found = (await volumes.list()).filter(
+    ({ name, labels }) =>
+      filters.some('name', (part) => isLike(name, part)) &&
+      filters.some('driver', (driver) => driver === LOCAL_DRIVER) &&
+      filters.labels('label', labels) &&
+      (isDangling === undefined || isDangling === (users(name).length === 0)),
+  )
+  return json({ Volumes: found.map(volumeJson), Warnings: null })
+}
+
+/** Between an old task and its successor or its rollback, no container holds a volume. */
+function neededByUpdates(components: ApiComponents): ReadonlyMap<string, UnfinishedUpdate> {
+  const context = components.context()
+  return context === undefined ? new Map() : volumesOfUpdates(context.store, context.nodeId)
+}
+
+async function remove(components: ApiComponents, request: ApiRequest): Promise<Reply> {
+  const { volumes } = components
+  const name = parameter(request, 'name')
+  const update = neededByUpdates(components).get(name)
+  if (update !== undefined && (await volumes.find(name)) !== undefined) {
+    return refusal(409, `remove ${name}: volume is in use by ${updateText(update)}`)
+  }
+  try {
+    await volumes.remove(name)
+  } catch (error) {
+    if (isSwarmError(error, 'FAILED_PRECONDITION')) return refusal(409, error.message)
+    if (!isSwarmError(error, 'NOT_FOUND') || !flag(request, 'force')) throw error
+  }
+  return empty(204)
+}
+
+async function prune(components: ApiComponents, request: ApiRequest): Promise<Reply> {
+  const { volumes } = components
+  const filters = Filters.parse(request.query, PRUNE_FILTERS)
+  const takesAll =
+    compareVersions(request.apiVersion, PRUNES_ANONYMOUS_SINCE) < 0 ||
+    truthOf(filters, 'all') === true
+  const isChosen = pruneChoice(filters, 0)
+  const users = await volumes.users()
+  const needed = neededByUpdates(components)
+  const chosen = (await volumes.list()).filter((volume) => {
+    const { name, labels = {}, createdAt } = volume
+    const isMeant = takesAll || labels[ANONYMOUS_LABEL] !== undefined
+    const isFree = hasOwnFiles(volume) && users(name).length === 0 && !needed.has(name)
+    return isMeant && isFree && isChosen({ labels, createdAt })
+  })
+  const removed: string[] = []
+  let freedBytes = 0
+  for (const volume of chosen) {
+    const sizeBytes = await removeUnused(volumes, volume)
+    if (sizeBytes === undefined) continue
+    removed.push(volume.name)
+    freedBytes += Math.max(0, sizeBytes)
+  }
+  volumes.tell({ action: 'prune', name: '', attributes: { reclaimed: String(freedBytes) } })
+  return json({ VolumesDeleted: removed, SpaceReclaimed: freedBytes })
+}
+
+/** The size that it had; undefined: somebody uses it, or removed it, meanwhile. */
+async function removeUnused(volumes: NodeVolumes, volume: Volume): Promise<number | undefined> {
+  try {
+    const sizeBytes = await volumes.sizeOf(volume)
+    await volumes.remove(volume.name)
+    return sizeBytes
+  } catch (error) {
+    const isOver = isSwarmError(error, 'FAILED_PRECONDITION') || isSwarmError(error, 'NOT_FOUND')
+    if (isOver) return undefined
+    throw error
+  }
+}
+
+/** Undefined without such a filter. @throws INVALID_ARGUMENT in Docker's words */
+function truthOf(filters: Filters, key: string): boolean | undefined {
+  const values = filters.values(key)
+  const [value] = values
+  if (value === undefined) return undefined
+  if (values.length === 1 && TRUE_WORDS.has(value)) return true
+  if (values.length === 1 && FALSE_WORDS.has(value)) return false
+  throw new SwarmError('INVALID_ARGUMENT', `invalid filter '${key}=[${values.join(' ')}]'`)
+}
+
+/** A part of the name; `^` and `$` stand for its ends, as in Docker. */
+function isLike(name: string, part: string): boolean {
+  return `^${name}$`.includes(part)
+}

@@ -1,0 +1,30 @@
+/** The body of `POST /volumes/create`. Source: Docker Engine API 1.50, `VolumeCreateOptions`. */
+import { z } from 'zod'
+import { SwarmError } from '../../base/errors.ts'
+import type { VolumeRequest } from '../../volumes/local-volume.ts'
+import { decode } from '../http/decode.ts'
+import { labels } from '../http/schema-fields.ts'
+
+/** `POST /volumes/create`. */
+export const volumeBody = z
+  .looseObject({
+    Name: z.string(),
+    Driver: z.string(),
+    DriverOpts: labels,
+    Labels: labels,
+    ClusterVolumeSpec: z.looseObject({}),
+  })
+  .exactPartial()
+
+/** What volume is asked for. @throws INVALID_ARGUMENT */
+export function decodeVolumeRequest(value: unknown): VolumeRequest {
+  const body = decode(volumeBody, value)
+  const { Name: name = '', Driver: driver = '', DriverOpts: options, Labels: labelled } = body
+  if (body.ClusterVolumeSpec !== undefined && (driver === '' || driver === 'local')) {
+    const message =
+      `create ${name}: volumes of the whole cluster are not supported; make a volume on each node, ` +
+      'with the options type=nfs or type=cifs for files that nodes share'
+    throw new SwarmError('INVALID_ARGUMENT', message)
+  }
+  return { name, driver, options, labels: labelled }
+}
