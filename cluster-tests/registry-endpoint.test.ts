@@ -2,7 +2,7 @@
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { sha256 } from '../src/image/digest.ts'
+import { sha256 } from '../src/image/oci/digest.ts'
 import { dockerArchive, tarOf } from '../src/image/testing/image-fixtures.ts'
 import { needing } from '../src/base/testing/needs.ts'
 import { run, skeinOk } from './harness/daemon.ts'

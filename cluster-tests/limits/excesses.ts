@@ -1,7 +1,7 @@
 /** Something past each limit of `docs/reference/limits.md` that is cheap to reach, and the refusal it gets. */
 import { gzipSync } from 'node:zlib'
-import { MEDIA_TYPES } from '../../src/image/oci-document.ts'
-import { sha256 } from '../../src/image/digest.ts'
+import { MEDIA_TYPES } from '../../src/image/oci/oci-document.ts'
+import { sha256 } from '../../src/image/oci/digest.ts'
 import { Layout, dockerArchive, json, tarOf } from '../../src/image/testing/image-fixtures.ts'
 import { metadata } from '../../src/image/testing/tar-blocks.ts'
 import { IMAGE } from '../harness/swarm.ts'

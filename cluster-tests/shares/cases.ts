@@ -16,7 +16,7 @@ import { volumeSeal } from '../../src/volumes/option-encryption.ts'
 import { systemClock } from '../../src/base/clock.ts'
 import { silentLogger } from '../../src/base/log.ts'
 import { systemRandom } from '../../src/base/random.ts'
-import { copyLayers } from '../../src/image/layer-copy.ts'
+import { copyLayers } from '../../src/image/storage/layer-copy.ts'
 import type { Case } from '../ipvs/case.ts'
 
 /** In memory: the guest's other files are on an overlay, which cannot have another on top. */

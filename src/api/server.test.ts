@@ -2,7 +2,7 @@
 import { once } from 'node:events'
 import { connect } from 'node:net'
 import test from 'ava'
-import { sha256 } from '../image/digest.ts'
+import { sha256 } from '../image/oci/digest.ts'
 import type { ImageCommands, ImageDetails } from '../image/ports.ts'
 import { ipv6PrefixOf } from '../store/ipv6.ts'
 import { makeDualStack } from './testing/dual-stack.ts'

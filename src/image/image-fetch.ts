@@ -3,15 +3,15 @@
  * that this host runs, then the layers.
  */
 import { SwarmError, isSwarmError } from '../base/errors.ts'
-import { MAX_DOCUMENT_BYTES, documentTooLarge } from './content-store.ts'
-import type { ContentStore } from './content-store.ts'
-import type { Digest } from './digest.ts'
+import { MAX_DOCUMENT_BYTES, documentTooLarge } from './storage/content-store.ts'
+import type { ContentStore } from './storage/content-store.ts'
+import type { Digest } from './oci/digest.ts'
 import { eachOf } from './each-of.ts'
-import { imageOf, layersOf, noPlatform, readImageTree } from './image-tree.ts'
-import { decodeImageDocument, leadsToImage } from './oci-document.ts'
-import type { Descriptor } from './oci-document.ts'
-import { choosePlatform, isImagePlatform } from './platform.ts'
-import type { Platform } from './platform.ts'
+import { imageOf, layersOf, noPlatform, readImageTree } from './oci/image-tree.ts'
+import { decodeImageDocument, leadsToImage } from './oci/oci-document.ts'
+import type { Descriptor } from './oci/oci-document.ts'
+import { choosePlatform, isImagePlatform } from './oci/platform.ts'
+import type { Platform } from './oci/platform.ts'
 
 /** Indexes inside indexes. */
 const MAX_DEPTH = 4

@@ -4,14 +4,14 @@
  * answer; a name that was only learned may be out of date, so it counts when nobody else answers.
  */
 import { isSwarmError } from '../base/errors.ts'
-import type { Digest } from './digest.ts'
+import type { Digest } from './oci/digest.ts'
 import { notFound } from './image-fetch.ts'
-import type { LocalImage, LocalImages } from './local-images.ts'
-import type { PeerAnswer, PeerFetcher } from './peer-fetcher.ts'
+import type { LocalImage, LocalImages } from './storage/local-images.ts'
+import type { PeerAnswer, PeerFetcher } from './peers/peer-fetcher.ts'
 import type { ImagePlatform, RemoteDescriptor } from './ports.ts'
 import type { ManagedImage, SwarmNames } from './swarm-ports.ts'
-import { canonicalTag, maybeReference, parseReference } from './reference.ts'
-import type { Target } from './tag-table.ts'
+import { canonicalTag, maybeReference, parseReference } from './oci/reference.ts'
+import type { Target } from './storage/tag-table.ts'
 
 /** What the lookup asks. */
 export interface LookupParts {

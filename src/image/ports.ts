@@ -3,8 +3,8 @@
  * `image/` decides where its bytes come from (loaded here, or fetched from a peer that has them).
  */
 import type { Asker } from '../store/audit/requester.ts'
-import type { Digest } from './digest.ts'
-import type { ConfigDocument } from './oci-document.ts'
+import type { Digest } from './oci/digest.ts'
+import type { ConfigDocument } from './oci/oci-document.ts'
 
 /** An image's HEALTHCHECK in Docker's shape, as it was written; durations in nanoseconds. */
 export interface ImageHealthcheck {

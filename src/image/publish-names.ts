@@ -1,8 +1,8 @@
 /** What the swarm makes of names that images get on this node. */
 import type { Asker } from '../store/audit/requester.ts'
-import type { Digest } from './digest.ts'
+import type { Digest } from './oci/digest.ts'
 import type { SwarmNames } from './swarm-ports.ts'
-import { familiar } from './reference.ts'
+import { familiar } from './oci/reference.ts'
 
 /** Tells the swarm of names that were given here; a line for each that means something else. */
 export async function publishNames(

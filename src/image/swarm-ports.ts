@@ -1,6 +1,6 @@
 /** What `image/` asks of the swarm; `node.ts` builds it from the replicated store. */
 import type { Asker } from '../store/audit/requester.ts'
-import type { Digest } from './digest.ts'
+import type { Digest } from './oci/digest.ts'
 import type { ImagePlatform } from './ports.ts'
 
 /** An image that a manager has under a name. */

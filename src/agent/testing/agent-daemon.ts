@@ -6,7 +6,7 @@
 import { systemClock } from '../../base/clock.ts'
 import { silentLogger } from '../../base/log.ts'
 import { systemRandom } from '../../base/random.ts'
-import { copyLayers } from '../../image/layer-copy.ts'
+import { copyLayers } from '../../image/storage/layer-copy.ts'
 import type { TaskSpec } from '../../store/specs/spec.ts'
 import { Agent } from '../agent.ts'
 import { chooseExecutor } from '../../runtime/choose-executor.ts'

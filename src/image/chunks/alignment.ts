@@ -2,8 +2,8 @@
  * Finds what stands in a layer's former version where a changed part stands now. Both have most
  * chunks in common, in the same order: what is between the same neighbours was the same file once.
  */
-import { DICTIONARY_BYTES_MAX } from './frame.ts'
-import type { ChunkRun } from './frame.ts'
+import { DICTIONARY_BYTES_MAX } from './transfer/frame.ts'
+import type { ChunkRun } from './transfer/frame.ts'
 import { chunkKey } from './layer-index.ts'
 import type { LayerIndex } from './layer-index.ts'
 

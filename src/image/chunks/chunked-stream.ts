@@ -1,7 +1,7 @@
 /** The chunks of a stream, with their digests. */
 import { createHash } from 'node:crypto'
 import { Chunker } from './chunker.ts'
-import type { ChunkRun } from './frame.ts'
+import type { ChunkRun } from './transfer/frame.ts'
 import { CHUNK_DIGEST_BYTES } from './layer-index.ts'
 import type { LayerIndex } from './layer-index.ts'
 

@@ -1,5 +1,5 @@
 /** Chunks that this node has: where they are read, and which of a layer are here already. */
-import type { Digest } from '../digest.ts'
+import type { Digest } from '../oci/digest.ts'
 import type { ChunkSet } from './chunk-set.ts'
 import { CHUNK_DIGEST_BYTES } from './layer-index.ts'
 import type { LayerIndex } from './layer-index.ts'

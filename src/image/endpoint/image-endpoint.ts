@@ -7,17 +7,22 @@
  */
 import type { Random } from '../../base/random.ts'
 import { SwarmError } from '../../base/errors.ts'
-import type { Digest } from '../digest.ts'
-import { isDigest, sha256 } from '../digest.ts'
+import type { Digest } from '../oci/digest.ts'
+import { isDigest, sha256 } from '../oci/digest.ts'
 import type { CommandParts } from '../image-commands.ts'
-import { isAsWritten, plainForm, reformed } from '../image-form.ts'
-import type { ImageLayer } from '../image-form.ts'
-import { nameImages, unpackImage } from '../image-loader.ts'
-import { blobsOf, layersOf, readImageTree } from '../image-tree.ts'
-import type { BlobReader, ImageTree } from '../image-tree.ts'
-import { decodeImageDocument, isAttestation, leadsToImage, mediaTypeOf } from '../oci-document.ts'
+import { isAsWritten, plainForm, reformed } from '../archives/image-form.ts'
+import type { ImageLayer } from '../archives/image-form.ts'
+import { nameImages, unpackImage } from '../archives/image-loader.ts'
+import { blobsOf, layersOf, readImageTree } from '../oci/image-tree.ts'
+import type { BlobReader, ImageTree } from '../oci/image-tree.ts'
+import {
+  decodeImageDocument,
+  isAttestation,
+  leadsToImage,
+  mediaTypeOf,
+} from '../oci/oci-document.ts'
 import type { Images } from '../ports.ts'
-import { canonicalTag, maybeReference, parseReference } from '../reference.ts'
+import { canonicalTag, maybeReference, parseReference } from '../oci/reference.ts'
 import { verifyLayer } from '../unpack/layer-unpacker.ts'
 import type { EndpointImages, PushedManifest, ServedManifest } from './ports.ts'
 import { Uploads } from './uploads.ts'

@@ -7,7 +7,7 @@ import type { Clock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { newIdentifier } from '../../base/identifiers.ts'
 import type { Random } from '../../base/random.ts'
-import type { ContentStore, StagedBlob } from '../content-store.ts'
+import type { ContentStore, StagedBlob } from '../storage/content-store.ts'
 import type { EndpointUploads } from './ports.ts'
 import type { WaitingBlobs } from './waiting-blobs.ts'
 

@@ -13,10 +13,10 @@ import { syncPath } from '../../base/durable-file.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { SerialQueue } from '../../base/serial-queue.ts'
 import { asStorageError } from '../../base/storage-error.ts'
-import { MAX_DOCUMENT_BYTES, documentTooLarge } from '../content-store.ts'
-import type { ContentStore, StagedBlob } from '../content-store.ts'
-import { digestHex, digestOfHex, isDigest } from '../digest.ts'
-import type { Digest } from '../digest.ts'
+import { MAX_DOCUMENT_BYTES, documentTooLarge } from '../storage/content-store.ts'
+import type { ContentStore, StagedBlob } from '../storage/content-store.ts'
+import { digestHex, digestOfHex, isDigest } from '../oci/digest.ts'
+import type { Digest } from '../oci/digest.ts'
 
 interface WaitingBlob {
   readonly sizeBytes: number

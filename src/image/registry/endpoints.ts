@@ -7,7 +7,7 @@
  */
 import { hostOfImage } from '../../formats/image-registry.ts'
 import type { RegistryCredentials } from '../ports.ts'
-import { parseReference } from '../reference.ts'
+import { parseReference } from '../oci/reference.ts'
 
 /** The daemon's options, as dockerd has them. */
 export interface RegistrySettings {

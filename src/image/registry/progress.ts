@@ -1,7 +1,7 @@
 /** What happens to the parts of an image on their way, in Docker's words. */
 import type { Clock } from '../../base/clock.ts'
-import { digestHex } from '../digest.ts'
-import type { Digest } from '../digest.ts'
+import { digestHex } from '../oci/digest.ts'
+import type { Digest } from '../oci/digest.ts'
 import type { OnStep } from '../ports.ts'
 
 /** Milliseconds between two counts of bytes of one layer. */

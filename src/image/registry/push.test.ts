@@ -1,9 +1,9 @@
 /** Images that go to a registry: what is sent, what is not, and what comes back. */
 import test from 'ava'
 import { systemRandom } from '../../base/random.ts'
-import { sha256 } from '../digest.ts'
-import { MEDIA_TYPES } from '../oci-document.ts'
-import { hostPlatform } from '../platform.ts'
+import { sha256 } from '../oci/digest.ts'
+import { MEDIA_TYPES } from '../oci/oci-document.ts'
+import { hostPlatform } from '../oci/platform.ts'
 import type { ImageStore } from '../image-store.ts'
 import { Layout, dockerArchive, tarOf } from '../testing/image-fixtures.ts'
 import { appLayer, baseLayer, load, refusal } from '../testing/store-steps.ts'

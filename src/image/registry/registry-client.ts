@@ -7,16 +7,16 @@
  */
 import type { Clock } from '../../base/clock.ts'
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
-import { MAX_DOCUMENT_BYTES } from '../content-store.ts'
-import { isDigest, sha256 } from '../digest.ts'
-import type { Digest } from '../digest.ts'
-import { withdrawn } from '../shared-work.ts'
+import { MAX_DOCUMENT_BYTES } from '../storage/content-store.ts'
+import { isDigest, sha256 } from '../oci/digest.ts'
+import type { Digest } from '../oci/digest.ts'
+import { withdrawn } from '../single-flight.ts'
 import { StallWatch } from '../stall-watch.ts'
 import { basicAuthorization, challengeOf, tokenOf, tokenRequest } from './credentials.ts'
 import type { RegistryCredentials } from '../ports.ts'
 import { mayBePlain } from './endpoints.ts'
 import type { Endpoint, RegistrySettings } from './endpoints.ts'
-import { isCertificateError, refusalOf, unreachable } from './refusals.ts'
+import { isCertificateError, refusalOf, unreachable } from './registry-errors.ts'
 
 /** Sends one request; `fetch` itself, or a test's. */
 export type Fetcher = (url: string, init: RequestInit) => Promise<Response>

@@ -5,8 +5,8 @@
 import { createServer } from 'node:http'
 import type { IncomingMessage, Server, ServerResponse } from 'node:http'
 import type { AddressInfo } from 'node:net'
-import { isDigest, sha256 } from '../digest.ts'
-import type { Digest } from '../digest.ts'
+import { isDigest, sha256 } from '../oci/digest.ts'
+import type { Digest } from '../oci/digest.ts'
 import type { Blob, Layout } from './image-fixtures.ts'
 
 /** How the registry knows who comes. */

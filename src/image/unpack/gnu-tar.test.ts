@@ -30,7 +30,7 @@ import type { SpecialFile } from '../../host/system-calls.ts'
 import { makeNode, setXattr } from '../../host/system-calls.ts'
 import { needing } from '../../base/testing/needs.ts'
 import { digestOfUnpacked } from '../chunks/index-builder.ts'
-import { sha256 } from '../digest.ts'
+import { sha256 } from '../oci/digest.ts'
 import { temporaryDirectory } from '../testing/image-fixtures.ts'
 import { LayerTar } from './layer-tar.ts'
 

@@ -4,7 +4,7 @@
  * UnpackReport} as JSON on standard output.
  */
 import type { ErrorCode } from '../../base/errors.ts'
-import type { Digest } from '../digest.ts'
+import type { Digest } from '../oci/digest.ts'
 
 /**
  * Files that the child gets open beside its standard ones, to describe the layer as chunks

@@ -12,7 +12,7 @@ import { silentLogger } from '../../base/log.ts'
 import { systemRandom } from '../../base/random.ts'
 import { lackOf, testUnless } from '../../base/testing/needs.ts'
 import type { Lack } from '../../base/testing/needs.ts'
-import { copyLayers } from '../../image/layer-copy.ts'
+import { copyLayers } from '../../image/storage/layer-copy.ts'
 import { BridgeTaskNetworks, bridgeName, networkNamespacePath } from '../bridge-task-networks.ts'
 import type { TaskNetworking } from '../executor.ts'
 import {

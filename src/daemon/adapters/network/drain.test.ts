@@ -15,7 +15,7 @@ import { imageOf, makeRootfs, oneImage } from '../../../runtime/testing/rootfs.t
 import { TestCluster } from '../../../agent/testing/test-cluster.ts'
 import { newIdentifier } from '../../../base/identifiers.ts'
 import { lackOf, testUnless } from '../../../base/testing/needs.ts'
-import { copyLayers } from '../../../image/layer-copy.ts'
+import { copyLayers } from '../../../image/storage/layer-copy.ts'
 import type { MeshHost } from '../../../mesh/mesh.ts'
 import {
   components,

@@ -1,0 +1,151 @@
+/* A download with a peer that announces impossible frames, and with a local disk that fails. */
+import { open as openFile } from 'node:fs/promises'
+import test from 'ava'
+import { systemClock } from '../../../base/clock.ts'
+import { silentLogger } from '../../../base/log.ts'
+import { seededRandom } from '../../../base/random.ts'
+import { ContentStore, StagedBlob } from '../../storage/content-store.ts'
+import { sha256 } from '../../oci/digest.ts'
+import { DiskRoom } from '../../storage/disk-reserve.ts'
+import { PeerFetcher } from '../../peers/peer-fetcher.ts'
+import { METHODS } from '../../peers/peer-protocol.ts'
+import { temporaryDirectory } from '../../testing/image-fixtures.ts'
+import { MemoryLayers } from '../../testing/memory-layers.ts'
+import { PeerNetwork } from '../../testing/peer-network.ts'
+import { CHUNK_METHODS } from './chunk-protocol.ts'
+import { DICTIONARY_BYTES_MAX, encodeHeader, pack } from './frame.ts'
+import type { FrameHeader } from './frame.ts'
+import { LayerExchange } from './layer-exchange.ts'
+
+const { signal } = new AbortController()
+const LAYER = Buffer.from(seededRandom(1).bytes(200_000))
+const DISK_ERROR = Object.assign(new Error('EIO: i/o error'), { code: 'EIO' })
+
+/** The node `there` has `layer`, and this node fetches it. */
+async function twoNodes(layer = LAYER) {
+  const directory = await temporaryDirectory()
+  const network = new PeerNetwork()
+  const warnings: string[] = []
+  const log = { ...silentLogger, warn: (_: object, message: string) => void warnings.push(message) }
+  const open = (name: string) => {
+    const [layers, room] = [new MemoryLayers(), new DiskRoom(directory.path)]
+    const access = { index: 0, needsBlobs: false }
+    const peers = network.node(name)
+    const components = { clock: systemClock, log, random: seededRandom(2), peers, access }
+    const options = { layers, room, directory: `${directory.path}/${name}` }
+    const exchange = new LayerExchange(components, options)
+    exchange.serve(() => Promise.resolve())
+    return { layers, room, exchange, components }
+  }
+  const [here, there] = [open('here'), open('there')]
+  const diffId = there.layers.add(layer)
+  return {
+    here,
+    there,
+    diffId,
+    network,
+    warnings,
+    directory: directory.path,
+    fetch: () => here.exchange.fetch(diffId, signal),
+    /** Makes `there` answer every request for chunks with these bytes. */
+    answerWith(...pieces: readonly Uint8Array[]): void {
+      there.components.peers.handleDownload(CHUNK_METHODS.chunks, async function* () {
+        yield await Promise.resolve(Buffer.concat(pieces))
+      })
+    },
+    [Symbol.asyncDispose]: () => directory[Symbol.asyncDispose](),
+  }
+}
+
+const IMPOSSIBLE: Readonly<Record<string, FrameHeader>> = {
+  'four billion chunks': { first: 0, count: 2 ** 32 - 1 },
+  'no chunks': { first: 0, count: 0 },
+  'chunks beyond the layer': { first: 5_000, count: 1 },
+  'a dictionary that was not offered': {
+    first: 0,
+    count: 1,
+    dictionary: { base: 1, first: 0, count: 1 },
+  },
+}
+
+for (const [name, header] of Object.entries(IMPOSSIBLE)) {
+  test(`a peer that announces ${name} is dropped before any content arrives`, async (t) => {
+    await using nodes = await twoNodes()
+    nodes.answerWith(encodeHeader({ header, packed: new Uint8Array(100) }))
+    await t.throwsAsync(nodes.fetch(), { code: 'UNAVAILABLE', message: /there: chunks: .* not/ })
+    t.deepEqual(nodes.warnings, ['peer sent wrong chunks'])
+  })
+}
+
+test('a peer cannot fill the disk by repeating a valid chunk', async (t) => {
+  await using nodes = await twoNodes()
+  const source = await nodes.there.layers.open(nodes.diffId)
+  const packed = await pack(await source.read(0, 1), 'little')
+  const head = encodeHeader({ header: { first: 0, count: 1 }, packed })
+  nodes.answerWith(head, packed, head, packed)
+  await t.throwsAsync(nodes.fetch(), { message: /were not requested/ })
+})
+
+test('a dictionary above the limit is never read', async (t) => {
+  const former = Buffer.concat([LAYER, Buffer.alloc(DICTIONARY_BYTES_MAX)])
+  await using nodes = await twoNodes(Buffer.concat([LAYER, seededRandom(3).bytes(1_000)]))
+  const base = await nodes.here.layers.open(nodes.here.layers.add(former))
+  let reads = 0
+  base.read = () => Promise.resolve(former.subarray(0, (reads += 1)))
+  const { index } = await nodes.there.layers.open(nodes.diffId)
+  const dictionary = { base: 1, first: 0, count: base.index.sizes.length }
+  const header = { first: index.sizes.length - 1, count: 1, dictionary }
+  const packed = await pack(LAYER.subarray(0, 10), 'little')
+  nodes.answerWith(encodeHeader({ header, packed }), packed)
+  await t.throwsAsync(nodes.fetch(), { code: 'UNAVAILABLE' })
+  t.is(reads, 0)
+})
+
+test('a former version that cannot be read is skipped without blaming the peer', async (t) => {
+  const layer = Buffer.concat([LAYER, seededRandom(3).bytes(1_000)])
+  await using nodes = await twoNodes(layer)
+  nodes.there.layers.add(LAYER)
+  const base = await nodes.here.layers.open(nodes.here.layers.add(LAYER))
+  const read = base.read.bind(base)
+  const last = base.index.sizes.length - 1
+  // Only the dictionary includes the last chunk, which the new version has changed.
+  base.read = (first, count) =>
+    first + count > last ? Promise.reject(DISK_ERROR) : read(first, count)
+  t.true(await nodes.fetch())
+  t.deepEqual(nodes.warnings, ['cannot read the former version of a layer'])
+})
+
+test('a chunk that cannot be written fails the download with the disk error', async (t) => {
+  await using nodes = await twoNodes()
+  nodes.here.room.take = () => Promise.reject(DISK_ERROR)
+  await t.throwsAsync(nodes.fetch(), { is: DISK_ERROR })
+  t.is(nodes.network.downloads.length, 2, 'the index and one request for chunks')
+})
+
+test('a blob with a failed write is not resumed and stored with a hole', async (t) => {
+  await using nodes = await twoNodes()
+  nodes.there.components.peers.handleDownload(METHODS.blob, async function* (body) {
+    yield await Promise.resolve(LAYER.subarray((body as { offset: number }).offset))
+  })
+  const content = await ContentStore.open(nodes.here.components, { directory: nodes.directory })
+  const stage = content.stage.bind(content)
+  content.stage = async () => failingOnce(await stage(), nodes.here.room)
+  const fetcher = new PeerFetcher(nodes.here.components, { content, exchange: nodes.here.exchange })
+  const fetched = fetcher.fetchBlob(sha256(LAYER), LAYER.length, signal)
+  await t.throwsAsync(fetched, { message: 'blob: storage failed' })
+  t.false(content.has(sha256(LAYER)))
+})
+
+/** The same staged file, whose first write fails. */
+async function failingOnce(blob: StagedBlob, room: DiskRoom): Promise<StagedBlob> {
+  await blob.discard()
+  const handle = await openFile(blob.path, 'w+')
+  Object.defineProperty(handle, 'write', {
+    configurable: true,
+    value: () => {
+      Reflect.deleteProperty(handle, 'write')
+      return Promise.reject(DISK_ERROR)
+    },
+  })
+  return new StagedBlob(blob.path, handle, room)
+}

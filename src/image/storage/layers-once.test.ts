@@ -1,0 +1,81 @@
+/** A layer is stored once: as files, from which its tar comes back. */
+import { readFileSync, readdirSync, rmSync, statSync, writeFileSync } from 'node:fs'
+import { gzipSync } from 'node:zlib'
+import test from 'ava'
+import { delay, systemClock } from '../../base/clock.ts'
+import { MEDIA_TYPES } from '../oci/oci-document.ts'
+import { OPEN_ACCESS } from '../swarm-ports.ts'
+import { Layout, collected, temporaryDirectory } from '../testing/image-fixtures.ts'
+import { appLayer, baseLayer, contents, load, open } from '../testing/store-steps.ts'
+import { DESCRIPTION_FILES } from '../unpack/protocol.ts'
+
+const annotations = { 'io.containerd.image.name': 'docker.io/library/web:1' }
+
+function compressedImage(): { readonly tar: Buffer; readonly digest: string } {
+  const layout = new Layout()
+  const image = layout.image(
+    [baseLayer, appLayer].map((tar) => ({ blob: gzipSync(tar), tar, type: MEDIA_TYPES.gzipLayer })),
+  )
+  return { tar: layout.tar([{ ...image, annotations }]), digest: image.digest }
+}
+
+const isBlob = (path: string): boolean => path.startsWith('blobs/')
+
+test('blobs of layers go once they are unpacked, and the image can be saved all the same', async (t) => {
+  await using directory = await temporaryDirectory()
+  await using store = await open(`${directory.path}/a`)
+  const image = compressedImage()
+  await load(store, image.tar)
+  t.is(contents(`${directory.path}/a`).filter(isBlob).length, 2, 'manifest and config')
+  await using other = await open(`${directory.path}/b`)
+  const saved = Buffer.concat(await collected(await store.commands.save(['web:1'])))
+  await load(other, saved)
+  t.is((await other.find('web:1'))?.digest, image.digest)
+  t.is((await other.ensure('web:1')).layerDirectories.length, 2)
+})
+
+test('what an older release unpacked is described where it is, and then needs no blobs', async (t) => {
+  await using directory = await temporaryDirectory()
+  const { path } = directory
+  const image = compressedImage()
+  {
+    const needsBlobs = true
+    await using store = await open(path, undefined, { access: { ...OPEN_ACCESS, needsBlobs } })
+    await load(store, image.tar)
+    t.is(contents(path).filter(isBlob).length, 4, 'older nodes ask for blobs')
+  }
+  const files = new Map<string, number>()
+  for (const name of readdirSync(`${path}/layers`)) {
+    const layer = `${path}/layers/${name}`
+    for (const file of Object.keys(DESCRIPTION_FILES)) rmSync(`${layer}/${file}`)
+    const { tarBytes, ...mark } = JSON.parse(readFileSync(`${layer}/layer.json`, 'utf8'))
+    t.is(typeof tarBytes, 'number')
+    writeFileSync(`${layer}/layer.json`, JSON.stringify(mark))
+    files.set(layer, statSync(`${layer}/diff`).ino)
+  }
+  await using store = await open(path)
+  while (contents(path).filter(isBlob).length > 2) await delay(systemClock, 10)
+  for (const [layer, inode] of files) t.is(statSync(`${layer}/diff`).ino, inode)
+  const saved = Buffer.concat(await collected(await store.commands.save(['web:1'])))
+  t.true(saved.includes(baseLayer.subarray(0, 512)))
+})
+
+test('layers of a daemon with other rights are unpacked anew from themselves', async (t) => {
+  await using directory = await temporaryDirectory()
+  const { path } = directory
+  const image = compressedImage()
+  {
+    await using store = await open(path)
+    await load(store, image.tar)
+  }
+  for (const name of readdirSync(`${path}/layers`)) {
+    const file = `${path}/layers/${name}/layer.json`
+    const mark = JSON.parse(readFileSync(file, 'utf8'))
+    const mode = mark.mode === 'user' ? 'overlay' : 'user'
+    writeFileSync(file, JSON.stringify({ ...mark, mode }))
+  }
+  await using store = await open(path)
+  const [layer = ''] = (await store.ensure('web:1')).layerDirectories
+  t.true(readdirSync(layer).length > 0)
+  t.is(contents(path).filter(isBlob).length, 2)
+})
