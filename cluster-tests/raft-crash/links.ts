@@ -9,7 +9,7 @@ import type { Logger } from '../../src/base/log.ts'
 import type { Random } from '../../src/base/random.ts'
 import { nodeKey } from '../../src/identity/node-key.ts'
 import { createMesh } from '../../src/mesh/mesh.ts'
-import { RaftTransport } from '../../src/mesh/raft-transport.ts'
+import { RaftTransport } from '../../src/mesh/raft/raft-transport.ts'
 import { TcpTransport, type Server, type Transport } from '../../src/raft/index.ts'
 import type { Peer, ServerSettings } from './protocol.ts'
 

@@ -1,14 +1,15 @@
 /**
  * How nodes ask each other for the output of a task: one byte stream a task, method `agent.logs`.
- * The question is the stream's header; the answer is frames (`mesh/frames.ts`), one line each. The
- * answer ends when the log does, or, following, when the task has ended; the asker ends it earlier
- * by dropping the stream. A writer never runs ahead of its reader: the mesh's streams have credit.
+ * The question is the stream's header; the answer is frames (`mesh/streams/frames.ts`), one line
+ * each. The answer ends when the log does, or, following, when the task has ended; the asker ends
+ * it earlier by dropping the stream. A writer never runs ahead of its reader: the mesh's streams
+ * have credit.
  */
 import { decode, encode } from 'msgpackr'
 import { z } from 'zod'
 import type { LogLine } from '../runtime/output/task-log.ts'
 import { SwarmError } from '../base/errors.ts'
-import { encodeFrame } from '../mesh/frames.ts'
+import { encodeFrame } from '../mesh/streams/frames.ts'
 
 /** Name of the method on the mesh. */
 export const LOGS_METHOD = 'agent.logs'

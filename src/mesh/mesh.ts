@@ -7,7 +7,7 @@
  */
 import { assert } from '../base/assert.ts'
 import type { Clock, Timer } from '../base/clock.ts'
-import { MESH_PROTOCOL_VERSION } from './control-message.ts'
+import { MESH_PROTOCOL_VERSION } from './streams/control-message.ts'
 import { deadline, type Deadline } from '../base/deadline.ts'
 import { SwarmError } from '../base/errors.ts'
 import { base36 } from '../base/identifiers.ts'
@@ -15,15 +15,15 @@ import type { Logger } from '../base/log.ts'
 import type { Random } from '../base/random.ts'
 import { Semaphore } from '../base/semaphore.ts'
 import { nodeKey } from '../identity/node-key.ts'
-import { DuplexStream, type StreamHeader } from './duplex-stream.ts'
-import { startHost, UPGRADE_TIMEOUT_MS, type Host, type StreamHandler } from './host.ts'
-import { INQUIRY_PROTOCOL, InquiryServer, inquire } from './inquiry.ts'
-import type { InquiryHandler, Question } from './inquiry.ts'
-import { JOIN_PROTOCOL } from './join-message.ts'
-import { JoinServer, type JoinAuthority } from './join-server.ts'
-import { Link } from './link.ts'
-import { DEFAULT_LINK_TIMERS, type LinkSelf, type LinkTimers } from './link-parts.ts'
-import { meteredBeatMs } from './link-pace.ts'
+import { DuplexStream, type StreamHeader } from './streams/duplex-stream.ts'
+import { startHost, UPGRADE_TIMEOUT_MS, type Host, type StreamHandler } from './transport/host.ts'
+import { INQUIRY_PROTOCOL, InquiryServer, inquire } from './join/inquiry.ts'
+import type { InquiryHandler, Question } from './join/inquiry.ts'
+import { JOIN_PROTOCOL } from './join/join-message.ts'
+import { JoinServer, type JoinAuthority } from './join/join-server.ts'
+import { Link } from './links/link.ts'
+import { DEFAULT_LINK_TIMERS, type LinkSelf, type LinkTimers } from './links/link-parts.ts'
+import { meteredBeatMs } from './links/heartbeat-intervals.ts'
 import {
   type Duplex,
   type Member,
@@ -32,9 +32,9 @@ import {
   REQUEST_TIMEOUT_MS,
   type RequestOptions,
 } from './ports.ts'
-import { CONTROL_PROTOCOL, type LossReason, RAFT_PROTOCOL, type Session } from './session.ts'
-import { serveStream, STREAM_PROTOCOL } from './stream-lane.ts'
-import { measureLine, type LineMeasure } from './tcp-lines.ts'
+import { CONTROL_PROTOCOL, type LossReason, RAFT_PROTOCOL, type Session } from './links/session.ts'
+import { serveStream, STREAM_PROTOCOL } from './streams/stream-lane.ts'
+import { measureLine, type LineMeasure } from './transport/tcp-options.ts'
 import { type TunnelGround, Tunnels } from './tunnel/tunnels.ts'
 
 /** Digits that tell one start of a node from another. */

@@ -15,14 +15,14 @@ import { RetryLoop } from '../../base/retry-loop.ts'
 import { rootDigest } from '../../identity/cluster-root.ts'
 import { multiaddrOf, parseHostPort } from '../../mesh/addresses.ts'
 import type { HostPort } from '../../mesh/addresses.ts'
-import { BeaconEar, BeaconVoice, speakingAddresses } from '../../mesh/beacon.ts'
-import type { Sender } from '../../mesh/beacon.ts'
+import { BeaconEar, BeaconVoice, speakingAddresses } from '../../mesh/discovery/beacon.ts'
+import type { Sender } from '../../mesh/discovery/beacon.ts'
 import {
   BEACON_NONCE_BYTES,
   beaconKey,
   decodeBeacon,
   encodeBeacon,
-} from '../../mesh/beacon-message.ts'
+} from '../../mesh/discovery/beacon-message.ts'
 import type { MeshHost } from '../../mesh/mesh.ts'
 import type { StoreView } from '../../store/view.ts'
 import type { MemberLinks } from '../links/member-links.ts'

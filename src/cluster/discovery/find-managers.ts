@@ -9,13 +9,13 @@ import type { Logger } from '../../base/log.ts'
 import type { Random } from '../../base/random.ts'
 import { parseJoinToken } from '../../identity/join-token.ts'
 import { hostPortText } from '../../mesh/addresses.ts'
-import { BeaconVoice, speakingAddresses } from '../../mesh/beacon.ts'
+import { BeaconVoice, speakingAddresses } from '../../mesh/discovery/beacon.ts'
 import {
   BEACON_NONCE_BYTES,
   beaconKey,
   decodeBeacon,
   encodeBeacon,
-} from '../../mesh/beacon-message.ts'
+} from '../../mesh/discovery/beacon-message.ts'
 
 /** How long answers are waited for after each question. */
 const ANSWERS_MS = [200, 400, 800, 1_600, 2_000]

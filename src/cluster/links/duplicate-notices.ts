@@ -1,12 +1,12 @@
 /**
- * Lets all nodes name two machines that run as one (`mesh/twin-watch.ts`). The one that is behind
- * often withdraws before every node has met both, but not before the leader has: so a manager tells
- * the others what it found. Best effort, and a worker's word counts for nothing.
+ * Lets all nodes name two machines that run as one (`mesh/links/duplicate-identity.ts`). The one
+ * that is behind often withdraws before every node has met both, but not before the leader has: so
+ * a manager tells the others what it found. Best effort, and a worker's word counts for nothing.
  */
 import type { Clock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
 import type { Mesh, PeerState } from '../../mesh/ports.ts'
-import { TWINS_NAMED_MS } from '../../mesh/twin-watch.ts'
+import { TWINS_NAMED_MS } from '../../mesh/links/duplicate-identity.ts'
 import { Row } from '../../raft/runtime/wire/row-reader.ts'
 import type { StoreView } from '../../store/view.ts'
 

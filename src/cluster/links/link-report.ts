@@ -3,7 +3,7 @@ import type { LinkReport } from '../../api/ports.ts'
 import type { Clock } from '../../base/clock.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import type { MeshHost } from '../../mesh/mesh.ts'
-import { probePath } from '../../mesh/path-probe.ts'
+import { probePath } from '../../mesh/links/path-probe.ts'
 
 /** Of all members, or of one. */
 export async function reportLinks(

@@ -1,4 +1,4 @@
-/** Which workers share one copy of the log's entries (`mesh/site-feed.ts`). */
+/** Which workers share one copy of the log's entries (`mesh/raft/site-relay.ts`). */
 import { FORMAT_FIRST } from '../../store/format.ts'
 import { isMetered, SITE_LABEL } from '../../store/specs/node-labels.ts'
 import type { StoreView } from '../../store/view.ts'

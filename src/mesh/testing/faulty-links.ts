@@ -5,7 +5,7 @@
  */
 import { createServer, connect, type Server, type Socket } from 'node:net'
 import { once } from 'node:events'
-import { DEFAULT_LINK_TIMERS } from '../link-parts.ts'
+import { DEFAULT_LINK_TIMERS } from '../links/link-parts.ts'
 import type { MeshOptions, MeshHost } from '../mesh.ts'
 import { loopbackMesh } from './swarm.ts'
 

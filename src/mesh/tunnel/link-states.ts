@@ -10,7 +10,7 @@
 import type { Clock, Timer } from '../../base/clock.ts'
 import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
-import { asFields, integer, text } from '../control-message.ts'
+import { asFields, integer, text } from '../streams/control-message.ts'
 
 /** A member with a direct session. */
 export interface Neighbour {

@@ -5,7 +5,7 @@
  * twice.
  */
 import { SwarmError } from '../../base/errors.ts'
-import { asFields, integer } from '../control-message.ts'
+import { asFields, integer } from '../streams/control-message.ts'
 
 /** Nodes that may stand between the ends. Each costs two links, its processor and its memory. */
 export const RELAYS_MAX = 2

@@ -12,9 +12,9 @@ import { AbstractMultiaddrConnection } from '@libp2p/utils'
 import { CODE_P2P, CODE_P2P_CIRCUIT, multiaddr } from '@multiformats/multiaddr'
 import { SwarmError, errorText } from '../../base/errors.ts'
 import { nodeIdOf } from '../../identity/peer-id.ts'
-import { SEND_BYTES_MAX } from '../frames.ts'
+import { SEND_BYTES_MAX } from '../streams/frames.ts'
 import type { Duplex } from '../ports.ts'
-import { quietLog } from '../quiet-log.ts'
+import { quietLog } from '../transport/silent-logger.ts'
 
 /** Bytes that wait for the stream before the multiplexer is told to stop. */
 export const WIRE_QUEUE_BYTES = 128 * 1024

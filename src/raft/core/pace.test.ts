@@ -11,7 +11,7 @@ const TICKS_A_SECOND = 10
 const DELAY = 3
 const REPAIRS = [9, 10, 20, 40, 80]
 const LOSS = 0.05
-/** Ten round trips, as `mesh/round-trips.ts` reckons. */
+/** Ten round trips, as `mesh/links/round-trips.ts` reckons. */
 const SATELLITE = { lateTicks: 50, beatTicks: 0 }
 
 /** Three members with ordered lines between them; what is lost delays what is behind it. */

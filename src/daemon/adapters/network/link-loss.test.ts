@@ -1,7 +1,7 @@
 /*
  * Loses the link during and after each kind of traffic that crosses the mesh, and checks that both
  * ends fail and release what they hold. An unhandled error or rejection fails the whole file.
- * Container requests are in `containers/container-relay.test.ts`, joins in `mesh/join.test.ts`.
+ * Container requests are in `containers/container-relay.test.ts`, joins in `mesh/join/join.test.ts`.
  */
 import { once } from 'node:events'
 import { buffer } from 'node:stream/consumers'
@@ -11,7 +11,7 @@ import { systemClock } from '../../../base/clock.ts'
 import { silentLogger } from '../../../base/log.ts'
 import { unlimitedClock, until } from '../../../base/testing/until.ts'
 import type { MeshHost } from '../../../mesh/mesh.ts'
-import { RaftTransport } from '../../../mesh/raft-transport.ts'
+import { RaftTransport } from '../../../mesh/raft/raft-transport.ts'
 import { FaultyLinks } from '../../../mesh/testing/faulty-links.ts'
 import { connected, failure } from '../../../mesh/testing/swarm.ts'
 import { PacketLane } from '../../../network/carrier/packet-lane.ts'

@@ -10,7 +10,7 @@ import type { NetworkManners } from './sim-network.ts'
 
 /** Part of the seeds that are about slow lines. */
 const SEEDS = 0.15
-/** Round trips that something may be late, as a mesh reckons (`mesh/round-trips.ts`). */
+/** Round trips that something may be late, as a mesh reckons (`mesh/links/round-trips.ts`). */
 const LATE_ROUND_TRIPS = 10
 /** How much of that a member believes, at least and at most. */
 const BELIEF = [0.2, 1.5] as const
