@@ -1,12 +1,12 @@
 /**
  * Turns a client's request into the actions of one transaction. Only what is special to the API is
  * here (ids that derive from the request id, names and images as texts); the rest is in
- * `control/commands.ts`. What may change in the meantime (names, versions) is checked again when
- * the transaction is applied.
+ * `control/commands/commands.ts`. What may change in the meantime (names, versions) is checked
+ * again when the transaction is applied.
  */
 import { SwarmError } from '../base/errors.ts'
 import { identifierFrom } from '../base/identifiers.ts'
-import { createService } from '../control/commands.ts'
+import { createService } from '../control/commands/commands.ts'
 import { assertNameSettings } from '../store/specs/name-settings.ts'
 import type { ServiceSpec } from '../store/specs/spec.ts'
 import type { Action } from '../store/transactions/transaction.ts'

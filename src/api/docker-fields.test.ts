@@ -46,21 +46,23 @@ function ofHost(names: string): readonly string[] {
 
 /** Members that act, by the file below `src/` that reads them. */
 const READ_BY: Readonly<Record<string, readonly string[]>> = {
-  'control/commands.ts': [
+  'control/commands/commands.ts': [
     ...['service.Name', 'node.Name', 'node.Role', 'service.EndpointSpec.Mode'],
     ...['TargetPort', 'PublishedPort', 'PublishMode'].map(
       (it) => `service.EndpointSpec.Ports[].${it}`,
     ),
   ],
-  'control/published-ports.ts': ['service.EndpointSpec.Ports[].Protocol'],
-  'control/ingress.ts': ['network.Ingress'],
+  'control/allocator/published-ports.ts': ['service.EndpointSpec.Ports[].Protocol'],
+  'control/allocator/ingress.ts': ['network.Ingress'],
   'store/tables/networks.ts': ['network.Attachable'],
-  'control/jobs.ts': ['service.Mode.ReplicatedJob'],
-  'control/service-mode.ts': [
+  'control/orchestrator/jobs.ts': ['service.Mode.ReplicatedJob'],
+  'control/orchestrator/service-mode.ts': [
     ...['Replicated.Replicas', 'Global', 'GlobalJob'].map((it) => `service.Mode.${it}`),
   ],
-  'control/rolling-update.ts': ['UpdateConfig', 'RollbackConfig'].map((it) => `service.${it}`),
-  'control/filters.ts': [
+  'control/orchestrator/rolling-update.ts': ['UpdateConfig', 'RollbackConfig'].map(
+    (it) => `service.${it}`,
+  ),
+  'control/scheduler/filters.ts': [
     `${TASK}.Placement.MaxReplicas`,
     `${TASK}.Placement.Constraints`,
     `${TASK}.Placement.Platforms`,
@@ -68,9 +70,9 @@ const READ_BY: Readonly<Record<string, readonly string[]>> = {
     `${TASK}.Resources.Reservations.MemoryBytes`,
     'node.Availability',
   ],
-  'control/scheduler.ts': [`${TASK}.Placement.Preferences[].Spread.SpreadDescriptor`],
-  'control/task-template.ts': [`${TASK}.ForceUpdate`],
-  'control/networks.ts': [
+  'control/scheduler/scheduler.ts': [`${TASK}.Placement.Preferences[].Spread.SpreadDescriptor`],
+  'control/orchestrator/task-template.ts': [`${TASK}.ForceUpdate`],
+  'control/allocator/networks.ts': [
     ...[`${TASK}.Networks[]`, 'service.Networks[]'].flatMap((it) => [
       `${it}.Target`,
       `${it}.Aliases`,
@@ -78,7 +80,7 @@ const READ_BY: Readonly<Record<string, readonly string[]>> = {
     'network.IPAM.Config',
     'network.Driver',
   ],
-  'control/network-commands.ts': ['network.Name', 'network.Options'],
+  'control/commands/network-commands.ts': ['network.Name', 'network.Options'],
   'network/plane/wanted-plane.ts': ['network.Internal', 'network.EnableIPv6'],
   'api/networks/network-json.ts': ['network.Labels'],
   'api/services/service-spec-json.ts': ['service.Labels'],
@@ -124,9 +126,9 @@ const READ_BY: Readonly<Record<string, readonly string[]>> = {
     ...['init', 'join', 'swarm.CAConfig.ForceRotate', 'swarm.EncryptionConfig'],
   ],
   'api/swarm/swarm-json.ts': ['swarm.Name', 'swarm.Labels'],
-  'control/task-reaper.ts': ['swarm.Orchestration'],
+  'control/orchestrator/task-reaper.ts': ['swarm.Orchestration'],
   'control/node-planner.ts': ['swarm.Dispatcher'],
-  'control/task-warnings.ts': ['swarm.TaskDefaults'],
+  'control/commands/task-warnings.ts': ['swarm.TaskDefaults'],
   'cluster/raft-settings.ts': [
     ...['swarm.Raft.SnapshotInterval', 'swarm.Raft.LogEntriesForSlowFollowers'],
   ],
@@ -153,7 +155,7 @@ const READ_BY: Readonly<Record<string, readonly string[]>> = {
   'volumes/volume-store.ts': ['Labels', 'DriverConfig.Options'].map(
     (it) => `${MOUNT}.VolumeOptions.${it}`,
   ),
-  'control/mounts.ts': [`${MOUNT}.VolumeOptions.DriverConfig.Name`],
+  'control/commands/mounts.ts': [`${MOUNT}.VolumeOptions.DriverConfig.Name`],
   'runtime/oci/oci-executor.ts': [
     ...['Dir', 'Init', 'TTY', 'OpenStdin', 'User', 'Groups'].map((it) => `${CONTAINER}.${it}`),
     `${TASK}.LogDriver.Name`,

@@ -1,7 +1,7 @@
 /** What managers decide about the swarm itself: its settings, keys, tokens and release. */
 import type { NodeRevocation, SwarmManagement, SwarmUpgrade } from '../api/ports.ts'
 import { openBackup } from '../identity/backup-encryption.ts'
-import { updateCluster } from '../control/commands.ts'
+import { updateCluster } from '../control/commands/commands.ts'
 import type { Asker } from '../store/audit/requester.ts'
 import { onBehalf } from '../store/transactions/transaction.ts'
 import type { Action } from '../store/transactions/transaction.ts'

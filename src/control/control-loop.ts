@@ -20,7 +20,7 @@ import type { Change, Commit, StoreView } from '../store/view.ts'
 import { NodePlanner, type Reachability } from './node-planner.ts'
 import { Plan, type TaskOpener } from './plan.ts'
 import { planPass } from './planner.ts'
-import { isAllocated } from './endpoints.ts'
+import { isAllocated } from './allocator/endpoints.ts'
 import { Observations } from './observations.ts'
 
 /** How long commits may gather before a pass: agents report in bursts. */

@@ -2,7 +2,7 @@
 import test from 'ava'
 import type { Service } from '../store/tables/services.ts'
 import { serviceSpec } from '../store/testing/fixtures.ts'
-import { removeNetwork } from './network-commands.ts'
+import { removeNetwork } from './commands/network-commands.ts'
 import { NODE_DOWN_GRACE_MS, NODE_RESTART_GRACE_MS } from './node-planner.ts'
 import { FakeSwarm } from './testing/fake-swarm.ts'
 import { image, perNode, withTemplate } from './testing/specs.ts'

@@ -7,9 +7,9 @@ import { rangeText } from '../base/ipv4.ts'
 import type { Node } from '../store/tables/nodes.ts'
 import { isTerminal } from '../store/tables/tasks.ts'
 import type { Task } from '../store/tables/tasks.ts'
-import { takenRanges } from './networks.ts'
+import { takenRanges } from './allocator/networks.ts'
 import { isUnassigned, type Plan } from './plan.ts'
-import { lowestFreeSubnet } from './subnets.ts'
+import { lowestFreeSubnet } from './allocator/subnets.ts'
 
 /**
  * How long a node may be unreachable before its tasks are replaced, when the swarm says nothing

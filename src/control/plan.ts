@@ -18,7 +18,7 @@ import {
   type Draft,
 } from '../store/transactions/transaction.ts'
 import type { StoreView } from '../store/view.ts'
-import { PLAN_BYTES_MAX, draftOf, sizeFault, weightOf } from './entry-size.ts'
+import { PLAN_BYTES_MAX, draftOf, sizeFault, weightOf } from './commands/entry-size.ts'
 
 /** More than an action takes that only wishes for a task's state, or removes an object. */
 const SMALL_ACTION_BYTES = 128

@@ -4,20 +4,20 @@
  * node. Synchronous and deterministic: store, observations, moment in; actions out.
  */
 import type { Service } from '../store/tables/services.ts'
-import { enforceConstraints } from './constraint-enforcer.ts'
-import { allocateEndpoint } from './endpoints.ts'
-import { planGlobal } from './global.ts'
-import { planJob } from './jobs.ts'
-import { reapNetworks } from './network-commands.ts'
-import { allocateNetworks } from './networks.ts'
+import { enforceConstraints } from './scheduler/constraint-enforcer.ts'
+import { allocateEndpoint } from './allocator/endpoints.ts'
+import { planGlobal } from './orchestrator/global.ts'
+import { planJob } from './orchestrator/jobs.ts'
+import { reapNetworks } from './commands/network-commands.ts'
+import { allocateNetworks } from './allocator/networks.ts'
 import type { NodePlanner } from './node-planner.ts'
 import type { Plan } from './plan.ts'
-import { planReplicated } from './replicated.ts'
-import { scheduleTasks } from './scheduler.ts'
-import { serviceMode } from './service-mode.ts'
+import { planReplicated } from './orchestrator/replicated.ts'
+import { scheduleTasks } from './scheduler/scheduler.ts'
+import { serviceMode } from './orchestrator/service-mode.ts'
 import type { Observations } from './observations.ts'
-import { reapOrphans, reapTasks } from './task-reaper.ts'
-import { recordVolumes, releaseVolumes } from './volume-records.ts'
+import { reapOrphans, reapTasks } from './orchestrator/task-reaper.ts'
+import { recordVolumes, releaseVolumes } from './volumes/volume-records.ts'
 
 /** What may need work. */
 export interface Dirty {

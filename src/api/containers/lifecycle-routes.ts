@@ -4,7 +4,7 @@
  * replaced.
  */
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
-import { logWarnings } from '../../control/task-warnings.ts'
+import { logWarnings } from '../../control/commands/task-warnings.ts'
 import type { ContainerLives, StopWish } from '../../runtime/standalone-container.ts'
 import { isUp } from './container-filters.ts'
 import type { NodeContainer } from './container-ports.ts'

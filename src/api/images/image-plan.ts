@@ -1,6 +1,6 @@
 /** `/skein/images/plan`, not Docker's: what nodes would fetch of an image, and over which links. */
 import { SwarmError } from '../../base/errors.ts'
-import { nodesFor } from '../../control/prefetch.ts'
+import { nodesFor } from '../../control/commands/prefetch.ts'
 import type { ImageCost } from '../../image/ports.ts'
 import { imageHolders } from '../../store/image-holders.ts'
 import type { Node } from '../../store/tables/nodes.ts'

@@ -4,7 +4,7 @@
 import { z } from 'zod'
 import type { Asker } from '../../store/audit/requester.ts'
 import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
-import { unfinishedUpdates } from '../../control/update-needs.ts'
+import { unfinishedUpdates } from '../../control/orchestrator/update-needs.ts'
 import { isTerminal } from '../../store/tables/tasks.ts'
 import { historyJson, imageInspectJson, imageJson, repositoryOf } from './image-json.ts'
 import { Filters } from '../http/filters.ts'

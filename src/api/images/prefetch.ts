@@ -8,7 +8,7 @@ import {
   prefetchActions,
   prefetchNodes,
   prefetchedCopies,
-} from '../../control/prefetch.ts'
+} from '../../control/commands/prefetch.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
 import { placeJson } from './image-json.ts'

@@ -6,8 +6,13 @@
  * has a second range after the one of IPv4, as Docker shows dual-stack networks.
  * Source: Docker Engine API 1.50, `Network`.
  */
-import { INGRESS_NETWORK, hasFirstIngress } from '../../control/ingress.ts'
-import { PREDEFINED_NETWORKS, driverOf, isPredefined, networksOf } from '../../control/networks.ts'
+import { INGRESS_NETWORK, hasFirstIngress } from '../../control/allocator/ingress.ts'
+import {
+  PREDEFINED_NETWORKS,
+  driverOf,
+  isPredefined,
+  networksOf,
+} from '../../control/allocator/networks.ts'
 import { ipv6Of, ipv6PrefixOf, ipv6RangeOf, isIpv6Network } from '../../store/ipv6.ts'
 import type { Cluster } from '../../store/tables/cluster.ts'
 import type { Network } from '../../store/tables/networks.ts'

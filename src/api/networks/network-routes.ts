@@ -3,9 +3,13 @@ import { createHash } from 'node:crypto'
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import { isOfSwarm } from '../../base/local-network.ts'
 import { IDENTIFIER_BYTES, IDENTIFIER_DIGITS, base36 } from '../../base/identifiers.ts'
-import { createNetwork, removeNetwork, unusedNetworks } from '../../control/network-commands.ts'
-import { removeFirstIngress } from '../../control/ingress.ts'
-import { isPredefined, networksOf } from '../../control/networks.ts'
+import {
+  createNetwork,
+  removeNetwork,
+  unusedNetworks,
+} from '../../control/commands/network-commands.ts'
+import { removeFirstIngress } from '../../control/allocator/ingress.ts'
+import { isPredefined, networksOf } from '../../control/allocator/networks.ts'
 import type { NetworkSpec } from '../../store/specs/spec.ts'
 import { assertAttachable } from '../../store/tables/networks.ts'
 import type { Action } from '../../store/transactions/transaction.ts'

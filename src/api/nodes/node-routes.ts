@@ -4,7 +4,7 @@
 import { SwarmError } from '../../base/errors.ts'
 import { waitForDemotion } from '../../store/demotion.ts'
 import type { Node } from '../../store/tables/nodes.ts'
-import { removeNode, updateNode } from '../../control/commands.ts'
+import { removeNode, updateNode } from '../../control/commands/commands.ts'
 import { nodeJson } from './node-json.ts'
 import { Filters } from '../http/filters.ts'
 import { findNode } from '../lookup.ts'

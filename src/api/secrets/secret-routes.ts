@@ -1,7 +1,12 @@
 /** `/secrets*` and `/configs*`: the same routes for two kinds of files. */
 import { identifierFrom } from '../../base/identifiers.ts'
-import { createFile, nounOf, removeFile, updateFile } from '../../control/file-commands.ts'
-import type { FileTable } from '../../control/file-commands.ts'
+import {
+  createFile,
+  nounOf,
+  removeFile,
+  updateFile,
+} from '../../control/commands/secret-commands.ts'
+import type { FileTable } from '../../control/commands/secret-commands.ts'
 import { fileJson } from './secret-json.ts'
 import { Filters } from '../http/filters.ts'
 import { findFile } from '../lookup.ts'

@@ -4,7 +4,7 @@
  */
 import { z } from 'zod'
 import { SwarmError } from '../../base/errors.ts'
-import type { FileSpec } from '../../control/file-commands.ts'
+import type { FileSpec } from '../../control/commands/secret-commands.ts'
 import { decode } from '../http/decode.ts'
 import { driver, labels } from '../http/schema-fields.ts'
 

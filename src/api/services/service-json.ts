@@ -2,11 +2,11 @@
  * Services and their endpoints as Docker's API shows them. Source: `npm run compare`: 254, 258,
  * 356.
  */
-import type { ServiceCounts } from '../../control/commands.ts'
-import { ownIngress } from '../../control/ingress.ts'
-import { holdAdvice, holdReason } from '../../control/restored-volumes.ts'
-import { isJob, iterationOf } from '../../control/service-mode.ts'
-import { withTemplateDefaults } from '../../control/task-template.ts'
+import type { ServiceCounts } from '../../control/commands/commands.ts'
+import { ownIngress } from '../../control/allocator/ingress.ts'
+import { holdAdvice, holdReason } from '../../control/volumes/restored-volumes.ts'
+import { isJob, iterationOf } from '../../control/orchestrator/service-mode.ts'
+import { withTemplateDefaults } from '../../control/orchestrator/task-template.ts'
 import { ipv6Of, ipv6PrefixOf, isIpv6Network } from '../../store/ipv6.ts'
 import type { Network } from '../../store/tables/networks.ts'
 import type { AllocatedPort, Service } from '../../store/tables/services.ts'

@@ -1,8 +1,8 @@
 /** Tasks as Docker's API shows them. Source: `npm run compare`, 256. */
 import type { Task, TaskState } from '../../store/tables/tasks.ts'
-import { INGRESS_NETWORK, ownIngress } from '../../control/ingress.ts'
-import { driverOf } from '../../control/networks.ts'
-import { moveNotice } from '../../control/volume-notices.ts'
+import { INGRESS_NETWORK, ownIngress } from '../../control/allocator/ingress.ts'
+import { driverOf } from '../../control/allocator/networks.ts'
+import { moveNotice } from '../../control/volumes/volume-notices.ts'
 import { hasIpv6, isIpv6Network } from '../../store/ipv6.ts'
 import type { Network } from '../../store/tables/networks.ts'
 import type { StoreView } from '../../store/view.ts'

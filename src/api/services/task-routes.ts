@@ -1,6 +1,6 @@
 /** `/tasks*`. The `_up-to-date` filter is what the docker CLI's progress display asks with. */
-import { isDirty } from '../../control/rolling-update.ts'
-import { isJob, iterationOf } from '../../control/service-mode.ts'
+import { isDirty } from '../../control/orchestrator/rolling-update.ts'
+import { isJob, iterationOf } from '../../control/orchestrator/service-mode.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'

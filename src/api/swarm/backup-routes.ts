@@ -3,8 +3,12 @@ import { z } from 'zod'
 import { wallTimeText } from '../../base/clock.ts'
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import type { ErrorCode } from '../../base/errors.ts'
-import { restoreDefinition, saveDefinitions, savedDefinitions } from '../../control/backup.ts'
-import { resumeService } from '../../control/restored-volumes.ts'
+import {
+  restoreDefinition,
+  saveDefinitions,
+  savedDefinitions,
+} from '../../control/commands/backup.ts'
+import { resumeService } from '../../control/volumes/restored-volumes.ts'
 import { isOutOfSequence } from '../../store/transactions/contended-proposal.ts'
 import { RESTORE_HOLD_SINCE } from '../../store/tables/services.ts'
 import { findNode, findService } from '../lookup.ts'

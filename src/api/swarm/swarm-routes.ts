@@ -1,8 +1,8 @@
 /** `/swarm*`: forming, joining and leaving a swarm, its settings and its join tokens. */
 import { isDeepStrictEqual } from 'node:util'
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
-import { assertSpecSize } from '../../control/entry-size.ts'
-import { assertPools } from '../../control/network-range.ts'
+import { assertSpecSize } from '../../control/commands/entry-size.ts'
+import { assertPools } from '../../control/allocator/network-range.ts'
 import { DATA_PATH_PORT, swarmJson, withDefaults } from './swarm-json.ts'
 import { requireManager } from '../access/manager.ts'
 import type { ApiComponents, InitRequest } from '../ports.ts'

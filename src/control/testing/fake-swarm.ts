@@ -26,8 +26,8 @@ import type {
   ProposeOptions,
   Proposer,
 } from '../../store/transactions/transaction.ts'
-import { isReloading } from '../config-reload.ts'
-import { createService, updateService } from '../commands.ts'
+import { isReloading } from '../orchestrator/config-reload.ts'
+import { createService, updateService } from '../commands/commands.ts'
 import { ControlPlane } from '../control-plane.ts'
 import { ManualClock } from './manual-clock.ts'
 

@@ -9,8 +9,8 @@ import type { Service } from '../../store/tables/services.ts'
 import { slotKey } from '../../store/tables/tasks.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { isUnassigned } from '../plan.ts'
-import { isUsable, isWanted } from '../slots.ts'
-import { moveNotice } from '../volume-notices.ts'
+import { isUsable, isWanted } from '../orchestrator/slots.ts'
+import { moveNotice } from '../volumes/volume-notices.ts'
 import type { FakeSwarm } from './fake-swarm.ts'
 
 /** For histories in which a node is unfit only when it is lost, has `disk=hdd` or is full. */

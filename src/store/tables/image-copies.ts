@@ -1,8 +1,8 @@
 /**
  * The table of image copies: which nodes are to have which images although none of their tasks may
  * run them, and what became of that. The leader decides it for the images of services
- * (`control/copy-plan.ts`), users by `image prefetch`. A node only says whether it has what it is
- * to have (`observeCopy`), so that a worker gets no image by its own wish.
+ * (`control/image-copies/copy-plan.ts`), users by `image prefetch`. A node only says whether it has
+ * what it is to have (`observeCopy`), so that a worker gets no image by its own wish.
  */
 import { identifierFrom } from '../../base/identifiers.ts'
 import { fields, identifier, maybe, oneOf, text } from '../transactions/shape.ts'

@@ -66,7 +66,9 @@ export interface Service extends StoredObject {
     /** Present if this iteration ran before a backup. The job gets no tasks until it is updated. */
     readonly restored?: { readonly completed: number }
   }
-  /** Present while a restored service waits for its data (`control/restored-volumes.ts`). */
+  /**
+   * Present while a restored service waits for its data (`control/volumes/restored-volumes.ts`).
+   */
   readonly awaitedVolumes?: readonly SavedVolumes[]
   readonly updateStatus?: {
     readonly state:

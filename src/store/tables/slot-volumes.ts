@@ -1,8 +1,8 @@
 /**
  * The table of slot volumes: which node holds the node-local volumes of each slot of a replicated
  * service. The leader writes a record when a task with such a volume starts
- * (`control/volume-records.ts`). Like the volumes, a record outlives its tasks, its slot and its
- * service.
+ * (`control/volumes/volume-records.ts`). Like the volumes, a record outlives its tasks, its slot
+ * and its service.
  */
 import { identifierFrom } from '../../base/identifiers.ts'
 import { fields, identifier, listOf, natural, text } from '../transactions/shape.ts'

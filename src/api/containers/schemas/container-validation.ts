@@ -1,6 +1,6 @@
 /** What a client may ask of a container and Skein does not do, each with the reason. */
 import { SwarmError } from '../../../base/errors.ts'
-import { assertHealthcheck } from '../../../control/healthcheck.ts'
+import { assertHealthcheck } from '../../../control/commands/healthcheck.ts'
 import type { RestartWish } from '../../../runtime/standalone-container.ts'
 import type { ContainerSpec } from '../../../store/specs/spec.ts'
 import type { ContainerBody, HostConfig } from './container-body.ts'

@@ -13,7 +13,7 @@ import type {
   EndpointRequest,
   JoiningContainer,
 } from '../../../base/local-network.ts'
-import { findNetwork } from '../../../control/networks.ts'
+import { findNetwork } from '../../../control/allocator/networks.ts'
 import type { KnownNames } from '../../../network/dns/responder.ts'
 import type { Place } from '../../../network/local/network-files.ts'
 import type { OverlayPlane } from '../../../network/local/places.ts'

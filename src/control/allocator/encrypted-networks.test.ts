@@ -1,0 +1,43 @@
+/** Encrypted networks: when there can be one, and which nodes get its tasks. */
+import test from 'ava'
+import { serviceSpec, nodeDraft } from '../../store/testing/fixtures.ts'
+import type { NetworkSpec } from '../../store/specs/spec.ts'
+import { createNetwork } from '../commands/network-commands.ts'
+import { networkWarnings } from '../commands/network-warnings.ts'
+import { FakeSwarm } from '../testing/fake-swarm.ts'
+
+const SAFE: NetworkSpec = { Name: 'safe', Options: { encrypted: '' } }
+
+test('tasks on an encrypted network run where packets can be encrypted, and nowhere else', async (t) => {
+  const swarm = new FakeSwarm(1, 24, 2)
+  const { store } = swarm
+  await swarm.begin(1)
+  const create = (spec: NetworkSpec) => createNetwork(store, { id: spec.Name, spec })
+  t.throws(() => create({ ...SAFE, Ingress: true }), { message: /put the services on an/ })
+  t.throws(() => create({ ...SAFE, Driver: 'bridge' }), { message: /bridge has no option/ })
+  swarm.write(create(SAFE))
+  const spec = serviceSpec('web', 2, { Networks: [{ Target: 'safe' }] })
+  const web = swarm.createService(spec)
+  await swarm.settle()
+  const [waiting] = swarm.tasks(web)
+  t.regex(waiting?.status.err ?? '', /1 node cannot be on encrypted networks/)
+  t.deepEqual(networkWarnings(store, spec), [
+    'networks: no tasks run on host-n0, which cannot encrypt safe; run skein doctor to see why',
+  ])
+  const { description } = nodeDraft('n1')
+  swarm.addNode('n1', { description: { ...description, encrypts: true } })
+  await swarm.settle()
+  t.deepEqual(
+    swarm.running(web).map(({ nodeId }) => nodeId),
+    ['n1', 'n1'],
+  )
+})
+
+test('while nodes of the first release are in the swarm no network is encrypted', async (t) => {
+  const swarm = new FakeSwarm()
+  await swarm.begin(1)
+  t.throws(() => createNetwork(swarm.store, { id: 'safe', spec: SAFE }), {
+    code: 'FAILED_PRECONDITION',
+    message: /has nodes of Skein 0\.1\.0, which would send in clear text/,
+  })
+})

@@ -1,0 +1,175 @@
+/** What a restored service does: on the real store and control loop. */
+import test from 'ava'
+import { defined } from '../../base/assert.ts'
+import { FORMAT_NEWEST } from '../../store/format.ts'
+import type { ServiceSpec } from '../../store/specs/spec.ts'
+import { nodeDraft, serviceSpec } from '../../store/testing/fixtures.ts'
+import { restoreDefinition, saveDefinitions, savedDefinitions } from './backup.ts'
+import type { Saved } from './backup.ts'
+import { serviceCounts } from './commands.ts'
+import { resumeService } from '../volumes/restored-volumes.ts'
+import { FakeSwarm } from '../testing/fake-swarm.ts'
+import { mounting, volume, withTemplate } from '../testing/specs.ts'
+
+const DATABASE = mounting(serviceSpec('db', 2), volume('data'))
+
+/** A swarm whose nodes n0, n1, … have these host names. */
+async function swarmOf(
+  hostnames: readonly string[],
+  format: number = FORMAT_NEWEST,
+): Promise<FakeSwarm> {
+  const swarm = new FakeSwarm(1, 24, format)
+  for (const [index, hostname] of hostnames.entries()) {
+    swarm.addNode(`n${index}`, { description: { ...nodeDraft('').description, hostname } })
+  }
+  await swarm.begin(0)
+  return swarm
+}
+
+async function backupOf(spec: ServiceSpec, format?: number): Promise<Saved> {
+  const swarm = await swarmOf(['a', 'b'], format)
+  const id = swarm.createService(spec)
+  await swarm.settle()
+  const isJob = (spec.Mode?.ReplicatedJob ?? spec.Mode?.GlobalJob) !== undefined
+  for (const task of isJob ? swarm.running(id) : []) swarm.end(task, 'complete')
+  await swarm.settle()
+  return savedService(swarm)
+}
+
+function savedService(swarm: FakeSwarm): Saved {
+  const all = savedDefinitions(saveDefinitions(swarm.store))
+  return defined(
+    all.find(({ table }) => table === 'services'),
+    'service',
+  )
+}
+
+async function restore(swarm: FakeSwarm, saved: Saved): Promise<string> {
+  const restoration = restoreDefinition(swarm.store, saved, { ids: new Map(), at: 'now' })
+  const { actions, notes } = defined(restoration, 'restoration')
+  swarm.write(actions)
+  await swarm.settle()
+  return notes.join('\n')
+}
+
+async function resume(swarm: FakeSwarm, id: string, slots: Record<number, string> = {}) {
+  const chosen = Object.entries(slots).map(([slot, nodeId]) => {
+    return [Number(slot), defined(swarm.store.get('nodes', nodeId), nodeId)] as const
+  })
+  while (swarm.service(id).awaitedVolumes !== undefined) {
+    const nodes = { bySlot: new Map(chosen), others: undefined }
+    swarm.write(resumeService(swarm.store, swarm.service(id), nodes))
+  }
+  await swarm.settle()
+}
+
+/** The host names of the running tasks, by slot. */
+function hosts(swarm: FakeSwarm, id: string): (string | undefined)[] {
+  const tasks = swarm.running(id).toSorted((a, b) => a.slot - b.slot)
+  return tasks.map(({ nodeId }) => swarm.store.get('nodes', nodeId)?.description.hostname)
+}
+
+function hostsIn(saved: Saved): string[] {
+  return (saved.table === 'services' ? (saved.volumes ?? []) : []).map(({ hostname }) => hostname)
+}
+
+for (const format of [2, FORMAT_NEWEST]) {
+  test(`a service saved in format ${format} waits, then starts on the hosts of its data`, async (t) => {
+    const saved = await backupOf(DATABASE, format)
+    t.deepEqual(hostsIn(saved).toSorted(), ['a', 'b'])
+    const swarm = await swarmOf(['empty', 'b', 'other', 'a'])
+    t.regex(await restore(swarm, saved), /waiting for volume data on \w; volume data on \w; /)
+    t.deepEqual(swarm.tasks(saved.id), [])
+    t.throws(() => swarm.updateService(saved.id, (spec) => spec), { message: /service resume db/ })
+    t.deepEqual(hostsIn(savedService(swarm)), hostsIn(saved), 'a second backup loses nothing')
+    await resume(swarm, saved.id)
+    t.deepEqual(hosts(swarm, saved.id), hostsIn(saved))
+  })
+}
+
+test('a service is not resumed where a slot would start without its data', async (t) => {
+  const saved = await backupOf(DATABASE)
+  const slotOfB = hostsIn(saved).indexOf('b') + 1
+  const swarm = await swarmOf(['a', 'new', 'twin', 'twin'])
+  await restore(swarm, saved)
+  await t.throwsAsync(resume(swarm, saved.id), { message: /node b is not in this swarm/ })
+  await t.throwsAsync(resume(swarm, saved.id, { 7: 'n1' }), { message: /no volumes for slot 7/ })
+  swarm.setAvailability('n1', 'drain')
+  const onNew = { [slotOfB]: 'n1' }
+  await t.throwsAsync(resume(swarm, saved.id, onNew), { message: /node new is down, drained/ })
+  swarm.setAvailability('n1', 'active')
+  t.deepEqual(swarm.tasks(saved.id), [])
+  await resume(swarm, saved.id, onNew)
+  t.is(hosts(swarm, saved.id)[slotOfB - 1], 'new')
+
+  const twins = await swarmOf(['a', 'b', 'b'])
+  await restore(twins, saved)
+  await t.throwsAsync(resume(twins, saved.id), { message: /several nodes are called b/ })
+})
+
+for (const Mode of [{ Replicated: { Replicas: 1 } }, { ReplicatedJob: {} }]) {
+  test(`a waiting ${Object.keys(Mode).join()} service can drop a constraint on a lost node`, async (t) => {
+    const Placement = { Constraints: ['node.hostname==b'] }
+    const saved = await backupOf(withTemplate({ ...DATABASE, Mode }, { Placement }))
+    const swarm = await swarmOf(['a', 'new'])
+    await restore(swarm, saved)
+    await t.throwsAsync(resume(swarm, saved.id, { 1: 'n1' }), { message: /--constraint-rm/ })
+    swarm.updateService(saved.id, (spec) => withTemplate(spec, { Placement: {} }))
+    await swarm.settle()
+    t.deepEqual(swarm.tasks(saved.id), [])
+    await resume(swarm, saved.id, { 1: 'n1' })
+    t.deepEqual(hosts(swarm, saved.id), 'Replicated' in Mode ? ['new'] : [])
+  })
+}
+
+test('a service with more slots than one transaction holds is resumed whole', async (t) => {
+  const spec = mounting(serviceSpec('db', 1), volume('data'))
+  const volumes = Array.from({ length: 450 }, (_, index) => {
+    return { slot: index + 1, hostname: 'b', volumes: ['data'] }
+  })
+  const swarm = await swarmOf(['a', 'b'])
+  await restore(swarm, { table: 'services', id: 'db', spec, volumes })
+  await resume(swarm, 'db')
+  t.is(swarm.store.list('slotVolumes').length, 450)
+  t.deepEqual(hosts(swarm, 'db'), ['b'])
+})
+
+test('only node-local volumes make a restored service wait', async (t) => {
+  const shared = mounting(DATABASE, volume('nas', { type: 'nfs', device: ':/nas' }))
+  for (const [spec, isHeld] of [
+    [serviceSpec('web', 2), false],
+    [shared, false],
+    [{ ...DATABASE, Mode: { Global: {} } }, true],
+  ] as const) {
+    const saved = await backupOf(spec)
+    const swarm = await swarmOf(['a', 'b'])
+    t.is((await restore(swarm, saved)) !== '', isHeld)
+    t.is(swarm.running(saved.id).length, isHeld ? 0 : 2)
+    await resume(swarm, saved.id)
+    t.is(swarm.running(saved.id).length, 2)
+  }
+})
+
+for (const Mode of [{ ReplicatedJob: { MaxConcurrent: 2 } }, { GlobalJob: {} }]) {
+  test(`a restored ${Object.keys(Mode).join()} runs only when it is updated`, async (t) => {
+    const saved = await backupOf({ ...serviceSpec('job'), Mode })
+    const swarm = await swarmOf(['a', 'b'])
+    t.regex(await restore(swarm, saved), /not run again \(completed tasks in the backup: 2\)/)
+    t.deepEqual(swarm.tasks(saved.id), [])
+    t.is(serviceCounts(swarm.store, swarm.service(saved.id)).completedTasks, 2)
+    swarm.updateService(saved.id, (spec) => spec)
+    await swarm.settle()
+    t.is(swarm.running(saved.id).length, 2)
+  })
+}
+
+test('a backup of release 0.2.0 starts no job, and needs the nodes of its volumes named', async (t) => {
+  const swarm = await swarmOf(['a', 'b'])
+  const job = { ...serviceSpec('job'), Mode: { ReplicatedJob: {} } }
+  t.regex(await restore(swarm, { table: 'services', id: 'job', spec: job }), /not run again;/)
+  await restore(swarm, { table: 'services', id: 'db', spec: DATABASE })
+  t.deepEqual(swarm.store.list('tasks'), [])
+  await t.throwsAsync(resume(swarm, 'db'), { message: /backup does not record a node/ })
+  await resume(swarm, 'db', { 1: 'n1', 2: 'n1' })
+  t.deepEqual(hosts(swarm, 'db'), ['b', 'b'])
+})

@@ -1,0 +1,56 @@
+/**
+ * Checks the secrets and configs that a service names, with Docker's texts. Source: swarmkit
+ * `manager/controlapi/service.go`, in its behaviour.
+ */
+import { SwarmError } from '../../base/errors.ts'
+import { ID_MAX, parseId } from '../../host/user-database.ts'
+import { filePath, fileReferences } from '../../store/specs/file-references.ts'
+import type { FileReference } from '../../store/specs/file-references.ts'
+import type { ServiceSpec } from '../../store/specs/spec.ts'
+import type { StoreView } from '../../store/view.ts'
+
+/** @throws INVALID_ARGUMENT */
+export function assertFiles(store: StoreView, spec: ServiceSpec): void {
+  const references = fileReferences(spec.TaskTemplate.ContainerSpec)
+  const names = new Map<string, string>()
+  for (const reference of references) {
+    const path = pathOf(reference)
+    const other = names.get(path)
+    if (other !== undefined) throw conflict(other, reference)
+    names.set(path, reference.name)
+  }
+  for (const kind of ['secret', 'config'] as const) {
+    const missing = references.filter((one) => one.kind === kind && !isThere(store, one))
+    if (missing.length === 0) continue
+    const noun = missing.length === 1 ? kind : `${kind}s`
+    throw invalid(`${noun} not found: ${missing.map(({ name }) => name).join(', ')}`)
+  }
+}
+
+/** The path in the container. @throws INVALID_ARGUMENT when there is none */
+function pathOf({ kind, id, name, target }: FileReference): string {
+  if (id === '' || name === '') throw invalid(`malformed ${kind} reference`)
+  if (target === undefined) throw invalid(`malformed ${kind} reference, no target provided`)
+  // Docker finds that out when the container starts.
+  for (const owner of [target.UID ?? '', target.GID ?? '']) {
+    if (owner === '' || parseId(owner) !== undefined) continue
+    throw invalid(`${kind} ${name}: owner "${owner}" must be a number between 0 and ${ID_MAX}`)
+  }
+  const path = filePath(kind, target.Name)
+  if (path !== undefined) return path
+  throw invalid(`malformed file ${kind} reference, invalid target file name provided`)
+}
+
+function conflict(other: string, { kind, name, target }: FileReference): SwarmError {
+  const both = `${kind} references '${other}' and '${name}'`
+  return invalid(`${both} have a conflicting target: '${target?.Name ?? ''}'`)
+}
+
+/** An id and a name that do not belong together are a mistake, too. */
+function isThere(store: StoreView, { kind, id, name }: FileReference): boolean {
+  return store.get(`${kind}s`, id)?.spec.Name === name
+}
+
+function invalid(message: string): SwarmError {
+  return new SwarmError('INVALID_ARGUMENT', message)
+}

@@ -1,0 +1,160 @@
+/* What a swarm does with objects that are large beside the entries of its log. */
+import test from 'ava'
+import * as fc from 'fast-check'
+import { newIdentifier } from '../../base/identifiers.ts'
+import { systemRandom } from '../../base/random.ts'
+import { sealForNode } from '../../identity/node-encryption.ts'
+import { nodeKey } from '../../identity/node-key.ts'
+import { pack } from '../../store/transactions/codec.ts'
+import type { Service } from '../../store/tables/services.ts'
+import type { ServiceSpec } from '../../store/specs/spec.ts'
+import { nodeDraft, serviceSpec, taskDraft } from '../../store/testing/fixtures.ts'
+import { draftOf, weightOf } from './entry-size.ts'
+import { FakeSwarm } from '../testing/fake-swarm.ts'
+import { slots, withTemplate } from '../testing/specs.ts'
+
+/** `spec` with so many bytes of environment. */
+function withEnvironment(spec: ServiceSpec, bytes: number): ServiceSpec {
+  const Env = Array.from({ length: 10 }, (_, number) => `V${number}=${'x'.repeat(bytes / 10)}`)
+  return withTemplate(spec, { ContainerSpec: { Image: 'web:1', Env } })
+}
+
+/** As a daemon without limits stored it. */
+function store(swarm: FakeSwarm, id: string, spec: ServiceSpec): void {
+  swarm.write([{ type: 'create', table: 'services', object: { id, spec, specVersion: 0 } }])
+}
+
+test('services of any size that are stored run, and hold up no others', async (t) => {
+  const swarm = new FakeSwarm()
+  await swarm.begin(3)
+  store(swarm, 'large', withEnvironment(serviceSpec('large', 3), 900_000))
+  const small = swarm.createService(serviceSpec('small', 3))
+  await swarm.settle()
+  t.deepEqual(slots(swarm.running(small)), [1, 2, 3])
+  t.deepEqual(slots(swarm.running('large')), [1, 2, 3])
+})
+
+test('what no entry can hold waits alone, and says why', async (t) => {
+  const swarm = new FakeSwarm()
+  await swarm.begin(2)
+  // Its own record fits, but not with its endpoint.
+  const Labels = { note: 'x'.repeat(1_572_000) }
+  store(swarm, 'labelled', serviceSpec('labelled', 2, { Labels }))
+  store(swarm, 'filled', withEnvironment(serviceSpec('filled', 2), 1_572_000))
+  const small = swarm.createService(serviceSpec('small', 2))
+  await swarm.settle()
+  t.is(swarm.running(small).length, 2)
+  const reason = 'too large to be stored: 1573 KB, the limit is 1572 KB'
+  t.deepEqual(
+    swarm.tasks('labelled').map((task) => task.status.err),
+    [reason, reason],
+  )
+  t.is(swarm.tasks('filled').length, 0)
+  t.deepEqual(swarm.warnings, [
+    { id: 'labelled', service: 'labelled', reason },
+    { id: 'filled', service: 'filled', reason },
+  ])
+  const { index } = swarm.store
+  await swarm.settle(2_000)
+  t.is(swarm.store.index, index)
+  swarm.updateService('filled', (spec) => withEnvironment(spec, 1_000))
+  await swarm.settle()
+  t.is(swarm.running('filled').length, 2)
+})
+
+test('a large service with a large previous spec is updated', async (t) => {
+  const swarm = new FakeSwarm()
+  await swarm.begin(1)
+  store(swarm, 'large', withEnvironment(serviceSpec('large'), 900_000))
+  await swarm.settle()
+  swarm.updateService('large', (spec) => ({ ...spec, Labels: { again: 'yes' } }))
+  await swarm.settle()
+  const Ports = [{ TargetPort: 80, PublishedPort: 8080 }]
+  swarm.updateService('large', (spec) => ({ ...spec, EndpointSpec: { Ports } }))
+  await swarm.settle(7_000)
+  t.is(swarm.running('large')[0]?.ports.length, 1)
+})
+
+test('many replicas with many ports are planned in several steps', async (t) => {
+  const swarm = new FakeSwarm()
+  await swarm.begin(3)
+  const Ports = Array.from({ length: 1_000 }, (_, number) => {
+    return { TargetPort: 10_000 + number, PublishedPort: 10_000 + number }
+  })
+  const id = swarm.createService(serviceSpec('phone', 60, { EndpointSpec: { Ports } }))
+  await swarm.settle(300)
+  t.is(swarm.running(id).length, 60)
+})
+
+test('nodes with large labels are judged, and hold up nothing', async (t) => {
+  const swarm = new FakeSwarm()
+  const Labels = { note: 'x'.repeat(1_000_000) }
+  for (const id of ['n0', 'n1', 'n2']) {
+    const object = nodeDraft(id, { spec: { Role: 'worker', Availability: 'active', Labels } })
+    swarm.write([{ type: 'create', table: 'nodes', object }])
+  }
+  await swarm.begin(0)
+  const id = swarm.createService(serviceSpec('web', 3))
+  await swarm.settle()
+  t.is(swarm.running(id).length, 3)
+  t.true(swarm.store.list('nodes').every((node) => node.subnet !== undefined))
+})
+
+test('a slot with a long history is given up', async (t) => {
+  const swarm = new FakeSwarm()
+  const cluster = swarm.store.cluster()
+  const Orchestration = { TaskHistoryRetentionLimit: -1 }
+  if (cluster === undefined) throw new Error('no cluster')
+  const object = { ...cluster, spec: { ...cluster.spec, Orchestration } }
+  swarm.write([{ type: 'update', table: 'cluster', version: cluster.meta.version, object }])
+  await swarm.begin(1)
+  const id = swarm.createService(serviceSpec('web', 1))
+  await swarm.settle()
+  for (let round = 0; round < 210; round += 1) {
+    const [task] = swarm.running(id)
+    if (task === undefined) throw new Error('nothing runs')
+    swarm.end(task, 'failed')
+    await swarm.settle()
+  }
+  t.is(swarm.tasks(id).length, 211)
+  swarm.updateService(id, (spec) => ({ ...spec, Mode: { Replicated: { Replicas: 0 } } }))
+  await swarm.settle(200)
+  t.is(swarm.tasks(id).length, 0)
+})
+
+test('an object is never larger than the plan counts', (t) => {
+  const meta = { version: 1, createdVersion: 1, createdAt: '', updatedAt: '' }
+  fc.assert(
+    fc.property(fc.dictionary(fc.string(), fc.jsonValue()), fc.nat(), (spec, specVersion) => {
+      // Never stored, whatever its size.
+      fc.pre(!JSON.stringify(spec).includes('__proto__'))
+      const service = { id: 'service', spec, specVersion, meta } as unknown as Service
+      const action = {
+        type: 'update',
+        table: 'services',
+        object: draftOf(service),
+        version: 2 ** 50,
+      }
+      return pack(action).length <= weightOf(service)
+    }),
+  )
+  t.pass()
+})
+
+test('a task is counted with the keys of the secrets that it gets with its node', (t) => {
+  const { peerId } = nodeKey(systemRandom.bytes(32))
+  const Secrets = Array.from({ length: 50 }, (_, index) => {
+    const SecretID = newIdentifier(systemRandom)
+    return { SecretID, SecretName: `s${index}`, File: { Name: `s${index}` } }
+  })
+  const meta = { version: 1, createdVersion: 1, createdAt: '', updatedAt: '' }
+  const task = {
+    ...taskDraft('one', { spec: { ContainerSpec: { Image: 'web:1', Secrets } } }),
+    meta,
+  }
+  const keys = Secrets.map(({ SecretID }) => {
+    const box = sealForNode({ random: systemRandom }, peerId, '', systemRandom.bytes(32))
+    return [SecretID, Buffer.from(box).toString('base64')]
+  })
+  t.true(weightOf(task) >= weightOf({ ...task, secretKeys: Object.fromEntries(keys) }))
+})

@@ -1,0 +1,234 @@
+/**
+ * What users may do to networks, as pure functions from the store to the actions to propose.
+ * Refusals carry Docker's texts. Source: swarmkit `manager/controlapi/network.go`, in its
+ * behaviour.
+ */
+import { SwarmError } from '../../base/errors.ts'
+import { MTU_OPTION, assertNetworkName, mtuOf } from '../../store/specs/network-options.ts'
+import { FORMAT_FIRST, formatOf } from '../../store/format.ts'
+import { ENCRYPTED_OPTION, isEncrypted } from '../../store/tables/networks.ts'
+import type { Network } from '../../store/tables/networks.ts'
+import type { Task } from '../../store/tables/tasks.ts'
+import type { NetworkSpec, ServiceSpec } from '../../store/specs/spec.ts'
+import type { Action } from '../../store/transactions/transaction.ts'
+import type { StoreView } from '../../store/view.ts'
+import { assertSpecSize } from './entry-size.ts'
+import { INGRESS_NETWORK, assertIngress, assertIngressIdle } from '../allocator/ingress.ts'
+import { assertRange } from '../allocator/network-range.ts'
+import {
+  NETWORK_DRIVERS,
+  attachmentsOf,
+  driverOf,
+  givesAddresses,
+  isPredefined,
+} from '../allocator/networks.ts'
+import type { Plan } from '../plan.ts'
+import { hasStopped, isWanted } from '../orchestrator/slots.ts'
+import { unfinishedUpdates, updateText } from '../orchestrator/update-needs.ts'
+
+/** A new network. @throws ALREADY_EXISTS, INVALID_ARGUMENT, PERMISSION_DENIED, UNIMPLEMENTED */
+export function createNetwork(
+  store: StoreView,
+  request: { readonly id: string; readonly spec: NetworkSpec },
+): Action[] {
+  const { id, spec } = request
+  const isTaken = spec.Name === INGRESS_NETWORK && spec.Ingress !== true
+  if (isPredefined(spec.Name) || isTaken) {
+    const message = `operation is not permitted on predefined ${spec.Name} network`
+    throw new SwarmError('PERMISSION_DENIED', message)
+  }
+  assertNetworkName(spec.Name)
+  assertSpecSize(`network ${spec.Name}`, spec)
+  assertDriver(spec)
+  assertOptions(spec)
+  assertEncryption(store, spec)
+  mtuOf(spec.Name, spec.Options)
+  assertRange(store, spec)
+  assertIngress(store, spec)
+  if (store.find('networks', 'name', spec.Name).length > 0) {
+    throw new SwarmError('ALREADY_EXISTS', `network with name ${spec.Name} already exists`)
+  }
+  return [{ type: 'create', table: 'networks', object: { id, spec } }]
+}
+
+/**
+ * Takes a network away; at once when nothing runs on it, else when its last tasks have stopped.
+ * @throws FAILED_PRECONDITION with the names of who uses it
+ */
+export function removeNetwork(store: StoreView, network: Network): Action[] {
+  if (network.spec.Ingress === true) assertIngressIdle(store)
+  const stopping = stoppingOn(store, network.id)
+  const mayWait = formatOf(store) >= REMOVED_SINCE
+  const users = [
+    ...usersOf(store, network.id),
+    ...(mayWait ? [] : stopping.map((task) => `task ${task.id} of ${task.serviceName}`)),
+  ]
+  if (users.length > 0) {
+    const more =
+      users.length > USERS_NAMED_MAX ? `, and ${users.length - USERS_NAMED_MAX} more` : ''
+    const who = `${users.slice(0, USERS_NAMED_MAX).join(', ')}${more}`
+    const message = `network ${network.spec.Name} is in use by ${who}`
+    throw new SwarmError('FAILED_PRECONDITION', message)
+  }
+  const { id, meta } = network
+  if (stopping.length === 0)
+    return [{ type: 'remove', table: 'networks', id, version: meta.version }]
+  const { subnet: _subnet, gateway: _gateway, meta: _meta, ...rest } = network
+  const object = { ...rest, isRemoved: true }
+  return [{ type: 'update', table: 'networks', object, version: meta.version }]
+}
+
+/** Those of `networks` that nobody uses. */
+export function unusedNetworks(store: StoreView, networks: readonly Network[]): readonly Network[] {
+  return networks.filter(({ id }) => {
+    return usersOf(store, id).length === 0 && stoppingOn(store, id).length === 0
+  })
+}
+
+/** Lets networks go that were removed, and whose last tasks have stopped. */
+export function reapNetworks(plan: Plan): void {
+  for (const { id, isRemoved } of plan.list('networks')) {
+    if (isRemoved !== true || stoppingOn(plan, id).length > 0 || !plan.room()) continue
+    plan.remove('networks', id)
+  }
+}
+
+/** The first format in which a network may be removed before its last tasks have stopped. */
+const REMOVED_SINCE = 2
+
+/** Users that a refusal names. */
+const USERS_NAMED_MAX = 8
+
+/** The services, rollbacks, tasks and containers that use the network or are about to. */
+function usersOf(store: StoreView, id: string): string[] {
+  const asksFor = (spec: ServiceSpec | undefined): boolean => {
+    const wanted = spec === undefined ? [] : attachmentsOf(store, spec)
+    return typeof wanted !== 'string' && uses(wanted, id)
+  }
+  const services = store.list('services').filter(({ endpoint, spec }) => {
+    return uses(endpoint?.networks, id) || asksFor(spec)
+  })
+  const known = new Set(services.map((service) => service.id))
+  const updates = unfinishedUpdates(store).filter(({ service, rollbackSpec }) => {
+    return !known.has(service.id) && asksFor(rollbackSpec)
+  })
+  const tasks = tasksOn(store, id).filter((task) => {
+    const isOwned = store.get('services', task.serviceId) !== undefined
+    return isOwned && isWanted(task) && !known.has(task.serviceId)
+  })
+  return [
+    ...services.map((service) => `service ${service.spec.Name} (${service.id})`).toSorted(),
+    ...updates.map(updateText),
+    ...tasks.map((task) => `task ${task.id} of ${task.serviceName}`),
+    ...containersOn(store, id),
+  ]
+}
+
+/** Attached containers; a node that is down or has left keeps no network from being removed. */
+function containersOn(store: StoreView, id: string): string[] {
+  return store.list('attachments').flatMap(({ name, nodeId, networks }) => {
+    const node = store.get('nodes', nodeId)
+    if (!uses(networks, id) || node === undefined || node.status.state === 'down') return []
+    return [`container ${name} on node ${node.description.hostname}`]
+  })
+}
+
+/** Tasks on the network that have not stopped, of whatever service. */
+function tasksOn(store: Pick<StoreView, 'get' | 'list'>, id: string): Task[] {
+  return store.list('tasks').filter((task) => uses(task.networks, id) && !hasStopped(store, task))
+}
+
+/** Those of them that are about to stop. */
+function stoppingOn(store: Pick<StoreView, 'get' | 'list'>, id: string): Task[] {
+  return tasksOn(store, id).filter((task) => {
+    return !isWanted(task) || store.get('services', task.serviceId) === undefined
+  })
+}
+
+function uses(networks: readonly { networkId: string }[] | undefined, id: string): boolean {
+  return (networks ?? []).some(({ networkId }) => networkId === id)
+}
+
+function assertDriver(spec: NetworkSpec): void {
+  const driver = driverOf({ spec })
+  if (!NETWORK_DRIVERS.some((one) => one === driver)) {
+    const known = NETWORK_DRIVERS.join(', ')
+    const message = `network ${spec.Name}: unknown driver "${driver}"; use one of ${known}`
+    throw new SwarmError('INVALID_ARGUMENT', message)
+  }
+  assertManagement(spec)
+  if (givesAddresses({ spec })) assertParent(spec)
+}
+
+function assertManagement(spec: NetworkSpec): void {
+  const ipam = spec.IPAM?.Driver ?? ''
+  if (ipam !== '' && ipam !== 'default') {
+    const message = `network ${spec.Name}: address management driver "${ipam}" is not supported`
+    throw new SwarmError('UNIMPLEMENTED', message)
+  }
+  if (Object.keys(spec.IPAM?.Options ?? {}).length > 0) {
+    const message = `network ${spec.Name}: options for address management are not supported`
+    throw new SwarmError('UNIMPLEMENTED', message)
+  }
+}
+
+/** What a macvlan or ipvlan needs. */
+function assertParent(spec: NetworkSpec): void {
+  const driver = driverOf({ spec })
+  if (spec.Internal === true) {
+    const message = `network ${spec.Name}: a ${driver} network cannot be internal`
+    throw new SwarmError('INVALID_ARGUMENT', message)
+  }
+  if ((spec.Options?.['parent'] ?? '') === '') {
+    const message = `network ${spec.Name}: ${driver} needs the option parent: a device of the nodes`
+    throw new SwarmError('INVALID_ARGUMENT', message)
+  }
+  if (spec.IPAM?.Config?.[0]?.Subnet === undefined) {
+    const message = `network ${spec.Name}: ${driver} needs a subnet: that of its parent's network`
+    throw new SwarmError('INVALID_ARGUMENT', message)
+  }
+}
+
+/** Options of each driver, and what they may be where that is known beforehand. */
+const DRIVER_OPTIONS: Readonly<Record<string, Readonly<Record<string, readonly string[]>>>> = {
+  overlay: { [MTU_OPTION]: [], [ENCRYPTED_OPTION]: [] },
+  bridge: { [MTU_OPTION]: [] },
+  macvlan: {
+    [MTU_OPTION]: [],
+    parent: [],
+    macvlan_mode: ['bridge', 'private', 'vepa', 'passthru'],
+  },
+  ipvlan: { [MTU_OPTION]: [], parent: [], ipvlan_mode: ['l2', 'l3', 'l3s'] },
+}
+
+/** An option that nobody would obey is refused. */
+function assertOptions(spec: NetworkSpec): void {
+  const driver = driverOf({ spec })
+  const known = DRIVER_OPTIONS[driver] ?? {}
+  for (const [option, value] of Object.entries(spec.Options ?? {})) {
+    const values = known[option]
+    if (values === undefined) {
+      const names = Object.keys(known).join(', ')
+      const message = `network ${spec.Name}: ${driver} has no option "${option}"; it has ${names}`
+      throw new SwarmError('UNIMPLEMENTED', message)
+    }
+    if (values.length === 0 || values.includes(value)) continue
+    const message = `network ${spec.Name}: ${option} must be one of ${values.join(', ')}`
+    throw new SwarmError('INVALID_ARGUMENT', message)
+  }
+}
+
+/** Nodes of the first release would send in clear text; and no task is on an ingress. */
+function assertEncryption(store: StoreView, spec: NetworkSpec): void {
+  if (!isEncrypted({ spec })) return
+  if (spec.Ingress === true) {
+    const how = 'put the services on an encrypted network instead'
+    const message = `network ${spec.Name}: an ingress cannot be encrypted; ${how}`
+    throw new SwarmError('UNIMPLEMENTED', message)
+  }
+  if (formatOf(store) > FORMAT_FIRST) return
+  const message =
+    `network ${spec.Name}: cannot be encrypted while the swarm has nodes of Skein 0.1.0, which ` +
+    `would send in clear text; upgrade them, or go on without them by skein swarm upgrade --force`
+  throw new SwarmError('FAILED_PRECONDITION', message)
+}

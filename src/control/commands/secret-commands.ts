@@ -1,0 +1,144 @@
+/**
+ * What users may do to secrets and configs, as pure functions from the store to the actions to
+ * propose. Both are small files for containers, made once: only their labels ever change. Refusals
+ * carry Docker's texts. Source: swarmkit `manager/controlapi/{secret,config}.go`, in its behaviour.
+ */
+import { SwarmError } from '../../base/errors.ts'
+import { fileReferences } from '../../store/specs/file-references.ts'
+import type { ConfigSpec, SecretSpec, TaskSpec } from '../../store/specs/spec.ts'
+import type { Config } from '../../store/tables/configs.ts'
+import { CONTENT } from '../../store/tables/secrets.ts'
+import type { Secret } from '../../store/tables/secrets.ts'
+import type { Action } from '../../store/transactions/transaction.ts'
+import type { StoreView } from '../../store/view.ts'
+import { assertSpecSize } from './entry-size.ts'
+import { unfinishedUpdates, updateText } from '../orchestrator/update-needs.ts'
+
+/** The tables of such files. */
+export type FileTable = 'secrets' | 'configs'
+
+/** What a user wants of such a file. */
+export type FileSpec = SecretSpec & ConfigSpec
+
+/** How users call an object of each table, and the size that it must be below. */
+const KINDS = {
+  secrets: { noun: 'secret', bytesMax: 500 * 1024 },
+  configs: { noun: 'config', bytesMax: 1_000 * 1024 },
+} as const
+
+/** Docker's rules for their names. */
+const NAME = /^[a-zA-Z0-9]+(?:[a-zA-Z0-9-_.]*[a-zA-Z0-9])?$/
+const NAME_CHARACTERS_MAX = 64
+
+/** What an object of `table` is called. */
+export function nounOf(table: FileTable): 'secret' | 'config' {
+  return KINDS[table].noun
+}
+
+/** A new file. @throws ALREADY_EXISTS, INVALID_ARGUMENT, UNIMPLEMENTED */
+export function createFile(
+  store: StoreView,
+  table: FileTable,
+  request: { readonly id: string; readonly spec: FileSpec; readonly content: Uint8Array },
+): Action[] {
+  const { id, spec, content } = request
+  const { noun, bytesMax } = KINDS[table]
+  assertName(spec.Name)
+  assertTemplating(noun, spec)
+  if (content.length === 0 || content.length >= bytesMax) {
+    const rule = `data must be larger than 0 and less than ${bytesMax} bytes`
+    throw new SwarmError('INVALID_ARGUMENT', `${noun} ${rule}`)
+  }
+  assertSpecSize(`${noun} ${spec.Name}`, spec)
+  const isKnown = store.get(table, id) !== undefined
+  if (!isKnown && store.find(table, 'name', spec.Name).length > 0) {
+    throw new SwarmError('ALREADY_EXISTS', `${noun} ${spec.Name} already exists`)
+  }
+  if (table === 'configs') return [{ type: 'create', table, object: { id, spec, data: content } }]
+  // Sealed when it is proposed.
+  const object = { id, spec, keyId: '', box: new Uint8Array(), [CONTENT]: content }
+  return [{ type: 'create', table, object }]
+}
+
+/** What an update asks for. */
+export interface FileUpdate {
+  /** The version that the caller read. */
+  readonly version: number
+  readonly spec: FileSpec
+  /** Undefined: as it is. */
+  readonly content: Uint8Array | undefined
+}
+
+/** Other labels for a file. @throws NOT_FOUND, INVALID_ARGUMENT for any other change */
+export function updateFile(
+  store: StoreView,
+  { table, id }: { readonly table: FileTable; readonly id: string },
+  { version, spec, content }: FileUpdate,
+): Action[] {
+  const file = store.get(table, id)
+  if (file === undefined) throw new SwarmError('NOT_FOUND', `${nounOf(table)} ${id} not found`)
+  const { Name, Templating } = file.spec
+  const isSame =
+    spec.Name === Name &&
+    (spec.Templating === undefined || spec.Templating.Name === Templating?.Name) &&
+    (content === undefined || isContentOf(file, content))
+  if (!isSame) throw new SwarmError('INVALID_ARGUMENT', 'only updates to Labels are allowed')
+  if (file.meta.version !== version) {
+    throw new SwarmError('OUT_OF_SEQUENCE', 'update out of sequence')
+  }
+  const { Labels: _labels, ...rest } = file.spec
+  const next = { ...rest, ...(spec.Labels === undefined ? {} : { Labels: spec.Labels }) }
+  assertSpecSize(`${nounOf(table)} ${Name}`, next)
+  const { meta: _meta, ...draft } = file
+  const object = { ...draft, spec: next }
+  return 'data' in object
+    ? [{ type: 'update', table: 'configs', object, version }]
+    : [{ type: 'update', table: 'secrets', object, version }]
+}
+
+function isContentOf(file: Secret | Config, content: Uint8Array): boolean {
+  const known = 'data' in file ? file.data : file[CONTENT]
+  return known !== undefined && Buffer.compare(known, content) === 0
+}
+
+/** Takes a file away. @throws INVALID_ARGUMENT with the names of the services that use it */
+export function removeFile(store: StoreView, table: FileTable, file: Secret | Config): Action[] {
+  const uses = ({ ContainerSpec }: TaskSpec): boolean =>
+    fileReferences(ContainerSpec).some(({ id }) => id === file.id)
+  const users = store
+    .list('services')
+    .filter(({ spec }) => uses(spec.TaskTemplate))
+    .map(({ spec }) => spec.Name)
+    .toSorted()
+  if (users.length > 0) {
+    const services = users.length === 1 ? 'service' : 'services'
+    const use = `is in use by the following ${services}: ${users.join(', ')}`
+    throw new SwarmError('INVALID_ARGUMENT', `${nounOf(table)} '${file.spec.Name}' ${use}`)
+  }
+  const update = unfinishedUpdates(store).find(({ templates }) => templates.some(uses))
+  if (update !== undefined) {
+    const message = `${nounOf(table)} '${file.spec.Name}' is in use by ${updateText(update)}`
+    throw new SwarmError('INVALID_ARGUMENT', message)
+  }
+  return [{ type: 'remove', table, id: file.id, version: file.meta.version }]
+}
+
+function assertName(name: string): void {
+  if (name === '') throw new SwarmError('INVALID_ARGUMENT', 'name must be provided')
+  if (name.length <= NAME_CHARACTERS_MAX && NAME.test(name)) return
+  const rule =
+    `only ${NAME_CHARACTERS_MAX} [a-zA-Z0-9-_.] characters allowed, ` +
+    'and the start and end character must be [a-zA-Z0-9]'
+  throw new SwarmError('INVALID_ARGUMENT', `invalid name, ${rule}`)
+}
+
+/** A driver that nobody would obey is refused. */
+function assertTemplating(noun: string, { Name, Templating }: FileSpec): void {
+  const driver = Templating?.Name ?? ''
+  if (driver !== '' && driver !== 'golang') {
+    const message = `${noun} ${Name}: unknown template driver "${driver}"; use "golang"`
+    throw new SwarmError('UNIMPLEMENTED', message)
+  }
+  if (Object.keys(Templating?.Options ?? {}).length === 0) return
+  throw new SwarmError('UNIMPLEMENTED', `${noun} ${Name}: template drivers take no options`)
+}

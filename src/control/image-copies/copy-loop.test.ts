@@ -1,0 +1,123 @@
+import test from 'ava'
+import { SwarmError } from '../../base/errors.ts'
+import { silentLogger } from '../../base/log.ts'
+import { seededRandom } from '../../base/random.ts'
+import { Store } from '../../store/store.ts'
+import {
+  clusterDraft,
+  nodeDraft,
+  serviceDraft,
+  serviceSpec,
+  taskDraft,
+  writeTo,
+} from '../../store/testing/fixtures.ts'
+import type { Action } from '../../store/transactions/transaction.ts'
+import { COPY_SETTLE_MS, CopyLoop, LOST_AFTER_MS } from './copy-loop.ts'
+import { ManualClock } from '../testing/manual-clock.ts'
+
+const HOUR_MS = 60 * 60_000
+
+/** A leader of managers `m1`…, of which the first runs the task of a service. */
+class Leader implements AsyncDisposable {
+  readonly store = new Store()
+  readonly clock = new ManualClock()
+  entries = 0
+  refusals = 0
+  readonly #loop: CopyLoop
+
+  constructor(managers: number, format: number) {
+    const spec = { Role: 'manager', Availability: 'active' } as const
+    const nodes = Array.from({ length: managers }, (_, index) =>
+      nodeDraft(`m${index + 1}`, { spec }),
+    )
+    writeTo(
+      this.store,
+      { type: 'create', table: 'cluster', object: clusterDraft(format === 1 ? {} : { format }) },
+      ...nodes.map((object) => ({ type: 'create', table: 'nodes', object }) as const),
+    )
+    const { store, clock } = this
+    const proposer = {
+      propose: (actions: readonly Action[]): Promise<{ readonly index: number }> => {
+        this.refusals -= 1
+        if (this.refusals >= 0) return Promise.reject(new SwarmError('OUT_OF_SEQUENCE', 'late'))
+        this.entries += 1
+        writeTo(store, ...actions)
+        return Promise.resolve({ index: store.index })
+      },
+    }
+    writeTo(
+      store,
+      { type: 'create', table: 'services', object: serviceDraft('s', serviceSpec('web')) },
+      { type: 'create', table: 'tasks', object: taskDraft('t', { serviceId: 's', nodeId: 'm1' }) },
+    )
+    this.#loop = new CopyLoop({
+      store,
+      clock,
+      proposer,
+      random: seededRandom(1),
+      log: silentLogger,
+    })
+    this.#loop.start()
+  }
+
+  holders(): readonly string[] {
+    const copies = this.store.list('imageCopies')
+    return copies.map(({ nodeId }) => nodeId).toSorted()
+  }
+
+  /** The nodes have fetched what was asked of them. */
+  obey(): void {
+    for (const { id, nodeId } of this.store.list('imageCopies')) {
+      writeTo(this.store, { type: 'observeCopy', id, nodeId, state: 'present', message: '' })
+    }
+  }
+
+  setState(id: string, state: 'ready' | 'down'): void {
+    const node = this.store.get('nodes', id)
+    if (node === undefined) throw new Error(`no node ${id}`)
+    const object = { ...node, status: { state, message: '' } }
+    writeTo(this.store, { type: 'update', table: 'nodes', object, version: node.meta.version })
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    await this.#loop.stop()
+  }
+}
+
+test('the leader asks for copies once, and an idle swarm writes nothing', async (t) => {
+  await using leader = new Leader(3, 2)
+  await leader.clock.advance(COPY_SETTLE_MS)
+  t.deepEqual(leader.holders(), ['m2', 'm3'])
+  leader.obey()
+  await leader.clock.advance(24 * HOUR_MS)
+  t.is(leader.entries, 1)
+})
+
+test('a plan that was overtaken is made again', async (t) => {
+  await using leader = new Leader(3, 2)
+  leader.refusals = 2
+  await leader.clock.advance(HOUR_MS)
+  t.deepEqual(leader.holders(), ['m2', 'm3'])
+})
+
+test('copies on a node that is down are made elsewhere when it does not come back', async (t) => {
+  await using leader = new Leader(4, 2)
+  await leader.clock.advance(COPY_SETTLE_MS)
+  leader.obey()
+  const [first = ''] = leader.holders()
+  leader.setState(first, 'down')
+  await leader.clock.advance(LOST_AFTER_MS / 2)
+  leader.setState(first, 'ready')
+  await leader.clock.advance(COPY_SETTLE_MS)
+  leader.setState(first, 'down')
+  await leader.clock.advance(LOST_AFTER_MS - COPY_SETTLE_MS)
+  t.is(leader.holders().length, 2)
+  await leader.clock.advance(2 * 60_000)
+  t.is(leader.holders().length, 3)
+})
+
+test('while an older release is in the swarm, no copies are made', async (t) => {
+  await using leader = new Leader(3, 1)
+  await leader.clock.advance(HOUR_MS)
+  t.is(leader.entries, 0)
+})

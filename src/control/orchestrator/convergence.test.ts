@@ -1,0 +1,389 @@
+/* Whatever users, nodes and accidents do, in any order: services converge and no invariant breaks. */
+import test from 'ava'
+import * as fc from 'fast-check'
+import { assert } from '../../base/assert.ts'
+import { SwarmError } from '../../base/errors.ts'
+import { FORMAT_FIRST, FORMAT_NEWEST } from '../../store/format.ts'
+import type { ServiceSpec } from '../../store/specs/spec.ts'
+import type { Service } from '../../store/tables/services.ts'
+import { serviceSpec, taskSpec } from '../../store/testing/fixtures.ts'
+import { meetsConstraintTexts } from '../scheduler/constraints.ts'
+import { isUsable } from './slots.ts'
+import { FakeSwarm } from '../testing/fake-swarm.ts'
+import { image, mounting, volume } from '../testing/specs.ts'
+import { VolumeOracle } from '../testing/volume-oracle.ts'
+
+/** Something that users, nodes or accidents do. */
+type Event =
+  | {
+      readonly type: 'create'
+      readonly replicas: number
+      readonly port: number
+      readonly mostANode: number
+      readonly order: 'start-first' | 'stop-first'
+      /** What each node has once; only one service asks for the processors. */
+      readonly takes?: 'processors' | 'host port'
+      readonly isGlobal?: boolean
+      readonly data?: 'movable' | 'pinned'
+    }
+  | { readonly type: 'scale'; readonly which: number; readonly replicas: number }
+  | { readonly type: 'image'; readonly which: number; readonly version: number }
+  | { readonly type: 'rollback'; readonly which: number }
+  | { readonly type: 'remove'; readonly which: number }
+  | { readonly type: 'node'; readonly which: number; readonly do: 'drain' | 'pause' | 'active' }
+  | { readonly type: 'label'; readonly which: number; readonly disk: 'ssd' | 'hdd' }
+  | { readonly type: 'silence'; readonly which: number; readonly silent: boolean }
+  | { readonly type: 'kill'; readonly which: number }
+  | { readonly type: 'lazy'; readonly which: number }
+  | { readonly type: 'leader' }
+  | { readonly type: 'refuse' }
+  | { readonly type: 'loseAnswer' }
+  | { readonly type: 'wait'; readonly forMs: number }
+
+const which = fc.nat(20)
+const anyCreation = fc.record(
+  {
+    type: fc.constant('create' as const),
+    replicas: fc.nat(8),
+    port: fc.constantFrom(0, 0, 8080, 8081),
+    mostANode: fc.constantFrom(0, 1, 2),
+    order: fc.constantFrom('start-first' as const, 'stop-first' as const),
+    takes: fc.constantFrom('processors' as const, 'host port' as const),
+    isGlobal: fc.constantFrom(false, false, true),
+    data: fc.constantFrom('movable' as const, 'pinned' as const),
+  },
+  { requiredKeys: ['type', 'replicas', 'port', 'mostANode', 'order'] },
+)
+const anyEvent: fc.Arbitrary<Event> = fc.oneof(
+  anyCreation,
+  fc.record({ type: fc.constant('scale' as const), which, replicas: fc.nat(10) }),
+  fc.record({
+    type: fc.constant('image' as const),
+    which,
+    version: fc.integer({ min: 1, max: 3 }),
+  }),
+  fc.record({ type: fc.constant('rollback' as const), which }),
+  fc.record({ type: fc.constant('remove' as const), which }),
+  fc.record({
+    type: fc.constant('node' as const),
+    which,
+    do: fc.constantFrom('drain' as const, 'pause' as const, 'active' as const),
+  }),
+  fc.record({
+    type: fc.constant('label' as const),
+    which,
+    disk: fc.constantFrom('ssd' as const, 'hdd' as const),
+  }),
+  fc.record({ type: fc.constant('silence' as const), which, silent: fc.boolean() }),
+  fc.record({ type: fc.constant('kill' as const), which }),
+  fc.record({ type: fc.constant('lazy' as const), which }),
+  fc.record({ type: fc.constant('leader' as const) }),
+  fc.record({ type: fc.constant('refuse' as const) }),
+  fc.record({ type: fc.constant('loseAnswer' as const) }),
+  fc.record({
+    type: fc.constant('wait' as const),
+    forMs: fc.constantFrom(1, 20, 300, 3_000, 12_000),
+  }),
+)
+
+function pick<T>(list: readonly T[], index: number): T | undefined {
+  return list.length === 0 ? undefined : list[index % list.length]
+}
+
+async function happen(swarm: FakeSwarm, event: Event): Promise<void> {
+  switch (event.type) {
+    case 'create':
+    case 'scale':
+    case 'image':
+    case 'rollback':
+    case 'remove':
+      onUserEvent(swarm, event)
+      return
+    case 'node':
+    case 'label':
+    case 'silence':
+    case 'lazy':
+    case 'kill':
+      onNodeEvent(swarm, event)
+      return
+    case 'leader':
+      await swarm.depose()
+      swarm.control.start()
+      return
+    case 'refuse':
+      swarm.refusals.push(new SwarmError('OUT_OF_SEQUENCE', 'overtaken'))
+      return
+    case 'loseAnswer':
+      swarm.lostAnswers += 1
+      return
+    case 'wait':
+      await swarm.settle(event.forMs)
+      return
+    default:
+      event satisfies never
+  }
+}
+
+function onUserEvent(
+  swarm: FakeSwarm,
+  event: Extract<Event, { readonly type: 'create' | 'scale' | 'image' | 'rollback' | 'remove' }>,
+): void {
+  const services = swarm.store.list('services')
+  if (event.type === 'create') {
+    if (services.length < 5) createUnchecked(swarm, event)
+    return
+  }
+  const service = pick(services, event.which)
+  if (service === undefined) return
+  if (event.type === 'remove') {
+    swarm.write([{ type: 'remove', table: 'services', id: service.id }])
+    return
+  }
+  if (event.type === 'rollback') {
+    if (service.previousSpec !== undefined) swarm.updateService(service.id, (spec) => spec, true)
+    return
+  }
+  swarm.updateService(service.id, (spec) =>
+    event.type === 'scale' ? scaled(spec, event.replicas) : image(spec, `web:${event.version}`),
+  )
+}
+
+function scaled(spec: ServiceSpec, Replicas: number): ServiceSpec {
+  return spec.Mode?.Global === undefined ? { ...spec, Mode: { Replicated: { Replicas } } } : spec
+}
+
+function takesProcessors({ spec }: Service): boolean {
+  return spec.TaskTemplate.Resources !== undefined
+}
+
+/** As two creations are that do not see each other: their ports may conflict. */
+function createUnchecked(
+  swarm: FakeSwarm,
+  event: Extract<Event, { readonly type: 'create' }>,
+): void {
+  const ofHost = {
+    TargetPort: 81,
+    PublishedPort: 9000 + swarm.store.index,
+    PublishMode: 'host',
+  } as const
+  const Ports = [
+    { TargetPort: 80, PublishedPort: event.port },
+    ...(event.takes === 'host port' ? [ofHost] : []),
+  ]
+  const isHeavy =
+    event.takes === 'processors' && !swarm.store.list('services').some(takesProcessors)
+  const spec = serviceSpec(`s${swarm.store.index}`, event.replicas, {
+    ...(event.isGlobal === true ? { Mode: { Global: {} } } : {}),
+    ...(event.data === 'pinned' ? { Labels: { 'skein.volumes': 'pin' } } : {}),
+    EndpointSpec: { Ports },
+    UpdateConfig: {
+      ...{ Parallelism: 1, Monitor: 100 * 1_000_000 },
+      ...{ Order: event.order, FailureAction: 'continue' },
+    },
+    TaskTemplate: taskSpec({
+      Placement: { Constraints: ['node.labels.disk!=hdd'], MaxReplicas: event.mostANode },
+      ...(isHeavy ? { Resources: { Reservations: { NanoCPUs: 3e9 } } } : {}),
+    }),
+  })
+  const withData = event.data === undefined ? spec : mounting(spec, volume('data-{{.Task.Slot}}'))
+  const object = { id: spec.Name, spec: withData, specVersion: 0 }
+  swarm.write([{ type: 'create', table: 'services', object }])
+}
+
+function onNodeEvent(
+  swarm: FakeSwarm,
+  event: Extract<Event, { readonly type: 'node' | 'label' | 'silence' | 'lazy' | 'kill' }>,
+): void {
+  const id = pick(swarm.store.list('nodes'), event.which)?.id ?? ''
+  if (event.type === 'node') swarm.setAvailability(id, event.do)
+  else if (event.type === 'lazy') swarm.lazy.add(id)
+  else if (event.type === 'kill') killOne(swarm, event.which)
+  else if (event.type === 'silence') {
+    if (event.silent && id !== 'n0') swarm.silent.add(id)
+    else swarm.silent.delete(id)
+  } else {
+    const Labels = { disk: event.disk }
+    swarm.updateNode(id, (node) => ({ spec: { ...node.spec, Labels } }))
+  }
+}
+
+function killOne(swarm: FakeSwarm, index: number): void {
+  const running = swarm.store.list('tasks').filter((task) => task.status.state === 'running')
+  const task = pick(running, index)
+  if (task !== undefined && !swarm.silent.has(task.nodeId)) swarm.end(task, 'failed')
+}
+
+/** Plays `events`, then an update of all services, then removes what stands in their way. */
+async function converge(
+  events: readonly Event[],
+  seed: number,
+  latencyMs: number,
+  format = FORMAT_FIRST,
+): Promise<void> {
+  const swarm = new FakeSwarm(seed, 27, format)
+  const oracle = new VolumeOracle(swarm, mostANode)
+  swarm.latencyMs = latencyMs
+  await swarm.begin(3)
+  for (const event of events) {
+    await happen(swarm, event)
+    await swarm.settle(20)
+  }
+  // Whatever stands in the way of an update now.
+  for (const { id } of swarm.store.list('services')) {
+    swarm.updateService(id, (spec) => image(spec, 'web:4'))
+  }
+  await swarm.settle(300)
+  swarm.silent.clear()
+  swarm.lazy.clear()
+  for (const node of swarm.store.list('nodes')) swarm.setAvailability(node.id, 'active')
+  for (const { id } of swarm.store.list('nodes')) {
+    swarm.updateNode(id, (node) => ({ spec: { ...node.spec, Labels: { disk: 'ssd' } } }))
+  }
+  await swarm.settle(45_000)
+  assertConverged(swarm)
+  oracle.assertKept()
+  await swarm.depose()
+  assert(swarm.clock.pending === 0, 'no timer is left')
+}
+
+test('whatever happens, services converge and no invariant breaks on the way', async (t) => {
+  await fc.assert(
+    fc.asyncProperty(
+      fc.array(anyEvent, { minLength: 3, maxLength: 18 }),
+      fc.integer({ min: 1, max: 1_000_000 }),
+      fc.constantFrom(0, 7, 35),
+      (events, seed, latencyMs) => converge(events.map(withoutData), seed, latencyMs),
+    ),
+    { numRuns: 60 },
+  )
+  t.pass()
+})
+
+function withoutData(event: Event): Event {
+  if (event.type !== 'create') return event
+  const { data: _data, ...rest } = event
+  return rest
+}
+
+test('whatever happens, a slot leaves its data only when it must, and the move is reported', async (t) => {
+  await fc.assert(
+    fc.asyncProperty(
+      anyCreation,
+      fc.array(anyEvent, { minLength: 3, maxLength: 18 }),
+      fc.integer({ min: 1, max: 1_000_000 }),
+      fc.constantFrom(0, 7, 35),
+      (creation, events, seed, latencyMs) => {
+        const start: Event[] = [
+          { data: 'movable', ...creation },
+          { type: 'wait', forMs: 300 },
+        ]
+        return converge([...start, ...events], seed, latencyMs, FORMAT_NEWEST)
+      },
+    ),
+    { numRuns: 40 },
+  )
+  t.pass()
+})
+
+/** Histories that broke the property once. */
+const HISTORIES: Readonly<Record<string, Parameters<typeof converge>>> = {
+  'an update while the first task on a volume is starting': [
+    [
+      { type: 'create', replicas: 1, port: 0, mostANode: 0, order: 'start-first', data: 'movable' },
+      { type: 'refuse' },
+    ],
+    1,
+    7,
+    FORMAT_NEWEST,
+  ],
+  'an update while a task waits for its restart on a full node': [
+    [
+      { type: 'create', replicas: 5, port: 0, mostANode: 1, order: 'start-first' },
+      { type: 'lazy', which: 5 },
+      { type: 'create', replicas: 0, port: 0, mostANode: 0, order: 'start-first' },
+      { type: 'kill', which: 4 },
+      { type: 'refuse' },
+      { type: 'refuse' },
+    ],
+    865_466,
+    0,
+  ],
+  'a restart that overtakes the stop of its task by an update': [
+    [
+      { type: 'create', replicas: 5, port: 0, mostANode: 2, order: 'stop-first' },
+      { type: 'lazy', which: 16 },
+      { type: 'image', which: 0, version: 2 },
+      { type: 'leader' },
+      { type: 'wait', forMs: 300 },
+      { type: 'node', which: 0, do: 'drain' },
+      { type: 'wait', forMs: 12_000 },
+      { type: 'kill', which: 3 },
+      { type: 'wait', forMs: 1 },
+      { type: 'node', which: 0, do: 'drain' },
+      { type: 'refuse' },
+    ],
+    604_149,
+    35,
+  ],
+  'a restart in a place that the leader is about to give away': [
+    [
+      { type: 'create', replicas: 4, port: 0, mostANode: 1, order: 'start-first' },
+      { type: 'image', which: 0, version: 2 },
+      { type: 'scale', which: 0, replicas: 5 },
+      { type: 'lazy', which: 0 },
+      { type: 'kill', which: 0 },
+      { type: 'loseAnswer' },
+      { type: 'scale', which: 0, replicas: 4 },
+      { type: 'scale', which: 0, replicas: 5 },
+    ],
+    119_138,
+    7,
+  ],
+}
+
+for (const [what, history] of Object.entries(HISTORIES)) {
+  test(`services converge after ${what}`, (t) => t.notThrowsAsync(converge(...history)))
+}
+
+/** Every service has its replicas as far as there is room: up to date, in slots of their own. */
+function assertConverged(swarm: FakeSwarm): void {
+  const { store } = swarm
+  for (const service of store.list('services')) {
+    if (isBlocked(swarm, service)) continue
+    const most = mostANode(service) * store.list('nodes').length
+    const replicas = Math.min(service.spec.Mode?.Replicated?.Replicas ?? Infinity, most)
+    const running = swarm.running(service.id)
+    assert(running.length === replicas, `${service.id}: ${running.length} of ${replicas} run`)
+    const places = running.map(({ slot, nodeId }) => (slot === 0 ? nodeId : slot))
+    assert(new Set(places).size === replicas, `${service.id}: a slot has two tasks`)
+    for (const task of running) {
+      const { Image } = service.spec.TaskTemplate.ContainerSpec
+      assert(task.spec.ContainerSpec.Image === Image, `${task.id}: has an old image`)
+      const node = store.get('nodes', task.nodeId)
+      const fits =
+        node !== undefined &&
+        isUsable(node) &&
+        meetsConstraintTexts(service.spec.TaskTemplate.Placement?.Constraints, node)
+      assert(fits, `${task.id}: runs on an unfit node`)
+    }
+  }
+  const orphans = store.list('tasks').filter((task) => !store.get('services', task.serviceId))
+  assert(orphans.length === 0, 'tasks of removed services are gone')
+}
+
+/** How many tasks of the service one node takes. */
+function mostANode(service: Service): number {
+  const { Mode, EndpointSpec, TaskTemplate } = service.spec
+  const hasHostPort = EndpointSpec?.Ports?.some((port) => port.PublishMode === 'host') === true
+  if (Mode?.Global !== undefined || hasHostPort || takesProcessors(service)) return 1
+  const most = TaskTemplate.Placement?.MaxReplicas ?? 0
+  return most === 0 ? Infinity : most
+}
+
+/** Whether another service has the port that this one asks for. */
+function isBlocked(swarm: FakeSwarm, service: Service): boolean {
+  const asked = service.spec.EndpointSpec?.Ports?.[0]?.PublishedPort ?? 0
+  const others = swarm.store.list('services').filter((other) => other.id !== service.id)
+  const taken = others.flatMap((other) => other.endpoint?.ports ?? [])
+  return asked !== 0 && taken.some((port) => port.publishedPort === asked)
+}

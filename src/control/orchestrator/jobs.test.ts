@@ -1,0 +1,95 @@
+/** Jobs on the real store and control loop. */
+import test from 'ava'
+import type { ServiceSpec } from '../../store/specs/spec.ts'
+import { serviceSpec } from '../../store/testing/fixtures.ts'
+import { serviceCounts } from '../commands/commands.ts'
+import { FakeSwarm } from '../testing/fake-swarm.ts'
+import { SECOND_NS, slots } from '../testing/specs.ts'
+
+const POLICY = { Condition: 'any', Delay: SECOND_NS, MaxAttempts: 2 } as const
+
+function job(mode: NonNullable<ServiceSpec['Mode']>): ServiceSpec {
+  const spec = serviceSpec('job')
+  return { ...spec, TaskTemplate: { ...spec.TaskTemplate, RestartPolicy: POLICY }, Mode: mode }
+}
+
+async function begin(nodes: number): Promise<FakeSwarm> {
+  const swarm = new FakeSwarm(1, 24, 2)
+  await swarm.begin(nodes)
+  return swarm
+}
+
+/** Ends all that run, and lets the leader act. */
+async function round(swarm: FakeSwarm, id: string, state: 'complete' | 'failed'): Promise<number> {
+  const running = swarm.running(id)
+  for (const task of running) swarm.end(task, state)
+  await swarm.settle()
+  return running.length
+}
+
+test('a replicated job completes so often, so many at a time, and rests', async (t) => {
+  const swarm = await begin(2)
+  const id = swarm.createService(job({ ReplicatedJob: { MaxConcurrent: 2, TotalCompletions: 5 } }))
+  await swarm.settle()
+  t.deepEqual(
+    [2, 2, 1, 0],
+    [
+      await round(swarm, id, 'complete'),
+      await round(swarm, id, 'complete'),
+      await round(swarm, id, 'complete'),
+      await round(swarm, id, 'complete'),
+    ],
+  )
+  t.deepEqual(slots(swarm.tasks(id)), [1, 2, 3, 4, 5])
+  const counts = { runningTasks: 0, desiredTasks: 2, completedTasks: 5 }
+  t.deepEqual(serviceCounts(swarm.store, swarm.service(id)), counts)
+  const before = swarm.controlTransactions
+  await swarm.settle(60_000)
+  t.is(swarm.controlTransactions, before)
+})
+
+test('what fails is tried again in its slot as the policy says; an update begins anew', async (t) => {
+  const swarm = await begin(1)
+  const id = swarm.createService(job({ ReplicatedJob: { MaxConcurrent: 1, TotalCompletions: 2 } }))
+  await swarm.settle()
+  let failures = 0
+  for (let attempt = 0; attempt < 9; attempt += 1) {
+    const [task] = swarm.running(id).filter(({ slot }) => slot === 1)
+    if (task === undefined) break
+    failures += 1
+    swarm.end(task, 'failed')
+    await swarm.settle(20_000)
+  }
+  t.is(failures, 3, 'once and two more times')
+  t.deepEqual(
+    swarm.running(id).map(({ slot }) => slot),
+    [2],
+    'others go on',
+  )
+  swarm.updateService(id, (spec) => spec)
+  await swarm.settle()
+  t.deepEqual(
+    swarm.running(id).map(({ slot, jobIteration }) => [slot, jobIteration]),
+    [[1, 1]],
+  )
+  t.is(swarm.service(id).jobStatus?.iteration, 1)
+})
+
+test('a global job completes once on each node, also on one that comes later', async (t) => {
+  const swarm = await begin(2)
+  const id = swarm.createService(job({ GlobalJob: {} }))
+  swarm.setAvailability('n1', 'drain')
+  await swarm.settle()
+  t.deepEqual(
+    swarm.running(id).map(({ nodeId }) => nodeId),
+    ['n0'],
+  )
+  t.is(await round(swarm, id, 'complete'), 1)
+  swarm.setAvailability('n1', 'active')
+  swarm.addNode('n2')
+  await swarm.settle()
+  t.is(await round(swarm, id, 'complete'), 2)
+  t.is(await round(swarm, id, 'complete'), 0)
+  const counts = { runningTasks: 0, desiredTasks: 0, completedTasks: 3 }
+  t.deepEqual(serviceCounts(swarm.store, swarm.service(id)), counts)
+})

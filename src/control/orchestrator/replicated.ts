@@ -1,0 +1,109 @@
+/**
+ * Replicated services: as many held slots as replicas. Scaling up fills the lowest free numbers;
+ * scaling down takes from the nodes with most copies first, then what does not run yet. A
+ * service with node-local data instead keeps and refills the lowest slots that have data.
+ * Source: swarmkit `manager/orchestrator/replicated/{services,slot}.go`, in their behaviour.
+ */
+import type { Service } from '../../store/tables/services.ts'
+import type { Task } from '../../store/tables/tasks.ts'
+import type { Plan } from '../plan.ts'
+import { restartInSlot, type ServiceContext } from './restarts.ts'
+import { isDirty, planUpdate } from './rolling-update.ts'
+import { replicasOf } from './service-mode.ts'
+import {
+  finishedTask,
+  isHeld,
+  isLost,
+  isServing,
+  maybeCreateTask,
+  slotsOf,
+  type Slot,
+} from './slots.ts'
+import { hasLocalData, slotsWithData } from '../volumes/volume-records.ts'
+
+/** Brings one replicated service closer to its spec. */
+export function planReplicated(context: ServiceContext): void {
+  const { plan, service } = context
+  for (const slot of slotsOf(plan, service)) restartInSlot(context, slot)
+  const held = slotsOf(plan, service).filter(isHeld)
+  const replicas = replicasOf(service.spec)
+  if (held.length > replicas) {
+    for (const slot of surplusSlots(context, held, replicas)) removeSlot(plan, slot)
+  } else if (held.length < replicas) {
+    fillSlots(plan, service, held, replicas)
+  }
+  for (const slot of slotsOf(plan, service)) trimSlot(plan, service, slot)
+  planUpdate(context)
+}
+
+function fillSlots(plan: Plan, service: Service, held: readonly Slot[], replicas: number): void {
+  const numbers = new Set(held.map((slot) => slot.number))
+  const preferred = slotsWithData(plan, service).values()
+  for (let lowest = 1; numbers.size < replicas;) {
+    const number = preferred.next().value ?? lowest++
+    if (numbers.has(number)) continue
+    const seed = { number, nodeId: '', desiredState: 'running' } as const
+    if (!maybeCreateTask(plan, service, seed)) return
+    numbers.add(number)
+  }
+}
+
+/**
+ * The slots to give up: of each node's copies the later ones first, those not running before
+ * others.
+ */
+function surplusSlots(
+  { plan, service }: ServiceContext,
+  held: readonly Slot[],
+  replicas: number,
+): Slot[] {
+  if (held.some(({ live }) => live.some((task) => hasLocalData(plan, task)))) {
+    const withData = new Set(slotsWithData(plan, service))
+    const rank = ({ number }: Slot): number => Number(!withData.has(number))
+    return held.toSorted((a, b) => rank(a) - rank(b) || a.number - b.number).slice(replicas)
+  }
+  const serves = (slot: Slot): number => Number(slot.live.some((task) => isServing(plan, task)))
+  const runningFirst = held.toSorted((a, b) => serves(b) - serves(a) || a.number - b.number)
+  const copies = new Map<string, number>()
+  const ranked = runningFirst.map((slot, order) => {
+    const nodeId = lastTask(slot)?.nodeId ?? ''
+    const copy = copies.get(nodeId) ?? 0
+    copies.set(nodeId, copy + 1)
+    // What has no node yet has nothing to lose.
+    return { slot, order, copy: nodeId === '' ? Number.MAX_SAFE_INTEGER : copy }
+  })
+  const kept = ranked.toSorted((a, b) => a.copy - b.copy || a.order - b.order)
+  return kept.slice(replicas).map(({ slot }) => slot)
+}
+
+function lastTask(slot: Slot): Task | undefined {
+  return slot.live.at(-1) ?? finishedTask(slot)
+}
+
+/**
+ * Gives up a slot with all its tasks. What holds it goes last: so a slot whose history is longer
+ * than a plan is taken up again.
+ */
+export function removeSlot(plan: Plan, slot: Slot): void {
+  const holders = new Set([...slot.live, finishedTask(slot)])
+  const history = slot.tasks.filter((task) => !holders.has(task))
+  for (const task of [...history, ...holders]) {
+    if (!plan.room()) return
+    if (task !== undefined) plan.desire(task, 'remove')
+  }
+}
+
+/**
+ * Leaves one wanted task in a slot, but for an old one that an update is about to replace, and one
+ * on a node that is down.
+ */
+export function trimSlot(plan: Plan, service: Service, slot: Slot): void {
+  const present = slot.live.filter((task) => !isLost(plan, task))
+  const fresh = present.filter((task) => !isDirty(plan, service, task))
+  if (fresh.length < 2) return
+  const running = fresh.filter((task) => task.status.state === 'running')
+  const kept = running.at(-1) ?? fresh.at(-1)
+  for (const task of fresh) {
+    if (task !== kept && plan.room()) plan.desire(task, 'shutdown')
+  }
+}

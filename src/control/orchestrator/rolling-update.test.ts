@@ -1,0 +1,202 @@
+/* Updates of services, slot by slot. */
+import test from 'ava'
+import type { Labels, ServiceSpec } from '../../store/specs/spec.ts'
+import { serviceSpec } from '../../store/testing/fixtures.ts'
+import { FakeSwarm } from '../testing/fake-swarm.ts'
+import { SECOND_NS, image, perNode, withTemplate } from '../testing/specs.ts'
+
+test('an update replaces slots a few at a time and ends completed', async (t) => {
+  const swarm = new FakeSwarm()
+  await swarm.begin(2)
+  const UpdateConfig = { Parallelism: 2, Delay: SECOND_NS, Monitor: SECOND_NS }
+  const id = swarm.createService(serviceSpec('web', 5, { UpdateConfig }))
+  await swarm.settle()
+  swarm.updateService(id, (spec) => image(spec, 'web:2'))
+  let most = 0
+  let fewest = 5
+  for (let step = 0; step < 600; step += 1) {
+    await swarm.settle(10)
+    const wanted = swarm.tasks(id).filter((task) => task.desiredState !== 'shutdown')
+    const fresh = wanted.filter((task) => task.spec.ContainerSpec.Image === 'web:2')
+    most = Math.max(most, fresh.filter((task) => task.status.state !== 'running').length)
+    fewest = Math.min(fewest, swarm.running(id).length)
+    t.is(wanted.length, 5, 'stop-first never has more wanted than replicas')
+  }
+  t.is(most, 2)
+  t.is(fewest, 3)
+  t.true(swarm.running(id).every((task) => task.spec.ContainerSpec.Image === 'web:2'))
+  t.like(swarm.service(id).updateStatus, { state: 'completed', message: 'update completed' })
+})
+
+test('start-first never has fewer than the replicas running', async (t) => {
+  const swarm = new FakeSwarm()
+  await swarm.begin(2)
+  const UpdateConfig = { Parallelism: 1, Order: 'start-first', Monitor: SECOND_NS } as const
+  const id = swarm.createService(serviceSpec('web', 3, { UpdateConfig }))
+  await swarm.settle()
+  swarm.updateService(id, (spec) => image(spec, 'web:2'))
+  for (let step = 0; step < 300; step += 1) {
+    await swarm.settle(10)
+    const runs = swarm.tasks(id).filter((task) => task.status.state === 'running')
+    t.true(runs.length >= 3)
+  }
+  t.true(swarm.running(id).every((task) => task.spec.ContainerSpec.Image === 'web:2'))
+  t.is(swarm.running(id).length, 3)
+})
+
+test('a failing update pauses; a new spec goes on', async (t) => {
+  const swarm = new FakeSwarm()
+  await swarm.begin(2)
+  swarm.behaviours.set('bad:1', 'fail')
+  const id = swarm.createService(serviceSpec('web', 3, { UpdateConfig: { Parallelism: 1 } }))
+  await swarm.settle()
+  swarm.updateService(id, (spec) => image(spec, 'bad:1'))
+  await swarm.settle(1_000)
+  t.is(swarm.service(id).updateStatus?.state, 'paused')
+  t.regex(swarm.service(id).updateStatus?.message ?? '', /^update paused due to failure/)
+  t.is(swarm.running(id).length, 2, 'the other slots are not touched')
+  swarm.updateService(id, (spec) => image(spec, 'web:3'))
+  await swarm.settle(8_000)
+  t.is(swarm.running(id).length, 3)
+  t.is(swarm.service(id).updateStatus?.state, 'completed')
+})
+
+test('a failing update rolls back to the spec before, as a user may', async (t) => {
+  const swarm = new FakeSwarm()
+  await swarm.begin(2)
+  swarm.behaviours.set('bad:1', 'fail')
+  const UpdateConfig = { Parallelism: 1, FailureAction: 'rollback' } as const
+  const id = swarm.createService(serviceSpec('web', 3, { UpdateConfig }))
+  await swarm.settle()
+  const kept = swarm.running(id).map((task) => task.id)
+  swarm.updateService(id, (spec) => image(spec, 'bad:1'))
+  await swarm.settle(10_000)
+  t.is(swarm.service(id).spec.TaskTemplate.ContainerSpec.Image, 'web:1')
+  t.is(swarm.service(id).updateStatus?.state, 'rollback_completed')
+  t.is(swarm.running(id).filter((task) => kept.includes(task.id)).length, 2)
+  swarm.updateService(id, (spec) => image(spec, 'web:2'))
+  await swarm.settle(10_000)
+  swarm.updateService(id, (spec) => spec, true)
+  await swarm.settle(10_000)
+  t.true(swarm.running(id).every((task) => task.spec.ContainerSpec.Image === 'web:1'))
+  t.is(swarm.service(id).updateStatus?.state, 'rollback_completed')
+})
+
+test('a constraint-only update keeps what fits and moves the rest', async (t) => {
+  const swarm = new FakeSwarm()
+  await swarm.begin(2)
+  const id = swarm.createService(serviceSpec('web', 4))
+  await swarm.settle()
+  const fitting = swarm.running(id).filter((task) => task.nodeId === 'n1')
+  const only = { Placement: { Constraints: ['node.id==n1'] } }
+  swarm.updateService(id, (spec) => withTemplate(spec, only))
+  await swarm.settle(10_000)
+  t.deepEqual(perNode(swarm.running(id)), { n1: 4 })
+  const now = new Set(swarm.running(id).map((task) => task.id))
+  t.true(fitting.every((task) => now.has(task.id)))
+})
+
+test('a template that only spells out what it meant before replaces no task', async (t) => {
+  const swarm = new FakeSwarm()
+  await swarm.begin(2)
+  const id = swarm.createService(
+    withTemplate(serviceSpec('web', 2), { LogDriver: { Options: { tag: '' } } }),
+  )
+  await swarm.settle()
+  const before = swarm.running(id).map((task) => task.id)
+  const spelledOut = (delay: number, tag: Labels) => (spec: ServiceSpec) =>
+    withTemplate(
+      { ...spec, Mode: { Replicated: { Replicas: 3 } } },
+      {
+        ContainerSpec: {
+          ...spec.TaskTemplate.ContainerSpec,
+          ...{ StopGracePeriod: 10 * SECOND_NS, TTY: false, Mounts: [], DNSConfig: {} },
+        },
+        RestartPolicy: { Condition: 'any', Delay: delay, MaxAttempts: 0, Window: 0 },
+        Resources: { Limits: { NanoCPUs: 0 }, Reservations: {} },
+        LogDriver: { Options: tag },
+        ForceUpdate: 0,
+        Runtime: 'container',
+      },
+    )
+  swarm.updateService(id, spelledOut(5 * SECOND_NS, { tag: '' }))
+  await swarm.settle(1_000)
+  const after = swarm.running(id).map((task) => task.id)
+  t.is(after.length, 3)
+  t.true(before.every((task) => after.includes(task)))
+  t.is(swarm.service(id).updateStatus, undefined)
+  const changes = [spelledOut(0, { tag: '' }), spelledOut(0, {})]
+  for (const change of changes) {
+    const old = swarm.running(id).map((task) => task.id)
+    swarm.updateService(id, change)
+    await swarm.settle(10_000)
+    t.false(swarm.running(id).some((task) => old.includes(task.id)))
+  }
+})
+
+test('another account replaces only tasks that still wait for their image', async (t) => {
+  const swarm = new FakeSwarm()
+  await swarm.begin(2)
+  const by = (SealedAccount: string) => (spec: ServiceSpec) =>
+    withTemplate(spec, {
+      ContainerSpec: { ...spec.TaskTemplate.ContainerSpec, SealedAccount },
+    })
+  const id = swarm.createService(by('first')(serviceSpec('web', 2)))
+  await swarm.settle()
+  const before = swarm.running(id).map((task) => task.id)
+  swarm.updateService(id, by('second'))
+  await swarm.settle(1_000)
+  t.deepEqual(
+    swarm.running(id).map((task) => task.id),
+    before,
+  )
+  t.is(swarm.service(id).updateStatus, undefined)
+
+  swarm.behaviours.set('web:1', 'wait')
+  swarm.updateService(id, (spec) => ({ ...spec, Mode: { Replicated: { Replicas: 3 } } }))
+  await swarm.settle()
+  const accounts = () => {
+    const wanted = swarm.tasks(id).filter((task) => task.desiredState === 'running')
+    return wanted.map(({ spec }) => spec.ContainerSpec.SealedAccount ?? '').toSorted()
+  }
+  t.deepEqual(accounts(), ['first', 'first', 'second'])
+  swarm.updateService(id, by('third'))
+  await swarm.settle(1_000)
+  t.deepEqual(accounts(), ['first', 'first', 'third'])
+})
+
+test('a replica that fits nowhere holds no other back, nor does the place of an old one', async (t) => {
+  for (const Order of ['stop-first', 'start-first'] as const) {
+    const swarm = new FakeSwarm()
+    await swarm.begin(3)
+    const UpdateConfig = { Parallelism: 1, Order, Monitor: SECOND_NS }
+    const oneANode = { Placement: { MaxReplicas: 1 } }
+    const id = swarm.createService(withTemplate(serviceSpec('web', 4, { UpdateConfig }), oneANode))
+    await swarm.settle()
+    swarm.updateService(id, (spec) => image(spec, 'web:2'))
+    for (let step = 0; step < 200; step += 1) {
+      await swarm.settle(10)
+      t.true(swarm.running(id).length >= 2, 'one after another')
+    }
+    const images = swarm.running(id).map((task) => task.spec.ContainerSpec.Image)
+    t.deepEqual(images, ['web:2', 'web:2', 'web:2'], Order)
+
+    const nowhere = { Placement: { Constraints: ['node.id==none'] } }
+    swarm.updateService(id, (spec) => withTemplate(spec, nowhere))
+    await swarm.settle(5_000)
+    t.is(swarm.running(id).length, Order === 'start-first' ? 3 : 2, 'a mistake costs one replica')
+  }
+})
+
+test('an update that may fail goes on behind what fails, and ends', async (t) => {
+  const swarm = new FakeSwarm()
+  await swarm.begin(2)
+  swarm.behaviours.set('bad:1', 'fail')
+  const UpdateConfig = { Parallelism: 1, FailureAction: 'continue', Monitor: 1_000_000 } as const
+  const id = swarm.createService(serviceSpec('web', 3, { UpdateConfig }))
+  await swarm.settle()
+  swarm.updateService(id, (spec) => image(spec, 'bad:1'))
+  await swarm.settle(1_000)
+  t.is(swarm.running(id).length, 0)
+  t.is(swarm.service(id).updateStatus?.state, 'completed')
+})

@@ -1,0 +1,85 @@
+/**
+ * What an unfinished update still needs besides the service's current spec: the specs of the old
+ * tasks, which their nodes may have to restart, and the spec that a rollback returns to. The
+ * secrets, configs, networks, images and volumes in these cannot be removed. After the update they
+ * can, and a rollback that misses a secret, config or network is refused before anything stops.
+ */
+import { withoutUndefined } from '../../base/without-undefined.ts'
+import type { ServiceSpec, TaskSpec } from '../../store/specs/spec.ts'
+import type { Service } from '../../store/tables/services.ts'
+import type { Task } from '../../store/tables/tasks.ts'
+import type { StoreView } from '../../store/view.ts'
+import { isAllocated } from '../allocator/endpoints.ts'
+import { isDirty } from './rolling-update.ts'
+import { isJob } from './service-mode.ts'
+import { isLost, isWanted } from './slots.ts'
+import { lastingMounts, volumeNames } from '../volumes/task-volumes.ts'
+
+/** A service that is between two specs. */
+export interface UnfinishedUpdate {
+  readonly service: Service
+  /** Absent while it rolls back: the previous spec is then the one that failed. */
+  readonly rollbackSpec?: ServiceSpec
+  /** Templates of the current spec, the rollback spec and the tasks that have not been replaced. */
+  readonly templates: readonly TaskSpec[]
+}
+
+/** The updates and rollbacks that are running, paused or about to begin, by service name. */
+export function unfinishedUpdates(store: StoreView): readonly UnfinishedUpdate[] {
+  return store
+    .list('services')
+    .flatMap((service) => unfinishedUpdate(store, service) ?? [])
+    .toSorted((a, b) => (a.service.spec.Name < b.service.spec.Name ? -1 : 1))
+}
+
+function unfinishedUpdate(store: StoreView, service: Service): UnfinishedUpdate | undefined {
+  if (service.previousSpec === undefined || isJob(service.spec)) return undefined
+  const tasks = store
+    .find('tasks', 'serviceId', service.id)
+    .filter((task) => isWanted(task) && !isLost(store, task))
+  const outdated = tasks.filter((task) => isDirty(store, service, task))
+  const state = service.updateStatus?.state
+  const isDue = outdated.length > 0 || (tasks.length > 0 && !isAllocated(service))
+  const isForward = state === undefined ? isDue : state === 'updating' || state === 'paused'
+  const isBackward = state === 'rollback_started' || state === 'rollback_paused'
+  if (!isForward && !isBackward && outdated.length === 0) return undefined
+  const rollbackSpec = isForward ? service.previousSpec : undefined
+  const templates = [
+    service.spec.TaskTemplate,
+    ...(rollbackSpec === undefined ? [] : [rollbackSpec.TaskTemplate]),
+    ...outdated.map(({ spec }) => spec),
+  ]
+  return { service, templates, ...withoutUndefined({ rollbackSpec }) }
+}
+
+/** Completes a refusal such as "secret 'x' is in use by …". */
+export function updateText({ service }: UnfinishedUpdate): string {
+  const advice =
+    service.updateStatus?.state.endsWith('paused') === true
+      ? 'it is paused, so update the service again or roll it back first'
+      : 'try again when it has finished'
+  return `the unfinished update of service ${service.spec.Name} (${advice})`
+}
+
+/** The volumes of one node that unfinished updates need, by name. */
+export function volumesOfUpdates(
+  store: StoreView,
+  nodeId: string,
+): ReadonlyMap<string, UnfinishedUpdate> {
+  const places: readonly Pick<Task, 'serviceId' | 'slot'>[] = [
+    ...store.find('tasks', 'nodeId', nodeId),
+    ...store.find('slotVolumes', 'nodeId', nodeId),
+  ]
+  const needed = new Map<string, UnfinishedUpdate>()
+  for (const [serviceId, slots] of Map.groupBy(places, (place) => place.serviceId)) {
+    const service = store.get('services', serviceId)
+    const update = service && unfinishedUpdate(store, service)
+    if (update === undefined) continue
+    const mounts = update.templates.flatMap(lastingMounts)
+    for (const slot of new Set(slots.map((place) => place.slot))) {
+      const task = { id: '', serviceId, serviceName: update.service.spec.Name, slot, nodeId }
+      for (const name of volumeNames(store, task, mounts)) needed.set(name, update)
+    }
+  }
+  return needed
+}

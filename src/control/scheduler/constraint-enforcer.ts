@@ -1,0 +1,63 @@
+/**
+ * The constraint enforcer: when a node changed, it rejects the tasks there that no longer fit. They
+ * stop, and their slots are free at once. (REJECTED is one of the two observed states that the
+ * leader may write for an assigned task.) It applies the service's current constraints, evicts only
+ * as many tasks as resources require, and ignores nodes that are not active.
+ * Source: swarmkit `manager/orchestrator/constraintenforcer/constraint_enforcer.go`, in its
+ * behaviour.
+ */
+import { FreeResources } from '../../store/specs/generic-resources.ts'
+import type { Node } from '../../store/tables/nodes.ts'
+import { isTerminal } from '../../store/tables/tasks.ts'
+import type { Task } from '../../store/tables/tasks.ts'
+import { meetsConstraintTexts } from './constraints.ts'
+import { isUnassigned, type Plan } from '../plan.ts'
+import { isWanted } from '../orchestrator/slots.ts'
+
+/** Rejects what no longer fits on `node`. */
+export function enforceConstraints(plan: Plan, node: Node): void {
+  if (node.spec.Availability !== 'active' || node.status.state === 'down') return
+  const total = node.description.resources
+  const held = { nanoCpus: 0, memoryBytes: 0 }
+  const free = new FreeResources(total.generic)
+  for (const task of plan.tasksOfNode(node.id)) {
+    if (!isWanted(task) || isUnassigned(task)) continue
+    const { nanoCpus, memoryBytes } = reservationOf(task)
+    const { genericResources: generic = [] } = task
+    if (!meetsConstraintTexts(constraintsOf(plan, task), node)) {
+      reject(plan, task, 'assigned node no longer meets constraints')
+    } else if (
+      exceeds(held.nanoCpus, nanoCpus, total.nanoCpus) ||
+      exceeds(held.memoryBytes, memoryBytes, total.memoryBytes) ||
+      !free.has(generic)
+    ) {
+      reject(plan, task, 'assigned node no longer has enough resources')
+    } else {
+      held.nanoCpus += nanoCpus
+      held.memoryBytes += memoryBytes
+      free.take(generic)
+    }
+  }
+}
+
+function reservationOf(task: Task): { readonly nanoCpus: number; readonly memoryBytes: number } {
+  const reserved = task.spec.Resources?.Reservations
+  return { nanoCpus: reserved?.NanoCPUs ?? 0, memoryBytes: reserved?.MemoryBytes ?? 0 }
+}
+
+function exceeds(held: number, more: number, total: number): boolean {
+  return more > 0 && held + more > total
+}
+
+function constraintsOf(plan: Plan, task: Task): readonly string[] | undefined {
+  const template = plan.get('services', task.serviceId)?.spec.TaskTemplate ?? task.spec
+  return template.Placement?.Constraints
+}
+
+/** A task that waits for its restart keeps its state, and gets no successor here. */
+function reject(plan: Plan, task: Task, reason: string): void {
+  const status = isTerminal(task.status.state)
+    ? task.status
+    : plan.status('rejected', reason, reason)
+  plan.maybePut('tasks', { ...task, status, desiredState: 'shutdown' })
+}

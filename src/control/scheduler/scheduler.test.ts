@@ -1,0 +1,229 @@
+/* Which node a task goes to. */
+import test from 'ava'
+import { parseNodeResources, resourceVariables } from '../../store/specs/generic-resources.ts'
+import type { ServiceSpec } from '../../store/specs/spec.ts'
+import { serviceSpec } from '../../store/testing/fixtures.ts'
+import { FakeSwarm } from '../testing/fake-swarm.ts'
+import { image, perNode, withTemplate } from '../testing/specs.ts'
+
+test('constraints and resources decide, and a pending task says why it waits', async (t) => {
+  const swarm = new FakeSwarm()
+  await swarm.begin(3)
+  swarm.updateNode('n1', (node) => ({ spec: { ...node.spec, Labels: { disk: 'ssd' } } }))
+  const ssd = { Placement: { Constraints: ['node.labels.disk == ssd'] } }
+  const fit = swarm.createService(withTemplate(serviceSpec('fit', 2), ssd))
+  const none = { Placement: { Constraints: ['node.labels.disk==tape'] } }
+  const unfit = swarm.createService(withTemplate(serviceSpec('unfit'), none))
+  const mixed = swarm.createService(
+    withTemplate(serviceSpec('mixed'), {
+      Placement: { Constraints: ['node.hostname!=host-n2'] },
+      Resources: { Reservations: { NanoCPUs: 5e9 } },
+    }),
+  )
+  swarm.setAvailability('n2', 'pause')
+  await swarm.settle()
+  t.deepEqual(perNode(swarm.running(fit)), { n1: 2 })
+  const reason = (id: string): string | undefined => swarm.tasks(id)[0]?.status.err
+  t.is(
+    reason(unfit),
+    'no suitable node (scheduling constraints not satisfied on 2 nodes; ' +
+      '1 node not available for new tasks)',
+  )
+  t.is(
+    reason(mixed),
+    'no suitable node (insufficient resources on 2 nodes; 1 node not available for new tasks)',
+  )
+  swarm.updateNode('n0', (node) => ({ spec: { ...node.spec, Labels: { disk: 'tape' } } }))
+  await swarm.settle()
+  t.deepEqual(perNode(swarm.running(unfit)), { n0: 1 })
+  t.is(reason(unfit), undefined)
+})
+
+test('tasks get the resources that operators named, each piece once', async (t) => {
+  const swarm = new FakeSwarm(1, 24, 2)
+  await swarm.begin(3)
+  const generic = {
+    n0: parseNodeResources(['gpu=a', 'gpu=b', 'radio=1']) ?? [],
+    n1: parseNodeResources(['gpu=1']) ?? [],
+  }
+  for (const [id, has] of Object.entries(generic)) {
+    swarm.updateNode(id, ({ description }) => ({
+      description: { ...description, resources: { ...description.resources, generic: has } },
+    }))
+  }
+  const reserve = (Kind: string, Value: number): object => {
+    const GenericResources = [{ DiscreteResourceSpec: { Kind, Value } }]
+    return { Resources: { Reservations: { GenericResources } } }
+  }
+  const id = swarm.createService(withTemplate(serviceSpec('web', 4), reserve('gpu', 1)))
+  await swarm.settle()
+  const held = (): readonly string[] =>
+    swarm.running(id).flatMap((task) => {
+      return resourceVariables(task.genericResources).map((one) => `${task.nodeId} ${one}`)
+    })
+  const all = ['n0 DOCKER_RESOURCE_GPU=a', 'n0 DOCKER_RESOURCE_GPU=b', 'n1 DOCKER_RESOURCE_GPU=1']
+  t.deepEqual(held().toSorted(), all)
+  const [waiting] = swarm.tasks(id).filter((task) => task.nodeId === '')
+  t.is(waiting?.status.err, 'no suitable node (insufficient resources on 3 nodes)')
+  const [victim] = swarm.running(id)
+  if (victim === undefined) throw new Error('nothing runs')
+  swarm.end(victim, 'failed')
+  await swarm.settle()
+  t.deepEqual(held().toSorted(), all, 'a restarted task has what the one before it had')
+  const both = swarm.createService(withTemplate(serviceSpec('both'), reserve('radio', 1)))
+  await swarm.settle()
+  t.deepEqual(perNode(swarm.running(both)), { n0: 1 })
+  t.deepEqual(
+    [parseNodeResources(['gpu=a', 'gpu=1']), parseNodeResources(['gpu'])],
+    [undefined, undefined],
+  )
+})
+
+test('a node that cannot run tasks gets none, and a task says so where it is the only one', async (t) => {
+  const swarm = new FakeSwarm()
+  await swarm.begin(1)
+  const executor = { name: 'none', isolation: 'none', reason: 'no namespaces' }
+  swarm.updateNode('n0', ({ description }) => ({ description: { ...description, executor } }))
+  const id = swarm.createService(serviceSpec('web', 2))
+  await swarm.settle()
+  const reason = "no suitable node (1 node cannot run tasks (run 'skein info' there to see why))"
+  t.is(swarm.tasks(id)[0]?.status.err, reason)
+  swarm.addNode('n1')
+  await swarm.settle()
+  t.deepEqual(perNode(swarm.running(id)), { n1: 2 })
+})
+
+test('without containers or its operator’s word a node runs what it had, and nothing new', async (t) => {
+  const swarm = new FakeSwarm()
+  await swarm.begin(2)
+  const refuse = (id: string, name: string): void =>
+    swarm.updateNode(id, ({ description }) => {
+      const executor = { name, isolation: 'none', reason: 'no crun', needs: 'chroot' as const }
+      return { description: { ...description, executor } }
+    })
+  refuse('n0', 'process')
+  refuse('n1', 'none')
+  const early = swarm.createService(serviceSpec('early', 2))
+  await swarm.settle()
+  t.deepEqual(perNode(swarm.running(early)), { n0: 2 })
+  swarm.write([{ type: 'raiseFormat', cluster: 'cluster', format: 2, release: '0.2.0' }])
+  const late = swarm.createService(serviceSpec('late', 1))
+  swarm.updateService(early, () => serviceSpec('early', 3))
+  await swarm.settle()
+  t.deepEqual(perNode(swarm.running(early)), { n0: 3 })
+  t.is(
+    swarm.tasks(late)[0]?.status.err,
+    'no suitable node (2 nodes cannot run containers: install crun and conmon there, or allow ' +
+      "weaker isolation with 'skein daemon --isolation chroot')",
+  )
+})
+
+test('reservations, host ports and replicas per node limit a node', async (t) => {
+  const swarm = new FakeSwarm()
+  await swarm.begin(2)
+  const heavy = { Resources: { Reservations: { NanoCPUs: 3e9, MemoryBytes: 1024 } } }
+  const id = swarm.createService(withTemplate(serviceSpec('heavy', 3), heavy))
+  const port = { TargetPort: 80, PublishedPort: 9000, PublishMode: 'host' } as const
+  const host = swarm.createService(serviceSpec('host', 3, { EndpointSpec: { Ports: [port] } }))
+  const most = { Placement: { MaxReplicas: 1 } }
+  const limited = swarm.createService(withTemplate(serviceSpec('limited', 3), most))
+  await swarm.settle()
+  t.deepEqual(perNode(swarm.running(id)), { n0: 1, n1: 1 })
+  t.deepEqual(perNode(swarm.running(host)), { n0: 1, n1: 1 })
+  t.deepEqual(perNode(swarm.running(limited)), { n0: 1, n1: 1 })
+  const waiting = (serviceId: string): string | undefined =>
+    swarm.tasks(serviceId).find((task) => task.nodeId === '')?.status.err
+  t.is(waiting(id), 'no suitable node (insufficient resources on 2 nodes)')
+  t.is(waiting(host), 'no suitable node (host-mode port already in use on 2 nodes)')
+  t.is(waiting(limited), 'no suitable node (max replicas per node limit exceed)')
+  swarm.addNode('n2')
+  await swarm.settle(600)
+  t.is(swarm.running(id).length, 3)
+  t.is(swarm.running(host).length, 3)
+  t.is(swarm.running(limited).length, 3)
+})
+
+const hostPort = { TargetPort: 80, PublishedPort: 9000, PublishMode: 'host' } as const
+const ONE_A_NODE: Readonly<Record<string, ServiceSpec>> = {
+  reservation: withTemplate(serviceSpec('web', 3), {
+    Resources: { Reservations: { NanoCPUs: 3e9 } },
+  }),
+  'host port': serviceSpec('web', 3, { EndpointSpec: { Ports: [hostPort] } }),
+  'place among the replicas': withTemplate(serviceSpec('web', 3), {
+    Placement: { MaxReplicas: 1 },
+  }),
+}
+
+for (const [what, spec] of Object.entries(ONE_A_NODE)) {
+  test(`a task that waits for its restart keeps its ${what} on its node`, async (t) => {
+    const swarm = new FakeSwarm()
+    await swarm.begin(2)
+    const id = swarm.createService(spec)
+    await swarm.settle()
+    const [victim] = swarm.running(id)
+    if (victim === undefined) throw new Error('nothing runs')
+    swarm.lazy.add(victim.nodeId)
+    swarm.end(victim, 'failed')
+    await swarm.settle(1_000)
+    swarm.lazy.clear()
+    await swarm.settle()
+    t.deepEqual(perNode(swarm.running(id)), { n0: 1, n1: 1 })
+  })
+}
+
+test('a task that waits for its restart leaves a node that no longer meets its constraints', async (t) => {
+  const swarm = new FakeSwarm()
+  await swarm.begin(2)
+  const placement = { Placement: { Constraints: ['node.labels.disk!=hdd'] } }
+  const id = swarm.createService(withTemplate(serviceSpec('web'), placement))
+  await swarm.settle()
+  const [victim] = swarm.running(id)
+  if (victim?.nodeId !== 'n0') throw new Error('nothing runs on n0')
+  swarm.lazy.add('n0')
+  swarm.end(victim, 'failed')
+  swarm.updateNode('n0', (node) => ({ spec: { ...node.spec, Labels: { disk: 'hdd' } } }))
+  await swarm.settle()
+  swarm.lazy.clear()
+  await swarm.settle()
+  t.deepEqual(perNode(swarm.running(id)), { n1: 1 })
+  t.is(swarm.store.get('tasks', victim.id)?.status.state, 'failed')
+})
+
+test('platform names of image and machine are the same by their aliases', async (t) => {
+  const swarm = new FakeSwarm()
+  await swarm.begin(1)
+  const on = (Architecture: string): Partial<ServiceSpec['TaskTemplate']> => ({
+    Placement: { Platforms: [{ Architecture, OS: 'linux' }] },
+  })
+  const amd = swarm.createService(withTemplate(serviceSpec('amd'), on('amd64')))
+  const arm = swarm.createService(withTemplate(serviceSpec('arm'), on('arm64')))
+  await swarm.settle()
+  t.is(swarm.running(amd).length, 1)
+  t.is(swarm.tasks(arm)[0]?.status.err, 'no suitable node (unsupported platform on 1 node)')
+})
+
+test('spread preferences even out over label values', async (t) => {
+  const swarm = new FakeSwarm()
+  await swarm.begin(4)
+  const zones = { n0: 'a', n1: 'a', n2: 'a', n3: 'b' }
+  for (const [id, name] of Object.entries(zones)) {
+    swarm.updateNode(id, (node) => ({ spec: { ...node.spec, Labels: { zone: name } } }))
+  }
+  const Preferences = [{ Spread: { SpreadDescriptor: 'node.labels.zone' } }]
+  const spread = { Placement: { Preferences } }
+  const id = swarm.createService(withTemplate(serviceSpec('web', 6), spread))
+  await swarm.settle()
+  t.deepEqual(perNode(swarm.running(id)), { n0: 1, n1: 1, n2: 1, n3: 3 })
+})
+
+test('a node where a service keeps failing becomes the last choice', async (t) => {
+  const swarm = new FakeSwarm()
+  await swarm.begin(2)
+  swarm.lazy.add('n0')
+  swarm.behaviours.set('bad:1', 'reject')
+  const policy = { RestartPolicy: { Delay: 0 } }
+  const id = swarm.createService(withTemplate(image(serviceSpec('web'), 'bad:1'), policy))
+  await swarm.settle(2_000)
+  const counts = perNode(swarm.tasks(id))
+  t.true((counts['n0'] ?? 0) > 0 && (counts['n1'] ?? 0) > 0, JSON.stringify(counts))
+})

@@ -1,0 +1,162 @@
+/**
+ * A backup has no volume data, so a restored service with node-local volumes is on hold: it gets no
+ * tasks, which would start on empty volumes and then block `volume restore`. A user resumes it once
+ * the data is in place. Nodes have new ids in a new swarm, so locations are saved by host name.
+ */
+import { isDeepStrictEqual } from 'node:util'
+import { SwarmError } from '../../base/errors.ts'
+import type { ServiceSpec } from '../../store/specs/spec.ts'
+import type { Node } from '../../store/tables/nodes.ts'
+import type { SavedVolumes, Service } from '../../store/tables/services.ts'
+import { slotVolumesId } from '../../store/tables/slot-volumes.ts'
+import { TRANSACTION_ACTIONS_MAX } from '../../store/transactions/transaction.ts'
+import type { Action } from '../../store/transactions/transaction.ts'
+import type { StoreView } from '../../store/view.ts'
+import { isEligible } from '../orchestrator/global.ts'
+import { replicasOf, serviceMode } from '../orchestrator/service-mode.ts'
+import { localMounts, volumesText } from './task-volumes.ts'
+import { dataOf, volumeView } from './volume-records.ts'
+
+/** Nodes that a user chose for the slots of a service, instead of the saved ones. */
+export interface ChosenNodes {
+  readonly bySlot: ReadonlyMap<number, Node>
+  readonly others: Node | undefined
+}
+
+/** Where the data of each slot is now. */
+export function saveVolumes(store: StoreView, service: Service): readonly SavedVolumes[] {
+  if (service.awaitedVolumes !== undefined) return service.awaitedVolumes
+  const records = store.find('slotVolumes', 'serviceId', service.id)
+  const locations = new Map(records.map(({ slot, current }) => [slot, current]))
+  // Swarms of older formats have no records.
+  for (const task of store.find('tasks', 'serviceId', service.id)) {
+    const current = locations.get(task.slot) ?? dataOf(volumeView(store), task)?.current
+    if (current !== undefined) locations.set(task.slot, current)
+  }
+  const saved = [...locations].map(([slot, { nodeId, hostname, volumes }]) => {
+    return { slot, hostname: store.get('nodes', nodeId)?.description.hostname ?? hostname, volumes }
+  })
+  return saved.toSorted((a, b) => a.slot - b.slot)
+}
+
+/**
+ * What a restored service waits for; undefined if it has no node-local volumes. Backups of release
+ * 0.2.0 have no locations.
+ */
+export function awaitedVolumes(
+  spec: ServiceSpec,
+  saved: readonly SavedVolumes[] | undefined,
+): readonly SavedVolumes[] | undefined {
+  const volumes = localVolumeNames(spec)
+  if (volumes.length === 0) return undefined
+  if (saved !== undefined) return saved
+  const length = serviceMode(spec) === 'replicated' ? replicasOf(spec) : 0
+  return Array.from({ length }, (_, index) => ({ slot: index + 1, hostname: '', volumes }))
+}
+
+/** Why a service is on hold, for users; undefined if it is not. */
+export function holdReason({
+  spec,
+  awaitedVolumes: awaited,
+}: Pick<Service, 'spec' | 'awaitedVolumes'>): string | undefined {
+  if (awaited === undefined) return undefined
+  const byHost = Map.groupBy(
+    awaited.filter(({ hostname }) => hostname !== ''),
+    ({ hostname }) => hostname,
+  )
+  const locations = [...byHost].map(([hostname, slots]) => {
+    return `${volumesText([...new Set(slots.flatMap(({ volumes }) => volumes))])} on ${hostname}`
+  })
+  const data = locations.length > 0 ? locations.join('; ') : volumesText(localVolumeNames(spec))
+  return `restored from a backup and waiting for ${data}`
+}
+
+/** What to do about a service on hold. */
+export function holdAdvice(name: string): string {
+  return `put the data in place (skein volume restore), then run: skein service resume ${name}`
+}
+
+/**
+ * Refuses to update a service on hold, since the update could not finish. A change of constraints
+ * is allowed: one that names a lost node would otherwise make it impossible to resume the service.
+ * @throws FAILED_PRECONDITION
+ */
+export function assertNotOnHold(service: Service, next: ServiceSpec): void {
+  const reason = holdReason(service)
+  if (reason === undefined) return
+  if (!isDeepStrictEqual(constraintsOf(service.spec), constraintsOf(next))) return
+  const { Name: name } = service.spec
+  throw new SwarmError('FAILED_PRECONDITION', `service "${name}": ${reason}; ${holdAdvice(name)}`)
+}
+
+/**
+ * The next transaction that resumes a service: it records where the slots' data is, and the last
+ * one ends the hold. Empty if the service is not on hold.
+ * @throws FAILED_PRECONDITION if a slot's node is missing or cannot run it; INVALID_ARGUMENT
+ */
+export function resumeService(store: StoreView, service: Service, chosen: ChosenNodes): Action[] {
+  const { meta, awaitedVolumes: awaited, ...resumed } = service
+  if (awaited === undefined) return []
+  assertSlotsExist(service, awaited, chosen)
+  const byHostname = Map.groupBy(store.list('nodes'), ({ description }) => description.hostname)
+  const records = awaited.flatMap((saved): Action[] => {
+    const { slot, volumes } = saved
+    const choice = chosen.bySlot.get(slot) ?? chosen.others
+    const node = homeAmong(choice ? [choice] : byHostname.get(saved.hostname), service, saved)
+    const id = slotVolumesId(service.spec.Name, slot)
+    const current = { nodeId: node.id, hostname: node.description.hostname, volumes }
+    const object = { id, serviceId: service.id, slot, current, abandoned: [] }
+    const stored = store.get('slotVolumes', id)
+    if (stored === undefined) return [{ type: 'create', table: 'slotVolumes', object }]
+    if (stored.serviceId === service.id && stored.current.nodeId === node.id) return []
+    return [{ type: 'update', table: 'slotVolumes', object, version: stored.meta.version }]
+  })
+  const end: Action = { type: 'update', table: 'services', object: resumed, version: meta.version }
+  return [...records, end].slice(0, TRANSACTION_ACTIONS_MAX)
+}
+
+function assertSlotsExist(
+  { spec }: Service,
+  awaited: readonly SavedVolumes[],
+  { bySlot, others }: ChosenNodes,
+): void {
+  const unknown = bySlot.keys().find((slot) => !awaited.some((saved) => saved.slot === slot))
+  if (unknown === undefined && (others === undefined || awaited.length > 0)) return
+  const slots = unknown === undefined ? 'any slot' : `slot ${unknown}`
+  const problem = `the backup has no volumes for ${slots}, so --node does not apply`
+  throw new SwarmError('INVALID_ARGUMENT', `service "${spec.Name}": ${problem}`)
+}
+
+/** The one candidate that can take the slot. Elsewhere it would start without its data. */
+function homeAmong(
+  candidates: readonly Node[] = [],
+  service: Service,
+  { slot, hostname, volumes }: SavedVolumes,
+): Node {
+  const refuse = (problem: string): SwarmError => {
+    const subject = `service "${service.spec.Name}": ${volumesText(volumes)} of slot ${slot}`
+    const advice = `name the node that has the data with --node ${slot}=NODE`
+    return new SwarmError('FAILED_PRECONDITION', `${subject}: ${problem} ${advice}`)
+  }
+  const name = candidates[0]?.description.hostname
+  if (name === undefined) {
+    if (hostname === '') throw refuse('the backup does not record a node;')
+    throw refuse(`node ${hostname} is not in this swarm; join it, or`)
+  }
+  const [home, rival] = candidates.filter((node) => {
+    return node.status.state === 'ready' && isEligible(service, node)
+  })
+  if (rival !== undefined) throw refuse(`several nodes are called ${name};`)
+  if (home !== undefined) return home
+  const update = `skein service update --detach --constraint-rm CONSTRAINT ${service.spec.Name}`
+  const problem = `node ${name} is down, drained or excluded by a constraint`
+  throw refuse(`${problem}; make it available, remove the constraint (${update}), or`)
+}
+
+function constraintsOf({ TaskTemplate }: ServiceSpec): readonly string[] {
+  return (TaskTemplate.Placement?.Constraints ?? []).toSorted()
+}
+
+function localVolumeNames(spec: ServiceSpec): readonly string[] {
+  return [...new Set(localMounts(spec.TaskTemplate).map(({ Source: source = '' }) => source))]
+}

@@ -1,0 +1,63 @@
+/**
+ * Which of a task's mounts hold node-local data: named volumes whose files are on the node's own
+ * disks. Anonymous volumes, volumes named after the task, tmpfs and network file systems do not.
+ * The specs passed in must have their volume options in clear text.
+ */
+import { isSwarmError } from '../../base/errors.ts'
+import type { Labels, MountSpec, TaskSpec } from '../../store/specs/spec.ts'
+import type { Task } from '../../store/tables/tasks.ts'
+import { expandTemplate, templateValues } from '../../store/specs/task-templates.ts'
+import type { StoreView } from '../../store/view.ts'
+
+/** File system types that keep their files on a server or in memory. */
+const NOT_ON_DISK = /^(?:nfs4?|cifs|smb3|smbfs|ceph|(?:fuse\.)?glusterfs|lustre|tmpfs|ramfs)$/
+
+/** A template that gives every task a new name; `.Task.Name` contains the task's id. */
+const PER_TASK = /\{\{[^}]*\.Task\.(?:ID|Name)\b/
+
+/** The mounts of named volumes that later tasks will mount too. */
+export function lastingMounts({ ContainerSpec: { Mounts } }: TaskSpec): readonly MountSpec[] {
+  return (Mounts ?? []).filter(({ Type: type, Source: source }) => {
+    return type === 'volume' && Boolean(source) && !PER_TASK.test(source ?? '')
+  })
+}
+
+/** The mounts that hold node-local data. */
+export function localMounts(spec: TaskSpec): readonly MountSpec[] {
+  return lastingMounts(spec).filter((mount) => !NOT_ON_DISK.test(optionsOf(mount)['type'] ?? ''))
+}
+
+/** The `driver_opts` of a volume. */
+export function optionsOf({ VolumeOptions }: MountSpec): Labels {
+  return VolumeOptions?.DriverConfig?.Options ?? {}
+}
+
+/** The names that the volumes of `mounts` have for a task on its node, sorted. */
+export function volumeNames(
+  store: Pick<StoreView, 'get'>,
+  task: Parameters<typeof templateValues>[0]['task'],
+  mounts: readonly MountSpec[],
+): readonly string[] {
+  const [node, service] = [store.get('nodes', task.nodeId), store.get('services', task.serviceId)]
+  const values = templateValues({ task, node, service })
+  const names = mounts.map(({ Source: source = '' }) => {
+    try {
+      return expandTemplate(source, values)
+    } catch (error) {
+      // The node rejects a task with a bad template, and reports why.
+      if (isSwarmError(error, 'INVALID_ARGUMENT')) return source
+      throw error
+    }
+  })
+  return [...new Set(names)].toSorted()
+}
+
+/** Whether the task has had a container, which may have written to its volumes. */
+export function hasStarted({ status }: Task): boolean {
+  return status.state === 'running' || status.container !== undefined
+}
+
+/** `volume a` or `volumes a, b` */
+export function volumesText(names: readonly string[]): string {
+  return `${names.length === 1 ? 'volume' : 'volumes'} ${names.join(', ')}`
+}

@@ -1,0 +1,69 @@
+/** What users are told about services with node-local data, and how they accept a move. */
+import { PIN, VOLUMES_LABEL, isPinned } from '../../store/specs/service-labels.ts'
+import type { ServiceSpec } from '../../store/specs/spec.ts'
+import type { VolumeLocation } from '../../store/tables/slot-volumes.ts'
+import { compareTaskStates } from '../../store/tables/tasks.ts'
+import type { Task } from '../../store/tables/tasks.ts'
+import { TRANSACTION_ACTIONS_MAX, type Action } from '../../store/transactions/transaction.ts'
+import type { StoreView } from '../../store/view.ts'
+import { replicasOf, serviceMode } from '../orchestrator/service-mode.ts'
+import { hasStarted, localMounts, volumesText } from './task-volumes.ts'
+import { dataOf, volumeView } from './volume-records.ts'
+
+/** Says that a task does not have the data that its slot had before. */
+export interface MoveNotice {
+  readonly message: string
+  /** The first node on which the slot left data. */
+  readonly nodeId: string
+}
+
+/** Undefined unless the task is current, has started, and its slot has data on another node. */
+export function moveNotice(store: StoreView, task: Task): MoveNotice | undefined {
+  if (!hasStarted(task) || compareTaskStates(task.desiredState, 'complete') > 0) return undefined
+  const data = dataOf(volumeView(store), task)
+  if (data === undefined) return undefined
+  // A task that runs on a lost node is not affected by what its successor does.
+  const isFormer = data.abandoned.some(({ nodeId }) => nodeId === task.nodeId)
+  const others = [...data.abandoned, data.current].filter(({ nodeId }) => nodeId !== task.nodeId)
+  const [first] = others
+  if (first === undefined || isFormer) return undefined
+  const where = others.map((location) => locationText(store, location)).join(' and ')
+  const message = `started on a different volume; the old data is on ${where}`
+  return { message, nodeId: first.nodeId }
+}
+
+function locationText(store: StoreView, { nodeId, hostname, volumes }: VolumeLocation): string {
+  const node = store.get('nodes', nodeId) === undefined ? 'removed node' : 'node'
+  return `${node} ${hostname} (${volumesText(volumes)})`
+}
+
+/** Ends the notices of a service, as many as fit into one transaction; empty when none is left. */
+export function acceptMoves(store: StoreView, serviceId: string): Action[] {
+  return store
+    .find('slotVolumes', 'serviceId', serviceId)
+    .filter(({ abandoned }) => abandoned.length > 0)
+    .slice(0, TRANSACTION_ACTIONS_MAX)
+    .map(({ meta, ...record }) => {
+      const object = { ...record, abandoned: [] }
+      return { type: 'update', table: 'slotVolumes', object, version: meta.version }
+    })
+}
+
+/** Suggests the pin for a new one-replica service that has local data. */
+export function pinAdvice(store: StoreView, spec: ServiceSpec): readonly string[] {
+  const names = localMounts(spec.TaskTemplate).map(({ Source: source = '' }) => source)
+  const isSingle = serviceMode(spec) === 'replicated' && replicasOf(spec) === 1
+  if (names.length === 0 || !isSingle || isPinned(spec.Labels)) return []
+  if (store.list('nodes').length < 2) return []
+  return [
+    `service ${spec.Name} keeps ${volumesText([...new Set(names)])} on one node. If that node is ` +
+      'lost or drained, the service starts on another node without its data. To make it wait ' +
+      `instead, add the service label ${VOLUMES_LABEL}=${PIN} (in a stack file, under deploy.labels).`,
+  ]
+}
+
+/** Warns about a pin on a service without local volumes. */
+export function pinWarnings(spec: ServiceSpec): readonly string[] {
+  if (!isPinned(spec.Labels) || localMounts(spec.TaskTemplate).length > 0) return []
+  return [`label ${VOLUMES_LABEL}: has no effect, because the service has no named local volume`]
+}

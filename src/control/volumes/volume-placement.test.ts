@@ -1,0 +1,358 @@
+/* A service stays with its data, and says so when it cannot. */
+import test from 'ava'
+import { defined } from '../../base/assert.ts'
+import { FORMAT_NEWEST, releaseOf } from '../../store/format.ts'
+import type { MountSpec, ServiceSpec } from '../../store/specs/spec.ts'
+import type { Task } from '../../store/tables/tasks.ts'
+import { serviceSpec } from '../../store/testing/fixtures.ts'
+import { removeService, updateCluster } from '../commands/commands.ts'
+import { versionOfSpec } from '../../store/specs/spec-version.ts'
+import { FakeSwarm } from '../testing/fake-swarm.ts'
+import { SECOND_NS, image, mounting, volume, withTemplate } from '../testing/specs.ts'
+import { acceptMoves, moveNotice } from './volume-notices.ts'
+import { RELEASED_RECORDS_MAX } from './volume-records.ts'
+
+const PINNED = { Labels: { 'skein.volumes': 'pin' } }
+const START_FIRST = { UpdateConfig: { Parallelism: 1, Order: 'start-first' } } as const
+const DOWN_MS = 11_000
+
+function database(fields: Partial<ServiceSpec> = {}, mount = volume('db')): ServiceSpec {
+  return mounting(serviceSpec('db', 1, fields), mount)
+}
+
+function onNode(spec: ServiceSpec, nodeId: string): ServiceSpec {
+  return withTemplate(spec, { Placement: { Constraints: [`node.id==${nodeId}`] } })
+}
+
+/** A service on `n1`, the busiest of three nodes, in a swarm that keeps no task history. */
+class Site {
+  readonly swarm: FakeSwarm
+  id = ''
+
+  private constructor(format: number) {
+    this.swarm = new FakeSwarm(1, 24, format)
+  }
+
+  static async start(spec = database(), format: number = FORMAT_NEWEST): Promise<Site> {
+    const site = new Site(format)
+    const { swarm } = site
+    await swarm.begin(3)
+    if (format === FORMAT_NEWEST) site.keepNoHistory()
+    for (const id of ['n0', 'n2']) swarm.setAvailability(id, 'pause')
+    site.id = swarm.createService(spec)
+    swarm.createService(onNode(serviceSpec('other', 3), 'n1'))
+    await swarm.settle(200)
+    for (const id of ['n0', 'n2']) swarm.setAvailability(id, 'active')
+    return site
+  }
+
+  keepNoHistory(): void {
+    const cluster = defined(this.swarm.store.cluster(), 'cluster')
+    const spec = { ...cluster.spec, Orchestration: { TaskHistoryRetentionLimit: 0 } }
+    this.swarm.write(updateCluster(this.swarm.store, { version: versionOfSpec(cluster), spec }))
+  }
+
+  get nodes(): readonly string[] {
+    const tasks = this.swarm.running(this.id).toSorted((a, b) => a.slot - b.slot)
+    return tasks.map(({ nodeId }) => nodeId)
+  }
+
+  get task(): Task {
+    return defined(this.swarm.running(this.id)[0], 'a running task')
+  }
+
+  get notice(): string | undefined {
+    return moveNotice(this.swarm.store, this.task)?.message
+  }
+
+  get waitingFor(): string | undefined {
+    return this.swarm.tasks(this.id).find(({ status }) => status.state === 'pending')?.status.err
+  }
+
+  async update(change: (spec: ServiceSpec) => ServiceSpec, rollback = false): Promise<void> {
+    this.swarm.updateService(this.id, change, rollback)
+    await this.swarm.settle(500)
+  }
+
+  scale(Replicas: number): Promise<void> {
+    return this.update((spec) => ({ ...spec, Mode: { Replicated: { Replicas } } }))
+  }
+
+  async set(nodeId: string, availability: 'active' | 'pause' | 'drain'): Promise<void> {
+    this.swarm.setAvailability(nodeId, availability)
+    await this.swarm.settle(300)
+  }
+
+  /** Returns a function that tells whether two tasks have been started on one node at once. */
+  watchOverlap(): () => boolean {
+    let hasOverlapped = false
+    this.swarm.store.onCommit(() => {
+      const nodeIds = this.swarm
+        .tasks(this.id)
+        .filter(({ status: { state }, desiredState }) => {
+          return state === 'running' || (state === 'assigned' && desiredState === 'running')
+        })
+        .map(({ nodeId }) => nodeId)
+      hasOverlapped ||= new Set(nodeIds).size < nodeIds.length
+    })
+    return () => hasOverlapped
+  }
+}
+
+const reserving = (spec: ServiceSpec): ServiceSpec =>
+  withTemplate(spec, { Resources: { Reservations: { NanoCPUs: 3e9 } } })
+
+for (const [name, spec] of Object.entries({
+  'stop-first': database(),
+  'start-first': database(START_FIRST),
+  'stop-first without room for two': reserving(database()),
+  'start-first without room for two': reserving(database(START_FIRST)),
+})) {
+  for (const format of [1, 2, FORMAT_NEWEST]) {
+    test(`updates and rollbacks keep the node: ${name}, format ${format}`, async (t) => {
+      const site = await Site.start(spec, format)
+      for (const rollback of [false, true]) {
+        const before = site.task.id
+        await site.update((old) => image(old, 'web:2'), rollback)
+        t.deepEqual(site.nodes, ['n1'])
+        t.not(site.task.id, before)
+      }
+      t.is(site.notice, undefined)
+      t.is(site.swarm.store.list('slotVolumes').length, Number(format === FORMAT_NEWEST))
+    })
+  }
+}
+
+for (const [name, [mount, stays]] of Object.entries<readonly [MountSpec, boolean]>({
+  'a volume on a local disk': [volume('db', { type: 'ext4', device: '/dev/sdb' }), true],
+  'a volume named after the node': [volume('db-{{.Node.Hostname}}'), true],
+  'a volume named after the task': [volume('db-{{ .Task.Name }}'), false],
+  'an NFS volume': [volume('db', { type: 'nfs', device: ':/db' }), false],
+  'a CIFS volume': [volume('db', { type: 'cifs', device: '//nas/db' }), false],
+  'a tmpfs volume': [volume('db', { type: 'tmpfs', device: 'tmpfs' }), false],
+  'an anonymous volume': [{ Type: 'volume', Target: '/data' }, false],
+  'a tmpfs mount': [{ Type: 'tmpfs', Target: '/data' }, false],
+})) {
+  test(`${name} ${stays ? 'ties' : 'does not tie'} a task to its node`, async (t) => {
+    const site = await Site.start(database({}, mount))
+    await site.update((spec) => image(spec, 'web:2'))
+    t.deepEqual(site.nodes, [stays ? 'n1' : 'n0'])
+    t.is(site.notice, undefined)
+  })
+}
+
+test('every slot returns to its node after scaling to zero and a change of leader', async (t) => {
+  const site = await Site.start(database({}, volume('db-{{.Task.Slot}}')))
+  await site.scale(3)
+  const before = site.nodes
+  await site.scale(0)
+  t.deepEqual(site.swarm.tasks(site.id), [])
+  await site.swarm.depose()
+  site.swarm.control.start()
+  await site.scale(3)
+  t.deepEqual(site.nodes, before)
+  await site.set('n1', 'drain')
+  const first = defined(
+    site.swarm.running(site.id).find(({ slot }) => slot === 1),
+    'slot 1',
+  )
+  t.regex(moveNotice(site.swarm.store, first)?.message ?? '', /host-n1 \(volume db-1\)$/)
+})
+
+test('scaling down keeps the first slot, even while it waits for its node', async (t) => {
+  const site = await Site.start(database(PINNED))
+  await site.set('n1', 'drain')
+  await site.scale(2)
+  await site.scale(1)
+  await site.set('n1', 'active')
+  t.deepEqual(site.nodes, ['n1'])
+})
+
+test('scaling up waits until the removed task has left the volume', async (t) => {
+  const site = await Site.start()
+  site.swarm.behaviours.set('web:1', 'hang')
+  await site.scale(0)
+  await site.scale(1)
+  t.regex(site.waitingFor ?? '', /host-n1, which has volume db: a previous task is still stopping/)
+  site.swarm.behaviours.clear()
+  await site.swarm.settle(200)
+  t.deepEqual(site.nodes, ['n1'])
+})
+
+test('rejections and a paused node do not move a task', async (t) => {
+  const site = await Site.start(
+    withTemplate(database(), { RestartPolicy: { Delay: SECOND_NS / 10 } }),
+  )
+  await site.set('n1', 'pause')
+  site.swarm.behaviours.set('web:2', 'reject')
+  await site.update((spec) => image(spec, 'web:2'))
+  await site.swarm.settle(2_000)
+  site.swarm.behaviours.clear()
+  await site.swarm.settle(500)
+  t.deepEqual(site.nodes, ['n1'])
+  t.true(site.task.attempt > 5)
+})
+
+test('another service cannot take the capacity that an update frees on the node with the data', async (t) => {
+  const site = await Site.start(reserving(database()))
+  for (const name of ['a', 'b', 'c']) {
+    site.swarm.createService(onNode(reserving(serviceSpec(name)), 'n1'))
+  }
+  await site.swarm.settle()
+  await site.update((spec) => image(spec, 'web:2'))
+  t.deepEqual(site.nodes, ['n1'])
+})
+
+test('a task moves off a lost node, says so until that is accepted, and stays away', async (t) => {
+  const site = await Site.start()
+  const { swarm } = site
+  const notice = 'started on a different volume; the old data is on node host-n1 (volume db)'
+  swarm.silent.add('n1')
+  await swarm.settle(DOWN_MS)
+  t.deepEqual([site.nodes, site.notice], [['n0'], notice])
+  swarm.silent.clear()
+  await swarm.settle(3_000)
+  await site.update((spec) => image(spec, 'web:2'))
+  t.deepEqual([site.nodes, site.notice], [['n0'], notice])
+  swarm.createService(onNode(serviceSpec('load', 9), 'n2'))
+  await site.set('n0', 'drain')
+  t.deepEqual([site.nodes, site.notice], [['n2'], `${notice} and node host-n0 (volume db)`])
+  swarm.write(acceptMoves(swarm.store, site.id))
+  await site.update((spec) => image(spec, 'web:3'))
+  t.deepEqual([site.nodes, site.notice], [['n2'], undefined])
+})
+
+test('a constraint moves a task back, where it stays without the constraint', async (t) => {
+  const site = await Site.start()
+  await site.set('n1', 'drain')
+  await site.set('n1', 'active')
+  await site.update((spec) => onNode(spec, 'n1'))
+  await site.update((spec) => image(withTemplate(spec, { Placement: {} }), 'web:2'))
+  t.deepEqual(site.nodes, ['n1'])
+  t.regex(site.notice ?? '', /is on node host-n0 \(volume db\)$/)
+})
+
+test('an attempt elsewhere that never started does not count as a move', async (t) => {
+  const site = await Site.start()
+  site.swarm.behaviours.set('web:2', 'reject')
+  await site.update((spec) => onNode(image(spec, 'web:2'), 'n2'))
+  await site.update((spec) => spec, true)
+  t.deepEqual([site.nodes, site.notice], [['n1'], undefined])
+})
+
+test('a pinned task waits for its node, says why, and moves once it is unpinned', async (t) => {
+  const site = await Site.start(database(PINNED))
+  const { swarm } = site
+  const waiting = 'waiting for node host-n1, which has volume db (skein.volumes=pin)'
+  const { id } = site.task
+  swarm.silent.add('n1')
+  await swarm.settle(DOWN_MS)
+  t.deepEqual([site.nodes, site.waitingFor], [[], `${waiting}: the node is down`])
+  swarm.silent.clear()
+  await swarm.settle(1_000)
+  t.deepEqual([site.task.id, site.waitingFor], [id, undefined])
+  await site.update((spec) => onNode(spec, 'n2'))
+  t.is(site.waitingFor, `${waiting}: scheduling constraints not satisfied on 1 node`)
+  await site.set('n1', 'drain')
+  t.is(site.waitingFor, `${waiting}: the node is drained`)
+  swarm.write([{ type: 'remove', table: 'nodes', id: 'n1' }])
+  await swarm.settle()
+  t.is(site.waitingFor, `${waiting}: the node has been removed`)
+  await site.update((spec) => ({ ...spec, Labels: {} }))
+  t.deepEqual(site.nodes, ['n2'])
+  t.regex(site.notice ?? '', /is on removed node host-n1/)
+})
+
+for (const when of ['before', 'after'] as const) {
+  test(`an update ${when} a pinned node is lost never runs two tasks on its volume`, async (t) => {
+    const site = await Site.start(database(PINNED))
+    const hasOverlapped = site.watchOverlap()
+    site.swarm.silent.add('n1')
+    if (when === 'after') await site.swarm.settle(DOWN_MS)
+    await site.update((spec) => image(spec, 'web:2'))
+    await site.swarm.settle(DOWN_MS)
+    site.swarm.silent.clear()
+    await site.swarm.settle(1_000)
+    t.deepEqual([site.nodes, site.task.spec.ContainerSpec.Image], [['n1'], 'web:2'])
+    t.false(hasOverlapped())
+  })
+}
+
+test('a service from before the upgrade is covered, including an earlier move', async (t) => {
+  const site = await Site.start(database(), 2)
+  const { swarm } = site
+  await site.set('n1', 'drain')
+  await site.set('n1', 'active')
+  t.regex(site.notice ?? '', /host-n1/)
+  const { id: cluster } = defined(swarm.store.cluster(), 'cluster')
+  const format = FORMAT_NEWEST
+  swarm.write([{ type: 'raiseFormat', cluster, format, release: releaseOf(format) }])
+  site.keepNoHistory()
+  await site.scale(0)
+  swarm.createService(onNode(serviceSpec('load', 9), 'n0'))
+  await site.scale(1)
+  t.deepEqual(site.nodes, ['n0'])
+  t.regex(site.notice ?? '', /host-n1/)
+})
+
+test('a service that is removed and created again finds its volume', async (t) => {
+  const site = await Site.start()
+  const { swarm } = site
+  for (const [name, nodeId] of [
+    ['db', 'n1'],
+    ['fresh', 'n0'],
+  ] as const) {
+    swarm.write(removeService(swarm.store, site.id))
+    await swarm.settle()
+    site.id = swarm.createService(database({}, volume(name)))
+    await swarm.settle(200)
+    t.deepEqual([site.nodes, site.notice], [[nodeId], undefined])
+  }
+})
+
+test('the records of removed services are bounded, and the oldest go first', async (t) => {
+  const site = await Site.start()
+  const { swarm } = site
+  const current = { nodeId: 'n0', hostname: 'host-n0', volumes: ['old'] }
+  for (let slot = 0; slot < RELEASED_RECORDS_MAX; slot += 1) {
+    const object = { id: `r${slot}`, serviceId: '', slot, current, abandoned: [] }
+    swarm.write([{ type: 'create', table: 'slotVolumes', object }])
+  }
+  swarm.write(removeService(swarm.store, site.id))
+  await swarm.settle()
+  t.is(swarm.store.list('slotVolumes').length, RELEASED_RECORDS_MAX)
+  t.is(swarm.store.get('slotVolumes', 'r0'), undefined)
+})
+
+test('every run of a job uses the same node', async (t) => {
+  const site = await Site.start(database({ Mode: { ReplicatedJob: {} } }))
+  site.swarm.end(site.task, 'complete')
+  await site.update((spec) => image(spec, 'web:2'))
+  t.deepEqual(site.nodes, ['n1'])
+})
+
+test('a task that is evicted before the leader has seen it run still leaves a record', async (t) => {
+  const swarm = new FakeSwarm(1, 24, FORMAT_NEWEST)
+  await swarm.begin(2)
+  const Placement = { Constraints: ['node.labels.disk!=hdd'] }
+  const id = swarm.createService(withTemplate(database(), { Placement }))
+  await swarm.settle(20)
+  await swarm.depose()
+  await swarm.settle()
+  swarm.updateNode('n0', ({ spec }) => ({ spec: { ...spec, Labels: { disk: 'hdd' } } }))
+  swarm.control.start()
+  await swarm.settle(200)
+  const task = defined(swarm.running(id)[0], 'a running task')
+  t.regex(moveNotice(swarm.store, task)?.message ?? '', /is on node host-n0/)
+})
+
+test('a new slot cannot take the place of one that waits for its previous task to stop', async (t) => {
+  const Placement = { Constraints: ['node.id==n1'], MaxReplicas: 1 }
+  const site = await Site.start(withTemplate(database(), { Placement }))
+  site.swarm.behaviours.set('web:1', 'hang')
+  await site.scale(0)
+  await site.scale(2)
+  site.swarm.behaviours.clear()
+  await site.swarm.settle(200)
+  t.deepEqual([site.nodes, site.task.slot], [['n1'], 1])
+})

@@ -1,0 +1,91 @@
+/**
+ * Keeps a task on the node that holds its slot's data, its home. The task goes elsewhere only if
+ * that node is lost or drained, or could not run it even after the tasks that are stopping there
+ * have stopped. Failures and rejections never move it: most of them would recur on any node, and
+ * the one attempt that succeeded elsewhere would start without the data. A pinned task never moves.
+ */
+import { PIN, VOLUMES_LABEL, isPinned } from '../../store/specs/service-labels.ts'
+import type { Node } from '../../store/tables/nodes.ts'
+import type { Service } from '../../store/tables/services.ts'
+import type { VolumeLocation } from '../../store/tables/slot-volumes.ts'
+import type { Task } from '../../store/tables/tasks.ts'
+import { demandOf, refusalOf } from '../scheduler/filters.ts'
+import { usageOf } from '../scheduler/node-usage.ts'
+import { isUnassigned, type Plan } from '../plan.ts'
+import { hasStopped, isWanted } from '../orchestrator/slots.ts'
+import { hasStarted, volumesText } from './task-volumes.ts'
+import { dataOf, hasLocalData, locationOf } from './volume-records.ts'
+
+/** The node that a task must be assigned to. */
+export interface Home extends VolumeLocation {
+  /** Why the node cannot run the task. Only a pinned task has a home with an obstacle. */
+  readonly obstacle: string | undefined
+}
+
+/** Undefined if the task may be assigned to any node. */
+export function homeOf(plan: Plan, service: Service, task: Task): Home | undefined {
+  if (!hasLocalData(plan, task)) return undefined
+  const judged = (location: VolumeLocation): Home => {
+    const node = plan.get('nodes', location.nodeId)
+    return { ...location, obstacle: obstacleOn(plan, service, task, node) }
+  }
+  const data = dataOf(plan, task)
+  const home = data && judged(data.current)
+  if (home && (home.obstacle === undefined || isPinned(service.spec.Labels))) return home
+  // The slot has no usable data, but a task that is about to start may be writing some already.
+  return plan
+    .tasksOfSlot(task)
+    .filter((other) => !hasStarted(other) && !hasStopped(plan, other) && hasLocalData(plan, other))
+    .map((other) => judged(locationOf(plan, other)))
+    .find(({ obstacle }) => obstacle === undefined)
+}
+
+function obstacleOn(
+  plan: Plan,
+  service: Service,
+  task: Task,
+  node: Node | undefined,
+): string | undefined {
+  if (node === undefined) return 'the node has been removed'
+  if (node.status.state === 'down') return 'the node is down'
+  if (node.spec.Availability === 'drain') return 'the node is drained'
+  const isStaying = (other: Task): boolean => isWanted(other) && !isSameSlot(task, other)
+  return refusalOf(demandOf(task, service, plan.store), usageOf(plan, node, isStaying))
+}
+
+/**
+ * Whether the task may start on its home as soon as there is room. A previous task must have left
+ * the volume first, unless the task waits for that by itself, as it does while its desired state is
+ * READY. A node that has just returned may still run the previous task, so it takes another pass.
+ */
+export function isHomeReady(plan: Plan, task: Task, { nodeId, obstacle }: Home): boolean {
+  if (obstacle !== undefined) return false
+  if (plan.store.get('nodes', nodeId)?.status.state !== 'ready') return false
+  if (task.desiredState === 'ready') return true
+  return plan.tasksOfNode(nodeId).every((other) => {
+    return !isSameSlot(task, other) || isWanted(other) || hasStopped(plan, other)
+  })
+}
+
+/** Whether a waiting task needs room reserved on its home, because no wanted task holds it. */
+export function needsReservation(plan: Plan, task: Task, { nodeId, obstacle }: Home): boolean {
+  if (obstacle !== undefined) return false
+  return !plan.tasksOfNode(nodeId).some((other) => isSameSlot(task, other) && isWanted(other))
+}
+
+/** Why a task is waiting for its home, for `service ps`. */
+export function waitingReason({ hostname, volumes, obstacle }: Home): string {
+  const node = `waiting for node ${hostname}, which has ${volumesText(volumes)}`
+  if (obstacle === undefined) return `${node}: a previous task is still stopping`
+  return `${node} (${VOLUMES_LABEL}=${PIN}): ${obstacle}`
+}
+
+/** Whether `next` waits for the node on which `previous` uses the slot's data. */
+export function awaitsVolumeOf(plan: Plan, next: Task, previous: Task): boolean {
+  return isUnassigned(next) && dataOf(plan, next)?.current.nodeId === previous.nodeId
+}
+
+/** By name, because the tasks of a removed service may still use the volume. */
+function isSameSlot(one: Task, other: Task): boolean {
+  return one.serviceName === other.serviceName && one.slot === other.slot
+}

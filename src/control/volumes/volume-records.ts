@@ -1,0 +1,144 @@
+/**
+ * Tracks which node holds the data of each slot (`store/tables/slot-volumes.ts`). The data is where
+ * a task of the slot last had a container; a task that was only assigned or was rejected changes
+ * nothing. Where there is no record, before format 3 and right after the switch to it, the same
+ * facts are derived from the slot's task history.
+ */
+import { isDeepStrictEqual } from 'node:util'
+import { formatOf } from '../../store/format.ts'
+import type { Service } from '../../store/tables/services.ts'
+import { SLOT_VOLUMES_SINCE, slotVolumesId } from '../../store/tables/slot-volumes.ts'
+import type { SlotVolumes, VolumeLocation } from '../../store/tables/slot-volumes.ts'
+import { slotKey } from '../../store/tables/tasks.ts'
+import type { Task } from '../../store/tables/tasks.ts'
+import type { StoreView } from '../../store/view.ts'
+import type { Plan } from '../plan.ts'
+import { byAge, isLost, isWanted } from '../orchestrator/slots.ts'
+import { hasStarted, lastingMounts, localMounts, volumeNames } from './task-volumes.ts'
+
+/** Abandoned locations kept for a slot. Beyond that, the newest replaces the one before it. */
+const ABANDONED_MAX = 8
+
+/** Records kept for removed services, at about 300 bytes each. Beyond that, the oldest go. */
+export const RELEASED_RECORDS_MAX = 1_000
+
+/** Where a slot's data is, and where it left data behind. */
+export type SlotData = Pick<SlotVolumes, 'current' | 'abandoned'>
+
+/** A plan, or the API's store, in which volume options are already in clear text. */
+export interface VolumeView extends Pick<StoreView, 'get'> {
+  tasksOfSlot(task: Task): readonly Task[]
+  opened(task: Task): Task
+}
+
+/** The view of a store that the API reads. */
+export function volumeView(store: StoreView): VolumeView {
+  return {
+    get: (table, id) => store.get(table, id),
+    tasksOfSlot: (task) => store.find('tasks', 'slot', slotKey(task)),
+    opened: (task) => task,
+  }
+}
+
+/** Whether the task has node-local data and could be placed elsewhere; a global task could not. */
+export function hasLocalData(view: Pick<VolumeView, 'opened'>, task: Task): boolean {
+  if (task.slot === 0 || lastingMounts(task.spec).length === 0) return false
+  return localMounts(view.opened(task).spec).length > 0
+}
+
+/** The data of the task's slot; undefined if the task needs none, or none has been written yet. */
+export function dataOf(view: VolumeView, task: Task): SlotData | undefined {
+  if (!hasLocalData(view, task)) return undefined
+  const record = view.get('slotVolumes', slotVolumesId(task.serviceName, task.slot))
+  const isValid = record && (record.serviceId === task.serviceId || isInherited(view, task, record))
+  return isValid ? record : dataFromHistory(view, task)
+}
+
+/** Whether a removed service of the same name left a volume that this task mounts. */
+function isInherited(view: VolumeView, task: Task, { current }: SlotVolumes): boolean {
+  if (view.get('nodes', current.nodeId) === undefined) return false
+  const { volumes } = locationOf(view, { ...task, nodeId: current.nodeId })
+  return volumes.some((name) => current.volumes.includes(name))
+}
+
+function dataFromHistory(view: VolumeView, task: Task): SlotData | undefined {
+  const tasks = view.tasksOfSlot(task).toSorted(byAge)
+  const newest = tasks.findLast((other) => byAge(other, task) > 0) ?? task
+  const writers = tasks.filter((one) => hasStarted(one) && hasLocalData(view, one))
+  // An older task outlives a newer one when its node returns in time.
+  const replaced = writers.find(({ id }) => id === newest.predecessor && !hasStarted(newest))
+  const last = activeTask(view, writers) ?? replaced
+  let data: SlotData | undefined
+  for (const writer of last === undefined ? writers : writers.slice(0, writers.indexOf(last) + 1)) {
+    data = movedTo(data, locationOf(view, writer))
+  }
+  return data
+}
+
+/** The task that uses the slot's data now. One that runs on a silent node may still come back. */
+function activeTask(view: VolumeView, tasks: readonly Task[]): Task | undefined {
+  const wanted = tasks.filter((task) => isWanted(task) && hasStarted(task))
+  const running = wanted.filter(({ status }) => status.state === 'running')
+  return running.findLast((task) => !isLost(view, task)) ?? running.at(-1) ?? wanted.at(-1)
+}
+
+/** The node of an assigned task, and its local volumes there. */
+export function locationOf(view: VolumeView, task: Task): VolumeLocation {
+  const { nodeId } = task
+  const hostname = view.get('nodes', nodeId)?.description.hostname ?? nodeId
+  const volumes = volumeNames(view, task, localMounts(view.opened(task).spec))
+  return { nodeId, hostname, volumes }
+}
+
+function movedTo(before: SlotData | undefined, current: VolumeLocation): SlotData {
+  if (before === undefined) return { current, abandoned: [] }
+  const others = before.abandoned.filter(({ nodeId }) => nodeId !== current.nodeId)
+  if (before.current.nodeId === current.nodeId) return { current, abandoned: others }
+  return { current, abandoned: [...others.slice(0, ABANDONED_MAX - 1), before.current] }
+}
+
+/** Updates the records of a service. Returns false if the plan had no room for all of them. */
+export function recordVolumes(plan: Plan, service: Service): boolean {
+  if (formatOf(plan.store) < SLOT_VOLUMES_SINCE) return true
+  // As stored, because this plan may have evicted a task that has just started.
+  const stored = plan.store.find('tasks', 'serviceId', service.id)
+  const tasks = stored.filter((task) => hasLocalData(plan, task))
+  const slots = Map.groupBy(tasks.toSorted(byAge), ({ slot }) => slot)
+  return slots.values().every((ofSlot) => maybeRecord(plan, ofSlot))
+}
+
+function maybeRecord(plan: Plan, tasks: readonly Task[]): boolean {
+  const active = activeTask(plan, tasks)
+  const task = active ?? tasks.findLast(hasStarted)
+  if (task === undefined) return true
+  const known = dataOf(plan, task)
+  const data = active === undefined ? known : movedTo(known, locationOf(plan, active))
+  if (data === undefined) return true
+  const { serviceId, slot } = task
+  const id = slotVolumesId(task.serviceName, slot)
+  const stored = plan.get('slotVolumes', id)
+  const { current, abandoned } = data
+  const record = { id, serviceId, slot, current, abandoned, meta: stored?.meta ?? plan.newMeta() }
+  return isDeepStrictEqual(record, stored) || plan.maybePut('slotVolumes', record)
+}
+
+/** Keeps the records of a removed service for a later service of the same name. */
+export function releaseVolumes(plan: Plan, serviceId: string): void {
+  const records = plan.store.find('slotVolumes', 'serviceId', serviceId)
+  if (records.length === 0) return
+  const released = plan.store.find('slotVolumes', 'serviceId', '')
+  const oldestFirst = [...released.toSorted((a, b) => a.meta.version - b.meta.version), ...records]
+  const surplus = new Set(oldestFirst.slice(0, -RELEASED_RECORDS_MAX))
+  for (const record of surplus) if (plan.room()) plan.remove('slotVolumes', record.id)
+  for (const record of records) {
+    if (surplus.has(record)) continue
+    if (!plan.maybePut('slotVolumes', { ...record, serviceId: '', abandoned: [] })) return
+  }
+}
+
+/** The numbers of the service's slots that have data, ascending; empty if it mounts none now. */
+export function slotsWithData(plan: Plan, service: Service): readonly number[] {
+  if (lastingMounts(service.spec.TaskTemplate).length === 0) return []
+  const records = plan.store.find('slotVolumes', 'serviceId', service.id)
+  return records.map(({ slot }) => slot).toSorted((a, b) => a - b)
+}
