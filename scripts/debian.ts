@@ -3,7 +3,7 @@ import { execFileSync } from 'node:child_process'
 import { copyFileSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { gzipSync } from 'node:zlib'
-import { completionScript } from '../src/cli/completion.ts'
+import { completionScript } from '../src/cli/parser/completion.ts'
 import { allPages, manPage, settingsFile } from './manual.ts'
 
 const ROOT = join(import.meta.dirname, '..')

@@ -1,8 +1,8 @@
 /** What `man` and administrators read, made from the commands that `skein --help` shows. */
-import type { Command } from '../src/cli/command.ts'
+import type { Command } from '../src/cli/parser/command.ts'
 import { COMMANDS, GROUPS } from '../src/cli/commands.ts'
 import { daemon } from '../src/cli/daemon.ts'
-import { commandHelp } from '../src/cli/help.ts'
+import { commandHelp } from '../src/cli/parser/help.ts'
 
 interface Page {
   /** `service create` */

@@ -10,9 +10,9 @@ import { parseRate, parseUint } from '../formats/quantity.ts'
 import { systemRandom } from '../base/random.ts'
 import { parseNodeResources } from '../store/specs/generic-resources.ts'
 import type { GenericResource } from '../store/specs/generic-resources.ts'
-import type { Arguments } from './arguments.ts'
-import { CommandError, EXIT_WRONG_FLAG } from './command.ts'
-import type { Command } from './command.ts'
+import type { Arguments } from './parser/arguments.ts'
+import { CommandError, EXIT_WRONG_FLAG } from './parser/command.ts'
+import type { Command } from './parser/command.ts'
 import {
   BALANCERS,
   DATA_DIRECTORY_DEFAULT,
@@ -26,7 +26,7 @@ import {
   SOCKET_PATH_DEFAULT,
 } from '../daemon/options.ts'
 import type { DaemonOptions, NetworkRate } from '../daemon/options.ts'
-import { defaultDataDirectory } from './default-places.ts'
+import { defaultDataDirectory } from './default-paths.ts'
 
 /** What the Domain Name System holds (RFC 1035, 2.3.4). */
 const HOST_NAME_CHARACTERS_MAX = 253

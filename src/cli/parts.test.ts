@@ -3,16 +3,23 @@ import { mkdir, mkdtemp, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'ava'
-import { parseArguments } from './parse-arguments.ts'
-import type { Arguments } from './arguments.ts'
-import { CommandError } from './command.ts'
-import type { Command } from './command.ts'
+import { parseArguments } from './parser/parse-arguments.ts'
+import type { Arguments } from './parser/arguments.ts'
+import { CommandError } from './parser/command.ts'
+import type { Command } from './parser/command.ts'
 import { daemon, daemonOptions } from './daemon.ts'
 import type { DaemonOptions } from '../daemon/options.ts'
-import { defaultDataDirectory, defaultSocketPath } from './default-places.ts'
-import { agoText, durationText, imageText, memoryText, shortened, sizeText } from './human.ts'
-import { parseMount } from './mount.ts'
-import { parsePublish } from './publish.ts'
+import { defaultDataDirectory, defaultSocketPath } from './default-paths.ts'
+import {
+  agoText,
+  durationText,
+  imageText,
+  memoryText,
+  shortened,
+  sizeText,
+} from './output/human.ts'
+import { parseMount } from './flags/mount.ts'
+import { parsePublish } from './flags/publish.ts'
 import {
   parseBytes,
   parseCpus,
@@ -20,7 +27,7 @@ import {
   parseMoment,
   parseUint,
 } from '../formats/quantity.ts'
-import { tableText } from './table.ts'
+import { tableText } from './output/table.ts'
 
 const COMMAND: Command = {
   usage: '[OPTIONS] THING [ARG...]',

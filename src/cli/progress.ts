@@ -5,12 +5,12 @@
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { printableLine } from '../base/printable.ts'
-import type { Arguments } from './arguments.ts'
-import { Canvas, barText } from './canvas.ts'
-import type { CommandContext, Console } from './command.ts'
-import { Patience, patienceOf, troubleOf } from './patience.ts'
-import { SwarmApi, filterQuery } from './swarm-api.ts'
-import type { NodeJson, ServiceJson, TaskJson } from './swarm-api.ts'
+import type { Arguments } from './parser/arguments.ts'
+import { Canvas, barText } from './output/canvas.ts'
+import type { CommandContext, Console } from './parser/command.ts'
+import { Patience, patienceOf, troubleOf } from './progress-timeout.ts'
+import { SwarmApi, filterQuery } from './client/swarm-api.ts'
+import type { NodeJson, ServiceJson, TaskJson } from './client/swarm-api.ts'
 
 /** How often the daemon is asked, in milliseconds. */
 export const POLL_MS = 100

@@ -1,21 +1,21 @@
 /** One run of the client: global flags, the command tree, errors as text and exit code. */
 import { errorText, isSwarmError } from '../base/errors.ts'
-import type { Arguments } from './arguments.ts'
-import { NO_COLOUR_FLAG, checkCount, parseArguments } from './parse-arguments.ts'
-import { mayColour } from './colours.ts'
-import { CommandError } from './command.ts'
-import type { Command, Console } from './command.ts'
+import type { Arguments } from './parser/arguments.ts'
+import { NO_COLOUR_FLAG, checkCount, parseArguments } from './parser/parse-arguments.ts'
+import { mayColour } from './output/colours.ts'
+import { CommandError } from './parser/command.ts'
+import type { Command, Console } from './parser/command.ts'
 import { COMMANDS, GROUPS } from './commands.ts'
-import { findEntry } from './entry.ts'
-import type { Entry, Group } from './entry.ts'
-import { ApiClient, ApiError, ConnectionError } from './connection.ts'
-import { defaultSocketPath } from './default-places.ts'
-import { commandHelp, groupHelp, optionsText, usageLine } from './help.ts'
-import { chosenHost } from './hosts.ts'
-import { meantText } from './nearest.ts'
-import { safeConsole } from './safe-console.ts'
-import { ownSurroundings } from './surroundings.ts'
-import type { Surroundings } from './surroundings.ts'
+import { findEntry } from './parser/entry.ts'
+import type { Entry, Group } from './parser/entry.ts'
+import { ApiClient, ApiError, ConnectionError } from './client/connection.ts'
+import { defaultSocketPath } from './default-paths.ts'
+import { commandHelp, groupHelp, optionsText, usageLine } from './parser/help.ts'
+import { chosenHost } from './client/hosts.ts'
+import { meantText } from './parser/suggestions.ts'
+import { safeConsole } from './output/safe-console.ts'
+import { ownSurroundings } from './environment.ts'
+import type { Surroundings } from './environment.ts'
 import { packageVersion } from '../host/program-files.ts'
 
 /** What stands before the command. */
@@ -130,7 +130,7 @@ async function runCommand(
 /** The way to another machine, if the daemon is on one. */
 async function linkTo(host: string): Promise<(Disposable & { socketPath: string }) | undefined> {
   if (!host.startsWith('ssh:')) return undefined
-  return await (await import('./ssh-link.ts')).openSshLink(host)
+  return await (await import('./client/ssh-connection.ts')).openSshLink(host)
 }
 
 /** What stands before the command, which is left among the positionals. @throws CommandError */
@@ -194,7 +194,7 @@ function unknownCommand(path: string, parent: string, meant: string): CommandErr
 async function withMeant(error: unknown, client: ApiClient): Promise<unknown> {
   const isRefusal = error instanceof ApiError && error.status === 404
   if (!isRefusal && !(error instanceof CommandError)) return error
-  const { meantObject } = await import('./object-names.ts')
+  const { meantObject } = await import('./parser/object-names.ts')
   const meant = await meantObject(client, error.message)
   if (meant === '') return error
   if (error instanceof ApiError) return new ApiError(error.status, error.message + meant)

@@ -5,10 +5,10 @@ import { join } from 'node:path'
 import test from 'ava'
 import type { ExecutionContext } from 'ava'
 import type { ApiFixture } from '../api/testing/fixture.ts'
-import type { Command } from './command.ts'
+import type { Command } from './parser/command.ts'
 import { deploy, list, remove, services, tasks } from './commands/stack.ts'
-import { ApiClient } from './connection.ts'
-import { parseArguments } from './parse-arguments.ts'
+import { ApiClient } from './client/connection.ts'
+import { parseArguments } from './parser/parse-arguments.ts'
 import { manager } from './testing/skein.ts'
 
 interface Scene {

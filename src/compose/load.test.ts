@@ -7,7 +7,7 @@ import { array, assert, property, string } from 'fast-check'
 import { shellWords } from '../formats/shell-words.ts'
 import { loadStack } from './load.ts'
 import type { LoadedStack } from './load.ts'
-import { serviceSpec } from './service-spec.ts'
+import { serviceSpec } from './specs/service-spec.ts'
 import { startOrder } from './start-order.ts'
 
 const directory = mkdtempSync(join(tmpdir(), 'skein-compose-'))

@@ -2,9 +2,9 @@
  * Commands that do one thing to each of several objects: all are tried, and the exit code says
  * whether any failed.
  */
-import type { CommandContext } from '../command.ts'
-import { ApiError } from '../connection.ts'
-import { meantObject } from '../object-names.ts'
+import type { CommandContext } from '../parser/command.ts'
+import { ApiError } from '../client/connection.ts'
+import { meantObject } from '../parser/object-names.ts'
 
 /** Calls `act` for each reference and prints what it returns. Resolves to the exit code. */
 export async function forEach(

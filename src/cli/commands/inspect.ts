@@ -1,11 +1,11 @@
 /** `inspect` of several objects: a JSON array; what is missing is said last. */
 import { printableData } from '../../base/printable.ts'
-import type { Arguments } from '../arguments.ts'
-import { CommandError, OBJECT_FORMAT_FLAG } from '../command.ts'
-import type { CommandContext, Console, Flag } from '../command.ts'
-import { ApiError } from '../connection.ts'
-import { meantObject } from '../object-names.ts'
-import { writeTemplateResult } from '../safe-console.ts'
+import type { Arguments } from '../parser/arguments.ts'
+import { CommandError, OBJECT_FORMAT_FLAG } from '../parser/command.ts'
+import type { CommandContext, Console, Flag } from '../parser/command.ts'
+import { ApiError } from '../client/connection.ts'
+import { meantObject } from '../parser/object-names.ts'
+import { writeTemplateResult } from '../output/safe-console.ts'
 
 /** Flags of all inspect commands. */
 export const INSPECT_FLAGS: readonly Flag[] = [
@@ -41,7 +41,7 @@ export async function printObject(
     console.write(`${JSON.stringify(object)}\n`)
     return true
   }
-  const { objectText } = await import('../template.ts')
+  const { objectText } = await import('../output/template.ts')
   writeTemplateResult(console, format, `${objectText(format, object)}\n`)
   return true
 }
@@ -78,7 +78,7 @@ async function printer<T>(
 ): Promise<(found: readonly T[]) => void> {
   const format = given.text('format')
   if (format !== undefined && format !== 'json' && !given.flag('pretty')) {
-    const { objectText } = await import('../template.ts')
+    const { objectText } = await import('../output/template.ts')
     return (found) => {
       const results = found.map((one) => `${objectText(format, one)}\n`)
       writeTemplateResult(console, format, results.join(''))

@@ -1,13 +1,19 @@
 /** `skein network create`, `ls`, `inspect`, `prune` and `rm` */
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import type { NetworkSpec } from '../../store/specs/spec.ts'
-import type { Arguments } from '../arguments.ts'
-import { CommandError, FILTER_FLAG, FORMAT_FLAG, NO_TRUNC_FLAG, QUIET_FLAG } from '../command.ts'
-import type { Command } from '../command.ts'
-import { filtersOf } from '../filters.ts'
-import { byName, labelsText } from '../human.ts'
-import { SwarmApi, filterQuery } from '../swarm-api.ts'
-import { printRows } from '../table.ts'
+import type { Arguments } from '../parser/arguments.ts'
+import {
+  CommandError,
+  FILTER_FLAG,
+  FORMAT_FLAG,
+  NO_TRUNC_FLAG,
+  QUIET_FLAG,
+} from '../parser/command.ts'
+import type { Command } from '../parser/command.ts'
+import { filtersOf } from '../flags/filters.ts'
+import { byName, labelsText } from '../output/human.ts'
+import { SwarmApi, filterQuery } from '../client/swarm-api.ts'
+import { printRows } from '../output/table.ts'
 import { forEach } from './each.ts'
 import { INSPECT_FLAGS, inspectAll } from './inspect.ts'
 import { PRUNE_FLAGS } from './prune-flags.ts'

@@ -1,6 +1,6 @@
 /** Flags that all `prune` commands have. */
-import { FILTER_FLAG } from '../command.ts'
-import type { Flag } from '../command.ts'
+import { FILTER_FLAG } from '../parser/command.ts'
+import type { Flag } from '../parser/command.ts'
 
 /** `-f` is docker's short word for `--force` here. */
 const { short: _short, ...longFilter } = FILTER_FLAG

@@ -3,7 +3,7 @@ import { loadStack } from '../../compose/load.ts'
 import type { LoadedStack } from '../../compose/load.ts'
 import { NAMESPACE_LABEL } from '../../compose/stack-names.ts'
 import { stackText } from '../../compose/stack-text.ts'
-import type { Arguments } from '../arguments.ts'
+import type { Arguments } from '../parser/arguments.ts'
 import {
   CommandError,
   EXIT_WRONG_FLAG,
@@ -11,20 +11,20 @@ import {
   FORMAT_FLAG,
   NO_TRUNC_FLAG,
   QUIET_FLAG,
-} from '../command.ts'
-import type { Command, CommandContext, Flag } from '../command.ts'
-import { filtersOf } from '../filters.ts'
-import { byName } from '../human.ts'
-import { TIMEOUT_FLAG, patienceOf } from '../patience.ts'
+} from '../parser/command.ts'
+import type { Command, CommandContext, Flag } from '../parser/command.ts'
+import { filtersOf } from '../flags/filters.ts'
+import { byName } from '../output/human.ts'
+import { TIMEOUT_FLAG, patienceOf } from '../progress-timeout.ts'
 import { Deployment } from '../stack/deployment.ts'
 import type { DeployOptions } from '../stack/deployment.ts'
 import { checkStackName, stackFilters } from '../stack/objects.ts'
 import { waitForServices } from '../stack/progress.ts'
 import { removeStack } from '../stack/removal.ts'
-import { SwarmApi, filterQuery } from '../swarm-api.ts'
-import { printRows } from '../table.ts'
-import { printServices } from './service-list.ts'
-import { TASK_FLAGS, printTasks } from './tasks.ts'
+import { SwarmApi, filterQuery } from '../client/swarm-api.ts'
+import { printRows } from '../output/table.ts'
+import { printServices } from './service/service-list.ts'
+import { TASK_FLAGS, printTasks } from './service/tasks.ts'
 
 const FILE_FLAG: Flag = {
   name: 'compose-file',

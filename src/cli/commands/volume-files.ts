@@ -1,7 +1,7 @@
 /** `skein volume backup` and `restore` */
-import type { Command } from '../command.ts'
-import { OUTPUT_FLAG, saveArchive } from '../save-archive.ts'
-import { archive } from './image.ts'
+import type { Command } from '../parser/command.ts'
+import { OUTPUT_FLAG, saveArchive } from '../client/save-archive.ts'
+import { archive } from './image/image.ts'
 
 function filesOf(volume: string | undefined): string {
   return `/skein/volumes/${encodeURIComponent(volume ?? '')}/files`

@@ -5,9 +5,9 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { printableLine } from '../../base/printable.ts'
 import type { Dependency } from '../../compose/start-order.ts'
-import type { CommandContext } from '../command.ts'
-import { filterQuery } from '../swarm-api.ts'
-import type { ServiceJson, SwarmApi, TaskJson } from '../swarm-api.ts'
+import type { CommandContext } from '../parser/command.ts'
+import { filterQuery } from '../client/swarm-api.ts'
+import type { ServiceJson, SwarmApi, TaskJson } from '../client/swarm-api.ts'
 
 /** Longest wait for one service, in milliseconds: an image may have to cross a slow link first. */
 const WAIT_MS_MAX = 120_000

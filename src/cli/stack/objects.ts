@@ -1,8 +1,8 @@
 /** What the swarm has of a stack: objects carry its name in a label, whichever tool made them. */
 import { NAMESPACE_LABEL } from '../../compose/stack-names.ts'
-import { CommandError } from '../command.ts'
-import { filterQuery } from '../swarm-api.ts'
-import type { FileJson, NetworkJson, ServiceJson, SwarmApi } from '../swarm-api.ts'
+import { CommandError } from '../parser/command.ts'
+import { filterQuery } from '../client/swarm-api.ts'
+import type { FileJson, NetworkJson, ServiceJson, SwarmApi } from '../client/swarm-api.ts'
 
 /** The two kinds of objects that appear as files in containers. */
 export const FILE_KINDS = ['secrets', 'configs'] as const

@@ -3,11 +3,11 @@
  * When nothing gets further for some time, it says why and gives up; the services stay.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { CommandContext } from '../command.ts'
+import type { CommandContext } from '../parser/command.ts'
 import { POLL_MS, Screen, isUpdating, monitorMs, picture, updateFailure } from '../progress.ts'
-import { Patience, troubleOf } from '../patience.ts'
-import { SwarmApi, filterQuery } from '../swarm-api.ts'
-import type { NodeJson, ServiceJson, TaskJson } from '../swarm-api.ts'
+import { Patience, troubleOf } from '../progress-timeout.ts'
+import { SwarmApi, filterQuery } from '../client/swarm-api.ts'
+import type { NodeJson, ServiceJson, TaskJson } from '../client/swarm-api.ts'
 
 /** What is known of one service at one moment. */
 interface State {

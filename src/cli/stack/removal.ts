@@ -1,8 +1,8 @@
 /** Takes a stack out of the swarm, so that nothing of it is left. */
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { CommandContext } from '../command.ts'
-import { ApiError } from '../connection.ts'
-import { SwarmApi, filterQuery } from '../swarm-api.ts'
+import type { CommandContext } from '../parser/command.ts'
+import { ApiError } from '../client/connection.ts'
+import { SwarmApi, filterQuery } from '../client/swarm-api.ts'
 import { FILE_KINDS, stackObjects, stackFilters } from './objects.ts'
 
 /** Longest wait for tasks that stop, in milliseconds; a node that is down never tells. */

@@ -1,0 +1,62 @@
+/** Where an archive goes that the daemon sends. */
+import { createWriteStream } from 'node:fs'
+import { rename, rm, stat } from 'node:fs/promises'
+import { dirname } from 'node:path'
+import { pipeline } from 'node:stream/promises'
+import { syncPath } from '../../base/durable-file.ts'
+import { hasErrno } from '../../base/json-file.ts'
+import { CommandError } from '../parser/command.ts'
+import type { Console } from '../parser/command.ts'
+import { openError } from '../commands/image/image.ts'
+
+/** `-o` of commands that save an archive. */
+export const OUTPUT_FLAG = {
+  name: 'output',
+  short: 'o',
+  kind: 'string',
+  help: 'Write to a file, instead of STDOUT',
+} as const
+
+/** Only its user reads what is in it. */
+const FILE_MODE = 0o600
+
+/** Writes to a file, or to standard output unless that is a terminal. @throws CommandError */
+export async function saveArchive(
+  console: Console,
+  output: string | undefined,
+  archive: AsyncIterable<Uint8Array>,
+): Promise<void> {
+  if (output !== undefined) return writeWhole(output, archive)
+  if (console.isTerminal) {
+    const text = 'cowardly refusing to save to a terminal. Use the -o flag or redirect'
+    throw new CommandError(text)
+  }
+  return pipeline(archive, process.stdout, { end: false })
+}
+
+/** A file gets its name when it is whole and on disk; a device or pipe is written to as it is. */
+export async function writeWhole(path: string, archive: AsyncIterable<Uint8Array>): Promise<void> {
+  const isSpecial = await stat(path).then(
+    (found) => !found.isFile(),
+    () => false,
+  )
+  const target = isSpecial ? path : `${path}.part`
+  try {
+    await pipeline(archive, createWriteStream(target, { mode: FILE_MODE, flush: !isSpecial }))
+    if (!isSpecial) await moveIntoPlace(target, path)
+  } catch (error) {
+    if (!isSpecial) await rm(target, { force: true })
+    const { syscall } = error as NodeJS.ErrnoException
+    throw syscall === undefined ? error : new CommandError(openError(path, error as Error))
+  }
+}
+
+async function moveIntoPlace(from: string, to: string): Promise<void> {
+  await rename(from, to)
+  try {
+    await syncPath(dirname(to))
+  } catch (error) {
+    // Write-only directories and those of some network file systems cannot be synced.
+    if (!hasErrno(error, 'EACCES', 'EINVAL', 'ENOTSUP')) throw error
+  }
+}

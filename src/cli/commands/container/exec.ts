@@ -1,0 +1,85 @@
+/** `skein exec`: as docker's, and on any node: `skein exec -it web.1 sh`. */
+import type { Arguments } from '../../parser/arguments.ts'
+import { CommandError } from '../../parser/command.ts'
+import type { Command } from '../../parser/command.ts'
+import { assertTerminal, joinSession } from '../../client/terminal-session.ts'
+
+/** `exec` */
+export const exec: Command = {
+  usage: '[OPTIONS] CONTAINER COMMAND [ARG...]',
+  short: 'Run a program beside that of a container, on any node: SERVICE.SLOT names one',
+  minimum: 2,
+  flagsFirst: true,
+  flags: [
+    { name: 'detach', short: 'd', kind: 'boolean', help: 'Leave the program to itself' },
+    { name: 'detach-keys', kind: 'string', help: 'Keys by which one leaves the program' },
+    { name: 'env', short: 'e', kind: 'list', help: 'Set environment variables' },
+    { name: 'interactive', short: 'i', kind: 'boolean', help: 'Keep STDIN open' },
+    { name: 'privileged', kind: 'boolean', help: 'Give the program all rights of the daemon' },
+    { name: 'tty', short: 't', kind: 'boolean', help: 'Give the program a terminal' },
+    { name: 'user', short: 'u', kind: 'string', value: 'USER[:GROUP]', help: 'User or UID' },
+    { name: 'workdir', short: 'w', kind: 'string', help: 'Directory in which it starts' },
+  ],
+  async run({ client }, given) {
+    const [container = '', ...argv] = given.positionals
+    const hasTerminal = given.flag('tty')
+    const isDetached = given.flag('detach')
+    const hasInput = given.flag('interactive') && !isDetached
+    if (hasTerminal && hasInput) assertTerminal()
+    const path = `/containers/${encodeURIComponent(container)}/exec`
+    const body = wishes(given, { argv, hasTerminal, hasInput, isDetached })
+    const { Id: id } = (await client.call('POST', path, { body })) as { readonly Id: string }
+    const start = { Detach: isDetached, Tty: hasTerminal }
+    if (isDetached) {
+      await client.call('POST', `/exec/${id}/start`, { body: start })
+      return 0
+    }
+    const connection = await client.openSession(`/exec/${id}/start`, { body: start })
+    const resize = (rows: number, columns: number): Promise<unknown> => {
+      const query = { h: String(rows), w: String(columns) }
+      return client.call('POST', `/exec/${id}/resize`, { query })
+    }
+    await joinSession(connection, { hasInput, hasTerminal, resize })
+    const { ExitCode: code } = (await client.get(`/exec/${id}/json`)) as {
+      readonly ExitCode: number | null
+    }
+    if (code !== null) return code
+    // Only the detach keys end a session normally while its command still runs.
+    if (hasTerminal && hasInput) return 0
+    throw new CommandError(
+      'the session was cut before the command finished; it may still be running',
+    )
+  },
+}
+
+function wishes(
+  given: Arguments,
+  how: {
+    readonly argv: readonly string[]
+    readonly hasTerminal: boolean
+    readonly hasInput: boolean
+    readonly isDetached: boolean
+  },
+): object {
+  const { isTTY, rows, columns } = process.stdout
+  const env = given.list('env').flatMap((entry) => {
+    if (entry.startsWith('=')) throw new CommandError(`invalid environment variable: ${entry}`)
+    const value = process.env[entry]
+    // A name alone takes the value from here, if there is one.
+    if (entry.includes('=')) return [entry]
+    return value === undefined ? [] : [`${entry}=${value}`]
+  })
+  return {
+    Cmd: how.argv,
+    Env: env,
+    User: given.text('user') ?? '',
+    WorkingDir: given.text('workdir') ?? '',
+    Privileged: given.flag('privileged'),
+    DetachKeys: given.text('detach-keys') ?? '',
+    Tty: how.hasTerminal,
+    AttachStdin: how.hasInput,
+    AttachStdout: !how.isDetached,
+    AttachStderr: !how.isDetached,
+    ...(how.hasTerminal && isTTY && { ConsoleSize: [rows, columns] }),
+  }
+}

@@ -1,0 +1,73 @@
+/** `skein image tag | inspect | history` */
+import { indentedMessage } from '../../../base/printable.ts'
+import { NO_TRUNC_FLAG, FORMAT_FLAG, QUIET_FLAG } from '../../parser/command.ts'
+import type { Command } from '../../parser/command.ts'
+import { agoText, shortId, shortened, sizeText } from '../../output/human.ts'
+import { SwarmApi } from '../../client/swarm-api.ts'
+import { printRows } from '../../output/table.ts'
+import { INSPECT_FLAGS, inspectAll } from '../inspect.ts'
+
+/** Characters of a layer's command in a table, as with docker. */
+const COMMAND_WIDTH = 45
+
+/** `image tag` */
+export const tag: Command = {
+  usage: 'SOURCE_IMAGE[:TAG] TARGET_IMAGE[:TAG]',
+  short: 'Give an image another name',
+  minimum: 2,
+  maximum: 2,
+  flags: [],
+  async run({ client, console }, given) {
+    const [source = '', target = ''] = given.positionals
+    const warnings = await new SwarmApi(client).tagImage(source, target)
+    for (const warning of warnings) console.writeError(`WARNING: ${indentedMessage(warning)}\n`)
+    return 0
+  },
+}
+
+/** `image inspect` */
+export const inspect: Command = {
+  usage: '[OPTIONS] IMAGE [IMAGE...]',
+  short: 'Display detailed information on one or more images',
+  minimum: 1,
+  flags: INSPECT_FLAGS,
+  run(context, given) {
+    const api = new SwarmApi(context.client)
+    return inspectAll(context, given, { load: (reference) => api.image(reference) })
+  },
+}
+
+/** `image history` */
+export const history: Command = {
+  usage: '[OPTIONS] IMAGE',
+  short: 'Show how an image was made',
+  minimum: 1,
+  maximum: 1,
+  flags: [FORMAT_FLAG, NO_TRUNC_FLAG, { ...QUIET_FLAG, help: 'Only show image IDs' }],
+  async run(context, given) {
+    const [reference = ''] = given.positionals
+    const steps = await new SwarmApi(context.client).imageHistory(reference)
+    const whole = given.flag('no-trunc')
+    const nowMs = context.now()
+    const rows = steps.map((step) => ({
+      ID: whole ? step.Id : shortId(step.Id),
+      CreatedAt: new Date(step.Created * 1000).toISOString().replace('.000', ''),
+      CreatedSince: agoText(step.Created * 1000, nowMs),
+      CreatedBy: whole ? step.CreatedBy : shortened(step.CreatedBy, COMMAND_WIDTH),
+      Size: sizeText(step.Size),
+      Comment: step.Comment,
+    }))
+    await printRows(context, rows, {
+      given,
+      identifier: 'ID',
+      columns: [
+        ['IMAGE', 'ID'],
+        ['CREATED', 'CreatedSince'],
+        ['CREATED BY', 'CreatedBy'],
+        ['SIZE', 'Size'],
+        ['COMMENT', 'Comment'],
+      ],
+    })
+    return 0
+  },
+}

@@ -1,0 +1,60 @@
+/** `skein image plan` */
+import { FORMAT_FLAG, QUIET_FLAG } from '../../parser/command.ts'
+import type { Command } from '../../parser/command.ts'
+import { byName, sizeText } from '../../output/human.ts'
+import { SwarmApi } from '../../client/swarm-api.ts'
+import type { ImageCostJson } from '../../client/swarm-api.ts'
+import { printRows } from '../../output/table.ts'
+import type { Row } from '../../output/table.ts'
+
+/** `image plan` */
+export const plan: Command = {
+  usage: '[OPTIONS] IMAGE',
+  short: 'Show what nodes would fetch of an image, and over which links',
+  minimum: 1,
+  maximum: 1,
+  flags: [
+    { name: 'constraint', kind: 'list', help: 'Only nodes that meet it, as for services' },
+    FORMAT_FLAG,
+    { ...QUIET_FLAG, help: 'Only display IDs of nodes that would fetch something' },
+  ],
+  async run(context, given) {
+    const [reference = ''] = given.positionals
+    const api = new SwarmApi(context.client)
+    const costs = await api.imageCosts(reference, given.list('constraint'))
+    const sorted = costs.toSorted((a, b) => byName(a.Hostname, b.Hostname))
+    const isQuiet = given.flag('quiet')
+    await printRows(context, sorted.filter(({ Bytes }) => !isQuiet || Bytes !== 0).map(rowOf), {
+      given,
+      identifier: 'NodeID',
+      columns: [
+        ['NODE', 'Hostname'],
+        ['FETCHES', 'Fetches'],
+        ['FROM', 'From'],
+        ['LINK', 'Link'],
+      ],
+    })
+    if (!isQuiet && given.text('format') === undefined) {
+      const known = sorted.map(({ Bytes }) => Bytes ?? 0)
+      const total = known.reduce((sum, bytes) => sum + bytes, 0)
+      const count = known.filter((bytes) => bytes > 0).length
+      context.console.write(
+        `\nAbout ${sizeText(total)} over ${count === 1 ? 'one link' : `${count} links`}\n`,
+      )
+    }
+    return costs.every(({ Bytes }) => Bytes !== null) ? 0 : 1
+  },
+}
+
+function rowOf({ NodeID, Hostname, Bytes, From, Via, RoundTrip, Message }: ImageCostJson): Row {
+  const way = Via === '' ? 'direct' : `through ${Via}`
+  const link = RoundTrip === null ? way : `${way}, ${Math.max(1, Math.round(RoundTrip))} ms`
+  return {
+    NodeID,
+    Hostname,
+    Bytes: String(Bytes ?? ''),
+    Fetches: Bytes === null ? 'unknown' : Bytes === 0 ? 'nothing' : `about ${sizeText(Bytes)}`,
+    From,
+    Link: From === '' ? Message : link,
+  }
+}

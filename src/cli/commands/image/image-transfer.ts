@@ -1,0 +1,118 @@
+/** `skein image pull | push` */
+import { printableData } from '../../../base/printable.ts'
+import type { Arguments } from '../../parser/arguments.ts'
+import { accountHeader } from '../../client/docker-credentials.ts'
+import { Canvas, barText } from '../../output/canvas.ts'
+import { CommandError, QUIET_FLAG } from '../../parser/command.ts'
+import type { Command, CommandContext, Console } from '../../parser/command.ts'
+import { sizeText } from '../../output/human.ts'
+import type { Query } from '../../client/connection.ts'
+
+/** `image pull` */
+export const pull: Command = {
+  usage: '[OPTIONS] NAME[:TAG|@DIGEST]',
+  short: 'Download an image from a registry',
+  minimum: 1,
+  maximum: 1,
+  flags: [
+    { name: 'platform', kind: 'string', help: 'Platform of the image, such as linux/arm64' },
+    { ...QUIET_FLAG, help: 'Suppress verbose output' },
+  ],
+  async run(context, given) {
+    const reference = withTag(context, given)
+    const query = { fromImage: reference, platform: given.text('platform') }
+    await transfer(context, {
+      path: '/images/create',
+      query,
+      reference,
+      quiet: given.flag('quiet'),
+    })
+    context.console.write(`${reference}\n`)
+    return 0
+  },
+}
+
+/** `image push` */
+export const push: Command = {
+  usage: '[OPTIONS] NAME[:TAG]',
+  short: 'Upload an image to a registry',
+  minimum: 1,
+  maximum: 1,
+  flags: [{ ...QUIET_FLAG, help: 'Suppress verbose output' }],
+  async run(context, given) {
+    const reference = withTag(context, given)
+    const path = `/images/${encodeURIComponent(reference)}/push`
+    await transfer(context, { path, query: {}, reference, quiet: given.flag('quiet') })
+    if (given.flag('quiet')) context.console.write(`${reference}\n`)
+    return 0
+  },
+}
+
+/** The reference that was named; without a tag, `latest` is meant, which is said. */
+function withTag({ console }: CommandContext, given: Arguments): string {
+  const [name = ''] = given.positionals
+  if (/[:@][^/]*$/.test(name)) return name
+  if (!given.flag('quiet')) console.write('Using default tag: latest\n')
+  return `${name}:latest`
+}
+
+interface Transfer {
+  readonly path: string
+  readonly query: Query
+  readonly reference: string
+  readonly quiet: boolean
+}
+
+/** A line of the daemon's answer, in Docker's shape. */
+interface StepJson {
+  readonly status?: string
+  readonly id?: string
+  readonly progressDetail?: { readonly current?: number; readonly total?: number }
+  readonly error?: string
+}
+
+/** Has the daemon move an image, and shows how far it is. */
+async function transfer(
+  { client, console, environment }: CommandContext,
+  { path, query, reference, quiet }: Transfer,
+): Promise<void> {
+  const headers = accountHeader(reference, environment)
+  const screen = new TransferScreen(console)
+  for await (const line of client.follow(path, { query, headers })) {
+    const step = printableData(line as StepJson)
+    if (step.error !== undefined) throw new CommandError(step.error)
+    if (!quiet && step.status !== undefined) screen.show(step)
+  }
+}
+
+/** A line for each layer, redrawn on a terminal; elsewhere a line for each change but counts. */
+class TransferScreen {
+  readonly #console: Console
+  readonly #canvas: Canvas
+  readonly #layers = new Map<string, string>()
+
+  constructor(console: Console) {
+    this.#console = console
+    this.#canvas = new Canvas(console)
+  }
+
+  show({ status = '', id, progressDetail }: StepJson): void {
+    if (id === undefined || progressDetail === undefined) {
+      this.#canvas.release()
+      this.#layers.clear()
+      this.#console.write(id === undefined ? `${status}\n` : `${id}: ${status}\n`)
+      return
+    }
+    const { current, total } = progressDetail
+    const isCount = current !== undefined && total !== undefined
+    if (!this.#console.isTerminal) {
+      if (!isCount) this.#console.write(`${id}: ${status}\n`)
+      return
+    }
+    const size = isCount
+      ? ` ${barText(current / total)} ${sizeText(current)}/${sizeText(total)}`
+      : ''
+    this.#layers.set(id, `${id}: ${status}${size}`)
+    this.#canvas.draw([...this.#layers.values()])
+  }
+}

@@ -1,0 +1,172 @@
+/** `skein image load | ls | rm` */
+import { createReadStream } from 'node:fs'
+import type { Readable } from 'node:stream'
+import {
+  CommandError,
+  FILTER_FLAG,
+  FORMAT_FLAG,
+  NO_TRUNC_FLAG,
+  QUIET_FLAG,
+} from '../../parser/command.ts'
+import type { Command } from '../../parser/command.ts'
+import { filtersOf } from '../../flags/filters.ts'
+import { agoText, shortId, sizeText } from '../../output/human.ts'
+import { SwarmApi, filterQuery } from '../../client/swarm-api.ts'
+import type { ImageJson, RemovalJson } from '../../client/swarm-api.ts'
+import { printRows } from '../../output/table.ts'
+import type { Row } from '../../output/table.ts'
+import { forEach } from '../each.ts'
+import { PRUNE_FLAGS } from '../prune-flags.ts'
+
+/** `image load` */
+export const load: Command = {
+  usage: '[OPTIONS]',
+  short: 'Load an image from a tar archive or STDIN',
+  minimum: 0,
+  maximum: 0,
+  flags: [
+    { name: 'input', short: 'i', kind: 'string', help: 'Read from tar archive file' },
+    { name: 'quiet', short: 'q', kind: 'boolean', help: 'Suppress the load output' },
+  ],
+  async run({ client, console }, given) {
+    const source = await archive('load', given.text('input'))
+    for await (const line of client.upload('/images/load', source, { query: { quiet: '1' } })) {
+      if (typeof line !== 'object' || line === null) continue
+      if ('error' in line) throw new CommandError(String(line.error))
+      if ('stream' in line) console.write(String(line.stream))
+    }
+    return 0
+  },
+}
+
+/** `image ls` */
+export const list: Command = {
+  usage: '[OPTIONS] [REPOSITORY[:TAG]]',
+  short: 'List images',
+  minimum: 0,
+  maximum: 1,
+  flags: [
+    FILTER_FLAG,
+    FORMAT_FLAG,
+    NO_TRUNC_FLAG,
+    { ...QUIET_FLAG, help: 'Only show image IDs' },
+    { name: 'digests', kind: 'boolean', help: 'Show digests' },
+  ],
+  async run(context, given) {
+    const filters = { ...filtersOf(given) }
+    const [reference] = given.positionals
+    if (reference !== undefined) filters['reference'] = [reference]
+    const images = await new SwarmApi(context.client).images(filterQuery(filters))
+    const whole = given.flag('no-trunc')
+    const nowMs = context.now()
+    await printRows(
+      context,
+      images.flatMap((image) => imageRows(image, { whole, nowMs })),
+      {
+        given,
+        identifier: 'ID',
+        columns: [
+          ['REPOSITORY', 'Repository'],
+          ['TAG', 'Tag'],
+          ...(given.flag('digests') ? ([['DIGEST', 'Digest']] as const) : []),
+          ['IMAGE ID', 'ID'],
+          ['CREATED', 'CreatedSince'],
+          ['SIZE', 'Size'],
+          ['COPIES', 'Copies'],
+        ],
+      },
+    )
+    return 0
+  },
+}
+
+/** `image rm` */
+export const remove: Command = {
+  usage: '[OPTIONS] IMAGE [IMAGE...]',
+  short: 'Remove one or more images',
+  minimum: 1,
+  flags: [{ name: 'force', short: 'f', kind: 'boolean', help: 'Force removal of the image' }],
+  run(context, given) {
+    const api = new SwarmApi(context.client)
+    const query = given.flag('force') ? { force: '1' } : {}
+    return forEach(context, given.positionals, async (reference) =>
+      (await api.removeImage(reference, query)).map(removalText).join('\n'),
+    )
+  },
+}
+
+/** `image prune` */
+export const prune: Command = {
+  usage: '[OPTIONS]',
+  short: 'Remove images that nothing needs',
+  minimum: 0,
+  maximum: 0,
+  flags: [
+    { name: 'all', short: 'a', kind: 'boolean', help: 'Also images that have a name' },
+    ...PRUNE_FLAGS,
+  ],
+  async run({ client, console }, given) {
+    const filters = { dangling: [String(!given.flag('all'))], ...filtersOf(given) }
+    const { removed, freedBytes } = await new SwarmApi(client).pruneImages(filterQuery(filters))
+    if (removed.length > 0) {
+      const lines = removed.map((one) => removalText(one).replace(/^./, (c) => c.toLowerCase()))
+      console.write(`Deleted Images:\n${lines.join('\n')}\n\n`)
+    }
+    console.write(`Total reclaimed space: ${sizeText(freedBytes)}\n`)
+    return 0
+  },
+}
+
+function removalText({ Untagged: name, Deleted: id }: RemovalJson): string {
+  return name === undefined ? `Deleted: ${id}` : `Untagged: ${name}`
+}
+
+/** @throws CommandError when the file is not there, or a terminal would have to be the archive */
+export async function archive(verb: string, path: string | undefined): Promise<Readable> {
+  if (path === undefined || path === '-') {
+    const nothing = `requested ${verb} from stdin, but stdin is empty`
+    if (process.stdin.isTTY) throw new CommandError(nothing)
+    return process.stdin
+  }
+  const stream = createReadStream(path)
+  await new Promise<void>((resolve, reject) => {
+    stream.once('open', () => resolve())
+    stream.once('error', (error) => reject(new CommandError(openError(path, error))))
+  })
+  return stream
+}
+
+/** A row for each tag of an image. */
+function imageRows(
+  image: ImageJson,
+  show: { readonly whole: boolean; readonly nowMs: number },
+): Row[] {
+  const tags = image.RepoTags.length === 0 ? ['<none>:<none>'] : image.RepoTags
+  return tags.map((reference) => {
+    const separator = reference.lastIndexOf(':')
+    const repository = reference.slice(0, separator)
+    const digest = image.RepoDigests.find((one) => one.startsWith(`${repository}@`))
+    return {
+      Containers: 'N/A',
+      Copies: String(image.Copies ?? 'N/A'),
+      CreatedAt: `${createdText(image)} +0000 UTC`,
+      CreatedSince: agoText(image.Created * 1000, show.nowMs),
+      Digest: digest?.split('@')[1] ?? '<none>',
+      ID: show.whole ? image.Id : shortId(image.Id),
+      Repository: repository,
+      SharedSize: 'N/A',
+      Size: sizeText(image.Size),
+      Tag: reference.slice(separator + 1),
+      UniqueSize: 'N/A',
+    }
+  })
+}
+
+function createdText(image: ImageJson): string {
+  return new Date(image.Created * 1000).toISOString().slice(0, 19).replace('T', ' ')
+}
+
+/** In the words of docker: `open web.tar: no such file or directory`. */
+export function openError(path: string, error: NodeJS.ErrnoException): string {
+  return error.code === 'ENOENT' ? `open ${path}: no such file or directory` : error.message
+}

@@ -1,0 +1,115 @@
+/** `skein node ls` and `skein node inspect` */
+import { printableLine } from '../../../base/printable.ts'
+import { CommandError, FILTER_FLAG, FORMAT_FLAG, QUIET_FLAG } from '../../parser/command.ts'
+import type { Command } from '../../parser/command.ts'
+import { filtersOf } from '../../flags/filters.ts'
+import { byName, capitalized } from '../../output/human.ts'
+import { nodeText } from '../../output/node-text.ts'
+import { SwarmApi, filterQuery } from '../../client/swarm-api.ts'
+import type { InfoJson, NodeJson } from '../../client/swarm-api.ts'
+import { printRows } from '../../output/table.ts'
+import type { Row } from '../../output/table.ts'
+import { INSPECT_FLAGS, inspectAll } from '../inspect.ts'
+import { printLinks } from './links.ts'
+
+/** `node ls` */
+export const list: Command = {
+  usage: '[OPTIONS]',
+  short: 'List nodes in the swarm',
+  minimum: 0,
+  maximum: 0,
+  flags: [
+    FILTER_FLAG,
+    FORMAT_FLAG,
+    {
+      name: 'links',
+      kind: 'boolean',
+      help: 'How this node reaches the others: way, delay, repeated packets, MTU, bytes',
+    },
+    QUIET_FLAG,
+  ],
+  async run(context, given) {
+    if (given.flag('links')) {
+      if (given.list('filter').length > 0) throw new CommandError('--links takes no --filter')
+      await printLinks(context, given)
+      return 0
+    }
+    const api = new SwarmApi(context.client)
+    const [nodes, info] = await Promise.all([
+      api.nodes(filterQuery(filtersOf(given))),
+      given.flag('quiet') ? undefined : api.info(),
+    ])
+    const sorted = nodes.toSorted((a, b) => byName(a.Description.Hostname, b.Description.Hostname))
+    await printRows(
+      context,
+      sorted.map((node) => nodeRow(node, info)),
+      {
+        given,
+        identifier: 'ID',
+        columns: [
+          ['ID', (row) => `${row['ID']}${row['Self'] === true ? ' *' : ''}`],
+          ['HOSTNAME', 'Hostname'],
+          ['STATUS', 'Status', 'state'],
+          ['AVAILABILITY', 'Availability', 'state'],
+          ['MANAGER STATUS', 'ManagerStatus', 'state'],
+          ['ENGINE VERSION', 'EngineVersion'],
+        ],
+      },
+    )
+    if (!given.flag('quiet') && given.text('format') === undefined) {
+      for (const { Description, Status } of sorted) {
+        if (Status.Refuses === undefined) continue
+        const warning = printableLine(`${Description.Hostname} ${Status.Refuses}`)
+        context.console.writeError(`WARNING: ${warning}\n`)
+      }
+    }
+    return 0
+  },
+}
+
+/** `node inspect` */
+export const inspect: Command = {
+  usage: '[OPTIONS] self|NODE [NODE...]',
+  short: 'Display detailed information on one or more nodes',
+  minimum: 1,
+  flags: [
+    ...INSPECT_FLAGS,
+    {
+      name: 'pretty',
+      kind: 'boolean',
+      help: 'Print the information in a human friendly format',
+    },
+  ],
+  async run(context, given) {
+    const api = new SwarmApi(context.client)
+    return inspectAll<NodeJson>(context, given, {
+      load: async (reference) => api.node(await api.nodeReference(reference)),
+      text: nodeText,
+    })
+  },
+}
+
+function nodeRow(node: NodeJson, info: InfoJson | undefined): Row {
+  const manager = node.ManagerStatus
+  return {
+    Availability: capitalized(node.Spec.Availability),
+    EngineVersion: node.Description.Engine.EngineVersion,
+    Hostname: node.Description.Hostname,
+    ID: node.ID,
+    ManagerStatus: manager?.Leader === true ? 'Leader' : capitalized(manager?.Reachability ?? ''),
+    Self: node.ID === info?.Swarm.NodeID,
+    Status: statusText(node),
+    TLSStatus: trustText(node, info),
+  }
+}
+
+function statusText({ Status: { State, ForeignVersion: foreign } }: NodeJson): string {
+  return `${capitalized(State)}${foreign === undefined ? '' : ' (other mesh version)'}`
+}
+
+/** Whether the node trusts the root key that the swarm has now, in docker's words. */
+function trustText(node: NodeJson, info: InfoJson | undefined): string {
+  const trusted = node.Description.TLSInfo?.TrustRoot
+  if (trusted === undefined || info?.Swarm.Cluster === undefined) return 'Unknown'
+  return trusted === info.Swarm.Cluster.TLSInfo.TrustRoot ? 'Ready' : 'Needs Rotation'
+}

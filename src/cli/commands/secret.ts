@@ -1,0 +1,156 @@
+/** `skein secret` and `skein config`: `create`, `ls`, `inspect` and `rm` of either. */
+import { CommandError, FILTER_FLAG, FORMAT_FLAG, QUIET_FLAG } from '../parser/command.ts'
+import type { Command } from '../parser/command.ts'
+import { filtersOf } from '../flags/filters.ts'
+import { agoText, byName, labelsText } from '../output/human.ts'
+import { field, labelLines } from '../output/node-text.ts'
+import { pairs } from '../flags/service-parts.ts'
+import { SwarmApi, filterQuery } from '../client/swarm-api.ts'
+import type { FileJson } from '../client/swarm-api.ts'
+import { printRows } from '../output/table.ts'
+import { forEach } from './each.ts'
+import { archive } from './image/image.ts'
+import { INSPECT_FLAGS, inspectAll } from './inspect.ts'
+
+/** No more is read: the daemon takes less, and says so. */
+const CONTENT_BYTES_MAX = 1024 * 1024
+
+type Kind = 'secret' | 'config'
+
+export const secret = commandsOf('secret')
+export const config = commandsOf('config')
+
+function commandsOf(
+  kind: Kind,
+): Readonly<Record<'create' | 'list' | 'inspect' | 'remove', Command>> {
+  return {
+    create: creation(kind),
+    list: listing(kind),
+    inspect: inspection(kind),
+    remove: removal(kind),
+  }
+}
+
+function creation(kind: Kind): Command {
+  return {
+    usage: `[OPTIONS] ${kind.toUpperCase()} file|-`,
+    short: `Create a ${kind} from a file or STDIN`,
+    minimum: 1,
+    maximum: 2,
+    flags: [
+      { name: 'label', short: 'l', kind: 'list', help: `Set metadata on a ${kind}` },
+      {
+        name: 'template-driver',
+        kind: 'string',
+        help: 'Fill in templates for each task ("golang")',
+      },
+    ],
+    async run({ client, console }, given) {
+      const [Name = '', path] = given.positionals
+      if (path === undefined) {
+        throw new CommandError(`name a file with the content of the ${kind}, or - for STDIN`)
+      }
+      const driver = given.text('template-driver')
+      const { ID: id } = await new SwarmApi(client).createFile(`${kind}s`, {
+        Name,
+        Labels: pairs(given.list('label')),
+        Data: (await contentOf(path)).toString('base64'),
+        ...(driver === undefined ? {} : { Templating: { Name: driver } }),
+      })
+      console.write(`${id}\n`)
+      return 0
+    },
+  }
+}
+
+function listing(kind: Kind): Command {
+  return {
+    usage: '[OPTIONS]',
+    short: `List ${kind}s`,
+    minimum: 0,
+    maximum: 0,
+    flags: [FILTER_FLAG, FORMAT_FLAG, QUIET_FLAG],
+    async run(context, given) {
+      const query = filterQuery(filtersOf(given))
+      const files = await new SwarmApi(context.client).files(`${kind}s`, query)
+      const nowMs = context.now()
+      const rows = files
+        .toSorted((a, b) => byName(a.Spec.Name, b.Spec.Name))
+        .map(({ ID, Spec, CreatedAt, UpdatedAt }) => ({
+          ID,
+          Name: Spec.Name,
+          CreatedAt: agoText(CreatedAt, nowMs),
+          UpdatedAt: agoText(UpdatedAt, nowMs),
+          Labels: labelsText(Spec.Labels),
+        }))
+      await printRows(context, rows, {
+        given,
+        identifier: 'ID',
+        columns: [
+          ['ID', 'ID'],
+          ['NAME', 'Name'],
+          ['CREATED', 'CreatedAt'],
+          ['UPDATED', 'UpdatedAt'],
+        ],
+      })
+      return 0
+    },
+  }
+}
+
+function inspection(kind: Kind): Command {
+  const name = kind.toUpperCase()
+  return {
+    usage: `[OPTIONS] ${name} [${name}...]`,
+    short: `Display detailed information on one or more ${kind}s`,
+    minimum: 1,
+    flags: [
+      ...INSPECT_FLAGS,
+      { name: 'pretty', kind: 'boolean', help: 'Print the information in a human friendly format' },
+    ],
+    run(context, given) {
+      const api = new SwarmApi(context.client)
+      const load = (reference: string): Promise<FileJson> => api.file(`${kind}s`, reference)
+      return inspectAll(context, given, { load, text: fileText })
+    },
+  }
+}
+
+function removal(kind: Kind): Command {
+  const name = kind.toUpperCase()
+  return {
+    usage: `${name} [${name}...]`,
+    short: `Remove one or more ${kind}s`,
+    minimum: 1,
+    flags: [],
+    run: (context, given) =>
+      forEach(context, given.positionals, async (reference) => {
+        await context.client.call('DELETE', `/${kind}s/${encodeURIComponent(reference)}`)
+        return reference
+      }),
+  }
+}
+
+/** @throws CommandError when the file is not there */
+async function contentOf(path: string): Promise<Buffer> {
+  const chunks: Uint8Array[] = []
+  let sizeBytes = 0
+  for await (const chunk of (await archive('content', path)) as AsyncIterable<Uint8Array>) {
+    chunks.push(chunk)
+    sizeBytes += chunk.length
+    if (sizeBytes > CONTENT_BYTES_MAX) break
+  }
+  return Buffer.concat(chunks)
+}
+
+function fileText({ ID, Spec, CreatedAt, UpdatedAt }: FileJson): string {
+  const lines = [
+    field('ID', ID),
+    field('Name', Spec.Name),
+    ...labelLines('Labels', Spec.Labels),
+    field('Created at', CreatedAt),
+    field('Updated at', UpdatedAt),
+  ]
+  const content = Spec.Data === undefined ? [] : ['Data:', Buffer.from(Spec.Data, 'base64')]
+  return [...lines, ...content].map((line) => `${line.toString()}\n`).join('')
+}

@@ -1,0 +1,31 @@
+/** `skein service create` */
+import { indentedMessage } from '../../../base/printable.ts'
+import type { Command } from '../../parser/command.ts'
+import { serviceAccountHeader } from '../../client/docker-credentials.ts'
+import { findFiles } from '../../flags/secret-flags.ts'
+import { waitForService } from '../../progress.ts'
+import { SERVICE_FLAGS } from '../../flags/service-flags.ts'
+import { serviceSpecOf } from '../../flags/service-spec.ts'
+import { SwarmApi } from '../../client/swarm-api.ts'
+
+/** `service create` */
+export const create: Command = {
+  usage: '[OPTIONS] IMAGE [COMMAND] [ARG...]',
+  short: 'Create a new service',
+  minimum: 1,
+  flagsFirst: true,
+  flags: SERVICE_FLAGS,
+  async run(context, given) {
+    const api = new SwarmApi(context.client)
+    const files = await findFiles(api, given)
+    const spec = serviceSpecOf(given, context.environment, files)
+    const { ContainerSpec: container } = spec.TaskTemplate
+    const headers = serviceAccountHeader(given, container, context.environment)
+    const created = await api.createService(spec, headers)
+    for (const warning of created.Warnings ?? [])
+      context.console.writeError(`${indentedMessage(warning)}\n`)
+    context.console.write(`${created.ID}\n`)
+    if (given.flag('detach')) return 0
+    return waitForService(context, created.ID, given)
+  },
+}

@@ -1,0 +1,101 @@
+/** `skein service ls` and `skein service inspect` */
+import { FILTER_FLAG, FORMAT_FLAG, NO_TRUNC_FLAG, QUIET_FLAG } from '../../parser/command.ts'
+import type { Arguments } from '../../parser/arguments.ts'
+import type { Command, CommandContext } from '../../parser/command.ts'
+import { filtersOf } from '../../flags/filters.ts'
+import { byName, imageText, shortId } from '../../output/human.ts'
+import { portsText } from '../../output/ports-text.ts'
+import { SwarmApi, filterQuery } from '../../client/swarm-api.ts'
+import type { ServiceJson } from '../../client/swarm-api.ts'
+import { printRows } from '../../output/table.ts'
+import type { Row } from '../../output/table.ts'
+import { INSPECT_FLAGS, inspectAll } from '../inspect.ts'
+
+/** `service ls` */
+export const list: Command = {
+  usage: '[OPTIONS]',
+  short: 'List services',
+  minimum: 0,
+  maximum: 0,
+  flags: [FILTER_FLAG, FORMAT_FLAG, NO_TRUNC_FLAG, QUIET_FLAG],
+  async run(context, given) {
+    await printServices(context, given, filtersOf(given))
+    return 0
+  },
+}
+
+/** Prints services that the filters let through; resolves to how many there are. */
+export async function printServices(
+  context: CommandContext,
+  given: Arguments,
+  filters: Readonly<Record<string, readonly string[]>>,
+): Promise<number> {
+  const query = { ...filterQuery(filters), status: 'true' }
+  const services = await new SwarmApi(context.client).services(query)
+  const sorted = services.toSorted((a, b) => byName(a.Spec.Name, b.Spec.Name))
+  const full = given.flag('no-trunc')
+  const rows = sorted.map((service) => serviceRow(service, { full }))
+  await printRows(context, rows, {
+    given,
+    identifier: 'ID',
+    columns: [
+      ['ID', 'ID'],
+      ['NAME', 'Name'],
+      ['MODE', 'Mode'],
+      ['REPLICAS', 'Replicas', 'state'],
+      ['IMAGE', 'Image'],
+      ['PORTS', 'Ports'],
+    ],
+  })
+  return rows.length
+}
+
+/** `service inspect` */
+export const inspect: Command = {
+  usage: '[OPTIONS] SERVICE [SERVICE...]',
+  short: 'Display detailed information on one or more services',
+  minimum: 1,
+  flags: INSPECT_FLAGS,
+  run(context, given) {
+    const api = new SwarmApi(context.client)
+    return inspectAll(context, given, {
+      load: (reference) => api.service(reference, { insertDefaults: 'true' }),
+      missing: (reference) => `Error: no such service: ${reference}`,
+    })
+  },
+}
+
+function serviceRow(service: ServiceJson, { full }: { readonly full: boolean }): Row {
+  const image = service.Spec.TaskTemplate.ContainerSpec.Image
+  return {
+    ID: full ? service.ID : shortId(service.ID),
+    Image: full ? image : imageText(image),
+    Mode: modeText(service),
+    Name: service.Spec.Name,
+    Ports: portsText(service.Endpoint.Ports, 'ingress'),
+    Replicas: replicasText(service),
+  }
+}
+
+function modeText(service: ServiceJson): string {
+  const mode = service.Spec.Mode ?? {}
+  if (mode.Global !== undefined) return 'global'
+  if (mode.ReplicatedJob !== undefined) return 'replicated job'
+  return mode.GlobalJob === undefined ? 'replicated' : 'global job'
+}
+
+/** How far a job is; nothing for other services. */
+function completedText({ Spec: { Mode: mode }, ServiceStatus: status }: ServiceJson): string {
+  const { DesiredTasks: desired = 0, CompletedTasks: completed = 0 } = status ?? {}
+  if (mode?.GlobalJob !== undefined) return ` (${completed}/${desired + completed} completed)`
+  if (mode?.ReplicatedJob === undefined) return ''
+  const { MaxConcurrent: concurrent = 1, TotalCompletions: total = 0 } = mode.ReplicatedJob
+  return ` (${completed}/${total === 0 ? concurrent : total} completed)`
+}
+
+function replicasText(service: ServiceJson): string {
+  const status = service.ServiceStatus
+  const text = `${status?.RunningTasks ?? 0}/${status?.DesiredTasks ?? 0}${completedText(service)}`
+  const most = service.Spec.TaskTemplate.Placement?.MaxReplicas ?? 0
+  return most > 0 ? `${text} (max ${most} per node)` : text
+}

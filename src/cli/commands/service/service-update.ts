@@ -1,0 +1,99 @@
+/**
+ * `skein service update` and `service rollback`: read the spec, change what the flags name, write
+ * it back under the version that was read. Source: docker `service update`, in its behaviour.
+ */
+import { indentedMessage } from '../../../base/printable.ts'
+import type { Arguments } from '../../parser/arguments.ts'
+import { changedSpec } from '../../flags/changed-spec.ts'
+import { CommandError } from '../../parser/command.ts'
+import type { Command, CommandContext } from '../../parser/command.ts'
+import { serviceAccountHeader } from '../../client/docker-credentials.ts'
+import { findFiles } from '../../flags/secret-flags.ts'
+import { parseNetworkAttachment } from '../../flags/network-attachment.ts'
+import { waitForService } from '../../progress.ts'
+import { SERVICE_UPDATE_FLAGS } from '../../flags/service-flags.ts'
+import { SwarmApi } from '../../client/swarm-api.ts'
+import type { ServiceJson } from '../../client/swarm-api.ts'
+
+/** Flags that say how the command waits. */
+const WAITING: ReadonlySet<string> = new Set(['detach', 'quiet', 'timeout'])
+
+/** Flags that say how the command behaves, not what the service becomes. */
+const OWN_FLAGS: ReadonlySet<string> = new Set(['rollback', ...WAITING])
+
+/** `service update` */
+export const update: Command = {
+  usage: '[OPTIONS] SERVICE',
+  short: 'Update a service',
+  minimum: 1,
+  maximum: 1,
+  flags: SERVICE_UPDATE_FLAGS,
+  async run(context, given) {
+    const api = new SwarmApi(context.client)
+    const isRollback = given.flag('rollback')
+    if (isRollback) refuseOthers(given)
+    const service = await api.service(given.positionals[0] ?? '')
+    if (isRollback) await api.rollBackService(service)
+    else await change(context, { api, given, service })
+    return finish(context, given, service)
+  },
+}
+
+/** `service rollback` */
+export const rollback: Command = {
+  usage: '[OPTIONS] SERVICE',
+  short: "Revert changes to a service's configuration",
+  minimum: 1,
+  maximum: 1,
+  flags: SERVICE_UPDATE_FLAGS.filter(({ name }) => WAITING.has(name)),
+  async run(context, given) {
+    const api = new SwarmApi(context.client)
+    const service = await api.service(given.positionals[0] ?? '')
+    await api.rollBackService(service)
+    return finish(context, given, service)
+  },
+}
+
+/** @throws CommandError: a rollback takes the spec before, as it was */
+function refuseOthers(given: Arguments): void {
+  const other = SERVICE_UPDATE_FLAGS.find(({ name }) => !OWN_FLAGS.has(name) && given.has(name))
+  if (other === undefined) return
+  throw new CommandError(`other flags may not be combined with --rollback: --${other.name}`)
+}
+
+async function change(
+  { environment, console }: CommandContext,
+  about: { readonly api: SwarmApi; readonly given: Arguments; readonly service: ServiceJson },
+): Promise<void> {
+  const { api, given, service } = about
+  const networkNames = await namesOfNetworks(api, given)
+  const files = await findFiles(api, given, '-add')
+  const spec = changedSpec(given, service.Spec, { environment, networkNames, files })
+  const headers = serviceAccountHeader(given, spec.TaskTemplate.ContainerSpec, environment)
+  const { Warnings } = await api.updateService(service, spec, headers)
+  for (const warning of Warnings ?? []) console.writeError(`${indentedMessage(warning)}\n`)
+}
+
+/** Name and id of each network that the flags name. @throws ApiError: there is none */
+async function namesOfNetworks(
+  api: SwarmApi,
+  given: Arguments,
+): Promise<ReadonlyMap<string, readonly string[]>> {
+  const added = given.list('network-add').map((text) => parseNetworkAttachment(text).Target)
+  const names = new Map<string, readonly string[]>()
+  for (const name of [...added, ...given.list('network-rm')]) {
+    const network = await api.network(name)
+    names.set(name, [network.Name, network.Id])
+  }
+  return names
+}
+
+async function finish(
+  context: CommandContext,
+  given: Arguments,
+  service: ServiceJson,
+): Promise<number> {
+  context.console.write(`${given.positionals[0]}\n`)
+  if (given.flag('detach')) return 0
+  return waitForService(context, service.ID, given)
+}

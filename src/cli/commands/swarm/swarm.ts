@@ -1,0 +1,315 @@
+/** `skein swarm …` */
+import { setInterval as every } from 'node:timers/promises'
+import { printableLine } from '../../../base/printable.ts'
+import type { Arguments } from '../../parser/arguments.ts'
+import { CommandError } from '../../parser/command.ts'
+import type { Command, CommandContext, Flag } from '../../parser/command.ts'
+import { CHANGE_GROUP, HIDDEN } from '../../../api/access/callers.ts'
+import { SwarmApi } from '../../client/swarm-api.ts'
+import { SETTING_FLAGS, changedSettings } from './swarm-settings.ts'
+import { lockedText, unlockKeyOf } from './swarm-lock.ts'
+
+/** Between two words of progress. */
+const PROGRESS_MS = 5_000
+
+const ADDRESS_FLAGS: readonly Flag[] = [
+  {
+    name: 'advertise-addr',
+    kind: 'string',
+    help: 'Advertised address (format: "<ip|interface>[:port]")',
+  },
+  {
+    name: 'listen-addr',
+    kind: 'string',
+    value: 'node-addr',
+    help: 'Listen address (format: "<ip|interface>[:port]"; default: the daemon\'s)',
+  },
+  {
+    name: 'data-path-addr',
+    kind: 'string',
+    help: "Accepted for docker: containers' traffic goes to the advertised address",
+  },
+  {
+    name: 'availability',
+    kind: 'string',
+    help: 'Availability of the node ("active", "pause", "drain") (default "active")',
+  },
+]
+
+/** `swarm init` */
+export const init: Command = {
+  usage: '[OPTIONS]',
+  short: 'Initialize a swarm',
+  minimum: 0,
+  maximum: 0,
+  flags: [
+    ...ADDRESS_FLAGS,
+    {
+      name: 'autolock',
+      kind: 'boolean',
+      help: 'Lock managers: after a restart they need the unlock key',
+    },
+    {
+      name: 'default-addr-pool',
+      kind: 'list',
+      value: 'ipNetSlice',
+      help: 'Default address pool for containers in CIDR format',
+    },
+    {
+      name: 'default-addr-pool-mask-length',
+      kind: 'uint',
+      help: "Subnet mask length of each node's subnet (default 24)",
+    },
+    {
+      name: 'force-new-cluster',
+      kind: 'boolean',
+      help: 'Force create a new cluster from current state',
+    },
+    {
+      name: 'data-path-port',
+      kind: 'uint',
+      help: "UDP port for containers' traffic between nodes (1024 - 49151, default 4789)",
+    },
+    ...SETTING_FLAGS,
+  ],
+  async run(context, given) {
+    const { client, console } = context
+    const nodeId = await client.call('POST', '/swarm/init', {
+      body: {
+        ...addresses(given),
+        AutoLockManagers: given.flag('autolock'),
+        ForceNewCluster: given.flag('force-new-cluster'),
+        DefaultAddrPool: given.list('default-addr-pool'),
+        SubnetSize: given.number('default-addr-pool-mask-length', 'uint') ?? 0,
+        DataPathPort: given.number('data-path-port', 'uint') ?? 0,
+        Spec: changedSettings(given, {}),
+      },
+    })
+    const api = new SwarmApi(client)
+    const [swarm, node] = await Promise.all([api.swarm(), api.node(String(nodeId))])
+    const address = node.ManagerStatus?.Addr ?? node.Status.Addr
+    console.write(
+      `Swarm initialized: current node (${node.ID}) is now a manager.\n\n` +
+        joinText('worker', swarm.JoinTokens.Worker, address) +
+        "To add a manager to this swarm, run 'skein swarm join-token manager' " +
+        'and follow the instructions.\n\n',
+    )
+    if (given.flag('autolock')) console.write(lockedText(await unlockKeyOf(context)))
+    return 0
+  },
+}
+
+/** `swarm join` */
+export const join: Command = {
+  usage: '[OPTIONS] [HOST:PORT]',
+  short: 'Join a swarm as a node and/or manager',
+  minimum: 0,
+  maximum: 1,
+  flags: [
+    ...ADDRESS_FLAGS,
+    {
+      name: 'token',
+      kind: 'string',
+      help:
+        'Token for entry into the swarm; without HOST:PORT a manager on the same network is ' +
+        'found',
+    },
+  ],
+  async run(context, given) {
+    const { client, console } = context
+    const token = given.text('token') ?? ''
+    if (token === '') throw new CommandError('a join token is required: --token SWMTKN-1-…')
+    const joined = client.call('POST', '/swarm/join', {
+      body: { ...addresses(given), RemoteAddrs: given.positionals, JoinToken: token },
+    })
+    await sayingProgress(context, joined)
+    const { Swarm: swarm } = await new SwarmApi(client).info()
+    const role = swarm.ControlAvailable ? 'manager' : 'worker'
+    console.write(`This node joined a swarm as a ${role}.\n`)
+    return 0
+  },
+}
+
+/** A thin line takes its time: says now and then how far a join is. */
+async function sayingProgress(
+  { client, console }: CommandContext,
+  joined: Promise<unknown>,
+): Promise<void> {
+  const over = new AbortController()
+  const say = async (): Promise<void> => {
+    for await (const _ of every(PROGRESS_MS, undefined, { signal: over.signal })) {
+      const { Swarm: swarm } = await new SwarmApi(client).info()
+      if (!over.signal.aborted && swarm.Error !== '')
+        console.writeError(`${printableLine(swarm.Error)}\n`)
+    }
+  }
+  // What goes wrong with the progress shows in the join itself.
+  const said = say().catch(() => undefined)
+  try {
+    await joined
+  } finally {
+    over.abort()
+    await said
+  }
+}
+
+/** `swarm leave` */
+export const leave: Command = {
+  usage: '[OPTIONS]',
+  short: 'Leave the swarm',
+  minimum: 0,
+  maximum: 0,
+  flags: [
+    {
+      name: 'force',
+      short: 'f',
+      kind: 'boolean',
+      help: 'Force this node to leave the swarm, ignoring warnings',
+    },
+  ],
+  async run({ client, console }, given) {
+    const query = given.flag('force') ? { force: '1' } : {}
+    await client.call('POST', '/swarm/leave', { query })
+    console.write('Node left the swarm.\n')
+    return 0
+  },
+}
+
+/** `swarm join-token` */
+export const joinToken: Command = {
+  usage: '[OPTIONS] (worker|manager)',
+  short: 'Manage join tokens',
+  minimum: 1,
+  maximum: 1,
+  flags: [
+    { name: 'quiet', short: 'q', kind: 'boolean', help: 'Only display token' },
+    { name: 'rotate', kind: 'boolean', help: 'Rotate join token' },
+    { name: 'once', kind: 'boolean', help: 'Make a token that admits only one node' },
+  ],
+  async run(context, given) {
+    const [role] = given.positionals
+    if (role !== 'worker' && role !== 'manager')
+      throw new CommandError(`unknown role ${role ?? ''}`)
+    const api = new SwarmApi(context.client)
+    if (given.flag('once') && given.flag('rotate')) {
+      throw new CommandError('--once and --rotate cannot be used together')
+    }
+    if (given.flag('rotate')) await rotate(context, api, { role, quiet: given.flag('quiet') })
+    const token = given.flag('once') ? await onceToken(context, role) : await roleToken(api, role)
+    if (given.flag('quiet')) {
+      context.console.write(`${token}\n`)
+      return 0
+    }
+    const node = await api.node(await api.nodeReference('self'))
+    context.console.write(joinText(role, token, node.ManagerStatus?.Addr ?? node.Status.Addr))
+    if (given.flag('once')) context.console.write('The token admits one node.\n\n')
+    return 0
+  },
+}
+
+/** `swarm upgrade` */
+export const upgrade: Command = {
+  usage: '[OPTIONS]',
+  short: 'Use what the new release can do on all nodes',
+  minimum: 0,
+  maximum: 0,
+  flags: [
+    {
+      name: 'force',
+      short: 'f',
+      kind: 'boolean',
+      help: 'Go on without nodes that are away or run an older release, until they are upgraded',
+    },
+  ],
+  async run({ client, console }, given) {
+    const query = given.flag('force') ? { force: '1' } : {}
+    const answer = await client.call('POST', '/skein/swarm/upgrade', { query })
+    const { Release: release, Without: without } = answer as {
+      readonly Release: string
+      readonly Without: readonly string[]
+    }
+    console.write(`The swarm uses what Skein ${release} can do.\n`)
+    if (without.length > 0) {
+      console.write(
+        `These nodes take no part until they are upgraded: ${printableLine(without.join(', '))}\n`,
+      )
+    }
+    return 0
+  },
+}
+
+/** `swarm ca` */
+export const authority: Command = {
+  usage: '[OPTIONS]',
+  short: 'Display and rotate the root key of the swarm',
+  minimum: 0,
+  maximum: 0,
+  flags: [
+    {
+      name: 'rotate',
+      kind: 'boolean',
+      help: 'Replace the root key, all certificates and the join tokens',
+    },
+    { name: 'detach', short: 'd', kind: 'boolean', help: 'Accepted for docker: there is no wait' },
+    { name: 'quiet', short: 'q', kind: 'boolean', help: 'Print nothing when rotating' },
+  ],
+  async run({ client, console }, given) {
+    const api = new SwarmApi(client)
+    if (given.flag('rotate')) {
+      const { Spec: spec, Version: version } = await api.swarm()
+      const ForceRotate = (spec.CAConfig?.ForceRotate ?? 0) + 1
+      await client.call('POST', '/swarm/update', {
+        query: { version: String(version.Index) },
+        body: { ...spec, CAConfig: { ...spec.CAConfig, ForceRotate } },
+      })
+      if (given.flag('quiet')) return 0
+    }
+    console.write((await api.swarm()).TLSInfo.TrustRoot)
+    return 0
+  },
+}
+
+async function roleToken(api: SwarmApi, role: 'worker' | 'manager'): Promise<string> {
+  const { JoinTokens: tokens } = await api.swarm()
+  const token = role === 'worker' ? tokens.Worker : tokens.Manager
+  if (token !== HIDDEN) return token
+  throw new CommandError(`join tokens are shown to root and members of the group ${CHANGE_GROUP}`)
+}
+
+async function onceToken({ client }: CommandContext, role: string): Promise<string> {
+  const answer = await client.call('POST', '/skein/swarm/join-tokens', { body: { Role: role } })
+  return (answer as { readonly Token: string }).Token
+}
+
+async function rotate(
+  { client, console }: CommandContext,
+  api: SwarmApi,
+  { role, quiet }: { readonly role: 'worker' | 'manager'; readonly quiet: boolean },
+): Promise<void> {
+  const swarm = await api.swarm()
+  await client.call('POST', '/swarm/update', {
+    query: {
+      version: String(swarm.Version.Index),
+      rotateWorkerToken: String(role === 'worker'),
+      rotateManagerToken: String(role === 'manager'),
+    },
+    body: swarm.Spec,
+  })
+  if (!quiet) console.write(`Successfully rotated ${role} join token.\n\n`)
+}
+
+function addresses(given: Arguments): object {
+  return {
+    ListenAddr: given.text('listen-addr') ?? '',
+    AdvertiseAddr: given.text('advertise-addr') ?? '',
+    DataPathAddr: given.text('data-path-addr') ?? '',
+    Availability: given.text('availability') ?? 'active',
+  }
+}
+
+function joinText(role: string, token: string, address: string): string {
+  return (
+    `To add a ${role} to this swarm, run the following command:\n\n` +
+    `    skein swarm join --token ${token} ${address}\n\n`
+  )
+}

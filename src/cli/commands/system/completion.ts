@@ -1,0 +1,56 @@
+/** `skein completion`, and `skein __complete`, which the scripts of shells run. */
+import { CommandError } from '../../parser/command.ts'
+import type { Command } from '../../parser/command.ts'
+import { SHELLS, candidates, completionScript } from '../../parser/completion.ts'
+import { ApiClient } from '../../client/connection.ts'
+import { OWN_CONTEXT, readContexts } from '../../client/contexts.ts'
+import { chosenHost } from '../../client/hosts.ts'
+
+/** `completion` */
+export const completion: Command = {
+  usage: `(${SHELLS.join('|')})`,
+  short:
+    'Print what makes a shell complete commands, flags and names: source <(skein completion bash)',
+  needsNoDaemon: true,
+  minimum: 1,
+  maximum: 1,
+  flags: [],
+  run({ console }, given) {
+    const shell = SHELLS.find((one) => one === given.positionals[0])
+    if (shell === undefined) throw new CommandError(`only ${SHELLS.join(', ')} are supported`)
+    console.write(completionScript(shell))
+    return Promise.resolve(0)
+  },
+}
+
+/** `__complete`: words that may stand in place of the last one, a line each. */
+export const complete: Command = {
+  usage: '-- WORD...',
+  short: 'Complete a command line',
+  needsNoDaemon: true,
+  minimum: 0,
+  flags: [],
+  async run({ console, environment }, { positionals }) {
+    const { choice, words } = withoutGlobals(positionals)
+    const contexts = [OWN_CONTEXT, ...Object.keys(readContexts(environment).contexts)]
+    const host = chosenHost(choice, environment)
+    const client = new ApiClient(host, 'completion')
+    for (const word of await candidates({ words, client, contexts })) console.write(`${word}\n`)
+    return 0
+  },
+}
+
+/** What stands before the command, in its long and short forms, and the rest. */
+function withoutGlobals(typed: readonly string[]): {
+  readonly choice: { readonly host?: string; readonly context?: string }
+  readonly words: readonly string[]
+} {
+  const [flag = '', value = ''] = typed
+  if (typed.length > 2 && ['-H', '--host'].includes(flag)) {
+    return { choice: { host: value }, words: typed.slice(2) }
+  }
+  if (typed.length > 2 && ['-c', '--context'].includes(flag)) {
+    return { choice: { context: value }, words: typed.slice(2) }
+  }
+  return { choice: {}, words: typed }
+}

@@ -1,0 +1,166 @@
+/** `skein context`: names for the daemons of other machines. */
+import { CommandError, FORMAT_FLAG, OBJECT_FORMAT_FLAG, QUIET_FLAG } from '../../parser/command.ts'
+import type { Command, CommandContext } from '../../parser/command.ts'
+import { OWN_CONTEXT, contextHost, readContexts, writeContexts } from '../../client/contexts.ts'
+import { hostOf } from '../../client/hosts.ts'
+import { byName } from '../../output/human.ts'
+import { isTable, printRows } from '../../output/table.ts'
+import { inspectAll } from '../inspect.ts'
+
+const NAME = /^[a-zA-Z0-9][\w.+-]*$/
+
+/** `context create` */
+export const create: Command = {
+  usage: '[OPTIONS] CONTEXT',
+  short: 'Give the daemon of a machine a name',
+  needsNoDaemon: true,
+  minimum: 1,
+  maximum: 1,
+  flags: [
+    { name: 'host', kind: 'string', help: 'Its address: ssh://[USER@]HOST, or unix:///path' },
+    { name: 'docker', kind: 'string', value: 'host=address', help: 'The same, as docker has it' },
+    { name: 'description', kind: 'string', help: 'Description of the context' },
+  ],
+  run({ environment, console }, given) {
+    const [name = ''] = given.positionals
+    if (!NAME.test(name)) {
+      throw new CommandError(`context name "${name}" is invalid: use letters, digits and _.+-`)
+    }
+    const address = given.text('host') ?? /^host=(.+)$/.exec(given.text('docker') ?? '')?.[1]
+    if (address === undefined) {
+      throw new CommandError('where is the daemon? For example: --host ssh://root@ship')
+    }
+    const known = readContexts(environment)
+    if (name === OWN_CONTEXT || Object.hasOwn(known.contexts, name)) {
+      throw new CommandError(`context "${name}" already exists`)
+    }
+    const added = { host: hostOf(address), description: given.text('description') ?? '' }
+    writeContexts(environment, { ...known, contexts: { ...known.contexts, [name]: added } })
+    console.write(`${name}\n`)
+    return Promise.resolve(0)
+  },
+}
+
+/** `context ls` */
+export const list: Command = {
+  usage: '[OPTIONS]',
+  short: 'List contexts',
+  needsNoDaemon: true,
+  minimum: 0,
+  maximum: 0,
+  flags: [FORMAT_FLAG, { ...QUIET_FLAG, help: 'Only show context names' }],
+  async run(context, given) {
+    const { environment } = context
+    const { current, contexts } = readContexts(environment)
+    const rows = [OWN_CONTEXT, ...Object.keys(contexts).toSorted(byName)].map((Name) => ({
+      Name,
+      Description: contexts[Name]?.description ?? "This machine's own daemon",
+      DockerEndpoint: contextHost(environment, Name),
+      Current: Name === current,
+    }))
+    await printRows(context, rows, {
+      given,
+      identifier: 'Name',
+      columns: [
+        ['NAME', (row) => `${row['Name']}${row['Current'] === true ? ' *' : ''}`],
+        ['DESCRIPTION', 'Description'],
+        ['ENDPOINT', 'DockerEndpoint'],
+      ],
+    })
+    if (isTable(given) && !given.flag('quiet')) warnOfVariables(context)
+    return 0
+  },
+}
+
+/** `context use` */
+export const use: Command = {
+  usage: 'CONTEXT',
+  short: 'Speak to the daemon of this context from now on',
+  needsNoDaemon: true,
+  minimum: 1,
+  maximum: 1,
+  flags: [],
+  run({ environment, console }, given) {
+    const [current = ''] = given.positionals
+    contextHost(environment, current)
+    writeContexts(environment, { ...readContexts(environment), current })
+    console.write(`${current}\n`)
+    warnOfVariables({ console, environment })
+    return Promise.resolve(0)
+  },
+}
+
+function warnOfVariables({
+  console,
+  environment,
+}: Pick<CommandContext, 'console' | 'environment'>): void {
+  const chosen = ['SKEIN_HOST', 'DOCKER_HOST', 'SKEIN_CONTEXT'].find((name) => environment[name])
+  if (chosen === undefined) return
+  console.writeError(`WARNING: ${chosen} is set and goes before the context in use\n`)
+}
+
+/** `context show` */
+export const show: Command = {
+  usage: '',
+  short: 'Print the name of the context in use',
+  needsNoDaemon: true,
+  minimum: 0,
+  maximum: 0,
+  flags: [],
+  run({ environment, console }) {
+    const { SKEIN_HOST: skein = '', DOCKER_HOST: docker = '', SKEIN_CONTEXT = '' } = environment
+    const isOwn = skein !== '' || docker !== ''
+    const name = SKEIN_CONTEXT || readContexts(environment).current
+    console.write(`${isOwn ? OWN_CONTEXT : name}\n`)
+    return Promise.resolve(0)
+  },
+}
+
+/** `context rm` */
+export const remove: Command = {
+  usage: '[OPTIONS] CONTEXT [CONTEXT...]',
+  short: 'Remove one or more contexts',
+  needsNoDaemon: true,
+  minimum: 1,
+  flags: [{ name: 'force', short: 'f', kind: 'boolean', help: 'Also the one that is in use' }],
+  run({ environment, console }, given) {
+    for (const name of given.positionals) {
+      if (name === OWN_CONTEXT) throw new CommandError(`context "${name}" cannot be removed`)
+      contextHost(environment, name)
+      const { current, contexts } = readContexts(environment)
+      if (name === current && !given.flag('force')) {
+        throw new CommandError(`context "${name}" is in use: use another one first, or --force`)
+      }
+      const { [name]: _gone, ...rest } = contexts
+      const next = name === current ? OWN_CONTEXT : current
+      writeContexts(environment, { current: next, contexts: rest })
+      console.write(`${name}\n`)
+    }
+    return Promise.resolve(0)
+  },
+}
+
+/** `context inspect` */
+export const inspect: Command = {
+  usage: '[OPTIONS] [CONTEXT...]',
+  short: 'Display detailed information on one or more contexts',
+  needsNoDaemon: true,
+  minimum: 0,
+  flags: [OBJECT_FORMAT_FLAG],
+  run(context, given) {
+    const { current } = readContexts(context.environment)
+    const names = given.positionals.length === 0 ? [current] : given.positionals
+    return inspectAll(context, given, {
+      names,
+      load: (name) => Promise.resolve(contextJson(context, name)),
+    })
+  },
+}
+
+function contextJson({ environment }: CommandContext, Name: string): object {
+  return {
+    Name,
+    Metadata: { Description: readContexts(environment).contexts[Name]?.description ?? '' },
+    Endpoints: { docker: { Host: contextHost(environment, Name), SkipTLSVerify: false } },
+  }
+}

@@ -1,0 +1,26 @@
+/** `skein system dial-stdio`: what `-H ssh://…` runs on the other machine. */
+import { createConnection } from 'node:net'
+import type { Command } from '../../parser/command.ts'
+
+/** `system dial-stdio` */
+export const dialStdio: Command = {
+  usage: '',
+  short: "Connect standard input and output to the daemon's API, as -H ssh://HOST does",
+  minimum: 0,
+  maximum: 0,
+  flags: [],
+  run: ({ client }) =>
+    new Promise((resolve, reject) => {
+      const daemon = createConnection({ path: client.socketPath, allowHalfOpen: true })
+      daemon.once('error', (error) => reject(client.unreachable(error)))
+      daemon.once('connect', () => {
+        process.stdin.pipe(daemon)
+        daemon.pipe(process.stdout)
+      })
+      daemon.once('end', () => {
+        process.stdin.destroy()
+        daemon.destroy()
+        resolve(0)
+      })
+    }),
+}

@@ -1,0 +1,59 @@
+/** `skein doctor` */
+import { printableData } from '../../../base/printable.ts'
+import { daemonOptions } from '../../daemon.ts'
+import type { Arguments } from '../../parser/arguments.ts'
+import { OBJECT_FORMAT_FLAG } from '../../parser/command.ts'
+import type { Command, CommandContext } from '../../parser/command.ts'
+import type { Finding } from '../../../daemon/doctor/doctor.ts'
+import { printObject } from '../inspect.ts'
+import { examineLink } from '../node/links.ts'
+import { defaultDataDirectory } from '../../default-paths.ts'
+
+const MARKS = { pass: 'ok  ', warn: 'WARN', fail: 'FAIL' } as const
+
+/** `doctor` */
+export const doctor: Command = {
+  usage: '[OPTIONS] [NODE]',
+  short: 'Examine this host, or its link to a node. Exit code 1 when something fails',
+  minimum: 0,
+  maximum: 1,
+  flags: [
+    OBJECT_FORMAT_FLAG,
+    { name: 'data-dir', kind: 'string', help: 'Data directory that the daemon will use' },
+    {
+      name: 'listen-addr',
+      kind: 'string',
+      help: 'Address on which the daemon will accept other nodes',
+    },
+  ],
+  async run(context, given) {
+    const { environment } = context
+    const [node] = given.positionals
+    if (node !== undefined) {
+      return print(context, given, await examineLink(context, node))
+    }
+    const options = daemonOptions(given, environment, {
+      isRoot: process.getuid?.() === 0,
+      isTerminal: false,
+      dataDirectory: defaultDataDirectory(environment),
+    })
+    const { examine } = await import('../../../daemon/doctor/doctor.ts')
+    return print(context, given, await examine(options))
+  },
+}
+
+async function print(
+  context: CommandContext,
+  given: Arguments,
+  findings: readonly Finding[],
+): Promise<number> {
+  const { worstLevel } = await import('../../../daemon/doctor/doctor.ts')
+  const level = worstLevel(findings)
+  const exitCode = level === 'fail' ? 1 : 0
+  if (await printObject(context, given, { level, findings })) return exitCode
+  for (const { check, level: found, message, advice } of printableData(findings)) {
+    context.console.write(`${MARKS[found]}  ${check}: ${message}\n`)
+    if (advice !== undefined) context.console.write(`      ${advice}\n`)
+  }
+  return exitCode
+}

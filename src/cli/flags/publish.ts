@@ -1,0 +1,108 @@
+/**
+ * `--publish`: `80`, `8080:80`, `8080:80/udp`, `8000-8002:80-82`, or
+ * `published=8080,target=80,protocol=tcp,mode=host`. Source: docker `opts.PortOpt`, in its
+ * behaviour.
+ */
+import { hostAddressRefusal } from '../../formats/published-address.ts'
+import { withoutUndefined } from '../../base/without-undefined.ts'
+import type { PortConfig } from '../../store/specs/spec.ts'
+import { CommandError } from '../parser/command.ts'
+
+const PORT_MAX = 65_535
+
+/** @throws CommandError */
+export function parsePublish(text: string): readonly PortConfig[] {
+  return text.includes('=') ? [longForm(text)] : shortForm(text)
+}
+
+function longForm(text: string): PortConfig {
+  let target: number | undefined
+  let published: number | undefined
+  let protocol: PortConfig['Protocol'] = 'tcp'
+  let mode: PortConfig['PublishMode'] = 'ingress'
+  const seen = new Set<string>()
+  for (const part of text.split(',')) {
+    const [key = '', ...rest] = part.split('=')
+    const value = rest.join('=')
+    const field = key.trim().toLowerCase()
+    if (seen.has(field)) throw wrong(text, `"${field}" is given twice; use one flag for each port`)
+    seen.add(field)
+    switch (field) {
+      case 'host_ip':
+        checkHostAddress(value, text)
+        break
+      case 'target':
+        target = portNumber(value, text)
+        break
+      case 'published':
+        published = portNumber(value, text)
+        break
+      case 'protocol':
+        protocol = protocolName(value, text)
+        break
+      case 'mode':
+        if (value !== 'ingress' && value !== 'host') throw wrong(text, `invalid mode "${value}"`)
+        mode = value
+        break
+      default:
+        throw wrong(text, `unknown field "${key}"`)
+    }
+  }
+  if (target === undefined) throw wrong(text, '"target" is required')
+  return {
+    Protocol: protocol,
+    TargetPort: target,
+    ...withoutUndefined({ PublishedPort: published }),
+    PublishMode: mode,
+  }
+}
+
+function shortForm(text: string): PortConfig[] {
+  const [ports = '', protocolText = 'tcp', extra] = text.split('/')
+  if (extra !== undefined) throw wrong(text, 'more than one protocol')
+  const protocol = protocolName(protocolText, text)
+  const parts = ports.split(':')
+  checkHostAddress(parts.slice(0, -2).join(':'), text)
+  const targets = portRange(parts.at(-1) ?? '', text)
+  const published = parts.length >= 2 ? portRange(parts.at(-2) ?? '', text) : undefined
+  if (published !== undefined && published.length !== targets.length) {
+    throw wrong(text, 'the port ranges must have the same length')
+  }
+  return targets.map((target, index) => ({
+    Protocol: protocol,
+    TargetPort: target,
+    ...withoutUndefined({ PublishedPort: published?.[index] }),
+    PublishMode: 'ingress',
+  }))
+}
+
+function checkHostAddress(address: string, whole: string): void {
+  const refusal = hostAddressRefusal(address)
+  if (refusal !== undefined) throw wrong(whole, refusal)
+}
+
+function portRange(text: string, whole: string): number[] {
+  const [firstText = '', lastText = firstText, extra] = text.split('-')
+  const first = portNumber(firstText, whole)
+  const last = portNumber(lastText, whole)
+  if (last < first || extra !== undefined) throw wrong(whole, `invalid range ${text}`)
+  return Array.from({ length: last - first + 1 }, (_, index) => first + index)
+}
+
+function portNumber(text: string, whole: string): number {
+  const port = /^\d{1,5}$/.test(text) ? Number(text) : NaN
+  if (port >= 1 && port <= PORT_MAX) return port
+  throw wrong(whole, `invalid port "${text}"`)
+}
+
+function protocolName(text: string, whole: string): 'tcp' | 'udp' | 'sctp' {
+  if (text === 'tcp' || text === 'udp' || text === 'sctp') return text
+  throw wrong(whole, `invalid protocol "${text}"`)
+}
+
+function wrong(text: string, reason: string): CommandError {
+  return new CommandError(`invalid argument "${text}" for "-p, --publish" flag: ${reason}`, {
+    exitCode: 125,
+    showUsage: true,
+  })
+}

@@ -1,0 +1,125 @@
+/** Parts of a service's spec that `service create` and `service update` read from equal flags. */
+import { shellWords } from '../../formats/shell-words.ts'
+import { withoutUndefined } from '../../base/without-undefined.ts'
+import type {
+  ContainerSpec,
+  GenericResourceSpec,
+  Placement,
+  ResourceSpec,
+  RestartPolicy,
+} from '../../store/specs/spec.ts'
+import type { Arguments } from '../parser/arguments.ts'
+import { CommandError, EXIT_WRONG_FLAG } from '../parser/command.ts'
+
+/** Environment of the client: `--env NAME` without a value takes it from there. */
+export type Environment = Readonly<Record<string, string | undefined>>
+
+/** What single flags say of the container; nothing of what they leave out. */
+export function containerSettings(given: Arguments): Partial<ContainerSpec> {
+  const entrypoint = given.text('entrypoint')
+  const flag = (name: string): boolean | undefined =>
+    given.has(name) ? given.flag(name) : undefined
+  return withoutUndefined({
+    Hostname: given.text('hostname'),
+    User: given.text('user'),
+    Dir: given.text('workdir'),
+    StopSignal: given.text('stop-signal'),
+    Command: entrypoint === undefined ? undefined : words(entrypoint),
+    StopGracePeriod: given.number('stop-grace-period', 'duration'),
+    Init: flag('init'),
+    ReadOnly: flag('read-only'),
+    TTY: flag('tty'),
+  })
+}
+
+/** @throws CommandError */
+export function endpointMode(given: Arguments): 'vip' | 'dnsrr' | undefined {
+  const mode = given.text('endpoint-mode')
+  if (mode === undefined || mode === 'vip' || mode === 'dnsrr') return mode
+  throw new CommandError(
+    `invalid argument "${mode}" for "--endpoint-mode" flag: must be vip or dnsrr`,
+    { exitCode: EXIT_WRONG_FLAG, showUsage: true },
+  )
+}
+
+/** `--limit-…` or `--reserve-…`. */
+export function resources(given: Arguments, kind: 'limit' | 'reserve'): ResourceSpec {
+  return withoutUndefined({
+    NanoCPUs: given.number(`${kind}-cpu`, 'decimal'),
+    MemoryBytes: given.number(`${kind}-memory`, 'bytes'),
+    Pids: kind === 'limit' ? given.number('limit-pids', 'uint') : undefined,
+  })
+}
+
+/** `gpu=2`. @throws CommandError */
+export function genericResource(text: string): GenericResourceSpec {
+  const [, kind = '', count = ''] = /^([^=\s]+)=(\d+)$/.exec(text) ?? []
+  const Value = Number(count)
+  if (kind !== '' && Number.isSafeInteger(Value)) {
+    return { DiscreteResourceSpec: { Kind: kind, Value } }
+  }
+  const rule = 'must be KIND=NUMBER; nodes decide which ones a task gets'
+  throw new CommandError(`invalid argument "${text}" for a generic resource: ${rule}`, {
+    exitCode: EXIT_WRONG_FLAG,
+    showUsage: true,
+  })
+}
+
+/** `--restart-…`. @throws CommandError */
+export function restartPolicy(given: Arguments): RestartPolicy {
+  return withoutUndefined({
+    Condition: restartCondition(given.text('restart-condition')),
+    Delay: given.number('restart-delay', 'duration'),
+    MaxAttempts: given.number('restart-max-attempts', 'uint'),
+    Window: given.number('restart-window', 'duration'),
+  })
+}
+
+function restartCondition(text: string | undefined): RestartPolicy['Condition'] | undefined {
+  if (text === undefined || text === 'none' || text === 'on-failure' || text === 'any') return text
+  throw new CommandError(
+    `invalid argument "${text}" for "--restart-condition" flag: must be none, on-failure or any`,
+    { exitCode: EXIT_WRONG_FLAG, showUsage: true },
+  )
+}
+
+/** `spread=node.labels.site`. @throws CommandError */
+export function preferenceOf(text: string): NonNullable<Placement['Preferences']>[number] {
+  const descriptor = /^spread=(.+)$/.exec(text)?.[1]
+  if (descriptor !== undefined) return { Spread: { SpreadDescriptor: descriptor } }
+  throw new CommandError(`unsupported placement preference "${text}" (only spread is supported)`)
+}
+
+/** `NAME=value` as it is; `NAME` with the client's own value, or not at all. */
+export function environmentEntry(text: string, environment: Environment): string[] {
+  if (text.includes('=')) return [text]
+  const value = environment[text]
+  return value === undefined ? [] : [`${text}=${value}`]
+}
+
+/** `key=value` texts as labels. */
+export function pairs(texts: readonly string[]): Record<string, string> {
+  return Object.fromEntries(
+    texts.map((text) => {
+      const [key = '', ...value] = text.split('=')
+      return [key, value.join('=')]
+    }),
+  )
+}
+
+/** @throws CommandError for a quote that is not closed */
+function words(text: string): string[] {
+  const found = shellWords(text)
+  if (found !== undefined) return found
+  throw new CommandError(
+    `invalid argument "${text}" for "--entrypoint" flag: a quote is not closed`,
+  )
+}
+
+/** A member that is left out when it is empty. */
+export function listMember<K extends string>(
+  name: K,
+  values: readonly string[],
+): { [P in K]?: readonly string[] } {
+  return (values.length === 0 ? {} : { [name]: values }) as { [P in K]?: readonly string[] }
+}

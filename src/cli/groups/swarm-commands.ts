@@ -1,0 +1,199 @@
+/** Groups of commands for what a swarm has. */
+import type { Group } from '../parser/entry.ts'
+
+export const swarm: Group = {
+  short: 'Manage Swarm',
+  entries: {
+    backup: {
+      short: 'Save services, networks, configs and secrets to a sealed file',
+      load: async () => (await import('../commands/swarm/swarm-backup.ts')).backup,
+    },
+    init: {
+      short: 'Initialize a swarm',
+      load: async () => (await import('../commands/swarm/swarm.ts')).init,
+    },
+    join: {
+      short: 'Join a swarm as a node and/or manager',
+      load: async () => (await import('../commands/swarm/swarm.ts')).join,
+    },
+    ca: {
+      short: 'Display and rotate the root key of the swarm',
+      load: async () => (await import('../commands/swarm/swarm.ts')).authority,
+    },
+    'join-token': {
+      short: 'Manage join tokens',
+      load: async () => (await import('../commands/swarm/swarm.ts')).joinToken,
+    },
+    leave: {
+      short: 'Leave the swarm',
+      load: async () => (await import('../commands/swarm/swarm.ts')).leave,
+    },
+    restore: {
+      short: 'Make what a backup has and the swarm has not',
+      load: async () => (await import('../commands/swarm/swarm-backup.ts')).restore,
+    },
+    unlock: {
+      short: 'Unlock this manager after a restart',
+      load: async () => (await import('../commands/swarm/swarm-lock.ts')).unlock,
+    },
+    'unlock-key': {
+      short: 'Show or replace the key that unlocks managers',
+      load: async () => (await import('../commands/swarm/swarm-lock.ts')).unlockKey,
+    },
+    update: {
+      short: 'Update the swarm',
+      load: async () => (await import('../commands/swarm/swarm-lock.ts')).update,
+    },
+    upgrade: {
+      short: 'Use what the new release can do on all nodes',
+      load: async () => (await import('../commands/swarm/swarm.ts')).upgrade,
+    },
+  },
+}
+
+export const node: Group = {
+  short: 'Manage Swarm nodes',
+  entries: {
+    demote: {
+      short: 'Demote one or more nodes from manager in the swarm',
+      load: async () => (await import('../commands/node/node-change.ts')).demote,
+    },
+    inspect: {
+      short: 'Display detailed information on one or more nodes',
+      load: async () => (await import('../commands/node/node-list.ts')).inspect,
+    },
+    ls: {
+      short: 'List nodes in the swarm',
+      aliases: ['list'],
+      load: async () => (await import('../commands/node/node-list.ts')).list,
+    },
+    promote: {
+      short: 'Promote one or more nodes to manager in the swarm',
+      load: async () => (await import('../commands/node/node-change.ts')).promote,
+    },
+    ps: {
+      short: 'List tasks running on one or more nodes, defaults to current node',
+      load: async () => (await import('../commands/service/tasks.ts')).nodeTasks,
+    },
+    reach: {
+      short: 'Tell this node at which address another one is',
+      load: async () => (await import('../commands/node/node-change.ts')).reach,
+    },
+    revoke: {
+      short: 'Remove nodes that were stolen or given away, and make new keys and tokens',
+      load: async () => (await import('../commands/node/node-change.ts')).revoke,
+    },
+    rm: {
+      short: 'Remove one or more nodes from the swarm',
+      aliases: ['remove'],
+      load: async () => (await import('../commands/node/node-change.ts')).remove,
+    },
+    update: {
+      short: 'Update a node',
+      load: async () => (await import('../commands/node/node-change.ts')).update,
+    },
+  },
+}
+
+export const service: Group = {
+  short: 'Manage Swarm services',
+  entries: {
+    'accept-volumes': {
+      short: 'Dismiss the notice that tasks started on different volumes',
+      load: async () => (await import('../commands/service/service-change.ts')).acceptVolumes,
+    },
+    create: {
+      short: 'Create a new service',
+      load: async () => (await import('../commands/service/service-create.ts')).create,
+    },
+    inspect: {
+      short: 'Display detailed information on one or more services',
+      load: async () => (await import('../commands/service/service-list.ts')).inspect,
+    },
+    logs: {
+      short: 'Fetch the logs of a service or task',
+      load: async () => (await import('../commands/service/service-logs.ts')).logs,
+    },
+    ls: {
+      short: 'List services',
+      aliases: ['list'],
+      load: async () => (await import('../commands/service/service-list.ts')).list,
+    },
+    ps: {
+      short: 'List the tasks of one or more services',
+      load: async () => (await import('../commands/service/tasks.ts')).serviceTasks,
+    },
+    resume: {
+      short: 'Start restored services that are waiting for their volumes',
+      load: async () => (await import('../commands/swarm/swarm-backup.ts')).resume,
+    },
+    rm: {
+      short: 'Remove one or more services',
+      aliases: ['remove'],
+      load: async () => (await import('../commands/service/service-change.ts')).remove,
+    },
+    rollback: {
+      short: "Revert changes to a service's configuration",
+      load: async () => (await import('../commands/service/service-update.ts')).rollback,
+    },
+    scale: {
+      short: 'Scale one or multiple replicated services',
+      load: async () => (await import('../commands/service/service-change.ts')).scale,
+    },
+    update: {
+      short: 'Update a service',
+      load: async () => (await import('../commands/service/service-update.ts')).update,
+    },
+  },
+}
+
+export const stack: Group = {
+  short: 'Manage Swarm stacks',
+  entries: {
+    config: {
+      short: 'Show the stack file after merging and variables',
+      load: async () => (await import('../commands/stack.ts')).config,
+    },
+    deploy: {
+      short: 'Deploy a new stack or update an existing stack',
+      aliases: ['up'],
+      load: async () => (await import('../commands/stack.ts')).deploy,
+    },
+    ls: {
+      short: 'List stacks',
+      aliases: ['list'],
+      load: async () => (await import('../commands/stack.ts')).list,
+    },
+    ps: {
+      short: 'List the tasks in the stack',
+      load: async () => (await import('../commands/stack.ts')).tasks,
+    },
+    rm: {
+      short: 'Remove one or more stacks',
+      aliases: ['remove', 'down'],
+      load: async () => (await import('../commands/stack.ts')).remove,
+    },
+    services: {
+      short: 'List the services in the stack',
+      load: async () => (await import('../commands/stack.ts')).services,
+    },
+  },
+}
+
+/** Secrets and configs have the same commands. */
+export function files(kind: 'secret' | 'config'): Group {
+  const load = (command: 'create' | 'inspect' | 'list' | 'remove') => async () =>
+    (await import('../commands/secret.ts'))[kind][command]
+  return {
+    short: `Manage Swarm ${kind}s`,
+    entries: {
+      create: { short: `Create a ${kind} from a file or STDIN`, load: load('create') },
+      inspect: {
+        short: `Display detailed information on one or more ${kind}s`,
+        load: load('inspect'),
+      },
+      ls: { short: `List ${kind}s`, aliases: ['list'], load: load('list') },
+      rm: { short: `Remove one or more ${kind}s`, aliases: ['remove'], load: load('remove') },
+    },
+  }
+}

@@ -1,0 +1,129 @@
+/** Text from users, images and other nodes cannot control the terminal or pose as the CLI's own. */
+import { once } from 'node:events'
+import { writeFile } from 'node:fs/promises'
+import { createServer } from 'node:http'
+import { dirname, join } from 'node:path'
+import { text as readText } from 'node:stream/consumers'
+import test from 'ava'
+import type { ExecutionContext } from 'ava'
+import { parse as parseYaml } from 'yaml'
+import { send } from '../../api/testing/client.ts'
+import { Screen } from '../progress.ts'
+import { run } from '../run.ts'
+import { manager } from '../testing/skein.ts'
+
+const HOSTILE = 'x\u001B]0;title\u0007\u009B2J\u202E\r\tz\nFORGED'
+/** Any trace of it that is still active. */
+const ACTIVE = /(?![\n\t])\p{Cc}|\u202E|^FORGED/mu
+const ESCAPED = String.raw`x\u001b]0;title\u0007\u009b2J\u202e\r`
+
+/** Members that a user, an image or another node can fill with any text. */
+const FREE_TEXT = new Set(['Name', 'Hostname', 'Image', 'Command', 'Error', 'message', 'note'])
+
+function tainted(name: string, value: unknown): unknown {
+  const isAnswerObject = name === '' && !Array.isArray(value)
+  if (isAnswerObject) return { ...(value as object), Warnings: [HOSTILE] }
+  return typeof value === 'string' && FREE_TEXT.has(name) ? value + HOSTILE : value
+}
+
+/** A real API server behind a proxy that appends hostile text to those members. */
+async function scene(t: ExecutionContext) {
+  const fixture = await manager()
+  const directory = dirname(fixture.socketPath)
+  const proxy = createServer((request, response) => {
+    const forward = async (): Promise<void> => {
+      const { method = 'GET', url: path = '' } = request
+      const sent = await readText(request)
+      const body = sent === '' ? {} : { body: JSON.parse(sent) as unknown }
+      const { status, text } = await send(fixture.socketPath, { method, path, ...body })
+      response.writeHead(status).end(text && JSON.stringify(JSON.parse(text, tainted)))
+    }
+    forward().catch((error: Error) => response.destroy(error))
+  })
+  await once(proxy.listen(join(directory, 'proxy.sock')), 'listening')
+  t.teardown(async () => {
+    proxy.close().closeAllConnections()
+    await fixture.close()
+  })
+  const type = async (line: string | readonly string[], isTerminal = false): Promise<string> => {
+    let printed = ''
+    const write = (text: string): void => void (printed += text)
+    await run(typeof line === 'string' ? line.split(' ') : line, {
+      console: { isTerminal, columns: 80, write, writeError: write },
+      environment: { HOME: directory, SKEIN_HOST: `unix://${directory}/proxy.sock` },
+      now: () => Date.now(),
+      interruption: () => new AbortController().signal,
+    })
+    return printed
+  }
+  return { type, directory }
+}
+
+test('tables, reports, warnings and errors show control characters as escapes', async (t) => {
+  const { type, directory } = await scene(t)
+  await writeFile(join(directory, 'config'), 'one\ntwo\u001B[2J\n')
+  await type(['config', 'create', '--label', `${HOSTILE}=1`, 'site', join(directory, 'config')])
+  for (const line of [
+    'service create --detach --name web web:1',
+    'service update --detach --env-add A=1 web',
+    'service ls',
+    'service rm none',
+    'config ls',
+    'config inspect --pretty site',
+    'node ls',
+    'node inspect --pretty self',
+    'info',
+    'status',
+    'version',
+    String.raw`node ls --format=table\t{{.Hostname}}\t{{.ID}}`,
+  ]) {
+    const printed = await type(line)
+    t.notRegex(printed, ACTIVE, line)
+    t.true(printed.includes(ESCAPED), `${line}\n${printed}`)
+  }
+  t.notRegex(await type(['\u001B[2J']), ACTIVE)
+  t.regex(await type('config inspect --pretty site'), /^Data:\none\ntwo\\u001b\[2J\n/m)
+  const [head = '', row = ''] = (await type('node ls')).split('\n')
+  t.is(row.indexOf('Ready'), head.indexOf('STATUS'), 'columns stay aligned')
+})
+
+test('colours are the only escape sequences on a terminal', async (t) => {
+  const { type } = await scene(t)
+  for (const line of ['node ls', 'status']) {
+    const printed = await type(line, true)
+    t.true(printed.includes('\u001B[32m'), line)
+    const plain = printed.replaceAll(/\p{Cc}\[(?:0|3[1-3])m/gu, '')
+    t.notRegex(plain, ACTIVE, line)
+  }
+  t.true((await type('node ls --format {{.Hostname}}', true)).includes(ESCAPED))
+  t.is(await type(['info', '--format', '{{printf "\\033[1m"}}'], true), '\u001B[1m\n')
+})
+
+test('scripts get the exact values from JSON, templates and stack config', async (t) => {
+  const { type, directory } = await scene(t)
+  const exact = await type('info --format {{.Name}}')
+  t.true(exact.endsWith(`${HOSTILE}\n`))
+  t.is(
+    await type('node inspect self --format {{.Description.Hostname}}'),
+    await type('node ls --format {{.Hostname}}'),
+  )
+  for (const format of ['json', '{{json .}}']) {
+    const printed = await type(['info', '--format', format], true)
+    t.notRegex(printed, ACTIVE, format)
+    t.like(JSON.parse(printed), { Name: exact.slice(0, -1) }, format)
+  }
+  const web = { image: 'web:1', environment: { A: HOSTILE, B: 'a\u202Eb', C: 'a\u2028b' } }
+  await writeFile(join(directory, 'stack.yml'), JSON.stringify({ services: { web } }))
+  const printed = await type(['stack', 'config', '-c', join(directory, 'stack.yml')])
+  t.notRegex(printed, ACTIVE)
+  t.like(parseYaml(printed), { services: { web } })
+})
+
+test('a task error takes one line of the progress display', (t) => {
+  for (const isTerminal of [false, true]) {
+    let printed = ''
+    const write = (text: string): void => void (printed += text)
+    new Screen({ isTerminal, columns: 80, write, writeError: write }, false).show([HOSTILE])
+    t.true(printed.includes(String.raw`${ESCAPED}\tz\nFORGED`), printed)
+  }
+})
