@@ -4,7 +4,7 @@
  * the suite; each of its cases is a test here.
  */
 import { join } from 'node:path'
-import { conformanceTitles } from '../src/network/conformance.ts'
+import { conformanceTitles } from '../src/network/conformance/conformance.ts'
 import { pastCrashes } from './guest/emulation-crash.ts'
 import type { GuestTier } from './guest/guest-run.ts'
 import { guestTest } from './guest/guest-test.ts'

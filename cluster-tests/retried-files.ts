@@ -56,11 +56,11 @@ const UNIT_TESTS = [
   'network/nftables/kernel-picks',
   'network/plane/encrypted',
   'network/plane/guest',
-  'network/plane/host-firewall',
+  'network/plane/firewall/host-firewall',
   'network/plane/ipv6',
   'network/plane/one-port',
   'network/plane/plane',
-  'network/plane/port-guard',
+  'network/plane/firewall/port-guard',
   'daemon/adapters/network/open-ports',
 ]
 

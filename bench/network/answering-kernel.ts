@@ -4,7 +4,7 @@
  * this machine; what a kernel makes of it is not.
  */
 import { setImmediate as nextTurn } from 'node:timers/promises'
-import { genericHeader } from '../../src/network/netlink/generic.ts'
+import { genericHeader } from '../../src/network/netlink/generic/generic.ts'
 import { MessageWriter } from '../../src/network/netlink/message-writer.ts'
 import {
   HEADER_BYTES,

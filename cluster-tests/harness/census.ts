@@ -3,7 +3,7 @@
  * saw, and what was lost.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { Place } from '../../src/network/conformance-peers.ts'
+import type { Place } from '../../src/network/conformance/conformance-peers.ts'
 import { DatagramAsker, speak } from './speaker.ts'
 
 /** Clients that each host of `openFlows` has. */

@@ -9,7 +9,7 @@ import { isIPv6 } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { makeDemoImage } from '../../scripts/make-image.ts'
-import type { Place } from '../../src/network/conformance-peers.ts'
+import type { Place } from '../../src/network/conformance/conformance-peers.ts'
 import { skeinOk } from './daemon.ts'
 import type { Daemon } from './daemon.ts'
 

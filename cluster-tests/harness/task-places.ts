@@ -1,6 +1,6 @@
 /** Tasks of a service that run, and the insides of their network namespaces. */
 import { netnsPlace } from '../../src/network/testing/netns-sockets.ts'
-import type { Place } from '../../src/network/conformance-peers.ts'
+import type { Place } from '../../src/network/conformance/conformance-peers.ts'
 import { api } from './daemon.ts'
 import type { Daemon } from './daemon.ts'
 import { runInside } from './hosts.ts'

@@ -1,6 +1,6 @@
 /** A table as `ipvsadm -Sn` prints it: the second opinion on what the kernel has. */
-import type { ServiceKey, ServiceOptions } from '../../src/network/netlink/ipvs.ts'
-import { endpointText } from '../../src/network/netlink/ipvs.ts'
+import type { ServiceKey, ServiceOptions } from '../../src/network/netlink/generic/ipvs.ts'
+import { endpointText } from '../../src/network/netlink/generic/ipvs.ts'
 import type { IpvsTable, TableDestination, TableService } from '../../src/network/ipvs/table.ts'
 import { within } from './case.ts'
 

@@ -1,7 +1,7 @@
 /** Random tables over a small universe, so that successive tables share much. */
 import { at } from '../../src/base/assert.ts'
 import type { Random } from '../../src/base/random.ts'
-import type { ServiceKey, ServiceOptions } from '../../src/network/netlink/ipvs.ts'
+import type { ServiceKey, ServiceOptions } from '../../src/network/netlink/generic/ipvs.ts'
 import { SCHEDULERS } from '../../src/store/specs/service-labels.ts'
 import type { VirtualServer } from '../../src/network/ports.ts'
 import { tableService } from '../../src/network/ipvs/table.ts'

@@ -14,8 +14,8 @@ import {
   decodeConnection,
   dumpConnections,
   isAnswered,
-} from '../../src/network/netlink/conntrack.ts'
-import type { Connection } from '../../src/network/netlink/conntrack.ts'
+} from '../../src/network/netlink/netfilter/conntrack.ts'
+import type { Connection } from '../../src/network/netlink/netfilter/conntrack.ts'
 import { loadNative } from '../../src/host/addon.ts'
 import { NetlinkSocket } from '../../src/network/netlink/socket.ts'
 import { skeinOk, until } from '../harness/daemon.ts'

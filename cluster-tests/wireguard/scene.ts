@@ -8,8 +8,8 @@ import { SerialQueue } from '../../src/base/serial-queue.ts'
 import type { Native } from '../../src/host/addon.ts'
 import { Overlay } from '../../src/network/plane/testing/overlay.ts'
 import type { OverlayNode } from '../../src/network/plane/testing/overlay.ts'
-import { openEcho } from '../../src/network/ways/echo-socket.ts'
-import { WireguardWays } from '../../src/network/wireguard/wireguard-ways.ts'
+import { openEcho } from '../../src/network/paths/echo-socket.ts'
+import { WireguardWays } from '../../src/network/wireguard/wireguard-paths.ts'
 import { freshNamespace, sh, within } from '../ipvs/case.ts'
 
 /** Two nodes on a switch. */

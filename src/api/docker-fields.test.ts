@@ -81,7 +81,7 @@ const READ_BY: Readonly<Record<string, readonly string[]>> = {
     'network.Driver',
   ],
   'control/commands/network-commands.ts': ['network.Name', 'network.Options'],
-  'network/plane/wanted-plane.ts': ['network.Internal', 'network.EnableIPv6'],
+  'network/plane/desired-plane.ts': ['network.Internal', 'network.EnableIPv6'],
   'api/networks/network-json.ts': ['network.Labels'],
   'api/services/service-spec-json.ts': ['service.Labels'],
   'api/nodes/node-json.ts': ['node.Labels'],

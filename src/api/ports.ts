@@ -4,7 +4,7 @@
  */
 import type { Clock } from '../base/clock.ts'
 import type { SwarmError } from '../base/errors.ts'
-import type { LocalNetworks } from '../base/local-network.ts'
+import type { LocalNetworks } from '../network/local/local-network.ts'
 import type { Logger } from '../base/log.ts'
 import type { NodeVolumes, VolumeFiles } from '../volumes/local-volume.ts'
 import type { Random } from '../base/random.ts'

@@ -6,8 +6,8 @@ import { deepEqual, equal } from 'node:assert/strict'
 import test from 'ava'
 import * as fc from 'fast-check'
 import { Names } from './dns/names.ts'
-import { WantedPlacements } from './ipvs/wanted-placements.ts'
-import { WantedFrontends } from './nftables/wanted-frontends.ts'
+import { WantedPlacements } from './ipvs/desired-placements.ts'
+import { WantedFrontends } from './nftables/desired-frontends.ts'
 import { PlaneDerivation } from './plane/plane-derivation.ts'
 import { elementText } from './nft/set-element.ts'
 import {
@@ -16,17 +16,17 @@ import {
   reachText,
   touchedElements,
 } from './plane/plane-elements.ts'
-import { wantedPlane } from './plane/wanted-plane.ts'
-import type { WantedPlane } from './plane/wanted-plane.ts'
+import { wantedPlane } from './plane/desired-plane.ts'
+import type { WantedPlane } from './plane/desired-plane.ts'
 import type { ServerChange, VirtualServer } from './ports.ts'
-import { takeOver } from './server-change.ts'
-import { ServerDerivation } from './server-derivation.ts'
+import { takeOver } from './servers/server-change.ts'
+import { ServerDerivation } from './servers/server-derivation.ts'
 import { ALIASES, ChangingWorld, HERE, NETWORKS, SERVICES } from './testing/changing-world.ts'
 import { anyMoment } from './testing/changing-world.ts'
 import type { Moment } from './testing/changing-world.ts'
 import { TimeSlices } from './time-slices.ts'
-import { wantedServers } from './wanted-servers.ts'
-import type { LinkState } from './wanted-servers.ts'
+import { wantedServers } from './servers/desired-servers.ts'
+import type { LinkState } from './servers/desired-servers.ts'
 
 const OPTIONS = {
   nodeId: HERE,

@@ -3,7 +3,7 @@ import { SwarmError } from '../base/errors.ts'
 import { silentLogger } from '../base/log.ts'
 import { LayeredBalancer, kernelPart } from './layered-balancer.ts'
 import type { Backend, BalancerFault, LoadBalancer, ServerChange, VirtualServer } from './ports.ts'
-import { changeTo, takeOver } from './server-change.ts'
+import { changeTo, takeOver } from './servers/server-change.ts'
 
 const ROUTED = {
   taskId: 'a',

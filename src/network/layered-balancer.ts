@@ -12,7 +12,7 @@ import { errorText, isSwarmError } from '../base/errors.ts'
 import type { Logger } from '../base/log.ts'
 import { addressFamily, isLoopbackAddress } from './ports.ts'
 import type { Backend, BalancerFault, LoadBalancer, ServerChange, VirtualServer } from './ports.ts'
-import { changeTo, takeOver } from './server-change.ts'
+import { changeTo, takeOver } from './servers/server-change.ts'
 
 /** The drivers, from below. */
 export interface LayeredComponents {

@@ -4,11 +4,18 @@ import { until } from '../base/testing/until.ts'
 import { systemClock } from '../base/clock.ts'
 import { silentLogger } from '../base/log.ts'
 import { Store } from '../store/store.ts'
-import { TestBackend, TestClient, ask, census, freePort, pause } from './conformance-peers.ts'
+import {
+  TestBackend,
+  TestClient,
+  ask,
+  census,
+  freePort,
+  pause,
+} from './conformance/conformance-peers.ts'
 import { NetworkReconciler } from './network.ts'
 import { FAULT_RETRY_MS } from './store-follower.ts'
 import type { BalancerFault, LoadBalancer, ServerChange, VirtualServer } from './ports.ts'
-import { changeTo, takeOver } from './server-change.ts'
+import { changeTo, takeOver } from './servers/server-change.ts'
 import { OPTIONS, ServiceScene, port, running, ended, userspace } from './testing/service-scene.ts'
 
 test('commits move traffic at once: a new replica, a stopped one, a removed service', async (t) => {

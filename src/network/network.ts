@@ -9,11 +9,11 @@ import type { StoreView } from '../store/view.ts'
 import type { Programmed } from './drain/progress.ts'
 import type { BalancerFault, LoadBalancer, ServerChange } from './ports.ts'
 import type { OwnTasks } from './own-tasks.ts'
-import { ServerDerivation } from './server-derivation.ts'
+import { ServerDerivation } from './servers/server-derivation.ts'
 import { StoreFollower } from './store-follower.ts'
 import { TimeSlices } from './time-slices.ts'
-import type { Passing } from './ways/tunnel-trial.ts'
-import type { LinkState, NetworkOptions } from './wanted-servers.ts'
+import type { Passing } from './paths/tunnel-trial.ts'
+import type { LinkState, NetworkOptions } from './servers/desired-servers.ts'
 
 /** How other nodes can be reached. */
 export interface PeerLinks {

@@ -11,7 +11,7 @@ import {
   freePort,
   udpBackend,
   virtualServer,
-} from './conformance-peers.ts'
+} from './conformance/conformance-peers.ts'
 import { DialServer, StreamDialer, decodeDialRequest } from './remote-dial.ts'
 import { frameOf, unframed } from './userspace/datagram-frame.ts'
 import { ServiceScene, port, running, ended, userspace } from './testing/service-scene.ts'

@@ -1,10 +1,10 @@
 /**
  * By which way the kernel of one node reaches the tasks of another: what their advertised addresses
- * allow, and what the tunnel was found to let through (`ways/overlay-ways.ts`). Pure.
+ * allow, and what the tunnel was found to let through (`paths/overlay-paths.ts`). Pure.
  */
 import { isIP } from 'node:net'
 import type { Node } from '../store/tables/nodes.ts'
-import type { Passing } from './ways/tunnel-trial.ts'
+import type { Passing } from './paths/tunnel-trial.ts'
 
 /** How the tasks of another node are reached, and why so, for people. */
 export interface OverlayWay {

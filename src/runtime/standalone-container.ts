@@ -3,7 +3,11 @@
  * tasks without a service. They are described by the same specs (`spec.ts`) and what a service
  * cannot have, and never stand in the replicated store.
  */
-import type { AttachedContainer, EndpointRequest, HostPortRequest } from '../base/local-network.ts'
+import type {
+  AttachedContainer,
+  EndpointRequest,
+  HostPortRequest,
+} from '../network/local/local-network.ts'
 import type { PlainRecord } from '../store/plain-value.ts'
 import type { TaskSpec } from '../store/specs/spec.ts'
 

@@ -1,6 +1,6 @@
 /** Containers of this node alone as Docker's API shows them. Source: docker-traffic 053, 054. */
 import { join } from 'node:path'
-import type { Endpoint, HostPortRequest } from '../../base/local-network.ts'
+import type { Endpoint, HostPortRequest } from '../../network/local/local-network.ts'
 import type { LocalContainerFacts } from '../../runtime/standalone-container.ts'
 import type { MountSpec } from '../../store/specs/spec.ts'
 import type { NodeContainer } from './container-ports.ts'

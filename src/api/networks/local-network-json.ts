@@ -4,7 +4,11 @@
  */
 import { createHash } from 'node:crypto'
 import { SwarmError } from '../../base/errors.ts'
-import type { LocalNetwork, LocalNetworkRequest, NetworkMember } from '../../base/local-network.ts'
+import type {
+  LocalNetwork,
+  LocalNetworkRequest,
+  NetworkMember,
+} from '../../network/local/local-network.ts'
 import { isPredefined } from '../../control/allocator/networks.ts'
 import type { NetworkSpec } from '../../store/specs/spec.ts'
 import { commonNetworkJson } from './network-json.ts'

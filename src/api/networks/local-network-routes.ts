@@ -1,6 +1,6 @@
 /** `/networks*` for networks of this node alone: which requests mean them, and what they do. */
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
-import type { LocalNetworks } from '../../base/local-network.ts'
+import type { LocalNetworks } from '../../network/local/local-network.ts'
 import { MTU_OPTION } from '../../store/specs/network-options.ts'
 import type { NetworkSpec } from '../../store/specs/spec.ts'
 import { localNetworkRequest } from './local-network-json.ts'

@@ -1,7 +1,7 @@
 /** `/networks*` */
 import { createHash } from 'node:crypto'
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
-import { isOfSwarm } from '../../base/local-network.ts'
+import { isOfSwarm } from '../../network/local/local-network.ts'
 import { IDENTIFIER_BYTES, IDENTIFIER_DIGITS, base36 } from '../../base/identifiers.ts'
 import {
   createNetwork,

@@ -9,7 +9,7 @@
  */
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import { IDENTIFIER_DIGITS, identifierFrom } from '../../base/identifiers.ts'
-import type { LocalNetwork, LocalNetworks } from '../../base/local-network.ts'
+import type { LocalNetwork, LocalNetworks } from '../../network/local/local-network.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import { createNetwork, unusedNetworks } from '../../control/commands/network-commands.ts'
 import { findNetwork, isPredefined } from '../../control/allocator/networks.ts'

@@ -3,7 +3,7 @@
  * its texts are no templates.
  */
 import { hostname } from 'node:os'
-import type { AttachedContainer } from '../../base/local-network.ts'
+import type { AttachedContainer } from '../../network/local/local-network.ts'
 import type { ReadyImage } from '../../image/ports.ts'
 import type { NetworkWish } from '../../runtime/standalone-container.ts'
 import type { Task } from '../../store/tables/tasks.ts'

@@ -12,7 +12,7 @@
 import { wallTimeText } from '../../base/clock.ts'
 import type { Clock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
-import type { AttachableNetworks, LocalNetworks } from '../../base/local-network.ts'
+import type { AttachableNetworks, LocalNetworks } from '../../network/local/local-network.ts'
 import type { Logger } from '../../base/log.ts'
 import { SerialQueue } from '../../base/serial-queue.ts'
 import type {

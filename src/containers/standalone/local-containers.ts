@@ -10,7 +10,7 @@ import type {
   AttachableNetworks,
   EndpointRequest,
   LocalNetworks,
-} from '../../base/local-network.ts'
+} from '../../network/local/local-network.ts'
 import type { NodeVolumes } from '../../volumes/local-volume.ts'
 import type { Logger } from '../../base/log.ts'
 import type { Random } from '../../base/random.ts'

@@ -1,12 +1,12 @@
 /** How containers of this node alone are connected, each time that they start. */
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
-import { isOfSwarm } from '../../base/local-network.ts'
+import { isOfSwarm } from '../../network/local/local-network.ts'
 import type {
   EndpointRequest,
   HostPortRequest,
   JoiningContainer,
   LocalNetworks,
-} from '../../base/local-network.ts'
+} from '../../network/local/local-network.ts'
 import type { ReadyImage } from '../../image/ports.ts'
 import type { NetworkWish, SharedNamespace } from '../../runtime/standalone-container.ts'
 import { isTerminal } from '../../store/tables/tasks.ts'

@@ -3,7 +3,7 @@ import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { loadNative } from '../../host/addon.ts'
 import { NetlinkSocket } from '../../network/netlink/socket.ts'
-import { hostFirewallFaults } from '../../network/plane/host-firewall.ts'
+import { hostFirewallFaults } from '../../network/plane/firewall/host-firewall.ts'
 import { pass, warn } from './finding.ts'
 import type { Finding } from './finding.ts'
 

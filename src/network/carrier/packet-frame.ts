@@ -9,7 +9,7 @@
 import { isInRange, mergedRanges } from '../../base/ipv4.ts'
 import type { AddressSpan, Ipv4Range } from '../../base/ipv4.ts'
 import { ipv6Of } from '../../store/ipv6.ts'
-import { addressBytes } from '../netlink/address.ts'
+import { addressBytes } from '../netlink/rtnetlink/address.ts'
 
 /** Bytes before each frame in a stream, which say how long it is. */
 export const LENGTH_BYTES = 4

@@ -15,7 +15,7 @@ import {
 } from './drain-barrier.ts'
 import { ASKS_AT_ONCE_MAX, ASK_RETRY_MS, BLIND_MS } from './peer-lanes.ts'
 import { Progress, programmedByAll } from './progress.ts'
-import { ANSWER_MS_MAX, ProgrammedServer } from './question.ts'
+import { ANSWER_MS_MAX, ProgrammedServer } from './drain-request.ts'
 
 const never = new AbortController().signal
 

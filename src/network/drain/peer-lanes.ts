@@ -10,7 +10,7 @@
 import { delay } from '../../base/clock.ts'
 import type { Clock } from '../../base/clock.ts'
 import { isSwarmError } from '../../base/errors.ts'
-import { ANSWER_MS_MAX, decodeProgrammed } from './question.ts'
+import { ANSWER_MS_MAX, decodeProgrammed } from './drain-request.ts'
 
 /** Questions under way to all nodes together; a dead node's ends with its link. */
 export const ASKS_AT_ONCE_MAX = 256

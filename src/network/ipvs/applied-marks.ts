@@ -6,7 +6,7 @@
  */
 import type { PacketMarks } from './packet-marks.ts'
 import type { PacketMark } from './placement.ts'
-import type { WantedPlacements } from './wanted-placements.ts'
+import type { WantedPlacements } from './desired-placements.ts'
 
 /** What it works with. */
 export interface AppliedMarksParts {

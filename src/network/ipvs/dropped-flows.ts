@@ -12,7 +12,7 @@
  * lost destination until its node counts as down: there is nothing in them that begins anew.
  * Source: `net/netfilter/ipvs/ip_vs_core.c`, `ip_vs_in_hook`, `ip_vs_conn_uses_old_conntrack`.
  */
-import { canonicalAddress } from '../netlink/address.ts'
+import { canonicalAddress } from '../netlink/rtnetlink/address.ts'
 import type { Dropped } from '../nftables/difference.ts'
 import type { Frontend } from '../nftables/placement.ts'
 import { addressFamily } from '../ports.ts'

@@ -13,9 +13,9 @@ import { schedulerFor } from './schedulers.ts'
 import { serviceDifference, tableDifference, tableOf, tableService } from './table.ts'
 import type { TableOperation, TableService } from './table.ts'
 import { TimeSlices } from '../time-slices.ts'
-import { changeTo } from '../server-change.ts'
-import { WantedPlacements } from './wanted-placements.ts'
-import type { PlacementChange } from './wanted-placements.ts'
+import { changeTo } from '../servers/server-change.ts'
+import { WantedPlacements } from './desired-placements.ts'
+import type { PlacementChange } from './desired-placements.ts'
 
 function backend(last: number, weight = 1, port = 8_080): Backend {
   const taskId = `t${last}`

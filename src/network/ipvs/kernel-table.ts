@@ -9,8 +9,8 @@ import { withoutUndefined } from '../../base/without-undefined.ts'
 import type { Native } from '../../host/addon.ts'
 import type { NetlinkRequest } from '../netlink/message-writer.ts'
 import { NetlinkSocket } from '../netlink/socket.ts'
-import { resolveFamily } from '../netlink/generic.ts'
-import { IPVS_FAMILY } from '../netlink/ipvs-layout.ts'
+import { resolveFamily } from '../netlink/generic/generic.ts'
+import { IPVS_FAMILY } from '../netlink/generic/ipvs-layout.ts'
 import {
   deleteDestination,
   deleteService,
@@ -22,10 +22,10 @@ import {
   serviceText,
   setDestination,
   setService,
-} from '../netlink/ipvs.ts'
-import type { ServiceKey } from '../netlink/ipvs.ts'
-import { decodeDestination, decodeService } from '../netlink/ipvs-reply.ts'
-import type { KernelDestination, KernelService } from '../netlink/ipvs-reply.ts'
+} from '../netlink/generic/ipvs.ts'
+import type { ServiceKey } from '../netlink/generic/ipvs.ts'
+import { decodeDestination, decodeService } from '../netlink/generic/ipvs-reply.ts'
+import type { KernelDestination, KernelService } from '../netlink/generic/ipvs-reply.ts'
 import { isNetlinkError } from '../netlink/netlink-error.ts'
 import type { NetlinkError } from '../netlink/netlink-error.ts'
 import { tableService } from './table.ts'

@@ -9,7 +9,7 @@
  *   accepted stay with it; IPVS finds its own by address, without a mark.
  * - 127.0.0.0/8 and ::1 stay with the userspace balancer.
  */
-import { AF_INET6, familyOf } from '../netlink/address.ts'
+import { AF_INET6, familyOf } from '../netlink/rtnetlink/address.ts'
 import type { SetElement, SetType } from '../nft/set-element.ts'
 import { setRules } from '../nft/table-rules.ts'
 import type { SetRules } from '../nft/table-rules.ts'

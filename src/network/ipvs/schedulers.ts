@@ -3,9 +3,9 @@
  * of its own, and kernels for small machines leave some out. Of the same kind first: by the
  * client's address, by connections, in turn; then whatever is there.
  */
-import { resolveFamily } from '../netlink/generic.ts'
-import { deleteService, newService } from '../netlink/ipvs.ts'
-import { IPVS_FAMILY } from '../netlink/ipvs-layout.ts'
+import { resolveFamily } from '../netlink/generic/generic.ts'
+import { deleteService, newService } from '../netlink/generic/ipvs.ts'
+import { IPVS_FAMILY } from '../netlink/generic/ipvs-layout.ts'
 import { isNetlinkError } from '../netlink/netlink-error.ts'
 import type { NetlinkSocket } from '../netlink/socket.ts'
 import { SCHEDULERS } from '../../store/specs/service-labels.ts'

@@ -1,8 +1,8 @@
 /** Counters of IPVS, by virtual server. Pure. */
-import { serviceText } from '../netlink/ipvs.ts'
-import type { IpvsStats, KernelDestination } from '../netlink/ipvs-reply.ts'
+import { serviceText } from '../netlink/generic/ipvs.ts'
+import type { IpvsStats, KernelDestination } from '../netlink/generic/ipvs-reply.ts'
 import type { ListedService } from './kernel-table.ts'
-import type { WantedPlacements } from './wanted-placements.ts'
+import type { WantedPlacements } from './desired-placements.ts'
 
 /** A server's counters in one address family. */
 export interface ServerStatistics {

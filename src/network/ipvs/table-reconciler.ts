@@ -8,14 +8,14 @@
  * kernel refuses for good costs the others nothing. What others made is not in the model, so no
  * operation names it.
  */
-import type { ServiceKey } from '../netlink/ipvs.ts'
-import { serviceText } from '../netlink/ipvs.ts'
+import type { ServiceKey } from '../netlink/generic/ipvs.ts'
+import { serviceText } from '../netlink/generic/ipvs.ts'
 import { isNetlinkError } from '../netlink/netlink-error.ts'
 import type { KernelTable, ListedService, OperationFailure } from './kernel-table.ts'
 import { serviceDifference } from './table.ts'
 import type { TableOperation, TableService } from './table.ts'
 import type { TimeSlices } from '../time-slices.ts'
-import type { WantedPlacements } from './wanted-placements.ts'
+import type { WantedPlacements } from './desired-placements.ts'
 
 /** Readings after failures within one call: what fails three times fails for a reason. */
 const ATTEMPTS_MAX = 3

@@ -15,8 +15,8 @@ import type {
   Persistence,
   ServiceKey,
   ServiceOptions,
-} from '../netlink/ipvs.ts'
-import { endpointText, serviceText } from '../netlink/ipvs.ts'
+} from '../netlink/generic/ipvs.ts'
+import { endpointText, serviceText } from '../netlink/generic/ipvs.ts'
 
 /** A destination of a service. */
 export interface TableDestination {

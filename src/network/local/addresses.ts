@@ -14,7 +14,7 @@ import {
   rangeText,
   rangesOverlap,
 } from '../../base/ipv4.ts'
-import type { LocalNetwork, LocalNetworkRequest } from '../../base/local-network.ts'
+import type { LocalNetwork, LocalNetworkRequest } from './local-network.ts'
 
 /** A range that cannot be given out, and why. */
 export interface TakenRange {

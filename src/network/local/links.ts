@@ -13,8 +13,8 @@ import {
   namespaceName,
 } from '../../host/kernel-names.ts'
 import { makeNamespace, removeNamespace } from '../namespaces.ts'
-import { decodeLink } from '../netlink/link-reply.ts'
-import { dumpLinks, newLink, setBridgePort, setLink } from '../netlink/link.ts'
+import { decodeLink } from '../netlink/rtnetlink/link-reply.ts'
+import { dumpLinks, newLink, setBridgePort, setLink } from '../netlink/rtnetlink/link.ts'
 import type { Native } from '../../host/addon.ts'
 import {
   decodeAddress,
@@ -24,11 +24,11 @@ import {
   dumpRoutes,
   setAddress,
   setRoute,
-} from '../netlink/route.ts'
-import { TABLE_MAIN } from '../netlink/route-layout.ts'
+} from '../netlink/rtnetlink/route.ts'
+import { TABLE_MAIN } from '../netlink/rtnetlink/route-layout.ts'
 import { NetlinkSocket } from '../netlink/socket.ts'
 import { deleteDevice, ensureDevice, findLink, withoutLinkLocal } from '../plane/devices.ts'
-import { ensureSubnetRules } from '../plane/subnet-rules.ts'
+import { ensureSubnetRules } from '../plane/firewall/subnet-rules.ts'
 import type { TakenRange } from './addresses.ts'
 
 const EVERYWHERE = '0.0.0.0/0'

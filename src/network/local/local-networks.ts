@@ -12,7 +12,7 @@ import type { Timer } from '../../base/clock.ts'
 import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
 import { gatewayOf } from '../../base/ipv4.ts'
 import { localKernelNames } from '../../host/kernel-names.ts'
-import { isOfSwarm } from '../../base/local-network.ts'
+import { isOfSwarm } from './local-network.ts'
 import type {
   AttachedContainer,
   Endpoint,
@@ -22,7 +22,7 @@ import type {
   LocalNetworks,
   NetworkMember,
   NetworkedContainer,
-} from '../../base/local-network.ts'
+} from './local-network.ts'
 import { SerialQueue } from '../../base/serial-queue.ts'
 import type { KnownNames } from '../dns/responder.ts'
 import type { NativeLoad } from '../../host/addon.ts'
@@ -34,8 +34,8 @@ import { LocalNames, withSwarmNames } from './names.ts'
 import { NetworkFiles } from './network-files.ts'
 import type { Place, PlacedContainer } from './network-files.ts'
 import { NetworkRegistry, PREDEFINED } from './network-registry.ts'
-import { cableOf, deviceFor, renamed } from './places.ts'
-import type { OverlayPlane } from './places.ts'
+import { cableOf, deviceFor, renamed } from './endpoints.ts'
+import type { OverlayPlane } from './endpoints.ts'
 import { PublishedPorts } from './published-ports.ts'
 import type { PublishedPortsComponents, PublishingContainer } from './published-ports.ts'
 import { LocalResolvers } from './resolvers.ts'

@@ -3,8 +3,8 @@
  * digits of an id that Docker shows, each also with `.<network>` behind it. On the predefined
  * network nobody has a name, as with Docker; names outside are answered there, too.
  */
-import { isOfSwarm } from '../../base/local-network.ts'
-import type { LocalNetwork, NetworkMember } from '../../base/local-network.ts'
+import { isOfSwarm } from './local-network.ts'
+import type { LocalNetwork, NetworkMember } from './local-network.ts'
 import type { Caller, NamedAddresses } from '../dns/names.ts'
 import type { KnownNames } from '../dns/responder.ts'
 import { keyOf } from '../dns/service-names.ts'

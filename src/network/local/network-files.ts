@@ -9,7 +9,7 @@ import { z } from 'zod'
 import { makeDirectoryDurably, removeDurably } from '../../host/files/durable-directory.ts'
 import { writeFileDurably } from '../../base/durable-file.ts'
 import { readJsonFile, writeJsonFile } from '../../base/json-file.ts'
-import type { HostPortRequest, LocalNetwork, NetworkMember } from '../../base/local-network.ts'
+import type { HostPortRequest, LocalNetwork, NetworkMember } from './local-network.ts'
 import type { Logger } from '../../base/log.ts'
 
 /** A container's place, and the name of its device there. */

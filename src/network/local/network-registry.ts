@@ -6,7 +6,7 @@ import { createHash } from 'node:crypto'
 import { wallTimeText } from '../../base/clock.ts'
 import type { Clock } from '../../base/clock.ts'
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
-import type { LocalNetwork, LocalNetworkRequest } from '../../base/local-network.ts'
+import type { LocalNetwork, LocalNetworkRequest } from './local-network.ts'
 import {
   BRIDGE_OPTION,
   MTU_OPTION,

@@ -6,7 +6,7 @@
 import type { Clock } from '../../base/clock.ts'
 import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
 import { isIpv6Host } from '../../host/host-addresses.ts'
-import type { HostPortRequest } from '../../base/local-network.ts'
+import type { HostPortRequest } from './local-network.ts'
 import type { Logger } from '../../base/log.ts'
 import type { Random } from '../../base/random.ts'
 import { LayeredBalancer } from '../layered-balancer.ts'

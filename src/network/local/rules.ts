@@ -9,7 +9,7 @@
  *   host's address there: the answer would else pass by the host, which alone can undo what it did.
  * - Packets within a bridge come here where the host filters those, too (`br_netfilter`).
  */
-import type { LocalNetwork } from '../../base/local-network.ts'
+import type { LocalNetwork } from './local-network.ts'
 import { countRules, digestOf, tableScript } from '../nft/table-rules.ts'
 import type { TableRules } from '../nft/table-rules.ts'
 

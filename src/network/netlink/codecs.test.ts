@@ -3,32 +3,32 @@
  * answered them: what a tool sends and what we send for the same mean the same.
  */
 import test from 'ava'
-import { macText } from './address.ts'
+import { macText } from './rtnetlink/address.ts'
 import { Attributes } from './attributes.ts'
-import { decodeConnection, deleteConnection } from './conntrack.ts'
-import { decodeDestination, decodeService, decodeTimeouts } from './ipvs-reply.ts'
+import { decodeConnection, deleteConnection } from './netfilter/conntrack.ts'
+import { decodeDestination, decodeService, decodeTimeouts } from './generic/ipvs-reply.ts'
 import {
   deleteDestination,
   deleteService,
   newDestination,
   newService,
   setTimeouts,
-} from './ipvs.ts'
-import type { DestinationOptions, ServiceKey, ServiceOptions } from './ipvs.ts'
-import { decodeLink } from './link-reply.ts'
-import { newLink, setBridgePort, setLink } from './link.ts'
+} from './generic/ipvs.ts'
+import type { DestinationOptions, ServiceKey, ServiceOptions } from './generic/ipvs.ts'
+import { decodeLink } from './rtnetlink/link-reply.ts'
+import { newLink, setBridgePort, setLink } from './rtnetlink/link.ts'
 import type { NetlinkMessage } from './message.ts'
 import {
   decodeForwardingEntry,
   decodeNeighbour,
   setForwardingEntry,
   setNeighbour,
-} from './neighbour.ts'
+} from './rtnetlink/neighbour.ts'
 import { NetlinkError, errnoName } from './netlink-error.ts'
-import { addElements, decodeElements } from './nft-element.ts'
-import { addressField, fieldsBytes, portField } from './nft-field.ts'
-import { decodeAddress, decodeRoute, newRoute, setAddress } from './route.ts'
-import { decodeRule, newRule } from './rule.ts'
+import { addElements, decodeElements } from './netfilter/nft-element.ts'
+import { addressField, fieldsBytes, portField } from './netfilter/nft-field.ts'
+import { decodeAddress, decodeRoute, newRoute, setAddress } from './rtnetlink/route.ts'
+import { decodeRule, newRule } from './rtnetlink/rule.ts'
 import { decodeOpenSocket, dumpOpenSockets } from './sock-diag.ts'
 import { recorded, first, encoded, IPVS, WEB, DNS6, PLAIN } from './testing/recorded.ts'
 

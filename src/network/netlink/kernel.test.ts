@@ -4,9 +4,9 @@
  * has not.
  */
 import { closeSync, openSync, readFileSync } from 'node:fs'
-import { decodeFamily, getFamily, resolveFamily } from './generic.ts'
-import { decodeLink } from './link-reply.ts'
-import { deleteLink, dumpLinks, newLink, setBridgePort, setLink } from './link.ts'
+import { decodeFamily, getFamily, resolveFamily } from './generic/generic.ts'
+import { decodeLink } from './rtnetlink/link-reply.ts'
+import { deleteLink, dumpLinks, newLink, setBridgePort, setLink } from './rtnetlink/link.ts'
 import {
   decodeForwardingEntry,
   decodeNeighbour,
@@ -16,7 +16,7 @@ import {
   dumpNeighbours,
   setForwardingEntry,
   setNeighbour,
-} from './neighbour.ts'
+} from './rtnetlink/neighbour.ts'
 import { isNetlinkError } from './netlink-error.ts'
 import type { NetlinkError } from './netlink-error.ts'
 import {
@@ -30,8 +30,8 @@ import {
   newRoute,
   setAddress,
   setRoute,
-} from './route.ts'
-import { decodeRule, deleteRule, dumpRules, newRule } from './rule.ts'
+} from './rtnetlink/route.ts'
+import { decodeRule, deleteRule, dumpRules, newRule } from './rtnetlink/rule.ts'
 import { NetlinkSocket } from './socket.ts'
 import { readSysctl, writeSysctl } from './sysctl.ts'
 import { kernelTest, linkOf, openIn } from './testing/sandbox.ts'

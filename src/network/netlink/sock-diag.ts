@@ -6,7 +6,7 @@
  * its table of listeners and not that of connections, which `/proc/net/tcp` walks whole.
  * Source: `include/uapi/linux/sock_diag.h`, `inet_diag.h`; `net/ipv4/inet_diag.c`, `udp_diag.c`.
  */
-import { AF_INET, AF_INET6, addressBytes, addressText, familyOf } from './address.ts'
+import { AF_INET, AF_INET6, addressBytes, addressText, familyOf } from './rtnetlink/address.ts'
 import type { MessageWriter, NetlinkRequest } from './message-writer.ts'
 import { IS_LITTLE_ENDIAN } from './byte-order.ts'
 import { NLM_F_DUMP, headerView } from './message.ts'

@@ -42,7 +42,7 @@ import {
 import type { NetlinkMessage, Outcome } from './message.ts'
 import type { Native, NativeSocket } from '../../host/addon.ts'
 import { NetlinkError, errnoName, fromNative } from './netlink-error.ts'
-import { beginBatch, endBatch } from './nfnetlink.ts'
+import { beginBatch, endBatch } from './netfilter/nfnetlink.ts'
 import { StepSlices } from '../time-slices.ts'
 
 /** The kernel's numbers of the protocols that Skein speaks. */

@@ -9,9 +9,9 @@
  */
 import { isNetlinkError } from '../netlink/netlink-error.ts'
 import type { NetlinkRequest } from '../netlink/message-writer.ts'
-import { addElements, deleteElements, flushElements } from '../netlink/nft-element.ts'
-import type { KernelElement, NftElement } from '../netlink/nft-element.ts'
-import { fieldsBytes } from '../netlink/nft-field.ts'
+import { addElements, deleteElements, flushElements } from '../netlink/netfilter/nft-element.ts'
+import type { KernelElement, NftElement } from '../netlink/netfilter/nft-element.ts'
+import { fieldsBytes } from '../netlink/netfilter/nft-field.ts'
 import { StepSlices } from '../time-slices.ts'
 import { KernelRules } from './kernel-rules.ts'
 import type { NftPlace } from './kernel-rules.ts'

@@ -1,6 +1,6 @@
 /** Elements of nftables' sets and maps, as text for `nft` and as bytes for netlink. Pure. */
 import { at } from '../../base/assert.ts'
-import type { NftElement } from '../netlink/nft-element.ts'
+import type { NftElement } from '../netlink/netfilter/nft-element.ts'
 import {
   addressField,
   interfaceField,
@@ -8,8 +8,8 @@ import {
   numberField,
   portField,
   protocolField,
-} from '../netlink/nft-field.ts'
-import type { PROTOCOL_NUMBER } from '../netlink/ipvs-layout.ts'
+} from '../netlink/netfilter/nft-field.ts'
+import type { PROTOCOL_NUMBER } from '../netlink/generic/ipvs-layout.ts'
 
 const ENCODERS = {
   /** That of the table's family. */

@@ -3,7 +3,7 @@
  * empty set named by a digest of the text tells whether a table has these very rules. Pure.
  */
 import { createHash } from 'node:crypto'
-import type { NftTable } from '../netlink/nftables.ts'
+import type { NftTable } from '../netlink/netfilter/nftables.ts'
 import type { SetType } from './set-element.ts'
 
 /** Digits of the digest that tells one text of rules from another. */

@@ -26,7 +26,7 @@ import type {
   ServerChange,
   VirtualServer,
 } from '../ports.ts'
-import { changeTo } from '../server-change.ts'
+import { changeTo } from '../servers/server-change.ts'
 import { TimeSlices } from '../time-slices.ts'
 import { changeOf, stillDropped } from './difference.ts'
 import type { Change, Dropped } from './difference.ts'
@@ -35,7 +35,7 @@ import { KernelTable } from './kernel-table.ts'
 import type { Placements, ReadPlacement } from './kernel-table.ts'
 import { frontendText, targetText } from './placement.ts'
 import type { Placement } from './placement.ts'
-import { WantedFrontends } from './wanted-frontends.ts'
+import { WantedFrontends } from './desired-frontends.ts'
 
 /** How often the kernel's table is compared with what it should be, milliseconds. */
 export const VERIFY_INTERVAL_MS = 60_000

@@ -9,16 +9,21 @@
  * Fields are padded to 4 bytes; an IPv6 address has 16. What can be read is what can be written:
  * bytes that mean nothing are `EBADMSG`.
  */
-import { AF_INET, AF_INET6, addressText } from '../netlink/address.ts'
+import { AF_INET, AF_INET6, addressText } from '../netlink/rtnetlink/address.ts'
 import { hostOrder } from '../netlink/byte-order.ts'
-import { PROTOCOL_NUMBER } from '../netlink/ipvs-layout.ts'
+import { PROTOCOL_NUMBER } from '../netlink/generic/ipvs-layout.ts'
 import { malformed } from '../netlink/netlink-error.ts'
-import type { KernelElement, NftElement } from '../netlink/nft-element.ts'
-import { addressField, numberField, portField, protocolField } from '../netlink/nft-field.ts'
+import type { KernelElement, NftElement } from '../netlink/netfilter/nft-element.ts'
+import {
+  addressField,
+  numberField,
+  portField,
+  protocolField,
+} from '../netlink/netfilter/nft-field.ts'
 import type { Element } from './difference.ts'
 import type { Frontend, Target, Transport } from './placement.ts'
 import type { AddressFamily } from '../ports.ts'
-import type { FrontendKind, MapName } from './skeleton.ts'
+import type { FrontendKind, MapName } from './base-ruleset.ts'
 
 const TRANSPORTS: readonly Transport[] = ['tcp', 'udp', 'sctp']
 /** Bytes of a padded field, and of an address. */

@@ -7,8 +7,14 @@ import { at } from '../../base/assert.ts'
 import { systemClock } from '../../base/clock.ts'
 import { silentLogger } from '../../base/log.ts'
 import { testUnless } from '../../base/testing/needs.ts'
-import { TestBackend, TestClient, ask, datagramClient, pause } from '../conformance-peers.ts'
-import { decodeConnection, dumpConnections, isAnswered } from '../netlink/conntrack.ts'
+import {
+  TestBackend,
+  TestClient,
+  ask,
+  datagramClient,
+  pause,
+} from '../conformance/conformance-peers.ts'
+import { decodeConnection, dumpConnections, isAnswered } from '../netlink/netfilter/conntrack.ts'
 import type { Native } from '../../host/addon.ts'
 import { NetlinkSocket } from '../netlink/socket.ts'
 import { kernelLack, loadedNative } from '../netlink/testing/sandbox.ts'

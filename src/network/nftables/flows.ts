@@ -6,14 +6,14 @@
  * connections of other frontends, and those to the task's own address.
  */
 import { setImmediate as nextTurn } from 'node:timers/promises'
-import { PROTOCOL_NUMBER } from '../netlink/ipvs-layout.ts'
+import { PROTOCOL_NUMBER } from '../netlink/generic/ipvs-layout.ts'
 import {
   decodeConnection,
   deleteConnection,
   dumpConnections,
   isAnswered,
-} from '../netlink/conntrack.ts'
-import type { Connection, ConnectionFilter } from '../netlink/conntrack.ts'
+} from '../netlink/netfilter/conntrack.ts'
+import type { Connection, ConnectionFilter } from '../netlink/netfilter/conntrack.ts'
 import type { NetlinkSocket } from '../netlink/socket.ts'
 import type { AddressFamily } from '../ports.ts'
 import type { Dropped } from './difference.ts'

@@ -2,8 +2,8 @@
 import { execFileSync } from 'node:child_process'
 import { createSocket } from 'node:dgram'
 import { at } from '../../base/assert.ts'
-import { TestBackend, ask, virtualServer } from '../conformance-peers.ts'
-import { affinityTable, clientSlot } from '../affinity.ts'
+import { TestBackend, ask, virtualServer } from '../conformance/conformance-peers.ts'
+import { affinityTable, clientSlot } from '../servers/affinity.ts'
 import { netnsPlace } from '../testing/netns-sockets.ts'
 import type { NftablesBalancer } from './balancer.ts'
 import {

@@ -7,8 +7,8 @@
  * which holds the event loop for long.
  */
 import type { NetlinkRequest } from '../netlink/message-writer.ts'
-import { addElements, deleteElements } from '../netlink/nft-element.ts'
-import type { NftSetRef } from '../netlink/nftables.ts'
+import { addElements, deleteElements } from '../netlink/netfilter/nft-element.ts'
+import type { NftSetRef } from '../netlink/netfilter/nftables.ts'
 import { KernelRules } from '../nft/kernel-rules.ts'
 import type { NftPlace } from '../nft/kernel-rules.ts'
 import type { AddressFamily } from '../ports.ts'
@@ -17,8 +17,8 @@ import type { Change, Element } from './difference.ts'
 import { decodeElement, encodeElement, encodeKey, mapOf } from './element-codec.ts'
 import { frontendText } from './placement.ts'
 import type { Frontend, Placement, Target } from './placement.ts'
-import { FRONTEND_KINDS, balancerRules } from './skeleton.ts'
-import type { MapName } from './skeleton.ts'
+import { FRONTEND_KINDS, balancerRules } from './base-ruleset.ts'
+import type { MapName } from './base-ruleset.ts'
 
 /** Elements of a transaction, unless one frontend has more: 1 to 2 ms of encoding. */
 const CHUNK_ELEMENTS = 300

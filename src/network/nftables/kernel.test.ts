@@ -14,8 +14,8 @@ import {
   freePort,
   udpBackend,
   virtualServer,
-} from '../conformance-peers.ts'
-import { testLoadBalancer } from '../conformance.ts'
+} from '../conformance/conformance-peers.ts'
+import { testLoadBalancer } from '../conformance/conformance.ts'
 import { kernelLack } from '../netlink/testing/sandbox.ts'
 import type { Backend } from '../ports.ts'
 import { NODE_ADDRESS } from '../testing/kernel-stage.ts'

@@ -10,11 +10,11 @@
  * restart, whose connections may go on.
  */
 import { at } from '../../base/assert.ts'
-import { canonicalAddress } from '../netlink/address.ts'
+import { canonicalAddress } from '../netlink/rtnetlink/address.ts'
 import { ANY_ADDRESS, addressFamily, isLoopbackAddress } from '../ports.ts'
 import type { AddressFamily, Backend, VirtualServer } from '../ports.ts'
-import { REFUSE_CHAIN, pickChain } from './skeleton.ts'
-import type { FrontendKind } from './skeleton.ts'
+import { REFUSE_CHAIN, pickChain } from './base-ruleset.ts'
+import type { FrontendKind } from './base-ruleset.ts'
 import { shareSlots } from './slots.ts'
 
 /** Number of the first slot that no packet picks. */

@@ -12,7 +12,7 @@
  */
 import { assert, at } from '../../base/assert.ts'
 import type { Backend } from '../ports.ts'
-import { affinityTable } from '../affinity.ts'
+import { affinityTable } from '../servers/affinity.ts'
 
 /** Largest number of slots that a server has for its own sum of weights. */
 export const EXACT_SLOTS_MAX = 128

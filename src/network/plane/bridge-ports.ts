@@ -9,12 +9,12 @@
  */
 import { vethName } from '../../host/kernel-names.ts'
 import type { HostSettings } from '../host-settings.ts'
-import { decodeLink } from '../netlink/link-reply.ts'
-import { dumpLinks, setBridgePort } from '../netlink/link.ts'
+import { decodeLink } from '../netlink/rtnetlink/link-reply.ts'
+import { dumpLinks, setBridgePort } from '../netlink/rtnetlink/link.ts'
 import { isNetlinkError } from '../netlink/netlink-error.ts'
 import type { NetlinkSocket } from '../netlink/socket.ts'
 import type { RouteChanges } from './routes.ts'
-import type { PlaneTask } from './wanted-plane.ts'
+import type { PlaneTask } from './desired-plane.ts'
 
 const IPV4_FILTER = 'net/bridge/bridge-nf-call-iptables'
 const IPV6_FILTER = 'net/bridge/bridge-nf-call-ip6tables'

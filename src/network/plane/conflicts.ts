@@ -3,7 +3,7 @@
  * local, or refused to strangers, they would cut the host off; so they are left out and said. Pure.
  */
 import { ipv4Range, rangesOverlap } from '../../base/ipv4.ts'
-import type { WantedPlane } from './wanted-plane.ts'
+import type { WantedPlane } from './desired-plane.ts'
 
 /** An address with its prefix, or where a route leads, on a device that is not the plane's. */
 export interface ForeignAddress {

@@ -8,13 +8,13 @@
  * gone), and no device makes a link-local address: what answers there is what we put there.
  */
 import { SwarmError } from '../../base/errors.ts'
-import { decodeLink } from '../netlink/link-reply.ts'
-import type { Link } from '../netlink/link-reply.ts'
-import { deleteLink, dumpLinks, getLink, newLink, setLink } from '../netlink/link.ts'
-import type { LinkChanges, LinkKind } from '../netlink/link.ts'
+import { decodeLink } from '../netlink/rtnetlink/link-reply.ts'
+import type { Link } from '../netlink/rtnetlink/link-reply.ts'
+import { deleteLink, dumpLinks, getLink, newLink, setLink } from '../netlink/rtnetlink/link.ts'
+import type { LinkChanges, LinkKind } from '../netlink/rtnetlink/link.ts'
 import type { NetlinkRequest } from '../netlink/message-writer.ts'
 import { isNetlinkError } from '../netlink/netlink-error.ts'
-import { TABLE_LOCAL } from '../netlink/route-layout.ts'
+import { TABLE_LOCAL } from '../netlink/rtnetlink/route-layout.ts'
 import {
   decodeAddress,
   decodeRoute,
@@ -22,14 +22,14 @@ import {
   dumpAddresses,
   dumpRoutes,
   setAddress,
-} from '../netlink/route.ts'
-import type { LinkAddress, Route } from '../netlink/route.ts'
+} from '../netlink/rtnetlink/route.ts'
+import type { LinkAddress, Route } from '../netlink/rtnetlink/route.ts'
 import type { NetlinkSocket } from '../netlink/socket.ts'
 import type { ForeignAddress } from './conflicts.ts'
 import { difference } from './difference.ts'
 import { ipv6Of } from '../../store/ipv6.ts'
 import { kernelNames, macOfBridge, macOfNode } from '../../host/kernel-names.ts'
-import type { WantedPlane, WireguardPeers } from './wanted-plane.ts'
+import type { WantedPlane, WireguardPeers } from './desired-plane.ts'
 
 /** Bytes that VXLAN puts around a packet: Ethernet, VXLAN, UDP, and the underlay's IP header. */
 export const OVERHEAD_BYTES = { ipv4: 50, ipv6: 70 } as const

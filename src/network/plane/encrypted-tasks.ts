@@ -7,11 +7,11 @@
 import { rangeText, ipv4Range } from '../../base/ipv4.ts'
 import { kernelNames } from '../../host/kernel-names.ts'
 import type { NetlinkRequest } from '../netlink/message-writer.ts'
-import { deleteRoute, setRoute } from '../netlink/route.ts'
-import type { Route } from '../netlink/route.ts'
-import { TABLE_MAIN } from '../netlink/route-layout.ts'
-import { deleteRule, newRule } from '../netlink/rule.ts'
-import type { Rule } from '../netlink/rule.ts'
+import { deleteRoute, setRoute } from '../netlink/rtnetlink/route.ts'
+import type { Route } from '../netlink/rtnetlink/route.ts'
+import { TABLE_MAIN } from '../netlink/rtnetlink/route-layout.ts'
+import { deleteRule, newRule } from '../netlink/rtnetlink/rule.ts'
+import type { Rule } from '../netlink/rtnetlink/rule.ts'
 import type { NetlinkSocket } from '../netlink/socket.ts'
 import { difference } from './difference.ts'
 import { addressOf, encryptedHop, familiesOf } from './families.ts'
@@ -31,8 +31,8 @@ import {
   send,
 } from './routes.ts'
 import type { RouteChanges, RouteDevices } from './routes.ts'
-import { ENCRYPTED } from './wanted-plane.ts'
-import type { WantedPlane } from './wanted-plane.ts'
+import { ENCRYPTED } from './desired-plane.ts'
+import type { WantedPlane } from './desired-plane.ts'
 
 /** Behind the rules for answers, which lead back the way their clients came. */
 const PRIORITY = RULE_PRIORITY + 10

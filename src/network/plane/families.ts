@@ -1,7 +1,7 @@
 /** The plane's addresses in IPv4 and IPv6. Pure. */
 import { ipv6Of, ipv6RangeOf } from '../../store/ipv6.ts'
 import type { PlaneFamily } from './plane-elements.ts'
-import type { WantedPlane } from './wanted-plane.ts'
+import type { WantedPlane } from './desired-plane.ts'
 
 /** The families that the plane speaks. */
 export function familiesOf(wanted: WantedPlane): readonly PlaneFamily[] {

@@ -9,12 +9,12 @@ import {
   dumpNeighbours,
   setForwardingEntry,
   setNeighbour,
-} from '../netlink/neighbour.ts'
-import type { ForwardingEntry, Neighbour } from '../netlink/neighbour.ts'
+} from '../netlink/rtnetlink/neighbour.ts'
+import type { ForwardingEntry, Neighbour } from '../netlink/rtnetlink/neighbour.ts'
 import type { NetlinkSocket } from '../netlink/socket.ts'
 import { difference } from './difference.ts'
 import { addressOf, familiesOf } from './families.ts'
-import type { PlanePeer, WantedPlane } from './wanted-plane.ts'
+import type { PlanePeer, WantedPlane } from './desired-plane.ts'
 
 /** Requests that give a device these permanent neighbours and no others. */
 export async function neighbourRequests(

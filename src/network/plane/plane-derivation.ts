@@ -23,7 +23,7 @@ import {
   planeBase,
   serviceMemberships,
   taskMemberships,
-} from './wanted-plane.ts'
+} from './desired-plane.ts'
 import type {
   Members,
   Membership,
@@ -34,7 +34,7 @@ import type {
   PlaneScene,
   PlaneTask,
   WantedPlane,
-} from './wanted-plane.ts'
+} from './desired-plane.ts'
 
 /** Addresses that came to a network or left it, by its id. */
 export type TouchedMembers = ReadonlyMap<string, ReadonlySet<string>>

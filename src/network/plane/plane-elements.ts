@@ -8,8 +8,8 @@ import type { TouchedElement } from '../nft/mirrored-table.ts'
 import type { SetElement, SetType } from '../nft/set-element.ts'
 import { ipv6Of } from '../../store/ipv6.ts'
 import { ipv4Text, mergedRanges } from '../../base/ipv4.ts'
-import { ENCRYPTED, encryptedMark } from './wanted-plane.ts'
-import type { PlaneNetwork, PlaneTask, WantedPlane } from './wanted-plane.ts'
+import { ENCRYPTED, encryptedMark } from './desired-plane.ts'
+import type { PlaneNetwork, PlaneTask, WantedPlane } from './desired-plane.ts'
 
 /** A family that the plane speaks. */
 export type PlaneFamily = 'ipv4' | 'ipv6'

@@ -8,13 +8,13 @@ import type { Logger } from '../../base/log.ts'
 import type { StoreView } from '../../store/view.ts'
 import type { Programmed } from '../drain/progress.ts'
 import type { OwnTasks } from '../own-tasks.ts'
-import type { Passing } from '../ways/tunnel-trial.ts'
+import type { Passing } from '../paths/tunnel-trial.ts'
 import { StoreFollower } from '../store-follower.ts'
 import { TimeSlices } from '../time-slices.ts'
 import { PlaneDerivation } from './plane-derivation.ts'
 import type { TouchedMembers } from './plane-derivation.ts'
 import type { PlaneReport } from './plane.ts'
-import type { WantedPlane } from './wanted-plane.ts'
+import type { WantedPlane } from './desired-plane.ts'
 
 /** Milliseconds between comparisons of everything with the kernel. */
 export const PLANE_VERIFY_MS = 60_000

@@ -17,11 +17,11 @@
  */
 import type { NetlinkRequest } from '../netlink/message-writer.ts'
 import { isNetlinkError } from '../netlink/netlink-error.ts'
-import { decodeRoute, deleteRoute, dumpRoutes, setRoute } from '../netlink/route.ts'
-import type { Route } from '../netlink/route.ts'
-import { TABLE_LOCAL, TABLE_MAIN } from '../netlink/route-layout.ts'
-import { decodeRule, deleteRule, dumpRules, newRule } from '../netlink/rule.ts'
-import type { Rule } from '../netlink/rule.ts'
+import { decodeRoute, deleteRoute, dumpRoutes, setRoute } from '../netlink/rtnetlink/route.ts'
+import type { Route } from '../netlink/rtnetlink/route.ts'
+import { TABLE_LOCAL, TABLE_MAIN } from '../netlink/rtnetlink/route-layout.ts'
+import { decodeRule, deleteRule, dumpRules, newRule } from '../netlink/rtnetlink/rule.ts'
+import type { Rule } from '../netlink/rtnetlink/rule.ts'
 import type { NetlinkSocket } from '../netlink/socket.ts'
 import { endOf } from '../wireguard/layout.ts'
 import type { PlaneDevices } from './devices.ts'
@@ -31,8 +31,8 @@ import { forwardingRequests, neighbourRequests } from './neighbours.ts'
 import { kernelNames } from '../../host/kernel-names.ts'
 import type { PlaneFamily } from './plane-elements.ts'
 import { ipv4Number } from '../../base/ipv4.ts'
-import { encryptedMark } from './wanted-plane.ts'
-import type { PlanePeer, WantedPlane } from './wanted-plane.ts'
+import { encryptedMark } from './desired-plane.ts'
+import type { PlanePeer, WantedPlane } from './desired-plane.ts'
 
 /** Who made a route or rule, in the kernel's own field: `S`. */
 export const ROUTE_PROTOCOL = 83

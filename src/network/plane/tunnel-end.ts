@@ -3,12 +3,12 @@
  * subnet. Kernels before 5.14 take that for an address of all the subnet's hosts, and would not
  * answer.
  */
-import { deleteRoute } from '../netlink/route.ts'
-import { TABLE_LOCAL } from '../netlink/route-layout.ts'
+import { deleteRoute } from '../netlink/rtnetlink/route.ts'
+import { TABLE_LOCAL } from '../netlink/rtnetlink/route-layout.ts'
 import type { NetlinkSocket } from '../netlink/socket.ts'
 import { ADDRESS_BITS, routesOf, send } from './routes.ts'
 import type { RouteChanges } from './routes.ts'
-import type { WantedPlane } from './wanted-plane.ts'
+import type { WantedPlane } from './desired-plane.ts'
 
 /** What the kernel puts there for a route that it makes itself. */
 const KERNEL_PROTOCOL = 2

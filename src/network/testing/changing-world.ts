@@ -26,7 +26,7 @@ import {
 } from '../../store/testing/fixtures.ts'
 import type { Action, CreateAction, Draft } from '../../store/transactions/transaction.ts'
 import type { Commit } from '../../store/view.ts'
-import type { LinkState } from '../wanted-servers.ts'
+import type { LinkState } from '../servers/desired-servers.ts'
 
 /** The node that derives. */
 export const HERE = 'n0'

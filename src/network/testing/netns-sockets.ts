@@ -9,8 +9,8 @@ import { Socket } from 'node:net'
 import type { Server } from 'node:net'
 import { promisify } from 'node:util'
 import koffi from 'koffi'
-import type { Place } from '../conformance-peers.ts'
-import { AF_INET6, addressBytes, addressText, familyOf } from '../netlink/address.ts'
+import type { Place } from '../conformance/conformance-peers.ts'
+import { AF_INET6, addressBytes, addressText, familyOf } from '../netlink/rtnetlink/address.ts'
 
 const CLONE_NEWNET = 0x4000_0000
 const SOCK_STREAM = 1

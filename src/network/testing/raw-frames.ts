@@ -4,7 +4,7 @@
  */
 import { closeSync, openSync } from 'node:fs'
 import koffi from 'koffi'
-import { addressBytes, macBytes } from '../netlink/address.ts'
+import { addressBytes, macBytes } from '../netlink/rtnetlink/address.ts'
 
 const CLONE_NEWNET = 0x4000_0000
 const AF_PACKET = 17

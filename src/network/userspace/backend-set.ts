@@ -13,7 +13,7 @@ import { assert, at } from '../../base/assert.ts'
 import type { Clock } from '../../base/clock.ts'
 import type { Random } from '../../base/random.ts'
 import { SwarmError } from '../../base/errors.ts'
-import { affinityTable, clientSlot } from '../affinity.ts'
+import { affinityTable, clientSlot } from '../servers/affinity.ts'
 import type { Backend, VirtualServer } from '../ports.ts'
 
 /** How the next backend is chosen. */

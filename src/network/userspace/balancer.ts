@@ -11,8 +11,8 @@ import type { Clock } from '../../base/clock.ts'
 import type { Logger } from '../../base/log.ts'
 import type { Random } from '../../base/random.ts'
 import { SerialQueue } from '../../base/serial-queue.ts'
-import { drained } from '../drained.ts'
-import type { Drained } from '../drained.ts'
+import { drained } from '../servers/drained.ts'
+import type { Drained } from '../servers/drained.ts'
 import type {
   Backend,
   BalancerFault,
@@ -21,7 +21,7 @@ import type {
   ServerChange,
   VirtualServer,
 } from '../ports.ts'
-import { changeTo, takeOver } from '../server-change.ts'
+import { changeTo, takeOver } from '../servers/server-change.ts'
 import { StepSlices } from '../time-slices.ts'
 import type { Scheduling } from './backend-set.ts'
 import { READ_BYTES_MAX } from './direct-socket.ts'

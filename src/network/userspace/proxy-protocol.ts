@@ -3,7 +3,7 @@
  * bytes of a connection, before the client's own. Pure.
  * Source: the specification of HAProxy, `doc/proxy-protocol.txt`, §2.2.
  */
-import { addressBytes } from '../netlink/address.ts'
+import { addressBytes } from '../netlink/rtnetlink/address.ts'
 
 /** No client begins a connection of any protocol with these bytes. */
 const SIGNATURE = [0x0d, 0x0a, 0x0d, 0x0a, 0x00, 0x0d, 0x0a, 0x51, 0x55, 0x49, 0x54, 0x0a]

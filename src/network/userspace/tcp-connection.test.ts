@@ -14,7 +14,7 @@ import {
   pause,
   stalled,
   virtualServer,
-} from '../conformance-peers.ts'
+} from '../conformance/conformance-peers.ts'
 import { UserspaceBalancer } from './balancer.ts'
 
 /** More than all buffers between two peers hold. */

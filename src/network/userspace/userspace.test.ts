@@ -23,8 +23,8 @@ import {
   freePort,
   pause,
   virtualServer,
-} from '../conformance-peers.ts'
-import { testLoadBalancer } from '../conformance.ts'
+} from '../conformance/conformance-peers.ts'
+import { testLoadBalancer } from '../conformance/conformance.ts'
 import type { Backend, RemoteDialer } from '../ports.ts'
 import { BackendSet } from './backend-set.ts'
 import { UserspaceBalancer } from './balancer.ts'

@@ -8,13 +8,13 @@
  */
 import { randomBytes } from 'node:crypto'
 import { kernelNames } from '../../host/kernel-names.ts'
-import { resolveFamily } from '../netlink/generic.ts'
-import type { Link } from '../netlink/link-reply.ts'
+import { resolveFamily } from '../netlink/generic/generic.ts'
+import type { Link } from '../netlink/rtnetlink/link-reply.ts'
 import type { Native } from '../../host/addon.ts'
 import { isNetlinkError } from '../netlink/netlink-error.ts'
-import { TABLE_MAIN } from '../netlink/route-layout.ts'
-import { deleteRoute, setAddress, setRoute } from '../netlink/route.ts'
-import type { Route } from '../netlink/route.ts'
+import { TABLE_MAIN } from '../netlink/rtnetlink/route-layout.ts'
+import { deleteRoute, setAddress, setRoute } from '../netlink/rtnetlink/route.ts'
+import type { Route } from '../netlink/rtnetlink/route.ts'
 import { NetlinkSocket } from '../netlink/socket.ts'
 import {
   KEY_BYTES,
@@ -24,14 +24,14 @@ import {
   dumpWireguard,
   setWireguard,
   setWireguardPeer,
-} from '../netlink/wireguard.ts'
-import type { WireguardDevice, WireguardRef } from '../netlink/wireguard.ts'
+} from '../netlink/generic/wireguard.ts'
+import type { WireguardDevice, WireguardRef } from '../netlink/generic/wireguard.ts'
 import { KernelRules } from '../nft/kernel-rules.ts'
 import type { NftPlace } from '../nft/kernel-rules.ts'
 import { OVERHEAD_BYTES, ensureDevice, removeDevices } from '../plane/devices.ts'
 import { difference } from '../plane/difference.ts'
 import { ROUTE_PROTOCOL, routeText, routesOf } from '../plane/routes.ts'
-import type { WantedPlane, WireguardPeers } from '../plane/wanted-plane.ts'
+import type { WantedPlane, WireguardPeers } from '../plane/desired-plane.ts'
 import { endOf, innerIdOf, portOf } from './layout.ts'
 import { wireguardRules, wireguardTable } from './rules.ts'
 

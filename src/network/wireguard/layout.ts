@@ -5,7 +5,7 @@
  * own address. So it joins the nodes' ends alone, and a second VXLAN network runs between these.
  */
 import { ipv4Number, ipv4Text } from '../../base/ipv4.ts'
-import type { WantedPlane } from '../plane/wanted-plane.ts'
+import type { WantedPlane } from '../plane/desired-plane.ts'
 
 /** 240.0.0.0/4, which is reserved and routed nowhere. */
 const ENDS = 0xf000_0000

@@ -10,7 +10,7 @@ import { kernelNames } from '../../host/kernel-names.ts'
 import { ipv6RangeOf } from '../../store/ipv6.ts'
 import { countRules, digestOf, tableScript } from '../nft/table-rules.ts'
 import type { RuledTable, TableRules } from '../nft/table-rules.ts'
-import type { PlanePeer, WantedPlane } from '../plane/wanted-plane.ts'
+import type { PlanePeer, WantedPlane } from '../plane/desired-plane.ts'
 import { endOf, innerIdOf } from './layout.ts'
 
 /** Fields of a VXLAN packet, in bits from the start of its UDP header (RFC 7348). */

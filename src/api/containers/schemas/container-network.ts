@@ -1,7 +1,7 @@
 /** How a container is to be connected: `--network`, `-p`, and what clients say of each network. */
 import type { z } from 'zod'
 import { SwarmError } from '../../../base/errors.ts'
-import type { EndpointRequest, HostPortRequest } from '../../../base/local-network.ts'
+import type { EndpointRequest, HostPortRequest } from '../../../network/local/local-network.ts'
 import { withoutUndefined } from '../../../base/without-undefined.ts'
 import type { NetworkWish } from '../../../runtime/standalone-container.ts'
 import type { ContainerBody, HostConfig, endpointSettings } from './container-body.ts'

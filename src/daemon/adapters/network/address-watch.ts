@@ -14,7 +14,7 @@ import type { Logger } from '../../../base/log.ts'
 import { NetlinkMonitor } from '../../../network/netlink/monitor.ts'
 import type { Native, NativeLoad } from '../../../host/addon.ts'
 import { isNetlinkError } from '../../../network/netlink/netlink-error.ts'
-import { RTNLGRP } from '../../../network/netlink/route-layout.ts'
+import { RTNLGRP } from '../../../network/netlink/rtnetlink/route-layout.ts'
 
 /** From an event to the look: an interface that comes up brings several. */
 export const COALESCE_MS = 200

@@ -6,17 +6,17 @@ import { taskNetworking } from '../../../agent/task-plan.ts'
 import { SwarmError } from '../../../base/errors.ts'
 import { macOfTask } from '../../../host/kernel-names.ts'
 import { ipv4Range } from '../../../base/ipv4.ts'
-import { isOfSwarm } from '../../../base/local-network.ts'
+import { isOfSwarm } from '../../../network/local/local-network.ts'
 import type {
   AttachableNetworks,
   Endpoint,
   EndpointRequest,
   JoiningContainer,
-} from '../../../base/local-network.ts'
+} from '../../../network/local/local-network.ts'
 import { findNetwork } from '../../../control/allocator/networks.ts'
 import type { KnownNames } from '../../../network/dns/responder.ts'
 import type { Place } from '../../../network/local/network-files.ts'
-import type { OverlayPlane } from '../../../network/local/places.ts'
+import type { OverlayPlane } from '../../../network/local/endpoints.ts'
 import { FORMAT_FIRST, formatOf } from '../../../store/format.ts'
 import { assertAttachable } from '../../../store/tables/networks.ts'
 import type { Network } from '../../../store/tables/networks.ts'

@@ -24,9 +24,9 @@ import {
   loopbackMesh,
   pause,
 } from '../../../mesh/testing/swarm.ts'
-import { freePort } from '../../../network/conformance-peers.ts'
+import { freePort } from '../../../network/conformance/conformance-peers.ts'
 import { ACKNOWLEDGE_MS_MAX, DrainBarrier } from '../../../network/drain/drain-barrier.ts'
-import { PROGRAMMED_METHOD, ProgrammedServer } from '../../../network/drain/question.ts'
+import { PROGRAMMED_METHOD, ProgrammedServer } from '../../../network/drain/drain-request.ts'
 import { NetworkReconciler } from '../../../network/network.ts'
 import type {
   BalancerFault,

@@ -31,8 +31,8 @@ import {
   nativeSettings,
   plainSettings,
 } from '../../../network/setting-access.ts'
-import { openEcho } from '../../../network/ways/echo-socket.ts'
-import type { Echo, EchoAnswer } from '../../../network/ways/echo-socket.ts'
+import { openEcho } from '../../../network/paths/echo-socket.ts'
+import type { Echo, EchoAnswer } from '../../../network/paths/echo-socket.ts'
 import { hostRecordFile } from './host-record.ts'
 import { PlaneTaskNetworks } from './plane-task-networks.ts'
 

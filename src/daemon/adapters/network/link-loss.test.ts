@@ -22,7 +22,7 @@ import {
   freePort,
   udpBackend,
   virtualServer,
-} from '../../../network/conformance-peers.ts'
+} from '../../../network/conformance/conformance-peers.ts'
 import { DIAL_METHOD, DialServer, StreamDialer } from '../../../network/remote-dial.ts'
 import { ServiceScene, port, running, userspace } from '../../../network/testing/service-scene.ts'
 import { contentOf, sampleTransfer } from '../../../raft/testing/sample-transfer.ts'

@@ -1,9 +1,9 @@
 /** How the load balancer sees other nodes: the mesh's links, as `network/` names their states. */
 import type { Mesh, RequestOptions } from '../../../mesh/ports.ts'
 import type { AskedPeers } from '../../../network/drain/peer-lanes.ts'
-import { PROGRAMMED_METHOD } from '../../../network/drain/question.ts'
-import type { WayLinks } from '../../../network/ways/overlay-ways.ts'
-import type { LinkState } from '../../../network/wanted-servers.ts'
+import { PROGRAMMED_METHOD } from '../../../network/drain/drain-request.ts'
+import type { WayLinks } from '../../../network/paths/overlay-paths.ts'
+import type { LinkState } from '../../../network/servers/desired-servers.ts'
 import { FORMAT_FIRST } from '../../../store/format.ts'
 
 /** Links of a mesh. */

@@ -3,7 +3,7 @@
  * (`fixtures/recorded.jsonl`: one message or reply a line, with the command).
  */
 import { readFileSync } from 'node:fs'
-import type { ServiceKey, ServiceOptions } from '../ipvs.ts'
+import type { ServiceKey, ServiceOptions } from '../generic/ipvs.ts'
 import { MessageWriter } from '../message-writer.ts'
 import type { NetlinkRequest } from '../message-writer.ts'
 import { readMessages } from '../message.ts'

@@ -35,8 +35,8 @@ import type { RemoteConnection } from '../../ports.ts'
 import { Plane } from '../plane.ts'
 import type { PlaneReport } from '../plane.ts'
 import { TaskLinks } from '../task-links.ts'
-import { wantedPlane } from '../wanted-plane.ts'
-import type { WantedPlane } from '../wanted-plane.ts'
+import { wantedPlane } from '../desired-plane.ts'
+import type { WantedPlane } from '../desired-plane.ts'
 
 /** Seconds that a packet may stay unanswered before that counts as lost. */
 const ANSWER_SECONDS = 3

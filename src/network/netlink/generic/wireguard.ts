@@ -1,0 +1,147 @@
+/**
+ * WireGuard's generic netlink family: requests and answers. Pure. Keys are 32 bytes, public ones as
+ * base64. Source: `include/uapi/linux/wireguard.h`.
+ */
+import { AF_INET, addressBytes, addressText, familyOf } from '../rtnetlink/address.ts'
+import { required } from '../attributes.ts'
+import type { Attributes } from '../attributes.ts'
+import { IS_LITTLE_ENDIAN } from '../byte-order.ts'
+import { genericAttributes, genericHeader } from './generic.ts'
+import type { MessageWriter, NetlinkRequest } from '../message-writer.ts'
+import { NLM_F_DUMP } from '../message.ts'
+import type { NetlinkMessage } from '../message.ts'
+
+/** Name of the family. */
+export const WIREGUARD_FAMILY = 'wireguard'
+/** Length of a key. */
+export const KEY_BYTES = 32
+
+const VERSION = 1
+const COMMAND = { get: 0, set: 1 } as const
+const DEVICE = { index: 1, privateKey: 3, publicKey: 4, port: 6, peers: 8 } as const
+const PEER = { key: 1, flags: 3, endpoint: 4, allowed: 9 } as const
+const PEER_FLAG = { remove: 1, replaceAllowed: 2 } as const
+const ALLOWED = { family: 1, address: 2, bits: 3 } as const
+const ONE_ADDRESS_BITS = 32
+/** `struct sockaddr_in` and `sockaddr_in6`. */
+const SOCKET_ADDRESS = { ipv4: { bytes: 16, start: 4 }, ipv6: { bytes: 28, start: 8 } } as const
+
+/** A device: the family's id, and the device's index. */
+export interface WireguardRef {
+  readonly family: number
+  readonly link: number
+}
+
+/** A peer that may use one IPv4 address. */
+export interface WireguardPeer {
+  readonly key: string
+  /** Undefined: it has none. */
+  readonly address: string | undefined
+}
+
+/** A device as the kernel has it. */
+export interface WireguardDevice {
+  /** Undefined: it has no key yet. */
+  readonly key: string | undefined
+  readonly port: number
+  readonly peers: readonly WireguardPeer[]
+}
+
+/** Reads a device: for `dump`. */
+export function dumpWireguard(device: WireguardRef): NetlinkRequest {
+  return { ...request(device, 'get', () => {}), flags: NLM_F_DUMP }
+}
+
+/** The device of all messages of a dump. @throws NetlinkError EBADMSG */
+export function decodeWireguard(messages: readonly NetlinkMessage[]): WireguardDevice {
+  const parts = messages.map(genericAttributes)
+  const key = parts[0]?.bytes(DEVICE.publicKey)
+  const peers = parts.flatMap((part) => part.list(DEVICE.peers)).map(decodePeer)
+  return {
+    key: key && Buffer.from(key).toString('base64'),
+    port: parts[0]?.u16(DEVICE.port) ?? 0,
+    // A peer may continue in the next message, and its address comes last.
+    peers: [...new Map(peers.map((peer) => [peer.key, peer])).values()],
+  }
+}
+
+/** Sets key and port. EADDRINUSE when the port is taken. */
+export function setWireguard(
+  device: WireguardRef,
+  values: { readonly privateKey: Uint8Array; readonly port: number },
+): NetlinkRequest {
+  return request(device, 'set', (writer) => {
+    writer.bytesOf(DEVICE.privateKey, values.privateKey)
+    writer.u16(DEVICE.port, values.port)
+  })
+}
+
+/** Adds or changes a peer. Without a host it must speak first. */
+export function setWireguardPeer(
+  device: WireguardRef,
+  peer: { readonly key: string; readonly address: string },
+  { host, port }: { readonly host: string | undefined; readonly port: number },
+): NetlinkRequest {
+  return peerRequest(device, peer.key, (writer) => {
+    writer.u32(PEER.flags, PEER_FLAG.replaceAllowed)
+    if (host !== undefined) writer.bytesOf(PEER.endpoint, socketAddress(host, port))
+    listOfOne(writer, PEER.allowed, () => {
+      writer.u16(ALLOWED.family, AF_INET)
+      writer.bytesOf(ALLOWED.address, addressBytes(peer.address))
+      writer.u8(ALLOWED.bits, ONE_ADDRESS_BITS)
+    })
+  })
+}
+
+/** Removes a peer, if it is there. */
+export function deleteWireguardPeer(device: WireguardRef, key: string): NetlinkRequest {
+  return peerRequest(device, key, (writer) => writer.u32(PEER.flags, PEER_FLAG.remove))
+}
+
+type Write = (writer: MessageWriter) => void
+
+function request(device: WireguardRef, verb: keyof typeof COMMAND, write: Write): NetlinkRequest {
+  return {
+    operation: `${verb} WireGuard device`,
+    type: device.family,
+    flags: 0,
+    body: (writer) => {
+      genericHeader(writer, COMMAND[verb], VERSION)
+      writer.u32(DEVICE.index, device.link)
+      write(writer)
+    },
+  }
+}
+
+function peerRequest(device: WireguardRef, key: string, write: Write): NetlinkRequest {
+  return request(device, 'set', (writer) => {
+    listOfOne(writer, DEVICE.peers, () => {
+      writer.bytesOf(PEER.key, Buffer.from(key, 'base64'))
+      write(writer)
+    })
+  })
+}
+
+function listOfOne(writer: MessageWriter, type: number, write: () => void): void {
+  writer.nested(type, () => writer.nested(0, write))
+}
+
+function socketAddress(host: string, port: number): Uint8Array {
+  const family = familyOf(host)
+  const layout = SOCKET_ADDRESS[family === AF_INET ? 'ipv4' : 'ipv6']
+  const bytes = new Uint8Array(layout.bytes)
+  const view = new DataView(bytes.buffer)
+  view.setUint16(0, family, IS_LITTLE_ENDIAN)
+  view.setUint16(2, port)
+  bytes.set(addressBytes(host), layout.start)
+  return bytes
+}
+
+function decodePeer(peer: Attributes): WireguardPeer {
+  const allowed = peer.list(PEER.allowed).find((one) => one.u16(ALLOWED.family) === AF_INET)
+  const address = allowed?.bytes(ALLOWED.address)
+  return {
+    key: Buffer.from(required(peer.bytes(PEER.key), 'key of a peer')).toString('base64'),
+    address: address && addressText(AF_INET, address),
+  }
+}

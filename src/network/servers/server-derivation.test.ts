@@ -1,0 +1,83 @@
+/** What a derivation of servers costs, and what it is told during its pauses. */
+import test from 'ava'
+import { at } from '../../base/assert.ts'
+import { Store } from '../../store/store.ts'
+import { nodeDraft, serviceDraft, serviceSpec, writeTo } from '../../store/testing/fixtures.ts'
+import type { Action } from '../../store/transactions/transaction.ts'
+import { ServerDerivation } from './server-derivation.ts'
+import { TimeSlices } from '../time-slices.ts'
+
+const OPTIONS = { nodeId: 'n0', listenAddress: '0.0.0.0', routed: true, hasVirtualAddresses: true }
+
+/** The store of two nodes. */
+function smallStore(): Store {
+  const store = new Store()
+  for (const id of ['n0', 'n1']) {
+    writeTo(store, { type: 'create', table: 'nodes', object: nodeDraft(id) })
+  }
+  return store
+}
+
+test('what does not concern servers is passed over, and a restored store is read anew', async (t) => {
+  const store = smallStore()
+  const write = (...actions: Action[]): void => writeTo(store, ...actions)
+  const slices = new TimeSlices({ monotonicMs: () => 0 })
+  const derivation = new ServerDerivation({ store, slices }, OPTIONS)
+  const heard: boolean[] = []
+  store.onCommit((commit) => heard.push(derivation.noteCommit(commit)))
+  const service = serviceDraft('s0', serviceSpec('s0'))
+  const endpoint = {
+    ports: [],
+    allocatedFor: 0,
+    virtualAddresses: [{ networkId: 'net', address: '10.96.0.1' }],
+  }
+  write({ type: 'create', table: 'services', object: { ...service, endpoint } })
+  await derivation.refresh()
+  write({ type: 'create', table: 'networks', object: { id: 'net', spec: { Name: 'net' } } })
+  const node = at(store.list('nodes'), 0)
+  const { meta, ...draft } = node
+  const object = { ...draft, description: { ...draft.description, hostname: 'renamed' } }
+  write({ type: 'update', table: 'nodes', object, version: meta.version })
+  t.deepEqual(heard, [true, false, false])
+  t.deepEqual(await derivation.refresh(), { set: [], removed: [] })
+  const { meta: later } = at(store.list('nodes'), 0)
+  const moved = { ...object, advertiseHost: '192.0.2.9' }
+  write({ type: 'update', table: 'nodes', object: moved, version: later.version })
+  t.true(heard.at(-1), 'tunnels to it end elsewhere now, or nowhere')
+  await derivation.refresh()
+  store.load(new Store().image())
+  t.is(heard.at(-1), true)
+  t.deepEqual(await derivation.refresh(), { set: [], removed: ['s0/net'] })
+})
+
+test('a service that goes during a pause leaves no server, one that comes back has its own', async (t) => {
+  const store = smallStore()
+  const write = (...actions: Action[]): void => writeTo(store, ...actions)
+  const ports = [
+    { protocol: 'tcp', targetPort: 80, publishedPort: 80, publishMode: 'ingress' },
+  ] as const
+  const object = { ...serviceDraft('s0', serviceSpec('s0')), endpoint: { ports, allocatedFor: 0 } }
+  const create: Action = { type: 'create', table: 'services', object }
+  const remove: Action = { type: 'remove', table: 'services', id: 's0' }
+  const during: Action[] = [remove]
+  const slices = {
+    maybeYield: async (): Promise<void> => {
+      const action = during.shift()
+      if (action !== undefined) write(action)
+      return Promise.resolve()
+    },
+  }
+  const derivation = new ServerDerivation({ store, slices }, OPTIONS)
+  store.onCommit((commit) => derivation.noteCommit(commit))
+  write(create)
+  t.deepEqual(await derivation.refresh(), { set: [], removed: [] })
+  write(create)
+  t.deepEqual(
+    (await derivation.refresh()).set.map(({ id }) => id),
+    ['s0/tcp/80'],
+  )
+  during.push(create)
+  write(remove)
+  const { set, removed } = await derivation.refresh()
+  t.deepEqual([set.map(({ id }) => id), removed], [['s0/tcp/80'], []])
+})
