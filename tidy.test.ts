@@ -6,8 +6,8 @@ import { globSync, readFileSync } from 'node:fs'
 import { dirname, join, relative } from 'node:path'
 import test from 'ava'
 import { ON_PURPOSE } from './cluster-tests/docker-answers/differences.ts'
-import { CI_PROOFS } from './cluster-tests/proofs.ts'
-import { RETRIED_FILES } from './cluster-tests/retried-files.ts'
+import { CI_PROOFS } from './cluster-tests/runner/extended.ts'
+import { RETRIED_FILES } from './cluster-tests/runner/retried-files.ts'
 import { TABLES, tableNames } from './src/store/tables.ts'
 
 /** A room's imports besides its own: rooms, or `x/y` for a folder or file of one. */

@@ -9,7 +9,7 @@ const others = [
   ...guests.files,
   ...emulated.files,
   ...short.files,
-  'cluster-tests/software.test.ts',
+  'cluster-tests/software/software.test.ts',
 ]
 
 export default {

@@ -1,4 +1,4 @@
 /** Every API call that changes node-local state, each followed by a power cut. */
-import { testPowerCuts } from '../acknowledged/cases.ts'
+import { testPowerCuts } from '../durability/acknowledged/cases.ts'
 
 testPowerCuts()

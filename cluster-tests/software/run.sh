@@ -1,5 +1,5 @@
 #!/bin/bash
-# Makes the images of examples/debian-images and runs their programs as services (cluster-tests/software.test.ts).
+# Makes the images of examples/debian-images and runs their programs as services (cluster-tests/software/software.test.ts).
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 sh scripts/prepare.sh --proofs
@@ -8,4 +8,4 @@ sh scripts/prepare.sh --proofs
 place=${SKEIN_CONTAINER_PLACE:-/var/tmp/skein-container}
 export SKEIN_SOFTWARE_IMAGES=$place/software.tar
 [ -f "$SKEIN_SOFTWARE_IMAGES" ] || examples/debian-images/make.sh "$SKEIN_SOFTWARE_IMAGES"
-exec npx ava --config cluster-tests/ava.config.js cluster-tests/software.test.ts
+exec npx ava --config cluster-tests/ava.config.js cluster-tests/software/software.test.ts

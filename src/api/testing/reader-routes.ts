@@ -1,6 +1,7 @@
 /**
  * Every route that read-only users may call. `routes.test.ts` compares this list with the route
- * table, and `cluster-tests/readers.test.ts` searches the response of each route for secrets.
+ * table, and `cluster-tests/security/readers.test.ts` searches the response of each route for
+ * secrets.
  */
 export const READER_ROUTES = `
   /_ping /version /info /system/df /events /swarm /swarm/unlockkey /nodes /nodes/{id}

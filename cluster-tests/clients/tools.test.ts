@@ -1,0 +1,228 @@
+/**
+ * Programs that people run on Docker's socket. Each test makes the calls of one, in its order, and
+ * checks the fields that it reads. Sources: Traefik `pkg/provider/docker`, Portainer `pkg/snapshot`
+ * and its agent's `docker/docker.go`, the script of containrrr/shepherd.
+ */
+import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import test from 'ava'
+import { send } from '../../src/api/testing/client.ts'
+import { at } from '../../src/base/assert.ts'
+import { lackOf, needing } from '../../src/base/testing/needs.ts'
+import { api, run, until } from '../harness/daemon.ts'
+import { docker } from '../harness/docker.ts'
+import { IMAGE, TestSwarm } from '../harness/swarm.ts'
+
+const NEEDS = ['docker', 'root', 'mounts', 'namespaces', 'nftables'] as const
+const toolTest = needing(...NEEDS).serial
+
+const STACK = `
+version: '3.8'
+services:
+  web:
+    image: ${IMAGE}
+    volumes: ['/var/run/docker.sock:/var/run/docker.sock:ro', 'data:/data']
+    deploy: { labels: { traefik.enable: 'true' } }
+volumes: { data: {} }
+`
+const PROJECT = `
+version: '3.8'
+services:
+  web: { image: '${IMAGE}', networks: [back], volumes: ['data:/data'] }
+  client:
+    image: ${IMAGE}
+    command: sh -c 'echo ahoy | tee /data/note; exec serve'
+    networks: [back]
+    volumes: ['data:/data']
+networks: { back: {} }
+volumes: { data: {} }
+`
+
+const swarm = new TestSwarm(1, 117)
+const node = swarm.node(0)
+
+async function ok(...words: readonly string[]): Promise<string> {
+  const { code, stdout, stderr } = await docker(node, ...words)
+  if (code !== 0) throw new Error(`docker ${words.join(' ')}: exit ${code}\n${stdout}${stderr}`)
+  return stdout.trim()
+}
+
+function get(path: string, filters?: object): Promise<unknown> {
+  const query = filters && `?filters=${encodeURIComponent(JSON.stringify(filters))}`
+  return api(node.socket, 'GET', `/v1.44${path}${query ?? ''}`)
+}
+
+/** The value at `path` of an answer, as text. @throws when it is absent or empty */
+function field(answer: unknown, path: string): string {
+  const value = path.split('.').reduce((inner, name) => Reflect.get(Object(inner), name), answer)
+  if (typeof value === 'number' || (typeof value === 'string' && value !== '')) return String(value)
+  throw new Error(`no ${path} in ${JSON.stringify(answer)}`)
+}
+
+function saved(name: string, text: string): string {
+  const path = join(swarm.directory, name)
+  writeFileSync(path, text)
+  return path
+}
+
+function untilServed(client: string, address: string): Promise<string> {
+  const url = `http://${at(address.split('/'), 0)}`
+  return until(`an answer of ${url}`, () => ok('exec', client, 'wget', '-qO-', url))
+}
+
+async function actionsOf(container: string): Promise<readonly string[]> {
+  const filters = encodeURIComponent(
+    JSON.stringify({ type: ['container'], container: [container] }),
+  )
+  const path = `/events?since=1&until=${Date.now() / 1000}&filters=${filters}`
+  const lines = (await send(node.socket, { path })).text.split('\n').filter(Boolean)
+  return lines.map((line) => field(JSON.parse(line), 'Action'))
+}
+
+test.before(async () => {
+  if (lackOf(...NEEDS) !== undefined) return
+  await swarm.start()
+  await swarm.form(1)
+  await swarm.loadImage()
+  await ok('stack', 'deploy', '--detach', '--compose-file', saved('stack.yml', STACK), 'shop')
+  await swarm.untilRunning(node, 1)
+})
+test.after.always(() => swarm[Symbol.asyncDispose]())
+
+toolTest('Traefik finds a service and its tasks, at addresses that answer', async (t) => {
+  const services = await get('/services')
+  t.like(services, [
+    { Spec: { Labels: { 'traefik.enable': 'true' }, EndpointSpec: { Mode: 'vip' } } },
+  ])
+  t.true(field(await get('/version'), 'ApiVersion') >= '1.44')
+  const networks = await get('/networks', { scope: { swarm: true } })
+  t.like(networks, [{ Name: 'ingress' }, { Name: 'shop_default' }])
+  const service = { [field(services, '0.ID')]: true }
+  const tasks = await get('/tasks', { service, 'desired-state': { running: true } })
+  t.like(tasks, [{ Slot: 1, Status: { State: 'running' } }])
+  t.like(await get(`/nodes/${field(tasks, '0.NodeID')}`), { Status: { Addr: node.host } })
+  t.is(field(tasks, '0.NetworksAttachments.0.Network.ID'), field(networks, '1.Id'))
+  t.is(field(services, '0.Endpoint.VirtualIPs.0.NetworkID'), field(networks, '1.Id'))
+  t.regex(field(services, '0.Endpoint.VirtualIPs.0.Addr'), /^[\d.]+\/\d+$/)
+  const address = field(tasks, '0.NetworksAttachments.0.Addresses.0')
+  t.regex(await untilServed('shop_web.1', address), /^replica /)
+})
+
+toolTest(
+  "Portainer's agent finds itself by its host name, and a snapshot is complete",
+  async (t) => {
+    const info = await get('/info')
+    t.like(info, { Name: 'n1', Swarm: { ControlAvailable: true } })
+    const own = await get(`/nodes/${field(info, 'Swarm.NodeID')}`)
+    t.like(own, { ManagerStatus: { Leader: true } })
+    const self = await get(`/containers/${await ok('exec', 'shop_web.1', 'hostname')}/json`)
+    t.like(self, { Config: { Labels: { 'com.docker.swarm.service.name': 'shop_web' } } })
+    const network = field(self, 'NetworkSettings.Networks.shop_default.NetworkID')
+    t.like(await get(`/networks/${network}`), { Scope: 'swarm', Ingress: false })
+
+    const Resources = {
+      NanoCPUs: Number(field(info, 'NCPU')) * 1e9,
+      MemoryBytes: Number(field(info, 'MemTotal')),
+    }
+    t.like(await get('/nodes'), [{ Description: { Resources } }])
+    t.like(await get('/services'), [{ Spec: { Labels: { 'com.docker.stack.namespace': 'shop' } } }])
+    const ImageID = field(await get('/images/json'), '0.Id')
+    const Mounts = [{ Destination: '/var/run/docker.sock' }, { Name: 'shop_data' }]
+    const listed = { State: 'running', Command: '/bin/serve', ImageID, Mounts }
+    t.like(await get('/containers/json?all=1'), [listed])
+    t.like(self, { Image: ImageID, Path: '/bin/serve' })
+    t.regex(field(self, 'Config.Env.0'), /^PATH=/)
+    t.like(await get('/volumes'), { Volumes: [{ Mountpoint: field(self, 'Mounts.1.Source') }] })
+    t.deepEqual(await get('/plugins'), [])
+  },
+)
+
+toolTest(
+  'Traefik and Prometheus learn of containers of both kinds, with their ports',
+  async (t) => {
+    // As Compose 2 and later ask for it.
+    const Labels = { 'com.docker.compose.project': 'own' }
+    await api(node.socket, 'POST', '/networks/create', { Name: 'own', Driver: '', Labels })
+    await ok('run', '--detach', '--network', 'own', IMAGE)
+    for (const network of ['own', 'shop_default']) {
+      const listed = await get('/containers/json', { network: [network] })
+      t.like(listed, [{ Ports: [{ PrivatePort: 80, Type: 'tcp' }] }])
+      const id = field(listed, '0.Id')
+      const shown = await get(`/containers/${id}/json`)
+      t.like(shown, { State: { Running: true }, NetworkSettings: { Ports: { '80/tcp': null } } })
+      await untilServed(id, field(shown, `NetworkSettings.Networks.${network}.IPAddress`))
+      t.deepEqual(await actionsOf(id), ['create', 'start'])
+      await ok('kill', id)
+      await until('its end to be told', async () => (await actionsOf(id)).includes('die'))
+    }
+  },
+)
+
+toolTest('shepherd tells an update that changed the image from one that did not', async (t) => {
+  t.true((await ok('version', '-f', '{{.Server.Version}}')) > '17.05')
+  await ok('tag', IMAGE, 'app:1')
+  await ok('service', 'create', '--detach', '--replicas', '0', '--name', 'app', 'app:1')
+  const imageOf = (spec: string): Promise<string> =>
+    ok('service', 'inspect', 'app', '-f', `{{.${spec}.TaskTemplate.ContainerSpec.Image}}`)
+  const isUpdated = async (): Promise<boolean> => {
+    await ok('service', 'update', 'app', '--detach', '--image=app:1')
+    return (await imageOf('PreviousSpec')) !== (await imageOf('Spec'))
+  }
+  const first = await imageOf('Spec')
+  t.false(await isUpdated())
+  const tar = join(swarm.directory, 'app.tar')
+  await ok('export', '--output', tar, await ok('create', IMAGE))
+  await ok('import', tar, 'app:1')
+  t.true(await isUpdated())
+  t.false(await isUpdated())
+  await ok('service', 'rollback', '--detach', 'app')
+  t.is(await imageOf('Spec'), first)
+})
+
+toolTest(
+  'files go into a container before its start, as with testcontainers, and out after its end',
+  async (t) => {
+    const script = 'cat /data/in >/out; echo kept >/data/out; echo done; exit 3'
+    await ok('create', '--name', 'job', '-v', '/data', '-v', 'fixed:/fixed:ro', IMAGE, 'sh', '/job')
+    await Promise.all([
+      ok('cp', saved('job', script), 'job:/job'),
+      ok('cp', saved('in', 'given\n'), 'job:/data'),
+    ])
+    t.is(await ok('inspect', '-f', '{{.State.Status}}', 'job'), 'created')
+    t.like(await docker(node, 'start', '--attach', 'job'), { code: 3, stdout: 'done\n' })
+    const out = join(swarm.directory, 'out')
+    for (const [path, text] of Object.entries({ '/out': 'given\n', '/data/out': 'kept\n' })) {
+      await ok('cp', `job:${path}`, out)
+      t.is(readFileSync(out, 'utf8'), text)
+    }
+    t.regex((await docker(node, 'cp', 'job:/absent', out)).stderr, /Could not find the file/)
+    t.is(await ok('inspect', '-f', '{{.State.Status}} {{.State.ExitCode}}', 'job'), 'exited 3')
+    t.is(await ok('logs', 'job'), 'done')
+    t.regex((await docker(node, 'cp', out, 'job:/fixed')).stderr, /mounted read-only/)
+    t.regex((await docker(node, 'commit', 'job')).stderr, /docker export CONTAINER/)
+    t.regex(await ok('system', 'df'), /^Containers +[1-9]/m)
+    t.regex(await ok('system', 'prune', '--force'), /^Deleted Containers:/)
+  },
+)
+
+needing(...NEEDS, 'docker-compose').serial(
+  'docker-compose runs a project on a manager',
+  async (t) => {
+    mkdirSync(join(swarm.directory, 'ship'))
+    const file = saved('ship/docker-compose.yml', PROJECT)
+    const compose = async (...words: readonly string[]): Promise<string> => {
+      const env = { DOCKER_HOST: `unix://${node.socket}` }
+      const { code, stdout, stderr } = await run('docker-compose', ['-f', file, ...words], { env })
+      t.is(code, 0, stderr)
+      return stdout.trim()
+    }
+    await compose('up', '--detach')
+    t.regex(await untilServed(await compose('ps', '-q', 'web'), 'client'), /^replica /)
+    await until('a line in the log', async () => (await compose('logs')).includes('ahoy'))
+    t.is(await compose('exec', '-T', 'web', 'cat', '/data/note'), 'ahoy')
+    await compose('down', '--volumes', '--timeout', '1')
+    for (const kind of ['container', 'network', 'volume']) {
+      t.is(await ok(kind, 'ls', '--quiet', '--filter', 'name=ship'), '')
+    }
+  },
+)

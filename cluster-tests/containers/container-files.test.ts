@@ -1,0 +1,134 @@
+/** Secrets and configs in real containers, as a user of the docker CLI gives and changes them. */
+import { readFileSync, statSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { needing } from '../../src/base/testing/needs.ts'
+import { until } from '../harness/daemon.ts'
+import { filesWith } from '../harness/disk-search.ts'
+import { docker } from '../harness/docker.ts'
+import { IMAGE, TestSwarm } from '../harness/swarm.ts'
+
+const PASSWORD = 'correct-horse-battery-staple'
+const TARGET = '/etc/new/app.conf'
+const PROGRAM = `trap 'echo "told $(cat ${TARGET})"' HUP; while :; do sleep 0.05; done`
+
+/** A file as the container of the process `pid` has it. */
+function inside(pid: number, path: string): string {
+  return join(`/proc/${pid}/root`, path)
+}
+
+needing('docker', 'root').serial(
+  'containers keep their configs and secrets through updates, crashes and power cuts',
+  async (t) => {
+    // On a busy machine it takes minutes.
+    await using swarm = new TestSwarm(3, 99)
+    await swarm.start()
+    await swarm.form(1)
+    await swarm.forgiveSlowStarts()
+    await swarm.loadImage()
+    const [first, second, third] = [swarm.node(0), swarm.node(1), swarm.node(2)]
+    const on = async (...words: readonly string[]): Promise<string> => {
+      const { code, stdout, stderr } = await docker(first, ...words)
+      t.is(code, 0, `docker ${words.join(' ')}\n${stdout}${stderr}`)
+      return stdout
+    }
+    const file = (content: string): string => {
+      const path = join(swarm.directory, 'content')
+      writeFileSync(path, content)
+      return path
+    }
+    const pids = (): number[] => swarm.containerPids().toSorted((a, b) => a - b)
+    const untilAll = (what: string, has: (pid: number) => boolean): Promise<unknown> => {
+      return until(what, () => Promise.resolve(pids().length === 2 && pids().every(has)))
+    }
+    const hasConfig = (word: string) => (pid: number) => {
+      return readFileSync(inside(pid, TARGET), 'utf8').startsWith(`${word} `)
+    }
+
+    await on('secret', 'create', 'db-1', file(PASSWORD))
+    await on('secret', 'create', 'db-2', file(`${PASSWORD}-2`))
+    for (const word of ['one', 'two', 'three']) {
+      await on(
+        'config',
+        'create',
+        '--template-driver',
+        'golang',
+        word,
+        file(`${word} {{.Task.Slot}}`),
+      )
+    }
+    await on(
+      ...['service', 'create', '--detach', '--name', 'web', '--replicas', '2'],
+      ...['--constraint', 'node.role==worker', '--restart-delay', '0s', '--update-monitor', '1s'],
+      ...['--label', 'skein.config-update=signal:HUP', '--config', `source=one,target=${TARGET}`],
+      ...['--secret', 'source=db-1,target=db,uid=5,gid=6,mode=0400'],
+      ...['--entrypoint', 'sh', IMAGE, '-c', PROGRAM],
+    )
+    await swarm.untilRunning(first, 2)
+    const before = pids()
+    t.deepEqual(before.map((pid) => readFileSync(inside(pid, TARGET), 'utf8')).toSorted(), [
+      'one 1',
+      'one 2',
+    ])
+    for (const pid of before) {
+      const secret = inside(pid, '/run/secrets/db')
+      const { mode, uid, gid } = statSync(secret)
+      t.deepEqual([mode & 0o7777, uid, gid], [0o400, 5, 6])
+      t.is(readFileSync(secret, 'utf8'), PASSWORD)
+      t.throws(() => writeFileSync(secret, ''), { code: 'EROFS' })
+    }
+    for (const node of swarm.daemons) {
+      t.deepEqual(filesWith(PASSWORD, node.dataDirectory), [], node.options.name)
+      t.false(node.log().includes(PASSWORD))
+    }
+
+    const change = (from: string, to: string): Promise<string> => {
+      const add = ['--config-add', `source=${to},target=${TARGET}`]
+      return on('service', 'update', '--detach', '--config-rm', from, ...add, 'web')
+    }
+    await change('one', 'two')
+    await untilAll('the second config', hasConfig('two'))
+    await until('both to be told', async () => {
+      const log = await on('service', 'logs', 'web')
+      return log.includes('told two 1') && log.includes('told two 2')
+    })
+    await until('the end of the update', async () => {
+      return (await on('service', 'inspect', 'web')).includes('"State": "completed"')
+    })
+    await second.kill('SIGKILL')
+    await change('two', 'three')
+    await second.start()
+    await untilAll('the third config', hasConfig('three'))
+    await on('service', 'rollback', '--detach', 'web')
+    await untilAll('the second config again', hasConfig('two'))
+    t.deepEqual(pids(), before, 'the containers are the same')
+
+    await on(
+      'service',
+      'update',
+      '--detach',
+      '--secret-rm',
+      'db-1',
+      '--secret-add',
+      'source=db-2,target=db',
+      'web',
+    )
+    await untilAll('the new secret', (pid) => {
+      return (
+        !before.includes(pid) && readFileSync(inside(pid, '/run/secrets/db'), 'utf8').endsWith('-2')
+      )
+    })
+    // A container exists before the leader lets it start, and a lone node would not start it.
+    await swarm.untilRunning(first, 2)
+
+    await first.kill('SIGKILL')
+    await second.kill('SIGKILL')
+    const old = swarm.containerPids([third])
+    await swarm.cutPower(third)
+    await third.start()
+    const pid = await until('a lone node to start its container', () => {
+      return Promise.resolve(swarm.containerPids([third]).find((one) => !old.includes(one)))
+    })
+    t.true(hasConfig('two')(pid))
+    t.is(readFileSync(inside(pid, '/run/secrets/db'), 'utf8'), `${PASSWORD}-2`)
+  },
+)

@@ -1,0 +1,69 @@
+/** The short check of exec, `docker cp` and backups against one real daemon, for `npm test`. */
+import { mkdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import test from 'ava'
+import { lackOf, needing } from '../../src/base/testing/needs.ts'
+import { SKEIN, run, skein, skeinOk } from '../harness/daemon.ts'
+import { docker } from '../harness/docker.ts'
+import { IMAGE, TestSwarm } from '../harness/swarm.ts'
+
+const NEEDS = ['root', 'mounts', 'busybox'] as const
+const containerTest = needing(...NEEDS).serial
+
+const swarm = new TestSwarm(1, 183)
+const node = swarm.node(0)
+const isPossible = lackOf(...NEEDS) === undefined
+
+function shell(script: string): Promise<string> {
+  return skeinOk(node, 'exec', 'db.1', 'sh', '-c', script)
+}
+
+test.before(async () => {
+  if (!isPossible) return
+  await swarm.start()
+  await swarm.form(1)
+  await swarm.loadImage()
+  const flags = ['--name', 'db', '--env', 'WORD=ahoy', '--mount', 'source=data,target=/data']
+  await skeinOk(node, 'service', 'create', '--detach', ...flags, IMAGE)
+  await swarm.untilRunning(node, 1)
+})
+test.after.always(() => isPossible && swarm[Symbol.asyncDispose]())
+
+containerTest('exec passes on the environment, both outputs and the exit code', async (t) => {
+  const script = 'printf "\\033[1m$WORD"; echo oops >&2; exit 7'
+  const result = await skein(node, 'exec', 'db.1', 'sh', '-c', script)
+  t.deepEqual(result, { code: 7, stdout: '\u001B[1mahoy', stderr: 'oops\n' })
+})
+
+needing(...NEEDS, 'docker').serial('docker cp copies a directory in and out again', async (t) => {
+  const [source, copy] = [join(swarm.directory, 'source'), join(swarm.directory, 'copy')]
+  const bytes = Buffer.from(Array.from({ length: 100_000 }, (_, index) => index % 251))
+  mkdirSync(source)
+  writeFileSync(join(source, 'file'), bytes, { mode: 0o700 })
+  t.like(await docker(node, 'cp', source, 'db.1:/copied'), { code: 0 })
+  t.is(await shell('wc -c </copied/file'), '100000')
+  t.like(await docker(node, 'cp', 'db.1:/copied', copy), { code: 0 })
+  t.true(readFileSync(join(copy, 'file')).equals(bytes))
+  t.is(statSync(join(copy, 'file')).mode & 0o777, 0o700)
+})
+
+containerTest('a volume is backed up while in use, and restored into another', async (t) => {
+  const archive = join(swarm.directory, 'data.tar')
+  await shell('echo first >/data/row')
+  await skeinOk(node, 'volume', 'backup', '--output', archive, 'data')
+  t.is(await shell('echo second >/data/row; cat /data/row'), 'second', 'the container has resumed')
+  await skeinOk(node, 'volume', 'create', 'restored')
+  await skeinOk(node, 'volume', 'restore', '--input', archive, 'restored')
+  const path = await skeinOk(node, 'volume', 'inspect', '--format', '{{.Mountpoint}}', 'restored')
+  t.is(readFileSync(join(path, 'row'), 'utf8'), 'first\n')
+})
+
+containerTest('a swarm backup brings back a removed service with its environment', async (t) => {
+  const file = join(swarm.directory, 'swarm.backup')
+  const key = await skeinOk(node, 'swarm', 'backup', '--quiet', file)
+  await skeinOk(node, 'service', 'rm', 'db')
+  const restore = [SKEIN, '--host', `unix://${node.socket}`, 'swarm', 'restore', file]
+  t.like(await run('sh', ['-c', 'echo "$0" | "$@"', key, ...restore]), { code: 0 })
+  const format = '{{json .Spec.TaskTemplate.ContainerSpec.Env}}'
+  t.is(await skeinOk(node, 'service', 'inspect', '--format', format, 'db'), '["WORD=ahoy"]')
+})

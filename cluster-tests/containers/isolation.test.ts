@@ -1,0 +1,91 @@
+/** Nodes where no container runtime works: who lets tasks run there, and who is asked. */
+import { testUnless } from '../../src/base/testing/needs.ts'
+import { SKEIN, skein, skeinOk, until } from '../harness/daemon.ts'
+import type { Program } from '../harness/daemon.ts'
+import { earlierRelease } from '../harness/releases.ts'
+import { IMAGE, TestSwarm } from '../harness/swarm.ts'
+
+/** The daemon as users start it. */
+const asInstalled: Program = { command: [SKEIN], flags: [] }
+const allowing: Program = { command: [SKEIN], flags: ['--isolation', 'chroot'] }
+
+/** Runs a command as root on a machine without crun and runc. */
+const HIDE = `for tool in crun runc; do
+  for place in /usr/bin /usr/sbin /usr/local/bin /usr/local/sbin; do
+    [ ! -e "$place/$tool" ] || mount --bind /dev/null "$place/$tool"
+  done
+done
+exec "$@"`
+const wrapper = ['unshare', '--mount', 'sh', '-c', HIDE, 'sh']
+
+const found = earlierRelease('0.1.0')
+const root = process.getuid?.() === 0 ? undefined : { need: 'root', reason: 'this is a user' }
+const rootTest = testUnless(root).serial
+const upgradeTest = testUnless(root ?? ('need' in found ? found : undefined)).serial
+const create = ['service', 'create', '--detach', '--name']
+
+rootTest('a node without containers takes no tasks until its operator allows it', async (t) => {
+  await using swarm = new TestSwarm(1, 93, [{ wrapper, program: asInstalled }])
+  const node = swarm.node(0)
+  await swarm.start()
+  await swarm.form(1)
+  await swarm.loadImage()
+  await skeinOk(node, ...create, 'web', IMAGE)
+  const advice = /install crun and conmon there, or allow .*'skein daemon --isolation chroot'/
+  await until('the task to say why it waits', async () => {
+    return advice.test(await skeinOk(node, 'service', 'ps', '--no-trunc', 'web'))
+  })
+  const nodes = await skein(node, 'node', 'ls')
+  t.regex(nodes.stderr, /^WARNING: n1 takes no tasks.*skein daemon --isolation chroot.*crun is not/)
+  t.is((await skein(node, 'node', 'ls', '--quiet')).stderr, '')
+
+  await node.replaceBy(allowing)
+  await swarm.untilRunning(node, 1)
+  t.is((await skein(node, 'node', 'ls')).stderr, '')
+})
+
+upgradeTest(
+  'what the first release ran without containers goes on after the upgrade',
+  async (t) => {
+    if ('need' in found) return
+    await using swarm = new TestSwarm(1, 94, [{ wrapper, program: found }])
+    const node = swarm.node(0)
+    await swarm.start()
+    await swarm.form(1)
+    await swarm.loadImage()
+    await skeinOk(node, ...create, 'web', '--restart-delay', '0s', IMAGE)
+    const [before] = await swarm.untilRunning(node, 1)
+
+    await node.replaceBy(asInstalled)
+    await until('a warning', async () => {
+      return /n1 takes no new services, and runs those of/.test(
+        (await skein(node, 'node', 'ls')).stderr,
+      )
+    })
+    const [same] = await swarm.untilRunning(node, 1)
+    t.is(same?.ID, before?.ID)
+    t.is(same?.Status.ContainerStatus?.PID, before?.Status.ContainerStatus?.PID)
+
+    process.kill(same?.Status.ContainerStatus?.PID ?? 0, 'SIGKILL')
+    await until('it to be restarted', async () => {
+      const [next] = await swarm.running(node)
+      return next !== undefined && next.ID !== same?.ID
+    })
+    await skeinOk(
+      node,
+      'service',
+      'update',
+      '--detach',
+      '--env-add',
+      'A=1',
+      '--replicas',
+      '2',
+      'web',
+    )
+    await swarm.untilRunning(node, 2)
+    await skeinOk(node, ...create, 'new', IMAGE)
+    await until('the new service to wait', async () => {
+      return /cannot run containers/.test(await skeinOk(node, 'service', 'ps', '--no-trunc', 'new'))
+    })
+  },
+)

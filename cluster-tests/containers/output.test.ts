@@ -1,0 +1,115 @@
+/** Output and logs reach the docker CLI whole, or the CLI fails. */
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { readdirSync, statSync } from 'node:fs'
+import { join } from 'node:path'
+import { buffer, text } from 'node:stream/consumers'
+import { needing } from '../../src/base/testing/needs.ts'
+import { skeinOk, until } from '../harness/daemon.ts'
+import type { Daemon } from '../harness/daemon.ts'
+import { docker } from '../harness/docker.ts'
+import { IMAGE, TestSwarm } from '../harness/swarm.ts'
+
+const SMALL_LOG = ['--log-opt', 'max-size=10k', '--log-opt', 'max-file=3']
+const COUNT = 'for i in 1 2 3 4 5; do seq ${i}0000 ${i}9999; usleep 50000; done'
+const NUMBERS = Array.from({ length: 50_000 }, (_, index) => `${10_000 + index}\n`).join('')
+
+/** A docker CLI whose output nothing reads until `finish` is called. */
+async function stalledClient(
+  daemon: Daemon,
+  ...words: readonly string[]
+): Promise<{ finish(): Promise<{ code: unknown; bytes: Buffer; errors: string }> }> {
+  const child = spawn('docker', ['--host', `unix://${daemon.socket}`, ...words])
+  const exited = once(child, 'exit')
+  const errors = text(child.stderr)
+  // The programs leave this unread.
+  child.stdin.on('error', () => {}).write(Buffer.alloc(4_000_000))
+  child.stdout.on('readable', () => {})
+  await until('the first output', () =>
+    Promise.resolve(child.stdout.readableLength > 0 || child.exitCode !== null),
+  )
+  return {
+    finish: async () => {
+      const bytes = await buffer(child.stdout)
+      return { code: (await exited)[0], bytes, errors: await errors }
+    },
+  }
+}
+
+function runWords(name: string, flags: readonly string[], script: string): string[] {
+  return ['run', '--name', name, '--network', 'none', ...flags, IMAGE, 'sh', '-c', script]
+}
+
+needing('docker', 'root').serial('output is never cut silently', async (t) => {
+  t.timeout(300_000)
+  await using swarm = new TestSwarm(2, 137)
+  await swarm.start()
+  await swarm.form(1)
+  await swarm.loadImage()
+  const [manager, worker] = [swarm.node(0), swarm.node(1)]
+  const zeros = 'head -c 12000000 /dev/zero; exit 3'
+
+  // docker run, with a slow reader and unread input.
+  for (const flag of ['--interactive', '--tty']) {
+    const client = await stalledClient(manager, ...runWords(flag.slice(2), ['--rm', flag], zeros))
+    const { code, bytes, errors } = await client.finish()
+    t.deepEqual([code, bytes.length], [3, 12_000_000], errors)
+  }
+
+  // A stalled reader does not hold up the container's end.
+  for (const command of [['kill'], ['stop', '--time', '0'], ['rm', '--force']]) {
+    const name = `stalled-${command[0]}`
+    const client = await stalledClient(manager, ...runWords(name, [], 'cat /dev/zero'))
+    t.is((await docker(manager, ...command, name)).code, 0)
+    if (command[0] !== 'rm') t.is((await docker(manager, 'wait', name)).stdout, '137\n')
+    t.is((await client.finish()).code, 137)
+  }
+
+  // Logs rotate, and keep a last line without a newline.
+  await docker(manager, ...runWords('rotated', SMALL_LOG, `${COUNT}; printf end`))
+  const { stdout: kept } = await docker(manager, 'logs', 'rotated')
+  t.true(`${NUMBERS}end`.endsWith(kept) && kept.length > 2000 && kept.length < 4000, kept)
+
+  // A task on another node: its log rotates under a follower; exec and attach are relayed.
+  const script = `echo up; until [ -e /tmp/count ]; do usleep 20000; done; ${COUNT}
+    until [ -e /tmp/zeros ]; do usleep 20000; done
+    until [ -e /tmp/last ]; do printf x; usleep 20000; done; ${zeros}`
+  const service = ['--name', 'far', '--constraint', 'node.role==worker', ...SMALL_LOG]
+  const options = ['--detach', '--restart-condition', 'none', '--entrypoint', 'sh']
+  await skeinOk(manager, 'service', 'create', ...service, ...options, IMAGE, '-c', script)
+  const [task] = await swarm.untilRunning(manager, 1)
+  const id = task?.ID ?? ''
+  const follower = await stalledClient(manager, 'service', 'logs', '--raw', '--follow', id)
+  await docker(manager, 'exec', id, 'touch', '/tmp/count')
+  const logs = join(worker.dataDirectory, 'tasks', id, 'logs')
+  await until('the last number in a log within its limit', async () => {
+    const { stdout } = await docker(manager, 'logs', id)
+    const sizes = readdirSync(logs).map(
+      (name) => statSync(join(logs, name), { throwIfNoEntry: false })?.size ?? 0,
+    )
+    return stdout.endsWith('59999\n') && sizes.reduce((sum, size) => sum + size) < 34_000
+  })
+  for (const flag of ['--interactive', '--tty']) {
+    const client = await stalledClient(manager, 'exec', flag, id, 'sh', '-c', zeros)
+    const { code, bytes, errors } = await client.finish()
+    t.deepEqual([code, bytes.length], [3, 12_000_000], errors)
+  }
+  await docker(manager, 'exec', id, 'touch', '/tmp/zeros')
+  const attached = await stalledClient(manager, 'attach', id)
+  await docker(manager, 'exec', id, 'touch', '/tmp/last')
+  t.is((await attached.finish()).bytes.toString('latin1').replace(/^x+/, '').length, 12_000_000)
+  const followed = await follower.finish()
+  t.is(followed.code, 0, followed.errors)
+  t.true(followed.bytes.toString('latin1').startsWith(`up\n${NUMBERS}x`))
+
+  // The daemon stops while clients still wait for output, one of a container that exited with 0.
+  const ended = await stalledClient(manager, ...runWords('cut', ['-t'], 'head -c 600000 /dev/zero'))
+  await docker(manager, ...runWords('quiet', ['--detach', '--tty'], 'echo up; sleep 600'))
+  const following = await stalledClient(manager, 'logs', '--follow', 'quiet')
+  await manager.kill('SIGTERM')
+  await manager.start()
+  const { code, bytes } = await ended.finish()
+  t.is(code === 0, bytes.length === 600_000, `exit code ${String(code)}, ${bytes.length} bytes`)
+  t.not((await following.finish()).code, 0)
+  await docker(manager, 'rm', '--force', 'quiet')
+})

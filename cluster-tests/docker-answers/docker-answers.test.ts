@@ -1,0 +1,27 @@
+/** A part of `npm run compare`: commands about containers, a new swarm and its nodes. */
+import test from 'ava'
+import { needing } from '../../src/base/testing/needs.ts'
+import { Lab } from './lab.ts'
+import { play } from './play.ts'
+
+async function differencesIn(...sequences: readonly string[]): Promise<readonly string[]> {
+  await using lab = new Lab()
+  await lab.start()
+  const differing: string[] = []
+  for await (const { recording, findings } of play(lab, sequences)) {
+    const unexplained = findings.filter(({ why }) => why === undefined)
+    differing.push(...unexplained.map(({ text }) => `${recording.name}: ${text}`))
+  }
+  return differing
+}
+
+test.serial('daemons answer docker as dockerd did, but for what differs on purpose', async (t) => {
+  t.deepEqual(await differencesIn('alone', 'swarm', 'nodes'), [])
+})
+
+needing('root', 'mounts', 'nftables').serial(
+  'answers about containers are those of dockerd',
+  async (t) => {
+    t.deepEqual(await differencesIn('containers'), [])
+  },
+)

@@ -1,0 +1,295 @@
+/**
+ * A disk without a free byte: said clearly, nothing acknowledged is lost, the swarm goes on. When
+ * there is space again the node takes part again, in the same process.
+ */
+import { randomBytes } from 'node:crypto'
+import { rmSync } from 'node:fs'
+import { join } from 'node:path'
+import test from 'ava'
+import type { ExecutionContext } from 'ava'
+import { makeDemoImage } from '../../scripts/make-image.ts'
+import { needing } from '../../src/base/testing/needs.ts'
+import type { CommandResult, Daemon } from '../harness/daemon.ts'
+import { run, skein, skeinOk, until } from '../harness/daemon.ts'
+import { fetchText } from '../harness/http.ts'
+import { SmallDisk } from '../harness/small-disk.ts'
+import { TestSwarm } from '../harness/swarm.ts'
+import { createWeb, nodeIdOf, pids } from '../harness/web.ts'
+
+const DISK_MIB = 24
+const diskTest = needing('mounts').serial
+
+/** Writes until one is refused; how many were acknowledged, and the refusal. */
+async function writeUntilRefused(
+  daemon: Daemon,
+): Promise<{ readonly acknowledged: number; readonly refusal: string }> {
+  const id = await nodeIdOf(daemon)
+  for (let count = 0; count < 200; count += 1) {
+    const label = `n${count}=${'x'.repeat(4_000)}`
+    const result = await skein(daemon, 'node', 'update', '--label-add', label, id)
+    if (result.code !== 0) return { acknowledged: count, refusal: result.stderr }
+  }
+  throw new Error('200 writes on a full disk were acknowledged')
+}
+
+/** Resolves when `daemon` is a member again. */
+async function untilActive(t: ExecutionContext, daemon: Daemon): Promise<void> {
+  const startedAt = performance.now()
+  // One pause between two attempts lasts up to 30 s.
+  await until(
+    'the node to take part again',
+    async () => (await skeinOk(daemon, 'info')).includes('Swarm: active'),
+    40_000,
+  )
+  t.log(`takes part again after ${(performance.now() - startedAt).toFixed(0)} ms`)
+}
+
+/** How often the log says that the node takes no part, and why. */
+function outagesSaid(daemon: Daemon): number {
+  const lines = daemon.log().split('\n')
+  return lines.filter((line) => line.includes('"msg":"this node does not take part in the swarm"'))
+    .length
+}
+
+diskTest('a lone manager says that its disk is full and loses nothing it said', async (t) => {
+  using disk = new SmallDisk(DISK_MIB)
+  await using swarm = new TestSwarm(1, 41, [{ dataDirectory: join(disk.path, 'n1') }])
+  await swarm.start()
+  await swarm.form(1)
+  const daemon = swarm.node(0)
+  const before = pids(await createWeb(swarm, 2, 8041))
+  disk.fill()
+  const { acknowledged, refusal } = await writeUntilRefused(daemon)
+  t.log(`${acknowledged} writes acknowledged; then: ${refusal.trim()}`)
+  t.regex(refusal, /disk is full/)
+  await until('the log to say so', async () => {
+    const log = await Promise.resolve(daemon.log())
+    return log.includes('STORAGE_FULL') && log.includes('does not take part in the swarm')
+  })
+
+  const info = await until('the node to say so', async () => {
+    const text = await skeinOk(daemon, 'info')
+    return text.includes('Swarm: error') && text
+  })
+  t.regex(info, /Error: .*disk is full/)
+  const nodes = await skein(daemon, 'node', 'ls')
+  t.not(nodes.code, 0)
+  t.regex(nodes.stderr, /disk is full/)
+  t.regex((await skein(daemon, 'service', 'scale', '--detach', 'web=9')).stderr, /disk is full/)
+  for (const pid of before) t.notThrows(() => process.kill(pid, 0), 'the container goes on')
+  t.regex(await until('an answer', () => fetchText(daemon.host, 8041)), /^replica/)
+
+  const { pid } = daemon
+  disk.free()
+  await untilActive(t, daemon)
+  t.is(daemon.pid, pid)
+  t.is(outagesSaid(daemon), 1, 'not at each attempt')
+  t.deepEqual(pids(await swarm.untilRunning(daemon, 2)), before)
+  t.regex(await until('an answer', () => fetchText(daemon.host, 8041)), /^replica/)
+  const id = await nodeIdOf(daemon)
+  const labels = Object.keys(
+    (JSON.parse(await skeinOk(daemon, 'node', 'inspect', id)) as LabelledJson[])[0]?.Spec.Labels ??
+      {},
+  )
+  for (let count = 0; count < acknowledged; count += 1) t.true(labels.includes(`n${count}`))
+  await skeinOk(daemon, 'service', 'scale', '--detach', 'web=3')
+  await swarm.untilRunning(daemon, 3)
+})
+
+interface LabelledJson {
+  readonly Spec: { readonly Labels: Readonly<Record<string, string>> }
+}
+
+diskTest('a node whose disk stays full can leave, and its daemon ends', async (t) => {
+  using disk = new SmallDisk(DISK_MIB)
+  await using swarm = new TestSwarm(1, 41, [{ dataDirectory: join(disk.path, 'n1') }])
+  await swarm.start()
+  await swarm.form(1)
+  const daemon = swarm.node(0)
+  await createWeb(swarm, 1, 8041)
+  disk.fill()
+  await writeUntilRefused(daemon)
+  await until('an attempt to fail', async () =>
+    (await skeinOk(daemon, 'info')).includes('could not be taken up again'),
+  )
+  t.regex((await skein(daemon, 'swarm', 'leave')).stderr, /--force/)
+  await skeinOk(daemon, 'swarm', 'leave', '--force')
+  t.regex(await skeinOk(daemon, 'info'), /Swarm: inactive/)
+  t.deepEqual(swarm.containerPids(), [])
+  disk.free()
+  await skeinOk(daemon, 'swarm', 'init')
+  disk.fill()
+  await writeUntilRefused(daemon)
+  await daemon.kill('SIGTERM')
+  t.regex(daemon.log(), /"msg":"stopped"\}\n$/)
+})
+
+/** Largest file that the daemon may write, bytes: a stand-in for a disk that refuses for a while. */
+async function limitFiles(daemon: Daemon, sizeBytes: number | 'unlimited'): Promise<void> {
+  const limit = `--fsize=${sizeBytes}:unlimited`
+  const { code, stderr } = await run('prlimit', ['--pid', String(daemon.pid), limit])
+  if (code !== 0) throw new Error(stderr)
+}
+
+test.serial(
+  'a disk that refuses writes for a while costs nothing acknowledged (long)',
+  async (t) => {
+    await using swarm = new TestSwarm(1, 41, [{ wrapper: ['env', '--ignore-signal=XFSZ'] }])
+    await swarm.start()
+    await swarm.form(1)
+    const daemon = swarm.node(0)
+    const id = await nodeIdOf(daemon)
+    const write = (name: string): Promise<CommandResult> => {
+      return skein(daemon, 'node', 'update', '--label-add', `${name}=${'x'.repeat(70_000)}`, id)
+    }
+    for (const name of ['a', 'b', 'c', 'd']) t.is((await write(name)).code, 0)
+    await limitFiles(daemon, 300_000)
+    t.regex((await write('e')).stderr, /File too large/)
+    const isInVain = async (): Promise<boolean> => {
+      return (await skeinOk(daemon, 'info')).includes('could not be taken up again')
+    }
+    await until('an attempt to fail', isInVain)
+    await limitFiles(daemon, 'unlimited')
+    await untilActive(t, daemon)
+    const text = await skeinOk(daemon, 'node', 'inspect', id)
+    for (const name of ['a', 'b', 'c', 'd']) t.true(text.includes(`"${name}": "xxx`), name)
+
+    await limitFiles(daemon, 300_000)
+    t.not((await write('f')).code, 0)
+    rmSync(join(daemon.dataDirectory, 'swarm', 'raft'), { recursive: true })
+    await limitFiles(daemon, 'unlimited')
+    const info = await until('it to refuse a log that begins anew', async () => {
+      const now = await skeinOk(daemon, 'info')
+      return now.includes('is missing') && now
+    })
+    t.regex(info, /Swarm: error[^]* Error: .*follow docs\/recovery\.md/)
+  },
+)
+
+diskTest(
+  'a daemon that starts on a full disk refuses clearly, and starts later (long)',
+  async (t) => {
+    using disk = new SmallDisk(DISK_MIB)
+    await using swarm = new TestSwarm(1, 42, [{ dataDirectory: join(disk.path, 'n1') }])
+    await swarm.start()
+    await swarm.form(1)
+    const daemon = swarm.node(0)
+    const before = pids(await createWeb(swarm, 1, 8042))
+    await daemon.kill('SIGTERM')
+    disk.fill()
+    const failure = await t.throwsAsync(daemon.start())
+    t.log(daemon.log().trim().split('\n').at(-1))
+    t.regex(failure.message, /disk is full/)
+    for (const pid of before) t.notThrows(() => process.kill(pid, 0), 'the container goes on')
+    disk.free()
+    await daemon.start()
+    t.deepEqual(pids(await swarm.untilRunning(daemon, 1)), before)
+  },
+)
+
+diskTest('an image that does not fit is refused clearly and leaves room', async (t) => {
+  using disk = new SmallDisk(DISK_MIB)
+  await using swarm = new TestSwarm(1, 42, [{ dataDirectory: join(disk.path, 'n1') }])
+  await swarm.start()
+  await swarm.form(1)
+  disk.fill()
+  const refused = await t.throwsAsync(swarm.loadImage())
+  t.log(refused.message.trim())
+  t.regex(refused.message, /exit 1\n.*the disk is full/)
+  disk.free()
+  await swarm.loadImage()
+  await skeinOk(swarm.node(0), 'service', 'create', '--detach', '--name', 'w', 'hello:1')
+  await swarm.untilRunning(swarm.node(0), 1)
+})
+
+for (const [who, full] of [
+  ['the leader', 0],
+  ['a follower', 2],
+] as const) {
+  diskTest(`${who} of three managers has a full disk: the others go on (long)`, async (t) => {
+    using disk = new SmallDisk(DISK_MIB)
+    const small = { dataDirectory: join(disk.path, `n${full + 1}`) }
+    const settings = [{}, {}, {}].map((none, index) => (index === full ? small : none))
+    await using swarm = new TestSwarm(3, 43 + full, settings)
+    await swarm.start()
+    await swarm.form(3)
+    const tasks = await createWeb(swarm, 3, 8043)
+    const victim = swarm.node(full)
+    const victimId = await nodeIdOf(victim)
+    const own = pids(tasks.filter((task) => task.NodeID === victimId))
+    t.is(own.length, 1)
+    const others = swarm.daemons.filter((daemon) => daemon !== victim)
+    disk.fill()
+    const { refusal } = await writeUntilRefused(victim)
+    t.regex(refusal, /disk is full/)
+    t.regex(await skeinOk(victim, 'info'), /Swarm: error[^]* Error: .*disk is full/)
+    const startedAt = performance.now()
+    const next = await swarm.leader(others)
+    await skeinOk(next, 'service', 'scale', '--detach', 'web=4')
+    t.log(`writes go on ${(performance.now() - startedAt).toFixed(0)} ms after the refusal`)
+    for (const pid of own) t.notThrows(() => process.kill(pid, 0), 'the container goes on')
+    t.regex(await fetchText(victim.host, 8043), /^replica/)
+    await until('four replicas on the others', async () => {
+      const running = await swarm.running(next)
+      return running.filter((task) => task.NodeID !== victimId).length === 4
+    })
+    t.regex(await skeinOk(next, 'node', 'ls'), /Down/)
+    t.regex(
+      await skeinOk(next, 'node', 'inspect', victimId),
+      /"Message": "raft log: the disk is full/,
+    )
+
+    disk.free()
+    await untilActive(t, victim)
+    await swarm.untilReady(next, 3)
+    await swarm.untilRunning(victim, 4)
+    await skeinOk(victim, 'service', 'scale', '--detach', 'web=2')
+    await swarm.untilRunning(next, 2)
+    await until('the containers of two replicas only', async () => {
+      return Promise.resolve(swarm.containerPids().length === 2)
+    })
+  })
+}
+
+diskTest(
+  'an image that fills the disks of most managers is refused there, not the swarm (long)',
+  async (t) => {
+    using small = new SmallDisk(64)
+    using other = new SmallDisk(64)
+    const places = [
+      {},
+      ...[small, other].map(({ path }) => ({ dataDirectory: join(path, 'node') })),
+    ]
+    await using swarm = new TestSwarm(3, 42, places)
+    await swarm.start()
+    await swarm.form(3)
+    const first = swarm.node(0)
+    const output = join(swarm.directory, 'large.tar')
+    await makeDemoImage({ output, tag: 'large:1', content: randomBytes(45 * 1024 ** 2) })
+    await skeinOk(first, 'image', 'load', '--input', output)
+    await skeinOk(
+      first,
+      'service',
+      'create',
+      '--detach',
+      '--name',
+      'all',
+      '--mode',
+      'global',
+      'large:1',
+    )
+    const told = await until(
+      'both to say why',
+      async () => {
+        const text = await skeinOk(first, 'service', 'ps', '--no-trunc', 'all')
+        return (text.match(/kept for the swarm's log/g) ?? []).length >= 2 && text
+      },
+      180_000,
+    )
+    t.regex(told, /n1 +Running +Running/)
+    for (const daemon of swarm.daemons) {
+      t.regex(await skeinOk(daemon, 'info'), /Swarm: active/)
+      await skeinOk(daemon, 'node', 'update', '--label-add', `note=${'x'.repeat(4_000)}`, 'n1')
+    }
+  },
+)

@@ -1,0 +1,69 @@
+/** Disks that are copies: of an earlier day, or of a machine that runs. */
+import { cpSync, rmSync } from 'node:fs'
+import { join } from 'node:path'
+import { needing } from '../../src/base/testing/needs.ts'
+import { api, skein, skeinOk, until } from '../harness/daemon.ts'
+import { HostSwarm, TestHosts } from '../harness/hosts.ts'
+
+/** A machine that was only met through another node has no address. */
+const NAMED = /is two machines, at (172.31.98.3 and 172.31.98.4|.* and an unknown address)/
+
+needing('namespaces').serial(
+  'a restored disk does not vote and can rejoin; a cloned one is named by managers and workers',
+  async (t) => {
+    t.timeout(240_000)
+    using hosts = new TestHosts('skt-2', '172.31.98', 4)
+    await using swarm = new HostSwarm(hosts)
+    await swarm.start()
+    const [first, second] = [swarm.node(0), swarm.node(1)]
+    const [third, clone] = [swarm.node(2), swarm.node(3)]
+    await skeinOk(first, 'swarm', 'init')
+    await swarm.join(second, 'manager')
+    await swarm.join(third, 'manager')
+    await swarm.untilReady(first, 3)
+    const own = join(second.dataDirectory, 'swarm')
+    const backup = join(swarm.directory, 'backup')
+    await second.kill('SIGTERM')
+    cpSync(own, backup, { recursive: true })
+    await second.start()
+    await swarm.untilReady(first, 3)
+    for (const name of ['a', 'b', 'c']) await skeinOk(first, 'network', 'create', name)
+    await until('the second to know', async () => {
+      return (await skeinOk(second, 'network', 'ls')).includes(' c ')
+    })
+
+    await second.kill('SIGTERM')
+    rmSync(own, { recursive: true })
+    cpSync(backup, own, { recursive: true })
+    for (const start of ['first', 'second']) {
+      await second.start()
+      await until(`what it found, at the ${start} start`, async () => {
+        const { stdout } = await skein(second, 'info')
+        return /Swarm: error[^]*its disk was restored from a backup, cloned/.test(stdout)
+      })
+      if (start === 'first') await second.kill('SIGTERM')
+    }
+    await skeinOk(second, 'swarm', 'leave', '--force')
+    await swarm.join(second, 'worker')
+
+    await third.kill('SIGTERM')
+    await clone.kill('SIGTERM')
+    cpSync(join(third.dataDirectory, 'swarm'), join(clone.dataDirectory, 'swarm'), {
+      recursive: true,
+    })
+    await third.start()
+    // Of three managers one is gone: nothing is written without the third.
+    await until('the third to be back', async () => {
+      await skein(first, 'network', 'create', 'd')
+      return (await skein(third, 'network', 'ls')).stdout.includes(' d ')
+    })
+    await clone.start()
+    for (const witness of [first, second]) {
+      await until(`${witness.options.name} to name both machines`, async () => {
+        const { stdout, stderr } = await skein(witness, 'info')
+        return NAMED.test(stdout + stderr)
+      })
+    }
+    t.regex(JSON.stringify(await api(first.socket, 'GET', '/nodes')), NAMED)
+  },
+)

@@ -1,0 +1,87 @@
+/** Nodes as registries: skopeo and the docker CLI push to them, and the swarm runs what they brought. */
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { sha256 } from '../../src/image/oci/digest.ts'
+import { dockerArchive, tarOf } from '../../src/image/testing/image-fixtures.ts'
+import { needing } from '../../src/base/testing/needs.ts'
+import { run, skeinOk } from '../harness/daemon.ts'
+import type { CommandResult, Daemon } from '../harness/daemon.ts'
+import { TestSwarm, demoImage } from '../harness/swarm.ts'
+
+const SUBNET = 99
+const PLACES = [1, 2, 3].map((host) => `127.${SUBNET}.0.${host}:5000`)
+const [FIRST = '', SECOND = '', WORKER = ''] = PLACES
+
+/** `skopeo copy`, with a password for where the image goes. */
+function copy(from: string, to: string, password?: string): Promise<CommandResult> {
+  const account = password === undefined ? [] : [`--dest-creds=any:${password}`]
+  const plain = ['--src-tls-verify=false', '--dest-tls-verify=false']
+  return run('skopeo', ['copy', ...plain, ...account, from, to])
+}
+
+needing('docker', 'skopeo').serial(
+  'skopeo and docker push images to a node, and the whole swarm runs them',
+  async (t) => {
+    const directory = mkdtempSync(join(tmpdir(), 'skein-endpoint-'))
+    t.teardown(() => rmSync(directory, { recursive: true }))
+    const settings = PLACES.map((place) => ({ env: { SKEIN_REGISTRY_LISTEN: place } }))
+    await using swarm = new TestSwarm(3, SUBNET, settings)
+    const [first, second, worker] = [swarm.node(0), swarm.node(1), swarm.node(2)]
+    await swarm.start()
+    await swarm.form(2)
+    const ok = async (work: Promise<CommandResult>): Promise<string> => {
+      const { code, stdout, stderr } = await work
+      t.is(code, 0, `${stdout}${stderr}`)
+      return stdout
+    }
+
+    const archive = `docker-archive:${await demoImage()}`
+    const refused = await copy(archive, `docker://${FIRST}/shop/app:1`)
+    t.regex(refused.stderr, /pushing takes a password; log in: skein registry password/)
+    const password = await skeinOk(first, 'registry', 'password')
+    await ok(copy(archive, `docker://${FIRST}/shop/app:1`, password))
+    const create = ['service', 'create', '--detach', '--mode', 'global', '--name']
+    await skeinOk(first, ...create, 'web', 'shop/app:1')
+    await swarm.untilRunning(first, 3)
+
+    // The others got its files, not the compressed layers that were pushed.
+    await ok(copy(`docker://${SECOND}/shop/app:1`, `oci:${directory}/layout:0`))
+
+    // Only the first node has it: the second fetches it, the worker may not.
+    const other = join(directory, 'other.tar')
+    writeFileSync(other, dockerArchive(['alone:1'], [tarOf([{ path: 'other', content: 'x' }])]))
+    await skeinOk(first, 'image', 'load', '--input', other)
+    await ok(copy(`docker://${SECOND}/alone:1`, `oci:${directory}/layout:1`))
+    const denied = await copy(`docker://${WORKER}/alone:1`, `oci:${directory}/layout:2`)
+    t.regex(denied.stderr, /a worker gets only images that its tasks run/)
+
+    // The docker CLI has one node push to another.
+    await skeinOk(second, 'service', 'rm', 'web')
+    const docker = (on: Daemon, ...words: string[]): Promise<CommandResult> =>
+      run('docker', ['--config', directory, '--host', `unix://${on.socket}`, ...words])
+    const name = `${FIRST}/shop/other:2`
+    await ok(docker(second, 'tag', 'shop/app:1', name))
+    t.regex((await docker(second, 'push', name)).stderr, /pushing takes a password/)
+    await ok(docker(second, 'login', '--username', 'ann', '--password', password, FIRST))
+    t.regex(await ok(docker(second, 'push', name)), /2: digest: sha256:\w{64}/)
+    await skeinOk(second, ...create, 'other', 'shop/other:2')
+    await swarm.untilRunning(first, 3)
+
+    // A blob that has arrived outlives a kill; its image can go on.
+    const blob = Buffer.from('a layer of an image whose push was interrupted')
+    const headers = { Authorization: `Bearer ${password}` }
+    const path = `http://${FIRST}/v2/late/blobs`
+    const query = `digest=${sha256(blob)}`
+    t.is(
+      (await fetch(`${path}/uploads/?${query}`, { method: 'POST', headers, body: blob })).status,
+      201,
+    )
+    await first.kill()
+    await first.start()
+    const found = await fetch(`${path}/${sha256(blob)}`, { headers })
+    t.is(await found.text(), blob.toString())
+    await swarm.untilRunning(first, 3)
+    t.is(worker.running, true)
+  },
+)

@@ -1,0 +1,160 @@
+/** A registry of Debian's package `docker-registry`, the docker CLI, and a swarm between them. */
+import { spawn } from 'node:child_process'
+import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { makeDemoImage } from '../../scripts/make-image.ts'
+import { needing } from '../../src/base/testing/needs.ts'
+import { SKEIN, run, skeinOk, until } from '../harness/daemon.ts'
+import type { CommandResult, Daemon } from '../harness/daemon.ts'
+import { filesWith } from '../harness/disk-search.ts'
+import { TestSwarm } from '../harness/swarm.ts'
+
+const HOST = '127.97.0.9:5000'
+const IMAGE = `${HOST}/shop/hello:1`
+const USER = 'ann'
+/** With its bcrypt hash, a test vector of crypt_blowfish. */
+const PASSWORD = '0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789'
+const HASH = '$2a$05$abcdefghijklmnopqrstuu5s2v8.iXieOjg/.AySBTTZIIVFJeBui'
+
+/** Starts a registry that knows one user. */
+async function startRegistry(directory: string): Promise<AsyncDisposable> {
+  mkdirSync(directory, { recursive: true })
+  writeFileSync(join(directory, 'users'), `${USER}:${HASH}\n`)
+  const configuration = {
+    version: 0.1,
+    storage: { filesystem: { rootdirectory: join(directory, 'data') } },
+    http: { addr: HOST, secret: 'of a test' },
+    auth: { htpasswd: { realm: 'test', path: join(directory, 'users') } },
+  }
+  // JSON is YAML, too.
+  const path = join(directory, 'config.yml')
+  writeFileSync(path, JSON.stringify(configuration))
+  const child = spawn('docker-registry', ['serve', path], { stdio: 'ignore' })
+  const ended = new Promise<void>((resolve) => child.once('exit', () => resolve()))
+  await until('the registry to answer', async () => {
+    const answer = await fetch(`http://${HOST}/v2/`).catch(() => undefined)
+    return answer?.status === 401
+  })
+  return {
+    async [Symbol.asyncDispose]() {
+      child.kill()
+      await ended
+    },
+  }
+}
+
+needing('docker', 'docker-registry').serial(
+  'docker pushes to a registry, another node pulls, and a service runs from it',
+  async (t) => {
+    const directory = mkdtempSync(join(tmpdir(), 'skein-registry-'))
+    t.teardown(() => rmSync(directory, { recursive: true }))
+    await using _registry = await startRegistry(join(directory, 'registry'))
+    await using swarm = new TestSwarm(3, 97)
+    const [first, second, worker] = [swarm.node(0), swarm.node(1), swarm.node(2)]
+    await swarm.start()
+    await swarm.form(2)
+    const account = ['--config', join(directory, 'docker')]
+    const docker = (on: Daemon, ...words: string[]): Promise<CommandResult> =>
+      run('docker', [...account, '--host', `unix://${on.socket}`, ...words])
+    const ok = async (on: Daemon, ...words: string[]): Promise<string> => {
+      const { code, stdout, stderr } = await docker(on, ...words)
+      t.is(code, 0, `docker ${words.join(' ')}\n${stdout}${stderr}`)
+      return stdout
+    }
+
+    const output = join(directory, 'hello.tar')
+    await makeDemoImage({ output, tag: IMAGE })
+    await ok(first, 'load', '--input', output)
+    const stranger = await docker(first, 'push', IMAGE)
+    t.is(stranger.code, 1)
+    t.regex(stranger.stderr, /denies access.*; log in: docker login 127\.97\.0\.9:5000/)
+    const login = ['login', '--username', USER, HOST, '--password']
+    t.is((await docker(first, ...login, 'guess')).code, 1)
+    t.regex(await ok(first, ...login, PASSWORD), /Login Succeeded/)
+    t.regex(await ok(first, 'push', IMAGE), /: Pushed\n[^]*1: digest: sha256:\w{64} size: \d+/)
+    t.regex(await ok(first, 'push', IMAGE), /: Layer already exists\n/)
+    await ok(first, 'rmi', IMAGE)
+
+    t.regex(
+      await ok(second, 'pull', IMAGE),
+      /^1: Pulling from shop\/hello\n[^]*: Pull complete\n[^]*Status: Downloaded newer image for /,
+    )
+    t.regex((await docker(first, 'pull', `${HOST}/shop/none`)).stderr, /does not have it/)
+    // Neither the first manager nor the worker has an account: they fetch it from the second.
+    await ok(first, 'service', 'create', '--detach', '--mode', 'global', '--name', 'web', IMAGE)
+    await swarm.untilRunning(first, 3)
+    t.regex(await skeinOk(worker, 'image', 'ls'), /127\.97\.0\.9:5000\/shop\/hello +1 /)
+    const pull = ['--host', `unix://${worker.socket}`, 'image', 'pull', IMAGE]
+    const pulled = await run(SKEIN, pull, { env: { DOCKER_CONFIG: join(directory, 'nobody') } })
+    t.regex(pulled.stderr, /denies access/)
+  },
+)
+
+/** The password as it is, and wherever it may begin in a text in base64. */
+const TRACES = [PASSWORD, ...[0, 1, 2].map((start) => btoa(PASSWORD.slice(start, start + 48)))]
+
+needing('docker', 'docker-registry').serial(
+  'a worker pulls with the account of the service, also when it boots alone',
+  async (t) => {
+    const directory = mkdtempSync(join(tmpdir(), 'skein-registry-'))
+    t.teardown(() => rmSync(directory, { recursive: true }))
+    await using swarm = new TestSwarm(2, 97)
+    const [manager, worker] = [swarm.node(0), swarm.node(1)]
+    await swarm.start()
+    await swarm.form(1)
+    const env = { DOCKER_CONFIG: join(directory, 'docker') }
+    const ok = async (command: string, ...words: string[]): Promise<string> => {
+      const host = ['--host', `unix://${manager.socket}`]
+      const { code, stdout, stderr } = await run(command, [...host, ...words], { env })
+      t.is(code, 0, `${words.join(' ')}\n${stdout}${stderr}`)
+      return stdout + stderr
+    }
+    const place = ['--detach', '--name', 'web', '--constraint', 'node.role==worker']
+    let pinned = ''
+    {
+      await using _registry = await startRegistry(join(directory, 'registry'))
+      const output = join(directory, 'hello.tar')
+      await makeDemoImage({ output, tag: IMAGE })
+      await ok('docker', 'load', '--input', output)
+      await ok('docker', 'login', '--username', USER, '--password', PASSWORD, HOST)
+      const pushed = await ok('docker', 'push', IMAGE)
+      pinned = `${IMAGE}@${/sha256:\w{64}/.exec(pushed.slice(pushed.indexOf('digest: ')))?.[0]}`
+      await ok('docker', 'rmi', IMAGE)
+
+      t.regex(await ok(SKEIN, 'service', 'create', ...place, IMAGE), /--with-registry-auth/)
+      await until('a task that may not pull', async () => {
+        const errors = (await swarm.tasks(manager)).map((task) => task.Status.Err ?? '')
+        return errors.some((error) => error.includes('denies access'))
+      })
+      await ok(SKEIN, 'service', 'update', '--detach', '--with-registry-auth', 'web')
+      await swarm.untilRunning(manager, 1)
+      const shown = ['service inspect web', 'service ps web', 'audit'].map((line) =>
+        line.split(' '),
+      )
+      for (const words of shown) {
+        const text = await ok(SKEIN, ...words)
+        t.false(TRACES.some((trace) => text.includes(trace)))
+      }
+      const found = (below: string) => TRACES.flatMap((trace) => filesWith(trace, below))
+      t.deepEqual(found(swarm.directory), [])
+      t.is(found(env.DOCKER_CONFIG).length, 1, 'the client has it')
+      await ok('docker', 'service', 'rm', 'web')
+      await until('no task', async () => (await swarm.tasks(manager)).length === 0)
+      for (const node of [manager, worker])
+        await skeinOk(node, 'image', 'prune', '--all', '--force')
+      t.notRegex(await skeinOk(worker, 'image', 'ls'), /hello/)
+    }
+
+    await ok('docker', 'service', 'create', ...place, '--with-registry-auth', pinned)
+    await until('a task that waits for the registry', async () => {
+      const [task] = await swarm.tasks(manager)
+      return task?.Status.State === 'preparing'
+    })
+    await Promise.all(swarm.daemons.map((daemon) => swarm.cutPower(daemon)))
+    await using _registry = await startRegistry(join(directory, 'registry'))
+    await worker.start()
+    const isRunning = () => Promise.resolve(swarm.containerPids([worker]).length > 0)
+    await until('the container on the lonely worker', isRunning)
+  },
+)

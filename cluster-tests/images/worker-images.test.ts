@@ -1,0 +1,145 @@
+/** What a worker can do with the swarm's images, and what not. */
+import { mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import test from 'ava'
+import { dockerArchive, tarOf } from '../../src/image/testing/image-fixtures.ts'
+import { systemClock } from '../../src/base/clock.ts'
+import { silentLogger } from '../../src/base/log.ts'
+import { systemRandom } from '../../src/base/random.ts'
+import { readMembership } from '../../src/cluster/membership-file.ts'
+import { addressesOf, openMember, openStart } from '../../src/cluster/join/start.ts'
+import { ImageStore } from '../../src/image/image-store.ts'
+import { refusal } from '../../src/image/testing/store-steps.ts'
+import { ImageRates } from '../../src/daemon/adapters/image/image-rates.ts'
+import { MeshImagePeers } from '../../src/daemon/adapters/image/mesh-image-peers.ts'
+import { nodeDraft } from '../../src/store/testing/fixtures.ts'
+import { api, skein, skeinOk, until } from '../harness/daemon.ts'
+import type { Daemon } from '../harness/daemon.ts'
+import { docker } from '../harness/docker.ts'
+import { needing } from '../../src/base/testing/needs.ts'
+import { IMAGE, TestSwarm } from '../harness/swarm.ts'
+
+const directory = mkdtempSync(join(tmpdir(), 'skein-other-'))
+test.after.always(() => rmSync(directory, { recursive: true }))
+
+/** Loads another image than the demonstration's under its name. */
+async function loadOther(daemon: Daemon, name = IMAGE): Promise<string> {
+  const path = join(directory, 'other.tar')
+  writeFileSync(path, dockerArchive([name], [tarOf([{ path: 'other', content: 'x' }])]))
+  return await skeinOk(daemon, 'image', 'load', '--input', path)
+}
+
+async function digestOn(daemon: Daemon, name = IMAGE): Promise<string> {
+  const found = (await api(daemon.socket, 'GET', `/images/${name}/json`)) as {
+    readonly RepoDigests: readonly string[]
+  }
+  return found.RepoDigests[0]?.split('@')[1] ?? ''
+}
+
+async function imageOf(daemon: Daemon, service: string): Promise<string> {
+  const found = (await api(daemon.socket, 'GET', `/services/${service}`)) as {
+    readonly Spec: { readonly TaskTemplate: { readonly ContainerSpec: { readonly Image: string } } }
+  }
+  return found.Spec.TaskTemplate.ContainerSpec.Image
+}
+
+const CREATE = ['service', 'create', '--detach', '--mode', 'global', '--name']
+
+needing('docker').serial(
+  'a manager decides what a name means, not the worker that has it',
+  async (t) => {
+    await using swarm = new TestSwarm(3, 93)
+    const [first, second, worker] = [swarm.node(0), swarm.node(1), swarm.node(2)]
+    await swarm.start()
+    await swarm.form(2)
+    t.is(await loadOther(worker), `Loaded image: ${IMAGE}`)
+    const constraint = ['--constraint', 'node.role==nobody']
+    for (const [name, command] of [
+      ['a', skein],
+      ['b', docker],
+    ] as const) {
+      const early = await command(second, ...CREATE, name, ...constraint, IMAGE)
+      t.is(early.code, 0, early.stderr)
+      t.regex(
+        early.stderr,
+        /image hello:1 comes from node n3: no manager has an image under this name/,
+      )
+      t.is(await imageOf(second, name), `${IMAGE}@${await digestOn(worker)}`)
+    }
+
+    await swarm.loadImage(first)
+    t.regex(await loadOther(worker), /^hello:1: a manager has another image under this name/)
+    const created = await docker(second, ...CREATE, 'web', IMAGE)
+    t.is(created.stderr, '')
+    t.is(await imageOf(second, 'web'), `${IMAGE}@${await digestOn(first)}`)
+    await swarm.untilRunning(second, 3)
+
+    await skeinOk(second, 'node', 'promote', 'n3')
+    await until(
+      'the worker to be a manager',
+      async () => (await skein(worker, 'node', 'ls')).code === 0,
+    )
+    const changed = await skein(worker, 'service', 'update', '--detach', '--image', IMAGE, 'a')
+    t.is(changed.stderr, '')
+    t.is(await imageOf(first, 'a'), `${IMAGE}@${await digestOn(first)}`)
+  },
+)
+
+/** The images of a node whose daemon has ended, asked for under its identity. */
+async function openAs(daemon: Daemon, closing: AsyncDisposableStack): Promise<ImageStore> {
+  const place = join(daemon.dataDirectory, 'swarm')
+  const record = await readMembership(place)
+  if (record === undefined) throw new Error(`${place}: no membership`)
+  const system = { clock: systemClock, random: systemRandom, log: silentLogger }
+  const { description } = nodeDraft(daemon.options.name)
+  const start = await openStart({ ...system, describe: () => description }, place, {
+    addresses: addressesOf(record),
+  })
+  const member = await openMember(start, record, { bootstrap: false })
+  closing.defer(() => member.close({ transfer: false }))
+  const peers = new MeshImagePeers(new ImageRates(systemClock, []))
+  peers.attach(member.mesh)
+  member.connect()
+  await until('a link', () => Promise.resolve(peers.peers().length > 0))
+  return closing.use(
+    await ImageStore.open({ ...system, peers }, { directory: join(directory, 'images') }),
+  )
+}
+
+test.serial('a worker gets the images that its tasks run, and no others', async (t) => {
+  await using swarm = new TestSwarm(2, 94)
+  const [first, worker] = [swarm.node(0), swarm.node(1)]
+  await swarm.start()
+  await swarm.form(1)
+  await swarm.loadImage(first)
+  await loadOther(first, 'secret:1')
+  await skeinOk(first, ...CREATE, 'web', IMAGE)
+  await swarm.untilRunning(first, 2)
+  await worker.kill('SIGTERM')
+
+  await using closing = new AsyncDisposableStack()
+  const images = await openAs(worker, closing)
+  const [web, secret] = [await digestOn(first), await digestOn(first, 'secret:1')]
+  t.is((await images.ensure(`web@${web}`)).digest, web)
+  t.regex(
+    (await refusal(images.ensure(`secret@${secret}`))).message,
+    /gets only images that its tasks run/,
+  )
+})
+
+test.serial('an image takes no more of a link than the node was told', async (t) => {
+  // Who is dialled on loopback sees 127.0.0.1.
+  const env = { SKEIN_IMAGE_RATE: '127.0.0.0/8=200k,registry=1M' }
+  await using swarm = new TestSwarm(2, 94, [{}, { env }])
+  const [first, worker] = [swarm.node(0), swarm.node(1)]
+  await swarm.start()
+  await swarm.form(1)
+  await swarm.loadImage(first)
+  t.regex(await skeinOk(worker, 'info'), /\n Image Rate: 127\.0\.0\.0\/8=200k, registry=1M\n/)
+  const startMs = performance.now()
+  await skeinOk(first, ...CREATE, 'web', IMAGE)
+  await swarm.untilRunning(first, 2)
+  const tookMs = performance.now() - startMs
+  t.true(tookMs > 2_500, `${Math.round(tookMs)} ms for 2 MB that may be compressed`)
+})

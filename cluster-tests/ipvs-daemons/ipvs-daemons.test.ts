@@ -1,0 +1,54 @@
+/**
+ * Real daemons and real containers on a kernel with IPVS and nftables: one QEMU guest, in it three
+ * hosts and a client outside. Each case is a test here, and the first test waits for all of them.
+ * Under emulation that takes too long for CI: `npm run proofs -- emulated`.
+ */
+import { join } from 'node:path'
+import { DAEMON_GUEST_MS, runWithDaemons } from '../guest/daemon-guest.ts'
+import { pastCrashes } from '../guest/emulation-crash.ts'
+import { guestTest } from '../guest/guest-test.ts'
+import { DAEMON_CASES } from './cases.ts'
+import type { CaseResult } from '../ipvs/run.ts'
+
+interface GuestRecord {
+  readonly results: ReadonlyMap<string, CaseResult>
+  /** What else the guest said; for a failed case. */
+  readonly rest: string
+}
+
+/** Boots the guest and runs all cases, one after another. */
+async function runCases(): Promise<GuestRecord> {
+  const { stdout, stderr, status } = await runWithDaemons([
+    join(import.meta.dirname, 'run-daemons.ts'),
+  ])
+  const lines = stdout.split('\n').filter((line) => line.startsWith('{'))
+  if (lines.length === 0) throw new Error(`qemu guest: status ${status}\n${stdout}\n${stderr}`)
+  const results = lines.map((line) => JSON.parse(line) as CaseResult)
+  return {
+    results: new Map(results.map((result) => [result.title, result])),
+    rest: `guest: status ${status}\n${stderr}`,
+  }
+}
+
+const daemonTest = guestTest('qemu')
+let running: Promise<GuestRecord> | undefined
+for (const { title } of DAEMON_CASES) {
+  daemonTest(title, async (t) => {
+    t.timeout(DAEMON_GUEST_MS)
+    running ??= pastCrashes('qemu', runCases)
+    const { results, rest } = await running
+    const result = results.get(title)
+    if (result === undefined) {
+      const hasFailure = [...results.values()].some(({ isPassed }) => !isPassed)
+      return t.fail(
+        hasFailure
+          ? 'not run: an earlier case failed'
+          : `the guest ended before this case\n${rest}`,
+      )
+    }
+    for (const note of result.notes) t.log(note)
+    t.log(`${Math.round(result.durationMs / 1_000)} s`)
+    if (!result.isPassed) t.log(rest)
+    return t.true(result.isPassed, result.error)
+  })
+}

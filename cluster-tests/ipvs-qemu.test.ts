@@ -1,5 +1,0 @@
-/** Traffic through IPVS in QEMU, where nftables sets the packet marks. */
-import { testCasesInGuest } from './ipvs/case-tests.ts'
-import { TRAFFIC_CASES } from './ipvs/traffic-cases.ts'
-
-testCasesInGuest({ tier: 'qemu', program: 'run-traffic.ts' }, TRAFFIC_CASES)

@@ -1,0 +1,69 @@
+/**
+ * A machine that gets its address after its daemon has started, as by a slow DHCP server after a
+ * power cut. Two hosts as network namespaces; the second one's address is taken and given back.
+ */
+import { needing } from '../../src/base/testing/needs.ts'
+import { skein, skeinOk, until } from '../harness/daemon.ts'
+import { HostSwarm, TestHosts } from '../harness/hosts.ts'
+import { IMAGE } from '../harness/swarm.ts'
+import { pids } from '../harness/web.ts'
+
+const hostTest = needing('namespaces').serial
+
+hostTest('a node whose address comes late takes part when it is there', async (t) => {
+  using hosts = new TestHosts('skt-l', '10.78.4', 2)
+  await using swarm = await HostSwarm.formed(hosts, 2, { managers: 1 })
+  const [manager, late] = [swarm.node(0), swarm.node(1)]
+  const service = ['service', 'create', '--detach', '--name', 'web', '--mode', 'global']
+  await skeinOk(manager, ...service, IMAGE)
+  const before = pids(await swarm.untilRunning(manager, 2))
+
+  await late.kill('SIGTERM')
+  const address = [`${hosts.addresses[1]}/24`, 'dev', 'eth0']
+  hosts.run(1, 'ip', 'addr', 'del', ...address)
+  await late.start()
+  const { pid } = late
+  const info = await skeinOk(late, 'info')
+  t.log(/Error: .*/.exec(info)?.[0])
+  t.regex(info, /Swarm: error[^]* Error: .*keeps trying.*does not have that address now/)
+  const inspected = await skein(late, 'node', 'inspect', 'self')
+  t.regex(inspected.stderr, /does not have that address now/)
+  for (const one of before) t.notThrows(() => process.kill(one, 0), 'the container goes on')
+
+  hosts.run(1, 'ip', 'addr', 'add', ...address)
+  const startedAt = performance.now()
+  await until('the node to take part', async () => {
+    return (await skeinOk(late, 'info')).includes('Swarm: active')
+  })
+  t.log(`takes part ${(performance.now() - startedAt).toFixed(0)} ms after its address came`)
+  await swarm.untilReady(manager, 2)
+  t.is(late.pid, pid)
+  t.deepEqual(pids(await swarm.untilRunning(manager, 2)), before)
+  await skeinOk(manager, 'service', 'update', '--detach', '--env-add', 'NEW=1', 'web')
+  await until('new containers on both', async () => {
+    const now = pids(await swarm.running(manager))
+    return now.length === 2 && now.every((one) => !before.includes(one))
+  })
+})
+
+hostTest('a swarm founded without an address tells others the one that comes', async (t) => {
+  using hosts = new TestHosts('skt-l', '10.78.5', 2)
+  await using swarm = new HostSwarm(hosts)
+  const first = swarm.node(0)
+  const [host = ''] = hosts.addresses
+  hosts.run(0, 'ip', 'addr', 'flush', 'dev', 'eth0')
+  await swarm.start()
+  const founded = await skeinOk(first, 'swarm', 'init', '--listen-addr', '0.0.0.0:2378')
+  t.regex(founded, / 127\.0\.0\.1:2378/)
+  hosts.run(0, 'ip', 'addr', 'add', `${host}/24`, 'dev', 'eth0')
+  const command = await until('the join command to name it', async () => {
+    const text = await skeinOk(first, 'swarm', 'join-token', 'worker')
+    return text.includes(` ${host}:2378`) && text
+  })
+  const [, ...words] = /skein (swarm join .*)/.exec(command)?.[1]?.split(' ') ?? []
+  await skeinOk(swarm.node(1), 'swarm', ...words)
+  await swarm.untilReady(first, 2)
+  t.deepEqual((await swarm.nodes(first)).map(({ Status }) => Status.Addr).toSorted(), [
+    ...hosts.addresses,
+  ])
+})

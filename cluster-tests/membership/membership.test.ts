@@ -1,0 +1,241 @@
+/** Membership with real daemons: init, join, promote, demote, leave, and every wrong token. */
+import { cpSync, readdirSync, rmSync } from 'node:fs'
+import { join } from 'node:path'
+import test from 'ava'
+import { api, skein, skeinOk, until } from '../harness/daemon.ts'
+import type { Daemon } from '../harness/daemon.ts'
+import { IMAGE, TestSwarm } from '../harness/swarm.ts'
+
+async function roles(swarm: TestSwarm): Promise<string> {
+  const nodes = await swarm.nodes(swarm.node(0))
+  return nodes
+    .map((node) => (node.ManagerStatus === undefined ? 'worker' : 'manager'))
+    .toSorted()
+    .join(' ')
+}
+
+test.serial('three nodes form a swarm; roles follow promote and demote', async (t) => {
+  await using swarm = new TestSwarm(3, 11)
+  await swarm.start()
+  await swarm.form(1)
+  const first = swarm.node(0)
+  t.is(await roles(swarm), 'manager worker worker')
+
+  const ids = (await skeinOk(first, 'node', 'ls', '--quiet')).split('\n')
+  t.is(ids.length, 3)
+  const workers = (await swarm.nodes(first)).filter((node) => node.ManagerStatus === undefined)
+  await skeinOk(first, 'node', 'promote', ...workers.map((node) => node.ID))
+  await until('three managers', async () => (await roles(swarm)) === 'manager manager manager')
+  for (const daemon of swarm.daemons) {
+    await until(`${daemon.options.name} accepts commands`, async () => {
+      return (await skein(daemon, 'node', 'ls')).code === 0
+    })
+  }
+  await skeinOk(swarm.node(2), 'node', 'demote', workers[0]?.ID ?? '')
+  await until('two managers', async () => (await roles(swarm)) === 'manager manager worker')
+})
+
+test.serial('a worker refuses commands for managers, as docker does (long)', async (t) => {
+  await using swarm = new TestSwarm(2, 12)
+  await swarm.start()
+  await swarm.form(1)
+  const refused = await skein(swarm.node(1), 'service', 'ls')
+  t.not(refused.code, 0)
+  t.regex(refused.stderr, /This node is not a swarm manager/)
+})
+
+test.serial('wrong, foreign, rotated and malformed tokens change nothing', async (t) => {
+  await using swarm = new TestSwarm(3, 13)
+  await swarm.start()
+  const [first, second, foreign] = [swarm.node(0), swarm.node(1), swarm.node(2)]
+  await skeinOk(first, 'swarm', 'init')
+  await skeinOk(foreign, 'swarm', 'init')
+  const token = await skeinOk(first, 'swarm', 'join-token', '--quiet', 'worker')
+  const foreignToken = await skeinOk(foreign, 'swarm', 'join-token', '--quiet', 'worker')
+  const refuse = async (wrong: string, address: string, expected: RegExp): Promise<void> => {
+    const result = await skein(second, 'swarm', 'join', '--token', wrong, address)
+    t.not(result.code, 0)
+    t.regex(result.stderr, expected)
+    const info = (await api(second.socket, 'GET', '/info')) as { Swarm: { LocalNodeState: string } }
+    t.is(info.Swarm.LocalNodeState, 'inactive')
+    t.is((await swarm.nodes(first)).length, 1)
+  }
+  const address = first.options.listenAddress
+  const [prefix, version, digest, secret = ''] = token.split('-')
+  const swapped = secret.startsWith('0') ? `1${secret.slice(1)}` : `0${secret.slice(1)}`
+  await refuse('nonsense', address, /token/)
+  await refuse(`${prefix}-${version}-${digest}-${swapped}`, address, /token/)
+  await refuse(foreignToken, address, /is for cluster/)
+  await refuse(token, '127.13.0.9:2377', /127\.13\.0\.9/)
+  await skeinOk(first, 'swarm', 'join-token', '--rotate', '--quiet', 'worker')
+  await refuse(token, address, /token/)
+  const fresh = await skeinOk(first, 'swarm', 'join-token', '--quiet', 'worker')
+  t.not(fresh, token)
+  await skeinOk(second, 'swarm', 'join', '--token', fresh, address)
+  await swarm.untilReady(first, 2)
+})
+
+test.serial('a one-time token admits one node and no second (long)', async (t) => {
+  await using swarm = new TestSwarm(4, 16)
+  await swarm.start()
+  const [first, second] = [swarm.node(0), swarm.node(1)]
+  const [third, fourth] = [swarm.node(2), swarm.node(3)]
+  const address = first.options.listenAddress
+  const once = (daemon: Daemon, role: string): Promise<string> => {
+    return skeinOk(daemon, 'swarm', 'join-token', '--once', '--quiet', role)
+  }
+  const refuse = async (token: string, expected: RegExp): Promise<void> => {
+    const refused = await skein(third, 'swarm', 'join', '--token', token, address)
+    t.not(refused.code, 0)
+    t.regex(refused.stderr, expected)
+    const info = (await api(third.socket, 'GET', '/info')) as { Swarm: { LocalNodeState: string } }
+    t.is(info.Swarm.LocalNodeState, 'inactive')
+  }
+  await skeinOk(first, 'swarm', 'init')
+  const token = await once(first, 'manager')
+  t.regex(token, /^SWMTKN-1-[0-9a-z]{50}-[0-9a-z]{25}$/)
+  await skeinOk(second, 'swarm', 'join', '--token', token, address)
+  await swarm.untilReady(first, 2)
+  await refuse(token, /join token: has already been used; ask a manager for a new one/)
+  t.is((await swarm.nodes(first)).length, 2)
+  t.is(await roles(swarm), 'manager manager')
+
+  const voided = await once(second, 'worker')
+  const kept = await once(first, 'manager')
+  await skeinOk(first, 'swarm', 'join-token', '--rotate', '--quiet', 'worker')
+  await refuse(voided, /join token: the secret is wrong or was rotated/)
+
+  // Both at once, with one token: one of them is in, the other is told why not.
+  const results = await Promise.all(
+    [third, fourth].map((daemon) => skein(daemon, 'swarm', 'join', '--token', kept, address)),
+  )
+  t.is(results.filter(({ code }) => code === 0).length, 1)
+  t.regex(results.map(({ stderr }) => stderr).join(''), /has already been used/)
+  await swarm.untilReady(first, 3)
+  t.is((await swarm.nodes(first)).length, 3)
+})
+
+test.serial('a worker leaves, shows as down, is removed, and joins anew', async (t) => {
+  await using swarm = new TestSwarm(2, 14)
+  await swarm.start()
+  await swarm.form(1)
+  const [first, second] = [swarm.node(0), swarm.node(1)]
+  const before =
+    (await swarm.nodes(first)).find((node) => node.ManagerStatus === undefined)?.ID ?? ''
+  await skeinOk(second, 'swarm', 'leave')
+  await until('the leaver to be down', async () => {
+    return (await swarm.nodes(first)).some((node) => node.Status.State === 'down')
+  })
+  await skeinOk(first, 'node', 'rm', before)
+  await swarm.join(second, 'worker')
+  await swarm.untilReady(first, 2)
+  t.false((await swarm.nodes(first)).some((node) => node.ID === before))
+})
+
+test.serial(
+  'a node that slept through a change of all managers follows the new one (long)',
+  async (t) => {
+    await using swarm = new TestSwarm(3, 19)
+    await swarm.start()
+    await swarm.form(1)
+    const [first, second, asleep] = [swarm.node(0), swarm.node(1), swarm.node(2)]
+    await asleep.kill()
+    await skeinOk(first, 'node', 'promote', 'n2')
+    await until('n2 to be a manager', async () => (await skein(second, 'node', 'ls')).code === 0)
+    await skeinOk(second, 'node', 'demote', 'n1')
+    await until('n1 to vote no more', async () => {
+      const managers = (await swarm.nodes(second)).filter(
+        (node) => node.ManagerStatus !== undefined,
+      )
+      return managers.length === 1
+    })
+    await first.kill()
+    await skeinOk(second, 'node', 'update', '--label-add', 'seen=late', 'n3')
+    await asleep.start()
+    await until('n3 to follow', async () => {
+      const nodes = await swarm.nodes(second)
+      return nodes.filter((node) => node.Status.State === 'ready').length === 2
+    })
+    await skeinOk(second, 'node', 'promote', 'n3')
+    await until('n3 to have caught up', async () => (await skein(asleep, 'node', 'ls')).code === 0)
+    t.regex(await skeinOk(asleep, 'node', 'inspect', 'n3'), /"seen": "late"/)
+  },
+)
+
+/** What a node says that is in no swarm any more, or that no manager knows. */
+function untilTold(daemon: Daemon, pattern: RegExp): Promise<string> {
+  return until(`${daemon.options.name} to say ${pattern}`, async () => {
+    const info = await skeinOk(daemon, 'info')
+    return pattern.test(info) && info
+  })
+}
+
+test.serial('a removed node is told, ends its tasks and forgets the swarm (long)', async (t) => {
+  await using swarm = new TestSwarm(3, 17)
+  await swarm.start()
+  await swarm.form(1)
+  await swarm.loadImage()
+  const [first, present, away] = [swarm.node(0), swarm.node(1), swarm.node(2)]
+  await skeinOk(first, 'service', 'create', '--detach', '--name', 'w', '--mode', 'global', IMAGE)
+  await swarm.untilRunning(first, 3)
+  await away.kill()
+  t.is(swarm.containerPids([present, away]).length, 2)
+  for (const name of ['n2', 'n3']) await skeinOk(first, 'node', 'rm', '--force', name)
+  await away.start()
+  for (const daemon of [present, away]) {
+    const removed = /Swarm: inactive\n.*Error: manager n1 says that this node was removed/
+    await untilTold(daemon, removed)
+    t.deepEqual(swarm.containerPids([daemon]), [])
+    t.deepEqual(readdirSync(join(daemon.dataDirectory, 'swarm')), ['removal.txt'])
+    t.regex(daemon.log(), /this node was removed from the swarm/)
+    await daemon.replaceBy()
+    t.regex(await skeinOk(daemon, 'info'), removed, 'also after a restart')
+  }
+  await swarm.join(present, 'worker')
+  t.notRegex(await skeinOk(present, 'info'), /Error/)
+  await swarm.untilRunning(first, 2)
+})
+
+test.serial('a swarm that was restored from a backup removes nobody (long)', async (t) => {
+  await using swarm = new TestSwarm(2, 18)
+  await swarm.start()
+  const [first, second] = [swarm.node(0), swarm.node(1)]
+  await skeinOk(first, 'swarm', 'init')
+  await swarm.loadImage()
+  await first.kill('SIGTERM')
+  const backup = join(swarm.directory, 'backup')
+  const data = join(first.dataDirectory, 'swarm')
+  cpSync(data, backup, { recursive: true })
+  await first.start()
+  await swarm.join(second, 'manager')
+  await swarm.untilReady(first, 2)
+  await skeinOk(first, 'service', 'create', '--detach', '--name', 'w', '--mode', 'global', IMAGE)
+  await swarm.untilRunning(first, 2)
+  await swarm.cutPower(first)
+  const kept = swarm.containerPids([second])
+
+  rmSync(data, { recursive: true })
+  cpSync(backup, data, { recursive: true })
+  await first.start()
+  const restored = /Swarm: active\n[^]*Error: manager n1 does not know this node/
+  await untilTold(second, restored)
+  // Its log becomes longer than that of the other, and is still not the same.
+  for (let label = 0; label < 60; label += 1) {
+    await skeinOk(first, 'node', 'update', '--label-add', `l=${label}`, 'n1')
+  }
+  await second.replaceBy()
+  await untilTold(second, restored)
+  t.deepEqual(swarm.containerPids([second]), kept)
+})
+
+test.serial('a manager does not leave by accident', async (t) => {
+  await using swarm = new TestSwarm(1, 15)
+  await swarm.start()
+  await swarm.form(1)
+  const refused = await skein(swarm.node(0), 'swarm', 'leave')
+  t.not(refused.code, 0)
+  t.regex(refused.stderr, /force/)
+  await skeinOk(swarm.node(0), 'swarm', 'leave', '--force')
+  const again = await skein(swarm.node(0), 'node', 'ls')
+  t.regex(again.stderr, /not a swarm manager/)
+})

@@ -1,0 +1,12 @@
+/** One short case of the kernel's load balancer, on a kernel that has it; `ipvs.test.ts` has all. */
+import { guestTest } from '../guest/guest-test.ts'
+import { GUEST_TIMEOUT_MS, runCasesInGuest } from '../ipvs/in-guest.ts'
+
+const TITLE = 'connections from outside and from the node are spread evenly, with their source'
+
+guestTest('uml')(`IPVS: ${TITLE}`, async (t) => {
+  t.timeout(GUEST_TIMEOUT_MS)
+  const group = { tier: 'uml', program: 'run-traffic.ts', titles: [TITLE] } as const
+  const result = (await runCasesInGuest(group)).get(TITLE)
+  t.true(result?.isPassed, result?.error)
+})

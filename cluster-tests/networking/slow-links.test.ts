@@ -1,0 +1,99 @@
+/** Lines that carry little, pause, or swallow large packets: real daemons on hosts of their own. */
+import { randomBytes } from 'node:crypto'
+import { join } from 'node:path'
+import { makeDemoImage } from '../../scripts/make-image.ts'
+import { needing } from '../../src/base/testing/needs.ts'
+import { run, SKEIN, skeinOk, until } from '../harness/daemon.ts'
+import type { Daemon } from '../harness/daemon.ts'
+import { Everywhere } from '../harness/everywhere.ts'
+import { HostSwarm, TestHosts } from '../harness/hosts.ts'
+import { IMAGE } from '../harness/swarm.ts'
+
+/** 32 kB a second. */
+const MEGABITS = 0.256
+const CONTENT_BYTES = 500_000
+const PAUSE_MS = 4_000
+
+/** How often a daemon lost another. */
+function losses(daemon: Daemon): number {
+  return daemon.log().split('"reachable":false').length - 1
+}
+
+needing('namespaces', 'nftables').serial(
+  'beats pass beside an image over 32 kB/s, which goes on where it was after a pause (long)',
+  async (t) => {
+    using hosts = new TestHosts('thin', '10.67.8', 2)
+    await using swarm = await HostSwarm.formed(hosts, 2, { managers: 1 })
+    const [manager, worker] = [swarm.node(0), swarm.node(1)]
+    // Its programs are there already: what is to come is the content alone.
+    await skeinOk(manager, 'service', 'create', '--detach', '--mode', 'global', IMAGE)
+    await swarm.untilRunning(manager, 2)
+    const output = join(swarm.directory, 'image.tar')
+    await makeDemoImage({ output, tag: 'app:1', content: randomBytes(CONTENT_BYTES) })
+    await skeinOk(manager, 'image', 'load', '--input', output)
+    hosts.limit(MEGABITS)
+    const before = { bytes: hosts.bytes(1, 'rx'), losses: losses(manager) + losses(worker) }
+    const received = (): number => hosts.bytes(1, 'rx') - before.bytes
+    const service = ['service', 'create', '--detach', '--name', 'app']
+    await skeinOk(manager, ...service, '--constraint', 'node.hostname==n2', 'app:1')
+    await until('half of it to be there', () => Promise.resolve(received() > CONTENT_BYTES / 2))
+    t.is(losses(manager) + losses(worker), before.losses, 'beats pass beside an image')
+    hosts.run(1, 'nft', 'add table inet wall')
+    hosts.run(
+      1,
+      'nft',
+      'add chain inet wall in { type filter hook input priority 0; policy drop; }',
+    )
+    await new Promise((resolve) => setTimeout(resolve, PAUSE_MS))
+    hosts.run(1, 'nft', 'delete table inet wall')
+    await swarm.untilRunning(manager, 3, 60_000)
+    t.log({ received: received(), losses: losses(manager) + losses(worker) - before.losses })
+    t.true(received() < 1.5 * CONTENT_BYTES, `${received()} bytes`)
+  },
+)
+
+needing('namespaces', 'nftables').serial(
+  'a node joins where large packets vanish, containers reach each other, and the doctor names it',
+  async (t) => {
+    using hosts = new TestHosts('thin', '10.67.9', 2)
+    hosts.narrow(1, 1280)
+    await using swarm = await HostSwarm.formed(hosts, 2, { managers: 2 })
+    const manager = swarm.node(0)
+    const everywhere = await Everywhere.create(swarm, hosts.names)
+    t.log(`pages of 20 kB after ${await everywhere.untilReached(60_000)} ms`)
+    const host = ['--host', `unix://${manager.socket}`]
+    const stdout = await until('the doctor to name the cause', async () => {
+      const said = await run(SKEIN, [...host, 'doctor', 'n2'])
+      return said.code === 0 && said.stdout.includes('large packets of the overlay') && said.stdout
+    })
+    t.log(stdout)
+    t.regex(stdout, /link: n2 is reached at 10\.67\.9\.2, /)
+    t.regex(stdout, /WARN {2}containers: reach those of n2 through the daemons/)
+    t.regex(stdout, /WARN {2}packet size: at most 1280 bytes pass, and .* takes 1500/)
+    t.regex(
+      await skeinOk(manager, 'node', 'ls', '--links'),
+      /n2 +direct +by the daemons +10\.67\.9\.2 .* 1280 /,
+    )
+  },
+)
+
+needing('namespaces').serial(
+  'a node joins over a line of 1 kB/s, says how far it is, and stays',
+  async (t) => {
+    using hosts = new TestHosts('thin', '10.67.10', 2)
+    await using swarm = new HostSwarm(hosts)
+    await swarm.start()
+    const [first, second] = [swarm.node(0), swarm.node(1)]
+    await skeinOk(first, 'swarm', 'init')
+    const token = await skeinOk(first, 'swarm', 'join-token', '--quiet', 'worker')
+    hosts.limit(0.008)
+    const words = ['swarm', 'join', '--token', token, first.options.listenAddress]
+    const command = ['--host', `unix://${second.socket}`, ...words]
+    const { code, stderr } = await run(SKEIN, command, { timeoutMs: 200_000 })
+    t.log(stderr, `${hosts.bytes(1, 'rx')} bytes`)
+    t.is(code, 0)
+    t.regex(stderr, /joining: admitted, and fetches what the swarm knows \(\d+ kB so far\)/)
+    await swarm.untilReady(first, 2)
+    t.is(losses(first) + losses(second), 0)
+  },
+)

@@ -1,0 +1,164 @@
+/** Plants a marker in everything that is hidden from read-only users, then calls all their routes. */
+import { chmodSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { READER_ROUTES } from '../../src/api/testing/reader-routes.ts'
+import { needing } from '../../src/base/testing/needs.ts'
+import { dockerArchive } from '../../src/image/testing/image-fixtures.ts'
+import { baseLayer } from '../../src/image/testing/store-steps.ts'
+import { api, run, skeinOk, until } from '../harness/daemon.ts'
+import type { Daemon } from '../harness/daemon.ts'
+import { IMAGE, TestSwarm } from '../harness/swarm.ts'
+
+const rootTest = needing('root', 'namespaces', 'ps').serial
+
+const MARKER = 'marker-'
+const SECRETS = new RegExp(`${MARKER}[\\w-]+|SWMTKN-|SWMKEY-`, 'g')
+const [READER_UID, READERS_GID] = [12_020, 12_021]
+
+/** Options of CIFS and Ceph shares. None of them is mounted: the type is unknown to the kernel. */
+const VOLUME_OPTIONS = [
+  { o: `username=ann,password=${MARKER}plain,rw` },
+  { o: `password=a,,${MARKER}comma` },
+  { o: `password=a ${MARKER}space` },
+  { o: `PASSWORD=${MARKER}upper` },
+  { o: `username=ann%${MARKER}percent` },
+  { o: `name=ann,secret=${MARKER}ceph` },
+  { o: 'ro', device: `//ann:${MARKER}url@127.0.0.1/share` },
+].map((options) => ({ type: 'nosuchfs', device: '//127.0.0.1/share', ...options }))
+
+const MOUNTS = VOLUME_OPTIONS.map((Options, index) => ({
+  Type: 'volume',
+  Source: `share${index}`,
+  Target: `/share${index}`,
+  VolumeOptions: { DriverConfig: { Name: 'local', Options } },
+}))
+
+/** Requests as a member of `skein-readers`, in one process; returns the status and body of each. */
+const CLIENT = `
+const [socketPath, ...paths] = process.argv.slice(1)
+const get = (path) => new Promise((done) => require('http').get({ socketPath, path }, done))
+const read = async (path) => {
+  const answer = await get(path)
+  return [path, answer.statusCode, await require('stream/consumers').text(answer)]
+}
+Promise.all(paths.map(read)).then((all) => console.log(JSON.stringify(all)))`
+
+type Answer = readonly [path: string, status: number, body: string]
+
+async function getAs(who: 'reader' | 'root', daemon: Daemon, paths: string[]): Promise<Answer[]> {
+  const identity = [`--reuid=${READER_UID}`, `--regid=${READER_UID}`, `--groups=${READERS_GID}`]
+  const client = [process.execPath, '-e', CLIENT, daemon.socket, ...paths]
+  const { stdout } = await run('setpriv', [...(who === 'reader' ? identity : []), ...client])
+  return JSON.parse(stdout) as Answer[]
+}
+
+function secretsIn(answers: readonly Answer[]): string[] {
+  const found = answers.flatMap(([path, , body]) => {
+    return [...body.matchAll(SECRETS)].map(([secret]) => `${secret} in ${path.split('?')[0]}`)
+  })
+  return [...new Set(found)]
+}
+
+async function plantInServices(swarm: TestSwarm, daemon: Daemon): Promise<void> {
+  const create = (Name: string, container: object): Promise<unknown> => {
+    const ContainerSpec = { Image: IMAGE, StopSignal: 'KILL', ...container }
+    const TaskTemplate = { ContainerSpec, RestartPolicy: { Condition: 'none' } }
+    return api(daemon.socket, 'POST', '/services/create', { Name, TaskTemplate })
+  }
+  const Test = ['CMD-SHELL', 'echo "$PASSWORD"; exit 1']
+  const Healthcheck = { Test, Interval: 100e6, Retries: 1 }
+  await create('ill', { Env: [`PASSWORD=${MARKER}health`], Healthcheck })
+  await create('braces', { Env: [`PASSWORD={{${MARKER}template}}`] })
+  await create('shares', { Mounts: MOUNTS.toReversed() })
+  await create('web', { Env: [`PASSWORD=${MARKER}previous`], Healthcheck: { Test: ['NONE'] } })
+  const update = ['service', 'update', '--quiet', '--update-monitor', '1ms']
+  await skeinOk(daemon, ...update, '--env-add', `PASSWORD=${MARKER}current`, 'web')
+  await until('three tasks to fail', async () => {
+    return (await swarm.tasks(daemon)).filter(({ Status }) => Status.Err !== undefined).length >= 3
+  })
+}
+
+async function plantOnNode(daemon: Daemon, directory: string): Promise<void> {
+  const post = (path: string, body: object): Promise<unknown> =>
+    api(daemon.socket, 'POST', path, body)
+  for (const [index, DriverOpts] of VOLUME_OPTIONS.entries()) {
+    await post('/volumes/create', { Name: `share${index}`, DriverOpts })
+  }
+  const Env = [`PASSWORD=${MARKER}local`]
+  await post('/containers/create?name=local', { Image: IMAGE, Env, HostConfig: { Mounts: MOUNTS } })
+  await post('/secrets/create', { Name: 'key', Data: btoa(`${MARKER}secret`) })
+  await post('/configs/create', { Name: 'site', Data: btoa('not secret') })
+  const config = { Env: [`PASSWORD=${MARKER}image`], OnBuild: [`ENV PASSWORD ${MARKER}trigger`] }
+  const history = [{ created_by: `/bin/sh -c #(nop) ENV PASSWORD ${MARKER}history` }]
+  const archive = join(directory, 'built.tar')
+  writeFileSync(archive, dockerArchive(['built:1'], [baseLayer], { config, history }))
+  await skeinOk(daemon, 'image', 'load', '--input', archive)
+  await skeinOk(daemon, 'swarm', 'update', '--autolock')
+}
+
+/** Every reader route, once for each object that it can be asked about. */
+async function readerPaths(swarm: TestSwarm, daemon: Daemon): Promise<string[]> {
+  const tasks = await swarm.tasks(daemon)
+  const exec = { Cmd: ['true'], Env: [`PASSWORD=${MARKER}exec`] }
+  const { Id } = (await api(daemon.socket, 'POST', '/containers/web.1/exec', exec)) as {
+    Id: string
+  }
+  const names: Readonly<Record<string, readonly string[]>> = {
+    nodes: (await swarm.nodes(daemon)).map(({ ID }) => ID),
+    services: ['web', 'ill', 'braces', 'shares'],
+    tasks: tasks.map(({ ID }) => ID),
+    images: [IMAGE, 'built:1'],
+    distribution: ['built:1'],
+    networks: ['ingress'],
+    volumes: MOUNTS.map(({ Source }) => Source),
+    secrets: ['key'],
+    configs: ['site'],
+    containers: ['web.1', 'ill.1', 'local'],
+    exec: [Id],
+    plugins: ['none'],
+  }
+  const options = 'all=1&status=1&insertDefaults=1&stdout=1&stderr=1&details=1&stream=0&one-shot=1'
+  const query = `${options}&image=built:1&since=1&until=${Date.now() / 1000}`
+  return READER_ROUTES.flatMap((pattern) => {
+    if (!pattern.includes('{')) return [`${pattern}?${query}`]
+    const objects = names[pattern.split('/')[1] ?? '']
+    if (objects === undefined) throw new Error(`${pattern}: add an object to ask about`)
+    return objects.map((name) => `${pattern.replace(/\{.*\}/, name)}?${query}`)
+  })
+}
+
+rootTest('no route shows a secret to a read-only user', async (t) => {
+  const directory = mkdtempSync(join(tmpdir(), 'skein-readers-'))
+  t.teardown(() => rmSync(directory, { recursive: true }))
+  // The group exists only in the daemon's mount namespace.
+  const groups = join(directory, 'group')
+  const others = readFileSync('/etc/group', 'utf8').replaceAll(/^skein.*\n/gm, '')
+  writeFileSync(groups, `${others}skein-readers:x:${READERS_GID}:\n`)
+  const wrapper = ['unshare', '-m', 'sh', '-c', 'mount --bind "$0" /etc/group && exec "$@"', groups]
+  await using swarm = new TestSwarm(1, 141, [{ wrapper }])
+  const daemon = swarm.node(0)
+  chmodSync(swarm.directory, 0o711)
+  await swarm.start()
+  await swarm.form(1)
+  await swarm.loadImage()
+  await plantOnNode(daemon, directory)
+  await plantInServices(swarm, daemon)
+
+  const top = (words: string): string => `/containers/web.1/top?ps_args=${encodeURI(words)}`
+  const revealing = ['axeww', 'e -A', '-ef -o pid,args', '-exww'].map(top)
+  const paths = [...(await readerPaths(swarm, daemon)), ...revealing, top('aux')]
+  const seenByRoot = secretsIn(await getAs('root', daemon, paths)).join('\n')
+  const planted = 'plain comma space upper percent ceph url health previous current local image'
+  for (const name of planted.split(' ')) t.regex(seenByRoot, new RegExp(`${MARKER}${name} in`))
+  t.regex(seenByRoot, /current in \/containers\/web\.1\/top/)
+
+  const answers = await getAs('reader', daemon, paths)
+  t.deepEqual(secretsIn(answers), [])
+  const refused = answers.filter(([, status]) => status === 403).map(([path]) => path)
+  t.deepEqual(refused, revealing)
+  t.false(answers.some(([, , body]) => body.includes(btoa(`${MARKER}secret`))))
+  // Errors of tasks are stored in clear text on every node.
+  const errors = (await swarm.tasks(daemon)).map(({ Status }) => Status.Err).join('\n')
+  t.notRegex(errors, new RegExp(`${MARKER}(?:template|url)`))
+})

@@ -1,0 +1,232 @@
+/** Tries each cell of the table in docs/reference/security.md, by commands and by reading disks. */
+import { execFile } from 'node:child_process'
+import { chmodSync, existsSync, readFileSync, readdirSync } from 'node:fs'
+import { join } from 'node:path'
+import { promisify } from 'node:util'
+import { makeDemoImage } from '../../scripts/make-image.ts'
+import { needing } from '../../src/base/testing/needs.ts'
+import { api, skein, skeinOk, until } from '../harness/daemon.ts'
+import type { Daemon } from '../harness/daemon.ts'
+import { filesWith } from '../harness/disk-search.ts'
+import { IMAGE, TestSwarm } from '../harness/swarm.ts'
+
+const LABEL = 'label-of-a-service'
+const PASSWORD = 'correct-horse-battery-staple'
+/** Where the first node is a registry. */
+const REGISTRY = '127.96.0.1:5000'
+const NOBODY = ['--reuid', '65534', '--regid', '65534', '--clear-groups']
+
+/** What somebody can do; each of these tries it. */
+interface Actor {
+  /** Finds a text by a command or on a disk. */
+  reads(text: string): Promise<boolean>
+  joinTokens(): Promise<boolean>
+  changesServices(): Promise<boolean>
+  /** Loads another image under a name that the swarm uses. */
+  namesImages(): Promise<boolean>
+  promotes(): Promise<boolean>
+}
+
+const ROWS: readonly (readonly [string, (actor: Actor) => Promise<boolean>])[] = [
+  ['names, images, settings and configs of services', (actor) => actor.reads(LABEL)],
+  ['environments and secrets of services that run elsewhere', (actor) => actor.reads(PASSWORD)],
+  ['join tokens', (actor) => actor.joinTokens()],
+  ['change services', (actor) => actor.changesServices()],
+  ["say what an image's name means", (actor) => actor.namesImages()],
+  ['make a node a manager', (actor) => actor.promotes()],
+]
+
+/** Whoever has a node, with its client and its disk. */
+class NodeActor implements Actor {
+  readonly #daemon: Daemon
+  readonly #swarm: TestSwarm
+
+  constructor(daemon: Daemon, swarm: TestSwarm) {
+    this.#daemon = daemon
+    this.#swarm = swarm
+  }
+
+  async reads(text: string): Promise<boolean> {
+    const { stdout } = await skein(this.#daemon, 'service', 'inspect', 'secretive')
+    return stdout.includes(text) || filesWith(text, this.#daemon.dataDirectory).length > 0
+  }
+
+  joinTokens(): Promise<boolean> {
+    return this.#can('swarm', 'join-token', '--quiet', 'worker')
+  }
+
+  changesServices(): Promise<boolean> {
+    return this.#can('service', 'update', '--detach', '--label-add', 'seen=1', 'secretive')
+  }
+
+  async namesImages(): Promise<boolean> {
+    const { name } = this.#daemon.options
+    const output = join(this.#swarm.directory, `${name}.tar`)
+    const content = new TextEncoder().encode(name)
+    const { digest } = await makeDemoImage({ output, tag: IMAGE, content })
+    await skeinOk(this.#daemon, 'image', 'load', '--input', output)
+    const manager = this.#swarm.node(0)
+    const create = ['service', 'create', '--detach', '--replicas', '0', '--name', 'probe', IMAGE]
+    await skeinOk(manager, ...create)
+    const made = await skeinOk(manager, 'service', 'inspect', 'probe')
+    await skeinOk(manager, 'service', 'rm', 'probe')
+    return made.includes(digest)
+  }
+
+  promotes(): Promise<boolean> {
+    return this.#can('node', 'promote', 'n3')
+  }
+
+  async #can(...words: readonly string[]): Promise<boolean> {
+    return (await skein(this.#daemon, ...words)).code === 0
+  }
+}
+
+/** A user of a manager's machine who may do nothing in particular. */
+class UserActor implements Actor {
+  readonly #daemon: Daemon
+
+  constructor(daemon: Daemon) {
+    this.#daemon = daemon
+  }
+
+  async reads(text: string): Promise<boolean> {
+    const images = `http://${REGISTRY}/v2/hello/manifests/1`
+    const token = ['--header', 'Authorization: Bearer local']
+    const answer =
+      (await this.#ask('GET', '/services')) +
+      (await asNobody('curl', '--silent', '--fail', ...token, images))
+    const found = await asNobody('grep', '-rlsF', text, this.#daemon.dataDirectory)
+    return answer.includes(text) || /sha256/.test(answer) || found !== ''
+  }
+
+  async joinTokens(): Promise<boolean> {
+    return (await this.#ask('GET', '/swarm')).includes('SWMTKN')
+  }
+
+  async changesServices(): Promise<boolean> {
+    await this.#ask('DELETE', '/services/secretive')
+    return (await skein(this.#daemon, 'service', 'inspect', 'secretive')).code !== 0
+  }
+
+  async namesImages(): Promise<boolean> {
+    await this.#ask('DELETE', `/images/${IMAGE}`)
+    return !(await skeinOk(this.#daemon, 'image', 'ls')).includes('hello')
+  }
+
+  async promotes(): Promise<boolean> {
+    return (await this.#ask('POST', '/skein/nodes/n3/revoke')).includes('WasManager')
+  }
+
+  #ask(method: string, path: string): Promise<string> {
+    const { socket } = this.#daemon
+    return asNobody('curl', '-s', '-X', method, '--unix-socket', socket, `http://skein${path}`)
+  }
+}
+
+/** The program in a container: what it sees of its node's files, the API's socket among them. */
+class ContainerActor implements Actor {
+  readonly #root: string
+  readonly #socket: string
+
+  constructor(pid: number, daemon: Daemon) {
+    this.#root = `/proc/${pid}/root`
+    this.#socket = daemon.socket
+  }
+
+  reads(text: string): Promise<boolean> {
+    const own = readdirSync(this.#root).filter((name) => !['proc', 'sys', 'dev'].includes(name))
+    const places = own.map((name) => join(this.#root, name))
+    return Promise.resolve(places.some((place) => filesWith(text, place).length > 0))
+  }
+
+  joinTokens = (): Promise<boolean> => this.#hasSocket()
+  changesServices = (): Promise<boolean> => this.#hasSocket()
+  namesImages = (): Promise<boolean> => this.#hasSocket()
+  promotes = (): Promise<boolean> => this.#hasSocket()
+
+  #hasSocket(): Promise<boolean> {
+    const places = [this.#socket, '/run/skein/skein.sock', '/var/run/docker.sock']
+    return Promise.resolve(places.some((path) => existsSync(join(this.#root, path))))
+  }
+}
+
+/** What a command prints, whatever comes of it. */
+async function asNobody(...words: readonly string[]): Promise<string> {
+  try {
+    return (await promisify(execFile)('setpriv', [...NOBODY, ...words])).stdout
+  } catch (error) {
+    return error instanceof Error && 'stdout' in error ? String(error.stdout) : ''
+  }
+}
+
+/** The documented table: its columns, and each row's cells. */
+function documented(): { readonly columns: string[]; readonly rows: Map<string, string[]> } {
+  const text = readFileSync(join(import.meta.dirname, '../../docs/reference/security.md'), 'utf8')
+  const table = text.slice(text.indexOf('| | stranger')).split('\n\n')[0] ?? ''
+  const [head = [], _line, ...rows] = table.split('\n').map((line) => {
+    return line
+      .split('|')
+      .slice(1, -1)
+      .map((cell) => cell.trim())
+  })
+  return {
+    columns: head.slice(1),
+    rows: new Map(rows.map(([name = '', ...cells]) => [name, cells])),
+  }
+}
+
+needing('root', 'namespaces').serial('who can read and change what is as documented', async (t) => {
+  await using swarm = new TestSwarm(6, 96, [{ env: { SKEIN_REGISTRY_LISTEN: REGISTRY } }])
+  const [first, second, worker, demoted, removed, stranger] = [0, 1, 2, 3, 4, 5].map((index) => {
+    return swarm.node(index)
+  }) as [Daemon, Daemon, Daemon, Daemon, Daemon, Daemon]
+  await swarm.start()
+  await skeinOk(first, 'swarm', 'init')
+  for (const node of [second, demoted]) await swarm.join(node, 'manager')
+  for (const node of [worker, removed]) await swarm.join(node, 'worker')
+  await swarm.loadImage()
+  const on = (name: string): string[] => ['--constraint', `node.hostname==${name}`]
+  const create = ['service', 'create', '--detach', '--name']
+  await skeinOk(first, ...create, 'own', ...on('n3'), '--env', 'A=1', IMAGE)
+  await skeinOk(first, 'node', 'demote', 'n4')
+  await skeinOk(first, 'node', 'rm', '--force', 'n5')
+  await until('the removed node to know', async () => {
+    return (await skeinOk(removed, 'info')).includes('Swarm: inactive')
+  })
+  const secret = ['--label', `note=${LABEL}`, '--env', `PASSWORD=${PASSWORD}`]
+  await skeinOk(first, ...create, 'secretive', ...on('n1'), ...secret, IMAGE)
+  await swarm.untilRunning(first, 2)
+  const [pid = 0] = swarm.containerPids([worker])
+  for (const place of [swarm.directory, first.dataDirectory]) chmodSync(place, 0o755)
+  await until('all members to have it', async () => {
+    return Promise.resolve(
+      [worker, demoted].every((node) => filesWith(LABEL, node.dataDirectory).length > 0),
+    )
+  })
+
+  const { columns, rows } = documented()
+  const actors = new Map<string, Actor>([
+    ['stranger', new NodeActor(stranger, swarm)],
+    ['removed node', new NodeActor(removed, swarm)],
+    ['worker', new NodeActor(worker, swarm)],
+    ['demoted manager', new NodeActor(demoted, swarm)],
+    ['other local user', new UserActor(first)],
+    ['container', new ContainerActor(pid, worker)],
+    // Last: it can change what the others are tried on.
+    ['manager', new NodeActor(second, swarm)],
+  ])
+  t.deepEqual(
+    [...rows.keys()],
+    ROWS.map(([name]) => name),
+  )
+  for (const [who, actor] of actors) {
+    const expected = ROWS.map(([row]) => rows.get(row)?.[columns.indexOf(who)])
+    const found: string[] = []
+    for (const [, can] of ROWS) found.push((await can(actor)) ? 'yes' : 'no')
+    t.deepEqual(found, expected, who)
+  }
+  t.is(actors.size, columns.length)
+  const nodes = (await api(first.socket, 'GET', '/nodes')) as readonly object[]
+  t.is(nodes.length, 4)
+})

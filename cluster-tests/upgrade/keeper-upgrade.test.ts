@@ -1,0 +1,142 @@
+/** A new daemon replaces the keeper of release 0.2.0, and keeps the API's socket and the names. */
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { closeSync, mkdirSync, mkdtempSync, rmSync, statSync, writeFileSync } from 'node:fs'
+import { machine, tmpdir } from 'node:os'
+import { dirname, join } from 'node:path'
+import { markProcess } from '../../src/host/process-identity.ts'
+import { defined } from '../../src/base/assert.ts'
+import { silentLogger } from '../../src/base/log.ts'
+import { lackOf, testUnless } from '../../src/base/testing/needs.ts'
+import { ask, data } from '../../src/network/dns/testing/scene.ts'
+import { loadNative } from '../../src/host/addon.ts'
+import { lockDataDirectory } from '../../src/daemon/data-lock.ts'
+import { Keeper, callKeeper, endKeeper } from '../../src/host/keeper/keeper.ts'
+import {
+  CALLER,
+  WEB_ADDRESS,
+  fillForwardingSlots,
+  teachNames,
+} from '../../src/host/testing/keeper-steps.ts'
+import { api, skeinOk, until } from '../harness/daemon.ts'
+import { HostSwarm, TestHosts } from '../harness/hosts.ts'
+import { earlierRelease } from '../harness/releases.ts'
+import { IMAGE } from '../harness/swarm.ts'
+import { resolve } from '../harness/task-names.ts'
+
+const load = loadNative()
+const release = earlierRelease('0.2.0')
+const old = 'command' in release ? release : undefined
+const addonLack = load.type === 'absent' ? { need: 'addon', reason: load.reason } : undefined
+const lack = 'need' in release ? release : addonLack
+
+async function isOutdated(dataDirectory: string): Promise<boolean | undefined> {
+  const link = await callKeeper(dataDirectory)
+  link?.destroy()
+  return link?.isOutdated
+}
+
+/** Opens the keeper in the order in which a daemon does. */
+async function open(directory: string): Promise<Keeper> {
+  const link = await callKeeper(directory)
+  await (await lockDataDirectory(directory)).release()
+  const found = await Keeper.open({ load, log: silentLogger, link }, directory)
+  if (found.type === 'absent') throw new Error(found.reason)
+  return found.keeper
+}
+
+testUnless(lack).serial(
+  'an old keeper is replaced even when DNS queries fill its slots',
+  async (t) => {
+    const directory = mkdtempSync(join(tmpdir(), 'skein-keeper-test-'))
+    mkdirSync(join(directory, 'tasks/task'), { recursive: true })
+    writeFileSync(
+      join(directory, 'tasks/task/process.json'),
+      JSON.stringify(markProcess(process.pid)),
+    )
+    t.teardown(async () => {
+      await endKeeper(directory)
+      rmSync(directory, { recursive: true })
+    })
+    const checkout = join(dirname(defined(old?.command[1], 'its main file')), '../..')
+    const program = join(checkout, `build/native/skein-keeper-${machine()}`)
+    const child = spawn(program, [join(directory, 'keeper.sock')])
+    const ended = once(child, 'exit')
+    await once(child.stderr.resume(), 'close')
+    const socket = join(directory, 'api.sock')
+    // Neither of the first two daemons does all that starts a replacement.
+    const first = await open(directory)
+    const resolver = await teachNames(t, first, '127.0.0.55')
+    await first.close()
+    const locked = await open(directory)
+    closeSync(await locked.listen(`unix ${socket}`))
+    await locked.close()
+    const lookUp = async (): Promise<unknown> => data(await ask(resolver, CALLER, { name: 'web' }))
+    t.deepEqual(await lookUp(), [WEB_ADDRESS], 'a daemon that has no names leaves those it found')
+    t.true(await isOutdated(directory))
+    const { ino: inode } = statSync(socket)
+
+    await fillForwardingSlots(resolver)
+    const keeper = await open(directory)
+    closeSync(await keeper.listen(`unix ${socket}`))
+    await teachNames(t, keeper, resolver.host)
+    await keeper.close()
+    t.deepEqual(await ended, [null, 'SIGKILL'])
+    t.false(await isOutdated(directory))
+    t.is(statSync(socket).ino, inode)
+    t.deepEqual(await lookUp(), [WEB_ADDRESS])
+    await endKeeper(directory)
+    t.is(statSync(socket, { throwIfNoEntry: false }), undefined, 'the new keeper owned the file')
+  },
+)
+
+const kernelTest = testUnless(lack ?? lackOf('namespaces', 'nftables')).serial
+
+kernelTest('containers keep their names and the API socket across the replacement', async (t) => {
+  using hosts = new TestHosts('sktku', '172.31.141', 1)
+  await using swarm = new HostSwarm(hosts, 1, [{ program: defined(old, 'release 0.2.0') }])
+  const daemon = swarm.node(0)
+  await swarm.start()
+  await swarm.form(1)
+  await swarm.loadImage()
+  await skeinOk(daemon, 'network', 'create', 'front')
+  const options = ['--detach', '--no-healthcheck', '--stop-signal', 'KILL', '--network', 'front']
+  await skeinOk(daemon, 'service', 'create', ...options, '--name', 'web', IMAGE)
+  const task = defined((await swarm.untilRunning(daemon, 1))[0], 'a task')
+  const addresses = await until('its name', () => {
+    const found = resolve(task, 'web')
+    return Promise.resolve(found.length > 0 && found)
+  })
+  const { ino: inode } = statSync(daemon.socket)
+  t.true(await isOutdated(daemon.dataDirectory))
+
+  await daemon.replaceBy()
+  await until('the replacement', () => {
+    return Promise.resolve(swarm.logs().includes('an older keeper was replaced'))
+  })
+  t.false(await isOutdated(daemon.dataDirectory))
+  await daemon.kill('SIGKILL')
+  t.deepEqual(resolve(task, 'web'), addresses, 'the new keeper answers')
+  await daemon.start()
+  t.is(statSync(daemon.socket).ino, inode)
+  t.deepEqual(resolve(task, 'web'), addresses)
+})
+
+kernelTest('a node outside a swarm replaces its keeper too', async (t) => {
+  using hosts = new TestHosts('sktku', '172.31.141', 1)
+  await using swarm = new HostSwarm(hosts, 1, [{ program: defined(old, 'release 0.2.0') }])
+  const daemon = swarm.node(0)
+  await swarm.start()
+  await swarm.loadImage()
+  // A running container keeps the keeper alive between the two daemons.
+  const container = { Image: IMAGE, StopSignal: 'KILL', HostConfig: { NetworkMode: 'none' } }
+  await api(daemon.socket, 'POST', '/containers/create?name=alone', container)
+  await api(daemon.socket, 'POST', '/containers/alone/start')
+  const { ino: inode } = statSync(daemon.socket)
+  await daemon.replaceBy()
+  await until('the replacement', () => {
+    return Promise.resolve(swarm.logs().includes('an older keeper was replaced'))
+  })
+  t.false(await isOutdated(daemon.dataDirectory))
+  t.is(statSync(daemon.socket).ino, inode)
+})

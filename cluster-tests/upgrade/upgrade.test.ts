@@ -1,0 +1,215 @@
+/**
+ * Swarms of earlier releases are upgraded while they work. The one of release 0.1.0 has services
+ * that barely fit into a log entry: that release accepted them and then scheduled nothing more.
+ */
+import { execFileSync } from 'node:child_process'
+import { mkdirSync, readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import test from 'ava'
+import { testUnless } from '../../src/base/testing/needs.ts'
+import { FORMAT_NEWEST, releaseOf } from '../../src/store/format.ts'
+import { api, skein, skeinOk, until } from '../harness/daemon.ts'
+import type { Daemon } from '../harness/daemon.ts'
+import { filesWith } from '../harness/disk-search.ts'
+import { earlierRelease } from '../harness/releases.ts'
+import { IMAGE, TestSwarm } from '../harness/swarm.ts'
+
+const found = earlierRelease('0.1.0')
+const upgradeTest = testUnless('need' in found ? found : undefined).serial
+
+/** 900 KB of variables, none longer than a kernel takes. */
+const Env = Array.from({ length: 10 }, (_, index) => `V${index}=${'x'.repeat(90_000)}`)
+/** With one of its tasks it does not fit into an entry. */
+const LARGE = { Name: 'large', TaskTemplate: { ContainerSpec: { Image: IMAGE, Env } } }
+
+/** Itself it just fits, but not with the address that the leader adds. */
+const HUGE = {
+  Name: 'huge',
+  Labels: { note: 'x'.repeat(1_571_900) },
+  TaskTemplate: { ContainerSpec: { Image: IMAGE } },
+}
+
+const PASSWORD = 'correct-horse-battery-staple'
+
+/** Slow machines start a daemon in more than 10 s; no node is to count as down meanwhile. */
+const PATIENT = { Dispatcher: { HeartbeatPeriod: 30_000_000_000 } }
+
+/** The format that a node's data has. */
+function formatOf(daemon: Daemon): number {
+  const path = join(daemon.dataDirectory, 'swarm/membership.json')
+  return (JSON.parse(readFileSync(path, 'utf8')) as { readonly version: number }).version
+}
+
+upgradeTest('a swarm of the first release is upgraded node by node', async (t) => {
+  if ('need' in found) return
+  const old = { program: found }
+  await using swarm = new TestSwarm(4, 91, [old, old, {}, old])
+  const [first, second, third, late] = [0, 1, 2, 3].map((index) => swarm.node(index)) as [
+    Daemon,
+    Daemon,
+    Daemon,
+    Daemon,
+  ]
+  const members = [first, second, third]
+  await Promise.all(members.map((daemon) => daemon.start()))
+  await api(first.socket, 'POST', '/swarm/init', { Spec: PATIENT })
+  for (const daemon of [second, third]) await swarm.join(daemon, 'manager')
+  await swarm.untilReady(first, 3)
+  await swarm.loadImage()
+
+  const create = ['service', 'create', '--detach', '--name']
+  await skeinOk(third, ...create, 'web', '--mode', 'global', '--env', `A=${PASSWORD}`, IMAGE)
+  const before = await swarm.untilRunning(first, 3)
+  t.is(new Set(before.map((task) => task.NodeID)).size, 3)
+  const early = await skein(third, 'swarm', 'upgrade')
+  t.regex(early.stderr, /not every node runs Skein 0\.3\.0 or later: n1 \(runs Skein 0\.1\.0\), n2/)
+  const forced = await skein(third, 'swarm', 'upgrade', '--force')
+  t.regex(forced.stderr, /runs an older release; upgrade that node first|a majority must/)
+
+  for (const spec of [LARGE, HUGE]) await api(first.socket, 'POST', '/services/create', spec)
+  await skeinOk(first, ...create, 'small', IMAGE)
+
+  for (const daemon of members.slice(0, 2)) {
+    t.is(formatOf(third), 1)
+    await daemon.replaceBy()
+    await swarm.untilReady(third, 3)
+  }
+  await until('all to have the new format', async () => {
+    return Promise.resolve(members.every((daemon) => formatOf(daemon) === FORMAT_NEWEST))
+  })
+  const after = (await swarm.untilRunning(third, 5)).map((task) => task.ID)
+  for (const { ID } of before) t.true(after.includes(ID), 'a task of before goes on')
+
+  // What the old release wrote in clear text is sealed, and gone from every log.
+  await until('clear text to be gone', async () => {
+    await Promise.resolve()
+    return members.every(({ dataDirectory }) => {
+      return filesWith(PASSWORD, join(dataDirectory, 'swarm')).length === 0
+    })
+  })
+  t.true((await skeinOk(second, 'service', 'inspect', 'web')).includes(PASSWORD))
+  const doctor = await skein(first, 'doctor', '--data-dir', first.dataDirectory)
+  t.regex(doctor.stdout, /environments of services lie sealed on this disk/)
+
+  const renewed = await skein(second, 'service', 'update', '--detach', '--image', IMAGE, 'small')
+  t.deepEqual([renewed.code, renewed.stderr], [0, ''], 'names that a manager has count from now on')
+  const services = await skeinOk(first, 'service', 'ls')
+  t.regex(services, /huge +replicated +0\/1[^]*large +replicated +1\/1[^]*small +replicated +1\/1/)
+  t.regex(await skeinOk(first, 'service', 'ps', '--no-trunc', 'huge'), /too large to be stored/)
+  await skeinOk(first, 'service', 'rm', 'huge', 'large')
+  await swarm.untilRunning(second, 4)
+
+  await late.start()
+  const token = await skeinOk(first, 'swarm', 'join-token', '--quiet', 'worker')
+  const refused = await skein(late, 'swarm', 'join', '--token', token, first.options.listenAddress)
+  t.regex(
+    refused.stderr,
+    new RegExp(`this swarm needs Skein ${releaseOf(FORMAT_NEWEST)} or later, and n4 runs 0.1.0`),
+  )
+  await late.replaceBy()
+  await swarm.join(late, 'worker')
+  await swarm.untilRunning(first, 5)
+
+  // Back to the old release: it must not vote on a log that it cannot read.
+  const pids = swarm.containerPids([second])
+  await second.replaceBy(found)
+  t.regex(await skeinOk(second, 'info'), /Swarm: error/)
+  t.deepEqual(swarm.containerPids([second]), pids, 'its containers go on')
+  await second.replaceBy()
+  await until('it to be back', async () =>
+    (await skeinOk(second, 'info')).includes('Swarm: active'),
+  )
+})
+
+upgradeTest('a swarm goes on without a node that is away, until that is upgraded', async (t) => {
+  if ('need' in found) return
+  await using swarm = new TestSwarm(2, 92, [{ program: found }, { program: found }])
+  const [first, second] = [swarm.node(0), swarm.node(1)]
+  await swarm.start()
+  await swarm.form(1)
+  await swarm.loadImage()
+  await skeinOk(first, 'service', 'create', '--detach', '--name', 'web', '--mode', 'global', IMAGE)
+  await swarm.untilRunning(first, 2)
+  const pids = swarm.containerPids([second])
+
+  await second.kill()
+  await first.replaceBy()
+  const refused = await skein(first, 'swarm', 'upgrade')
+  t.regex(refused.stderr, /not every node runs Skein 0\.3\.0 or later: n2 \(is away\)/)
+  const forced = await skeinOk(first, 'swarm', 'upgrade', '--force')
+  t.regex(forced, /These nodes take no part until they are upgraded: n2 \(is away\)/)
+
+  await second.start()
+  await until('the old node to be down for that reason', async () => {
+    const text = await skeinOk(first, 'node', 'inspect', 'n2')
+    return text.includes('runs an older release') && text.includes('"down"')
+  })
+  t.deepEqual(swarm.containerPids([second]), pids, 'its container goes on')
+  await second.replaceBy()
+  await swarm.untilReady(first, 2)
+  await swarm.untilRunning(first, 2)
+})
+
+const previous = earlierRelease('0.2.0')
+
+testUnless('need' in previous ? previous : undefined).serial(
+  'a swarm of release 0.2.0 is upgraded with its tasks, secrets and volumes',
+  async (t) => {
+    if ('need' in previous) return
+    const old = { program: { ...previous, flags: ['--isolation', 'copy'] } }
+    await using swarm = new TestSwarm(2, 90, [old, old])
+    const [leader, follower] = [swarm.node(0), swarm.node(1)]
+    await swarm.start()
+    await swarm.form(2)
+    await swarm.forgiveSlowStarts()
+    await swarm.loadImage()
+    await api(leader.socket, 'POST', '/secrets/create', { Name: 'key', Data: btoa('opened') })
+    const options = ['--mode', 'global', '--env', `A=${PASSWORD}`, '--secret', 'key']
+    await skeinOk(leader, 'service', 'create', '--detach', '--name', 'web', ...options, IMAGE)
+    await skeinOk(leader, 'volume', 'create', '--label', 'made-by=0.2.0', 'data')
+    await swarm.untilRunning(leader, 2)
+    const pids = swarm.containerPids()
+
+    await follower.replaceBy()
+    await swarm.leader()
+    t.regex((await skein(follower, 'swarm', 'upgrade')).stderr, /n1 \(runs Skein 0\.2\.0\)/)
+    // To the old manager, the swarm already has the newest format.
+    await skeinOk(leader, 'swarm', 'upgrade')
+    await skeinOk(leader, 'service', 'update', '--detach', '--label-add', 'mixed=yes', 'web')
+    t.deepEqual([formatOf(leader), formatOf(follower)], [2, 2])
+
+    await leader.replaceBy()
+    await until('both to have the new format', () =>
+      Promise.resolve(swarm.daemons.every((daemon) => formatOf(daemon) === FORMAT_NEWEST)),
+    )
+    t.deepEqual(swarm.containerPids(), pids)
+    t.regex(await skeinOk(follower, 'service', 'inspect', 'web'), /"mixed": "yes"[^]*A=correct/)
+    t.regex(await skeinOk(leader, 'volume', 'inspect', 'data'), /"made-by": "0\.2\.0"/)
+    const [task] = await swarm.untilRunning(leader, 2)
+    t.is(await skeinOk(leader, 'exec', task?.ID ?? '', 'cat', '/run/secrets/key'), 'opened')
+  },
+)
+
+/** A manager alone, with the network `back` and the service `web`; made by commit 3e7b31b. */
+const DATA = join(import.meta.dirname, '../testdata/data-0.1.0.tar.gz')
+
+test.serial('a data directory of the first release opens whole', async (t) => {
+  // Its address is in it.
+  await using swarm = new TestSwarm(1, 92)
+  const node = swarm.node(0)
+  mkdirSync(node.dataDirectory)
+  execFileSync('tar', ['-xzf', DATA, '-C', node.dataDirectory])
+  await node.start()
+  await until('the node to lead', async () => {
+    return /a5ub66uzbtiis1g89t78k8bro \*.* Leader /.test(await skeinOk(node, 'node', 'ls'))
+  })
+  await until('the new format', () => Promise.resolve(formatOf(node) === FORMAT_NEWEST))
+  t.regex(await skeinOk(node, 'service', 'ls'), /web +replicated +0\/0 +web:1 +\*:8092->80\/tcp/)
+  t.regex(await skeinOk(node, 'service', 'inspect', 'web'), /"made-by": "0\.1\.0"/)
+  t.regex(await skeinOk(node, 'network', 'ls'), /back +overlay/)
+  await skeinOk(node, 'service', 'update', '--detach', '--label-add', 'seen-by=0.2.0', 'web')
+  await node.replaceBy()
+  await until('the change to be there', async () => {
+    return (await skeinOk(node, 'service', 'inspect', 'web')).includes('seen-by')
+  })
+})
