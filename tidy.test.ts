@@ -2,7 +2,7 @@
  * The written rules of layout, executed: who may import whom, how long files and lines may be, what may
  * not appear where. The folders are those of `docs/internals/architecture.md`; a finding says what to do instead.
  */
-import { globSync, readFileSync } from 'node:fs'
+import { globSync, readFileSync, readdirSync } from 'node:fs'
 import { dirname, join, relative } from 'node:path'
 import test from 'ava'
 import { ON_PURPOSE } from './cluster-tests/docker-answers/differences.ts'
@@ -10,22 +10,85 @@ import { CI_PROOFS } from './cluster-tests/runner/extended.ts'
 import { RETRIED_FILES } from './cluster-tests/runner/retried-files.ts'
 import { TABLES, tableNames } from './src/store/tables.ts'
 
-/** A room's imports besides its own: rooms, or `x/y` for a folder or file of one. */
+/**
+ * The folders of `src/` from the bottom up, each with what it may import: whole folders, or single
+ * files and subfolders. A folder may only import from folders that come before it.
+ */
 const LAYERS: Readonly<Record<string, readonly string[]>> = {
-  // A library of its own: it knows nothing of Skein.
+  // A library in its own right, which does not depend on Skein.
   raft: [],
   base: ['raft/base'],
-  mesh: ['base', 'identity', 'raft'],
+  formats: ['base'],
+  host: ['base'],
   identity: ['base'],
-  store: ['base', 'raft'],
-  control: ['base', 'store'],
-  agent: ['base', 'store', 'image/ports.ts'],
-  image: ['base'],
-  network: ['base', 'store'],
-  cluster: ['base', 'raft', 'mesh', 'identity', 'store', 'control', 'api/ports.ts'],
-  api: ['base', 'store', 'control', 'image/ports.ts', 'image/endpoint/ports.ts'],
-  compose: ['base', 'store/specs/spec.ts'],
-  cli: ['base', 'api', 'compose', 'store/specs/spec.ts', 'node.ts', 'daemon/doctor/doctor.ts'],
+  store: ['raft', 'base', 'formats', 'identity/requester.ts'],
+  mesh: ['raft', 'base', 'host', 'identity'],
+  image: ['base', 'formats', 'host', 'identity/requester.ts'],
+  network: ['base', 'host', 'store'],
+  runtime: ['base', 'formats', 'host', 'store', 'image/ports.ts', 'network/local/local-network.ts'],
+  volumes: ['base', 'formats', 'host', 'identity', 'store', 'runtime'],
+  agent: ['base', 'formats', 'host', 'store', 'image/ports.ts', 'runtime'],
+  control: ['base', 'formats', 'store'],
+  api: [
+    'base',
+    'formats',
+    'identity/requester.ts',
+    'store',
+    'image/ports.ts',
+    'image/endpoint/ports.ts',
+    'network/local/local-network.ts',
+    'runtime/standalone-container.ts',
+    'runtime/operations/process-session.ts',
+    'control',
+  ],
+  cluster: [
+    'raft',
+    'base',
+    'formats',
+    'host',
+    'identity',
+    'store',
+    'mesh',
+    'control',
+    'api/ports.ts',
+  ],
+  logs: ['base', 'store', 'mesh', 'runtime', 'agent', 'api/ports.ts', 'api/services/log-ports.ts'],
+  containers: [
+    'base',
+    'formats',
+    'host',
+    'store',
+    'mesh/ports.ts',
+    'image/ports.ts',
+    'image/archives/decompression.ts',
+    'network/local/local-network.ts',
+    'network/userspace/remote-stream.ts',
+    'runtime',
+    'volumes',
+    'agent',
+    'api',
+    'logs',
+  ],
+  compose: ['base', 'formats', 'store/specs'],
+  // The composition root, with the adapters that connect the folders above.
+  daemon: [
+    'base',
+    'host',
+    'identity',
+    'store',
+    'mesh',
+    'image',
+    'network',
+    'runtime',
+    'volumes',
+    'agent',
+    'control',
+    'api',
+    'cluster',
+    'logs',
+    'containers',
+  ],
+  cli: ['base', 'formats', 'host', 'store/specs', 'api', 'compose', 'daemon'],
 }
 
 interface Ban {
@@ -42,9 +105,9 @@ const BANNED: readonly Ban[] = [
   },
   {
     where:
-      /^src\/(?!raft\/base\/|node\.ts|node\/doctor\/doctor\.ts|cli\/|.*\.test\.ts|.*\/testing\/|.*\/crash-writer\.ts)/,
+      /^src\/(?!raft\/base\/|daemon\/daemon\.ts|daemon\/doctor\/doctor\.ts|cli\/|.*\.test\.ts|.*\/testing\/|.*\/crash-writer\.ts)/,
     what: /\b(?:systemClock|systemRandom)\b/,
-    instead: 'take clock and random as components; only node.ts names the system ones',
+    instead: 'take clock and random as components; only daemon/daemon.ts names the system ones',
   },
   { where: /^src\//, what: /\b(?:FIXME|XXX)\b/, instead: 'finish it' },
   {
@@ -53,7 +116,7 @@ const BANNED: readonly Ban[] = [
     instead: 'say the fact itself, or cite a page of docs/ or a public source',
   },
   {
-    where: /^src\/(?!base\/run-nft\.ts|.*\.test\.ts|.*\/testing\/)/,
+    where: /^src\/(?!host\/run-nft\.ts|.*\.test\.ts|.*\/testing\/)/,
     what: /['"]nft['"]/,
     instead: 'host/run-nft.ts starts nft, nothing else does',
   },
@@ -123,6 +186,18 @@ test('the source tree is tidy', (t) => {
     findings.map((finding) => `${finding.at}: ${finding.what}`),
     [],
   )
+})
+
+test('every folder has an import rule, and no rule points upwards', (t) => {
+  const folders = Object.keys(LAYERS)
+  const entries = readdirSync('src', { withFileTypes: true })
+  const onDisk = entries.filter((entry) => entry.isDirectory()).map(({ name }) => name)
+  t.deepEqual(folders.toSorted(), onDisk.toSorted())
+  for (const [index, folder] of folders.entries()) {
+    const below = folders.slice(0, index)
+    const upwards = LAYERS[folder]?.filter((path) => !below.includes(path.split('/')[0] ?? ''))
+    t.deepEqual(upwards, [], folder)
+  }
 })
 
 /** A way from a file back to itself along imports, types included; undefined: there is none. */

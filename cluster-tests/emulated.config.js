@@ -1,6 +1,6 @@
 // Tests in QEMU guests that are too long for CI.
 import guests from './guests.config.js'
 
-const names = ['ipvs-daemons', 'ipvs-qemu']
+const names = ['ipvs-daemons/ipvs-daemons', 'ipvs/ipvs-qemu']
 
 export default { ...guests, files: names.map((name) => `cluster-tests/${name}.test.ts`) }

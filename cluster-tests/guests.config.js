@@ -1,7 +1,13 @@
 // Tests that boot kernels of their own.
 import all from './ava.config.js'
 
-const names = ['guest', 'ipvs', 'ipvs-conformance', 'shares', 'wireguard']
+const names = [
+  'guest/guest',
+  'ipvs/ipvs',
+  'ipvs/ipvs-conformance',
+  'shares/shares',
+  'wireguard/wireguard',
+]
 const isLong = (file) => /(wireguard|ipvs-conformance)\.test\.ts$/.test(file)
 
 export default {

@@ -1,6 +1,12 @@
-// One short case a subsystem: what `npm test` runs of these tests. All others are proofs (`proofs.ts`).
+// One short case a subsystem: what `npm test` runs of these tests. All others are proofs (`runner/extended.ts`).
 import all from './ava.config.js'
 
-const names = ['balancer', 'docker-cli', 'exec-copy-backup', 'leave', 'lonely-node']
+const names = [
+  'clients/docker-cli',
+  'membership/leave',
+  'membership/single-node',
+  'networking/balancer',
+  'workloads/exec-copy-backup',
+]
 
 export default { ...all, files: names.map((name) => `cluster-tests/${name}.test.ts`) }

@@ -1,6 +1,6 @@
 /*
  * Quiet lines: connections on which both ends only show that they live. The messages for that are made beforehand
- * (src/mesh/quiet-lines.ts), so no JavaScript runs for one: it is written when its time has come, and what arrives is
+ * (src/mesh/transport/idle-keepalive.ts), so no JavaScript runs for one: it is written when its time has come, and what arrives is
  * compared with what must. Anything else that happens on the connection is left there, and JavaScript is told.
  *
  * It all happens on the event loop of the environment, not on a thread: a process whose loop stands still is silent.

@@ -2,7 +2,7 @@
 import { existsSync, lstatSync, readFileSync, readdirSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { hasErrno } from '../../src/agent/json-file.ts'
+import { hasErrno } from '../../src/base/json-file.ts'
 import { api, until } from '../harness/daemon.ts'
 import type { Daemon } from '../harness/daemon.ts'
 import { runInside } from '../harness/hosts.ts'

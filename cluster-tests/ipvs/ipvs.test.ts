@@ -15,7 +15,7 @@ testCasesInGuest({ tier: 'uml', program: 'run-traffic.ts' }, TRAFFIC_CASES)
 
 guestTest('uml')('uml: tasks of two hosts meet on an ipvlan', async (t) => {
   t.timeout(GUEST_TIMEOUT_MS)
-  const program = join(import.meta.dirname, '.', 'run-ipvlan.ts')
+  const program = join(import.meta.dirname, 'run-ipvlan.ts')
   const command = [process.execPath, program]
   const { stdout, stderr } = await runInGuest({ tier: 'uml', command, timeoutMs: GUEST_TIMEOUT_MS })
   t.regex(stdout, /3 packets received/, stderr)

@@ -7,7 +7,7 @@ import test from 'ava'
 import type { ExecutionContext } from 'ava'
 
 const CONFIGURATION = `export default {
-  extensions: ['ts'], files: ['*/*.test.ts'], serial: false, workerThreads: false }`
+  extensions: ['ts'], files: ['src/*.test.ts', 'cluster-tests/*/*.test.ts'], serial: false, workerThreads: false }`
 /** Passes when it is run again. */
 const UNSTEADY = `import { existsSync, writeFileSync } from 'node:fs'
 import test from 'ava'
@@ -27,10 +27,11 @@ function project(t: ExecutionContext, runner: string) {
   const cwd = mkdtempSync(join(tmpdir(), 'skein-side-by-side-'))
   t.teardown(() => rmSync(cwd, { recursive: true }))
   const write = (name: string, text: string): void => writeFileSync(join(cwd, name), text)
-  for (const folder of ['cluster-tests', 'src']) mkdirSync(join(cwd, folder))
+  for (const folder of ['cluster-tests/membership', 'src'])
+    mkdirSync(join(cwd, folder), { recursive: true })
   write('package.json', '{ "type": "module" }')
   write('ava.config.js', CONFIGURATION)
-  write('cluster-tests/unsteady.test.ts', UNSTEADY)
+  write('cluster-tests/membership/unsteady.test.ts', UNSTEADY)
   write('src/steady.test.ts', STEADY)
   symlinkSync(join(import.meta.dirname, '../../node_modules'), join(cwd, 'node_modules'))
   const run = (): readonly [number | null, string] => {
@@ -41,7 +42,7 @@ function project(t: ExecutionContext, runner: string) {
   return { write, run }
 }
 
-for (const runner of ['side-by-side.ts', 'suite.ts']) {
+for (const runner of ['parallel.ts', 'suite.ts']) {
   test(`${runner}: a listed file runs again alone, and only a second failure counts`, (t) => {
     const { write, run } = project(t, runner)
     const [status, output] = run()
@@ -50,10 +51,10 @@ for (const runner of ['side-by-side.ts', 'suite.ts']) {
       output,
       /\nunsteady: \S+\/unsteady\.test\.ts passed alone, after: .*late.*\nall passed\n$/,
     )
-    write('cluster-tests/broken.test.ts', BROKEN)
+    write('cluster-tests/membership/broken.test.ts', BROKEN)
     const [second, whole] = run()
     t.is(second, 1)
-    t.regex(whole, /\nfailed: cluster-tests\/broken\.test\.ts\n$/)
+    t.regex(whole, /\nfailed: cluster-tests\/membership\/broken\.test\.ts\n$/)
   })
 
   test(`${runner}: a file that is not on the list gets no second run`, (t) => {
@@ -71,7 +72,7 @@ for (const [what, text] of [
 ] as const) {
   test(`suite.ts: an unsteady file does not hide ${what} in another`, (t) => {
     const { write, run } = project(t, 'suite.ts')
-    write('cluster-tests/other.test.ts', text)
+    write('cluster-tests/membership/other.test.ts', text)
     const [status, output] = run()
     t.is(status, 1, output)
   })

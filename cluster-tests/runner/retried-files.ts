@@ -17,7 +17,7 @@ const UNIT_TESTS = [
   'api/containers/exec',
   'api/http/socket',
   'cli/service-commands',
-  'containers/container-work',
+  'containers/container-operations',
   'daemon/adapters/network/drain',
   'host/keeper/keeper',
   'containers/volume-archives',
@@ -70,8 +70,7 @@ export const RETRIED_FILES: readonly string[] = [
   'examples/replicated-map/main.test.ts',
   'cluster-tests/durability/raft-crash/raft-crash.test.ts',
   // These start real daemons or guest kernels.
-  'cluster-tests/*.test.ts',
-  'cluster-tests/on-demand/*.test.ts',
+  'cluster-tests/!(churn|harness)/*.test.ts',
 ]
 
 /** Whether a failure in this file is followed by a second run. */

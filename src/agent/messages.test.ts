@@ -9,7 +9,7 @@ import { decodeProcessMark, isAlive, isOfFormerRun, markProcess } from '../host/
 import { refusalText } from '../runtime/shared/probe-run.ts'
 import { parseNameservers } from './nameservers.ts'
 import { gatewayOf, subnetOf } from '../base/ipv4.ts'
-import { signalNumber } from '../host/signals.ts'
+import { signalNumber } from '../formats/signals.ts'
 import { Semaphore } from '../base/semaphore.ts'
 import { TaskFiles } from '../runtime/shared/task-files.ts'
 import { readTaskLog } from '../runtime/output/task-log.ts'

@@ -2,7 +2,7 @@
  * The default DNS servers of containers: the host's own, except those on loopback, which answer
  * only in the host's network namespace. Docker does the same.
  */
-import { readTextFile } from './json-file.ts'
+import { readTextFile } from '../base/json-file.ts'
 
 /** Most name servers that a resolver looks at (`MAXNS` of resolv.conf(5)). */
 const NAMESERVERS_MAX = 3

@@ -5,7 +5,7 @@
  */
 import { SwarmError, errorText } from '../base/errors.ts'
 import { TemplateFault } from '../formats/go-template/value.ts'
-import { ID_MAX, parseId } from '../host/user-database.ts'
+import { ID_MAX, parseId } from '../formats/user-database.ts'
 import { filePath, fileReferences } from '../store/specs/file-references.ts'
 import type { FileReference } from '../store/specs/file-references.ts'
 import type { FileTarget, TemplatingSpec } from '../store/specs/spec.ts'

@@ -9,6 +9,7 @@ import { isEncrypted } from '../store/tables/networks.ts'
 import type { Network } from '../store/tables/networks.ts'
 import type { Node } from '../store/tables/nodes.ts'
 import type { Service } from '../store/tables/services.ts'
+import { isOnHostNetwork } from '../store/tables/tasks.ts'
 import type { Task } from '../store/tables/tasks.ts'
 import { readinessOf } from '../runtime/health/readiness.ts'
 import { givenFiles } from './secret-files.ts'
@@ -121,11 +122,6 @@ export function taskNetworking(
 }
 
 const NO_NETWORK = 'none'
-const HOST_NETWORK = 'host'
-/** Whether the task is to use its node's own network stack. */
-export function isOnHostNetwork(task: Pick<Task, 'networks'>): boolean {
-  return (task.networks ?? []).some(({ networkId }) => networkId === HOST_NETWORK)
-}
 
 /** Least that IPv4 works with (RFC 791). */
 const MTU_MIN = 68

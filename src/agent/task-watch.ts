@@ -7,7 +7,7 @@
  * after a crash the same begins again, with what the record says of the task's health.
  * Source: moby `daemon/cluster/executor/container/controller.go`, in its behaviour.
  */
-import { STOP_SIGNAL_DEFAULT } from '../host/signals.ts'
+import { STOP_SIGNAL_DEFAULT } from '../formats/signals.ts'
 import { withoutUndefined } from '../base/without-undefined.ts'
 import type { TaskState, TaskStatus } from '../store/tables/tasks.ts'
 import { attend } from './health/health-monitor.ts'

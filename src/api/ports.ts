@@ -1,15 +1,15 @@
 /**
  * What the API needs of the node beyond store and images: swarm membership, and facts about the
- * node. Implemented by `cluster/` and `node.ts`.
+ * node. Implemented by `cluster/` and `daemon/daemon.ts`.
  */
 import type { Clock } from '../base/clock.ts'
 import type { SwarmError } from '../base/errors.ts'
 import type { LocalNetworks } from '../network/local/local-network.ts'
 import type { Logger } from '../base/log.ts'
-import type { NodeVolumes, VolumeFiles } from '../volumes/local-volume.ts'
+import type { NodeVolumes, VolumeFiles } from '../store/specs/local-volume.ts'
 import type { Random } from '../base/random.ts'
 import type { ImageCommands, Images, RegistryImages } from '../image/ports.ts'
-import type { Asker } from '../store/audit/requester.ts'
+import type { Asker } from '../identity/requester.ts'
 import type { NodeDescription } from '../store/tables/nodes.ts'
 import type { ContainerLives, StopWish } from '../runtime/standalone-container.ts'
 import type { ClusterSpec } from '../store/specs/spec.ts'

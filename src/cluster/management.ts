@@ -2,7 +2,7 @@
 import type { NodeRevocation, SwarmManagement, SwarmUpgrade } from '../api/ports.ts'
 import { openBackup } from '../identity/backup-encryption.ts'
 import { updateCluster } from '../control/commands/commands.ts'
-import type { Asker } from '../store/audit/requester.ts'
+import type { Asker } from '../identity/requester.ts'
 import { onBehalf } from '../store/transactions/transaction.ts'
 import type { Action } from '../store/transactions/transaction.ts'
 import type { StoreView } from '../store/view.ts'

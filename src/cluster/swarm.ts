@@ -31,7 +31,7 @@ import { SwarmError, errorText } from '../base/errors.ts'
 import type { Logger } from '../base/log.ts'
 import { parseUnlockKey, readUnlockKey } from '../identity/unlock-key.ts'
 import type { PeerState } from '../mesh/ports.ts'
-import type { Asker } from '../store/audit/requester.ts'
+import type { Asker } from '../identity/requester.ts'
 import type { Commit } from '../store/view.ts'
 import type { NodeAddresses } from './discovery/advertise.ts'
 import { Management } from './management.ts'
@@ -63,7 +63,7 @@ import {
   writeRemoval,
 } from './swarm-directory.ts'
 
-/** What runs on a member besides membership; `node.ts` attaches it. */
+/** What runs on a member besides membership; `daemon/daemon.ts` attaches it. */
 export interface Attachment {
   /** `purge`: the node leaves, so tasks are stopped and all they left is removed. */
   stop(options: { readonly purge: boolean }): Promise<void>

@@ -27,7 +27,7 @@ import type {
   ProgramSession,
   TerminalSize,
 } from '../runtime/operations/process-session.ts'
-import { signalNumber } from '../host/signals.ts'
+import { signalNumber } from '../formats/signals.ts'
 import { withoutUndefined } from '../base/without-undefined.ts'
 import type { Images } from '../image/ports.ts'
 import { logRecord } from '../logs/log-reader.ts'

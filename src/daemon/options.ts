@@ -1,4 +1,4 @@
-/** The options of `skein daemon`; `node.ts` builds the node from them. */
+/** The options of `skein daemon`; `daemon/daemon.ts` builds the node from them. */
 
 import type { GenericResource } from '../store/specs/generic-resources.ts'
 

@@ -6,7 +6,7 @@
 import { mkdir, readFile, readdir, realpath, rm, rmdir } from 'node:fs/promises'
 import { basename, join } from 'node:path'
 import { chooseExecutor } from '../runtime/choose-executor.ts'
-import { hasErrno } from '../agent/json-file.ts'
+import { hasErrno } from '../base/json-file.ts'
 import type { Executor } from '../runtime/executor.ts'
 import { VolumeStore } from '../volumes/volume-store.ts'
 import { delay } from '../base/clock.ts'

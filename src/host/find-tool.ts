@@ -2,7 +2,7 @@
 import { accessSync, constants } from 'node:fs'
 import { join } from 'node:path'
 import { TOOL_PATH } from './run-command.ts'
-import { hasErrno } from '../agent/json-file.ts'
+import { hasErrno } from '../base/json-file.ts'
 
 /** The path of an executable, or undefined. */
 export function findTool(name: string): string | undefined {

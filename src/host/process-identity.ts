@@ -6,7 +6,7 @@
  */
 import { existsSync, readFileSync } from 'node:fs'
 import { assert } from '../base/assert.ts'
-import { hasErrno } from '../agent/json-file.ts'
+import { hasErrno } from '../base/json-file.ts'
 
 /** Identifies one process. */
 export interface ProcessMark {

@@ -2,7 +2,7 @@
  * What people do with the images of a node beside loading and pulling them. Each command
  * works on what is here; the store that makes this object says how names are given and told.
  */
-import type { Asker } from '../store/audit/requester.ts'
+import type { Asker } from '../identity/requester.ts'
 import type { Clock } from '../base/clock.ts'
 import { SwarmError, errorText, isSwarmError } from '../base/errors.ts'
 import type { Logger } from '../base/log.ts'

@@ -12,7 +12,7 @@
  * how they are stored (`content-store.ts`) can change without touching this file.
  */
 import { mkdir } from 'node:fs/promises'
-import type { Asker } from '../store/audit/requester.ts'
+import type { Asker } from '../identity/requester.ts'
 import type { Clock } from '../base/clock.ts'
 import { SwarmError, isSwarmError } from '../base/errors.ts'
 import type { Logger } from '../base/log.ts'

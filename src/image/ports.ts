@@ -2,7 +2,7 @@
  * What the rest of Skein needs of images. The agent asks for an image to be ready on this node;
  * `image/` decides where its bytes come from (loaded here, or fetched from a peer that has them).
  */
-import type { Asker } from '../store/audit/requester.ts'
+import type { Asker } from '../identity/requester.ts'
 import type { Digest } from './oci/digest.ts'
 import type { ConfigDocument } from './oci/oci-document.ts'
 
@@ -325,7 +325,7 @@ export interface ImageCost {
   readonly problem?: string
 }
 
-/** How `image/` reaches other nodes; `node.ts` builds it from the mesh. */
+/** How `image/` reaches other nodes; `daemon/daemon.ts` builds it from the mesh. */
 export interface ImagePeers {
   /** Node ids that can be reached now. */
   peers(): readonly string[]

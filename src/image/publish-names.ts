@@ -1,5 +1,5 @@
 /** What the swarm makes of names that images get on this node. */
-import type { Asker } from '../store/audit/requester.ts'
+import type { Asker } from '../identity/requester.ts'
 import type { Digest } from './oci/digest.ts'
 import type { SwarmNames } from './swarm-ports.ts'
 import { familiar } from './oci/reference.ts'

@@ -1,5 +1,5 @@
-/** What `image/` asks of the swarm; `node.ts` builds it from the replicated store. */
-import type { Asker } from '../store/audit/requester.ts'
+/** What `image/` asks of the swarm; `daemon/daemon.ts` builds it from the replicated store. */
+import type { Asker } from '../identity/requester.ts'
 import type { Digest } from './oci/digest.ts'
 import type { ImagePlatform } from './ports.ts'
 
@@ -12,8 +12,8 @@ export interface ManagedImage {
 }
 
 /**
- * What names mean in the whole swarm. Names are in full: `docker.io/library/web:1`. `node.ts`
- * builds it from the replicated store.
+ * What names mean in the whole swarm. Names are in full: `docker.io/library/web:1`.
+ * `daemon/daemon.ts` builds it from the replicated store.
  */
 export interface SwarmNames {
   /** Whether managers define names: not outside a swarm, nor while an older release is in it. */
@@ -43,7 +43,7 @@ export const NO_SWARM_NAMES: SwarmNames = {
   clear: () => Promise.resolve(false),
 }
 
-/** What other nodes need of this one. `node.ts` builds it from the replicated store. */
+/** What other nodes need of this one. `daemon/daemon.ts` builds it from the replicated store. */
 export interface ImageAccess {
   /** How far the store is that decides; questions to other nodes carry it. */
   readonly index: number

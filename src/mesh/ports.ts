@@ -39,7 +39,10 @@ export interface PeerState {
    * the member lives, and no link to it is possible.
    */
   readonly foreignVersion?: number | undefined
-  /** Where the two machines are that run as this member; absent: it is one (`twin-watch.ts`). */
+  /**
+   * Where the two machines are that run as this member; absent: it is one
+   * (`duplicate-identity.ts`).
+   */
   readonly twins?: readonly string[] | undefined
 }
 

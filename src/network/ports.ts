@@ -113,7 +113,10 @@ export interface DialOptions {
   readonly protocol?: 'tcp' | 'udp'
 }
 
-/** How the userspace driver reaches a task on another node; `node.ts` builds it from the mesh. */
+/**
+ * How the userspace driver reaches a task on another node; `daemon/daemon.ts` builds it from the
+ * mesh.
+ */
 export interface RemoteDialer {
   /** Opens a connection to `port` of the task on its node. */
   dial(backend: Backend, options: DialOptions): Promise<RemoteConnection>

@@ -43,7 +43,7 @@ export type WeakIsolation = Exclude<IsolationLevel, 'container'>
 export interface ChooseOptions {
   readonly dataDirectory: string
   readonly swarm: SwarmFacts
-  /** This node's API; see `oci/mounts.ts`. */
+  /** This node's API; see `shared/mounts.ts`. */
   readonly apiSocket?: MountPlace['apiSocket']
   /** Absent: `container`, unless tasks ran here without one before. */
   readonly isolation?: IsolationLevel | undefined

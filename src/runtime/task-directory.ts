@@ -12,7 +12,7 @@ import { join } from 'node:path'
 import { writeFileDurably } from '../base/durable-file.ts'
 import type { Task, TaskStatus } from '../store/tables/tasks.ts'
 import type { Readiness } from './health/readiness.ts'
-import { readJsonFile, writeJsonFile } from '../agent/json-file.ts'
+import { readJsonFile, writeJsonFile } from '../base/json-file.ts'
 import type { TaskNetworking } from './executor.ts'
 
 /** Version of the record; another version is not read. */

@@ -36,13 +36,18 @@ import {
   VOLUME_NAME,
   isElsewhere,
   volumeOptionFault,
-} from './local-volume.ts'
-import type { NodeVolumes, Volume, VolumeEvent, VolumeRequest } from './local-volume.ts'
+} from '../store/specs/local-volume.ts'
+import type {
+  NodeVolumes,
+  Volume,
+  VolumeEvent,
+  VolumeRequest,
+} from '../store/specs/local-volume.ts'
 import type { Logger } from '../base/log.ts'
 import { runCommand } from '../host/run-command.ts'
 import { SerialQueues } from '../base/serial-queue.ts'
 import type { MountSpec } from '../store/specs/spec.ts'
-import { hasErrno, readJsonFile } from '../agent/json-file.ts'
+import { hasErrno, readJsonFile } from '../base/json-file.ts'
 import type { TaskPlan } from '../runtime/executor.ts'
 import { VolumeMounter, mountsIn } from './volume-mount.ts'
 import { VolumeUsers, namedVolumes } from './volume-users.ts'
@@ -336,7 +341,8 @@ export class VolumeStore implements NodeVolumes {
     await makeDirectoryDurably(dirname(doomed), 0o700)
     await renameDurably(mountpoint, doomed)
     await next()
-    // With this mark, `oci/volumes.ts` would copy an image's files over the volume's next contents.
+    // With this mark, `runtime/shared/volumes.ts` would copy an image's files over the volume's
+    // next contents.
     await removeDurably(join(this.#root, '.unfinished', name))
     await rm(doomed, { recursive: true, force: true })
   }

@@ -7,7 +7,7 @@ import { existsSync } from 'node:fs'
 import { mkdir, readdir, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { MountSpec } from '../store/specs/spec.ts'
-import { readJsonFile, writeJsonFile } from '../agent/json-file.ts'
+import { readJsonFile, writeJsonFile } from '../base/json-file.ts'
 import { TaskDirectories } from '../runtime/task-directory.ts'
 
 /** What a task has of volumes. */

@@ -7,7 +7,7 @@
  * socket on a loopback address counts only where clients come by loopback.
  * Source: proc_net(5), Linux `net/ipv4/tcp_ipv4.c` (`get_openreq4`), `net/ipv4/udp.c`.
  */
-import { readTextFile } from '../json-file.ts'
+import { readTextFile } from '../../base/json-file.ts'
 import type { ListenWish, ServedPort } from '../../runtime/health/readiness.ts'
 
 /** Column of the local address, `<hexadecimal address>:<hexadecimal port>`. */

@@ -3,7 +3,7 @@
  * that was asked does that, wherever the container runs; a worker cannot. Nobody waits for it:
  * containers can be looked into while the swarm has no leader.
  */
-import type { Asker } from '../../store/audit/requester.ts'
+import type { Asker } from '../../identity/requester.ts'
 import { isSwarmError } from '../../base/errors.ts'
 import type { ApiComponents } from '../ports.ts'
 

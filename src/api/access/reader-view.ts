@@ -4,7 +4,7 @@
  * anything.
  */
 import { SwarmError } from '../../base/errors.ts'
-import { withoutPasswords } from '../../volumes/local-volume.ts'
+import { withoutPasswords } from '../../store/specs/local-volume.ts'
 import { CHANGE_GROUP, HIDDEN } from './callers.ts'
 import type { Caller } from './callers.ts'
 import { json } from '../http/reply.ts'

@@ -1,5 +1,5 @@
 /** Bodies as clients of Docker write them, against the rules of Go's `encoding/json`. */
-import { readdirSync } from 'node:fs'
+import { globSync } from 'node:fs'
 import test from 'ava'
 import * as fc from 'fast-check'
 import { z } from 'zod'
@@ -16,9 +16,12 @@ interface Spelling {
 }
 
 test('names of members may be in any letter case, in every schema; keys of maps stay', async (t) => {
-  const files = readdirSync(import.meta.dirname).filter((file) => !/test|go-json/.test(file))
+  const files = globSync(['*/*-schema.ts', 'containers/schemas/*.ts'], {
+    cwd: new URL('..', import.meta.url),
+    exclude: ['**/*.test.ts'],
+  })
   const modules = await Promise.all(
-    files.map(async (file) => (await import(`./${file}`)) as Record<string, unknown>),
+    files.map(async (file) => (await import(`../${file}`)) as Record<string, unknown>),
   )
   const schemas = modules.flatMap(Object.values).filter((one) => one instanceof z.ZodObject)
   t.true(schemas.length >= 8)

@@ -4,7 +4,7 @@
  */
 import type { Readable } from 'node:stream'
 import { SwarmError } from '../../base/errors.ts'
-import type { Asker } from '../../store/audit/requester.ts'
+import type { Asker } from '../../identity/requester.ts'
 import { parseJson } from './go-json.ts'
 
 /**

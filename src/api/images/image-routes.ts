@@ -2,7 +2,7 @@
  * `/images*` and `/distribution/*`: what this node has, and what the swarm knows of a reference.
  */
 import { z } from 'zod'
-import type { Asker } from '../../store/audit/requester.ts'
+import type { Asker } from '../../identity/requester.ts'
 import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
 import { unfinishedUpdates } from '../../control/orchestrator/update-needs.ts'
 import { isTerminal } from '../../store/tables/tasks.ts'

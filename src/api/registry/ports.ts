@@ -1,6 +1,6 @@
 /** What the registry endpoint is built from, and how its routes see a request. */
 import type { IncomingHttpHeaders } from 'node:http'
-import type { Asker } from '../../store/audit/requester.ts'
+import type { Asker } from '../../identity/requester.ts'
 import type { EndpointImages } from '../../image/endpoint/ports.ts'
 import type { LocalCallers } from '../access/callers.ts'
 import type { ApiComponents } from '../ports.ts'

@@ -2,7 +2,7 @@
  * Events made of committed changes, as `docker events` shows swarm objects.
  * Source: moby `daemon/cluster/noderunner.go` (`clusterUpdate`).
  */
-import type { VolumeEvent } from '../../volumes/local-volume.ts'
+import type { VolumeEvent } from '../../store/specs/local-volume.ts'
 import type { ContainerEvent } from '../../runtime/standalone-container.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import type { Service } from '../../store/tables/services.ts'

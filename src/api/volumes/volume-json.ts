@@ -1,6 +1,6 @@
 /** Volumes as Docker's clients see them. Source: Docker Engine API 1.50, `Volume`. */
-import { LOCAL_DRIVER } from '../../volumes/local-volume.ts'
-import type { NodeVolumes, Volume } from '../../volumes/local-volume.ts'
+import { LOCAL_DRIVER } from '../../store/specs/local-volume.ts'
+import type { NodeVolumes, Volume } from '../../store/specs/local-volume.ts'
 
 /** One volume. */
 export function volumeJson({ name, createdAt, mountpoint, labels, options }: Volume): object {

@@ -1,7 +1,7 @@
 /** `/volumes*`: the volumes of this node, whether it is in a swarm or not. */
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
-import { ANONYMOUS_LABEL, LOCAL_DRIVER } from '../../volumes/local-volume.ts'
-import type { NodeVolumes, Volume } from '../../volumes/local-volume.ts'
+import { ANONYMOUS_LABEL, LOCAL_DRIVER } from '../../store/specs/local-volume.ts'
+import type { NodeVolumes, Volume } from '../../store/specs/local-volume.ts'
 import { updateText, volumesOfUpdates } from '../../control/orchestrator/update-needs.ts'
 import type { UnfinishedUpdate } from '../../control/orchestrator/update-needs.ts'
 import { hasOwnFiles, volumeJson } from './volume-json.ts'

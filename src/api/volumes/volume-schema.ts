@@ -1,7 +1,7 @@
 /** The body of `POST /volumes/create`. Source: Docker Engine API 1.50, `VolumeCreateOptions`. */
 import { z } from 'zod'
 import { SwarmError } from '../../base/errors.ts'
-import type { VolumeRequest } from '../../volumes/local-volume.ts'
+import type { VolumeRequest } from '../../store/specs/local-volume.ts'
 import { decode } from '../http/decode.ts'
 import { labels } from '../http/schema-fields.ts'
 

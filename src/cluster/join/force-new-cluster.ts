@@ -7,7 +7,7 @@
  * The same snapshot makes the other managers workers and voids their certificates. A crash
  * therefore leaves either the old cluster or the whole new one.
  */
-import type { Asker } from '../../store/audit/requester.ts'
+import type { Asker } from '../../identity/requester.ts'
 import { wallTimeText } from '../../base/clock.ts'
 import type { Clock } from '../../base/clock.ts'
 import { SwarmError, isSwarmError } from '../../base/errors.ts'

@@ -5,7 +5,7 @@
  */
 import type { InitRequest } from '../../api/ports.ts'
 import { newIdentifier } from '../../base/identifiers.ts'
-import type { Asker } from '../../store/audit/requester.ts'
+import type { Asker } from '../../identity/requester.ts'
 import { onBehalf } from '../../store/transactions/transaction.ts'
 import type { Action, Draft, Proposer } from '../../store/transactions/transaction.ts'
 import type { Cluster } from '../../store/tables/cluster.ts'

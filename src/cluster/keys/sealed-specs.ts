@@ -7,7 +7,7 @@
  *                                      └─ its key in each task, for the task's node alone
  *
  * The content of a secret (`tables/secrets.ts`) goes the same way, and its key into each task that
- * names it. The nodes of tasks open all that by `own-secrets.ts`.
+ * names it. The nodes of tasks open all that by `task-secrets.ts`.
  *
  * Sealing is a part of proposing and opening a part of reading, so nothing between knows of it.
  * What stays the same stays the same box: tasks are replaced only when a spec changed.

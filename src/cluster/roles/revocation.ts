@@ -5,9 +5,9 @@
  */
 import type { NodeRevocation } from '../../api/ports.ts'
 import { SwarmError } from '../../base/errors.ts'
-import { withoutPasswords } from '../../volumes/local-volume.ts'
+import { withoutPasswords } from '../../store/specs/local-volume.ts'
 import { hostOfImage } from '../../formats/image-registry.ts'
-import type { Asker } from '../../store/audit/requester.ts'
+import type { Asker } from '../../identity/requester.ts'
 import { ACCOUNT } from '../../store/specs/spec.ts'
 import type { MountSpec } from '../../store/specs/spec.ts'
 import type { Service } from '../../store/tables/services.ts'

@@ -9,7 +9,7 @@
  *   no quorum, and it is the only other voter   ─► --force: force a new cluster here
  *   no quorum otherwise                         ─► refuse, since the others may have one elsewhere
  */
-import type { Asker } from '../../store/audit/requester.ts'
+import type { Asker } from '../../identity/requester.ts'
 import type { Clock } from '../../base/clock.ts'
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import { isOutOfSequence, proposeContended } from '../../store/transactions/contended-proposal.ts'

@@ -17,7 +17,7 @@ import { join } from 'node:path'
 import { makeDirectoryDurably, removeDurably } from '../../host/files/durable-directory.ts'
 import { writeFileDurably } from '../../base/durable-file.ts'
 import type { ContainerWish, ImageDefaults } from '../../runtime/standalone-container.ts'
-import { readJsonFile } from '../../agent/json-file.ts'
+import { readJsonFile } from '../../base/json-file.ts'
 import { CONTAINER_FILE } from '../../runtime/shared/kept-files.ts'
 import type { TaskRecord } from '../../runtime/task-directory.ts'
 

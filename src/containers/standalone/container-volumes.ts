@@ -4,7 +4,7 @@
  */
 import { resolve } from 'node:path'
 import { isSwarmError } from '../../base/errors.ts'
-import type { NodeVolumes } from '../../volumes/local-volume.ts'
+import type { NodeVolumes } from '../../store/specs/local-volume.ts'
 import type { MountSpec } from '../../store/specs/spec.ts'
 import { withImageVolumes } from '../../runtime/shared/mounts.ts'
 

@@ -212,7 +212,7 @@ export class LocalContainer {
     }
   }
 
-  /** Its files by a plan of `resting-files.ts`; undefined while it runs. */
+  /** Its files by a plan of `stopped-rootfs.ts`; undefined while it runs. */
   async openRoot(plan: TaskPlan): Promise<OpenRoot | undefined> {
     if (this.#life !== undefined || this.#isRemoving) return undefined
     const { runner } = this.#parts

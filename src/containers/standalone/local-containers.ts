@@ -11,7 +11,7 @@ import type {
   EndpointRequest,
   LocalNetworks,
 } from '../../network/local/local-network.ts'
-import type { NodeVolumes } from '../../volumes/local-volume.ts'
+import type { NodeVolumes } from '../../store/specs/local-volume.ts'
 import type { Logger } from '../../base/log.ts'
 import type { Random } from '../../base/random.ts'
 import { Semaphore } from '../../base/semaphore.ts'

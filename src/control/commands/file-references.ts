@@ -3,7 +3,7 @@
  * `manager/controlapi/service.go`, in its behaviour.
  */
 import { SwarmError } from '../../base/errors.ts'
-import { ID_MAX, parseId } from '../../host/user-database.ts'
+import { ID_MAX, parseId } from '../../formats/user-database.ts'
 import { filePath, fileReferences } from '../../store/specs/file-references.ts'
 import type { FileReference } from '../../store/specs/file-references.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'

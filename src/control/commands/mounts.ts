@@ -4,7 +4,7 @@
  */
 import { isDeepStrictEqual } from 'node:util'
 import { SwarmError } from '../../base/errors.ts'
-import { LOCAL_DRIVER, volumeOptionFault } from '../../volumes/local-volume.ts'
+import { LOCAL_DRIVER, volumeOptionFault } from '../../store/specs/local-volume.ts'
 import { FORMAT_FIRST, formatOf } from '../../store/format.ts'
 import type { MountSpec, ServiceSpec } from '../../store/specs/spec.ts'
 import type { Service } from '../../store/tables/services.ts'

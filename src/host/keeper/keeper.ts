@@ -16,7 +16,6 @@ import { resolve } from 'node:path'
 import { SwarmError, errorText } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import { SerialQueue } from '../../base/serial-queue.ts'
-import type { NameKeeper } from '../../network/dns/kept-names.ts'
 import type { Native, NativeLoad } from '../addon.ts'
 import { launchKeeper } from './keeper-launch.ts'
 import { KeeperLink } from './keeper-connection.ts'
@@ -50,7 +49,7 @@ export async function callKeeper(dataDirectory: string): Promise<KeeperLink | un
 }
 
 /** The link to a keeper; closed when the daemon ends. */
-export class Keeper implements NameKeeper {
+export class Keeper {
   readonly #native: Native
   readonly #log: Logger
   readonly #path: string

@@ -2,7 +2,7 @@
  * A node's images as the clients of a registry see them: blobs, manifests, uploads. `api/registry/`
  * speaks HTTP; `image-endpoint.ts` implements this.
  */
-import type { Asker } from '../../store/audit/requester.ts'
+import type { Asker } from '../../identity/requester.ts'
 
 /** An index or a manifest, byte for byte. */
 export interface ServedManifest {

@@ -18,7 +18,7 @@ export interface Collected {
   readonly sizeBytes: number
 }
 
-/** Layers of which a part has come (`chunks/layer-exchange.ts`). */
+/** Layers of which a part has come (`chunks/transfer/layer-exchange.ts`). */
 export interface ArrivingLayers {
   /** Deletes all but those that `isWanted` names. */
   collect(isWanted: (diffId: Digest) => boolean): Promise<void>

@@ -1,6 +1,7 @@
 /**
- * Brings content from other nodes: layers in chunks (`chunks/layer-exchange.ts`), and blobs as they
- * are, which is how documents travel, and layers of nodes that have no chunks of them.
+ * Brings content from other nodes: layers in chunks (`chunks/transfer/layer-exchange.ts`), and
+ * blobs as they are, which is how documents travel, and layers of nodes that have no chunks of
+ * them.
  *
  * - Peers are tried in random order, which spreads the load over all nodes that have an image.
  * - A blob resumes from another peer at the offset where a failed one stopped. When the result of

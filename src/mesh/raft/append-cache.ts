@@ -1,4 +1,4 @@
-/** Appends that were sent or received lately, by their digest (`site-feed.ts`). */
+/** Appends that were sent or received lately, by their digest (`site-relay.ts`). */
 import { createHash } from 'node:crypto'
 import { within } from '../../base/deadline.ts'
 import { INFLIGHT_BYTES_MAX } from '../../raft/runtime/options.ts'

@@ -1,7 +1,7 @@
 /**
  * One direction of a Noise connection after its handshake, as libp2p's Noise does it, but with a
  * counter that can be read and moved: so messages that say nothing can be made before they are due,
- * and those that were not needed are forgotten (`quiet-line.ts`).
+ * and those that were not needed are forgotten (`idle-keepalive.ts`).
  *
  * Invariant: of all messages made with one value of the counter at most one leaves this process.
  * Source: Noise Protocol Framework §5.1, §12.3.

@@ -1,7 +1,7 @@
 /**
  * Asks other nodes how far their kernels have followed the store: one question a node at a time,
  * for the highest index that anybody here waits for, so that what is asked does not grow with what
- * waits. A node that is asked waits itself until it has reached the index (`question.ts`).
+ * waits. A node that is asked waits itself until it has reached the index (`drain-request.ts`).
  *
  * Invariants: a lane exists while somebody waits for its node. A node is waited for while it has a
  * link: with the link its lane ends at once, whoever waits. One that cannot answer, being older or

@@ -13,7 +13,7 @@
  * `rule.ts`, `neighbour.ts` (and forwarding entries), `nftables.ts`, `nft-element.ts` and
  * `nft-field.ts`, `conntrack.ts`, `sock-diag.ts` (who listens). Events come through `monitor.ts`,
  * settings through `sysctl.ts`.
- * The addon is loaded once, by `loadNative()` in `native.ts`, and handed down.
+ * The addon is loaded once, by `loadNative()` in `host/addon.ts`, and handed down.
  *
  *     await using socket = await NetlinkSocket.open(native, { protocol: 'route', netns })
  *     await socket.request(newLink({ name: 'br0' }, { kind: 'bridge' }))

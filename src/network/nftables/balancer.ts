@@ -1,6 +1,6 @@
 /**
  * The nftables driver of the load balancer port, for kernels without IPVS: DNAT by maps in a table
- * of its own (`skeleton.ts`), of which only elements change (`kernel-table.ts`); one in each
+ * of its own (`base-ruleset.ts`), of which only elements change (`kernel-table.ts`); one in each
  * family, in IPv6 from the first server that wants it.
  *
  * Invariants: one change at a time. The kernel's table is known, or it is read before anything is

@@ -2,7 +2,7 @@
  * Tasks on encrypted networks as the kernel's routes know them: one route to each of those on other
  * nodes, and one rule for each on this node, whose packets to any other node go by a table of their
  * own (`routes.ts`). So what such a task sends is encrypted also while this node does not know yet
- * who is at the other end; the firewall drops what would still go another way (`skeleton.ts`).
+ * who is at the other end; the firewall drops what would still go another way (`base-ruleset.ts`).
  */
 import { rangeText, ipv4Range } from '../../base/ipv4.ts'
 import { kernelNames } from '../../host/kernel-names.ts'

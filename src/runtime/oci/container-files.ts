@@ -6,9 +6,9 @@ import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { isOneLine, safeHostname } from '../../store/specs/name-settings.ts'
 import type { DnsConfig } from '../../store/specs/spec.ts'
-import { readTextFile } from '../../agent/json-file.ts'
+import { readTextFile } from '../../base/json-file.ts'
 import type { TaskPlan } from '../executor.ts'
-import { isOnHostNetwork } from '../../agent/task-plan.ts'
+import { isOnHostNetwork } from '../../store/tables/tasks.ts'
 import type { OciMount } from '../shared/mounts.ts'
 
 const LOCAL_HOSTS = `127.0.0.1\tlocalhost

@@ -7,7 +7,7 @@ import type { Stats } from 'node:fs'
 import { join, resolve } from 'node:path'
 import { SwarmError } from '../../base/errors.ts'
 import type { DeviceWish, LocalSettings } from '../standalone-container.ts'
-import { hasErrno } from '../../agent/json-file.ts'
+import { hasErrno } from '../../base/json-file.ts'
 
 /** A node in a container's /dev. */
 interface DeviceNode {

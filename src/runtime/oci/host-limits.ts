@@ -4,7 +4,7 @@
  * (getrlimit(2)). So everything that is asked for is clamped to this. Source: proc(5).
  */
 import { accessSync, constants, existsSync, readFileSync, readdirSync } from 'node:fs'
-import { hasErrno } from '../../agent/json-file.ts'
+import { hasErrno } from '../../base/json-file.ts'
 import { ALL_CAPABILITIES, decodeCapabilityMask } from './security/capabilities.ts'
 
 /** One resource limit in the OCI form. */

@@ -12,7 +12,7 @@ import type { ExtraProgram, ExtraProgramRequest } from '../operations/process-se
 import { readTextInRoot } from '../../host/files/rooted-files.ts'
 import { toolEnvironment } from '../../host/run-command.ts'
 import { mergeEnvironment } from '../shared/command-line.ts'
-import { hasErrno, readJsonFile } from '../../agent/json-file.ts'
+import { hasErrno, readJsonFile } from '../../base/json-file.ts'
 import type { TaskFiles } from '../shared/task-files.ts'
 import { startProgram } from '../operations/exec-process.ts'
 import { containerCapabilities } from './security/capabilities.ts'

@@ -2,7 +2,7 @@
 import { delay } from '../../base/clock.ts'
 import type { Clock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
-import { readTextFile } from '../../agent/json-file.ts'
+import { readTextFile } from '../../base/json-file.ts'
 import { toolEnvironment } from '../../host/run-command.ts'
 import { spawnShMonitor } from '../shared/sh-monitor.ts'
 import { readPidFile } from '../shared/task-files.ts'

@@ -4,7 +4,7 @@
  * Source: OCI runtime-spec 1.0.2 `config.md`, `config-linux.md`; Docker's defaults.
  */
 import type { TaskPlan } from '../executor.ts'
-import { isOnHostNetwork } from '../../agent/task-plan.ts'
+import { isOnHostNetwork } from '../../store/tables/tasks.ts'
 import { containerCapabilities } from './security/capabilities.ts'
 import type { ContainerDevices } from './devices.ts'
 import { clampLimits } from './host-limits.ts'

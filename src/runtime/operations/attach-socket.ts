@@ -1,6 +1,6 @@
 /**
  * The streams of a container's first program, by the socket on which conmon gives them
- * (`native/terminal.c`). A slow client slows the container down (`program-output.ts`).
+ * (`native/terminal.c`). A slow client slows the container down (`process-output.ts`).
  * Source: conmon `src/conn_sock.c`.
  */
 import type { Writable } from 'node:stream'

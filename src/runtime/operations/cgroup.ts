@@ -1,6 +1,6 @@
 /** A container's place among the kernel's cgroups, in both versions. */
 import { join } from 'node:path'
-import { readTextFile } from '../../agent/json-file.ts'
+import { readTextFile } from '../../base/json-file.ts'
 
 const TREE = '/sys/fs/cgroup'
 

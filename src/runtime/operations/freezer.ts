@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { delay } from '../../base/clock.ts'
 import type { Clock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
-import { readTextFile } from '../../agent/json-file.ts'
+import { readTextFile } from '../../base/json-file.ts'
 import { cgroupsOf } from './cgroup.ts'
 
 /** Longest wait for a process that the kernel cannot hold at once, milliseconds. */

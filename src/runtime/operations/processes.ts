@@ -1,7 +1,7 @@
 /** Which processes of this host are a container's. */
 import { readdir, readlink } from 'node:fs/promises'
 import { join } from 'node:path'
-import { hasErrno, readTextFile } from '../../agent/json-file.ts'
+import { hasErrno, readTextFile } from '../../base/json-file.ts'
 import { cgroupsOf } from './cgroup.ts'
 
 /** Field 6 of `/proc/PID/stat`, counted from the state, which follows the name. */

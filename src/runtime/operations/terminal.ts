@@ -5,7 +5,7 @@ import { ReadStream } from 'node:tty'
 import { SwarmError, errorText } from '../../base/errors.ts'
 import { ADDON_PATH, loadAddon } from '../../host/program-files.ts'
 import type { TerminalSize } from './process-session.ts'
-import { hasErrno } from '../../agent/json-file.ts'
+import { hasErrno } from '../../base/json-file.ts'
 import { patientWriter } from './non-blocking-writer.ts'
 
 /** Ctrl-D */

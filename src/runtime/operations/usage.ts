@@ -6,7 +6,7 @@
 import { readlink } from 'node:fs/promises'
 import type { ContainerUsage, NetworkUsage, TrafficCount } from './process-session.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
-import { hasErrno, readTextFile } from '../../agent/json-file.ts'
+import { hasErrno, readTextFile } from '../../base/json-file.ts'
 import { cgroupNumber, cgroupTable, cgroupsOf } from './cgroup.ts'
 import type { Cgroups } from './cgroup.ts'
 

@@ -3,7 +3,7 @@ import { openSync, read, statSync } from 'node:fs'
 import type { Stats } from 'node:fs'
 import { open } from 'node:fs/promises'
 import { promisify } from 'node:util'
-import { hasErrno } from '../../agent/json-file.ts'
+import { hasErrno } from '../../base/json-file.ts'
 
 const READ_BYTES = 64 * 1024
 const readAsync = promisify(read)

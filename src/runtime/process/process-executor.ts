@@ -24,7 +24,7 @@ import { CONTAINER_PATH_DEFAULT, commandLine, mergeEnvironment } from '../shared
 import { forgetAttempt, forgetEnded } from '../shared/kept-files.ts'
 import { giveAttributes } from '../shared/image-directories.ts'
 import { readExitOrLoss, waitForExit } from '../shared/exit-watch.ts'
-import { readJsonFile, readTextFile, writeJsonFile } from '../../agent/json-file.ts'
+import { readJsonFile, readTextFile, writeJsonFile } from '../../base/json-file.ts'
 import { forgetMemoryFiles, writeHidden, writeMemoryFiles } from '../shared/memory-files.ts'
 import { inOrder, specMounts } from '../shared/mounts.ts'
 import type { MountPlace, OciMount, TaskMount } from '../shared/mounts.ts'
@@ -63,7 +63,7 @@ export interface ProcessOptions {
   readonly mode: ProcessMode | 'none'
   readonly tools: ProcessTools
   readonly volumesDirectory: string
-  /** As in `oci/mounts.ts`. */
+  /** As in `shared/mounts.ts`. */
   readonly apiSocket?: MountPlace['apiSocket']
   readonly reason: string
   /** As in `oci-executor.ts`. */

@@ -2,7 +2,7 @@
 import { mkdir, writeFile } from 'node:fs/promises'
 import { Directory, bytesOf, findInRoot, nowhere } from '../../host/files/rooted-files.ts'
 import type { OpenPlace, Place } from '../../host/files/rooted-files.ts'
-import { readTextFile } from '../../agent/json-file.ts'
+import { readTextFile } from '../../base/json-file.ts'
 import { writeOwned } from '../shared/memory-files.ts'
 import type { GivenFile } from '../executor.ts'
 

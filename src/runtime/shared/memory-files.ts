@@ -19,7 +19,7 @@ import {
 } from 'node:fs/promises'
 import { join } from 'node:path'
 import { SwarmError } from '../../base/errors.ts'
-import { hasErrno, readTextFile } from '../../agent/json-file.ts'
+import { hasErrno, readTextFile } from '../../base/json-file.ts'
 import { copyLabel } from '../oci/security/selinux.ts'
 import { replaceMount } from './replace-mount.ts'
 import type { OciMount } from './mounts.ts'

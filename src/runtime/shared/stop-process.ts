@@ -1,7 +1,7 @@
 /** The end of a task: its stop signal, the grace period, SIGKILL. */
 import type { Clock } from '../../base/clock.ts'
 import { isSwarmError } from '../../base/errors.ts'
-import { signalNumber } from '../../host/signals.ts'
+import { signalNumber } from '../../formats/signals.ts'
 import type { ContainerSpec } from '../../store/specs/spec.ts'
 import { waitForExit } from './exit-watch.ts'
 import type { TaskFiles } from './task-files.ts'

@@ -17,7 +17,7 @@
 import { existsSync } from 'node:fs'
 import { rm, writeFile } from 'node:fs/promises'
 import { basename, join } from 'node:path'
-import { readJsonFile, readTextFile, writeJsonFile } from '../../agent/json-file.ts'
+import { readJsonFile, readTextFile, writeJsonFile } from '../../base/json-file.ts'
 import type { TaskExit } from '../executor.ts'
 import { decodeProcessMark } from '../../host/process-identity.ts'
 import type { ProcessMark } from '../../host/process-identity.ts'

@@ -4,8 +4,8 @@
  * an image could name its root `1234`.
  */
 import { SwarmError } from '../../base/errors.ts'
-import { ID_MAX, parseGroups, parseId, parsePasswd } from '../../host/user-database.ts'
-import type { GroupEntry, PasswdEntry } from '../../host/user-database.ts'
+import { ID_MAX, parseGroups, parseId, parsePasswd } from '../../formats/user-database.ts'
+import type { GroupEntry, PasswdEntry } from '../../formats/user-database.ts'
 
 /** A resolved user. */
 export interface ContainerUser {

@@ -10,7 +10,7 @@ import { lutimes, mkdtemp, rename, rm, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { Directory } from '../../host/files/rooted-files.ts'
 import { runTool } from '../../host/run-command.ts'
-import { hasErrno } from '../../agent/json-file.ts'
+import { hasErrno } from '../../base/json-file.ts'
 
 /** Longest copy of an image's files, milliseconds: gigabytes on a slow card. */
 const COPY_TIMEOUT_MS = 60 * 60_000

@@ -1,5 +1,5 @@
 /** What is noted of changes that users ask for; `audit.ts` makes the notes. */
-import type { Asker } from './requester.ts'
+import type { Asker } from '../../identity/requester.ts'
 import { fields, identifier, listOf, natural, text } from '../transactions/shape.ts'
 import type { Rule } from '../transactions/shape.ts'
 import type { TableName } from '../tables.ts'

@@ -1,5 +1,5 @@
 /** The `skein.*` labels of services. One table declares them and drives their validation. */
-import { isSignal } from '../../host/signals.ts'
+import { isSignal } from '../../formats/signals.ts'
 import { FORMAT_FIRST } from '../format.ts'
 import type { Labels, ServiceSpec } from './spec.ts'
 import { SLOT_VOLUMES_SINCE } from '../tables/slot-volumes.ts'

@@ -220,3 +220,10 @@ function forwardOnly(task: Task, before: Task | undefined): Task {
   }
   return task
 }
+
+const HOST_NETWORK = 'host'
+
+/** Whether the task shares its node's network stack. */
+export function isOnHostNetwork(task: Pick<Task, 'networks'>): boolean {
+  return (task.networks ?? []).some(({ networkId }) => networkId === HOST_NETWORK)
+}

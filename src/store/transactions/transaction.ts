@@ -8,7 +8,7 @@
  * Source: swarmkit `design/store.md`; Ongaro §6.3 (exactly-once).
  */
 import type { ErrorCode } from '../../base/errors.ts'
-import type { Asker } from '../audit/requester.ts'
+import type { Asker } from '../../identity/requester.ts'
 import type { Origin } from '../audit/audit-event.ts'
 import type { Part } from '../specs/sealed-parts.ts'
 import type { ConfigReference } from '../specs/spec.ts'

@@ -1,6 +1,6 @@
 /**
  * The body of `POST /containers/create`, and what container it asks for. Each member is obeyed,
- * refused with a reason (`container-refusals.ts`), or one of those that change nothing:
+ * refused with a reason (`container-validation.ts`), or one of those that change nothing:
  * - `AttachStdin`, `AttachStdout`, `AttachStderr`, `ContainerIDFile`, `ConsoleSize`: the client's
  *   own business;
  * - `ArgsEscaped`, `CpuCount`, `CpuPercent`, `IOMaximumIOps`, `IOMaximumBandwidth`: of Windows;

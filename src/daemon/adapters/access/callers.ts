@@ -10,7 +10,7 @@ import { dirname } from 'node:path'
 import { CHANGE_GROUP, LOOK_GROUP } from '../../../api/access/callers.ts'
 import type { Caller, Callers } from '../../../api/access/callers.ts'
 import { descriptorOf } from '../../../host/socket-descriptor.ts'
-import { parseGroups, parsePasswd } from '../../../host/user-database.ts'
+import { parseGroups, parsePasswd } from '../../../formats/user-database.ts'
 import { SOCKET_PATH_DEFAULT } from '../../options.ts'
 import type { Native, NativeLoad } from '../../../host/addon.ts'
 

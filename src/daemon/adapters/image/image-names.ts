@@ -8,7 +8,7 @@
  * The replicated table follows from what the image store has, so nothing is written while both are
  * the same.
  */
-import type { Asker } from '../../../store/audit/requester.ts'
+import type { Asker } from '../../../identity/requester.ts'
 import type { Clock } from '../../../base/clock.ts'
 import { delay } from '../../../base/clock.ts'
 import { deadline, within } from '../../../base/deadline.ts'

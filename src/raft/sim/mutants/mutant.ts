@@ -1,7 +1,7 @@
 /**
  * A planted mistake: changes of the production source that the simulator must notice. They outlive
- * a rename: places are found by how they read, whatever the names (`code-place.ts`), and `replace`
- * follows; what else it needs stands in `code`, whose names the compiler checks.
+ * a rename: places are found by how they read, whatever the names (`code-location.ts`), and
+ * `replace` follows; what else it needs stands in `code`, whose names the compiler checks.
  */
 import type { BugFamily } from './bug-families.ts'
 

@@ -3,7 +3,7 @@ import { mkdirSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import test from 'ava'
 import { temporaryDirectory } from '../../../image/testing/image-fixtures.ts'
-import { readTextFile } from '../../../agent/json-file.ts'
+import { readTextFile } from '../../../base/json-file.ts'
 import { loadAppArmorProfile } from './apparmor.ts'
 
 /** Loads the profile on a host that has an older `docker-default` and these further files. */

@@ -11,7 +11,7 @@ import { join } from 'node:path'
 import { SwarmError } from '../../../base/errors.ts'
 import { runTool } from '../../../host/run-command.ts'
 import { findTool } from '../../../host/find-tool.ts'
-import { readTextFile } from '../../../agent/json-file.ts'
+import { readTextFile } from '../../../base/json-file.ts'
 
 /** The name that Docker's tools and administrators know. */
 const DOCKER_PROFILE = 'docker-default'

@@ -8,7 +8,7 @@ import { createHash } from 'node:crypto'
 import { existsSync } from 'node:fs'
 import type { ContainerSpec } from '../../../store/specs/spec.ts'
 import { runTool } from '../../../host/run-command.ts'
-import { readTextFile } from '../../../agent/json-file.ts'
+import { readTextFile } from '../../../base/json-file.ts'
 
 /** Labels as `user:role:type:level`. */
 export interface SelinuxLabels {

@@ -4,7 +4,7 @@
  * `volume create` and for the mounts of a service.
  * Source: moby `volume/local/local_unix.go`, in its behaviour.
  */
-import { parseBytes } from '../formats/quantity.ts'
+import { parseBytes } from '../../formats/quantity.ts'
 
 type Texts = Readonly<Record<string, string>>
 

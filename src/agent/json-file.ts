@@ -1,2 +1,0 @@
-// Other rooms keep such files, too.
-export * from '../base/json-file.ts'
