@@ -73,6 +73,7 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
   // The composition root, with the adapters that connect the folders above.
   daemon: [
     'base',
+    'formats',
     'host',
     'identity',
     'store',
