@@ -10,7 +10,7 @@ import { silentLogger } from '../../src/base/log.ts'
 import { lackOf, testUnless } from '../../src/base/testing/needs.ts'
 import { ask, data } from '../../src/network/dns/testing/scene.ts'
 import { loadNative } from '../../src/host/addon.ts'
-import { lockDataDirectory } from '../../src/daemon/data-lock.ts'
+import { lockDataDirectory } from '../../src/daemon/data-directory/data-lock.ts'
 import { Keeper, callKeeper, endKeeper } from '../../src/host/keeper/keeper.ts'
 import {
   CALLER,

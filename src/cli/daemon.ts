@@ -193,7 +193,7 @@ export const daemon: Command = {
 
 /** Loads a third of what a node does: the machine may be busy, or slow. */
 async function purge(options: DaemonOptions): Promise<void> {
-  const { openLog } = await import('../daemon/open-log.ts')
+  const { openLog } = await import('../daemon/system/open-log.ts')
   const { purgeNode } = await import('../daemon/purge.ts')
   const log = openLog(options)
   await purgeNode({ clock: systemClock, random: systemRandom, log }, options)

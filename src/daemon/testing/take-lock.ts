@@ -3,8 +3,8 @@
  * who holds it gives it back.
  */
 import { createInterface } from 'node:readline'
-import { lockDataDirectory } from '../data-lock.ts'
-import type { DataLock } from '../data-lock.ts'
+import { lockDataDirectory } from '../data-directory/data-lock.ts'
+import type { DataLock } from '../data-directory/data-lock.ts'
 
 const [directory = ''] = process.argv.slice(2)
 let lock: DataLock | undefined

@@ -37,7 +37,7 @@ import {
 import { loadNative } from '../addon.ts'
 import { ipv6Of } from '../../store/ipv6.ts'
 import { taskDraft, writeTo } from '../../store/testing/fixtures.ts'
-import { lockDataDirectory } from '../../daemon/data-lock.ts'
+import { lockDataDirectory } from '../../daemon/data-directory/data-lock.ts'
 import { Keeper, callKeeper, endKeeper } from './keeper.ts'
 import { CALLER, WEB_ADDRESS, fillForwardingSlots, teachNames } from '../testing/keeper-steps.ts'
 

@@ -16,7 +16,7 @@ import type { ConnectionOwner } from '../../../network/netlink/sock-diag.ts'
 import { NetlinkSocket } from '../../../network/netlink/socket.ts'
 import { CallerRights, STRANGER } from './callers.ts'
 import type { ProcessIdentity, UserFiles } from './callers.ts'
-import { maybe, processWithSocket } from './socket-process.ts'
+import { maybe, processWithSocket } from '../../../host/socket-process.ts'
 
 type LocalCaller = Awaited<ReturnType<LocalCallers['identify']>>
 

@@ -11,8 +11,8 @@ import { decodeOpenSocket, dumpOpenSockets } from '../../../network/netlink/sock
 import { NetlinkSocket } from '../../../network/netlink/socket.ts'
 import type { StoreView } from '../../../store/view.ts'
 import type { HostKernel } from './host-kernel.ts'
-import { maybe, processWithSocket } from '../access/socket-process.ts'
-import type { LateSwarmFacts } from '../../swarm-facts.ts'
+import { maybe, processWithSocket } from '../../../host/socket-process.ts'
+import type { LateSwarmFacts } from '../latest-membership.ts'
 import { readFile } from 'node:fs/promises'
 
 /** What they are built from. */

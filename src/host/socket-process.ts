@@ -1,6 +1,6 @@
 /** Which process has a socket, from `/proc`. */
 import { readdir, readlink } from 'node:fs/promises'
-import { systemCode } from '../../../base/storage-error.ts'
+import { systemCode } from '../base/storage-error.ts'
 
 /** Its pid; `likely` is looked at first. Undefined: none that this process may look into. */
 export async function processWithSocket(inode: number, likely = 0): Promise<number | undefined> {

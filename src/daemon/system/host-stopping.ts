@@ -1,6 +1,6 @@
 /** Whether the machine itself shuts down, so that the containers end together with the daemon. */
 import { existsSync } from 'node:fs'
-import { runCommand } from '../host/run-command.ts'
+import { runCommand } from '../../host/run-command.ts'
 
 /** There where systemd runs the machine: sd_booted(3). */
 const SYSTEMD_DIRECTORY = '/run/systemd/system'

@@ -1,6 +1,6 @@
 /** What the executor, which is chosen before this node is in a swarm, asks of the swarm later. */
-import type { SwarmFacts } from '../runtime/choose-executor.ts'
-import type { SwarmMember } from '../cluster/member.ts'
+import type { SwarmFacts } from '../../runtime/choose-executor.ts'
+import type { SwarmMember } from '../../cluster/member.ts'
 
 /** Filled in by the attachment of each membership. */
 export class LateSwarmFacts implements SwarmFacts {

@@ -1,11 +1,11 @@
 /* When a change of the host's addresses is told: by events of our making, and by the kernel's. */
 import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
-import { until } from '../../../base/testing/until.ts'
-import { systemClock } from '../../../base/clock.ts'
-import { silentLogger } from '../../../base/log.ts'
-import { ManualClock } from '../../../control/testing/manual-clock.ts'
-import { kernelTest } from '../../../network/netlink/testing/sandbox.ts'
+import { until } from '../base/testing/until.ts'
+import { systemClock } from '../base/clock.ts'
+import { silentLogger } from '../base/log.ts'
+import { ManualClock } from '../control/testing/manual-clock.ts'
+import { kernelTest } from './netlink/testing/sandbox.ts'
 import { AddressWatch, CHANGES_MAX, COALESCE_MS, WINDOW_MS } from './address-watch.ts'
 
 /** A host with one address that the test sets. */

@@ -8,13 +8,13 @@
  * flaps is reported {@link CHANGES_MAX} times per {@link WINDOW_MS}, and then once when that time
  * is over. Without the netlink addon nothing is reported.
  */
-import type { Clock, Timer } from '../../../base/clock.ts'
-import { errorText } from '../../../base/errors.ts'
-import type { Logger } from '../../../base/log.ts'
-import { NetlinkMonitor } from '../../../network/netlink/monitor.ts'
-import type { Native, NativeLoad } from '../../../host/addon.ts'
-import { isNetlinkError } from '../../../network/netlink/netlink-error.ts'
-import { RTNLGRP } from '../../../network/netlink/rtnetlink/route-layout.ts'
+import type { Clock, Timer } from '../base/clock.ts'
+import { errorText } from '../base/errors.ts'
+import type { Logger } from '../base/log.ts'
+import { NetlinkMonitor } from './netlink/monitor.ts'
+import type { Native, NativeLoad } from '../host/addon.ts'
+import { isNetlinkError } from './netlink/netlink-error.ts'
+import { RTNLGRP } from './netlink/rtnetlink/route-layout.ts'
 
 /** From an event to the look: an interface that comes up brings several. */
 export const COALESCE_MS = 200

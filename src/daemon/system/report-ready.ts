@@ -1,7 +1,7 @@
 /** Tells systemd that the daemon works, if systemd waits for it (`Type=notify`, sd_notify(3)). */
 import { execFile } from 'node:child_process'
 import { promisify } from 'node:util'
-import type { Logger } from '../base/log.ts'
+import type { Logger } from '../../base/log.ts'
 
 /** Does nothing where nobody waits. */
 export async function reportReady(log: Logger): Promise<void> {

@@ -3,7 +3,7 @@ import test from 'ava'
 import { systemClock } from '../base/clock.ts'
 import { silentLogger } from '../base/log.ts'
 import { systemRandom } from '../base/random.ts'
-import { openExecutor } from './late-executor.ts'
+import { openExecutor } from './retrying-executor.ts'
 import type { Executor } from './executor.ts'
 
 const components = { clock: systemClock, random: systemRandom, log: silentLogger }

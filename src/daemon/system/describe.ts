@@ -3,11 +3,11 @@
  * but for its addresses.
  */
 import { arch, availableParallelism, hostname, totalmem } from 'node:os'
-import { globalAddresses } from '../host/host-addresses.ts'
-import type { Interfaces } from '../host/host-addresses.ts'
-import { packageVersion } from '../host/program-files.ts'
-import type { GenericResource } from '../store/specs/generic-resources.ts'
-import type { NodeDescription } from '../store/tables/nodes.ts'
+import { globalAddresses } from '../../host/host-addresses.ts'
+import type { Interfaces } from '../../host/host-addresses.ts'
+import { packageVersion } from '../../host/program-files.ts'
+import type { GenericResource } from '../../store/specs/generic-resources.ts'
+import type { NodeDescription } from '../../store/tables/nodes.ts'
 
 /** Docker prints the kernel's names of architectures, not Node's. */
 const ARCHITECTURES: Readonly<Record<string, string>> = {

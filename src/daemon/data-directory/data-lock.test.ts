@@ -25,7 +25,7 @@ test('a data directory that cannot be made is named, with what to do', async (t)
 test('of several daemons that start at once after a crash, one gets the directory', async (t) => {
   const directory = await mkdtemp(join(tmpdir(), 'skein-lock-'))
   t.teardown(() => rm(directory, { recursive: true }))
-  const program = join(import.meta.dirname, 'testing/take-lock.ts')
+  const program = join(import.meta.dirname, '../testing/take-lock.ts')
   const daemons = Array.from({ length: 4 }, () => {
     const { stdin, stdout, exitCode } = spawn(process.execPath, [program, directory], {
       stdio: ['pipe', 'pipe', 'inherit'],

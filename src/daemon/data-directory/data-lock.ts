@@ -11,7 +11,7 @@
 import { mkdir, readFile, readdir, readlink, rm, symlink } from 'node:fs/promises'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { SwarmError, isSwarmError } from '../base/errors.ts'
+import { SwarmError, isSwarmError } from '../../base/errors.ts'
 
 const FILE = 'daemon.lock'
 const CLAIM = `${FILE}.`

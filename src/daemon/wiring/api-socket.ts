@@ -1,6 +1,6 @@
 /** The API's socket, for tasks that mount it: they may start before the API listens. */
 import { resolve } from 'node:path'
-import { SwarmError } from '../base/errors.ts'
+import { SwarmError } from '../../base/errors.ts'
 
 /** Gives the socket's path when there is one. */
 export class LateSocket implements Disposable {

@@ -1,7 +1,7 @@
 import { existsSync, readlinkSync, symlinkSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import test from 'ava'
-import { temporaryDirectory } from '../image/testing/image-fixtures.ts'
+import { temporaryDirectory } from '../../image/testing/image-fixtures.ts'
 import { linkDockerSocket, unlinkDockerSocket } from './docker-socket.ts'
 
 test("Docker's socket leads to the node's where there is no Docker, until the node is purged", async (t) => {

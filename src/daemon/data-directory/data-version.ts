@@ -6,8 +6,8 @@
  */
 import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { SwarmError, errorText } from '../base/errors.ts'
-import { newerFormat } from '../store/format.ts'
+import { SwarmError, errorText } from '../../base/errors.ts'
+import { newerFormat } from '../../store/format.ts'
 
 /** Its name in the data directory. */
 export const DATA_VERSION_FILE = 'version.json'

@@ -3,8 +3,8 @@
  * runtime works (nothing can be prepared) and take its running containers for something else;
  * better it says what is wrong and leaves them alone.
  */
-import { freeBytes } from '../host/disk-space.ts'
-import { SwarmError } from '../base/errors.ts'
+import { freeBytes } from '../../host/disk-space.ts'
+import { SwarmError } from '../../base/errors.ts'
 
 /**
  * Bytes that a start needs at most: a test container, LevelDB's new files. Reason: about 100 KiB

@@ -1,7 +1,7 @@
 /** The log of a daemon, as its options want it. */
 import { pino } from 'pino'
-import type { Logger } from '../base/log.ts'
-import type { DaemonOptions } from './options.ts'
+import type { Logger } from '../../base/log.ts'
+import type { DaemonOptions } from '../options.ts'
 import { textLogStream } from './log-text.ts'
 
 /** Lines of JSON or for people. */
