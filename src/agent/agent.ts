@@ -18,7 +18,7 @@ import { Semaphore } from '../base/semaphore.ts'
 import { withoutUndefined } from '../base/without-undefined.ts'
 import type { Images, RegistryCredentials } from '../image/ports.ts'
 import { resourceVariables } from '../store/specs/generic-resources.ts'
-import { formatOf } from '../store/format.ts'
+import { features } from '../store/features.ts'
 import { compareTaskStates, isTerminal } from '../store/tables/tasks.ts'
 import type { Task } from '../store/tables/tasks.ts'
 import type { Secret } from '../store/tables/secrets.ts'
@@ -361,7 +361,7 @@ export class Agent {
     const successor = successorRecord(ended, {
       clock,
       seenIndex: store.index,
-      format: formatOf(store),
+      features: features(store),
     })
     if (isHistoryFull(record, (one) => this.#predecessorOf(one.task)?.record)) return successor
     const { id } = successor.task

@@ -14,6 +14,7 @@ import { newIdentifier } from '../base/identifiers.ts'
 import type { Logger } from '../base/log.ts'
 import type { Random } from '../base/random.ts'
 import { withoutUndefined } from '../base/without-undefined.ts'
+import type { Features } from '../store/features.ts'
 import { isTerminal } from '../store/tables/tasks.ts'
 import type { Task, TaskStatus } from '../store/tables/tasks.ts'
 import {
@@ -63,7 +64,7 @@ export function restartsLocally({ task, status }: EndedTask): boolean {
 /** The successor of an ended task, ready to be written and run. */
 export function successorRecord(
   ended: EndedTask & { readonly record: TaskRecord },
-  context: { readonly clock: Clock; readonly seenIndex: number; readonly format: number },
+  context: { readonly clock: Clock; readonly seenIndex: number; readonly features: Features },
 ): TaskRecord {
   const { task, status } = ended
   const policyNs = restartDelayNs(task.spec.RestartPolicy)
@@ -73,7 +74,7 @@ export function successorRecord(
   const accepted = observe(context.clock, 'accepted', { message: 'restarted by its node' })
   const { networking, imageStopSignal } = ended.record
   return {
-    task: { ...successorOf({ ...task, status }, accepted, context.format), meta: task.meta },
+    task: { ...successorOf({ ...task, status }, accepted, context.features), meta: task.meta },
     origin: 'local',
     seenIndex: context.seenIndex,
     status: accepted,

@@ -3,6 +3,7 @@ import { systemClock } from '../base/clock.ts'
 import { SwarmError } from '../base/errors.ts'
 import { silentLogger } from '../base/log.ts'
 import { seededRandom } from '../base/random.ts'
+import { featuresAt } from '../store/features.ts'
 import type { Task, TaskState, TaskStatus } from '../store/tables/tasks.ts'
 import { firstRestarts, successorTaskId } from '../store/specs/restart-policy.ts'
 import type { RestartPolicy } from '../store/specs/spec.ts'
@@ -157,24 +158,24 @@ test('with a window only the restarts in it count as attempts', (t) => {
       const record: TaskRecord = { task: last, origin: 'store', seenIndex: 1, status: at(second) }
       last = successorRecord(
         { ...ended, record },
-        { clock: systemClock, seenIndex: 5, format: 2 },
+        { clock: systemClock, seenIndex: 5, features: featuresAt(2) },
       ).task
     }
     return seconds.length
   }
-  const first = taskWith(policy, { restarts: firstRestarts(policy, 2) ?? [] })
+  const first = taskWith(policy, { restarts: firstRestarts(policy, featuresAt(2)) ?? [] })
   t.is(followed(first, 10, 20, 30, 40), 2)
   t.is(followed(first, 10, 50, 90, 130, 170, 180), 5)
   t.is(followed(first, 100, 110, 5, 6), 4, 'a clock that was set back costs no attempts')
   t.is(followed(taskWith(policy), 10, 500, 5_000), 2, 'tasks of format 1 have no window')
-  t.is(firstRestarts(policy, 1), undefined)
+  t.is(firstRestarts(policy, featuresAt(1)), undefined)
 })
 
 function successorOf(fields: Partial<Task>, ranMs: number | undefined): TaskRecord {
   const task = taskWith({ Delay: 0 }, fields)
   const record: TaskRecord = { task, origin: 'store', seenIndex: 1, status: status('failed') }
   const ended = { record, task, status: status('failed'), ranMs }
-  return successorRecord(ended, { clock: systemClock, seenIndex: 5, format: 2 })
+  return successorRecord(ended, { clock: systemClock, seenIndex: 5, features: featuresAt(2) })
 }
 
 test('a successor inherits slot, node, spec and address, and counts the attempt', (t) => {
@@ -204,7 +205,11 @@ test('one refused restart in a batch does not take the others with it', async (t
     const task = taskWith({ Delay: 0 }, { id: letter.repeat(25) })
     const record: TaskRecord = { task, origin: 'store', seenIndex: 1, status: status('failed') }
     const ended = { record, task, status: status('failed'), ranMs: undefined }
-    const next = successorRecord(ended, { clock: systemClock, seenIndex: 1, format: 2 })
+    const next = successorRecord(ended, {
+      clock: systemClock,
+      seenIndex: 1,
+      features: featuresAt(2),
+    })
     records.set(next.task.id, next)
   }
   const gone: string[] = []

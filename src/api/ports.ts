@@ -75,7 +75,7 @@ export interface SwarmUpgrade {
 export interface NodeRevocation {
   readonly name: string
   readonly wasManager: boolean
-  /** The swarm has format 1, so only the join tokens were replaced. */
+  /** The swarm lacks the `managerKeys` feature, so only the join tokens were replaced. */
   readonly keepsKeys?: boolean
   /** Names of the secrets that it could read. */
   readonly secrets: readonly string[]

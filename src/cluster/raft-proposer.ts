@@ -13,7 +13,6 @@ import { newIdentifier } from '../base/identifiers.ts'
 import type { Random } from '../base/random.ts'
 import { deadline } from '../base/deadline.ts'
 import type { Mesh } from '../mesh/ports.ts'
-import { AUDIT_FORMAT } from '../store/audit/audit-event.ts'
 import { decodeTransaction, encodeTransaction } from '../store/transactions/codec.ts'
 import type {
   Action,
@@ -22,6 +21,7 @@ import type {
   TransactionResult,
 } from '../store/transactions/transaction.ts'
 import type { StoreView } from '../store/view.ts'
+import { featuresAt } from '../store/features.ts'
 import { formatOf, releaseOf } from '../store/format.ts'
 import type { TableDefinitions } from '../store/tables.ts'
 import { formatNeeded } from '../store/transactions/transaction-shape.ts'
@@ -80,7 +80,7 @@ export class RaftProposer implements Proposer {
     const requestId = options.requestId ?? newIdentifier(random)
     const at = wallTimeText(clock.wallMs())
     const format = this.#formatFor(actions, options.minimumFormat)
-    const origin = format < AUDIT_FORMAT ? undefined : options.origin
+    const origin = featuresAt(format).auditEvents ? options.origin : undefined
     const sealed = this.#components.sealed?.(actions) ?? actions
     const transaction = {
       requestId,

@@ -36,6 +36,7 @@ import { CONTROL_PROTOCOL, type LossReason, RAFT_PROTOCOL, type Session } from '
 import { serveStream, STREAM_PROTOCOL } from './streams/stream-lane.ts'
 import { measureLine, type LineMeasure } from './transport/tcp-options.ts'
 import { type TunnelGround, Tunnels } from './tunnel/tunnels.ts'
+import { peerSupports } from './links/peer-features.ts'
 
 /** Digits that tell one start of a node from another. */
 const INCARNATION_BYTES = 8
@@ -53,8 +54,6 @@ const NUDGED_LINKS_MAX = 32
 
 /** A line with such a round trip, milliseconds, is worth the processor time of compressing. */
 const FAR_RTT_MS = 50
-/** Members that read this format of the log read compressed frames, too. */
-const PACKED_SINCE_FORMAT = 2
 
 /** What a mesh is built from. */
 export interface MeshComponents {
@@ -480,8 +479,8 @@ class NodeMesh implements MeshHost {
 }
 
 /** Far members mostly have thin lines. How far a new one is, is not known yet. */
-function isFar({ format = 1, rttMs = FAR_RTT_MS }: Partial<Session> = {}): boolean {
-  return format >= PACKED_SINCE_FORMAT && rttMs >= FAR_RTT_MS
+function isFar({ format, rttMs = FAR_RTT_MS }: Partial<Session> = {}): boolean {
+  return peerSupports(format, 'compressedFrames') && rttMs >= FAR_RTT_MS
 }
 
 function notMember(): SwarmError {

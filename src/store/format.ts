@@ -6,19 +6,15 @@
  * A swarm begins with the newest format of the release that founds it, and raises it by an entry of
  * its own (`raiseFormat`); `cluster/upgrade/format-switch.ts` says when. That entry, and the header
  * of a snapshot, name the oldest release that can read what follows: a release that cannot stops
- * and says so.
+ * and says so. `features.ts` lists what each format adds.
  */
 import { SwarmError } from '../base/errors.ts'
-import type { Cluster } from './tables/cluster.ts'
 
 /** The oldest release that reads each format; the first is 1. */
 const RELEASES = ['0.1.0', '0.2.0', '0.3.0'] as const
 
 /** The format of swarms that have raised none. */
 export const FORMAT_FIRST = 1
-
-/** The first format in which nothing that managers alone may know stands in clear text. */
-export const SEALED_SINCE = 2
 
 /** The newest format that this release reads and writes. */
 export const FORMAT_NEWEST = RELEASES.length
@@ -28,8 +24,13 @@ export function releaseOf(format: number): string {
   return RELEASES[format - 1] ?? ''
 }
 
+/** The part of a store that records the swarm's format. */
+export interface FormatSource {
+  cluster(): { readonly format?: number } | undefined
+}
+
 /** The format that a store's swarm writes now. */
-export function formatOf(store: { cluster(): Cluster | undefined }): number {
+export function formatOf(store: FormatSource): number {
   return store.cluster()?.format ?? FORMAT_FIRST
 }
 

@@ -7,9 +7,10 @@
 import { defined } from '../base/assert.ts'
 import { isSwarmError, type SwarmError } from '../base/errors.ts'
 import { performAction } from './transactions/actions.ts'
-import { AUDIT_FORMAT, AUDIT_NOTES_MAX } from './audit/audit-event.ts'
+import { AUDIT_NOTES_MAX } from './audit/audit-event.ts'
 import type { AuditNote } from './audit/audit-event.ts'
 import { noteOf } from './audit/audit.ts'
+import { featuresAt } from './features.ts'
 import { FORMAT_FIRST } from './format.ts'
 import { Staging } from './transactions/staging.ts'
 import type { EntryStamp } from './transactions/staging.ts'
@@ -145,7 +146,7 @@ export class Store implements StoreView {
     const { result, changes } = this.#attempt(transaction, { index, at: transaction.at, format })
     this.#remember(transaction.requestId, result)
     for (const change of changes) this.#commit(change)
-    if (transaction.origin !== undefined && format >= AUDIT_FORMAT) {
+    if (transaction.origin !== undefined && featuresAt(format).auditEvents) {
       const { at, actions } = transaction
       this.#note(noteOf(transaction.origin, { index, at, changes, actions }, this))
     }

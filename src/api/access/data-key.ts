@@ -5,7 +5,7 @@
  */
 import { deadline } from '../../base/deadline.ts'
 import { isSwarmError } from '../../base/errors.ts'
-import { SEALED_SINCE, formatOf } from '../../store/format.ts'
+import { features } from '../../store/features.ts'
 import { noDataKey } from '../../store/tables/manager-keys.ts'
 import { requireManager } from './manager.ts'
 import type { ApiComponents, SwarmContext } from '../ports.ts'
@@ -39,5 +39,5 @@ async function untilDataKey(components: ApiComponents, signal: AbortSignal): Pro
 }
 
 function hasDataKey({ store, nodeId }: Omit<SwarmContext, 'proposer'>): boolean {
-  return formatOf(store) < SEALED_SINCE || store.get('managerKeys', nodeId) !== undefined
+  return !features(store).managerKeys || store.get('managerKeys', nodeId) !== undefined
 }

@@ -1,8 +1,8 @@
 /** Which nodes have an image, for people: a column, a list, and warnings of what can be lost. */
 import type { ImageSummary } from '../../image/ports.ts'
-import { FORMAT_FIRST, formatOf } from '../../store/format.ts'
+import { features } from '../../store/features.ts'
 import { imageHolders } from '../../store/image-holders.ts'
-import { imageCopies, imageCopyId, imageKey } from '../../store/tables/image-copies.ts'
+import { imageCopyId, imageKey } from '../../store/tables/image-copies.ts'
 import type { CopyState } from '../../store/tables/image-copies.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import type { StoreView } from '../../store/view.ts'
@@ -65,12 +65,11 @@ export function copiesUp(places: readonly ImagePlace[]): number {
 }
 
 /**
- * Images that end with one node though a service needs them; nothing in a swarm of one, nor while
- * older releases are in it, which do not tell what managers have.
+ * Images that a service needs and that only one node has. Empty in a single-node swarm, and in one
+ * that does not record image copies yet.
  */
 export function lastCopies(store: StoreView): readonly string[] {
-  const isTold = formatOf(store) >= (imageCopies.since ?? FORMAT_FIRST)
-  if (!isTold || store.list('nodes').length <= 1) return []
+  if (!features(store).imageCopies || store.list('nodes').length <= 1) return []
   const services = Map.groupBy(store.list('services'), ({ spec }) => {
     return spec.TaskTemplate.ContainerSpec.Image
   })

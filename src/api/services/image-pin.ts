@@ -9,7 +9,7 @@ import { errorText, isSwarmError } from '../../base/errors.ts'
 import type { SwarmError } from '../../base/errors.ts'
 import { hostOfImage } from '../../formats/image-registry.ts'
 import type { RegistryOptions, ResolvedImage } from '../../image/ports.ts'
-import { formatOf } from '../../store/format.ts'
+import { features } from '../../store/features.ts'
 import { ACCOUNT } from '../../store/specs/spec.ts'
 import type { ServiceSpec, TaskSpec } from '../../store/specs/spec.ts'
 import type { ApiComponents } from '../ports.ts'
@@ -23,9 +23,6 @@ const IMAGE_ID = /^(sha256:)?[0-9a-f]{64}$/
 
 /** A name's tag; a registry's port has a path behind it. */
 const TAG = /:[^/]+$/
-
-/** The first format whose specs have platforms of images apart from the user's. */
-const PLATFORMS_SINCE = 2
 
 /** A name that stands beside the digest that it means, as the docker CLI sends it. */
 const PINNED_NAME = /^(.+:[^/:@]+)@(sha256:[0-9a-f]{64})$/
@@ -59,16 +56,16 @@ export async function pinImage(
   }
   const pinned = { ...spec, TaskTemplate: pinTemplate(template, resolved) }
   return {
-    spec: inFormat(components, pinned),
+    spec: withSupportedPlatforms(components, pinned),
     warnings: originWarnings(components, image, resolved),
   }
 }
 
-/** Leaders of the first release know platforms in the placement only. */
-function inFormat(components: ApiComponents, spec: ServiceSpec): ServiceSpec {
+/** Moves the image's platforms into the placement if the swarm cannot store them separately. */
+function withSupportedPlatforms(components: ApiComponents, spec: ServiceSpec): ServiceSpec {
   const { ImagePlatforms: Platforms, ...template } = spec.TaskTemplate
   const store = components.context()?.store
-  if (Platforms === undefined || store === undefined || formatOf(store) >= PLATFORMS_SINCE) {
+  if (Platforms === undefined || store === undefined || features(store).imagePlatforms) {
     return spec
   }
   const Placement = { ...template.Placement, Platforms }

@@ -4,7 +4,7 @@
  */
 import { SwarmError } from '../../base/errors.ts'
 import { hostOfImage } from '../../formats/image-registry.ts'
-import { SEALED_SINCE, formatOf } from '../../store/format.ts'
+import { features, releaseWithout } from '../../store/features.ts'
 import { ACCOUNT } from '../../store/specs/spec.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import type { Service } from '../../store/tables/services.ts'
@@ -38,9 +38,10 @@ export function withAccountOf(
 /** What to say when the account that came with a service is not kept. */
 export function accountWarnings(store: StoreView, spec: ServiceSpec): readonly string[] {
   const { Image: image, [ACCOUNT]: account } = spec.TaskTemplate.ContainerSpec
-  if (account === undefined || formatOf(store) >= SEALED_SINCE) return []
+  if (account === undefined || features(store).sealedSpecs) return []
+  const release = releaseWithout('sealedSpecs')
   return [
-    `image ${image}: the account for its registry is not kept, because nodes with Skein 0.1.0 ` +
+    `image ${image}: the account for its registry is not kept, because nodes with Skein ${release} ` +
       'could read it. Pull the image on a manager: other nodes fetch it from there.',
   ]
 }

@@ -1,7 +1,6 @@
 /** `/services*` but for logs. */
-import { formatOf } from '../../store/format.ts'
+import { features, requiredFormat } from '../../store/features.ts'
 import { formatForLabels } from '../../store/specs/service-labels.ts'
-import { SLOT_VOLUMES_SINCE } from '../../store/tables/slot-volumes.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import type { StoreView } from '../../store/view.ts'
@@ -81,7 +80,7 @@ function matches(service: Service, filters: Filters): boolean {
 function warningsOf(store: StoreView, spec: ServiceSpec): readonly string[] {
   return [
     ...accountWarnings(store, spec),
-    ...taskWarnings(spec, formatOf(store)),
+    ...taskWarnings(spec, features(store)),
     ...sctpWarnings(store, spec),
     ...networkWarnings(store, spec),
   ]
@@ -152,7 +151,7 @@ async function remove(components: ApiComponents, request: ApiRequest): Promise<R
 /** Ends the notices that the service's tasks started on different volumes. */
 async function acceptVolumes(components: ApiComponents, request: ApiRequest): Promise<Reply> {
   const { store, propose } = requireWriter(components, request, {
-    minimumFormat: SLOT_VOLUMES_SINCE,
+    minimumFormat: requiredFormat('slotVolumes'),
   })
   const { id } = findService(store, parameter(request, 'id'))
   // The first proposal is made even if it is empty, so that an older swarm refuses it.

@@ -9,8 +9,8 @@ import {
   savedDefinitions,
 } from '../../control/commands/backup.ts'
 import { resumeService } from '../../control/volumes/restored-volumes.ts'
+import { requiredFormat } from '../../store/features.ts'
 import { isOutOfSequence } from '../../store/transactions/contended-proposal.ts'
-import { RESTORE_HOLD_SINCE } from '../../store/tables/services.ts'
 import { findNode, findService } from '../lookup.ts'
 import { requireManager, requireWriter } from '../access/manager.ts'
 import type { ApiComponents } from '../ports.ts'
@@ -83,8 +83,7 @@ async function restore(components: ApiComponents, request: ApiRequest): Promise<
         continue
       }
       const { actions, notes } = restoration
-      // A leader of an older release would start the service at once.
-      const options = notes.length > 0 ? { minimumFormat: RESTORE_HOLD_SINCE } : {}
+      const options = notes.length > 0 ? { minimumFormat: requiredFormat('restoreHold') } : {}
       await requireWriter(components, request, options).propose(actions, part)
       answer.Restored.push(name)
       answer.Notes.push(...notes.map((note) => `${name}: ${note}`))

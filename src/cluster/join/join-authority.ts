@@ -13,8 +13,9 @@ import type { Node, NodeDescription } from '../../store/tables/nodes.ts'
 import { onBehalf } from '../../store/transactions/transaction.ts'
 import type { Action, Draft, Proposer } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
+import { features } from '../../store/features.ts'
 import { FORMAT_FIRST, formatOf, releaseOf } from '../../store/format.ts'
-import { currentCluster, hasRecordedKeys } from '../keys/cluster-keys.ts'
+import { currentCluster } from '../keys/cluster-keys.ts'
 import type { ClusterKeys } from '../keys/cluster-keys.ts'
 import { isOutOfSequence, proposeContended } from '../../store/transactions/contended-proposal.ts'
 import type { AdmissionRecord } from '../membership-file.ts'
@@ -93,7 +94,7 @@ async function admit(components: Components, joiner: Joiner): Promise<Admission>
     admission: { index: store.index, managers: certified(store) },
   }
   if (joiner.role === 'worker') return base
-  const dataKey = hasRecordedKeys(store) ? undefined : keys.dataKey(store)
+  const dataKey = features(store).managerKeys ? undefined : keys.dataKey(store)
   return { ...base, ...withoutUndefined({ dataKey }) }
 }
 

@@ -40,7 +40,7 @@ import {
 import type { ClusterSecrets } from '../../identity/sealing.ts'
 import { formatUnlockKey } from '../../identity/unlock-key.ts'
 import type { Cluster } from '../../store/tables/cluster.ts'
-import { SEALED_SINCE, formatOf } from '../../store/format.ts'
+import { features } from '../../store/features.ts'
 import type { SealedKey } from '../../store/tables/keys.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import type { Action, UpdateAction } from '../../store/transactions/transaction.ts'
@@ -185,9 +185,9 @@ export class ClusterKeys {
     throw new SwarmError('NOT_MANAGER', 'cluster secrets: this node does not hold the data key')
   }
 
-  /** The action that gives a manager the data key, from format 2 on. @throws NOT_MANAGER */
+  /** The action that gives a manager the data key, if the log holds it. @throws NOT_MANAGER */
   keyed(store: StoreView, node: Pick<Node, 'id' | 'peerId'>): readonly Action[] {
-    return hasRecordedKeys(store) ? [this.#keyed(store, node, this.#expectDataKey(store))] : []
+    return features(store).managerKeys ? [this.#keyed(store, node, this.#expectDataKey(store))] : []
   }
 
   #keyed(
@@ -357,11 +357,6 @@ function certifiedBy(store: StoreView, root: SigningKey, { meta, ...node }: Node
   const { peerId } = node
   const certificate = issueCertificate(root, { peerId, role: 'manager', serial: store.index })
   return { type: 'update', table: 'nodes', object: { ...node, certificate }, version: meta.version }
-}
-
-/** Whether managers have the data key by the log, not in files. */
-export function hasRecordedKeys(store: StoreView): boolean {
-  return formatOf(store) >= SEALED_SINCE
 }
 
 /** The cluster object, which a caught-up member has. @throws UNAVAILABLE */

@@ -15,6 +15,7 @@ import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import type { Random } from '../../base/random.ts'
 import { RetryLoop } from '../../base/retry-loop.ts'
+import { features } from '../../store/features.ts'
 import { ONCE_CLEAR, isClear } from '../../store/specs/sealed-parts.ts'
 import type { TaskSpec } from '../../store/specs/spec.ts'
 import type { Cluster } from '../../store/tables/cluster.ts'
@@ -22,7 +23,6 @@ import type { SealedKey } from '../../store/tables/keys.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { Action, Proposer } from '../../store/transactions/transaction.ts'
 import type { Commit, StoreView } from '../../store/view.ts'
-import { hasRecordedKeys } from './cluster-keys.ts'
 import type { ClusterKeys } from './cluster-keys.ts'
 import { keyIdsOf, templatesOf } from './sealed-specs.ts'
 import type { SealedSpecs } from './sealed-specs.ts'
@@ -129,7 +129,7 @@ export function nextStep(
 ): Step | undefined {
   const { store, keys } = components
   const cluster = store.cluster()
-  if (cluster === undefined || !hasRecordedKeys(store)) return undefined
+  if (cluster === undefined || !features(store).managerKeys) return undefined
   if (keys.dataKey(store) === undefined) return undefined
   const isUnkeyed = store.list('nodes').some((node) => {
     return node.spec.Role === 'manager' && store.get('managerKeys', node.id) === undefined

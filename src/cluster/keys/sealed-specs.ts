@@ -19,7 +19,7 @@ import { newIdentifier } from '../../base/identifiers.ts'
 import type { Random } from '../../base/random.ts'
 import { sealForNode } from '../../identity/node-encryption.ts'
 import { newDataKey, openSealed, seal } from '../../identity/sealing.ts'
-import { SEALED_SINCE, formatOf } from '../../store/format.ts'
+import { features } from '../../store/features.ts'
 import { ONCE_CLEAR, PARTS, isClear } from '../../store/specs/sealed-parts.ts'
 import type { Part, Plain } from '../../store/specs/sealed-parts.ts'
 import type { ContainerSpec, ServiceSpec, TaskSpec } from '../../store/specs/spec.ts'
@@ -69,7 +69,7 @@ export class SealedSpecs {
    * @throws NOT_MANAGER or UNAVAILABLE when this node does not hold the data key
    */
   sealed(actions: readonly Action[]): readonly Action[] {
-    if (formatOf(this.#components.store) < SEALED_SINCE) return actions
+    if (!features(this.#components.store).sealedSpecs) return actions
     return actions.flatMap((action): readonly Action[] => {
       if (action.type !== 'create' && action.type !== 'update') return [action]
       if (action.table === 'tasks') return [{ ...action, object: this.#withKeys(action.object) }]

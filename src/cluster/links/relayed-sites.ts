@@ -1,5 +1,5 @@
 /** Which workers share one copy of the log's entries (`mesh/raft/site-relay.ts`). */
-import { FORMAT_FIRST } from '../../store/format.ts'
+import { featuresAt } from '../../store/features.ts'
 import { isMetered, SITE_LABEL } from '../../store/specs/node-labels.ts'
 import type { StoreView } from '../../store/view.ts'
 import type { MemberFormats } from '../upgrade/member-formats.ts'
@@ -11,7 +11,7 @@ interface Components {
 
 /**
  * Tells the node `self` the site of a metered worker that it has a link to. Managers have none,
- * since no commit may wait for a worker; nor have nodes of 0.1.0, and those at the site of `self`.
+ * since no commit may wait for a worker; nor do nodes without `siteRelay` or at the site of `self`.
  */
 export function fedSites(
   { store, formats }: Components,
@@ -20,7 +20,8 @@ export function fedSites(
   return (nodeId) => {
     const node = store.get('nodes', nodeId)
     if (node?.spec.Role !== 'worker' || !isMetered(node)) return undefined
-    if ((formats.linked(nodeId) ?? FORMAT_FIRST) === FORMAT_FIRST) return undefined
+    const format = formats.linked(nodeId)
+    if (format === undefined || !featuresAt(format).siteRelay) return undefined
     const site = node.spec.Labels?.[SITE_LABEL]
     return site === store.get('nodes', self)?.spec.Labels?.[SITE_LABEL] ? undefined : site
   }

@@ -4,7 +4,7 @@
  * that is not known as a manager (`manager-proofs.ts`) only the answers of a follower come through,
  * and none with a term above our own, since a leader steps down for those.
  *
- * Swarms of format 1 trust every member, except with the terms of a later history
+ * Swarms without `managerProofs` trust every member, except with the terms of a later history
  * (`force-new-cluster.ts`): otherwise two managers that were both forced would depose each other.
  */
 import type { Clock } from '../../base/clock.ts'
@@ -13,7 +13,7 @@ import type { Logger } from '../../base/log.ts'
 import { historyOf } from '../../raft/index.ts'
 import type { Line, Message, Server, SnapshotTransfer, Transport } from '../../raft/index.ts'
 import type { TransportHandler } from '../../raft/index.ts'
-import { FORMAT_FIRST } from '../../store/format.ts'
+import { featuresAt } from '../../store/features.ts'
 import type { HistoryWatch } from '../links/history-watch.ts'
 import type { ManagerProofs } from './manager-proofs.ts'
 import type { MemberFormats } from '../upgrade/member-formats.ts'
@@ -117,8 +117,10 @@ export class AuthorityGate implements Transport {
     if (proofs.isManager(from)) return true
     if (proofs.isRequired) return false
     if (historyOf(term) <= historyOf(this.#components.term())) return true
-    // Release 0.1.0 cannot show a certificate, and it cannot force a cluster either.
-    return !OF_FOLLOWERS.has(type) && formats.linked(from) === FORMAT_FIRST
+    if (OF_FOLLOWERS.has(type)) return false
+    // A peer that is too old to show a certificate cannot force a new cluster either.
+    const format = formats.linked(from)
+    return format !== undefined && !featuresAt(format).managerProofs
   }
 
   /**

@@ -8,7 +8,7 @@
 import { SwarmError } from '../../base/errors.ts'
 import type { Origin } from '../../store/audit/audit-event.ts'
 import { packedLength } from '../../store/transactions/codec.ts'
-import { FORMAT_FIRST, formatOf } from '../../store/format.ts'
+import { features } from '../../store/features.ts'
 import {
   NODE_REPORT_BYTES_MAX,
   STATUS_BYTES_MAX,
@@ -50,9 +50,9 @@ export function authorize(
   }
 }
 
-/** Whether a node's reports have limits: the first release does not know them. */
+/** Whether the limits on reports apply to a node. */
 export function isBounded(store: StoreView, nodeId: string): boolean {
-  return formatOf(store) > FORMAT_FIRST && store.get('nodes', nodeId)?.spec.Role !== 'manager'
+  return features(store).reportLimits && store.get('nodes', nodeId)?.spec.Role !== 'manager'
 }
 
 /** @throws INVALID_ARGUMENT for a report that no node sends by itself */

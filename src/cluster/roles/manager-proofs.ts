@@ -16,16 +16,13 @@ import { decodeSuccessions, newestRoot } from '../../identity/root-succession.ts
 import type { RootSuccession } from '../../identity/root-succession.ts'
 import type { Mesh } from '../../mesh/ports.ts'
 import type { Server } from '../../raft/index.ts'
-import { formatOf } from '../../store/format.ts'
+import { features, featuresAt } from '../../store/features.ts'
 import type { StoreView } from '../../store/view.ts'
 import { CERTIFICATE_TIMEOUT_MS } from '../limits.ts'
 import type { MembershipRecord } from '../membership-file.ts'
 
 /** Name of the request for the certificate of the node that answers. */
 export const CERTIFICATE_METHOD = 'cluster.certificate'
-
-/** The first format whose swarms have no manager that cannot show its certificate. */
-const FORMAT_WITH_PROOFS = 2
 
 /** Nodes that were asked and are remembered; all are forgotten at once when there are more. */
 const ASKED_MAX = 4_096
@@ -89,12 +86,13 @@ export class ManagerProofs {
   }
 
   /**
-   * Whether only managers may lead: since every node can read format 2, and for ever, so that
-   * nobody gains by posing as an older release.
+   * Whether only managers may lead: true once the swarm has `managerProofs`. It then stays true, so
+   * that nobody gains by posing as an older release.
    */
   get isRequired(): boolean {
     const { version } = this.#known
-    this.#isRequired ||= Math.max(version, formatOf(this.#components.store)) >= FORMAT_WITH_PROOFS
+    this.#isRequired ||=
+      featuresAt(version).managerProofs || features(this.#components.store).managerProofs
     return this.#isRequired
   }
 

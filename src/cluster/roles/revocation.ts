@@ -1,10 +1,11 @@
 /**
  * What follows when a node can no longer be trusted: it was stolen, or is given away. A manager
  * first loses its vote (`vote-removal.ts`). Then the node is removed, and everything that it knew
- * and others rely on is replaced. Format 1 can replace the join tokens only.
+ * and others rely on is replaced. Without the `managerKeys` feature, only the join tokens are.
  */
 import type { NodeRevocation } from '../../api/ports.ts'
 import { SwarmError } from '../../base/errors.ts'
+import { features } from '../../store/features.ts'
 import { withoutPasswords } from '../../store/specs/local-volume.ts'
 import { hostOfImage } from '../../formats/image-registry.ts'
 import type { Asker } from '../../identity/requester.ts'
@@ -13,7 +14,6 @@ import type { MountSpec } from '../../store/specs/spec.ts'
 import type { Service } from '../../store/tables/services.ts'
 import { TRANSACTION_ACTIONS_MAX, onBehalf } from '../../store/transactions/transaction.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
-import { hasRecordedKeys } from '../keys/cluster-keys.ts'
 import type { ClusterKeys } from '../keys/cluster-keys.ts'
 import { proposeContended } from '../../store/transactions/contended-proposal.ts'
 import type { StoreView } from '../../store/view.ts'
@@ -58,8 +58,8 @@ function exposureOf(member: Revoker, id: string): NodeRevocation {
     node.certificate !== undefined ||
     store.get('managerKeys', id) !== undefined ||
     votersOf(member).includes(id)
-  // In format 1 every node stores every environment in clear text.
-  const keepsKeys = !hasRecordedKeys(store)
+  // Until the log holds the managers' keys, every node stores every environment in clear text.
+  const keepsKeys = !features(store).managerKeys
   const services = context.store.list('services').filter(({ id: serviceId }) => {
     if (wasManager || keepsKeys) return true
     return store.find('tasks', 'serviceId', serviceId).some((one) => one.nodeId === id)
@@ -78,7 +78,7 @@ export async function expel(
   const { store, keys, nodeId } = member
   const proposer = onBehalf(member.proposer, asker, nodeId)
   const removal: Action = { type: 'remove', table: 'nodes', id }
-  if (hasRecordedKeys(store)) {
+  if (features(store).managerKeys) {
     const renewal = { without: [id], tokens: true }
     const derive = (): readonly Action[] => [
       ...(store.get('nodes', id) === undefined ? [] : [removal]),
@@ -86,7 +86,7 @@ export async function expel(
     ]
     await proposeContended(proposer, derive, isKeyContention)
   } else {
-    // The node may have the data key, which format 1 cannot replace, so it must not get this entry.
+    // The node may have the data key, which cannot be replaced, so it must not get the new tokens.
     await proposer.propose([removal])
     await proposeContended(proposer, () => [keys.rotation(store, { worker: true, manager: true })])
   }

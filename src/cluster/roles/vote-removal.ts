@@ -12,11 +12,11 @@
 import type { Asker } from '../../identity/requester.ts'
 import type { Clock } from '../../base/clock.ts'
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
+import { features } from '../../store/features.ts'
 import { isOutOfSequence, proposeContended } from '../../store/transactions/contended-proposal.ts'
 import { waitForDemotion, withRole } from '../../store/demotion.ts'
 import { onBehalf } from '../../store/transactions/transaction.ts'
 import type { Action, Proposer } from '../../store/transactions/transaction.ts'
-import { hasRecordedKeys } from '../keys/cluster-keys.ts'
 import type { ClusterKeys } from '../keys/cluster-keys.ts'
 import { PROPOSE_TIMEOUT_MS } from '../limits.ts'
 import type { SwarmRaft } from '../swarm-raft.ts'
@@ -111,7 +111,7 @@ function demote(
 ): Promise<void> {
   const derive = (): readonly Action[] => [
     ...ids.flatMap((id) => store.get('nodes', id) ?? []).map((node) => withRole(node, 'worker')),
-    ...(hasRecordedKeys(store)
+    ...(features(store).managerKeys
       ? keys.rekeyed(store, { without: ids, root: true, tokens: true })
       : []),
   ]

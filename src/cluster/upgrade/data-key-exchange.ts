@@ -9,8 +9,8 @@ import type { Clock } from '../../base/clock.ts'
 import { SwarmError, errorText } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import type { Mesh } from '../../mesh/ports.ts'
+import { features } from '../../store/features.ts'
 import type { StoreView } from '../../store/view.ts'
-import { hasRecordedKeys } from '../keys/cluster-keys.ts'
 import type { ClusterKeys } from '../keys/cluster-keys.ts'
 import { LatestTask } from '../../base/latest-task.ts'
 
@@ -74,13 +74,13 @@ export class DataKeyExchange {
     if (node === undefined) return this.#wish
     const isDone = node.spec.Role === 'worker' || store.get('managerKeys', node.id) !== undefined
     if (keys.hasFile) return isDone ? 'drop' : 'leave'
-    return isDone || hasRecordedKeys(store) ? 'leave' : 'fetch'
+    return isDone || features(store).managerKeys ? 'leave' : 'fetch'
   }
 
   #answer(from: string): Uint8Array {
     const { store, keys } = this.#components
     const node = store.get('nodes', from)
-    if (node?.spec.Role !== 'manager' || hasRecordedKeys(store)) {
+    if (node?.spec.Role !== 'manager' || features(store).managerKeys) {
       throw new SwarmError('PERMISSION_DENIED', `node ${from}: does not get the data key this way`)
     }
     const dataKey = keys.dataKey(store)

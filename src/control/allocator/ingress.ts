@@ -6,7 +6,7 @@
  * behaviour.
  */
 import { SwarmError } from '../../base/errors.ts'
-import { formatOf, releaseOf } from '../../store/format.ts'
+import { features, requiredRelease } from '../../store/features.ts'
 import type { NetworkSpec, ServiceSpec } from '../../store/specs/spec.ts'
 import type { Network } from '../../store/tables/networks.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
@@ -15,9 +15,6 @@ import { driverOf, networksOf } from './networks.ts'
 
 /** Docker's name of the network that a swarm is founded with. */
 export const INGRESS_NETWORK = 'ingress'
-
-/** The first format in which it can be removed. */
-const REMOVED_SINCE = 2
 
 /** Why a service waits that publishes a port in the ingress. */
 export const NO_INGRESS_TEXT =
@@ -64,8 +61,8 @@ export function removeFirstIngress(store: StoreView): Action[] {
   const cluster = store.cluster()
   if (cluster === undefined) return []
   assertIngressIdle(store)
-  if (formatOf(store) < REMOVED_SINCE) {
-    const release = `Skein ${releaseOf(REMOVED_SINCE)}`
+  if (!features(store).removableIngress) {
+    const release = `Skein ${requiredRelease('removableIngress')}`
     const message = `the ingress network stays until all nodes run ${release}`
     throw new SwarmError('FAILED_PRECONDITION', message)
   }

@@ -1,4 +1,5 @@
 import test from 'ava'
+import { featuresAt } from '../../store/features.ts'
 import { encodeTransaction } from '../../store/transactions/codec.ts'
 import type { MountSpec, ServiceSpec } from '../../store/specs/spec.ts'
 import { StoreStateMachine } from '../../store/state-machine.ts'
@@ -108,7 +109,10 @@ test('mounts that no node has are refused, but for those that a service has had 
 
 test('who asks for what is not done is told', (t) => {
   const ask = (part: object, format = 2) => {
-    return taskWarnings(serviceSpec('web', 1, { TaskTemplate: { ...taskSpec(), ...part } }), format)
+    return taskWarnings(
+      serviceSpec('web', 1, { TaskTemplate: { ...taskSpec(), ...part } }),
+      featuresAt(format),
+    )
   }
   t.deepEqual(ask({ LogDriver: { Name: 'none' } }), [])
   const Networks = [{ Target: 'front', Aliases: ['db-{{.Task.Slot}}'] }]

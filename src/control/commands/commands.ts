@@ -6,7 +6,7 @@
 import { isDeepStrictEqual } from 'node:util'
 import { SwarmError } from '../../base/errors.ts'
 import { versionOfSpec } from '../../store/specs/spec-version.ts'
-import { formatOf, releaseOf } from '../../store/format.ts'
+import { features, requiredRelease } from '../../store/features.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import type { Service } from '../../store/tables/services.ts'
 import { isTerminal } from '../../store/tables/tasks.ts'
@@ -296,13 +296,10 @@ function tasksWanted(spec: ServiceSpec): number {
   return Math.max(concurrent, completions)
 }
 
-/** The first format whose leaders know how to run jobs. */
-const JOBS_SINCE = 2
-
 function assertJob(store: StoreView, spec: ServiceSpec): void {
   if (!isJob(spec)) return
-  if (formatOf(store) < JOBS_SINCE) {
-    const message = `jobs need Skein ${releaseOf(JOBS_SINCE)} or later on every node`
+  if (!features(store).jobs) {
+    const message = `jobs need Skein ${requiredRelease('jobs')} or later on every node`
     throw new SwarmError('UNIMPLEMENTED', `service "${spec.Name}": ${message}`)
   }
   if (spec.UpdateConfig === undefined) return

@@ -5,7 +5,7 @@
 import { isDeepStrictEqual } from 'node:util'
 import { SwarmError } from '../../base/errors.ts'
 import { LOCAL_DRIVER, volumeOptionFault } from '../../store/specs/local-volume.ts'
-import { FORMAT_FIRST, formatOf } from '../../store/format.ts'
+import { features } from '../../store/features.ts'
 import type { MountSpec, ServiceSpec } from '../../store/specs/spec.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
@@ -117,8 +117,7 @@ function faultOf(store: Pick<StoreView, 'cluster'>, mount: MountSpec): string | 
     )
   }
   if (Object.keys(options).length === 0) return undefined
-  // Nodes of the first release would write into a directory of their own.
-  return formatOf(store) === FORMAT_FIRST
-    ? 'options of volumes: not every node can do that yet; see `skein swarm upgrade`'
-    : volumeOptionFault(options)
+  return features(store).volumeOptions
+    ? volumeOptionFault(options)
+    : 'options of volumes: not every node can do that yet; see `skein swarm upgrade`'
 }

@@ -5,7 +5,7 @@
  */
 import { SwarmError } from '../../base/errors.ts'
 import { MTU_OPTION, assertNetworkName, mtuOf } from '../../store/specs/network-options.ts'
-import { FORMAT_FIRST, formatOf } from '../../store/format.ts'
+import { features, releaseWithout } from '../../store/features.ts'
 import { ENCRYPTED_OPTION, isEncrypted } from '../../store/tables/networks.ts'
 import type { Network } from '../../store/tables/networks.ts'
 import type { Task } from '../../store/tables/tasks.ts'
@@ -58,7 +58,7 @@ export function createNetwork(
 export function removeNetwork(store: StoreView, network: Network): Action[] {
   if (network.spec.Ingress === true) assertIngressIdle(store)
   const stopping = stoppingOn(store, network.id)
-  const mayWait = formatOf(store) >= REMOVED_SINCE
+  const mayWait = features(store).deferredNetworkRemoval
   const users = [
     ...usersOf(store, network.id),
     ...(mayWait ? [] : stopping.map((task) => `task ${task.id} of ${task.serviceName}`)),
@@ -92,9 +92,6 @@ export function reapNetworks(plan: Plan): void {
     plan.remove('networks', id)
   }
 }
-
-/** The first format in which a network may be removed before its last tasks have stopped. */
-const REMOVED_SINCE = 2
 
 /** Users that a refusal names. */
 const USERS_NAMED_MAX = 8
@@ -218,7 +215,7 @@ function assertOptions(spec: NetworkSpec): void {
   }
 }
 
-/** Nodes of the first release would send in clear text; and no task is on an ingress. */
+/** Encryption needs support on every node, and does not apply to an ingress, which has no tasks. */
 function assertEncryption(store: StoreView, spec: NetworkSpec): void {
   if (!isEncrypted({ spec })) return
   if (spec.Ingress === true) {
@@ -226,9 +223,10 @@ function assertEncryption(store: StoreView, spec: NetworkSpec): void {
     const message = `network ${spec.Name}: an ingress cannot be encrypted; ${how}`
     throw new SwarmError('UNIMPLEMENTED', message)
   }
-  if (formatOf(store) > FORMAT_FIRST) return
+  if (features(store).encryptedNetworks) return
+  const release = releaseWithout('encryptedNetworks')
   const message =
-    `network ${spec.Name}: cannot be encrypted while the swarm has nodes of Skein 0.1.0, which ` +
+    `network ${spec.Name}: cannot be encrypted while the swarm has nodes of Skein ${release}, which ` +
     `would send in clear text; upgrade them, or go on without them by skein swarm upgrade --force`
   throw new SwarmError('FAILED_PRECONDITION', message)
 }

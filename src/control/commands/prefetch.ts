@@ -3,9 +3,9 @@
  * asks for (`copy-plan.ts`), which stay for a while though nothing needs them yet.
  */
 import { SwarmError } from '../../base/errors.ts'
-import { FORMAT_FIRST, formatOf } from '../../store/format.ts'
+import { features } from '../../store/features.ts'
 import type { TaskSpec } from '../../store/specs/spec.ts'
-import { imageCopies, imageCopyId, imageKey } from '../../store/tables/image-copies.ts'
+import { imageCopyId, imageKey } from '../../store/tables/image-copies.ts'
 import type { ImageCopy } from '../../store/tables/image-copies.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import { TRANSACTION_ACTIONS_MAX } from '../../store/transactions/transaction.ts'
@@ -33,7 +33,7 @@ export function nodesFor(store: StoreView, template: TaskSpec): readonly Node[] 
  * @throws INVALID_ARGUMENT for a malformed constraint, FAILED_PRECONDITION, RESOURCE_EXHAUSTED
  */
 export function prefetchNodes(store: StoreView, template: TaskSpec): readonly Node[] {
-  if (formatOf(store) < (imageCopies.since ?? FORMAT_FIRST)) {
+  if (!features(store).imageCopies) {
     const message = 'image prefetch: not every node can do that yet; see `skein swarm upgrade`'
     throw new SwarmError('FAILED_PRECONDITION', message)
   }

@@ -1,12 +1,11 @@
 /** Warnings for options of a service that Skein does not support; the service runs without them. */
-import { FORMAT_FIRST, releaseOf } from '../../store/format.ts'
+import { requiredRelease } from '../../store/features.ts'
+import type { Features, Feature } from '../../store/features.ts'
 import { logBytesMax } from '../../store/specs/log-driver.ts'
 import { WINDOW_ATTEMPTS_MAX, firstRestarts } from '../../store/specs/restart-policy.ts'
 import { labelWarnings } from '../../store/specs/service-labels.ts'
 import type { ServiceSpec, TaskSpec } from '../../store/specs/spec.ts'
 import { pinWarnings } from '../volumes/volume-notices.ts'
-
-const UPGRADED = `all nodes have Skein ${releaseOf(FORMAT_FIRST + 1)} or later`
 
 /** Drivers of Docker whose logs `service logs` can read, and the one that keeps none. */
 const LOG_DRIVERS: ReadonlySet<string> = new Set(['', 'json-file', 'local', 'none'])
@@ -21,7 +20,7 @@ const LOG_OPTIONS: ReadonlySet<string> = new Set([
 ])
 
 /** Warnings for a user who creates or updates the service. */
-export function taskWarnings(spec: ServiceSpec, format: number): readonly string[] {
+export function taskWarnings(spec: ServiceSpec, available: Features): readonly string[] {
   const { TaskTemplate: task, Networks = [] } = spec
   const { Seccomp: seccomp, AppArmor: armor } = task.ContainerSpec.Privileges ?? {}
   const { GenericResources: resources = [] } = task.Resources?.Reservations ?? {}
@@ -33,14 +32,14 @@ export function taskWarnings(spec: ServiceSpec, format: number): readonly string
     ...pinWarnings(spec),
     ...logWarnings(task.LogDriver),
     ...when(
-      resources.length > 0 && format === FORMAT_FIRST,
-      `generic resources: tasks are placed as if none were reserved until ${UPGRADED}`,
+      resources.length > 0 && !available.genericResources,
+      `generic resources: tasks are placed as if none were reserved ${untilUpgraded('genericResources')}`,
     ),
     ...when(
       resources.some(({ NamedResourceSpec }) => NamedResourceSpec !== undefined),
       'generic resources with a name: not supported; reserve a number of them',
     ),
-    ...windowWarning(task.RestartPolicy, format),
+    ...windowWarning(task.RestartPolicy, available),
     ...when(
       runtime !== 'container' || task.PluginSpec !== undefined || isAttachment,
       'plugins and network attachments as services: not supported; tasks are containers',
@@ -58,15 +57,20 @@ export function taskWarnings(spec: ServiceSpec, format: number): readonly string
   ]
 }
 
+function untilUpgraded(feature: Feature): string {
+  return `until all nodes have Skein ${requiredRelease(feature)} or later`
+}
+
 function when(isSo: boolean, text: string): readonly string[] {
   return isSo ? [text] : []
 }
 
-function windowWarning(policy: TaskSpec['RestartPolicy'], format: number): readonly string[] {
+function windowWarning(policy: TaskSpec['RestartPolicy'], available: Features): readonly string[] {
   const { MaxAttempts: attempts = 0, Window: window = 0 } = policy ?? {}
-  if (attempts === 0 || window === 0 || firstRestarts(policy, format) !== undefined) return []
-  const reason =
-    format === FORMAT_FIRST ? `until ${UPGRADED}` : `with more than ${WINDOW_ATTEMPTS_MAX} attempts`
+  if (attempts === 0 || window === 0 || firstRestarts(policy, available) !== undefined) return []
+  const reason = available.restartWindow
+    ? `with more than ${WINDOW_ATTEMPTS_MAX} attempts`
+    : untilUpgraded('restartWindow')
   return [`restart window: all restarts of a task count as attempts ${reason}`]
 }
 

@@ -8,8 +8,7 @@ import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import type { Random } from '../../base/random.ts'
 import { RetryLoop } from '../../base/retry-loop.ts'
-import { FORMAT_FIRST, formatOf } from '../../store/format.ts'
-import { imageCopies } from '../../store/tables/image-copies.ts'
+import { features } from '../../store/features.ts'
 import type { Proposer } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
 import { planCopies } from './copy-plan.ts'
@@ -80,7 +79,7 @@ export class CopyLoop {
     const { store, proposer, clock, log } = this.#components
     this.#isDue = false
     this.#noteDown()
-    if (formatOf(store) < (imageCopies.since ?? FORMAT_FIRST)) return
+    if (!features(store).imageCopies) return
     const isLost = (nodeId: string): boolean => {
       const sinceMs = this.#downSinceMs.get(nodeId) ?? Number.POSITIVE_INFINITY
       return clock.monotonicMs() - sinceMs >= LOST_AFTER_MS

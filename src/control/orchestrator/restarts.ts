@@ -10,7 +10,7 @@
 import type { Service } from '../../store/tables/services.ts'
 import { isTerminal } from '../../store/tables/tasks.ts'
 import type { Task } from '../../store/tables/tasks.ts'
-import { formatOf } from '../../store/format.ts'
+import { features } from '../../store/features.ts'
 import {
   isInterrupted,
   restartDelayNs,
@@ -104,7 +104,7 @@ function succeedOnNode(context: ServiceContext, task: Task): void {
   const successor = successorOf(
     task,
     plan.status('assigned', 'restarted by the leader'),
-    formatOf(plan.store),
+    features(plan.store),
   )
   if (plan.get('tasks', successor.id) !== undefined) {
     shutDown(context, task)

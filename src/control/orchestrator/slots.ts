@@ -8,7 +8,7 @@ import type { Node } from '../../store/tables/nodes.ts'
 import type { Service } from '../../store/tables/services.ts'
 import { compareTaskStates, isTerminal } from '../../store/tables/tasks.ts'
 import type { Task } from '../../store/tables/tasks.ts'
-import { FORMAT_FIRST, formatOf } from '../../store/format.ts'
+import { features } from '../../store/features.ts'
 import { firstRestarts, restartsWith, wantsRestart } from '../../store/specs/restart-policy.ts'
 import type { StoreView } from '../../store/view.ts'
 import { isUnassigned, type Plan } from '../plan.ts'
@@ -160,7 +160,7 @@ export function maybeCreateTask(plan: Plan, service: Service, seed: TaskSeed, ot
 
 function defaultLogDriver({ store }: Plan, { spec }: Service): Task['logDriver'] {
   const isOwn = (spec.TaskTemplate.LogDriver ?? undefined) !== undefined
-  if (isOwn || formatOf(store) === FORMAT_FIRST) return undefined
+  if (isOwn || !features(store).defaultLogDriver) return undefined
   return store.cluster()?.spec.TaskDefaults?.LogDriver ?? undefined
 }
 
@@ -172,7 +172,7 @@ function countedBefore(
 ): Partial<Pick<Task, 'restarts' | 'interruptions'>> {
   if (attempt === 0 || predecessor === undefined) {
     const policy = service.spec.TaskTemplate.RestartPolicy
-    return withoutUndefined({ restarts: firstRestarts(policy, formatOf(plan.store)) })
+    return withoutUndefined({ restarts: firstRestarts(policy, features(plan.store)) })
   }
   const { interruptions } = predecessor
   const isNew = attempt > predecessor.attempt

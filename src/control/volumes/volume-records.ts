@@ -1,13 +1,13 @@
 /**
  * Tracks which node holds the data of each slot (`store/tables/slot-volumes.ts`). The data is where
  * a task of the slot last had a container; a task that was only assigned or was rejected changes
- * nothing. Where there is no record, before format 3 and right after the switch to it, the same
+ * nothing. Where there is no record, before or just after the swarm gains `slotVolumes`, the same
  * facts are derived from the slot's task history.
  */
 import { isDeepStrictEqual } from 'node:util'
-import { formatOf } from '../../store/format.ts'
+import { features } from '../../store/features.ts'
 import type { Service } from '../../store/tables/services.ts'
-import { SLOT_VOLUMES_SINCE, slotVolumesId } from '../../store/tables/slot-volumes.ts'
+import { slotVolumesId } from '../../store/tables/slot-volumes.ts'
 import type { SlotVolumes, VolumeLocation } from '../../store/tables/slot-volumes.ts'
 import { slotKey } from '../../store/tables/tasks.ts'
 import type { Task } from '../../store/tables/tasks.ts'
@@ -99,7 +99,7 @@ function movedTo(before: SlotData | undefined, current: VolumeLocation): SlotDat
 
 /** Updates the records of a service. Returns false if the plan had no room for all of them. */
 export function recordVolumes(plan: Plan, service: Service): boolean {
-  if (formatOf(plan.store) < SLOT_VOLUMES_SINCE) return true
+  if (!features(plan.store).slotVolumes) return true
   // As stored, because this plan may have evicted a task that has just started.
   const stored = plan.store.find('tasks', 'serviceId', service.id)
   const tasks = stored.filter((task) => hasLocalData(plan, task))

@@ -9,7 +9,7 @@ import type { ImageStore } from '../../image/image-store.ts'
 import { dockerArchive, tarOf, temporaryDirectory } from '../../image/testing/image-fixtures.ts'
 import { PeerNetwork } from '../../image/testing/peer-network.ts'
 import { load, open } from '../../image/testing/store-steps.ts'
-import { AUDIT_FORMAT } from '../../store/audit/audit-event.ts'
+import { requiredFormat } from '../../store/features.ts'
 import { Store } from '../../store/store.ts'
 import { clusterDraft, nodeDraft, transactionOf, writeTo } from '../../store/testing/fixtures.ts'
 import type { Action, Proposer } from '../../store/transactions/transaction.ts'
@@ -48,7 +48,7 @@ export class ImageWorld implements AsyncDisposable {
       if (this.leader === undefined) return Promise.reject(new SwarmError('NO_LEADER', 'none'))
       const index = this.store.index + 1
       const transaction = { ...transactionOf(`r${index}`, actions), origin }
-      const result = this.store.applyTransaction(transaction, index, AUDIT_FORMAT)
+      const result = this.store.applyTransaction(transaction, index, requiredFormat('auditEvents'))
       if (result.ok) return Promise.resolve(result)
       return Promise.reject(new SwarmError(result.code, result.message))
     },

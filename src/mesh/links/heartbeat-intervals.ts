@@ -9,8 +9,6 @@
 
 import type { QuietPace } from '../transport/idle-keepalive.ts'
 
-/** The format of nodes that expect few beats on metered links; others get them as often as ever. */
-export const PACED_SINCE_FORMAT = 2
 /** Raft's heartbeats where links themselves show that members live. */
 export const WATCHED_BEAT_MS = 20_000
 /** The same on metered links, in beats of the link. */

@@ -22,7 +22,7 @@ import { RetryLoop } from '../../base/retry-loop.ts'
 import type { ControlLane } from '../streams/control-lane.ts'
 import { deadline } from '../../base/deadline.ts'
 import type { FrameChannel } from '../streams/frame-channel.ts'
-import { linkPace, type LinkPace, PACED_SINCE_FORMAT, quietPace } from './heartbeat-intervals.ts'
+import { linkPace, type LinkPace, quietPace } from './heartbeat-intervals.ts'
 import { WATCHED_BEAT_MS, WATCHED_BEATS } from './heartbeat-intervals.ts'
 import type { LinkComponents, LinkEvents, LinkSelf, LinkTimers } from './link-parts.ts'
 import type { Member, PeerState } from '../ports.ts'
@@ -31,6 +31,7 @@ import { RoundTrips } from './round-trips.ts'
 import { HELLO_TIMEOUT_MS, Session, type LossReason } from './session.ts'
 import type { Neighbour } from '../tunnel/link-states.ts'
 import { TwinWatch } from './duplicate-identity.ts'
+import { peerSupports } from './peer-features.ts'
 
 /** A session that lasted so long ended for another reason than the one before. */
 export const STABLE_SESSION_MS = 2_000
@@ -184,7 +185,7 @@ export class Link {
 
   /** Whether the member expects few beats where it need not have more. */
   get isPaced(): boolean {
-    return (this.#format ?? 0) >= PACED_SINCE_FORMAT
+    return peerSupports(this.#format, 'pacedHeartbeats')
   }
 
   /** Time between two beats where they cost something; else 0. */

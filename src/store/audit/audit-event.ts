@@ -4,9 +4,6 @@ import { fields, identifier, listOf, natural, text } from '../transactions/shape
 import type { Rule } from '../transactions/shape.ts'
 import type { TableName } from '../tables.ts'
 
-/** The first format whose transactions say where they come from. */
-export const AUDIT_FORMAT = 2
-
 /** Notes that are kept; the oldest is forgotten. About 300 KB on each node. */
 export const AUDIT_NOTES_MAX = 1_000
 

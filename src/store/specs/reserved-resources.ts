@@ -2,7 +2,7 @@
  * Generic resources (`store/specs/generic-resources.ts`) as the store has them, and as services do.
  */
 import type { GenericResource } from './generic-resources.ts'
-import { FORMAT_FIRST, formatOf } from '../format.ts'
+import { features } from '../features.ts'
 import { fields, listOf, maybe, natural, text } from '../transactions/shape.ts'
 import type { TaskSpec } from './spec.ts'
 import type { Cluster } from '../tables/cluster.ts'
@@ -17,7 +17,7 @@ export function reservedResources(
   { spec, specVersion }: { readonly spec: TaskSpec; readonly specVersion: number },
   store: { cluster(): Cluster | undefined },
 ): readonly GenericResource[] {
-  if (formatOf(store) === FORMAT_FIRST) return []
+  if (!features(store).genericResources) return []
   if (specVersion < (store.cluster()?.raisedVersion ?? 0)) return []
   const counts = new Map<string, number>()
   for (const { DiscreteResourceSpec: one } of spec.Resources?.Reservations?.GenericResources ??

@@ -10,6 +10,7 @@ import { identifierFrom } from '../../base/identifiers.ts'
 import type { RestartPolicy } from './spec.ts'
 import type { Task, TaskStatus } from '../tables/tasks.ts'
 import type { Draft } from '../transactions/transaction.ts'
+import type { Features } from '../features.ts'
 
 /** Delay before a replacement runs when the policy names none: 5 s, in nanoseconds. */
 export const RESTART_DELAY_DEFAULT_NS = 5_000_000_000
@@ -30,10 +31,10 @@ export function isInterrupted({ status }: Pick<Task, 'status'>): boolean {
  * The task that succeeds `task` by restart: same slot, node, spec and address. The state machine
  * writes it for a node's report, so that every member of it is part of the log's format.
  */
-export function successorOf(task: Task, status: TaskStatus, format: number): Draft<Task> {
+export function successorOf(task: Task, status: TaskStatus, available: Features): Draft<Task> {
   const { meta: _meta, ...inherited } = task
   const restarts = restartsWith(task)
-  const isCounted = format < INTERRUPTIONS_SINCE || !isInterrupted(task)
+  const isCounted = !available.interruptions || !isInterrupted(task)
   return {
     ...inherited,
     id: successorTaskId(task.id),
@@ -49,21 +50,17 @@ export function successorOf(task: Task, status: TaskStatus, format: number): Dra
 
 /** Most attempts that a window can have: their times stand in each task. */
 export const WINDOW_ATTEMPTS_MAX = 100
-/** The first format whose tasks know when those before them ended. */
-const WINDOW_SINCE = 2
-/** The first format that tells attempts from what nodes did. */
-const INTERRUPTIONS_SINCE = 2
 /** Digits that a time has at most; it is a node's text. */
 const TIME_DIGITS_MAX = 35
 
 /** `Task.restarts` of a slot's first task: attempts count within the policy's window, if any. */
 export function firstRestarts(
   policy: RestartPolicy | undefined,
-  format: number,
+  available: Features,
 ): readonly string[] | undefined {
   const { MaxAttempts: attempts = 0, Window: window = 0 } = policy ?? {}
   const isCounted = attempts > 0 && attempts <= WINDOW_ATTEMPTS_MAX && window > 0
-  return isCounted && format >= WINDOW_SINCE ? [] : undefined
+  return isCounted && available.restartWindow ? [] : undefined
 }
 
 /** `Task.restarts` of the task that follows `task`, which ended. */

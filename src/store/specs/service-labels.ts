@@ -1,8 +1,8 @@
 /** The `skein.*` labels of services. One table declares them and drives their validation. */
 import { isSignal } from '../../formats/signals.ts'
+import { requiredFormat } from '../features.ts'
 import { FORMAT_FIRST } from '../format.ts'
 import type { Labels, ServiceSpec } from './spec.ts'
-import { SLOT_VOLUMES_SINCE } from '../tables/slot-volumes.ts'
 
 /** `client-ip` sends a client to the same replica, whichever node it asks. */
 export const AFFINITY_LABEL = 'skein.affinity'
@@ -66,7 +66,7 @@ export const SERVICE_LABELS: ReadonlyMap<string, LabelRule> = new Map([
   ],
   [PROXY_PROTOCOL_LABEL, oneOf(['v2'])],
   [SCHEDULER_LABEL, oneOf(SCHEDULERS)],
-  [VOLUMES_LABEL, { ...oneOf([PIN]), since: SLOT_VOLUMES_SINCE }],
+  [VOLUMES_LABEL, { ...oneOf([PIN]), since: requiredFormat('slotVolumes') }],
 ])
 
 /** Why a service's labels cannot be obeyed; undefined: they can. */

@@ -5,16 +5,14 @@
  */
 import { isDeepStrictEqual } from 'node:util'
 import type { StoredObject } from '../table-definition.ts'
+import { featuresAt } from '../features.ts'
 
 /** An object whose user owns a part of it. */
 interface WithSpec extends StoredObject {
   readonly spec: unknown
-  /** Index at which `spec` changed last; absent on what only format 1 wrote. */
+  /** Index at which `spec` changed last; absent if last written without `specVersions`. */
   readonly specVersion?: number
 }
-
-/** The first format whose entries keep it. */
-const SPEC_VERSION_SINCE = 2
 
 /** The version that users see and name in their updates. */
 export function versionOfSpec({
@@ -30,7 +28,7 @@ export function withSpecVersion<T extends WithSpec>(
   before: T | undefined,
   format: number,
 ): T {
-  if (format < SPEC_VERSION_SINCE && before?.specVersion === undefined) return object
+  if (!featuresAt(format).specVersions && before?.specVersion === undefined) return object
   const isSame = before !== undefined && isDeepStrictEqual(before.spec, object.spec)
   return { ...object, specVersion: isSame ? versionOfSpec(before) : object.meta.version }
 }

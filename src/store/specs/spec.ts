@@ -144,7 +144,7 @@ export interface ContainerSpec {
   readonly Isolation?: string
   readonly Env?: readonly string[]
   /**
-   * `Env` as the swarm's log has it from format 2 on (`cluster/keys/sealed-specs.ts`): the id of
+   * `Env` as the swarm's log has it with `sealedSpecs` (`cluster/keys/sealed-specs.ts`): the id of
    * its key (`tables/keys.ts`), a dot, and its box in base64. Users neither write nor see it.
    */
   readonly SealedEnv?: string
@@ -259,8 +259,8 @@ export interface TaskSpec {
   /** A counter; changing it replaces all tasks. A text where a number would lose digits. */
   readonly ForceUpdate?: number | string
   /**
-   * On what the image runs, where `Placement` does not say it (from format 2 on). Users neither
-   * write nor see it.
+   * On what the image runs, where `Placement` does not say it (needs `imagePlatforms`). Users
+   * neither write nor see it.
    */
   readonly ImagePlatforms?: Placement['Platforms']
   /** Tasks are containers, whatever these say. */

@@ -9,6 +9,7 @@ import { fields, identifier, listOf, text } from '../transactions/shape.ts'
 import type { Rule } from '../transactions/shape.ts'
 import type { StoredObject, TableDefinition } from '../table-definition.ts'
 import type { NetworkAttachment } from './networks.ts'
+import { requiredFormat } from '../features.ts'
 
 /** What a node says of one of its containers. */
 export interface ContainerPlace {
@@ -44,7 +45,7 @@ export const PLACE_FIELDS = {
 }
 
 export const attachments: TableDefinition<ContainerAttachment, 'nodeId' | 'address'> = {
-  since: 2,
+  since: requiredFormat('attachableNetworks'),
   indexes: { nodeId: (one) => one.nodeId, address: (one) => one.address },
   unique: { index: 'address', refusal: ({ address }) => `address ${address}: is taken` },
   shape: fields({ id: identifier, ...PLACE_FIELDS }),

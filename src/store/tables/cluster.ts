@@ -9,11 +9,10 @@ import {
   natural,
   text,
 } from '../transactions/shape.ts'
+import { FORMAT_FIRST } from '../format.ts'
 import type { ClusterSpec } from '../specs/spec.ts'
 import { withSpecVersion } from '../specs/spec-version.ts'
 import type { StoredObject, TableDefinition } from '../table-definition.ts'
-
-const FORMAT_FIRST = 1
 
 /** The cluster itself: one object. Secrets in it are sealed under the data key (`identity/`). */
 export interface Cluster extends StoredObject {

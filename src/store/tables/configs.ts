@@ -2,6 +2,7 @@
 import { byteArray, fields, identifier, text } from '../transactions/shape.ts'
 import type { ConfigSpec } from '../specs/spec.ts'
 import type { StoredObject, TableDefinition } from '../table-definition.ts'
+import { requiredFormat } from '../features.ts'
 
 /** A config. Only its labels ever change. */
 export interface Config extends StoredObject {
@@ -10,7 +11,7 @@ export interface Config extends StoredObject {
 }
 
 export const configs: TableDefinition<Config, 'name'> = {
-  since: 2,
+  since: requiredFormat('configs'),
   indexes: { name: (config) => config.spec.Name },
   unique: {
     index: 'name',

@@ -7,6 +7,7 @@
 import { identifierFrom } from '../../base/identifiers.ts'
 import { fields, identifier, maybe, oneOf, text } from '../transactions/shape.ts'
 import type { StoredObject, TableDefinition } from '../table-definition.ts'
+import { requiredFormat } from '../features.ts'
 
 export const COPY_STATES = ['wanted', 'present', 'full'] as const
 
@@ -26,7 +27,7 @@ export interface ImageCopy extends StoredObject {
 }
 
 export const imageCopies: TableDefinition<ImageCopy, 'nodeId' | 'image'> = {
-  since: 2,
+  since: requiredFormat('imageCopies'),
   indexes: { nodeId: (one) => one.nodeId, image: (one) => imageKey(one.image) },
   shape: fields({
     id: identifier,

@@ -7,6 +7,7 @@ import { SwarmError } from '../../base/errors.ts'
 import { identifierFrom } from '../../base/identifiers.ts'
 import { fields, identifier, listOf, natural, text } from '../transactions/shape.ts'
 import type { StoredObject, TableDefinition, TableWrites } from '../table-definition.ts'
+import { requiredFormat } from '../features.ts'
 
 /** An image that was loaded on a manager under a name. */
 export interface ImageName extends StoredObject {
@@ -26,7 +27,7 @@ export interface ImageName extends StoredObject {
 export const IMAGE_NAMES_MAX = 5_000
 
 export const imageNames: TableDefinition<ImageName, 'name' | 'nodeId'> = {
-  since: 2,
+  since: requiredFormat('imageNames'),
   indexes: { name: (one) => one.name, nodeId: (one) => one.nodeId },
   shape: fields({
     id: identifier,

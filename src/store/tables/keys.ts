@@ -5,6 +5,7 @@
  */
 import { byteArray, fields, identifier, text } from '../transactions/shape.ts'
 import type { StoredObject, TableDefinition } from '../table-definition.ts'
+import { requiredFormat } from '../features.ts'
 
 /** A key under the data key. */
 export interface SealedKey extends StoredObject {
@@ -14,7 +15,7 @@ export interface SealedKey extends StoredObject {
 }
 
 export const keys: TableDefinition<SealedKey, never> = {
-  since: 2,
+  since: requiredFormat('sealedSpecs'),
   indexes: {},
   shape: fields({ id: identifier, box: byteArray, under: text }),
 }

@@ -6,6 +6,7 @@
 import { SwarmError } from '../../base/errors.ts'
 import { byteArray, fields, identifier } from '../transactions/shape.ts'
 import type { StoredObject, TableDefinition } from '../table-definition.ts'
+import { requiredFormat } from '../features.ts'
 
 /** The data key (`identity/sealing.ts`) for one manager alone (`identity/node-encryption.ts`). */
 export interface ManagerKey extends StoredObject {
@@ -13,7 +14,7 @@ export interface ManagerKey extends StoredObject {
 }
 
 export const managerKeys: TableDefinition<ManagerKey, never> = {
-  since: 2,
+  since: requiredFormat('managerKeys'),
   indexes: {},
   shape: fields({ id: identifier, box: byteArray }),
 }

@@ -20,7 +20,7 @@ export interface Network extends StoredObject {
   readonly gateway?: string
   /**
    * A user removed it while its last tasks stop; it goes with them. Until then they keep their
-   * connections, while its name and range are free. From format 2 on.
+   * connections, while its name and range are free. Needs `deferredNetworkRemoval`.
    */
   readonly isRemoved?: boolean
 }

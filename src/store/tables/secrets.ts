@@ -5,6 +5,7 @@
 import { byteArray, fields, identifier, text } from '../transactions/shape.ts'
 import type { SecretSpec } from '../specs/spec.ts'
 import type { StoredObject, TableDefinition } from '../table-definition.ts'
+import { requiredFormat } from '../features.ts'
 
 /**
  * Where a secret's content stands in clear text on a manager. Proposing a new one seals it. No
@@ -24,7 +25,7 @@ export interface Secret extends StoredObject {
 }
 
 export const secrets: TableDefinition<Secret, 'name'> = {
-  since: 2,
+  since: requiredFormat('secrets'),
   indexes: { name: (secret) => secret.spec.Name },
   unique: {
     index: 'name',

@@ -25,9 +25,6 @@ export interface AllocatedPort {
   readonly publishMode: 'ingress' | 'host'
 }
 
-/** The first format in which a restored service can wait for its volumes or stay unstarted. */
-export const RESTORE_HOLD_SINCE = 3
-
 /** Where the node-local volumes of a slot were when a backup was made. */
 export interface SavedVolumes {
   readonly slot: number
@@ -59,7 +56,7 @@ export interface Service extends StoredObject {
     /** The spec's networks with their ids; absent: none. */
     readonly networks?: readonly NetworkAttachment[]
   }
-  /** Of a job: how often it was begun anew, and when last (RFC 3339). From format 2 on. */
+  /** Of a job: how often it was begun anew, and when last (RFC 3339). Needs `jobs`. */
   readonly jobStatus?: {
     readonly iteration: number
     readonly lastExecution: string

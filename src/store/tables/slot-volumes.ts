@@ -7,9 +7,7 @@
 import { identifierFrom } from '../../base/identifiers.ts'
 import { fields, identifier, listOf, natural, text } from '../transactions/shape.ts'
 import type { StoredObject, TableDefinition } from '../table-definition.ts'
-
-/** The first format that has this table. */
-export const SLOT_VOLUMES_SINCE = 3
+import { requiredFormat } from '../features.ts'
 
 /** Volumes on one node. */
 export interface VolumeLocation {
@@ -34,7 +32,7 @@ export interface SlotVolumes extends StoredObject {
 const location = fields({ nodeId: identifier, hostname: text, volumes: listOf(text) })
 
 export const slotVolumes: TableDefinition<SlotVolumes, 'serviceId' | 'nodeId'> = {
-  since: SLOT_VOLUMES_SINCE,
+  since: requiredFormat('slotVolumes'),
   indexes: { serviceId: (record) => record.serviceId, nodeId: (record) => record.current.nodeId },
   shape: fields({
     id: identifier,

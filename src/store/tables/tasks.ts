@@ -113,14 +113,14 @@ export interface Task extends StoredObject {
   /** The task that this one replaces, and which attempt this is; see `restartedTaskId`. */
   readonly predecessor?: string
   readonly attempt: number
-  /** How many of the attempts before this one their nodes ended; absent: none. From format 2 on. */
+  /** Earlier attempts that their nodes interrupted; absent if none. Needs `interruptions`. */
   readonly interruptions?: number
   /**
    * When the last tasks of the slot ended that were restarted (RFC 3339), oldest first; as many as
    * the policy allows. Absent: attempts count without a window.
    */
   readonly restarts?: readonly string[]
-  /** The swarm's default when it was made, if its service names none; from format 2 on. */
+  /** The swarm's default when it was made, if its service names none. Needs `defaultLogDriver`. */
   readonly logDriver?: NonNullable<TaskSpec['LogDriver']>
   /** Which of its node's generic resources it holds; absent: none. */
   readonly genericResources?: readonly GenericResource[]
@@ -137,7 +137,7 @@ export interface Task extends StoredObject {
   readonly secretKeys?: Readonly<Record<string, string>>
   /** Since when its spec has other configs than those that it was made with; absent: never. */
   readonly reload?: TaskReload
-  /** Of a job: the iteration that it belongs to. From format 2 on. */
+  /** Of a job: the iteration that it belongs to. Needs `jobs`. */
   readonly jobIteration?: number
   /** Nanoseconds to wait before `ready` may become `running`; set by the restart policy. */
   readonly restartDelay?: number

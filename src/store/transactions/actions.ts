@@ -6,6 +6,7 @@ import { isDeepStrictEqual } from 'node:util'
 import { SwarmError } from '../../base/errors.ts'
 import { compareTaskStates, isTerminal, type Task, type TaskStatus } from '../tables/tasks.ts'
 import { assertNotAttached, attachContainer, detachNode } from './attach-container.ts'
+import { featuresAt } from '../features.ts'
 import { FORMAT_FIRST } from '../format.ts'
 import { sealClearText } from './seal-clear-text.ts'
 import { successorOf, successorTaskId } from '../specs/restart-policy.ts'
@@ -141,7 +142,10 @@ function restartTask(staging: Staging, action: RestartTaskAction): void {
   const status = isNews(task.status, action.status) ? action.status : task.status
   staging.write('tasks', { ...task, status, desiredState: 'shutdown' }, task.meta)
   const { format } = staging.stamp
-  staging.create('tasks', successorOf({ ...task, status }, action.successorStatus, format))
+  staging.create(
+    'tasks',
+    successorOf({ ...task, status }, action.successorStatus, featuresAt(format)),
+  )
 }
 
 function raiseFormat(staging: Staging, { cluster: id, format }: RaiseFormatAction): void {

@@ -1,6 +1,7 @@
 /** The least shape of transactions; what lacks it is refused before anything is applied. */
 import { SwarmError } from '../../base/errors.ts'
-import { AUDIT_FORMAT, origin } from '../audit/audit-event.ts'
+import { origin } from '../audit/audit-event.ts'
+import { featuresAt } from '../features.ts'
 import { FORMAT_FIRST } from '../format.ts'
 import type { PlainRecord } from '../plain-value.ts'
 import { fields, identifier, listOf, maybe, natural, oneOf, record, text } from './shape.ts'
@@ -91,7 +92,7 @@ export function asTransaction(
   const wrong = header(value)
   if (wrong !== undefined) throw refusal(wrong)
   const transaction = value as Transaction
-  const stranger = format < AUDIT_FORMAT ? undefined : maybe(origin)(transaction.origin)
+  const stranger = featuresAt(format).auditEvents ? maybe(origin)(transaction.origin) : undefined
   if (stranger !== undefined) throw refusal(`origin ${stranger}`)
   if (transaction.actions.length > TRANSACTION_ACTIONS_MAX) {
     throw refusal(`more than ${TRANSACTION_ACTIONS_MAX} actions`)

@@ -19,11 +19,10 @@ import type { SwarmMember } from '../../../cluster/member.ts'
 import { isDigest } from '../../../image/oci/digest.ts'
 import type { ImageStore } from '../../../image/image-store.ts'
 import type { ManagedImage, SwarmNames } from '../../../image/swarm-ports.ts'
-import { FORMAT_FIRST, formatOf } from '../../../store/format.ts'
+import { features } from '../../../store/features.ts'
 import {
   IMAGE_NAMES_MAX,
   imageNameId,
-  imageNames,
   newestImage,
   tooManyNames,
 } from '../../../store/tables/image-names.ts'
@@ -95,8 +94,7 @@ export class SwarmImageNames implements SwarmNames {
   }
 
   get inForce(): boolean {
-    const format = this.#member === undefined ? 0 : formatOf(this.#member.store)
-    return format >= (imageNames.since ?? FORMAT_FIRST)
+    return this.#member !== undefined && features(this.#member.store).imageNames
   }
 
   get(name: string): ManagedImage | undefined {

@@ -14,7 +14,7 @@ import type { Clock } from '../../../base/clock.ts'
 import { deadline } from '../../../base/deadline.ts'
 import type { ImageAccess } from '../../../image/swarm-ports.ts'
 import type { WantedImages } from '../../../image/gc/retention.ts'
-import { FORMAT_FIRST, formatOf } from '../../../store/format.ts'
+import { features } from '../../../store/features.ts'
 import { compareTaskStates, isTerminal } from '../../../store/tables/tasks.ts'
 import type { Task } from '../../../store/tables/tasks.ts'
 import type { StoreView } from '../../../store/view.ts'
@@ -57,14 +57,14 @@ export class LateWantedImages implements ImageAccess {
   /** Outside a swarm it is not known yet who will be in it. */
   get needsBlobs(): boolean {
     const store = this.swarm?.member?.store
-    return store === undefined || formatOf(store) === FORMAT_FIRST
+    return store === undefined || !features(store).layerTransfer
   }
 
   neededBy(nodeId: string): ReadonlySet<string> | undefined {
     const store = this.swarm?.member?.store
     // The first questions may come while this node takes up its membership.
     if (store === undefined) return new Set()
-    if (formatOf(store) === FORMAT_FIRST) return undefined
+    if (!features(store).restrictedImageAccess) return undefined
     if (store.get('nodes', nodeId)?.spec.Role === 'manager') return undefined
     return new Set([...imagesOf(store.find('tasks', 'nodeId', nodeId)), ...copiesOf(store, nodeId)])
   }

@@ -17,7 +17,7 @@ import { findNetwork } from '../../../control/allocator/networks.ts'
 import type { KnownNames } from '../../../network/dns/responder.ts'
 import type { Place } from '../../../network/local/network-files.ts'
 import type { OverlayPlane } from '../../../network/local/endpoints.ts'
-import { FORMAT_FIRST, formatOf } from '../../../store/format.ts'
+import { features, releaseWithout } from '../../../store/features.ts'
 import { assertAttachable } from '../../../store/tables/networks.ts'
 import type { Network } from '../../../store/tables/networks.ts'
 import { AttachmentReporter } from './attachment-reporter.ts'
@@ -133,9 +133,10 @@ export class NodeAttachableNetworks implements AttachableNetworks, OverlayPlane 
     assertAttachable(found)
     const { store, cables } = membership
     const subject = `network ${found.spec.Name}: containers cannot attach`
-    if (formatOf(store) === FORMAT_FIRST) {
+    if (!features(store).attachableNetworks) {
+      const release = releaseWithout('attachableNetworks')
       const advice = 'upgrade them, or go on without them by skein swarm upgrade --force'
-      const message = `${subject} while the swarm has nodes of Skein 0.1.0; ${advice}`
+      const message = `${subject} while the swarm has nodes of Skein ${release}; ${advice}`
       throw new SwarmError('FAILED_PRECONDITION', message)
     }
     if (cables?.plane !== undefined) return { found, cables, membership }

@@ -4,7 +4,7 @@ import type { AskedPeers } from '../../../network/drain/peer-lanes.ts'
 import { PROGRAMMED_METHOD } from '../../../network/drain/drain-request.ts'
 import type { WayLinks } from '../../../network/paths/overlay-paths.ts'
 import type { LinkState } from '../../../network/servers/desired-servers.ts'
-import { FORMAT_FIRST } from '../../../store/format.ts'
+import { featuresAt } from '../../../store/features.ts'
 
 /** Links of a mesh. */
 export class MeshPeerLinks implements WayLinks, AskedPeers {
@@ -37,10 +37,9 @@ export class MeshPeerLinks implements WayLinks, AskedPeers {
     return this.#mesh.peers().find((one) => one.nodeId === nodeId)?.meteredMs ?? 0
   }
 
-  /** Nodes of 0.1.0 may answer nothing, and take no packets from the mesh. */
   answersEcho(nodeId: string): boolean {
     const format = this.#mesh.peers().find((one) => one.nodeId === nodeId)?.format
-    return format !== undefined && format > FORMAT_FIRST
+    return format !== undefined && featuresAt(format).meshPackets
   }
 
   onChange(listener: () => void): () => void {

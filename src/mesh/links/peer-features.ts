@@ -1,0 +1,21 @@
+/**
+ * The link features that a peer supports, judging by the format in its hello. They belong to one
+ * link and not to the swarm, and the mesh does not depend on the store, so they are listed here
+ * rather than in `store/features.ts`.
+ */
+
+/** The first format whose nodes support each feature. */
+const FIRST_FORMATS = {
+  /** The peer reads compressed frames. */
+  compressedFrames: 2,
+  /** The peer expects fewer heartbeats on metered links. Older peers need the usual rate. */
+  pacedHeartbeats: 2,
+} as const
+
+/** A peer whose format is still unknown supports nothing. */
+export function peerSupports(
+  format: number | undefined,
+  feature: keyof typeof FIRST_FORMATS,
+): boolean {
+  return format !== undefined && format >= FIRST_FORMATS[feature]
+}

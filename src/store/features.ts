@@ -1,0 +1,105 @@
+/**
+ * The features that a swarm may use, which depend on its format (`format.ts`). Code elsewhere asks
+ * for a feature by name, as in `features(store).jobs`, and never compares format numbers. The code
+ * that raises the format and serves older releases in the meantime is in `cluster/upgrade/`.
+ *
+ * Never change the number of a released feature: replicas also use this table to apply old log
+ * entries, and must reach the same state as the release that wrote them.
+ */
+import { FORMAT_NEWEST, formatOf, releaseOf } from './format.ts'
+import type { FormatSource } from './format.ts'
+
+/** The first format that has each feature. */
+const FIRST_FORMATS = {
+  /** Standalone containers can attach to the swarm's networks. */
+  attachableNetworks: 2,
+  /** Transactions record who requested them, and the store keeps audit events. */
+  auditEvents: 2,
+  /** The store has a table of configs. */
+  configs: 2,
+  /** A new task records the swarm's default log driver if its service names none. */
+  defaultLogDriver: 2,
+  /** A network can be removed while its last tasks are still stopping. */
+  deferredNetworkRemoval: 2,
+  /** Networks can be encrypted. Older nodes would send their traffic in clear text. */
+  encryptedNetworks: 2,
+  /** The scheduler reserves generic resources for tasks. */
+  genericResources: 2,
+  /** The store records which nodes should keep a copy of an image, and which ones have it. */
+  imageCopies: 2,
+  /** Managers define what image names refer to. */
+  imageNames: 2,
+  /** Specs list an image's platforms separately. Older leaders only read them in the placement. */
+  imagePlatforms: 2,
+  /** A task that its node interrupted does not count as a restart attempt. */
+  interruptions: 2,
+  /** Leaders can run replicated and global jobs. */
+  jobs: 2,
+  /** Nodes can fetch unpacked layers from each other. Older nodes only request blobs. */
+  layerTransfer: 2,
+  /** The log holds the data key for each manager, so it can be replaced. Before, a file held it. */
+  managerKeys: 2,
+  /** Every manager can show its certificate, so a member without one may not lead. */
+  managerProofs: 2,
+  /** A node answers echo requests and accepts packets that arrive through the mesh. */
+  meshPackets: 2,
+  /** The ingress network that the swarm was created with can be removed. */
+  removableIngress: 2,
+  /** The leader limits what workers may report. Older workers do not know the limits. */
+  reportLimits: 2,
+  /** Tasks record when their predecessors ended, so a restart policy's window applies. */
+  restartWindow: 2,
+  /** A worker is only served the images that its tasks and its assigned copies require. */
+  restrictedImageAccess: 2,
+  /** Environments, volume options and registry credentials are encrypted in the log. */
+  sealedSpecs: 2,
+  /** The store has a table of secrets. */
+  secrets: 2,
+  /** A metered worker can receive the log through another node at its site. */
+  siteRelay: 2,
+  /** An object has a version that only changes with its spec. */
+  specVersions: 2,
+  /** Volumes can have driver options. Older nodes would write to a plain directory instead. */
+  volumeOptions: 2,
+  /** A restored service can wait for its volumes. Older leaders would start it immediately. */
+  restoreHold: 3,
+  /** The store records which node has each slot's volumes, and tasks can be pinned to that node. */
+  slotVolumes: 3,
+} as const
+
+export type Feature = keyof typeof FIRST_FORMATS
+
+export type Features = Readonly<Record<Feature, boolean>>
+
+function buildFeatures(format: number): Features {
+  const entries = Object.entries(FIRST_FORMATS).map(([name, first]) => [name, format >= first])
+  return Object.freeze(Object.fromEntries(entries) as Features)
+}
+
+/** Indexed by format, and built once because hot paths ask for features. */
+const BY_FORMAT = Array.from({ length: FORMAT_NEWEST + 1 }, (_, format) => buildFeatures(format))
+
+/** The features of a log entry's format, or of the newest format that a peer reads. */
+export function featuresAt(format: number): Features {
+  return BY_FORMAT[format] ?? buildFeatures(format)
+}
+
+/** The features that the swarm may use at the moment. */
+export function features(store: FormatSource): Features {
+  return featuresAt(formatOf(store))
+}
+
+/** The first format with `feature`, for a table's `since` or a proposal's `minimumFormat`. */
+export function requiredFormat(feature: Feature): number {
+  return FIRST_FORMATS[feature]
+}
+
+/** The oldest release that supports `feature`, for messages. */
+export function requiredRelease(feature: Feature): string {
+  return releaseOf(requiredFormat(feature))
+}
+
+/** The release that introduced the last format without `feature`, for messages. */
+export function releaseWithout(feature: Feature): string {
+  return releaseOf(requiredFormat(feature) - 1)
+}
