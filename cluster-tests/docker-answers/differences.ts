@@ -1,6 +1,6 @@
 /**
- * Where answers differ from dockerd's on purpose. Each reason stands word for word in
- * `docs/reference/docker-compatibility.md`; that something is not built is none.
+ * Intentional differences from dockerd's responses. Each reason appears verbatim in
+ * `docs/reference/docker-compatibility.md`. A missing feature is not a valid reason.
  */
 
 export interface Purpose {
@@ -17,201 +17,201 @@ export const ON_PURPOSE: readonly Purpose[] = [
   {
     where:
       /^GET \/version \.(?:Platform|Components\[\]|Version|SkeinVersion)|^GET \/info \.(?:ID|Driver|DriverStatus|Runtimes|DefaultRuntime|InitBinary|ContainerdCommit|RuncCommit|InitCommit|Labels|SkeinVersion)\b|\.Description\.Engine\.Labels/,
-    why: 'Skein names its own parts: executor, load balancer, version',
+    why: '`info` and `version` describe Skein’s own components, such as its executor and load balancer.',
   },
   {
     where: /^GET \/version \.ApiVersion|Maximum supported API version/,
-    why: 'Skein speaks version 1.50 of the API',
+    why: 'The highest supported API version is 1.50.',
   },
   {
     where: /^GET \/info \.(?:NFd|NGoroutines|NEventsListener): /,
-    why: '`info` has no numbers for debugging dockerd',
+    why: '`info` omits dockerd’s debugging counters.',
   },
   {
     where:
       /^GET \/info \.(?:KernelMemory|BridgeNf\w+|RegistryConfig\.AllowNondistributable\w+): |\.VirtualSize: /,
     spoken: '1.50',
-    why: 'members that version 1.50 of the API has no more are absent there',
+    why: 'Fields that API 1.50 removed are absent from responses in that version.',
   },
   {
     where: /\.Plugins\.(?:Network|Log)|\.Description\.Engine\.Plugins\[\]/,
-    why: 'a node lists the network, volume and log drivers that it has',
+    why: 'A node lists only the network, volume and log drivers that Skein provides.',
   },
   {
     where:
       /^GET \/containers\/.* (?:\.(?:\w+Path|\w+Label|AppArmorProfile|ExecIDs|GraphDriver|HostConfig\.\w+Paths)|\S+\.(?:Endpoint|Sandbox)ID): /,
-    why: '`inspect` of a container leaves out the engine’s internals: paths, security labels, ids of endpoints and execs',
+    why: 'Container `inspect` omits engine internals: paths, security labels, endpoint IDs and exec IDs.',
   },
   {
     where:
       /^GET \/containers\/.* \.(?:HostConfig\.KernelMemory\w*|NetworkSettings\.(?:HairpinMode|Secondary\w+|\w*IPv6\w+)): .* → absent/,
-    why: '`inspect` of a container leaves out empty members that Docker has deprecated',
+    why: 'Container `inspect` omits empty fields that Docker has deprecated.',
   },
   {
     where: /^POST \/exec\/<id>\/start \[\]\.(?:stream|data): /,
     asked: ['065'],
-    why: 'an `exec` that cannot start says why on standard error, in the words of the node’s runtime',
+    why: 'An `exec` that fails to start prints the runtime’s error on standard error.',
   },
   {
     where: /^GET \/images\/nosuchobject\/json \.message/,
-    why: 'an image that is not there has the name that was asked for',
+    why: 'The error for a missing image quotes the name exactly as it was requested.',
   },
   {
     where: /^GET \/info \.LiveRestoreEnabled/,
-    why: 'containers run on while the daemon is away',
+    why: 'Live restore is always enabled: containers keep running while the daemon is down.',
   },
   {
     where: /TLSInfo\.TrustRoot/,
-    why: 'the root of a swarm is an Ed25519 key, not a certificate',
+    why: 'The swarm’s trust root is an Ed25519 key, not a certificate.',
   },
   {
     where: /^GET \/distribution\/bb:1\/json status: "500 /,
-    why: 'an image that a node has needs no registry',
+    why: 'Distribution queries for an image that a node already has succeed without a registry.',
   },
   {
     where: /^GET \/distribution\/.* \.Descriptor\.mediaType/,
-    why: 'images have OCI manifests',
+    why: 'Images have OCI manifests.',
   },
   {
     where: /\/logs content type: "" → /,
-    why: 'logs have a content type, as newer versions of dockerd give them',
+    why: 'Log responses have a content type, as in newer versions of dockerd.',
   },
   {
     where: /status: "500 (\{.*\})" → "(?:4\d\d|503) \1"/,
-    why: 'an error that the user can do something about does not have status 500',
+    why: 'Errors that the user can act on have status 4xx or 503 instead of 500.',
   },
   {
     where: /\.RepoDigests: (?:null|\[\]) → /,
-    why: 'all names of an image have its digest, also of one that was loaded',
+    why: 'Every image has `RepoDigests`, including images loaded from an archive.',
   },
   {
     where: /\.Copies: absent/,
-    why: 'images say on how many nodes they are (`Copies`)',
+    why: 'Images have an extra field, `Copies`, that reports how many nodes store them.',
   },
   {
     where: /^POST \/swarm\/join (?:status: ".*token|\.message: ".*token)/,
-    why: 'a join token that is refused says what is wrong with it',
+    why: 'The error for a rejected join token explains what is wrong with it.',
   },
   {
     where: /^POST \/swarm\/leave \.message: "You are attempting to leave.* → "You are attempting/,
-    why: 'a manager that may not leave says what `--force` does here',
+    why: 'The error for a manager that cannot leave explains what `--force` does in Skein.',
   },
   {
     where: /\.Warnings: (?:absent|null) → \["networks: tasks on /,
-    why: 'a service whose networks do not reach some of its nodes gets a warning',
+    why: 'A service gets a warning if its networks do not reach some of its nodes.',
   },
   {
     where:
       /\.Status\.(?:Err: "starting container failed|ContainerStatus: .*"ExitCode":127\} → absent)/,
-    why: 'a container that cannot start has no id, and the words of the node’s own runtime',
+    why: 'A task whose container fails to start has the runtime’s error and no container ID.',
   },
   {
     where: /^GET \/images\/.*\.message: "no such image/,
-    why: 'an image that is not there has the name that was asked for',
+    why: 'The error for a missing image quotes the name exactly as it was requested.',
   },
   {
     where: /\.ContainerSpec\.Image: "([^"@]+)" → "\1@<digest>"$/,
-    why: 'an image that a node has is pinned to its digest, so that all replicas run the same',
+    why: 'Services are pinned to an image’s digest even if it is in no registry, so all replicas run the same image.',
   },
   {
     where: /^GET \/tasks.* \[?\]?\.?NetworksAttachments(?:\[\])?(?:: absent|\.)/,
-    why: 'each task has one address in the swarm, and shows of its networks the name and the driver',
+    why: 'A task has one address in the swarm, and its attachments show only each network’s name and driver.',
   },
   {
     where:
       /^GET \/networks\S* (?:\[\])?\.(?:EnableIPv4: absent|Services: absent|IPAM\.Config\[\]\.Gateway: absent)|\.NoNewPrivileges: absent → false|^POST \/volumes\/prune status: "400 .*Invalid filter 'all'/,
-    why: 'members that newer versions of the API have are there for older ones, too',
+    why: 'Fields from newer API versions are also returned to older clients.',
   },
   {
     where:
       /^GET \/networks\S* (?:\[\])?\.(?:Id: "<id>" → "(?:none|host|bridge)"|IPAM\.Config\[\]: .*→ absent|Options\.com\.docker\.network\.)|^GET \/networks \[\]: \{"Name":"docker_gwbridge"/,
-    why: 'the networks below those of a swarm are Skein’s own: no `docker0`, no `docker_gwbridge`, no VXLAN ids',
+    why: 'There is no `docker0` or `docker_gwbridge`, and networks have no VXLAN IDs.',
   },
   {
     where: /^GET \/networks\/\S* \.(?:Containers\.|Peers)/,
-    why: 'a network does not list its containers: `service ps` does',
+    why: 'A swarm network does not list its containers or peers; use `service ps`.',
   },
   {
     where: /^POST \/networks.*→ "503 .*This node is not a swarm manager/,
-    why: 'an error that the user can do something about does not have status 500',
+    why: 'Errors that the user can act on have status 4xx or 503 instead of 500.',
   },
   {
     where:
       /\.DefaultAddrPool|^GET \/networks \[\]\.IPAM\.Config\[\]\.(?:Subnet: "<address>\/24" → "<address>\/13"|Gateway: "<address>" → absent)/,
-    why: 'all networks of a swarm have their addresses from one range, in which each node has its part',
+    why: 'Task addresses on all networks come from one range, which is divided among the nodes.',
   },
   {
     where: /^GET \/info \.Warnings: .*has no effect/,
-    why: '`info` warns of settings of a swarm that have no effect',
+    why: '`info` warns about swarm settings that have no effect.',
   },
   {
     where: /\.message: ".* is in use by service <id>" → ".* is in use by service \w+ \(<id>\)"/,
-    why: 'who uses a network has a name in the refusal',
+    why: 'The error for a network in use gives the service’s name as well as its ID.',
   },
   {
     where: /^GET \/tasks \[\]: .*"JobIteration"/,
-    why: 'slots of a replicated job are numbered from 1',
+    why: 'The slots of a replicated job are numbered from 1.',
   },
   {
     where:
       /\.Status\.Message: "started" → "started, waiting for it to listen|^GET \/tasks \[\]\.Status\.State: "running" → "starting"/,
     asked: ['357', '359'],
-    why: 'a task that serves a port runs when it listens there, and says so until then',
+    why: 'A task that serves a port stays in the `starting` state until it listens on that port.',
   },
   {
     where: /\.VirtualIPs\[\]\.Addr: "<address>\/24" → "<address>\/32"/,
-    why: 'published ports have the address of a node: they answer on every one',
+    why: 'A service’s ingress address is a node address, because published ports answer on every node.',
   },
   {
     where: /^GET \/networks\/\S* \.IPAM\.Config\[\]: absent → \{"Subnet":"f/,
-    why: 'a network with IPv6 says which range it has',
+    why: 'A network with IPv6 reports its IPv6 subnet.',
   },
   {
     where: /\.message: "invalid character .* → "request body: invalid JSON/,
-    why: 'a body that is no JSON is told where the mistake is',
+    why: 'The error for a malformed JSON body gives the position of the problem.',
   },
   {
     where: /\.message: ".*loss of quorum" → "attempting to demote the last manager/,
-    why: 'the last manager cannot be demoted, and is told so in these words',
+    why: 'The error for demoting the last manager names that reason instead of a loss of quorum.',
   },
   {
     where: /^GET \/tasks \[\]\.Status\.PortStatus\.Ports\[\]: .* → absent/,
-    why: 'a published port of a task is listed once, not for IPv4 and IPv6 each',
+    why: 'A task lists each published port once, not once per IP version.',
   },
   {
     where: /^GET \/networks \[\]: \{"Name":"st_\w+",.* → absent/,
     asked: ['409', '410'],
-    why: 'networks of a removed stack are gone at once, while its last tasks stop',
+    why: 'The networks of a removed stack disappear immediately, while its last tasks are still stopping.',
   },
   {
     where: /RootRotationInProgress: true → false/,
-    why: 'a new root key is in force at once',
+    why: 'Root key rotation takes effect immediately.',
   },
   {
     where: /^GET \/system\/df \.(?:Volumes\[\]: .* → absent|Images\[\]\.Repo)/,
     asked: ['526'],
-    why: 'members that newer versions of the API have are there for older ones, too',
+    why: 'Fields from newer API versions are also returned to older clients.',
   },
   {
     where: /^GET \/info \.Swarm\.(?:NodeID: "" → "<id>"|NodeAddr: "<address>" → "")/,
     asked: ['440', '442', '443'],
-    why: 'a locked manager knows its id, and takes up its address when it is unlocked',
+    why: 'A locked manager reports its node ID, but reports its address only after it is unlocked.',
   },
   {
     where:
       /ManagerStatus\.Leader: true → absent|^POST \/services\/create status: .* does not have a leader|^GET \/(?:services|nodes) status: "500 .* → "200 |^GET \/info \.Swarm\./,
     asked: ['450', '451', '452', '453', '458', '459', '461'],
-    why: 'without a majority there is no leader, and every node answers questions from its own copy',
+    why: 'Without a quorum no node is shown as leader, and each node serves reads from its own replica.',
   },
   {
     where: /CAConfig\.ForceRotate: absent → \d/,
     asked: ['462', '463'],
-    why: 'a forced cluster keeps its settings, also how often its root key was replaced',
+    why: '`--force-new-cluster` keeps the swarm’s settings, including the root key rotation count.',
   },
   {
     where:
       /^GET \/nodes \[\]\.(?:Spec\.Role: "manager" → "worker"|Status\.(?:State|Message): .*"unknown\b)/,
     asked: ['463'],
-    why: 'the other managers of a forced cluster are workers, and each node says at once whether it is up',
+    why: 'After `--force-new-cluster` the other managers are workers, and node status is reported immediately.',
   },
 ]
