@@ -4,7 +4,7 @@ import type { PeerName } from './peer.ts'
 import { markdownTable, rangeText, summarise } from './statistics.ts'
 
 /** What was given on the command line. */
-export interface ComparisonOptions<K extends string> {
+interface ComparisonOptions<K extends string> {
   readonly peers: readonly PeerName[]
   /** All numbers of an option. */
   readonly numbers: (name: K) => readonly number[]

@@ -16,7 +16,7 @@ const STOP_DEADLINE_MS = 60_000
 const START_POLL_MS = 5
 
 /** How a daemon is started. */
-export interface DaemonCommand {
+interface DaemonCommand {
   readonly file: string
   readonly args: readonly string[]
   readonly env?: Readonly<Record<string, string>>

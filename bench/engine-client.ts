@@ -31,7 +31,7 @@ const taskSchema = z.object({
 export type EngineTask = z.infer<typeof taskSchema>
 
 /** A service to create. */
-export interface ServiceRequest {
+interface ServiceRequest {
   readonly name: string
   readonly image: string
   readonly replicas: number

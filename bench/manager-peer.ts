@@ -4,7 +4,7 @@ import { benchImage } from './image.ts'
 import type { Peer, PeerName } from './peer.ts'
 
 /** What a peer is made of. */
-export interface ManagerOptions {
+interface ManagerOptions {
   readonly name: PeerName
   readonly directory: string
   readonly daemon: Daemon

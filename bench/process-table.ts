@@ -6,14 +6,14 @@ import { basename } from 'node:path'
 const CGROUPS = '/sys/fs/cgroup'
 
 /** A process of a peer. */
-export interface PeerProcess {
+interface PeerProcess {
   readonly pid: number
   /** Base name of the program. */
   readonly program: string
 }
 
 /** Memory of some processes, KiB. */
-export interface Memory {
+interface Memory {
   readonly rssKiB: number
   readonly pssKiB: number
 }

@@ -1,7 +1,7 @@
 /** Medians, ranges and tables of what was measured. */
 
 /** Summary of some measurements. */
-export interface Summary {
+interface Summary {
   readonly runs: number
   readonly median: number
   readonly min: number

@@ -12,7 +12,7 @@ import { HELP, endWithUsage, parseCommandLine } from './usage.ts'
 const ROOT = dirname(import.meta.dirname)
 
 /** What to compile. Paths are absolute or as seen from the working directory. */
-export interface Compilation {
+interface Compilation {
   /** The folder that all sources are in; `target` gets the same layout. */
   readonly source: string
   readonly target: string

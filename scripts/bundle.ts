@@ -37,7 +37,7 @@ const nativeParts: Plugin = {
 }
 
 /** The files of the single executable. */
-export interface Bundle {
+interface Bundle {
   /** Begins the executable; an ES module. */
   readonly main: string
   /** All of Skein, which `main` reads as an asset; CommonJS, which can be run without a file. */

@@ -32,7 +32,7 @@ const LEVEL_ADDONS: Readonly<Record<Processor, string>> = {
 }
 
 /** Where the files go, and for which processor they are. */
-export interface ExecutableOrder {
+interface ExecutableOrder {
   readonly processor: Processor
   readonly directory: string
 }

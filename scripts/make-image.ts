@@ -24,7 +24,7 @@ import { tarEnd, tarMember } from '../src/formats/tar/tar-writer.ts'
 import type { TarMember } from '../src/formats/tar/tar-writer.ts'
 
 /** What was made. */
-export interface DemoImage {
+interface DemoImage {
   /** Absolute path of the tar. */
   readonly output: string
   /** `web:1` */

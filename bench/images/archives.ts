@@ -13,7 +13,7 @@ import type { Blob } from '../../src/image/testing/image-fixtures.ts'
 import { tarEnd, tarMember } from '../../src/formats/tar/tar-writer.ts'
 
 /** What `layers.sh` builds. */
-export type LayerName = 'minbase' | 'minbase-updated' | 'node' | 'app' | 'app-changed'
+type LayerName = 'minbase' | 'minbase-updated' | 'node' | 'app' | 'app-changed'
 
 /** An image in a file. */
 export interface Archive {

@@ -24,7 +24,7 @@ const load = (swarm: HostSwarm, { path }: Archive): Promise<string> =>
   skeinOk(swarm.node(0), 'image', 'load', '--input', path)
 
 /** What crosses the link of a node for each update, as a part of what registries send. */
-export interface UpdateBytes {
+interface UpdateBytes {
   /** Nothing is there yet. */
   readonly whole: number
   /** A small change of the application; of the whole image. */
@@ -62,7 +62,7 @@ export async function measureUpdates(archives: Archives): Promise<UpdateBytes> {
 }
 
 /** A crowd of nodes that get an image from one. */
-export interface CrowdOptions {
+interface CrowdOptions {
   readonly nodes: number
   readonly megabytes: number
   /** Speed of each node's link. */

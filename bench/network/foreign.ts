@@ -5,7 +5,7 @@ import { readFileSync, readdirSync } from 'node:fs'
 const TICKS_PER_SECOND = 100
 
 /** Processor time of all others so far, and when it was read. */
-export interface ForeignReading {
+interface ForeignReading {
   readonly ticks: number
   readonly atMs: number
 }

@@ -8,7 +8,7 @@ const run = promisify(execFile)
 export type LoadKind = 'keep-alive' | 'new connections'
 
 /** What to send. */
-export interface Load {
+interface Load {
   /** Path of the clients' namespace. */
   readonly netns: string
   readonly url: string

@@ -19,7 +19,7 @@ import type { Site } from './site.ts'
 export type WayName = 'direct' | 'ipvs' | 'nftables' | 'userspace'
 
 /** A way, open for as long as it is measured. */
-export interface Way {
+interface Way {
   readonly url: string
   /** Processor time so far of the balancer, where it is a process. */
   readonly cpuMs?: () => number

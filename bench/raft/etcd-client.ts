@@ -18,7 +18,7 @@ function bytesField(number: number, value: Uint8Array): Buffer {
 }
 
 /** Fields of a message: numbers and byte strings. */
-export function fieldsOf(message: Buffer): Map<number, bigint | Buffer> {
+function fieldsOf(message: Buffer): Map<number, bigint | Buffer> {
   const fields = new Map<number, bigint | Buffer>()
   let offset = 0
   const number = (): bigint => {

@@ -28,7 +28,7 @@ export const SIDES = ['etcd', 'mesh', 'tcp'] as const
 export type SideName = (typeof SIDES)[number]
 
 /** How the raft-ts servers are run. */
-export interface SideOptions {
+interface SideOptions {
   readonly fsyncMs: number
   readonly snapshotThreshold: number
   /** Whether raft-ts servers count their durable writes (`logWrites` in their status). */

@@ -5,7 +5,7 @@
 import { idsIn, isFact, masked } from './masks.ts'
 
 /** One place where the answers differ; `absent` where one has nothing there. */
-export interface Difference {
+interface Difference {
   /** `.Spec.TaskTemplate.Runtime`, `[].Status.State` */
   readonly at: string
   readonly recorded: unknown

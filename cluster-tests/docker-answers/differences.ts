@@ -3,7 +3,7 @@
  * `docs/reference/docker-compatibility.md`. A missing feature is not a valid reason.
  */
 
-export interface Purpose {
+interface Purpose {
   /** Compared with `GET /info .Swarm.NodeAddr: "" → "127.0.0.1"`, ids masked. */
   readonly where: RegExp
   /** Only in these commands, by number. */

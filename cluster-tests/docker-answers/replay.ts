@@ -36,7 +36,7 @@ export interface Responder {
 }
 
 /** One place where an answer is another one. */
-export interface Finding {
+interface Finding {
   /** `GET /services/<id> .Spec.TaskTemplate.Runtime: "container" → absent` */
   readonly text: string
   /** Why it should be so; undefined: it should not. */

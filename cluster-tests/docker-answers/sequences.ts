@@ -6,7 +6,7 @@
 /** Numbers of recordings, first and last. */
 type Range = readonly [first: number, last: number]
 
-export interface Sequence {
+interface Sequence {
   readonly name: string
   /** Nodes in the swarm when it begins; 0: there is no swarm. */
   readonly nodes: 0 | 1 | 2 | 3

@@ -9,7 +9,7 @@ import type { ChildProcess, StdioOptions } from 'node:child_process'
 import type { Readable } from 'node:stream'
 
 /** A program to start. Descriptor 1 and 2 are its own words, from 3 on `pipes` to read. */
-export interface MachineOptions {
+interface MachineOptions {
   readonly command: readonly string[]
   readonly environment: Readonly<Record<string, string>>
   readonly pipes: number
@@ -17,7 +17,7 @@ export interface MachineOptions {
 }
 
 /** What a machine's process said. */
-export interface MachineEnd {
+interface MachineEnd {
   readonly isTimedOut: boolean
   /** Standard output and error of the process itself. */
   readonly words: string

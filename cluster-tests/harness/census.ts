@@ -10,7 +10,7 @@ import { DatagramAsker, speak } from './speaker.ts'
 const FLOWS_PER_HOST = 12
 
 /** Number of answers by host name, and the addresses that the replicas saw. */
-export interface Census {
+interface Census {
   readonly names: ReadonlyMap<string, number>
   readonly seen: readonly string[]
   readonly failed: number
@@ -48,7 +48,7 @@ export function openFlows(
 }
 
 /** What clients that never stop asking went through. */
-export interface FlowReport {
+interface FlowReport {
   readonly asked: number
   readonly lost: number
   readonly gapMs: number

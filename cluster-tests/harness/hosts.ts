@@ -122,7 +122,7 @@ export class TestHosts implements Disposable {
 }
 
 /** Where daemons are: hosts of one network, or of several. */
-export type HostPlaces = Pick<TestHosts, 'names' | 'addresses'>
+type HostPlaces = Pick<TestHosts, 'names' | 'addresses'>
 
 /** One daemon on each of the first `size` hosts. */
 export class HostSwarm extends TestSwarm {

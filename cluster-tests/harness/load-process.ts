@@ -13,7 +13,7 @@ export interface LoadProcess {
 }
 
 /** The target of the requests, and how they are sent. */
-export interface LoadTarget {
+interface LoadTarget {
   /** Words before the command; they put it where clients are. */
   readonly wrapper: readonly string[]
   readonly host: string

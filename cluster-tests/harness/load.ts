@@ -26,7 +26,7 @@ export interface LoadRequest {
 }
 
 /** One of the different answers. */
-export interface LoadAnswer {
+interface LoadAnswer {
   readonly answer: string
   readonly count: number
   /** When the first and the last request with this answer ended. */

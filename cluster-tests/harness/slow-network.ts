@@ -7,7 +7,7 @@ import type { Native, NativeSocket } from '../../src/host/addon.ts'
 import type { TestHosts } from './hosts.ts'
 
 /** How the network treats each frame. */
-export interface Weather {
+interface Weather {
   /** One way. */
   readonly delayMs: number
   /** Part of the frames that never arrive. */

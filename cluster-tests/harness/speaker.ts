@@ -14,10 +14,10 @@ import { skeinOk } from './daemon.ts'
 import type { Daemon } from './daemon.ts'
 
 /** Tag of the image. */
-export const SPEAKER = 'speaker:1'
+const SPEAKER = 'speaker:1'
 /** Port of TCP, and of UDP. */
-export const SPEAKER_TCP = 80
-export const SPEAKER_UDP = 53
+const SPEAKER_TCP = 80
+const SPEAKER_UDP = 53
 
 /** Milliseconds that a speaker goes on answering after SIGTERM. */
 const FAREWELL_MS = 2_000

@@ -29,7 +29,7 @@ export interface Answers {
 }
 
 /** How to ask. */
-export interface AskOptions {
+interface AskOptions {
   /** Address to ask from. */
   readonly from?: string
   /** Default {@link REQUEST_LIMIT_S}. */

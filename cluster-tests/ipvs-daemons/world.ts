@@ -157,7 +157,7 @@ export class World {
 }
 
 /** A specification as the API gives it. */
-export type Spec = Readonly<Record<string, unknown>>
+type Spec = Readonly<Record<string, unknown>>
 
 /** Joins as a worker, again while nobody answers in time: all start up on the same processors. */
 async function join(daemon: Daemon, first: Daemon, token: string): Promise<void> {

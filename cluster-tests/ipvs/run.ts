@@ -22,7 +22,7 @@ export interface CaseResult {
 }
 
 /** Options for {@link runCases}. */
-export interface RunOptions {
+interface RunOptions {
   /** Time limit of each case; default {@link CASE_TIMEOUT_MS}. */
   readonly limitMs?: number
   /** Whether to stop at the first failure, for cases that build on each other. */

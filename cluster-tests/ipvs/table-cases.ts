@@ -35,7 +35,7 @@ const SEQUENCES_PER_IPVSADM = 250
 const everything = (): boolean => true
 
 /** Servers of `count`, each with `width` backends. */
-export function plainServers(count: number, width: number, weight = 4): VirtualServer[] {
+function plainServers(count: number, width: number, weight = 4): VirtualServer[] {
   return Array.from({ length: count }, (_, index) => ({
     id: `service${index}/tcp`,
     protocol: 'tcp',

@@ -13,13 +13,13 @@ import { freshNamespace, within } from './case.ts'
 import type { PeerRequest } from './peer.ts'
 
 /** First bytes of all IPv6 addresses. */
-export const IPV6_PREFIX = 'fd12:3456::'
+const IPV6_PREFIX = 'fd12:3456::'
 /** Where the node answers for the client. */
 export const NODE_ADDRESS = '10.1.0.1'
 /** Range of virtual addresses. */
 const VIRTUAL_RANGE = '10.96.0.0'
 /** Where replicas serve. */
-export const TARGET_PORT = 8_080
+const TARGET_PORT = 8_080
 /** Addresses of the client, one after another. */
 export const CLIENT_ADDRESSES: readonly string[] = Array.from(
   { length: 24 },

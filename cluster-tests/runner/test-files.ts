@@ -8,7 +8,7 @@ import { failuresIn, UNSTEADY } from './extended.ts'
 import { isRetried } from './retried-files.ts'
 
 /** What is used of a configuration of ava. */
-export interface Settings {
+interface Settings {
   readonly files: readonly string[]
   readonly serial: boolean
   /** Files at a time where they need no worlds; absent: one. */

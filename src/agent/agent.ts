@@ -55,7 +55,7 @@ import type { RunnerParts, TaskVolumes } from './task-runner.ts'
 export const START_CONCURRENCY_DEFAULT = 4
 
 /** What the agent is built from. */
-export interface AgentComponents {
+interface AgentComponents {
   readonly store: StoreView
   readonly proposer: Proposer
   readonly images: Images
@@ -80,7 +80,7 @@ export interface AgentComponents {
 }
 
 /** How the agent works. */
-export interface AgentOptions {
+interface AgentOptions {
   readonly nodeId: string
   readonly dataDirectory: string
   readonly startConcurrency?: number

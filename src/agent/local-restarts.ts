@@ -29,7 +29,7 @@ import { RETRY_MS_MAX, RETRY_MS_MIN, pause } from './status-reporter.ts'
 import type { TaskRecord } from '../runtime/task-directory.ts'
 
 /** A task that ran for less, milliseconds, ended rapidly. */
-export const RAPID_END_MS = 1_000
+const RAPID_END_MS = 1_000
 /** The least delay after a rapid end, nanoseconds: a broken program must not eat the node. */
 export const RAPID_RESTART_NS = 1_000_000_000
 /** So many restarts of a slot are as quick as the policy says, rapid or not. */
@@ -45,7 +45,7 @@ export const UNTOLD_RESTARTS_MAX = 5
 const BATCH_MAX = 50
 
 /** An ended task as the decision sees it. */
-export interface EndedTask {
+interface EndedTask {
   readonly task: Task
   readonly status: TaskStatus
   /** Undefined: nobody watched. */
@@ -108,7 +108,7 @@ export function isHistoryFull(
 }
 
 /** What the reports need. */
-export interface RestartComponents {
+interface RestartComponents {
   readonly proposer: Proposer
   readonly clock: Clock
   readonly random: Random

@@ -28,7 +28,7 @@ export interface ContentSources {
 }
 
 /** What a template in a content can name. */
-export interface ContentValues {
+interface ContentValues {
   readonly values: TemplateValues
   /** The task's, with templates filled in. */
   readonly environment: readonly string[]

@@ -17,7 +17,7 @@ import type { ObserveTaskAction, Proposer } from '../store/transactions/transact
 import { reportable } from './observations.ts'
 
 /** Milliseconds that reports wait for others. */
-export const COALESCE_MS = 10
+const COALESCE_MS = 10
 
 /**
  * First and longest pause after a proposal failed, milliseconds; doubled each time, with jitter.
@@ -26,7 +26,7 @@ export const RETRY_MS_MIN = 100
 export const RETRY_MS_MAX = 5_000
 
 /** What the reporter needs. */
-export interface ReporterComponents {
+interface ReporterComponents {
   readonly proposer: Proposer
   readonly clock: Clock
   readonly random: Random

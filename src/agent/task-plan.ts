@@ -38,7 +38,7 @@ export interface TaskSurroundings {
 }
 
 /** What a plan is made from. */
-export interface PlanInputs extends TaskSurroundings {
+interface PlanInputs extends TaskSurroundings {
   readonly image: ReadyImage
   readonly directory: string
   readonly networking: TaskNetworking | undefined

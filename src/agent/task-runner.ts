@@ -35,13 +35,13 @@ import { watchTask } from './task-watch.ts'
 import type { TaskProcess, WatchParts } from './task-watch.ts'
 
 /** Pause before an image that no reachable peer has is asked for again, milliseconds. */
-export const IMAGE_RETRY_MS = 2_000
+const IMAGE_RETRY_MS = 2_000
 
 /**
  * Attempts to get an image that is only unreachable; then the task is rejected and may go
  * elsewhere.
  */
-export const IMAGE_ATTEMPTS_MAX = 5
+const IMAGE_ATTEMPTS_MAX = 5
 
 const NANOSECONDS_PER_MS = 1e6
 
@@ -76,7 +76,7 @@ export interface TaskVolumes {
 }
 
 /** How a task begins that has another attempt behind it. */
-export type FreshStart = Pick<TaskRecord, 'task' | 'status' | 'delayNs' | 'isDelayedFirst'>
+type FreshStart = Pick<TaskRecord, 'task' | 'status' | 'delayNs' | 'isDelayedFirst'>
 
 /** Runs one task. */
 export class TaskRunner {

@@ -36,7 +36,7 @@ export interface TaskProcess {
 }
 
 /** The task that is watched. */
-export interface WatchedTask extends ReloadedTask {
+interface WatchedTask extends ReloadedTask {
   readonly process: TaskProcess
   /** Aborts when the task is no longer wanted running. */
   readonly stopping: AbortSignal

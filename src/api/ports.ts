@@ -146,7 +146,7 @@ export interface SwarmManagement {
 }
 
 /** How containers of two nodes reach each other. */
-export interface ContainerWay {
+interface ContainerWay {
   /**
    * `tunnel`: by the overlay's packets. `mesh`: the daemons carry them. `wireguard`: the kernels
    * do. `host`: both nodes are on one host. `none`: published ports alone.

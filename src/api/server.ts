@@ -45,7 +45,7 @@ const COMMAND_HEADER = 'skein-command'
 const COMMAND = /^[a-z][a-z -]{1,40}$/
 
 /** A running API server. */
-export interface ApiServer {
+interface ApiServer {
   readonly socketPath: string
   /** Ends streams, waits briefly for running requests, frees the socket. Idempotent. */
   close(): Promise<void>

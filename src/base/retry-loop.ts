@@ -14,7 +14,7 @@ export interface BackoffTimers {
 }
 
 /** What a loop tries. */
-export interface RetriedWork {
+interface RetriedWork {
   /** Whether there is still something to try; asked before and after each attempt. */
   wanted(): boolean
   /** One attempt; `failures` is how many failed before. Handles every operating error itself. */
@@ -22,13 +22,13 @@ export interface RetriedWork {
 }
 
 /** Limits how many loops try at once. */
-export interface RetrySlots {
+interface RetrySlots {
   /** `granted` is false when no further attempts are allowed. */
   take(): Promise<Disposable & { readonly granted: boolean }>
 }
 
 /** What a loop is built from. */
-export interface RetryLoopComponents {
+interface RetryLoopComponents {
   readonly clock: Clock
   readonly random: Random
   /** Absent: it tries whenever it is time. */

@@ -2,7 +2,7 @@
 import { SwarmError } from './errors.ts'
 
 /** A turn to work; gives it back when disposed. */
-export interface Slot extends Disposable {
+interface Slot extends Disposable {
   /** False when the semaphore was closed: do not begin. */
   readonly granted: boolean
 }

@@ -200,7 +200,7 @@ async function purge(options: DaemonOptions): Promise<void> {
 }
 
 /** What the machine decides about defaults. */
-export interface DaemonSurroundings {
+interface DaemonSurroundings {
   readonly isRoot: boolean
   readonly isTerminal: boolean
   /** The user's default; without it, root's. */

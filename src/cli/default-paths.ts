@@ -8,7 +8,7 @@ import { isAbsolute, join } from 'node:path'
 import { DATA_DIRECTORY_DEFAULT, SOCKET_NAME, SOCKET_PATH_DEFAULT } from '../daemon/options.ts'
 
 /** The user who runs this process. */
-export interface User {
+interface User {
   readonly isRoot: boolean
   readonly home: string
   mayWrite(path: string): boolean

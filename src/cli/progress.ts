@@ -28,7 +28,7 @@ const LINE_REPETITIONS_MAX = 3
 const STEPS = 'new allocated pending assigned accepted preparing ready starting running'.split(' ')
 
 /** What is shown at one moment. */
-export interface Picture {
+interface Picture {
   readonly done: number
   readonly wanted: number
   readonly tasks: readonly string[]

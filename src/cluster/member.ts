@@ -81,7 +81,7 @@ export interface MemberComponents {
 }
 
 /** What a member is built with. */
-export interface MemberOptions {
+interface MemberOptions {
   readonly record: MembershipRecord
   /** `<data>/swarm` */
   readonly directory: string

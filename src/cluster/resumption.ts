@@ -44,7 +44,7 @@ interface Components {
 }
 
 /** What is tried. */
-export interface ResumedWork {
+interface ResumedWork {
   /** Whether this node has a membership that failed, and may pass. */
   wanted(): boolean
   /** Handles every operating error itself. What `log` gets is dropped when it is nothing new. */

@@ -24,9 +24,9 @@ import { MEMBERSHIP_FILE } from './membership-file.ts'
 /** File of the node's key. */
 export const NODE_KEY_FILE = 'node.key'
 /** Directory of the Raft log. */
-export const RAFT_DIRECTORY = 'raft'
+const RAFT_DIRECTORY = 'raft'
 /** Directory of the snapshots. */
-export const SNAPSHOTS_DIRECTORY = 'snapshots'
+const SNAPSHOTS_DIRECTORY = 'snapshots'
 
 /** Where the replica in `directory` is kept. */
 export function raftStores(directory: string, log: Logger): Stores {

@@ -70,7 +70,7 @@ export interface Attachment {
 }
 
 /** What the swarm is built from. */
-export interface SwarmComponents<A extends Attachment> extends StartComponents {
+interface SwarmComponents<A extends Attachment> extends StartComponents {
   readonly attach: (member: SwarmMember, addresses: NodeAddresses) => Promise<A>
   /** Removes all tasks of a membership that could not be taken up and is given up now. */
   readonly abandonTasks: (nodeId: string) => Promise<void>
@@ -81,7 +81,7 @@ export interface SwarmComponents<A extends Attachment> extends StartComponents {
 }
 
 /** What the swarm is built with. */
-export interface SwarmOptions {
+interface SwarmOptions {
   readonly dataDirectory: string
   /** The daemon's `--listen-addr` and `--advertise-addr`. */
   readonly listenAddress: string

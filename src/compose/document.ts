@@ -22,14 +22,14 @@ export interface Leaf extends Scalar {
 }
 
 /** Values in order. */
-export interface List {
+interface List {
   readonly kind: 'list'
   readonly line: number
   readonly items: readonly Tree[]
 }
 
 /** Values by name, with the line of the name. */
-export interface Mapping {
+interface Mapping {
   readonly kind: 'mapping'
   readonly line: number
   readonly entries: ReadonlyMap<string, Tree>

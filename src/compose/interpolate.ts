@@ -12,7 +12,7 @@ import type { Path, Place } from './problem.ts'
 export type Variables = Readonly<Record<string, string | undefined>>
 
 /** How variables are replaced. */
-export interface Substitution {
+interface Substitution {
   readonly variables: Variables
   /** Called for a variable that nobody has set and that has no default. */
   readonly onMissing: (name: string) => void
@@ -21,7 +21,7 @@ export interface Substitution {
 }
 
 /** What interpolation is given besides the tree. */
-export interface Interpolation extends Omit<Substitution, 'refusesAmbiguity'> {
+interface Interpolation extends Omit<Substitution, 'refusesAmbiguity'> {
   readonly file: string
 }
 

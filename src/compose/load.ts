@@ -37,7 +37,7 @@ export interface LoadedStack {
 }
 
 /** How files are read. */
-export interface LoadOptions {
+interface LoadOptions {
   /** The client's variables. */
   readonly environment: Variables
   /** Leaves variables as they are written. */

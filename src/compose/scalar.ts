@@ -5,7 +5,7 @@
  */
 
 /** A value as it was written: what its type is decides who reads it. */
-export type ScalarValue = string | number | boolean | null
+type ScalarValue = string | number | boolean | null
 
 /** A value, and how it reads where a text is wanted; null: there is none. */
 export interface Scalar {

@@ -61,7 +61,7 @@ const includes = field.listOf<Include>(
 )
 
 /** Files that are read as one, with their own directory. */
-export interface Include {
+interface Include {
   readonly path?: readonly string[]
   readonly project_directory?: string
   readonly env_file?: readonly string[]
@@ -96,6 +96,5 @@ export const stackFile = members({
 
 export type { Service }
 export type Network = z.output<typeof network>
-export type Volume = z.output<typeof volume>
 export type FileObject = z.output<typeof fileObject>
 export type StackFile = z.output<typeof stackFile>

@@ -144,7 +144,7 @@ const ulimit = z.preprocess(
 )
 
 /** A file of variables: its path, or with whether it must be there. */
-export type EnvironmentFile = string | { readonly path?: string; readonly required?: boolean }
+type EnvironmentFile = string | { readonly path?: string; readonly required?: boolean }
 
 const environmentFiles = z.preprocess(
   (value) => (typeof value === 'string' ? [value] : value),

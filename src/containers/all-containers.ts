@@ -6,7 +6,7 @@ import { SwarmError } from '../base/errors.ts'
 import type { Task } from '../store/tables/tasks.ts'
 
 /** Gives some of them; asked at each look. */
-export type ContainerSource = () => readonly NodeContainer[]
+type ContainerSource = () => readonly NodeContainer[]
 
 /** Those of all sources. */
 export class AllContainers implements NodeContainers {

@@ -35,7 +35,7 @@ const callerSchema = z.object({
 })
 
 /** The small API: it answers on whatever connection it is given. */
-export interface ContainerServer {
+interface ContainerServer {
   accept(connection: Duplex, caller: Caller): void
 }
 
@@ -80,7 +80,7 @@ export class ContainerDoor implements Disposable {
 }
 
 /** What it takes. */
-export interface ContainerRelayComponents {
+interface ContainerRelayComponents {
   context(): SwarmContext | undefined
   /** Undefined: this node is in no swarm. */
   mesh(): Pick<Mesh, 'openStream'> | undefined

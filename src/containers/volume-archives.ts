@@ -23,7 +23,7 @@ import { unpackInRoot } from './tar-in.ts'
 import { tarOf } from './tar-out.ts'
 
 /** What it works with. */
-export interface VolumeFilesComponents {
+interface VolumeFilesComponents {
   readonly volumes: Pick<VolumeStore, 'find' | 'users' | 'sizeOf' | 'replace'>
   readonly containers: Pick<NodeContainers, 'list'>
   readonly work: Pick<NodeContainerWork, 'hold' | 'isFrozen' | 'isPausedByUser'>

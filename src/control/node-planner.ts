@@ -28,16 +28,16 @@ const NS_PER_MS = 1_000_000
 export const NODE_RESTART_GRACE_MS = 30_000
 
 /** A sign of life this young makes a node ready again. */
-export const NODE_FRESH_MS = 2_000
+const NODE_FRESH_MS = 2_000
 
 /**
  * How long a node that somebody else marked down must stay reachable before it counts as ready
  * again. A node that leaves marks itself down while its links are still up and its tasks stop.
  */
-export const NODE_RETURN_HOLD_MS = 30_000
+const NODE_RETURN_HOLD_MS = 30_000
 
 /** How long a node may be down before its tasks are written off (swarmkit: 24 h). */
-export const ORPHAN_AFTER_MS = 24 * 60 * 60 * 1000
+const ORPHAN_AFTER_MS = 24 * 60 * 60 * 1000
 
 /** When nodes were heard of last. */
 export interface Reachability {
@@ -159,7 +159,7 @@ function downGraceMs(plan: Plan): number {
 }
 
 /** Gives nodes without a subnet the lowest free one, in order of id. */
-export function allocateSubnets(plan: Plan): void {
+function allocateSubnets(plan: Plan): void {
   const cluster = plan.store.cluster()
   const nodes = plan.list('nodes')
   if (cluster === undefined || nodes.every((node) => node.subnet !== undefined)) return

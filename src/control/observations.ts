@@ -14,7 +14,7 @@ import { isUnassigned } from './plan.ts'
 export const FAILURE_WINDOW_MS = 5 * 60 * 1000
 
 /** Failures remembered for one service on one node; more change nothing. */
-export const FAILURES_KEPT_MAX = 50
+const FAILURES_KEPT_MAX = 50
 
 /** Times and counts of one leadership. */
 export class Observations {

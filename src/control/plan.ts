@@ -24,7 +24,7 @@ import { PLAN_BYTES_MAX, draftOf, sizeFault, weightOf } from './commands/entry-s
 const SMALL_ACTION_BYTES = 128
 
 /** What a pass is made from, besides the store. */
-export interface PlanMoment {
+interface PlanMoment {
   /** Monotonic. */
   readonly nowMs: number
   /** Wall clock, RFC 3339; for display. */

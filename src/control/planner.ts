@@ -20,7 +20,7 @@ import { reapOrphans, reapTasks } from './orchestrator/task-reaper.ts'
 import { recordVolumes, releaseVolumes } from './volumes/volume-records.ts'
 
 /** What may need work. */
-export interface Dirty {
+interface Dirty {
   readonly services: ReadonlySet<string>
   /** Nodes whose record changed. */
   readonly nodes: ReadonlySet<string>

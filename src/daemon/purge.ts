@@ -37,7 +37,7 @@ interface Components {
 }
 
 /** Whose daemon it is. */
-export interface PurgeOptions {
+interface PurgeOptions {
   readonly dataDirectory: string
   readonly listenAddress: string
   readonly socketPath: string

@@ -18,7 +18,7 @@ const MNT_DETACH = 2
 const UMOUNT_NOFOLLOW = 8
 
 /** A filesystem to mount. */
-export interface MountRequest {
+interface MountRequest {
   readonly source: string
   readonly target: string
   readonly type: string
@@ -88,7 +88,7 @@ class NativeMounter implements Mounter {
 }
 
 /** mount(8) and umount(8). */
-export class ToolMounter implements Mounter {
+class ToolMounter implements Mounter {
   readonly name = 'mount(8)'
 
   async mount(request: MountRequest): Promise<void> {

@@ -11,7 +11,7 @@ import { maybeRunProgram } from './run-program.ts'
  * Longest run of a host tool, milliseconds; then SIGKILL. Everything we call answers in well under
  * 1 s.
  */
-export const COMMAND_TIMEOUT_MS = 20_000
+const COMMAND_TIMEOUT_MS = 20_000
 
 /** Most bytes kept of each output stream; the rest is dropped (`native/run.c` has it, too). */
 export const COMMAND_OUTPUT_BYTES_MAX = 256 * 1024
@@ -28,7 +28,7 @@ export interface CommandResult {
 }
 
 /** How to run a tool. */
-export interface CommandOptions {
+interface CommandOptions {
   readonly input?: string
   readonly cwd?: string | undefined
   readonly timeoutMs?: number

@@ -7,7 +7,7 @@ import { ADDON_PATH, loadAddon } from './program-files.ts'
 import { SwarmError } from '../base/errors.ts'
 
 /** What to run, and how. */
-export interface ProgramRequest {
+interface ProgramRequest {
   readonly argv: readonly string[]
   readonly environment: Readonly<Record<string, string>>
   readonly cwd?: string | undefined
@@ -22,7 +22,7 @@ export interface ProgramRequest {
 }
 
 /** How a program ended and what it said. */
-export interface ProgramResult {
+interface ProgramResult {
   /** Undefined: ended by a signal. */
   readonly code: number | undefined
   readonly output: string

@@ -11,10 +11,10 @@ import { isRecord, lengthPrefixed } from './fields.ts'
 const PURPOSE = 'skein manager certificate 1'
 
 /** Largest certificate that is looked at. */
-export const CERTIFICATE_BYTES_MAX = 512
+const CERTIFICATE_BYTES_MAX = 512
 
 /** What a certificate says. */
-export interface Certificate {
+interface Certificate {
   readonly peerId: string
   readonly role: 'manager'
   readonly serial: number

@@ -17,7 +17,7 @@ import type { OnceSecret } from './one-time-secrets.ts'
 export const JOIN_NONCE_BYTES = 32
 
 /** The side that proves. */
-export type JoinDirection = 'manager' | 'joiner'
+type JoinDirection = 'manager' | 'joiner'
 
 /** The exchange that a proof is bound to, the same for both directions. */
 export interface JoinExchange {

@@ -27,7 +27,7 @@ export function nodeKey(seed: Uint8Array): NodeKey {
 }
 
 /** Where a node's key lies, and what may open it. */
-export interface NodeKeyPlace {
+interface NodeKeyPlace {
   readonly path: string
   /** Held by people; a manager's key may be sealed under it (`cluster/keys/key-lock.ts`). */
   readonly unlockKey?: Uint8Array | undefined

@@ -80,7 +80,7 @@ export function decodeOnceSecrets(value: unknown): readonly OnceSecret[] | undef
 }
 
 /** The refusal of a node that comes with a token that another node has used. */
-export function usedAlready(): SwarmError {
+function usedAlready(): SwarmError {
   return new SwarmError(
     'UNAUTHENTICATED',
     'join token: has already been used; ask a manager for a new one',

@@ -12,7 +12,7 @@ import { isRecord, lengthPrefixed } from './fields.ts'
 const PURPOSE = 'skein root succession 1'
 
 /** Replacements that a swarm remembers: a node that missed more has to join anew. */
-export const SUCCESSIONS_MAX = 64
+const SUCCESSIONS_MAX = 64
 
 /** One replacement. */
 export interface RootSuccession {

@@ -18,7 +18,7 @@ import { decodeOnceSecrets } from './one-time-secrets.ts'
 import type { OnceSecret } from './one-time-secrets.ts'
 
 /** Length of a data key. */
-export const DATA_KEY_BYTES = 32
+const DATA_KEY_BYTES = 32
 
 const VERSION = 1
 const NONCE_BYTES = 12

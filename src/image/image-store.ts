@@ -78,7 +78,7 @@ export interface ImageComponents {
 }
 
 /** Plain options. */
-export interface ImageOptions {
+interface ImageOptions {
   /** Holds `blobs/`, `layers/`, `ingest/`, `images.json`; made if missing. */
   readonly directory: string
   /** This machine's platform unless given. */

@@ -14,7 +14,7 @@ import { canonicalTag, maybeReference, parseReference } from './oci/reference.ts
 import type { Target } from './storage/tag-table.ts'
 
 /** What the lookup asks. */
-export interface LookupParts {
+interface LookupParts {
   readonly local: LocalImages
   readonly names: SwarmNames
   /** Absent: there are no peers. */

@@ -7,7 +7,7 @@ import type { Digest } from './oci/digest.ts'
 import type { ConfigDocument } from './oci/oci-document.ts'
 
 /** An image's HEALTHCHECK in Docker's shape, as it was written; durations in nanoseconds. */
-export interface ImageHealthcheck {
+interface ImageHealthcheck {
   readonly Test?: readonly string[]
   readonly Interval?: number
   readonly Timeout?: number
@@ -168,7 +168,7 @@ export interface RegistryImages {
 }
 
 /** A layer of an image. */
-export interface ImageLayer {
+interface ImageLayer {
   /** Of its uncompressed content. */
   readonly diffId: Digest
   /** Of its files. */

@@ -28,16 +28,16 @@ import { readLocalLog } from './log-server.ts'
 import type { LocalLogs } from './log-server.ts'
 
 /** Logs read at once when none is followed: each holds its files open. */
-export const READ_LOGS_MAX = 8
+const READ_LOGS_MAX = 8
 
 /** Tasks that one reader follows at once; more is RESOURCE_EXHAUSTED. */
 export const FOLLOWED_LOGS_MAX = 256
 
 /** Milliseconds before a log that could not be followed is tried again. */
-export const FOLLOW_RETRY_MS = 1000
+const FOLLOW_RETRY_MS = 1000
 
 /** What the reader is built from. */
-export interface LogReaderComponents {
+interface LogReaderComponents {
   readonly store: StoreView
   readonly agent: LocalLogs
   readonly mesh: Pick<Mesh, 'openStream'>

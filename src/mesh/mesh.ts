@@ -56,7 +56,7 @@ const NUDGED_LINKS_MAX = 32
 const FAR_RTT_MS = 50
 
 /** What a mesh is built from. */
-export interface MeshComponents {
+interface MeshComponents {
   readonly clock: Clock
   readonly random: Random
   readonly log: Logger
@@ -78,7 +78,7 @@ export interface MeshOptions {
 }
 
 /** Takes Raft's frames and learns of lost peers. */
-export interface RaftReceiver {
+interface RaftReceiver {
   onFrame(nodeId: string, body: Uint8Array): void
   onLost(nodeId: string, reason: LossReason): void
 }

@@ -29,7 +29,7 @@ export const WINDOW_MS = 60_000
 const GROUPS = [RTNLGRP.link, RTNLGRP.ipv4Address, RTNLGRP.ipv6Address]
 
 /** What the watch needs. */
-export interface AddressWatchComponents {
+interface AddressWatchComponents {
   readonly clock: Clock
   readonly log: Logger
   /** The addresses as they are now, in an order that depends on nothing else. */

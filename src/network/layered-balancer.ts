@@ -15,7 +15,7 @@ import type { Backend, BalancerFault, LoadBalancer, ServerChange, VirtualServer 
 import { changeTo, takeOver } from './servers/server-change.ts'
 
 /** The drivers, from below. */
-export interface LayeredComponents {
+interface LayeredComponents {
   readonly kernel: LoadBalancer
   readonly userspace: LoadBalancer
   readonly log: Logger

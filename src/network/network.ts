@@ -25,7 +25,7 @@ export interface PeerLinks {
 }
 
 /** What the reconciler needs. */
-export interface NetworkComponents {
+interface NetworkComponents {
   readonly store: StoreView
   readonly balancer: LoadBalancer
   readonly log: Logger
@@ -37,13 +37,13 @@ export interface NetworkComponents {
 }
 
 /** {@link NetworkOptions}, and what the kernel does. */
-export interface ReconcilerOptions extends NetworkOptions {
+interface ReconcilerOptions extends NetworkOptions {
   /** Whether other nodes' tasks are reached by the kernel's routes. */
   readonly routed?: boolean
 }
 
 /** The load balancer's state, for `info`. */
-export interface NetworkStatus {
+interface NetworkStatus {
   readonly driver: LoadBalancer['name']
   readonly reason: string
   readonly servers: number

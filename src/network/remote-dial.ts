@@ -26,7 +26,7 @@ import { taskAddress } from './servers/desired-servers.ts'
 export const DIAL_METHOD = 'network.dial'
 
 /** The stream's header. `port` as in {@link Backend}. */
-export interface DialRequest {
+interface DialRequest {
   readonly taskId: string
   readonly port: number
   readonly protocol: 'tcp' | 'udp'
@@ -49,7 +49,7 @@ const DATAGRAMS_PENDING_MAX = 16
 const REFUSAL_BYTES_MAX = 1_024
 
 /** Opens the mesh's stream of `DIAL_METHOD` to a node. */
-export type OpenDialStream = (
+type OpenDialStream = (
   nodeId: string,
   request: DialRequest,
   options: { readonly signal: AbortSignal },

@@ -16,7 +16,7 @@ export const COALESCE_MS = 10
 export const FAULT_RETRY_MS = 5_000
 
 /** What is told of changes and derives from them what is wanted. */
-export interface Derivation {
+interface Derivation {
   /** Whether anything of the commit matters. */
   noteCommit(commit: Commit): boolean
   noteOwnTasks(): void
@@ -25,7 +25,7 @@ export interface Derivation {
 }
 
 /** What a follower works with. */
-export interface FollowerParts {
+interface FollowerParts {
   readonly store: StoreView
   readonly clock: Clock
   readonly ownTasks?: Pick<OwnTasks, 'onChange'> | undefined

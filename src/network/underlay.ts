@@ -69,7 +69,7 @@ export function isTunnelEnd(host: string): boolean {
  * at two sites may have one private address: then they have the same port of it, too, which two
  * daemons of one host cannot, or no other address in common.
  */
-export function isOnOneHost(node: Node, self: Node): boolean {
+function isOnOneHost(node: Node, self: Node): boolean {
   const host = self.advertiseHost
   if (node.advertiseHost !== host) return false
   if (!isTunnelEnd(host)) return true

@@ -36,7 +36,7 @@ export function networkNamespacePath(taskId: string): string {
 }
 
 /** What the node's network needs. */
-export interface BridgeTaskNetworksOptions {
+interface BridgeTaskNetworksOptions {
   /** Asked when needed: this node has another id in each swarm, and none outside. */
   readonly nodeId: () => string
   /** The cluster's pools: traffic to them keeps its source address. */

@@ -24,7 +24,7 @@ import { ProcessExecutor } from './process/process-executor.ts'
 import type { ProcessOptions, ProcessTools } from './process/process-executor.ts'
 
 /** What choosing needs. */
-export interface ChooseComponents {
+interface ChooseComponents {
   readonly clock: Clock
   readonly random: Random
   readonly log: Logger
@@ -34,10 +34,10 @@ export interface ChooseComponents {
 }
 
 /** The weakest separation of tasks that a node accepts, strongest first. */
-export type IsolationLevel = 'container' | 'chroot' | 'copy'
+type IsolationLevel = 'container' | 'chroot' | 'copy'
 
 /** A level that takes an operator's word. */
-export type WeakIsolation = Exclude<IsolationLevel, 'container'>
+type WeakIsolation = Exclude<IsolationLevel, 'container'>
 
 /** What is wanted and where. */
 export interface ChooseOptions {

@@ -21,7 +21,7 @@ import type {
 const TIMERS: BackoffTimers = { backoffMinMs: 60_000, backoffMaxMs: 600_000 }
 
 /** Chooses an executor, as at the daemon's start. */
-export type Choose = () => Promise<Executor>
+type Choose = () => Promise<Executor>
 
 interface Components {
   readonly clock: Clock

@@ -7,7 +7,7 @@
 import { SwarmError } from '../base/errors.ts'
 
 /** Deepest nesting of a stored value; Docker's specs need about ten. */
-export const PLAIN_DEPTH_MAX = 40
+const PLAIN_DEPTH_MAX = 40
 
 /** A record of unknown fields. */
 export type PlainRecord = Readonly<Record<string, unknown>>

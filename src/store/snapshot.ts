@@ -17,10 +17,10 @@ import type { Cluster } from './tables/cluster.ts'
 import type { TransactionResult } from './transactions/transaction.ts'
 
 /** Objects or requests in one frame; writing yields between frames. */
-export const SNAPSHOT_FRAME_ITEMS = 100
+const SNAPSHOT_FRAME_ITEMS = 100
 
 /** Most bytes of one frame; a longer one is damage. Above 100 objects of the largest size. */
-export const SNAPSHOT_FRAME_BYTES_MAX = 256 * 1024 * 1024
+const SNAPSHOT_FRAME_BYTES_MAX = 256 * 1024 * 1024
 
 const LENGTH_BYTES = 4
 

@@ -123,7 +123,7 @@ function placeOf(list: readonly StoredObject[], id: string): number {
 }
 
 /** Order of ids by code unit, the same on every machine (no locale). */
-export function byId(a: { readonly id: string }, b: { readonly id: string }): number {
+function byId(a: { readonly id: string }, b: { readonly id: string }): number {
   if (a.id === b.id) return 0
   return a.id < b.id ? -1 : 1
 }

@@ -15,7 +15,7 @@ import { runCommand } from '../host/run-command.ts'
 import type { CommandResult } from '../host/run-command.ts'
 
 /** Longest wait for a server or a disk, milliseconds. */
-export const MOUNT_TIMEOUT_MS = 30_000
+const MOUNT_TIMEOUT_MS = 30_000
 /** For a process that not even SIGKILL ends. */
 const KILL_TIMEOUT_MS = 5_000
 

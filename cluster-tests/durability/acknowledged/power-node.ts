@@ -19,7 +19,7 @@ const SUBNET = 71
 export const REGISTRIES = { own: `127.${SUBNET}.0.1:5000`, other: `127.${SUBNET}.0.2:5000` }
 
 /** The parts of `GET /containers/{name}/json` that tests read. */
-export interface ContainerJson {
+interface ContainerJson {
   readonly State: { readonly Status: string; readonly ExitCode: number; readonly Pid: number }
   readonly HostConfig: { readonly RestartPolicy: { readonly Name: string } }
   readonly NetworkSettings: { readonly Networks: Readonly<Record<string, unknown>> }

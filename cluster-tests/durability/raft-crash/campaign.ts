@@ -21,7 +21,7 @@ const CHECK_EVERY_ROUNDS = 10
 const POLL_MS = 25
 
 /** What to do. */
-export interface CampaignOptions {
+interface CampaignOptions {
   readonly rounds: number
   readonly seed: number
   readonly log: 'level' | 'file'
@@ -34,7 +34,7 @@ export interface CampaignOptions {
 }
 
 /** What was done and seen. */
-export interface CampaignReport extends Blows {
+interface CampaignReport extends Blows {
   readonly rounds: number
   readonly writes: number
   readonly acknowledgedWrites: number

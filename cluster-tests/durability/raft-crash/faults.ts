@@ -24,7 +24,7 @@ export interface Blows {
 }
 
 /** What a blow is dealt with. */
-export interface Arena {
+interface Arena {
   readonly members: readonly Member[]
   /** Replaces the member at this position by a new one; calls `disturb` between the steps. */
   readonly replace: (position: number, disturb: () => Promise<void>) => Promise<void>

@@ -15,7 +15,7 @@ import { digestWith } from './ledger.ts'
 import { KEYS } from './protocol.ts'
 
 /** When an operation began, and what it must see at least. */
-export interface Began {
+interface Began {
   readonly at: number
   /** Length of the ledger that some operation had seen by then. */
   readonly floor: number

@@ -18,7 +18,7 @@ export function encodeWrite(value: number, sizeBytes: number): Uint8Array {
 }
 
 /** @throws Error when a byte of it is not what `encodeWrite` wrote */
-export function decodeWrite(data: Uint8Array): number {
+function decodeWrite(data: Uint8Array): number {
   const bytes = Buffer.from(data.buffer, data.byteOffset, data.length)
   const value = bytes.readUInt32BE(0)
   if (!bytes.equals(encodeWrite(value, bytes.length))) {

@@ -20,7 +20,7 @@ interface Components {
 }
 
 /** A transport, and the way to tell it who is there. */
-export interface Links {
+interface Links {
   readonly transport: Transport
   setPeers(peers: readonly Peer[]): void
 }

@@ -24,7 +24,7 @@ export interface Lost {
 }
 
 /** What a member keeps over all its starts. */
-export type MemberSettings = Omit<ServerSettings, 'bootstrap' | 'peers'>
+type MemberSettings = Omit<ServerSettings, 'bootstrap' | 'peers'>
 
 /** A process and a connection. */
 export class Member {

@@ -9,7 +9,7 @@ import type { Answer, Change } from './protocol.ts'
 type Configuration = Extract<Answer, { readonly type: 'configuration' }>
 
 /** What a replacement is made with. */
-export interface ReplacementParts {
+interface ReplacementParts {
   readonly old: Member
   readonly joining: Member
   /** The members before it; `old` among them. */

@@ -62,7 +62,7 @@ export interface AttendantParts {
 }
 
 /** The task and what is known of it. */
-export interface Attended {
+interface Attended {
   readonly id: string
   readonly directory: string
   readonly pid: number

@@ -16,7 +16,7 @@ import { assert } from '../../base/assert.ts'
 import type { HealthCheck } from '../../runtime/health/health-check.ts'
 
 /** See the module. */
-export type HealthStatus = 'starting' | 'healthy' | 'unhealthy'
+type HealthStatus = 'starting' | 'healthy' | 'unhealthy'
 
 const TRANSITIONS: Readonly<Record<HealthStatus, readonly HealthStatus[]>> = {
   starting: ['healthy', 'unhealthy'],

@@ -19,7 +19,7 @@ const STATE_COLUMN = 3
 const OPEN_STATES: Readonly<Record<ServedPort['protocol'], string>> = { tcp: '0A', udp: '07' }
 
 /** Where and what to look for. */
-export interface ListenQuery {
+interface ListenQuery {
   readonly pid: number
   readonly wish: ListenWish
   /** Whether clients come by loopback. */

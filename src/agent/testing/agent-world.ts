@@ -22,7 +22,7 @@ export const NEVER: RestartPolicy = { Condition: 'none' }
 export const AT_ONCE: RestartPolicy = { Condition: 'any', Delay: 0 }
 
 /** As `daemon --executor` takes it. */
-export type ExecutorKind = 'auto' | 'process'
+type ExecutorKind = 'auto' | 'process'
 
 /** What all tests of a file share. */
 export class AgentGround {

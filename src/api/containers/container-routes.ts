@@ -89,7 +89,7 @@ function pausedInspectJson(shown: object): object {
 }
 
 /** One element of the list. */
-export interface ContainerJson {
+interface ContainerJson {
   /** As the service names it. */
   readonly Image: string
   readonly [member: string]: unknown

@@ -33,7 +33,7 @@ const ID_BYTES = 32
 const EXIT_CODE_UNKNOWN = 255
 
 /** Where a client says no size: that of old terminals. */
-export const SIZE_DEFAULT: TerminalSize = { rows: 24, columns: 80 }
+const SIZE_DEFAULT: TerminalSize = { rows: 24, columns: 80 }
 
 const createBody = z
   .looseObject({

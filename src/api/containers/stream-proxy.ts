@@ -9,7 +9,7 @@ import { withoutDetachKeys } from './detach-keys.ts'
 import { FRAME_STREAMS, frame } from '../http/stream-frames.ts'
 
 /** What the client wants of the program. */
-export interface CarryOptions {
+interface CarryOptions {
   readonly hasInput: boolean
   readonly hasOutput: boolean
   readonly hasErrors: boolean

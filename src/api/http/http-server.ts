@@ -37,7 +37,7 @@ const HTTP_OPTIONS = {
 } as const
 
 /** What a server says. */
-export interface HttpAnswers {
+interface HttpAnswers {
   /** Those of every reply. */
   headers(): Readonly<Record<string, string>>
   /** Handles operating errors itself. The signal aborts when the client or the server goes. */

@@ -10,13 +10,13 @@ import { parseJson } from './go-json.ts'
 /**
  * Most bytes of a JSON body: 4 MiB; more is INVALID_ARGUMENT. A transaction takes 1.5 MiB at most.
  */
-export const JSON_BODY_BYTES_MAX = 4 * 1024 * 1024
+const JSON_BODY_BYTES_MAX = 4 * 1024 * 1024
 
 /**
  * Most values in a JSON body: names, texts, numbers, lists. They cost time, as bytes cost memory;
  * large stacks have some hundreds a service. More is INVALID_ARGUMENT.
  */
-export const JSON_VALUES_MAX = 20_000
+const JSON_VALUES_MAX = 20_000
 
 /** What a handler is given. */
 export interface ApiRequest {

@@ -8,7 +8,7 @@ import type { Reply } from './reply.ts'
 import type { ApiRequest } from './request.ts'
 
 /** Answers one request. @throws SwarmError, which becomes Docker's error body */
-export type Handler = (request: ApiRequest) => Reply | Promise<Reply>
+type Handler = (request: ApiRequest) => Reply | Promise<Reply>
 
 /** One line of an endpoint table. */
 export interface Route<H = Handler> {

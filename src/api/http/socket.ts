@@ -18,7 +18,7 @@ const SOCKET_PATH_BYTES_MAX = 107
  * on. @throws FAILED_PRECONDITION when a process answers or the path is something else;
  * INVALID_ARGUMENT when the path is too long
  */
-export async function claimSocketPath(path: string): Promise<void> {
+async function claimSocketPath(path: string): Promise<void> {
   if (Buffer.byteLength(path) > SOCKET_PATH_BYTES_MAX) {
     throw new SwarmError(
       'INVALID_ARGUMENT',

@@ -74,7 +74,7 @@ function writeBody(target: ReplyTarget, status: number, text: string, contentTyp
  * Most bytes of a request body that are read to no end, so that its sender, who may read only when
  * it has sent everything, gets the answer: 1 GiB, about a second. Then the connection is cut.
  */
-export const DISCARDED_BYTES_MAX = 2 ** 30
+const DISCARDED_BYTES_MAX = 2 ** 30
 
 function discard(message: IncomingMessage): void {
   let sizeBytes = 0

@@ -46,7 +46,7 @@ export function membersJson(members: ReadonlyMap<string, NetworkMember>): object
 }
 
 /** Docker's id of a container's place on a network. */
-export function endpointIdOf(containerId: string, networkId: string): string {
+function endpointIdOf(containerId: string, networkId: string): string {
   return createHash('sha256').update(`${containerId} ${networkId}`).digest('hex')
 }
 

@@ -8,7 +8,7 @@ import type { LinkState, SwarmControl } from '../ports.ts'
 import { PLUGINS } from '../system/plugins.ts'
 
 /** What the reader of a node must know beyond the object. */
-export interface NodeViewer {
+interface NodeViewer {
   readonly swarm: Pick<SwarmControl, 'status' | 'leaderId' | 'reachability' | 'linkState'>
   readonly cluster: Cluster | undefined
 }
@@ -73,7 +73,7 @@ export function refusalOf({
 }
 
 /** `host:port` at which a node's swarm port answers, as far as known. */
-export function swarmAddress(node: Node, swarm: Pick<SwarmControl, 'status'>): string {
+function swarmAddress(node: Node, swarm: Pick<SwarmControl, 'status'>): string {
   const known = swarm.status().remoteManagers.find((manager) => manager.nodeId === node.id)
   if (known !== undefined && known.address !== '') return known.address
   const port = node.addresses.map((address) => /\/tcp\/(\d+)/.exec(address)?.[1]).find(Boolean)

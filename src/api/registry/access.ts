@@ -14,17 +14,17 @@ import type { LocalCallers } from '../access/callers.ts'
 import type { RegistryPasswords } from './passwords.ts'
 
 /** The token of those who have no password. */
-export const LOCAL_TOKEN = 'local'
+const LOCAL_TOKEN = 'local'
 
 /** Somebody who was let in. */
-export interface Visitor {
+interface Visitor {
   readonly user: string
   /** What to send from now on. */
   readonly token: string
 }
 
 /** What decides. */
-export interface AccessParts {
+interface AccessParts {
   readonly passwords: RegistryPasswords
   readonly callers: LocalCallers | undefined
   /** Where the endpoint listens, for advice. */

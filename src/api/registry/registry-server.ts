@@ -24,7 +24,7 @@ import { document, registryRefusal } from './replies.ts'
 const TIMERS = { backoffMinMs: 1_000, backoffMaxMs: 30_000 }
 
 /** A loopback address and a port. */
-export interface RegistryAddress {
+interface RegistryAddress {
   readonly host: string
   readonly port: number
 }

@@ -26,7 +26,7 @@ export const fileBody = z
   .extend({ Name: text.default('') })
 
 /** A secret or config as a client wants it; `content` is undefined when the body has none. */
-export interface SentFile {
+interface SentFile {
   readonly spec: FileSpec
   readonly content: Uint8Array | undefined
 }

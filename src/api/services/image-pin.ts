@@ -16,7 +16,7 @@ import type { ApiComponents } from '../ports.ts'
 import { decodeRegistryAuth } from '../images/registry-auth.ts'
 
 /** How long the swarm may be asked for an image, in milliseconds; then it counts as unknown. */
-export const IMAGE_RESOLVE_MS_MAX = 5000
+const IMAGE_RESOLVE_MS_MAX = 5000
 
 /** An image's whole id, which always means the same bytes. */
 const IMAGE_ID = /^(sha256:)?[0-9a-f]{64}$/
@@ -28,7 +28,7 @@ const TAG = /:[^/]+$/
 const PINNED_NAME = /^(.+:[^/:@]+)@(sha256:[0-9a-f]{64})$/
 
 /** The result of `pinImage`. */
-export interface PinnedSpec {
+interface PinnedSpec {
   readonly spec: ServiceSpec
   readonly warnings: readonly string[]
 }

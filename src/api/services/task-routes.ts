@@ -82,7 +82,7 @@ function matches(store: StoreView, task: Task, filters: Filters): boolean {
 }
 
 /** Whether the service leaves the task as it is: scaling alone outdates nothing. */
-export function isUpToDate(store: StoreView, service: Service, task: Task): boolean {
+function isUpToDate(store: StoreView, service: Service, task: Task): boolean {
   if (isJob(service.spec)) return task.jobIteration === iterationOf(service)
   return !isDirty(store, service, task)
 }

@@ -109,7 +109,7 @@ export interface InitBody {
 }
 
 /** `POST /swarm/join`. */
-export interface JoinBody {
+interface JoinBody {
   readonly ListenAddr: string
   readonly AdvertiseAddr: string
   readonly DataPathAddr: string
@@ -129,7 +129,7 @@ export function decodeJoin(body: unknown): JoinBody {
 }
 
 /** `POST /skein/swarm/join-tokens`. */
-export interface JoinTokenRequest {
+interface JoinTokenRequest {
   readonly Role: 'manager' | 'worker'
 }
 

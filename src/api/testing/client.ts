@@ -3,7 +3,7 @@ import { request as httpRequest } from 'node:http'
 import type { IncomingHttpHeaders, IncomingMessage } from 'node:http'
 
 /** A request; a text body goes as it is, anything else as JSON. */
-export interface TestRequest {
+interface TestRequest {
   readonly method?: string
   readonly path: string
   readonly body?: unknown

@@ -57,7 +57,7 @@ const INACTIVE: SwarmStatus = {
 const TOKEN_DIGEST = '1yqdk51wvhu2jowxkvgfft3r2n3e7ynuzqh16lmwqn3lq9dz46'
 
 /** Applies transactions to the store at once, one entry each. */
-export class LocalProposer implements Proposer {
+class LocalProposer implements Proposer {
   readonly store: Store
   readonly #random: Random
 

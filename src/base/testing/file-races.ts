@@ -62,10 +62,7 @@ export class RaceScene implements AsyncDisposable {
 }
 
 /** Runs `work` and calls `interfere` at this round's moment. Losing the race may fail the work. */
-export type Race = <T>(
-  work: () => Promise<T>,
-  interfere: () => void,
-) => Promise<PromiseSettledResult<T>>
+type Race = <T>(work: () => Promise<T>, interfere: () => void) => Promise<PromiseSettledResult<T>>
 
 /**
  * Repeats `round` with a new scene for each file system call that its race makes. The last round

@@ -41,7 +41,7 @@ const TRIALS = {
 } as const satisfies Readonly<Record<string, () => string | undefined>>
 
 /** What a test may need. */
-export type Need = keyof typeof TRIALS
+type Need = keyof typeof TRIALS
 
 /** Something that is missing here, and why. */
 export interface Lack {

@@ -16,13 +16,13 @@ type Environment = Readonly<Record<string, string | undefined>>
 export const OWN_CONTEXT = 'default'
 
 /** A name for a daemon. */
-export interface HostContext {
+interface HostContext {
   readonly host: string
   readonly description: string
 }
 
 /** All contexts but `default`. */
-export interface Contexts {
+interface Contexts {
   /** The name of the one in use. */
   readonly current: string
   readonly contexts: Readonly<Record<string, HostContext>>

@@ -8,7 +8,7 @@ import { contextHost, readContexts } from './contexts.ts'
 type Environment = Readonly<Record<string, string | undefined>>
 
 /** What stands before the command. */
-export interface HostChoice {
+interface HostChoice {
   readonly host?: string | undefined
   readonly context?: string | undefined
 }

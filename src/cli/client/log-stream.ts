@@ -14,13 +14,13 @@ const RECORD_BYTES_MAX = 16 * 1024 * 1024
 const ERROR_STREAM = 3
 
 /** A piece of a program's output. */
-export interface StreamFrame {
+interface StreamFrame {
   readonly stream: 'stdout' | 'stderr'
   readonly bytes: Buffer
 }
 
 /** One record: a line, with what the daemon put before it. */
-export interface StreamRecord {
+interface StreamRecord {
   readonly stream: 'stdout' | 'stderr'
   readonly text: string
 }

@@ -15,7 +15,7 @@ const CONNECT_SECONDS_MAX = 30
 const IDLE_SECONDS_MAX = 30
 
 /** A socket of this machine that leads to the daemon of another. */
-export interface SshLink extends Disposable {
+interface SshLink extends Disposable {
   readonly socketPath: string
 }
 

@@ -14,7 +14,7 @@ import { ApiError } from './connection.ts'
 import type { ApiClient, CallOptions, Query } from './connection.ts'
 
 /** What all objects of a swarm have. */
-export interface ObjectJson {
+interface ObjectJson {
   readonly ID: string
   readonly Version: { readonly Index: number }
   readonly CreatedAt: string
@@ -90,7 +90,7 @@ export interface TaskJson extends ObjectJson {
 }
 
 /** The swarm. */
-export interface SwarmJson extends ObjectJson {
+interface SwarmJson extends ObjectJson {
   readonly Spec: ClusterSpec
   readonly JoinTokens: { readonly Worker: string; readonly Manager: string }
   readonly TLSInfo: { readonly TrustRoot: string }
@@ -178,7 +178,7 @@ export interface RemovalJson {
 }
 
 /** A step in the making of an image. */
-export interface ImageStepJson {
+interface ImageStepJson {
   readonly Id: string
   readonly Created: number
   readonly CreatedBy: string
@@ -220,7 +220,7 @@ export interface ContainerJson {
 }
 
 /** A secret or config as it is sent; `Data` in base64. */
-export interface FileBody {
+interface FileBody {
   readonly Name: string
   readonly Labels: Labels
   readonly Data: string
@@ -234,7 +234,7 @@ export interface FileJson extends ObjectJson {
 }
 
 /** A volume of this node. */
-export interface VolumeJson {
+interface VolumeJson {
   readonly Name: string
   readonly Driver: string
   readonly Scope: string

@@ -7,7 +7,7 @@ import { CommandError } from '../parser/command.ts'
 import { readFrames } from './log-stream.ts'
 
 /** What the program is given. */
-export interface SessionOptions {
+interface SessionOptions {
   readonly hasInput: boolean
   readonly hasTerminal: boolean
   /** Tells the daemon how large the terminal is. */

@@ -18,7 +18,7 @@ export const INSPECT_FLAGS: readonly Flag[] = [
 /**
  * How one object is found, and what is said when the daemon has none (by default its own words).
  */
-export interface Inspection<T> {
+interface Inspection<T> {
   /** Of the objects, if not as they are on the command line. */
   readonly names?: readonly string[]
   readonly load: (reference: string) => Promise<T>

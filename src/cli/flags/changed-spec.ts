@@ -38,7 +38,7 @@ import type { Environment } from './service-parts.ts'
 import { updateConfigOf } from './update-config.ts'
 
 /** What the change needs to know besides the flags. */
-export interface ChangeScene {
+interface ChangeScene {
   readonly environment: Environment
   /** Every name that a network of `--network-rm` or `--network-add` goes by, by what was given. */
   readonly networkNames: ReadonlyMap<string, readonly string[]>

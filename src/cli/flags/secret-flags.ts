@@ -21,7 +21,7 @@ const MODE_DEFAULT = '0444'
 const MODE_MAX = 0o7777
 
 /** What a flag asks for, before its id is known. */
-export interface AskedFile {
+interface AskedFile {
   readonly name: string
   readonly target: FileTarget
 }

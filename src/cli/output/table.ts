@@ -20,11 +20,7 @@ export type Row = Readonly<Record<string, string | boolean>>
  * A column: its heading, the member that it shows or a function that combines several, and whether
  * that names a state, which has a colour on a terminal.
  */
-export type Column = readonly [
-  head: string,
-  member: string | ((row: Row) => string),
-  kind?: 'state',
-]
+type Column = readonly [head: string, member: string | ((row: Row) => string), kind?: 'state']
 
 /** Whether `--format` asks for a table, with docker's columns or others. */
 export function isTable(given: Arguments): boolean {
@@ -32,7 +28,7 @@ export function isTable(given: Arguments): boolean {
 }
 
 /** How rows are printed. */
-export interface Listing {
+interface Listing {
   readonly columns: readonly Column[]
   readonly given: Arguments
   /** Member that `--quiet` prints. */

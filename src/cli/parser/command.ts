@@ -6,7 +6,7 @@ import type { Arguments } from './arguments.ts'
 import type { ApiClient } from '../client/connection.ts'
 
 /** What the text after a flag must be. `list` may be given many times. */
-export type FlagKind = 'boolean' | 'string' | 'list' | 'uint' | 'decimal' | 'bytes' | 'duration'
+type FlagKind = 'boolean' | 'string' | 'list' | 'uint' | 'decimal' | 'bytes' | 'duration'
 
 /** One flag of a command. */
 export interface Flag {

@@ -11,7 +11,7 @@ import type { Entry } from './entry.ts'
 import { isKind, namesOf } from './object-names.ts'
 
 /** A command line that is being typed. */
-export interface Typed {
+interface Typed {
   /** After `skein`, without what stands before the command; the last one is being typed. */
   readonly words: readonly string[]
   readonly client: ApiClient

@@ -25,7 +25,7 @@ const NAMES = {
 } as const
 
 /** What has names that a person types. */
-export type Kind = keyof typeof NAMES
+type Kind = keyof typeof NAMES
 
 export function isKind(word: string): word is Kind {
   return Object.hasOwn(NAMES, word)

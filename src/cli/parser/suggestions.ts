@@ -1,7 +1,7 @@
 /** "Did you mean": the known word that is nearest to a mistyped one. */
 
 /** The word that was probably meant; undefined: none is near. */
-export function nearest(word: string, known: Iterable<string>): string | undefined {
+function nearest(word: string, known: Iterable<string>): string | undefined {
   const typed = word.toLowerCase()
   const candidates = [...new Set(known)].filter((one) => one !== word)
   const beginsSo = candidates.filter((one) => one.toLowerCase().startsWith(typed))

@@ -16,7 +16,7 @@ export interface StackObjects {
 }
 
 /** Filters by what a member has, and the values of which it has one. */
-export type Filters = Readonly<Record<string, readonly string[]>>
+type Filters = Readonly<Record<string, readonly string[]>>
 
 /** Filters for what belongs to a stack, besides others. */
 export function stackFilters(stack: string, others: Filters = {}): Filters {

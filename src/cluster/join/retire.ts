@@ -17,7 +17,7 @@ import { votersMissedWithout, votersOf } from '../roles/votes.ts'
 import type { VotingMember } from '../roles/votes.ts'
 
 /** A member, as far as leaving concerns it. */
-export interface Leaver {
+interface Leaver {
   readonly nodeId: string
   readonly store: StoreView
   readonly proposer: Proposer

@@ -60,7 +60,7 @@ export interface NewClusterKeys {
 }
 
 /** Which join secrets to replace. */
-export interface Rotation {
+interface Rotation {
   readonly worker: boolean
   readonly manager: boolean
 }
@@ -68,7 +68,7 @@ export interface Rotation {
 const BOTH_ROLES: Rotation = { worker: true, manager: true }
 
 /** What becomes new together with the data key. */
-export interface Renewal {
+interface Renewal {
   /** Nodes that cease to be managers in the same transaction: they must not get it. */
   readonly without?: readonly string[]
   /** The root key, and all certificates with it; join tokens name the root, so they change, too. */

@@ -46,7 +46,7 @@ interface Question {
 }
 
 /** What a manager shows. */
-export interface ManagerProof {
+interface ManagerProof {
   readonly certificate: Uint8Array
   /** For those who know a former root key only. */
   readonly roots: readonly RootSuccession[]

@@ -20,7 +20,7 @@ const RAISE_METHOD = 'cluster.raiseFormat'
 const FORMAT_UNNAMED = 2
 
 /** A member, as far as this concerns it. */
-export interface Upgrader {
+interface Upgrader {
   readonly nodeId: string
   readonly store: StoreView
   readonly mesh: Pick<Mesh, 'request'>

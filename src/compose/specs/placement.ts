@@ -11,7 +11,7 @@ import type { Mount } from '../short-forms.ts'
 import { readEnvFile } from '../variable-files.ts'
 
 /** Where relative paths begin, and what the client's variables are. */
-export interface Surroundings {
+interface Surroundings {
   readonly directory: string
   readonly variables: Variables
 }

@@ -37,7 +37,7 @@ export function containerTask(definition: ContainerDefinition): Task {
 }
 
 /** What was found out for one run. */
-export interface RunSurroundings {
+interface RunSurroundings {
   readonly image: ReadyImage
   readonly directory: string
   readonly networking: TaskNetworking | undefined

@@ -63,7 +63,7 @@ export interface ContainerState {
 }
 
 /** A container as it is found on disk. */
-export interface FoundContainer {
+interface FoundContainer {
   readonly definition: ContainerDefinition
   /** Undefined: nothing is known of its life, or that was lost with the power. */
   readonly state: ContainerState | undefined

@@ -9,7 +9,7 @@ import type { MountSpec } from '../../store/specs/spec.ts'
 import { withImageVolumes } from '../../runtime/shared/mounts.ts'
 
 /** A container's mounts, each with a path or a name. */
-export interface NamedMounts {
+interface NamedMounts {
   readonly mounts: readonly MountSpec[]
   /** Names of volumes that were made for it. */
   readonly ownVolumes: readonly string[]

@@ -50,7 +50,7 @@ const ID_BYTES = 32
 const NAME = /^[a-zA-Z0-9][a-zA-Z0-9_.-]+$/
 
 /** What containers of one node are built from. */
-export interface LocalContainersComponents {
+interface LocalContainersComponents {
   readonly executor: Executor
   readonly images: Images
   readonly volumes: NodeVolumes & TaskVolumes & VolumeClaims
@@ -66,12 +66,12 @@ export interface LocalContainersComponents {
 }
 
 /** Keeps volumes from being removed while a container that does not run has them. */
-export interface VolumeClaims {
+interface VolumeClaims {
   claim(containerId: string, names: readonly string[]): Promise<void>
 }
 
 /** A container as others see it. */
-export interface ListedContainer {
+interface ListedContainer {
   readonly id: string
   readonly name: string
   readonly task: Task

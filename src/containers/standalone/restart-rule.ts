@@ -11,7 +11,7 @@ const DELAY_MS_MAX = 60_000
 const STEADY_MS = 10_000
 
 /** A run that is over. */
-export interface EndedRun {
+interface EndedRun {
   readonly exitCode: number
   /** Undefined: nobody watched all of it. */
   readonly ranMs: number | undefined

@@ -4,7 +4,7 @@
  */
 
 /** What a client is told. */
-export interface StartFault {
+interface StartFault {
   readonly message: string
   readonly exitCode: number
 }

@@ -14,8 +14,8 @@ import { NO_INGRESS_TEXT, hasFirstIngress, needsIngress, ownIngress } from './in
 import type { Plan } from '../plan.ts'
 
 /** Range of ports that the allocator chooses from. */
-export const DYNAMIC_PORT_FIRST = 30_000
-export const DYNAMIC_PORT_LAST = 32_767
+const DYNAMIC_PORT_FIRST = 30_000
+const DYNAMIC_PORT_LAST = 32_767
 
 /** A port with everything settled but its number. */
 type WantedPort = AllocatedPort

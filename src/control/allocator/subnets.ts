@@ -35,7 +35,7 @@ export function hostCount(subnet: string): number {
 }
 
 /** Which addresses of a node's subnet are held, and how firmly. */
-export interface AddressUse {
+interface AddressUse {
   /** By tasks that run, or that their node may restart: never given twice. */
   readonly held: ReadonlySet<string>
   /** By tasks that ended but are still on record: given again only when nothing else is left. */

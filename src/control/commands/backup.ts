@@ -87,7 +87,7 @@ export function savedDefinitions(bytes: Uint8Array): readonly Saved[] {
 }
 
 /** How one object is restored. */
-export interface Restoration {
+interface Restoration {
   readonly actions: readonly Action[]
   /** Why the object does not run, and how to start it; empty if nothing is left to do. */
   readonly notes: readonly string[]

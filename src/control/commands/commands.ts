@@ -9,7 +9,6 @@ import { versionOfSpec } from '../../store/specs/spec-version.ts'
 import { features, requiredRelease } from '../../store/features.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import type { Service } from '../../store/tables/services.ts'
-import { isTerminal } from '../../store/tables/tasks.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { nodeLabelFault } from '../../store/specs/node-labels.ts'
 import { labelFault } from '../../store/specs/service-labels.ts'
@@ -54,7 +53,7 @@ export function createService(
 }
 
 /** What `service update` asks for. */
-export interface ServiceUpdate {
+interface ServiceUpdate {
   readonly id: string
   /** The version that the caller read. */
   readonly version: number
@@ -254,12 +253,6 @@ function eligibleCount(store: StoreView, service: Service): number {
   return store.list('nodes').filter((node) => isEligible(service, node)).length
 }
 
-/** Tasks of a node that have not ended. */
-export function liveTasksOfNode(store: StoreView, nodeId: string): number {
-  const tasks = store.find('tasks', 'nodeId', nodeId)
-  return tasks.filter((task) => !isTerminal(task.status.state)).length
-}
-
 function managersOf(store: StoreView): Node[] {
   return store.list('nodes').filter((node) => node.spec.Role === 'manager')
 }
@@ -280,7 +273,7 @@ function assertSpec(spec: ServiceSpec): void {
  * Most tasks of one service, at a time or, of a job, in all. Every node knows each of them, at a
  * kilobyte or two; 300 nodes with 30 replicas each have 9,000.
  */
-export const REPLICAS_MAX = 10_000
+const REPLICAS_MAX = 10_000
 
 /** @throws INVALID_ARGUMENT; what an older release took, in `stored`, may stay */
 function assertReplicas(spec: ServiceSpec, stored?: ServiceSpec): void {

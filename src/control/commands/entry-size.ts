@@ -13,7 +13,7 @@ import type { Task } from '../../store/tables/tasks.ts'
 import { TRANSACTION_BYTES_MAX } from '../../store/transactions/transaction.ts'
 
 /** Most bytes of a service's, node's, network's or swarm's spec, encoded: 500 KB. */
-export const SPEC_BYTES_MAX = 500_000
+const SPEC_BYTES_MAX = 500_000
 
 /**
  * How much a spec beyond the limit, which an older daemon took, may still grow in one update: by

@@ -7,16 +7,16 @@ import { SwarmError } from '../../base/errors.ts'
 import type { HealthcheckSpec } from '../../store/specs/spec.ts'
 
 /** 1 ms in nanoseconds: the least that Docker takes for a duration that is not 0. */
-export const HEALTH_DURATION_NS_MIN = 1_000_000
+const HEALTH_DURATION_NS_MIN = 1_000_000
 
 /** Two weeks in nanoseconds: what a timer can still count in milliseconds, and then some. */
-export const HEALTH_DURATION_NS_MAX = 14 * 24 * 3600 * 1e9
+const HEALTH_DURATION_NS_MAX = 14 * 24 * 3600 * 1e9
 
 /** Most failures in a row that a check may ask for. */
-export const HEALTH_RETRIES_MAX = 10_000
+const HEALTH_RETRIES_MAX = 10_000
 
 /** Longest test, all words together, in UTF-16 units: it travels in every task of the service. */
-export const HEALTH_TEST_LENGTH_MAX = 32 * 1024
+const HEALTH_TEST_LENGTH_MAX = 32 * 1024
 
 const DURATIONS = ['Interval', 'Timeout', 'StartPeriod', 'StartInterval'] as const
 

@@ -61,7 +61,7 @@ export function createFile(
 }
 
 /** What an update asks for. */
-export interface FileUpdate {
+interface FileUpdate {
   /** The version that the caller read. */
   readonly version: number
   readonly spec: FileSpec

@@ -33,7 +33,7 @@ const SAFE_MIN = 2
 export const REFUSALS_MAX = 20
 
 /** What is known besides the store. */
-export interface CopyMoment {
+interface CopyMoment {
   /** Wall clock: prefetched images are kept until a date. */
   readonly wallMs: number
   /** Whether a node has been down for so long that its copies do not count. */
@@ -41,7 +41,7 @@ export interface CopyMoment {
 }
 
 /** An image, and the templates of those who need it. */
-export interface NeededImage {
+interface NeededImage {
   readonly image: string
   readonly templates: readonly TaskSpec[]
 }
@@ -75,7 +75,7 @@ function creationOf(nodeId: string, image: string): Action {
  * Images of services, of the specs that a rollback returns to, and of tasks that are to run, each
  * by its {@link imageKey}.
  */
-export function neededImages(store: Pick<StoreView, 'list'>): ReadonlyMap<string, NeededImage> {
+function neededImages(store: Pick<StoreView, 'list'>): ReadonlyMap<string, NeededImage> {
   const needed = new Map<string, { readonly image: string; readonly templates: TaskSpec[] }>()
   const note = (template: TaskSpec): void => {
     const image = template.ContainerSpec.Image

@@ -25,7 +25,7 @@ import { hasStopped, isLost, isServing, mayComeBack, maybeCreateTask, type Slot 
 export const LEADER_RESTART_GRACE_MS = 15_000
 
 /** How long a replacement waits for the task before it to stop (swarmkit: 1 minute). */
-export const OLD_TASK_WAIT_MS = 60_000
+const OLD_TASK_WAIT_MS = 60_000
 
 const NANOSECONDS_PER_MS = 1_000_000
 

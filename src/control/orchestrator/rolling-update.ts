@@ -40,7 +40,7 @@ import { isSameTemplate } from './task-template.ts'
 import { awaitsVolumeOf } from '../volumes/volume-placement.ts'
 
 /** How long a new task is watched when the configuration does not say: 5 s. */
-export const UPDATE_MONITOR_DEFAULT_MS = 5_000
+const UPDATE_MONITOR_DEFAULT_MS = 5_000
 
 const NANOSECONDS_PER_MS = 1_000_000
 

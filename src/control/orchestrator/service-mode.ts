@@ -3,7 +3,7 @@ import type { ServiceSpec } from '../../store/specs/spec.ts'
 import type { Service } from '../../store/tables/services.ts'
 
 /** Kinds of services. */
-export type ServiceMode = 'replicated' | 'global' | 'replicated-job' | 'global-job'
+type ServiceMode = 'replicated' | 'global' | 'replicated-job' | 'global-job'
 
 /** The mode; none given means replicated. A null, as Go's clients may write it, is none. */
 export function serviceMode(spec: ServiceSpec): ServiceMode {

@@ -70,7 +70,7 @@ export function isWanted(task: Task): boolean {
 }
 
 /** Whether the task ended by itself and nothing is to follow. */
-export function isFinished(task: Task): boolean {
+function isFinished(task: Task): boolean {
   const { state } = task.status
   const byItself = state === 'complete' || state === 'failed' || state === 'rejected'
   return byItself && !wantsRestart(task)
@@ -123,7 +123,7 @@ export function hasStopped(store: Pick<StoreView, 'get'>, task: Task): boolean {
 }
 
 /** What a new task needs beyond its service. */
-export interface TaskSeed {
+interface TaskSeed {
   readonly number: number
   readonly nodeId: string
   readonly desiredState: 'ready' | 'running'

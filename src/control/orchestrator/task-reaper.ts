@@ -12,7 +12,7 @@ import { orphanTask } from '../node-planner.ts'
 import { finishedTask, hasStopped, isWanted, slotsOf } from './slots.ts'
 
 /** Ended tasks kept in a slot when the cluster's spec does not say. */
-export const TASK_HISTORY_DEFAULT = 5
+const TASK_HISTORY_DEFAULT = 5
 
 /** Drops what `service` no longer needs on record. */
 export function reapTasks(plan: Plan, service: Service): void {

@@ -8,7 +8,7 @@ import { isInRange, parseIpv4, parseIpv4Range } from '../../base/ipv4.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 
 /** Longest constraint text, in characters. */
-export const CONSTRAINT_LENGTH_MAX = 1024
+const CONSTRAINT_LENGTH_MAX = 1024
 
 const KEY = /^[a-z_][a-z0-9\-_.]+$/i
 const VALUE = /^[a-z0-9:\-_\s.*()?+[\]\\^$|/]+$/i

@@ -48,7 +48,7 @@ export function demandOf(
 }
 
 /** One reason to refuse a node. */
-export interface Filter {
+interface Filter {
   accepts(demand: Demand, usage: NodeUsage): boolean
   /** Docker's words for `nodes` refused nodes. */
   explain(nodes: number): string

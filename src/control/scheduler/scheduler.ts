@@ -33,7 +33,7 @@ import {
 import { dataOf } from '../volumes/volume-records.ts'
 
 /** Recent failures that make a node the last choice (swarmkit `maxFailures`). */
-export const NODE_FAILURES_MAX = 5
+const NODE_FAILURES_MAX = 5
 
 /**
  * Assigns what is pending in `plan`. `blocked` says why services of this pass have no endpoint;

@@ -32,7 +32,7 @@ import { ControlPlane } from '../control-plane.ts'
 import { ManualClock } from './manual-clock.ts'
 
 /** What an agent does with a task of this image. */
-export type Behaviour = 'run' | 'wait' | 'reject' | 'fail' | 'complete' | 'hang'
+type Behaviour = 'run' | 'wait' | 'reject' | 'fail' | 'complete' | 'hang'
 
 const STEPS: readonly TaskState[] = ['accepted', 'preparing', 'ready', 'starting', 'running']
 
@@ -307,7 +307,7 @@ export class FakeSwarm implements Proposer {
 }
 
 /** What must hold after every entry, whatever happens. */
-export function checkInvariants(store: Store): void {
+function checkInvariants(store: Store): void {
   const addresses = new Set<string>()
   for (const task of store.list('tasks')) {
     const { address } = task

@@ -18,7 +18,7 @@ import { localMounts, volumesText } from './task-volumes.ts'
 import { dataOf, volumeView } from './volume-records.ts'
 
 /** Nodes that a user chose for the slots of a service, instead of the saved ones. */
-export interface ChosenNodes {
+interface ChosenNodes {
   readonly bySlot: ReadonlyMap<number, Node>
   readonly others: Node | undefined
 }

@@ -11,7 +11,7 @@ import { hasStarted, localMounts, volumesText } from './task-volumes.ts'
 import { dataOf, volumeView } from './volume-records.ts'
 
 /** Says that a task does not have the data that its slot had before. */
-export interface MoveNotice {
+interface MoveNotice {
   readonly message: string
   /** The first node on which the slot left data. */
   readonly nodeId: string

@@ -17,7 +17,7 @@ import { hasStarted, volumesText } from './task-volumes.ts'
 import { dataOf, hasLocalData, locationOf } from './volume-records.ts'
 
 /** The node that a task must be assigned to. */
-export interface Home extends VolumeLocation {
+interface Home extends VolumeLocation {
   /** Why the node cannot run the task. Only a pinned task has a home with an obstacle. */
   readonly obstacle: string | undefined
 }

@@ -23,10 +23,10 @@ const ABANDONED_MAX = 8
 export const RELEASED_RECORDS_MAX = 1_000
 
 /** Where a slot's data is, and where it left data behind. */
-export type SlotData = Pick<SlotVolumes, 'current' | 'abandoned'>
+type SlotData = Pick<SlotVolumes, 'current' | 'abandoned'>
 
 /** A plan, or the API's store, in which volume options are already in clear text. */
-export interface VolumeView extends Pick<StoreView, 'get'> {
+interface VolumeView extends Pick<StoreView, 'get'> {
   tasksOfSlot(task: Task): readonly Task[]
   opened(task: Task): Task
 }

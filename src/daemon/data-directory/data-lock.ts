@@ -20,7 +20,7 @@ const CLAIM = `${FILE}.`
 const LOOK_EVERY_MS = 5
 
 /** A process that holds a data directory. */
-export interface LockHolder {
+interface LockHolder {
   readonly pid: number
   /** Field 22 of `/proc/PID/stat`: clock ticks after boot. */
   readonly startTime: string

@@ -10,7 +10,7 @@ import { SwarmError } from '../../base/errors.ts'
  * Bytes that a start needs at most: a test container, LevelDB's new files. Reason: about 100 KiB
  * measured.
  */
-export const START_SPACE_BYTES = 1024 * 1024
+const START_SPACE_BYTES = 1024 * 1024
 
 /** @throws STORAGE_FULL */
 export async function assertFreeSpace(directory: string): Promise<void> {

@@ -13,7 +13,7 @@ import { networkChecks } from './network-checks.ts'
 import { storageChecks } from './storage-checks.ts'
 
 /** What is examined. */
-export interface DoctorOptions {
+interface DoctorOptions {
   readonly dataDirectory: string
   /** `host:port` of the mesh. */
   readonly listenAddress: string

@@ -1,7 +1,7 @@
 /** What the doctor says of one thing, and the order in which it says it. */
 
 /** `fail`: Skein does not work so; `warn`: it works, but less or not for long. */
-export type Level = 'pass' | 'warn' | 'fail'
+type Level = 'pass' | 'warn' | 'fail'
 
 /** One line of the doctor. */
 export interface Finding {

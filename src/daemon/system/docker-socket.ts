@@ -13,7 +13,7 @@ import { errorText } from '../../base/errors.ts'
 export const DOCKER_SOCKET = '/var/run/docker.sock'
 
 /** Where things are; tests have others. */
-export interface DockerSocketPlace {
+interface DockerSocketPlace {
   readonly path: string
   /** Path of the host's Docker, if it has one. */
   readonly dockerd: string | undefined

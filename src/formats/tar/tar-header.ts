@@ -116,7 +116,7 @@ export function hasChecksum(block: Uint8Array): boolean {
 }
 
 /** What came before a header: a PAX header, GNU long names. */
-export interface HeaderPrefix {
+interface HeaderPrefix {
   readonly pax: PaxRecords
   readonly longPath?: string | undefined
   readonly longLink?: string | undefined

@@ -35,7 +35,7 @@ import type { Extent, SparseHeader, Stretch } from './tar-sparse.ts'
  * What the reader reports; of files with holes also where these are. `data` is a view into the
  * pushed chunk: use it before pulling on.
  */
-export type TarEvent =
+type TarEvent =
   | { readonly type: 'entry'; readonly entry: TarEntry }
   | Stretch
   | { readonly type: 'entryEnd' }

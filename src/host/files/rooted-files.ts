@@ -47,7 +47,7 @@ export interface Place {
 export type OpenPlace = Place & AsyncDisposable
 
 /** Options for resolving a path. */
-export interface FindOptions {
+interface FindOptions {
   /** Whether a link at the end of the path is followed. */
   readonly followsLast: boolean
   /** If present, missing parents are created, and this is called for each of them. */

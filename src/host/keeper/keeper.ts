@@ -23,12 +23,12 @@ import { KeeperLink } from './keeper-connection.ts'
 const SOCKET = 'keeper.sock'
 
 /** A keeper, or why there is none. */
-export type FoundKeeper =
+type FoundKeeper =
   | { readonly type: 'there'; readonly keeper: Keeper }
   | { readonly type: 'absent'; readonly reason: string }
 
 /** What finding a keeper takes. */
-export interface KeeperComponents {
+interface KeeperComponents {
   readonly load: NativeLoad
   readonly log: Logger
   /** From {@link callKeeper}. */

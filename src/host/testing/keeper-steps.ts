@@ -11,7 +11,7 @@ export const CALLER = '127.0.0.11'
 export const WEB_ADDRESS = '10.96.0.3'
 
 /** Where the keeper answers DNS queries. */
-export interface ResolverAddress {
+interface ResolverAddress {
   readonly host: string
   readonly port: number
 }

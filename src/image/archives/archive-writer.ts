@@ -33,7 +33,7 @@ export interface SavedImage {
 }
 
 /** An image as the documents of an archive list it. */
-export interface ListedImage {
+interface ListedImage {
   /** Its index or manifest. */
   readonly root: Descriptor
   readonly manifest: Pick<ManifestDocument, 'config' | 'layers'>

@@ -10,7 +10,7 @@ import { parseDuration, parseUint } from '../../formats/quantity.ts'
 import type { ConfigDocument } from '../oci/oci-document.ts'
 
 /** What containers of an image have unless a service says otherwise. */
-export type ImageDefaults = NonNullable<ConfigDocument['config']>
+type ImageDefaults = NonNullable<ConfigDocument['config']>
 
 type Instruction = (given: string, before: ImageDefaults) => ImageDefaults
 

@@ -14,7 +14,7 @@ import { decodedByTool } from './tool-decoder.ts'
 import type { ToolFormat } from './tool-decoder.ts'
 
 /** Bounds of one expansion. */
-export interface ExpansionLimits {
+interface ExpansionLimits {
   /** Begins the message of an error: `layer sha256:…`. */
   readonly subject: string
   readonly maxOutputBytes: number

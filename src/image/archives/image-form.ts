@@ -29,7 +29,7 @@ export function isAsWritten(content: BlobReader, { images }: ImageTree): boolean
 }
 
 /** An image in another form. */
-export interface Reformed {
+interface Reformed {
   readonly root: Digest
   /** The new manifests and indexes. */
   readonly documents: ReadonlyMap<Digest, Uint8Array>

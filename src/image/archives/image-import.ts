@@ -25,7 +25,7 @@ import { MAX_LAYER_BYTES } from '../unpack/layer-unpacker.ts'
 const subject = 'image import'
 
 /** What an image says beside its files. */
-export interface ImportOptions extends LoadOptions {
+interface ImportOptions extends LoadOptions {
   /** In full; undefined: an image without a name. */
   readonly name: string | undefined
   /** Instructions of a Dockerfile. */
@@ -36,7 +36,7 @@ export interface ImportOptions extends LoadOptions {
 }
 
 /** What came of an import. */
-export interface Imported {
+interface Imported {
   /** Of the config: Docker's image id. */
   readonly id: Digest
   /** By their names in full. */

@@ -21,13 +21,13 @@ import { verifyLayer } from '../unpack/layer-unpacker.ts'
 import type { LayerSource } from '../unpack/layer-unpacker.ts'
 
 /** Layers unpacked or fetched at once; each costs a process. */
-export const LAYERS_AT_ONCE = 2
+const LAYERS_AT_ONCE = 2
 
 /** What a name has meant so far, as far as this node can find out; asked once per name. */
-export type LatestOf = (name: string) => Promise<Target | undefined>
+type LatestOf = (name: string) => Promise<Target | undefined>
 
 /** What came of a load. */
-export interface Loaded {
+interface Loaded {
   /** For the user, in Docker's words. */
   readonly lines: readonly string[]
   /** By their names in full. */

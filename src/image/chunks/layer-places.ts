@@ -21,7 +21,7 @@ export interface LayerPlaces {
 }
 
 /** A stretch of a file. */
-export interface Stretch {
+interface Stretch {
   readonly path: string
   readonly offset: number
   readonly length: number

@@ -29,7 +29,7 @@ export interface OwnChunk {
 }
 
 /** Chunks by the beginnings of their digests, one after another. */
-export interface WantedChunks {
+interface WantedChunks {
   readonly keys: Buffer
   readonly keyBytes: number
   /** How many are of the rest; absent: unknown, and then it does not matter. */

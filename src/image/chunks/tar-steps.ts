@@ -3,12 +3,12 @@ import { startsOf, lastAtMost } from './starts.ts'
 import type { LayerIndex } from './layer-index.ts'
 
 /** What comes next: bytes of the tar, or the chunk that is needed for them. */
-export type TarStep =
+type TarStep =
   | { readonly type: 'bytes'; readonly bytes: Uint8Array }
   | { readonly type: 'chunk'; readonly chunk: number }
 
 /** Reads the content of a chunk. */
-export type ReadChunk = (chunk: number) => Promise<Uint8Array>
+type ReadChunk = (chunk: number) => Promise<Uint8Array>
 
 /** Small pieces are collected up to this size: each costs whoever reads them a call. */
 const PIECE_BYTES = 128 << 10

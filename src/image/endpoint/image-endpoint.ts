@@ -32,7 +32,7 @@ import type { WaitingBlobs } from './waiting-blobs.ts'
 const IMAGES_MAX = 10_000
 
 /** What the endpoint needs of the store. */
-export interface EndpointParts extends CommandParts {
+interface EndpointParts extends CommandParts {
   readonly random: Random
   readonly images: Pick<Images, 'ensure' | 'resolve'>
   readonly waiting: WaitingBlobs

@@ -19,7 +19,7 @@ const WAITING_MAX = 1000
 export const IDLE_MS = 60 * 60_000
 
 /** What uploads need. */
-export interface UploadParts {
+interface UploadParts {
   readonly clock: Clock
   readonly random: Random
   readonly content: ContentStore

@@ -11,7 +11,7 @@ import type { ImageTree } from '../oci/image-tree.ts'
 import type { ImageParts, LocalImages } from '../storage/local-images.ts'
 
 /** What a collection deleted. */
-export interface Collected {
+interface Collected {
   readonly blobs: number
   readonly layers: number
   /** Bytes of both. */
@@ -25,7 +25,7 @@ export interface ArrivingLayers {
 }
 
 /** How a collection is done. */
-export interface CollectionOptions {
+interface CollectionOptions {
   readonly log: Logger
   /** Images of which only some parts may be here. */
   readonly recent: readonly Digest[]

@@ -22,7 +22,7 @@ import type { UnfinishedImages } from '../storage/unfinished-images.ts'
 export const COLLECTION_INTERVAL_MS = 10 * 60_000
 
 /** What is looked at and cleaned. */
-export interface CollectorParts {
+interface CollectorParts {
   readonly clock: Clock
   readonly log: Logger
   readonly parts: ImageParts

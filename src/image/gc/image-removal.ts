@@ -9,7 +9,7 @@ import type { LocalImage } from '../storage/local-images.ts'
 import type { TagTable } from '../storage/tag-table.ts'
 
 /** A question to {@link planRemoval}. */
-export interface RemovalQuestion {
+interface RemovalQuestion {
   readonly reference: string
   readonly found: LocalImage
   readonly tree: ImageTree
@@ -20,7 +20,7 @@ export interface RemovalQuestion {
 }
 
 /** What to remove. */
-export interface RemovalPlan {
+interface RemovalPlan {
   /** Canonical names. */
   readonly names: readonly string[]
   /** Whether the image goes with its last name. */

@@ -23,7 +23,7 @@ export const UNUSED_MS = 60 * 60_000
 export type WantedImages = () => Promise<ReadonlySet<string> | undefined>
 
 /** What retention needs of its surroundings. */
-export interface RetentionComponents {
+interface RetentionComponents {
   readonly clock: Clock
   readonly log: Logger
   readonly tags: TagTable

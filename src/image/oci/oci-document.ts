@@ -126,7 +126,7 @@ const dockerArchive = z.array(
 /** A reference to a blob with its size and type. */
 export type Descriptor = z.infer<typeof descriptor>
 /** A list of manifests. */
-export type IndexDocument = z.infer<typeof index>
+type IndexDocument = z.infer<typeof index>
 /** One image for one platform. */
 export type ManifestDocument = z.infer<typeof manifest>
 /** An image's own defaults and its layers' uncompressed digests. */
@@ -135,7 +135,7 @@ export type ConfigDocument = z.infer<typeof config>
 export type DockerArchiveDocument = z.infer<typeof dockerArchive>
 
 /** What a manifest digest may stand for. */
-export type ImageDocument =
+type ImageDocument =
   | { readonly type: 'index'; readonly index: IndexDocument }
   | { readonly type: 'manifest'; readonly manifest: ManifestDocument }
 

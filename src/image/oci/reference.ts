@@ -12,7 +12,7 @@ import { isDigest } from './digest.ts'
 import type { Digest } from './digest.ts'
 
 /** A parsed reference. */
-export interface ImageReference {
+interface ImageReference {
   /** With host and path: `docker.io/library/web`. */
   readonly name: string
   readonly tag?: string

@@ -23,7 +23,7 @@ export interface GuardParts {
 }
 
 /** One question of a peer. */
-export interface FetchQuestion {
+interface FetchQuestion {
   readonly digest: Digest
   /** How far the peer's replica is; older releases do not say. */
   readonly index?: number | undefined

@@ -14,7 +14,7 @@ const NODES_AT_ONCE = 4
 const NODE_MS = 30_000
 
 /** Who is asked, and with what. */
-export interface CostParts {
+interface CostParts {
   readonly clock: Clock
   readonly peers: ImagePeers
   readonly exchange: Pick<LayerExchange, 'costFor'>

@@ -25,7 +25,7 @@ const linkAnswer = z
 const decode = bodyDecoder({ linkQuestion, linkAnswer })
 
 /** The nearest node that has an image. */
-export type NearestHolder = z.infer<typeof linkAnswer>
+type NearestHolder = z.infer<typeof linkAnswer>
 
 /** 0 is the best. */
 export function linkCost({ rttMs = 0, via }: ImageLink = {}): number {

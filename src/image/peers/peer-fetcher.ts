@@ -29,7 +29,7 @@ import { withdrawn } from '../single-flight.ts'
 import { PATIENCE_MS, StallWatch } from '../stall-watch.ts'
 
 /** What fetching needs of its surroundings. */
-export interface FetcherComponents {
+interface FetcherComponents {
   readonly clock: Clock
   readonly log: Logger
   readonly random: Random

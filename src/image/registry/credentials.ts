@@ -7,7 +7,7 @@ import { SwarmError } from '../../base/errors.ts'
 import type { RegistryCredentials } from '../ports.ts'
 
 /** What a registry wants, from `WWW-Authenticate`. */
-export type Challenge =
+type Challenge =
   | { readonly type: 'basic' }
   | { readonly type: 'bearer'; readonly realm: string; readonly service: string; scope: string }
 

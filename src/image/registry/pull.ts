@@ -16,7 +16,7 @@ import { RegistrySource } from './registry-source.ts'
 import { splitName } from './endpoints.ts'
 
 /** Where a pulled image goes. */
-export interface PullParts {
+interface PullParts {
   readonly clock: Clock
   readonly log: Logger
   readonly parts: ImageParts
@@ -24,7 +24,7 @@ export interface PullParts {
 }
 
 /** How an image is pulled. */
-export interface PullImageOptions extends LoadOptions {
+interface PullImageOptions extends LoadOptions {
   readonly signal: AbortSignal
   readonly onStep: OnStep
   /** Default: this host's. */

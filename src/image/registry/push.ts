@@ -27,14 +27,14 @@ import { hasBlob, uploadBlob } from './upload.ts'
 const UPLOADS_AT_ONCE = 3
 
 /** Where pushed images are. */
-export interface PushParts {
+interface PushParts {
   readonly clock: Clock
   readonly parts: ImageParts
   readonly local: LocalImages
 }
 
 /** Where an image goes, and who is told. */
-export interface PushOptions {
+interface PushOptions {
   readonly repository: Repository
   readonly signal: AbortSignal
   readonly onStep: OnStep

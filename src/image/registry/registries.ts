@@ -20,7 +20,7 @@ export interface RemoteImage {
 }
 
 /** Who asks, and for how long. */
-export interface AskOptions {
+interface AskOptions {
   readonly signal: AbortSignal
   readonly credentials?: RegistryCredentials | undefined
 }

@@ -28,7 +28,7 @@ export interface ClientComponents {
 }
 
 /** Which repository, and for whom. */
-export interface RepositoryPlace {
+interface RepositoryPlace {
   readonly endpoint: Endpoint
   /** `library/web` */
   readonly path: string

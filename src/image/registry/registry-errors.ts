@@ -11,7 +11,7 @@ const errorsSchema = z.object({
 })
 
 /** Where something was refused, and for which image. */
-export interface Asked {
+interface Asked {
   /** Begins the message: `image "web:1"`. */
   readonly subject: string
   readonly host: string

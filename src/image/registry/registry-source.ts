@@ -16,7 +16,7 @@ import type { OnStep } from '../ports.ts'
 import type { Repository } from './registry-client.ts'
 
 /** What the source works with. */
-export interface SourceParts {
+interface SourceParts {
   readonly clock: Clock
   readonly log: Logger
   readonly content: ContentStore

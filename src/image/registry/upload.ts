@@ -13,7 +13,7 @@ import { LayerSteps } from './progress.ts'
 import type { Repository } from './registry-client.ts'
 
 /** What an upload works with. */
-export interface UploadParts {
+interface UploadParts {
   readonly clock: Clock
   readonly content: BlobSource
   readonly repository: Repository
@@ -21,7 +21,7 @@ export interface UploadParts {
 }
 
 /** A blob that a repository is to have. */
-export interface Upload {
+interface Upload {
   readonly digest: Digest
   readonly size: number
   /** Path of another repository of the same registry that may have it. */

@@ -40,14 +40,14 @@ const READ_BYTES = 1 << 18
 const TEMPORARY_NAME_BYTES = 8
 
 /** Layers that are kept so that their tars can be had again. */
-export interface KeptLayers {
+interface KeptLayers {
   /** Undefined: not here. */
   tarBytesOf(diffId: Digest): number | undefined
   tar(diffId: Digest, offset: number): AsyncIterable<Uint8Array>
 }
 
 /** What the store needs of its surroundings. */
-export interface ContentComponents {
+interface ContentComponents {
   readonly random: Random
   readonly layers?: KeptLayers
 }

@@ -8,7 +8,7 @@ import type { Stats } from 'node:fs'
 import type { DirectoryAttributes } from '../ports.ts'
 
 /** An unpacked layer. */
-export interface LayerFiles {
+interface LayerFiles {
   readonly directory: string
   /** Paths without an entry in its archive, as byte strings. */
   readonly implied: readonly string[]

@@ -25,7 +25,7 @@ import { unpackLayer, unpackMode } from '../unpack/layer-unpacker.ts'
 import type { LayerSource, UnpackLimits } from '../unpack/layer-unpacker.ts'
 
 /** What layers need of their surroundings. */
-export interface LayerComponents {
+interface LayerComponents {
   readonly clock: Clock
   readonly log: Logger
   readonly random: Random

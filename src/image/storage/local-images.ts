@@ -215,7 +215,7 @@ function historyOf(config: ConfigDocument, sizes: readonly number[]): ImageStep[
  * Layers lowest first, each once: overlayfs refuses a directory twice. Of equal layers the topmost
  * counts: it holds all that the lower one does.
  */
-export function distinctLayers(image: PlatformImage): Digest[] {
+function distinctLayers(image: PlatformImage): Digest[] {
   const diffIds = image.config.rootfs.diff_ids
   return diffIds.filter((diffId, index) => diffIds.lastIndexOf(diffId) === index)
 }

@@ -33,7 +33,7 @@ export interface Tag extends Target {
 }
 
 /** What one write changes. */
-export interface TagChange {
+interface TagChange {
   readonly addImages?: readonly Digest[]
   /** Of `addImages`, those that were loaded without a name. */
   readonly addNameless?: readonly Digest[]

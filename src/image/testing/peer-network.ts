@@ -23,7 +23,7 @@ interface Node {
 }
 
 /** One download as it ran. */
-export interface Download {
+interface Download {
   readonly from: string
   readonly to: string
   bytes: number

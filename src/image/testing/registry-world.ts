@@ -15,7 +15,7 @@ interface StoreOptions {
 }
 
 /** Stores that end with their scope. */
-export interface RegistryWorld extends AsyncDisposable {
+interface RegistryWorld extends AsyncDisposable {
   store(options?: StoreOptions): Promise<ImageStore>
 }
 

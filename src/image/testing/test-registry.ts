@@ -10,10 +10,10 @@ import type { Digest } from '../oci/digest.ts'
 import type { Blob, Layout } from './image-fixtures.ts'
 
 /** How the registry knows who comes. */
-export type Account = { readonly type: 'basic' | 'token'; readonly user: string }
+type Account = { readonly type: 'basic' | 'token'; readonly user: string }
 
 /** Answers in place of the registry; false: it is to answer itself. */
-export type Interference = (asked: string, response: ServerResponse) => boolean
+type Interference = (asked: string, response: ServerResponse) => boolean
 
 const TOKEN = 'a-token'
 

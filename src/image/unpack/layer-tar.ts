@@ -11,7 +11,7 @@ import type { WriterOptions } from './layer-writer.ts'
 import type { UnpackSummary } from './protocol.ts'
 
 /** Where the parts go. */
-export interface LayerPlace {
+interface LayerPlace {
   /** The layer's directory. */
   readonly root: Directory
   /** An open, empty file for what the layer's files do not hold. */

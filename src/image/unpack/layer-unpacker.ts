@@ -34,7 +34,7 @@ export interface LayerSource {
 }
 
 /** Entries of one layer. */
-export const MAX_LAYER_ENTRIES = 500_000
+const MAX_LAYER_ENTRIES = 500_000
 /** Uncompressed bytes of one layer. */
 export const MAX_LAYER_BYTES = 16 * 2 ** 30
 /** Wall time of one layer; a slow board writes 5 MB/s. */
@@ -49,7 +49,7 @@ type Child = ChildProcess & {
 }
 
 /** Where a layer goes. */
-export interface UnpackTarget {
+interface UnpackTarget {
   /** For its files. */
   readonly directory: string
   /** For its description (`chunks/stored-layer.ts`). */

@@ -30,7 +30,7 @@ const ID_AT = NONCE_AT + BEACON_NONCE_BYTES
 const TAG_AT = ID_AT + IDENTIFIER_DIGITS
 
 /** One message. */
-export interface BeaconMessage {
+interface BeaconMessage {
   /** A member that misses others; a machine that wants to join; a manager that it may ask. */
   readonly type: (typeof TYPES)[number]
   readonly port: number

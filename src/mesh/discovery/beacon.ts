@@ -18,10 +18,10 @@ import type { Logger } from '../../base/log.ts'
 import { DEFAULT_MESH_PORT, isWildcard } from '../addresses.ts'
 
 /** UDP port on which all nodes listen, whatever the port of their mesh. */
-export const BEACON_PORT = DEFAULT_MESH_PORT
+const BEACON_PORT = DEFAULT_MESH_PORT
 
 /** Datagrams of a second that are looked at; all others of that second are dropped. */
-export const DATAGRAMS_PER_SECOND_MAX = 300
+const DATAGRAMS_PER_SECOND_MAX = 300
 
 const EVERYBODY_IPV4 = '255.255.255.255'
 const EVERYBODY_IPV6 = 'ff02::1'
@@ -30,7 +30,7 @@ const EVERYBODY_IPV6 = 'ff02::1'
 export type Sender = Pick<RemoteInfo, 'address' | 'port'>
 
 /** Takes what was heard. */
-export type OnDatagram = (bytes: Uint8Array, from: Sender) => void
+type OnDatagram = (bytes: Uint8Array, from: Sender) => void
 
 interface Components {
   readonly clock: Clock

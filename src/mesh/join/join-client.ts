@@ -34,7 +34,7 @@ import { expectType, JOIN_ADMIT_TIMEOUT_MS, JOIN_PROOF_TIMEOUT_MS } from './join
 import { fromWireError } from '../streams/wire-errors.ts'
 
 /** What a join is made with. */
-export interface JoinOptions {
+interface JoinOptions {
   /** The node's Ed25519 seed, 32 bytes; the member will have the same key. */
   readonly privateKeySeed: Uint8Array
   /** Managers to ask, in turn: `host:port` or multiaddrs. */
@@ -49,14 +49,14 @@ export interface JoinOptions {
 }
 
 /** What joining needs. */
-export interface JoinComponents {
+interface JoinComponents {
   readonly clock: Clock
   readonly random: Random
   readonly log: Logger
 }
 
 /** How a join ended. */
-export interface Joined {
+interface Joined {
   /** What the authority's `admit` returned. */
   readonly admission: unknown
   /** The root key that the token pinned. */

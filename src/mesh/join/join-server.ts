@@ -74,7 +74,7 @@ export interface JoinAuthority {
 }
 
 /** What a join server is built from. */
-export interface JoinServerComponents {
+interface JoinServerComponents {
   readonly clock: Clock
   readonly log: Logger
   readonly authority: JoinAuthority

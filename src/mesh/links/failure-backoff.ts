@@ -7,10 +7,10 @@ import type { Clock } from '../../base/clock.ts'
 /** Failures before any wait. */
 export const FREE_FAILURES = 10
 /** The first wait, which doubles with each further failure up to `WAIT_MAX_MS`. */
-export const WAIT_MIN_MS = 1_000
+const WAIT_MIN_MS = 1_000
 export const WAIT_MAX_MS = 60_000
 /** An address without a failure for so long is forgotten. */
-export const FORGET_AFTER_MS = 120_000
+const FORGET_AFTER_MS = 120_000
 /** Addresses remembered; the one that failed longest ago makes room. */
 export const SOURCES_MAX = 1_024
 

@@ -34,7 +34,7 @@ const RTT_INTERVAL_MS = 10_000
 const RTT_UNSETTLED_MS = 1_000
 
 /** What a link knows of its line. */
-export interface LineKnowledge {
+interface LineKnowledge {
   /** Undefined before the first answer. */
   readonly lateMs: number | undefined
   readonly isSettled: boolean

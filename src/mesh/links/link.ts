@@ -34,7 +34,7 @@ import { TwinWatch } from './duplicate-identity.ts'
 import { peerSupports } from './peer-features.ts'
 
 /** A session that lasted so long ended for another reason than the one before. */
-export const STABLE_SESSION_MS = 2_000
+const STABLE_SESSION_MS = 2_000
 /** How often a dial's timeout is lengthened for slow boards, busy hosts and long lines. */
 const DIAL_PATIENCE_MAX = 3
 /** Addresses tried before others have their turn to dial; the next turn goes on with the rest. */
@@ -46,9 +46,9 @@ const LONG_QUIET_MS = 10_000
 /** Round trips of such a link are measured this often; one that has become slow ends its quiet. */
 const IDLE_MEASURE_MS = 120_000
 /** How long the second session stays, so that answers on their way arrive. */
-export const DUPLICATE_GRACE_MS = 2_000
+const DUPLICATE_GRACE_MS = 2_000
 /** What a direct dial has before a way through others is sought; the larger peer id waits twice. */
-export const TUNNEL_YIELD_MS = 300
+const TUNNEL_YIELD_MS = 300
 /** How much less often a tunnel is sought that nobody can carry: news of others' links hurry it. */
 const TUNNEL_PATIENCE = 3
 /** Bound of what a slow relay adds to the time after which a silent member is dead. */

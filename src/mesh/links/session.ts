@@ -34,7 +34,7 @@ export const RAFT_FRAME_BYTES_MAX = COMMAND_BYTES_MAX + 64 * 1024
  * Bytes of Raft messages that wait for a slow peer: what Raft lets be under way, and one command
  * more. What exceeds them is dropped; Raft repeats it.
  */
-export const RAFT_QUEUE_BYTES_MAX = INFLIGHT_BYTES_MAX + RAFT_FRAME_BYTES_MAX
+const RAFT_QUEUE_BYTES_MAX = INFLIGHT_BYTES_MAX + RAFT_FRAME_BYTES_MAX
 
 /** Weight of a new sample in the smoothed round-trip time (RFC 6298: 1/8). */
 const RTT_GAIN = 1 / 8
@@ -43,7 +43,7 @@ const RTT_GAIN = 1 / 8
 export type LossReason = 'closed' | 'timeout'
 
 /** For how long nothing was heard of a peer. */
-export interface Silence {
+interface Silence {
   /** Up to the moment at which this process began not to listen, or to now. */
   readonly silentMs: number
   /** How much of it this process listened. */
@@ -51,20 +51,20 @@ export interface Silence {
 }
 
 /** What a session needs. */
-export interface SessionComponents {
+interface SessionComponents {
   readonly clock: Clock
   readonly handlers: RequestHandlers
 }
 
 /** Who talks: fixed for the life of a session. */
-export interface SessionPeers {
+interface SessionPeers {
   readonly nodeId: string
   readonly peerId: string
   readonly self: Pick<Hello, 'version' | 'nodeId' | 'incarnation' | 'format'>
 }
 
 /** What the link is told. */
-export interface SessionEvents {
+interface SessionEvents {
   onUp(session: Session): void
   onRaftFrame(body: Uint8Array): void
   /** A ping was answered after so long. */

@@ -7,7 +7,7 @@ import { INFLIGHT_BYTES_MAX } from '../../raft/runtime/options.ts'
 const OVERHEAD_BYTES = 1_024
 
 /** One append, without what differs from receiver to receiver. */
-export interface ShelvedAppend {
+interface ShelvedAppend {
   readonly digest: string
   readonly bytes: Uint8Array
   /** Members to whom this node has sent the bytes. */

@@ -27,14 +27,14 @@ import { RAFT_FRAME_BYTES_MAX } from '../links/session.ts'
 import { FEED_FIRST_BYTE, type SiteFeed } from './site-relay.ts'
 
 /** Name of the stream that carries a snapshot. */
-export const SNAPSHOT_STREAM = 'raft.snapshot'
+const SNAPSHOT_STREAM = 'raft.snapshot'
 /** Entries of several messages share a frame up to this size. */
-export const RAFT_BATCH_BYTES_MAX = 64 * 1024
+const RAFT_BATCH_BYTES_MAX = 64 * 1024
 /**
  * Time in which a peer must begin to take a snapshot; how long the whole takes is the caller's
  * signal.
  */
-export const SNAPSHOT_OPEN_TIMEOUT_MS = 5_000
+const SNAPSHOT_OPEN_TIMEOUT_MS = 5_000
 
 /** Frames that are worth compressing for a long line. */
 const PACKED_BYTES_MIN = 512
@@ -49,7 +49,7 @@ const MESSAGE_OVERHEAD_BYTES = 128
 const ENTRY_OVERHEAD_BYTES = 24
 
 /** What the transport is built from. */
-export interface RaftTransportComponents {
+interface RaftTransportComponents {
   readonly mesh: Pick<Mesh, 'openStream' | 'handleStream'> & { readonly raft: RaftLane }
   readonly log: Logger
   /** Absent: every member is sent everything. */

@@ -35,16 +35,16 @@ const UNFED_METHOD = 'raft.unfed'
 const FED_BYTES_MIN = 160
 const FED_BYTES_MAX = CONTROL_MESSAGE_BYTES_MAX / 2
 /** Time for a feeder to answer, to whom the append may still be on its way. */
-export const FEEDER_TIMEOUT_MS = 5_000
+const FEEDER_TIMEOUT_MS = 5_000
 /** The same for the leader, over the thin line. */
 const LEADER_TIMEOUT_MS = 60_000
 /** For how long a feeder that failed a worker is not named to it. */
-export const SHUN_MS = 5 * 60_000
+const SHUN_MS = 5 * 60_000
 /** Appends of one sender that wait for a fetch, their own or an earlier one; more are dropped. */
 const WAITING_MAX = 512
 
 /** What a feed is built from. */
-export interface SiteFeedComponents {
+interface SiteFeedComponents {
   readonly mesh: Pick<Mesh, 'handle' | 'request' | 'peers'>
   readonly clock: Clock
   readonly log: Logger

@@ -18,7 +18,7 @@ import { SEND_BYTES_MAX } from './frames.ts'
 /** Queue that bulk may build up when the window is larger than `WINDOW_BYTES_SMALL`. */
 export const TARGET_DELAY_MS = 100
 /** Queue that it may build up when the window is small. */
-export const SMALL_TARGET_DELAY_MS = 300
+const SMALL_TARGET_DELAY_MS = 300
 /** Bounds of the window, and what counts as small. It begins at the lower one. */
 export const WINDOW_BYTES_MIN = 16 * 1024
 export const WINDOW_BYTES_SMALL = 256 * 1024

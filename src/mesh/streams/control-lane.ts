@@ -18,11 +18,11 @@ import { CONTROL_MESSAGE_BYTES_MAX, REQUEST_TIMEOUT_MS, type RequestOptions } fr
 import { fromWireError, toWireError } from './wire-errors.ts'
 
 /** Bytes that wait for a peer that reads slowly; requests beyond are refused. */
-export const CONTROL_QUEUE_BYTES_MAX = 8 * 1024 * 1024
+const CONTROL_QUEUE_BYTES_MAX = 8 * 1024 * 1024
 /** Requests of one peer that may be answered at the same time; more are refused. */
-export const INBOUND_REQUESTS_MAX = 512
+const INBOUND_REQUESTS_MAX = 512
 /** Requests to one peer that may wait for an answer; more are refused. */
-export const OUTBOUND_REQUESTS_MAX = 2048
+const OUTBOUND_REQUESTS_MAX = 2048
 
 /** Pings without an answer that are remembered; on a slow line several are under way. */
 const PINGS_MAX = 64
@@ -34,14 +34,14 @@ export type RequestHandlers = ReadonlyMap<
 >
 
 /** What a lane is built from. */
-export interface ControlLaneComponents {
+interface ControlLaneComponents {
   readonly clock: Clock
   readonly stream: MuxedStream
   readonly handlers: RequestHandlers
 }
 
 /** What the session is told. */
-export interface ControlLaneEvents {
+interface ControlLaneEvents {
   onBytes(): void
   onHello(hello: Hello): void
   onRoundTrip(rttMs: number): void

@@ -22,7 +22,7 @@ export interface Hello {
 }
 
 /** Liveness probe and its echo. */
-export interface Ping {
+interface Ping {
   readonly type: 'ping' | 'pong'
   readonly id: number
 }
@@ -36,14 +36,14 @@ export interface Request {
 }
 
 /** What the handler returned. */
-export interface Answer {
+interface Answer {
   readonly type: 'answer'
   readonly id: number
   readonly body: unknown
 }
 
 /** What the handler threw. */
-export interface Failure {
+interface Failure {
   readonly type: 'failure'
   readonly id: number
   readonly code: string

@@ -24,7 +24,7 @@ import type { Duplex } from '../ports.ts'
 import { fromWireError, toWireError } from './wire-errors.ts'
 
 /** Most bytes of a header. */
-export const STREAM_HEADER_BYTES_MAX = DUPLEX_FRAME_BYTES_MAX - 1
+const STREAM_HEADER_BYTES_MAX = DUPLEX_FRAME_BYTES_MAX - 1
 /** What the reader consumes before it says so, when nothing else is to be acknowledged. */
 const CONSUMED_STEP_BYTES = STREAM_CREDIT_BYTES / 4
 

@@ -8,13 +8,13 @@ import { FrameWriter } from './frame-writer.ts'
 import type { MuxedStream, StreamBytes } from '../transport/muxed-stream.ts'
 
 /** Limits of a channel. */
-export interface FrameChannelOptions {
+interface FrameChannelOptions {
   readonly frameBytesMax: number
   readonly queueBytesMax: number
 }
 
 /** What the owner of a channel is told. A SwarmError thrown by `onFrame` aborts the stream. */
-export interface FrameChannelEvents {
+interface FrameChannelEvents {
   /** Bytes came, perhaps not yet a whole frame: the peer lives. */
   onBytes(): void
   onFrame(body: Uint8Array): void

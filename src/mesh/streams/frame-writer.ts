@@ -12,7 +12,7 @@ import { encodeFrame, encodeParts, SEND_BYTES_MAX } from './frames.ts'
 import { isClogged, type MuxedStream } from '../transport/muxed-stream.ts'
 
 /** Limits of a writer. */
-export interface FrameWriterOptions {
+interface FrameWriterOptions {
   /** Most bytes that wait; what would exceed it is refused. */
   readonly queueBytesMax: number
 }

@@ -10,13 +10,13 @@
 import { SwarmError } from '../../base/errors.ts'
 
 /** Bytes before each body. */
-export const FRAME_HEADER_BYTES = 4
+const FRAME_HEADER_BYTES = 4
 
 /** One `send` never takes more, so that other streams get their turn between. */
 export const SEND_BYTES_MAX = 64 * 1024
 
 /** Most bytes of one part of a long body. */
-export const PART_BYTES_MAX = SEND_BYTES_MAX - FRAME_HEADER_BYTES
+const PART_BYTES_MAX = SEND_BYTES_MAX - FRAME_HEADER_BYTES
 
 const PART = 0x8000_0000
 const LAST = 0x4000_0000

@@ -12,7 +12,7 @@ import type { Duplex } from '../ports.ts'
 export const STREAM_PROTOCOL = '/skein/stream/1'
 
 /** Handlers by method. */
-export type StreamHandlers = ReadonlyMap<string, (header: unknown, stream: Duplex) => Promise<void>>
+type StreamHandlers = ReadonlyMap<string, (header: unknown, stream: Duplex) => Promise<void>>
 
 /** Serves one inbound stream. Rejects only on a failed assertion. */
 export async function serveStream(

@@ -12,7 +12,7 @@ import {
 } from '../../base/errors.ts'
 
 /** An error as it travels. */
-export interface WireError {
+interface WireError {
   readonly code: ErrorCode
   readonly message: string
 }

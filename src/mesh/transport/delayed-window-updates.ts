@@ -16,7 +16,7 @@ const STREAM_AT = 4
 const LENGTH_AT = 8
 
 /** Bytes as libp2p passes them; a list has `subarray` to become one piece. */
-export interface Bytes {
+interface Bytes {
   readonly byteLength: number
   subarray(): Uint8Array
 }

@@ -5,7 +5,7 @@ import type { ConnectionEncrypter, MessageStream } from '@libp2p/interface'
 export type MakeEncrypter<C, E> = (components: C) => ConnectionEncrypter<E>
 
 /** What is done to a connection. */
-export interface SecuringSteps {
+interface SecuringSteps {
   readonly before?: (connection: MessageStream) => void
   /** `secured` is what the multiplexer gets, `connection` what is below. */
   readonly after: (secured: MessageStream, connection: MessageStream) => void

@@ -42,22 +42,22 @@ export const READ_BUFFER_BYTES_MAX = 4 * 1024 * 1024
 /** Above every writer's own limit; a stream beyond it is a bug and is reset. */
 export const WRITE_BUFFER_BYTES_MAX = 8 * 1024 * 1024
 /** Streams that one peer may have open, each a client's connection, say: see `unread-bytes.ts`. */
-export const STREAMS_PER_CONNECTION_MAX = 16_384
+const STREAMS_PER_CONNECTION_MAX = 16_384
 /** Room for 1,000 members dialled from both sides, and strangers. */
-export const CONNECTIONS_MAX = 2_100
+const CONNECTIONS_MAX = 2_100
 /**
  * New connections a second from one address: many nodes may share one behind NAT or on a test host.
  */
-export const CONNECTIONS_PER_SECOND_PER_ADDRESS_MAX = 64
+const CONNECTIONS_PER_SECOND_PER_ADDRESS_MAX = 64
 /** Connections in their handshake, from all sources. */
-export const PENDING_CONNECTIONS_MAX = 4 * HANDSHAKES_PER_SOURCE_MAX
+const PENDING_CONNECTIONS_MAX = 4 * HANDSHAKES_PER_SOURCE_MAX
 /** Handshake and stream negotiation: a kilobyte each way, which some lines carry in seconds. */
 export const UPGRADE_TIMEOUT_MS = 10_000
 /** Above what callers wait, who know whether something comes. */
 const DIAL_TIMEOUT_MS = 60_000
 
 /** What the host is made of. */
-export interface HostOptions {
+interface HostOptions {
   /** Ed25519 seed, 32 bytes. */
   readonly privateKeySeed: Uint8Array
   /** Multiaddrs; empty = only dials. */
@@ -65,7 +65,7 @@ export interface HostOptions {
 }
 
 /** Who may connect. Asked at each connection, so answers may change. */
-export interface Gate extends Membership {
+interface Gate extends Membership {
   /** Whether strangers may come as far as the join protocol. */
   admitsStrangers(): boolean
 }

@@ -17,7 +17,7 @@ import { ADDON_PATH, loadAddon } from '../../host/program-files.ts'
 import { descriptorOf } from '../../host/socket-descriptor.ts'
 
 /** 1280 bytes less the headers of IPv6 and TCP. */
-export const SEGMENT_BYTES = 1220
+const SEGMENT_BYTES = 1220
 /** `TCP_MAXSEG` */
 const MAX_SEGMENT = 2
 

@@ -11,7 +11,7 @@ import { defaultCrypto } from '@libp2p/noise/crypto'
 import { SwarmError } from '../../base/errors.ts'
 
 /** Bytes of a message without content: its length in two bytes, and the proof of its sender. */
-export const BLANK_BYTES = 18
+const BLANK_BYTES = 18
 const TAG_BYTES = 16
 const NONCE_BYTES = 12
 const COUNTER_AT = 4
@@ -24,7 +24,7 @@ type Crypto = typeof defaultCrypto
 type Bytes = Parameters<Crypto['chaCha20Poly1305Encrypt']>[0]
 
 /** Encrypts or decrypts what goes one way. */
-export class TransportCipher {
+class TransportCipher {
   readonly #key: Uint8Array
   readonly #nonce = new Uint8Array(NONCE_BYTES)
   readonly #view = new DataView(this.#nonce.buffer)

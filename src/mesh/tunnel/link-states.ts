@@ -21,17 +21,17 @@ export interface Neighbour {
 }
 
 /** Changes in quick succession are one announcement. */
-export const ANNOUNCE_COALESCE_MS = 50
+const ANNOUNCE_COALESCE_MS = 50
 /** An announcement that did not arrive is repeated. */
-export const ANNOUNCE_RETRY_MS = 2_000
+const ANNOUNCE_RETRY_MS = 2_000
 /** Ids in one announcement: a node with links to more members leaves the rest out. */
 export const ANNOUNCED_IDS_MAX = 2_048
 
 /** Sends one announcement to a neighbour. @throws operating errors */
-export type SendAnnouncement = (nodeId: string, body: unknown) => Promise<unknown>
+type SendAnnouncement = (nodeId: string, body: unknown) => Promise<unknown>
 
 /** What link states are built from. */
-export interface LinkStatesComponents {
+interface LinkStatesComponents {
   readonly clock: Clock
   readonly log: Logger
   /** Members with a direct session, now. */

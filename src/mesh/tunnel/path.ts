@@ -8,7 +8,7 @@ import { SwarmError } from '../../base/errors.ts'
 import { asFields, integer } from '../streams/control-message.ts'
 
 /** Nodes that may stand between the ends. Each costs two links, its processor and its memory. */
-export const RELAYS_MAX = 2
+const RELAYS_MAX = 2
 
 /** Where this node stands in a tunnel's path. */
 export interface TunnelPlace {
@@ -19,7 +19,7 @@ export interface TunnelPlace {
 }
 
 /** Who this node is and who called it; both proven. */
-export interface Hop {
+interface Hop {
   readonly self: string
   readonly caller: string
 }

@@ -14,28 +14,24 @@ import type { Duplex, RequestOptions } from '../ports.ts'
 import type { TunnelPlace } from './path.ts'
 
 /** Tunnels that one node carries; more are refused, and the asker looks for another way. */
-export const TUNNELS_MAX = 512
+const TUNNELS_MAX = 512
 /** Tunnels that may come from one neighbour: 32 MiB at most wait for slow far ends. */
 export const TUNNELS_PER_PEER_MAX = 64
 /** Time in which the next node must take the stream. */
-export const HOP_TIMEOUT_MS = 2_000
+const HOP_TIMEOUT_MS = 2_000
 
 /** Opens a stream to a neighbour, on a link of its own. @throws UNAVAILABLE, TIMED_OUT, … */
-export type OpenHop = (
-  nodeId: string,
-  place: TunnelPlace,
-  options: RequestOptions,
-) => Promise<Duplex>
+type OpenHop = (nodeId: string, place: TunnelPlace, options: RequestOptions) => Promise<Duplex>
 
 /** What a relay is built from. */
-export interface RelayComponents {
+interface RelayComponents {
   readonly log: Logger
   readonly openHop: OpenHop
   isMember(nodeId: string): boolean
 }
 
 /** Limits of a relay. */
-export interface RelayLimits {
+interface RelayLimits {
   readonly tunnels: number
   readonly tunnelsPerPeer: number
 }

@@ -10,7 +10,7 @@ import type { Logger } from '../../base/log.ts'
 import type { LinkStates, Neighbour } from './link-states.ts'
 
 /** Neighbours that are asked whom they know, nearest first. */
-export const ASKED_MAX = 16
+const ASKED_MAX = 16
 /** Time in which they answer. */
 export const ASK_TIMEOUT_MS = 1_000
 /** Relays that a neighbour names. */
@@ -18,10 +18,10 @@ export const NAMED_RELAYS_MAX = 8
 /** A way that failed is not tried again before. */
 export const AVOID_MS = 5_000
 /** Failed ways that are remembered; the oldest makes room. */
-export const AVOIDED_MAX = 1_024
+const AVOIDED_MAX = 1_024
 
 /** What a route finder is built from. */
-export interface RouteFinderComponents {
+interface RouteFinderComponents {
   readonly clock: Clock
   readonly log: Logger
   readonly links: Pick<LinkStates, 'claims'>

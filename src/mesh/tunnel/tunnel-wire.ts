@@ -20,7 +20,7 @@ import { quietLog } from '../transport/silent-logger.ts'
 export const WIRE_QUEUE_BYTES = 128 * 1024
 
 /** Both ends of a wire as this end names them. */
-export interface WireEnds {
+interface WireEnds {
   /** Who must prove to be at the far end. */
   readonly peerId: string
   /** The node beside this one that carries the bytes. */

@@ -29,9 +29,9 @@ import type { Neighbour } from './link-states.ts'
 /** Stream between two hops of a tunnel. */
 export const TUNNEL_STREAM = 'mesh.tunnel'
 /** Request: which links the caller has. */
-export const LINKS_METHOD = 'mesh.links'
+const LINKS_METHOD = 'mesh.links'
 /** Request: which neighbours have a link to somebody. */
-export const RELAYS_METHOD = 'mesh.relays'
+const RELAYS_METHOD = 'mesh.relays'
 /** Time for a tunnel's handshake, all hops together. */
 export const TUNNEL_TIMEOUT_MS = 4_000
 
@@ -54,13 +54,13 @@ export interface TunnelGround extends Pick<Mesh, 'handle' | 'handleStream'> {
 }
 
 /** Makes connections of wires. */
-export interface WireHost {
+interface WireHost {
   upgradeOutbound(wire: MultiaddrConnection, signal: AbortSignal): Promise<Connection>
   upgradeInbound(wire: MultiaddrConnection, signal: AbortSignal): Promise<void>
 }
 
 /** What tunnels are built from. */
-export interface TunnelsComponents {
+interface TunnelsComponents {
   readonly clock: Clock
   readonly log: Logger
   readonly ground: TunnelGround

@@ -40,7 +40,7 @@ export interface CarrierComponents {
 }
 
 /** The part of the wanted plane that packets depend on. */
-export interface CarriedPlane {
+interface CarriedPlane {
   readonly nodeId: string
   readonly peers: readonly {
     readonly nodeId: string

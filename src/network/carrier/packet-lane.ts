@@ -17,7 +17,7 @@ const BATCH_BYTES = 64 * 1024
 export const RETRY_MS = 250
 
 /** Opens the stream to the lane's node. */
-export type OpenLane = (signal: AbortSignal) => Promise<RemoteConnection>
+type OpenLane = (signal: AbortSignal) => Promise<RemoteConnection>
 
 /** The way to one node. */
 export class PacketLane {

@@ -19,7 +19,7 @@ export interface Case {
 }
 
 /** A fresh driver and what is around it. */
-export interface Scene {
+interface Scene {
   readonly balancer: LoadBalancer
   readonly stage: Stage
 }

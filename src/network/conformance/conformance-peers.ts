@@ -17,7 +17,7 @@ import { resetSocket } from '../userspace/relay.ts'
 /** Where everything in the suite listens, unless a {@link Stage} says otherwise. */
 export const LOOPBACK = '127.0.0.1'
 /** The same in IPv6. */
-export const LOOPBACK_6 = '::1'
+const LOOPBACK_6 = '::1'
 /** How many clients a stage has beside the first. */
 export const NEIGHBOURS = 16
 
@@ -165,7 +165,7 @@ export class TestBackend {
 }
 
 /** Answers each line with the backend's name; ends when the client has ended. */
-export function answerLines(socket: Socket, name: string): void {
+function answerLines(socket: Socket, name: string): void {
   let rest = ''
   socket.setEncoding('utf8')
   socket.on('data', (text) => {
@@ -306,7 +306,7 @@ export async function udpBackend(
 }
 
 /** A UDP client. */
-export interface DatagramClient {
+interface DatagramClient {
   /** Sends and waits for an answer. */
   ask(text: string): Promise<string>
   send(text: string): void

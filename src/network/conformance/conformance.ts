@@ -35,7 +35,7 @@ import type { Case } from './conformance-fixture.ts'
 import type { Backend, LoadBalancer } from '../ports.ts'
 
 /** A stage that is made before the tests run. */
-export interface StageSource {
+interface StageSource {
   readonly driver: Stage['driver']
   readonly stage: () => Stage
   /** What titles end with, where a driver passes the suite twice. */

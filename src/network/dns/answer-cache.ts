@@ -7,16 +7,16 @@ import type { DecodedPacket, Packet } from 'dns-packet'
 import type { Clock } from '../../base/clock.ts'
 
 /** Most answers that are kept. */
-export const ANSWERS_MAX = 1_000
+const ANSWERS_MAX = 1_000
 
 /** Longest time that an answer counts as fresh, seconds, whatever it says itself. */
-export const TTL_MAX_S = 300
+const TTL_MAX_S = 300
 
 /** How long an answer without records counts as fresh when it does not say, seconds. */
 const NEGATIVE_TTL_S = 15
 
 /** How long an answer may be used while no server can be reached, seconds (RFC 8767 §5). */
-export const STALE_MAX_S = 24 * 60 * 60
+const STALE_MAX_S = 24 * 60 * 60
 
 /** Time to live of an answer that is no longer fresh (RFC 8767 §5). */
 const STALE_TTL_S = 30

@@ -30,7 +30,7 @@ export const LISTEN_RETRY_MS = 5_000
 const KEPT_AFTER_MS = 100
 
 /** What the service needs. */
-export interface DnsComponents {
+interface DnsComponents {
   readonly store: StoreView
   readonly ownTasks: OwnTasks
   readonly clock: Clock
@@ -43,7 +43,7 @@ export interface DnsComponents {
 }
 
 /** Whose names, and what the node can do with them. */
-export interface DnsOptions {
+interface DnsOptions {
   readonly nodeId: string
   readonly hasVirtualAddresses: boolean
   readonly routed: boolean

@@ -31,7 +31,7 @@ export interface NamesSources {
 }
 
 /** Whose names, and what the node can do with them. */
-export type NamesOptions = Pick<ServiceScene, 'nodeId' | 'hasVirtualAddresses' | 'routed'>
+type NamesOptions = Pick<ServiceScene, 'nodeId' | 'hasVirtualAddresses' | 'routed'>
 
 /** Addresses behind a name. */
 export interface NamedAddresses extends NameEntry {

@@ -19,10 +19,10 @@ import { FLAGS, edns, isFailure } from './upstream.ts'
 import type { Upstream } from './upstream.ts'
 
 /** Seconds that a service's address may be remembered: it stays while the service lives. */
-export const SERVICE_TTL_S = 10
+const SERVICE_TTL_S = 10
 
 /** Seconds for addresses of tasks, which come and go. */
-export const TASK_TTL_S = 1
+const TASK_TTL_S = 1
 
 /** Seconds that what a name means may be remembered. */
 export function ttlOf({ kind }: Pick<NamedAddresses, 'kind'>): number {
@@ -30,7 +30,7 @@ export function ttlOf({ kind }: Pick<NamedAddresses, 'kind'>): number {
 }
 
 /** Most questions that wait for upstream servers; more are refused at once. */
-export const UPSTREAM_PENDING_MAX = 1_000
+const UPSTREAM_PENDING_MAX = 1_000
 
 const RCODES = { NOERROR: 0, FORMERR: 1, SERVFAIL: 2, NXDOMAIN: 3, NOTIMP: 4, REFUSED: 5 } as const
 const IPV4_BYTES = 4

@@ -15,7 +15,7 @@ import type { Random } from '../../base/random.ts'
 import { frameOf, messagesIn } from './stream-frames.ts'
 
 /** Milliseconds that a server may take. */
-export const SERVER_TIMEOUT_MS = 2_000
+const SERVER_TIMEOUT_MS = 2_000
 
 /** How often the list of servers is gone through. */
 const ROUNDS = 2
@@ -35,7 +35,7 @@ export const FLAGS = {
 } as const
 
 /** A bit of EDNS: the client wants DNSSEC's records, too. */
-export const DNSSEC_OK = 0x8000
+const DNSSEC_OK = 0x8000
 
 /** The server cannot say: another one may. */
 const FAILURES: ReadonlySet<string> = new Set(['SERVFAIL', 'REFUSED'])
@@ -43,7 +43,7 @@ const FAILURES: ReadonlySet<string> = new Set(['SERVFAIL', 'REFUSED'])
 const TOO_OLD: ReadonlySet<string> = new Set(['FORMERR', 'NOTIMP'])
 
 /** What asking needs. */
-export interface UpstreamComponents {
+interface UpstreamComponents {
   readonly clock: Clock
   readonly random: Random
   /** Addresses with a port behind `#` where it is not 53, best first. */
@@ -51,7 +51,7 @@ export interface UpstreamComponents {
 }
 
 /** How a question is asked. */
-export interface AskOptions {
+interface AskOptions {
   /** In place of the host's. */
   readonly servers?: readonly string[] | undefined
   /** Those of {@link FLAGS} that the client set. */

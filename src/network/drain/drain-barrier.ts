@@ -50,7 +50,7 @@ const ARRIVAL_FACTOR = 4
 const NAMED_NODES_MAX = 8
 
 /** What it is built from. */
-export interface DrainComponents {
+interface DrainComponents {
   readonly store: Pick<StoreView, 'index'>
   readonly clock: Clock
   readonly log: Logger
@@ -60,7 +60,7 @@ export interface DrainComponents {
 }
 
 /** What a task waits for. */
-export interface DrainWish {
+interface DrainWish {
   /** `node`: only this node leads connections to it. */
   readonly reach: 'node' | 'swarm'
   readonly signal: AbortSignal

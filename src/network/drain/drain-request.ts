@@ -16,10 +16,10 @@ export const PROGRAMMED_METHOD = 'network.programmed'
 export const ANSWER_MS_MAX = 3_000
 
 /** Questions that wait here; a node has one under way. More are RESOURCE_EXHAUSTED. */
-export const ANSWERS_AT_ONCE_MAX = 4_096
+const ANSWERS_AT_ONCE_MAX = 4_096
 
 /** A question, and an answer. */
-export interface ProgrammedIndex {
+interface ProgrammedIndex {
   readonly index: number
 }
 

@@ -9,7 +9,7 @@ import type { PacketMark } from './placement.ts'
 import type { WantedPlacements } from './desired-placements.ts'
 
 /** What it works with. */
-export interface AppliedMarksParts {
+interface AppliedMarksParts {
   readonly marks: PacketMarks
   readonly wanted: WantedPlacements
   /** Whether the kernel refuses the services of a server. */

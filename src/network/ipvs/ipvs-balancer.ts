@@ -43,10 +43,10 @@ import type { ServerStatistics } from './statistics.ts'
 import { WantedPlacements } from './desired-placements.ts'
 
 /** Milliseconds between two looks at the whole table. */
-export const CHECK_INTERVAL_MS = 60_000
+const CHECK_INTERVAL_MS = 60_000
 
 /** Where virtual addresses come from when nothing else is said: all ranges for private use. */
-export const PRIVATE_RANGES: readonly string[] = [
+const PRIVATE_RANGES: readonly string[] = [
   '10.0.0.0/8',
   '100.64.0.0/10',
   '172.16.0.0/12',
@@ -55,7 +55,7 @@ export const PRIVATE_RANGES: readonly string[] = [
 ]
 
 /** What the driver needs. */
-export interface IpvsComponents {
+interface IpvsComponents {
   readonly native: Native
   readonly clock: Clock
   readonly log: Logger

@@ -48,13 +48,13 @@ export interface ListedService {
 }
 
 /** What to open. */
-export interface KernelTableOptions {
+interface KernelTableOptions {
   /** Path of the network namespace; without one this process's. */
   readonly netns?: string | undefined
 }
 
 /** What the table needs. */
-export interface KernelTableComponents {
+interface KernelTableComponents {
   readonly native: Native
   readonly slices: TimeSlices
 }

@@ -28,7 +28,7 @@ const MARK_MAPS = {
 export type MarkMap = keyof typeof MARK_MAPS
 
 /** An element and the map that it belongs to. */
-export interface MarkElement {
+interface MarkElement {
   readonly set: MarkMap
   readonly element: SetElement
 }

@@ -19,7 +19,7 @@ import type { HostSettings } from '../host-settings.ts'
 import { IPVS_TIMEOUTS_NAME } from '../setting-access.ts'
 
 /** Idle times of connections, seconds. */
-export const IPVS_TIMEOUTS = { tcpSeconds: 8_100, udpSeconds: 60 } as const
+const IPVS_TIMEOUTS = { tcpSeconds: 8_100, udpSeconds: 60 } as const
 
 /** Below `net/ipv4/vs/`. */
 const SETTINGS: Readonly<Record<string, string>> = {

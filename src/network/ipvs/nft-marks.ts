@@ -9,7 +9,7 @@ import type { MarkChange, PacketMarks } from './packet-marks.ts'
 import type { PacketMark } from './placement.ts'
 
 /** Where the table is. */
-export interface NftMarksOptions {
+interface NftMarksOptions {
   /** The table's name: `skein_<8>_lb`. */
   readonly table: string
   /** Path of the network namespace; without one this process's. */

@@ -28,7 +28,7 @@ import { tableService } from './table.ts'
 import type { TableDestination, TableService } from './table.ts'
 
 /** First marks of published ports. */
-export const PUBLISHED_MARK_BASE = { ipv4: 0xfe00_0000, ipv6: 0xfc00_0000 } as const
+const PUBLISHED_MARK_BASE = { ipv4: 0xfe00_0000, ipv6: 0xfc00_0000 } as const
 const PUBLISHED_MARKS = 0x100_0000
 /** What tells the mark of an IPv6 address from that of the IPv4 address that it stands for. */
 const IPV6_MARK_BIT = 0x8000_0000
@@ -58,7 +58,7 @@ export interface Placement {
 }
 
 /** In which family a server is asked; its backends have addresses of that family. */
-export type ServerFamily = 'ipv4' | 'ipv6'
+type ServerFamily = 'ipv4' | 'ipv6'
 
 /**
  * The kernel's part of a server; `missing` are schedulers that the kernel has not.
@@ -94,7 +94,7 @@ export function isPublishedMark(mark: number): boolean {
 }
 
 /** An IPv4 address, or the one that an IPv6 address stands for, as a number. */
-export function addressNumber(address: string): number {
+function addressNumber(address: string): number {
   const last = addressBytes(address).slice(-IPV4_BYTES)
   return last.reduce((number, byte) => number * 256 + byte, 0)
 }

@@ -14,7 +14,7 @@ export interface ServerStatistics {
 }
 
 /** A backend's counters. */
-export interface BackendStatistics {
+interface BackendStatistics {
   readonly address: string
   readonly port: number
   readonly weight: number

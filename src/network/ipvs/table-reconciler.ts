@@ -21,7 +21,7 @@ import type { WantedPlacements } from './desired-placements.ts'
 const ATTEMPTS_MAX = 3
 
 /** What it works with. */
-export interface TableReconcilerParts {
+interface TableReconcilerParts {
   readonly table: KernelTable
   readonly wanted: WantedPlacements
   readonly slices: TimeSlices
@@ -33,7 +33,7 @@ export interface TableReconcilerParts {
 export type Refusals = ReadonlyMap<string, string>
 
 /** What {@link TableReconciler.bring} did. */
-export interface CheckResult {
+interface CheckResult {
   /** How many operations were sent. */
   readonly repaired: number
   readonly refused: Refusals

@@ -24,7 +24,7 @@ export interface TakenRange {
 }
 
 /** A network's range and the host's address in it. */
-export type NetworkRange = Pick<LocalNetwork, 'subnet' | 'gateway'>
+type NetworkRange = Pick<LocalNetwork, 'subnet' | 'gateway'>
 
 /** Between them network, gateway, a container and broadcast find room. */
 const PREFIX_MAX = 30

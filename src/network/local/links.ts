@@ -36,7 +36,7 @@ const EVERYWHERE = '0.0.0.0/0'
 const MTU_DEFAULT = 1_500
 
 /** A bridge that is to be there. */
-export interface WantedBridge {
+interface WantedBridge {
   readonly name: string
   /** `172.18.0.1/16` */
   readonly cidr: string
@@ -45,7 +45,7 @@ export interface WantedBridge {
 }
 
 /** A container's place on a bridge. */
-export interface Cable {
+interface Cable {
   /** The host's end. */
   readonly name: string
   readonly bridge: string

@@ -32,7 +32,7 @@ export interface LocalKernelComponents {
 }
 
 /** Names, and where. */
-export interface LocalKernelOptions extends LocalLinksOptions {
+interface LocalKernelOptions extends LocalLinksOptions {
   readonly names: LocalKernelNames
 }
 

@@ -56,7 +56,7 @@ export interface LocalNetworksComponents
 }
 
 /** Where things are kept and made. */
-export interface LocalNetworksOptions {
+interface LocalNetworksOptions {
   readonly dataDirectory: string
   /** Path of the host's network namespace; without one this process's. */
   readonly netns?: string | undefined

@@ -13,7 +13,7 @@ import { keyOf } from '../dns/service-names.ts'
 const SHORT_ID_DIGITS = 12
 
 /** A container with its places. */
-export interface NamedContainer {
+interface NamedContainer {
   readonly id: string
   readonly name: string
   readonly places: readonly NetworkMember[]
@@ -21,7 +21,7 @@ export interface NamedContainer {
 }
 
 /** A network, and whether its containers have names there. */
-export interface NamingNetwork extends LocalNetwork {
+interface NamingNetwork extends LocalNetwork {
   readonly hasNames: boolean
 }
 

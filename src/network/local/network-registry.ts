@@ -28,7 +28,7 @@ const OPTIONS: readonly string[] = [MTU_OPTION, BRIDGE_OPTION]
 const DEVICE_NAME = /^[a-zA-Z][a-zA-Z0-9_.-]{0,14}$/
 
 /** What the registry needs. */
-export interface RegistryComponents {
+interface RegistryComponents {
   readonly clock: Clock
   readonly random: Random
   readonly files: NetworkFiles

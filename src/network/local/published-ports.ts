@@ -47,7 +47,7 @@ export interface PublishedPortsComponents {
 }
 
 /** Where the kernel does its part. */
-export interface PublishedPortsOptions {
+interface PublishedPortsOptions {
   readonly table: string
   readonly netns?: string | undefined
 }

@@ -17,7 +17,7 @@ import { isLoopbackAddress } from '../ports.ts'
 const SERVERS_MAX = 3
 
 /** What resolvers need. */
-export interface ResolversComponents {
+interface ResolversComponents {
   readonly clock: Clock
   readonly random: Random
   readonly log: Logger

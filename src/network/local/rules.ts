@@ -14,7 +14,7 @@ import { countRules, digestOf, tableScript } from '../nft/table-rules.ts'
 import type { TableRules } from '../nft/table-rules.ts'
 
 /** A network and its device. */
-export interface BridgedNetwork extends Pick<LocalNetwork, 'subnet' | 'isInternal'> {
+interface BridgedNetwork extends Pick<LocalNetwork, 'subnet' | 'isInternal'> {
   readonly bridge: string
 }
 

@@ -9,7 +9,7 @@ import { HEADER_BYTES, NLM_F_REQUEST } from './message.ts'
 const NLA_F_NESTED = 0x8000
 const ATTRIBUTE_HEADER_BYTES = 4
 /** An attribute's length is 16 bits. */
-export const ATTRIBUTE_BYTES_MAX = 0xffff
+const ATTRIBUTE_BYTES_MAX = 0xffff
 const INITIAL_BYTES = 4096
 
 const TEXT_ENCODER = new TextEncoder()

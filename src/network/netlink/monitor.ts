@@ -10,7 +10,7 @@ import { PROTOCOLS, RECEIVE_BYTES } from './socket.ts'
 import type { SocketOptions } from './socket.ts'
 
 /** Receives the events. A handler that throws ends the process, as any uncaught error. */
-export interface MonitorHandlers {
+interface MonitorHandlers {
   readonly onMessage: (message: NetlinkMessage) => void
   /** Events were lost (ENOBUFS), or the subscription ended by any other error. */
   readonly onLost: (error: NetlinkError) => void

@@ -34,7 +34,7 @@ const ADDRESS_BYTES = 16
 const NO_COOKIE = 0xffff_ffff
 
 /** Which sockets to list. */
-export interface SocketQuery {
+interface SocketQuery {
   readonly protocol: keyof typeof PROTOCOL_NUMBERS
   /** `ipv6` includes those that take clients of both families. */
   readonly family: 'ipv4' | 'ipv6'
@@ -74,13 +74,13 @@ export function decodeOpenSocket(message: NetlinkMessage): OpenSocket {
 }
 
 /** An end of a connection. */
-export interface ConnectionEnd {
+interface ConnectionEnd {
   readonly address: string
   readonly port: number
 }
 
 /** The process's end of a TCP connection, and the other one. */
-export interface ConnectionQuery {
+interface ConnectionQuery {
   readonly own: ConnectionEnd
   readonly other: ConnectionEnd
 }

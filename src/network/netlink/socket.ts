@@ -52,17 +52,17 @@ export const PROTOCOLS = { route: 0, diag: 4, netfilter: 12, generic: 16 } as co
 export type Protocol = keyof typeof PROTOCOLS
 
 /** Answers come at once; this is for a machine that is stuck. */
-export const EXCHANGE_TIMEOUT_MS = 10_000
+const EXCHANGE_TIMEOUT_MS = 10_000
 /** Room for answers: a dump of 100,000 entries is read while it is made, batches answer little. */
 export const RECEIVE_BYTES = 8 << 20
 /** Room for the largest request; the kernel refuses what does not fit with EMSGSIZE. */
-export const SEND_BYTES = 8 << 20
+const SEND_BYTES = 8 << 20
 /** Messages a chunk: encoding takes 2 ms or less, and the gain of larger ones is below 10 %. */
-export const CHUNK_MESSAGES = 256
+const CHUNK_MESSAGES = 256
 /** Dumps of a table that changes all the time: give up after so many. */
-export const DUMP_ATTEMPTS_MAX = 8
+const DUMP_ATTEMPTS_MAX = 8
 /** Exchanges that wait for their turn; more are refused with RESOURCE_EXHAUSTED. */
-export const QUEUED_EXCHANGES_MAX = 4096
+const QUEUED_EXCHANGES_MAX = 4096
 /** Messages that are written or read without a pause, or kilobytes written: about a millisecond. */
 const STEPS_AT_A_STRETCH = 64
 const BYTES_PER_STEP = 1024
@@ -83,7 +83,7 @@ export interface CallOptions {
 }
 
 /** A message of a batch that the kernel refused. */
-export interface BatchFailure {
+interface BatchFailure {
   /** Index in the batch. */
   readonly index: number
   readonly error: NetlinkError

@@ -6,7 +6,7 @@ import type { Native } from '../../host/addon.ts'
 import { fromNative } from './netlink-error.ts'
 
 /** Where a setting is. */
-export interface SysctlPlace {
+interface SysctlPlace {
   /** Below `/proc/sys`: `net/ipv4/ip_forward`. */
   readonly name: string
   /** Path of the network namespace; without one this process's. */

@@ -23,7 +23,7 @@ import type { SetRules } from './table-rules.ts'
 const ELEMENTS_AT_A_STRETCH = 150
 
 /** What changes in a table; sets that are not named stay as they are. */
-export interface TableChange<Name extends string> {
+interface TableChange<Name extends string> {
   /** All elements of a set. */
   readonly whole?: Readonly<Partial<Record<Name, Iterable<SetElement>>>>
   /** Elements that a set should have, or should not. */

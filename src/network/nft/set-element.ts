@@ -24,7 +24,7 @@ const ENCODERS = {
 } as const satisfies Readonly<Record<string, (text: string) => Uint8Array>>
 
 /** Type of a field. */
-export type FieldName = keyof typeof ENCODERS
+type FieldName = keyof typeof ENCODERS
 
 /** Shape of a set, or with `data` a map. */
 export interface SetType {

@@ -38,20 +38,20 @@ import type { Placement } from './placement.ts'
 import { WantedFrontends } from './desired-frontends.ts'
 
 /** How often the kernel's table is compared with what it should be, milliseconds. */
-export const VERIFY_INTERVAL_MS = 60_000
+const VERIFY_INTERVAL_MS = 60_000
 
 /** Is there where the kernel tracks SCTP. */
 const SCTP_SETTING = 'net/netfilter/nf_conntrack_sctp_timeout_established'
 
 /** What the driver needs. */
-export interface NftablesComponents {
+interface NftablesComponents {
   readonly native: Native
   readonly clock: Clock
   readonly log: Logger
 }
 
 /** Options of {@link NftablesBalancer.open}. */
-export interface NftablesOptions {
+interface NftablesOptions {
   /** The table's name: `skein_<8>_lb`. */
   readonly table: string
   /** Path of a network namespace; without one this process's. */

@@ -33,7 +33,7 @@ const ADDRESS_BYTES: Readonly<Record<AddressFamily, number>> = { ipv4: 4, ipv6: 
 const PORT_BYTES: Readonly<Record<FrontendKind, number>> = { vip: 0, port: 8, bound: 8 }
 
 /** Which map of which table. */
-export interface MapPlace {
+interface MapPlace {
   readonly map: MapName
   readonly family: AddressFamily
 }

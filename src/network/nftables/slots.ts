@@ -22,7 +22,7 @@ export const WIDE_SLOTS = [256, 1024, 4096] as const
 const SHARE_ERROR_MAX = 0.1
 
 /** Who has which slot. */
-export interface Sharing {
+interface Sharing {
   readonly how: 'spread' | 'hash'
   /** For each slot the index of a backend. */
   readonly slots: readonly number[]

@@ -39,7 +39,7 @@ export interface WayComponents {
 }
 
 /** The part of the plane that tunnels depend on. */
-export type TunnelledPlane = Pick<WantedPlane, 'tunnelAddress' | 'vxlan' | 'peers'>
+type TunnelledPlane = Pick<WantedPlane, 'tunnelAddress' | 'vxlan' | 'peers'>
 
 interface Peer {
   readonly trial: TunnelTrial

@@ -38,7 +38,7 @@ const LARGE_EVERY = 30
 export type Passing = 'all' | 'small' | 'none'
 
 /** What a trial needs. */
-export interface TrialParts {
+interface TrialParts {
   readonly clock: Pick<Clock, 'after'>
   /** Sends a request of so many bytes. */
   readonly ask: (bytes: number) => void

@@ -27,14 +27,14 @@ import { skeletonOf } from './base-ruleset.ts'
 const PROBE_ID = 'probe000'
 
 /** One thing that was tried. */
-export interface Capability {
+interface Capability {
   readonly isThere: boolean
   /** What was found, or why not; for people. */
   readonly text: string
 }
 
 /** All that was tried. */
-export interface NetworkCapabilities {
+interface NetworkCapabilities {
   readonly root: Capability
   readonly addon: Capability
   /** The plane's rules and a nat chain, by `nft`. */

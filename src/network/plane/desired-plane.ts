@@ -24,7 +24,7 @@ import { macOfNode, macOfTask, vxlanIdOf } from '../../host/kernel-names.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
 
 /** Port of VXLAN (RFC 7348), where the swarm has no other. */
-export const VXLAN_PORT = 4789
+const VXLAN_PORT = 4789
 
 /** Predefined networks that a task may be on: the way out that all have, and none at all. */
 const WAY_OUT = 'bridge'

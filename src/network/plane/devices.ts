@@ -233,7 +233,7 @@ interface DeviceValues {
 }
 
 /** A device that is to be there. */
-export interface WantedDevice {
+interface WantedDevice {
   readonly name: string
   readonly kind: LinkKind
   readonly values: DeviceValues
@@ -242,7 +242,7 @@ export interface WantedDevice {
 }
 
 /** A device that is there. */
-export interface EnsuredDevice {
+interface EnsuredDevice {
   readonly link: Link
   readonly changes: number
 }

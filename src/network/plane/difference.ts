@@ -1,7 +1,7 @@
 /** What is missing and what is too much, between what the kernel has and what it should have. */
 
 /** Two lists of the same kind. */
-export interface Difference<H, W> {
+interface Difference<H, W> {
   /** Wanted, and not there. */
   readonly missing: readonly W[]
   /** There, and not wanted. */

@@ -40,14 +40,14 @@ import type {
 export type TouchedMembers = ReadonlyMap<string, ReadonlySet<string>>
 
 /** A derived plane. */
-export interface DerivedPlane {
+interface DerivedPlane {
   readonly wanted: WantedPlane
   /** What may differ in members since the last one. */
   readonly touched: TouchedMembers
 }
 
 /** Where the plane comes from. */
-export interface PlaneSources extends Omit<PlaneScene, 'own'> {
+interface PlaneSources extends Omit<PlaneScene, 'own'> {
   readonly slices: Pick<TimeSlices, 'maybeYield'>
   /** Absent: this node's tasks are as the store says. */
   readonly ownTasks?: (() => readonly Task[]) | undefined

@@ -50,13 +50,13 @@ export const PLANE_SETS = {
 export type SetName = keyof typeof PLANE_SETS
 
 /** Sets that grow with the tasks of all nodes. */
-export type LargeSet = 'members' | 'encrypted'
+type LargeSet = 'members' | 'encrypted'
 
 /** Sets as large as this node's tasks or the nodes. */
-export type SmallSet = Exclude<SetName, LargeSet>
+type SmallSet = Exclude<SetName, LargeSet>
 
 /** All elements that the small sets of a family should have. */
-export type PlaneElements = Readonly<Record<SmallSet, readonly SetElement[]>>
+type PlaneElements = Readonly<Record<SmallSet, readonly SetElement[]>>
 
 /** The elements of the wanted plane, but for its large sets. */
 export function planeElements(wanted: WantedPlane, family: PlaneFamily): PlaneElements {

@@ -26,7 +26,7 @@ export interface AppliedPlane {
 }
 
 /** What the reconciler needs. */
-export interface PlaneComponents {
+interface PlaneComponents {
   readonly store: StoreView
   readonly plane: AppliedPlane
   readonly clock: Clock

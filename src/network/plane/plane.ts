@@ -47,7 +47,7 @@ import type { PlaneTask, WantedPlane } from './desired-plane.ts'
 import { Work } from './work.ts'
 
 /** Whose plane, and where. */
-export interface PlaneOptions {
+interface PlaneOptions {
   readonly nodeId: string
   /** Path of the network namespace; without one this process's. */
   readonly netns?: string | undefined

@@ -12,7 +12,7 @@ import { FORWARDING } from '../host-settings.ts'
 import type { HostSettings } from '../host-settings.ts'
 
 /** For whom. */
-export interface SettingsOptions {
+interface SettingsOptions {
   readonly bridge: string
   /** Devices to other nodes. */
   readonly tunnels: readonly string[]

@@ -31,7 +31,7 @@ import {
 const ONLY_CABLE: CableEnd = { device: 'eth0', ranges: ['0.0.0.0/0'] }
 
 /** A device with an address of its own, on a device of the host's. */
-export interface ExtraLink {
+interface ExtraLink {
   readonly kind: 'macvlan' | 'ipvlan'
   /** Name of the host's device. It must be there. */
   readonly parent: string
@@ -71,7 +71,7 @@ export interface CableEnd {
 }
 
 /** Where links are made. */
-export interface TaskLinksOptions {
+interface TaskLinksOptions {
   /** Path of the host's network namespace; without one this process's. */
   readonly netns?: string | undefined
   /** Where files of namespaces are made; default `/run/netns`. */

@@ -33,10 +33,10 @@ import type { TunnelPassing } from '../underlay.ts'
 import { ANY_ADDRESS } from '../ports.ts'
 
 /** Weight of a replica on this node or on one with a link of its own; replicas are equal. */
-export const WEIGHT_DIRECT = 4
+const WEIGHT_DIRECT = 4
 
 /** Weight of a replica that is reached through another node: each byte costs two links. */
-export const WEIGHT_RELAYED = 1
+const WEIGHT_RELAYED = 1
 
 /** Whose balancer this is and where it listens. */
 export interface NetworkOptions {

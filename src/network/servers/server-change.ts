@@ -2,9 +2,6 @@
 import { assert } from '../../base/assert.ts'
 import type { ServerChange, VirtualServer } from '../ports.ts'
 
-/** A change of nothing. */
-export const NO_CHANGE: ServerChange = { set: [], removed: [] }
-
 /** The change from `known`, by id, to `wanted`. A server that is the same object did not change. */
 export function changeTo(
   known: ReadonlyMap<string, VirtualServer>,

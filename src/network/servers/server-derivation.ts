@@ -22,7 +22,7 @@ import type { Passing } from '../paths/tunnel-trial.ts'
 import type { LinkState, NetworkOptions, NetworkScene } from './desired-servers.ts'
 
 /** Where the wish comes from. */
-export interface DerivationSources {
+interface DerivationSources {
   readonly store: StoreView
   readonly slices: Pick<TimeSlices, 'maybeYield'>
   /** This node's tasks as it knows them itself; absent: as the store says. */
@@ -39,8 +39,7 @@ interface SeenLink {
 }
 
 /** Whose servers, and what the node can do. */
-export type DerivationOptions = NetworkOptions &
-  Pick<NetworkScene, 'routed' | 'hasVirtualAddresses'>
+type DerivationOptions = NetworkOptions & Pick<NetworkScene, 'routed' | 'hasVirtualAddresses'>
 
 /** Derives servers by difference. */
 export class ServerDerivation {

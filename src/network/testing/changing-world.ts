@@ -139,7 +139,7 @@ const BEGINNING: Moment = [
 export const anyMoment: fc.Arbitrary<Moment> = fc.array(anyEvent, { minLength: 1, maxLength: 3 })
 
 /** Who is told what happens. */
-export interface Follower {
+interface Follower {
   /** Whether it matters. */
   noteCommit(commit: Commit): boolean
   noteOwnTasks(): void

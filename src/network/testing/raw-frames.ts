@@ -26,7 +26,7 @@ const sendTo = library.func(
 ) as Call
 
 /** Who is on both ends of a frame, and of the packet in it. */
-export interface Ends {
+interface Ends {
   readonly fromMac: string
   readonly toMac: string
   readonly from: string

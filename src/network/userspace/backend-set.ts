@@ -28,7 +28,7 @@ const RANK_RANGE = 2 ** 32
 const NO_ADDRESS = '0.0.0.0'
 
 /** A client; its address is asked for only where it matters, because that is a system call. */
-export interface Client {
+interface Client {
   /** Undefined when it is gone already. */
   readonly remoteAddress?: string | undefined
 }

@@ -33,7 +33,7 @@ import { TcpFrontend } from './tcp-frontend.ts'
 import { UdpFrontend } from './udp-frontend.ts'
 
 /** What the driver needs. */
-export interface UserspaceComponents {
+interface UserspaceComponents {
   readonly clock: Clock
   readonly random: Random
   readonly log: Logger

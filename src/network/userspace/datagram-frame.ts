@@ -7,7 +7,7 @@ const LENGTH_BYTES = 2
 const DATAGRAM_BYTES_MAX = 0xffff
 
 /** How large datagrams are, and the numbers before them. */
-export interface FrameLimits {
+interface FrameLimits {
   readonly lengthBytes: number
   readonly bytesMax: number
 }

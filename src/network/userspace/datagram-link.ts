@@ -17,7 +17,7 @@ export interface DatagramLink {
 }
 
 /** What a link tells; nothing after `onEnd`, which is called once, and not by `close`. */
-export interface DatagramEvents {
+interface DatagramEvents {
   onDatagram(datagram: Uint8Array): void
   /** The task refused, or the way to it broke. */
   onEnd(): void

@@ -13,7 +13,7 @@ import { KEEP_ALIVE_DELAY_MS } from './limits.ts'
 import { streamOfConnection } from './remote-stream.ts'
 
 /** What may end a dial early. */
-export interface DialBounds {
+interface DialBounds {
   readonly clock: Clock
   readonly timeoutMs: number
   readonly signal: AbortSignal
@@ -27,7 +27,7 @@ const SOCKET_OPTIONS = {
 }
 
 /** How a dial went: one of the two is called, once, and never before the dial is returned. */
-export interface DialEvents<T> {
+interface DialEvents<T> {
   onConnect(connection: T): void
   /** @param error TIMED_OUT, ABORTED or what the dial was cancelled with, or the socket's error */
   onFailure(error: unknown): void

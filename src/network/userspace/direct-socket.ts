@@ -12,7 +12,7 @@ import type { SocketConstructorOpts } from 'node:net'
 import { assert } from '../../base/assert.ts'
 
 /** Takes bytes; false to stop reading until `resume`. */
-export type Sink = (bytes: Uint8Array) => boolean
+type Sink = (bytes: Uint8Array) => boolean
 
 /** Most bytes of one read. */
 export const READ_BYTES_MAX = 65_536

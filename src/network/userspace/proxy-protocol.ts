@@ -14,7 +14,7 @@ const TCP_OVER_IPV6 = 0x21
 const UNSPECIFIED = 0x00
 
 /** Both ends of a client's connection, as the socket has them; without, the client is gone. */
-export interface ClientConnection {
+interface ClientConnection {
   readonly remoteAddress?: string | undefined
   readonly remotePort?: number | undefined
   readonly localAddress?: string | undefined

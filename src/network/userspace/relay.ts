@@ -17,13 +17,13 @@ import { abortReason } from './abort-reason.ts'
 import { DirectSocket } from './direct-socket.ts'
 
 /** Options of {@link Relay}. */
-export interface RelayOptions {
+interface RelayOptions {
   readonly clock: Clock
   readonly flushMs: number
 }
 
 /** Drops `stream` so that a TCP peer sees a reset, not a clean end. */
-export function resetStream(stream: Duplex, reason: Error): void {
+function resetStream(stream: Duplex, reason: Error): void {
   if (stream.destroyed) return
   if (stream instanceof Socket) resetSocket(stream)
   else stream.destroy(reason)

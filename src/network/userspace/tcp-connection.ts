@@ -23,7 +23,7 @@ import { proxyHeader } from './proxy-protocol.ts'
 import { Relay, resetSocket } from './relay.ts'
 
 /** How a client is served. */
-export interface TcpConnectionOptions {
+interface TcpConnectionOptions {
   /** As in {@link VirtualServer}. */
   readonly proxyProtocol: VirtualServer['proxyProtocol']
   /** Both sides are closed. */

@@ -52,7 +52,7 @@ export interface Tunnels {
 }
 
 /** Where tunnels are made. */
-export interface TunnelsPlace {
+interface TunnelsPlace {
   readonly native: Native
   readonly route: NetlinkSocket
   readonly nft: NftPlace

@@ -27,7 +27,7 @@ export const RAFT_ERROR_CODES = {
 export type RaftErrorCode = keyof typeof RAFT_ERROR_CODES
 
 /** Options of a new error. */
-export interface RaftErrorOptions {
+interface RaftErrorOptions {
   readonly cause?: unknown
   readonly leader?: LeaderAddress | undefined
 }

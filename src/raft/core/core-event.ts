@@ -8,10 +8,10 @@ import type { Role } from './ready.ts'
 import type { ProgressStatus } from './status.ts'
 
 /** A snapshot's position. */
-export type SnapshotId = EntryId
+type SnapshotId = EntryId
 
 /** Elections and roles. */
-export type ElectionEvent =
+type ElectionEvent =
   | { readonly type: 'roleChanged'; readonly role: Role; readonly term: Term }
   | { readonly type: 'electionStarted'; readonly term: Term }
   | {
@@ -56,7 +56,7 @@ export type ElectionEvent =
   | { readonly type: 'forgetLeaderRefused' }
 
 /** Messages of other terms. */
-export type TermEvent =
+type TermEvent =
   | {
       /** `stale`: durable entries that a later term may have replaced. */
       readonly type: 'higherTerm' | 'lowerTermIgnored' | 'staleAppendIgnored'
@@ -73,7 +73,7 @@ export type TermEvent =
     }
 
 /** Proposals. */
-export type ProposalEvent =
+type ProposalEvent =
   | {
       readonly type: 'proposalDropped'
       readonly reason: 'forwardingDisabled' | 'transfer' | 'uncommittedBytes' | 'removed'
@@ -90,7 +90,7 @@ export type ProposalEvent =
     }
 
 /** Replication. */
-export type ReplicationEvent =
+type ReplicationEvent =
   | {
       readonly type: 'appendRefused'
       readonly from: PeerId
@@ -180,7 +180,7 @@ export type LogEvent =
     }
 
 /** Membership and hand-over. */
-export type MembershipEvent =
+type MembershipEvent =
   | { readonly type: 'configurationChanged'; readonly conf: ConfState }
   | { readonly type: 'autoLeave'; readonly conf: ConfState; readonly proposed: boolean }
   | {

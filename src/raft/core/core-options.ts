@@ -8,7 +8,7 @@ import type { CoreEvent } from './core-event.ts'
 import { NO_PEER, type Entry, type Index, type PeerId } from './log/entry.ts'
 
 /** How read indexes are confirmed: by a round of heartbeats, or by the leader's lease. */
-export type ReadOnlyMode = 'safe' | 'lease'
+type ReadOnlyMode = 'safe' | 'lease'
 
 /** Options of `RaftCore.restore`. */
 export interface CoreOptions {
@@ -81,10 +81,10 @@ export interface CoreOptions {
 export interface ResolvedOptions extends Required<CoreOptions> {}
 
 /** Append messages in flight to one follower when the options do not say; etcd's usual value. */
-export const DEFAULT_INFLIGHT_MESSAGES = 256
+const DEFAULT_INFLIGHT_MESSAGES = 256
 
 /** A size limit that never binds. */
-export const UNLIMITED = Number.MAX_SAFE_INTEGER
+const UNLIMITED = Number.MAX_SAFE_INTEGER
 
 const DEFAULTS = {
   applied: 0,

@@ -72,12 +72,12 @@ export interface SnapshotRequest extends Envelope {
   readonly snapshot: Snapshot
 }
 
-export interface TimeoutNow extends Envelope {
+interface TimeoutNow extends Envelope {
   readonly type: 'timeoutNow'
 }
 
 /** `from` is who wants to lead (a follower forwards it to the leader). */
-export interface TransferLeader extends Envelope {
+interface TransferLeader extends Envelope {
   readonly type: 'transferLeader'
 }
 
@@ -115,7 +115,7 @@ export type LocalMessage =
   | Local<'forgetLeader'>
 
 /** The runtime tells how a snapshot to `from` ended. */
-export interface SnapshotStatus extends Envelope {
+interface SnapshotStatus extends Envelope {
   readonly type: 'snapStatus'
   readonly reject: boolean
 }

@@ -15,7 +15,7 @@ import type { Tracker } from './membership/tracker.ts'
  * A member whose silence the transport notices by itself, however rarely Raft has something to say
  * to it: it lives as long as anything comes.
  */
-export interface Watched {
+interface Watched {
   /** Least time between two heartbeats that may come from there. */
   readonly beatTicks: number
   /** For how long nothing at all has come from there. */
@@ -32,7 +32,7 @@ export interface Pace {
 }
 
 /** What of a member its patience depends on. */
-export interface PacedMember {
+interface PacedMember {
   readonly id: PeerId
   readonly lead: PeerId
   readonly options: Pick<ResolvedOptions, 'electionTicks'>

@@ -29,8 +29,6 @@ import { step } from './step.ts'
 import type { StepResult } from './step-result.ts'
 import { rest, restTicks, tick } from './ticking.ts'
 
-export type { StepResult } from './step-result.ts'
-
 /** Kinds that only this member and its storage threads send. */
 const LOCAL: ReadonlySet<Message['type']> = new Set<Message['type']>([
   'hup',

@@ -11,7 +11,7 @@
 import type { Clock, Timer } from '../base/clock.ts'
 
 /** What a ticker calls. */
-export interface TickerHooks {
+interface TickerHooks {
   readonly onTick: () => void
   /** So many ticks have passed in which there was nothing to do. */
   readonly onRested: (ticks: number) => void

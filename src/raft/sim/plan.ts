@@ -39,7 +39,7 @@ export interface Weights {
 }
 
 /** What lines are like beside their delay. */
-export interface SlowLines {
+interface SlowLines {
   /** Least time between two heartbeats on some of the lines, milliseconds. */
   readonly beatMs: number
 }

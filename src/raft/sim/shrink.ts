@@ -7,7 +7,7 @@ import type { Script } from './simulation.ts'
 import type { Invariant } from './checks/verdict.ts'
 
 /** Runs a script; says which invariant it breaks. */
-export type Try = (script: Script) => Promise<Invariant | undefined>
+type Try = (script: Script) => Promise<Invariant | undefined>
 
 /** Runs that shrinking may take. */
 const TRIES_MAX = 600

@@ -29,7 +29,7 @@ export interface FileSpan {
 }
 
 /** What the files say. */
-export interface FileLogFindings extends records.LogState {
+interface FileLogFindings extends records.LogState {
   readonly spans: readonly FileSpan[]
   /** Number of the newest write found. */
   readonly sequence: number

@@ -9,7 +9,7 @@ import { encodeFooter } from './snapshot-file.ts'
 import { asStorageError } from '../base/storage-error.ts'
 
 /** What becomes of a file that is written. */
-export interface FileSinkActions {
+interface FileSinkActions {
   /** Gives the whole, durable file its name. */
   readonly publish: (sizeBytes: number, digest: string) => Promise<StoredSnapshot>
   readonly discard: () => Promise<void>
@@ -67,7 +67,7 @@ export class FileSink implements SnapshotSink {
 }
 
 /** What becomes of a partial snapshot. */
-export interface FilePartialActions {
+interface FilePartialActions {
   /** Gives the whole, durable file its name. */
   readonly publish: () => Promise<StoredSnapshot>
   /** Nobody writes to it any more. */

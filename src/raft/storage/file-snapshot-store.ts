@@ -31,7 +31,7 @@ const SUFFIX = '.snap'
 const UNFINISHED_SUFFIX = '.tmp'
 
 /** Where the snapshots live. */
-export interface FileSnapshotStoreOptions {
+interface FileSnapshotStoreOptions {
   /** A directory of the snapshots' own; made when missing. */
   readonly directory: string
   readonly log?: Logger

@@ -42,7 +42,7 @@ interface Merging {
 }
 
 /** Where the log lives. */
-export interface LevelLogStoreOptions {
+interface LevelLogStoreOptions {
   /** A directory of the log's own; made when missing. */
   readonly location: string
   readonly log?: Logger

@@ -20,7 +20,7 @@ export interface BatchSpan {
 }
 
 /** What the records say. */
-export interface LogFindings extends LogContents {
+interface LogFindings extends LogContents {
   readonly spans: readonly BatchSpan[]
   /** Number of the newest write found. */
   readonly sequence: number

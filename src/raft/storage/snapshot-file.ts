@@ -30,7 +30,7 @@ const CHUNK_BYTES = 256 * 1024
 const packr = new Packr({ useRecords: false })
 
 /** What stands at both ends of the file. */
-export interface SnapshotFrame {
+interface SnapshotFrame {
   readonly metadata: SnapshotMetadata
   readonly membership: Uint8Array
   /** Where the content begins. */

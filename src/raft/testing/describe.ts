@@ -75,12 +75,12 @@ export function describeEntry(entry: Entry): string {
 }
 
 /** `v1 l2 r3`. */
-export function describeChanges(change: ConfChange): string {
+function describeChanges(change: ConfChange): string {
   return change.changes.map(({ type, peer }) => `${CHANGE_LETTERS[type]}${peer}`).join(' ')
 }
 
 /** Go's `%q`: printable text as it is, of the rest short escapes, code points, or bytes. */
-export function quote(data: Uint8Array): string {
+function quote(data: Uint8Array): string {
   const text = decodeText(data)
   if (text !== undefined) return `"${text.replaceAll(/[^]/gu, quoteChar)}"`
   const bytes = [...data].map((byte) => {

@@ -119,7 +119,7 @@ function describeHardState({ term, vote, commit }: HardState): string {
 }
 
 /** Position and configuration of a snapshot. */
-export function describeSnapshot({ metadata: { index, term, conf } }: Snapshot): string {
+function describeSnapshot({ metadata: { index, term, conf } }: Snapshot): string {
   const state = [
     `Voters:${goSlice(conf.voters)}`,
     `VotersOutgoing:${goSlice(conf.votersOutgoing)}`,

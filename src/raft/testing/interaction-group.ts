@@ -10,7 +10,7 @@ import { ScriptNode, type NodeOptions, type Write } from './interaction-node.ts'
 import { Output } from './interaction-output.ts'
 
 /** Who gets, or loses, messages. */
-export interface Recipient {
+interface Recipient {
   readonly id: number
   readonly drop: boolean
 }

@@ -6,7 +6,7 @@ import { runQuorumCase } from './quorum-script.ts'
 import { CommandError, parseScript, type ScriptCase } from './script.ts'
 
 /** Which commands a script has. */
-export type ScriptKind = 'quorum' | 'confchange' | 'interaction'
+type ScriptKind = 'quorum' | 'confchange' | 'interaction'
 
 /** One case and what it printed. */
 export interface CaseResult {
@@ -16,7 +16,7 @@ export interface CaseResult {
 }
 
 /** The kind of a script, by its first command. */
-export function kindOfScript(cases: readonly ScriptCase[]): ScriptKind {
+function kindOfScript(cases: readonly ScriptCase[]): ScriptKind {
   const command = cases[0]?.command
   if (command === 'committed' || command === 'vote') return 'quorum'
   if (command === 'simple' || command === 'enter-joint' || command === 'leave-joint')

@@ -28,7 +28,7 @@ export interface ScriptCase {
   readonly expected: string
 }
 
-export interface ScriptArgument {
+interface ScriptArgument {
   readonly key: string
   readonly values: readonly string[]
 }

@@ -14,7 +14,7 @@ import { snapshotAt } from './core-messages.ts'
 import { EMPTY_SNAPSHOT, MemoryLog } from './memory-log.ts'
 
 /** Where a member starts. */
-export interface MemberStart {
+interface MemberStart {
   readonly voters: readonly PeerId[]
   readonly learners?: readonly PeerId[]
   /** Terms of entries 1, 2, ... */

@@ -13,9 +13,9 @@ export const TICK_MS = 500
 /** Ticks of silence after which the other side is taken for dead. */
 const SILENT_TICKS_MAX = 6
 /** A batch of entries or one command, and what is around it. */
-export const FRAME_BYTES_MAX = COMMAND_BYTES_MAX + MESSAGE_BYTES_MAX + 64 * 1024
+const FRAME_BYTES_MAX = COMMAND_BYTES_MAX + MESSAGE_BYTES_MAX + 64 * 1024
 /** Bytes that wait for a slow peer; more are dropped: Raft repeats what is not acknowledged. */
-export const QUEUE_BYTES_MAX = INFLIGHT_BYTES_MAX + FRAME_BYTES_MAX
+const QUEUE_BYTES_MAX = INFLIGHT_BYTES_MAX + FRAME_BYTES_MAX
 
 /** Why a connection ended: the other side ended it, or fell silent. */
 export type CloseReason = 'closed' | 'timeout'

@@ -9,7 +9,7 @@ import { encodeHello, type Lane } from './tcp-hello.ts'
 import { connectSecurely, type TlsSettings } from './tcp-tls.ts'
 
 /** Time in which a peer must accept, milliseconds. */
-export const CONNECT_TIMEOUT_MS = 2_000
+const CONNECT_TIMEOUT_MS = 2_000
 
 /** Who calls. */
 export interface Caller {
@@ -21,7 +21,7 @@ export interface Caller {
 }
 
 /** Who is called, and for what. */
-export interface Called {
+interface Called {
   readonly id: ServerId
   readonly address: string
   readonly lane: Lane

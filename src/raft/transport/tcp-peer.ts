@@ -42,7 +42,7 @@ export interface PeerComponents {
 }
 
 /** Who is connected, and who is told when that ends. */
-export interface PeerSettings {
+interface PeerSettings {
   readonly caller: Caller
   readonly id: ServerId
   readonly address: string

@@ -10,7 +10,7 @@ import type { Caller } from './tcp-dial.ts'
 import { TcpPeer, type PeerComponents } from './tcp-peer.ts'
 
 /** Who calls, and who is told when a connection is lost. */
-export interface PeersSettings {
+interface PeersSettings {
   readonly caller: Caller
   readonly onUnreachable: (id: ServerId, reason: CloseReason) => void
 }

@@ -15,7 +15,7 @@ import type { CheckResult } from '../executor.ts'
 import { killGroup, killGroupLeftBy } from '../../host/process-identity.ts'
 
 /** Most bytes kept of what a check prints: Docker's. */
-export const CHECK_OUTPUT_BYTES_MAX = 4096
+const CHECK_OUTPUT_BYTES_MAX = 4096
 
 /** Milliseconds that the rest of the output has to arrive after the check has ended. */
 const DRAIN_MS = 100

@@ -8,7 +8,7 @@ import { hasErrno } from '../../base/json-file.ts'
 import { ALL_CAPABILITIES, decodeCapabilityMask } from './security/capabilities.ts'
 
 /** One resource limit in the OCI form. */
-export interface ResourceLimit {
+interface ResourceLimit {
   readonly type: string
   readonly soft: number
   readonly hard: number
@@ -28,7 +28,7 @@ export interface HostLimits {
 }
 
 /** Files that a container may open unless its spec says otherwise. */
-export const NOFILE_DEFAULT = { soft: 1_048_576, hard: 1_048_576 }
+const NOFILE_DEFAULT = { soft: 1_048_576, hard: 1_048_576 }
 
 /** `RLIM_INFINITY` is 2^64-1, which no JavaScript number is: see {@link runtimeJson}. */
 const UNLIMITED = 2 ** 64

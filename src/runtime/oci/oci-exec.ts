@@ -31,7 +31,7 @@ export interface ExtraProgramParts {
 }
 
 /** The container that it is for. */
-export interface RunningContainer {
+interface RunningContainer {
   readonly files: TaskFiles
   /** Of its first process. */
   readonly pid: number

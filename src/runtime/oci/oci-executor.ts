@@ -12,7 +12,6 @@ import { existsSync } from 'node:fs'
 import { mkdir, rm } from 'node:fs/promises'
 import { isAbsolute, join } from 'node:path'
 import type { Clock } from '../../base/clock.ts'
-import { SwarmError } from '../../base/errors.ts'
 import { readTextInRoot } from '../../host/files/rooted-files.ts'
 import { SerialQueues } from '../../base/serial-queue.ts'
 import { commandLine, CONTAINER_PATH_DEFAULT, mergeEnvironment } from '../shared/command-line.ts'
@@ -80,7 +79,7 @@ export interface Confinement {
 }
 
 /** Where things are. */
-export interface OciOptions {
+interface OciOptions {
   readonly volumesDirectory: string
   /** As in `mounts.ts`. */
   readonly apiSocket?: MountPlace['apiSocket']
@@ -351,9 +350,4 @@ async function userOf(plan: TaskPlan): Promise<ContainerUser> {
   ])
   const user = container.User ?? plan.image.config.user
   return resolveUser({ user, groups: container.Groups ?? [], passwd, group })
-}
-
-/** Error for a node where nothing can run containers. */
-export function noRuntime(reasons: readonly string[]): SwarmError {
-  return new SwarmError('UNAVAILABLE', `no container runtime: ${reasons.join('; ')}`)
 }

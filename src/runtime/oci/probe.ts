@@ -41,7 +41,7 @@ export const RUNTIME_STATE_ROOT = '/run/skein'
 const UNCONFINED = ' without AppArmor and SELinux'
 
 /** What probing needs. */
-export interface ProbeComponents {
+interface ProbeComponents {
   readonly clock: Clock
   readonly random: Random
   readonly log: Logger
@@ -50,7 +50,7 @@ export interface ProbeComponents {
 }
 
 /** How to probe. */
-export interface ProbeOptions {
+interface ProbeOptions {
   readonly dataDirectory: string
   /** As in {@link OciOptions}. */
   readonly apiSocket?: MountPlace['apiSocket']
@@ -73,7 +73,7 @@ export interface RuntimeCandidate {
 }
 
 /** What was found: the first executor that works, and why others did not. */
-export interface ProbeResult {
+interface ProbeResult {
   readonly executor: OciExecutor | undefined
   /** One sentence for each candidate that was passed over. */
   readonly refusals: readonly string[]

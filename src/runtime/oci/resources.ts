@@ -34,7 +34,7 @@ const CPU_PERIOD_US = 100_000
 const CPU_QUOTA_US_MIN = 1_000
 const NANO = 1e9
 /** The least memory a container can start with, bytes: Docker's limit. */
-export const MEMORY_BYTES_MIN = 6 * 1024 * 1024
+const MEMORY_BYTES_MIN = 6 * 1024 * 1024
 
 /**
  * Translates a task's resources. A reservation of processors is a matter of scheduling alone: as

@@ -49,7 +49,7 @@ export function createOptions({ isNested }: OciRuntime): string[] {
 }
 
 /** What the runtime says of a container. */
-export interface RuntimeState {
+interface RuntimeState {
   readonly status: string
   readonly pid: number
 }

@@ -26,7 +26,7 @@ const BEGIN_MS = 5_000
 const POLL_MS = 25
 
 /** What to start. */
-export interface ProgramCommand extends Pick<ExtraProgramRequest, 'streams' | 'terminal'> {
+interface ProgramCommand extends Pick<ExtraProgramRequest, 'streams' | 'terminal'> {
   readonly argv: readonly string[]
   readonly env: Readonly<Record<string, string>>
   /** Of the program, as long as it is not known undefined. Absent: the command becomes it. */

@@ -7,7 +7,7 @@ import { callbackify } from 'node:util'
 const RETRY_MS = 10
 
 /** Where the bytes go. */
-export interface PatientTarget {
+interface PatientTarget {
   /** How many bytes it took of these, perhaps none. */
   readonly take: (bytes: Uint8Array) => number
   /** Nothing more will come. */

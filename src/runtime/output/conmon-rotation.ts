@@ -35,7 +35,7 @@ const FILL_MS_MIN = 10
 const TOLERANCE = 0.25
 
 /** One of the numbered files. */
-export interface NumberedFile {
+interface NumberedFile {
   readonly number: number
   readonly path: string
 }

@@ -18,7 +18,7 @@ const CHECK_INTERVAL_MS = 50
 const POLL_MS = 1_000
 
 /** Dependencies of a rotation. */
-export interface RotationParts {
+interface RotationParts {
   readonly clock: Clock
   readonly log: Logger
   readonly readers: OpenReaders

@@ -16,7 +16,7 @@ import type { TaskFiles } from '../shared/task-files.ts'
 export type { LogLine }
 
 /** Milliseconds between looks at a followed log. */
-export const FOLLOW_POLL_MS = 100
+const FOLLOW_POLL_MS = 100
 
 /** What to read. */
 export interface LogQuery {
@@ -29,10 +29,10 @@ export interface LogQuery {
 }
 
 /** Whether a follower may stop: the task has ended and will write no more. */
-export type IsFinished = () => Promise<boolean>
+type IsFinished = () => Promise<boolean>
 
 /** Dependencies for reading a log. */
-export interface LogParts {
+interface LogParts {
   readonly clock: Clock
   readonly isFinished: IsFinished
   /** Absent: the rotation does not keep files for this reader. */

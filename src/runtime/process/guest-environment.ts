@@ -18,7 +18,7 @@ const WITHHELD = [
 ]
 
 /** A command with its `NAME=value` environment. */
-export interface GuestCommand {
+interface GuestCommand {
   readonly argv: readonly string[]
   readonly env: readonly string[]
 }

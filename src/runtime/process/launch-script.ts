@@ -47,7 +47,7 @@ export interface Entry {
 }
 
 /** What the script must do. */
-export interface LaunchRequest extends Omit<Entry, 'root'> {
+interface LaunchRequest extends Omit<Entry, 'root'> {
   readonly mode: ProcessMode
   readonly tools: EntryTools
   /** Absolute. */

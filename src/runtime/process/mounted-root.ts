@@ -33,7 +33,7 @@ const TARGET = '/proc/self/fd/3'
 const SOURCE = '/proc/self/fd/4'
 
 /** What the overlay is made of. */
-export interface OverlayRequest {
+interface OverlayRequest {
   readonly mode: MountingMode
   /** The path of nsenter(1). */
   readonly nsenter: string

@@ -52,7 +52,7 @@ const START_TIMEOUT_MS = 30_000
 const POLL_MS = 5
 
 /** What the executor works with. */
-export interface ProcessComponents {
+interface ProcessComponents {
   readonly clock: Clock
   readonly copyLayers: LayerCopier
 }

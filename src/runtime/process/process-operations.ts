@@ -26,7 +26,7 @@ import { canMount } from './launch-script.ts'
 import type { EntryTools } from './launch-script.ts'
 
 /** What it takes. */
-export interface ProcessWorkParts {
+interface ProcessWorkParts {
   readonly clock: Clock
   readonly tools: EntryTools
 }

@@ -15,10 +15,10 @@ import { isAlive, isOfFormerRun } from '../../host/process-identity.ts'
 import type { TaskFiles } from './task-files.ts'
 
 /** Milliseconds between looks at the exit file when no hint comes. */
-export const RESCAN_MS = 5_000
+const RESCAN_MS = 5_000
 
 /** A monitor has this long, in milliseconds, to write the exit file after its process is gone. */
-export const EXIT_FILE_GRACE_MS = 1_000
+const EXIT_FILE_GRACE_MS = 1_000
 
 const GRACE_POLL_MS = 25
 

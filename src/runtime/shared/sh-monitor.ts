@@ -23,7 +23,7 @@ sync -f "$exit_file" 2>/dev/null
 `
 
 /** What the monitor runs. */
-export interface ShMonitorRequest {
+interface ShMonitorRequest {
   readonly argv: readonly string[]
   readonly cwd: string
   readonly env: Readonly<Record<string, string>>

@@ -17,7 +17,7 @@ export function stopGraceMs({ StopGracePeriod: graceNs }: ContainerSpec): number
 }
 
 /** How to stop. `send` delivers a signal and says whether there was anybody to get it. */
-export interface StopRequest {
+interface StopRequest {
   readonly signalName: string
   readonly graceMs: number
   readonly send: (signal: number) => boolean

@@ -17,7 +17,7 @@ export interface ContainerUser {
 }
 
 /** Texts of the image's databases and what is looked up in them. */
-export interface UserQuery {
+interface UserQuery {
   /** As in the image or spec; empty = root. */
   readonly user: string
   /** Extra groups, names or numbers. */

@@ -16,7 +16,7 @@ export function isOneLine(text: string): boolean {
 }
 
 /** An IP address, optionally followed by `#PORT`. */
-export function isNameserver(text: string): boolean {
+function isNameserver(text: string): boolean {
   return isIP(text.replace(/#\d{1,5}$/, '')) !== 0
 }
 

@@ -2,7 +2,7 @@
 import type { Node } from '../tables/nodes.ts'
 
 /** `metered`: each byte to or from this node costs, so an idle swarm says little there. */
-export const LINK_LABEL = 'skein.link'
+const LINK_LABEL = 'skein.link'
 const METERED = 'metered'
 /** Any name: metered workers with the same one are behind the same line. */
 export const SITE_LABEL = 'skein.site'

@@ -99,7 +99,7 @@ function expandTexts(value: unknown, expand: (text: string) => string): unknown 
 }
 
 /** What the content of a secret or config can ask for besides. */
-export interface ContentWorld {
+interface ContentWorld {
   /** The content is a secret itself: errors do not quote it. */
   readonly isSecret: boolean
   /** The task's, `NAME=value`. */

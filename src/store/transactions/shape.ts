@@ -6,7 +6,7 @@
 import { isRecord } from '../plain-value.ts'
 
 /** Longest identifier or request id, in characters. */
-export const STORED_ID_LENGTH_MAX = 64
+const STORED_ID_LENGTH_MAX = 64
 
 /** Says what is wrong with a value, or nothing. */
 export type Rule = (value: unknown) => string | undefined

@@ -13,7 +13,7 @@ import type { Draft } from './transaction.ts'
 import type { Change } from '../view.ts'
 
 /** Where staging reads what it has not written itself. */
-export interface StagingSource {
+interface StagingSource {
   readonly tables: TableDefinitions
   get<T extends TableName>(table: T, id: string): Tables[T] | undefined
   list<T extends TableName>(table: T): readonly Tables[T][]

@@ -41,7 +41,7 @@ export type UpdateAction = {
 }[TableName]
 
 /** Delete. With `version`, fails with OUT_OF_SEQUENCE when it is not the object's. */
-export interface RemoveAction {
+interface RemoveAction {
   readonly type: 'remove'
   readonly table: TableName
   readonly id: string
@@ -121,7 +121,7 @@ export interface ReloadTaskAction {
 }
 
 /** Somebody works in a task's container, as by `exec`. Changes nothing, and is noted. */
-export interface UseTaskAction {
+interface UseTaskAction {
   readonly type: 'useTask'
   readonly id: string
 }
@@ -164,7 +164,7 @@ export interface SealAction {
  * The node's report on which networks a container of its own is; none ends the attachment. The
  * rules are in `attach-container.ts`.
  */
-export interface AttachContainerAction extends ContainerPlace {
+interface AttachContainerAction extends ContainerPlace {
   readonly type: 'attachContainer'
 }
 

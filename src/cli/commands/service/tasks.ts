@@ -135,7 +135,7 @@ const COLUMNS = [
 ] as const
 
 /** What a task and its node are called. */
-export interface Names {
+interface Names {
   readonly task: string
   readonly node: string
 }

@@ -32,7 +32,7 @@ import type { Action, Proposer } from '../../../store/transactions/transaction.t
 import type { Commit } from '../../../store/view.ts'
 
 /** A membership, as far as names need it. */
-export type NamesMember = Pick<SwarmMember, 'nodeId' | 'store'> & {
+type NamesMember = Pick<SwarmMember, 'nodeId' | 'store'> & {
   readonly proposer: Proposer
   readonly raft: Pick<SwarmMember['raft'], 'leader'>
 }

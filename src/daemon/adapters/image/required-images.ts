@@ -26,7 +26,7 @@ const CONFIRM_MS = 2_000
 const REACH_MS = 2_000
 
 /** A membership, as far as images need it. */
-export interface ImageSwarm {
+interface ImageSwarm {
   readonly member:
     | {
         readonly nodeId: string

@@ -26,7 +26,7 @@ import type { MembershipNetwork } from './membership-network.ts'
 import type { PlaneTaskNetworks } from './plane-task-networks.ts'
 
 /** What a membership brings. */
-export interface OverlayMembership extends Omit<ReporterComponents, 'held'> {
+interface OverlayMembership extends Omit<ReporterComponents, 'held'> {
   readonly network: Pick<MembershipNetwork, 'names' | 'resolver'>
   readonly cables: PlaneTaskNetworks | undefined
 }

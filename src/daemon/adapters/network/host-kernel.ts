@@ -37,7 +37,7 @@ import { hostRecordFile } from './host-record.ts'
 import { PlaneTaskNetworks } from './plane-task-networks.ts'
 
 /** What choosing needs. */
-export interface KernelComponents {
+interface KernelComponents {
   readonly clock: Clock
   readonly log: Logger
   /** What the swarm says when it is asked; the node id is empty outside a swarm. */
@@ -45,7 +45,7 @@ export interface KernelComponents {
 }
 
 /** Where the daemon is, and what was asked for. */
-export interface KernelOptions {
+interface KernelOptions {
   readonly dataDirectory: string
   readonly listenAddress: string
   /** No better one than this is taken. */

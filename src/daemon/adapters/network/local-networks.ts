@@ -16,7 +16,7 @@ import type { LateSwarmFacts } from '../latest-membership.ts'
 import { readFile } from 'node:fs/promises'
 
 /** What they are built from. */
-export interface LocalNetworksParts extends Pick<LocalNetworksComponents, 'overlays'> {
+interface LocalNetworksParts extends Pick<LocalNetworksComponents, 'overlays'> {
   readonly clock: Clock
   readonly random: Random
   readonly log: Logger

@@ -56,7 +56,7 @@ export interface MembershipNetworkComponents {
 }
 
 /** Whose network, and where it listens. */
-export interface MembershipNetworkOptions {
+interface MembershipNetworkOptions {
   readonly nodeId: string
   readonly listenAddress: string
   /** Whether published ports answer in IPv6, too. */

@@ -26,7 +26,7 @@ export interface TaskPlane {
 }
 
 /** What it is built from. */
-export interface PlaneTaskNetworksComponents {
+interface PlaneTaskNetworksComponents {
   readonly native: Native
   /** For a node without a plane. */
   readonly simple: Pick<TaskNetworks, 'attach'>

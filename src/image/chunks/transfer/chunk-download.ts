@@ -77,7 +77,7 @@ export interface ExchangeComponents {
 }
 
 /** What a download works with. */
-export type DownloadParts = ExchangeComponents & { readonly layers: OwnLayers }
+type DownloadParts = ExchangeComponents & { readonly layers: OwnLayers }
 
 /** What is downloaded, and from whom. */
 export interface DownloadTask {

@@ -12,7 +12,7 @@ import { remember } from '../remember.ts'
 const ALIGNMENTS_REMEMBERED = 4
 
 /** What is known of the node that gets a frame. */
-export interface Receiver {
+interface Receiver {
   /** Its link is thin: compressing more pays. */
   readonly isThin: boolean
   /** Whole layers that it has, those first that resemble the layer most. */

@@ -48,7 +48,7 @@ export interface Frame {
 }
 
 /** How much work the compressor does. */
-export type Effort = 'little' | 'much' | 'dictionary'
+type Effort = 'little' | 'much' | 'dictionary'
 
 /** zstd's levels; with a dictionary there is little to compress. */
 const LEVELS: Readonly<Record<Effort, number>> = { little: 3, much: 5, dictionary: 9 }

@@ -86,7 +86,7 @@ export async function layerCost(
 }
 
 /** Whose cost is asked. */
-export interface CostQuestion {
+interface CostQuestion {
   readonly source: ChunkSource
   readonly diffId: Digest
   readonly nodeId: string

@@ -17,7 +17,7 @@ const PASSING_TIMES = 16
 const PASSING_MS_MIN = 2_000
 
 /** What a node would send. */
-export interface SendingLimits {
+interface SendingLimits {
   /** Bytes of content. */
   readonly sizeBytes: number
   /** How much what others got already is needed: one of {@link URGENCY}. */
@@ -27,7 +27,7 @@ export interface SendingLimits {
 }
 
 /** How a run ended. */
-export interface SendingEnd {
+interface SendingEnd {
   /** How much of it left before it was over or the link broke, from 0 to 1. */
   readonly sentPart: number
   /** Monotonic, as {@link nowMs}. */

@@ -20,10 +20,10 @@ const CTRL_ATTR_MCAST_GRP_NAME = 1
 const CTRL_ATTR_MCAST_GRP_ID = 2
 
 /** Bytes of the header that each generic message begins with. */
-export const GENL_HEADER_BYTES = 4
+const GENL_HEADER_BYTES = 4
 
 /** A family of generic netlink. */
-export interface GenericFamily {
+interface GenericFamily {
   /** Message type of its requests. */
   readonly id: number
   readonly name: string

@@ -108,13 +108,13 @@ export interface IpvsTimeouts {
 }
 
 /** A service and how it balances. */
-export interface WantedService {
+interface WantedService {
   readonly key: ServiceKey
   readonly options: ServiceOptions
 }
 
 /** A destination of a service. */
-export interface WantedDestination {
+interface WantedDestination {
   readonly service: ServiceKey
   readonly key: DestinationKey
   readonly options: DestinationOptions

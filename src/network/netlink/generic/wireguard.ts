@@ -33,7 +33,7 @@ export interface WireguardRef {
 }
 
 /** A peer that may use one IPv4 address. */
-export interface WireguardPeer {
+interface WireguardPeer {
   readonly key: string
   /** Undefined: it has none. */
   readonly address: string | undefined

@@ -49,7 +49,7 @@ const CTA_ADDRESS = {
 const CTA_PROTOCOL = { number: 1, sourcePort: 2, destinationPort: 3 } as const
 
 /** One direction of a connection. Ports are 0 for protocols without them. */
-export interface ConnectionTuple {
+interface ConnectionTuple {
   readonly source: string
   readonly sourcePort: number
   readonly destination: string

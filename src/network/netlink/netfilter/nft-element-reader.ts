@@ -20,7 +20,7 @@ import type { NftSetRef } from './nftables.ts'
 import type { NetlinkSocket } from '../socket.ts'
 
 /** How often a set is read until none is twice. */
-export const ELEMENT_READS_MAX = 8
+const ELEMENT_READS_MAX = 8
 /** Wait before another read, milliseconds, times the reads so far: a resize takes about as long. */
 const RESIZE_MS = 5
 /** Elements at a stretch, about a millisecond of work. */

@@ -34,7 +34,7 @@ import type { NftSetRef } from './nftables.ts'
 const ELEMENTS_PER_MESSAGE = 300
 
 /** What a verdict map says. */
-export interface Verdict {
+interface Verdict {
   readonly verdict: keyof typeof VERDICT_CODE
   /** Of jump and goto. */
   readonly chain?: string

@@ -11,7 +11,7 @@ import { BRIDGE_PORT, IFF_LOWER_UP, IFF_UP, IFLA, INFO, RTM, VXLAN } from './rou
 const HEADER_BYTES = 16
 
 /** Counters of a device since it was made. */
-export interface LinkStats {
+interface LinkStats {
   readonly rxPackets: number
   readonly txPackets: number
   readonly rxBytes: number

@@ -33,18 +33,18 @@ import {
 } from './route-layout.ts'
 
 /** Longest name of a device in bytes. */
-export const LINK_NAME_BYTES_MAX = 15
+const LINK_NAME_BYTES_MAX = 15
 
 /** A device: its index, or its name. */
-export type LinkRef = number | string
+type LinkRef = number | string
 
-export const MACVLAN_MODES = { private: 1, vepa: 2, bridge: 4, passthru: 8 } as const
-export const IPVLAN_MODES = { l2: 0, l3: 1, l3s: 2 } as const
-export const IPVLAN_FLAGS = { bridge: 0, private: 1, vepa: 2 } as const
+const MACVLAN_MODES = { private: 1, vepa: 2, bridge: 4, passthru: 8 } as const
+const IPVLAN_MODES = { l2: 0, l3: 1, l3s: 2 } as const
+const IPVLAN_FLAGS = { bridge: 0, private: 1, vepa: 2 } as const
 const ADDRESS_GENERATION_NONE = 1
 
 /** What every device can have. */
-export interface LinkOptions {
+interface LinkOptions {
   readonly name: string
   readonly mtu?: number | undefined
   readonly macAddress?: string
@@ -57,7 +57,7 @@ export interface LinkOptions {
 }
 
 /** The other end of a veth. It starts down: the kernel cannot set it up before the pair exists. */
-export type VethPeer = Pick<LinkOptions, 'name' | 'mtu' | 'macAddress' | 'netnsFd'>
+type VethPeer = Pick<LinkOptions, 'name' | 'mtu' | 'macAddress' | 'netnsFd'>
 
 /** A VXLAN device. */
 export interface VxlanOptions {
@@ -75,7 +75,7 @@ export interface VxlanOptions {
 }
 
 /** A bridge. */
-export interface BridgeOptions {
+interface BridgeOptions {
   readonly multicastSnooping?: boolean
   /** Whether bridged packets of this bridge pass the IP filter. */
   readonly callIptables?: boolean

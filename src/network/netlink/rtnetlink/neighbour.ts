@@ -40,7 +40,7 @@ export interface ForwardingEntry {
 }
 
 /** A neighbour as the kernel has it. */
-export interface KernelNeighbour {
+interface KernelNeighbour {
   readonly link: number
   readonly address: string
   /** Empty while it is not known. */
@@ -49,7 +49,7 @@ export interface KernelNeighbour {
 }
 
 /** A forwarding entry as the kernel has it. */
-export interface KernelForwardingEntry {
+interface KernelForwardingEntry {
   readonly link: number
   readonly macAddress: string
   /** Undefined on a bridge's port. */

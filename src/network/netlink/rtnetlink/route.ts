@@ -61,7 +61,7 @@ export interface Route {
 }
 
 /** Which routes to read; what is left out does not count. */
-export interface RouteFilter {
+interface RouteFilter {
   readonly family: 'ipv4' | 'ipv6'
   readonly table?: number
   readonly link?: number

@@ -25,7 +25,7 @@ const CURE = {
 } as const
 
 /** Where to look, and for whose devices. */
-export interface HostFirewallOptions {
+interface HostFirewallOptions {
   /** The bridge; absent: of any node. */
   readonly bridge?: string
   readonly hasIpv6: boolean

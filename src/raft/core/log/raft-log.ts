@@ -16,7 +16,7 @@ import { Unstable } from './unstable.ts'
 export type EntrySize = (entry: Pick<Entry, 'type' | 'data'>) => number
 
 /** What a log is made with. */
-export interface RaftLogOptions {
+interface RaftLogOptions {
   readonly entrySize: EntrySize
   /** Bytes handed out for application and not yet applied. */
   readonly maxApplyingBytes: number
@@ -26,7 +26,7 @@ export interface RaftLogOptions {
 }
 
 /** Why entries or a term cannot be had. */
-export type LogGap = 'compacted' | 'unavailable'
+type LogGap = 'compacted' | 'unavailable'
 
 /** The sum of the entries' sizes. */
 export function totalBytes(entries: readonly Entry[], size: EntrySize): number {

@@ -9,10 +9,10 @@ import { at } from '../../base/assert.ts'
 import type { Index, PeerId } from '../log/entry.ts'
 
 /** What an election has come to. */
-export type VoteResult = 'pending' | 'lost' | 'won'
+type VoteResult = 'pending' | 'lost' | 'won'
 
 /** Index that the member acknowledged; `undefined` when nothing is known. */
-export type AckedIndex = (peer: PeerId) => Index | undefined
+type AckedIndex = (peer: PeerId) => Index | undefined
 
 /** Numbers in ascending order, as a new list. */
 export function ascending(peers: Iterable<PeerId>): PeerId[] {

@@ -8,7 +8,7 @@ import { Progress } from './progress.ts'
 import { ascending, JointConfig } from './quorum.ts'
 
 /** Who votes and who learns. Immutable. */
-export interface Membership {
+interface Membership {
   readonly voters: JointConfig
   readonly learners: ReadonlySet<PeerId>
   /** Voters of the outgoing half that become learners when the joint configuration is left. */
@@ -16,7 +16,7 @@ export interface Membership {
   readonly autoLeave: boolean
 }
 
-export const EMPTY_MEMBERSHIP: Membership = {
+const EMPTY_MEMBERSHIP: Membership = {
   voters: new JointConfig(),
   learners: new Set(),
   learnersNext: new Set(),
@@ -24,7 +24,7 @@ export const EMPTY_MEMBERSHIP: Membership = {
 }
 
 /** Limits of one follower's window. */
-export interface WindowLimits {
+interface WindowLimits {
   readonly maxInflightMessages: number
   readonly maxInflightBytes: number
 }

@@ -6,7 +6,7 @@
 import type { Random } from '../../base/random.ts'
 
 /** Reads on their way; the oldest is given up for one more, and its asker asks again. */
-export const MAX_FORWARDED_READS = 16_384
+const MAX_FORWARDED_READS = 16_384
 
 /** Where numbering begins is drawn from this many places ... */
 const EPOCHS = 2 ** 30

@@ -24,7 +24,7 @@ export interface PendingRead {
 }
 
 /** A read that may be answered. */
-export interface ConfirmedRead extends PendingRead {
+interface ConfirmedRead extends PendingRead {
   readonly index: Index
 }
 

@@ -11,7 +11,7 @@ import { sendAcceptance } from './replication.ts'
 import { Tracker } from '../membership/tracker.ts'
 
 /** A message that only the leader of a term sends. */
-export type LeaderMessage = AppendRequest | HeartbeatRequest | SnapshotRequest
+type LeaderMessage = AppendRequest | HeartbeatRequest | SnapshotRequest
 
 /** Obeys the leader. */
 export function onLeaderMessage(raft: Raft, message: LeaderMessage): void {

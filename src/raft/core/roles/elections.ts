@@ -8,7 +8,7 @@ import type { Raft } from '../raft.ts'
 import { appendEntries, broadcastAppend, broadcastHeartbeat } from './replication.ts'
 
 /** How a campaign begins. `transfer`: the leader asked for it, so stickiness does not apply. */
-export type CampaignKind = 'preVote' | 'vote' | 'transfer'
+type CampaignKind = 'preVote' | 'vote' | 'transfer'
 
 /** How this member campaigns of its own accord. */
 export function ownKind(raft: Raft): CampaignKind {

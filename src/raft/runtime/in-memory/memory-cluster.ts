@@ -49,7 +49,7 @@ export class ListMachine implements StateMachine<number> {
 }
 
 /** One member's place in the group. */
-export interface Place extends PlaceStores {
+interface Place extends PlaceStores {
   readonly id: ServerId
   /** `undefined` while it is down. */
   raft: Raft<number> | undefined
@@ -57,7 +57,7 @@ export interface Place extends PlaceStores {
 }
 
 /** What a test cluster is made with. */
-export interface MemoryClusterOptions {
+interface MemoryClusterOptions {
   readonly raft?: Partial<RaftOptions>
   readonly seed?: number
   /** Real time per simulated time; 0 by default, more where real disks are written. */
@@ -69,7 +69,7 @@ export interface MemoryClusterOptions {
 }
 
 /** Where one member keeps its state. */
-export interface PlaceStores {
+interface PlaceStores {
   readonly logStore: LogStore
   readonly snapshotStore: SnapshotStore
 }

@@ -16,7 +16,7 @@ import {
 import type { ServerId, SnapshotTransfer, Transport, TransportHandler } from '../ports.ts'
 
 /** Whether a message is lost. */
-export type DropRule = (from: ServerId, to: ServerId, message: Message) => boolean
+type DropRule = (from: ServerId, to: ServerId, message: Message) => boolean
 
 /** The wires between the transports of one process. */
 export class MemoryNetwork {

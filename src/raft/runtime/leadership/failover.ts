@@ -21,7 +21,7 @@ const NEXT_REST_MS = 80
 const TRIES_MAX = 4
 
 /** What fast failover asks of its owner. */
-export interface FailoverHooks {
+interface FailoverHooks {
   /** Whether this node has no leader and leads not. */
   readonly isLeaderless: () => boolean
   readonly campaign: () => void

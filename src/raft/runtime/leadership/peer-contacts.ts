@@ -6,7 +6,7 @@ import type { Clock } from '../../base/clock.ts'
 import type { ServerId } from '../ports.ts'
 
 /** What is told of a member's silence. */
-export interface ContactHooks {
+interface ContactHooks {
   readonly onLost: (peer: ServerId, lastContactMs: number) => void
   readonly onBack: (peer: ServerId) => void
 }

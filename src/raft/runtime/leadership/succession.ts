@@ -26,7 +26,7 @@ export interface Leader {
 }
 
 /** What tells who cannot be reached, before an election timeout does. */
-export type Contacts = Pick<PeerContacts, 'isCutOff'>
+type Contacts = Pick<PeerContacts, 'isCutOff'>
 
 /** Voters that could lead in place of `leader`. */
 function heirs({ id: self, configuration }: Leader): readonly ServerId[] {

@@ -24,7 +24,7 @@ interface WriterComponents {
 }
 
 /** What the writer tells its owner. */
-export interface WriterHooks {
+interface WriterHooks {
   /** These may leave now. */
   readonly onDurable: (responses: readonly Message[]) => void
   /** Puts a received snapshot in force: log, state machine. */

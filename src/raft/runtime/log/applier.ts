@@ -14,7 +14,7 @@ import type { StateMachine } from '../ports.ts'
 import { contentOf, RestoreAssembler, type RestoredState } from '../recovery/restore-entries.ts'
 
 /** What the applier tells its owner. */
-export interface ApplierHooks<R> {
+interface ApplierHooks<R> {
   /** One entry took effect. */
   readonly onEntry: (entry: Entry, response: R | undefined) => void
   /** A committed configuration change takes effect now. */

@@ -9,7 +9,7 @@ import type { Driver } from '../driver.ts'
 import type { CallOptions } from './pending-calls.ts'
 
 /** The member that reads. */
-export interface BoundedReader {
+interface BoundedReader {
   readonly clock: Clock
   readonly driver: Pick<
     Driver<unknown>,
@@ -22,7 +22,7 @@ export interface BoundedReader {
 }
 
 /** How old the state may be, and how long to wait for the proof; not at all when unsaid. */
-export interface BoundedReadOptions extends CallOptions {
+interface BoundedReadOptions extends CallOptions {
   readonly maxStalenessMs: number | undefined
 }
 

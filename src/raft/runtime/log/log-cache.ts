@@ -22,7 +22,7 @@ interface Position {
 }
 
 /** What the cache is filled with at start. */
-export interface CachedLog {
+interface CachedLog {
   readonly hardState: HardState
   /** In force at the state machine's position. */
   readonly conf: ConfState

@@ -21,7 +21,7 @@ export interface Applied<R> {
 }
 
 /** What the state machine answered; barriers and configuration changes have no response. */
-export type Outcome<R> = Applied<R | undefined>
+type Outcome<R> = Applied<R | undefined>
 
 interface Forming<R> {
   readonly data: Uint8Array

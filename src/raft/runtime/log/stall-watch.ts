@@ -3,7 +3,7 @@ import type { Clock, Timer } from '../../base/clock.ts'
 import type { RaftError } from '../../base/errors.ts'
 
 /** When, and with what, a watch aborts by itself. */
-export interface StallWatchOptions {
+interface StallWatchOptions {
   readonly limitMs: number
   readonly stalled: () => RaftError
 }

@@ -25,7 +25,7 @@ interface Asked<R> {
 }
 
 /** What commands are submitted with. */
-export interface SubmissionParts<R> {
+interface SubmissionParts<R> {
   readonly raft: Asked<R>
   readonly driver: Pick<Driver<R>, 'isRunning' | 'options' | 'responses'>
   readonly clock: Clock

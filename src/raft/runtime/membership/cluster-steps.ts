@@ -46,7 +46,7 @@ export function fateOf(cluster: MemoryCluster, promise: Promise<unknown>): Promi
 }
 
 /** The entries that all running members have, by member. */
-export async function logs(cluster: MemoryCluster): Promise<readonly (readonly Entry[])[]> {
+async function logs(cluster: MemoryCluster): Promise<readonly (readonly Entry[])[]> {
   const from = Math.max(...cluster.running.map((raft) => raft.stats().firstIndex))
   const to = Math.min(...cluster.running.map(({ commitIndex }) => commitIndex))
   return Promise.all(cluster.running.map(({ id }) => cluster.place(id).logStore.read(from, to + 1)))

@@ -26,7 +26,7 @@ import type { Configuration, ServerId } from '../ports.ts'
 import type { MemberProgress } from '../leadership/succession.ts'
 
 /** The member that stages. */
-export interface StagingMember {
+interface StagingMember {
   readonly role: Role
   readonly term: Term
   readonly lastIndex: Index
@@ -41,7 +41,7 @@ export interface StagingMember {
 }
 
 /** What staging works with. */
-export interface StagingParts {
+interface StagingParts {
   readonly raft: StagingMember
   readonly clock: Clock
   readonly options: () => ResolvedRaftOptions

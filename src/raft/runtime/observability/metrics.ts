@@ -65,7 +65,7 @@ export interface MetricsSink {
 }
 
 /** How often gauges are set, milliseconds. */
-export const GAUGE_INTERVAL_MS = 1000
+const GAUGE_INTERVAL_MS = 1000
 
 /** Sets every gauge. */
 function setGauges(sink: MetricsSink, figures: DriverFigures): void {

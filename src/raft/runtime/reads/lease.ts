@@ -35,7 +35,7 @@ interface Sent {
 }
 
 /** Dates rounds of heartbeats, and says whether the lease holds. */
-export class Lease {
+class Lease {
   #term: Term = 0
   /** Ascending by round. */
   #sent: Sent[] = []
@@ -131,6 +131,6 @@ export class LeaderLease {
 }
 
 /** How long a lease lasts from the sending of its round, milliseconds. */
-export function leaseDurationMs(tickMs: number, electionTicks: number): number {
+function leaseDurationMs(tickMs: number, electionTicks: number): number {
   return Math.max(0, electionTicks - EDGE_TICKS) * tickMs * (1 - DRIFT_PART)
 }

@@ -11,7 +11,7 @@ import type { SnapshotKeeper } from './snapshot-keeper.ts'
 import type { SnapshotTransfers } from './snapshot-transfers.ts'
 
 /** What a snapshot replaces. */
-export interface InstallParts<R> {
+interface InstallParts<R> {
   readonly components: RaftComponents<R>
   readonly transfers: SnapshotTransfers
   readonly applier: Applier<R>

@@ -26,7 +26,7 @@ interface KeeperComponents {
 }
 
 /** What the keeper asks of its owner. */
-export interface KeeperHooks {
+interface KeeperHooks {
   /** The state machine's position and who is a member there. */
   readonly position: () => Pick<SnapshotMetadata, 'index' | 'term'> & {
     readonly membership: Membership
@@ -41,7 +41,7 @@ export interface KeeperHooks {
 }
 
 /** When snapshots are taken, and what stays of the log behind them. */
-export type SnapshotLimits = Pick<
+type SnapshotLimits = Pick<
   ResolvedRaftOptions,
   'snapshotThreshold' | 'snapshotThresholdBytes' | 'trailingEntries' | 'trailingBytes'
 >

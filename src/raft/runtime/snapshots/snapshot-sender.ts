@@ -40,7 +40,7 @@ interface SenderComponents {
 }
 
 /** What is sent to whom, and who is told. */
-export interface SendingSettings {
+interface SendingSettings {
   readonly to: ServerId
   readonly message: SnapshotRequest
   readonly stored: StoredSnapshot

@@ -27,7 +27,7 @@ interface TransferComponents {
 }
 
 /** What transfers ask of their owner, and tell it. */
-export interface TransferHooks {
+interface TransferHooks {
   readonly status: () => CoreStatus
   /** The transfer to `peer` has ended. */
   readonly onEnd: (peer: PeerId, ok: boolean) => void

@@ -3,7 +3,7 @@ import type { PeerId } from '../../core/log/entry.ts'
 import type { Message, SnapshotRequest, StorageAppend, StorageApply } from '../../core/message.ts'
 
 /** Messages by destination. */
-export interface SortedMessages {
+interface SortedMessages {
   readonly toWrite: readonly StorageAppend[]
   readonly toApply: readonly StorageApply[]
   readonly toSelf: readonly Message[]

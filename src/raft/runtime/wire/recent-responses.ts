@@ -6,7 +6,7 @@
 import type { EntryId, Index, Term } from '../../core/log/entry.ts'
 
 /** Answers that are kept; beyond, the oldest are forgotten. */
-export const RESPONSES_MAX = 65_536
+const RESPONSES_MAX = 65_536
 
 interface Noted<R> {
   readonly term: Term

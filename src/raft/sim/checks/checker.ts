@@ -25,7 +25,7 @@ export interface Operation {
 }
 
 /** `gaveUp`: the search became too long. */
-export type Linearizability = 'linearizable' | 'violation' | 'gaveUp'
+type Linearizability = 'linearizable' | 'violation' | 'gaveUp'
 
 /** Steps of a search that are affordable. */
 const STEPS_MAX = 200_000

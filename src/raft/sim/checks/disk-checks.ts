@@ -6,7 +6,7 @@ import type { DiskWatch, SimDisk } from '../environment/sim-disk.ts'
 import type { Verdict } from './verdict.ts'
 
 /** What the disks belong to. */
-export interface DiskView {
+interface DiskView {
   /** Entries up to here are durable by the word of the process; 0 when it has none. */
   readonly durableIndex: (disk: SimDisk) => Index
   /** Whether a quorum of the newest configuration holds an entry on other disks. */

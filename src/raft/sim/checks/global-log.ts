@@ -15,7 +15,7 @@ import type { SimDisk } from '../environment/sim-disk.ts'
 import type { Verdict } from './verdict.ts'
 
 /** A committed entry. */
-export interface CommittedRecord {
+interface CommittedRecord {
   readonly term: Term
   readonly hash: number
   readonly isCommand: boolean

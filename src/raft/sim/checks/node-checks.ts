@@ -20,7 +20,7 @@ export interface NodeView {
 }
 
 /** A node to look at. */
-export interface NodeGlance {
+interface NodeGlance {
   readonly life: string
   readonly disk: SimDisk
   readonly core: RaftCore
@@ -37,7 +37,7 @@ interface NodeNow extends NodeGlance {
 }
 
 /** The disk of a member, or `lost` when it is gone. */
-export type DiskOf = (peer: PeerId) => SimDisk | 'lost' | undefined
+type DiskOf = (peer: PeerId) => SimDisk | 'lost' | undefined
 
 /** Invariants of nodes. */
 export class NodeChecks {

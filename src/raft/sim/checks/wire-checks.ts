@@ -28,7 +28,7 @@ const LEADERS: ReadonlySet<Message['type']> = new Set([
 const BACK_OFFS_MAX = 5
 
 /** Where the checks look. */
-export interface WireView {
+interface WireView {
   readonly disk: (id: ServerId) => SimDisk | undefined
   /** The last entry in a node's log, durable or not. */
   readonly lastIndex: (id: ServerId) => Index

@@ -14,7 +14,7 @@ import { sealRealm } from '../sealed-realm.ts'
 import type { Host, EventKind, SimEvent } from '../event.ts'
 
 /** A planned event that can be called off. */
-export interface Planned {
+interface Planned {
   cancel(): void
 }
 

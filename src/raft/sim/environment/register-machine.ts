@@ -41,7 +41,7 @@ export function encodeCommand({ id, key, expected, padding }: Command): Uint8Arr
 }
 
 /** The command that `bytes` hold. */
-export function decodeCommand(bytes: Uint8Array): Command {
+function decodeCommand(bytes: Uint8Array): Command {
   const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.length)
   const expected = view.getUint32(8)
   return {
@@ -67,7 +67,7 @@ function piecesOf(words: readonly number[]): Uint8Array[] {
 }
 
 /** Told of all that happens to a machine. */
-export interface MachineWatch {
+interface MachineWatch {
   onApply(entry: CommittedEntry, command: Command, machine: RegisterMachine): void
   onRestore(index: Index, machine: RegisterMachine): void
   /** A state from outside took the place of everything. */

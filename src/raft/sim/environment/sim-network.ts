@@ -32,7 +32,7 @@ export interface NetworkManners {
 }
 
 /** Bad weather. */
-export interface Storm {
+interface Storm {
   /** Whether it hits what is sent to this member. */
   readonly hits: (to: ServerId) => boolean
   /** Chance that a frame is lost. */

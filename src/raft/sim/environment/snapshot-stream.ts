@@ -10,7 +10,7 @@ import type { Host } from '../event.ts'
 import type { Station } from './station.ts'
 
 /** The way between the two ends. */
-export interface StreamPath {
+interface StreamPath {
   readonly from: Station
   /** `undefined` when nobody is there. */
   readonly to: Station | undefined

@@ -4,7 +4,7 @@
  */
 
 /** A piece of code in a source text. */
-export interface CodePlace {
+interface CodePlace {
   readonly start: number
   readonly end: number
   /** What the names that were looked for are called there. */

@@ -78,7 +78,7 @@ export type Change = (typeof CHANGES)[number]
 export type Action = Operation | Fault
 
 /** A call or a fault. `atMs` and `forMs` are virtual milliseconds. */
-export type Fault = { readonly atMs: number } & (
+type Fault = { readonly atMs: number } & (
   | {
       readonly type: 'write'
       readonly who: Who

@@ -15,7 +15,7 @@ import type { Verdict } from '../checks/verdict.ts'
 import type { Action, Operation } from './actions.ts'
 
 /** With these a write or a restore took no effect. */
-export const WITHOUT_EFFECT: readonly RaftErrorCode[] = [
+const WITHOUT_EFFECT: readonly RaftErrorCode[] = [
   'NOT_LEADER',
   'UNAVAILABLE',
   'RESOURCE_EXHAUSTED',

@@ -5,7 +5,7 @@
 import type { Shape } from './actions.ts'
 
 /** Whether nothing passes from the node at position `from` to the one at `to`. */
-export type Blocks = (from: number, to: number) => boolean
+type Blocks = (from: number, to: number) => boolean
 
 interface Cut {
   readonly shape: Shape

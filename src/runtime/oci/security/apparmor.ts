@@ -54,7 +54,7 @@ const rulesOf = (name: string): readonly string[] => [
 ]
 
 /** The host's files and programs. */
-export interface AppArmorHost {
+interface AppArmorHost {
   readonly root: string
   readonly findTool: typeof findTool
 }

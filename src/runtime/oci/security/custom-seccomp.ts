@@ -52,7 +52,7 @@ const PROCESSORS: Readonly<Record<string, readonly [go: string, seccomp: string]
 }
 
 /** What a profile is read for. */
-export interface SeccompPlace {
+interface SeccompPlace {
   readonly capabilities: readonly string[]
   /** Node's name of the processor. */
   readonly architecture: string
