@@ -22,9 +22,8 @@ import type {
 } from '../store/transactions/transaction.ts'
 import type { StoreView } from '../store/view.ts'
 import { featuresAt } from '../store/features.ts'
-import { formatOf, releaseOf } from '../store/format.ts'
+import { proposalFormat } from './upgrade/format-checks.ts'
 import type { TableDefinitions } from '../store/tables.ts'
-import { formatNeeded } from '../store/transactions/transaction-shape.ts'
 import { authorize, isBounded } from './roles/authorization.ts'
 import { PROPOSE_ATTEMPT_TIMEOUT_MS, PROPOSE_RETRY_MS, PROPOSE_TIMEOUT_MS } from './limits.ts'
 import type { MemberFormats } from './upgrade/member-formats.ts'
@@ -79,7 +78,7 @@ export class RaftProposer implements Proposer {
     const { clock, random, store, tables } = this.#components
     const requestId = options.requestId ?? newIdentifier(random)
     const at = wallTimeText(clock.wallMs())
-    const format = this.#formatFor(actions, options.minimumFormat)
+    const format = proposalFormat(this.#components, actions, options.minimumFormat)
     const origin = featuresAt(format).auditEvents ? options.origin : undefined
     const sealed = this.#components.sealed?.(actions) ?? actions
     const transaction = {
@@ -102,26 +101,6 @@ export class RaftProposer implements Proposer {
   /** Fails all waiting proposals, and every later one, with `reason`. */
   fail(reason: SwarmError): void {
     this.#closed.abort(reason)
-  }
-
-  /** What is in force, or what `actions` raise it to. @throws FAILED_PRECONDITION they need more */
-  #formatFor(actions: readonly Action[], minimum = 0): number {
-    const { store, formats, tables } = this.#components
-    const inForce = formatOf(store)
-    const raise = actions.find((action) => action.type === 'raiseFormat')
-    if (raise !== undefined) return raise.format
-    const needed = Math.max(
-      inForce,
-      minimum,
-      ...actions.map((action) => formatNeeded(action, tables)),
-    )
-    if (needed === inForce) return inForce
-    const lacking = formats.lacking(needed).join(', ') || 'the last one was upgraded just now'
-    throw new SwarmError(
-      'FAILED_PRECONDITION',
-      `this needs Skein ${releaseOf(needed)} or later on every node: ${lacking}; upgrade them, ` +
-        'or continue without them: skein swarm upgrade --force',
-    )
   }
 
   #signal(caller: AbortSignal | undefined): AbortSignal {

@@ -13,8 +13,9 @@ import type { Node, NodeDescription } from '../../store/tables/nodes.ts'
 import { onBehalf } from '../../store/transactions/transaction.ts'
 import type { Action, Draft, Proposer } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
-import { features } from '../../store/features.ts'
-import { FORMAT_FIRST, formatOf, releaseOf } from '../../store/format.ts'
+import { dataKeyForNewManager } from '../upgrade/data-key-exchange.ts'
+import { assertCanReadLog } from '../upgrade/format-checks.ts'
+import { formatOf } from '../../store/format.ts'
 import { currentCluster } from '../keys/cluster-keys.ts'
 import type { ClusterKeys } from '../keys/cluster-keys.ts'
 import { isOutOfSequence, proposeContended } from '../../store/transactions/contended-proposal.ts'
@@ -29,7 +30,7 @@ export interface Admission {
   /** The swarm's format, and who leads it; the first release says neither. */
   readonly format?: number
   readonly admission?: AdmissionRecord
-  /** Only for managers, and only until the swarm has format 2: then it is in the log. */
+  /** Only sent to managers, and only while the swarm lacks the `managerKeys` feature. */
   readonly dataKey?: Uint8Array
 }
 
@@ -82,7 +83,7 @@ function certified(store: StoreView): readonly string[] {
 
 async function admit(components: Components, joiner: Joiner): Promise<Admission> {
   const { store, keys } = components
-  assertReads(store, joiner.details as JoinerDetails)
+  assertCanReadLog(store, joiner.details as JoinerDetails)
   await recordJoiner(components, joiner)
   const { id, rootPublicKey } = currentCluster(store)
   const base = {
@@ -94,21 +95,8 @@ async function admit(components: Components, joiner: Joiner): Promise<Admission>
     admission: { index: store.index, managers: certified(store) },
   }
   if (joiner.role === 'worker') return base
-  const dataKey = features(store).managerKeys ? undefined : keys.dataKey(store)
+  const dataKey = dataKeyForNewManager(store, keys)
   return { ...base, ...withoutUndefined({ dataKey }) }
-}
-
-/** @throws FAILED_PRECONDITION when the joiner could not read the log */
-function assertReads(
-  store: StoreView,
-  { format = FORMAT_FIRST, description }: JoinerDetails,
-): void {
-  const inForce = formatOf(store)
-  if (format >= inForce) return
-  const { hostname, engineVersion } = description
-  const needed = `this swarm needs Skein ${releaseOf(inForce)} or later`
-  const message = `swarm join: ${needed}, and ${hostname} runs ${engineVersion}; upgrade it first`
-  throw new SwarmError('FAILED_PRECONDITION', message)
 }
 
 /** The record and the use of a one-time token take effect together, or not at all. */

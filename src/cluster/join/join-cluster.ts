@@ -37,7 +37,7 @@ export async function joinCluster(start: Start, request: JoinRequest): Promise<S
     details: ownDetails(start, request.availability),
   })
   const admission = joined.admission as Admission
-  if (admission.dataKey !== undefined) await start.keys.adopt(admission.dataKey)
+  if (admission.dataKey !== undefined) await start.keys.file.write(admission.dataKey)
   const manager = admission.members.find(({ peerId }) => peerId === joined.managerPeerId)
   // The manager may tell another address, which does not lead here: that of its side of a router.
   const isNews = manager !== undefined && !manager.addresses.includes(joined.address)

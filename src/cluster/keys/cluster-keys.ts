@@ -5,11 +5,8 @@
  * sealed for that node; nobody else can open it. When somebody ceases to be a manager, the others
  * get a new one (`rekeyed`).
  *
- * Until the swarm has format 2 the data key is in a file of each manager instead (mode 0600), which
- * a promoted worker asks for (`data-key-exchange.ts`).
+ * A manager that has no such record yet falls back on a file (`upgrade/data-key-file.ts`).
  */
-import { rm } from 'node:fs/promises'
-import { join } from 'node:path'
 import { SwarmError } from '../../base/errors.ts'
 import type { Random } from '../../base/random.ts'
 import { sealBackup } from '../../identity/backup-encryption.ts'
@@ -32,13 +29,12 @@ import {
   newDataKey,
   openClusterSecrets,
   openSealed,
-  readDataKey,
   seal,
   sealClusterSecrets,
-  writeDataKey,
 } from '../../identity/sealing.ts'
 import type { ClusterSecrets } from '../../identity/sealing.ts'
 import { formatUnlockKey } from '../../identity/unlock-key.ts'
+import { DataKeyFile } from '../upgrade/data-key-file.ts'
 import type { Cluster } from '../../store/tables/cluster.ts'
 import { features } from '../../store/features.ts'
 import type { SealedKey } from '../../store/tables/keys.ts'
@@ -46,7 +42,6 @@ import type { Node } from '../../store/tables/nodes.ts'
 import type { Action, UpdateAction } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
 
-const DATA_KEY_FILE = 'data.key'
 const DATA_KEY_PURPOSE = 'skein data key'
 
 /** A new cluster's keys, before its cluster object exists. */
@@ -79,24 +74,21 @@ interface Renewal {
 
 /** Reads and changes what is sealed, while this node holds the data key. */
 export class ClusterKeys {
-  readonly #path: string
+  readonly file: DataKeyFile
   readonly #random: Random
   readonly #self: Pick<NodeKey, 'nodeId' | 'seed'>
-  /** That of the file. */
-  #dataKey: Uint8Array | undefined
   /** What this node's record had last, and what it is. */
   #own: { readonly box: Uint8Array; readonly dataKey: Uint8Array } | undefined
   #opened: { readonly version: number; readonly secrets: ClusterSecrets } | undefined
 
   private constructor(
-    path: string,
+    file: DataKeyFile,
     components: { readonly random: Random; readonly self: Pick<NodeKey, 'nodeId' | 'seed'> },
-    dataKey: Uint8Array | undefined,
   ) {
-    this.#path = path
+    this.file = file
     this.#random = components.random
     this.#self = components.self
-    this.#dataKey = dataKey
+    file.onRemove(() => (this.#opened = undefined))
   }
 
   /** Those in `directory` of the node with the key `self`. @throws STORAGE_CORRUPT */
@@ -104,8 +96,7 @@ export class ClusterKeys {
     directory: string,
     components: { readonly random: Random; readonly self: Pick<NodeKey, 'nodeId' | 'seed'> },
   ): Promise<ClusterKeys> {
-    const path = join(directory, DATA_KEY_FILE)
-    return new ClusterKeys(path, components, await readDataKey(path))
+    return new ClusterKeys(await DataKeyFile.open(directory), components)
   }
 
   /** The data key in force; undefined on a node that has none. @throws STORAGE_CORRUPT */
@@ -113,7 +104,7 @@ export class ClusterKeys {
     const node = store.get('nodes', this.#self.nodeId)
     if (node?.spec.Role === 'worker') return undefined
     const box = store.get('managerKeys', this.#self.nodeId)?.box
-    if (box === undefined) return this.#dataKey
+    if (box === undefined) return this.file.key
     if (this.#own?.box !== box) {
       this.#own = { box, dataKey: openForNode(this.#self.seed, DATA_KEY_PURPOSE, box) }
     }
@@ -130,11 +121,6 @@ export class ClusterKeys {
     return sealBackup({ random: this.#random }, content)
   }
 
-  /** Whether the data key lies in a file of its own. */
-  get hasFile(): boolean {
-    return this.#dataKey !== undefined
-  }
-
   /** Makes root key, join secrets and data key of a new cluster, and keeps the data key. */
   async create(peerId: string): Promise<NewClusterKeys> {
     const seed = this.#random.bytes(32)
@@ -146,7 +132,7 @@ export class ClusterKeys {
       formerDataKeys: [],
     }
     const dataKey = newDataKey(this.#random)
-    await this.adopt(dataKey)
+    await this.file.write(dataKey)
     const components = { random: this.#random }
     const root = signingKey(seed)
     return {
@@ -155,19 +141,6 @@ export class ClusterKeys {
       sealedSecrets: sealClusterSecrets(components, dataKey, secrets),
       dataKey: sealForNode(components, peerId, DATA_KEY_PURPOSE, dataKey),
     }
-  }
-
-  /** Keeps a data key that another manager gave. */
-  async adopt(dataKey: Uint8Array): Promise<void> {
-    await writeDataKey(this.#path, dataKey)
-    this.#dataKey = dataKey
-  }
-
-  /** Forgets the data key's file: this node is a worker now, or has the key in its record. */
-  async discard(): Promise<void> {
-    await rm(this.#path, { force: true })
-    this.#dataKey = undefined
-    this.#opened = undefined
   }
 
   /** @throws NOT_MANAGER without the data key, STORAGE_CORRUPT when the box does not open */

@@ -1,11 +1,11 @@
 /**
- * Keeps what is sealed under the keys that it should be under; runs on the leader, from format 2
- * on. Each step is a transaction and follows from the store alone, so another leader goes on with
- * it:
+ * Keeps what is sealed under the keys that it should be under; runs on the leader once the swarm
+ * has the `managerKeys` feature. Each step is a transaction and follows from the store alone, so
+ * another leader can continue the work:
  *
- *   a manager without the data key (format 1 kept it in files),
+ *   a manager without the data key (it was in a file before),
  *   or somebody with it who is no manager any more             ─► a new data key for all managers
- *   an environment in clear text (of format 1)                 ─► sealed, task keys included
+ *   an environment in clear text (from before the upgrade)     ─► sealed, task keys included
  *   a key under a former data key                              ─► under the one in force
  *   a key that nothing needs                                   ─► removed
  *   former data keys, and nothing under them                   ─► forgotten
@@ -15,12 +15,10 @@ import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import type { Random } from '../../base/random.ts'
 import { RetryLoop } from '../../base/retry-loop.ts'
+import { clearTextStep } from '../upgrade/seal-clear-text.ts'
+import type { ResealingStep } from './resealing-step.ts'
 import { features } from '../../store/features.ts'
-import { ONCE_CLEAR, isClear } from '../../store/specs/sealed-parts.ts'
-import type { TaskSpec } from '../../store/specs/spec.ts'
-import type { Cluster } from '../../store/tables/cluster.ts'
 import type { SealedKey } from '../../store/tables/keys.ts'
-import type { Service } from '../../store/tables/services.ts'
 import type { Action, Proposer } from '../../store/transactions/transaction.ts'
 import type { Commit, StoreView } from '../../store/view.ts'
 import type { ClusterKeys } from './cluster-keys.ts'
@@ -93,7 +91,7 @@ export class Resealing {
     }
   }
 
-  async #take({ name, service, actions }: Step): Promise<void> {
+  async #take({ name, service, actions }: ResealingStep): Promise<void> {
     const { proposer, log } = this.#components
     try {
       await proposer.propose(actions(), { signal: this.#stop.signal })
@@ -113,20 +111,11 @@ function mayMatter(store: StoreView, commit: Commit): boolean {
   return isMigrating || commit.changes.some(({ table }) => table !== 'tasks')
 }
 
-/** A transaction that is due. */
-interface Step {
-  readonly name: string
-  /** Whose environments it seals. */
-  readonly service?: string
-  /** Made when they are proposed: they cost some work. */
-  readonly actions: () => readonly Action[]
-}
-
 /** The first thing that is to be done. */
 export function nextStep(
   components: Pick<Components, 'store' | 'keys' | 'sealedSpecs'>,
   tooLarge: ReadonlySet<string> = new Set(),
-): Step | undefined {
+): ResealingStep | undefined {
   const { store, keys } = components
   const cluster = store.cluster()
   if (cluster === undefined || !features(store).managerKeys) return undefined
@@ -143,34 +132,6 @@ export function nextStep(
   }
   if (cluster.clearUntil !== undefined) return keyStep(components)
   return clearTextStep(components, cluster, tooLarge) ?? keyStep(components)
-}
-
-function clearTextStep(
-  { store, sealedSpecs }: Pick<Components, 'store' | 'sealedSpecs'>,
-  { meta, ...cluster }: Cluster,
-  tooLarge: ReadonlySet<string>,
-): Step | undefined {
-  const clear = store.list('services').filter((one) => hasClearText(store, one))
-  const service = clear.find(({ id }) => !tooLarge.has(id))
-  if (service !== undefined) {
-    const actions = () => sealedSpecs.sealingOf(service)
-    return { name: 'environment', service: service.id, actions }
-  }
-  // Tasks of services that are gone go soon.
-  if (clear.length > 0 || store.list('tasks').some(({ spec }) => hasClearPart(spec)))
-    return undefined
-  const object = { ...cluster, clearUntil: store.index }
-  const mark: Action = { type: 'update', table: 'cluster', object, version: meta.version }
-  return { name: 'end of clear text', actions: () => [mark] }
-}
-
-function hasClearText(store: StoreView, service: Service): boolean {
-  const tasks = store.find('tasks', 'serviceId', service.id)
-  return [...templatesOf(service), ...tasks.map(({ spec }) => spec)].some(hasClearPart)
-}
-
-function hasClearPart({ ContainerSpec: container }: TaskSpec): boolean {
-  return ONCE_CLEAR.some((part) => isClear(part, container))
 }
 
 function keyStep({ store, keys, sealedSpecs }: Pick<Components, 'store' | 'keys' | 'sealedSpecs'>) {

@@ -74,7 +74,7 @@ class Fleet {
       if (role === 'worker') continue
       const node = fleet.store.get('nodes', id)
       if (node !== undefined) fleet.apply(a.keys.certified(fleet.store, node))
-      if (!isNew) await keys.adopt(a.keys.dataKey(fleet.store) ?? new Uint8Array())
+      if (!isNew) await keys.file.write(a.keys.dataKey(fleet.store) ?? new Uint8Array())
     }
     return fleet
   }

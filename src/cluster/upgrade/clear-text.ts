@@ -1,8 +1,8 @@
 /**
  * Releases before 0.2.0 wrote environments of services in clear text into every node's log. When
- * the swarm has sealed them (`resealing.ts`), each node erases what came before from its disk. A
- * file says that this is still to be done, so that a crash does not hide it; `skein doctor` reads
- * it.
+ * the swarm has sealed them (`seal-clear-text.ts`), each node erases the older history from its
+ * disk. A marker file records that this is still pending, so that it survives a crash; `skein
+ * doctor` reads it.
  */
 import { existsSync } from 'node:fs'
 import { rm } from 'node:fs/promises'

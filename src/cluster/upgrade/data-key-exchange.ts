@@ -1,8 +1,8 @@
 /**
- * The data key's file (`cluster-keys.ts`), until the swarm has format 2: gets the data key to a
- * node that was promoted, and removes it from one that was demoted. A manager answers only nodes
- * whose replicated role is manager; the caller's id is proven by the mesh. Later the file goes,
- * since the key stands in each manager's record.
+ * Keeps the data key's file (`data-key-file.ts`) in step with this node's role. Until the swarm has
+ * the `managerKeys` feature, a promoted node fetches the key from another manager, and a demoted
+ * one removes its file. A manager only answers nodes whose replicated role is manager; the mesh
+ * authenticates the caller. Once the log holds the key for this node, the file is removed.
  */
 import { delay } from '../../base/clock.ts'
 import type { Clock } from '../../base/clock.ts'
@@ -29,6 +29,11 @@ interface Components {
 
 /** What is to become of this node's file. */
 type Wish = 'fetch' | 'drop' | 'leave'
+
+/** The data key to send to a node that joins as a manager; undefined if the log delivers it. */
+export function dataKeyForNewManager(store: StoreView, keys: ClusterKeys): Uint8Array | undefined {
+  return features(store).managerKeys ? undefined : keys.dataKey(store)
+}
 
 /** Follows this node's record. */
 export class DataKeyExchange {
@@ -73,7 +78,7 @@ export class DataKeyExchange {
     const node = store.get('nodes', this.#nodeId)
     if (node === undefined) return this.#wish
     const isDone = node.spec.Role === 'worker' || store.get('managerKeys', node.id) !== undefined
-    if (keys.hasFile) return isDone ? 'drop' : 'leave'
+    if (keys.file.key !== undefined) return isDone ? 'drop' : 'leave'
     return isDone || features(store).managerKeys ? 'leave' : 'fetch'
   }
 
@@ -90,11 +95,11 @@ export class DataKeyExchange {
 
   async #fulfil(): Promise<void> {
     const { keys, clock, log } = this.#components
-    if (this.#wish === 'drop') await keys.discard()
-    while (this.#wish === 'fetch' && !keys.hasFile) {
+    if (this.#wish === 'drop') await keys.file.remove()
+    while (this.#wish === 'fetch' && keys.file.key === undefined) {
       const found = await this.#ask()
       if (found === undefined) await delay(clock, RETRY_MS, this.#stop.signal)
-      else await keys.adopt(found)
+      else await keys.file.write(found)
       log.debug({ received: found !== undefined }, 'asked for the data key')
     }
     this.#follow()

@@ -1,0 +1,49 @@
+/**
+ * The data key in a file on a manager's disk (mode 0600). Without the `managerKeys` feature, this
+ * is the only place where a manager keeps the key. The founder of a swarm also uses the file until
+ * its record is in the log. `data-key-exchange.ts` fetches the key and removes the file.
+ */
+import { rm } from 'node:fs/promises'
+import { join } from 'node:path'
+import { readDataKey, writeDataKey } from '../../identity/sealing.ts'
+
+const DATA_KEY_FILE = 'data.key'
+
+export class DataKeyFile {
+  readonly #path: string
+  #key: Uint8Array | undefined
+  readonly #removeListeners: (() => void)[] = []
+
+  private constructor(path: string, key: Uint8Array | undefined) {
+    this.#path = path
+    this.#key = key
+  }
+
+  /** Reads the file in `directory`, if there is one. @throws STORAGE_CORRUPT */
+  static async open(directory: string): Promise<DataKeyFile> {
+    const path = join(directory, DATA_KEY_FILE)
+    return new DataKeyFile(path, await readDataKey(path))
+  }
+
+  /** Undefined if there is no file. */
+  get key(): Uint8Array | undefined {
+    return this.#key
+  }
+
+  async write(key: Uint8Array): Promise<void> {
+    await writeDataKey(this.#path, key)
+    this.#key = key
+  }
+
+  /** Called when this node has become a worker, or once the log holds the key for it. */
+  async remove(): Promise<void> {
+    await rm(this.#path, { force: true })
+    this.#key = undefined
+    for (const listener of this.#removeListeners) listener()
+  }
+
+  /** Lets the owner forget whatever it decrypted with the key. */
+  onRemove(listener: () => void): void {
+    this.#removeListeners.push(listener)
+  }
+}

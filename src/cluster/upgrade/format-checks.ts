@@ -1,0 +1,60 @@
+/** Rejects proposals that need a newer format, and joining nodes that only read an older one. */
+import { SwarmError } from '../../base/errors.ts'
+import { FORMAT_FIRST, formatOf, releaseOf } from '../../store/format.ts'
+import type { TableDefinitions } from '../../store/tables.ts'
+import type { NodeDescription } from '../../store/tables/nodes.ts'
+import { formatNeeded } from '../../store/transactions/transaction-shape.ts'
+import type { Action } from '../../store/transactions/transaction.ts'
+import type { StoreView } from '../../store/view.ts'
+import type { MemberFormats } from './member-formats.ts'
+
+interface Components {
+  readonly store: Pick<StoreView, 'cluster'>
+  readonly formats: Pick<MemberFormats, 'lacking'>
+  readonly tables?: TableDefinitions | undefined
+}
+
+/**
+ * The format in which to propose `actions`: the swarm's own, or the one that they raise it to.
+ * @throws FAILED_PRECONDITION if the actions or `minimum` need a newer format than the swarm's
+ */
+export function proposalFormat(
+  { store, formats, tables }: Components,
+  actions: readonly Action[],
+  minimum = 0,
+): number {
+  const inForce = formatOf(store)
+  const raise = actions.find((action) => action.type === 'raiseFormat')
+  if (raise !== undefined) return raise.format
+  const needed = Math.max(
+    inForce,
+    minimum,
+    ...actions.map((action) => formatNeeded(action, tables)),
+  )
+  if (needed === inForce) return inForce
+  const lacking = formats.lacking(needed).join(', ') || 'the last one was upgraded just now'
+  throw new SwarmError(
+    'FAILED_PRECONDITION',
+    `this needs Skein ${releaseOf(needed)} or later on every node: ${lacking}; upgrade them, ` +
+      'or continue without them: skein swarm upgrade --force',
+  )
+}
+
+interface JoiningNode {
+  /** The newest format that the node reads. Release 0.1.0 does not send it. */
+  readonly format?: number
+  readonly description: NodeDescription
+}
+
+/** @throws FAILED_PRECONDITION if the joining node cannot read the swarm's format */
+export function assertCanReadLog(
+  store: StoreView,
+  { format = FORMAT_FIRST, description }: JoiningNode,
+): void {
+  const inForce = formatOf(store)
+  if (format >= inForce) return
+  const { hostname, engineVersion } = description
+  const needed = `this swarm needs Skein ${releaseOf(inForce)} or later`
+  const message = `swarm join: ${needed}, and ${hostname} runs ${engineVersion}; upgrade it first`
+  throw new SwarmError('FAILED_PRECONDITION', message)
+}

@@ -1,0 +1,48 @@
+/**
+ * Seals the environments and volume options that format 1 stored in clear text, one service per
+ * transaction. When none are left, it records the index in the cluster object, which tells every
+ * node to erase its older history (`clear-text.ts`). The leader runs it from `keys/resealing.ts`.
+ */
+import { ONCE_CLEAR, isClear } from '../../store/specs/sealed-parts.ts'
+import type { TaskSpec } from '../../store/specs/spec.ts'
+import type { Cluster } from '../../store/tables/cluster.ts'
+import type { Service } from '../../store/tables/services.ts'
+import type { Action } from '../../store/transactions/transaction.ts'
+import type { StoreView } from '../../store/view.ts'
+import type { ResealingStep } from '../keys/resealing-step.ts'
+import { templatesOf } from '../keys/sealed-specs.ts'
+import type { SealedSpecs } from '../keys/sealed-specs.ts'
+
+interface Components {
+  readonly store: StoreView
+  readonly sealedSpecs: SealedSpecs
+}
+
+/** The next step, if any. Skips the services in `tooLarge`, which do not fit in a log entry. */
+export function clearTextStep(
+  { store, sealedSpecs }: Components,
+  { meta, ...cluster }: Cluster,
+  tooLarge: ReadonlySet<string>,
+): ResealingStep | undefined {
+  const clear = store.list('services').filter((one) => hasClearText(store, one))
+  const service = clear.find(({ id }) => !tooLarge.has(id))
+  if (service !== undefined) {
+    const actions = () => sealedSpecs.sealingOf(service)
+    return { name: 'environment', service: service.id, actions }
+  }
+  // Tasks of services that are gone go soon.
+  if (clear.length > 0 || store.list('tasks').some(({ spec }) => hasClearPart(spec)))
+    return undefined
+  const object = { ...cluster, clearUntil: store.index }
+  const mark: Action = { type: 'update', table: 'cluster', object, version: meta.version }
+  return { name: 'end of clear text', actions: () => [mark] }
+}
+
+function hasClearText(store: StoreView, service: Service): boolean {
+  const tasks = store.find('tasks', 'serviceId', service.id)
+  return [...templatesOf(service), ...tasks.map(({ spec }) => spec)].some(hasClearPart)
+}
+
+function hasClearPart({ ContainerSpec: container }: TaskSpec): boolean {
+  return ONCE_CLEAR.some((part) => isClear(part, container))
+}
