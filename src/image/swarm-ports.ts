@@ -51,7 +51,7 @@ export interface ImageAccess {
   neededBy(nodeId: string): ReadonlySet<string> | undefined
   /** Resolves when the store is as far as `index`, or that takes too long. */
   reach(index: number): Promise<void>
-  /** Whether nodes may ask for layers that know them as blobs only, as the first release does. */
+  /** Whether some nodes may lack the `layerTransfer` feature and can only request blobs. */
   readonly needsBlobs: boolean
 }
 

@@ -87,7 +87,7 @@ export class PeerFetcher implements ImageSource {
     this.#exchange = target.exchange
   }
 
-  /** Not while nodes of the first release may ask this one for the layer's blob. */
+  /** Does not fetch while other nodes may still request the layer's blob from this one. */
   async fetchLayer(diffId: Digest, signal: AbortSignal): Promise<boolean> {
     if (this.#components.access.needsBlobs) return false
     return await this.#exchange.fetch(diffId, signal)

@@ -42,8 +42,8 @@ export interface Cluster extends StoredObject {
   /** Index at which `spec` changed last; see `spec-version.ts`. */
   readonly specVersion?: number
   /**
-   * Entries up to this index may hold environments in clear text: those of format 1. Absent: the
-   * store itself still does.
+   * Entries up to this index may hold environments in clear text, from before `sealedSpecs`. Absent
+   * while the store itself still does.
    */
   readonly clearUntil?: number
   /** UDP port of the tunnels between nodes; absent: 4789. From format 2 on. */
