@@ -3,6 +3,7 @@ import { readFileSync } from 'node:fs'
 import test from 'ava'
 import { packageVersion } from '../host/program-files.ts'
 import { decodeTransaction, encodeTransaction, pack } from './transactions/codec.ts'
+import { featuresAt } from './features.ts'
 import { FORMAT_NEWEST, formatOf, releaseOf } from './format.ts'
 import { fields, text } from './transactions/shape.ts'
 import { StoreStateMachine } from './state-machine.ts'
@@ -20,6 +21,17 @@ import type { Action, TransactionResult } from './transactions/transaction.ts'
 function outline(result: TransactionResult | undefined): unknown {
   return result?.ok === false ? { index: result.index, code: result.code } : result
 }
+
+function missingFeatures(format: number): readonly string[] {
+  return Object.entries(featuresAt(format)).flatMap(([name, isOn]) => (isOn ? [] : name))
+}
+
+test('each feature is available from its own format on, including in unknown newer formats', (t) => {
+  t.deepEqual(missingFeatures(1), Object.keys(featuresAt(1)))
+  t.deepEqual(missingFeatures(2), ['restoreHold', 'slotVolumes'])
+  t.deepEqual(missingFeatures(FORMAT_NEWEST), [])
+  t.deepEqual(missingFeatures(FORMAT_NEWEST + 1), [])
+})
 
 // Written by the commits 3e7b31b and 4849041; see `record-sample.ts`.
 for (const format of [1, 2]) {
