@@ -1,0 +1,50 @@
+/** HTTP routes of the API socket. */
+import { once } from 'node:events'
+import { globSync } from 'node:fs'
+import { request } from 'node:http'
+import type { IncomingMessage } from 'node:http'
+import { join } from 'node:path'
+import { text } from 'node:stream/consumers'
+import { pathToFileURL } from 'node:url'
+
+interface RouteTable {
+  allRoutes(components: unknown): readonly { readonly method: string; readonly pattern: string }[]
+}
+
+/**
+ * Reads the route table from a release's source, because a daemon cannot list its routes. Only the
+ * recorder needs this; the test takes the routes from the records.
+ */
+export async function readRouteTable(root: string): Promise<string[]> {
+  const [path] = globSync(join(root, 'src/api/**/routes.ts'))
+  if (path === undefined) throw new Error(`${root}: src/api has no routes.ts`)
+  const table = (await import(pathToFileURL(path).href)) as RouteTable
+  // Building the table passes the components around but never uses a result.
+  const anything: unknown = new Proxy(() => {}, { get: () => anything, apply: () => anything })
+  const routes = table.allRoutes(anything).map(({ method, pattern }) => `${method} ${pattern}`)
+  // Catch-all routes exist only to answer "not implemented".
+  return routes.filter((route) => !route.includes('{rest*}'))
+}
+
+/** The routes among `candidates` that the daemon implements. */
+export async function listRoutes(socket: string, candidates: Iterable<string>): Promise<string[]> {
+  const served: string[] = []
+  for (const route of candidates) {
+    if (await isServed(socket, route)) served.push(route)
+  }
+  return served
+}
+
+/** Sends an invalid name and a malformed body, so the daemon neither creates nor pulls anything. */
+async function isServed(socketPath: string, route: string): Promise<boolean> {
+  const [method, pattern = ''] = route.split(' ')
+  // Without a tag, a push asks for all tags, which is not implemented.
+  const path = `${pattern.replaceAll(/\{.*?\}/g, '!missing')}?tag=1`
+  const call = request({ socketPath, method, path, agent: false })
+  call.end(method === 'POST' || method === 'PUT' ? '{' : undefined)
+  const [response] = (await once(call, 'response')) as [IncomingMessage]
+  if (response.statusCode === 404) return !(await text(response)).includes('page not found')
+  // Some responses, such as the event stream, never end.
+  response.destroy()
+  return response.statusCode !== 501
+}

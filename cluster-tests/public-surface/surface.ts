@@ -1,0 +1,56 @@
+/**
+ * The public surface of a release: everything that scripts and programs can depend on, as lists of
+ * one-line entries. A later release is compatible if its lists contain every entry. Help texts and
+ * messages are not part of the surface. See docs/internals/formats.md.
+ */
+import { readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { CliSession, cliMain } from '../../scripts/docs/cli-session.ts'
+import { TestSwarm } from '../harness/swarm.ts'
+import { listCommands } from './commands.ts'
+import { listOutput } from './output.ts'
+import type { RaftSurface } from './raft-exports.ts'
+import { listRoutes } from './routes.ts'
+
+/** The part of the surface that is observed by running the CLI and a daemon. */
+export interface ProgramSurface {
+  readonly commands: string[]
+  readonly variables: string[]
+  readonly routes: string[]
+  readonly columns: string[]
+  readonly fields: string[]
+}
+
+export type Surface = ProgramSurface & RaftSurface
+
+/** Holds one record per release, such as `0.2.0.json`. */
+export const RECORDS = join(import.meta.dirname, 'testdata')
+
+/** Node and the dependencies read many other variables. */
+const PUBLIC_VARIABLE =
+  /^(?:SKEIN_(?!TEST_)\w+|DOCKER_(?:HOST|CONFIG)|XDG_(?:CACHE|CONFIG|DATA)_HOME|NO_COLOR|NOTIFY_SOCKET)$/
+
+const SUBNET = 173
+
+/** Runs the CLI and a daemon from the checkout at `root`, and tries each of `candidateRoutes`. */
+export async function observeProgram(
+  root: string,
+  candidateRoutes: Iterable<string>,
+): Promise<ProgramSurface> {
+  await using swarm = new TestSwarm(1, SUBNET)
+  const daemon = swarm.node(0)
+  const trace = join(swarm.directory, 'variables')
+  const execArgv = ['--import', `${import.meta.resolve('./trace-environment.ts')}?file=${trace}`]
+  const env = { HOME: swarm.directory, SKEIN_HOST: `unix://${daemon.socket}` }
+  using cli = new CliSession(root, { env, execArgv })
+
+  const commands = await listCommands(cli)
+  // The daemon then runs tasks on hosts without containers too.
+  const flags = commands.includes('skein daemon --isolation VALUE') ? ['--isolation', 'copy'] : []
+  await daemon.replaceBy({ command: [process.execPath, ...execArgv, cliMain(root)], flags })
+  const routes = await listRoutes(daemon.socket, candidateRoutes)
+  const output = await listOutput({ cli, swarm, offered: new Set([...commands, ...routes]) })
+  const names = readFileSync(trace, 'utf8').split('\n')
+  const variables = names.filter((name) => PUBLIC_VARIABLE.test(name))
+  return { commands, variables, routes, ...output }
+}

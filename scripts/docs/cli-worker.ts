@@ -1,0 +1,26 @@
+/** The child process of a `CliSession`. It runs the CLI's entry module once for each message. */
+import { pathToFileURL } from 'node:url'
+
+const [node = '', , main = ''] = process.argv
+let runs = 0
+let output = { stdout: '', stderr: '' }
+
+for (const name of ['stdout', 'stderr'] as const) {
+  // Every run adds its own error listener.
+  process[name].setMaxListeners(0)
+  process[name].write = (chunk: string | Uint8Array): boolean => {
+    output[name] += Buffer.from(chunk).toString()
+    return true
+  }
+}
+
+async function run(args: readonly string[]): Promise<void> {
+  output = { stdout: '', stderr: '' }
+  process.argv = [node, main, ...args]
+  // The query makes Node evaluate the entry module again. The modules it imports stay loaded.
+  await import(`${pathToFileURL(main).href}?run=${runs++}`)
+  process.send?.({ code: process.exitCode, ...output })
+}
+
+// A rejection ends the process, and the session reports it.
+process.on('message', (args: readonly string[]) => void run(args))
