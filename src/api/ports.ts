@@ -9,7 +9,7 @@ import type { Logger } from '../base/log.ts'
 import type { NodeVolumes, VolumeFiles } from '../store/specs/local-volume.ts'
 import type { Random } from '../base/random.ts'
 import type { ImageCommands, Images, RegistryImages } from '../image/ports.ts'
-import type { Asker } from '../identity/requester.ts'
+import type { Requester } from '../identity/requester.ts'
 import type { NodeDescription } from '../store/tables/nodes.ts'
 import type { ContainerLives, StopWish } from '../runtime/standalone-container.ts'
 import type { ClusterSpec } from '../store/specs/spec.ts'
@@ -101,14 +101,14 @@ export interface SwarmManagement {
    * A new token that admits one node.
    * @throws RESOURCE_EXHAUSTED too many of them are unused
    */
-  onceToken(role: 'worker' | 'manager', asker?: Asker): Promise<string>
+  onceToken(role: 'worker' | 'manager', asker?: Requester): Promise<string>
   /**
    * Replaces secrets; the old tokens are refused from then on, and unused one-time tokens of the
    * same role.
    */
   rotateJoinTokens(
     which: { readonly worker: boolean; readonly manager: boolean },
-    asker?: Asker,
+    asker?: Requester,
   ): Promise<void>
   /**
    * Changes the swarm's settings; `version` is that of the spec that the caller read.
@@ -116,14 +116,14 @@ export interface SwarmManagement {
    */
   update(
     request: { readonly version: number; readonly spec: ClusterSpec },
-    asker?: Asker,
+    asker?: Requester,
   ): Promise<void>
   /** What unlocks managers; empty while the swarm is not to be locked. */
   unlockKey(): Promise<string>
   /** Makes another unlock key, under which all managers lock themselves. */
-  newUnlockKey(asker?: Asker): Promise<void>
+  newUnlockKey(asker?: Requester): Promise<void>
   /** Replaces the root key, and with it certificates and join tokens. */
-  rotateRoot(asker?: Asker): Promise<void>
+  rotateRoot(asker?: Requester): Promise<void>
   /**
    * Removes a node that can no longer be trusted, and replaces keys and tokens. A manager on
    * which the quorum depends requires `force`. @throws NOT_FOUND, FAILED_PRECONDITION, UNAVAILABLE
@@ -131,7 +131,7 @@ export interface SwarmManagement {
   revoke(
     nodeId: string,
     options: { readonly force: boolean },
-    asker?: Asker,
+    asker?: Requester,
   ): Promise<NodeRevocation>
   /** Seals what the swarm defines under a new key. */
   sealBackup(content: Uint8Array): Promise<{ readonly key: string; readonly box: Uint8Array }>
@@ -142,7 +142,7 @@ export interface SwarmManagement {
    * FAILED_PRECONDITION when nodes lack the release, unless `force` goes on without them, for which
    * a majority of the managers must have it
    */
-  upgrade(options: { readonly force: boolean }, asker?: Asker): Promise<SwarmUpgrade>
+  upgrade(options: { readonly force: boolean }, asker?: Requester): Promise<SwarmUpgrade>
 }
 
 /** How containers of two nodes reach each other. */
@@ -189,14 +189,14 @@ export interface LinkState {
 export interface SwarmControl {
   status(): SwarmStatus
   /** @returns this node's id. @throws ALREADY_SWARM_MEMBER, INVALID_ARGUMENT */
-  init(request: InitRequest, asker?: Asker): Promise<string>
+  init(request: InitRequest, asker?: Requester): Promise<string>
   /**
    * Resolves when this node is a member and its replica has its own record. @throws
    * UNAUTHENTICATED, UNAVAILABLE …
    */
   join(request: JoinRequest): Promise<void>
   /** @throws FAILED_PRECONDITION for a manager without `force`, NOT_SWARM_MEMBER */
-  leave(options: { readonly force: boolean }, asker?: Asker): Promise<void>
+  leave(options: { readonly force: boolean }, asker?: Requester): Promise<void>
   /** Takes up a membership that is locked. @throws FAILED_PRECONDITION, INVALID_ARGUMENT */
   unlock(text: string): Promise<void>
   readonly management: SwarmManagement

@@ -1,8 +1,8 @@
 /** What managers decide about the swarm itself: its settings, keys, tokens and release. */
 import type { NodeRevocation, SwarmManagement, SwarmUpgrade } from '../api/ports.ts'
-import { openBackup } from '../identity/backup-encryption.ts'
+import { decryptBackup } from '../identity/backup-encryption.ts'
 import { updateCluster } from '../control/commands/commands.ts'
-import type { Asker } from '../identity/requester.ts'
+import type { Requester } from '../identity/requester.ts'
 import { onBehalf } from '../store/transactions/transaction.ts'
 import type { Action } from '../store/transactions/transaction.ts'
 import type { StoreView } from '../store/view.ts'
@@ -30,19 +30,19 @@ export class Management implements SwarmManagement {
 
   async rotateJoinTokens(
     which: { readonly worker: boolean; readonly manager: boolean },
-    asker?: Asker,
+    asker?: Requester,
   ): Promise<void> {
     await this.#change(asker, (keys, store) => [keys.rotation(store, which)])
   }
 
-  async onceToken(role: 'worker' | 'manager', asker?: Asker): Promise<string> {
+  async onceToken(role: 'worker' | 'manager', asker?: Requester): Promise<string> {
     const member = this.#manager()
     const { secret, token } = member.keys.newOnceToken(member.store)
     await this.#change(asker, (keys, store) => [keys.onceMade(store, { role, secret })])
     return token
   }
 
-  async update(request: Parameters<typeof updateCluster>[1], asker?: Asker): Promise<void> {
+  async update(request: Parameters<typeof updateCluster>[1], asker?: Requester): Promise<void> {
     await this.#change(asker, (_keys, store) => updateCluster(store, request))
   }
 
@@ -51,17 +51,21 @@ export class Management implements SwarmManagement {
     return Promise.resolve(keys.unlockKey(store))
   }
 
-  async newUnlockKey(asker?: Asker): Promise<void> {
+  async newUnlockKey(asker?: Requester): Promise<void> {
     await this.#change(asker, (keys, store) => [keys.newUnlockKey(store)])
     // The caller may discard the old unlock key as soon as it has the answer.
     await this.#manager().untilKeyStored()
   }
 
-  async rotateRoot(asker?: Asker): Promise<void> {
+  async rotateRoot(asker?: Requester): Promise<void> {
     await this.#change(asker, (keys, store) => keys.rekeyed(store, { root: true }))
   }
 
-  revoke(id: string, options: { readonly force: boolean }, asker?: Asker): Promise<NodeRevocation> {
+  revoke(
+    id: string,
+    options: { readonly force: boolean },
+    asker?: Requester,
+  ): Promise<NodeRevocation> {
     return revokeNode(this.#swarm, { id, ...options, asker })
   }
 
@@ -71,15 +75,15 @@ export class Management implements SwarmManagement {
 
   openBackup(key: string, box: Uint8Array): Promise<Uint8Array> {
     // Whatever it throws is the answer.
-    return Promise.resolve().then(() => openBackup(key, box))
+    return Promise.resolve().then(() => decryptBackup(key, box))
   }
 
-  async upgrade(options: { readonly force: boolean }, asker?: Asker): Promise<SwarmUpgrade> {
+  async upgrade(options: { readonly force: boolean }, asker?: Requester): Promise<SwarmUpgrade> {
     return upgradeSwarm(this.#manager(), { ...options, asker })
   }
 
   async #change(
-    asker: Asker | undefined,
+    asker: Requester | undefined,
     derive: (keys: ClusterKeys, store: StoreView) => readonly Action[],
   ): Promise<void> {
     const { store, keys, proposer, nodeId } = this.#manager()

@@ -31,7 +31,7 @@ import { SwarmError, errorText } from '../base/errors.ts'
 import type { Logger } from '../base/log.ts'
 import { parseUnlockKey, readUnlockKey } from '../identity/unlock-key.ts'
 import type { PeerState } from '../mesh/ports.ts'
-import type { Asker } from '../identity/requester.ts'
+import type { Requester } from '../identity/requester.ts'
 import type { Commit } from '../store/view.ts'
 import type { NodeAddresses } from './discovery/advertise.ts'
 import { Management } from './management.ts'
@@ -190,7 +190,7 @@ export class Swarm<A extends Attachment> implements SwarmControl {
     }
   }
 
-  init(request: InitRequest, asker?: Asker): Promise<string> {
+  init(request: InitRequest, asker?: Requester): Promise<string> {
     if (request.forceNewCluster && this.#state.type !== 'inactive') {
       return this.#resumption.suspendFor(() => this.#goOnAlone(asker))
     }
@@ -208,7 +208,7 @@ export class Swarm<A extends Attachment> implements SwarmControl {
     }
   }
 
-  leave(options: Forced, asker?: Asker): Promise<void> {
+  leave(options: Forced, asker?: Requester): Promise<void> {
     return this.#resumption.suspendFor(() => this.#leave(options, asker))
   }
 
@@ -267,7 +267,7 @@ export class Swarm<A extends Attachment> implements SwarmControl {
   }
 
   /** Takes the membership up again with this node as the only manager; containers run on. */
-  async #goOnAlone(asker: Asker | undefined): Promise<string> {
+  async #goOnAlone(asker: Requester | undefined): Promise<string> {
     const member = this.#manager()
     const { nodeId } = member
     assertForceable(member)
@@ -282,7 +282,7 @@ export class Swarm<A extends Attachment> implements SwarmControl {
     return nodeId
   }
 
-  async #leave(options: Forced, asker: Asker | undefined): Promise<void> {
+  async #leave(options: Forced, asker: Requester | undefined): Promise<void> {
     const { member } = this
     const { clock } = this.#components
     if (member !== undefined) await prepareLeave(member, { ...options, clock })
@@ -319,7 +319,7 @@ export class Swarm<A extends Attachment> implements SwarmControl {
   }
 
   /** Ends what runs, and tells the swarm so if this node takes part in it. */
-  async #retire({ member, attachment }: Active<A>, asker: Asker | undefined): Promise<void> {
+  async #retire({ member, attachment }: Active<A>, asker: Requester | undefined): Promise<void> {
     this.#state = { type: 'pending' }
     const signal = AbortSignal.timeout(LEAVE_NOTICE_TIMEOUT_MS)
     const { clock } = this.#components

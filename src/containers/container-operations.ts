@@ -30,7 +30,7 @@ import type {
 import { signalNumber } from '../formats/signals.ts'
 import { withoutUndefined } from '../base/without-undefined.ts'
 import type { Images } from '../image/ports.ts'
-import { logRecord } from '../logs/log-reader.ts'
+import { toLogRecord } from '../logs/log-reader.ts'
 import { changesOf } from './file-changes.ts'
 import type { ContainerPauses } from './pauses.ts'
 import { readProcessTable } from './process-table.ts'
@@ -142,7 +142,7 @@ export class NodeContainerWork implements ContainerWork {
     const files = new TaskFiles(this.#directory(container))
     const readers = this.#work.logReaders
     for await (const line of readTaskLog(files, query, { clock, isFinished, readers })) {
-      if (wanted[line.stream]) yield logRecord(container.task, line)
+      if (wanted[line.stream]) yield toLogRecord(container.task, line)
     }
   }
 

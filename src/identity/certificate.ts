@@ -1,7 +1,8 @@
 /**
- * A manager's certificate: the root key's word that a peer id belongs to a manager of this cluster.
- * There are no dates in it, since clocks cannot be trusted; what is no longer valid is so because
- * the replicated membership says so. `serial` tells issues apart (the Raft index or a counter).
+ * A manager certificate is the root key's signed statement that a peer ID belongs to a manager of
+ * this cluster. It has no validity period because clocks cannot be trusted; the replicated
+ * membership decides whether it still applies. `serial` (the Raft index or a counter) distinguishes
+ * certificates issued to the same peer.
  */
 import { decode, encode } from 'msgpackr'
 import { errorText, SwarmError } from '../base/errors.ts'
@@ -10,10 +11,9 @@ import { isRecord, lengthPrefixed } from './fields.ts'
 
 const PURPOSE = 'skein manager certificate 1'
 
-/** Largest certificate that is looked at. */
+/** Larger certificates are rejected without being decoded. */
 const CERTIFICATE_BYTES_MAX = 512
 
-/** What a certificate says. */
 interface Certificate {
   readonly peerId: string
   readonly role: 'manager'
@@ -27,8 +27,8 @@ export function issueCertificate(root: SigningKey, certificate: Certificate): Ui
 }
 
 /**
- * What `bytes` attest, once the signature is that of `rootPublicKey`.
- * @throws UNAUTHENTICATED malformed, or signed by another key
+ * Checks the signature against `rootPublicKey` and returns the certificate's contents.
+ * @throws UNAUTHENTICATED if it is malformed or signed by another key
  */
 export function verifyCertificate(rootPublicKey: Uint8Array, bytes: Uint8Array): Certificate {
   const { certificate, signature } = decodeCertificate(bytes)
@@ -43,7 +43,7 @@ function decodeCertificate(bytes: Uint8Array): {
   signature: Uint8Array
 } {
   if (bytes.length > CERTIFICATE_BYTES_MAX) throw unauthenticated('is too large')
-  const value = decodeOrRefuse(bytes)
+  const value = decodeOrThrow(bytes)
   if (
     !isRecord(value) ||
     typeof value['peerId'] !== 'string' ||
@@ -61,7 +61,7 @@ function decodeCertificate(bytes: Uint8Array): {
   return { certificate, signature: value['signature'] }
 }
 
-function decodeOrRefuse(bytes: Uint8Array): unknown {
+function decodeOrThrow(bytes: Uint8Array): unknown {
   try {
     return decode(bytes)
   } catch (error) {

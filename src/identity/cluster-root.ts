@@ -1,18 +1,17 @@
 /**
- * The cluster's root key: made at `swarm init`, known to managers only (sealed in the log), it
- * signs managers' certificates. Its digest is in every join token, so a joiner knows whom to
- * believe before it says anything. Source: swarmkit `ca/certificates.go` (digest in the token), in
- * Skein's own keys.
+ * The cluster's root key signs manager certificates. `swarm init` generates it, and it is stored
+ * encrypted in the log, where only managers can read it. Every join token contains its digest, so a
+ * joining node can authenticate a manager before it sends anything. The digest in the token follows
+ * swarmkit's `ca/certificates.go`.
  */
 import { createHash } from 'node:crypto'
 import { base36 } from '../base/identifiers.ts'
 import type { Random } from '../base/random.ts'
 import { ED25519_KEY_BYTES, signingKey, type SigningKey } from './ed25519.ts'
 
-/** SHA-256 needs 49.5 digits of base 36. */
+/** A SHA-256 hash needs 49.5 base-36 digits. */
 export const ROOT_DIGEST_DIGITS = 50
 
-/** A new root key. */
 export function newClusterRoot(random: Random): SigningKey {
   return signingKey(random.bytes(ED25519_KEY_BYTES))
 }

@@ -1,7 +1,7 @@
 /**
- * Ed25519 keys as plain bytes. Node's crypto wants DER; for Ed25519 that is a fixed prefix before
- * the 32 bytes (RFC 8410 §4, §7), so seeds and public keys travel and rest as 32 bytes everywhere
- * else.
+ * Ed25519 keys as raw bytes. Node's crypto module requires DER, which for Ed25519 is a fixed prefix
+ * followed by the 32 key bytes (RFC 8410 §4, §7). The rest of Skein stores and sends only those 32
+ * bytes.
  */
 import { createPrivateKey, createPublicKey, sign, verify, type KeyObject } from 'node:crypto'
 import { assert } from '../base/assert.ts'
@@ -12,17 +12,16 @@ export const ED25519_KEY_BYTES = 32
 const PRIVATE_KEY_PREFIX = Buffer.from('302e020100300506032b657004220420', 'hex')
 const PUBLIC_KEY_PREFIX = Buffer.from('302a300506032b6570032100', 'hex')
 
-/** A key pair that signs. */
 export interface SigningKey {
-  /** 32 bytes; the private key. Never logged, never sent. */
+  /** The 32-byte private key. It is never logged or sent. */
   readonly seed: Uint8Array
   /** 32 bytes. */
   readonly publicKey: Uint8Array
-  /** A signature of 64 bytes. */
+  /** Returns a 64-byte signature. */
   sign(message: Uint8Array): Uint8Array
 }
 
-/** The key pair that grows from `seed` (32 bytes). */
+/** Derives a key pair from a 32-byte seed. */
 export function signingKey(seed: Uint8Array): SigningKey {
   assert(seed.length === ED25519_KEY_BYTES, `an Ed25519 seed has ${ED25519_KEY_BYTES} bytes`)
   const privateKey = createPrivateKey({
@@ -38,10 +37,7 @@ export function signingKey(seed: Uint8Array): SigningKey {
   }
 }
 
-/**
- * Whether `signature` is the signature of `publicKey`'s owner over `message`. False on malformed
- * input.
- */
+/** Verifies the signature of `message`. Returns false for malformed input. */
 export function verifySignature(
   publicKey: Uint8Array,
   message: Uint8Array,

@@ -1,9 +1,9 @@
 /**
- * Fields as bytes that are signed or authenticated. Each field is preceded by its length, so that
- * no two different lists of fields give the same bytes.
+ * Encodes a list of fields for signing or authentication. Each field has a length prefix, so two
+ * different lists never have the same encoding.
  */
 
-/** The concatenation of `fields`, each behind its length as u32 big-endian; texts as UTF-8. */
+/** Concatenates `fields`, each preceded by its length as a big-endian u32. Strings are UTF-8. */
 export function lengthPrefixed(fields: readonly (string | Uint8Array)[]): Uint8Array {
   const parts: Uint8Array[] = []
   for (const field of fields) {
@@ -15,7 +15,7 @@ export function lengthPrefixed(fields: readonly (string | Uint8Array)[]): Uint8A
   return Buffer.concat(parts)
 }
 
-/** Whether a decoded value is a plain object whose fields can be looked at. */
+/** Whether a decoded value is an object other than an array. */
 export function isRecord(value: unknown): value is Readonly<Record<string, unknown>> {
   return typeof value === 'object' && value !== null && !Array.isArray(value)
 }

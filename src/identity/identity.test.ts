@@ -1,4 +1,4 @@
-/* Keys, names, tokens, certificates, proofs and sealing, with properties where there is a law. */
+/* Tests of keys, IDs, tokens, certificates, join proofs and encryption. */
 import { mkdtemp, readFile, readdir, rm, stat, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -11,30 +11,30 @@ import { issueCertificate, verifyCertificate } from './certificate.ts'
 import { newClusterRoot, rootDigest } from './cluster-root.ts'
 import { signingKey, verifySignature } from './ed25519.ts'
 import {
-  candidatesOf,
+  joinCandidates,
   isJoinProof,
   joinProof,
   provenSecret,
   type JoinExchange,
 } from './join-proof.ts'
 import { formatJoinToken, newJoinSecret, parseJoinToken } from './join-token.ts'
-import { openForNode, sealForNode } from './node-encryption.ts'
+import { unsealForNode, sealForNode } from './node-encryption.ts'
 import { loadOrCreateNodeKey, nodeKey, storeNodeKey } from './node-key.ts'
 import {
   isUsedBy,
-  ONCE_TOKENS_MAX,
-  withOnceSecret,
+  ONE_TIME_TOKENS_MAX,
+  withOneTimeSecret,
   withoutUnused,
-  withUsedOnceSecret,
-  type OnceSecret,
+  withUsedOneTimeSecret,
+  type OneTimeSecret,
 } from './one-time-secrets.ts'
 import { decodeSuccessions, newestRoot, withSuccessor } from './root-succession.ts'
 import type { RootSuccession } from './root-succession.ts'
 import { publicKeyOf } from './peer-id.ts'
 import {
   newDataKey,
-  openClusterSecrets,
-  openSealed,
+  unsealClusterSecrets,
+  unseal,
   readDataKey,
   seal,
   sealClusterSecrets,
@@ -45,7 +45,7 @@ import { formatUnlockKey, parseUnlockKey } from './unlock-key.ts'
 const components = { random: systemRandom }
 const bytes32 = fc.uint8Array({ minLength: 32, maxLength: 32 })
 
-/** The code of the SwarmError that `work` throws. */
+/** Returns the code of the SwarmError that `work` throws. */
 function codeOf(work: () => unknown): string | undefined {
   try {
     work()
@@ -61,7 +61,7 @@ async function directory(teardown: (clean: () => Promise<void>) => void): Promis
   return path
 }
 
-test('an Ed25519 key is that of RFC 8032', (t) => {
+test('Ed25519 keys match the test vector in RFC 8032', (t) => {
   const seed = Buffer.from(
     '9d61b19deffd5a60ba844af492ec2cc44449c5697b326919703bac031cae7f60',
     'hex',
@@ -78,7 +78,7 @@ test('an Ed25519 key is that of RFC 8032', (t) => {
   t.false(verifySignature(new Uint8Array(31), new Uint8Array(0), signature))
 })
 
-test('the node’s key is made once, private, and gives the same names for ever', async (t) => {
+test('the node key is created once, is private, and always yields the same IDs', async (t) => {
   const path = join(await directory(t.teardown), 'node.key')
   const first = await loadOrCreateNodeKey({ path }, systemRandom)
   const second = await loadOrCreateNodeKey({ path }, systemRandom)
@@ -91,13 +91,13 @@ test('the node’s key is made once, private, and gives the same names for ever'
   t.is(size, 32)
 })
 
-test('a key file of another length is damage, not a reason to make a new key', async (t) => {
+test('a key file of the wrong length is reported as corrupt instead of being replaced', async (t) => {
   const path = join(await directory(t.teardown), 'node.key')
   await writeFile(path, 'short')
   await t.throwsAsync(loadOrCreateNodeKey({ path }, systemRandom), { code: 'STORAGE_CORRUPT' })
 })
 
-test('a token is read back, whatever root and secret it is made of', (t) => {
+test('any join token survives formatting and parsing', (t) => {
   fc.assert(
     fc.property(bytes32, fc.integer({ min: 0, max: 0xffffffff }), (publicKey, seed) => {
       const secret = newJoinSecret(seededRandom(seed))
@@ -108,7 +108,7 @@ test('a token is read back, whatever root and secret it is made of', (t) => {
   )
 })
 
-test('no text but a token is read as one, and the error never shows a secret', (t) => {
+test('invalid tokens are rejected, and the error never contains the secret', (t) => {
   fc.assert(
     fc.property(fc.string(), (text) => {
       t.is(
@@ -137,19 +137,21 @@ test('no text but a token is read as one, and the error never shows a secret', (
   t.deepEqual(parseJoinToken(`  ${good}\n`), parseJoinToken(good))
 })
 
-test('a certificate attests its peer, and only under its root', (t) => {
+test('a certificate identifies its peer and verifies only with its own root key', (t) => {
   const root = newClusterRoot(systemRandom)
   const certificate = { peerId: nodeKey(systemRandom.bytes(32)).peerId, role: 'manager', serial: 9 }
-  const box = issueCertificate(root, { ...certificate, role: 'manager' })
-  t.deepEqual<unknown, unknown>(verifyCertificate(root.publicKey, box), certificate)
+  const ciphertext = issueCertificate(root, { ...certificate, role: 'manager' })
+  t.deepEqual<unknown, unknown>(verifyCertificate(root.publicKey, ciphertext), certificate)
   const other = newClusterRoot(systemRandom)
   t.is(
-    codeOf(() => verifyCertificate(other.publicKey, box)),
+    codeOf(() => verifyCertificate(other.publicKey, ciphertext)),
     'UNAUTHENTICATED',
   )
   fc.assert(
-    fc.property(fc.nat(box.length - 1), fc.integer({ min: 1, max: 255 }), (at, flip) => {
-      const changed = Uint8Array.from(box, (byte, index) => (index === at ? byte ^ flip : byte))
+    fc.property(fc.nat(ciphertext.length - 1), fc.integer({ min: 1, max: 255 }), (at, flip) => {
+      const changed = Uint8Array.from(ciphertext, (byte, index) =>
+        index === at ? byte ^ flip : byte,
+      )
       t.is(
         codeOf(() => verifyCertificate(root.publicKey, changed)),
         'UNAUTHENTICATED',
@@ -158,7 +160,7 @@ test('a certificate attests its peer, and only under its root', (t) => {
   )
 })
 
-test('a proof holds for its secret, direction, keys and nonces alone', (t) => {
+test('a join proof is valid only for its own secret, direction, keys and nonces', (t) => {
   const exchange: JoinExchange = {
     managerPeerId: 'm',
     joinerPeerId: 'j',
@@ -182,18 +184,18 @@ test('a proof holds for its secret, direction, keys and nonces alone', (t) => {
   }
 })
 
-test('the secret that was proven decides the role', (t) => {
+test('the proven secret determines the role', (t) => {
   const exchange: JoinExchange = {
     managerPeerId: 'm',
     joinerPeerId: 'j',
     managerNonce: new Uint8Array(32),
     joinerNonce: new Uint8Array(32),
   }
-  const once: readonly OnceSecret[] = [
+  const once: readonly OneTimeSecret[] = [
     { role: 'manager', secret: 'a', usedBy: 'p' },
     { role: 'worker', secret: 'b' },
   ]
-  const candidates = candidatesOf({ worker: 'w', manager: 'm', once })
+  const candidates = joinCandidates({ worker: 'w', manager: 'm', once })
   const proven = (secret: string) => {
     return provenSecret(joinProof(secret, 'joiner', exchange), candidates, exchange)
   }
@@ -206,65 +208,65 @@ test('the secret that was proven decides the role', (t) => {
   t.is(provenSecret(new Uint8Array(0), candidates, exchange), undefined)
 })
 
-test('a one-time secret is used once, and who used it is remembered', (t) => {
-  const made = withOnceSecret([], { role: 'worker', secret: 'a' })
-  const used = withUsedOnceSecret(made, 'a', 'first')
-  t.deepEqual(made, [{ role: 'worker', secret: 'a' }])
+test('a one-time secret can be used once, and records the node that used it', (t) => {
+  const created = withOneTimeSecret([], { role: 'worker', secret: 'a' })
+  const used = withUsedOneTimeSecret(created, 'a', 'first')
+  t.deepEqual(created, [{ role: 'worker', secret: 'a' }])
   t.deepEqual(used, [{ role: 'worker', secret: 'a', usedBy: 'first' }])
   t.true(isUsedBy(used, 'a', 'first'))
   t.false(isUsedBy(used, 'a', 'second'))
-  t.false(isUsedBy(made, 'a', 'first'))
+  t.false(isUsedBy(created, 'a', 'first'))
   for (const peerId of ['first', 'second']) {
-    t.throws(() => withUsedOnceSecret(used, 'a', peerId), {
+    t.throws(() => withUsedOneTimeSecret(used, 'a', peerId), {
       code: 'UNAUTHENTICATED',
       message: 'join token: has already been used; ask a manager for a new one',
     })
   }
-  t.throws(() => withUsedOnceSecret(used, 'b', 'first'), { message: /wrong or was rotated/ })
+  t.throws(() => withUsedOneTimeSecret(used, 'b', 'first'), { message: /wrong or was rotated/ })
 })
 
-test('rotation voids what is unused of that role, and nothing else', (t) => {
-  const list: readonly OnceSecret[] = [
+test('rotation revokes only the unused one-time secrets of that role', (t) => {
+  const list: readonly OneTimeSecret[] = [
     { role: 'worker', secret: 'a' },
     { role: 'worker', secret: 'b', usedBy: 'p' },
     { role: 'manager', secret: 'c' },
   ]
-  const secretsOf = (left: readonly OnceSecret[]) => left.map(({ secret }) => secret).join('')
+  const secretsOf = (left: readonly OneTimeSecret[]) => left.map(({ secret }) => secret).join('')
   t.is(secretsOf(withoutUnused(list, { worker: true, manager: false })), 'bc')
   t.is(secretsOf(withoutUnused(list, { worker: false, manager: true })), 'ab')
   t.is(secretsOf(withoutUnused(list, { worker: false, manager: false })), 'abc')
 })
 
-test('the oldest used one-time secret makes room; unused ones never do', (t) => {
-  let list: readonly OnceSecret[] = []
-  for (let n = 0; n < ONCE_TOKENS_MAX; n += 1) {
-    list = withOnceSecret(list, { role: 'worker', secret: `s${n}` })
+test('a full list evicts the oldest used one-time secret, but never an unused one', (t) => {
+  let list: readonly OneTimeSecret[] = []
+  for (let n = 0; n < ONE_TIME_TOKENS_MAX; n += 1) {
+    list = withOneTimeSecret(list, { role: 'worker', secret: `s${n}` })
   }
-  t.throws(() => withOnceSecret(list, { role: 'worker', secret: 'x' }), {
+  t.throws(() => withOneTimeSecret(list, { role: 'worker', secret: 'x' }), {
     code: 'RESOURCE_EXHAUSTED',
     message: /^join token: the limit of 256 unused one-time tokens/,
   })
-  list = withUsedOnceSecret(withUsedOnceSecret(list, 's9', 'p'), 's3', 'q')
-  list = withOnceSecret(list, { role: 'worker', secret: 'x' })
-  t.is(list.length, ONCE_TOKENS_MAX)
+  list = withUsedOneTimeSecret(withUsedOneTimeSecret(list, 's9', 'p'), 's3', 'q')
+  list = withOneTimeSecret(list, { role: 'worker', secret: 'x' })
+  t.is(list.length, ONE_TIME_TOKENS_MAX)
   t.deepEqual(list.at(-1), { role: 'worker', secret: 'x' })
   t.false(isUsedBy(list, 's3', 'q'))
   t.true(isUsedBy(list, 's9', 'p'))
 })
 
-test('what is sealed opens under the same key and purpose, and no changed byte passes', (t) => {
+test('sealed data decrypts only with the same key and purpose, and tampering is detected', (t) => {
   const key = newDataKey(systemRandom)
   fc.assert(
     fc.property(fc.uint8Array({ maxLength: 200 }), fc.string(), fc.nat(), (plain, purpose, n) => {
-      const box = seal(components, key, purpose, plain)
-      t.deepEqual(openSealed(key, purpose, box), plain)
-      const at = n % box.length
-      const changed = Uint8Array.from(box, (byte, index) => (index === at ? byte ^ 1 : byte))
+      const ciphertext = seal(components, key, purpose, plain)
+      t.deepEqual(unseal(key, purpose, ciphertext), plain)
+      const at = n % ciphertext.length
+      const changed = Uint8Array.from(ciphertext, (byte, index) => (index === at ? byte ^ 1 : byte))
       for (const work of [
-        () => openSealed(key, purpose, changed),
-        () => openSealed(key, `${purpose}.`, box),
-        () => openSealed(newDataKey(systemRandom), purpose, box),
-        () => openSealed(key, purpose, box.subarray(0, box.length - 1)),
+        () => unseal(key, purpose, changed),
+        () => unseal(key, `${purpose}.`, ciphertext),
+        () => unseal(newDataKey(systemRandom), purpose, ciphertext),
+        () => unseal(key, purpose, ciphertext.subarray(0, ciphertext.length - 1)),
       ]) {
         t.is(codeOf(work), 'STORAGE_CORRUPT')
       }
@@ -273,7 +275,7 @@ test('what is sealed opens under the same key and purpose, and no changed byte p
   )
 })
 
-test('cluster secrets survive sealing, and two boxes of the same are different', (t) => {
+test('cluster secrets survive encryption, and each ciphertext is different', (t) => {
   const key = newDataKey(systemRandom)
   const secrets = {
     rootPrivateKey: systemRandom.bytes(32),
@@ -285,27 +287,27 @@ test('cluster secrets survive sealing, and two boxes of the same are different',
     ],
     formerDataKeys: [newDataKey(systemRandom)],
   } as const
-  const box = sealClusterSecrets(components, key, secrets)
-  t.deepEqual(openClusterSecrets(key, box), secrets)
-  t.notDeepEqual(sealClusterSecrets(components, key, secrets), box)
-  t.false(Buffer.from(box).includes(secrets.workerSecret))
-  t.false(Buffer.from(box).includes(secrets.once[0].secret))
+  const ciphertext = sealClusterSecrets(components, key, secrets)
+  t.deepEqual(unsealClusterSecrets(key, ciphertext), secrets)
+  t.notDeepEqual(sealClusterSecrets(components, key, secrets), ciphertext)
+  t.false(Buffer.from(ciphertext).includes(secrets.workerSecret))
+  t.false(Buffer.from(ciphertext).includes(secrets.once[0].secret))
 })
 
-test('a box from before there were one-time tokens opens, and a malformed one does not', (t) => {
+test('cluster secrets without one-time tokens decrypt, and malformed ones are rejected', (t) => {
   const key = newDataKey(systemRandom)
   const old = { rootPrivateKey: systemRandom.bytes(32), workerSecret: 'w', managerSecret: 'm' }
-  const boxOf = (value: unknown) => seal(components, key, 'skein cluster secrets', encode(value))
-  t.deepEqual(openClusterSecrets(key, boxOf(old)), { ...old, once: [], formerDataKeys: [] })
+  const encrypt = (value: unknown) => seal(components, key, 'skein cluster secrets', encode(value))
+  t.deepEqual(unsealClusterSecrets(key, encrypt(old)), { ...old, once: [], formerDataKeys: [] })
   for (const once of [null, {}, ['a'], [{ role: 'x', secret: 'a' }], [{ role: 'worker' }]]) {
     t.is(
-      codeOf(() => openClusterSecrets(key, boxOf({ ...old, once }))),
+      codeOf(() => unsealClusterSecrets(key, encrypt({ ...old, once }))),
       'STORAGE_CORRUPT',
     )
   }
 })
 
-test('a box for a node opens there, for its purpose, unchanged, and nowhere else', (t) => {
+test('data sealed for a node decrypts only on that node, for the same purpose and unmodified', (t) => {
   const [one, other] = [systemRandom.bytes(32), systemRandom.bytes(32)]
   const { peerId, publicKey } = nodeKey(one)
   t.deepEqual(publicKeyOf(peerId), publicKey)
@@ -315,15 +317,15 @@ test('a box for a node opens there, for its purpose, unchanged, and nowhere else
   )
   fc.assert(
     fc.property(fc.uint8Array({ maxLength: 100 }), fc.nat(), (plain, position) => {
-      const box = sealForNode(components, peerId, 'a', plain)
-      t.deepEqual(openForNode(one, 'a', box), plain)
-      const changed = Uint8Array.from(box)
+      const ciphertext = sealForNode(components, peerId, 'a', plain)
+      t.deepEqual(unsealForNode(one, 'a', ciphertext), plain)
+      const changed = Uint8Array.from(ciphertext)
       changed.set([1 ^ Number(changed[position % changed.length])], position % changed.length)
       for (const attempt of [
-        () => openForNode(other, 'a', box),
-        () => openForNode(one, 'b', box),
-        () => openForNode(one, 'a', changed),
-        () => openForNode(one, 'a', box.subarray(0, position % box.length)),
+        () => unsealForNode(other, 'a', ciphertext),
+        () => unsealForNode(one, 'b', ciphertext),
+        () => unsealForNode(one, 'a', changed),
+        () => unsealForNode(one, 'a', ciphertext.subarray(0, position % ciphertext.length)),
       ]) {
         t.is(codeOf(attempt), 'STORAGE_CORRUPT')
       }
@@ -332,7 +334,7 @@ test('a box for a node opens there, for its purpose, unchanged, and nowhere else
   )
 })
 
-test('a locked key opens with its unlock key only, however that was saved', async (t) => {
+test('a locked node key needs its unlock key, which may be saved in any common encoding', async (t) => {
   const path = join(await directory(t.teardown), 'node.key')
   const { seed } = await loadOrCreateNodeKey({ path }, systemRandom)
   const unlockKey = systemRandom.bytes(32)
@@ -362,22 +364,22 @@ test('a locked key opens with its unlock key only, however that was saved', asyn
   }
 })
 
-test('whoever knows a former root finds the one in force, and no other', (t) => {
+test('any former root key leads to the current one, and forged successions are ignored', (t) => {
   const roots = Array.from({ length: 4 }, () => newClusterRoot(systemRandom))
   const successions = roots.slice(1).reduce<readonly RootSuccession[]>((list, next, index) => {
     return withSuccessor(list, roots[index] ?? next, next.publicKey)
   }, [])
   const last = roots.at(-1)?.publicKey
   for (const { publicKey } of roots) t.deepEqual(newestRoot(publicKey, successions), last)
-  const stranger = newClusterRoot(systemRandom)
-  t.deepEqual(newestRoot(stranger.publicKey, successions), stranger.publicKey)
-  const forged = successions.map((one) => ({ ...one, publicKey: stranger.publicKey }))
+  const unrelated = newClusterRoot(systemRandom)
+  t.deepEqual(newestRoot(unrelated.publicKey, successions), unrelated.publicKey)
+  const forged = successions.map((one) => ({ ...one, publicKey: unrelated.publicKey }))
   for (const { publicKey } of roots) t.deepEqual(newestRoot(publicKey, forged), publicKey)
   t.deepEqual(decodeSuccessions([...successions, {}, null, { publicKey: 'a' }]), successions)
   t.deepEqual(decodeSuccessions('x'), [])
 })
 
-test('the data key is kept in a private file, alone', async (t) => {
+test('the data key is stored in a private file, and no temporary file remains', async (t) => {
   const folder = await directory(t.teardown)
   const path = join(folder, 'data.key')
   t.is(await readDataKey(path), undefined)

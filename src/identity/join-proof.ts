@@ -1,25 +1,24 @@
 /**
- * How both ends prove that they know a join secret without sending it. The proof is an HMAC under
- * the secret over the direction, both peer ids and both nonces. Noise has proven that each side
- * holds the private key of its peer id, so a proof is good for one exchange between these two keys
- * and cannot be relayed to anyone else, nor sent back in the other direction.
+ * Lets both sides prove that they know a join secret without sending it. A proof is an HMAC, keyed
+ * with the secret, over the direction, both peer IDs and both nonces. The Noise handshake has
+ * already shown that each side owns its peer ID, so a proof is valid for one exchange between these
+ * two keys. It cannot be relayed to a third party or reflected back.
  *
- * A joiner says first which token it has, by a name that only the secret gives, and the manager
- * proves that one. To a joiner of the first release, which does not, it sends a proof for each of
- * its secrets. Neither reveals a token's role.
+ * A joining node first identifies its token by a name derived from the secret, and the manager
+ * proves that secret. If the node sends no name, as in the first release, the manager sends a proof
+ * for each of its secrets. Neither method reveals a token's role.
  */
 import { createHmac, timingSafeEqual } from 'node:crypto'
 import { lengthPrefixed } from './fields.ts'
 import type { JoinRole } from './join-token.ts'
-import type { OnceSecret } from './one-time-secrets.ts'
+import type { OneTimeSecret } from './one-time-secrets.ts'
 
-/** Bytes of each side's nonce. */
 export const JOIN_NONCE_BYTES = 32
 
-/** The side that proves. */
+/** The side that sends the proof. */
 type JoinDirection = 'manager' | 'joiner'
 
-/** The exchange that a proof is bound to, the same for both directions. */
+/** The exchange that a proof is bound to. It is the same in both directions. */
 export interface JoinExchange {
   readonly managerPeerId: string
   readonly joinerPeerId: string
@@ -27,34 +26,34 @@ export interface JoinExchange {
   readonly joinerNonce: Uint8Array
 }
 
-/** What the manager's secrets are: one a role, and those of one-time tokens. */
+/** A manager's join secrets: one per role, plus those of one-time tokens. */
 export interface JoinSecrets {
   readonly worker: string
   readonly manager: string
-  /** Includes used ones, so that a node that comes with one gets a clear refusal. */
-  readonly once: readonly OnceSecret[]
+  /** Includes used secrets, so that a node that presents one gets a clear error. */
+  readonly once: readonly OneTimeSecret[]
 }
 
-/** What a joiner's proof shows. */
+/** The result of verifying a joining node's proof. */
 export interface ProvenSecret {
   readonly role: JoinRole
-  /** The one-time secret that was proven; absent for a role's own. Never logged. */
+  /** The one-time secret that was proven, if it was one. It is never logged. */
   readonly once?: string
 }
 
-/** A secret that a joiner may have, and what it stands for. */
+/** A secret that a joining node may present, with the role that it grants. */
 export type JoinCandidate = ProvenSecret & { readonly secret: string }
 
 const PURPOSE = 'skein join 1'
 const NAME_PURPOSE = 'skein join token name 1'
 
-/** The name of a secret's token: 32 bytes that do not reveal it. */
+/** Derives a 32-byte name that identifies a token without revealing its secret. */
 export function tokenName(secret: string): Uint8Array {
   return new Uint8Array(createHmac('sha256', secret).update(NAME_PURPOSE).digest())
 }
 
-/** All that a joiner may have. */
-export function candidatesOf(secrets: JoinSecrets): readonly JoinCandidate[] {
+/** Lists every secret that a joining node may present. */
+export function joinCandidates(secrets: JoinSecrets): readonly JoinCandidate[] {
   return [
     { role: 'worker', secret: secrets.worker },
     { role: 'manager', secret: secrets.manager },
@@ -62,7 +61,7 @@ export function candidatesOf(secrets: JoinSecrets): readonly JoinCandidate[] {
   ]
 }
 
-/** The proof of `direction`'s side that it knows `secret`; 32 bytes. */
+/** Computes the 32-byte proof that the side named by `direction` knows `secret`. */
 export function joinProof(
   secret: string,
   direction: JoinDirection,
@@ -73,7 +72,7 @@ export function joinProof(
   return new Uint8Array(createHmac('sha256', secret).update(lengthPrefixed(fields)).digest())
 }
 
-/** Whether `proof` is that of `direction`'s side under `secret`; compared in constant time. */
+/** Verifies a proof in constant time. */
 export function isJoinProof(
   proof: Uint8Array,
   secret: string,
@@ -84,7 +83,10 @@ export function isJoinProof(
   return proof.length === expected.length && timingSafeEqual(proof, expected)
 }
 
-/** What the joiner's `proof` proves; undefined when no candidate made it. Always tries all. */
+/**
+ * Returns the candidate that produced the joining node's `proof`, if any. It always tries every
+ * candidate.
+ */
 export function provenSecret(
   proof: Uint8Array,
   candidates: readonly JoinCandidate[],

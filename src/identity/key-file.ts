@@ -1,12 +1,9 @@
-/**
- * Reads small files that only their owner may read: keys and identity. `base/durable-file.ts`
- * writes them.
- */
+/** Reads small private files, such as keys. `base/durable-file.ts` writes them. */
 import { readFile } from 'node:fs/promises'
 import { SwarmError } from '../base/errors.ts'
 import { systemCode } from '../base/storage-error.ts'
 
-/** The content of `path`; undefined when there is no such file. @throws INTERNAL */
+/** Returns undefined if the file does not exist. @throws INTERNAL */
 export async function readPrivateFile(path: string): Promise<Uint8Array | undefined> {
   try {
     return new Uint8Array(await readFile(path))
@@ -17,8 +14,8 @@ export async function readPrivateFile(path: string): Promise<Uint8Array | undefi
 }
 
 /**
- * A key of exactly `sizeBytes`; undefined when there is no such file.
- * @throws STORAGE_CORRUPT when the file has another length
+ * Reads a key of exactly `sizeBytes`. Returns undefined if the file does not exist.
+ * @throws STORAGE_CORRUPT if the file has a different length
  */
 export async function readKeyFile(
   path: string,
@@ -28,7 +25,7 @@ export async function readKeyFile(
   if (content !== undefined && content.length !== sizeBytes) {
     throw new SwarmError(
       'STORAGE_CORRUPT',
-      `key file ${path}: must have ${sizeBytes} bytes, not ${content.length}`,
+      `key file ${path}: expected ${sizeBytes} bytes, found ${content.length}`,
     )
   }
   return content

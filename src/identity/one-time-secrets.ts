@@ -1,10 +1,11 @@
 /**
- * Secrets of one-time join tokens: each admits exactly one node. A used one stays in the list with
- * the peer id of the node that used it, so that this node may ask again (its answer was lost) and
- * another one is told that it came too late. Pure: each function gives a new list, oldest first.
+ * Secrets of one-time join tokens, each of which admits exactly one node. A used secret stays in
+ * the list with the peer ID of its user. That node can then retry if the response was lost, and any
+ * other node learns that the token is spent. All functions are pure and return a new list, oldest
+ * first.
  *
- *   made ──► unused ──► used by a peer ──► forgotten (makes room for a new one)
- *               └──► void (its role's token was rotated)
+ *   created ──► unused ──► used by a peer ──► evicted (when the list is full)
+ *                 └──► revoked (its role's token was rotated)
  */
 import { withoutUndefined } from '../base/without-undefined.ts'
 import { SwarmError } from '../base/errors.ts'
@@ -12,63 +13,62 @@ import { isRecord } from './fields.ts'
 import type { JoinRole } from './join-token.ts'
 
 /**
- * One-time secrets that a cluster remembers. A join proves each of them, so that a challenge has
- * 34 bytes for each; the oldest used one makes room, and with that many unused ones no more are
- * made.
+ * Maximum number of one-time secrets in a cluster. A join challenge may carry a 34-byte proof for
+ * each. When the list is full, the oldest used secret is evicted; if all are unused, creating
+ * another one fails.
  */
-export const ONCE_TOKENS_MAX = 256
+export const ONE_TIME_TOKENS_MAX = 256
 
-/** The secret of a one-time token. */
-export interface OnceSecret {
+export interface OneTimeSecret {
   readonly role: JoinRole
   /** 25 base-36 digits, as in `join-token.ts`. */
   readonly secret: string
-  /** The node that was admitted with it; absent while it is unused. */
+  /** Peer ID of the node that joined with this secret, once it has been used. */
   readonly usedBy?: string
 }
 
-/** `list` with a new secret. @throws RESOURCE_EXHAUSTED with {@link ONCE_TOKENS_MAX} unused ones */
-export function withOnceSecret(
-  list: readonly OnceSecret[],
-  made: Pick<OnceSecret, 'role' | 'secret'>,
-): readonly OnceSecret[] {
-  const room = list.length < ONCE_TOKENS_MAX ? list : withoutOldestUsed(list)
-  return [...room, { role: made.role, secret: made.secret }]
+/** Adds a secret. @throws RESOURCE_EXHAUSTED if {@link ONE_TIME_TOKENS_MAX} are unused */
+export function withOneTimeSecret(
+  list: readonly OneTimeSecret[],
+  added: Pick<OneTimeSecret, 'role' | 'secret'>,
+): readonly OneTimeSecret[] {
+  const kept = list.length < ONE_TIME_TOKENS_MAX ? list : withoutOldestUsed(list)
+  return [...kept, { role: added.role, secret: added.secret }]
 }
 
-/** `list` with `secret` used by the node `peerId`. @throws UNAUTHENTICATED used or void by now */
-export function withUsedOnceSecret(
-  list: readonly OnceSecret[],
+/** Marks `secret` as used by `peerId`. @throws UNAUTHENTICATED if it is used or revoked */
+export function withUsedOneTimeSecret(
+  list: readonly OneTimeSecret[],
   secret: string,
   peerId: string,
-): readonly OnceSecret[] {
+): readonly OneTimeSecret[] {
   const found = list.find((one) => one.secret === secret)
   if (found === undefined) {
     throw new SwarmError('UNAUTHENTICATED', 'join token: the secret is wrong or was rotated')
   }
-  if (found.usedBy !== undefined) throw usedAlready()
+  if (found.usedBy !== undefined) throw alreadyUsedError()
   return list.map((one) => (one === found ? { ...one, usedBy: peerId } : one))
 }
 
-/** `list` without the unused secrets of `roles`, whose tokens are rotated. */
+/** Removes the unused secrets of the roles whose tokens are being rotated. */
 export function withoutUnused(
-  list: readonly OnceSecret[],
+  list: readonly OneTimeSecret[],
   roles: { readonly [R in JoinRole]: boolean },
-): readonly OnceSecret[] {
+): readonly OneTimeSecret[] {
   return list.filter((one) => one.usedBy !== undefined || !roles[one.role])
 }
 
 /** Whether the node `peerId` was admitted with `secret`. */
-export function isUsedBy(list: readonly OnceSecret[], secret: string, peerId: string): boolean {
+export function isUsedBy(list: readonly OneTimeSecret[], secret: string, peerId: string): boolean {
   return list.some((one) => one.secret === secret && one.usedBy === peerId)
 }
 
-/** Reads the list out of a decoded box; undefined when it is malformed. */
-export function decodeOnceSecrets(value: unknown): readonly OnceSecret[] | undefined {
-  // Boxes that were sealed before there were one-time tokens have none.
+/** Decodes the list from the decrypted cluster secrets. Returns undefined if it is malformed. */
+export function decodeOneTimeSecrets(value: unknown): readonly OneTimeSecret[] | undefined {
+  // Cluster secrets that predate one-time tokens do not have the list.
   if (value === undefined) return []
   if (!Array.isArray(value)) return undefined
-  const list: OnceSecret[] = []
+  const list: OneTimeSecret[] = []
   for (const item of value as readonly unknown[]) {
     if (!isRecord(item)) return undefined
     const { role, secret, usedBy } = item
@@ -79,20 +79,19 @@ export function decodeOnceSecrets(value: unknown): readonly OnceSecret[] | undef
   return list
 }
 
-/** The refusal of a node that comes with a token that another node has used. */
-function usedAlready(): SwarmError {
+function alreadyUsedError(): SwarmError {
   return new SwarmError(
     'UNAUTHENTICATED',
     'join token: has already been used; ask a manager for a new one',
   )
 }
 
-function withoutOldestUsed(list: readonly OnceSecret[]): readonly OnceSecret[] {
+function withoutOldestUsed(list: readonly OneTimeSecret[]): readonly OneTimeSecret[] {
   const oldest = list.findIndex((one) => one.usedBy !== undefined)
   if (oldest < 0) {
     throw new SwarmError(
       'RESOURCE_EXHAUSTED',
-      `join token: the limit of ${ONCE_TOKENS_MAX} unused one-time tokens is reached; ` +
+      `join token: the limit of ${ONE_TIME_TOKENS_MAX} unused one-time tokens is reached; ` +
         'use them, or rotate the join token of their role to revoke them',
     )
   }

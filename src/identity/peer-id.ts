@@ -1,7 +1,7 @@
 /**
- * Names that follow from a node's public key: libp2p's peer id, and the node id in Docker's shape.
- * The peer id of an Ed25519 key is base58btc of an identity multihash over the key's protobuf, so
- * it carries the whole key: whoever knows the peer id can check signatures.
+ * Derives the libp2p peer ID and the Docker-style node ID from a node's public key. The peer ID of
+ * an Ed25519 key is the base58btc encoding of an identity multihash over the key's protobuf. It
+ * therefore contains the whole key, and anyone who knows it can verify the node's signatures.
  * Source: libp2p specs, `peer-ids/peer-ids.md`.
  */
 import { createHash } from 'node:crypto'
@@ -15,18 +15,18 @@ const PEER_ID_PREFIX = Uint8Array.of(0x00, 0x24, 0x08, 0x01, 0x12, 0x20)
 
 const PEER_ID_BYTES = PEER_ID_PREFIX.length + 32
 
-/** `12D3Koo…` of a public key of 32 bytes. */
+/** Returns the peer ID (`12D3Koo…`) of a 32-byte public key. */
 export function peerIdOf(publicKey: Uint8Array): string {
   return base58(Buffer.concat([PEER_ID_PREFIX, publicKey]))
 }
 
-/** The public key in a peer id, 32 bytes. @throws INVALID_ARGUMENT */
+/** Extracts the 32-byte public key from a peer ID. @throws INVALID_ARGUMENT */
 export function publicKeyOf(peerId: string): Uint8Array {
   const bytes = fromBase58(peerId)
   if (bytes?.length === PEER_ID_BYTES && bytes.subarray(0, 6).equals(PEER_ID_PREFIX)) {
     return Uint8Array.from(bytes.subarray(PEER_ID_PREFIX.length))
   }
-  throw new SwarmError('INVALID_ARGUMENT', `peer id ${peerId}: contains no Ed25519 key`)
+  throw new SwarmError('INVALID_ARGUMENT', `peer id ${peerId}: does not contain an Ed25519 key`)
 }
 
 /** The node id: 25 base-36 digits of the first 16 bytes of the key's SHA-256. */
@@ -47,7 +47,7 @@ function base58(bytes: Uint8Array): string {
   return '1'.repeat(zeros === -1 ? bytes.length : zeros) + text
 }
 
-/** The number that `text` writes, as bytes without leading zeros; undefined for other digits. */
+/** Decodes base58. Returns undefined if `text` contains an invalid digit. */
 function fromBase58(text: string): Buffer | undefined {
   let value = 0n
   for (const digit of text) {

@@ -1,7 +1,7 @@
-/** Who asked a node for a change, as the swarm notes it beside the change. */
-export interface Asker {
-  /** `ann`; empty when the node could not know. */
+/** The user who requested a change, as recorded in the audit log. */
+export interface Requester {
+  /** The user name, or an empty string if the node could not determine it. */
   readonly user: string
-  /** `service update`, or a route of the API: `POST /services/create`. */
+  /** A command such as `service update`, or an API route such as `POST /services/create`. */
   readonly command: string
 }

@@ -1,9 +1,10 @@
 /**
- * How a swarm's root key is replaced: the old one signs the new one's public key. Whoever knows any
- * former root, a node that was away say, gets from there to the one in force.
+ * Root key rotation. The old root key signs the new public key, so a node that knows any former
+ * root, for example after being offline, can follow the chain to the current one.
  *
- * Who has stolen a former root key can sign another successor, which only nodes believe that have
- * been away since before the replacement: nothing tells them which one the swarm went on with.
+ * An attacker who steals a former root key can sign a different successor. Only nodes that have
+ * been offline since before the rotation would accept it, because they cannot know which successor
+ * the swarm chose.
  */
 import type { SigningKey } from './ed25519.ts'
 import { verifySignature } from './ed25519.ts'
@@ -11,18 +12,18 @@ import { isRecord, lengthPrefixed } from './fields.ts'
 
 const PURPOSE = 'skein root succession 1'
 
-/** Replacements that a swarm remembers: a node that missed more has to join anew. */
+/** Number of rotations that a swarm remembers. A node that missed more must rejoin. */
 const SUCCESSIONS_MAX = 64
 
-/** One replacement. */
+/** One rotation of the root key. */
 export interface RootSuccession {
   /** The new root's public key, 32 bytes. */
   readonly publicKey: Uint8Array
-  /** By the root before it. */
+  /** The signature made by the previous root key. */
   readonly signature: Uint8Array
 }
 
-/** `successions`, oldest first, with `next` in the place of `root`. */
+/** Appends the rotation from `root` to `next`. The list is ordered oldest first. */
 export function withSuccessor(
   successions: readonly RootSuccession[],
   root: SigningKey,
@@ -32,7 +33,7 @@ export function withSuccessor(
   return [...successions, { publicKey: next, signature }].slice(-SUCCESSIONS_MAX)
 }
 
-/** The root that follows from `known`; `known` itself where nothing does. */
+/** Follows the chain from `known` to the newest root, which may be `known` itself. */
 export function newestRoot(known: Uint8Array, successions: readonly RootSuccession[]): Uint8Array {
   let root = known
   for (const { publicKey, signature } of successions) {
@@ -42,13 +43,13 @@ export function newestRoot(known: Uint8Array, successions: readonly RootSuccessi
   return root
 }
 
-/** What another node sent as successions; malformed ones are left out. */
+/** Decodes the successions that a peer sent, skipping malformed ones. */
 export function decodeSuccessions(value: unknown): readonly RootSuccession[] {
   if (!Array.isArray(value)) return []
   return value.slice(-SUCCESSIONS_MAX).flatMap((item: unknown) => {
     if (!isRecord(item)) return []
     const { publicKey, signature } = item
-    const isWhole = publicKey instanceof Uint8Array && signature instanceof Uint8Array
-    return isWhole ? [{ publicKey, signature }] : []
+    const isValid = publicKey instanceof Uint8Array && signature instanceof Uint8Array
+    return isValid ? [{ publicKey, signature }] : []
   })
 }

@@ -1,10 +1,11 @@
 /**
- * Sealing: what must not be read by everyone who holds the log or the disk is encrypted under the
- * cluster's data key, which only managers have. AES-256-GCM with a random nonce; the additional
- * data says what the box is for, so that a box cannot be passed off as another.
+ * Authenticated encryption ("sealing") for data that must not be readable from the log or the disk.
+ * It is encrypted with the cluster's data key, which only managers have, using AES-256-GCM and a
+ * random nonce. The additional data names the purpose, so one kind of ciphertext cannot be
+ * substituted for another.
  *
- * A box: version (1 byte) ‖ nonce (12) ‖ ciphertext ‖ tag (16). Random nonces are safe for 2^32
- * boxes under one key (NIST SP 800-38D §8.3), far above what a cluster ever seals.
+ * Ciphertext layout: version (1 byte) ‖ nonce (12) ‖ encrypted data ‖ tag (16). Random nonces are
+ * safe for 2^32 messages per key (NIST SP 800-38D §8.3), far more than a cluster ever encrypts.
  */
 import { createCipheriv, createDecipheriv, createHmac } from 'node:crypto'
 import { decode, encode } from 'msgpackr'
@@ -14,47 +15,48 @@ import { SwarmError } from '../base/errors.ts'
 import type { Random } from '../base/random.ts'
 import { isRecord } from './fields.ts'
 import { readKeyFile } from './key-file.ts'
-import { decodeOnceSecrets } from './one-time-secrets.ts'
-import type { OnceSecret } from './one-time-secrets.ts'
+import { decodeOneTimeSecrets } from './one-time-secrets.ts'
+import type { OneTimeSecret } from './one-time-secrets.ts'
 
-/** Length of a data key. */
 const DATA_KEY_BYTES = 32
 
 const VERSION = 1
 const NONCE_BYTES = 12
 const TAG_BYTES = 16
-const MARK_DIGITS = 16
-/** What a box has besides its content. */
-export const SEALING_BYTES = 1 + NONCE_BYTES + TAG_BYTES
+const FINGERPRINT_DIGITS = 16
+/** Bytes that encryption adds to the plaintext. */
+export const SEALING_OVERHEAD_BYTES = 1 + NONCE_BYTES + TAG_BYTES
 const CIPHER = 'aes-256-gcm'
 const CLUSTER_SECRETS = 'skein cluster secrets'
 
-/** What only managers may know of their cluster. */
+/** Secrets that only managers may know. */
 export interface ClusterSecrets {
   /** Seed of the root key, 32 bytes. */
   readonly rootPrivateKey: Uint8Array
   /** Secrets of the two join tokens, 25 base-36 digits each. */
   readonly workerSecret: string
   readonly managerSecret: string
-  /** Secrets of one-time tokens, oldest first; at most `ONCE_TOKENS_MAX`. */
-  readonly once: readonly OnceSecret[]
-  /** Data keys under which something may still be sealed. */
+  /** Secrets of one-time tokens, oldest first; at most `ONE_TIME_TOKENS_MAX`. */
+  readonly once: readonly OneTimeSecret[]
+  /** Earlier data keys that may still be needed to decrypt something. */
   readonly formerDataKeys: readonly Uint8Array[]
-  /** Under which managers' node keys lie while the swarm is locked (`unlock-key.ts`). */
+  /** Encrypts the managers' node keys while autolock is on (`unlock-key.ts`). */
   readonly unlockKey?: Uint8Array | undefined
 }
 
-/** A new data key. */
 export function newDataKey(random: Random): Uint8Array {
   return random.bytes(DATA_KEY_BYTES)
 }
 
-/** Names a data key without telling it, so that one finds the key of a box. */
-export function dataKeyMark(dataKey: Uint8Array): string {
-  return createHmac('sha256', dataKey).update('skein data key').digest('hex').slice(0, MARK_DIGITS)
+/** Identifies a data key without revealing it, so that a ciphertext can name its key. */
+export function dataKeyFingerprint(dataKey: Uint8Array): string {
+  return createHmac('sha256', dataKey)
+    .update('skein data key')
+    .digest('hex')
+    .slice(0, FINGERPRINT_DIGITS)
 }
 
-/** The data key at `path`; undefined on a node that has none. @throws STORAGE_CORRUPT, INTERNAL */
+/** Returns undefined if the node does not have a data key. @throws STORAGE_CORRUPT, INTERNAL */
 export function readDataKey(path: string): Promise<Uint8Array | undefined> {
   return readKeyFile(path, DATA_KEY_BYTES)
 }
@@ -65,41 +67,38 @@ export function writeDataKey(path: string, dataKey: Uint8Array): Promise<void> {
   return writeFileDurably(path, dataKey)
 }
 
-/** Encrypts `plain` for `purpose`. */
+/** Encrypts `plaintext` for `purpose`. */
 export function seal(
   components: { readonly random: Random },
   dataKey: Uint8Array,
   purpose: string,
-  plain: Uint8Array,
+  plaintext: Uint8Array,
 ): Uint8Array {
   const nonce = components.random.bytes(NONCE_BYTES)
   const cipher = createCipheriv(CIPHER, dataKey, nonce)
   cipher.setAAD(additionalData(purpose))
-  const text = [cipher.update(plain), cipher.final()]
+  const parts = [cipher.update(plaintext), cipher.final()]
   return new Uint8Array(
-    Buffer.concat([Uint8Array.of(VERSION), nonce, ...text, cipher.getAuthTag()]),
+    Buffer.concat([Uint8Array.of(VERSION), nonce, ...parts, cipher.getAuthTag()]),
   )
 }
 
-/**
- * Decrypts what {@link seal} made. @throws STORAGE_CORRUPT wrong key, wrong purpose, or changed
- * bytes
- */
-export function openSealed(dataKey: Uint8Array, purpose: string, box: Uint8Array): Uint8Array {
-  if (box.length < SEALING_BYTES) throw corrupt(purpose, 'too short')
-  if (box[0] !== VERSION) throw corrupt(purpose, `unknown version ${box[0]}`)
-  const decipher = createDecipheriv(CIPHER, dataKey, box.subarray(1, 1 + NONCE_BYTES))
+/** Reverses {@link seal}. @throws STORAGE_CORRUPT for a wrong key or purpose, or modified data */
+export function unseal(dataKey: Uint8Array, purpose: string, ciphertext: Uint8Array): Uint8Array {
+  if (ciphertext.length < SEALING_OVERHEAD_BYTES) throw corrupt(purpose, 'too short')
+  if (ciphertext[0] !== VERSION) throw corrupt(purpose, `unknown version ${ciphertext[0]}`)
+  const decipher = createDecipheriv(CIPHER, dataKey, ciphertext.subarray(1, 1 + NONCE_BYTES))
   decipher.setAAD(additionalData(purpose))
-  decipher.setAuthTag(box.subarray(-TAG_BYTES))
+  decipher.setAuthTag(ciphertext.subarray(-TAG_BYTES))
   try {
-    const text = decipher.update(box.subarray(1 + NONCE_BYTES, -TAG_BYTES))
-    return new Uint8Array(Buffer.concat([text, decipher.final()]))
+    const parts = decipher.update(ciphertext.subarray(1 + NONCE_BYTES, -TAG_BYTES))
+    return new Uint8Array(Buffer.concat([parts, decipher.final()]))
   } catch (error) {
-    throw corrupt(purpose, 'the key is wrong or the data was changed', error)
+    throw corrupt(purpose, 'the key is wrong or the data was modified', error)
   }
 }
 
-/** The cluster's secrets in the form that the log holds. */
+/** Encrypts the cluster's secrets for storage in the log. */
 export function sealClusterSecrets(
   components: { readonly random: Random },
   dataKey: Uint8Array,
@@ -109,9 +108,9 @@ export function sealClusterSecrets(
 }
 
 /** Reverses {@link sealClusterSecrets}. @throws STORAGE_CORRUPT */
-export function openClusterSecrets(dataKey: Uint8Array, box: Uint8Array): ClusterSecrets {
-  const value: unknown = decode(openSealed(dataKey, CLUSTER_SECRETS, box))
-  const once = isRecord(value) ? decodeOnceSecrets(value['once']) : undefined
+export function unsealClusterSecrets(dataKey: Uint8Array, ciphertext: Uint8Array): ClusterSecrets {
+  const value: unknown = decode(unseal(dataKey, CLUSTER_SECRETS, ciphertext))
+  const once = isRecord(value) ? decodeOneTimeSecrets(value['once']) : undefined
   const former = isRecord(value) ? decodeKeys(value['formerDataKeys']) : undefined
   if (
     !isRecord(value) ||
@@ -134,9 +133,9 @@ export function openClusterSecrets(dataKey: Uint8Array, box: Uint8Array): Cluste
   }
 }
 
-/** Undefined when it is malformed. */
+/** Returns undefined if the value is malformed. */
 function decodeKeys(value: unknown): readonly Uint8Array[] | undefined {
-  // Boxes of the first release have none.
+  // Cluster secrets written by the first release do not have this list.
   if (value === undefined) return []
   if (!Array.isArray(value)) return undefined
   const keys = value.filter((key) => key instanceof Uint8Array)

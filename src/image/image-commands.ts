@@ -2,7 +2,7 @@
  * What people do with the images of a node beside loading and pulling them. Each command
  * works on what is here; the store that makes this object says how names are given and told.
  */
-import type { Asker } from '../identity/requester.ts'
+import type { Requester } from '../identity/requester.ts'
 import type { Clock } from '../base/clock.ts'
 import { SwarmError, errorText, isSwarmError } from '../base/errors.ts'
 import type { Logger } from '../base/log.ts'
@@ -41,7 +41,7 @@ export interface CommandParts {
   /** Tells the swarm of names that were given; resolves to what the user should know. */
   readonly publish: (
     named: ReadonlyMap<string, Digest>,
-    asker: Asker | undefined,
+    asker: Requester | undefined,
   ) => Promise<readonly string[]>
   /** Asks other nodes what layers cost them; absent: there are none. */
   readonly costs: PeerSide['costs'] | undefined
@@ -115,7 +115,7 @@ export class LocalImageCommands implements ImageCommands {
     }
   }
 
-  async tag(reference: string, name: string, asker?: Asker): Promise<readonly string[]> {
+  async tag(reference: string, name: string, asker?: Requester): Promise<readonly string[]> {
     const { parts, local, lock, naming, publish } = this.#store
     const tag = nameToGive(name)
     const how = naming()
@@ -231,7 +231,7 @@ export class LocalImageCommands implements ImageCommands {
   /** A name that only managers of former times have. @throws NOT_FOUND */
   async #removeElsewhere(
     reference: string,
-    asker: Asker | undefined,
+    asker: Requester | undefined,
   ): Promise<{ readonly untagged: readonly string[]; readonly deleted: readonly string[] }> {
     const parsed = maybeReference(reference)
     const name = parsed?.digest === undefined ? parsed && canonicalTag(parsed) : undefined
@@ -242,7 +242,7 @@ export class LocalImageCommands implements ImageCommands {
   }
 
   /** Tells the swarm of names that were taken away here. */
-  async #withdraw(names: readonly string[], asker: Asker | undefined): Promise<void> {
+  async #withdraw(names: readonly string[], asker: Requester | undefined): Promise<void> {
     try {
       await this.#store.names.publish(asker)
       await this.#store.names.clear(names, asker)

@@ -12,7 +12,7 @@
  * how they are stored (`content-store.ts`) can change without touching this file.
  */
 import { mkdir } from 'node:fs/promises'
-import type { Asker } from '../identity/requester.ts'
+import type { Requester } from '../identity/requester.ts'
 import type { Clock } from '../base/clock.ts'
 import { SwarmError, isSwarmError } from '../base/errors.ts'
 import type { Logger } from '../base/log.ts'
@@ -266,7 +266,7 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
 
   async *load(
     tar: AsyncIterable<Uint8Array>,
-    options: { readonly signal?: AbortSignal; readonly asker?: Asker } = {},
+    options: { readonly signal?: AbortSignal; readonly asker?: Requester } = {},
   ): AsyncGenerator<string, void> {
     const how = this.#naming()
     const signal = this.#untilClosed(options.signal)

@@ -2,7 +2,7 @@
  * What the rest of Skein needs of images. The agent asks for an image to be ready on this node;
  * `image/` decides where its bytes come from (loaded here, or fetched from a peer that has them).
  */
-import type { Asker } from '../identity/requester.ts'
+import type { Requester } from '../identity/requester.ts'
 import type { Digest } from './oci/digest.ts'
 import type { ConfigDocument } from './oci/oci-document.ts'
 
@@ -144,7 +144,7 @@ export interface RegistryOptions {
 /** How an image is moved from or to a registry. */
 export interface TransferOptions extends RegistryOptions {
   readonly onStep: OnStep
-  readonly asker?: Asker
+  readonly asker?: Requester
 }
 
 /** What people do with registries. Implemented by `image/image-store.ts`. */
@@ -234,7 +234,7 @@ export interface ImageCommands {
       /** This machine's unless given. */
       readonly platform?: string | undefined
       readonly signal?: AbortSignal
-      readonly asker?: Asker
+      readonly asker?: Requester
     },
   ): Promise<{ readonly id: string; readonly notes: readonly string[] }>
   /**
@@ -259,14 +259,14 @@ export interface ImageCommands {
     readonly isChosen: (image: ImageSummary) => boolean
     /** References that are needed beside those of services. */
     readonly inUse: ReadonlySet<string>
-    readonly asker?: Asker
+    readonly asker?: Requester
   }): Promise<PrunedImages>
   /**
    * Gives an image of this node another name; on a manager, the name then means this image in the
    * whole swarm. Resolves to what the user should know.
    * @throws NOT_FOUND, INVALID_ARGUMENT, RESOURCE_EXHAUSTED
    */
-  tag(reference: string, name: string, asker?: Asker): Promise<readonly string[]>
+  tag(reference: string, name: string, asker?: Requester): Promise<readonly string[]>
 }
 
 /** What the agent and the API use. Implemented by `image/image-store.ts`. */
@@ -290,7 +290,7 @@ export interface Images {
    */
   load(
     tar: AsyncIterable<Uint8Array>,
-    options?: { readonly signal?: AbortSignal; readonly asker?: Asker },
+    options?: { readonly signal?: AbortSignal; readonly asker?: Requester },
   ): AsyncIterable<string>
   /**
    * Removes a tag, and the image with its last tag. Returns Docker's `Untagged`/`Deleted` lines.
@@ -300,7 +300,7 @@ export interface Images {
     options?: {
       readonly force?: boolean
       readonly inUse?: ReadonlySet<string>
-      readonly asker?: Asker
+      readonly asker?: Requester
     },
   ): Promise<{ readonly untagged: readonly string[]; readonly deleted: readonly string[] }>
 }

@@ -1,5 +1,5 @@
 /** What the swarm makes of names that images get on this node. */
-import type { Asker } from '../identity/requester.ts'
+import type { Requester } from '../identity/requester.ts'
 import type { Digest } from './oci/digest.ts'
 import type { SwarmNames } from './swarm-ports.ts'
 import { familiar } from './oci/reference.ts'
@@ -8,7 +8,7 @@ import { familiar } from './oci/reference.ts'
 export async function publishNames(
   names: SwarmNames,
   named: ReadonlyMap<string, Digest>,
-  asker: Asker | undefined,
+  asker: Requester | undefined,
 ): Promise<readonly string[]> {
   const isKnown = await names.publish(asker)
   const others = [...named].filter(([name, digest]) => {

@@ -1,5 +1,5 @@
 /** What `image/` asks of the swarm; `daemon/daemon.ts` builds it from the replicated store. */
-import type { Asker } from '../identity/requester.ts'
+import type { Requester } from '../identity/requester.ts'
 import type { Digest } from './oci/digest.ts'
 import type { ImagePlatform } from './ports.ts'
 
@@ -26,12 +26,12 @@ export interface SwarmNames {
    * Tells the swarm which names images have here, if this is a manager. Returns whether it knows;
    * else it is told when that is possible. `asker` gave or took names.
    */
-  publish(asker?: Asker): Promise<boolean>
+  publish(asker?: Requester): Promise<boolean>
   /**
    * Ends what nodes that are no managers any more have left under `names`; returns whether there
    * was something. @throws NO_LEADER, TIMED_OUT
    */
-  clear(names: readonly string[], asker?: Asker): Promise<boolean>
+  clear(names: readonly string[], asker?: Requester): Promise<boolean>
 }
 
 /** Outside a swarm. */

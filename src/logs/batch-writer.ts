@@ -1,20 +1,19 @@
 /**
- * Joins small writes to a stream: what is given while one is under way, or in the same turn of the
- * event loop, leaves together. A line of a log alone would cost as much as sixty-four kilobytes of
- * them.
+ * Batches small writes to a stream. Chunks written in the same event loop turn, or while a write is
+ * in progress, are sent together. Sending a single log line costs about as much as sending 64 KiB
+ * of them.
  */
 import { setImmediate as nextTurn } from 'node:timers/promises'
 
-/** Bytes that wait before the giver has to. */
+/** Once this many bytes are buffered, `write` waits for them to be flushed. */
 export const BATCH_BYTES_MAX = 64 * 1024
 
-/** A writer in front of another one. */
 export class BatchWriter {
   readonly #target: { write(chunk: Uint8Array): Promise<void> }
-  /** Not yet given to the target; their lengths sum up to `#pendingBytes`. */
+  /** Chunks not yet written to the target. Their total length is `#pendingBytes`. */
   #pending: Uint8Array[] = []
   #pendingBytes = 0
-  /** Set while something is being written. */
+  /** Set while a write is in progress. */
   #writing: Promise<void> | undefined
   #failure: { readonly error: unknown } | undefined
 
@@ -22,7 +21,7 @@ export class BatchWriter {
     this.#target = target
   }
 
-  /** Resolves when more may be given. @throws what an earlier write threw */
+  /** Resolves when the caller may write again. @throws the error of an earlier write */
   async write(chunk: Uint8Array): Promise<void> {
     this.#throwFailure()
     this.#pending.push(chunk)
@@ -31,7 +30,7 @@ export class BatchWriter {
     if (this.#pendingBytes >= BATCH_BYTES_MAX) await this.flush()
   }
 
-  /** Resolves when everything is with the target. @throws what a write threw */
+  /** Resolves when all chunks have been written. @throws the error of a failed write */
   async flush(): Promise<void> {
     await this.#writing
     this.#throwFailure()

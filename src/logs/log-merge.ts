@@ -1,26 +1,26 @@
 /**
- * Many logs as one, in the order in which their records come, as docker shows them: order across
- * nodes would need clocks that agree. Sources may be added while it is read. At most
- * `MERGED_RECORDS_MAX` records wait for the reader (and one a source); then the sources wait.
+ * Merges several logs in order of arrival, as Docker does; ordering by time would require
+ * synchronised clocks. Sources can be added while the merge is being read. At most
+ * `MERGED_RECORDS_MAX` records (plus one per source) are buffered before the sources block.
  */
 
-/** Records that wait for the reader before its sources are held up. */
+/** Number of buffered records at which the sources block. */
 export const MERGED_RECORDS_MAX = 64
 
 /** A bounded merge of asynchronous sources, for one reader. */
 export class LogMerge<T> {
   readonly #records: T[] = []
   readonly #pumps = new Set<Promise<void>>()
-  /** Sources that wait until there is room. */
+  /** Sources that are waiting for buffer space. */
   #waiting: (() => void)[] = []
   #wakeReader: (() => void) | undefined
   /** No more sources will be added. */
   #sealed = false
-  /** The reader has gone. */
+  /** The reader has stopped. */
   #stopped = false
   #failure: { readonly error: unknown } | undefined
 
-  /** Reads `source` too. Its error ends the merge for the reader. */
+  /** Adds a source. If it fails, the reader gets its error. */
   add(source: AsyncIterable<T>): void {
     const pump = this.#pump(source).finally(() => {
       this.#pumps.delete(pump)
@@ -29,27 +29,27 @@ export class LogMerge<T> {
     this.#pumps.add(pump)
   }
 
-  /** Sources not yet at their end. */
+  /** Number of sources that have not ended. */
   get active(): number {
     return this.#pumps.size
   }
 
-  /** The merge ends when the sources that it has now have ended. */
+  /** Ends the merge once the current sources have ended. */
   seal(): void {
     this.#sealed = true
     this.#wake()
   }
 
-  /** The merge ends for its reader with `error`. */
+  /** Makes the reader fail with `error`. */
   fail(error: unknown): void {
     this.#failure ??= { error }
     this.#wake()
   }
 
   /**
-   * All records.
-   * @yields them in the order in which they come
-   * @throws what a source threw
+   * Reads the merged log.
+   * @yields records in order of arrival
+   * @throws the error of a failed source
    */
   async *read(): AsyncGenerator<T> {
     try {
@@ -72,8 +72,8 @@ export class LogMerge<T> {
     }
   }
 
-  /** Resolves when no source is being read; they must have been withdrawn. */
-  async settled(): Promise<void> {
+  /** Resolves when all sources have stopped. The caller must cancel them first. */
+  async waitForSources(): Promise<void> {
     await Promise.all(this.#pumps)
   }
 

@@ -1,9 +1,9 @@
 /**
- * How nodes ask each other for the output of a task: one byte stream a task, method `agent.logs`.
- * The question is the stream's header; the answer is frames (`mesh/streams/frames.ts`), one line
- * each. The answer ends when the log does, or, following, when the task has ended; the asker ends
- * it earlier by dropping the stream. A writer never runs ahead of its reader: the mesh's streams
- * have credit.
+ * The protocol for reading a task's output from another node: one byte stream per task, with the
+ * method `agent.logs`. The request is the stream's header, and the response is one frame per line
+ * (`mesh/streams/frames.ts`). The response ends at the end of the log or, when following, when the
+ * task ends. The requester cancels by closing the stream. The mesh's flow control keeps the writer
+ * from running ahead of the reader.
  */
 import { decode, encode } from 'msgpackr'
 import { z } from 'zod'
@@ -14,20 +14,20 @@ import { encodeFrame } from '../mesh/streams/frames.ts'
 /** Name of the method on the mesh. */
 export const LOGS_METHOD = 'agent.logs'
 
-/** Most bytes of one line with what is said of it: two pieces of 64 Ki characters and some room. */
+/** Maximum size of an encoded line: two 64 Ki-character pieces plus metadata. */
 export const LOG_RECORD_BYTES_MAX = 512 * 1024
 
-/** Longest text of a time. */
+/** Maximum length of a timestamp. */
 const TIME_LENGTH_MAX = 64
 
-const questionSchema = z.object({
+const requestSchema = z.object({
   taskId: z.string().regex(/^[0-9a-z]{1,32}$/),
   stdout: z.boolean(),
   stderr: z.boolean(),
   follow: z.boolean(),
-  /** Number of last lines; absent = all. */
+  /** Number of lines to read from the end. If omitted, all lines are read. */
   tail: z.int().nonnegative().optional(),
-  /** RFC 3339; only lines from then on. */
+  /** An RFC 3339 timestamp. Earlier lines are skipped. */
   since: z.string().max(TIME_LENGTH_MAX).optional(),
 })
 
@@ -37,31 +37,30 @@ const recordSchema = z.tuple([
   z.string(),
 ])
 
-/** What is asked of one task's log. */
-export type LogQuestion = z.infer<typeof questionSchema>
+export type LogRequest = z.infer<typeof requestSchema>
 
 /** @throws INVALID_ARGUMENT */
-export function decodeQuestion(header: unknown): LogQuestion {
-  const result = questionSchema.safeParse(header)
+export function decodeLogRequest(header: unknown): LogRequest {
+  const result = requestSchema.safeParse(header)
   if (result.success) return result.data
-  throw new SwarmError('INVALID_ARGUMENT', 'logs: the question is malformed', {
+  throw new SwarmError('INVALID_ARGUMENT', 'logs: malformed request', {
     cause: result.error,
   })
 }
 
-/** One line as a frame; what is too long loses its end. */
+/** Encodes a line as a frame, truncating it if it is too long. */
 export function encodeLine({ stream, time, line }: LogLine): Uint8Array {
   const body = encode([stream, time, line])
   if (body.length <= LOG_RECORD_BYTES_MAX) return encodeFrame(body)
   return encodeFrame(encode([stream, time, line.slice(0, LOG_RECORD_BYTES_MAX / 8)]))
 }
 
-/** The line of a frame's body. @throws INVALID_ARGUMENT */
+/** Decodes the body of a frame. @throws INVALID_ARGUMENT */
 export function decodeLine(body: Uint8Array): LogLine {
   try {
     const [stream, time, line] = recordSchema.parse(decode(body))
     return { stream, time, line }
   } catch (cause) {
-    throw new SwarmError('INVALID_ARGUMENT', 'logs: a record is malformed', { cause })
+    throw new SwarmError('INVALID_ARGUMENT', 'logs: malformed record', { cause })
   }
 }

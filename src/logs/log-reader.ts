@@ -1,12 +1,12 @@
 /**
- * `service logs`: the output of a service's tasks or of one task, wherever they run. Tasks of this
- * node are read from their files, the others over the mesh (`log-protocol.ts`).
+ * Implements `service logs`: reads the output of a service's tasks, or of one task, wherever they
+ * run. Local tasks are read from their files and remote tasks over the mesh (`log-protocol.ts`).
  *
- * A node that does not answer never hides the others' logs. Read to the end, everything else comes
- * first and then an error that names the silent nodes, in Docker's words. Following, the missing
- * task says so itself, in a line of standard error, and goes on where it stopped when its node is
- * back: with conmon's log without gap or repetition; the times of other logs are coarse, so lines
- * around the gap may come twice.
+ * An unreachable node never blocks the logs of the others. Without `follow`, all available lines
+ * come first, and then Docker's error that names the unreachable nodes. With `follow`, the task
+ * gets a notice on standard error, and its log resumes when the node returns. conmon logs resume
+ * without gaps or duplicates. Other logs have coarse timestamps, so lines near the gap may be
+ * repeated.
  */
 import type { LogLine } from '../runtime/output/task-log.ts'
 import type { LogOptions, LogRecord } from '../api/services/log-ports.ts'
@@ -23,20 +23,19 @@ import type { Task } from '../store/tables/tasks.ts'
 import type { Commit, StoreView } from '../store/view.ts'
 import { LogMerge } from './log-merge.ts'
 import { LOGS_METHOD, LOG_RECORD_BYTES_MAX, decodeLine } from './log-protocol.ts'
-import type { LogQuestion } from './log-protocol.ts'
+import type { LogRequest } from './log-protocol.ts'
 import { readLocalLog } from './log-server.ts'
 import type { LocalLogs } from './log-server.ts'
 
-/** Logs read at once when none is followed: each holds its files open. */
+/** Number of logs read concurrently when not following. Each one holds files open. */
 const READ_LOGS_MAX = 8
 
-/** Tasks that one reader follows at once; more is RESOURCE_EXHAUSTED. */
+/** Number of tasks that one reader can follow. More fail with RESOURCE_EXHAUSTED. */
 export const FOLLOWED_LOGS_MAX = 256
 
-/** Milliseconds before a log that could not be followed is tried again. */
+/** Delay before retrying a log that could not be followed. */
 const FOLLOW_RETRY_MS = 1000
 
-/** What the reader is built from. */
 interface LogReaderComponents {
   readonly store: StoreView
   readonly agent: LocalLogs
@@ -44,14 +43,14 @@ interface LogReaderComponents {
   readonly clock: Clock
 }
 
-/** How far a follower has come. conmon gives all lines of one write the same time. */
+/** A follower's position in a log. conmon gives all lines of one write the same timestamp. */
 interface Position {
   readonly time: string
-  /** How many lines with that time have been read. */
+  /** Number of lines with this timestamp that have been read. */
   readonly count: number
 }
 
-/** Reads logs of the whole swarm. */
+/** Reads task logs from any node in the swarm. */
 export class SwarmLogReader implements LogReader {
   readonly #components: LogReaderComponents
   readonly #nodeId: string
@@ -63,13 +62,13 @@ export class SwarmLogReader implements LogReader {
   }
 
   /**
-   * The target's lines; ends by itself when no more can come.
-   * @yields them in the order in which they arrive
-   * @throws UNAVAILABLE after all other records when nodes did not answer, SHUTTING_DOWN
+   * Reads the target's logs until no more lines can arrive.
+   * @yields lines in order of arrival
+   * @throws UNAVAILABLE after the last record if a node was unreachable; SHUTTING_DOWN
    */
   async *read(target: LogTarget, options: LogOptions): AsyncGenerator<LogRecord> {
-    const withdrawn = new AbortController()
-    const signal = AbortSignal.any([options.signal, withdrawn.signal, this.#closing.signal])
+    const cancel = new AbortController()
+    const signal = AbortSignal.any([options.signal, cancel.signal, this.#closing.signal])
     const merge = new LogMerge<LogRecord>()
     const failures = new Map<string, string>()
     const onAbort = (): void => merge.fail(signal.reason)
@@ -81,18 +80,18 @@ export class SwarmLogReader implements LogReader {
     try {
       yield* merge.read()
     } catch (error) {
-      // Who withdrew gets no error: for a follower this is the usual end.
+      // Cancelling is the normal way to stop following, so it is not an error.
       if (!options.signal.aborted) throw error
     } finally {
       signal.removeEventListener('abort', onAbort)
       stopWatching()
-      withdrawn.abort(new SwarmError('ABORTED', 'logs: the reader stopped'))
-      await merge.settled()
+      cancel.abort(new SwarmError('ABORTED', 'logs: the reader stopped'))
+      await merge.waitForSources()
     }
     if (failures.size > 0 && !options.signal.aborted) throw incomplete(failures)
   }
 
-  /** Ends what is being read: its replica and its links are those of a member that ends. */
+  /** Cancels all reads, because the replica and links that they use are shutting down. */
   close(): void {
     const message = 'logs: this node is leaving or rejoining its swarm; try again'
     this.#closing.abort(new SwarmError('SHUTTING_DOWN', message))
@@ -120,11 +119,11 @@ export class SwarmLogReader implements LogReader {
   ): AsyncGenerator<LogRecord> {
     for (let task = tasks.shift(); task !== undefined; task = tasks.shift()) {
       try {
-        for await (const line of this.#lines(task, options)) yield logRecord(task, line)
+        for await (const line of this.#lines(task, options)) yield toLogRecord(task, line)
       } catch (error) {
         if (options.signal.aborted) return
         if (!isSwarmError(error)) throw error
-        // It has not begun to run, or its log is gone already.
+        // The task has not started yet, or its log has been deleted.
         if (error.code === 'NOT_FOUND') continue
         failures.set(task.nodeId, reasonText(task, error))
       }
@@ -139,9 +138,9 @@ export class SwarmLogReader implements LogReader {
   ): () => void {
     const { store } = this.#components
     let followed = new Set<string>()
-    // Of a task that comes later, nothing has been written yet that would have to be cut.
+    // `tail` does not apply to tasks that start later: all of their output is new.
     const { tail: _tail, ...later } = options
-    const look = (wanted: LogOptions): void => {
+    const followNewTasks = (taskOptions: LogOptions): void => {
       const tasks = this.#tasks(target)
       followed = new Set(tasks.map((task) => task.id).filter((id) => followed.has(id)))
       for (const task of tasks) {
@@ -151,17 +150,17 @@ export class SwarmLogReader implements LogReader {
           return
         }
         followed.add(task.id)
-        merge.add(this.#follow(task, wanted, failures))
+        merge.add(this.#follow(task, taskOptions, failures))
       }
       if (this.#isComplete(target, followed)) merge.seal()
     }
-    look(options)
+    followNewTasks(options)
     return store.onCommit((commit) => {
-      if (concerns(commit, target)) look(later)
+      if (concerns(commit, target)) followNewTasks(later)
     })
   }
 
-  /** Whether no other task can come. */
+  /** Whether the target can get no further tasks. */
   #isComplete(target: LogTarget, followed: ReadonlySet<string>): boolean {
     const { store } = this.#components
     if ('serviceId' in target) return store.get('services', target.serviceId) === undefined
@@ -181,7 +180,7 @@ export class SwarmLogReader implements LogReader {
         for await (const line of this.#lines(task, options, last)) {
           warned = false
           last = { time: line.time, count: line.time === last?.time ? last.count + 1 : 1 }
-          yield logRecord(task, line)
+          yield toLogRecord(task, line)
         }
         return
       } catch (error) {
@@ -190,26 +189,26 @@ export class SwarmLogReader implements LogReader {
         const isMissing = error.code !== 'NOT_FOUND'
         if (isMissing && !warned) {
           warned = true
-          yield logRecord(task, missingLine(reasonText(task, error), clock.wallMs()))
+          yield toLogRecord(task, missingLine(reasonText(task, error), clock.wallMs()))
         }
-        if (!this.#maybeWrites(task)) {
+        if (!this.#mayStillWrite(task)) {
           if (isMissing) failures.set(task.nodeId, reasonText(task, error))
           return
         }
       }
-      if (!(await paused(clock, options.signal))) return
+      if (!(await waitBeforeRetry(clock, options.signal))) return
     }
   }
 
-  /** Whether a task whose log cannot be read now may still write something. */
-  #maybeWrites(task: Task): boolean {
+  /** Whether a task whose log is currently unreadable may still produce output. */
+  #mayStillWrite(task: Task): boolean {
     const now = this.#components.store.get('tasks', task.id)
     return now !== undefined && !isTerminal(now.status.state)
   }
 
   /**
-   * Tasks of the target that have a node, in order of their creation. What ran on a node that was
-   * removed from the swarm is gone with it.
+   * Returns the target's assigned tasks in creation order, except those on nodes that have been
+   * removed from the swarm.
    */
   #tasks(target: LogTarget): Task[] {
     const { store } = this.#components
@@ -222,11 +221,11 @@ export class SwarmLogReader implements LogReader {
       .toSorted((a, b) => a.meta.createdVersion - b.meta.createdVersion || a.slot - b.slot)
   }
 
-  // Lines of one task; with `after`, only those that follow it.
+  // Reads the lines of one task, starting behind `after` if it is given.
   async *#lines(task: Task, options: LogOptions, after?: Position): AsyncGenerator<LogLine> {
     const { stdout, stderr, follow, tail, sinceMs, signal } = options
     const since = after?.time ?? (sinceMs === undefined ? undefined : wallTimeText(sinceMs))
-    const question: LogQuestion = {
+    const request: LogRequest = {
       taskId: task.id,
       stdout,
       stderr,
@@ -235,8 +234,8 @@ export class SwarmLogReader implements LogReader {
     }
     const lines =
       task.nodeId === this.#nodeId
-        ? readLocalLog(this.#components.agent, question, signal)
-        : this.#remoteLines(task.nodeId, question, signal)
+        ? readLocalLog(this.#components.agent, request, signal)
+        : this.#remoteLines(task.nodeId, request, signal)
     let repeated = after?.count ?? 0
     for await (const line of lines) {
       if (repeated > 0 && line.time === after?.time) repeated -= 1
@@ -246,10 +245,10 @@ export class SwarmLogReader implements LogReader {
 
   async *#remoteLines(
     nodeId: string,
-    question: LogQuestion,
+    request: LogRequest,
     signal: AbortSignal,
   ): AsyncGenerator<LogLine> {
-    const stream = await this.#components.mesh.openStream(nodeId, LOGS_METHOD, question, { signal })
+    const stream = await this.#components.mesh.openStream(nodeId, LOGS_METHOD, request, { signal })
     const onAbort = (): void => stream.abort(new SwarmError('ABORTED', 'logs: the reader stopped'))
     signal.addEventListener('abort', onAbort, { once: true })
     if (signal.aborted) onAbort()
@@ -278,7 +277,7 @@ function concerns(commit: Commit, target: LogTarget): boolean {
   })
 }
 
-async function paused(clock: Clock, signal: AbortSignal): Promise<boolean> {
+async function waitBeforeRetry(clock: Clock, signal: AbortSignal): Promise<boolean> {
   try {
     await delay(clock, FOLLOW_RETRY_MS, signal)
     return true
@@ -288,8 +287,8 @@ async function paused(clock: Clock, signal: AbortSignal): Promise<boolean> {
   }
 }
 
-/** A line of a task's log as the API has it. */
-export function logRecord(task: Task, { stream, time, line, isPartial }: LogLine): LogRecord {
+/** Converts a line of a task's log to the API's record. */
+export function toLogRecord(task: Task, { stream, time, line, isPartial }: LogLine): LogRecord {
   return {
     taskId: task.id,
     nodeId: task.nodeId,
@@ -300,7 +299,7 @@ export function logRecord(task: Task, { stream, time, line, isPartial }: LogLine
   }
 }
 
-/** Docker's clients expect UTC with a `Z`; conmon writes the host's offset. Keeps the decimals. */
+/** Converts conmon's local time to the UTC that Docker clients expect, keeping the precision. */
 function utcTime(time: string): string {
   if (time.endsWith('Z')) return time
   const ms = Date.parse(time)
@@ -314,13 +313,19 @@ function missingLine(reason: string, wallMs: number): LogLine {
   return { stream: 'stderr', time: wallTimeText(wallMs), line }
 }
 
-/** The node, or the way to it, is not there now. */
-const AWAY: ReadonlySet<ErrorCode> = new Set(['UNAVAILABLE', 'TIMED_OUT', 'SHUTTING_DOWN'])
+/** Errors that mean that the node is currently down or unreachable. */
+const UNREACHABLE_CODES: ReadonlySet<ErrorCode> = new Set([
+  'UNAVAILABLE',
+  'TIMED_OUT',
+  'SHUTTING_DOWN',
+])
 
-/** In Docker's words where it has some. */
+/** Uses Docker's message where Docker has one. */
 function reasonText(task: Task, error: SwarmError): string {
   const node = `node ${task.nodeId}`
-  return AWAY.has(error.code) ? `${node} is not available` : `${node}: ${errorText(error)}`
+  return UNREACHABLE_CODES.has(error.code)
+    ? `${node} is not available`
+    : `${node}: ${errorText(error)}`
 }
 
 function incomplete(failures: ReadonlyMap<string, string>): SwarmError {
@@ -334,6 +339,6 @@ function incomplete(failures: ReadonlyMap<string, string>): SwarmError {
 function tooMany(): SwarmError {
   return new SwarmError(
     'RESOURCE_EXHAUSTED',
-    `logs: at most ${FOLLOWED_LOGS_MAX} tasks can be followed at once; name a task`,
+    `logs: cannot follow more than ${FOLLOWED_LOGS_MAX} tasks; specify a task instead`,
   )
 }

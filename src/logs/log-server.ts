@@ -1,6 +1,7 @@
 /**
- * Serves the logs of this node's tasks to managers (`log-protocol.ts`). The mesh proves which node
- * asks, and this node's replica says whether it is a manager, so a captured worker learns nothing.
+ * Serves the logs of this node's tasks to managers (`log-protocol.ts`). The mesh authenticates the
+ * requester, and the local replica shows whether it is a manager, so a compromised worker cannot
+ * read them.
  */
 import type { Agent } from '../agent/agent.ts'
 import type { LogLine } from '../runtime/output/task-log.ts'
@@ -8,33 +9,34 @@ import { SwarmError } from '../base/errors.ts'
 import type { Duplex } from '../mesh/ports.ts'
 import type { StoreView } from '../store/view.ts'
 import { BatchWriter } from './batch-writer.ts'
-import { decodeQuestion, encodeLine } from './log-protocol.ts'
-import type { LogQuestion } from './log-protocol.ts'
+import { decodeLogRequest, encodeLine } from './log-protocol.ts'
+import type { LogRequest } from './log-protocol.ts'
 
-/** Most logs given out at once; each holds its files open. More is RESOURCE_EXHAUSTED. */
+/** Number of logs served concurrently, each with open files. More fail with RESOURCE_EXHAUSTED. */
 export const SERVED_LOGS_MAX = 256
 
-/** What reads the logs of this node. */
+/** The source of this node's logs. */
 export type LocalLogs = Pick<Agent, 'readLogs'>
 
 /**
- * Lines of a task of this node. They are merged with other tasks' lines, so none stays partial.
- * @yields them in the order of the log
+ * Reads the log of a local task. Partial lines are returned as whole lines, because they will be
+ * merged with other tasks' output.
+ * @yields lines in log order
  * @throws NOT_FOUND
  */
 export async function* readLocalLog(
   agent: LocalLogs,
-  question: LogQuestion,
+  request: LogRequest,
   signal: AbortSignal,
 ): AsyncGenerator<LogLine> {
-  const { taskId, stdout, stderr, follow, tail, since } = question
+  const { taskId, stdout, stderr, follow, tail, since } = request
   const lines = agent.readLogs(taskId, { follow, signal, tail, since })
   for await (const { stream, time, line } of lines) {
     if (stream === 'stdout' ? stdout : stderr) yield { stream, time, line }
   }
 }
 
-/** Answers `agent.logs`. */
+/** Handles `agent.logs` streams. */
 export class LogServer {
   readonly #store: StoreView
   readonly #agent: LocalLogs
@@ -53,25 +55,25 @@ export class LogServer {
     if (this.#store.get('nodes', stream.nodeId)?.spec.Role !== 'manager') {
       throw new SwarmError('PERMISSION_DENIED', `logs: node ${stream.nodeId} is not a manager`)
     }
-    const question = decodeQuestion(header)
+    const request = decodeLogRequest(header)
     if (this.#served >= SERVED_LOGS_MAX) {
       throw new SwarmError(
         'RESOURCE_EXHAUSTED',
-        `logs: the limit of ${SERVED_LOGS_MAX} open logs is reached on this node`,
+        `logs: this node has reached the limit of ${SERVED_LOGS_MAX} open logs`,
       )
     }
     this.#served += 1
-    const withdrawn = new AbortController()
-    void abortAtEnd(stream, withdrawn)
-    const signal = AbortSignal.any([withdrawn.signal, this.#closing.signal])
+    const cancel = new AbortController()
+    void abortAtEnd(stream, cancel)
+    const signal = AbortSignal.any([cancel.signal, this.#closing.signal])
     const writer = new BatchWriter(stream)
     try {
       try {
-        for await (const line of readLocalLog(this.#agent, question, signal)) {
+        for await (const line of readLocalLog(this.#agent, request, signal)) {
           await writer.write(encodeLine(line))
         }
       } finally {
-        // An incomplete log fails after its last line.
+        // If the log is incomplete, send the lines that were read before reporting the error.
         await writer.flush()
       }
       if (this.#closing.signal.aborted) throw this.#closing.signal.reason as Error
@@ -80,19 +82,19 @@ export class LogServer {
     }
   }
 
-  /** Ends what is being given out. */
+  /** Cancels all streams that are being served. */
   close(): void {
     this.#closing.abort(new SwarmError('SHUTTING_DOWN', 'logs: the node is stopping'))
   }
 }
 
-/** The asker sends nothing: whatever ends its direction means that it has gone. Never rejects. */
-async function abortAtEnd(stream: Duplex, withdrawn: AbortController): Promise<void> {
+/** The requester never sends data, so the end of its stream means that it left. Never rejects. */
+async function abortAtEnd(stream: Duplex, cancel: AbortController): Promise<void> {
   try {
     const incoming = stream.source[Symbol.asyncIterator]()
     while ((await incoming.next()).done !== true) continue
   } catch {
-    // Reset or lost: the same as an end.
+    // A reset or lost stream is treated like one that ended.
   }
-  withdrawn.abort(new SwarmError('ABORTED', 'logs: the reader disconnected'))
+  cancel.abort(new SwarmError('ABORTED', 'logs: the reader disconnected'))
 }

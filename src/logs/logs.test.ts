@@ -1,7 +1,4 @@
-/**
- * Logs across nodes: reader and server on real meshes, over scripted logs; and the pieces of
- * both.
- */
+/** Tests the log reader and server over real meshes with scripted logs, and their parts. */
 import test from 'ava'
 import type { ExecutionContext } from 'ava'
 import { until } from '../base/testing/until.ts'
@@ -23,7 +20,7 @@ import {
   LOGS_METHOD,
   LOG_RECORD_BYTES_MAX,
   decodeLine,
-  decodeQuestion,
+  decodeLogRequest,
   encodeLine,
 } from './log-protocol.ts'
 import { FOLLOWED_LOGS_MAX, SwarmLogReader } from './log-reader.ts'
@@ -37,11 +34,11 @@ function lineOf(text: string, second = 0): LogLine {
   return { stream: 'stdout', time, line: text }
 }
 
-/** Logs of one node, as a test writes them. */
+/** One node's logs, written by the test. */
 class ScriptedLogs implements LocalLogs {
   readonly #lines = new Map<string, LogLine[]>()
   readonly #ended = new Set<string>()
-  /** Reads under way. */
+  /** Number of reads in progress. */
   reading = 0
 
   write(taskId: string, ...lines: readonly LogLine[]): void {
@@ -83,35 +80,35 @@ class ScriptedLogs implements LocalLogs {
   }
 }
 
-interface Site {
+interface TestNode {
   readonly nodeId: string
   readonly mesh: MeshHost
   readonly logs: ScriptedLogs
-  /** Replaced when the node is to begin anew. */
+  /** Tests replace this to simulate a restart. */
   server: LogServer
   readonly reader: SwarmLogReader
 }
 
-interface Sites {
-  readonly manager: Site
-  readonly worker: Site
+interface TestCluster {
+  readonly manager: TestNode
+  readonly worker: TestNode
   readonly store: Store
   readonly apply: (...actions: readonly Action[]) => void
 }
 
-async function startSite(store: Store): Promise<Site> {
+async function startNode(store: Store): Promise<TestNode> {
   const mesh = await loopbackMesh()
   const { nodeId } = mesh.self
   const logs = new ScriptedLogs()
   const server = new LogServer({ store, agent: logs })
   const reader = new SwarmLogReader({ store, agent: logs, mesh, clock: systemClock }, { nodeId })
-  const site: Site = { nodeId, mesh, logs, server, reader }
-  mesh.handleStream(LOGS_METHOD, (header, stream) => site.server.serve(header, stream))
-  return site
+  const node: TestNode = { nodeId, mesh, logs, server, reader }
+  mesh.handleStream(LOGS_METHOD, (header, stream) => node.server.serve(header, stream))
+  return node
 }
 
-/** A manager and a worker on one store, linked; service `service` is there. */
-async function startSites(t: ExecutionContext): Promise<Sites> {
+/** Starts a linked manager and worker that share a store with one service, `service`. */
+async function startCluster(t: ExecutionContext): Promise<TestCluster> {
   const store = new Store()
   const apply = (...actions: readonly Action[]): void => {
     const index = store.index + 1
@@ -119,13 +116,13 @@ async function startSites(t: ExecutionContext): Promise<Sites> {
     const result = store.applyTransaction(transaction, index)
     if (!result.ok) throw new Error(result.message)
   }
-  const [manager, worker] = [await startSite(store), await startSite(store)]
+  const [manager, worker] = [await startNode(store), await startNode(store)]
   t.teardown(() => Promise.all([manager.mesh.close(), worker.mesh.close()]))
-  for (const [site, Role] of [
+  for (const [node, Role] of [
     [manager, 'manager'],
     [worker, 'worker'],
   ] as const) {
-    const object = nodeDraft(site.nodeId, { spec: { Role, Availability: 'active' } })
+    const object = nodeDraft(node.nodeId, { spec: { Role, Availability: 'active' } })
     apply({ type: 'create', table: 'nodes', object })
   }
   apply({ type: 'create', table: 'services', object: serviceDraft('service', serviceSpec('web')) })
@@ -134,26 +131,31 @@ async function startSites(t: ExecutionContext): Promise<Sites> {
   return { manager, worker, store, apply }
 }
 
-function addTask(sites: Sites, id: string, site: Site, ...lines: readonly LogLine[]): void {
-  if (lines.length > 0) site.logs.write(id, ...lines)
-  const object = taskDraft(id, { nodeId: site.nodeId })
-  sites.apply({ type: 'create', table: 'tasks', object })
+function addTask(
+  cluster: TestCluster,
+  id: string,
+  node: TestNode,
+  ...lines: readonly LogLine[]
+): void {
+  if (lines.length > 0) node.logs.write(id, ...lines)
+  const object = taskDraft(id, { nodeId: node.nodeId })
+  cluster.apply({ type: 'create', table: 'tasks', object })
 }
 
-/** What a reader gave so far, as `task: line`, and how it ended. */
+/** Collects a reader's output as `task: line`, and its result. */
 class Reading {
   readonly lines: string[] = []
   readonly records: LogRecord[] = []
   readonly done: Promise<void>
   readonly #controller = new AbortController()
 
-  constructor(site: Site, target: LogTarget, options: Partial<LogOptions> = {}) {
+  constructor(node: TestNode, target: LogTarget, options: Partial<LogOptions> = {}) {
     const { signal } = this.#controller
-    this.done = this.#read(site.reader.read(target, { ...OPTIONS, signal, ...options }))
+    this.done = this.#read(node.reader.read(target, { ...OPTIONS, signal, ...options }))
     this.done.catch(() => {})
   }
 
-  withdraw(): void {
+  cancel(): void {
     this.#controller.abort(new SwarmError('ABORTED', 'enough'))
   }
 
@@ -167,12 +169,12 @@ class Reading {
 
 const SERVICE = { serviceId: 'service' }
 
-test('logs come from this node and from others, each with its origin', async (t) => {
-  const sites = await startSites(t)
-  const { manager, worker } = sites
-  addTask(sites, 'near', manager, lineOf('one'), lineOf('two'))
-  addTask(sites, 'far', worker, lineOf('three'), { ...lineOf('four'), stream: 'stderr' })
-  addTask(sites, 'notyet', worker)
+test('logs are read from local and remote tasks and labelled with their origin', async (t) => {
+  const cluster = await startCluster(t)
+  const { manager, worker } = cluster
+  addTask(cluster, 'near', manager, lineOf('one'), lineOf('two'))
+  addTask(cluster, 'far', worker, lineOf('three'), { ...lineOf('four'), stream: 'stderr' })
+  addTask(cluster, 'notyet', worker)
   const reading = new Reading(manager, SERVICE)
   await reading.done
   t.deepEqual(reading.lines.toSorted(), ['far: four', 'far: three', 'near: one', 'near: two'])
@@ -189,10 +191,10 @@ test('logs come from this node and from others, each with its origin', async (t)
   t.deepEqual(last.lines, ['near: two'])
 })
 
-test('a follower is told when its node loses the replica that it reads by', async (t) => {
-  const sites = await startSites(t)
-  const { manager } = sites
-  addTask(sites, 'near', manager, lineOf('one'))
+test("a follower gets an error when its node's replica shuts down", async (t) => {
+  const cluster = await startCluster(t)
+  const { manager } = cluster
+  addTask(cluster, 'near', manager, lineOf('one'))
   const following = new Reading(manager, SERVICE, { follow: true })
   await until(() => following.lines.length === 1)
   manager.reader.close()
@@ -201,28 +203,28 @@ test('a follower is told when its node loses the replica that it reads by', asyn
 })
 
 test('a reader follows a limited number of tasks, and a node serves a limited number', async (t) => {
-  const sites = await startSites(t)
-  const { manager, worker } = sites
+  const cluster = await startCluster(t)
+  const { manager, worker } = cluster
   for (let index = 0; index < FOLLOWED_LOGS_MAX; index += 1) {
-    addTask(sites, `task${index}`, worker, lineOf('one'))
+    addTask(cluster, `task${index}`, worker, lineOf('one'))
   }
   const all = new Reading(manager, SERVICE, { follow: true })
   await until(() => worker.logs.reading === SERVED_LOGS_MAX, 'all logs to be open')
   const another = new Reading(manager, { taskId: 'task0' })
   await t.throwsAsync(another.done, { message: /the limit of 256 open logs/ })
-  addTask(sites, 'last', manager, lineOf('one'))
-  await t.throwsAsync(all.done, { message: /at most 256 tasks/ })
+  addTask(cluster, 'last', manager, lineOf('one'))
+  await t.throwsAsync(all.done, { message: /cannot follow more than 256 tasks/ })
   await until(() => worker.logs.reading === 0, 'all logs to be closed')
 })
 
-test('thousands of lines cross the mesh whole and in order', async (t) => {
-  const sites = await startSites(t)
+test('thousands of lines cross the mesh intact and in order', async (t) => {
+  const cluster = await startCluster(t)
   const texts = Array.from(
     { length: 5000 },
     (_, index) => `line ${index} ${'x'.repeat(index % 90)}`,
   )
-  addTask(sites, 'far', sites.worker, ...texts.map((text) => lineOf(text)))
-  const reading = new Reading(sites.manager, SERVICE)
+  addTask(cluster, 'far', cluster.worker, ...texts.map((text) => lineOf(text)))
+  const reading = new Reading(cluster.manager, SERVICE)
   await reading.done
   t.deepEqual(
     reading.lines,
@@ -230,16 +232,16 @@ test('thousands of lines cross the mesh whole and in order', async (t) => {
   )
 })
 
-test('a worker’s question is refused', async (t) => {
-  const sites = await startSites(t)
-  const { manager, worker } = sites
+test('a log request from a worker is rejected', async (t) => {
+  const cluster = await startCluster(t)
+  const { manager, worker } = cluster
   manager.logs.write('near', lineOf('secret'))
-  const question = { taskId: 'near', ...OPTIONS }
+  const request = { taskId: 'near', ...OPTIONS }
   const refused = await failure(
-    worker.mesh.openStream(manager.nodeId, LOGS_METHOD, question).then(readAll),
+    worker.mesh.openStream(manager.nodeId, LOGS_METHOD, request).then(readAll),
   )
   t.like(refused, { code: 'PERMISSION_DENIED' })
-  const malformed = { ...question, taskId: '../../etc' }
+  const malformed = { ...request, taskId: '../../etc' }
   const other = await failure(
     manager.mesh.openStream(worker.nodeId, LOGS_METHOD, malformed).then(readAll),
   )
@@ -251,11 +253,11 @@ async function readAll(stream: Duplex): Promise<void> {
   while ((await incoming.next()).done !== true) continue
 }
 
-test('a silent node does not hide the others, and is named at the end', async (t) => {
-  const sites = await startSites(t)
-  const { manager, worker } = sites
-  addTask(sites, 'near', manager, lineOf('one'))
-  addTask(sites, 'far', worker, lineOf('two'))
+test('an unreachable node does not block the other logs, and is named at the end', async (t) => {
+  const cluster = await startCluster(t)
+  const { manager, worker } = cluster
+  addTask(cluster, 'near', manager, lineOf('one'))
+  addTask(cluster, 'far', worker, lineOf('two'))
   await worker.mesh.close()
   const reading = new Reading(manager, SERVICE)
   const error = await failure(reading.done)
@@ -267,49 +269,49 @@ test('a silent node does not hide the others, and is named at the end', async (t
   )
 })
 
-test('a follower brings later lines and later tasks, and ends with the service', async (t) => {
-  const sites = await startSites(t)
-  const { manager, worker } = sites
-  addTask(sites, 'far', worker, lineOf('old'), lineOf('one'))
+test('a follower receives new lines and new tasks, and ends when the service is removed', async (t) => {
+  const cluster = await startCluster(t)
+  const { manager, worker } = cluster
+  addTask(cluster, 'far', worker, lineOf('old'), lineOf('one'))
   const reading = new Reading(manager, SERVICE, { follow: true, tail: 1 })
   await until(() => reading.lines.includes('far: one'))
   worker.logs.write('far', lineOf('two'))
   await until(() => reading.lines.includes('far: two'))
-  addTask(sites, 'later', manager, lineOf('first'), lineOf('second'))
+  addTask(cluster, 'later', manager, lineOf('first'), lineOf('second'))
   await until(() => reading.lines.includes('later: second'))
   t.deepEqual(reading.lines, ['far: one', 'far: two', 'later: first', 'later: second'])
-  sites.apply({ type: 'remove', table: 'services', id: 'service' })
+  cluster.apply({ type: 'remove', table: 'services', id: 'service' })
   worker.logs.end('far')
   manager.logs.end('later')
   await reading.done
   t.is(worker.logs.reading + manager.logs.reading, 0)
 })
 
-test('a withdrawn follower ends without an error and leaves nothing open', async (t) => {
-  const sites = await startSites(t)
-  const { manager, worker } = sites
-  addTask(sites, 'near', manager, lineOf('one'))
-  addTask(sites, 'far', worker, lineOf('two'))
+test('a cancelled follower ends without an error and leaves nothing open', async (t) => {
+  const cluster = await startCluster(t)
+  const { manager, worker } = cluster
+  addTask(cluster, 'near', manager, lineOf('one'))
+  addTask(cluster, 'far', worker, lineOf('two'))
   const reading = new Reading(manager, SERVICE, { follow: true })
   await until(() => reading.lines.length === 2)
-  reading.withdraw()
+  reading.cancel()
   await reading.done
   await until(() => worker.logs.reading + manager.logs.reading === 0)
   t.pass()
 })
 
-test('a follower says what is missing, and goes on without repeating', async (t) => {
-  const sites = await startSites(t)
-  const { manager, worker } = sites
-  addTask(sites, 'far', worker, lineOf('one', 1))
+test('a follower reports missing lines and resumes without duplicates', async (t) => {
+  const cluster = await startCluster(t)
+  const { manager, worker } = cluster
+  addTask(cluster, 'far', worker, lineOf('one', 1))
   const reading = new Reading(manager, SERVICE, { follow: true })
   await until(() => reading.lines.includes('far: one'))
   worker.server.close()
   await until(() => reading.lines.some((line) => line.startsWith('far: skein: lines are missing')))
   worker.logs.write('far', lineOf('two', 2))
-  worker.server = new LogServer({ store: sites.store, agent: worker.logs })
+  worker.server = new LogServer({ store: cluster.store, agent: worker.logs })
   await until(() => reading.lines.includes('far: two'))
-  reading.withdraw()
+  reading.cancel()
   await reading.done
   t.deepEqual(
     reading.lines.filter((line) => !line.includes('missing')),
@@ -318,17 +320,17 @@ test('a follower says what is missing, and goes on without repeating', async (t)
 })
 
 test('a follower that reconnects gets the rest of the lines that share a time', async (t) => {
-  const sites = await startSites(t)
-  const { manager, worker } = sites
-  addTask(sites, 'far', worker, lineOf('one'), lineOf('two'))
+  const cluster = await startCluster(t)
+  const { manager, worker } = cluster
+  addTask(cluster, 'far', worker, lineOf('one'), lineOf('two'))
   const reading = new Reading(manager, SERVICE, { follow: true })
   await until(() => reading.lines.includes('far: two'))
   worker.server.close()
   await until(() => reading.lines.some((line) => line.includes('missing')))
   worker.logs.write('far', lineOf('three'), lineOf('four', 1))
-  worker.server = new LogServer({ store: sites.store, agent: worker.logs })
+  worker.server = new LogServer({ store: cluster.store, agent: worker.logs })
   await until(() => reading.lines.includes('far: four'))
-  reading.withdraw()
+  reading.cancel()
   await reading.done
   t.deepEqual(
     reading.lines.filter((line) => !line.includes('missing')),
@@ -337,45 +339,45 @@ test('a follower that reconnects gets the rest of the lines that share a time', 
 })
 
 test('a follower fails when a task is gone before its log was read to the end', async (t) => {
-  const sites = await startSites(t)
-  addTask(sites, 'far', sites.worker, lineOf('one'))
-  const reading = new Reading(sites.manager, { taskId: 'far' }, { follow: true })
+  const cluster = await startCluster(t)
+  addTask(cluster, 'far', cluster.worker, lineOf('one'))
+  const reading = new Reading(cluster.manager, { taskId: 'far' }, { follow: true })
   await until(() => reading.lines.includes('far: one'))
-  sites.apply({ type: 'remove', table: 'tasks', id: 'far' })
-  sites.worker.server.close()
+  cluster.apply({ type: 'remove', table: 'tasks', id: 'far' })
+  cluster.worker.server.close()
   await t.throwsAsync(reading.done, { message: /incomplete log stream/ })
 })
 
-test('records survive the wire; what is malformed or endless is refused', (t) => {
+test('records survive encoding, long lines are truncated, and malformed input is rejected', (t) => {
   const line = { ...lineOf('tea for two ☕'), stream: 'stderr' } as const
   t.deepEqual(decodeLine(encodeLine(line).subarray(4)), line)
   t.true(encodeLine(lineOf('☕'.repeat(LOG_RECORD_BYTES_MAX))).length <= LOG_RECORD_BYTES_MAX)
   t.throws(() => decodeLine(Buffer.from('nonsense')), { code: 'INVALID_ARGUMENT' })
-  t.throws(() => decodeQuestion({ taskId: 'a', ...OPTIONS, tail: -1 }), {
+  t.throws(() => decodeLogRequest({ taskId: 'a', ...OPTIONS, tail: -1 }), {
     code: 'INVALID_ARGUMENT',
   })
 })
 
-test('a merge holds its sources up when nobody reads', async (t) => {
+test('a merge blocks its sources while it is not being read', async (t) => {
   const merge = new LogMerge<number>()
-  let given = 0
+  let produced = 0
   const source = async function* (): AsyncGenerator<number> {
-    for (;;) yield (given += 1)
+    for (;;) yield (produced += 1)
   }
   merge.add(source())
   const records = merge.read()
   await records.next()
-  await until(() => given >= MERGED_RECORDS_MAX)
-  const before = given
+  await until(() => produced >= MERGED_RECORDS_MAX)
+  const before = produced
   for (let turn = 0; turn < 10; turn += 1) await Promise.resolve()
-  t.is(given, before)
-  t.true(given <= MERGED_RECORDS_MAX + 2)
+  t.is(produced, before)
+  t.true(produced <= MERGED_RECORDS_MAX + 2)
   await records.return(undefined)
-  await merge.settled()
+  await merge.waitForSources()
   t.is(merge.active, 0)
 })
 
-test('small writes leave together, and a failed write is told to the giver', async (t) => {
+test('small writes are batched, and a failed write is reported to the caller', async (t) => {
   const chunks: number[] = []
   const writer = new BatchWriter({
     write: (chunk) => {

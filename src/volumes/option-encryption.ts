@@ -6,7 +6,7 @@
 import { join } from 'node:path'
 import type { OptionsSeal } from './volume-store.ts'
 import type { Random } from '../base/random.ts'
-import { newDataKey, openSealed, readDataKey, seal, writeDataKey } from '../identity/sealing.ts'
+import { newDataKey, unseal, readDataKey, seal, writeDataKey } from '../identity/sealing.ts'
 
 const PURPOSE = 'skein volume'
 
@@ -33,7 +33,7 @@ export function volumeSeal(
     async open(box) {
       const key = await readDataKey(path)
       if (key === undefined) return undefined
-      const text = openSealed(key, PURPOSE, new Uint8Array(Buffer.from(box, 'base64')))
+      const text = unseal(key, PURPOSE, new Uint8Array(Buffer.from(box, 'base64')))
       return Buffer.from(text).toString('utf8')
     },
   }

@@ -3,7 +3,7 @@
  * that was asked does that, wherever the container runs; a worker cannot. Nobody waits for it:
  * containers can be looked into while the swarm has no leader.
  */
-import type { Asker } from '../../identity/requester.ts'
+import type { Requester } from '../../identity/requester.ts'
 import { isSwarmError } from '../../base/errors.ts'
 import type { ApiComponents } from '../ports.ts'
 
@@ -19,7 +19,7 @@ interface Use {
   readonly path: string
   /** That of a container of any node. */
   readonly reference: string | undefined
-  readonly asker: Asker
+  readonly asker: Requester
 }
 
 /** Notes what is to be noted of a request. */

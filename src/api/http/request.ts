@@ -4,7 +4,7 @@
  */
 import type { Readable } from 'node:stream'
 import { SwarmError } from '../../base/errors.ts'
-import type { Asker } from '../../identity/requester.ts'
+import type { Requester } from '../../identity/requester.ts'
 import { parseJson } from './go-json.ts'
 
 /**
@@ -35,7 +35,7 @@ export interface ApiRequest {
   /** `X-Registry-Auth`: the account at a registry that the client sends; empty: none. */
   readonly registryAuth: string
   /** Who makes it, for the notes of changes. */
-  readonly asker: Asker
+  readonly asker: Requester
 }
 
 /**

@@ -2,7 +2,7 @@
  * `/images*` and `/distribution/*`: what this node has, and what the swarm knows of a reference.
  */
 import { z } from 'zod'
-import type { Asker } from '../../identity/requester.ts'
+import type { Requester } from '../../identity/requester.ts'
 import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
 import { unfinishedUpdates } from '../../control/orchestrator/update-needs.ts'
 import { isTerminal } from '../../store/tables/tasks.ts'
@@ -236,7 +236,7 @@ function removalJson(removed: Removed): object[] {
 async function removeImage(
   components: ApiComponents,
   name: string,
-  options: { readonly force: boolean; readonly asker: Asker },
+  options: { readonly force: boolean; readonly asker: Requester },
 ): Promise<Reply | Removed> {
   try {
     return await components.images.remove(name, { ...options, inUse: imagesInUse(components) })

@@ -1,6 +1,6 @@
 /** What the registry endpoint is built from, and how its routes see a request. */
 import type { IncomingHttpHeaders } from 'node:http'
-import type { Asker } from '../../identity/requester.ts'
+import type { Requester } from '../../identity/requester.ts'
 import type { EndpointImages } from '../../image/endpoint/ports.ts'
 import type { LocalCallers } from '../access/callers.ts'
 import type { ApiComponents } from '../ports.ts'
@@ -24,7 +24,7 @@ export interface RegistryRequest {
   readonly headers: IncomingHttpHeaders
   readonly body: AsyncIterable<Uint8Array>
   readonly signal: AbortSignal
-  readonly asker: Asker
+  readonly asker: Requester
   /** Whether this daemon asks: it must not be sent to ask itself again. */
   isSelf(): Promise<boolean>
 }

@@ -7,7 +7,7 @@
  * The same snapshot makes the other managers workers and voids their certificates. A crash
  * therefore leaves either the old cluster or the whole new one.
  */
-import type { Asker } from '../../identity/requester.ts'
+import type { Requester } from '../../identity/requester.ts'
 import { wallTimeText } from '../../base/clock.ts'
 import type { Clock } from '../../base/clock.ts'
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
@@ -47,7 +47,7 @@ export function assertForceable(
 export async function forceNewCluster(
   components: Components,
   nodeId: string,
-  asker: Asker | undefined,
+  asker: Requester | undefined,
 ): Promise<void> {
   try {
     await fork(components, { nodeId, asker, committedOnly: false })
@@ -60,7 +60,7 @@ export async function forceNewCluster(
 
 interface Fork {
   readonly nodeId: string
-  readonly asker: Asker | undefined
+  readonly asker: Requester | undefined
   readonly committedOnly: boolean
 }
 

@@ -5,7 +5,7 @@
  */
 import type { InitRequest } from '../../api/ports.ts'
 import { newIdentifier } from '../../base/identifiers.ts'
-import type { Asker } from '../../identity/requester.ts'
+import type { Requester } from '../../identity/requester.ts'
 import { onBehalf } from '../../store/transactions/transaction.ts'
 import type { Action, Draft, Proposer } from '../../store/transactions/transaction.ts'
 import type { Cluster } from '../../store/tables/cluster.ts'
@@ -43,7 +43,7 @@ const CLUSTER_SPEC_DEFAULT: ClusterSpec = {
 export async function foundCluster(
   start: Start,
   request: InitRequest,
-  asker: Asker | undefined,
+  asker: Requester | undefined,
 ): Promise<SwarmMember> {
   const { random } = start.components
   const clusterId = newIdentifier(random)

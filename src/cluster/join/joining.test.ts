@@ -10,7 +10,7 @@ import { rootDigest } from '../../identity/cluster-root.ts'
 import type { JoinRole } from '../../identity/join-token.ts'
 import { parseJoinToken } from '../../identity/join-token.ts'
 import { nodeKey } from '../../identity/node-key.ts'
-import { ONCE_TOKENS_MAX } from '../../identity/one-time-secrets.ts'
+import { ONE_TIME_TOKENS_MAX } from '../../identity/one-time-secrets.ts'
 import type { JoinAuthority, Joiner } from '../../mesh/join/join-server.ts'
 import { Store } from '../../store/store.ts'
 import { clusterDraft, FIXTURE_TIME, nodeDraft } from '../../store/testing/fixtures.ts'
@@ -270,7 +270,7 @@ test('a node that is removed while it comes again is admitted anew', async (t) =
 
 test('no more one-time tokens are made than may be unused', async (t) => {
   const cluster = await TestCluster.create(t.teardown)
-  for (let n = 0; n < ONCE_TOKENS_MAX; n += 1) cluster.onceSecret('worker')
+  for (let n = 0; n < ONE_TIME_TOKENS_MAX; n += 1) cluster.onceSecret('worker')
   t.throws(() => cluster.onceSecret('manager'), { code: 'RESOURCE_EXHAUSTED' })
 })
 

@@ -5,7 +5,7 @@ import { hostPortOf, hostPortText } from '../../mesh/addresses.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import type { Mesh } from '../../mesh/ports.ts'
 import { askerIn } from '../../store/audit/audit-event.ts'
-import type { Asker } from '../../identity/requester.ts'
+import type { Requester } from '../../identity/requester.ts'
 import { isOutOfSequence } from '../../store/transactions/contended-proposal.ts'
 import { waitForDemotion } from '../../store/demotion.ts'
 import { onBehalf } from '../../store/transactions/transaction.ts'
@@ -44,7 +44,7 @@ export async function prepareLeave(
 
 interface Retirement {
   readonly signal: AbortSignal
-  readonly asker: Asker | undefined
+  readonly asker: Requester | undefined
   readonly clock: Clock
 }
 

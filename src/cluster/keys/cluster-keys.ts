@@ -9,26 +9,26 @@
  */
 import { SwarmError } from '../../base/errors.ts'
 import type { Random } from '../../base/random.ts'
-import { sealBackup } from '../../identity/backup-encryption.ts'
+import { encryptBackup } from '../../identity/backup-encryption.ts'
 import { issueCertificate } from '../../identity/certificate.ts'
 import { newClusterRoot } from '../../identity/cluster-root.ts'
 import { signingKey } from '../../identity/ed25519.ts'
 import type { SigningKey } from '../../identity/ed25519.ts'
 import { formatJoinToken, newJoinSecret } from '../../identity/join-token.ts'
 import {
-  withOnceSecret,
-  withUsedOnceSecret,
+  withOneTimeSecret,
+  withUsedOneTimeSecret,
   withoutUnused,
 } from '../../identity/one-time-secrets.ts'
-import type { OnceSecret } from '../../identity/one-time-secrets.ts'
-import { openForNode, sealForNode } from '../../identity/node-encryption.ts'
+import type { OneTimeSecret } from '../../identity/one-time-secrets.ts'
+import { unsealForNode, sealForNode } from '../../identity/node-encryption.ts'
 import type { NodeKey } from '../../identity/node-key.ts'
 import { withSuccessor } from '../../identity/root-succession.ts'
 import {
-  dataKeyMark,
+  dataKeyFingerprint,
   newDataKey,
-  openClusterSecrets,
-  openSealed,
+  unsealClusterSecrets,
+  unseal,
   seal,
   sealClusterSecrets,
 } from '../../identity/sealing.ts'
@@ -106,19 +106,19 @@ export class ClusterKeys {
     const box = store.get('managerKeys', this.#self.nodeId)?.box
     if (box === undefined) return this.file.key
     if (this.#own?.box !== box) {
-      this.#own = { box, dataKey: openForNode(this.#self.seed, DATA_KEY_PURPOSE, box) }
+      this.#own = { box, dataKey: unsealForNode(this.#self.seed, DATA_KEY_PURPOSE, box) }
     }
     return this.#own.dataKey
   }
 
   /** What was sealed for this node alone. @throws STORAGE_CORRUPT */
   openOwn(purpose: string, box: Uint8Array): Uint8Array {
-    return openForNode(this.#self.seed, purpose, box)
+    return unsealForNode(this.#self.seed, purpose, box)
   }
 
   /** `content` under a new key that people keep. */
   sealedBackup(content: Uint8Array): { readonly key: string; readonly box: Uint8Array } {
-    return sealBackup({ random: this.#random }, content)
+    return encryptBackup({ random: this.#random }, content)
   }
 
   /** Makes root key, join secrets and data key of a new cluster, and keeps the data key. */
@@ -147,7 +147,7 @@ export class ClusterKeys {
   secrets(store: StoreView): ClusterSecrets {
     const cluster = currentCluster(store)
     if (this.#opened?.version === cluster.meta.version) return this.#opened.secrets
-    const secrets = openClusterSecrets(this.#expectDataKey(store), cluster.sealedSecrets)
+    const secrets = unsealClusterSecrets(this.#expectDataKey(store), cluster.sealedSecrets)
     this.#opened = { version: cluster.meta.version, secrets }
     return secrets
   }
@@ -179,7 +179,7 @@ export class ClusterKeys {
   sealKey(store: StoreView, purpose: string, key: Uint8Array): Pick<SealedKey, 'box' | 'under'> {
     const dataKey = this.#expectDataKey(store)
     const box = seal({ random: this.#random }, dataKey, purpose, key)
-    return { box, under: dataKeyMark(dataKey) }
+    return { box, under: dataKeyFingerprint(dataKey) }
   }
 
   /** Reverses `sealKey`; undefined on a node without the data key. @throws STORAGE_CORRUPT */
@@ -190,14 +190,16 @@ export class ClusterKeys {
   ): Uint8Array | undefined {
     const current = this.dataKey(store)
     if (current === undefined) return undefined
-    if (dataKeyMark(current) === under) return openSealed(current, purpose, box)
-    const former = this.secrets(store).formerDataKeys.find((key) => dataKeyMark(key) === under)
-    return former === undefined ? undefined : openSealed(former, purpose, box)
+    if (dataKeyFingerprint(current) === under) return unseal(current, purpose, box)
+    const former = this.secrets(store).formerDataKeys.find(
+      (key) => dataKeyFingerprint(key) === under,
+    )
+    return former === undefined ? undefined : unseal(former, purpose, box)
   }
 
   /** Whether a key is sealed under the data key in force. */
   isCurrent(store: StoreView, { under }: Pick<SealedKey, 'under'>): boolean {
-    return dataKeyMark(this.#expectDataKey(store)) === under
+    return dataKeyFingerprint(this.#expectDataKey(store)) === under
   }
 
   /**
@@ -268,15 +270,17 @@ export class ClusterKeys {
   }
 
   /** The action that adds a one-time secret. @throws NOT_MANAGER, RESOURCE_EXHAUSTED too many */
-  onceMade(store: StoreView, made: Pick<OnceSecret, 'role' | 'secret'>): UpdateAction {
-    return this.#change(store, ({ once }) => ({ once: withOnceSecret(once, made) }))
+  onceMade(store: StoreView, made: Pick<OneTimeSecret, 'role' | 'secret'>): UpdateAction {
+    return this.#change(store, ({ once }) => ({ once: withOneTimeSecret(once, made) }))
   }
 
   /**
    * The action that uses up a one-time secret. @throws NOT_MANAGER, UNAUTHENTICATED used or void
    */
   onceUsed(store: StoreView, secret: string, peerId: string): UpdateAction {
-    return this.#change(store, ({ once }) => ({ once: withUsedOnceSecret(once, secret, peerId) }))
+    return this.#change(store, ({ once }) => ({
+      once: withUsedOneTimeSecret(once, secret, peerId),
+    }))
   }
 
   /** The action that replaces join secrets and voids unused one-time ones. @throws NOT_MANAGER */

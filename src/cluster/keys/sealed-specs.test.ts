@@ -9,7 +9,7 @@ import { systemRandom } from '../../base/random.ts'
 import { scaleService } from '../../control/commands/commands.ts'
 import { nodeKey } from '../../identity/node-key.ts'
 import type { NodeKey } from '../../identity/node-key.ts'
-import { dataKeyMark, openClusterSecrets } from '../../identity/sealing.ts'
+import { dataKeyFingerprint, unsealClusterSecrets } from '../../identity/sealing.ts'
 import { encodeTransaction } from '../../store/transactions/codec.ts'
 import { FORMAT_FIRST, formatOf } from '../../store/format.ts'
 import { ACCOUNT } from '../../store/specs/spec.ts'
@@ -294,9 +294,9 @@ test('who ceases to be a manager cannot read what comes later, and the others re
   t.deepEqual(accounts, [ANN, undefined])
   // It may have kept a copy.
   const secrets = fleet.store.cluster()?.sealedSecrets ?? fail()
-  t.throws(() => openClusterSecrets(former, secrets), { code: 'STORAGE_CORRUPT' })
+  t.throws(() => unsealClusterSecrets(former, secrets), { code: 'STORAGE_CORRUPT' })
   const [row] = fleet.store.list('keys')
-  t.not(row?.under, dataKeyMark(former))
+  t.not(row?.under, dataKeyFingerprint(former))
   t.truthy(fleet.keysOf('a').tokens(fleet.store).worker)
 })
 

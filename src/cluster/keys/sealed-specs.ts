@@ -18,7 +18,7 @@ import { SwarmError } from '../../base/errors.ts'
 import { newIdentifier } from '../../base/identifiers.ts'
 import type { Random } from '../../base/random.ts'
 import { sealForNode } from '../../identity/node-encryption.ts'
-import { newDataKey, openSealed, seal } from '../../identity/sealing.ts'
+import { newDataKey, unseal, seal } from '../../identity/sealing.ts'
 import { features } from '../../store/features.ts'
 import { ONCE_CLEAR, PARTS, isClear } from '../../store/specs/sealed-parts.ts'
 import type { Part, Plain } from '../../store/specs/sealed-parts.ts'
@@ -106,7 +106,7 @@ export class SealedSpecs {
   openedSecret(secret: Secret): Secret {
     const content = (): Uint8Array | undefined => {
       const key = this.#keyOf(secret.keyId)
-      return key === undefined ? undefined : openSealed(key, SECRET_PURPOSE, secret.box)
+      return key === undefined ? undefined : unseal(key, SECRET_PURPOSE, secret.box)
     }
     return {
       ...secret,

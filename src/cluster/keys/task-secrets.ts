@@ -5,7 +5,7 @@
 import { inflateRawSync } from 'node:zlib'
 import { SwarmError } from '../../base/errors.ts'
 import { IDENTIFIER_DIGITS } from '../../base/identifiers.ts'
-import { openSealed } from '../../identity/sealing.ts'
+import { unseal } from '../../identity/sealing.ts'
 import { ENVIRONMENT, REGISTRY_ACCOUNT, VOLUME_OPTIONS } from '../../store/specs/sealed-parts.ts'
 import type { Part, Plain } from '../../store/specs/sealed-parts.ts'
 import type { MountSpec } from '../../store/specs/spec.ts'
@@ -72,7 +72,7 @@ export function secretOf(
 ): Uint8Array {
   const of = `secret "${secret.spec.Name}"`
   const key = taskKeyOf(task, task.secretKeys?.[secret.id], { of, keys })
-  return openSealed(key, SECRET_PURPOSE, secret.box)
+  return unseal(key, SECRET_PURPOSE, secret.box)
 }
 
 /** What `box` of a task holds for this node. */
@@ -96,6 +96,6 @@ export function keyIdOf(sealed: string): string {
 /** Reverses what `sealed-specs.ts` does. @throws STORAGE_CORRUPT */
 export function openBox({ purpose }: Part, sealed: string, key: Uint8Array): Plain {
   const box = new Uint8Array(Buffer.from(sealed.slice(IDENTIFIER_DIGITS + 1), 'base64'))
-  const plain = inflateRawSync(openSealed(key, purpose, box))
+  const plain = inflateRawSync(unseal(key, purpose, box))
   return JSON.parse(plain.toString('utf8')) as Plain
 }

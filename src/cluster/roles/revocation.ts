@@ -8,7 +8,7 @@ import { SwarmError } from '../../base/errors.ts'
 import { features } from '../../store/features.ts'
 import { withoutPasswords } from '../../store/specs/local-volume.ts'
 import { hostOfImage } from '../../formats/image-registry.ts'
-import type { Asker } from '../../identity/requester.ts'
+import type { Requester } from '../../identity/requester.ts'
 import { ACCOUNT } from '../../store/specs/spec.ts'
 import type { MountSpec } from '../../store/specs/spec.ts'
 import type { Service } from '../../store/tables/services.ts'
@@ -73,7 +73,7 @@ function exposureOf(member: Revoker, id: string): NodeRevocation {
 export async function expel(
   member: Pick<Revoker, 'nodeId' | 'store' | 'keys' | 'proposer'>,
   id: string,
-  asker: Asker | undefined,
+  asker: Requester | undefined,
 ): Promise<void> {
   const { store, keys, nodeId } = member
   const proposer = onBehalf(member.proposer, asker, nodeId)

@@ -9,7 +9,7 @@
  *   no quorum, and it is the only other voter   ─► --force: force a new cluster here
  *   no quorum otherwise                         ─► refuse, since the others may have one elsewhere
  */
-import type { Asker } from '../../identity/requester.ts'
+import type { Requester } from '../../identity/requester.ts'
 import type { Clock } from '../../base/clock.ts'
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import { features } from '../../store/features.ts'
@@ -35,7 +35,7 @@ export interface Managing<M> {
   /** The running member, which is a new one after `goOnAlone`. @throws NOT_MANAGER */
   readonly manager: () => M
   /** Forces a new cluster on this node. */
-  readonly goOnAlone: (asker: Asker | undefined) => Promise<unknown>
+  readonly goOnAlone: (asker: Requester | undefined) => Promise<unknown>
   readonly clock: Clock
 }
 
@@ -43,7 +43,7 @@ export interface Managing<M> {
 export interface RevokeRequest {
   readonly id: string
   readonly force: boolean
-  readonly asker: Asker | undefined
+  readonly asker: Requester | undefined
 }
 
 /**
@@ -107,7 +107,7 @@ function assertMayGoOnAlone(member: VoteRemover, { id, force }: RevokeRequest): 
 function demote(
   { store, keys, proposer, nodeId }: VoteRemover,
   ids: readonly string[],
-  asker: Asker | undefined,
+  asker: Requester | undefined,
 ): Promise<void> {
   const derive = (): readonly Action[] => [
     ...ids.flatMap((id) => store.get('nodes', id) ?? []).map((node) => withRole(node, 'worker')),
@@ -131,7 +131,7 @@ export function isKeyContention(error: unknown): boolean {
 function promoteAgain(
   { store, proposer, nodeId }: VoteRemover,
   ids: readonly string[],
-  asker: Asker | undefined,
+  asker: Requester | undefined,
 ): Promise<void> {
   return proposeContended(onBehalf(proposer, asker, nodeId), () =>
     ids

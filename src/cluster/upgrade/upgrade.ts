@@ -6,7 +6,7 @@ import type { SwarmUpgrade } from '../../api/ports.ts'
 import { SwarmError } from '../../base/errors.ts'
 import type { Mesh } from '../../mesh/ports.ts'
 import { askerIn } from '../../store/audit/audit-event.ts'
-import type { Asker } from '../../identity/requester.ts'
+import type { Requester } from '../../identity/requester.ts'
 import type { Origin } from '../../store/audit/audit-event.ts'
 import { FORMAT_NEWEST, formatOf, releaseOf } from '../../store/format.ts'
 import { isRecord } from '../../store/plain-value.ts'
@@ -57,7 +57,7 @@ function requestedFormat(body: unknown): number {
  */
 export async function upgradeSwarm(
   member: Upgrader,
-  { force, asker }: { readonly force: boolean; readonly asker?: Asker | undefined },
+  { force, asker }: { readonly force: boolean; readonly asker?: Requester | undefined },
 ): Promise<SwarmUpgrade> {
   const release = releaseOf(FORMAT_NEWEST)
   const without = member.formats.lacking(FORMAT_NEWEST)
@@ -78,7 +78,7 @@ export async function upgradeSwarm(
 async function askLeader(
   { mesh, store, formats }: Upgrader,
   leader: string,
-  asker: Asker | undefined,
+  asker: Requester | undefined,
 ): Promise<number> {
   // An older leader would report success for its own newest format.
   if ((formats.linked(leader) ?? FORMAT_NEWEST) < FORMAT_NEWEST) {

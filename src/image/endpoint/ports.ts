@@ -2,7 +2,7 @@
  * A node's images as the clients of a registry see them: blobs, manifests, uploads. `api/registry/`
  * speaks HTTP; `image-endpoint.ts` implements this.
  */
-import type { Asker } from '../../identity/requester.ts'
+import type { Requester } from '../../identity/requester.ts'
 
 /** An index or a manifest, byte for byte. */
 export interface ServedManifest {
@@ -16,7 +16,7 @@ export interface PushedManifest {
   readonly bytes: Uint8Array
   /** `shop/app:1`, or `shop/app@sha256:…` for an image without a name. */
   readonly reference: string
-  readonly asker: Asker
+  readonly asker: Requester
 }
 
 /** Blobs on their way here. An upload that breaks off can go on where it ended. */

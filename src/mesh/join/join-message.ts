@@ -12,7 +12,7 @@
  */
 import { decode, encode } from 'msgpackr'
 import { errorText, isSwarmError, SwarmError } from '../../base/errors.ts'
-import { ONCE_TOKENS_MAX } from '../../identity/one-time-secrets.ts'
+import { ONE_TIME_TOKENS_MAX } from '../../identity/one-time-secrets.ts'
 import { asFields, binary, integer, text } from '../streams/control-message.ts'
 
 /** Strangers reach this protocol, `inquiry.ts`, and no other. */
@@ -53,7 +53,9 @@ export interface JoinChallenge {
   /** Both are for the token that the joiner has named, if it has named one. */
   readonly workerProof: Uint8Array
   readonly managerProof: Uint8Array
-  /** To a joiner that named none, for the one-time tokens' secrets; at most `ONCE_TOKENS_MAX`. */
+  /**
+   * To a joiner that named none, for the one-time tokens' secrets; at most `ONE_TIME_TOKENS_MAX`.
+   */
   readonly onceProofs: readonly Uint8Array[]
 }
 
@@ -110,7 +112,7 @@ function decodeFields(fields: Readonly<Record<string, unknown>>): JoinMessage {
 /** A manager that knows of no one-time tokens sends none. */
 function onceProofs(value: unknown): readonly Uint8Array[] {
   if (value === undefined) return []
-  if (!Array.isArray(value) || value.length > ONCE_TOKENS_MAX) {
+  if (!Array.isArray(value) || value.length > ONE_TIME_TOKENS_MAX) {
     throw new SwarmError('UNAUTHENTICATED', 'field onceProofs is not a list, or too long')
   }
   return value.map((proof: unknown) => binary({ proof }, 'proof'))

@@ -12,7 +12,7 @@ import type { Logger } from '../../base/log.ts'
 import { Semaphore } from '../../base/semaphore.ts'
 import {
   JOIN_NONCE_BYTES,
-  candidatesOf,
+  joinCandidates,
   joinProof,
   provenSecret,
   tokenName,
@@ -179,7 +179,7 @@ export class JoinServer {
     }
     this.#unnamedAtMs = now + waitMs + UNNAMED_PAUSE_MS
     if (waitMs > 0) await delay(this.#clock, waitMs, signal)
-    return candidatesOf(secrets)
+    return joinCandidates(secrets)
   }
 
   /** Without a candidate its proofs are random: the joiner checks the swarm's root key first. */
@@ -247,7 +247,7 @@ class NamedSecrets {
   find(secrets: JoinSecrets, name: Uint8Array): readonly JoinCandidate[] {
     const { worker, manager, once } = this.#secrets ?? {}
     if (worker !== secrets.worker || manager !== secrets.manager || once !== secrets.once) {
-      const named = candidatesOf(secrets).map((one) => [hex(tokenName(one.secret)), one] as const)
+      const named = joinCandidates(secrets).map((one) => [hex(tokenName(one.secret)), one] as const)
       this.#byName = new Map(named)
       this.#secrets = secrets
     }

@@ -15,7 +15,7 @@ import type { SigningKey } from '../../identity/ed25519.ts'
 import { isJoinProof, joinProof, tokenName, type JoinSecrets } from '../../identity/join-proof.ts'
 import { formatJoinToken, newJoinSecret } from '../../identity/join-token.ts'
 import { nodeKey } from '../../identity/node-key.ts'
-import { ONCE_TOKENS_MAX, type OnceSecret } from '../../identity/one-time-secrets.ts'
+import { ONE_TIME_TOKENS_MAX, type OneTimeSecret } from '../../identity/one-time-secrets.ts'
 import { hostPortOf } from '../addresses.ts'
 import { startHost } from '../transport/host.ts'
 import { join } from './join-client.ts'
@@ -159,7 +159,7 @@ test.serial('a wrong or rotated secret is refused and nobody is admitted', async
 test.serial('a one-time token is proven as such, among as many as there may be', async (t) => {
   const cluster = newCluster()
   await using mesh = await manager(cluster)
-  const once = Array.from({ length: ONCE_TOKENS_MAX }, (_, n): OnceSecret => {
+  const once = Array.from({ length: ONE_TIME_TOKENS_MAX }, (_, n): OneTimeSecret => {
     return { role: n === 200 ? 'manager' : 'worker', secret: newJoinSecret(systemRandom) }
   })
   cluster.secrets = { ...cluster.secrets, once }
@@ -258,10 +258,10 @@ test.serial(
     const challenge = (proofs: unknown) => {
       return encodeJoin({ ...plain, onceProofs: proofs } as JoinChallenge)
     }
-    const largest = challenge(Array.from({ length: ONCE_TOKENS_MAX }, () => proof))
+    const largest = challenge(Array.from({ length: ONE_TIME_TOKENS_MAX }, () => proof))
     t.true(largest.length < JOIN_MESSAGE_BYTES_MAX)
     t.deepEqual(decodeJoin(encodeJoin(plain as JoinChallenge)), { ...plain, onceProofs: [] })
-    for (const wrong of [7, ['x'], Array.from({ length: ONCE_TOKENS_MAX + 1 }, () => proof)]) {
+    for (const wrong of [7, ['x'], Array.from({ length: ONE_TIME_TOKENS_MAX + 1 }, () => proof)]) {
       t.throws(() => decodeJoin(challenge(wrong)), { code: 'UNAUTHENTICATED' })
     }
   },

@@ -1,5 +1,5 @@
 /** What is noted of changes that users ask for; `audit.ts` makes the notes. */
-import type { Asker } from '../../identity/requester.ts'
+import type { Requester } from '../../identity/requester.ts'
 import { fields, identifier, listOf, natural, text } from '../transactions/shape.ts'
 import type { Rule } from '../transactions/shape.ts'
 import type { TableName } from '../tables.ts'
@@ -11,7 +11,7 @@ export const AUDIT_NOTES_MAX = 1_000
 export const ORIGIN_CHARACTERS_MAX = 120
 
 /** Who asked for a transaction, and where. */
-export interface Origin extends Asker {
+export interface Origin extends Requester {
   /** The node that was asked; the leader holds it against the sender. */
   readonly nodeId: string
 }
@@ -49,9 +49,9 @@ const asker: Rule = fields({ user: short, command: short })
 export const origin: Rule = fields({ user: short, nodeId: identifier, command: short })
 
 /** What a node says of who asked it; undefined for older nodes, and for what is malformed. */
-export function askerIn(body: unknown): Asker | undefined {
+export function askerIn(body: unknown): Requester | undefined {
   if (asker(body) !== undefined) return undefined
-  const { user, command } = body as Asker
+  const { user, command } = body as Requester
   return { user, command }
 }
 

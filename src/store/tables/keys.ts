@@ -10,7 +10,7 @@ import { requiredFormat } from '../features.ts'
 /** A key under the data key. */
 export interface SealedKey extends StoredObject {
   readonly box: Uint8Array
-  /** Which data key: `dataKeyMark` of `identity/sealing.ts`. */
+  /** Which data key: `dataKeyFingerprint` of `identity/sealing.ts`. */
   readonly under: string
 }
 

@@ -8,7 +8,7 @@
  * Source: swarmkit `design/store.md`; Ongaro §6.3 (exactly-once).
  */
 import type { ErrorCode } from '../../base/errors.ts'
-import type { Asker } from '../../identity/requester.ts'
+import type { Requester } from '../../identity/requester.ts'
 import type { Origin } from '../audit/audit-event.ts'
 import type { Part } from '../specs/sealed-parts.ts'
 import type { ConfigReference } from '../specs/spec.ts'
@@ -239,7 +239,11 @@ export interface Proposer {
 }
 
 /** The same proposer in the name of who asked the node `nodeId`. */
-export function onBehalf(proposer: Proposer, asker: Asker | undefined, nodeId: string): Proposer {
+export function onBehalf(
+  proposer: Proposer,
+  asker: Requester | undefined,
+  nodeId: string,
+): Proposer {
   if (asker === undefined) return proposer
   const origin = { ...asker, nodeId }
   return { propose: (actions, options) => proposer.propose(actions, { ...options, origin }) }

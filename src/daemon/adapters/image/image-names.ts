@@ -8,7 +8,7 @@
  * The replicated table follows from what the image store has, so nothing is written while both are
  * the same.
  */
-import type { Asker } from '../../../identity/requester.ts'
+import type { Requester } from '../../../identity/requester.ts'
 import type { Clock } from '../../../base/clock.ts'
 import { delay } from '../../../base/clock.ts'
 import { deadline, within } from '../../../base/deadline.ts'
@@ -56,7 +56,7 @@ export class SwarmImageNames implements SwarmNames {
   /** What was loaded here before this node came into its swarm does not replace what is there. */
   #isFresh = false
   /** Who changed names here that the swarm is to be told of. */
-  #asker: Asker | undefined
+  #asker: Requester | undefined
 
   constructor({ clock, log }: { readonly clock: Clock; readonly log: Logger }) {
     this.#clock = clock
@@ -113,7 +113,7 @@ export class SwarmImageNames implements SwarmNames {
     if (fresh.length > 0 && total + fresh.length > IMAGE_NAMES_MAX) throw tooManyNames()
   }
 
-  async publish(asker?: Asker): Promise<boolean> {
+  async publish(asker?: Requester): Promise<boolean> {
     if (this.#member === undefined) return true
     this.#asker = asker ?? this.#asker
     this.#task.want('publish')
@@ -126,7 +126,7 @@ export class SwarmImageNames implements SwarmNames {
     return (await this.#due()).length === 0
   }
 
-  async clear(names: readonly string[], asker?: Asker): Promise<boolean> {
+  async clear(names: readonly string[], asker?: Requester): Promise<boolean> {
     const member = this.#member
     if (member === undefined || this.#own() === undefined) return false
     const { store, proposer, nodeId: ownId } = member
