@@ -25,7 +25,7 @@ import {
 } from '../store/specs/restart-policy.ts'
 import type { Proposer, RestartTaskAction } from '../store/transactions/transaction.ts'
 import { observe, reportable } from './observations.ts'
-import { RETRY_MS_MAX, RETRY_MS_MIN, pause } from './status-reporter.ts'
+import { pause, retryDelayMs } from './status-reporter.ts'
 import type { TaskRecord } from '../runtime/task-directory.ts'
 
 /** A task that ran for less, milliseconds, ended rapidly. */
@@ -194,8 +194,7 @@ export class RestartReporter {
         if (isRefusal(error)) return this.#onRefusal(batch, error)
         const fields = { err: error, failures, restarts: batch.length }
         if (failures === 0) this.#parts.log.warn(fields, 'cannot report local restarts now')
-        const longest = Math.min(RETRY_MS_MIN * 2 ** Math.min(failures, 10), RETRY_MS_MAX)
-        const waitMs = longest / 2 + this.#parts.random.integer(longest / 2)
+        const waitMs = retryDelayMs(failures, this.#parts.random)
         if (!(await pause(this.#parts.clock, waitMs, signal))) return true
       }
     }

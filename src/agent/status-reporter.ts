@@ -5,6 +5,7 @@
  * with the same request id as long as its content is the same, since the first attempt may still
  * take effect.
  */
+import { backoffMs } from '../base/backoff.ts'
 import { delay } from '../base/clock.ts'
 import type { Clock } from '../base/clock.ts'
 import { isSwarmError } from '../base/errors.ts'
@@ -19,11 +20,8 @@ import { reportable } from './observations.ts'
 /** Milliseconds that reports wait for others. */
 const COALESCE_MS = 10
 
-/**
- * First and longest pause after a proposal failed, milliseconds; doubled each time, with jitter.
- */
-export const RETRY_MS_MIN = 100
-export const RETRY_MS_MAX = 5_000
+/** Delay after a failed proposal. */
+const RETRY_BACKOFF = { minMs: 100, maxMs: 5_000 }
 
 /** What the reporter needs. */
 interface ReporterComponents {
@@ -99,8 +97,7 @@ export class StatusReporter {
           continue
         }
       }
-      const longest = Math.min(RETRY_MS_MIN * 2 ** Math.min(failures, 10), RETRY_MS_MAX)
-      const waitMs = longest / 2 + this.#parts.random.integer(longest / 2)
+      const waitMs = retryDelayMs(failures, this.#parts.random)
       if (!(await pause(this.#parts.clock, waitMs, signal))) return
       if (this.#waiting.size > 0) {
         this.#putBack(batch)
@@ -158,4 +155,10 @@ export async function pause(clock: Clock, delayMs: number, signal: AbortSignal):
     if (signal.aborted) return false
     throw error
   }
+}
+
+/** Returns a random delay in the upper half of the backoff for a failed proposal. */
+export function retryDelayMs(failures: number, random: Random): number {
+  const halfMs = backoffMs(failures, RETRY_BACKOFF) / 2
+  return halfMs + random.integer(halfMs)
 }

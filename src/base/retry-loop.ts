@@ -4,6 +4,7 @@
  *
  * Invariants: at most one attempt at a time, and at most one timer.
  */
+import { backoffMs } from './backoff.ts'
 import type { Clock, Timer } from './clock.ts'
 import type { Random } from './random.ts'
 
@@ -76,7 +77,7 @@ export class RetryLoop {
   nudge(): void {
     if (!this.#mayPlan) return
     this.#failures = Math.min(this.#failures, 1)
-    this.atLatest(this.#backoffMs())
+    this.atLatest(this.#jitteredDelayMs())
   }
 
   /** What worked was lost after it had lasted: attempts after `delayMs`, as if never failed. */
@@ -89,7 +90,7 @@ export class RetryLoop {
   failed(): void {
     if (!this.#mayPlan) return
     this.#failures += 1
-    this.schedule(this.#backoffMs())
+    this.schedule(this.#jitteredDelayMs())
   }
 
   /** Nothing is wanted for now. */
@@ -121,10 +122,10 @@ export class RetryLoop {
   }
 
   /** Anywhere between the least wait and a bound that doubles. */
-  #backoffMs(): number {
-    const { backoffMinMs, backoffMaxMs } = this.#timers
-    const bound = Math.min(backoffMaxMs, backoffMinMs * 2 ** Math.min(this.#failures, 16))
-    const floor = Math.min(backoffMinMs / 5, bound)
+  #jitteredDelayMs(): number {
+    const { backoffMinMs: minMs, backoffMaxMs: maxMs } = this.#timers
+    const bound = backoffMs(Math.min(this.#failures, 16), { minMs, maxMs })
+    const floor = Math.min(minMs / 5, bound)
     return floor + this.#components.random.integer(Math.max(1, Math.floor(bound - floor)))
   }
 

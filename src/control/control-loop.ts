@@ -9,6 +9,7 @@
  * second and never written.
  */
 import { isDeepStrictEqual } from 'node:util'
+import { backoffMs } from '../base/backoff.ts'
 import { wallTimeText, type Clock, type Timer } from '../base/clock.ts'
 import { errorText, isSwarmError } from '../base/errors.ts'
 import type { Logger } from '../base/log.ts'
@@ -141,7 +142,7 @@ export class ControlLoop {
   }
 
   #retryMs(): number {
-    return Math.min(RETRY_LONGEST_MS, RETRY_FIRST_MS * 2 ** (this.#failures - 1))
+    return backoffMs(this.#failures - 1, { minMs: RETRY_FIRST_MS, maxMs: RETRY_LONGEST_MS })
   }
 
   /** Resolves after `delayMs`, on `end`, and if `wakeable` on dirt. */

@@ -8,6 +8,7 @@
  *        ▲                                 └──► some wait or are held: look again soon ─┐
  *        └──────────────────────────────────────────────────────────────────────────────┘
  */
+import { backoffMs } from '../../base/backoff.ts'
 import type { Clock } from '../../base/clock.ts'
 import { errorText, isSwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
@@ -64,8 +65,8 @@ export class RoleReconciler {
   #wake: (() => void) | undefined
   /** The nodes changed since they were looked at. */
   #dirty = true
-  /** Time until what waits is looked at again; grows while nothing changes. */
-  #pauseMs = ROLE_RETRY_MIN_MS
+  /** Consecutive waits that timed out without a change; each one doubles the next wait. */
+  #idleWaits = 0
 
   constructor(components: Components, self: string) {
     this.#components = components
@@ -118,7 +119,7 @@ export class RoleReconciler {
 
   #mark(): void {
     this.#dirty = true
-    this.#pauseMs = ROLE_RETRY_MIN_MS
+    this.#idleWaits = 0
     this.#wake?.()
   }
 
@@ -146,10 +147,11 @@ export class RoleReconciler {
     const woken = Promise.withResolvers<void>()
     this.#wake = woken.resolve
     const lookAgain = (): void => {
-      this.#pauseMs = Math.min(ROLE_RETRY_MS, 2 * this.#pauseMs)
+      this.#idleWaits += 1
       woken.resolve()
     }
-    const timer = isPending ? this.#components.clock.after(this.#pauseMs, lookAgain) : undefined
+    const pauseMs = backoffMs(this.#idleWaits, { minMs: ROLE_RETRY_MIN_MS, maxMs: ROLE_RETRY_MS })
+    const timer = isPending ? this.#components.clock.after(pauseMs, lookAgain) : undefined
     await woken.promise
     timer?.cancel()
     this.#wake = undefined
@@ -159,7 +161,7 @@ export class RoleReconciler {
     try {
       await this.#take(step)
       this.#held.delete(keyOf(step))
-      this.#pauseMs = ROLE_RETRY_MIN_MS
+      this.#idleWaits = 0
     } catch (error) {
       if (this.#stopped()) return
       if (!isSwarmError(error)) throw error

@@ -2,6 +2,7 @@
  * When a container of this node alone is started again after its end. Source: moby
  * `restartmanager/restartmanager.go`, in its behaviour.
  */
+import { backoffMs } from '../../base/backoff.ts'
 import type { RestartWish } from '../../runtime/standalone-container.ts'
 
 /** The first delay, which doubles with each start up to the last, milliseconds. */
@@ -30,5 +31,5 @@ export function delayToRestart(policy: RestartWish, run: EndedRun): number | und
   }
   const isSteady = run.ranMs === undefined || run.ranMs >= STEADY_MS
   if (isSteady || run.delayMs === 0) return DELAY_MS_MIN
-  return Math.min(run.delayMs * 2, DELAY_MS_MAX)
+  return backoffMs(1, { minMs: run.delayMs, maxMs: DELAY_MS_MAX })
 }

@@ -2,6 +2,7 @@
  * Brings the content of an image from a registry. A blob goes on where it broke off, for as long as
  * each attempt brings something; what is committed always has its digest and size.
  */
+import { backoffMs } from '../../base/backoff.ts'
 import { delay } from '../../base/clock.ts'
 import type { Clock } from '../../base/clock.ts'
 import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
@@ -27,8 +28,8 @@ interface SourceParts {
 
 /** Attempts in a row that bring nothing, after which a blob is given up. */
 const IDLE_ATTEMPTS_MAX = 4
-/** Doubled after each of them. */
-const FIRST_PAUSE_MS = 500
+/** Delay between attempts. It needs no cap because the number of attempts is limited. */
+const RETRY_BACKOFF = { minMs: 500, maxMs: Number.POSITIVE_INFINITY }
 
 /** One blob on its way. */
 interface Transfer {
@@ -104,7 +105,7 @@ export class RegistrySource implements ImageSource {
       idle = transfer.blob.sizeBytes > before ? 0 : idle + 1
       if (idle >= IDLE_ATTEMPTS_MAX) throw failure
       log.debug({ blob: digest, err: errorText(failure) }, 'registry download goes on')
-      await delay(clock, FIRST_PAUSE_MS * 2 ** idle, signal)
+      await delay(clock, backoffMs(idle, RETRY_BACKOFF), signal)
     }
   }
 

@@ -6,6 +6,7 @@
  * wins, else the lowest ticket. When links are down, or somebody pulls for longer than the others
  * wait, two may pull; that costs bytes, nothing else.
  */
+import { backoffMs } from '../../base/backoff.ts'
 import { deadline } from '../../base/deadline.ts'
 import { delay } from '../../base/clock.ts'
 import type { Clock } from '../../base/clock.ts'
@@ -124,7 +125,7 @@ export class ServiceImages {
       if (fetcher === undefined) throw notFound(fetch.subject)
       await fetchImage({ ...fetch, source: fetcher }, digest)
     }
-    for (let pauseMs = FIRST_PAUSE_MS; ; pauseMs = Math.min(pauseMs * 2, PAUSE_MS_MAX)) {
+    for (let round = 0; ; round += 1) {
       try {
         return await fromPeers()
       } catch (error) {
@@ -142,6 +143,7 @@ export class ServiceImages {
           this.#tickets.delete(digest)
         }
       }
+      const pauseMs = backoffMs(round, { minMs: FIRST_PAUSE_MS, maxMs: PAUSE_MS_MAX })
       await delay(clock, pauseMs, fetch.signal)
     }
   }

@@ -2,6 +2,7 @@
  * Makes an address that keeps failing wait longer each time. A few failures are free, since people
  * mistype tokens; what is remembered is bounded and forgotten after a while.
  */
+import { backoffMs } from '../../base/backoff.ts'
 import type { Clock } from '../../base/clock.ts'
 
 /** Failures before any wait. */
@@ -28,7 +29,8 @@ export class FailureBackoff {
   waitMs(source: string): number {
     const failure = this.#failures.get(source)
     if (failure === undefined || failure.count <= FREE_FAILURES) return 0
-    const waitMs = Math.min(WAIT_MAX_MS, WAIT_MIN_MS * 2 ** (failure.count - FREE_FAILURES - 1))
+    const doublings = failure.count - FREE_FAILURES - 1
+    const waitMs = backoffMs(doublings, { minMs: WAIT_MIN_MS, maxMs: WAIT_MAX_MS })
     return Math.max(0, failure.lastMs + waitMs - this.#clock.monotonicMs())
   }
 

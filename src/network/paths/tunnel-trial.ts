@@ -13,6 +13,7 @@
  * was known holds until there is an answer or none; at first the tunnel is trusted. A node may have
  * to make its end first, so requests are repeated for a while.
  */
+import { backoffMs } from '../../base/backoff.ts'
 import type { Clock, Timer } from '../../base/clock.ts'
 import { ECHO_BYTES_MIN } from './echo-socket.ts'
 
@@ -57,7 +58,8 @@ export class TunnelTrial {
   /** What is asked now, and how many requests are left; undefined between looks. */
   #asking: { readonly size: 'small' | 'large'; left: number } | undefined
   #timer: Timer | undefined
-  #cutMs = CUT_MS
+  /** How many times the delay between probes of a cut tunnel has doubled. */
+  #cutDoublings = 0
   /** Whether a small packet passed since the last change of the way. */
   #hasSmall = false
   #looks = 0
@@ -75,7 +77,7 @@ export class TunnelTrial {
   /** Something of the way has changed: finds out at once. */
   begin(largeBytes: number): void {
     this.#largeBytes = largeBytes
-    this.#cutMs = CUT_MS
+    this.#cutDoublings = 0
     this.#hasSmall = false
     this.#ask('large')
   }
@@ -94,7 +96,7 @@ export class TunnelTrial {
   /** An answer has come, of so many bytes. */
   onAnswer(bytes: number): void {
     if (bytes >= this.#largeBytes) {
-      this.#cutMs = CUT_MS
+      this.#cutDoublings = 0
       this.#set('all')
       this.#rest(OPEN_MS)
       return
@@ -129,8 +131,8 @@ export class TunnelTrial {
   #onSilence(size: 'small' | 'large'): void {
     if (size === 'small') this.#hasSmall = false
     this.#set(this.#hasSmall ? 'small' : 'none')
-    this.#rest(this.#cutMs)
-    if (this.#hasSmall) this.#cutMs = Math.min(this.#cutMs * 2, CUT_MS_MAX)
+    this.#rest(backoffMs(this.#cutDoublings, { minMs: CUT_MS, maxMs: CUT_MS_MAX }))
+    if (this.#hasSmall) this.#cutDoublings += 1
   }
 
   #rest(delayMs: number): void {

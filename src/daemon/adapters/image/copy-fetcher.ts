@@ -5,6 +5,7 @@
  *   wanted ──► fetched ──► present ──(looked after now and then: a user may have removed it)
  *      └─ no room ──► full ──► tried again when the disk has more room than it had then
  */
+import { backoffMs } from '../../../base/backoff.ts'
 import type { Clock, Timer } from '../../../base/clock.ts'
 import { SwarmError, errorText, isSwarmError } from '../../../base/errors.ts'
 import type { Logger } from '../../../base/log.ts'
@@ -144,7 +145,7 @@ export class CopyFetcher {
     const pauseMs = {
       present: isTold ? CHECK_MS : TELL_MS,
       full: isTold ? ROOM_MS : TELL_MS,
-      wanted: Math.min(RETRY_LONGEST_MS, RETRY_FIRST_MS * 2 ** (failures - 1)),
+      wanted: backoffMs(failures - 1, { minMs: RETRY_FIRST_MS, maxMs: RETRY_LONGEST_MS }),
     }[outcome.state]
     const visit = { outcome, failures, dueMs: clock.monotonicMs() + pauseMs }
     const isSame = outcome === known?.outcome

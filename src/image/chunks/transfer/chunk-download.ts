@@ -1,5 +1,6 @@
 /** The chunks of one layer, from all nodes that have some (`layer-exchange.ts` finds them). */
 import { at } from '../../../base/assert.ts'
+import { backoffMs } from '../../../base/backoff.ts'
 import { delay } from '../../../base/clock.ts'
 import type { Clock } from '../../../base/clock.ts'
 import { SwarmError, errorText, isSwarmError } from '../../../base/errors.ts'
@@ -340,7 +341,7 @@ export class ChunkDownload {
       peer.failures++
       peer.requestBytes = Math.max(peer.requestBytes / 4, REQUEST_BYTES_MIN)
     }
-    const pauseMs = Math.min(PAUSE_MS * 2 ** peer.failures, PAUSE_MS_MAX)
+    const pauseMs = backoffMs(peer.failures, { minMs: PAUSE_MS, maxMs: PAUSE_MS_MAX })
     peer.restsUntilMs = clock.monotonicMs() + pauseMs
   }
 
@@ -382,7 +383,7 @@ export class ChunkDownload {
     peer.askedMs = this.#parts.clock.monotonicMs()
     const isNews = (peer.held?.size ?? index.sizes.length) > before
     if (isNews) this.#newsMs = peer.askedMs
-    peer.newsMs = isNews ? NEWS_MS : Math.min(2 * peer.newsMs, NEWS_MS_MAX)
+    peer.newsMs = isNews ? NEWS_MS : backoffMs(1, { minMs: peer.newsMs, maxMs: NEWS_MS_MAX })
     for (const other of others) if (!this.#peers.has(other)) this.#meet(other)
   }
 
