@@ -6,6 +6,7 @@
 import type { Duplex } from 'node:stream'
 import { finished } from 'node:stream/promises'
 import { z } from 'zod'
+import { BoundedMap } from '../base/bounded-map.ts'
 import type { FarContainers, FarRequest } from '../api/containers/remote-containers.ts'
 import type { Caller } from '../api/access/callers.ts'
 import type { SwarmContext } from '../api/ports.ts'
@@ -91,7 +92,7 @@ interface ContainerRelayComponents {
 export class ContainerRelay implements FarContainers {
   readonly #components: ContainerRelayComponents
   /** Ids of execs whose output did not all arrive here. Their own node may not know that. */
-  readonly #cutExecs = new Set<string>()
+  readonly #cutExecs = new BoundedMap<string, true>(CUT_EXECS_MAX)
 
   constructor(components: ContainerRelayComponents) {
     this.#components = components
@@ -137,9 +138,7 @@ export class ContainerRelay implements FarContainers {
   }
 
   #rememberCut(execId: string): void {
-    this.#cutExecs.add(execId)
-    const [oldest = ''] = this.#cutExecs
-    if (this.#cutExecs.size > CUT_EXECS_MAX) this.#cutExecs.delete(oldest)
+    if (!this.#cutExecs.has(execId)) this.#cutExecs.set(execId, true)
   }
 }
 

@@ -5,6 +5,7 @@
  * Source: swarmkit `manager/state/store/memory.go` for the role.
  */
 import { defined } from '../base/assert.ts'
+import { BoundedMap } from '../base/bounded-map.ts'
 import { isSwarmError, type SwarmError } from '../base/errors.ts'
 import { performAction } from './transactions/actions.ts'
 import { AUDIT_NOTES_MAX } from './audit/audit-event.ts'
@@ -52,7 +53,7 @@ export class Store implements StoreView {
   readonly tables: TableDefinitions
   readonly #tables: ReadonlyMap<TableName, Table<AnyObject>>
   /** Request id → result, oldest first, at most REQUEST_HISTORY_MAX. */
-  #requests = new Map<string, TransactionResult>()
+  #requests = new BoundedMap<string, TransactionResult>(REQUEST_HISTORY_MAX)
   /** Oldest first, at most AUDIT_NOTES_MAX. */
   #audit: AuditNote[] = []
   readonly #listeners = new Set<(commit: Commit) => void>()
@@ -144,7 +145,7 @@ export class Store implements StoreView {
       return known
     }
     const { result, changes } = this.#attempt(transaction, { index, at: transaction.at, format })
-    this.#remember(transaction.requestId, result)
+    this.#requests.set(transaction.requestId, result)
     for (const change of changes) this.#commit(change)
     if (transaction.origin !== undefined && featuresAt(format).auditEvents) {
       const { at, actions } = transaction
@@ -191,7 +192,7 @@ export class Store implements StoreView {
       table.clear()
       for (const object of image.tables.get(name) ?? []) table.put(object)
     }
-    this.#requests = new Map(image.requests)
+    this.#requests = new BoundedMap(REQUEST_HISTORY_MAX, image.requests)
     this.#audit = [...image.audit]
     this.#index = image.index
     this.#wake()
@@ -226,13 +227,6 @@ export class Store implements StoreView {
   #commit({ table, id, after }: Change): void {
     if (after === undefined) this.#table(table).remove(id)
     else this.#table<TableName>(table).put(after)
-  }
-
-  #remember(requestId: string, result: TransactionResult): void {
-    this.#requests.set(requestId, result)
-    if (this.#requests.size <= REQUEST_HISTORY_MAX) return
-    const oldest = this.#requests.keys().next()
-    if (oldest.done !== true) this.#requests.delete(oldest.value)
   }
 
   #note(note: AuditNote | undefined): void {

@@ -6,6 +6,7 @@
 import { constants } from 'node:fs'
 import { open } from 'node:fs/promises'
 import type { FileHandle } from 'node:fs/promises'
+import { BoundedMap } from '../../base/bounded-map.ts'
 import { asStorageError } from '../../base/storage-error.ts'
 import type { DiskRoom } from '../storage/disk-reserve.ts'
 import { writeAt } from '../storage/write-at.ts'
@@ -29,7 +30,7 @@ export class ChunkFile {
   readonly #room: DiskRoom
   /** By each of its chunks. */
   readonly #runs = new Map<number, StoredRun>()
-  readonly #remembered = new Map<StoredRun, Promise<Uint8Array>>()
+  readonly #remembered = new BoundedMap<StoredRun, Promise<Uint8Array>>(REMEMBERED_MAX)
   #end = 0
 
   private constructor(file: FileHandle, index: LayerIndex, room: DiskRoom) {
@@ -77,13 +78,8 @@ export class ChunkFile {
     const run = this.#runs.get(chunk)
     if (run === undefined) throw new RangeError(`chunk ${chunk} is not in the file`)
     const known = this.#remembered.get(run) ?? this.#readRun(run)
-    this.#remembered.delete(run)
     this.#remembered.set(run, known)
     known.catch(() => this.#remembered.delete(run))
-    for (const oldest of this.#remembered.keys()) {
-      if (this.#remembered.size <= REMEMBERED_MAX) break
-      this.#remembered.delete(oldest)
-    }
     const start = this.#bytesOf({ first: run.first, count: chunk - run.first })
     return (await known).subarray(start, start + (this.#index.sizes[chunk] ?? 0))
   }

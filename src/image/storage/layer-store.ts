@@ -10,6 +10,7 @@
  */
 import { chmod, mkdir, readFile, readdir, rename, rm } from 'node:fs/promises'
 import { z } from 'zod'
+import { BoundedMap } from '../../base/bounded-map.ts'
 import type { Clock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
@@ -69,7 +70,7 @@ export class LayerStore {
    */
   readonly #foreign = new Map<Digest, Mark>()
   /** Whole layers that were read lately, the last one last. */
-  readonly #opened = new Map<Digest, Promise<StoredLayer>>()
+  readonly #opened = new BoundedMap<Digest, Promise<StoredLayer>>(OPENED_MAX)
 
   private constructor(components: LayerComponents, directory: string, limits: UnpackLimits) {
     this.#components = components
@@ -153,13 +154,8 @@ export class LayerStore {
         directory: `${this.#directory}/${digestHex(diffId)}`,
         filesDirectory: this.filesOf(diffId),
       })
-    this.#opened.delete(diffId)
     this.#opened.set(diffId, opened)
     opened.catch(() => this.#opened.delete(diffId))
-    for (const oldest of this.#opened.keys()) {
-      if (this.#opened.size <= OPENED_MAX) break
-      this.#opened.delete(oldest)
-    }
     return opened
   }
 

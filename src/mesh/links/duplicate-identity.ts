@@ -4,6 +4,7 @@
  * take the link from each other in turn. Only answers to pings count, since a hello may arrive
  * after its process has ended.
  */
+import { BoundedMap } from '../../base/bounded-map.ts'
 
 /** Incarnations that are remembered of one node. */
 const REMEMBERED_MAX = 4
@@ -14,7 +15,7 @@ export const TWINS_NAMED_MS = 10 * 60_000
 /** What one link knows of the incarnations of its member. */
 export class TwinWatch {
   /** Incarnation → where it was, the latest last. */
-  readonly #places = new Map<string, string>()
+  readonly #places = new BoundedMap<string, string>(REMEMBERED_MAX)
   #last = ''
   #twins: readonly string[] | undefined
   #returnedMs = 0
@@ -22,11 +23,9 @@ export class TwinWatch {
   /** Takes in an answer to a ping; whether it shows for the first time that there are two. */
   note(incarnation: string, address: string | undefined, nowMs: number): boolean {
     const place = address ?? this.#places.get(incarnation) ?? 'an unknown address'
-    const isBack = this.#places.delete(incarnation) && incarnation !== this.#last
+    const isBack = this.#places.has(incarnation) && incarnation !== this.#last
     this.#last = incarnation
     this.#places.set(incarnation, place)
-    const [oldest = ''] = this.#places.keys()
-    if (this.#places.size > REMEMBERED_MAX) this.#places.delete(oldest)
     if (!isBack) return false
     const isNews = this.places(nowMs) === undefined
     this.#twins = [...this.#places.values()].slice(-2).toSorted()

@@ -3,6 +3,7 @@
  * mistype tokens; what is remembered is bounded and forgotten after a while.
  */
 import { backoffMs } from '../../base/backoff.ts'
+import { BoundedMap } from '../../base/bounded-map.ts'
 import type { Clock } from '../../base/clock.ts'
 
 /** Failures before any wait. */
@@ -19,7 +20,9 @@ export const SOURCES_MAX = 1_024
 export class FailureBackoff {
   readonly #clock: Clock
   /** Insertion order is the order of the last failure. */
-  readonly #failures = new Map<string, { readonly count: number; readonly lastMs: number }>()
+  readonly #failures = new BoundedMap<string, { readonly count: number; readonly lastMs: number }>(
+    SOURCES_MAX,
+  )
 
   constructor(clock: Clock) {
     this.#clock = clock
@@ -38,12 +41,7 @@ export class FailureBackoff {
     const now = this.#clock.monotonicMs()
     const before = this.#failures.get(source)
     const recent = before !== undefined && now - before.lastMs < FORGET_AFTER_MS
-    this.#failures.delete(source)
     this.#failures.set(source, { count: recent ? before.count + 1 : 1, lastMs: now })
-    for (const oldest of this.#failures.keys()) {
-      if (this.#failures.size <= SOURCES_MAX) return
-      this.#failures.delete(oldest)
-    }
   }
 
   forget(source: string): void {

@@ -4,6 +4,7 @@
  * neighbours, whom the neighbours are asked for at that moment. A way that failed is left out for a
  * while, so that the next one gets its turn.
  */
+import { BoundedMap } from '../../base/bounded-map.ts'
 import type { Clock } from '../../base/clock.ts'
 import { errorText, isSwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
@@ -35,7 +36,7 @@ export class RouteFinder {
   readonly #self: string
   readonly #components: RouteFinderComponents
   /** Failed ways and until when they are left out; oldest first. */
-  readonly #avoided = new Map<string, number>()
+  readonly #avoided = new BoundedMap<string, number>(AVOIDED_MAX)
 
   constructor(self: string, components: RouteFinderComponents) {
     this.#self = self
@@ -60,12 +61,7 @@ export class RouteFinder {
   /** `path` did not work. */
   avoid(path: readonly string[]): void {
     const key = path.join(' ')
-    this.#avoided.delete(key)
     this.#avoided.set(key, this.#components.clock.monotonicMs() + AVOID_MS)
-    for (const oldest of this.#avoided.keys()) {
-      if (this.#avoided.size <= AVOIDED_MAX) return
-      this.#avoided.delete(oldest)
-    }
   }
 
   async #askNeighbours(target: string): Promise<readonly string[] | undefined> {

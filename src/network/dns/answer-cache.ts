@@ -4,6 +4,7 @@
  * goes first.
  */
 import type { DecodedPacket, Packet } from 'dns-packet'
+import { BoundedMap } from '../../base/bounded-map.ts'
 import type { Clock } from '../../base/clock.ts'
 
 /** Most answers that are kept. */
@@ -31,7 +32,7 @@ interface Kept {
 export class AnswerCache {
   readonly #clock: Clock
   /** In order of use. */
-  readonly #kept = new Map<string, Kept>()
+  readonly #kept = new BoundedMap<string, Kept>(ANSWERS_MAX)
 
   constructor(clock: Clock) {
     this.#clock = clock
@@ -44,7 +45,7 @@ export class AnswerCache {
     const ageS = Math.floor((this.#clock.monotonicMs() - kept.atMs) / 1_000)
     const fresh = ageS < kept.ttlS
     if (!fresh && !(options.stale && ageS < kept.ttlS + STALE_MAX_S)) return undefined
-    this.#kept.delete(key)
+    // Setting the entry again marks it as recently used.
     this.#kept.set(key, kept)
     return aged(kept.packet, (ttlS) => (fresh ? Math.max(1, ttlS - ageS) : STALE_TTL_S))
   }
@@ -53,13 +54,7 @@ export class AnswerCache {
   put(key: string, packet: DecodedPacket): void {
     const { rcode } = packet as { readonly rcode?: string }
     if (rcode !== 'NOERROR' && rcode !== 'NXDOMAIN') return
-    this.#kept.delete(key)
     this.#kept.set(key, { packet, atMs: this.#clock.monotonicMs(), ttlS: ttlOf(packet) })
-    if (this.#kept.size <= ANSWERS_MAX) return
-    for (const oldest of this.#kept.keys()) {
-      this.#kept.delete(oldest)
-      return
-    }
   }
 }
 

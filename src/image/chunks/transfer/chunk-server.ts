@@ -3,6 +3,7 @@
  * who fetch a layer at once get different parts, and can get the rest from each other: little more
  * than one copy leaves the node that had it first.
  */
+import { BoundedMap } from '../../../base/bounded-map.ts'
 import type { Clock } from '../../../base/clock.ts'
 import { SwarmError } from '../../../base/errors.ts'
 import { Semaphore } from '../../../base/semaphore.ts'
@@ -19,7 +20,6 @@ import { encodeHeader, pack } from './frame.ts'
 import type { Frame } from './frame.ts'
 import type { FramePacker } from './frame-packer.ts'
 import type { LayerIndex } from '../layer-index.ts'
-import { remember } from '../remember.ts'
 import { SentChunks } from './sent-chunks.ts'
 
 /** Frames that are packed at once: each takes a processor, and three times its size of memory. */
@@ -70,7 +70,7 @@ export function serveChunks(parts: ServerParts): void {
 
 class ChunkServer {
   readonly #parts: ServerParts
-  readonly #sendings = new Map<Digest, Sending>()
+  readonly #sendings = new BoundedMap<Digest, Sending>(SENDINGS_REMEMBERED)
   readonly #packing = new Semaphore(PACKED_AT_ONCE)
 
   constructor(parts: ServerParts) {
@@ -144,7 +144,7 @@ class ChunkServer {
       sent: new SentChunks(sizes.length, this.#parts.random),
       takers: new Map<string, number>(),
     }
-    remember(this.#sendings, diffId, known, SENDINGS_REMEMBERED)
+    this.#sendings.set(diffId, known)
     return known
   }
 

@@ -1,4 +1,5 @@
 /** Packs runs of chunks for a node, with what that node has already. */
+import { BoundedMap } from '../../../base/bounded-map.ts'
 import { SwarmError } from '../../../base/errors.ts'
 import type { Digest } from '../../oci/digest.ts'
 import { Alignment } from '../alignment.ts'
@@ -6,7 +7,6 @@ import type { ChunkSource, OwnLayers } from '../own-chunks.ts'
 import { areRight } from '../chunked-stream.ts'
 import { pack } from './frame.ts'
 import type { ChunkRun, Frame, FrameHeader } from './frame.ts'
-import { remember } from '../remember.ts'
 
 /** Alignments that are remembered. */
 const ALIGNMENTS_REMEMBERED = 4
@@ -27,7 +27,7 @@ interface Dictionary {
 /** Makes frames. */
 export class FramePacker {
   readonly #layers: OwnLayers
-  readonly #alignments = new Map<string, Alignment>()
+  readonly #alignments = new BoundedMap<string, Alignment>(ALIGNMENTS_REMEMBERED)
 
   constructor(layers: OwnLayers) {
     this.#layers = layers
@@ -67,7 +67,7 @@ export class FramePacker {
   #alignment(base: ChunkSource, target: ChunkSource): Alignment {
     const name = `${base.indexDigest} ${target.indexDigest}`
     const known = this.#alignments.get(name) ?? new Alignment(base.index, target.index)
-    remember(this.#alignments, name, known, ALIGNMENTS_REMEMBERED)
+    this.#alignments.set(name, known)
     return known
   }
 }
