@@ -3,7 +3,14 @@ import { countSkips } from './src/base/testing/skip-count.ts'
 
 export default {
   extensions: ['ts'],
-  files: ['src/**/*.test.ts', 'examples/**/*.test.ts', 'tidy.test.ts'],
+  files: [
+    'src/**/*.test.ts',
+    'examples/**/*.test.ts',
+    'scripts/*.test.ts',
+    // This one replays Docker's recorded responses in process and needs no daemon.
+    'cluster-tests/docker-answers/recorded.test.ts',
+    'tidy.test.ts',
+  ],
   require: ['./src/base/testing/seed-properties.ts'],
   // Each file is a process: what one has compiled, the others need not compile again.
   environmentVariables: { ...countSkips(), NODE_COMPILE_CACHE: 'node_modules/.cache/compiled' },

@@ -92,6 +92,15 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
   cli: ['base', 'formats', 'host', 'store/specs', 'api', 'compose', 'daemon'],
 }
 
+/** The top-level folders from the bottom up. Each may import only from itself and earlier ones. */
+const TOP_LEVEL_FOLDERS = ['src', 'examples', 'scripts', 'cluster-tests', 'bench']
+
+/** Returns the files that `text` imports by relative path, statically or with `import()`. */
+function importedFiles(path: string, text: string): string[] {
+  const matches = text.matchAll(/\b(?:from |import |import\(\s*)['`](\.[^'`]*)['`]/g)
+  return [...matches].map((match) => join(dirname(path), match[1] ?? ''))
+}
+
 interface Ban {
   readonly where: RegExp
   readonly what: RegExp
@@ -167,22 +176,21 @@ function* checkFile(path: string, text: string): Generator<Finding> {
     for (const ban of BANNED) {
       if (ban.where.test(path) && ban.what.test(line)) yield { at, what: ban.instead }
     }
-    yield* checkImport(path, at, line)
   }
+  for (const target of importedFiles(path, text)) yield* checkImport(path, target)
 }
 
-function* checkImport(path: string, at: string, line: string): Generator<Finding> {
-  const target = /from '(\.[^']*)'/.exec(line)?.[1]
+function* checkImport(path: string, target: string): Generator<Finding> {
   const layer = path.split('/')[1] ?? ''
   const allowed = LAYERS[layer]
-  if (target === undefined || allowed === undefined) return
+  if (allowed === undefined) return
   const isTest = /\.test\.ts$|\/(?:testing|conformance)/.test(path)
   if (isTest && layer !== 'raft') return
-  const other = relative('src', join(dirname(path), target))
+  const other = relative('src', target)
   if ([layer, ...allowed].some((each) => `${other}/`.startsWith(`${each}/`))) return
   // What the tests of all folders share.
   if (isTest && other.startsWith('base/testing/')) return
-  yield { at, what: `${layer}/ may not import ${other}` }
+  yield { at: path, what: `${layer}/ may not import ${other}` }
 }
 
 test('the source tree is tidy', (t) => {
@@ -206,6 +214,32 @@ test('every folder has an import rule, and no rule points upwards', (t) => {
     const upwards = LAYERS[folder]?.filter((path) => !below.includes(path.split('/')[0] ?? ''))
     t.deepEqual(upwards, [], folder)
   }
+})
+
+test('no top-level folder imports from one above it', (t) => {
+  const upwards = TOP_LEVEL_FOLDERS.flatMap((folder, index) => {
+    const above = TOP_LEVEL_FOLDERS.slice(index + 1)
+    const paths = globSync(`${folder}/**/*.{ts,js}`, { exclude: ['**/node_modules'] })
+    return paths.flatMap((path) =>
+      importedFiles(path, readFileSync(path, 'utf8'))
+        .filter((target) => above.some((other) => target.startsWith(`${other}/`)))
+        .map((target) => `${path} may not import ${target}`),
+    )
+  })
+  t.deepEqual(upwards, [])
+})
+
+test('the import rules cover static, side-effect and dynamic imports', (t) => {
+  const text = "import { a } from './a.ts'\nimport './b.ts'\nawait import(\n  '../cli/c.ts'\n)"
+  t.deepEqual(importedFiles('src/base/x.ts', text), [
+    'src/base/a.ts',
+    'src/base/b.ts',
+    'src/cli/c.ts',
+  ])
+  t.deepEqual(
+    [...checkFile('src/base/x.ts', text)],
+    [{ at: 'src/base/x.ts', what: 'base/ may not import cli/c.ts' }],
+  )
 })
 
 /** A way from a file back to itself along imports, types included; undefined: there is none. */

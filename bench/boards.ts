@@ -8,7 +8,7 @@ import { existsSync, mkdirSync, readFileSync, rmdirSync, writeFileSync } from 'n
 import { join, resolve } from 'node:path'
 import { makeDemoImage } from '../scripts/make-image.ts'
 import { HELP, parseCommandLine, refuse } from '../scripts/usage.ts'
-import { SKEIN, api, skeinOk } from '../cluster-tests/harness/daemon.ts'
+import { SKEIN, api, skeinOk } from '../scripts/daemon-process.ts'
 import { IMAGE, TestSwarm } from '../cluster-tests/harness/swarm.ts'
 
 const BOARDS = 3

@@ -6,7 +6,7 @@
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { parseArgs } from 'node:util'
-import { skeinOk } from '../cluster-tests/harness/daemon.ts'
+import { skeinOk } from '../scripts/daemon-process.ts'
 import { HostSwarm, TestHosts } from '../cluster-tests/harness/hosts.ts'
 import { IMAGE } from '../cluster-tests/harness/swarm.ts'
 

@@ -8,7 +8,7 @@
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { parseArgs } from 'node:util'
-import { skeinOk, type Daemon } from '../cluster-tests/harness/daemon.ts'
+import { skeinOk, type Daemon } from '../scripts/daemon-process.ts'
 import { earlierRelease } from '../cluster-tests/harness/releases.ts'
 import { HostSwarm, TestHosts } from '../cluster-tests/harness/hosts.ts'
 import { IMAGE } from '../cluster-tests/harness/swarm.ts'

@@ -3,7 +3,7 @@
  * each peer in interleaved rounds of the same run, with the same image.
  */
 import { join } from 'node:path'
-import { run } from '../cluster-tests/harness/daemon.ts'
+import { run } from '../scripts/daemon-process.ts'
 import { Results, readComparison } from './comparison.ts'
 import { BENCH_IMAGE } from './image.ts'
 import type { Peer } from './peer.ts'

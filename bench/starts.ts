@@ -5,7 +5,7 @@
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join, resolve } from 'node:path'
-import { Daemon, run } from '../cluster-tests/harness/daemon.ts'
+import { Daemon, run } from '../scripts/daemon-process.ts'
 import { HELP, endWithUsage, parseCommandLine } from '../scripts/usage.ts'
 import { cpuSecondsOf } from './process-table.ts'
 import { markdownTable, rangeText, summarise } from './statistics.ts'

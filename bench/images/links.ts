@@ -1,5 +1,5 @@
 /** What images cost the links between nodes: real daemons, each with a network of its own. */
-import { skeinOk } from '../../cluster-tests/harness/daemon.ts'
+import { skeinOk } from '../../scripts/daemon-process.ts'
 import { HostSwarm, TestHosts } from '../../cluster-tests/harness/hosts.ts'
 import { progress, record } from '../session.ts'
 import type { Archive, Archives } from './archives.ts'

@@ -5,7 +5,7 @@ import { rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { makeDemoImage } from '../../scripts/make-image.ts'
 import type { Random } from '../../src/base/random.ts'
-import { api, skeinOk, until } from '../harness/daemon.ts'
+import { api, skeinOk, until } from '../../scripts/daemon-process.ts'
 import type { TestSwarm } from '../harness/swarm.ts'
 import { nodeIdOf } from '../harness/web.ts'
 

@@ -4,8 +4,8 @@
  */
 import type { ExecutionContext } from 'ava'
 import { needing } from '../../src/base/testing/needs.ts'
-import { until } from '../harness/daemon.ts'
-import type { Daemon } from '../harness/daemon.ts'
+import { until } from '../../scripts/daemon-process.ts'
+import type { Daemon } from '../../scripts/daemon-process.ts'
 import { docker } from '../harness/docker.ts'
 import { IMAGE, TestSwarm, demoImage } from '../harness/swarm.ts'
 

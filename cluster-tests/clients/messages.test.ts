@@ -1,6 +1,6 @@
 /** What people type at a swarm first, and what it says when something does not run. */
 import test from 'ava'
-import { skein, skeinOk, until } from '../harness/daemon.ts'
+import { skein, skeinOk, until } from '../../scripts/daemon-process.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 
 test.serial('ps, logs and status say what runs, what does not, and what to do', async (t) => {

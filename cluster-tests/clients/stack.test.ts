@@ -2,7 +2,7 @@
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { needing } from '../../src/base/testing/needs.ts'
-import { skeinOk } from '../harness/daemon.ts'
+import { skeinOk } from '../../scripts/daemon-process.ts'
 import { docker } from '../harness/docker.ts'
 import { TestSwarm } from '../harness/swarm.ts'
 

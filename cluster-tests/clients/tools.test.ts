@@ -9,7 +9,7 @@ import test from 'ava'
 import { send } from '../../src/api/testing/client.ts'
 import { at } from '../../src/base/assert.ts'
 import { lackOf, needing } from '../../src/base/testing/needs.ts'
-import { api, run, until } from '../harness/daemon.ts'
+import { api, run, until } from '../../scripts/daemon-process.ts'
 import { docker } from '../harness/docker.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 

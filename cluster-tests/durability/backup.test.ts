@@ -4,7 +4,7 @@ import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import test from 'ava'
 import { needing } from '../../src/base/testing/needs.ts'
-import { SKEIN, skein, skeinOk, until } from '../harness/daemon.ts'
+import { SKEIN, skein, skeinOk, until } from '../../scripts/daemon-process.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 
 /** Serves only with what it was promised. */

@@ -2,7 +2,7 @@
 import { cpSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { needing } from '../../src/base/testing/needs.ts'
-import { api, skein, skeinOk, until } from '../harness/daemon.ts'
+import { api, skein, skeinOk, until } from '../../scripts/daemon-process.ts'
 import { HostSwarm, TestHosts } from '../harness/hosts.ts'
 
 /** A machine that was only met through another node has no address. */

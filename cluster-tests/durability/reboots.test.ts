@@ -1,6 +1,6 @@
 /** Machines go down and come back as often as they like: services do not run out of restarts. */
 import test from 'ava'
-import { skeinOk, until } from '../harness/daemon.ts'
+import { skeinOk, until } from '../../scripts/daemon-process.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 
 /** Ends with 0 when it is told to stop, as many programs do. */

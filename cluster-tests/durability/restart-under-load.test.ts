@@ -1,8 +1,8 @@
 /** A daemon is replaced, as by an upgrade, while clients ask another node: nobody notices. */
 import test from 'ava'
 import type { ExecutionContext } from 'ava'
-import type { Daemon } from '../harness/daemon.ts'
-import { until } from '../harness/daemon.ts'
+import type { Daemon } from '../../scripts/daemon-process.ts'
+import { until } from '../../scripts/daemon-process.ts'
 import { Load, failureText } from '../harness/load.ts'
 import type { LoadReport } from '../harness/load.ts'
 import { TestSwarm } from '../harness/swarm.ts'

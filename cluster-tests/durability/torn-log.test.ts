@@ -4,8 +4,8 @@
  */
 import { appendFileSync } from 'node:fs'
 import test from 'ava'
-import type { Daemon } from '../harness/daemon.ts'
-import { SKEIN, run, skein, skeinOk, until } from '../harness/daemon.ts'
+import type { Daemon } from '../../scripts/daemon-process.ts'
+import { SKEIN, run, skein, skeinOk, until } from '../../scripts/daemon-process.ts'
 import { fetchText } from '../harness/http.ts'
 import { damage, newestLogFile, tearIn } from '../harness/raft-log-files.ts'
 import { TestSwarm } from '../harness/swarm.ts'

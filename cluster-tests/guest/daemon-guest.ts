@@ -2,7 +2,7 @@
 import { mkdtempDisposableSync } from 'node:fs'
 import { join } from 'node:path'
 import { makeExecutable } from '../../scripts/executable.ts'
-import { ROOT } from '../harness/daemon.ts'
+import { ROOT } from '../../scripts/daemon-process.ts'
 import type { GuestResult } from './guest-run.ts'
 import { runInGuest } from './run-in-guest.ts'
 

@@ -4,7 +4,7 @@
  * ones does not pass.
  */
 import { at } from '../../src/base/assert.ts'
-import { skeinOk, until } from './daemon.ts'
+import { skeinOk, until } from '../../scripts/daemon-process.ts'
 import { runInside } from './hosts.ts'
 import type { HostSwarm } from './hosts.ts'
 import { IMAGE } from './swarm.ts'

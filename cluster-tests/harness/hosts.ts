@@ -4,7 +4,7 @@
  */
 import { execFileSync } from 'node:child_process'
 import { existsSync, readdirSync } from 'node:fs'
-import { Daemon } from './daemon.ts'
+import { Daemon } from '../../scripts/daemon-process.ts'
 import { TestSwarm } from './swarm.ts'
 import type { DaemonSettings } from './swarm.ts'
 

@@ -1,7 +1,7 @@
 /** Clients in a process of their own, as tests start them. */
 import { spawn } from 'node:child_process'
 import { join } from 'node:path'
-import { ROOT } from './daemon.ts'
+import { ROOT } from '../../scripts/daemon-process.ts'
 import type { LoadOptions, LoadReport } from './load.ts'
 
 /** Clients that ask. */

@@ -6,7 +6,7 @@ import { execFileSync } from 'node:child_process'
 import { mkdirSync, mkdtempSync, rmSync, statSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { until } from './daemon.ts'
+import { until } from '../../scripts/daemon-process.ts'
 
 /** Linux' `EXT4_IOC_SHUTDOWN` with `EXT4_GOING_FLAGS_NOLOGFLUSH`; Node has no ioctl. */
 const STOP_WRITING = `open my $disk, '<', $ARGV[0] or die $!; my $how = pack 'L', 2

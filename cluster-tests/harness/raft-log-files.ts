@@ -2,7 +2,7 @@
 import { closeSync, openSync, readFileSync, readSync, readdirSync, statSync } from 'node:fs'
 import { truncateSync, writeSync } from 'node:fs'
 import { join } from 'node:path'
-import type { Daemon } from './daemon.ts'
+import type { Daemon } from '../../scripts/daemon-process.ts'
 
 /** LevelDB's newest write-ahead log, where the last writes are. */
 export function newestLogFile(daemon: Daemon): string {

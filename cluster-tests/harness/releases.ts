@@ -8,8 +8,8 @@ import { join } from 'node:path'
 import { errorText } from '../../src/base/errors.ts'
 import { SYSTEM_PATH } from '../../src/base/testing/system-path.ts'
 import type { Lack } from '../../src/base/testing/needs.ts'
-import { ROOT } from './daemon.ts'
-import type { Program } from './daemon.ts'
+import { ROOT } from '../../scripts/daemon-process.ts'
+import type { Program } from '../../scripts/daemon-process.ts'
 
 export const RELEASE_COMMITS = { '0.1.0': '3e7b31b', '0.2.0': '4849041' } as const
 

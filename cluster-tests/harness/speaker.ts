@@ -10,8 +10,8 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { makeDemoImage } from '../../scripts/make-image.ts'
 import type { Place } from '../../src/network/conformance/conformance-peers.ts'
-import { skeinOk } from './daemon.ts'
-import type { Daemon } from './daemon.ts'
+import { skeinOk } from '../../scripts/daemon-process.ts'
+import type { Daemon } from '../../scripts/daemon-process.ts'
 
 /** Tag of the image. */
 const SPEAKER = 'speaker:1'

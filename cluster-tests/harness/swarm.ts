@@ -13,8 +13,8 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { makeDemoImage } from '../../scripts/make-image.ts'
 import { killGroup } from '../../src/host/process-identity.ts'
-import { Daemon, SKEIN, api, run, skeinOk, until } from './daemon.ts'
-import type { DaemonOptions } from './daemon.ts'
+import { Daemon, SKEIN, api, run, skeinOk, until } from '../../scripts/daemon-process.ts'
+import type { DaemonOptions } from '../../scripts/daemon-process.ts'
 
 const PORT = 2377
 /** It takes seconds of processor time, of which a busy machine gives little. */

@@ -1,8 +1,8 @@
 /** Tasks of a service that run, and the insides of their network namespaces. */
 import { netnsPlace } from '../../src/network/testing/netns-sockets.ts'
 import type { Place } from '../../src/network/conformance/conformance-peers.ts'
-import { api } from './daemon.ts'
-import type { Daemon } from './daemon.ts'
+import { api } from '../../scripts/daemon-process.ts'
+import type { Daemon } from '../../scripts/daemon-process.ts'
 import { runInside } from './hosts.ts'
 import type { TaskJson } from './swarm.ts'
 import { namespaceOf } from './task-names.ts'

@@ -1,6 +1,6 @@
 /** The service that most tests look at: the demonstration image behind a published port. */
-import { api, skeinOk, until } from './daemon.ts'
-import type { Daemon } from './daemon.ts'
+import { api, skeinOk, until } from '../../scripts/daemon-process.ts'
+import type { Daemon } from '../../scripts/daemon-process.ts'
 import { answers } from './http.ts'
 import { IMAGE } from './swarm.ts'
 import type { TaskJson, TestSwarm } from './swarm.ts'

@@ -5,8 +5,8 @@ import { join } from 'node:path'
 import { sha256 } from '../../src/image/oci/digest.ts'
 import { dockerArchive, tarOf } from '../../src/image/testing/image-fixtures.ts'
 import { needing } from '../../src/base/testing/needs.ts'
-import { run, skeinOk } from '../harness/daemon.ts'
-import type { CommandResult, Daemon } from '../harness/daemon.ts'
+import { run, skeinOk } from '../../scripts/daemon-process.ts'
+import type { CommandResult, Daemon } from '../../scripts/daemon-process.ts'
 import { TestSwarm, demoImage } from '../harness/swarm.ts'
 
 const SUBNET = 99

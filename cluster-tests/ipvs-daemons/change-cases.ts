@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Case } from '../ipvs/case.ts'
-import { until } from '../harness/daemon.ts'
+import { until } from '../../scripts/daemon-process.ts'
 import { nodeIdOf } from '../harness/web.ts'
 import { counts, inWorld, untilSpread } from './in-world.ts'
 import { Stream, load } from './requests.ts'

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Case } from '../ipvs/case.ts'
-import { until } from '../harness/daemon.ts'
+import { until } from '../../scripts/daemon-process.ts'
 import { counts, inWorld, names, untilSpread } from './in-world.ts'
 import { ask, load } from './requests.ts'
 import { REPLICAS } from './the-world.ts'

@@ -1,7 +1,7 @@
 /** Cases in the one swarm of the guest, and what they have in common. */
 import assert from 'node:assert/strict'
 import type { Case } from '../ipvs/case.ts'
-import { until } from '../harness/daemon.ts'
+import { until } from '../../scripts/daemon-process.ts'
 import { ask } from './requests.ts'
 import type { Answers } from './requests.ts'
 import { REPLICAS, theWorld } from './the-world.ts'

@@ -1,7 +1,7 @@
 /** The same in IPv6: who reaches what, and as whom it is seen. */
 import assert from 'node:assert/strict'
 import type { Case } from '../ipvs/case.ts'
-import { until } from '../harness/daemon.ts'
+import { until } from '../../scripts/daemon-process.ts'
 import { askEvenly, counts, inWorld, names, sources, untilCounted } from './in-world.ts'
 import { ask } from './requests.ts'
 import { REPLICAS } from './the-world.ts'

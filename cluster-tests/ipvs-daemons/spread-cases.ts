@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { isIPv6 } from 'node:net'
 import type { Case } from '../ipvs/case.ts'
-import { api, until } from '../harness/daemon.ts'
+import { api, until } from '../../scripts/daemon-process.ts'
 import { runInside } from '../harness/hosts.ts'
 import { Peer } from '../ipvs/topology.ts'
 import {

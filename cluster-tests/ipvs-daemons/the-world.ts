@@ -2,7 +2,7 @@
  * The one swarm of this guest, with a service on each of two networks, one with IPv6, one
  * encrypted; started by whoever asks first.
  */
-import { api } from '../harness/daemon.ts'
+import { api } from '../../scripts/daemon-process.ts'
 import { HOSTS, PORT, RUNNING_LIMIT_MS, World, progress } from './world.ts'
 
 export const REPLICAS = 3

@@ -4,8 +4,8 @@
  */
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join as joinPath } from 'node:path'
-import type { Daemon } from '../harness/daemon.ts'
-import { api, until } from '../harness/daemon.ts'
+import type { Daemon } from '../../scripts/daemon-process.ts'
+import { api, until } from '../../scripts/daemon-process.ts'
 import { HostSwarm, TestHosts } from '../harness/hosts.ts'
 import { IMAGE } from '../harness/swarm.ts'
 import type { TaskJson } from '../harness/swarm.ts'

@@ -3,8 +3,8 @@
  * while their daemons are off and while they run. No daemon is told where another one is.
  */
 import { needing } from '../../src/base/testing/needs.ts'
-import { skein, skeinOk, until } from '../harness/daemon.ts'
-import type { Daemon } from '../harness/daemon.ts'
+import { skein, skeinOk, until } from '../../scripts/daemon-process.ts'
+import type { Daemon } from '../../scripts/daemon-process.ts'
 import { Everywhere } from '../harness/everywhere.ts'
 import { HostSwarm, TestHosts } from '../harness/hosts.ts'
 

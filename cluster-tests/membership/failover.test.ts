@@ -1,6 +1,6 @@
 /** Daemons die, singly and all at once; services and what was promised stay. */
 import test from 'ava'
-import { skein, skeinOk, until } from '../harness/daemon.ts'
+import { skein, skeinOk, until } from '../../scripts/daemon-process.ts'
 import { answers, fetchText } from '../harness/http.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 import { createWeb, nodeIdOf, pids } from '../harness/web.ts'

@@ -3,7 +3,7 @@
  * power cut. Two hosts as network namespaces; the second one's address is taken and given back.
  */
 import { needing } from '../../src/base/testing/needs.ts'
-import { skein, skeinOk, until } from '../harness/daemon.ts'
+import { skein, skeinOk, until } from '../../scripts/daemon-process.ts'
 import { HostSwarm, TestHosts } from '../harness/hosts.ts'
 import { IMAGE } from '../harness/swarm.ts'
 import { pids } from '../harness/web.ts'

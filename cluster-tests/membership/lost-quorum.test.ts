@@ -1,6 +1,6 @@
 /** Most managers are lost for good: one goes on with all that the swarm had. */
 import test from 'ava'
-import { skein, skeinOk, until } from '../harness/daemon.ts'
+import { skein, skeinOk, until } from '../../scripts/daemon-process.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 
 test.serial('a manager that is left alone goes on with all services and nodes', async (t) => {

@@ -2,8 +2,8 @@
 import { cpSync, readdirSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import test from 'ava'
-import { api, skein, skeinOk, until } from '../harness/daemon.ts'
-import type { Daemon } from '../harness/daemon.ts'
+import { api, skein, skeinOk, until } from '../../scripts/daemon-process.ts'
+import type { Daemon } from '../../scripts/daemon-process.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 
 async function roles(swarm: TestSwarm): Promise<string> {

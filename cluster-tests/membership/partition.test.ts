@@ -3,7 +3,7 @@
  * goes on, the minority refuses writes and keeps its containers, and after healing all agree.
  */
 import { needing } from '../../src/base/testing/needs.ts'
-import { skein, skeinOk, until } from '../harness/daemon.ts'
+import { skein, skeinOk, until } from '../../scripts/daemon-process.ts'
 import { HostSwarm, TestHosts } from '../harness/hosts.ts'
 import { IMAGE } from '../harness/swarm.ts'
 

@@ -1,6 +1,6 @@
 /** A manager outlives the worker that it relays container requests to, however the worker goes. */
 import { needing } from '../../src/base/testing/needs.ts'
-import { api, skein, skeinOk, until } from '../harness/daemon.ts'
+import { api, skein, skeinOk, until } from '../../scripts/daemon-process.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 
 /** SIGSTOP leaves the sockets open and silent, like a pulled cable. */

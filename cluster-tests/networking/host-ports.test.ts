@@ -4,7 +4,7 @@ import { once } from 'node:events'
 import { connect, createServer } from 'node:net'
 import type { Socket } from 'node:net'
 import test from 'ava'
-import { skeinOk, until } from '../harness/daemon.ts'
+import { skeinOk, until } from '../../scripts/daemon-process.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 import { nodeIdOf } from '../harness/web.ts'
 

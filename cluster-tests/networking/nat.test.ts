@@ -6,7 +6,7 @@
 import type { ExecutionContext } from 'ava'
 import { at } from '../../src/base/assert.ts'
 import { needing } from '../../src/base/testing/needs.ts'
-import { api, skeinOk, until } from '../harness/daemon.ts'
+import { api, skeinOk, until } from '../../scripts/daemon-process.ts'
 import { Everywhere } from '../harness/everywhere.ts'
 import { HostSwarm, TestHosts, runInside } from '../harness/hosts.ts'
 import { IMAGE } from '../harness/swarm.ts'

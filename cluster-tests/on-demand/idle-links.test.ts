@@ -5,7 +5,7 @@
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { needing } from '../../src/base/testing/needs.ts'
-import { skeinOk, until } from '../harness/daemon.ts'
+import { skeinOk, until } from '../../scripts/daemon-process.ts'
 import { HostSwarm, TestHosts } from '../harness/hosts.ts'
 import { wakesOf } from '../harness/wakes.ts'
 

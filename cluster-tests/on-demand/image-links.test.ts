@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { makeDemoImage } from '../../scripts/make-image.ts'
 import { needing } from '../../src/base/testing/needs.ts'
-import { SKEIN, run, skeinOk } from '../harness/daemon.ts'
+import { SKEIN, run, skeinOk } from '../../scripts/daemon-process.ts'
 import { HostSwarm, TestHosts } from '../harness/hosts.ts'
 
 const CONTENT_BYTES = 6_000_000

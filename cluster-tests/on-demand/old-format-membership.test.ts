@@ -1,6 +1,6 @@
 /** Forced recovery and revocation in swarms that nodes of earlier releases keep in an old format. */
 import { testUnless } from '../../src/base/testing/needs.ts'
-import { skein, skeinOk, until } from '../harness/daemon.ts'
+import { skein, skeinOk, until } from '../../scripts/daemon-process.ts'
 import { earlierRelease } from '../harness/releases.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 

@@ -1,6 +1,6 @@
 /** The label `skein.volumes=pin` in a swarm that still has a daemon of release 0.2.0. */
 import { testUnless } from '../../src/base/testing/needs.ts'
-import { skein, skeinOk, until } from '../harness/daemon.ts'
+import { skein, skeinOk, until } from '../../scripts/daemon-process.ts'
 import { earlierRelease } from '../harness/releases.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 

@@ -3,8 +3,8 @@
  * lost. They keep their leader, and every write succeeds, whichever site it is made at.
  */
 import { needing } from '../../src/base/testing/needs.ts'
-import { skein } from '../harness/daemon.ts'
-import type { Daemon } from '../harness/daemon.ts'
+import { skein } from '../../scripts/daemon-process.ts'
+import type { Daemon } from '../../scripts/daemon-process.ts'
 import { HostSwarm, TestHosts } from '../harness/hosts.ts'
 import { SlowNetwork } from '../harness/slow-network.ts'
 

@@ -1,7 +1,7 @@
 /** Workers behind one metered line: what the leader's kernel sends for an entry of the log. */
 import { randomBytes } from 'node:crypto'
 import { needing } from '../../src/base/testing/needs.ts'
-import { api, run, skeinOk, until, type Daemon } from '../harness/daemon.ts'
+import { api, run, skeinOk, until, type Daemon } from '../../scripts/daemon-process.ts'
 import { HostSwarm, TestHosts } from '../harness/hosts.ts'
 
 const CONFIG_BYTES = 200_000

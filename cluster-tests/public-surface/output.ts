@@ -2,7 +2,7 @@
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { CliSession } from '../../scripts/docs/cli-session.ts'
-import { api, until } from '../harness/daemon.ts'
+import { api, until } from '../../scripts/daemon-process.ts'
 import { IMAGE, demoImage } from '../harness/swarm.ts'
 import type { TestSwarm } from '../harness/swarm.ts'
 

@@ -12,7 +12,7 @@ import type {
   Symbol as TypeSymbol,
   Type,
 } from 'typescript/unstable/sync'
-import { ROOT } from '../harness/daemon.ts'
+import { ROOT } from '../../scripts/daemon-process.ts'
 
 export interface RaftSurface {
   /** `raft-ts/storage exports LogStore` */

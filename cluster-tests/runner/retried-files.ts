@@ -70,7 +70,8 @@ export const RETRIED_FILES: readonly string[] = [
   'examples/replicated-map/main.test.ts',
   'cluster-tests/durability/raft-crash/raft-crash.test.ts',
   // These start real daemons or guest kernels.
-  'cluster-tests/!(churn|harness)/*.test.ts',
+  'cluster-tests/!(churn|harness|docker-answers)/*.test.ts',
+  'cluster-tests/docker-answers/docker-answers.test.ts',
 ]
 
 /** Whether a failure in this file is followed by a second run. */

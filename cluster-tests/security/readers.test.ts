@@ -6,8 +6,8 @@ import { READER_ROUTES } from '../../src/api/testing/reader-routes.ts'
 import { needing } from '../../src/base/testing/needs.ts'
 import { dockerArchive } from '../../src/image/testing/image-fixtures.ts'
 import { baseLayer } from '../../src/image/testing/store-steps.ts'
-import { api, run, skeinOk, until } from '../harness/daemon.ts'
-import type { Daemon } from '../harness/daemon.ts'
+import { api, run, skeinOk, until } from '../../scripts/daemon-process.ts'
+import type { Daemon } from '../../scripts/daemon-process.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 
 const rootTest = needing('root', 'namespaces', 'ps').serial

@@ -3,7 +3,7 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'ava'
-import { SKEIN, run, skein, skeinOk, until } from '../harness/daemon.ts'
+import { SKEIN, run, skein, skeinOk, until } from '../../scripts/daemon-process.ts'
 import { filesWith } from '../harness/disk-search.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 

@@ -18,7 +18,7 @@ import {
   fillForwardingSlots,
   teachNames,
 } from '../../src/host/testing/keeper-steps.ts'
-import { api, skeinOk, until } from '../harness/daemon.ts'
+import { api, skeinOk, until } from '../../scripts/daemon-process.ts'
 import { HostSwarm, TestHosts } from '../harness/hosts.ts'
 import { earlierRelease } from '../harness/releases.ts'
 import { IMAGE } from '../harness/swarm.ts'

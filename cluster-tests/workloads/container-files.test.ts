@@ -2,7 +2,7 @@
 import { readFileSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { needing } from '../../src/base/testing/needs.ts'
-import { until } from '../harness/daemon.ts'
+import { until } from '../../scripts/daemon-process.ts'
 import { filesWith } from '../harness/disk-search.ts'
 import { docker } from '../harness/docker.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'

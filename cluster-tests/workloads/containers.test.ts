@@ -5,7 +5,7 @@
 import { readdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { needing } from '../../src/base/testing/needs.ts'
-import { skeinOk, until } from '../harness/daemon.ts'
+import { skeinOk, until } from '../../scripts/daemon-process.ts'
 import { docker } from '../harness/docker.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 

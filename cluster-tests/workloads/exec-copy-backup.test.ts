@@ -3,7 +3,7 @@ import { mkdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import test from 'ava'
 import { lackOf, needing } from '../../src/base/testing/needs.ts'
-import { SKEIN, run, skein, skeinOk } from '../harness/daemon.ts'
+import { SKEIN, run, skein, skeinOk } from '../../scripts/daemon-process.ts'
 import { docker } from '../harness/docker.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 

@@ -1,7 +1,7 @@
 /** Nodes where no container runtime works: who lets tasks run there, and who is asked. */
 import { testUnless } from '../../src/base/testing/needs.ts'
-import { SKEIN, skein, skeinOk, until } from '../harness/daemon.ts'
-import type { Program } from '../harness/daemon.ts'
+import { SKEIN, skein, skeinOk, until } from '../../scripts/daemon-process.ts'
+import type { Program } from '../../scripts/daemon-process.ts'
 import { earlierRelease } from '../harness/releases.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 

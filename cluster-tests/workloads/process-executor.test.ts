@@ -3,7 +3,7 @@ import { chmodSync, chownSync, existsSync, mkdirSync, readFileSync } from 'node:
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { NOBODY, needing } from '../../src/base/testing/needs.ts'
-import { skeinOk, until } from '../harness/daemon.ts'
+import { skeinOk, until } from '../../scripts/daemon-process.ts'
 import { answers, fetchText } from '../harness/http.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 import { createWeb, nodeIdOf, pids } from '../harness/web.ts'

@@ -4,8 +4,8 @@
  * the second: votes, proposals, an image, a client's request; then the wire is mended.
  */
 import { needing } from '../../src/base/testing/needs.ts'
-import { run, skeinOk, until } from '../harness/daemon.ts'
-import type { Daemon } from '../harness/daemon.ts'
+import { run, skeinOk, until } from '../../scripts/daemon-process.ts'
+import type { Daemon } from '../../scripts/daemon-process.ts'
 import { HostSwarm, TestHosts } from '../harness/hosts.ts'
 import { nodeIdOf } from '../harness/web.ts'
 import { IMAGE, type NodeJson } from '../harness/swarm.ts'

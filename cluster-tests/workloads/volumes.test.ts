@@ -3,8 +3,8 @@ import { existsSync, mkdirSync, readFileSync, statSync, writeFileSync } from 'no
 import { join } from 'node:path'
 import { mountsIn } from '../../src/volumes/volume-mount.ts'
 import { needing } from '../../src/base/testing/needs.ts'
-import { api, run, skein, skeinOk, until } from '../harness/daemon.ts'
-import type { Daemon } from '../harness/daemon.ts'
+import { api, run, skein, skeinOk, until } from '../../scripts/daemon-process.ts'
+import type { Daemon } from '../../scripts/daemon-process.ts'
 import { docker } from '../harness/docker.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 

@@ -6,11 +6,10 @@ import test from 'ava'
 import { systemClock } from '../../base/clock.ts'
 import { silentLogger } from '../../base/log.ts'
 import { systemRandom } from '../../base/random.ts'
-import { needing, testUnless } from '../../base/testing/needs.ts'
+import { testUnless } from '../../base/testing/needs.ts'
 import { Archive } from './archive.ts'
 import { ContentStore } from '../storage/content-store.ts'
 import { sha256 } from '../oci/digest.ts'
-import { makeDemoImage } from '../../../scripts/make-image.ts'
 import { ImageStore } from '../image-store.ts'
 import { MEDIA_TYPES } from '../oci/oci-document.ts'
 import {
@@ -314,30 +313,6 @@ for (const [name, [tar, reason]] of Object.entries(refusedArchives())) {
     t.is((await store.list()).length, 1)
   })
 }
-
-for (const from of ['busybox', 'node'] as const) {
-  test(`the demo image made from ${from} loads`, async (t) => {
-    await using directory = await temporaryDirectory()
-    const { path } = directory
-    const output = `${path}/demo.tar`
-    const made = await makeDemoImage({ output, tag: 'web:1', from })
-    await using store = await open(`${path}/store`)
-    t.deepEqual(await collected(store.load(createReadStream(output))), ['Loaded image: web:1'])
-    const ready = await store.ensure('web:1')
-    t.is(ready.digest, made.digest)
-    t.true(existsSync(`${ready.layerDirectories[0] ?? ''}/bin/serve`))
-  })
-}
-
-needing('skopeo')('skopeo reads the demo image as a Docker and as an OCI archive', async (t) => {
-  await using directory = await temporaryDirectory()
-  const output = `${directory.path}/demo.tar`
-  await makeDemoImage({ output, tag: 'web:1' })
-  for (const format of ['oci-archive', 'docker-archive']) {
-    const raw = execFileSync('skopeo', ['inspect', '--config', `${format}:${output}`]).toString()
-    t.regex(raw, /bin\/serve/, format)
-  }
-})
 
 test('holes in an archive take no room on the disk', async (t) => {
   await using directory = await temporaryDirectory()

@@ -4,14 +4,14 @@
  */
 import { spawn } from 'node:child_process'
 import type { ChildProcess } from 'node:child_process'
-import { errorText } from '../../src/base/errors.ts'
+import { errorText } from '../src/base/errors.ts'
 import { closeSync, mkdirSync, openSync, readFileSync } from 'node:fs'
 import { request } from 'node:http'
 import { join, resolve } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 
 /** The checkout. */
-export const ROOT = resolve(import.meta.dirname, '../..')
+export const ROOT = resolve(import.meta.dirname, '..')
 
 /** The binary under test. */
 export const SKEIN = process.env['SKEIN_TEST_PROGRAM'] ?? join(ROOT, 'skein')

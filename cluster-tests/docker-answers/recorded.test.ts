@@ -3,13 +3,13 @@
  * commands whose answers do not depend on tasks, nodes that come and go, or images' files.
  */
 import test from 'ava'
-import { createService } from '../../cluster-tests/docker-answers/client.ts'
-import { readRecordings } from '../../cluster-tests/docker-answers/recordings.ts'
-import { replay } from '../../cluster-tests/docker-answers/replay.ts'
-import { numberOf } from '../../cluster-tests/docker-answers/sequences.ts'
-import { Translation } from '../../cluster-tests/docker-answers/translation.ts'
-import { send } from './testing/client.ts'
-import { DESCRIPTION, startFixture } from './testing/fixture.ts'
+import { createService } from './client.ts'
+import { readRecordings } from './recordings.ts'
+import { replay } from './replay.ts'
+import { numberOf } from './sequences.ts'
+import { Translation } from './translation.ts'
+import { send } from '../../src/api/testing/client.ts'
+import { DESCRIPTION, startFixture } from '../../src/api/testing/fixture.ts'
 
 /** What the recorded nodes said of themselves. */
 const NODE = {
