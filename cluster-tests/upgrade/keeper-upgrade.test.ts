@@ -4,7 +4,7 @@ import { once } from 'node:events'
 import { closeSync, mkdirSync, mkdtempSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import { machine, tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
-import { markProcess } from '../../src/host/process-identity.ts'
+import { identifyProcess } from '../../src/host/process-identity.ts'
 import { defined } from '../../src/base/assert.ts'
 import { silentLogger } from '../../src/base/log.ts'
 import { lackOf, testUnless } from '../../src/base/testing/needs.ts'
@@ -52,7 +52,7 @@ testUnless(lack).serial(
     mkdirSync(join(directory, 'tasks/task'), { recursive: true })
     writeFileSync(
       join(directory, 'tasks/task/process.json'),
-      JSON.stringify(markProcess(process.pid)),
+      JSON.stringify(identifyProcess(process.pid)),
     )
     t.teardown(async () => {
       await endKeeper(directory)

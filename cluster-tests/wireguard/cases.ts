@@ -1,7 +1,7 @@
 /** Encrypted networks over the kernel's WireGuard. The cases share one scene, in this order. */
 import assert from 'node:assert/strict'
 import { at } from '../../src/base/assert.ts'
-import { kernelNames, macOfNode } from '../../src/host/kernel-names.ts'
+import { kernelNames, nodeMac } from '../../src/host/kernel-names.ts'
 import type { Native } from '../../src/host/addon.ts'
 import { CLIENT_ADDRESS } from '../../src/network/plane/testing/overlay.ts'
 import type { OverlayTask } from '../../src/network/plane/testing/overlay.ts'
@@ -76,14 +76,14 @@ export const WIREGUARD_CASES: readonly Case[] = [
     const { inWireguard } = kernelNames(node.id)
     const ping = (from: string): string =>
       `busybox ping -c 1 -W 1 -I ${from} ${far.address} || true`
-    const mac = (id: string): string => `ip link set ${inWireguard} address ${macOfNode(id)}`
+    const mac = (id: string): string => `ip link set ${inWireguard} address ${nodeMac(id)}`
     const id = innerIdOf(scene.overlay.wanted(node))
     const stolen = '10.32.2.77'
     within(
       scene.overlay.client,
-      `ip link add v up address ${macOfNode(node.id)} type vxlan id ${id} dstport 4789 remote ${far.node.address}
+      `ip link add v up address ${nodeMac(node.id)} type vxlan id ${id} dstport 4789 remote ${far.node.address}
        ip addr add ${near.address} peer ${far.address} dev v
-       ip neigh add ${far.address} lladdr ${macOfNode(far.node.id)} dev v`,
+       ip neigh add ${far.address} lladdr ${nodeMac(far.node.id)} dev v`,
     )
     const forge = async (): Promise<void> => {
       within(scene.overlay.client, ping(near.address))
@@ -91,7 +91,7 @@ export const WIREGUARD_CASES: readonly Case[] = [
         node.netns,
         `ip addr add ${stolen} dev lo; ${ping(stolen)}; ip addr del ${stolen}/32 dev lo`,
       )
-      const neighbour = `ip neigh replace 10.32.2.0 lladdr ${macOfNode(far.node.id)} dev ${inWireguard}`
+      const neighbour = `ip neigh replace 10.32.2.0 lladdr ${nodeMac(far.node.id)} dev ${inWireguard}`
       within(node.netns, `${mac('another')}; ${neighbour}; ${ping(node.address)}`)
       await scene.start(node)
       within(...download(both))

@@ -12,7 +12,7 @@ import { successorTaskId } from '../store/specs/restart-policy.ts'
 import type { TaskSpec } from '../store/specs/spec.ts'
 import { isTerminal } from '../store/tables/tasks.ts'
 import { UNTOLD_RESTARTS_MAX } from './local-restarts.ts'
-import { markProcess } from '../host/process-identity.ts'
+import { identifyProcess } from '../host/process-identity.ts'
 import { TaskFiles } from '../runtime/shared/task-files.ts'
 import type { DaemonArguments } from './testing/agent-daemon.ts'
 import { TestCluster } from './testing/test-cluster.ts'
@@ -25,11 +25,11 @@ real('a restarted agent adopts what runs without touching it', async (t) => {
   const world = await ground.world(t)
   const id = await world.run({ script: 'sleep 600' })
   const { status } = await world.cluster.untilState(id, 'running')
-  const mark = markProcess(status.container?.pid ?? 0)
+  const mark = identifyProcess(status.container?.pid ?? 0)
   await world.restart()
   t.is(world.agent.tasks()[0]?.status.state, 'running', 'balancers never see it starting again')
   await until(() => world.agent.containerCounts().running === 1, 'adoption')
-  t.deepEqual(markProcess(status.container?.pid ?? 0), mark)
+  t.deepEqual(identifyProcess(status.container?.pid ?? 0), mark)
   t.deepEqual(world.cluster.task(id).status, status)
 })
 
@@ -41,7 +41,7 @@ real('an exit while no agent ran is found with its code', async (t) => {
   await world.agent.stop()
   const pid = status.container?.pid ?? 0
   await writeFile(`/proc/${pid}/root/tmp/go`, '')
-  await until(() => markProcess(pid) === undefined, 'its end')
+  await until(() => identifyProcess(pid) === undefined, 'its end')
   await world.restart()
   const failed = await world.cluster.untilState(id, 'failed')
   t.is(failed.status.err, 'task: non-zero exit (23)')
@@ -82,7 +82,7 @@ ground.containerTest(
     const monitor = Number(readFileSync(join(directory, 'monitor.pid'), 'utf8'))
     process.kill(monitor, 'SIGKILL')
     process.kill(status.container?.pid ?? 0, 'SIGKILL')
-    await until(() => markProcess(status.container?.pid ?? 0) === undefined, 'its end')
+    await until(() => identifyProcess(status.container?.pid ?? 0) === undefined, 'its end')
     await world.restart()
     const failed = await world.cluster.untilState(id, 'failed')
     t.regex(failed.status.err ?? '', /exit code unknown/)
@@ -167,14 +167,14 @@ real('a local successor survives a restart of the agent in a partition', async (
   const directory = join(world.dataDirectory, 'tasks', successorTaskId(id))
   await until(() => existsSync(join(directory, 'started')), 'successor')
   await until(() => world.agent.containerCounts().running === 1, 'successor runs')
-  const mark = markProcess(Number(readFileSync(join(directory, 'pid'), 'utf8')))
+  const mark = identifyProcess(Number(readFileSync(join(directory, 'pid'), 'utf8')))
   await world.restart()
   await until(() => world.agent.containerCounts().running === 1, 'adopted')
   world.cluster.partitioned = false
   await until(() => world.cluster.store.get('tasks', successorTaskId(id)) !== undefined, 'told')
   const task = await world.cluster.untilState(successorTaskId(id), 'running')
   t.is(task.status.container?.pid, mark?.pid)
-  t.deepEqual(markProcess(mark?.pid ?? 0), mark)
+  t.deepEqual(identifyProcess(mark?.pid ?? 0), mark)
 })
 
 real('a replica that is behind does not cost a task its life', async (t) => {
@@ -182,12 +182,12 @@ real('a replica that is behind does not cost a task its life', async (t) => {
   const id = await world.run({ script: 'sleep 600' })
   const { status } = await world.cluster.untilState(id, 'running')
   await world.agent.stop()
-  const mark = markProcess(status.container?.pid ?? 0)
+  const mark = identifyProcess(status.container?.pid ?? 0)
   const behind = new TestCluster()
   await behind.begin(ground.nodeId, ground.subnet)
   const later = await ground.world(t, behind, world.dataDirectory)
   await until(() => later.agent.containerCounts().running === 1, 'adoption')
-  t.deepEqual(markProcess(status.container?.pid ?? 0), mark)
+  t.deepEqual(identifyProcess(status.container?.pid ?? 0), mark)
   // Once it is as new as the record and still knows no such task, the task is gone.
   while (behind.store.index < world.cluster.store.index) behind.store.skip(behind.store.index + 1)
   behind.store.load(behind.store.image())
@@ -219,7 +219,7 @@ for (const wanted of ['auto', 'process'] as const) {
     t.teardown(() => daemon.kill('SIGKILL'))
     const [line = ''] = await collect(firstLine(daemon.stdout))
     const { id, pid } = JSON.parse(line) as { id: string; pid: number }
-    const mark = markProcess(pid)
+    const mark = identifyProcess(pid)
     t.truthy(mark)
     const dead = new Promise((resolve) => {
       daemon.once('exit', resolve)
@@ -233,7 +233,7 @@ for (const wanted of ['auto', 'process'] as const) {
     const agent = await ground.start(cluster, dataDirectory, again)
     t.teardown(() => agent.removeAll())
     await until(() => agent.containerCounts().running === 1, 'adoption')
-    t.deepEqual(markProcess(pid), mark)
+    t.deepEqual(identifyProcess(pid), mark)
     await writeFile(`/proc/${pid}/root/tmp/go`, '')
     await until(() => agent.containerCounts().running === 0, 'its end')
     const exits = join(dataDirectory, 'tasks', id, 'exits')
@@ -266,7 +266,7 @@ needing('root', 'busybox', 'nobody').serial(
     let pid = 0
     t.teardown(async () => {
       daemon.kill('SIGKILL')
-      if (markProcess(pid) !== undefined) process.kill(pid, 'SIGKILL')
+      if (identifyProcess(pid) !== undefined) process.kill(pid, 'SIGKILL')
       // The monitor of the task may be writing how it ended.
       await rm(home, { recursive: true, force: true, maxRetries: 20, retryDelay: 50 })
     })

@@ -5,7 +5,12 @@ import test from 'ava'
 import { delayToRestart } from '../containers/standalone/restart-rule.ts'
 import { systemClock } from '../base/clock.ts'
 import { commandLine, mergeEnvironment } from '../runtime/shared/command-line.ts'
-import { decodeProcessMark, isAlive, isOfFormerRun, markProcess } from '../host/process-identity.ts'
+import {
+  decodeProcessIdentity,
+  isAlive,
+  predatesNodeRestart,
+  identifyProcess,
+} from '../host/process-identity.ts'
 import { refusalText } from '../runtime/shared/probe-run.ts'
 import { parseNameservers } from './nameservers.ts'
 import { gatewayOf, subnetOf } from '../base/ipv4.ts'
@@ -141,22 +146,23 @@ test('why a trial failed is one line without the trial’s own names', (t) => {
 })
 
 test('a process is ours only when its start time and boot agree', (t) => {
-  const mark = markProcess(process.pid)
+  const mark = identifyProcess(process.pid)
   t.truthy(mark)
   if (mark === undefined) return
   t.true(isAlive(mark))
   t.false(isAlive({ ...mark, startTime: '1' }))
   t.false(isAlive({ ...mark, bootId: 'another boot' }))
-  t.is(markProcess(2 ** 22 + 1), undefined)
-  t.false(isOfFormerRun(mark))
-  t.true(isOfFormerRun({ ...mark, startTime: '-1' }), 'older than the first process')
-  t.true(isOfFormerRun({ ...mark, bootId: 'another boot' }))
+  t.is(identifyProcess(2 ** 22 + 1), undefined)
+  t.false(predatesNodeRestart(mark))
+  t.true(predatesNodeRestart({ ...mark, startTime: '-1' }), 'older than the first process')
+  t.true(predatesNodeRestart({ ...mark, bootId: 'another boot' }))
 })
 
 test('no mark names several processes, as 0, 1 and -1 do for a kill', (t) => {
   const mark = { pid: process.pid, startTime: '1', bootId: 'boot' }
-  t.deepEqual(decodeProcessMark(mark), mark)
-  for (const pid of [0, 1, -1, -7, 1.5, '7']) t.is(decodeProcessMark({ ...mark, pid }), undefined)
+  t.deepEqual(decodeProcessIdentity(mark), mark)
+  for (const pid of [0, 1, -1, -7, 1.5, '7'])
+    t.is(decodeProcessIdentity({ ...mark, pid }), undefined)
 })
 
 test('a semaphore admits in order, and a withdrawn caller leaves the queue', async (t) => {

@@ -8,7 +8,7 @@ import type { Stats } from 'node:fs'
 import { dirname } from 'node:path'
 import type { FileChange } from '../api/containers/container-ports.ts'
 import { SwarmError } from '../base/errors.ts'
-import { Directory, textOf } from '../host/files/rooted-files.ts'
+import { Directory, fromByteString } from '../host/files/rooted-files.ts'
 
 /** Where something is mounted in every container, on a file that is made for that. */
 const GIVEN_FILES = ['/etc/hosts', '/etc/hostname', '/etc/resolv.conf'] as const
@@ -42,7 +42,7 @@ async function collect(
 ): Promise<void> {
   for (const name of await upper.names()) {
     const { stats, path: bytes } = await upper.entry(name)
-    const path = `/${textOf(bytes)}`
+    const path = `/${fromByteString(bytes)}`
     // The container may have removed it meanwhile.
     if (stats === undefined || (GIVEN.has(path) && stats.size === 0 && !isWhiteout(stats))) continue
     if (isWhiteout(stats)) {

@@ -2,8 +2,13 @@
 import { resolveUser } from '../runtime/shared/user.ts'
 import { SwarmError } from '../base/errors.ts'
 import { hasErrno } from '../base/json-file.ts'
-import { Directory, bytesOf, readTextInRoot, textOf } from '../host/files/rooted-files.ts'
-import type { Place } from '../host/files/rooted-files.ts'
+import {
+  Directory,
+  toByteString,
+  readTextInRoot,
+  fromByteString,
+} from '../host/files/rooted-files.ts'
+import type { FileLocation } from '../host/files/rooted-files.ts'
 import { TreeWriter } from '../host/files/tree-writer.ts'
 import type { WriteRules } from '../host/files/tree-writer.ts'
 import type { TarEntry } from '../formats/tar/tar-header.ts'
@@ -68,7 +73,7 @@ export async function unpackInRoot(
 
 /** The resolved path of the directory to unpack in. */
 async function targetOf(root: Directory, path: string): Promise<string> {
-  await using target = await root.find(bytesOf(path), { followsLast: true })
+  await using target = await root.find(toByteString(path), { followsLast: true })
   if (target.stats === undefined) {
     throw new SwarmError('NOT_FOUND', `Could not find the file ${path} in the container`)
   }
@@ -91,10 +96,10 @@ async function begin(writer: TreeWriter, entry: TarEntry, keepsKinds: boolean): 
   await writer.create(entry, place)
 }
 
-function assertSameKind({ path, stats }: Place, isDirectory: boolean): void {
+function assertSameKind({ path, stats }: FileLocation, isDirectory: boolean): void {
   if (stats === undefined || stats.isDirectory() === isDirectory) return
   const [old, other] = isDirectory ? ['non-directory', 'directory'] : ['directory', 'non-directory']
-  const message = `cannot overwrite ${old} "/${textOf(path)}" with ${other}`
+  const message = `cannot overwrite ${old} "/${fromByteString(path)}" with ${other}`
   throw new SwarmError('INVALID_ARGUMENT', message)
 }
 

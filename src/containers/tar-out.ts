@@ -2,8 +2,13 @@
 import { basename } from 'node:path'
 import type { ContainerFile } from '../api/containers/container-ports.ts'
 import { SwarmError } from '../base/errors.ts'
-import { Directory, findInRoot, nowhere, textOf } from '../host/files/rooted-files.ts'
-import type { OpenPlace, Place } from '../host/files/rooted-files.ts'
+import {
+  Directory,
+  findInRoot,
+  ignoreUnresolved,
+  fromByteString,
+} from '../host/files/rooted-files.ts'
+import type { OpenLocation, FileLocation } from '../host/files/rooted-files.ts'
 import { TreeReader, linkTarget } from '../host/files/tree-reader.ts'
 import type { TreeItem } from '../host/files/tree-reader.ts'
 import { tarEnd, tarHeader, tarPadding } from '../formats/tar/tar-writer.ts'
@@ -14,17 +19,17 @@ export async function statInRoot(root: string, path: string): Promise<ContainerF
   const { stats } = place
   if (stats === undefined) throw absent(path)
   return {
-    name: textOf(nameOf(place)),
+    name: fromByteString(nameOf(place)),
     sizeBytes: stats.size,
     mode: stats.mode,
     modifiedMs: stats.mtimeMs,
-    linkTarget: stats.isSymbolicLink() ? textOf(await finalTarget(root, path, place)) : '',
+    linkTarget: stats.isSymbolicLink() ? fromByteString(await finalTarget(root, path, place)) : '',
   }
 }
 
 /** Where a link leads in the end, as Docker reports it; its own text if it leads nowhere. */
-async function finalTarget(root: string, path: string, link: Place): Promise<string> {
-  await using target = await findInRoot(root, path, { followsLast: true }).catch(nowhere)
+async function finalTarget(root: string, path: string, link: FileLocation): Promise<string> {
+  await using target = await findInRoot(root, path, { followsLast: true }).catch(ignoreUnresolved)
   return target === undefined ? await linkTarget(link) : `/${target.path}`
 }
 
@@ -63,11 +68,11 @@ async function* archive(items: AsyncIterable<TreeItem>): AsyncGenerator<Uint8Arr
 }
 
 /** A link at the end is followed only if a slash comes after it. */
-function find(root: string, path: string): Promise<OpenPlace> {
+function find(root: string, path: string): Promise<OpenLocation> {
   return findInRoot(root, path, { followsLast: path.endsWith('/') })
 }
 
-function nameOf({ path }: Place): string {
+function nameOf({ path }: FileLocation): string {
   return basename(path) || '/'
 }
 

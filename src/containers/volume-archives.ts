@@ -12,7 +12,7 @@ import { elsewhere } from '../volumes/volume-store.ts'
 import type { VolumeStore } from '../volumes/volume-store.ts'
 import type { NodeContainer, NodeContainers } from '../api/containers/container-ports.ts'
 import { isUp } from '../api/containers/container-filters.ts'
-import { lendableBytes } from '../host/disk-space.ts'
+import { bytesAboveReserve } from '../host/disk-space.ts'
 import { SwarmError } from '../base/errors.ts'
 import { hasErrno } from '../base/json-file.ts'
 import { isElsewhere } from '../store/specs/local-volume.ts'
@@ -54,7 +54,7 @@ export class NodeVolumeFiles implements VolumeFiles {
   }
 
   async replace(name: string, archive: AsyncIterable<Uint8Array>): Promise<void> {
-    const maxOutputBytes = Math.max(0, await lendableBytes(this.#dataDirectory))
+    const maxOutputBytes = Math.max(0, await bytesAboveReserve(this.#dataDirectory))
     const tar = expanded(archive, { subject: `volume ${name}`, maxOutputBytes })
     await this.#components.volumes.replace(name, (directory) =>
       unpackInRoot(directory, '/', { tar, keepsKinds: false, needsEndMarker: true }),
@@ -76,7 +76,7 @@ export class NodeVolumeFiles implements VolumeFiles {
     { files, signal }: { readonly files: AsyncIterable<Uint8Array>; readonly signal: AbortSignal },
   ): Promise<AsyncIterable<Uint8Array>> {
     const needed = await this.#components.volumes.sizeOf(volume)
-    if (needed > (await lendableBytes(this.#dataDirectory))) {
+    if (needed > (await bytesAboveReserve(this.#dataDirectory))) {
       const what = `volume ${volume.name}: this disk has no room for a copy of it, which is needed`
       const hint = 'to let its containers go on; stop them, or use --no-pause'
       throw new SwarmError('STORAGE_FULL', `${what} ${hint}`)

@@ -1,21 +1,21 @@
 /**
- * The C addon (`native/`): its functions as types, and its loading. It is optional. Where it was
- * not built, the reason is one sentence, and Skein balances in userspace.
+ * Loads the C addon (`native/`) and declares the types of its functions. The addon is optional: if
+ * it was not built, Skein reports why and balances in userspace.
  */
 import { errorText } from '../base/errors.ts'
 import { ADDON_PATH, loadAddon } from './program-files.ts'
 
-/** An open socket. Opaque; closed by `close` or when it is collected. */
+/** An opaque handle to an open socket. It is closed by `close` or by garbage collection. */
 export interface NativeSocket {
   readonly nativeSocket: never
 }
 
 /**
- * The addon's functions, without `run`, which `host/run-program.ts` has. Every error has a positive
- * `errno`. `netns` is a path or null = this one.
+ * The addon's functions, except `run`, which is declared in `host/run-program.ts`. Every error has
+ * a positive `errno`. `netns` is the path of a network namespace, or null for the current one.
  */
 export interface Native {
-  /** Opens a netlink socket in a namespace. Buffer sizes: 0 = the system's. */
+  /** Opens a netlink socket in a namespace. A buffer size of 0 keeps the system default. */
   open(
     protocol: number,
     netns: string | null,
@@ -23,9 +23,9 @@ export interface Native {
     sendBytes: number,
   ): Promise<NativeSocket>
   /**
-   * Sends `request` and collects the kernel's answers until the message `lastSequence` is
-   * acknowledged, done or in error, or `headSequence` (0 = none) is in error. One at a time a
-   * socket.
+   * Sends `request` and collects the kernel's replies. It stops when message `lastSequence` is
+   * acknowledged, done or failed, or when message `headSequence` (0 for none) fails. A socket
+   * supports one exchange at a time.
    */
   exchange(
     socket: NativeSocket,
@@ -34,66 +34,70 @@ export interface Native {
     headSequence: number,
     timeoutMs: number,
   ): Promise<Uint8Array>
-  /** Joins a multicast group; the first callback starts the delivery. */
+  /** Joins a multicast group. Delivery starts with the first call that passes a callback. */
   subscribe(
     socket: NativeSocket,
     group: number,
     onEvents: ((bytes: Uint8Array, errno: number) => void) | null,
   ): void
   /**
-   * Opens a device for Ethernet frames, and makes it when it is not there; it stays when it is
-   * closed. For `receive`, `send` and `close` alone.
+   * Opens a persistent TAP device, creating it if necessary. The handle works only with `receive`,
+   * `send` and `close`.
    */
   openTap(netns: string | null, name: string): Promise<NativeSocket>
   /**
-   * Opens a socket for echo requests (ICMP) from an IPv4 address of the namespace. `send` takes the
-   * address that one goes to and the message; `receive` gives ten bytes of each answer: sender,
-   * length of the packet, identifier, sequence number. For these and `close` alone.
+   * Opens an ICMP echo socket bound to an IPv4 address in the namespace. `send` expects the
+   * destination address followed by the message. `receive` delivers ten bytes per reply: sender,
+   * packet length, identifier and sequence number. The handle works only with these two and
+   * `close`.
    */
   openPing(netns: string | null, address: string): Promise<NativeSocket>
   /**
-   * Delivers what the kernel sends through the device: frames with a `virtio_net_hdr` before each,
-   * and before that the length of both in 32 bits, big-endian.
+   * Delivers the frames that the kernel sends through the device. Each has a `virtio_net_hdr`, and
+   * the combined length precedes both as a big-endian u32.
    */
   receive(device: NativeSocket, onFrames: (bytes: Uint8Array, errno: number) => void): void
-  /** Gives the kernel a frame with its header, without a length; 0, or why it was not taken. */
+  /** Writes a frame with its header but no length prefix. Returns 0, or an errno. */
   send(device: NativeSocket, frame: Uint8Array): number
-  /** Ends a running exchange with ECANCELED and the deliveries. */
+  /** Stops deliveries, and fails a running exchange with ECANCELED. */
   close(socket: NativeSocket): void
-  /** Reads a small file inside a namespace: `/proc/sys/net` shows the reader's. */
+  /** Reads a small file from inside a namespace, since `/proc/sys/net` depends on the reader. */
   readFile(netns: string | null, path: string): Promise<Uint8Array>
   /** Writes an existing file inside a namespace, in one call. */
   writeFile(netns: string | null, path: string, bytes: Uint8Array): Promise<void>
-  /** Makes a namespace that lives by a mount on the new file `path`. */
+  /** Creates a namespace and keeps it alive with a bind mount on the new file `path`. */
   createNetns(path: string): Promise<void>
-  /** Takes the mount and the file away. */
+  /** Unmounts and deletes the namespace's file. */
   removeNetns(path: string): Promise<void>
   /**
-   * Sends a line to the unix socket at `path`, and gives the descriptor that comes with the answer;
-   * it is the caller's to close.
+   * Sends a line to the Unix socket at `path` and returns the descriptor attached to the reply. The
+   * caller must close it.
    */
   borrow(path: string, request: Uint8Array): Promise<number>
-  /** Who connected to a unix socket: `[pid, uid, gid, ...groups]`; pid 0: of another namespace. */
+  /**
+   * Returns a Unix socket's peer as `[pid, uid, gid, ...groups]`. The PID is 0 if the peer is in
+   * another PID namespace.
+   */
   peer(fd: number): readonly number[]
 }
 
-/** The loaded addon, or why there is none. */
+/** The loaded addon, or the reason why it is unavailable. */
 export type NativeLoad =
   | { readonly type: 'loaded'; readonly native: Native }
   | { readonly type: 'absent'; readonly reason: string }
 
-/** Loads the addon; a second call gives the same one. */
+/** Loads the addon. Later calls return the same instance. */
 export function loadNative(path: string = ADDON_PATH): NativeLoad {
   try {
     return { type: 'loaded', native: loadAddon(path) as Native }
   } catch (error) {
-    // Every failure means the same to the caller: this machine has no addon.
+    // Whatever the failure, the caller has to work without the addon.
     const [firstLine] = errorText(error).split('\n')
     return { type: 'absent', reason: `the netlink addon is not built: ${firstLine ?? ''}` }
   }
 }
 
-/** The path of the network namespace that the process `pid` is in. */
+/** Returns the path of a process's network namespace. */
 export function netnsOfProcess(pid: number): string {
   return `/proc/${pid}/ns/net`
 }

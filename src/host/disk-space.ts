@@ -1,20 +1,23 @@
-/** How much room a disk has, and from when on that is too little. */
+/** Measures free disk space and defines how much must stay free. */
 import { statfs } from 'node:fs/promises'
 
-/** With fewer bytes free a node is in danger: when its log cannot grow, it stops taking part. */
+/** Below this, a node is at risk: it stops participating when its Raft log cannot grow. */
 export const FREE_BYTES_MIN = 64 * 1024 ** 2
 
-/** Bytes that may still be written below a directory. */
+/** Returns the free space on the file system that holds `directory`. */
 export async function freeBytes(directory: string): Promise<number> {
   const { bavail, bsize } = await statfs(directory)
   return bavail * bsize
 }
 
-/** Part of a small disk that is kept instead of {@link FREE_BYTES_MIN}. */
-const KEPT_PART = 1 / 8
+/** On a small disk, this fraction is reserved instead of {@link FREE_BYTES_MIN}. */
+const RESERVED_FRACTION = 1 / 8
 
-/** Bytes for what can be had again, such as images; negative when it took too many already. */
-export async function lendableBytes(directory: string): Promise<number> {
+/**
+ * Returns the space available for replaceable data, such as images. The result is negative if the
+ * reserve is already in use.
+ */
+export async function bytesAboveReserve(directory: string): Promise<number> {
   const { bavail, blocks, bsize } = await statfs(directory)
-  return bavail * bsize - Math.min(FREE_BYTES_MIN, blocks * bsize * KEPT_PART)
+  return bavail * bsize - Math.min(FREE_BYTES_MIN, blocks * bsize * RESERVED_FRACTION)
 }

@@ -1,10 +1,10 @@
-/** Where the host's own programs are. */
+/** Locates programs installed on the host. */
 import { accessSync, constants } from 'node:fs'
 import { join } from 'node:path'
 import { TOOL_PATH } from './run-command.ts'
 import { hasErrno } from '../base/json-file.ts'
 
-/** The path of an executable, or undefined. */
+/** Returns the path of an executable, or undefined if it is not installed. */
 export function findTool(name: string): string | undefined {
   return TOOL_PATH.split(':')
     .map((directory) => join(directory, name))

@@ -1,40 +1,40 @@
-/** The addresses by which this machine speaks to others. */
+/** Lists the addresses that this machine can use to reach other machines. */
 import { isIPv4 } from 'node:net'
 import { networkInterfaces } from 'node:os'
 
-/** This machine's addresses by interface, as `os.networkInterfaces` gives them. */
+/** This machine's addresses by interface, in the shape of `os.networkInterfaces`. */
 export type Interfaces = Readonly<
   Record<string, readonly { readonly address: string; readonly internal: boolean }[] | undefined>
 >
 
-/** An address and the interface that has it. */
 export interface HostAddress {
   readonly name: string
   readonly address: string
 }
 
-/** Interfaces of containers and bridges: no other machine is behind them. */
-const INNER_INTERFACE = /^(docker|br-|veth|sk|sv)/
+/** Container and bridge interfaces, which do not lead to other machines. */
+const CONTAINER_INTERFACE = /^(docker|br-|veth|sk|sv)/
 
-/** Addresses of the interfaces behind which other machines are. */
-export function outerAddresses(interfaces: Interfaces = networkInterfaces()): HostAddress[] {
+/** Returns the addresses of the interfaces that lead to other machines. */
+export function externalAddresses(interfaces: Interfaces = networkInterfaces()): HostAddress[] {
   return Object.entries(interfaces).flatMap(([name, addresses = []]) => {
-    const outer = INNER_INTERFACE.test(name) ? [] : addresses.filter(({ internal }) => !internal)
-    return outer.map(({ address }) => ({ name, address }))
+    const external = CONTAINER_INTERFACE.test(name)
+      ? []
+      : addresses.filter(({ internal }) => !internal)
+    return external.map(({ address }) => ({ name, address }))
   })
 }
 
-/** The same without those that are valid on one link only. */
+/** Like {@link externalAddresses}, but without link-local addresses. */
 export function globalAddresses(interfaces: Interfaces = networkInterfaces()): HostAddress[] {
-  return outerAddresses(interfaces).filter(({ address }) => !isLinkLocal(address))
+  return externalAddresses(interfaces).filter(({ address }) => !isLinkLocal(address))
 }
 
-/** Whether `address` is valid on one link only; machines elsewhere cannot use it. */
 export function isLinkLocal(address: string): boolean {
   return isIPv4(address) ? address.startsWith('169.254.') : /^fe[89ab]/i.test(address)
 }
 
-/** Whether this host has IPv6 at all: its loopback address is enough. */
+/** Whether this host has any IPv6 address. The loopback address counts. */
 export function isIpv6Host(): boolean {
   return Object.values(networkInterfaces()).some((addresses) =>
     addresses?.some(({ family }) => family === 'IPv6'),

@@ -1,34 +1,34 @@
 /**
- * Names and hardware addresses of what a node makes in its kernel. All derive from ids and
- * addresses, so nothing is kept anywhere, every node computes the same (decision 0006), and several
- * daemons on one host never meet.
+ * Names and MAC addresses of the kernel objects that a node creates. They are all derived from IDs
+ * and addresses, so nothing needs to be stored, every node computes the same values (decision
+ * 0006), and several daemons on one host never collide.
  */
 import { createHash } from 'node:crypto'
 
-/** Digits of an id in the names of devices and tables; Linux takes 15 letters in all. */
+/** Number of ID digits in device and table names. Linux allows 15 characters in total. */
 const NODE_ID_DIGITS = 8
 const TASK_ID_DIGITS = 12
 const VXLAN_ID_BYTES = 3
 
-/** Where `ip netns` looks for namespaces, too. */
+/** `ip netns` uses the same directory. */
 export const NAMESPACE_DIRECTORY = '/run/netns'
 
-/** Names of what one node owns in its kernel. */
+/** Names of the kernel objects that one node owns. */
 export interface KernelNames {
   readonly bridge: string
   readonly vxlan: string
-  /** Carries what must not leave the node in clear text. */
+  /** The device for traffic that must be encrypted before it leaves the node. */
   readonly encrypted: string
-  /** The same in the kernel: WireGuard, and the VXLAN device inside it. */
+  /** Its in-kernel counterpart: the WireGuard device, and the VXLAN device that runs over it. */
   readonly wireguard: string
   readonly inWireguard: string
-  /** nftables table, in the families `ip`, `ip6` and `bridge`. */
+  /** The nftables table, in the families `ip`, `ip6` and `bridge`. */
   readonly table: string
-  /** Table of a kernel balancer. */
+  /** The nftables table of the kernel load balancer. */
   readonly balancerTable: string
 }
 
-/** The names that belong to a node. @param nodeId or its bridge's name, which ends alike */
+/** @param nodeId the node's ID, or its bridge's name, which ends with the same digits */
 export function kernelNames(nodeId: string): KernelNames {
   const digits = nodeId.slice(-NODE_ID_DIGITS)
   return {
@@ -42,81 +42,85 @@ export function kernelNames(nodeId: string): KernelNames {
   }
 }
 
-/** The host's end of a task's cable. */
+/** Returns the name of the host end of a task's veth pair. */
 export function vethName(taskId: string): string {
   return `skv${taskId.slice(-TASK_ID_DIGITS)}`
 }
 
-/** The bridge of a trial. */
+/** Returns the name of the temporary bridge that a capability probe creates. */
 export function probeBridgeName(id: string): string {
   return `skb${id.slice(-TASK_ID_DIGITS)}`
 }
 
-/** File name of a task's network namespace. */
+/** Returns the file name of a task's network namespace. */
 export function namespaceName(taskId: string): string {
   return `skein-${taskId}`
 }
 
-/** Names of what the networks of one node (`network/local/`) have in its kernel. */
+/** Names of the kernel objects for node-local networks (`network/local/`). */
 export interface LocalKernelNames {
-  /** What the names of all its bridges begin with. */
+  /** The prefix of all bridge names. */
   readonly bridges: string
-  /** nftables table. */
+  /** The nftables table. */
   readonly table: string
-  /** Table of the balancer that opens ports. */
+  /** The nftables table of the balancer that publishes ports. */
   readonly balancerTable: string
 }
 
-/** What the bridges of local networks begin with, unless their users name them. */
-export const LOCAL_BRIDGES = 'skn'
+/** The prefix of the bridges of node-local networks, unless the user names the bridge. */
+export const LOCAL_BRIDGE_PREFIX = 'skn'
 
-/** The names of a data directory's daemon: there may be several on a host, in a swarm or not. */
+/** Derives the names from the data directory, because a host may run several daemons. */
 export function localKernelNames(dataDirectory: string): LocalKernelNames {
-  const digits = digestOf(`local networks ${dataDirectory}`)
+  const digits = sha256Hex(`local networks ${dataDirectory}`)
   const table = `skein_local_${digits.slice(0, NODE_ID_DIGITS)}`
-  return { bridges: `${LOCAL_BRIDGES}${digits.slice(0, 4)}`, table, balancerTable: `${table}_lb` }
+  return {
+    bridges: `${LOCAL_BRIDGE_PREFIX}${digits.slice(0, 4)}`,
+    table,
+    balancerTable: `${table}_lb`,
+  }
 }
 
-/** The bridge of a network of one node. */
+/** Returns the bridge name of a node-local network. */
 export function localBridgeName({ bridges }: LocalKernelNames, networkId: string): string {
   return `${bridges}${networkId.slice(0, NODE_ID_DIGITS)}`
 }
 
-/** The host's end of the cable by which a container is on a network of one node. */
-export function localCableName(containerId: string, networkId: string): string {
-  return `skc${digestOf(`${containerId} ${networkId}`).slice(0, TASK_ID_DIGITS)}`
+/** Returns the name of the host end of the veth pair that joins a container to a local network. */
+export function localVethName(containerId: string, networkId: string): string {
+  return `skc${sha256Hex(`${containerId} ${networkId}`).slice(0, TASK_ID_DIGITS)}`
 }
 
-/** MAC of a node's devices that lead to other nodes. */
-export function macOfNode(nodeId: string): string {
+/** Returns the MAC address of a node's devices that lead to other nodes. */
+export function nodeMac(nodeId: string): string {
   return localMac(nodeId)
 }
 
-/** MAC of a node's bridge: without one of its own it would change with the ports. */
-export function macOfBridge(nodeId: string): string {
+/** Returns a fixed MAC address for the bridge, which would otherwise change with its ports. */
+export function bridgeMac(nodeId: string): string {
   return localMac(`bridge ${nodeId}`)
 }
 
-/** MAC of a task: the same for the same address, so that no neighbour cache can be stale. */
-export function macOfTask(cidr: string): string {
+/** Derives a task's MAC address from its IP address, so neighbour caches are never stale. */
+export function taskMac(cidr: string): string {
   return localMac(cidr)
 }
 
-/** Number by which routing rules say whose they are; never 0, which the kernel does not keep. */
-export function ownerMarkOf(bridge: string): number {
-  return Number.parseInt(digestOf(`rules ${bridge}`).slice(0, 7), 16) + 1
+/** Returns the number that marks a node's routing rules. It is never 0, which the kernel drops. */
+export function ruleOwnerMark(bridge: string): number {
+  return Number.parseInt(sha256Hex(`rules ${bridge}`).slice(0, 7), 16) + 1
 }
 
-/** VXLAN network of a cluster: two clusters on one underlay do not meet. */
-export function vxlanIdOf(clusterId: string): number {
+/** Returns a cluster's VXLAN ID, which keeps clusters on the same underlay apart. */
+export function clusterVxlanId(clusterId: string): number {
   return createHash('sha256').update(clusterId).digest().readUIntBE(0, VXLAN_ID_BYTES)
 }
 
-/** A locally administered address: `02:` and five bytes of a hash. */
+/** Builds a locally administered MAC address: `02:` followed by five bytes of a hash. */
 function localMac(text: string): string {
-  return ['02', ...(digestOf(text).slice(0, 10).match(/../g) ?? [])].join(':')
+  return ['02', ...(sha256Hex(text).slice(0, 10).match(/../g) ?? [])].join(':')
 }
 
-function digestOf(text: string): string {
+function sha256Hex(text: string): string {
   return createHash('sha256').update(text).digest('hex')
 }

@@ -1,8 +1,7 @@
-/** What this host's kernel can, by its version. */
+/** Checks the version of the host's kernel. */
 import { release } from 'node:os'
 
-/** Whether Linux is of that version or later. */
-export function isLinuxFrom(major: number, minor: number): boolean {
-  const [own = 0, ownMinor = 0] = release().split('.').map(Number)
-  return own > major || (own === major && ownMinor >= minor)
+export function isKernelAtLeast(major: number, minor: number): boolean {
+  const [kernelMajor = 0, kernelMinor = 0] = release().split('.').map(Number)
+  return kernelMajor > major || (kernelMajor === major && kernelMinor >= minor)
 }

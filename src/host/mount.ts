@@ -1,23 +1,19 @@
 /**
- * mount(2) and umount2(2) without a process: through koffi (about 5 µs a call), or by the `mount`
- * and
- * `umount` tools where koffi cannot load. Node itself has neither.
+ * Calls mount(2) and umount2(2), which Node does not provide. It uses koffi (about 5 µs per call),
+ * and falls back to the `mount` and `umount` programs if koffi cannot be loaded.
  */
 import { constants } from 'node:os'
 import { SwarmError } from '../base/errors.ts'
 import { runTool } from './run-command.ts'
 
-/** Longest option text that mount(2) takes: one page, with its final zero. */
+/** Maximum length of the options of mount(2): one page, including the terminating zero. */
 export const MOUNT_OPTIONS_BYTES_MAX = 4095
 
-/**
- * Lazy detach: the mount vanishes from the tree at once, and for good when its last user is gone.
- */
+/** Lazy unmount: the mount leaves the tree immediately and is released when no longer in use. */
 const MNT_DETACH = 2
-/** Not to follow a symbolic link at the end of the target. */
+/** Do not follow a symbolic link in the last component of the target. */
 const UMOUNT_NOFOLLOW = 8
 
-/** A filesystem to mount. */
 interface MountRequest {
   readonly source: string
   readonly target: string
@@ -27,19 +23,18 @@ interface MountRequest {
   readonly cwd?: string
 }
 
-/** Mounts and unmounts. */
 export interface Mounter {
-  /** How: `koffi` or `mount(8)`. */
+  /** The method in use: `koffi` or `mount(8)`. */
   readonly name: string
   /** @throws RUNTIME_FAILED */
   mount(request: MountRequest): Promise<void>
-  /** Detaches what is mounted at `target`; does nothing when nothing is. @throws RUNTIME_FAILED */
+  /** Unmounts `target`, or does nothing if it is not mounted. @throws RUNTIME_FAILED */
   unmount(target: string): Promise<void>
 }
 
 type NativeFunction = (...values: readonly (string | number | null)[]) => number
 
-/** The best mounter of this machine. */
+/** Returns the fastest mounter that works on this machine. */
 export async function openMounter(): Promise<Mounter> {
   try {
     const { default: koffi } = await import('koffi')
@@ -50,7 +45,7 @@ export async function openMounter(): Promise<Mounter> {
     const unmount = library.func('int umount2(const char *target, int flags)') as NativeFunction
     return new NativeMounter({ mount, unmount, errno: () => koffi.errno() })
   } catch {
-    // Any failure to load means the same: this platform has no koffi, and the tools do the work.
+    // koffi is not available on this platform, so use the programs instead.
     return new ToolMounter()
   }
 }
@@ -71,7 +66,7 @@ class NativeMounter implements Mounter {
   }
 
   async mount(request: MountRequest): Promise<void> {
-    // The working directory is the whole process's: only another process may have a different one.
+    // The working directory is process-wide, so only a child process can use a different one.
     if (request.cwd !== undefined) return this.#tools.mount(request)
     const { source, target, type, options } = request
     if (this.#calls.mount(source, target, type, 0, options) === 0) return
@@ -87,7 +82,7 @@ class NativeMounter implements Mounter {
   }
 }
 
-/** mount(8) and umount(8). */
+/** Runs mount(8) and umount(8). */
 class ToolMounter implements Mounter {
   readonly name = 'mount(8)'
 

@@ -1,17 +1,15 @@
 /**
- * Identifies a process. A pid alone is not enough: after a crash or reboot another process may have
- * it. A mark consists of pid, start time in clock ticks and boot id; a process is ours only when
- * all three match.
- * Source: proc(5), field 22 of `/proc/<pid>/stat`.
+ * Identifies a process. A PID is not enough, because another process may have it after a crash or
+ * reboot. An identity consists of the PID, the start time in clock ticks and the boot ID, and all
+ * three must match. Source: proc(5), field 22 of `/proc/<pid>/stat`.
  */
 import { existsSync, readFileSync } from 'node:fs'
 import { assert } from '../base/assert.ts'
 import { hasErrno } from '../base/json-file.ts'
 
-/** Identifies one process. */
-export interface ProcessMark {
+export interface ProcessIdentity {
   readonly pid: number
-  /** Clock ticks after boot, as text: it may exceed 2^53 in theory and is only compared. */
+  /** Clock ticks since boot. It is a string because it may exceed 2^53 and is only compared. */
   readonly startTime: string
   readonly bootId: string
 }
@@ -22,57 +20,59 @@ const BOOT_ID_FILE = '/proc/sys/kernel/random/boot_id'
  */
 const START_TIME_INDEX = 19
 
-/** Marks the process that has `pid` now; undefined when there is none, or only its zombie. */
-export function markProcess(pid: number): ProcessMark | undefined {
-  const startTime = startTimeOf(pid)
+/** Identifies the current owner of `pid`. Returns undefined if it is a zombie or does not exist. */
+export function identifyProcess(pid: number): ProcessIdentity | undefined {
+  const startTime = readStartTime(pid)
   return startTime === undefined ? undefined : { pid, startTime, bootId: bootId() }
 }
 
-/** Marks a process that was started now; one that has ended already is marked as such. */
-export function markStarted(pid: number): ProcessMark {
-  return markProcess(pid) ?? { pid, startTime: '', bootId: bootId() }
+/**
+ * Identifies a process that was just started. If it has already exited, the start time is empty.
+ */
+export function identifyStartedProcess(pid: number): ProcessIdentity {
+  return identifyProcess(pid) ?? { pid, startTime: '', bootId: bootId() }
 }
 
-/** Whether the marked process still lives. */
-export function isAlive(mark: ProcessMark): boolean {
-  return mark.bootId === bootId() && startTimeOf(mark.pid) === mark.startTime
+/** Whether the process is still running. */
+export function isAlive(identity: ProcessIdentity): boolean {
+  return identity.bootId === bootId() && readStartTime(identity.pid) === identity.startTime
 }
 
 /**
- * Whether the node went down after the marked process began: the machine, or the container that is
- * the node. With its first process all others end.
+ * Whether the node went down after the process started. That is true if the machine has rebooted,
+ * or if the node runs in a container whose init process is younger than this process.
  */
-export function isOfFormerRun({ bootId: boot, startTime }: ProcessMark): boolean {
+export function predatesNodeRestart({ bootId: boot, startTime }: ProcessIdentity): boolean {
   if (boot !== bootId()) return true
-  return startTime !== '' && Number(startTime) < Number(startTimeOf(1) ?? 0)
+  return startTime !== '' && Number(startTime) < Number(readStartTime(1) ?? 0)
 }
 
-/** Sends a signal if the marked process still lives. Returns false when it does not. */
-export function signalProcess(mark: ProcessMark, signalNumber: number): boolean {
-  if (!isAlive(mark)) return false
-  return kill(mark.pid, signalNumber)
+/** Sends a signal to the process. Returns false if it is no longer running. */
+export function signalProcess(identity: ProcessIdentity, signalNumber: number): boolean {
+  if (!isAlive(identity)) return false
+  return kill(identity.pid, signalNumber)
 }
 
-/** Kills what an ended task left behind: the rest of the process group that it led. */
-export function killOrphans(mark: ProcessMark): void {
-  if (mark.bootId !== bootId()) return
-  if (isAlive(mark)) killGroup(mark.pid)
-  else killGroupLeftBy(mark.pid)
+/** Kills the remaining members of the process group that an ended task led. */
+export function killOrphans(identity: ProcessIdentity): void {
+  if (identity.bootId !== bootId()) return
+  if (isAlive(identity)) killGroup(identity.pid)
+  else killOrphanedGroup(identity.pid)
 }
 
 /**
- * Kills what is left of the process group that an ended process of this boot led. The kernel does
- * not reuse the number while the group has members, so when no process has it, the group is ours or
- * empty.
+ * Kills the rest of the process group of a process that exited during this boot. The kernel does
+ * not reuse a PID while its group has members, so if no process has the PID, the group is either
+ * ours or empty.
  */
-export function killGroupLeftBy(pid: number): void {
+export function killOrphanedGroup(pid: number): void {
   const SIGKILL = 9
   if (!existsSync(`/proc/${pid}`)) kill(-pid, SIGKILL)
 }
 
 /**
- * Kills a process that is known to be alive, and the group that it may lead. Its number must be
- * reserved: it is our child, or its parent has not ended.
+ * Kills a running process and its process group, if it leads one. The PID must be safe from reuse:
+ * the process is our child, or its parent is still running.
  */
 export function killGroup(pid: number): void {
   const SIGKILL = 9
@@ -80,8 +80,8 @@ export function killGroup(pid: number): void {
   kill(pid, SIGKILL)
 }
 
-/** Reads a mark that was written as JSON. */
-export function decodeProcessMark(value: unknown): ProcessMark | undefined {
+/** Decodes an identity that was stored as JSON. */
+export function decodeProcessIdentity(value: unknown): ProcessIdentity | undefined {
   if (typeof value !== 'object' || value === null) return undefined
   if (!('pid' in value) || !('startTime' in value) || !('bootId' in value)) return undefined
   const { pid, startTime, bootId: boot } = value
@@ -91,8 +91,11 @@ export function decodeProcessMark(value: unknown): ProcessMark | undefined {
 }
 
 function kill(pid: number, signalNumber: number): boolean {
-  // kill(2): 0 is our own group, -1 every process there is, and 1 the machine's first.
-  assert(Number.isInteger(pid) && Math.abs(pid) > 1, `kill ${pid}: no single process or group`)
+  // In kill(2), 0 is our own group, -1 is every process, and 1 is init.
+  assert(
+    Number.isInteger(pid) && Math.abs(pid) > 1,
+    `kill ${pid}: expected a single process or group`,
+  )
   try {
     process.kill(pid, signalNumber)
     return true
@@ -102,13 +105,13 @@ function kill(pid: number, signalNumber: number): boolean {
   }
 }
 
-function startTimeOf(pid: number): string | undefined {
+function readStartTime(pid: number): string | undefined {
   let stat: string
   try {
     stat = readFileSync(`/proc/${pid}/stat`, 'latin1')
   } catch (error) {
     if (hasErrno(error, 'ENOENT', 'ESRCH')) return undefined
-    // Of another user's process, where `/proc` is mounted with `hidepid`.
+    // With `hidepid`, the processes of other users are not readable.
     if (pid === 1 && hasErrno(error, 'EACCES', 'EPERM')) return undefined
     throw error
   }
@@ -116,7 +119,7 @@ function startTimeOf(pid: number): string | undefined {
   return fields[0] === 'Z' || fields[0] === 'X' ? undefined : fields[START_TIME_INDEX]
 }
 
-/** Of the machine's boot: another one after each. */
+/** Returns the kernel's boot ID, which changes with every boot. */
 export function bootId(): string {
   return readFileSync(BOOT_ID_FILE, 'latin1').trim()
 }

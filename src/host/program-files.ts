@@ -1,6 +1,7 @@
 /**
- * What belongs to the program besides its code: the manifest and native addons. They are files of
- * the checkout or package, or parts of the single executable (`scripts/executable.ts`).
+ * Reads the files that ship with the program: the package manifest and the native binaries. They
+ * come from the checkout or package, or are assets of the single executable
+ * (`scripts/executable.ts`).
  */
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
@@ -8,13 +9,13 @@ import { constants, machine, tmpdir } from 'node:os'
 import { basename, join } from 'node:path'
 import { getAsset, getRawAsset, isSea } from 'node:sea'
 
-/** Where `scripts/build-native.sh` puts the addon, as seen from the package's root. */
+/** The output of `scripts/build-native.sh`, relative to the package root. */
 export const ADDON_PATH = `./build/native/netlink-${machine()}.node`
 
-/** Addons of the executable; `require` keeps those of a checkout or package. */
+/** Caches the addons of the single executable. In a checkout or package, `require` does that. */
 const loadedAddons = new Map<string, unknown>()
 
-/** `0.1.0`, from the package's manifest. */
+/** Returns the version in the package manifest. */
 export function packageVersion(): string {
   const text = isSea()
     ? getAsset('package.json', 'utf8')
@@ -23,9 +24,9 @@ export function packageVersion(): string {
 }
 
 /**
- * Loads a native addon; a second call gives the same one.
- * @param path from the package's root, as `./build/native/x.node`; the executable knows its name
- * @throws when it is missing or made for another machine
+ * Loads a native addon. Later calls return the same instance.
+ * @param path relative to the package root, such as `./build/native/x.node`
+ * @throws if the addon is missing or was built for another architecture
  */
 export function loadAddon(path: string): unknown {
   if (!isSea()) return createRequire(new URL('../../package.json', import.meta.url))(path)
@@ -39,23 +40,24 @@ function loadAsset(name: string): unknown {
   try {
     return loadBytes(bytes, name, '/dev/shm')
   } catch {
-    // Not there, not for this user, or mounted `noexec`.
+    // `/dev/shm` is missing, not writable, or mounted `noexec`.
     return loadBytes(bytes, name, tmpdir())
   }
 }
 
 /**
- * A program of ours, to be written where it can be run.
- * @param path as {@link loadAddon} takes it. @throws when it is missing
+ * Reads a bundled program, so that the caller can write it to an executable location.
+ * @param path as for {@link loadAddon}
+ * @throws if the program is missing
  */
 export function programBytes(path: string): Uint8Array {
   if (isSea()) return new Uint8Array(getRawAsset(basename(path)))
   return readFileSync(new URL(`../../${path}`, import.meta.url))
 }
 
-/** The linker wants a file; once it is loaded, the file is needed no more. */
-function loadBytes(bytes: Uint8Array, name: string, place: string): unknown {
-  const directory = mkdtempSync(join(place, 'skein-'))
+/** The dynamic linker needs a file, which can be deleted as soon as it is loaded. */
+function loadBytes(bytes: Uint8Array, name: string, parent: string): unknown {
+  const directory = mkdtempSync(join(parent, 'skein-'))
   try {
     const file = join(directory, name)
     writeFileSync(file, bytes, { mode: 0o700 })

@@ -8,13 +8,13 @@ import { COMMAND_OUTPUT_BYTES_MAX, runCommand, toolEnvironment } from './run-com
 import { maybeRunProgram } from './run-program.ts'
 import { testUnless } from '../base/testing/needs.ts'
 
-const lack = lackOfAddon()
+const missingAddon = checkAddon()
 
-// A signal takes Node's way, which is the only one without the addon.
-const WAYS = { 'the addon': undefined, child_process: new AbortController().signal }
+// Passing an abort signal selects `child_process`, the only method that works without the addon.
+const METHODS = { 'the addon': undefined, child_process: new AbortController().signal }
 
-for (const [way, signal] of Object.entries(WAYS)) {
-  test(`${way} gives a program its input, directory and environment, and what it said`, async (t) => {
+for (const [method, signal] of Object.entries(METHODS)) {
+  test(`${method} passes input, directory and environment to a program and returns its output`, async (t) => {
     const cwd = mkdtempSync(join(tmpdir(), 'skein-run-'))
     t.teardown(() => rmSync(cwd, { recursive: true }))
     const script = 'cat; pwd; echo "$LC_ALL $HOME" >&2; exit 3'
@@ -22,14 +22,14 @@ for (const [way, signal] of Object.entries(WAYS)) {
     t.deepEqual(result, { code: 3, stdout: `Grüße\n${cwd}\n`, stderr: 'C \n' })
   })
 
-  test(`${way} keeps words as they are, and input that nobody reads harms nothing`, async (t) => {
-    const words = ['', 'a b', '$HOME', '"']
-    const argv = ['sh', '-c', 'printf "%s|" "$@"', 'sh', ...words]
+  test(`${method} passes arguments unchanged and tolerates unread input`, async (t) => {
+    const args = ['', 'a b', '$HOME', '"']
+    const argv = ['sh', '-c', 'printf "%s|" "$@"', 'sh', ...args]
     const result = await runCommand(argv, { input: 'x'.repeat(1_000_000), signal })
     t.deepEqual(result, { code: 0, stdout: '|a b|$HOME|"|', stderr: '' })
   })
 
-  test(`${way} cuts a flood, and ends what takes too long`, async (t) => {
+  test(`${method} truncates excessive output and kills a program that times out`, async (t) => {
     const flood = await runCommand(['head', '-c', '1000000', '/dev/zero'], { signal })
     t.is(flood.code, 0)
     t.is(flood.stdout.length, COMMAND_OUTPUT_BYTES_MAX)
@@ -37,19 +37,19 @@ for (const [way, signal] of Object.entries(WAYS)) {
     t.is(slow.code, undefined)
   })
 
-  test(`${way} says when there is no such program or directory`, async (t) => {
+  test(`${method} reports a missing program or directory`, async (t) => {
     for (const [argv, cwd] of [
       [['no-such-program'], '/'],
       [['true'], '/no/such/place'],
     ] as const) {
       const error = await t.throwsAsync(runCommand(argv, { cwd, signal }))
-      t.like(error, { code: 'UNAVAILABLE', message: `${argv[0]}: cannot run it` })
+      t.like(error, { code: 'UNAVAILABLE', message: `${argv[0]}: could not be started` })
     }
   })
 }
 
-testUnless(lack)(
-  'a program that stays behind answers with a line, and goes on in its log',
+testUnless(missingAddon)(
+  'a detached program replies with one line and then writes to its log',
   async (t) => {
     const directory = mkdtempSync(join(tmpdir(), 'skein-run-'))
     t.teardown(() => rmSync(directory, { recursive: true }))
@@ -65,7 +65,7 @@ testUnless(lack)(
   },
 )
 
-function lackOfAddon(): { need: 'addon'; reason: string } | undefined {
+function checkAddon(): { need: 'addon'; reason: string } | undefined {
   try {
     loadAddon(ADDON_PATH)
     return undefined

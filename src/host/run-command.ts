@@ -1,33 +1,28 @@
 /**
- * Runs a host tool (`ip`, `nft`, `crun` …) to its end and gives what it said. Arguments are never
- * interpreted by a shell. Output is bounded: a tool that floods is cut, not trusted.
+ * Runs a host tool (`ip`, `nft`, `crun` …) to completion and returns its output. Arguments never
+ * pass through a shell, and excessive output is truncated.
  */
 import { spawn } from 'node:child_process'
 import type { SpawnOptions } from 'node:child_process'
 import { SwarmError } from '../base/errors.ts'
 import { maybeRunProgram } from './run-program.ts'
 
-/**
- * Longest run of a host tool, milliseconds; then SIGKILL. Everything we call answers in well under
- * 1 s.
- */
+/** A tool is killed after this long. Every tool that we call normally takes well under 1 s. */
 const COMMAND_TIMEOUT_MS = 20_000
 
-/** Most bytes kept of each output stream; the rest is dropped (`native/run.c` has it, too). */
+/** Maximum number of bytes kept per output stream. `native/run.c` has the same limit. */
 export const COMMAND_OUTPUT_BYTES_MAX = 256 * 1024
 
-/** Where tools are looked for when our own environment names no PATH. */
+/** The search path for host tools. */
 export const TOOL_PATH = '/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin'
 
-/** What a tool said and how it ended. */
 export interface CommandResult {
-  /** Undefined: ended by a signal. */
+  /** The exit code, or undefined if a signal killed the tool. */
   readonly code: number | undefined
   readonly stdout: string
   readonly stderr: string
 }
 
-/** How to run a tool. */
 interface CommandOptions {
   readonly input?: string
   readonly cwd?: string | undefined
@@ -38,16 +33,18 @@ interface CommandOptions {
 }
 
 /**
- * The environment that tools get: a path and nothing of ours. mount(8) is kept to mount(2), which
- * takes a page of options: from util-linux 2.39 on it would use the kernel's newer interface, which
- * takes 256 bytes, too few for the layers of some images.
+ * Returns a minimal environment for tools, with none of the daemon's variables. It forces mount(8)
+ * to use mount(2), which accepts a page of options. From util-linux 2.39 on, mount(8) would
+ * otherwise use the newer kernel API, whose limit of 256 bytes is too small for the layers of some
+ * images.
  */
 export function toolEnvironment(): Record<string, string> {
   return { PATH: TOOL_PATH, LC_ALL: 'C', LIBMOUNT_FORCE_MOUNT2: 'always' }
 }
 
 /**
- * Runs `argv` and resolves however it ends. @throws UNAVAILABLE when it cannot be started, ABORTED
+ * Runs `argv` and resolves whatever its exit code.
+ * @throws UNAVAILABLE if it cannot be started; ABORTED
  */
 export async function runCommand(
   argv: readonly string[],
@@ -62,7 +59,9 @@ export async function runCommand(
   return { code: result.code, stdout: result.output, stderr: result.errors }
 }
 
-/** Can be withdrawn by a signal, passes descriptors on, and needs no addon. */
+/**
+ * Uses `child_process`, which supports abort signals and descriptors and works without the addon.
+ */
 function spawnCommand(argv: readonly string[], options: CommandOptions): Promise<CommandResult> {
   const [file = '', ...args] = argv
   const { descriptors = [] } = options
@@ -80,20 +79,20 @@ function spawnCommand(argv: readonly string[], options: CommandOptions): Promise
     const stderr = collect(child.stderr)
     child.once('error', (cause) => {
       const code = options.signal?.aborted === true ? 'ABORTED' : 'UNAVAILABLE'
-      reject(new SwarmError(code, `${file}: cannot run it`, { cause }))
+      reject(new SwarmError(code, `${file}: could not be started`, { cause }))
     })
     child.once('close', (code) => {
       resolve({ code: code ?? undefined, stdout: stdout(), stderr: stderr() })
     })
-    // A tool that ends without reading its input is judged by its exit code, not by the broken
-    // pipe.
+    // If a tool exits without reading its input, its exit code counts and not the broken pipe.
     child.stdin?.on('error', () => {})
     child.stdin?.end(options.input)
   })
 }
 
 /**
- * Runs `argv`, which must succeed; gives its standard output. @throws RUNTIME_FAILED with its words
+ * Runs `argv` and returns its standard output.
+ * @throws RUNTIME_FAILED with the tool's error output if it fails
  */
 export async function runTool(
   argv: readonly string[],
@@ -101,9 +100,9 @@ export async function runTool(
 ): Promise<string> {
   const result = await runCommand(argv, options)
   if (result.code === 0) return result.stdout
-  const words = (result.stderr.trim() || result.stdout.trim()).slice(0, 2000)
-  const how = result.code === undefined ? 'was killed' : `exit code ${result.code}`
-  throw new SwarmError('RUNTIME_FAILED', `${argv[0]}: ${words === '' ? how : words}`)
+  const output = (result.stderr.trim() || result.stdout.trim()).slice(0, 2000)
+  const status = result.code === undefined ? 'was killed' : `exit code ${result.code}`
+  throw new SwarmError('RUNTIME_FAILED', `${argv[0]}: ${output === '' ? status : output}`)
 }
 
 function collect(stream: NodeJS.ReadableStream | null): () => string {

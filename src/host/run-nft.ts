@@ -1,40 +1,40 @@
 /**
- * Runs `nft`; nothing else does. A script is one transaction. It is for rules, which rarely change:
- * elements of sets go by netlink (`network/nft/`).
+ * The only module that runs `nft`. Each script is one transaction. It is used for rules, which
+ * rarely change; set elements are updated over netlink (`network/nft/`).
  */
 import { SwarmError, isSwarmError } from '../base/errors.ts'
 import { runCommand } from './run-command.ts'
 import type { CommandResult } from './run-command.ts'
 
 /**
- * Longest run, milliseconds; then SIGKILL. A host that is this slow has nftables all the same: what
- * is found at the start holds for the life of the daemon.
+ * `nft` is killed after this long. The timeout is generous because a slow host still has nftables,
+ * and the result of the start-up probe holds for as long as the daemon runs.
  */
 const NFT_TIMEOUT_MS = 120_000
-/** Exit code of `nsenter` when the tool that it is to start is not there. */
+/** The exit code of `nsenter` when the program to run does not exist. */
 const NOT_FOUND = 127
 
 /**
- * Runs a script, in the network namespace at the path `netns` or in this process's.
- * @throws UNAVAILABLE when there is no `nft`, RUNTIME_FAILED with its words
+ * Runs a script in the network namespace at `netns`, or in the current one.
+ * @throws UNAVAILABLE if `nft` is not installed; RUNTIME_FAILED with its error output
  */
 export async function runNft(script: string, netns?: string): Promise<void> {
   await run(['-f', '-'], script, netns)
 }
 
-/** What a command of `nft` prints. @throws as `runNft` */
-export function readNft(words: readonly string[], netns?: string): Promise<string> {
-  return run(words, '', netns)
+/** Runs an `nft` command and returns its output. @throws the same errors as `runNft` */
+export function readNft(args: readonly string[], netns?: string): Promise<string> {
+  return run(args, '', netns)
 }
 
-async function run(words: readonly string[], input: string, netns?: string): Promise<string> {
+async function run(args: readonly string[], input: string, netns?: string): Promise<string> {
   const enter = netns === undefined ? [] : ['nsenter', `--net=${netns}`]
-  const result = await start([...enter, 'nft', ...words], input)
+  const result = await start([...enter, 'nft', ...args], input)
   const { code, stdout, stderr } = result
   if (code === 0) return stdout
   if (code === NOT_FOUND) throw notInstalled()
-  const how = code === undefined ? 'was killed' : `exit code ${code}`
-  throw new SwarmError('RUNTIME_FAILED', `nft: ${stderr.trim() || how}`)
+  const status = code === undefined ? 'was killed' : `exit code ${code}`
+  throw new SwarmError('RUNTIME_FAILED', `nft: ${stderr.trim() || status}`)
 }
 
 async function start(argv: readonly string[], input: string): Promise<CommandResult> {
@@ -46,7 +46,7 @@ async function start(argv: readonly string[], input: string): Promise<CommandRes
 }
 
 function notInstalled(cause?: unknown): SwarmError {
-  return new SwarmError('UNAVAILABLE', 'nft: cannot run it; install the package nftables', {
+  return new SwarmError('UNAVAILABLE', 'nft: could not be started; install the nftables package', {
     cause,
   })
 }

@@ -1,36 +1,35 @@
 /**
- * Runs a program by the addon (`native/run.c`) instead of Node's `child_process`, which copies the
- * page tables of this process each time: with 100 MB of memory that stops all of JavaScript for
- * 15 ms, and a container's start takes five programs. Without the addon callers take `spawn`.
+ * Runs a program through the addon (`native/run.c`) instead of `child_process`, which copies this
+ * process's page tables on every spawn. With 100 MB of memory that blocks JavaScript for 15 ms, and
+ * starting a container runs five programs. Without the addon, callers fall back to `spawn`.
  */
 import { ADDON_PATH, loadAddon } from './program-files.ts'
 import { SwarmError } from '../base/errors.ts'
 
-/** What to run, and how. */
 interface ProgramRequest {
   readonly argv: readonly string[]
   readonly environment: Readonly<Record<string, string>>
   readonly cwd?: string | undefined
   readonly input?: string | undefined
-  /** Then SIGKILL. */
+  /** The program is killed after this long. */
   readonly timeoutMs: number
   /**
-   * Of a program that stays behind: it gets a session of its own and writes there, reads `input` on
-   * descriptor 4, and answers on descriptor 3 with a line, which is its `output`.
+   * If set, the program is detached: it gets its own session and writes to this file. It reads
+   * `input` from descriptor 4 and replies with one line on descriptor 3, which becomes its
+   * `output`.
    */
   readonly log?: string | undefined
 }
 
-/** How a program ended and what it said. */
 interface ProgramResult {
-  /** Undefined: ended by a signal. */
+  /** The exit code, or undefined if a signal killed the program. */
   readonly code: number | undefined
   readonly output: string
   readonly errors: string
 }
 
 interface Runner {
-  /** Rejects with an error that has the `errno` for which the program could not be started. */
+  /** Rejects with an error that has an `errno` if the program cannot be started. */
   run(
     words: Uint8Array,
     environment: Uint8Array,
@@ -41,7 +40,7 @@ interface Runner {
   ): Promise<readonly [code: number, output: Buffer, errors: Buffer]>
 }
 
-/** Undefined where there is no addon. @throws UNAVAILABLE when the program cannot be started */
+/** Returns undefined without the addon. @throws UNAVAILABLE if the program cannot be started */
 export function maybeRunProgram(request: ProgramRequest): Promise<ProgramResult> | undefined {
   const runner = maybeRunner()
   return runner === undefined ? undefined : runProgram(runner, request)
@@ -53,8 +52,8 @@ async function runProgram(runner: Runner, request: ProgramRequest): Promise<Prog
   const bytes = input === undefined ? null : new TextEncoder().encode(input)
   try {
     const [code, output, errors] = await runner.run(
-      zeroEnded(argv),
-      zeroEnded(variables),
+      nulTerminated(argv),
+      nulTerminated(variables),
       cwd,
       bytes,
       log,
@@ -66,17 +65,18 @@ async function runProgram(runner: Runner, request: ProgramRequest): Promise<Prog
       errors: errors.toString(),
     }
   } catch (cause) {
-    throw new SwarmError('UNAVAILABLE', `${argv[0]}: cannot run it`, { cause })
+    throw new SwarmError('UNAVAILABLE', `${argv[0]}: could not be started`, { cause })
   }
 }
 
-/** @throws TypeError for text that no program can be given */
-function zeroEnded(texts: readonly string[]): Uint8Array {
-  if (texts.some((text) => text.includes('\0'))) throw new TypeError('a zero byte in an argument')
-  return new TextEncoder().encode(texts.map((text) => `${text}\0`).join(''))
+/** @throws TypeError if a string contains a NUL byte */
+function nulTerminated(strings: readonly string[]): Uint8Array {
+  if (strings.some((text) => text.includes('\0')))
+    throw new TypeError('an argument contains a NUL byte')
+  return new TextEncoder().encode(strings.map((text) => `${text}\0`).join(''))
 }
 
-/** A missing addon is looked for again each time, which costs far less than a program. */
+/** Retries loading a missing addon on every call, which costs far less than running a program. */
 function maybeRunner(): Runner | undefined {
   try {
     return loadAddon(ADDON_PATH) as Runner

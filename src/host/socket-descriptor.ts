@@ -1,16 +1,16 @@
 /**
- * The number that the kernel knows a socket of Node by, which the addon's functions take, and who
- * reads from it. Node has no public way to them.
+ * Reaches into Node's private socket handle to get the file descriptor, which the addon needs, and
+ * to control who reads from it. Node has no public API for either.
  */
 import type { Server, Socket } from 'node:net'
 
-/** Undefined when the socket is closed. */
+/** Returns undefined if the socket is closed. */
 export function descriptorOf(socket: Socket | Server): number | undefined {
   const { _handle: handle } = socket as { readonly _handle?: { readonly fd?: number } | null }
   return handle?.fd === undefined || handle.fd < 0 ? undefined : handle.fd
 }
 
-/** What Node keeps of an open socket. */
+/** Node's internal handle for an open socket. */
 interface Handle {
   reading: boolean
   readStart(): void
@@ -18,8 +18,8 @@ interface Handle {
 }
 
 /**
- * Lets somebody else read from a socket, or Node again; its stream goes on as if nothing came.
- * False when that is so already, or the socket is closed.
+ * Stops or resumes Node's reading from a socket, so that other code can read from it. The stream
+ * simply sees no data while stopped. Returns false if nothing changed or the socket is closed.
  */
 export function setReading(socket: Socket, isReading: boolean): boolean {
   const { _handle: handle } = socket as unknown as { readonly _handle?: Handle | null }

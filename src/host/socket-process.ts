@@ -1,8 +1,8 @@
-/** Which process has a socket, from `/proc`. */
+/** Finds the process that owns a socket by searching `/proc`. */
 import { readdir, readlink } from 'node:fs/promises'
 import { systemCode } from '../base/storage-error.ts'
 
-/** Its pid; `likely` is looked at first. Undefined: none that this process may look into. */
+/** Returns the owner's PID, checking `likely` first, or undefined if no visible process owns it. */
 export async function processWithSocket(inode: number, likely = 0): Promise<number | undefined> {
   const all = (await readdir('/proc')).map(Number).filter((pid) => pid > 0)
   const others = all.filter((pid) => pid !== likely).toReversed()
@@ -14,13 +14,15 @@ export async function processWithSocket(inode: number, likely = 0): Promise<numb
 
 async function hasSocket(pid: number, inode: number): Promise<boolean> {
   const directory = `/proc/${pid}/fd`
-  const names = (await maybe(readdir(directory))) ?? []
-  const links = await Promise.all(names.map((name) => maybe(readlink(`${directory}/${name}`))))
+  const names = (await ignoreProcErrors(readdir(directory))) ?? []
+  const links = await Promise.all(
+    names.map((name) => ignoreProcErrors(readlink(`${directory}/${name}`))),
+  )
   return links.includes(`socket:[${inode}]`)
 }
 
-/** Undefined for what is gone by now, or another user's. */
-export async function maybe<T>(reading: Promise<T>): Promise<T | undefined> {
+/** Resolves to undefined if the `/proc` entry has disappeared or belongs to another user. */
+export async function ignoreProcErrors<T>(reading: Promise<T>): Promise<T | undefined> {
   try {
     return await reading
   } catch (error) {

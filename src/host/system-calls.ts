@@ -1,6 +1,6 @@
 /**
- * The system calls that Node lacks, through koffi, for writing trees of files. The daemon loads
- * this module on first use. Paths are bytes. Each call throws an error with the system's code.
+ * System calls for writing file trees that Node does not provide, called through koffi. The daemon
+ * loads this module on first use. Paths are bytes. Failures throw an error with the system's code.
  */
 import { constants } from 'node:os'
 import { getSystemErrorName } from 'node:util'
@@ -22,7 +22,7 @@ const getXattrCall = libc.func(
 const listXattrCall = libc.func('intptr_t llistxattr(const void *path, void *names, size_t size)')
 const syncCall = libc.func('int syncfs(int descriptor)')
 
-/** An error of the operating system, with the shape of Node's. */
+/** An operating system error with the same shape as Node's. */
 class SystemCallError extends Error {
   override readonly name = 'SystemCallError'
   readonly code: string
@@ -33,12 +33,11 @@ class SystemCallError extends Error {
   }
 }
 
-/** Makes `directory` the root of this process. The working directory stays where it is. */
+/** Calls chroot(2). The working directory does not change. */
 export function changeRoot(directory: string): void {
   check(chrootCall(cString(Buffer.from(directory))), 'chroot')
 }
 
-/** Kinds of special files. */
 export type SpecialFile =
   | {
       readonly type: 'characterDevice' | 'blockDevice'
@@ -47,7 +46,7 @@ export type SpecialFile =
     }
   | { readonly type: 'fifo' }
 
-/** Makes a special file. `mode` has permission bits only. */
+/** Creates a special file. `mode` contains only permission bits. */
 export function makeNode(path: Uint8Array, mode: number, node: SpecialFile): void {
   if (node.type === 'fifo') {
     check(mknodCall(cString(path), S_IFIFO | mode, 0), 'mknod')
@@ -57,7 +56,7 @@ export function makeNode(path: Uint8Array, mode: number, node: SpecialFile): voi
   check(mknodCall(cString(path), format | mode, deviceNumber(node)), 'mknod')
 }
 
-/** Sets an extended attribute of the file itself, not of what a symbolic link names. */
+/** Sets an extended attribute without following a symbolic link. */
 export function setXattr(path: Uint8Array, name: string, value: Uint8Array): void {
   const bytes = Buffer.from(value)
   check(
@@ -66,29 +65,36 @@ export function setXattr(path: Uint8Array, name: string, value: Uint8Array): voi
   )
 }
 
-/** Whether the file itself has an extended attribute that this process may see. */
+/** Whether a file has an extended attribute visible to this process. Does not follow links. */
 export function hasXattr(path: Uint8Array, name: string): boolean {
   const size: unknown = getXattrCall(cString(path), cString(Buffer.from(name)), null, 0)
   return Number(size) >= 0
 }
 
-/** The extended attributes of the file itself; none on a file system that has none. */
+/** Reads a file's extended attributes, if its file system supports them. Does not follow links. */
 export function readXattrs(path: Uint8Array): Map<string, Uint8Array> {
-  const list = filled('llistxattr', (into, size) => listXattrCall(cString(path), into, size))
+  const list = callWithBuffer('llistxattr', (target, size) =>
+    listXattrCall(cString(path), target, size),
+  )
   const names = list.toString().split('\0').slice(0, -1)
   return new Map(
     names.map((name) => {
       const key = cString(Buffer.from(name))
       return [
         name,
-        filled('lgetxattr', (into, size) => getXattrCall(cString(path), key, into, size)),
+        callWithBuffer('lgetxattr', (target, size) =>
+          getXattrCall(cString(path), key, target, size),
+        ),
       ]
     }),
   )
 }
 
-/** For calls that report the size they need when they are given no buffer. */
-function filled(name: string, call: (into: Buffer | null, size: number) => unknown): Buffer {
+/** Runs a call once without a buffer to learn the size it needs, then again with one. */
+function callWithBuffer(
+  name: string,
+  call: (target: Buffer | null, size: number) => unknown,
+): Buffer {
   const size = Number(call(null, 0))
   if (size === 0 || (size < 0 && koffi.errno() === constants.errno.ENOTSUP)) return Buffer.alloc(0)
   const buffer = Buffer.alloc(Math.max(0, size))
@@ -96,12 +102,12 @@ function filled(name: string, call: (into: Buffer | null, size: number) => unkno
   return buffer
 }
 
-/** Writes the whole file system that holds `descriptor` to the disk. */
+/** Flushes the whole file system that holds `descriptor`. */
 export function syncFileSystem(descriptor: number): void {
   check(syncCall(descriptor), 'syncfs')
 }
 
-/** Linux' encoding of a device number (glibc `gnu_dev_makedev`). */
+/** Encodes a Linux device number, like glibc's `gnu_dev_makedev`. */
 function deviceNumber({
   major,
   minor,

@@ -14,7 +14,7 @@ import { subnetOf } from '../base/ipv4.ts'
 import {
   NAMESPACE_DIRECTORY,
   kernelNames,
-  macOfTask,
+  taskMac,
   namespaceName,
   probeBridgeName,
   vethName,
@@ -66,7 +66,7 @@ export class BridgeTaskNetworks implements TaskNetworks {
     await this.#ensureBridge(networking.bridge, `${networking.gateway}/${prefix}`)
     const namespace = namespaceName(taskId)
     const veth = vethName(taskId)
-    const peer = `peer name eth0 address ${macOfTask(networking.cidr)} netns ${namespace}`
+    const peer = `peer name eth0 address ${taskMac(networking.cidr)} netns ${namespace}`
     await ip([
       `netns add ${namespace}`,
       `link add ${veth} up master ${networking.bridge} type veth ${peer}`,

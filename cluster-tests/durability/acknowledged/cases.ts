@@ -5,7 +5,7 @@
 import { readFileSync } from 'node:fs'
 import test from 'ava'
 import type { ExecutionContext } from 'ava'
-import { isAlive, markProcess } from '../../../src/host/process-identity.ts'
+import { isAlive, identifyProcess } from '../../../src/host/process-identity.ts'
 import { lackOf, testUnless } from '../../../src/base/testing/needs.ts'
 import { dockerArchive, tarOf } from '../../../src/image/testing/image-fixtures.ts'
 import { api, skeinOk, until } from '../../../scripts/daemon-process.ts'
@@ -318,7 +318,7 @@ const SWARM_CASES = {
         return (await node.swarm.tasks(node.daemon)).find(({ Status }) => Status.State === state)
       })
     const task = await untilTask('running')
-    const monitor = markProcess(Number(readFileSync(node.path(`tasks/${task.ID}/monitor.pid`))))
+    const monitor = identifyProcess(Number(readFileSync(node.path(`tasks/${task.ID}/monitor.pid`))))
     await node.cutAfter(async () => {
       await node.daemon.kill()
       node.hostFile('go', '')

@@ -12,8 +12,8 @@ const SYNC_TIMEOUT_MS = 60 * 60_000
 export async function makeDirectoryDurably(path: string, mode: number): Promise<void> {
   const topmost = await mkdir(path, { recursive: true, mode })
   if (topmost === undefined) return
-  for (let made = path; made.length >= topmost.length; made = dirname(made)) {
-    await syncPath(dirname(made))
+  for (let created = path; created.length >= topmost.length; created = dirname(created)) {
+    await syncPath(dirname(created))
   }
 }
 

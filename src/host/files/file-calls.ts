@@ -1,7 +1,7 @@
 /**
- * The system calls behind `rooted-files.ts`, in two flavours. The daemon must never block on a
- * disk or a file server, so its calls go through the thread pool. The child that unpacks layers has
- * nothing else to do and makes them directly, which is much faster for small files.
+ * The system calls behind `rooted-files.ts`, in two flavours. The daemon must never block on a disk
+ * or a file server, so its calls go through the thread pool. The child process that unpacks layers
+ * has nothing else to do, so it makes blocking calls, which are much faster for small files.
  */
 import fs from 'node:fs'
 import type { PathLike, Stats } from 'node:fs'
@@ -10,11 +10,11 @@ import { hasErrno } from '../../base/json-file.ts'
 
 type Result<T = void> = T | Promise<T>
 
-/** Node's functions of the same names. Names that they return are byte strings. */
+/** The `node:fs` functions of the same names. File names are returned as byte strings. */
 export interface FileCalls {
-  /** Where this process finds its `/proc/self/fd`. */
+  /** The path at which this process can reach `/proc/self/fd`. */
   readonly descriptors: string
-  /** Undefined if there is no such file. */
+  /** Returns undefined if the file does not exist. */
   lstat(path: PathLike): Result<Stats | undefined>
   open(path: PathLike, flags: number, mode: number): Result<number>
   close(descriptor: number): Result

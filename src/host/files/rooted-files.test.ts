@@ -19,35 +19,35 @@ function makeFiles({ root, host }: RaceScene): void {
 }
 
 test.serial('links and .. are resolved inside the root', async (t) => {
-  await using scene = new RaceScene()
-  makeFiles(scene)
+  await using fixture = new RaceScene()
+  makeFiles(fixture)
   for (const path of ['/absolute/passwd', 'up/etc/passwd', '/etc/../../etc/passwd']) {
-    await using place = await findInRoot(scene.root, path, { followsLast: true })
-    t.is(place.path, 'etc/passwd')
-    t.is(await readTextInRoot(scene.root, path), 'own')
+    await using location = await findInRoot(fixture.root, path, { followsLast: true })
+    t.is(location.path, 'etc/passwd')
+    t.is(await readTextInRoot(fixture.root, path), 'own')
   }
-  await using link = await findInRoot(scene.root, '/host', { followsLast: false })
+  await using link = await findInRoot(fixture.root, '/host', { followsLast: false })
   t.true(link.stats?.isSymbolicLink())
   t.is(await openFile(link), undefined)
 })
 
 test.serial('a path that does not lead to a regular file reads as empty', async (t) => {
-  await using scene = new RaceScene()
-  makeFiles(scene)
+  await using fixture = new RaceScene()
+  makeFiles(fixture)
   for (const path of ['/host', '/beside', '/loop', '/etc', '/pipe', '/none/passwd', '/pipe/x']) {
-    t.is(await readTextInRoot(scene.root, path), '', path)
+    t.is(await readTextInRoot(fixture.root, path), '', path)
   }
 })
 
-test.serial('failed lookups say why, and no lookup leaks a descriptor', async (t) => {
-  await using scene = new RaceScene()
-  makeFiles(scene)
+test.serial('failed lookups report the reason, and no lookup leaks a descriptor', async (t) => {
+  await using fixture = new RaceScene()
+  makeFiles(fixture)
   const before = readdirSync('/proc/self/fd').length
-  const find = (path: string) => findInRoot(scene.root, path, { followsLast: true })
+  const find = (path: string) => findInRoot(fixture.root, path, { followsLast: true })
   await t.throwsAsync(find('/etc/none/x'), { code: 'NOT_FOUND', message: /no such file/ })
   await t.throwsAsync(find('/etc/passwd/x'), { code: 'NOT_FOUND', message: /not a directory/ })
   await t.throwsAsync(find('/loop'), { code: 'INVALID_ARGUMENT', message: /too many symbolic/ })
-  t.is(await openInRoot(scene.root, '/etc/passwd'), undefined)
+  t.is(await openInRoot(fixture.root, '/etc/passwd'), undefined)
   for (const path of ['/', '/absolute/passwd']) await (await find(path))[Symbol.asyncDispose]()
   t.is(readdirSync('/proc/self/fd').length, before)
 })
@@ -57,12 +57,12 @@ for (const [swapped, target] of [
   ['etc/secret', 'secret'],
 ] as const) {
   test.serial(`the host is not read when ${swapped} is swapped for a symbolic link`, async (t) => {
-    await atEveryStep(async (scene, race) => {
-      mkdirSync(`${scene.root}/etc`)
-      writeFileSync(`${scene.root}/etc/secret`, 'own')
+    await atEveryStep(async (fixture, race) => {
+      mkdirSync(`${fixture.root}/etc`)
+      writeFileSync(`${fixture.root}/etc/secret`, 'own')
       const result = await race(
-        () => readTextInRoot(scene.root, '/etc/secret'),
-        () => scene.swap(swapped, target),
+        () => readTextInRoot(fixture.root, '/etc/secret'),
+        () => fixture.swap(swapped, target),
       )
       t.regex(result.status === 'fulfilled' ? result.value : String(result.reason), /^(own)?$/)
     })

@@ -1,6 +1,6 @@
 /**
  * Copies a tree into a directory that running containers may share. cp(1) writes by path, so it
- * would follow a symbolic link that one of them puts in its way.
+ * would follow a symbolic link that a container had planted.
  */
 import { hasErrno } from '../../base/json-file.ts'
 import { Directory } from './rooted-files.ts'
@@ -9,16 +9,16 @@ import { TreeReader } from './tree-reader.ts'
 import { TreeWriter } from './tree-writer.ts'
 
 /**
- * Gives `target` the files of `source`, and its owner and mode. Keeps owners, times, hard links,
- * holes, and extended attributes where the target's file system has them.
+ * Copies the contents, owner and mode of `source` to `target`. Preserves owners, times, hard links
+ * and holes, and extended attributes if the target's file system supports them.
  */
 export async function copyTree(source: Directory, target: string): Promise<void> {
   await using root = await Directory.openRoot(target)
   const rules = { setsOwners: process.geteuid?.() === 0, makesHoles: true, makeNode }
   await using writer = new TreeWriter(root, { ...rules, setXattr: copyXattr })
   const items = new TreeReader().read(await source.entry('.'), '.')
-  for await (const { entry, place, content } of items) {
-    const xattrs = readXattrs(place.directory.at(place.name))
+  for await (const { entry, location, content } of items) {
+    const xattrs = readXattrs(location.directory.at(location.name))
     await writer.create({ ...entry, xattrs }, await writer.locate(entry.path))
     for await (const chunk of content ?? []) await writer.write(chunk)
     await writer.end()
@@ -27,7 +27,7 @@ export async function copyTree(source: Directory, target: string): Promise<void>
 }
 
 function copyXattr(path: Uint8Array, name: string, value: Uint8Array): void {
-  // SELinux labels belong to the place, not to the file.
+  // SELinux labels depend on the destination, so they are not copied.
   if (name === 'security.selinux') return
   try {
     setXattr(path, name, value)

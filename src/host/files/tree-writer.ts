@@ -1,22 +1,22 @@
 /**
- * The one extractor: writes the entries of an archive below an untrusted root, through descriptors
- * (`rooted-files.ts`). Layers, `cp`, volume restores and the first files of a volume differ only in
- * their {@link WriteRules}.
+ * The only archive extractor. It writes entries below an untrusted root, through descriptors
+ * (`rooted-files.ts`). Layers, `cp`, volume restores and volume seeding differ only in their
+ * {@link WriteRules}.
  *
- * - `..` in an entry's name cannot climb above the target directory. A parent that is a symbolic
- *   link is legal (merged /usr) and is followed inside the root. Missing parents are created.
- * - What exists is removed first, but a directory stays for a directory.
+ * - `..` in an entry's name cannot climb above the target directory. A parent may be a symbolic
+ *   link (merged /usr), which is followed inside the root. Missing parents are created.
+ * - An existing file is removed first, unless both it and the new entry are directories.
  * - The owner is set first, because chown(2) clears setuid bits and capabilities. Modes and times
  *   of directories are set last.
  */
 import { constants } from 'node:fs'
 import { assert } from '../../base/assert.ts'
 import { SwarmError } from '../../base/errors.ts'
-import { nowhere, textOf } from './rooted-files.ts'
-import type { Directory, OpenPlace, Place } from './rooted-files.ts'
+import { ignoreUnresolved, fromByteString } from './rooted-files.ts'
+import type { Directory, OpenLocation, FileLocation } from './rooted-files.ts'
 import type { SpecialFile } from '../system-calls.ts'
 
-/** `NAME_MAX` of Linux. */
+/** Linux's `NAME_MAX`. */
 const NAME_BYTES_MAX = 255
 const CREATE_FLAGS =
   constants.O_WRONLY | constants.O_CREAT | constants.O_EXCL | constants.O_NOFOLLOW
@@ -33,7 +33,7 @@ export interface TreeEntry {
   /** Empty unless it is a symbolic or hard link. */
   readonly linkPath: string
   readonly sizeBytes: number
-  /** Permission bits with setuid, setgid and sticky. */
+  /** Permission bits, including setuid, setgid and sticky. */
   readonly mode: number
   readonly uid: number
   readonly gid: number
@@ -43,17 +43,16 @@ export interface TreeEntry {
   readonly xattrs?: ReadonlyMap<string, Uint8Array>
 }
 
-/** The choices that each user of the writer makes. */
 export interface WriteRules {
-  /** The directory that entries are relative to, from the root. Default: the root. */
+  /** The directory that entries are relative to, as a path from the root. Defaults to the root. */
   readonly target?: string
-  /** Whether entries get their owner, which requires root. */
+  /** Whether to set the owner of each entry, which requires root. */
   readonly setsOwners: boolean
   /** Whether pages of zeros become holes, so that a small archive of zeros cannot fill a disk. */
   readonly makesHoles: boolean
   /** mknod(2), which Node lacks. */
   readonly makeNode: (path: Uint8Array, mode: number, node: SpecialFile) => void | Promise<void>
-  /** Without it, extended attributes are ignored. */
+  /** If omitted, extended attributes are ignored. */
   readonly setXattr?: (path: Uint8Array, name: string, value: Uint8Array) => void
   /** Called with the resolved path of each parent that had to be created. */
   readonly onImplied?: (path: string) => void
@@ -62,10 +61,10 @@ export interface WriteRules {
 interface OpenFile {
   readonly descriptor: number
   readonly entry: TreeEntry
-  readonly place: Place
+  readonly location: FileLocation
   /** Offset of the next byte. */
   position: number
-  /** The end of what has been written: less than `position` after a hole. */
+  /** The end of the written data, which is less than `position` after a hole. */
   sizeBytes: number
 }
 
@@ -75,20 +74,23 @@ export class TreeWriter implements AsyncDisposable {
   readonly #rules: WriteRules
   /** Directories whose mode and time are set at the end, by resolved path. */
   readonly #directories = new Map<string, Pick<TreeEntry, 'mode' | 'modifiedSeconds'>>()
-  /** The previous entry's parent, which most entries share, and its unresolved path. */
+  /** Caches the previous entry's parent, which most entries share, and its unresolved path. */
   #parent: Directory | undefined
   #parentPath: string | undefined
   #file: OpenFile | undefined
 
-  /** The root stays the caller's to close. */
+  /** The caller remains responsible for closing `root`. */
   constructor(root: Directory, rules: WriteRules) {
     this.#root = root
     this.#rules = rules
   }
 
-  /** Where an entry goes; valid until the next call. Creates parents. @throws INVALID_ARGUMENT */
-  async locate(path: string): Promise<Place> {
-    assert(this.#file === undefined, 'the previous entry has ended')
+  /**
+   * Resolves an entry's path and creates missing parents. The result is valid until the next call.
+   * @throws INVALID_ARGUMENT
+   */
+  async locate(path: string): Promise<FileLocation> {
+    assert(this.#file === undefined, 'the previous entry must be ended first')
     const names = entryNames(path)
     const name = names.pop() ?? '.'
     const parentPath = [this.#rules.target ?? '', ...names].join('/')
@@ -103,23 +105,23 @@ export class TreeWriter implements AsyncDisposable {
   }
 
   /** Creates the entry, replacing any existing file. @throws INVALID_ARGUMENT, system errors */
-  async create(entry: TreeEntry, place: Place): Promise<void> {
+  async create(entry: TreeEntry, location: FileLocation): Promise<void> {
     const { calls } = this.#root
     const { type, mode, modifiedSeconds } = entry
-    if (type === 'hardlink') return this.#link(entry, place)
-    const isKept = type === 'directory' && place.stats?.isDirectory() === true
-    if (place.stats !== undefined && !isKept) await this.remove(place)
-    const path = place.directory.at(place.name)
+    if (type === 'hardlink') return this.#link(entry, location)
+    const isKept = type === 'directory' && location.stats?.isDirectory() === true
+    if (location.stats !== undefined && !isKept) await this.remove(location)
+    const path = location.directory.at(location.name)
     switch (type) {
       case 'file': {
         const descriptor = await calls.open(path, CREATE_FLAGS, PRIVATE_FILE)
-        this.#file = { descriptor, entry, place, position: 0, sizeBytes: 0 }
+        this.#file = { descriptor, entry, location, position: 0, sizeBytes: 0 }
         return
       }
       case 'directory':
         if (!isKept) await calls.mkdir(path, (mode & PERMISSIONS) | OWNER_DIRECTORY)
-        this.#directories.delete(place.path)
-        this.#directories.set(place.path, { mode, modifiedSeconds })
+        this.#directories.delete(location.path)
+        this.#directories.set(location.path, { mode, modifiedSeconds })
         break
       case 'symlink':
         await calls.symlink(Buffer.from(entry.linkPath, 'latin1'), path)
@@ -132,29 +134,31 @@ export class TreeWriter implements AsyncDisposable {
       default:
         return type satisfies never
     }
-    await this.#setMetadata(entry, place)
+    await this.#setMetadata(entry, location)
   }
 
-  /** Removes what is in the place, if anything. @throws INVALID_ARGUMENT for the target itself */
-  async remove({ directory, name, path, stats }: Place): Promise<void> {
+  /** Removes the file at a location, if any. @throws INVALID_ARGUMENT for the target itself */
+  async remove({ directory, name, path, stats }: FileLocation): Promise<void> {
     if (stats === undefined) return
     if (name === '.') throw badEntry('the root is not a directory')
-    // The same path may lead elsewhere from now on.
+    // The cached parent path may now resolve to a different directory.
     if (stats.isDirectory() || stats.isSymbolicLink()) this.#parentPath = undefined
     await directory.remove(name)
     if (!stats.isDirectory()) return
-    for (const each of this.#directories.keys()) {
-      if (isWithin(each, path)) this.#directories.delete(each)
+    for (const child of this.#directories.keys()) {
+      if (isWithin(child, path)) this.#directories.delete(child)
     }
   }
 
-  /** Appends to the current file. Content of an entry that was not created is dropped. */
+  /** Appends to the current file. The content of an entry that was not created is discarded. */
   async write(bytes: Uint8Array): Promise<void> {
     const file = this.#file
     if (file === undefined) return
     const { descriptor, position } = file
-    const all = this.#rules.makesHoles ? nonzero(bytes, position) : [[0, bytes.length] as const]
-    for (const [start, end] of all) {
+    const ranges = this.#rules.makesHoles
+      ? nonZeroRanges(bytes, position)
+      : [[0, bytes.length] as const]
+    for (const [start, end] of ranges) {
       for (let done = start; done < end;) {
         done += await this.#root.calls.write(descriptor, bytes.subarray(done, end), position + done)
       }
@@ -168,16 +172,16 @@ export class TreeWriter implements AsyncDisposable {
     if (this.#file !== undefined) this.#file.position += sizeBytes
   }
 
-  /** The entry's content is complete. */
+  /** Finishes the current file by setting its metadata and closing it. */
   async end(): Promise<void> {
     if (this.#file === undefined) return
     const { calls } = this.#root
-    const { descriptor, entry, place, position, sizeBytes } = this.#file
+    const { descriptor, entry, location, position, sizeBytes } = this.#file
     this.#file = undefined
     try {
       if (sizeBytes < position) await calls.ftruncate(descriptor, position)
       if (this.#rules.setsOwners) await calls.fchown(descriptor, entry.uid, entry.gid)
-      this.#setXattrs(entry, place)
+      this.#setXattrs(entry, location)
       await calls.fchmod(descriptor, entry.mode)
       await calls.futimes(descriptor, entry.modifiedSeconds, entry.modifiedSeconds)
     } finally {
@@ -185,13 +189,15 @@ export class TreeWriter implements AsyncDisposable {
     }
   }
 
-  /** The tree is complete. */
+  /** Finishes the tree by setting the modes and times of its directories. */
   async finish(): Promise<void> {
     for (const [path, { mode, modifiedSeconds }] of [...this.#directories].toReversed()) {
-      await using place = await this.#root.find(path, { followsLast: false }).catch(nowhere)
+      await using location = await this.#root
+        .find(path, { followsLast: false })
+        .catch(ignoreUnresolved)
       // A running container may have removed or replaced it.
-      if (place?.stats?.isDirectory() !== true) continue
-      const { directory, name } = place
+      if (location?.stats?.isDirectory() !== true) continue
+      const { directory, name } = location
       await directory.calls.lutimes(directory.at(name), modifiedSeconds, modifiedSeconds)
       await directory.chmod(name, mode)
     }
@@ -210,40 +216,46 @@ export class TreeWriter implements AsyncDisposable {
     await parent?.[Symbol.asyncDispose]()
   }
 
-  /** The target is checked before anything is removed. */
-  async #link({ path, linkPath }: TreeEntry, place: Place): Promise<void> {
+  /** Creates a hard link. The target is checked before anything is removed. */
+  async #link({ path, linkPath }: TreeEntry, location: FileLocation): Promise<void> {
     await using target = await findEntry(this.#root, linkPath, this.#rules.target)
-    const subject = `hard link target ${textOf(linkPath)}`
+    const subject = `hard link target ${fromByteString(linkPath)}`
     if (target?.stats === undefined) throw badEntry(`${subject} does not exist`)
     if (target.stats.isDirectory()) throw badEntry(`${subject} is a directory`)
-    if (target.path === place.path) throw badEntry(`hard link ${textOf(path)} points to itself`)
-    await this.remove(place)
-    await this.#root.calls.link(target.directory.at(target.name), place.directory.at(place.name))
+    if (target.path === location.path)
+      throw badEntry(`hard link ${fromByteString(path)} points to itself`)
+    await this.remove(location)
+    await this.#root.calls.link(
+      target.directory.at(target.name),
+      location.directory.at(location.name),
+    )
   }
 
-  /** For everything but regular files, which are still open at that point. */
-  async #setMetadata(entry: TreeEntry, place: Place): Promise<void> {
-    const { directory, name } = place
+  /** Sets the metadata of an entry that is not a regular file; `end` handles those. */
+  async #setMetadata(entry: TreeEntry, location: FileLocation): Promise<void> {
+    const { directory, name } = location
     const path = directory.at(name)
     if (this.#rules.setsOwners) await directory.calls.lchown(path, entry.uid, entry.gid)
-    this.#setXattrs(entry, place)
+    this.#setXattrs(entry, location)
     if (entry.type === 'directory') return
     if (entry.type !== 'symlink') await directory.chmod(name, entry.mode)
     await directory.calls.lutimes(path, entry.modifiedSeconds, entry.modifiedSeconds)
   }
 
-  #setXattrs({ xattrs }: TreeEntry, { directory, name }: Place): void {
+  #setXattrs({ xattrs }: TreeEntry, { directory, name }: FileLocation): void {
     for (const [key, value] of xattrs ?? []) this.#rules.setXattr?.(directory.at(name), key, value)
   }
 }
 
-/** Looks up an entry's path without creating anything; undefined if its parent is missing. */
+/** Looks up an entry's path without creating anything. Returns undefined if a parent is missing. */
 export function findEntry(
   root: Directory,
   path: string,
   target = '',
-): Promise<OpenPlace | undefined> {
-  return root.find([target, ...entryNames(path)].join('/'), { followsLast: false }).catch(nowhere)
+): Promise<OpenLocation | undefined> {
+  return root
+    .find([target, ...entryNames(path)].join('/'), { followsLast: false })
+    .catch(ignoreUnresolved)
 }
 
 /** Whether a resolved path is `directory` or a path inside it. */
@@ -251,7 +263,7 @@ export function isWithin(path: string, directory: string): boolean {
   return path === directory || path.startsWith(`${directory}/`)
 }
 
-/** The names in an entry's path, without `.` and `..`. @throws INVALID_ARGUMENT */
+/** Splits an entry's path into components, resolving `.` and `..`. @throws INVALID_ARGUMENT */
 function entryNames(path: string): string[] {
   if (path.includes('\0')) throw badEntry('a path contains a NUL byte')
   const names: string[] = []
@@ -270,10 +282,10 @@ function badEntry(reason: string): SwarmError {
 }
 
 /**
- * The stretches of `bytes`, which go to `position` in a file, that are not pages of zeros.
- * @yields their starts and ends
+ * Finds the parts of `bytes`, to be written at `position`, that are not pages of zeros.
+ * @yields the start and end of each part
  */
-function* nonzero(bytes: Uint8Array, position: number): Generator<readonly [number, number]> {
+function* nonZeroRanges(bytes: Uint8Array, position: number): Generator<readonly [number, number]> {
   let start = 0
   for (let page = 0; page < bytes.length;) {
     const end = Math.min(bytes.length, page + PAGE_BYTES - ((position + page) % PAGE_BYTES))

@@ -8,11 +8,11 @@ import { SwarmError } from '../../base/errors.ts'
 import { descriptorOf } from '../socket-descriptor.ts'
 import type { Native } from '../addon.ts'
 
-/** `KEEPER_VERSION` of `native/keeper/keeper.h`. */
+/** Must match `KEEPER_VERSION` in `native/keeper/keeper.h`. */
 const VERSION = 2
 
-/** Longest wait for a keeper's first answer, milliseconds. */
-const ANSWER_TIMEOUT_MS = 15_000
+/** Timeout for a keeper's first reply. */
+const REPLY_TIMEOUT_MS = 15_000
 
 /**
  * A keeper of version 1 hangs up on new connections while DNS queries use all its slots. A query
@@ -21,11 +21,11 @@ const ANSWER_TIMEOUT_MS = 15_000
 const BUSY_ATTEMPTS = 1_500
 const BUSY_PAUSE_MS = 10
 
-/** Version 1 ignores the first line. Every version answers the second with an error. */
+/** Version 1 ignores the first line. Every version replies to the second with an error. */
 const GREETING = 'version\nlisten nothing\n'
 
 /** A connection that the keeper has accepted. */
-export class KeeperLink {
+export class KeeperConnection {
   /** Whether the keeper is older than the one that this daemon would start. */
   readonly isOutdated: boolean
   readonly #path: string
@@ -38,26 +38,26 @@ export class KeeperLink {
   }
 
   /** Returns undefined if no keeper listens at `path`. @throws UNAVAILABLE */
-  static async connect(path: string): Promise<KeeperLink | undefined> {
+  static async connect(path: string): Promise<KeeperConnection | undefined> {
     for (let attempt = 0; attempt < BUSY_ATTEMPTS; attempt++) {
       const socket = await dial(path)
       if (socket === undefined) return undefined
       const version = await greet(socket, path)
-      if (version !== undefined) return new KeeperLink(path, socket, version)
+      if (version !== undefined) return new KeeperConnection(path, socket, version)
       await sleep(BUSY_PAUSE_MS)
     }
-    throw new SwarmError('UNAVAILABLE', `keeper ${path}: refuses every connection`)
+    throw new SwarmError('UNAVAILABLE', `keeper ${path}: keeps closing new connections`)
   }
 
   /** Sends one command. @throws INVALID_ARGUMENT if it is not a single line */
   send(command: string): void {
-    const line = lineOf(command)
+    const line = toLine(command)
     if (this.#socket.writable) this.#socket.write(line)
   }
 
-  /** A descriptor of the keeper's socket `what`, which the caller must close. */
-  async borrow(native: Native, what: string): Promise<number> {
-    const request = Buffer.from(lineOf(`listen ${what}`))
+  /** Returns a descriptor of the keeper's socket `socketName`, which the caller must close. */
+  async borrow(native: Native, socketName: string): Promise<number> {
+    const request = Buffer.from(toLine(`listen ${socketName}`))
     for (let attempt = 1; ; attempt++) {
       try {
         return await native.borrow(this.#path, request)
@@ -68,7 +68,7 @@ export class KeeperLink {
     }
   }
 
-  /** The keeper's process id; undefined if it has ended or runs in another PID namespace. */
+  /** Returns the keeper's PID, or undefined if it has exited or is in another PID namespace. */
   pid(native: Native): number | undefined {
     const fd = descriptorOf(this.#socket)
     return fd === undefined ? undefined : native.peer(fd)[0] || undefined
@@ -94,7 +94,7 @@ export class KeeperLink {
   }
 }
 
-function lineOf(command: string): string {
+function toLine(command: string): string {
   if (!/[\n\0]/.test(command)) return `${command}\n`
   throw new SwarmError('INVALID_ARGUMENT', `keeper: ${JSON.stringify(command)} is not one line`)
 }
@@ -112,24 +112,24 @@ async function dial(path: string): Promise<Socket | undefined> {
   } catch (cause) {
     const { code } = cause as NodeJS.ErrnoException
     if (code === 'ENOENT' || code === 'ECONNREFUSED') return undefined
-    throw new SwarmError('UNAVAILABLE', `keeper ${path}: cannot be called`, { cause })
+    throw new SwarmError('UNAVAILABLE', `keeper ${path}: cannot connect`, { cause })
   }
-  // The keeper has gone; `close` follows.
+  // An error means that the keeper has exited, and `close` follows.
   socket.on('error', () => {})
   return socket
 }
 
-/** The keeper's version, or undefined if it hangs up. @throws UNAVAILABLE if it stays silent */
+/** Returns the keeper's version, or undefined if it hangs up. @throws UNAVAILABLE on a timeout */
 function greet(socket: Socket, path: string): Promise<number | undefined> {
   const { promise, resolve, reject } = Promise.withResolvers<number | undefined>()
-  socket.setTimeout(ANSWER_TIMEOUT_MS, () => {
-    reject(new SwarmError('UNAVAILABLE', `keeper ${path}: does not answer`))
+  socket.setTimeout(REPLY_TIMEOUT_MS, () => {
+    reject(new SwarmError('UNAVAILABLE', `keeper ${path}: timed out waiting for a reply`))
     socket.destroy()
   })
-  let answer = ''
+  let reply = ''
   socket.setEncoding('latin1').on('data', (text: string) => {
-    answer += text
-    if (/^error \d+\n/m.test(answer)) resolve(Number(/^version (\d+)/.exec(answer)?.[1] ?? 1))
+    reply += text
+    if (/^error \d+\n/m.test(reply)) resolve(Number(/^version (\d+)/.exec(reply)?.[1] ?? 1))
   })
   socket.once('close', () => resolve(undefined))
   socket.write(GREETING)

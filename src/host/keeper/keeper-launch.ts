@@ -8,14 +8,14 @@ import { defined } from '../../base/assert.ts'
 import { SwarmError, errorText } from '../../base/errors.ts'
 import { programBytes } from '../program-files.ts'
 import { toolEnvironment } from '../run-command.ts'
-import { KeeperLink } from './keeper-connection.ts'
+import { KeeperConnection } from './keeper-connection.ts'
 
 const PROGRAM = `./build/native/skein-keeper-${machine()}`
 
-/** Longest wait for a keeper to start, milliseconds. */
+/** Timeout for a keeper to start. */
 const TIMEOUT_MS = 5_000
 
-/** Where systemd runs the machine: outside the daemon's unit, which may be ended with all in it. */
+/** Under systemd the keeper gets its own scope, so that stopping the daemon's unit spares it. */
 const SCOPE = ['systemd-run', '--scope', '--quiet', '--collect', '--slice=skein.slice']
 
 /** Open sockets for the new keeper to hold: descriptors by name, such as `udp 10.0.0.1 53`. */
@@ -29,36 +29,43 @@ interface Launch {
 }
 
 /**
- * Starts a keeper from wherever a program may be run. It takes `path` over from any other keeper.
+ * Starts a keeper from the first directory that allows execution. It takes over `path` from any
+ * other keeper.
  * @throws UNAVAILABLE
  */
 export async function launchKeeper(
   path: string,
   sockets: InheritedSockets = new Map(),
-): Promise<KeeperLink> {
+): Promise<KeeperConnection> {
   let bytes: Uint8Array
   try {
     bytes = programBytes(PROGRAM)
   } catch (cause) {
-    throw new SwarmError('UNAVAILABLE', 'the keeper was not built: no C compiler', { cause })
+    throw new SwarmError(
+      'UNAVAILABLE',
+      'the keeper was not built because no C compiler was found',
+      { cause },
+    )
   }
-  const faults: string[] = []
+  const errors: string[] = []
   const scopes = existsSync('/run/systemd/system') ? [SCOPE, []] : [[]]
-  const places = ['/dev/shm', tmpdir(), dirname(path)]
+  const parents = ['/dev/shm', tmpdir(), dirname(path)]
   const inode = (): number | undefined => statSync(path, { throwIfNoEntry: false })?.ino
   const before = inode()
-  for (const [scope, place] of scopes.flatMap((one) => places.map((two) => [one, two] as const))) {
-    faults.push(await runFrom(place, { bytes, scope, path, sockets }).catch(errorText))
-    const link = inode() === before ? undefined : await KeeperLink.connect(path)
-    if (link !== undefined) return link
+  for (const [scope, parent] of scopes.flatMap((prefix) =>
+    parents.map((directory) => [prefix, directory] as const),
+  )) {
+    errors.push(await runFrom(parent, { bytes, scope, path, sockets }).catch(errorText))
+    const connection = inode() === before ? undefined : await KeeperConnection.connect(path)
+    if (connection !== undefined) return connection
   }
-  throw new SwarmError('UNAVAILABLE', `the keeper does not start: ${faults.join('; ')}`)
+  throw new SwarmError('UNAVAILABLE', `the keeper failed to start: ${errors.join('; ')}`)
 }
 
-/** Runs a copy: an upgrade replaces the program while the keeper lives. */
-async function runFrom(place: string, launch: Launch): Promise<string> {
+/** Runs a copy of the program, because an upgrade replaces the original while the keeper runs. */
+async function runFrom(parent: string, launch: Launch): Promise<string> {
   const { scope, path, sockets } = launch
-  const directory = mkdtempSync(join(place, 'skein-'))
+  const directory = mkdtempSync(join(parent, 'skein-'))
   try {
     const program = join(directory, 'skein-keeper')
     writeFileSync(program, launch.bytes, { mode: 0o700 })
@@ -68,22 +75,25 @@ async function runFrom(place: string, launch: Launch): Promise<string> {
   }
 }
 
-/** Resolves when the program closes its output, as it does once it listens; gives what it said. */
+/**
+ * Resolves to the program's error output once it closes that stream, which it does when it is
+ * listening.
+ */
 async function run(
-  [file = '', ...words]: readonly string[],
+  [file = '', ...args]: readonly string[],
   inherited: readonly number[],
 ): Promise<string> {
-  const child = spawn(file, words, {
+  const child = spawn(file, args, {
     detached: true,
     cwd: '/',
     env: toolEnvironment(),
     stdio: ['ignore', 'ignore', 'pipe', ...inherited],
   })
   const stderr = defined(child.stderr ?? undefined, 'a pipe')
-  let said = ''
-  stderr.on('data', (bytes: Buffer) => (said += bytes.toString()))
-  child.once('error', (error) => (said += error.message))
+  let output = ''
+  stderr.on('data', (bytes: Buffer) => (output += bytes.toString()))
+  child.once('error', (error) => (output += error.message))
   child.unref()
   await once(stderr, 'close', { signal: AbortSignal.timeout(TIMEOUT_MS) })
-  return said.trim()
+  return output.trim()
 }

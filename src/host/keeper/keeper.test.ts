@@ -15,7 +15,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { text } from 'node:stream/consumers'
 import type { ExecutionContext } from 'ava'
-import { markProcess } from '../process-identity.ts'
+import { identifyProcess } from '../process-identity.ts'
 import { openSocket } from '../../api/http/socket.ts'
 import { delay, systemClock } from '../../base/clock.ts'
 import { silentLogger } from '../../base/log.ts'
@@ -53,7 +53,7 @@ function dataDirectory(t: ExecutionContext): {
   const path = mkdtempSync(join(tmpdir(), 'skein-keeper-test-'))
   const task = join(path, 'tasks', 'task')
   mkdirSync(task, { recursive: true })
-  writeFileSync(join(task, 'process.json'), JSON.stringify(markProcess(process.pid)))
+  writeFileSync(join(task, 'process.json'), JSON.stringify(identifyProcess(process.pid)))
   const endTask = (): void => rmSync(task, { recursive: true, force: true })
   t.teardown(async () => {
     await endKeeper(path)

@@ -18,7 +18,7 @@ import type { Logger } from '../../base/log.ts'
 import { SerialQueue } from '../../base/serial-queue.ts'
 import type { Native, NativeLoad } from '../addon.ts'
 import { launchKeeper } from './keeper-launch.ts'
-import { KeeperLink } from './keeper-connection.ts'
+import { KeeperConnection } from './keeper-connection.ts'
 
 const SOCKET = 'keeper.sock'
 
@@ -32,16 +32,16 @@ interface KeeperComponents {
   readonly load: NativeLoad
   readonly log: Logger
   /** From {@link callKeeper}. */
-  readonly link?: KeeperLink | undefined
+  readonly link?: KeeperConnection | undefined
 }
 
 /**
  * Calls the keeper of a data directory, if there is one. To be done before the directory is locked:
  * a keeper leaves all to who locks it without a word, which is release 0.1.0.
  */
-export async function callKeeper(dataDirectory: string): Promise<KeeperLink | undefined> {
+export async function callKeeper(dataDirectory: string): Promise<KeeperConnection | undefined> {
   try {
-    return await KeeperLink.connect(resolve(dataDirectory, SOCKET))
+    return await KeeperConnection.connect(resolve(dataDirectory, SOCKET))
   } catch {
     // `Keeper.open` meets the same and says it.
     return undefined
@@ -57,11 +57,15 @@ export class Keeper {
   readonly #queue = new SerialQueue()
   /** Names of the sockets that were borrowed and not dropped. */
   readonly #sockets = new Set<string>()
-  #link: KeeperLink
+  #link: KeeperConnection
   /** The last command on each subject, to repeat to a new keeper. Only while one is needed. */
   #commands: Map<string, string> | undefined
 
-  private constructor(parts: { native: Native; log: Logger }, path: string, link: KeeperLink) {
+  private constructor(
+    parts: { native: Native; log: Logger },
+    path: string,
+    link: KeeperConnection,
+  ) {
     this.#native = parts.native
     this.#log = parts.log
     this.#path = path
@@ -82,7 +86,7 @@ export class Keeper {
         await endKeeper(dataDirectory)
         return load
       }
-      const link = called ?? (await KeeperLink.connect(path)) ?? (await launchKeeper(path))
+      const link = called ?? (await KeeperConnection.connect(path)) ?? (await launchKeeper(path))
       return { type: 'there', keeper: new Keeper({ native: load.native, log }, path, link) }
     } catch (error) {
       return { type: 'absent', reason: errorText(error) }
@@ -177,7 +181,7 @@ export class Keeper {
     this.#log.info({ pid }, 'an older keeper was replaced')
   }
 
-  async #launchWith(sockets: readonly string[]): Promise<KeeperLink> {
+  async #launchWith(sockets: readonly string[]): Promise<KeeperConnection> {
     const borrowed = new Map<string, number>()
     try {
       for (const what of sockets) borrowed.set(what, await this.#link.borrow(this.#native, what))
@@ -200,7 +204,7 @@ export function keeperText(found: FoundKeeper): {
 
 /** Ends the keeper of a data directory, if there is one. */
 export async function endKeeper(dataDirectory: string): Promise<void> {
-  const link = await KeeperLink.connect(resolve(dataDirectory, SOCKET))
+  const link = await KeeperConnection.connect(resolve(dataDirectory, SOCKET))
   link?.send('end')
   await link?.close()
 }

@@ -3,7 +3,7 @@
  * cannot grow takes no part any more, and when one large image fills the disks of most managers, so
  * does the swarm.
  */
-import { lendableBytes } from '../../host/disk-space.ts'
+import { bytesAboveReserve } from '../../host/disk-space.ts'
 import { SwarmError } from '../../base/errors.ts'
 
 /** Bytes that may be written between two looks at the disk: less than is reserved. */
@@ -24,7 +24,7 @@ export class DiskRoom {
 
   /** Before `bytes` are written that are known to come. @throws STORAGE_FULL */
   async assertFor(bytes: number): Promise<void> {
-    const free = await lendableBytes(this.#directory)
+    const free = await bytesAboveReserve(this.#directory)
     if (free < bytes) throw full(`${mebibytes(bytes)} more are needed, ${mebibytes(free)} are free`)
   }
 
@@ -32,7 +32,7 @@ export class DiskRoom {
   async take(bytes: number): Promise<void> {
     this.#credit -= bytes
     if (this.#credit >= 0) return
-    const free = await lendableBytes(this.#directory)
+    const free = await bytesAboveReserve(this.#directory)
     if (free < bytes) throw full('no space is left for images')
     this.#credit = Math.min(LOOK_BYTES, Math.floor(free / LOOKS_MIN))
   }

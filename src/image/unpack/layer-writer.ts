@@ -13,7 +13,7 @@
 import { closeSync, constants, openSync } from 'node:fs'
 import type { Stats } from 'node:fs'
 import { SwarmError } from '../../base/errors.ts'
-import type { Directory, Place } from '../../host/files/rooted-files.ts'
+import type { Directory, FileLocation } from '../../host/files/rooted-files.ts'
 import { systemCode } from '../../base/storage-error.ts'
 import { makeNode, setXattr } from '../../host/system-calls.ts'
 import { TreeWriter, findEntry, isWithin } from '../../host/files/tree-writer.ts'
@@ -148,7 +148,7 @@ export class LayerWriter implements AsyncDisposable {
     }
   }
 
-  async #whiteout({ directory, name }: Place): Promise<void> {
+  async #whiteout({ directory, name }: FileLocation): Promise<void> {
     if (name === OPAQUE_NAME) return this.#setOpaque(directory, '.')
     const hidden = name.slice(WHITEOUT_PREFIX.length)
     if (hidden === '' || hidden === '.' || hidden === '..') {
@@ -179,7 +179,7 @@ export class LayerWriter implements AsyncDisposable {
     }
   }
 
-  async #create(entry: TarEntry, place: Place): Promise<void> {
+  async #create(entry: TarEntry, place: FileLocation): Promise<void> {
     const { path, stats: existing } = place
     const isDirectory = entry.type === 'directory'
     if (existing !== undefined && !(isDirectory && existing.isDirectory())) {

@@ -12,7 +12,7 @@ import { isIPv4 } from 'node:net'
 import { sendDatagram } from '../../base/datagram.ts'
 import type { Clock } from '../../base/clock.ts'
 import { errorText } from '../../base/errors.ts'
-import { isLinkLocal, outerAddresses } from '../../host/host-addresses.ts'
+import { isLinkLocal, externalAddresses } from '../../host/host-addresses.ts'
 import type { HostAddress, Interfaces } from '../../host/host-addresses.ts'
 import type { Logger } from '../../base/log.ts'
 import { DEFAULT_MESH_PORT, isWildcard } from '../addresses.ts'
@@ -45,7 +45,7 @@ export function speakingAddresses(
   listenHost: string,
   interfaces?: Interfaces,
 ): readonly HostAddress[] {
-  const all = outerAddresses(interfaces)
+  const all = externalAddresses(interfaces)
   if (!isWildcard(listenHost)) return all.filter(({ address }) => address === listenHost)
   const kinds = Map.groupBy(all, ({ name, address }) =>
     [name, isIPv4(address), !isIPv4(address) && isLinkLocal(address)].join(' '),

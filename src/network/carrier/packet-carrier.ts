@@ -10,7 +10,7 @@ import { SwarmError } from '../../base/errors.ts'
 import { ipv4Range } from '../../base/ipv4.ts'
 import type { Ipv4Range } from '../../base/ipv4.ts'
 import type { Logger } from '../../base/log.ts'
-import { macOfNode } from '../../host/kernel-names.ts'
+import { nodeMac } from '../../host/kernel-names.ts'
 import type { Native, NativeSocket } from '../../host/addon.ts'
 import { fromNative } from '../netlink/netlink-error.ts'
 import type { RemoteConnection } from '../ports.ts'
@@ -105,7 +105,7 @@ export class PacketCarrier {
     for (const [nodeId, { lane }] of before) if (!this.#peers.has(nodeId)) lane.close()
     this.#lanes = new Map([...this.#peers.values()].map(({ mac, lane }) => [mac, lane]))
     this.#inside = insideRanges(wanted)
-    this.#ownMac = macNumber(macOfNode(wanted.nodeId))
+    this.#ownMac = macNumber(nodeMac(wanted.nodeId))
   }
 
   /** Takes packets of another node until its stream ends. @throws UNAVAILABLE, INVALID_ARGUMENT */

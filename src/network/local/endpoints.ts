@@ -2,7 +2,7 @@
  * A container's devices. It has one for each network of its node, and one for all networks of the
  * swarm together: that one is a task's cable to the plane.
  */
-import { localCableName, vethName } from '../../host/kernel-names.ts'
+import { localVethName, vethName } from '../../host/kernel-names.ts'
 import { isOfSwarm } from './local-network.ts'
 import type { Endpoint } from './local-network.ts'
 import type { KnownNames } from '../dns/responder.ts'
@@ -18,7 +18,7 @@ export interface OverlayPlane {
 
 /** The host's end of the cable to a network. */
 export function cableOf(containerId: string, where: Pick<Place, 'network'>): string {
-  return isOfSwarm(where) ? vethName(containerId) : localCableName(containerId, where.network)
+  return isOfSwarm(where) ? vethName(containerId) : localVethName(containerId, where.network)
 }
 
 /** The device for one more network: `eth0`, or the first that is free again. */

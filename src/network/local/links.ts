@@ -6,12 +6,7 @@ import { closeSync, openSync } from 'node:fs'
 import { join } from 'node:path'
 import { SwarmError } from '../../base/errors.ts'
 import { ipv4Range, isWayOut } from '../../base/ipv4.ts'
-import {
-  NAMESPACE_DIRECTORY,
-  macOfBridge,
-  macOfTask,
-  namespaceName,
-} from '../../host/kernel-names.ts'
+import { NAMESPACE_DIRECTORY, bridgeMac, taskMac, namespaceName } from '../../host/kernel-names.ts'
 import { makeNamespace, removeNamespace } from '../namespaces.ts'
 import { decodeLink } from '../netlink/rtnetlink/link-reply.ts'
 import { dumpLinks, newLink, setBridgePort, setLink } from '../netlink/rtnetlink/link.ts'
@@ -107,7 +102,7 @@ export class LocalLinks implements AsyncDisposable {
     const { link } = await ensureDevice(this.#socket, {
       name,
       kind: { kind: 'bridge', multicastSnooping: false, callIptables: false },
-      values: { mtu: mtu ?? (await this.#mtuOutside()), macAddress: macOfBridge(name) },
+      values: { mtu: mtu ?? (await this.#mtuOutside()), macAddress: bridgeMac(name) },
     })
     const address = { link: link.index, prefix: cidr }
     const have = (await this.#socket.dump(dumpAddresses(link.index))).map(decodeAddress)
@@ -158,7 +153,7 @@ export class LocalLinks implements AsyncDisposable {
   async connect(containerId: string, cable: Cable): Promise<string> {
     const { name, device, cidr } = cable
     const bridge = await findLink(this.#socket, cable.bridge)
-    const macAddress = macOfTask(cidr)
+    const macAddress = taskMac(cidr)
     const netnsFd = openSync(this.namespacePath(containerId), 'r')
     try {
       const mtu = bridge?.mtu
@@ -213,7 +208,7 @@ export class LocalLinks implements AsyncDisposable {
   /** Ours have an address that follows from the name. */
   async #isForeign(name: string): Promise<boolean> {
     const found = await findLink(this.#socket, name)
-    return found !== undefined && found.macAddress !== macOfBridge(name)
+    return found !== undefined && found.macAddress !== bridgeMac(name)
   }
 
   async #deviceNames(): Promise<ReadonlyMap<number, string>> {

@@ -42,7 +42,7 @@
  * What enters the tunnel loses its mark: the outer packet inherits it, and IPVS, which takes marked
  * packets on their way out of the node, would balance that one, too, into the tunnel again.
  */
-import { LOCAL_BRIDGES } from '../../host/kernel-names.ts'
+import { LOCAL_BRIDGE_PREFIX } from '../../host/kernel-names.ts'
 import type { KernelNames } from '../../host/kernel-names.ts'
 import { setRules } from '../nft/table-rules.ts'
 import type { SetRules } from '../nft/table-rules.ts'
@@ -134,7 +134,7 @@ function wayIn(names: KernelNames, words: Words): string {
   }
   chain to_tunnel {
     iifname "${names.bridge}" drop
-    iifname "${LOCAL_BRIDGES}*" drop
+    iifname "${LOCAL_BRIDGE_PREFIX}*" drop
   }
   chain from_peer {
     ${ip} daddr @virtual goto refuse

@@ -20,7 +20,7 @@ import { ipv6PrefixOf } from '../../store/ipv6.ts'
 import { hasPlane, isTunnelEnd, overlayWay, tunnelRefusal } from '../underlay.ts'
 import type { TunnelPassing } from '../underlay.ts'
 import { baseOf, gatewayOf, ipv4Number } from '../../base/ipv4.ts'
-import { macOfNode, macOfTask, vxlanIdOf } from '../../host/kernel-names.ts'
+import { nodeMac, taskMac, clusterVxlanId } from '../../host/kernel-names.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
 
 /** Port of VXLAN (RFC 7348), where the swarm has no other. */
@@ -188,9 +188,9 @@ export function planeBase(scene: PlaneScene): PlaneBase | undefined {
     gateway: gatewayOf(subnet),
     tunnelAddress: baseOf(subnet),
     vxlan: {
-      id: vxlanIdOf(cluster.id),
+      id: clusterVxlanId(cluster.id),
       port: cluster.dataPathPort ?? VXLAN_PORT,
-      macAddress: macOfNode(nodeId),
+      macAddress: nodeMac(nodeId),
       ...withoutUndefined({ underlayAddress }),
     },
     peers,
@@ -287,7 +287,7 @@ function planeTask(task: PlacedTask, subnet: string, networks: Networks): PlaneT
   return {
     id: task.id,
     address,
-    macAddress: macOfTask(`${address}/${subnet.split('/')[1] ?? '32'}`),
+    macAddress: taskMac(`${address}/${subnet.split('/')[1] ?? '32'}`),
     networkIds: ids.filter((id) => isPolicy(networks.get(id))).toSorted(),
     outside:
       ids.length === 0 ||
@@ -368,7 +368,7 @@ function peerAt(
     tunnelAddress,
     nextHop: isUsable ? baseOf(relay.subnet) : tunnelAddress,
     addresses: [...new Set(addresses)].filter(isTunnelEnd),
-    macAddress: macOfNode(nodeId),
+    macAddress: nodeMac(nodeId),
     mark: ipv4Number(tunnelAddress),
   }
 }

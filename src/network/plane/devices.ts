@@ -28,7 +28,7 @@ import type { NetlinkSocket } from '../netlink/socket.ts'
 import type { ForeignAddress } from './conflicts.ts'
 import { difference } from './difference.ts'
 import { ipv6Of } from '../../store/ipv6.ts'
-import { kernelNames, macOfBridge, macOfNode } from '../../host/kernel-names.ts'
+import { kernelNames, bridgeMac, nodeMac } from '../../host/kernel-names.ts'
 import type { WantedPlane, WireguardPeers } from './desired-plane.ts'
 
 /** Bytes that VXLAN puts around a packet: Ethernet, VXLAN, UDP, and the underlay's IP header. */
@@ -82,7 +82,7 @@ export async function ensureDevices(
 ): Promise<PlaneDevices> {
   const names = kernelNames(wanted.nodeId)
   const underlay = await underlayOf(socket, wanted)
-  const macAddress = macOfBridge(wanted.nodeId)
+  const macAddress = bridgeMac(wanted.nodeId)
   const bridge = await ensureDevice(socket, {
     name: names.bridge,
     kind: { kind: 'bridge', multicastSnooping: false, callIptables: false },
@@ -108,7 +108,7 @@ export async function ensureEncrypted(
   await withoutLinkLocal(socket, name)
   const link = await findLink(socket, name)
   if (link === undefined) throw goneDevice(name)
-  return correctDevice(socket, link, { mtu, macAddress: macOfNode(wanted.nodeId) })
+  return correctDevice(socket, link, { mtu, macAddress: nodeMac(wanted.nodeId) })
 }
 
 /** Gives the devices their addresses and no others; how many changed. @throws NetlinkError */

@@ -1,6 +1,6 @@
 /** The plane on hosts that have rules of their own: it breaks none, and none breaks it. */
 import { at } from '../../base/assert.ts'
-import { macOfTask } from '../../host/kernel-names.ts'
+import { taskMac } from '../../host/kernel-names.ts'
 import { kernelTest } from '../netlink/testing/sandbox.ts'
 import { sendFrame, udpFrame } from '../testing/raw-frames.ts'
 import { EXIT_NODE } from '../testing/vpn.ts'
@@ -34,8 +34,8 @@ kernelTest(
       node.plane.forget()
       t.deepEqual(at(await overlay.apply(), 0).faults, [])
       t.is(read(), value)
-      const ends = { fromMac: macOfTask(`${stranger.address}/24`), from: stranger.address }
-      for (const toMac of [macOfTask(`${server.address}/24`), 'ff:ff:ff:ff:ff:ff']) {
+      const ends = { fromMac: taskMac(`${stranger.address}/24`), from: stranger.address }
+      for (const toMac of [taskMac(`${server.address}/24`), 'ff:ff:ff:ff:ff:ff']) {
         for (const to of [server.address, '255.255.255.255']) {
           sendFrame(stranger.netns, udpFrame({ ...ends, toMac, to }, 99))
         }

@@ -16,7 +16,7 @@ import { kernelTest } from '../netlink/testing/sandbox.ts'
 import { netnsPlace } from '../testing/netns-sockets.ts'
 import { chooseDriver, probeCapabilities } from './capabilities.ts'
 import { ipv6Of } from '../../store/ipv6.ts'
-import { kernelNames, macOfTask } from '../../host/kernel-names.ts'
+import { kernelNames, taskMac } from '../../host/kernel-names.ts'
 import { Plane } from './plane.ts'
 import { CLIENT_ADDRESS, Overlay } from './testing/overlay.ts'
 import type { OverlayNode } from './testing/overlay.ts'
@@ -297,7 +297,7 @@ kernelTest(
     t.regex(inside, /inet 10\.32\.1\.9\/32 /)
     t.regex(inside, /default via 10\.32\.1\.1 dev eth0 .*onlink/)
     t.regex(inside, /macvlan mode bridge[^]*macvlan mode private/)
-    t.true(inside.includes(macOfTask('192.168.50.77/24')))
+    t.true(inside.includes(taskMac('192.168.50.77/24')))
     t.notRegex(inside, /fe80/)
     t.regex(overlay.run(n1.netns, 'bridge -d link show dev skvtask1'), /isolated on/)
     await overlay.serve(overlay.client, 'client')

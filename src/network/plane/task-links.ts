@@ -22,7 +22,7 @@ import { portFlags } from './bridge-ports.ts'
 import { deleteDevice, findLink, withoutLinkLocal } from './devices.ts'
 import {
   NAMESPACE_DIRECTORY,
-  macOfTask,
+  taskMac,
   namespaceName,
   probeBridgeName,
   vethName,
@@ -170,7 +170,7 @@ export class TaskLinks implements AsyncDisposable {
     const netnsFd = openSync(this.namespacePath(taskId), 'r')
     try {
       const { mtu } = link
-      const macAddress = macOfTask(link.cidr)
+      const macAddress = taskMac(link.cidr)
       const peer = { name: device, macAddress, netnsFd, mtu }
       const name = vethName(taskId)
       await this.#socket.request(
@@ -198,7 +198,7 @@ export class TaskLinks implements AsyncDisposable {
     await this.#socket.request(
       setBridgePort(port.index, { ...portFlags(isGuarded), learning: false }),
     )
-    await this.#socket.request(setBridgeEntry(port.index, macOfTask(cidr)))
+    await this.#socket.request(setBridgeEntry(port.index, taskMac(cidr)))
     await withoutLinkLocal(this.#socket, name)
     await this.#socket.request(setLink(port.index, { up: true }))
   }
@@ -211,7 +211,7 @@ export class TaskLinks implements AsyncDisposable {
     }
     const kind = extraKind(extra, parent.index)
     // The same for the same address; an ipvlan has its parent's.
-    const mac = kind.kind === 'macvlan' ? { macAddress: macOfTask(extra.cidr) } : {}
+    const mac = kind.kind === 'macvlan' ? { macAddress: taskMac(extra.cidr) } : {}
     const { mtu } = extra
     await this.#socket.request(newLink({ name, netnsFd, up: false, ...mac, mtu }, kind))
   }

@@ -12,7 +12,7 @@ import { setImmediate } from 'node:timers/promises'
 import type { Clock } from '../../base/clock.ts'
 import { errorText } from '../../base/errors.ts'
 import type { CheckResult } from '../executor.ts'
-import { killGroup, killGroupLeftBy } from '../../host/process-identity.ts'
+import { killGroup, killOrphanedGroup } from '../../host/process-identity.ts'
 
 /** Most bytes kept of what a check prints: Docker's. */
 const CHECK_OUTPUT_BYTES_MAX = 4096
@@ -57,7 +57,7 @@ export async function runCheck(clock: Clock, command: CheckCommand): Promise<Che
     const { exitCode, fault } = await ended
     // After a stall of this process the timer is due before what waits in the pipes is read.
     if (!(await settlesWithin(clock, output.closed, DRAIN_MS))) await setImmediate()
-    if (group !== undefined) killGroupLeftBy(group)
+    if (group !== undefined) killOrphanedGroup(group)
     await command.sweep?.()
     output.close()
     return { exitCode, output: output.text(fault), isGone }

@@ -16,7 +16,7 @@ import { runCheck } from '../health/run-check.ts'
 import { readTextFile } from '../../base/json-file.ts'
 import { writeHidden } from '../shared/memory-files.ts'
 import type { CheckResult } from '../executor.ts'
-import { isAlive, markProcess, signalProcess } from '../../host/process-identity.ts'
+import { isAlive, identifyProcess, signalProcess } from '../../host/process-identity.ts'
 import { toolEnvironment } from '../../host/run-command.ts'
 import { TaskFiles } from '../shared/task-files.ts'
 import { containerProcesses } from '../operations/processes.ts'
@@ -87,7 +87,7 @@ async function endChecks(files: TaskFiles): Promise<void> {
 
 async function killMarked(pid: number): Promise<boolean> {
   const SIGKILL = 9
-  const mark = markProcess(pid)
+  const mark = identifyProcess(pid)
   const environment = await readTextFile(`/proc/${pid}/environ`)
   const isMarked = environment?.split('\0').includes(`${MARK}=1`) === true
   return isMarked && mark !== undefined && signalProcess(mark, SIGKILL)

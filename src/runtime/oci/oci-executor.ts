@@ -28,8 +28,8 @@ import type {
   TaskPresence,
 } from '../executor.ts'
 import { canReplaceMounts } from '../shared/replace-mount.ts'
-import { isAlive, markProcess, signalProcess } from '../../host/process-identity.ts'
-import type { ProcessMark } from '../../host/process-identity.ts'
+import { isAlive, identifyProcess, signalProcess } from '../../host/process-identity.ts'
+import type { ProcessIdentity } from '../../host/process-identity.ts'
 import { stopTask } from '../shared/stop-process.ts'
 import { TaskFiles } from '../shared/task-files.ts'
 import { endScope, groupOfScope, scopeOf } from '../shared/task-scope.ts'
@@ -319,8 +319,8 @@ export class OciExecutor implements Executor {
     }
   }
 
-  async #remember(files: TaskFiles, pid: number): Promise<ProcessMark | undefined> {
-    const mark = markProcess(pid)
+  async #remember(files: TaskFiles, pid: number): Promise<ProcessIdentity | undefined> {
+    const mark = identifyProcess(pid)
     // Already gone: the monitor has written, or is about to write, its exit code.
     if (mark !== undefined) await files.writeProcess(mark)
     return mark

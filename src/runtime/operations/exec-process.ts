@@ -12,7 +12,7 @@ import { SwarmError } from '../../base/errors.ts'
 import type { ExtraProgram, ExtraProgramRequest, TerminalSize } from './process-session.ts'
 import { findTool } from '../../host/find-tool.ts'
 import { hasErrno } from '../../base/json-file.ts'
-import { markProcess } from '../../host/process-identity.ts'
+import { identifyProcess } from '../../host/process-identity.ts'
 import { ProgramOutput } from './process-output.ts'
 import { Terminal, resizeTerminalOf } from './terminal.ts'
 
@@ -139,7 +139,7 @@ function outputOf(clock: Clock, terminal: Terminal, pid: () => number | undefine
     setPaused: (isPaused) => void (isPaused ? output.pause() : output.resume()),
     hasExited: () => {
       const found = pid()
-      return found !== undefined && markProcess(found) === undefined
+      return found !== undefined && identifyProcess(found) === undefined
     },
     close: () => void output.destroy(),
   })

@@ -6,7 +6,7 @@
  * Source: ld.so(8), "Secure-execution mode".
  */
 import { SwarmError } from '../../base/errors.ts'
-import { findInRoot, nowhere } from '../../host/files/rooted-files.ts'
+import { findInRoot, ignoreUnresolved } from '../../host/files/rooted-files.ts'
 import { CONTAINER_PATH_DEFAULT, mergeEnvironment } from '../shared/command-line.ts'
 
 const WITHHELD = [
@@ -58,6 +58,6 @@ function isWithheld(entry: string): boolean {
 }
 
 async function exists(root: string, path: string): Promise<boolean> {
-  await using place = await findInRoot(root, path, { followsLast: false }).catch(nowhere)
+  await using place = await findInRoot(root, path, { followsLast: false }).catch(ignoreUnresolved)
   return place?.stats !== undefined
 }

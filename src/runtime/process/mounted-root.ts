@@ -13,7 +13,7 @@ import { mkdir, readFile, realpath, stat, writeFile } from 'node:fs/promises'
 import type { FileHandle } from 'node:fs/promises'
 import { SwarmError } from '../../base/errors.ts'
 import { findInRoot, pinEntry } from '../../host/files/rooted-files.ts'
-import type { OpenPlace } from '../../host/files/rooted-files.ts'
+import type { OpenLocation } from '../../host/files/rooted-files.ts'
 import { runTool, toolEnvironment } from '../../host/run-command.ts'
 import type { TaskMount } from '../shared/mounts.ts'
 import { openSubpath } from '../shared/volumes.ts'
@@ -115,7 +115,7 @@ export class MountedRoot implements Disposable {
     this.#release()
   }
 
-  async #mountPoint(path: string, isDirectory: boolean): Promise<OpenPlace> {
+  async #mountPoint(path: string, isDirectory: boolean): Promise<OpenLocation> {
     const place = await findInRoot(this.path, path, { followsLast: true, onCreate: makeReadable })
     const { directory, name, stats } = place
     if (stats !== undefined) return place
@@ -130,7 +130,7 @@ export class MountedRoot implements Disposable {
   }
 
   /** Makes a new bind mount read-only. The earlier descriptor refers to the file beneath it. */
-  async #restrict(mount: TaskMount, place: OpenPlace, source: Stats): Promise<void> {
+  async #restrict(mount: TaskMount, place: OpenLocation, source: Stats): Promise<void> {
     await using mounted = await pinMountPoint(place, mount.destination)
     const { dev, ino } = await mounted.stat()
     if (dev !== source.dev || ino !== source.ino) throw moved(mount.destination)
@@ -157,7 +157,7 @@ function sharedPath(path: string): TaskMount {
   return { type: 'bind', source: path, destination: path, options: [] }
 }
 
-async function pinMountPoint(place: OpenPlace, destination: string): Promise<FileHandle> {
+async function pinMountPoint(place: OpenLocation, destination: string): Promise<FileHandle> {
   const pinned = await pinEntry(place)
   if (pinned === undefined) throw moved(destination)
   return pinned

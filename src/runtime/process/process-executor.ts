@@ -31,7 +31,12 @@ import type { MountPlace, OciMount, TaskMount } from '../shared/mounts.ts'
 import { resolveUser } from '../shared/user.ts'
 import type { ContainerUser } from '../shared/user.ts'
 import type { CheckResult, Executor, TaskExit, TaskPlan, TaskPresence } from '../executor.ts'
-import { isAlive, killOrphans, markStarted, signalProcess } from '../../host/process-identity.ts'
+import {
+  isAlive,
+  killOrphans,
+  identifyStartedProcess,
+  signalProcess,
+} from '../../host/process-identity.ts'
 import { canReplaceMounts } from '../shared/replace-mount.ts'
 import { spawnShMonitor } from '../shared/sh-monitor.ts'
 import { stopTask } from '../shared/stop-process.ts'
@@ -170,7 +175,7 @@ export class ProcessExecutor implements Executor {
     const scope = this.#options.hasScopes ? scopeOf(plan) : undefined
     await spawnShMonitor(files, { argv, cwd: plan.directory, env: toolEnvironment(), scope })
     const pid = await this.#awaitPid(files)
-    await files.writeProcess(markStarted(pid))
+    await files.writeProcess(identifyStartedProcess(pid))
     return { pid, ports: await readPorts(plan.directory) }
   }
 

@@ -1,7 +1,12 @@
 /** What the daemon puts into the root of a supervised process before it starts. */
 import { mkdir, writeFile } from 'node:fs/promises'
-import { Directory, bytesOf, findInRoot, nowhere } from '../../host/files/rooted-files.ts'
-import type { OpenPlace, Place } from '../../host/files/rooted-files.ts'
+import {
+  Directory,
+  toByteString,
+  findInRoot,
+  ignoreUnresolved,
+} from '../../host/files/rooted-files.ts'
+import type { OpenLocation, FileLocation } from '../../host/files/rooted-files.ts'
 import { readTextFile } from '../../base/json-file.ts'
 import { writeOwned } from '../shared/memory-files.ts'
 import type { GivenFile } from '../executor.ts'
@@ -10,14 +15,14 @@ import type { GivenFile } from '../executor.ts'
 export const RESOLVER_FILE = '/etc/resolv.conf'
 
 /** Lets every user of the task into a new directory, whatever the daemon's umask is. */
-export function makeReadable({ directory, name }: Place): Promise<void> {
+export function makeReadable({ directory, name }: FileLocation): Promise<void> {
   return directory.chmod(name, 0o755)
 }
 
 /** Opens the directory at `path`, creating it and its parents. @throws INVALID_ARGUMENT */
 export async function makeDirectoryInRoot(root: string, path: string): Promise<Directory> {
   await using top = await Directory.openRoot(root)
-  return await top.findDirectory(bytesOf(path), makeReadable)
+  return await top.findDirectory(toByteString(path), makeReadable)
 }
 
 /** Creates the task's working directory if the image lacks it. @throws INVALID_ARGUMENT */
@@ -26,8 +31,8 @@ export async function makeWorkingDirectory(root: string, path: string): Promise<
 }
 
 /** The image's `resolv.conf`; undefined if it has none. */
-export async function findResolverFile(root: string): Promise<OpenPlace | undefined> {
-  const place = await findInRoot(root, RESOLVER_FILE, { followsLast: true }).catch(nowhere)
+export async function findResolverFile(root: string): Promise<OpenLocation | undefined> {
+  const place = await findInRoot(root, RESOLVER_FILE, { followsLast: true }).catch(ignoreUnresolved)
   if (place?.stats?.isFile() === true) return place
   await place?.[Symbol.asyncDispose]()
   return undefined

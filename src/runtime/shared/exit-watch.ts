@@ -11,7 +11,7 @@ import { SwarmError } from '../../base/errors.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { hasErrno } from '../../base/json-file.ts'
 import type { TaskExit } from '../executor.ts'
-import { isAlive, isOfFormerRun } from '../../host/process-identity.ts'
+import { isAlive, predatesNodeRestart } from '../../host/process-identity.ts'
 import type { TaskFiles } from './task-files.ts'
 
 /** Milliseconds between looks at the exit file when no hint comes. */
@@ -72,7 +72,7 @@ export async function foundExit(
 ): Promise<TaskExit> {
   if (jobIteration !== undefined && exit.exitCode === 0) return exit
   const mark = await files.readProcess()
-  const isNodesEnd = mark === undefined ? exit.exitCode === undefined : isOfFormerRun(mark)
+  const isNodesEnd = mark === undefined ? exit.exitCode === undefined : predatesNodeRestart(mark)
   return { ...exit, isNodesEnd }
 }
 

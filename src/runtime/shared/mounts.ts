@@ -6,7 +6,7 @@ import { mkdir } from 'node:fs/promises'
 import { isAbsolute, resolve } from 'node:path'
 import { SwarmError } from '../../base/errors.ts'
 import type { MountSpec } from '../../store/specs/spec.ts'
-import { isLinuxFrom } from '../../host/kernel-version.ts'
+import { isKernelAtLeast } from '../../host/kernel-version.ts'
 import type { CgroupFacts } from '../oci/resources.ts'
 import { subpathOf, volumeDirectory } from './volumes.ts'
 import type { VolumePlace } from './volumes.ts'
@@ -160,7 +160,7 @@ function bindMount(mount: MountSpec, destination: string, source: string): OciMo
 function readOnly(mount: MountSpec, source: string): readonly string[] {
   const { ReadOnlyNonRecursive: isShallow, ReadOnlyForceRecursive: isForced } =
     mount.BindOptions ?? {}
-  const canRecurse = isLinuxFrom(5, 12)
+  const canRecurse = isKernelAtLeast(5, 12)
   if (isForced === true && !canRecurse) {
     throw invalidMount(mount, 'read-only mounts below it need Linux 5.12 or later')
   }

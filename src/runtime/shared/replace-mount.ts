@@ -1,7 +1,7 @@
 /** Other files in the place of those that are mounted in a container (`native/replace.c`). */
 import { SwarmError, errorText } from '../../base/errors.ts'
 import { ADDON_PATH, loadAddon } from '../../host/program-files.ts'
-import { isLinuxFrom } from '../../host/kernel-version.ts'
+import { isKernelAtLeast } from '../../host/kernel-version.ts'
 
 interface Replacer {
   replaceMount(pid: number, source: string, target: string): Promise<void>
@@ -9,7 +9,7 @@ interface Replacer {
 
 /** Whether this host can: it takes the addon, root, and mount_setattr(2). */
 export function canReplaceMounts(): boolean {
-  return process.getuid?.() === 0 && isLinuxFrom(5, 12) && maybeReplacer() !== undefined
+  return process.getuid?.() === 0 && isKernelAtLeast(5, 12) && maybeReplacer() !== undefined
 }
 
 /**

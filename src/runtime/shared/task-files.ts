@@ -19,8 +19,8 @@ import { rm, writeFile } from 'node:fs/promises'
 import { basename, join } from 'node:path'
 import { readJsonFile, readTextFile, writeJsonFile } from '../../base/json-file.ts'
 import type { TaskExit } from '../executor.ts'
-import { decodeProcessMark } from '../../host/process-identity.ts'
-import type { ProcessMark } from '../../host/process-identity.ts'
+import { decodeProcessIdentity } from '../../host/process-identity.ts'
+import type { ProcessIdentity } from '../../host/process-identity.ts'
 
 /** Names of everything in one task directory. */
 export class TaskFiles {
@@ -82,12 +82,12 @@ export class TaskFiles {
     return join(this.directory, 'started')
   }
 
-  async writeProcess(mark: ProcessMark): Promise<void> {
+  async writeProcess(mark: ProcessIdentity): Promise<void> {
     await writeJsonFile(this.#process, mark)
   }
 
-  async readProcess(): Promise<ProcessMark | undefined> {
-    return decodeProcessMark(await readJsonFile(this.#process))
+  async readProcess(): Promise<ProcessIdentity | undefined> {
+    return decodeProcessIdentity(await readJsonFile(this.#process))
   }
 
   /** Whether it ran without a container: conmon and runtimes write other logs. */

@@ -16,7 +16,7 @@ import type { ConnectionOwner } from '../../../network/netlink/sock-diag.ts'
 import { NetlinkSocket } from '../../../network/netlink/socket.ts'
 import { CallerRights, STRANGER } from './callers.ts'
 import type { ProcessIdentity, UserFiles } from './callers.ts'
-import { maybe, processWithSocket } from '../../../host/socket-process.ts'
+import { ignoreProcErrors, processWithSocket } from '../../../host/socket-process.ts'
 
 type LocalCaller = Awaited<ReturnType<LocalCallers['identify']>>
 
@@ -79,9 +79,9 @@ class ConnectionCallers implements LocalCallers {
 
 /** Undefined when the process is gone, or has a root directory of its own. */
 async function identityOf(pid: number): Promise<ProcessIdentity | undefined> {
-  const [root, own] = await Promise.all([maybe(stat(`/proc/${pid}/root/`)), stat('/')])
+  const [root, own] = await Promise.all([ignoreProcErrors(stat(`/proc/${pid}/root/`)), stat('/')])
   if (root === undefined || root.ino !== own.ino || root.dev !== own.dev) return undefined
-  const status = (await maybe(readFile(`/proc/${pid}/status`, 'utf8'))) ?? ''
+  const status = (await ignoreProcErrors(readFile(`/proc/${pid}/status`, 'utf8'))) ?? ''
   const numbers = (name: string): readonly number[] => {
     const line = new RegExp(`^${name}:.*$`, 'm').exec(status)?.[0] ?? ''
     return (line.match(/\d+/g) ?? []).map(Number)

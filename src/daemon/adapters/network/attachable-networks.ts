@@ -4,7 +4,7 @@
  */
 import { taskNetworking } from '../../../agent/task-plan.ts'
 import { SwarmError } from '../../../base/errors.ts'
-import { macOfTask } from '../../../host/kernel-names.ts'
+import { taskMac } from '../../../host/kernel-names.ts'
 import { ipv4Range } from '../../../base/ipv4.ts'
 import { isOfSwarm } from '../../../network/local/local-network.ts'
 import type {
@@ -115,7 +115,7 @@ export class NodeAttachableNetworks implements AttachableNetworks, OverlayPlane 
       address: stored.address,
       prefixLength: ipv4Range(networking.cidr).prefix,
       gateway: found.spec.Internal === true ? '' : networking.gateway,
-      mac: macOfTask(networking.cidr),
+      mac: taskMac(networking.cidr),
     }
   }
 

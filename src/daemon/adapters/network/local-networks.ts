@@ -11,7 +11,7 @@ import { decodeOpenSocket, dumpOpenSockets } from '../../../network/netlink/sock
 import { NetlinkSocket } from '../../../network/netlink/socket.ts'
 import type { StoreView } from '../../../store/view.ts'
 import type { HostKernel } from './host-kernel.ts'
-import { maybe, processWithSocket } from '../../../host/socket-process.ts'
+import { ignoreProcErrors, processWithSocket } from '../../../host/socket-process.ts'
 import type { LateSwarmFacts } from '../latest-membership.ts'
 import { readFile } from 'node:fs/promises'
 
@@ -86,7 +86,8 @@ async function programWith(native: Native, port: HostPort): Promise<string | und
       const found = open.find((one) => one.port === hostPort)
       const pid = found && (await processWithSocket(found.inode))
       if (pid === undefined) continue
-      const name = (await maybe(readFile(`/proc/${pid}/comm`, 'utf8')))?.trim() ?? 'a program'
+      const name =
+        (await ignoreProcErrors(readFile(`/proc/${pid}/comm`, 'utf8')))?.trim() ?? 'a program'
       return `${name} (process ${pid})`
     }
   } catch (error) {

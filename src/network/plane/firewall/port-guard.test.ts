@@ -3,14 +3,14 @@ import { at } from '../../../base/assert.ts'
 import { kernelTest } from '../../netlink/testing/sandbox.ts'
 import { arpFrame, sendFrame, solicitationFrame, udpFrame } from '../../testing/raw-frames.ts'
 import { ipv6Of } from '../../../store/ipv6.ts'
-import { kernelNames, macOfBridge, macOfTask, vethName } from '../../../host/kernel-names.ts'
+import { kernelNames, bridgeMac, taskMac, vethName } from '../../../host/kernel-names.ts'
 import { Overlay } from '../testing/overlay.ts'
 import type { OverlayTask } from '../testing/overlay.ts'
 
 const PORT = 9_999
 
 function macOf(task: OverlayTask): string {
-  return macOfTask(`${task.address}/24`)
+  return taskMac(`${task.address}/24`)
 }
 
 kernelTest('a task sends its own MAC and addresses and no others', async (t, sandbox) => {
@@ -25,7 +25,7 @@ kernelTest('a task sends its own MAC and addresses and no others', async (t, san
   ]
   for (const report of await overlay.apply()) t.deepEqual(report.faults, [])
   const { bridge, table } = kernelNames(node.id)
-  const toMac = macOfBridge(node.id)
+  const toMac = bridgeMac(node.id)
   const { gateway, ipv6Prefix = '' } = overlay.wanted(node)
   overlay.run(
     server.netns,

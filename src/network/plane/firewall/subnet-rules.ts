@@ -6,7 +6,7 @@
  * A rule to a subnet names no device, so its owner stands in it as a mark of which no bit counts:
  * several daemons on one host leave each other's rules alone.
  */
-import { ownerMarkOf } from '../../../host/kernel-names.ts'
+import { ruleOwnerMark } from '../../../host/kernel-names.ts'
 import { isNetlinkError } from '../../netlink/netlink-error.ts'
 import { TABLE_MAIN } from '../../netlink/rtnetlink/route-layout.ts'
 import { deleteRule, newRule } from '../../netlink/rtnetlink/rule.ts'
@@ -25,7 +25,7 @@ export async function ensureSubnetRules(
   bridge: string,
   subnets: readonly string[],
 ): Promise<RouteChanges> {
-  const mark = ownerMarkOf(bridge)
+  const mark = ruleOwnerMark(bridge)
   const all = [...(await rulesOf(socket, 'ipv4')), ...(await rulesOf(socket, 'ipv6'))]
   const have = all.filter((rule) => rule.priority === PRIORITY && rule.mark === mark)
   const want = subnets.map((destination): Rule => ({
