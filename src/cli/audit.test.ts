@@ -1,9 +1,9 @@
-/** `skein audit`, over a real socket and a real store. */
+/** Tests `skein audit` against a real socket and a real store. */
 import test from 'ava'
 import { send } from '../api/testing/client.ts'
 import { manager, skein } from './testing/skein.ts'
 
-test('skein audit says who changed what, from where and by which command', async (t) => {
+test('skein audit shows who changed what, on which node and with which command', async (t) => {
   let user = 'ann'
   const callers = { identify: () => ({ user, access: 'change' as const }) }
   const fixture = await manager({ callers })
@@ -31,17 +31,19 @@ test('skein audit says who changed what, from where and by which command', async
   for (const [index, pattern] of expected.entries()) t.regex(lines[index] ?? '', pattern)
   t.false(all.out.includes('horse'))
 
-  const found = async (...args: readonly string[]): Promise<readonly string[]> => {
+  const auditedCommands = async (...args: readonly string[]): Promise<readonly string[]> => {
     const { out, err } = await skein(fixture, 'audit', '--json', ...args)
     t.is(err, '')
-    const notes = out.split('\n').filter(Boolean)
-    return notes.map((line) => (JSON.parse(line) as { readonly Command: string }).Command)
+    const events = out.split('\n').filter(Boolean)
+    return events.map((line) => (JSON.parse(line) as { readonly Command: string }).Command)
   }
-  t.deepEqual(await found('--filter', 'user=ann'), ['service create'])
-  t.deepEqual(await found('--filter', 'user=root', '--filter', 'type=service'), ['service scale'])
-  t.deepEqual(await found('--filter', 'name=back'), ['POST /networks/create'])
-  t.deepEqual(await found('--tail', '1'), ['POST /networks/create'])
-  t.is((await found('--since', '10m')).length, 3)
-  t.is((await found('--until', '10m')).length, 0)
+  t.deepEqual(await auditedCommands('--filter', 'user=ann'), ['service create'])
+  t.deepEqual(await auditedCommands('--filter', 'user=root', '--filter', 'type=service'), [
+    'service scale',
+  ])
+  t.deepEqual(await auditedCommands('--filter', 'name=back'), ['POST /networks/create'])
+  t.deepEqual(await auditedCommands('--tail', '1'), ['POST /networks/create'])
+  t.is((await auditedCommands('--since', '10m')).length, 3)
+  t.is((await auditedCommands('--until', '10m')).length, 0)
   t.regex((await skein(fixture, 'audit', '--filter', 'who=ann')).err, /Invalid filter 'who'/)
 })

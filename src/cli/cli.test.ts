@@ -1,4 +1,4 @@
-/** `./skein` as people run it: processes against a real API server over a real store. */
+/** End-to-end tests that run `./skein` as a process against a real API server and store. */
 import { mkdtemp, rm as removeAll, symlink, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
@@ -8,14 +8,14 @@ import { startFixture } from '../api/testing/fixture.ts'
 import { ACCOUNT } from '../store/specs/spec.ts'
 import { SKEIN, runSkein, skein, manager } from './testing/skein.ts'
 
-test('without a daemon, a command says where it looked', async (t) => {
+test('when no daemon is running, the error names the socket that was tried', async (t) => {
   const environment = { SKEIN_HOST: 'unix:///tmp/no-such-skein.sock' }
   const outcome = await runSkein({ args: ['node', 'ls'], environment })
   t.is(outcome.exitCode, 1)
   t.regex(outcome.err, /^Cannot connect to the Skein daemon at unix:\/\/\/tmp\/no-such-skein\.sock/)
 })
 
-test('--host wins over SKEIN_HOST, and SKEIN_HOST over DOCKER_HOST', async (t) => {
+test('--host overrides SKEIN_HOST, which overrides DOCKER_HOST', async (t) => {
   const fixture = await manager()
   t.teardown(() => fixture.close())
   const good = `unix://${fixture.socketPath}`
@@ -36,7 +36,7 @@ test('--host wins over SKEIN_HOST, and SKEIN_HOST over DOCKER_HOST', async (t) =
   t.regex(remote.err, /offers its API on no TCP port/)
 })
 
-test('the shim works through a symbolic link and from another folder', async (t) => {
+test('the shim works through a symbolic link and from another directory', async (t) => {
   const directory = await mkdtemp(join(tmpdir(), 'skein-link-'))
   t.teardown(() => removeAll(directory, { recursive: true, force: true }))
   const program = join(directory, 'skein')
@@ -45,7 +45,7 @@ test('the shim works through a symbolic link and from another folder', async (t)
   t.regex(outcome.out, /^Skein version \d+\.\d+\.\d+\n$/)
 })
 
-test('help is there for everything', async (t) => {
+test('the program, groups and commands all have help', async (t) => {
   t.regex(
     (await runSkein({ args: [] })).out,
     /^Usage: {2}skein COMMAND[\s\S]*service +Manage Swarm/,
@@ -59,7 +59,7 @@ test('help is there for everything', async (t) => {
   }
 })
 
-test('wrong flags exit with 125, all else that is wrong with 1, in docker’s words', async (t) => {
+test('flag errors exit with 125 and other errors with 1, using Docker’s messages', async (t) => {
   const cases: readonly (readonly [args: readonly string[], exitCode: number, message: RegExp])[] =
     [
       [
@@ -107,10 +107,10 @@ test('wrong flags exit with 125, all else that is wrong with 1, in docker’s wo
   }
 })
 
-test('registry password prints nothing else on its output', async (t) => {
-  const asked: unknown[] = []
+test('registry password prints only the password on standard output', async (t) => {
+  const requests: unknown[] = []
   const password = (user: string, { isNew }: { readonly isNew: boolean }): Promise<string> => {
-    asked.push([user, isNew])
+    requests.push([user, isNew])
     return Promise.resolve('secret')
   }
   const registryEndpoint = { address: '127.0.0.1:5000', fault: 'it is taken', password }
@@ -120,7 +120,7 @@ test('registry password prints nothing else on its output', async (t) => {
   const first = await skein(fixture, 'registry', 'password')
   t.deepEqual(first, { exitCode: 0, out: 'secret\n', err })
   await skein(fixture, 'registry', 'password', '--rotate', 'ci')
-  t.deepEqual(asked, [
+  t.deepEqual(requests, [
     ['skein', false],
     ['ci', true],
   ])
@@ -130,7 +130,7 @@ test('registry password prints nothing else on its output', async (t) => {
   t.regex((await skein(other, 'registry', 'password')).err, /without --registry-listen off/)
 })
 
-test('swarm upgrade names the nodes that it goes on without', async (t) => {
+test('swarm upgrade --force lists the nodes that it leaves behind', async (t) => {
   const fixture = await startFixture()
   t.teardown(() => fixture.close())
   t.regex((await skein(fixture, 'swarm', 'upgrade')).err, /This node is not a swarm manager/)
@@ -227,16 +227,16 @@ test('node ls, inspect, ps, update, promote, demote and rm', async (t) => {
   t.is((await skein(fixture, 'node', 'rm', 'gosling')).out, 'gosling\n')
 })
 
-test('networks are made, listed, inspected and removed', async (t) => {
+test('networks can be created, listed, inspected and removed', async (t) => {
   const fixture = await manager()
   t.teardown(() => fixture.close())
   const options = ['--subnet', '172.30.1.0/24', '-o', 'com.docker.network.driver.mtu=1400']
-  const made = await skein(fixture, 'network', 'create', ...options, 'front')
-  t.regex(made.out, /^[a-z0-9]{25}\n$/, made.err)
+  const created = await skein(fixture, 'network', 'create', ...options, 'front')
+  t.regex(created.out, /^[a-z0-9]{25}\n$/, created.err)
   t.regex((await skein(fixture, 'network', 'ls')).out, /front +overlay +swarm/)
   t.regex((await skein(fixture, 'network', 'inspect', 'front')).out, /"mtu": "1400"|mtu": "1400"/)
-  const wrong = await skein(fixture, 'network', 'create', '--subnet', '172.30.1.0/33', 'x')
-  t.regex(wrong.err, /invalid subnet 172\.30\.1\.0\/33/)
+  const badSubnet = await skein(fixture, 'network', 'create', '--subnet', '172.30.1.0/33', 'x')
+  t.regex(badSubnet.err, /invalid subnet 172\.30\.1\.0\/33/)
   const attachment = ['--network', 'name=front,alias=shop', '--endpoint-mode', 'dnsrr']
   const web = await skein(
     fixture,
@@ -250,15 +250,17 @@ test('networks are made, listed, inspected and removed', async (t) => {
   )
   t.is(web.exitCode, 0, web.err)
   const [service] = fixture.swarm.store.find('services', 'name', 'web')
-  t.deepEqual(service?.spec.TaskTemplate.Networks, [{ Target: made.out.trim(), Aliases: ['shop'] }])
+  t.deepEqual(service?.spec.TaskTemplate.Networks, [
+    { Target: created.out.trim(), Aliases: ['shop'] },
+  ])
   t.is(service?.spec.EndpointSpec?.Mode, 'dnsrr')
   t.regex((await skein(fixture, 'network', 'rm', 'front')).err, /in use by service web/)
   t.is((await skein(fixture, 'network', 'create', 'idle')).exitCode, 0)
   t.is((await skein(fixture, 'network', 'prune')).out, 'idle\n')
   t.is((await skein(fixture, 'service', 'rm', 'web')).exitCode, 0)
   t.is((await skein(fixture, 'network', 'rm', 'front')).out, 'front\n')
-  const part = await skein(fixture, 'network', 'create', '--ip-range', '172.30.1.0/25', 'x')
-  t.regex(part.err, /require --subnet/)
+  const rangeOnly = await skein(fixture, 'network', 'create', '--ip-range', '172.30.1.0/25', 'x')
+  t.regex(rangeOnly.err, /require --subnet/)
 })
 
 test('image load, ls and rm', async (t) => {
@@ -279,12 +281,12 @@ test('image load, ls and rm', async (t) => {
   t.is((await skein(fixture, 'image', 'rm', 'app:7')).exitCode, 1)
 })
 
-test('image pull and push show their steps, and use the account of docker login', async (t) => {
-  const accounts: unknown[] = []
+test('image pull and push show progress and use the credentials from docker login', async (t) => {
+  const pulls: unknown[] = []
   const fixture = await manager({
     registries: {
       pull(reference, { onStep, credentials }) {
-        accounts.push([reference, credentials?.username, credentials?.password])
+        pulls.push([reference, credentials?.username, credentials?.password])
         onStep({ status: 'Pulling from web', id: '1' })
         onStep({ status: 'Downloading', id: '0123456789ab', progress: { current: 1, total: 2 } })
         onStep({ status: 'Pull complete', id: '0123456789ab' })
@@ -311,13 +313,13 @@ test('image pull and push show their steps, and use the account of docker login'
   )
   t.is((await pull('--quiet', 'web')).out, 'web:latest\n')
   t.is((await skein(fixture, 'push', 'a.test/web:1')).out, 'a.test/web:1: pushed\n')
-  t.deepEqual(accounts, [
+  t.deepEqual(pulls, [
     ['a.test:5000/web:1', 'ann', 'secret'],
     ['web:latest', undefined, undefined],
   ])
 })
 
-test('--with-registry-auth sends the account for the registry of the image', async (t) => {
+test('--with-registry-auth sends the credentials for the image’s registry', async (t) => {
   const fixture = await manager()
   t.teardown(() => fixture.close())
   const DOCKER_CONFIG = dirname(fixture.socketPath)
@@ -329,8 +331,8 @@ test('--with-registry-auth sends the account for the registry of the image', asy
     const { exitCode, err } = await runSkein({ args, environment })
     t.is(exitCode, 0, err)
     const [service] = fixture.swarm.store.find('services', 'name', 'web')
-    const account = service?.spec.TaskTemplate.ContainerSpec[ACCOUNT] ?? ''
-    return decodeRegistryAuth(account)?.username
+    const registryAuth = service?.spec.TaskTemplate.ContainerSpec[ACCOUNT] ?? ''
+    return decodeRegistryAuth(registryAuth)?.username
   }
   t.is(await user('create -d --name web a.test/web:1'), undefined)
   t.is(await user('update -d --with-registry-auth web'), 'ann')
@@ -358,7 +360,7 @@ test('info and version', async (t) => {
   )
 })
 
-test.serial('a request takes as long as this', async (t) => {
+test.serial('reports the latency of a CLI request', async (t) => {
   const fixture = await manager()
   t.teardown(() => fixture.close())
   const timesMs: number[] = []

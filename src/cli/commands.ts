@@ -1,9 +1,9 @@
-/** The tree of commands: what exists, and from where it is loaded when it is run. */
+/** The command tree. Each entry loads its module only when the command is run. */
 import type { Entry, Group } from './parser/entry.ts'
 import { context, image, network, registry, system, volume } from './groups/node-commands.ts'
 import { files, node, service, stack, swarm } from './groups/swarm-commands.ts'
 
-/** Commands under a word. */
+/** Command groups, such as `skein service`. */
 export const GROUPS: Readonly<Record<string, Group>> = {
   config: files('config'),
   context,
@@ -19,7 +19,7 @@ export const GROUPS: Readonly<Record<string, Group>> = {
   volume,
 }
 
-/** Commands that are one word. */
+/** Top-level commands, such as `skein ps`. */
 export const COMMANDS: Readonly<Record<string, Entry>> = {
   __complete: {
     short: 'Complete a command line',
@@ -27,27 +27,27 @@ export const COMMANDS: Readonly<Record<string, Entry>> = {
     load: async () => (await import('./commands/system/completion.ts')).complete,
   },
   attach: {
-    short: 'Attach to the program of a container, on any node',
+    short: 'Attach to a running container on any node',
     load: async () => (await import('./commands/container/attach.ts')).attach,
   },
   audit: {
-    short: 'Show who changed what',
+    short: 'Show the audit log of changes to the swarm',
     load: async () => (await import('./commands/swarm/audit.ts')).audit,
   },
   completion: {
-    short: 'Make a shell complete commands, flags and names',
+    short: 'Generate a shell completion script',
     load: async () => (await import('./commands/system/completion.ts')).completion,
   },
   daemon: {
-    short: 'Run a node',
+    short: 'Run the Skein daemon',
     load: async () => (await import('./daemon.ts')).daemon,
   },
   doctor: {
-    short: 'Examine this host',
+    short: 'Check this host for problems',
     load: async () => (await import('./commands/system/doctor.ts')).doctor,
   },
   exec: {
-    short: 'Run a program beside that of a container, on any node',
+    short: 'Execute a command in a running container on any node',
     load: async () => (await import('./commands/container/exec.ts')).exec,
   },
   images: {
@@ -55,7 +55,7 @@ export const COMMANDS: Readonly<Record<string, Entry>> = {
     load: async () => (await import('./commands/image/image.ts')).list,
   },
   import: {
-    short: 'Make an image of the files in a tar archive',
+    short: 'Import the contents from a tarball to create a filesystem image',
     load: async () => (await import('./commands/image/image-import.ts')).importFiles,
   },
   info: {
@@ -71,7 +71,7 @@ export const COMMANDS: Readonly<Record<string, Entry>> = {
     load: async () => (await import('./commands/service/service-logs.ts')).anyLogs,
   },
   ps: {
-    short: 'List what runs in the swarm, and what should run and why it does not',
+    short: 'List containers across the swarm, including tasks that cannot start',
     load: async () => (await import('./commands/container/ps.ts')).ps,
   },
   pull: {
@@ -91,7 +91,7 @@ export const COMMANDS: Readonly<Record<string, Entry>> = {
     load: async () => (await import('./commands/image/image-save.ts')).save,
   },
   status: {
-    short: 'Show how the swarm is, what it lacks and why, and what to do',
+    short: 'Show the health of the swarm, with suggested fixes for any problems',
     load: async () => (await import('./commands/system/status.ts')).status,
   },
   version: {

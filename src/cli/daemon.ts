@@ -1,6 +1,7 @@
 /**
- * `skein daemon`: reads flags and SKEIN_* variables (flags win) into one value, then loads the
- * node. Nothing of the node is loaded before, so that the client stays small.
+ * `skein daemon` builds the daemon options from flags and SKEIN_* environment variables (flags take
+ * precedence), then starts the node. The node's modules are imported only at that point, to keep
+ * the client small.
  */
 import { flushCompileCache } from 'node:module'
 import { isIP } from 'node:net'
@@ -28,16 +29,16 @@ import {
 import type { DaemonOptions, NetworkRate } from '../daemon/options.ts'
 import { defaultDataDirectory } from './default-paths.ts'
 
-/** What the Domain Name System holds (RFC 1035, 2.3.4). */
+/** Maximum length of a DNS name (RFC 1035, 2.3.4). */
 const HOST_NAME_CHARACTERS_MAX = 253
 
 const PORT_MAX = 65_535
 
-/** `daemon` */
 export const daemon: Command = {
   usage: '[OPTIONS]',
   short:
-    'Run a node in the foreground. Every option is also a variable: --data-dir is SKEIN_DATA_DIR.',
+    'Run the Skein daemon in the foreground. Every option can also be set through an environment ' +
+    'variable, for example SKEIN_DATA_DIR for --data-dir.',
   needsNoDaemon: true,
   minimum: 0,
   maximum: 0,
@@ -46,34 +47,34 @@ export const daemon: Command = {
       name: 'data-dir',
       kind: 'string',
       help:
-        `Directory for all durable data (default ${DATA_DIRECTORY_DEFAULT}; for users who ` +
-        'cannot write there, ~/.local/share/skein)',
+        `Root directory of persistent state (default ${DATA_DIRECTORY_DEFAULT}, or ` +
+        '~/.local/share/skein for users who cannot write there)',
     },
     {
       name: 'listen-addr',
       kind: 'string',
       value: 'node-addr',
-      help: `Address on which to accept other nodes (default ${LISTEN_ADDRESS_DEFAULT})`,
+      help: `Address to listen on for connections from other nodes (default ${LISTEN_ADDRESS_DEFAULT})`,
     },
     {
       name: 'advertise-addr',
       kind: 'string',
-      help: 'Address at which other nodes reach this one (default: derived from --listen-addr)',
+      help: 'Address advertised to other nodes (default: derived from --listen-addr)',
     },
     {
       name: 'discovery',
       kind: 'string',
       help:
-        'Whether nodes find one another on the network that they share, by UDP port 2377: on or off ' +
-        '(default on)',
+        'Discover other nodes on the local network over UDP port 2377 ("on", "off") ' +
+        '(default "on")',
     },
     {
       name: 'seed',
       kind: 'list',
       value: 'host[:port]',
       help:
-        'Address or host name where a node of the swarm is looked for while nodes are missing; ' +
-        'the name is looked up each time',
+        'Address or host name of a swarm node to try while nodes are unreachable; ' +
+        'host names are resolved on every attempt',
     },
     {
       name: 'hostname',
@@ -84,114 +85,119 @@ export const daemon: Command = {
       name: 'socket',
       kind: 'string',
       help:
-        `Unix socket of the API (default ${SOCKET_PATH_DEFAULT} for root with the default data ` +
+        `Unix socket to serve the API on (default ${SOCKET_PATH_DEFAULT} for root with the default data ` +
         'directory, otherwise <data-dir>/skein.sock)',
     },
     {
       name: 'docker-socket',
       kind: 'string',
       help:
-        'Whether programs that look for Docker at /var/run/docker.sock find this node there, unless ' +
-        'Docker is installed: on or off (default off; on in the Debian package)',
+        'Also serve the API at /var/run/docker.sock unless Docker is installed ("on", "off") ' +
+        '(default "off"; "on" in the Debian package)',
     },
-    { name: 'log-level', kind: 'string', help: `${LOG_LEVELS.join(', ')} (default info)` },
+    {
+      name: 'log-level',
+      kind: 'string',
+      help: `Logging level: ${LOG_LEVELS.join(', ')} (default info)`,
+    },
     {
       name: 'log-format',
       kind: 'string',
-      help: 'text or json (default: text on a terminal, otherwise json)',
+      help: 'Logging format: text or json (default text on a terminal, otherwise json)',
     },
     {
       name: 'balancer',
       kind: 'string',
       help:
-        'Load balancer: auto, ipvs, nftables or userspace; if it is not available, the next one ' +
-        'is used (default auto: the first one available)',
+        'Load balancer: auto, ipvs, nftables or userspace. Falls back to the next one if unavailable ' +
+        '(default auto, which picks the first available)',
     },
     {
       name: 'isolation',
       kind: 'string',
       help:
-        'Weakest isolation that tasks may run with: container; chroot (own files, but shared ' +
-        'processes and network); copy (like chroot, but with a copy of the image, for hosts where ' +
-        'nothing can be mounted, such as inside a container) (default container)',
+        'Minimum isolation level for tasks: container, chroot (separate filesystem, shared ' +
+        'processes and network) or copy (like chroot, but copies the image, for hosts that ' +
+        'cannot mount filesystems, such as inside a container) (default container)',
     },
     {
       name: 'no-new-privileges',
       kind: 'boolean',
       help:
-        'Keep programs in containers from gaining privileges, for example with setuid, unless their ' +
-        'service allows it',
+        'Prevent container processes from gaining new privileges, for example through setuid, unless ' +
+        'their service allows it',
     },
     {
       name: 'node-generic-resource',
       kind: 'list',
       value: 'kind=value',
       help:
-        'What services can reserve on this node besides processors and memory: a number (radio=2), ' +
-        'or the name of a piece, once for each (gpu=UUID1)',
+        'Advertise a user-defined resource that services can reserve, either as a count (radio=2) ' +
+        'or by name, repeating the flag for each unit (gpu=UUID1)',
     },
     {
       name: 'unlock-key-file',
       kind: 'string',
       value: 'path',
       help:
-        'File with the key of a locked swarm, for example on a stick, so that this manager unlocks ' +
-        'itself; waits for the file while it is missing',
+        'Unlock this manager with the key in this file, for example on a USB drive; ' +
+        'the daemon waits for the file if it does not exist',
     },
     {
       name: 'insecure-registry',
       kind: 'list',
       value: 'host',
-      help: 'Registry (host or host:port) that may be asked without encryption',
+      help: 'Allow unencrypted connections to a registry (host or host:port)',
     },
     {
       name: 'registry-mirror',
       kind: 'list',
       value: 'url',
-      help: 'Registry to ask before Docker Hub, also for the images of services',
+      help: 'Registry mirror to try before Docker Hub, including for service images',
     },
     {
       name: 'registry-listen',
       kind: 'string',
       value: 'address',
       help:
-        'Loopback address and port where docker, skopeo and other engines push and pull images of ' +
-        `this node, or off (default ${REGISTRY_LISTEN_DEFAULT})`,
+        'Loopback address and port of the built-in registry, which docker, skopeo and other tools can ' +
+        `push to and pull from, or "off" (default ${REGISTRY_LISTEN_DEFAULT})`,
     },
     {
       name: 'image-rate',
       kind: 'list',
       value: '[network=]rate',
       help:
-        'Most that images may take of a link: 500k or 1.5MB/s are bytes a second, 800kbit are bits. ' +
-        '10.0.0.0/8=500k is for all links into that network, registry=2M for registries; the most ' +
-        'exact one counts. unlimited lifts a limit',
+        'Bandwidth limit for image transfers on each link, in bytes (500k, 1.5MB/s) or bits (800kbit) per ' +
+        'second, or "unlimited". Use 10.0.0.0/8=500k to limit links to one network, or registry=2M to ' +
+        'limit registries; the most specific rule applies',
     },
     {
       name: 'purge',
       kind: 'boolean',
-      help: 'Stop the daemon of --data-dir, remove its tasks, interfaces and data, then exit',
+      help: 'Stop the daemon that uses --data-dir, remove its tasks, network interfaces and data, then exit',
     },
   ],
-  async run({ environment }, given) {
-    const options = daemonOptions(given, environment, {
+  async run({ environment }, args) {
+    const options = daemonOptions(args, environment, {
       isRoot: process.getuid?.() === 0,
       dataDirectory: defaultDataDirectory(environment),
       isTerminal: process.stderr.isTTY,
     })
-    if (given.flag('purge')) {
+    if (args.flag('purge')) {
       await purge(options)
       return 0
     }
     const node = await import('../daemon/daemon.ts')
-    // Now, and not at the end: a node may be killed at any time, and its next start is to be quick.
+    // Flush now instead of at exit: the daemon may be killed at any time, and its next start should
+    // still be fast.
     flushCompileCache()
     await node.runDaemon(options)
     return 0
   },
 }
 
-/** Loads a third of what a node does: the machine may be busy, or slow. */
+/** Imports only about a third of the daemon's code, because the machine may be busy or slow. */
 async function purge(options: DaemonOptions): Promise<void> {
   const { openLog } = await import('../daemon/system/open-log.ts')
   const { purgeNode } = await import('../daemon/purge.ts')
@@ -199,31 +205,34 @@ async function purge(options: DaemonOptions): Promise<void> {
   await purgeNode({ clock: systemClock, random: systemRandom, log }, options)
 }
 
-/** What the machine decides about defaults. */
-interface DaemonSurroundings {
+/** Facts about the host that determine the defaults. */
+interface DaemonHost {
   readonly isRoot: boolean
   readonly isTerminal: boolean
-  /** The user's default; without it, root's. */
+  /** The current user's default data directory. Defaults to root's. */
   readonly dataDirectory?: string
 }
 
-/** @throws CommandError */
+/**
+ * Builds the daemon options from flags and environment variables.
+ * @throws CommandError if a value is invalid
+ */
 export function daemonOptions(
-  given: Arguments,
+  args: Arguments,
   environment: Readonly<Record<string, string | undefined>>,
-  surroundings: DaemonSurroundings,
+  host: DaemonHost,
 ): DaemonOptions {
   const option = (name: string): string | undefined => {
     const variable = environment[`SKEIN_${name.toUpperCase().replaceAll('-', '_')}`]
-    return given.text(name) ?? (variable === '' ? undefined : variable)
+    return args.text(name) ?? (variable === '' ? undefined : variable)
   }
   const options = (name: string): readonly string[] => {
-    const all = given.list(name)
-    return all.length > 0 ? all : (option(name) ?? '').split(',').filter((one) => one !== '')
+    const all = args.list(name)
+    return all.length > 0 ? all : (option(name) ?? '').split(',').filter((item) => item !== '')
   }
-  const dataDirectory = option('data-dir') ?? surroundings.dataDirectory ?? DATA_DIRECTORY_DEFAULT
+  const dataDirectory = option('data-dir') ?? host.dataDirectory ?? DATA_DIRECTORY_DEFAULT
   const isolation = option('isolation')
-  const usual = surroundings.isRoot && dataDirectory === DATA_DIRECTORY_DEFAULT
+  const isSystemDaemon = host.isRoot && dataDirectory === DATA_DIRECTORY_DEFAULT
   return {
     dataDirectory,
     listenAddress: withPort(option('listen-addr') ?? LISTEN_ADDRESS_DEFAULT),
@@ -232,7 +241,7 @@ export function daemonOptions(
     seeds: options('seed').map((text) => hostAndPort('seed', text)),
     hostname: hostName(option('hostname') ?? ''),
     socketPath: socketPath(
-      option('socket') ?? (usual ? SOCKET_PATH_DEFAULT : join(dataDirectory, SOCKET_NAME)),
+      option('socket') ?? (isSystemDaemon ? SOCKET_PATH_DEFAULT : join(dataDirectory, SOCKET_NAME)),
     ),
     dockerSocket: isOn('docker-socket', option('docker-socket'), 'off'),
     balancer: oneOf('balancer', option('balancer') ?? 'auto', BALANCERS),
@@ -244,82 +253,84 @@ export function daemonOptions(
     insecureRegistries: options('insecure-registry').map((text) =>
       hostAndPort('insecure-registry', text),
     ),
-    registryMirrors: options('registry-mirror').map(mirrorUrl),
-    registryListen: registryPlace(option('registry-listen')),
-    imageRates: options('image-rate').map(imageRate),
+    registryMirrors: options('registry-mirror').map(parseMirrorUrl),
+    registryListen: parseRegistryListen(option('registry-listen')),
+    imageRates: options('image-rate').map(parseImageRate),
     logLevel: oneOf('log-level', option('log-level') ?? 'info', LOG_LEVELS),
-    logFormat: oneOf(
-      'log-format',
-      option('log-format') ?? (surroundings.isTerminal ? 'text' : 'json'),
-      ['text', 'json'] as const,
-    ),
+    logFormat: oneOf('log-format', option('log-format') ?? (host.isTerminal ? 'text' : 'json'), [
+      'text',
+      'json',
+    ] as const),
   }
 }
 
-/** `host` and `host:port`, IPv6 in brackets. */
+/** Appends the default port to an address that has none. IPv6 addresses must be in brackets. */
 function withPort(address: string): string {
   return /:\d+$/.test(address) && !/^[^[]*:.*:/.test(address) ? address : `${address}:2377`
 }
 
-/** Empty, or labels of letters, digits and hyphens with dots between them (RFC 1123, 2.1). */
+/**
+ * Validates a host name: either empty, or dot-separated labels of letters, digits and hyphens (RFC
+ * 1123, 2.1).
+ */
 function hostName(text: string): string {
   const label = /^[a-z\d](?:[a-z\d-]{0,61}[a-z\d])?$/i
   const isName =
-    text.length <= HOST_NAME_CHARACTERS_MAX && text.split('.').every((one) => label.test(one))
+    text.length <= HOST_NAME_CHARACTERS_MAX && text.split('.').every((item) => label.test(item))
   if (text === '' || isName) return text
   const rule =
-    'must consist of letters, digits and hyphens, at most 63 between dots and ' +
-    `${HOST_NAME_CHARACTERS_MAX} in total`
-  throw wrongFlag('hostname', text, rule)
+    'must be dot-separated labels of up to 63 letters, digits and hyphens, and at most ' +
+    `${HOST_NAME_CHARACTERS_MAX} characters in total`
+  throw invalidFlag('hostname', text, rule)
 }
 
-/** `host` or `host:port`, IPv6 in brackets. */
+/** Validates `host` or `host:port`. IPv6 addresses must be in brackets. */
 function hostAndPort(flag: string, text: string): string {
   if (/^([a-z\d.-]+|\[[a-f\d:]+\])(:\d+)?$/i.test(text)) return text
-  throw wrongFlag(flag, text, 'must be HOST or HOST:PORT')
+  throw invalidFlag(flag, text, 'must be HOST or HOST:PORT')
 }
 
-/** `https://mirror.example:5000`, without a path. */
-function mirrorUrl(text: string): string {
+/** Parses a URL without a path, such as `https://mirror.example:5000`. */
+function parseMirrorUrl(text: string): string {
   const url = URL.canParse(text) ? new URL(text) : undefined
-  const isPlace = url !== undefined && /^https?:\/\/[^/@]+\/?$/.test(text)
-  if (isPlace) return url.origin
-  throw wrongFlag('registry-mirror', text, 'must be a URL without a path: https://HOST[:PORT]')
+  const isOrigin = url !== undefined && /^https?:\/\/[^/@]+\/?$/.test(text)
+  if (isOrigin) return url.origin
+  throw invalidFlag('registry-mirror', text, 'must be a URL without a path: https://HOST[:PORT]')
 }
 
-/** `127.0.0.1:5000`, `[::1]:5000`; undefined for `off`. */
-function registryPlace(text = REGISTRY_LISTEN_DEFAULT): DaemonOptions['registryListen'] {
+/** Parses `127.0.0.1:5000` or `[::1]:5000`. Returns undefined for `off`. */
+function parseRegistryListen(text = REGISTRY_LISTEN_DEFAULT): DaemonOptions['registryListen'] {
   if (text === 'off') return undefined
   const [, host = '', port = ''] = /^(127(?:\.\d{1,3}){3}|\[::1\]):(\d{1,5})$/.exec(text) ?? []
   const address = host.replace(/[[\]]/g, '')
   const isPort = Number(port) > 0 && Number(port) <= PORT_MAX
   if (isIP(address) !== 0 && isPort) return { host: address, port: Number(port) }
   const rule =
-    `must be a loopback address with a port, such as ${REGISTRY_LISTEN_DEFAULT}, or off: ` +
-    'passwords would cross a network in clear text'
-  throw wrongFlag('registry-listen', text, rule)
+    `must be a loopback address and port, such as ${REGISTRY_LISTEN_DEFAULT}, or "off"; ` +
+    'any other address would send passwords over the network in clear text'
+  throw invalidFlag('registry-listen', text, rule)
 }
 
 function nodeResources(texts: readonly string[]): readonly GenericResource[] {
   const found = parseNodeResources(texts)
   if (found !== undefined) return found
-  const rule = 'must be KIND=NUMBER, or KIND=NAME once for each piece; a kind has one of both'
-  throw wrongFlag('node-generic-resource', texts.join(','), rule)
+  const rule = 'must be KIND=NUMBER, or KIND=NAME for each unit; a kind cannot use both forms'
+  throw invalidFlag('node-generic-resource', texts.join(','), rule)
 }
 
-/** `500k`, `10.0.0.0/8=800kbit`, `registry=unlimited`. */
-function imageRate(text: string): NetworkRate {
+/** Parses a limit such as `500k`, `10.0.0.0/8=800kbit` or `registry=unlimited`. */
+function parseImageRate(text: string): NetworkRate {
   const [, network = '', rate = ''] = /^(?:([^=]*)=)?(.*)$/.exec(text) ?? []
   if (text.includes('=') && network !== REGISTRY_NETWORK && !isNetwork(network)) {
-    const rule = 'NETWORK in NETWORK=RATE must be like 10.0.0.0/8, fd00::/8, 192.0.2.7 or registry'
-    throw wrongFlag('image-rate', text, rule)
+    const rule = 'NETWORK must be a subnet (10.0.0.0/8, fd00::/8), an IP address or "registry"'
+    throw invalidFlag('image-rate', text, rule)
   }
   const bytesPerSecond = rate === 'unlimited' ? Infinity : parseRate(rate)
   if (bytesPerSecond >= IMAGE_RATE_MIN) return { network, bytesPerSecond, text }
   const rule =
-    'RATE must be like 500k, 2M or 1.5MB/s (bytes a second), 800kbit or 2Mbit/s (bits a second), ' +
-    'at least 1k, or unlimited'
-  throw wrongFlag('image-rate', text, rule)
+    'RATE must be in bytes per second (500k, 2M, 1.5MB/s) or bits per second (800kbit, 2Mbit/s) ' +
+    'and at least 1k, or "unlimited"'
+  throw invalidFlag('image-rate', text, rule)
 }
 
 function isNetwork(text: string): boolean {
@@ -328,15 +339,15 @@ function isNetwork(text: string): boolean {
   return bits > 0 && rest.length === 0 && (prefix === undefined || parseUint(prefix) <= bits)
 }
 
-function wrongFlag(name: string, text: string, rule: string): CommandError {
+function invalidFlag(name: string, text: string, rule: string): CommandError {
   return new CommandError(`invalid argument "${text}" for "--${name}" flag: ${rule}`, {
     exitCode: EXIT_WRONG_FLAG,
     showUsage: true,
   })
 }
 
-function isOn(name: string, text: string | undefined, usual = 'on'): boolean {
-  return oneOf(name, text ?? usual, ['on', 'off'] as const) === 'on'
+function isOn(name: string, text: string | undefined, isSystemDaemon = 'on'): boolean {
+  return oneOf(name, text ?? isSystemDaemon, ['on', 'off'] as const) === 'on'
 }
 
 function isTrue(name: string, text: string): boolean {
@@ -348,7 +359,7 @@ function socketPath(text: string): string {
 }
 
 function oneOf<T extends string>(name: string, text: string, choices: readonly T[]): T {
-  const found = choices.find((one) => one === text)
+  const found = choices.find((item) => item === text)
   if (found !== undefined) return found
-  throw wrongFlag(name, text, `must be one of ${choices.join(', ')}`)
+  throw invalidFlag(name, text, `must be one of ${choices.join(', ')}`)
 }

@@ -1,13 +1,13 @@
 /**
- * Default places of a daemon's data and socket: system folders for root, the home directory for
- * other users.
+ * Default locations of the daemon's data directory and socket: system directories for root, the
+ * home directory for other users.
  */
 import { accessSync, constants, existsSync } from 'node:fs'
 import { homedir } from 'node:os'
 import { isAbsolute, join } from 'node:path'
 import { DATA_DIRECTORY_DEFAULT, SOCKET_NAME, SOCKET_PATH_DEFAULT } from '../daemon/options.ts'
 
-/** The user who runs this process. */
+/** The user that this process runs as. */
 interface User {
   readonly isRoot: boolean
   readonly home: string
@@ -31,17 +31,20 @@ const PROCESS_USER: User = {
   },
 }
 
-/** Root's data directory for users who can write to it, otherwise one in the user's home. */
+/**
+ * Returns the system data directory if the user can write to it, otherwise a directory under the
+ * user's home.
+ */
 export function defaultDataDirectory(environment: Environment, user: User = PROCESS_USER): string {
   if (user.isRoot || user.mayWrite(DATA_DIRECTORY_DEFAULT)) return DATA_DIRECTORY_DEFAULT
-  // A relative path is to be ignored (XDG Base Directory Specification).
-  const { XDG_DATA_HOME: chosen = '' } = environment
-  return join(isAbsolute(chosen) ? chosen : join(user.home, '.local/share'), 'skein')
+  // The XDG Base Directory Specification says to ignore a relative path.
+  const { XDG_DATA_HOME: dataHome = '' } = environment
+  return join(isAbsolute(dataHome) ? dataHome : join(user.home, '.local/share'), 'skein')
 }
 
-/** The socket of the user's own daemon if there is one, otherwise root's. */
+/** Returns the socket of the user's own daemon if it exists, otherwise the system socket. */
 export function defaultSocketPath(environment: Environment, user: User = PROCESS_USER): string {
   if (user.isRoot) return SOCKET_PATH_DEFAULT
-  const own = join(defaultDataDirectory(environment, user), SOCKET_NAME)
-  return existsSync(own) ? own : SOCKET_PATH_DEFAULT
+  const userSocket = join(defaultDataDirectory(environment, user), SOCKET_NAME)
+  return existsSync(userSocket) ? userSocket : SOCKET_PATH_DEFAULT
 }

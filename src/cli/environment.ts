@@ -1,29 +1,29 @@
-/** What a command line has around it: terminal, environment, time, Ctrl-C. */
+/** Connects the CLI to its process: the terminal, environment variables, the clock and Ctrl-C. */
 import type { CommandContext, Console } from './parser/command.ts'
 
-/** All that a command works with but the daemon. */
-export type Surroundings = Omit<CommandContext, 'client'>
+/** Everything a command needs except the API client. */
+export type CliEnvironment = Omit<CommandContext, 'client'>
 
-/** Those of this process. */
-export function ownSurroundings(): Surroundings {
+/** Returns the environment of the current process. */
+export function processEnvironment(): CliEnvironment {
   return {
     console: processConsole(),
     environment: process.env,
     now: () => Date.now(),
-    interruption: interrupted,
+    interruption: abortOnInterrupt,
   }
 }
 
 function processConsole(): Console {
-  // The reader of a pipe (`| head -1`) may close it early: that is not an error, and no more output
-  // is needed.
+  // The reader of a pipe (`| head -1`) may close it early. That is not an error; it just needs no
+  // more output.
   process.stdout.on('error', (error: NodeJS.ErrnoException) => {
     if (error.code === 'EPIPE') process.exit(0)
     throw error
   })
   return {
     isTerminal: process.stdout.isTTY,
-    // Some terminals say 0: they do not know how wide they are.
+    // Terminals that do not know their width report 0.
     columns: process.stdout.isTTY ? process.stdout.columns || Infinity : Infinity,
     write: (text) => {
       process.stdout.write(text)
@@ -35,9 +35,9 @@ function processConsole(): Console {
 }
 
 /**
- * From the call on, the first Ctrl-C aborts the signal; the second one ends the process as usual.
+ * Returns a signal that the next Ctrl-C aborts. A second Ctrl-C terminates the process as usual.
  */
-function interrupted(): AbortSignal {
+function abortOnInterrupt(): AbortSignal {
   const controller = new AbortController()
   process.once('SIGINT', () => controller.abort())
   return controller.signal

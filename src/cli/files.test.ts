@@ -1,4 +1,4 @@
-/** `skein secret`, `skein config`, and the flags by which services get them. */
+/** Tests `skein secret`, `skein config` and the service flags that refer to secrets and configs. */
 import { mkdtemp, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -17,8 +17,8 @@ import { manager } from './testing/skein.ts'
 
 type Run = (command: Command, ...args: readonly string[]) => Promise<string>
 
-/** Commands in this process; what each prints. */
-async function scene(
+/** Starts a manager. `run` executes a command in this process and returns its output. */
+async function setUp(
   t: ExecutionContext,
 ): Promise<{ readonly run: Run; readonly fixture: ApiFixture }> {
   const fixture = await manager()
@@ -39,8 +39,8 @@ async function scene(
   return { run, fixture }
 }
 
-test('secrets and configs are made of files, byte for byte, listed, shown and removed', async (t) => {
-  const { run, fixture } = await scene(t)
+test('secrets and configs can be created from binary files, listed, inspected and removed', async (t) => {
+  const { run, fixture } = await setUp(t)
   const directory = await mkdtemp(join(tmpdir(), 'skein-files-'))
   t.teardown(() => rm(directory, { recursive: true }))
   const path = join(directory, 'content')
@@ -71,16 +71,16 @@ test('secrets and configs are made of files, byte for byte, listed, shown and re
   t.regex(await run(revoke, 'mast'), /It could read these secrets\. Replace them: db\n/)
 })
 
-test('a service gets secrets and configs by docker’s flags, and an update rotates them', async (t) => {
-  const { run, fixture } = await scene(t)
+test('Docker’s flags add secrets and configs to a service, and an update rotates them', async (t) => {
+  const { run, fixture } = await setUp(t)
   for (const name of ['db', 'db2']) await run(secret.create, name, import.meta.filename)
   await run(config.create, 'site', import.meta.filename)
   const container = () => {
     const [service] = fixture.swarm.store.find('services', 'name', 'web')
     const { Secrets, Configs } = service?.spec.TaskTemplate.ContainerSpec ?? {}
     return {
-      secrets: Secrets?.map((one) => [one.SecretName, one.File?.Name]),
-      configs: Configs?.map((one) => one.File),
+      secrets: Secrets?.map((reference) => [reference.SecretName, reference.File?.Name]),
+      configs: Configs?.map((reference) => reference.File),
     }
   }
   const site = 'src=site,target=/etc/site,uid=1,gid=2,mode=0400'
@@ -97,7 +97,7 @@ test('a service gets secrets and configs by docker’s flags, and an update rota
   await t.throwsAsync(missing, { message: 'config not found: none' })
 })
 
-test('what docker refuses of --secret and --config is refused', (t) => {
+test('--secret and --config reject the values that Docker rejects', (t) => {
   for (const [text, message] of [
     ['', /source is required/],
     ['target=a', /source is required/],

@@ -1,4 +1,4 @@
-/** What `./skein` says and does about copies of images. */
+/** Tests the commands that report and manage image replication. */
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import test from 'ava'
@@ -10,9 +10,9 @@ import { SKEIN, manager, skein } from './testing/skein.ts'
 
 const IMAGE = `web:1@sha256:${'a'.repeat(64)}`
 
-/** As nodes of this release write it. */
-/** A manager with the nodes `n2`, `n3`, which is down, and `n4`. */
-async function managerOfFour(): Promise<ApiFixture> {
+/** An image reference pinned to a digest, as nodes of this release write it. */
+/** Starts a manager with three more nodes: `n2`, `n3` (down) and `n4`. */
+async function fourNodeSwarm(): Promise<ApiFixture> {
   const fixture = await manager()
   const { store } = fixture.swarm
   raiseFormat(store)
@@ -22,7 +22,7 @@ async function managerOfFour(): Promise<ApiFixture> {
   return fixture
 }
 
-test('image ls and inspect say where an image is, and info when only one node has it', async (t) => {
+test('image ls counts the copies of an image, and info warns when there is only one', async (t) => {
   const fixture = await manager()
   t.teardown(() => fixture.close())
   const { store } = fixture.swarm
@@ -32,7 +32,11 @@ test('image ls and inspect say where an image is, and info when only one node ha
   const warnings = async (): Promise<string> => (await skein(fixture, 'info')).err
   await skein(fixture, 'service', 'create', '-d', '--name', 'web', 'web:1')
   t.is(await copies(), '"Copies":"1"')
-  t.notRegex(await warnings(), /image/, 'a swarm of one node has nowhere to copy it')
+  t.notRegex(
+    await warnings(),
+    /image/,
+    'a single-node swarm should not warn, because there is nowhere to copy to',
+  )
 
   const copy = {
     id: imageCopyId('n2', IMAGE),
@@ -58,13 +62,13 @@ test('image ls and inspect say where an image is, and info when only one node ha
 
 const CONSTRAINT = ['--constraint', 'node.role==worker', '--constraint', 'node.hostname!=host-n4']
 
-test('image prefetch waits until the nodes that are up have the image', async (t) => {
-  const fixture = await managerOfFour()
+test('image prefetch waits until every node that is up has the image', async (t) => {
+  const fixture = await fourNodeSwarm()
   t.teardown(() => fixture.close())
   const { store } = fixture.swarm
   const copies = (): readonly ImageCopy[] => store.list('imageCopies')
   const id = imageCopyId('n2', IMAGE)
-  const say = (state: 'present' | 'full', message = ''): void =>
+  const reportCopy = (state: 'present' | 'full', message = ''): void =>
     writeTo(store, { type: 'observeCopy', id, nodeId: 'n2', state, message })
 
   const detached = await skein(fixture, 'image', 'prefetch', '-d', ...CONSTRAINT, 'web:1')
@@ -77,19 +81,19 @@ test('image prefetch waits until the nodes that are up have the image', async (t
   )
   t.true(copies().every(({ keptUntil = '' }) => Date.parse(keptUntil) > Date.now()))
 
-  const watching = spawn(SKEIN, ['image', 'prefetch', ...CONSTRAINT, 'web:1'], {
+  const child = spawn(SKEIN, ['image', 'prefetch', ...CONSTRAINT, 'web:1'], {
     env: { ...process.env, SKEIN_HOST: `unix://${fixture.socketPath}` },
   })
-  let shown = ''
-  watching.stdout.on('data', (chunk: Buffer) => {
-    if (shown === '') say('present')
-    shown += chunk.toString()
+  let output = ''
+  child.stdout.on('data', (chunk: Buffer) => {
+    if (output === '') reportCopy('present')
+    output += chunk.toString()
   })
-  const [exitCode] = (await once(watching, 'close')) as [number]
+  const [exitCode] = (await once(child, 'close')) as [number]
   t.is(exitCode, 0)
-  t.regex(shown, /^overall progress: 0 out of 2 nodes have it\nhost-n/)
-  t.regex(shown, /host-n3: is down, gets it when it is back\n/)
-  t.regex(shown, /overall progress: 1 out of 2 nodes have it\nhost-n2: has it\n$/)
+  t.regex(output, /^overall progress: 0 out of 2 nodes have it\nhost-n/)
+  t.regex(output, /host-n3: is down, gets it when it is back\n/)
+  t.regex(output, /overall progress: 1 out of 2 nodes have it\nhost-n2: has it\n$/)
 
   const other = await skein(
     fixture,
@@ -101,7 +105,7 @@ test('image prefetch waits until the nodes that are up have the image', async (t
   )
   t.regex(other.out, /^overall progress: 0 out of 1 nodes have it\nhost-n3: is down/)
 
-  say('full', 'images: the disk is full')
+  reportCopy('full', 'images: the disk is full')
   const full = await skein(fixture, 'image', 'prefetch', ...CONSTRAINT, 'web:1')
   t.is(full.exitCode, 1)
   t.regex(full.out, /host-n2: images: the disk is full\n/)
@@ -112,32 +116,32 @@ test('image prefetch waits until the nodes that are up have the image', async (t
   t.regex(again.err, /image web:1: is not prefetched/)
 })
 
-test('image prefetch says what is wrong with an image or a constraint', async (t) => {
-  const fixture = await managerOfFour()
+test('image prefetch reports a missing image or an invalid constraint', async (t) => {
+  const fixture = await fourNodeSwarm()
   t.teardown(() => fixture.close())
-  const refusal = async (...args: readonly string[]): Promise<string> => {
+  const errorOutput = async (...args: readonly string[]): Promise<string> => {
     const { exitCode, err } = await skein(fixture, 'image', 'prefetch', ...args)
     t.is(exitCode, 1)
     return err
   }
   t.regex(
-    await refusal('none:1'),
+    await errorOutput('none:1'),
     /image none:1: not found on any reachable node; load it on a manager/,
   )
   t.regex(
-    await refusal('--constraint', 'node.role=worker', 'web:1'),
+    await errorOutput('--constraint', 'node.role=worker', 'web:1'),
     /expected one operator from ==, !=/,
   )
   t.regex(
-    await refusal('--constraint', 'node.role==nobody', 'web:1'),
+    await errorOutput('--constraint', 'node.role==nobody', 'web:1'),
     /no node meets the constraints/,
   )
-  t.regex(await refusal('--cancel', 'web:1'), /is not prefetched/)
+  t.regex(await errorOutput('--cancel', 'web:1'), /is not prefetched/)
   t.is(fixture.swarm.store.list('imageCopies').length, 0)
 })
 
-test('an image is prefetched to more nodes than one transaction takes', async (t) => {
-  const fixture = await managerOfFour()
+test('an image can be prefetched to more nodes than fit in one transaction', async (t) => {
+  const fixture = await fourNodeSwarm()
   t.teardown(() => fixture.close())
   const { store } = fixture.swarm
   for (let index = 0; index < 250; index += 1) {

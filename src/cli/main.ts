@@ -1,18 +1,23 @@
 /**
- * `skein`: finds the command, gives it its arguments, prints what goes wrong, and sets the exit
- * code as docker does: 0, 1 for a refusal, 125 for a wrong flag.
+ * Entry point of `skein`. It runs the command and sets the exit code as Docker does: 0 on success,
+ * 1 on failure and 125 for an invalid flag.
  *
- * Compiled code of earlier runs is read instead of compiled again. The shim `./skein` turns that on
- * before this file is read (else the compiler is loaded for this file alone, 40 ms); here it is
- * turned on for those who run this file directly. It is kept with the user's own caches: a folder
- * that others may write to would be a way into this process.
+ * V8's compile cache avoids recompiling the code on every run. The `./skein` shim enables it before
+ * this file is loaded (otherwise the compiler would be loaded for this file alone, which costs 40
+ * ms); it is enabled here too for anyone who runs this file directly. The cache lives in the user's
+ * own cache directory, because a directory that others can write to would let them inject code into
+ * this process.
  */
 import { enableCompileCache } from 'node:module'
 
-const { XDG_CACHE_HOME: caches = '', HOME: home = '', NODE_COMPILE_CACHE: chosen } = process.env
-const cacheDirectory = caches === '' && home !== '' ? `${home}/.cache` : caches
-// Not for the programs that we start.
-if (chosen !== undefined) delete process.env['NODE_COMPILE_CACHE']
+const {
+  XDG_CACHE_HOME: cacheHome = '',
+  HOME: home = '',
+  NODE_COMPILE_CACHE: compileCache,
+} = process.env
+const cacheDirectory = cacheHome === '' && home !== '' ? `${home}/.cache` : cacheHome
+// Child processes must not inherit the variable.
+if (compileCache !== undefined) delete process.env['NODE_COMPILE_CACHE']
 else if (cacheDirectory !== '') enableCompileCache(`${cacheDirectory}/skein/compiled`)
 const { run } = await import('./run.ts')
 process.exitCode = await run(process.argv.slice(2))

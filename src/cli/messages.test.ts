@@ -1,4 +1,6 @@
-/** What people type, and what they get: help, mistakes, formats, colours, contexts, other machines. */
+/**
+ * Tests the user experience of the CLI: help, typos, formats, colours, contexts and remote hosts.
+ */
 import { execFile } from 'node:child_process'
 import { chmod, mkdir, mkdtemp, rm, readFile, symlink, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
@@ -19,27 +21,27 @@ interface Outcome {
   readonly err: string
 }
 
-interface Scene {
+interface CliFixture {
   readonly fixture: ApiFixture
   readonly directory: string
-  /** A whole command line in this process, on a terminal if `TERM` is set. */
+  /** Runs a command line in this process. Output is treated as a terminal if `TERM` is set. */
   readonly type: (line: string | readonly string[], environment?: object) => Promise<Outcome>
 }
 
-async function scene(t: ExecutionContext): Promise<Scene> {
+async function setUp(t: ExecutionContext): Promise<CliFixture> {
   const fixture = await manager()
   const directory = await mkdtemp(join(tmpdir(), 'skein-words-'))
   t.teardown(async () => {
     await fixture.close()
     await rm(directory, { recursive: true })
   })
-  const own = { HOME: directory, SKEIN_HOST: `unix://${fixture.socketPath}` }
+  const baseEnvironment = { HOME: directory, SKEIN_HOST: `unix://${fixture.socketPath}` }
   return {
     fixture,
     directory,
-    async type(line, more = {}) {
+    async type(line, overrides = {}) {
       const printed = { out: '', err: '' }
-      const environment: Record<string, string> = { ...own, ...more }
+      const environment: Record<string, string> = { ...baseEnvironment, ...overrides }
       const exitCode = await run(typeof line === 'string' ? line.split(' ') : line, {
         console: {
           isTerminal: environment['TERM'] !== undefined,
@@ -56,8 +58,8 @@ async function scene(t: ExecutionContext): Promise<Scene> {
   }
 }
 
-test('help of a command is the same wherever the word help stands', async (t) => {
-  const { type } = await scene(t)
+test('a command’s help is the same wherever "help" appears on the command line', async (t) => {
+  const { type } = await setUp(t)
   const { out } = await type('service ps --help')
   t.regex(out, /^Usage: {2}skein service ps \[OPTIONS\] SERVICE/)
   for (const line of ['help service ps', 'service help ps', '--help service ps', 'service ps -h']) {
@@ -69,10 +71,10 @@ test('help of a command is the same wherever the word help stands', async (t) =>
   }
 })
 
-test('a mistyped command, flag, field or name is answered with the one that was meant', async (t) => {
-  const { type } = await scene(t)
+test('a mistyped command, flag, field or name gets a suggestion', async (t) => {
+  const { type } = await setUp(t)
   await type('service create -d --name gateway web:1')
-  const meant: readonly (readonly [line: string, text: string])[] = [
+  const suggestions: readonly (readonly [line: string, text: string])[] = [
     ['servce ls', 'skein service'],
     ['service creat', 'skein service create'],
     ['scale web=1', 'skein service scale'],
@@ -86,7 +88,7 @@ test('a mistyped command, flag, field or name is answered with the one that was 
     ['network inspect ingres', 'ingress'],
     ['-c defalt node ls', 'default'],
   ]
-  for (const [line, text] of meant) {
+  for (const [line, text] of suggestions) {
     const { exitCode, err } = await type(line)
     t.true(exitCode > 0, line)
     t.true(err.includes(`\nDid you mean '${text}'?\n`), `${line}\n${err}`)
@@ -94,8 +96,8 @@ test('a mistyped command, flag, field or name is answered with the one that was 
   t.false((await type('service inspect elephant')).err.includes('Did you mean'))
 })
 
-test('--format takes templates as docker does, for lists and for objects', async (t) => {
-  const { type } = await scene(t)
+test('--format accepts Docker’s templates for both lists and single objects', async (t) => {
+  const { type } = await setUp(t)
   await type('service create -d --name web -l tier=front --replicas 2 web:1')
   const out = async (...args: string[]): Promise<string> => {
     const outcome = await type(args)
@@ -130,8 +132,8 @@ test('--format takes templates as docker does, for lists and for objects', async
   t.is((await type('node ls --json --format json')).exitCode, 125)
 })
 
-test('states have colours on a terminal that wants them, nowhere else', async (t) => {
-  const { type } = await scene(t)
+test('states are coloured only on a terminal that allows colour', async (t) => {
+  const { type } = await setUp(t)
   const TERM = 'xterm'
   t.true((await type('node ls', { TERM })).out.includes('\u001B[32mReady\u001B[0m'))
   const plain = (await type('node ls')).out
@@ -145,8 +147,8 @@ test('states have colours on a terminal that wants them, nowhere else', async (t
   }
 })
 
-test('a context gives a daemon a name', async (t) => {
-  const { type, fixture } = await scene(t)
+test('a context selects a daemon by name', async (t) => {
+  const { type, fixture } = await setUp(t)
   const host = `unix://${fixture.socketPath}`
   const none = { SKEIN_HOST: '' }
   const create = await type(`context create goose --description here --host ${host}`)
@@ -169,21 +171,21 @@ test('a context gives a daemon a name', async (t) => {
  * outlive the client, and it writes its compile cache when it exits. It therefore holds a lock, which
  * the teardown waits for before the directory is removed.
  */
-async function otherMachine(
+async function fakeRemoteHost(
   t: ExecutionContext,
-  { directory, fixture }: Scene,
+  { directory, fixture }: CliFixture,
 ): Promise<Record<string, string>> {
   const ssh = join(directory, 'ssh')
-  const there = join(directory, 'there')
-  await mkdir(there)
-  t.teardown(() => promisify(execFile)('flock', ['--exclusive', there, 'true']))
-  await symlink(SKEIN, join(there, 'skein'))
-  // There, `docker` is another name of Skein.
-  await symlink(SKEIN, join(there, 'docker'))
+  const remoteBin = join(directory, 'there')
+  await mkdir(remoteBin)
+  t.teardown(() => promisify(execFile)('flock', ['--exclusive', remoteBin, 'true']))
+  await symlink(SKEIN, join(remoteBin, 'skein'))
+  // On the remote host, `docker` is an alias for Skein.
+  await symlink(SKEIN, join(remoteBin, 'docker'))
   const lines = [
     'while [ "$1" != -- ]; do shift; done; shift 2',
-    `export SKEIN_HOST=unix://${fixture.socketPath} PATH=${there}:$PATH`,
-    `exec flock --shared ${there} sh -c "$*"`,
+    `export SKEIN_HOST=unix://${fixture.socketPath} PATH=${remoteBin}:$PATH`,
+    `exec flock --shared ${remoteBin} sh -c "$*"`,
   ]
   await writeFile(ssh, `#!/bin/sh\n${lines.join('\n')}\n`)
   await chmod(ssh, 0o755)
@@ -192,9 +194,9 @@ async function otherMachine(
 
 const NODE_NAMES = ['node', 'ls', '--format', '{{.Hostname}}']
 
-test('-H ssh:// speaks to the daemon of another machine; TCP is refused with the reason', async (t) => {
-  const here = await scene(t)
-  const environment = await otherMachine(t, here)
+test('-H ssh:// connects to a remote daemon, and tcp:// is rejected with an explanation', async (t) => {
+  const cli = await setUp(t)
+  const environment = await fakeRemoteHost(t, cli)
   const args = ['-H', 'ssh://ann@ship:2222', ...NODE_NAMES]
   t.deepEqual(await runSkein({ args, environment }), { exitCode: 0, out: 'goose\n', err: '' })
   for (const [host, reason] of [
@@ -202,37 +204,37 @@ test('-H ssh:// speaks to the daemon of another machine; TCP is refused with the
     ['ssh://-oProxyCommand=x', /must have the form/],
     ['ftp://a', /only unix:\/\/\/path and ssh:/],
   ] as const) {
-    t.regex((await here.type(['-H', host, 'node', 'ls'])).err, reason)
+    t.regex((await cli.type(['-H', host, 'node', 'ls'])).err, reason)
   }
 })
 
-test('-H ssh:// tries a login that fails once, however many calls a command makes', async (t) => {
-  const here = await scene(t)
-  const environment = await otherMachine(t, here)
-  const logins = join(here.directory, 'logins')
-  await writeFile(join(here.directory, 'ssh'), `#!/bin/sh\necho login >>${logins}\nexit 255\n`)
+test('-H ssh:// attempts a failing login only once, however many requests a command makes', async (t) => {
+  const cli = await setUp(t)
+  const environment = await fakeRemoteHost(t, cli)
+  const logins = join(cli.directory, 'logins')
+  await writeFile(join(cli.directory, 'ssh'), `#!/bin/sh\necho login >>${logins}\nexit 255\n`)
   const { err } = await runSkein({ args: ['-H', 'ssh://ship', 'ps'], environment })
   t.regex(err, /^error during connect to ssh:\/\/ship/)
   t.is(await readFile(logins, 'utf8'), 'login\n')
 })
 
 needing('docker')(
-  'docker -H ssh:// speaks to a node where Skein is called docker, too',
+  'docker -H ssh:// connects to a node where Skein is also installed as docker',
   async (t) => {
-    const env = await otherMachine(t, await scene(t))
+    const env = await fakeRemoteHost(t, await setUp(t))
     const args = ['-H', 'ssh://ann@ship', ...NODE_NAMES]
     t.is((await promisify(execFile)('docker', args, { env })).stdout, 'goose\n')
   },
 )
 
-/** Flags of the docker CLI that Skein's lacks, each with the reason. */
-const LACKING: Readonly<Record<string, string>> = {
-  'credential-spec': 'accounts of Windows domains',
-  isolation: 'how Windows isolates containers',
+/** Docker CLI flags that Skein does not support, with the reason for each. */
+const UNSUPPORTED_FLAGS: Readonly<Record<string, string>> = {
+  'credential-spec': 'Windows domain accounts',
+  isolation: 'Windows container isolation',
 }
 
 needing('docker')('service create and update have the flags of the docker CLI', async (t) => {
-  const { fixture, directory } = await scene(t)
+  const { fixture, directory } = await setUp(t)
   const env = {
     PATH: process.env['PATH'],
     HOME: directory,
@@ -244,19 +246,21 @@ needing('docker')('service create and update have the flags of the docker CLI', 
   ] as const) {
     const { stdout } = await promisify(execFile)('docker', ['service', command, '--help'], { env })
     const known = new Set(flags.map(({ name }) => name))
-    const asked = [...stdout.matchAll(/^ +(?:-\w, )?--([\w-]+)/gm)].map(([, name = '']) => name)
-    t.true(asked.length > 50, stdout)
+    const dockerFlags = [...stdout.matchAll(/^ +(?:-\w, )?--([\w-]+)/gm)].map(
+      ([, name = '']) => name,
+    )
+    t.true(dockerFlags.length > 50, stdout)
     t.deepEqual(
-      asked.filter((name) => !known.has(name) && LACKING[name] === undefined),
+      dockerFlags.filter((name) => !known.has(name) && UNSUPPORTED_FLAGS[name] === undefined),
       [],
     )
   }
 })
 
-test('names, limits, logs and files of variables become a spec, and an update changes them', async (t) => {
-  const { type, fixture, directory } = await scene(t)
+test('host, ulimit, logging and env-file flags end up in the spec and can be updated', async (t) => {
+  const { type, fixture, directory } = await setUp(t)
   const file = join(directory, 'web.env')
-  // As an editor of Windows saves it.
+  // Use the encoding and line endings of a Windows editor.
   const lines = ['# for web', 'A=1 ', 'B = "two words"', 'C=from the file', 'HOME', 'GONE', '']
   await writeFile(file, Buffer.from(`\uFEFF${lines.join('\r\n')}`, 'utf16le'))
   const spec = () => fixture.swarm.store.find('services', 'name', 'web')[0]?.spec.TaskTemplate
@@ -287,28 +291,25 @@ test('names, limits, logs and files of variables become a spec, and an update ch
     Ulimits: [{ Name: 'nofile', Soft: 9, Hard: 9 }],
   })
   t.deepEqual(spec()?.LogDriver?.Options, { 'max-size': '1m', 'max-file': '2' })
-  for (const wrong of ['--host db', '--ulimit nofile', '--oom-score-adj 5000']) {
-    t.is((await type(`service create ${wrong} web:1`)).exitCode, 125, wrong)
+  for (const invalid of ['--host db', '--ulimit nofile', '--oom-score-adj 5000']) {
+    t.is((await type(`service create ${invalid} web:1`)).exitCode, 125, invalid)
   }
 })
 
-test('service create gives up with the reason when nothing gets further', async (t) => {
-  const { type } = await scene(t)
-  const nowhere = 'service create --constraint node.role==worker --name'
-  const { exitCode, out, err } = await type(`${nowhere} stuck --timeout 1ms web:1`)
+test('service create times out and explains why when no task makes progress', async (t) => {
+  const { type } = await setUp(t)
+  const unschedulable = 'service create --constraint node.role==worker --name'
+  const { exitCode, out, err } = await type(`${unschedulable} stuck --timeout 1ms web:1`)
   t.is(exitCode, 1)
   t.regex(out, /^1\/1: no suitable node/m)
-  t.regex(
-    err,
-    /^Not waiting any longer[^]*\nstuck: 0 out of 1 tasks: no suitable node .*\n.*ps --no-/,
-  )
+  t.regex(err, /^Timed out: no task[^]*\nstuck: 0 out of 1 tasks: no suitable node .*\n.*ps --no-/)
 })
 
-test('ps, status and logs show the swarm, what it lacks, and why', async (t) => {
-  const { type, fixture } = await scene(t)
-  const { out: well } = await type('status')
+test('ps, status and logs show the state of the swarm and explain its problems', async (t) => {
+  const { type, fixture } = await setUp(t)
+  const { out: healthy } = await type('status')
   t.is(
-    well,
+    healthy,
     'Swarm:    1 node, 1 manager\nLeader:   goose\nNodes:    1/1 ready\nServices: 0/0 as wanted\n',
   )
   await type('service create -d --name web -p 8080:80 web:1')
@@ -342,7 +343,7 @@ test('ps, status and logs show the swarm, what it lacks, and why', async (t) => 
 })
 
 test('shells complete commands, flags and names', async (t) => {
-  const { type, directory } = await scene(t)
+  const { type, directory } = await setUp(t)
   await type('service create -d --name gateway web:1')
   const complete = async (line: string): Promise<string> =>
     (await type(['__complete', '--', ...line.split(' ')])).out.trim().replaceAll('\n', ' ')
@@ -355,7 +356,7 @@ test('shells complete commands, flags and names', async (t) => {
   t.is(await complete('service create --network in'), 'ingress')
   t.is(await complete('context use '), 'default')
   t.is(await complete('network create '), '')
-  // Bash makes words of their own of colons.
+  // Bash splits words at colons.
   const script = join(directory, 'completion')
   await writeFile(script, (await type('completion bash')).out)
   const skein = `skein() { shift 2; printf '<%s>' "$@" >${directory}/asked; echo web:1; }`
@@ -365,7 +366,7 @@ test('shells complete commands, flags and names', async (t) => {
   t.is(stdout, '1\n<rmi><-f><web:>')
 })
 
-test('where lines are not drawn anew, none is repeated for ever', (t) => {
+test('output that cannot be redrawn does not repeat the same line indefinitely', (t) => {
   const lines: string[] = []
   const write = (text: string): void => void lines.push(text)
   const screen = new Screen({ isTerminal: false, columns: 80, write, writeError: write }, false)

@@ -1,4 +1,4 @@
-/** The pieces of the client that are pure: flags, quantities, ports, mounts, tables, times. */
+/** Tests the pure parts of the client: flags, quantities, ports, mounts, tables and times. */
 import { mkdir, mkdtemp, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -42,8 +42,8 @@ const COMMAND: Command = {
   run: () => Promise.resolve(0),
 }
 
-test('flags are read in all the spellings that docker reads', (t) => {
-  const given = parseArguments(COMMAND, [
+test('flags can be written in every form that Docker accepts', (t) => {
+  const parsed = parseArguments(COMMAND, [
     '-dq',
     '-e',
     'A=1',
@@ -53,25 +53,25 @@ test('flags are read in all the spellings that docker reads', (t) => {
     '--name',
     'n',
   ])
-  t.true(given.flag('detach'))
-  t.true(given.flag('quiet'))
-  t.deepEqual(given.list('env'), ['A=1', 'B=2', 'C=3'])
-  t.is(given.text('name'), 'n')
-  t.deepEqual(given.positionals, ['x'])
+  t.true(parsed.flag('detach'))
+  t.true(parsed.flag('quiet'))
+  t.deepEqual(parsed.list('env'), ['A=1', 'B=2', 'C=3'])
+  t.is(parsed.text('name'), 'n')
+  t.deepEqual(parsed.positionals, ['x'])
   t.false(parseArguments(COMMAND, ['--detach=false']).flag('detach'))
   t.false(parseArguments(COMMAND, ['-d=0']).flag('detach'))
   t.deepEqual(parseArguments(COMMAND, ['--', '-d']).positionals, ['-d'])
 })
 
-test('where the first argument ends the flags, the rest is left alone', (t) => {
+test('with flagsFirst, everything after the first positional argument is passed through', (t) => {
   const command = { ...COMMAND, flagsFirst: true }
-  const given = parseArguments(command, ['-d', 'image', 'sh', '-c', 'x', '--name', '-h', '-d=1'])
-  t.deepEqual(given.positionals, ['image', 'sh', '-c', 'x', '--name', '-h', '-d=1'])
-  t.false(given.has('name'))
-  t.false(given.has('help'))
+  const parsed = parseArguments(command, ['-d', 'image', 'sh', '-c', 'x', '--name', '-h', '-d=1'])
+  t.deepEqual(parsed.positionals, ['image', 'sh', '-c', 'x', '--name', '-h', '-d=1'])
+  t.false(parsed.has('name'))
+  t.false(parsed.has('help'))
 })
 
-test('durations are Go’s, in nanoseconds', (t) => {
+test('durations use Go’s syntax and are parsed to nanoseconds', (t) => {
   t.is(parseDuration('5s'), 5e9)
   t.is(parseDuration('1m30s'), 90e9)
   t.is(parseDuration('1.5h'), 5400e9)
@@ -80,7 +80,7 @@ test('durations are Go’s, in nanoseconds', (t) => {
   for (const text of ['', '5', 's', '-5s', '5 s', '5d']) t.is(parseDuration(text), NaN, text)
 })
 
-test('sizes are binary, CPUs are billionths', (t) => {
+test('sizes use binary units, and CPUs are parsed to billionths', (t) => {
   t.is(parseBytes('64m'), 64 * 1024 ** 2)
   t.is(parseBytes('1.5G'), 1.5 * 1024 ** 3)
   t.is(parseBytes('512KiB'), 512 * 1024)
@@ -92,7 +92,7 @@ test('sizes are binary, CPUs are billionths', (t) => {
   t.is(parseUint('-1'), NaN)
 })
 
-test('ports are published in the short and the long form', (t) => {
+test('--publish accepts the short and the long syntax', (t) => {
   const base = { Protocol: 'tcp', PublishMode: 'ingress' } as const
   t.deepEqual(parsePublish('80'), [{ ...base, TargetPort: 80 }])
   t.deepEqual(parsePublish('8080:80/udp'), [
@@ -120,7 +120,7 @@ test('--publish accepts a host address only if it is a wildcard', (t) => {
   }
 })
 
-test('mounts are read, and what cannot be mounted is refused', (t) => {
+test('--mount parses valid mounts and rejects invalid ones', (t) => {
   t.deepEqual(parseMount('type=bind,src=/a,dst=/b,readonly'), {
     Type: 'bind',
     Source: '/a',
@@ -170,7 +170,7 @@ test('mounts are read, and what cannot be mounted is refused', (t) => {
   for (const text of bad) t.throws(() => parseMount(text), { instanceOf: CommandError }, text)
 })
 
-test('a table has docker’s widths', (t) => {
+test('tables use Docker’s column widths', (t) => {
   const rows = [
     { ID: 'a', Name: 'a long name' },
     { ID: 'b', Name: '' },
@@ -183,7 +183,7 @@ test('a table has docker’s widths', (t) => {
   t.is(table, 'ID        NAME          PORTS\na         a long name   \nb                       \n')
 })
 
-test('times and sizes are docker’s', (t) => {
+test('times and sizes are formatted as in Docker', (t) => {
   const second = 1000
   t.is(durationText(500), 'Less than a second')
   t.is(durationText(second), '1 second')
@@ -203,23 +203,23 @@ test('times and sizes are docker’s', (t) => {
   t.is(imageText('127.0.0.1:5000/web:1@sha256:abc'), '127.0.0.1:5000/web:1')
 })
 
-const NOBODY = { isRoot: false, isTerminal: false }
+const NON_ROOT = { isRoot: false, isTerminal: false }
 
 function socket(args: readonly string[], isRoot: boolean): string {
   return daemonOptions(daemonFlags(...args), {}, { isRoot, isTerminal: true }).socketPath
 }
 
 function listen(text: string): string {
-  return daemonOptions(daemonFlags('--listen-addr', text), {}, NOBODY).listenAddress
+  return daemonOptions(daemonFlags('--listen-addr', text), {}, NON_ROOT).listenAddress
 }
 
 function daemonFlags(...args: readonly string[]): Arguments {
   return parseArguments(daemon, args)
 }
 
-test('the daemon’s flags win over its variables, and both over the defaults', (t) => {
+test('daemon flags override environment variables, which override the defaults', (t) => {
   const environment = { SKEIN_DATA_DIR: '/srv/a', SKEIN_LOG_LEVEL: 'debug', SKEIN_LISTEN_ADDR: '' }
-  const options = daemonOptions(daemonFlags('--data-dir', '/srv/b'), environment, NOBODY)
+  const options = daemonOptions(daemonFlags('--data-dir', '/srv/b'), environment, NON_ROOT)
   t.deepEqual(options, {
     dataDirectory: '/srv/b',
     listenAddress: '0.0.0.0:2377',
@@ -243,10 +243,10 @@ test('the daemon’s flags win over its variables, and both over the defaults', 
   })
 })
 
-test('rates for images are bytes or bits a second, for all links or those into a network', (t) => {
+test('image rates are in bytes or bits per second, for all links or for one network', (t) => {
   const rates = (...texts: string[]): unknown[] => {
     const flags = texts.flatMap((text) => ['--image-rate', text])
-    const { imageRates = [] } = daemonOptions(daemonFlags(...flags), {}, NOBODY)
+    const { imageRates = [] } = daemonOptions(daemonFlags(...flags), {}, NON_ROOT)
     return imageRates.map(({ network, bytesPerSecond }) => [network, bytesPerSecond])
   }
   const amounts = ['500k', '2M', '1.5MB/s', '800kbit', '8Mbit/s', 'unlimited']
@@ -260,19 +260,23 @@ test('rates for images are bytes or bits a second, for all links or those into a
     networks.map((network) => [network, 1_000]),
   )
   const environment = { SKEIN_IMAGE_RATE: '1M,10.0.0.0/8=2M' }
-  t.is(daemonOptions(daemonFlags(), environment, NOBODY).imageRates?.length, 2)
+  t.is(daemonOptions(daemonFlags(), environment, NON_ROOT).imageRates?.length, 2)
   for (const bad of ['', 'fast', '500', '0', '-1k', '2Mb', '500kbps', '10.0.0.0/8=']) {
-    t.throws(() => rates(bad), { message: /RATE must be like 500k, .*800kbit/ }, bad)
+    t.throws(
+      () => rates(bad),
+      { message: /RATE must be in bytes per second \(500k, .*800kbit/ },
+      bad,
+    )
   }
   for (const bad of ['10.0.0.0/33=1M', '10.0.0/8=1M', 'lan=1M', '=1M', '10.0.0.0/8/8=1M']) {
-    t.throws(() => rates(bad), { message: /NETWORK in NETWORK=RATE must be like 10/ }, bad)
+    t.throws(() => rates(bad), { message: /NETWORK must be a subnet \(10/ }, bad)
   }
 })
 
-test('registries that the daemon is told of are hosts and URLs', (t) => {
+test('insecure registries must be hosts, and registry mirrors must be URLs', (t) => {
   const options = (...args: string[]): DaemonOptions =>
-    daemonOptions(daemonFlags(...args), {}, NOBODY)
-  const told = options(
+    daemonOptions(daemonFlags(...args), {}, NON_ROOT)
+  const parsed = options(
     '--insecure-registry',
     'a:5000',
     '--insecure-registry',
@@ -280,9 +284,9 @@ test('registries that the daemon is told of are hosts and URLs', (t) => {
     '--registry-mirror',
     'http://c/',
   )
-  t.deepEqual(told.insecureRegistries, ['a:5000', 'b'])
-  t.deepEqual(told.registryMirrors, ['http://c'])
-  const listed = daemonOptions(daemonFlags(), { SKEIN_INSECURE_REGISTRY: 'a:5000,b' }, NOBODY)
+  t.deepEqual(parsed.insecureRegistries, ['a:5000', 'b'])
+  t.deepEqual(parsed.registryMirrors, ['http://c'])
+  const listed = daemonOptions(daemonFlags(), { SKEIN_INSECURE_REGISTRY: 'a:5000,b' }, NON_ROOT)
   t.deepEqual(listed.insecureRegistries, ['a:5000', 'b'])
   t.throws(() => options('--insecure-registry', 'http://a'), {
     message: /must be HOST or HOST:PORT/,
@@ -292,30 +296,34 @@ test('registries that the daemon is told of are hosts and URLs', (t) => {
   })
 })
 
-test('the node is a registry on loopback addresses alone', (t) => {
-  const place = (text: string): DaemonOptions['registryListen'] =>
-    daemonOptions(daemonFlags('--registry-listen', text), {}, NOBODY).registryListen
-  t.deepEqual(place('127.0.0.2:5001'), { host: '127.0.0.2', port: 5001 })
-  t.deepEqual(place('[::1]:5000'), { host: '::1', port: 5000 })
-  t.is(place('off'), undefined)
+test('the built-in registry listens only on loopback addresses', (t) => {
+  const registryListen = (text: string): DaemonOptions['registryListen'] =>
+    daemonOptions(daemonFlags('--registry-listen', text), {}, NON_ROOT).registryListen
+  t.deepEqual(registryListen('127.0.0.2:5001'), { host: '127.0.0.2', port: 5001 })
+  t.deepEqual(registryListen('[::1]:5000'), { host: '::1', port: 5000 })
+  t.is(registryListen('off'), undefined)
   for (const text of ['0.0.0.0:5000', '192.0.2.1:5000', '127.0.0.1', '127.0.0.999:1', '[::1]:0']) {
-    t.throws(() => place(text), { message: /must be a loopback address .* in clear text/ }, text)
+    t.throws(
+      () => registryListen(text),
+      { message: /must be a loopback address .* in clear text/ },
+      text,
+    )
   }
 })
 
-test('tasks run without containers only when somebody says so, also in the settings file', (t) => {
+test('weaker isolation must be enabled explicitly, which a variable can also do', (t) => {
   const allowed = (environment: Readonly<Record<string, string>>): string | undefined =>
-    daemonOptions(daemonFlags(), environment, NOBODY).isolation
+    daemonOptions(daemonFlags(), environment, NON_ROOT).isolation
   t.is(allowed({}), undefined)
   t.is(allowed({ SKEIN_ISOLATION: '' }), undefined)
   t.is(allowed({ SKEIN_ISOLATION: 'chroot' }), 'chroot')
   t.throws(() => allowed({ SKEIN_ISOLATION: 'none' }), { message: /must be one of container, / })
 })
 
-test('a daemon’s switch is also a variable', (t) => {
+test('a boolean daemon flag can be set through an environment variable', (t) => {
   const isStrict = (text: string, ...flags: readonly string[]): boolean | undefined => {
     const environment = { SKEIN_NO_NEW_PRIVILEGES: text }
-    return daemonOptions(daemonFlags(...flags), environment, NOBODY).noNewPrivileges
+    return daemonOptions(daemonFlags(...flags), environment, NON_ROOT).noNewPrivileges
   }
   t.true(isStrict('', '--no-new-privileges'))
   for (const text of ['1', 'true', 'TRUE']) t.true(isStrict(text))
@@ -324,49 +332,61 @@ test('a daemon’s switch is also a variable', (t) => {
   t.throws(() => isStrict('maybe'), { message: /"--no-new-privileges" flag: must be one of/ })
 })
 
-test('a host name is one of the Domain Name System’s', (t) => {
-  const named = (text: string): string =>
-    daemonOptions(daemonFlags('--hostname', text), {}, NOBODY).hostname
-  t.is(named('till-3.shop'), 'till-3.shop')
-  for (const wrong of ['-a', 'a-', 'a..b', 'a_b', 'a b', 'x'.repeat(64), 'x.'.repeat(126) + 'xy']) {
-    t.throws(() => named(wrong), { message: /--hostname/ }, wrong)
+test('the host name must be a valid DNS name', (t) => {
+  const parseHostname = (text: string): string =>
+    daemonOptions(daemonFlags('--hostname', text), {}, NON_ROOT).hostname
+  t.is(parseHostname('till-3.shop'), 'till-3.shop')
+  for (const invalid of [
+    '-a',
+    'a-',
+    'a..b',
+    'a_b',
+    'a b',
+    'x'.repeat(64),
+    'x.'.repeat(126) + 'xy',
+  ]) {
+    t.throws(() => parseHostname(invalid), { message: /--hostname/ }, invalid)
   }
 })
 
-test('only root with the default data directory has the well-known socket', (t) => {
+test('only root with the default data directory uses the well-known socket', (t) => {
   t.is(socket([], true), '/run/skein/skein.sock')
   t.is(socket([], false), '/var/lib/skein/skein.sock')
   t.is(socket(['--data-dir', '/d'], true), '/d/skein.sock')
   t.is(socket(['--socket', 'unix:///s.sock'], true), '/s.sock')
 })
 
-test('without root, a daemon lives in the home directory, and the client finds it there', async (t) => {
+test('a non-root daemon uses the home directory, and the client finds it there', async (t) => {
   const home = await mkdtemp(join(tmpdir(), 'skein-home-'))
   t.teardown(() => rm(home, { recursive: true }))
   const user = { isRoot: false, home, mayWrite: () => false }
-  const own = join(home, '.local/share/skein')
-  t.is(defaultDataDirectory({}, user), own)
+  const userDirectory = join(home, '.local/share/skein')
+  t.is(defaultDataDirectory({}, user), userDirectory)
   t.is(defaultDataDirectory({ XDG_DATA_HOME: '/data' }, user), '/data/skein')
-  t.is(defaultDataDirectory({ XDG_DATA_HOME: 'data' }, user), own, 'a relative path is no place')
+  t.is(
+    defaultDataDirectory({ XDG_DATA_HOME: 'data' }, user),
+    userDirectory,
+    'a relative path should be ignored',
+  )
   t.is(defaultDataDirectory({}, { ...user, mayWrite: () => true }), '/var/lib/skein')
-  t.is(defaultSocketPath({}, user), '/run/skein/skein.sock', 'there is none of his own')
-  await mkdir(own, { recursive: true })
-  await writeFile(join(own, 'skein.sock'), '')
-  t.is(defaultSocketPath({}, user), join(own, 'skein.sock'))
+  t.is(defaultSocketPath({}, user), '/run/skein/skein.sock', 'the user has no socket yet')
+  await mkdir(userDirectory, { recursive: true })
+  await writeFile(join(userDirectory, 'skein.sock'), '')
+  t.is(defaultSocketPath({}, user), join(userDirectory, 'skein.sock'))
   t.is(defaultSocketPath({}, { ...user, isRoot: true }), '/run/skein/skein.sock')
 })
 
-test('a listen address without a port gets Docker’s', (t) => {
+test('a listen address without a port gets Docker’s default port', (t) => {
   t.is(listen('127.0.0.1'), '127.0.0.1:2377')
   t.is(listen('127.0.0.1:7'), '127.0.0.1:7')
   t.is(listen('[::1]:7'), '[::1]:7')
   t.is(listen('[::1]'), '[::1]:2377')
 })
 
-test('a moment is a time, seconds since 1970 or how long ago, and 0 is the beginning', (t) => {
-  const moments = ['0', '60.5', '1h30m', '1970-01-01T00:00:02Z', 'soon']
+test('a timestamp can be a date, Unix seconds or a relative duration, and 0 is the epoch', (t) => {
+  const timestamps = ['0', '60.5', '1h30m', '1970-01-01T00:00:02Z', 'soon']
   t.deepEqual(
-    moments.map((text) => parseMoment(text, 6_000_000)),
+    timestamps.map((text) => parseMoment(text, 6_000_000)),
     [0, 60_500, 600_000, 2_000, NaN],
   )
 })

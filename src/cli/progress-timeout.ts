@@ -1,28 +1,30 @@
-/** How long a client waits for services when nothing gets further, and what it says then. */
+/**
+ * Decides when the client stops waiting for services that make no progress, and what it prints
+ * then.
+ */
 import { printableLine } from '../base/printable.ts'
 import type { Arguments } from './parser/arguments.ts'
 import type { Flag } from './parser/command.ts'
 import type { ServiceJson, TaskJson } from './client/swarm-api.ts'
 import { placeOf } from './task-slots.ts'
 
-/** Waiting ends when no task has come to run for so long. */
-const PATIENCE_DEFAULT_MS = 300_000
+/** Default time to wait for another task to start running. */
+const TIMEOUT_DEFAULT_MS = 300_000
 
-/** `--timeout` */
 export const TIMEOUT_FLAG: Flag = {
   name: 'timeout',
   kind: 'duration',
-  help: 'Stop waiting when no task has come to run for so long, 0 = never (default 5m)',
+  help: 'Stop waiting if no task starts for this long (0 to wait forever) (default 5m)',
 }
 
-/** What `--timeout` says, in milliseconds. */
-export function patienceOf(given: Arguments): number {
-  const patienceNs = given.number('timeout', 'duration')
-  return patienceNs === undefined ? PATIENCE_DEFAULT_MS : patienceNs / 1e6
+/** Returns the value of `--timeout` in milliseconds. */
+export function progressTimeoutMs(args: Arguments): number {
+  const timeoutNs = args.number('timeout', 'duration')
+  return timeoutNs === undefined ? TIMEOUT_DEFAULT_MS : timeoutNs / 1e6
 }
 
-/** Counts the time in which no task came to run and none was on its way. */
-export class Patience {
+/** Measures how long no task has started running and none has been making progress. */
+export class ProgressTimeout {
   readonly limitMs: number
   #lastMs: number
   #idleMs = 0
@@ -33,44 +35,50 @@ export class Patience {
     this.limitMs = limitMs
   }
 
-  /** @param seen `done`: how many tasks are where they should be */
-  isOver(
+  /**
+   * Updates the idle time and returns whether it has reached the limit. `done` is the number of
+   * tasks in their desired state.
+   */
+  hasExpired(
     nowMs: number,
-    seen: {
+    snapshot: {
       readonly services: readonly ServiceJson[]
       readonly tasks: readonly TaskJson[]
       readonly done: number
     },
   ): boolean {
-    const passedMs = nowMs - this.#lastMs
+    const elapsedMs = nowMs - this.#lastMs
     this.#lastMs = nowMs
-    if (seen.done > this.#mostDone) {
-      this.#mostDone = seen.done
+    if (snapshot.done > this.#mostDone) {
+      this.#mostDone = snapshot.done
       this.#idleMs = 0
-    } else if (!areOnTheirWay(seen.tasks)) {
-      this.#idleMs += passedMs
+    } else if (!isAnyInProgress(snapshot.tasks)) {
+      this.#idleMs += elapsedMs
     }
-    // An update pauses between its steps.
-    const pausesNs = seen.services.map(({ Spec }) => Spec.UpdateConfig?.Delay ?? 0)
-    return this.limitMs > 0 && this.#idleMs >= this.limitMs + Math.max(0, ...pausesNs) / 1e6
+    // Allow for the delay between the batches of a rolling update.
+    const delaysNs = snapshot.services.map(({ Spec }) => Spec.UpdateConfig?.Delay ?? 0)
+    return this.limitMs > 0 && this.#idleMs >= this.limitMs + Math.max(0, ...delaysNs) / 1e6
   }
 
-  /** For people: why the waiting is over, what of it is missing, and how to see more. */
-  text(missing: readonly string[], command: string): string {
+  /**
+   * Builds the timeout message: why the wait ended, what is still missing and how to check
+   * progress.
+   */
+  message(missing: readonly string[], command: string): string {
     return [
-      `Not waiting any longer: no task has come to run for ${this.limitMs / 1000} s.`,
+      `Timed out: no task has started in the last ${this.limitMs / 1000}s.`,
       ...missing.map(printableLine),
-      `Skein goes on trying. Use \`${command}\` to check progress.\n`,
+      `Skein will keep trying in the background. Use \`${command}\` to check progress.\n`,
     ].join('\n')
   }
 }
 
 /**
- * An image may take hours to come, and so may the work of a job. But a task that took the place of
- * one that failed is more likely to end as that one did: an image that no node has is looked for
- * again and again.
+ * Returns whether any task is pulling its image or running a job, either of which may take hours. A
+ * task that replaces a failed one does not count, because it is likely to fail in the same way: an
+ * image that no node has is retried indefinitely.
  */
-function areOnTheirWay(tasks: readonly TaskJson[]): boolean {
+function isAnyInProgress(tasks: readonly TaskJson[]): boolean {
   const failed = new Set(tasks.filter((task) => (task.Status.Err ?? '') !== '').map(placeOf))
   return tasks.some((task) => {
     const { Status, DesiredState } = task
@@ -79,8 +87,8 @@ function areOnTheirWay(tasks: readonly TaskJson[]): boolean {
   })
 }
 
-/** What the tasks said last of their trouble; empty: nothing. */
-export function troubleOf(tasks: readonly TaskJson[]): string {
+/** Returns the most recent task error, or an empty string if there is none. */
+export function latestTaskError(tasks: readonly TaskJson[]): string {
   const [last] = tasks
     .filter(({ Status }) => (Status.Err ?? '') !== '')
     .toSorted((a, b) => (a.Status.Timestamp < b.Status.Timestamp ? 1 : -1))

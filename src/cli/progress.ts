@@ -8,7 +8,7 @@ import { printableLine } from '../base/printable.ts'
 import type { Arguments } from './parser/arguments.ts'
 import { Canvas, barText } from './output/canvas.ts'
 import type { CommandContext, Console } from './parser/command.ts'
-import { Patience, patienceOf, troubleOf } from './progress-timeout.ts'
+import { ProgressTimeout, progressTimeoutMs, latestTaskError } from './progress-timeout.ts'
 import { SwarmApi, filterQuery } from './client/swarm-api.ts'
 import type { NodeJson, ServiceJson, TaskJson } from './client/swarm-api.ts'
 
@@ -46,7 +46,7 @@ export async function waitForService(
 ): Promise<number> {
   const signal = context.interruption()
   const screen = new Screen(context.console, given.flag('quiet'))
-  const patience = new Patience(context.now(), patienceOf(given))
+  const patience = new ProgressTimeout(context.now(), progressTimeoutMs(given))
   try {
     return await watch(context, { id, screen, signal, patience })
   } catch (error) {
@@ -66,7 +66,7 @@ async function watch(
     readonly id: string
     readonly screen: Screen
     readonly signal: AbortSignal
-    readonly patience: Patience
+    readonly patience: ProgressTimeout
   },
 ): Promise<number> {
   const api = new SwarmApi(context.client)
@@ -99,13 +99,15 @@ async function watch(
       const seconds = Math.ceil(leftMs / 1000)
       const text = `Waiting ${seconds} seconds to verify that tasks are stable...`
       screen.verify(text, { isCountdown: true })
-    } else if (patience.isOver(context.now(), { services: [service], tasks, done: shown.done })) {
+    } else if (
+      patience.hasExpired(context.now(), { services: [service], tasks, done: shown.done })
+    ) {
       screen.finish()
       const { Name: name } = service.Spec
-      const trouble = troubleOf(tasks)
+      const trouble = latestTaskError(tasks)
       const missing = `${name}: ${shown.done} out of ${shown.wanted} tasks`
       const reason = trouble === '' ? missing : `${missing}: ${trouble}`
-      context.console.writeError(patience.text([reason], `skein service ps --no-trunc ${name}`))
+      context.console.writeError(patience.message([reason], `skein service ps --no-trunc ${name}`))
       return 1
     }
     await sleep(POLL_MS, undefined, { signal })

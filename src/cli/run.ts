@@ -14,8 +14,8 @@ import { commandHelp, groupHelp, optionsText, usageLine } from './parser/help.ts
 import { chosenHost } from './client/hosts.ts'
 import { meantText } from './parser/suggestions.ts'
 import { safeConsole } from './output/safe-console.ts'
-import { ownSurroundings } from './environment.ts'
-import type { Surroundings } from './environment.ts'
+import { processEnvironment } from './environment.ts'
+import type { CliEnvironment } from './environment.ts'
 import { packageVersion } from '../host/program-files.ts'
 
 /** What stands before the command. */
@@ -46,7 +46,7 @@ const PROGRAM: Command = {
 /** Runs the command line; resolves to the exit code. */
 export async function run(
   args: readonly string[],
-  surroundings: Surroundings = ownSurroundings(),
+  surroundings: CliEnvironment = processEnvironment(),
 ): Promise<number> {
   const around = { ...surroundings, console: safeConsole(surroundings.console) }
   try {
@@ -56,7 +56,7 @@ export async function run(
   }
 }
 
-async function dispatch(args: readonly string[], around: Surroundings): Promise<number> {
+async function dispatch(args: readonly string[], around: CliEnvironment): Promise<number> {
   const { console } = around
   const globals = globalFlags(args)
   const words = globals.positionals
@@ -98,7 +98,7 @@ async function helpOf([first, second]: readonly string[]): Promise<string> {
 async function runCommand(
   path: string,
   entry: Entry,
-  at: { readonly globals: Arguments; readonly skip: number; readonly around: Surroundings },
+  at: { readonly globals: Arguments; readonly skip: number; readonly around: CliEnvironment },
 ): Promise<number> {
   const command = await entry.load()
   const { globals, around } = at
@@ -146,7 +146,7 @@ function globalFlags(args: readonly string[]): Arguments {
 function hostFor(
   command: Command,
   globals: Arguments,
-  environment: Surroundings['environment'],
+  environment: CliEnvironment['environment'],
 ): string {
   const choice = { host: globals.text('host'), context: globals.text('context') }
   return command.needsNoDaemon === true

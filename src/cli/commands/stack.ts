@@ -15,7 +15,7 @@ import {
 import type { Command, CommandContext, Flag } from '../parser/command.ts'
 import { filtersOf } from '../flags/filters.ts'
 import { byName } from '../output/human.ts'
-import { TIMEOUT_FLAG, patienceOf } from '../progress-timeout.ts'
+import { TIMEOUT_FLAG, progressTimeoutMs } from '../progress-timeout.ts'
 import { Deployment } from '../stack/deployment.ts'
 import type { DeployOptions } from '../stack/deployment.ts'
 import { checkStackName, stackFilters } from '../stack/objects.ts'
@@ -92,7 +92,7 @@ export const deploy: Command = {
     if (options.detach || ids.length === 0) return 0
     return waitForServices(context, options.name, ids, {
       quiet: given.flag('quiet'),
-      patienceMs: patienceOf(given),
+      patienceMs: progressTimeoutMs(given),
     })
   },
 }

@@ -5,7 +5,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { CommandContext } from '../parser/command.ts'
 import { POLL_MS, Screen, isUpdating, monitorMs, picture, updateFailure } from '../progress.ts'
-import { Patience, troubleOf } from '../progress-timeout.ts'
+import { ProgressTimeout, latestTaskError } from '../progress-timeout.ts'
 import { SwarmApi, filterQuery } from '../client/swarm-api.ts'
 import type { NodeJson, ServiceJson, TaskJson } from '../client/swarm-api.ts'
 
@@ -27,7 +27,7 @@ export async function waitForServices(
   ids: readonly string[],
   options: { readonly quiet: boolean; readonly patienceMs: number },
 ): Promise<number> {
-  const patience = new Patience(context.now(), options.patienceMs)
+  const patience = new ProgressTimeout(context.now(), options.patienceMs)
   const signal = context.interruption()
   const screen = new Screen(context.console, options.quiet)
   const api = new SwarmApi(context.client)
@@ -48,9 +48,9 @@ export async function waitForServices(
       if (leftMs <= 0) return finish(context, screen, states, stack)
       const text = `Waiting ${Math.ceil(leftMs / 1000)} seconds to verify that tasks are stable...`
       screen.verify(text, { isCountdown: true })
-    } else if (patience.isOver(context.now(), { services, tasks, done: doneOf(states) })) {
+    } else if (patience.hasExpired(context.now(), { services, tasks, done: doneOf(states) })) {
       screen.finish()
-      context.console.writeError(patience.text(missingLines(states), `skein stack ps ${stack}`))
+      context.console.writeError(patience.message(missingLines(states), `skein stack ps ${stack}`))
       return 1
     }
     await sleep(POLL_MS, undefined, { signal }).catch(() => undefined)
@@ -85,7 +85,14 @@ function stateOf(
   const { done, wanted } = picture(service, own, nodes)
   const failure = updateFailure(service)
   const isSettled = failure !== undefined || (done === wanted && !isUpdating(service))
-  return { name: service.Spec.Name, done, wanted, failure, isSettled, trouble: troubleOf(own) }
+  return {
+    name: service.Spec.Name,
+    done,
+    wanted,
+    failure,
+    isSettled,
+    trouble: latestTaskError(own),
+  }
 }
 
 function missingLines(states: readonly State[]): string[] {
