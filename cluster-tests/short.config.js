@@ -6,6 +6,7 @@ const names = [
   'membership/leave',
   'membership/single-node',
   'networking/balancer',
+  'public-surface/surface',
   'workloads/exec-copy-backup',
 ]
 
