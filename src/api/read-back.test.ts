@@ -65,7 +65,11 @@ test('networks are those of the scope that is asked for, and what is removed is 
   t.is(((await get('/networks')) as unknown[]).length, 3, 'outside a swarm')
   await send(fixture.socketPath, { method: 'POST', path: '/swarm/init', body: {} })
   t.like(await get('/networks/host'), { Scope: 'local', Driver: 'host' })
-  t.like(await get('/networks/host?scope=swarm'), { Scope: 'swarm', Driver: 'host' })
+  t.like(await get('/networks/host?scope=swarm'), {
+    Scope: 'swarm',
+    Driver: 'host',
+    Labels: { 'com.docker.swarm.predefined': 'true' },
+  })
   const body = { Name: 'front', Driver: 'overlay' }
   await send(fixture.socketPath, { method: 'POST', path: '/networks/create', body })
   const status = async (method: string, path: string): Promise<number> => {
