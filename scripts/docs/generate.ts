@@ -1,0 +1,18 @@
+/** `npm run docs`: regenerates the CLI and daemon reference pages. */
+import { writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { HELP, parseCommandLine } from '../usage.ts'
+import { ROOT, buildReferencePages } from './reference-pages.ts'
+
+const USAGE = `Usage: npm run docs
+
+Generates docs/reference/cli.md and docs/reference/daemon.md from the output of --help.
+
+  -h, --help  Show this help
+`
+
+parseCommandLine(USAGE, { options: { help: HELP } })
+for (const [path, text] of await buildReferencePages()) {
+  writeFileSync(join(ROOT, path), text)
+  process.stdout.write(`Wrote ${path}\n`)
+}

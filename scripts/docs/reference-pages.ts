@@ -1,0 +1,71 @@
+/** Builds the reference pages that are generated from `--help`. */
+import { resolve } from 'node:path'
+import { CliSession } from './cli-session.ts'
+
+export const ROOT = resolve(import.meta.dirname, '../..')
+
+const NOTICE = '<!-- Generated from `--help` by `npm run docs`. Do not edit. -->'
+
+const DAEMON = 'skein daemon'
+
+/** Daemon flags that are actions, not settings, and so have no environment variable. */
+const ACTION_FLAGS = new Set(['--purge'])
+
+/** The text of each page, keyed by its path in the repository. */
+export async function buildReferencePages(): Promise<Map<string, string>> {
+  using cli = new CliSession(ROOT)
+  const help = await cli.helpPages()
+  const daemonHelp = help.get(DAEMON)
+  if (daemonHelp === undefined) throw new Error(`skein --help does not list "${DAEMON}"`)
+  return new Map([
+    ['docs/reference/cli.md', buildCliPage(help)],
+    ['docs/reference/daemon.md', buildDaemonPage(daemonHelp)],
+  ])
+}
+
+function buildCliPage(help: ReadonlyMap<string, string>): string {
+  const topLevel = [...help.keys()].filter((command) => command.split(' ').length === 2)
+  const links = topLevel.map(
+    (command) => `[${command.split(' ')[1]}](#${command.replace(' ', '-')})`,
+  )
+  const sections = [...help].flatMap(([command, page]) => [
+    `${command.split(' ').length > 2 ? '###' : '##'} ${command}`,
+    command === DAEMON ? 'See the [daemon reference](daemon.md).' : codeBlock(page),
+  ])
+  return joinBlocks([
+    '# CLI reference',
+    NOTICE,
+    'This page lists every `skein` command with its options. To see the same text in a terminal, run\n' +
+      '`skein COMMAND --help`.',
+    links.join(' ·\n'),
+    ...sections,
+  ])
+}
+
+function buildDaemonPage(page: string): string {
+  const flags = page.match(/(?<=^(?: {2}-\w, | {6}))--[\w-]+/gm) ?? []
+  const rows = flags
+    .filter((flag) => !ACTION_FLAGS.has(flag))
+    .map(
+      (flag) => `| \`${flag}\` | \`SKEIN_${flag.slice(2).toUpperCase().replaceAll('-', '_')}\` |`,
+    )
+  return joinBlocks([
+    '# Daemon reference',
+    NOTICE,
+    '## Options',
+    codeBlock(page),
+    '## Environment variables',
+    'You can also set these options with environment variables. A flag takes precedence over its\n' +
+      'variable, and an empty variable is ignored. For an option that can be repeated, separate the\n' +
+      'values with commas.',
+    ['| Option | Variable |', '|---|---|', ...rows].join('\n'),
+  ])
+}
+
+function codeBlock(text: string): string {
+  return `\`\`\`text\n${text.trimEnd()}\n\`\`\``
+}
+
+function joinBlocks(blocks: readonly string[]): string {
+  return `${blocks.join('\n\n')}\n`
+}
