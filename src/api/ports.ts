@@ -1,6 +1,6 @@
 /**
  * What the API needs of the node beyond store and images: swarm membership, and facts about the
- * node. Implemented by `cluster/` and `daemon/daemon.ts`.
+ * node. Implemented by `cluster/` and `daemon/`.
  */
 import type { Clock } from '../base/clock.ts'
 import type { SwarmError } from '../base/errors.ts'

@@ -4,7 +4,7 @@
  * admitted; closed by `swarm leave` and by the daemon's end. Nothing here outlives `close`.
  *
  * Order of start: mesh (by the caller) → stores → Raft → followers of the replica (roles, data key,
- * own description) → attachments of `daemon/daemon.ts` (agent, network) → `connect`: nobody asks
+ * own description) → attachments of `daemon/` (agent, network) → `connect`: nobody asks
  * before all that answers is there. Closed in reverse.
  */
 import type { SwarmContext } from '../api/ports.ts'

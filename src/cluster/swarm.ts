@@ -63,7 +63,7 @@ import {
   writeRemoval,
 } from './swarm-directory.ts'
 
-/** What runs on a member besides membership; `daemon/daemon.ts` attaches it. */
+/** What runs on a member besides membership; `daemon/` attaches it. */
 export interface Attachment {
   /** `purge`: the node leaves, so tasks are stopped and all they left is removed. */
   stop(options: { readonly purge: boolean }): Promise<void>

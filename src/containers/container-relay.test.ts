@@ -24,7 +24,8 @@ import { FaultyLinks } from '../mesh/testing/faulty-links.ts'
 import { connected, failure } from '../mesh/testing/swarm.ts'
 import { HostWork } from './testing/host-operations.ts'
 import { AllContainers, taskContainers } from './all-containers.ts'
-import { CONTAINERS_METHOD, ContainerDoor, ContainerRelay } from './container-relay.ts'
+import { CONTAINERS_METHOD, ContainerRelay, RelayListener } from './container-relay.ts'
+import type { ContainerServer } from './container-relay.ts'
 
 const FILE = { name: 'f', sizeBytes: 0, mode: 0o100644, modifiedMs: 0, linkTarget: '' }
 const BLOCK = Buffer.alloc(64 * 1024, 'x')
@@ -70,7 +71,6 @@ async function startSite(overrides: Partial<ContainerWork> = {}) {
     }),
   )
 
-  const door = new ContainerDoor()
   const server = new ContainerApiServer({
     ...manager.components,
     containers: new AllContainers([taskContainers(() => swarm.store.list('tasks'))]),
@@ -78,11 +78,12 @@ async function startSite(overrides: Partial<ContainerWork> = {}) {
       status: () => ({ ...swarm.status(), nodeId: net.id(1) }),
     }),
   })
-  door.server = owned.use(server)
+  const worker: { server: ContainerServer } = { server: owned.use(server) }
+  const listener = new RelayListener(() => worker.server)
   for (const mesh of net.meshes) {
     mesh.handleStream(CONTAINERS_METHOD, async (header, stream) => {
       state.served += 1
-      await door.serve(swarm.store, header, stream).finally(() => (state.served -= 1))
+      await listener.serve(swarm.store, header, stream).finally(() => (state.served -= 1))
     })
   }
   net.join()
@@ -92,13 +93,14 @@ async function startSite(overrides: Partial<ContainerWork> = {}) {
     host,
     state,
     relay,
-    door,
+    listener,
+    worker,
     client,
     socketPath,
     store: swarm.store,
     /** Stops the worker's parts in the same order as the daemon. */
     async stopWorker(): Promise<void> {
-      door[Symbol.dispose]()
+      listener[Symbol.dispose]()
       await server[Symbol.asyncDispose]()
       await net.mesh(1).close()
     },
@@ -277,7 +279,7 @@ test.serial('a frame that was cut in half is dropped, so the error stays readabl
     'Content-Type: application/vnd.docker.multiplexed-stream\r\n\r\n'
   const whole = frame(FRAME_STREAMS.stdout, Buffer.from('whole'))
   const half = frame(FRAME_STREAMS.stdout, BLOCK).subarray(0, 100)
-  site.door.server = {
+  site.worker.server = {
     accept: (connection) => connection.write(Buffer.concat([Buffer.from(head), whole, half])),
   }
   const frames = readFrames(await site.client.openSession('/containers/web.1/attach'))
@@ -296,7 +298,7 @@ test.serial('only a manager may ask, and only while the worker serves requests',
   const caller = { user: 'ann', access: 'change' }
   t.is(await refusal(1, caller), 'PERMISSION_DENIED')
   t.is(await refusal(0, { user: 'ann', access: 'all' }), 'INVALID_ARGUMENT')
-  site.door[Symbol.dispose]()
+  site.listener[Symbol.dispose]()
   t.is(await refusal(0, caller), 'UNAVAILABLE')
   await t.throwsAsync(client.get('/containers/web.1/top'), { message: /starting or stopping/ })
   site.state.isManager = false

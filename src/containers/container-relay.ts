@@ -36,14 +36,20 @@ const callerSchema = z.object({
 })
 
 /** The small API: it answers on whatever connection it is given. */
-interface ContainerServer {
+export interface ContainerServer {
   accept(connection: Duplex, caller: Caller): void
 }
 
-/** Where managers knock; the server opens after the mesh. */
-export class ContainerDoor implements Disposable {
-  server: ContainerServer | undefined
+/** Accepts the container requests that managers relay to this node. */
+export class RelayListener implements Disposable {
+  readonly #server: () => ContainerServer | undefined
   readonly #streams = new Set<MeshStream>()
+  #isClosed = false
+
+  /** The mesh starts before the API, so `server` returns undefined until the API is up. */
+  constructor(server: () => ContainerServer | undefined) {
+    this.#server = server
+  }
 
   /** Serves one stream to its end. @throws PERMISSION_DENIED, INVALID_ARGUMENT, UNAVAILABLE */
   async serve(store: StoreView, header: unknown, stream: MeshStream): Promise<void> {
@@ -53,13 +59,14 @@ export class ContainerDoor implements Disposable {
     }
     const caller = callerSchema.safeParse(header)
     if (!caller.success) throw new SwarmError('INVALID_ARGUMENT', 'containers: malformed request')
-    if (this.server === undefined) {
+    const server = this.#server()
+    if (this.#isClosed || server === undefined) {
       throw new SwarmError('UNAVAILABLE', 'containers: the daemon is starting or stopping')
     }
     const connection = streamOfConnection(stream)
     this.#streams.add(stream)
     try {
-      this.server.accept(connection, caller.data)
+      server.accept(connection, caller.data)
       // A session that has read all of its input would not notice a loss until its next output.
       const loss = stream.closed().then((error) => error && connection.destroy(error))
       await Promise.all([finished(connection), loss])
@@ -74,7 +81,7 @@ export class ContainerDoor implements Disposable {
    * ends logs and other streams normally, and a manager would take them for complete.
    */
   [Symbol.dispose](): void {
-    this.server = undefined
+    this.#isClosed = true
     const reason = new SwarmError('SHUTTING_DOWN', 'containers: the daemon is stopping')
     for (const stream of this.#streams) stream.abort(reason)
   }

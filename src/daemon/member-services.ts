@@ -27,10 +27,10 @@ import { KEYS_METHOD } from '../network/wireguard/wireguard-paths.ts'
 import type { NodeLocalNetworks } from '../network/local/local-networks.ts'
 import type { NodeAttachableNetworks } from './adapters/network/attachable-networks.ts'
 import { CONTAINERS_METHOD } from '../containers/container-relay.ts'
-import type { ContainerDoor } from '../containers/container-relay.ts'
+import type { RelayListener } from '../containers/container-relay.ts'
 import { CopyFetcher } from './adapters/image/copy-fetcher.ts'
 import type { HostKernel } from './adapters/network/host-kernel.ts'
-import type { SwarmImageNames } from './adapters/image/image-names.ts'
+import type { NamedImages, SwarmImageNames } from './adapters/image/image-names.ts'
 import type { Keeper } from '../host/keeper/keeper.ts'
 import { LOGS_METHOD } from '../logs/log-protocol.ts'
 import { SwarmLogReader } from '../logs/log-reader.ts'
@@ -49,39 +49,38 @@ const DRAIN_MS = 1_000
 /** Milliseconds for a stream to open that packets wait for: older ones are sent again anyway. */
 const PACKETS_TIMEOUT_MS = 2_000
 
-/** What an attachment is built from. */
-export interface AttachmentComponents {
+export interface MemberServicesComponents {
   readonly executor: Executor
   readonly volumes: VolumeStore
-  readonly images: Images
-  readonly imageSwarm: { readonly peers: MeshImagePeers; readonly names: SwarmImageNames }
+  readonly images: Images & NamedImages
+  readonly imagePeers: MeshImagePeers
+  readonly imageNames: SwarmImageNames
   readonly kernel: HostKernel
   readonly clock: Clock
   readonly random: Random
   readonly log: Logger
   readonly openPorts?: OpenPortReader | undefined
   readonly keeper?: Keeper | undefined
-  /** Where managers ask for this node's containers. */
-  readonly containerDoor: ContainerDoor
+  /** Serves the container requests that managers relay to this node. */
+  readonly relayListener: RelayListener
   readonly localNetworks: NodeLocalNetworks
   readonly overlays: NodeAttachableNetworks
 }
 
 /** Agent, network, logs and image exchange of one membership. */
-export class NodeAttachment implements Attachment {
+export class MemberServices implements Attachment {
   readonly agent: Agent
   readonly logs: SwarmLogReader
   readonly #logServer: LogServer
-  readonly #imageSwarm: AttachmentComponents['imageSwarm']
   readonly #copies: CopyFetcher
   readonly #startNetwork: () => Promise<MembershipNetwork>
   #network: MembershipNetwork | undefined
   readonly #dialServer: DialServer
-  readonly #components: AttachmentComponents
+  readonly #components: MemberServicesComponents
   readonly #drainBarrier: DrainBarrier
 
   private constructor(
-    components: AttachmentComponents,
+    components: MemberServicesComponents,
     member: SwarmMember,
     options: { readonly dataDirectory: string; readonly addresses: NodeAddresses },
   ) {
@@ -116,7 +115,6 @@ export class NodeAttachment implements Attachment {
     this.logs = new SwarmLogReader({ store, agent: this.agent, mesh, clock }, { nodeId })
     this.#logServer = new LogServer({ store, agent: this.agent })
     mesh.handleStream(LOGS_METHOD, (header, stream) => this.#logServer.serve(header, stream))
-    this.#imageSwarm = components.imageSwarm
     this.#copies = new CopyFetcher(
       { ...shared, images, freeBytes: () => freeBytes(options.dataDirectory) },
       nodeId,
@@ -154,33 +152,33 @@ export class NodeAttachment implements Attachment {
   }
 
   static async start(
-    components: AttachmentComponents,
+    components: MemberServicesComponents,
     member: SwarmMember,
     options: { readonly dataDirectory: string; readonly addresses: NodeAddresses },
-  ): Promise<NodeAttachment> {
-    const attachment = new NodeAttachment(components, member, options)
+  ): Promise<MemberServices> {
+    const services = new MemberServices(components, member, options)
     member.mesh.handleStream(CONTAINERS_METHOD, (header, stream) =>
-      components.containerDoor.serve(member.store, header, stream),
+      components.relayListener.serve(member.store, header, stream),
     )
     try {
       await components.kernel.claim(member.nodeId)
-      components.imageSwarm.peers.attach(member.mesh)
-      components.imageSwarm.names.attach(member)
-      attachment.#network = await attachment.#startNetwork()
-      await attachment.agent.start()
-      attachment.#network.startServing()
-      attachment.#copies.start()
+      components.imagePeers.attach(member.mesh)
+      components.imageNames.attach(member, components.images)
+      services.#network = await services.#startNetwork()
+      await services.agent.start()
+      services.#network.startServing()
+      services.#copies.start()
       const { clock, random, log, kernel, overlays, localNetworks } = components
       const { nodeId, store, proposer } = member
       const own = {
-        network: attachment.#network,
+        network: services.#network,
         cables: kernel.networks,
         placed: localNetworks.placed,
       }
       overlays.start({ ...own, nodeId, store, proposer, clock, random, log })
-      return attachment
+      return services
     } catch (error) {
-      await attachment.stop({ purge: false })
+      await services.stop({ purge: false })
       throw error
     }
   }
@@ -196,7 +194,7 @@ export class NodeAttachment implements Attachment {
   }
 
   async stop(options: { readonly purge: boolean }): Promise<void> {
-    const { kernel, log, overlays, localNetworks } = this.#components
+    const { kernel, log, overlays, localNetworks, imagePeers, imageNames } = this.#components
     this.#logServer.close()
     this.logs.close()
     // First, so that no task begins without its network.
@@ -216,9 +214,9 @@ export class NodeAttachment implements Attachment {
     }
     this.#drainBarrier.close()
     await this.#copies.stop()
-    this.#imageSwarm.peers.detach()
-    await this.#imageSwarm.names.detach()
-    if (options.purge) this.#imageSwarm.names.onOutside()
+    imagePeers.detach()
+    await imageNames.detach()
+    if (options.purge) imageNames.onOutside()
   }
 }
 

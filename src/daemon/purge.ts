@@ -22,7 +22,7 @@ import { unlinkDockerSocket } from './system/docker-socket.ts'
 import { HostKernel } from './adapters/network/host-kernel.ts'
 import { endKeeper } from '../host/keeper/keeper.ts'
 import { purgeLocalNetworks } from './adapters/network/local-networks.ts'
-import { LateSwarmFacts } from './adapters/latest-membership.ts'
+import { LatestMembership } from './adapters/latest-membership.ts'
 import { volumeSeal } from '../volumes/option-encryption.ts'
 
 /** How long the daemon may take to end after SIGKILL: it frees its memory first, on any machine. */
@@ -70,9 +70,9 @@ export async function purgeNode(components: Components, options: PurgeOptions): 
     // Nobody uses any: what they have mounted is unmounted.
     const seal = volumeSeal(components, dataDirectory)
     await VolumeStore.open({ ...components, seal }, dataDirectory)
-    const facts = new LateSwarmFacts()
+    const membership = new LatestMembership()
     const native = loadNative()
-    await purgeLocalNetworks({ ...components, native, kernel, facts }, dataDirectory)
+    await purgeLocalNetworks({ ...components, native, kernel, membership }, dataDirectory)
     await kernel.leave()
     await assertNothingMounted(dataDirectory)
   } finally {

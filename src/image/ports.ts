@@ -325,7 +325,7 @@ export interface ImageCost {
   readonly problem?: string
 }
 
-/** How `image/` reaches other nodes; `daemon/daemon.ts` builds it from the mesh. */
+/** How `image/` reaches other nodes; `daemon/` builds it from the mesh. */
 export interface ImagePeers {
   /** Node ids that can be reached now. */
   peers(): readonly string[]

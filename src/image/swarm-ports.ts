@@ -1,4 +1,4 @@
-/** What `image/` asks of the swarm; `daemon/daemon.ts` builds it from the replicated store. */
+/** What `image/` asks of the swarm; `daemon/` builds it from the replicated store. */
 import type { Requester } from '../identity/requester.ts'
 import type { Digest } from './oci/digest.ts'
 import type { ImagePlatform } from './ports.ts'
@@ -13,7 +13,7 @@ export interface ManagedImage {
 
 /**
  * What names mean in the whole swarm. Names are in full: `docker.io/library/web:1`.
- * `daemon/daemon.ts` builds it from the replicated store.
+ * `daemon/` builds it from the replicated store.
  */
 export interface SwarmNames {
   /** Whether managers define names: not outside a swarm, nor while an older release is in it. */
@@ -43,7 +43,7 @@ export const NO_SWARM_NAMES: SwarmNames = {
   clear: () => Promise.resolve(false),
 }
 
-/** What other nodes need of this one. `daemon/daemon.ts` builds it from the replicated store. */
+/** What other nodes need of this one. `daemon/` builds it from the replicated store. */
 export interface ImageAccess {
   /** How far the store is that decides; questions to other nodes carry it. */
   readonly index: number

@@ -114,7 +114,7 @@ export interface DialOptions {
 }
 
 /**
- * How the userspace driver reaches a task on another node; `daemon/daemon.ts` builds it from the
+ * How the userspace driver reaches a task on another node; `daemon/` builds it from the
  * mesh.
  */
 export interface RemoteDialer {

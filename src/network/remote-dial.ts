@@ -5,7 +5,7 @@
  * before any data, so that the near end can tell a task that refuses from one that is silent, and
  * try another.
  *
- * Independent of the mesh's types: `daemon/daemon.ts` hands in how a stream is opened.
+ * Independent of the mesh's types: `daemon/` hands in how a stream is opened.
  */
 import type { Clock } from '../base/clock.ts'
 import { SwarmError, errorText } from '../base/errors.ts'

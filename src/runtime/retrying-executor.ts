@@ -35,10 +35,10 @@ export async function openExecutor(
   choose: Choose,
   timers: BackoffTimers = TIMERS,
 ): Promise<Executor & AsyncDisposable> {
-  return new LateExecutor(components, { first: await choose(), choose, timers })
+  return new RetryingExecutor(components, { first: await choose(), choose, timers })
 }
 
-class LateExecutor implements Executor, AsyncDisposable {
+class RetryingExecutor implements Executor, AsyncDisposable {
   #chosen: Executor
   readonly #loop: RetryLoop
 

@@ -1,19 +1,34 @@
-/** What the executor, which is chosen before this node is in a swarm, asks of the swarm later. */
-import type { SwarmFacts } from '../../runtime/choose-executor.ts'
 import type { SwarmMember } from '../../cluster/member.ts'
+import type { SwarmFacts } from '../../runtime/choose-executor.ts'
+import type { StoreView } from '../../store/view.ts'
 
-/** Filled in by the attachment of each membership. */
-export class LateSwarmFacts implements SwarmFacts {
-  member: SwarmMember | undefined
+/**
+ * The most recent swarm membership of this node. The executor, the kernel and the node-local
+ * networks outlive any one membership, so they look it up here each time they need it.
+ */
+export class LatestMembership implements SwarmFacts {
+  #member: SwarmMember | undefined
+  #abandonedNodeId = ''
 
-  /** The id of a membership that could not be taken up; what it left still has its name. */
-  formerNodeId = ''
-
-  /** This node's id; empty outside a swarm. */
-  nodeId(): string {
-    return this.member?.nodeId ?? this.formerNodeId
+  /** The node has created, joined or resumed a membership. */
+  onAttach(member: SwarmMember): void {
+    this.#member = member
   }
 
-  /** Pools that container subnets are cut from. */
-  readonly addressPools = (): readonly string[] => this.member?.store.cluster()?.addressPools ?? []
+  /** The node gives up a membership that it could not resume. Its leftovers still carry this ID. */
+  onAbandon(nodeId: string): void {
+    this.#abandonedNodeId = nodeId
+  }
+
+  get store(): StoreView | undefined {
+    return this.#member?.store
+  }
+
+  /** Empty if the node has not been in a swarm since the daemon started. */
+  nodeId(): string {
+    return this.#member?.nodeId ?? this.#abandonedNodeId
+  }
+
+  /** The address pools from which container subnets are allocated. */
+  readonly addressPools = (): readonly string[] => this.store?.cluster()?.addressPools ?? []
 }

@@ -14,7 +14,7 @@ import { Store } from '../../store/store.ts'
 import { clusterDraft, nodeDraft, transactionOf, writeTo } from '../../store/testing/fixtures.ts'
 import type { Action, Proposer } from '../../store/transactions/transaction.ts'
 import { SwarmImageNames } from '../adapters/image/image-names.ts'
-import { LateWantedImages } from '../adapters/image/required-images.ts'
+import { RequiredImages } from '../adapters/image/required-images.ts'
 
 /** An archive of an image that differs from those with other contents. */
 export function imageOf(content: string, ...names: readonly string[]): Buffer {
@@ -66,16 +66,18 @@ export class ImageWorld implements AsyncDisposable {
     const spec = { Role, Availability: 'active' } as const
     writeTo(this.store, { type: 'create', table: 'nodes', object: nodeDraft(id, { spec }) })
     const names = new SwarmImageNames({ clock: systemClock, log: silentLogger })
-    const access = new LateWantedImages(systemClock)
     const raft = { leader: undefined, read: () => Promise.reject(new SwarmError('NO_LEADER', '')) }
-    access.swarm = { member: { nodeId: id, store: replica, raft }, attachment: undefined }
+    const access = new RequiredImages({
+      clock: systemClock,
+      swarm: () => ({ member: { nodeId: id, store: replica, raft }, attachment: undefined }),
+      standaloneContainers: () => undefined,
+    })
     const peers = this.#network.node(id)
     const images = await open(`${this.#directory}/${id}`, peers, { names, access })
     this.#closing.use(images)
-    names.images = images
     for (const tar of loaded) await load(images, tar)
     if (loaded.length > 0) names.onOutside()
-    names.attach({ nodeId: id, store: this.store, proposer: this.proposer, raft: this })
+    names.attach({ nodeId: id, store: this.store, proposer: this.proposer, raft: this }, images)
     this.#closing.defer(() => names.detach())
     await names.publish()
     return images

@@ -1,25 +1,26 @@
-/** The API's socket, for tasks that mount it: they may start before the API listens. */
 import { resolve } from 'node:path'
 import { SwarmError } from '../../base/errors.ts'
 
-/** Gives the socket's path when there is one. */
-export class LateSocket implements Disposable {
-  readonly #path = Promise.withResolvers<string>()
+/** Makes tasks that mount the API socket wait for it: they can start before the API listens. */
+export class ApiSocket implements Disposable {
+  readonly #path: string
+  readonly #listening = Promise.withResolvers<string>()
 
-  constructor() {
-    // It may be that nobody waits.
-    this.#path.promise.catch(() => {})
+  constructor(path: string) {
+    this.#path = path
+    // If no task is waiting, the rejection at shutdown must not count as unhandled.
+    this.#listening.promise.catch(() => {})
   }
 
-  /** Resolves when the API listens. @throws SHUTTING_DOWN */
-  readonly path = (): Promise<string> => this.#path.promise
+  /** Resolves to the socket's absolute path once the API listens. @throws SHUTTING_DOWN */
+  readonly whenListening = (): Promise<string> => this.#listening.promise
 
-  open(path: string): void {
-    this.#path.resolve(resolve(path))
+  onListening(): void {
+    this.#listening.resolve(resolve(this.#path))
   }
 
-  /** A task that still waits must not hold up the daemon's end. */
+  /** Rejects the tasks that are still waiting, so that they do not delay shutdown. */
   [Symbol.dispose](): void {
-    this.#path.reject(new SwarmError('SHUTTING_DOWN', 'api: the daemon ends'))
+    this.#listening.reject(new SwarmError('SHUTTING_DOWN', 'api: the daemon is stopping'))
   }
 }

@@ -37,6 +37,9 @@ type NamesMember = Pick<SwarmMember, 'nodeId' | 'store'> & {
   readonly raft: Pick<SwarmMember['raft'], 'leader'>
 }
 
+/** The part of the image store that holds this node's own image names. */
+export type NamedImages = Pick<ImageStore, 'given' | 'platformsOf' | 'giveWay'>
+
 /** Milliseconds that a user waits for the swarm to know a name; it is told later all the same. */
 const PUBLISH_MS = 5_000
 
@@ -48,8 +51,7 @@ export class SwarmImageNames implements SwarmNames {
   readonly #clock: Clock
   readonly #log: Logger
   readonly #task: LatestTask<'publish'>
-  /** Set when the store is open. */
-  images: Pick<ImageStore, 'given' | 'platformsOf' | 'giveWay'> | undefined
+  #images: NamedImages | undefined
   #member: NamesMember | undefined
   #detached = new AbortController()
   #undo: (() => void) | undefined
@@ -70,8 +72,9 @@ export class SwarmImageNames implements SwarmNames {
     )
   }
 
-  /** This node is in a swarm. */
-  attach(member: NamesMember): void {
+  /** Starts keeping the names in `images` in sync with the swarm of `member`. */
+  attach(member: NamesMember, images: NamedImages): void {
+    this.#images = images
     this.#member = member
     this.#detached = new AbortController()
     this.#undo = member.store.onCommit((commit) => {
@@ -153,7 +156,7 @@ export class SwarmImageNames implements SwarmNames {
     const { signal } = this.#detached
     const asked = this.#asker
     if (this.#isFresh) {
-      await this.images?.giveWay([...this.images.given().keys()])
+      await this.#images?.giveWay([...this.#images.given().keys()])
       this.#isFresh = false
     }
     if (this.inForce && this.#own() === undefined) await this.#giveWay()
@@ -175,7 +178,7 @@ export class SwarmImageNames implements SwarmNames {
 
   /** What makes the swarm know this manager's names. */
   async #due(): Promise<readonly Action[]> {
-    const { images } = this
+    const images = this.#images
     const known = this.#own()
     const member = this.#member
     if (known === undefined || member === undefined || images === undefined) return []
@@ -201,11 +204,11 @@ export class SwarmImageNames implements SwarmNames {
   }
 
   async #giveWay(): Promise<void> {
-    const given = [...(this.images?.given() ?? [])]
+    const given = [...(this.#images?.given() ?? [])]
     const names = given
       .filter(([name, tag]) => tag.generation > 0 && this.get(name) !== undefined)
       .map(([name]) => name)
-    if (names.length > 0) await this.images?.giveWay(names)
+    if (names.length > 0) await this.#images?.giveWay(names)
   }
 }
 

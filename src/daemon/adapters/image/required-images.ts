@@ -26,7 +26,7 @@ const CONFIRM_MS = 2_000
 const REACH_MS = 2_000
 
 /** A membership, as far as images need it. */
-interface ImageSwarm {
+export interface ImageSwarm {
   readonly member:
     | {
         readonly nodeId: string
@@ -39,29 +39,40 @@ interface ImageSwarm {
     | undefined
 }
 
-/** Filled in when there is a swarm to ask. */
-export class LateWantedImages implements ImageAccess {
-  swarm: ImageSwarm | undefined
-  /** The containers of this node alone. */
-  lives: { list(): readonly { readonly local: { readonly imageId: string } }[] } | undefined
-  readonly #clock: Clock
+interface StandaloneContainers {
+  list(): readonly { readonly local: { readonly imageId: string } }[]
+}
 
-  constructor(clock: Clock) {
+/** The image store opens first, so both functions return undefined early in start-up. */
+interface RequiredImagesComponents {
+  readonly clock: Clock
+  readonly swarm: () => ImageSwarm | undefined
+  readonly standaloneContainers: () => StandaloneContainers | undefined
+}
+
+export class RequiredImages implements ImageAccess {
+  readonly #clock: Clock
+  readonly #swarm: () => ImageSwarm | undefined
+  readonly #standaloneContainers: () => StandaloneContainers | undefined
+
+  constructor({ clock, swarm, standaloneContainers }: RequiredImagesComponents) {
     this.#clock = clock
+    this.#swarm = swarm
+    this.#standaloneContainers = standaloneContainers
   }
 
   get index(): number {
-    return this.swarm?.member?.store.index ?? 0
+    return this.#swarm()?.member?.store.index ?? 0
   }
 
   /** Outside a swarm it is not known yet who will be in it. */
   get needsBlobs(): boolean {
-    const store = this.swarm?.member?.store
+    const store = this.#swarm()?.member?.store
     return store === undefined || !features(store).layerTransfer
   }
 
   neededBy(nodeId: string): ReadonlySet<string> | undefined {
-    const store = this.swarm?.member?.store
+    const store = this.#swarm()?.member?.store
     // The first questions may come while this node takes up its membership.
     if (store === undefined) return new Set()
     if (!features(store).restrictedImageAccess) return undefined
@@ -72,7 +83,7 @@ export class LateWantedImages implements ImageAccess {
   async reach(index: number): Promise<void> {
     using limit = deadline(this.#clock, REACH_MS, 'replica')
     try {
-      await this.swarm?.member?.store.waitForIndex(index, { signal: limit.signal })
+      await this.#swarm()?.member?.store.waitForIndex(index, { signal: limit.signal })
     } catch (error) {
       if (!isSwarmError(error, 'TIMED_OUT')) throw error
     }
@@ -80,7 +91,7 @@ export class LateWantedImages implements ImageAccess {
 
   /** Undefined outside a swarm, and while no leader confirms anything. */
   readonly read: WantedImages = async () => {
-    const { member, attachment } = this.swarm ?? {}
+    const { member, attachment } = this.#swarm() ?? {}
     if (member?.raft.leader === undefined || attachment === undefined) return undefined
     try {
       const { store, nodeId } = member
@@ -88,7 +99,8 @@ export class LateWantedImages implements ImageAccess {
         // What runs here may be unknown to the swarm still.
         () => {
           const wanted = wantedImages(store, attachment.agent.tasks())
-          const own = this.lives?.list().map(({ local }) => local.imageId) ?? []
+          const containers = this.#standaloneContainers()?.list() ?? []
+          const own = containers.map(({ local }) => local.imageId)
           return new Set([...wanted, ...copiesOf(store, nodeId), ...own])
         },
         { timeoutMs: CONFIRM_MS },

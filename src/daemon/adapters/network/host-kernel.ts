@@ -42,6 +42,8 @@ interface KernelComponents {
   readonly log: Logger
   /** What the swarm says when it is asked; the node id is empty outside a swarm. */
   readonly swarm: SwarmFacts
+  /** Called after the host's settings are restored: node-local networks may still need them. */
+  readonly onRestored?: () => Promise<void>
 }
 
 /** Where the daemon is, and what was asked for. */
@@ -74,9 +76,6 @@ interface Parts {
 export class HostKernel {
   readonly #components: KernelComponents
   readonly #parts: Parts
-
-  /** Called when the host's settings went back, for whoever needs them without a swarm. */
-  onRestored: (() => Promise<void>) | undefined
 
   private constructor(components: KernelComponents, parts: Parts) {
     this.#components = components
@@ -210,7 +209,7 @@ export class HostKernel {
       faults.push(...(await plane.remove()))
     }
     await attempt(() => settings.restore())
-    await attempt(async () => await this.onRestored?.())
+    await attempt(async () => await this.#components.onRestored?.())
     if (faults.length === 0) return
     throw new SwarmError(
       'RUNTIME_FAILED',

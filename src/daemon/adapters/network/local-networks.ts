@@ -12,7 +12,7 @@ import { NetlinkSocket } from '../../../network/netlink/socket.ts'
 import type { StoreView } from '../../../store/view.ts'
 import type { HostKernel } from './host-kernel.ts'
 import { ignoreProcErrors, processWithSocket } from '../../../host/socket-process.ts'
-import type { LateSwarmFacts } from '../latest-membership.ts'
+import type { LatestMembership } from '../latest-membership.ts'
 import { readFile } from 'node:fs/promises'
 
 /** What they are built from. */
@@ -22,7 +22,7 @@ interface LocalNetworksParts extends Pick<LocalNetworksComponents, 'overlays'> {
   readonly log: Logger
   readonly native: NativeLoad
   readonly kernel: HostKernel
-  readonly facts: LateSwarmFacts
+  readonly membership: LatestMembership
 }
 
 /** Opens them; they stay usable when the node leaves a swarm. @throws STORAGE_FULL */
@@ -30,10 +30,7 @@ export async function openLocalNetworks(
   parts: LocalNetworksParts,
   dataDirectory: string,
 ): Promise<NodeLocalNetworks> {
-  const { kernel } = parts
-  const networks = await NodeLocalNetworks.open(componentsOf(parts), { dataDirectory })
-  kernel.onRestored = () => networks.repair()
-  return networks
+  return await NodeLocalNetworks.open(componentsOf(parts), { dataDirectory })
 }
 
 /** Removes what they left in the kernel. Their containers must have ended. */
@@ -46,7 +43,7 @@ export async function purgeLocalNetworks(
 
 function componentsOf({
   kernel,
-  facts,
+  membership,
   native,
   ...rest
 }: LocalNetworksParts): LocalNetworksComponents {
@@ -54,9 +51,9 @@ function componentsOf({
     ...rest,
     native,
     enableForwarding: () => kernel.enableForwarding(),
-    swarmRanges: facts.addressPools,
+    swarmRanges: membership.addressPools,
     holderOf: async (port) => {
-      const service = serviceWith(facts.member?.store, port)
+      const service = serviceWith(membership.store, port)
       if (service !== undefined || native.type === 'absent') return service
       return await programWith(native.native, port)
     },

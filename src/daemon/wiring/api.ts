@@ -1,0 +1,132 @@
+/** The last start-up step: the registry endpoint and the Docker-compatible API. */
+import type { ApiComponents, LogReader } from '../../api/ports.ts'
+import { startRegistryServer } from '../../api/registry/registry-server.ts'
+import type { RegistryServer } from '../../api/registry/registry-server.ts'
+import { ContainerApiServer, createApiServer } from '../../api/server.ts'
+import { SwarmError } from '../../base/errors.ts'
+import type { Logger } from '../../base/log.ts'
+import { AllContainers, taskContainers } from '../../containers/all-containers.ts'
+import { NodeContainerWork } from '../../containers/container-operations.ts'
+import { ContainerRelay } from '../../containers/container-relay.ts'
+import { NodeVolumeFiles } from '../../containers/volume-archives.ts'
+import { callersOf, openToGroups } from '../adapters/access/callers.ts'
+import { localCallersOf } from '../adapters/access/local-callers.ts'
+import type { DaemonOptions } from '../options.ts'
+import { DOCKER_SOCKET, linkDockerSocket } from '../system/docker-socket.ts'
+import type { Engine } from './engine.ts'
+import type { Host } from './host.ts'
+import type { Startup } from './startup.ts'
+import { nodeDescriber } from './swarm.ts'
+import type { Cluster } from './swarm.ts'
+
+/** The results of the earlier steps. */
+interface Node extends Cluster {
+  readonly host: Host
+  readonly engine: Engine
+}
+
+/** Starts serving registry clients, requests relayed by managers, and the API socket. */
+export async function openApi(startup: Startup, node: Node): Promise<void> {
+  const { options, base, started, refs } = startup
+  const { host, engine, relayListener } = node
+  const callers = callersOf(host.native, options.socketPath)
+  const shared = { ...buildApiComponents(startup, node), callers, keeper: host.keeperStatus }
+
+  const registryEndpoint = await openRegistry(shared, options, node)
+  if (registryEndpoint !== undefined) started.use(registryEndpoint)
+
+  const components = { ...shared, registryEndpoint }
+  refs.containerServer.set(started.use(new ContainerApiServer(components)))
+  // Registered after its server, so that relayed requests are reset before the server closes.
+  started.use(relayListener)
+
+  started.use(await createApiServer(components, { ...options, keeper: host.keeper }))
+  if (callers !== undefined) await openToGroups(options.socketPath)
+  if (options.dockerSocket === true) await openDockerSocket(base.log, options)
+  engine.apiSocket.onListening()
+}
+
+async function openRegistry(
+  components: ApiComponents,
+  { registryListen, socketPath }: DaemonOptions,
+  { host, engine }: Node,
+): Promise<RegistryServer | undefined> {
+  if (registryListen === undefined) return undefined
+  const { endpoint } = engine.images
+  const localCallers = localCallersOf(host.native, socketPath)
+  return await startRegistryServer({ ...components, endpoint, localCallers }, registryListen)
+}
+
+async function openDockerSocket(log: Logger, { socketPath }: DaemonOptions): Promise<void> {
+  const path = DOCKER_SOCKET
+  const reason = await linkDockerSocket(socketPath)
+  if (reason === undefined) log.info({ path }, 'programs that look for Docker find this node')
+  else log.warn({ path, reason }, 'programs that look for Docker do not find this node')
+}
+
+function buildApiComponents({ options, base }: Startup, node: Node): ApiComponents {
+  const { host, engine, swarm } = node
+  const { images, volumes, localNetworks } = engine
+  return {
+    ...base,
+    ...buildContainerComponents({ options, base }, node),
+    swarm,
+    images,
+    volumes,
+    registries: images,
+    imageCommands: images.commands,
+    dataDirectory: options.dataDirectory,
+    describe: nodeDescriber(options, host, engine),
+    logs: { read: (...request) => memberLogs(node).read(...request) },
+    context: () => swarm.member?.context,
+    onCommit: (listener) => swarm.onCommit(listener),
+    imageRates: (options.imageRates ?? []).map(({ text }) => text),
+    registryMirrors: options.registryMirrors ?? [],
+    localNetworks,
+    networkFaults: () => [
+      ...new Set([
+        ...(swarm.attachment?.networkFaults() ?? []),
+        ...localNetworks.faults(),
+        ...host.kernel.faults,
+      ]),
+    ],
+    overlayWayTo: (nodeId) => swarm.attachment?.overlayWayTo(nodeId),
+    stopTask: async (...request) => await swarm.attachment?.agent.stopContainer(...request),
+    containerCounts: () => swarm.attachment?.agent.containerCounts() ?? { running: 0, total: 0 },
+  }
+}
+
+/** The components behind the container routes, which serve tasks and standalone containers. */
+function buildContainerComponents(
+  { options, base }: Pick<Startup, 'options' | 'base'>,
+  { engine, swarm }: Node,
+): Pick<ApiComponents, 'containers' | 'lives' | 'farContainers' | 'work' | 'volumeFiles'> {
+  const { executor, images, volumes, pauses, standaloneContainers } = engine
+  const containers = new AllContainers([
+    taskContainers(() => swarm.attachment?.agent.tasks() ?? []),
+    () => standaloneContainers.list(),
+  ])
+  const operations = new NodeContainerWork(
+    { clock: base.clock, executor, images, pauses, containers, lives: standaloneContainers },
+    options.dataDirectory,
+  )
+  return {
+    containers,
+    lives: standaloneContainers,
+    farContainers: new ContainerRelay({
+      context: () => swarm.member?.context,
+      mesh: () => swarm.member?.mesh,
+      isManager: () => swarm.status().controlAvailable,
+    }),
+    work: operations,
+    volumeFiles: new NodeVolumeFiles(
+      { volumes, containers, work: operations },
+      options.dataDirectory,
+    ),
+  }
+}
+
+function memberLogs({ swarm }: Cluster): LogReader {
+  if (swarm.attachment !== undefined) return swarm.attachment.logs
+  throw new SwarmError('NOT_SWARM_MEMBER', 'logs: this node is in no swarm')
+}

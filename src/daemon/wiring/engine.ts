@@ -1,0 +1,115 @@
+/** The second start-up step: everything that runs containers, with or without a swarm. */
+import { join } from 'node:path'
+import type { OpenPortReader } from '../../agent/health/listening.ts'
+import type { Logger } from '../../base/log.ts'
+import { ContainerPauses } from '../../containers/pauses.ts'
+import { LocalContainers } from '../../containers/standalone/local-containers.ts'
+import { ImageStore } from '../../image/image-store.ts'
+import { copyLayers } from '../../image/storage/layer-copy.ts'
+import type { NodeLocalNetworks } from '../../network/local/local-networks.ts'
+import { chooseExecutor } from '../../runtime/choose-executor.ts'
+import type { Executor } from '../../runtime/executor.ts'
+import { openExecutor } from '../../runtime/retrying-executor.ts'
+import { volumeSeal } from '../../volumes/option-encryption.ts'
+import { VolumeStore } from '../../volumes/volume-store.ts'
+import { SwarmImageNames } from '../adapters/image/image-names.ts'
+import { ImageRates } from '../adapters/image/image-rates.ts'
+import { MeshImagePeers } from '../adapters/image/mesh-image-peers.ts'
+import { RequiredImages } from '../adapters/image/required-images.ts'
+import { NodeAttachableNetworks } from '../adapters/network/attachable-networks.ts'
+import { openLocalNetworks } from '../adapters/network/local-networks.ts'
+import { openPortReader } from '../adapters/network/open-ports.ts'
+import { ApiSocket } from './api-socket.ts'
+import type { Host } from './host.ts'
+import type { Startup } from './startup.ts'
+
+/** The image store and the adapters that connect it to a swarm while the node is in one. */
+interface ImageComponents {
+  readonly images: ImageStore
+  readonly imagePeers: MeshImagePeers
+  readonly imageNames: SwarmImageNames
+}
+
+export interface Engine extends ImageComponents {
+  readonly apiSocket: ApiSocket
+  readonly volumes: VolumeStore
+  readonly overlays: NodeAttachableNetworks
+  readonly localNetworks: NodeLocalNetworks
+  readonly executor: Executor
+  readonly openPorts: OpenPortReader | undefined
+  readonly pauses: ContainerPauses
+  readonly standaloneContainers: LocalContainers
+}
+
+/** Opens volumes, node-local networks, the executor, images and standalone containers. */
+export async function openEngine(startup: Startup, host: Host): Promise<Engine> {
+  const { options, base, started, refs } = startup
+  const { dataDirectory } = options
+  const { membership, kernel, native } = host
+
+  const seal = volumeSeal(base, dataDirectory)
+  const volumes = await VolumeStore.open({ ...base, seal }, dataDirectory)
+
+  const overlays = new NodeAttachableNetworks()
+  const localNetworks = started.use(
+    await openLocalNetworks({ ...base, native, kernel, membership, overlays }, dataDirectory),
+  )
+  refs.localNetworks.set(localNetworks)
+
+  const apiSocket = new ApiSocket(options.socketPath)
+  const [executor, { images, imagePeers, imageNames }] = await Promise.all([
+    openExecutor(base, () =>
+      chooseExecutor(
+        { ...base, networks: kernel.taskNetworks, copyLayers },
+        { ...options, swarm: membership, apiSocket: apiSocket.whenListening },
+      ),
+    ),
+    openImages(startup),
+  ])
+  started.use(executor)
+  started.defer(() => images.close())
+  logChoices(base.log, host, executor)
+
+  const { openPorts } = openPortReader(native)
+  const pauses = await ContainerPauses.open({ executor, log: base.log }, dataDirectory)
+  const shared = { executor, images, volumes, overlays, openPorts }
+  const standaloneContainers = started.use(
+    await LocalContainers.open({ ...base, ...shared, networks: localNetworks }, dataDirectory),
+  )
+  refs.standaloneContainers.set(standaloneContainers)
+
+  return {
+    ...shared,
+    imagePeers,
+    imageNames,
+    apiSocket,
+    localNetworks,
+    pauses,
+    standaloneContainers,
+  }
+}
+
+async function openImages({ options, base, refs }: Startup): Promise<ImageComponents> {
+  const { insecureRegistries: insecure = [], registryMirrors: mirrors = [] } = options
+  const rates = new ImageRates(base.clock, options.imageRates ?? [])
+  const peers = new MeshImagePeers(rates)
+  const names = new SwarmImageNames(base)
+  const access = new RequiredImages({
+    clock: base.clock,
+    swarm: refs.swarm.get,
+    standaloneContainers: refs.standaloneContainers.get,
+  })
+  const images = await ImageStore.open(
+    { ...base, peers, names, access, wanted: access.read, fetch: rates.paced(globalThis.fetch) },
+    { directory: join(options.dataDirectory, 'images'), registries: { insecure, mirrors } },
+  )
+  return { images, imagePeers: peers, imageNames: names }
+}
+
+function logChoices(log: Logger, { kernel }: Host, { name, reason, needs }: Executor): void {
+  log.info({ ...kernel.choice }, 'balancer chosen')
+  log.info({ executor: name, reason }, 'executor chosen')
+  if (needs === undefined) return
+  const allow = `--isolation ${needs}`
+  log.warn({ allow }, 'this node takes no new services: containers do not work here')
+}

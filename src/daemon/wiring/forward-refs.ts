@@ -1,0 +1,31 @@
+/**
+ * The dependency cycles of the daemon. Components are built in dependency order, but a few of them
+ * call back into one that is built later. Such a component receives the `get` function of a forward
+ * reference, and must handle `undefined`, which means that the daemon is still starting.
+ */
+import type { ContainerServer } from '../../containers/container-relay.ts'
+import type { LocalContainers } from '../../containers/standalone/local-containers.ts'
+import type { NodeLocalNetworks } from '../../network/local/local-networks.ts'
+import type { ImageSwarm } from '../adapters/image/required-images.ts'
+
+class ForwardRef<T> {
+  #target: T | undefined
+
+  readonly get = (): T | undefined => this.#target
+
+  set(target: T): void {
+    this.#target = target
+  }
+}
+
+/** Each reference is set once, as soon as its target has been built. */
+export class ForwardRefs {
+  /** These networks need the kernel, which repairs them after it restores the host's settings. */
+  readonly localNetworks = new ForwardRef<NodeLocalNetworks>()
+  /** Standalone containers need the image store, which must keep the images that they use. */
+  readonly standaloneContainers = new ForwardRef<LocalContainers>()
+  /** The swarm's tasks need the image store, which asks the swarm which images are required. */
+  readonly swarm = new ForwardRef<ImageSwarm>()
+  /** The API needs the swarm, whose mesh delivers container requests from managers to the API. */
+  readonly containerServer = new ForwardRef<ContainerServer>()
+}

@@ -1,0 +1,49 @@
+/** The first start-up step: the data directory and the daemon's handles on the host. */
+import { loadNative } from '../../host/addon.ts'
+import type { NativeLoad } from '../../host/addon.ts'
+import { Keeper, callKeeper, keeperText } from '../../host/keeper/keeper.ts'
+import { AddressWatch } from '../../network/address-watch.ts'
+import { LatestMembership } from '../adapters/latest-membership.ts'
+import { HostKernel } from '../adapters/network/host-kernel.ts'
+import { lockDataDirectory } from '../data-directory/data-lock.ts'
+import { assertReadable } from '../data-directory/data-version.ts'
+import { assertFreeSpace } from '../data-directory/free-space.ts'
+import { hostAddresses } from '../system/describe.ts'
+import type { Startup } from './startup.ts'
+
+export interface Host {
+  readonly membership: LatestMembership
+  readonly kernel: HostKernel
+  readonly native: NativeLoad
+  readonly addressWatch: AddressWatch
+  /** Undefined if this node runs without a keeper. */
+  readonly keeper: Keeper | undefined
+  /** The keeper's status as the API reports it. */
+  readonly keeperStatus: ReturnType<typeof keeperText>
+}
+
+/** Locks and checks the data directory, probes the kernel and connects to the keeper. */
+export async function openHost({ options, base, started, refs }: Startup): Promise<Host> {
+  const { dataDirectory } = options
+  const link = await callKeeper(dataDirectory)
+  started.defer(() => link?.destroy())
+  const lock = await lockDataDirectory(dataDirectory)
+  started.defer(() => lock.release())
+  await assertReadable(dataDirectory)
+  await assertFreeSpace(dataDirectory)
+
+  const membership = new LatestMembership()
+  const onRestored = async (): Promise<void> => await refs.localNetworks.get()?.repair()
+  const kernel = started.use(
+    await HostKernel.probe({ ...base, swarm: membership, onRestored }, options),
+  )
+  const native = loadNative()
+  const addressWatch = started.use(
+    await AddressWatch.open({ ...base, read: hostAddresses }, native),
+  )
+
+  const found = await Keeper.open({ load: native, log: base.log, link }, dataDirectory)
+  const keeper = found.type === 'there' ? found.keeper : undefined
+  if (keeper !== undefined) started.defer(() => keeper.close())
+  return { membership, kernel, native, addressWatch, keeper, keeperStatus: keeperText(found) }
+}

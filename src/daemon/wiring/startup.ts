@@ -1,0 +1,15 @@
+import type { Clock } from '../../base/clock.ts'
+import type { Logger } from '../../base/log.ts'
+import type { Random } from '../../base/random.ts'
+import type { DaemonOptions } from '../options.ts'
+import type { ForwardRefs } from './forward-refs.ts'
+
+/** The context shared by all start-up steps. */
+export interface Startup {
+  readonly options: DaemonOptions
+  /** The dependencies that nearly every component takes. */
+  readonly base: { readonly clock: Clock; readonly random: Random; readonly log: Logger }
+  /** Each step registers what it starts here. Shutdown disposes of it in reverse order. */
+  readonly started: AsyncDisposableStack
+  readonly refs: ForwardRefs
+}

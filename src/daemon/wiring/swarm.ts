@@ -1,0 +1,87 @@
+/** The third start-up step: swarm membership, and the services that run while the node has one. */
+import { Swarm } from '../../cluster/swarm.ts'
+import { RelayListener } from '../../containers/container-relay.ts'
+import type { Executor } from '../../runtime/executor.ts'
+import type { NodeDescription } from '../../store/tables/nodes.ts'
+import { assertFreeSpace } from '../data-directory/free-space.ts'
+import { MemberServices } from '../member-services.ts'
+import type { DaemonOptions } from '../options.ts'
+import { removeTasks } from '../purge.ts'
+import { describeNode, hostAddresses } from '../system/describe.ts'
+import { isHostStopping } from '../system/host-stopping.ts'
+import type { Engine } from './engine.ts'
+import type { Host } from './host.ts'
+import type { Startup } from './startup.ts'
+
+export interface Cluster {
+  readonly swarm: Swarm<MemberServices>
+  readonly relayListener: RelayListener
+}
+
+/** Resumes the membership stored in the data directory, if there is one. */
+export async function openSwarm(startup: Startup, host: Host, engine: Engine): Promise<Cluster> {
+  const { options, base, started, refs } = startup
+  const { dataDirectory } = options
+  const { membership, kernel, keeper } = host
+  const relayListener = new RelayListener(refs.containerServer.get)
+  const memberComponents = { ...base, ...engine, kernel, keeper, relayListener }
+  const swarm = await Swarm.open<MemberServices>(
+    {
+      ...base,
+      describe: nodeDescriber(options, host, engine),
+      onHostChange: (listener) => host.addressWatch.onChange(listener),
+      search: { isOnLink: options.discovery ?? true, seeds: options.seeds ?? [] },
+      attach: (member, addresses) => {
+        membership.onAttach(member)
+        return MemberServices.start(memberComponents, member, { dataDirectory, addresses })
+      },
+      abandonTasks: async (nodeId) => {
+        membership.onAbandon(nodeId)
+        engine.imageNames.onOutside()
+        await removeTasks(engine.executor, dataDirectory)
+        await engine.localNetworks.leaveSwarm()
+        await engine.volumes.unmountUnused()
+        await kernel.leaveOrSay()
+      },
+      isHostStopping,
+      assertSpace: () => assertFreeSpace(dataDirectory),
+    },
+    options,
+  ).finally(() => engine.overlays.onOpened())
+  started.defer(() => swarm.close())
+  // Registered after the swarm, so that waiting tasks are released before the swarm closes.
+  started.use(engine.apiSocket)
+  refs.swarm.set(swarm)
+  if (swarm.status().state === 'inactive') await removeSwarmLeftovers(host, engine)
+  return { swarm, relayListener }
+}
+
+/** A node that is not in a swarm may have stopped halfway through joining or leaving one. */
+async function removeSwarmLeftovers({ kernel, keeper }: Host, engine: Engine): Promise<void> {
+  keeper?.clearNames()
+  await engine.localNetworks.leaveSwarm()
+  engine.imageNames.onOutside()
+  if ((await kernel.claimant()) !== undefined) await kernel.leaveOrSay()
+}
+
+/** Returns a function, because the executor and the host's addresses can change at run time. */
+export function nodeDescriber(
+  { hostname, genericResources }: DaemonOptions,
+  { kernel }: Host,
+  { executor }: Engine,
+): () => NodeDescription {
+  const { driver, reason } = kernel.choice
+  const balancer = { name: driver, reason }
+  const description = describeNode({ hostname, balancer }, genericResources)
+  return () => ({
+    ...description,
+    ...(kernel.encrypts && executor.hasNetwork ? { encrypts: true } : {}),
+    executor: describeExecutor(executor),
+    addresses: hostAddresses(),
+  })
+}
+
+function describeExecutor(executor: Executor): NodeDescription['executor'] {
+  const { name, isolation, reason, needs, canReload } = executor
+  return { name, isolation, reason, canReload, ...(needs === undefined ? {} : { needs }) }
+}
