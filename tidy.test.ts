@@ -6,7 +6,7 @@ import { globSync, readFileSync, readdirSync } from 'node:fs'
 import { dirname, join, relative } from 'node:path'
 import test from 'ava'
 import { ON_PURPOSE } from './cluster-tests/docker-answers/differences.ts'
-import { CI_PROOFS } from './cluster-tests/runner/extended.ts'
+import { CI_TESTS } from './cluster-tests/runner/extended.ts'
 import { RETRIED_FILES } from './cluster-tests/runner/retried-files.ts'
 import { TABLES, tableNames } from './src/store/tables.ts'
 
@@ -352,9 +352,9 @@ test('every file on the retry list exists', (t) => {
   t.deepEqual(missing, [])
 })
 
-/** What `.ci/run` needs before the proofs, to install its tools and run `npm cit`. */
-const MINUTES_BEFORE_PROOFS = 14
+/** The time that `.ci/run` takes to install its tools and run `npm cit`. */
+const SETUP_MINUTES = 14
 
-test('the stated minutes of a CI run add up to less than an hour', (t) => {
-  t.true(CI_PROOFS.reduce((sum, { minutes }) => sum + minutes, MINUTES_BEFORE_PROOFS) < 60)
+test('the estimated duration of a CI run is under an hour', (t) => {
+  t.true(CI_TESTS.reduce((sum, { minutes }) => sum + minutes, SETUP_MINUTES) < 60)
 })

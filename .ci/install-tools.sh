@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# Installs the programs that tests run against Skein: the docker CLI, Compose, a registry and skopeo. Needs root on
-# Debian or Ubuntu. A program that is already there is left alone.
+# Installs the programs that tests run against Skein: the docker CLI, Compose, a registry and skopeo. Requires root on
+# Debian or Ubuntu. Programs that are already installed are left alone.
 #
-# The packages of the first three would start dockerd or a registry, so only the programs are copied out of them.
+# Installing the first three as packages would start dockerd or a registry, so only their binaries are extracted.
 set -euo pipefail
 
 target=/usr/local/bin
@@ -37,8 +37,8 @@ if [ "$ID" = ubuntu ]; then
   exit 0
 fi
 
-# Debian 12 has docker 20.10, which lacks flags that the tests use, and the Python version of Compose. The programs of
-# Debian 13 run on it. apt reads that release into a temporary directory, so the machine's sources do not change.
+# Debian 12 has docker 20.10, which lacks flags that the tests use, and the Python version of Compose. The Debian 13
+# binaries also run on it. apt keeps that release's index in a temporary directory, so the machine's sources stay intact.
 options=()
 if [ "${VERSION_CODENAME:-}" = bookworm ]; then
   mirror=$(apt-get indextargets --format '$(REPO_URI)' 'Label: Debian' 'Codename: bookworm' | sed -n 1p)

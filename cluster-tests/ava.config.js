@@ -1,4 +1,4 @@
-// Real daemons on fixed addresses and real containers: one file at a time.
+// These tests start real containers and daemons on fixed addresses, so one file runs at a time.
 import { countSkips } from '../src/base/testing/skip-count.ts'
 
 export default {
@@ -10,7 +10,7 @@ export default {
     '!cluster-tests/docker-answers/recorded.test.ts',
   ],
   environmentVariables: countSkips(),
-  // Of silence: some cases wait for minutes, on a busy machine.
+  // This is an idle timeout. On a busy machine some tests wait for minutes.
   timeout: '300s',
   concurrency: 1,
   serial: true,

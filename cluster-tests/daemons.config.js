@@ -1,4 +1,4 @@
-// Daemons on this machine, without what `npm test` and other proofs run of them.
+// Tests with daemons on this machine, except those that `npm test` or another extended test runs.
 import all from './ava.config.js'
 import emulated from './emulated.config.js'
 import guests from './guests.config.js'

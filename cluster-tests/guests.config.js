@@ -1,4 +1,4 @@
-// Tests that boot kernels of their own.
+// Tests that boot a guest kernel.
 import all from './ava.config.js'
 
 const names = [
@@ -13,7 +13,8 @@ const isLong = (file) => /(wireguard|ipvs-conformance)\.test\.ts$/.test(file)
 export default {
   ...all,
   files: names.map((name) => `cluster-tests/${name}.test.ts`),
-  // A guest has a world of its own, and an emulated one a single thread. The longest come first.
+  // Guests are isolated from each other and an emulated guest uses one thread, so two can run at
+  // once. The longest files start first.
   serial: false,
   concurrency: 2,
   sortTestFiles: (one, other) => Number(isLong(other)) - Number(isLong(one)),

@@ -1,8 +1,8 @@
-// Tests of daemons that are too long for CI: `on-demand/`, and every file that has a tagged test.
+// Daemon tests that are too long for CI: `on-demand/`, and every file that contains a tagged test.
 import { globSync, readFileSync } from 'node:fs'
 import all from './ava.config.js'
 
-/** CI leaves out a test whose title ends with this. */
+/** CI skips any test whose title ends with this tag. */
 export const LONG_TAG = ' (long)'
 
 const tagged = globSync('cluster-tests/**/*.test.ts').filter((file) =>

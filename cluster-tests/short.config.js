@@ -1,4 +1,5 @@
-// One short case a subsystem: what `npm test` runs of these tests. All others are proofs (`runner/extended.ts`).
+// The cluster tests that `npm test` runs: one short file per subsystem. The rest are extended tests
+// (see `runner/extended.ts`).
 import all from './ava.config.js'
 
 const names = [

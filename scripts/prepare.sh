@@ -1,69 +1,72 @@
 #!/bin/sh
-# Makes sure that the system packages Skein uses are there, and says what it installs: `libatomic1` for Node; as
-# root also crun and conmon, which run containers, iproute2 and nftables, which connect them, and a C compiler for
-# the netlink addon; for others proot where they may make no namespaces. Without root it asks only for what nothing
-# works without, and prints the command for it.
-# With --tests also what the tests use, with --bench what the benchmarks of the load balancers use, with --proofs what
-# the long proofs use besides.
+# Installs the system packages that Skein uses, and prints their names first.
+#
+# Node needs libatomic1. Root also gets crun and conmon to run containers, iproute2 and nftables to connect them, and
+# a C compiler for the netlink addon. Other users need proot if they cannot create namespaces. Without root, the
+# script installs nothing and prints the command to run instead.
+#
+#   --tests     also install the packages that the tests use
+#   --bench     also install the packages that the load balancer benchmarks use
+#   --extended  also install the packages that the extended tests use (--proofs is an alias)
 set -eu
 cd "$(dirname "$0")/.."
 
-# npm puts node_modules/.bin first, where a package has a tool of its own named nft.
+# npm puts node_modules/.bin first, and one package there has an unrelated tool named nft.
 PATH=$(printf '%s' "$PATH" | tr ':' '\n' | grep -v node_modules | tr '\n' ':')/usr/sbin:/sbin
 
-# Needs: nothing goes on without them. Wishes: what is not there is said, and what needs it is left out or has
-# another way.
-needs=''
-wishes=''
+# A missing required package is an error. A missing optional package is only reported: whatever uses it is skipped or
+# has a fallback.
+required=''
+optional=''
 has() { command -v "$1" >/dev/null 2>&1; }
-need() { # need COMMAND PACKAGE
-  has "$1" || needs="$needs $2"
+require() { # require COMMAND PACKAGE
+  has "$1" || required="$required $2"
 }
-wish() { # wish COMMAND PACKAGE
-  has "$1" || wishes="$wishes $2"
+recommend() { # recommend COMMAND PACKAGE
+  has "$1" || optional="$optional $2"
 }
 
-ldconfig -p | grep -q 'libatomic\.so\.1' || needs="$needs libatomic1"
+ldconfig -p | grep -q 'libatomic\.so\.1' || required="$required libatomic1"
 
-# What runs tasks. Containers are for root; other users' tasks are processes, which `unshare` gives their root.
+# Root runs tasks as containers. Other users run them as processes, which get their root directory through `unshare`.
 is_root=$([ "$(id -u)" -ne 0 ] || echo yes)
 if [ "$is_root" ]; then
-  need crun crun
-  need conmon conmon
-  need ip iproute2
-  need nft nftables
-  need mount mount
-  need nsenter util-linux
-  [ -f "build/native/netlink-$(uname -m).node" ] || has gcc || has clang || wish cc 'gcc libc6-dev'
+  require crun crun
+  require conmon conmon
+  require ip iproute2
+  require nft nftables
+  require mount mount
+  require nsenter util-linux
+  [ -f "build/native/netlink-$(uname -m).node" ] || has gcc || has clang || recommend cc 'gcc libc6-dev'
 elif ! unshare --user --map-root-user --mount --pid --fork true 2>/dev/null; then
-  need proot proot
-  need busybox busybox-static
+  require proot proot
+  require busybox busybox-static
 fi
 
-# The demonstration image is made from it, else from Node, which is a hundred times as large.
-case $needs in
+# The demo image is built from BusyBox. The fallback is Node, which is a hundred times larger.
+case $required in
   *busybox*) ;;
-  *) wish busybox busybox-static ;;
+  *) recommend busybox busybox-static ;;
 esac
 
-# The kernel of cluster-tests/guest is a package here; QEMU and its kernel are only unpacked, by that harness itself.
+# cluster-tests/guest uses the User-mode Linux package. That harness unpacks QEMU and the kernel for it by itself.
 if [ "${1:-}" = --tests ] || [ "${1:-}" = --bench ]; then
-  wish linux.uml user-mode-linux
-  wish ipvsadm ipvsadm
-  wish ps procps
-  wish iptables-legacy iptables
-  wish modprobe kmod
-  wish curl curl
+  recommend linux.uml user-mode-linux
+  recommend ipvsadm ipvsadm
+  recommend ps procps
+  recommend iptables-legacy iptables
+  recommend modprobe kmod
+  recommend curl curl
 fi
 if [ "${1:-}" = --bench ]; then
-  need wrk wrk
-  need cc 'gcc libc6-dev'
-  need ipvsadm ipvsadm
+  require wrk wrk
+  require cc 'gcc libc6-dev'
+  require ipvsadm ipvsadm
 fi
-if [ "${1:-}" = --proofs ]; then
-  need debootstrap debootstrap
-  need mkfs.ext4 e2fsprogs
-  wish skopeo skopeo
+if [ "${1:-}" = --extended ] || [ "${1:-}" = --proofs ]; then
+  require debootstrap debootstrap
+  require mkfs.ext4 e2fsprogs
+  recommend skopeo skopeo
 fi
 
 install_packages() { # install_packages PACKAGE...
@@ -79,21 +82,21 @@ install_packages() { # install_packages PACKAGE...
   return 1
 }
 
-# Unquoted below: lists of names.
-[ -n "$needs$wishes" ] || exit 0
+# The package lists are unquoted below so that the shell splits them into names.
+[ -n "$required$optional" ] || exit 0
 if ! has apt-get; then
-  echo "skein: please install with your package manager what Debian has in:$needs$wishes" >&2
+  echo "skein: use your package manager to install the equivalents of these Debian packages:$required$optional" >&2
 elif [ -z "$is_root" ]; then
   echo "skein: system packages are missing. As root, run:" >&2
-  echo "  apt-get update && apt-get install -y --no-install-recommends$needs$wishes" >&2
-elif install_packages $needs $wishes; then
+  echo "  apt-get update && apt-get install -y --no-install-recommends$required$optional" >&2
+elif install_packages $required $optional; then
   exit 0
-elif [ -n "$needs" ] && install_packages $needs; then
-  # One of the wishes is not to be had here.
-  needs=''
+elif [ -n "$required" ] && install_packages $required; then
+  # The required packages are installed, but an optional one is unavailable.
+  required=''
 fi
-if [ -n "$needs" ]; then
-  echo "skein: cannot go on without:$needs" >&2
+if [ -n "$required" ]; then
+  echo "skein: required packages are missing:$required" >&2
   exit 1
 fi
-echo "skein: going on without:$wishes" >&2
+echo "skein: continuing without these optional packages:$optional" >&2

@@ -34,7 +34,7 @@ if [ "$(id -u)" -ne 0 ]; then
   echo 'this needs root, to make namespaces' >&2
   exit 1
 fi
-sh scripts/prepare.sh --proofs
+sh scripts/prepare.sh --extended
 
 # Debian and packages stay here, beside those of the container's proof: a second run downloads nothing.
 place=${SKEIN_CONTAINER_PLACE:-/var/tmp/skein-container}

@@ -1,7 +1,7 @@
 /**
  * Real daemons and real containers on a kernel with IPVS and nftables: one QEMU guest, in it three
  * hosts and a client outside. Each case is a test here, and the first test waits for all of them.
- * Under emulation that takes too long for CI: `npm run proofs -- emulated`.
+ * Under emulation that takes too long for CI: `npm run test:extended -- emulated`.
  */
 import { join } from 'node:path'
 import { DAEMON_GUEST_MS, runWithDaemons } from '../guest/daemon-guest.ts'

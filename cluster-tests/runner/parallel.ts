@@ -1,30 +1,29 @@
 /**
- * `node cluster-tests/runner/parallel.ts CONFIG`: runs the test files of an ava configuration, some
- * at a time, each in a world of its own, since their daemons and ports have fixed addresses. They
- * wait more than they compute, so this takes less than half of the time. Who may make no such
- * worlds runs one after the other. Files that ava may run beside each other (`serial: false`) need
- * no worlds.
+ * Runs the test files of an ava configuration several at a time. Their daemons use fixed addresses
+ * and ports, so each file gets its own namespaces. The tests spend most of their time waiting, so
+ * this takes less than half as long as a serial run. If the user cannot create namespaces, the
+ * files run one at a time. A configuration with `serial: false` does not need namespaces.
  */
 import { spawnSync } from 'node:child_process'
 import { HELP, endWithUsage, parseCommandLine } from '../../scripts/usage.ts'
 import { OWN_WORLD } from '../harness/own-world.ts'
-import { filesOf, passesAlone, runFile, settingsOf } from './test-files.ts'
+import { listFiles, retryFailures, runFile, loadSettings } from './test-files.ts'
 
-/** Files with worlds of their own that run at a time on two processors. */
-const AT_ONCE = 3
+/** How many isolated files run at once. The number suits a machine with two cores. */
+const CONCURRENCY = 3
 const USAGE = `Usage: node cluster-tests/runner/parallel.ts CONFIG
 
-Runs the test files of an ava configuration, as root up to ${AT_ONCE} at a time.
-A file listed in cluster-tests/runner/retried-files.ts runs once more, alone, if it fails.
-Ends with 0 when all passed in the end.
+Run the test files of an ava configuration, up to ${CONCURRENCY} at a time when run as root.
+If a file listed in cluster-tests/runner/retried-files.ts fails, it is retried once on its own.
+The exit status is 0 if every file passed, with or without a retry.
 
-  -h, --help  this text
+  -h, --help  Show this help
 `
 
-/** Words before a command that give it a world; undefined where none can be made. */
-function ownWorld(): readonly string[] | undefined {
-  const [program, ...words] = OWN_WORLD
-  return spawnSync(program, [...words, 'true']).status === 0 ? OWN_WORLD : undefined
+/** Returns the command prefix that creates new namespaces, or undefined if that fails here. */
+function isolationPrefix(): readonly string[] | undefined {
+  const [program, ...args] = OWN_WORLD
+  return spawnSync(program, [...args, 'true']).status === 0 ? OWN_WORLD : undefined
 }
 
 async function main(): Promise<void> {
@@ -33,20 +32,21 @@ async function main(): Promise<void> {
     allowPositionals: true,
   })
   const [config] = positionals
-  if (config === undefined || positionals.length > 1) endWithUsage(USAGE, 'name one configuration')
-  const settings = await settingsOf(config)
-  const world = settings.serial ? ownWorld() : []
-  const left = filesOf(settings)
+  if (config === undefined || positionals.length > 1)
+    endWithUsage(USAGE, 'expected exactly one configuration file')
+  const settings = await loadSettings(config)
+  const prefix = settings.serial ? isolationPrefix() : []
+  const queue = listFiles(settings)
   const failures = new Map<string, string>()
-  const lane = async (): Promise<void> => {
-    for (let file = left.shift(); file !== undefined; file = left.shift()) {
-      const failure = await runFile(config, file, world ?? [])
+  const worker = async (): Promise<void> => {
+    for (let file = queue.shift(); file !== undefined; file = queue.shift()) {
+      const failure = await runFile(config, file, prefix ?? [])
       if (failure !== undefined) failures.set(file, failure)
     }
   }
-  const lanes = settings.serial ? AT_ONCE : (settings.concurrency ?? 1)
-  await Promise.all(Array.from({ length: world === undefined ? 1 : lanes }, lane))
-  process.exitCode = Number(!(await passesAlone(config, failures, world ?? [])))
+  const workers = settings.serial ? CONCURRENCY : (settings.concurrency ?? 1)
+  await Promise.all(Array.from({ length: prefix === undefined ? 1 : workers }, worker))
+  process.exitCode = Number(!(await retryFailures(config, failures, prefix ?? [])))
 }
 
 await main()

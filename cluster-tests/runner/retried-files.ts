@@ -1,5 +1,5 @@
 /**
- * The test files that get a second run after a failure. They depend on real sockets or processes,
+ * The test files that are retried once after a failure. They depend on real sockets or processes,
  * so a busy machine can change the order of their events. Any other file must pass the first time.
  */
 import { matchesGlob } from 'node:path'
@@ -64,7 +64,7 @@ const UNIT_TESTS = [
   'daemon/adapters/network/open-ports',
 ]
 
-/** Paths and patterns, relative to the project's root. */
+/** Paths and patterns, relative to the project root. */
 export const RETRIED_FILES: readonly string[] = [
   ...UNIT_TESTS.map((name) => `src/${name}.test.ts`),
   'examples/replicated-map/main.test.ts',
@@ -74,7 +74,7 @@ export const RETRIED_FILES: readonly string[] = [
   'cluster-tests/docker-answers/docker-answers.test.ts',
 ]
 
-/** Whether a failure in this file is followed by a second run. */
+/** Whether this file is retried after a failure. */
 export function isRetried(file: string): boolean {
   return RETRIED_FILES.some((pattern) => matchesGlob(file, pattern))
 }

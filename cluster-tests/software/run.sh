@@ -2,7 +2,7 @@
 # Makes the images of examples/debian-images and runs their programs as services (cluster-tests/software/software.test.ts).
 set -euo pipefail
 cd "$(dirname "$0")/../.."
-sh scripts/prepare.sh --proofs
+sh scripts/prepare.sh --extended
 
 # The images stay here, beside what the other proofs keep: a second run makes nothing.
 place=${SKEIN_CONTAINER_PLACE:-/var/tmp/skein-container}
