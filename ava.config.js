@@ -6,7 +6,7 @@ export default {
   files: [
     'src/**/*.test.ts',
     'examples/**/*.test.ts',
-    'scripts/*.test.ts',
+    'scripts/**/*.test.ts',
     // This one replays Docker's recorded responses in process and needs no daemon.
     'cluster-tests/docker-answers/recorded.test.ts',
     'tidy.test.ts',
