@@ -37,7 +37,7 @@ test.serial('ps, logs and status say what runs, what does not, and what to do', 
     'api:7',
   )
   t.is(failed.code, 1)
-  t.regex(failed.stderr, /Not waiting any longer[^]*\napi: 0 out of 1 tasks/)
+  t.regex(failed.stderr, /Timed out: no task has started[^]*\napi: 0 out of 1 tasks/)
   await until('the reason and the way out', async () => {
     const status = await skeinOk(manager, 'status')
     return /\napi 0\/1: .*"api:7": not found[^]*\n {2}→ skein image load --input FILE/.test(status)

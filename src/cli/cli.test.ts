@@ -33,7 +33,7 @@ test('--host overrides SKEIN_HOST, which overrides DOCKER_HOST', async (t) => {
   const third = await runSkein({ args: ['node', 'ls', '-q'], environment: { DOCKER_HOST: good } })
   t.is(third.exitCode, 0, third.err)
   const remote = await runSkein({ args: ['-H', 'tcp://127.0.0.1:1', 'node', 'ls'] })
-  t.regex(remote.err, /offers its API on no TCP port/)
+  t.regex(remote.err, /does not serve its API over TCP/)
 })
 
 test('the shim works through a symbolic link and from another directory', async (t) => {

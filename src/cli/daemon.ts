@@ -54,7 +54,7 @@ export const daemon: Command = {
       name: 'listen-addr',
       kind: 'string',
       value: 'node-addr',
-      help: `Address to listen on for connections from other nodes (default ${LISTEN_ADDRESS_DEFAULT})`,
+      help: `Address to listen on for other nodes (default ${LISTEN_ADDRESS_DEFAULT})`,
     },
     {
       name: 'advertise-addr',
@@ -175,7 +175,7 @@ export const daemon: Command = {
     {
       name: 'purge',
       kind: 'boolean',
-      help: 'Stop the daemon that uses --data-dir, remove its tasks, network interfaces and data, then exit',
+      help: 'Stop the daemon for --data-dir, remove its tasks, interfaces and data, then exit',
     },
   ],
   async run({ environment }, args) {
@@ -346,8 +346,8 @@ function invalidFlag(name: string, text: string, rule: string): CommandError {
   })
 }
 
-function isOn(name: string, text: string | undefined, isSystemDaemon = 'on'): boolean {
-  return oneOf(name, text ?? isSystemDaemon, ['on', 'off'] as const) === 'on'
+function isOn(name: string, text: string | undefined, fallback = 'on'): boolean {
+  return oneOf(name, text ?? fallback, ['on', 'off'] as const) === 'on'
 }
 
 function isTrue(name: string, text: string): boolean {

@@ -15,8 +15,7 @@ export function processEnvironment(): CliEnvironment {
 }
 
 function processConsole(): Console {
-  // The reader of a pipe (`| head -1`) may close it early. That is not an error; it just needs no
-  // more output.
+  // The reader of a pipe (`| head -1`) may close it early. That is not an error, so exit quietly.
   process.stdout.on('error', (error: NodeJS.ErrnoException) => {
     if (error.code === 'EPIPE') process.exit(0)
     throw error

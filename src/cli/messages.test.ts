@@ -200,7 +200,7 @@ test('-H ssh:// connects to a remote daemon, and tcp:// is rejected with an expl
   const args = ['-H', 'ssh://ann@ship:2222', ...NODE_NAMES]
   t.deepEqual(await runSkein({ args, environment }), { exitCode: 0, out: 'goose\n', err: '' })
   for (const [host, reason] of [
-    ['tcp://127.0.0.1:2375', /on no TCP port[^]*ssh:\/\//],
+    ['tcp://127.0.0.1:2375', /does not serve its API over TCP[^]*ssh:\/\//],
     ['ssh://-oProxyCommand=x', /must have the form/],
     ['ftp://a', /only unix:\/\/\/path and ssh:/],
   ] as const) {

@@ -6,7 +6,7 @@ import { printableLine } from '../base/printable.ts'
 import type { Arguments } from './parser/arguments.ts'
 import type { Flag } from './parser/command.ts'
 import type { ServiceJson, TaskJson } from './client/swarm-api.ts'
-import { placeOf } from './task-slots.ts'
+import { slotKey } from './task-slots.ts'
 
 /** Default time to wait for another task to start running. */
 const TIMEOUT_DEFAULT_MS = 300_000
@@ -79,11 +79,11 @@ export class ProgressTimeout {
  * image that no node has is retried indefinitely.
  */
 function isAnyInProgress(tasks: readonly TaskJson[]): boolean {
-  const failed = new Set(tasks.filter((task) => (task.Status.Err ?? '') !== '').map(placeOf))
+  const failed = new Set(tasks.filter((task) => (task.Status.Err ?? '') !== '').map(slotKey))
   return tasks.some((task) => {
     const { Status, DesiredState } = task
     const isWorking = DesiredState === 'complete' && Status.State === 'running'
-    return isWorking || (Status.State === 'preparing' && !failed.has(placeOf(task)))
+    return isWorking || (Status.State === 'preparing' && !failed.has(slotKey(task)))
   })
 }
 

@@ -1,7 +1,8 @@
 /**
- * Waits until a service has converged and shows the progress: redrawn in place on a terminal, one
- * line per change elsewhere. Like docker's client it then checks for the update's monitor time (5
- * s) that the tasks stay up. Ctrl-C ends the watching, not the service.
+ * Waits for a service to converge and shows its progress, redrawn in place on a terminal and as one
+ * line per change otherwise. Like the Docker CLI, it then verifies that the tasks stay up for the
+ * update's monitor period (5 s by default). Ctrl-C stops the waiting but leaves the service
+ * running.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { printableLine } from '../base/printable.ts'
@@ -12,43 +13,46 @@ import { ProgressTimeout, progressTimeoutMs, latestTaskError } from './progress-
 import { SwarmApi, filterQuery } from './client/swarm-api.ts'
 import type { NodeJson, ServiceJson, TaskJson } from './client/swarm-api.ts'
 
-/** How often the daemon is asked, in milliseconds. */
+/** Interval between polls of the daemon. */
 export const POLL_MS = 100
 
-/** How long tasks must stay up when the service does not say, in milliseconds. */
+/** How long tasks must stay up if the service does not set a monitor period. */
 const MONITOR_DEFAULT_MS = 5000
 
-/** Most tasks that get a line of their own. */
+/** Maximum number of tasks that are shown on separate lines. */
 const TASK_LINES_MAX = 20
 
-/** How often one line is printed where none is drawn anew: what fails and starts again says so. */
+/**
+ * Maximum number of times the same line is printed without a terminal. A task in a restart loop
+ * would otherwise repeat it forever.
+ */
 const LINE_REPETITIONS_MAX = 3
 
-/** States on the way to running, in order; the last one fills the bar. */
+/** The states that a task passes through, in order. The progress bar is full at the last one. */
 const STEPS = 'new allocated pending assigned accepted preparing ready starting running'.split(' ')
 
-/** What is shown at one moment. */
-interface Picture {
+/** A snapshot of a service's progress. */
+interface ServiceProgress {
   readonly done: number
-  readonly wanted: number
+  readonly desired: number
   readonly tasks: readonly string[]
   readonly rollingBack: boolean
 }
 
 /**
- * Resolves to 0 when the service is stable, or when the user stopped the watching; to 1 when it
- * has failed, or nothing got further for the time of `--timeout`.
+ * Resolves to 0 when the service is stable or the user presses Ctrl-C, and to 1 when the update
+ * fails or there is no progress within `--timeout`.
  */
 export async function waitForService(
   context: CommandContext,
   id: string,
-  given: Arguments,
+  args: Arguments,
 ): Promise<number> {
   const signal = context.interruption()
-  const screen = new Screen(context.console, given.flag('quiet'))
-  const patience = new ProgressTimeout(context.now(), progressTimeoutMs(given))
+  const screen = new Screen(context.console, args.flag('quiet'))
+  const timeout = new ProgressTimeout(context.now(), progressTimeoutMs(args))
   try {
-    return await watch(context, { id, screen, signal, patience })
+    return await watch(context, { id, screen, signal, patience: timeout })
   } catch (error) {
     if (!signal.aborted) throw error
     screen.finish()
@@ -62,7 +66,7 @@ export async function waitForService(
 
 async function watch(
   context: CommandContext,
-  at: {
+  options: {
     readonly id: string
     readonly screen: Screen
     readonly signal: AbortSignal
@@ -70,7 +74,7 @@ async function watch(
   },
 ): Promise<number> {
   const api = new SwarmApi(context.client)
-  const { screen, signal, id, patience } = at
+  const { screen, signal, id, patience: timeout } = options
   let stableSince: number | undefined
   for (;;) {
     signal.throwIfAborted()
@@ -85,42 +89,42 @@ async function watch(
       context.console.writeError(`${failure}\n`)
       return 1
     }
-    const shown = picture(service, tasks, nodes)
-    const converged = shown.done === shown.wanted && !isUpdating(service)
+    const progress = serviceProgress(service, tasks, nodes)
+    const converged = progress.done === progress.desired && !isUpdating(service)
     stableSince = converged ? (stableSince ?? context.now()) : undefined
-    screen.draw(shown)
+    screen.draw(progress)
     if (stableSince !== undefined) {
-      const leftMs = monitorMs(service) - (context.now() - stableSince)
-      if (leftMs <= 0) {
+      const remainingMs = monitorMs(service) - (context.now() - stableSince)
+      if (remainingMs <= 0) {
         screen.verify(`Service ${service.Spec.Name} converged`, { isCountdown: false })
         screen.finish()
         return 0
       }
-      const seconds = Math.ceil(leftMs / 1000)
+      const seconds = Math.ceil(remainingMs / 1000)
       const text = `Waiting ${seconds} seconds to verify that tasks are stable...`
       screen.verify(text, { isCountdown: true })
     } else if (
-      patience.hasExpired(context.now(), { services: [service], tasks, done: shown.done })
+      timeout.hasExpired(context.now(), { services: [service], tasks, done: progress.done })
     ) {
       screen.finish()
       const { Name: name } = service.Spec
-      const trouble = latestTaskError(tasks)
-      const missing = `${name}: ${shown.done} out of ${shown.wanted} tasks`
-      const reason = trouble === '' ? missing : `${missing}: ${trouble}`
-      context.console.writeError(patience.message([reason], `skein service ps --no-trunc ${name}`))
+      const taskError = latestTaskError(tasks)
+      const missing = `${name}: ${progress.done} out of ${progress.desired} tasks`
+      const reason = taskError === '' ? missing : `${missing}: ${taskError}`
+      context.console.writeError(timeout.message([reason], `skein service ps --no-trunc ${name}`))
       return 1
     }
     await sleep(POLL_MS, undefined, { signal })
   }
 }
 
-/** Whether an update or its way back goes on. */
+/** Returns whether an update or rollback is in progress. */
 export function isUpdating(service: ServiceJson): boolean {
   const state = service.UpdateStatus?.State
   return state === 'updating' || state === 'rollback_started'
 }
 
-/** Why an update has stopped half-way, if it has. */
+/** Returns the reason why an update or rollback was paused, or undefined if it was not. */
 export function updateFailure(service: ServiceJson): string | undefined {
   const status = service.UpdateStatus
   const reason = printableLine(status?.Message ?? '')
@@ -129,49 +133,53 @@ export function updateFailure(service: ServiceJson): string | undefined {
   return undefined
 }
 
-/** The state that tasks are to reach. */
-function goalOf({ Spec: { Mode: mode } }: ServiceJson): 'running' | 'complete' {
+/** Returns the state that the service's tasks should reach. */
+function targetState({ Spec: { Mode: mode } }: ServiceJson): 'running' | 'complete' {
   return (mode?.ReplicatedJob ?? mode?.GlobalJob) ? 'complete' : 'running'
 }
 
-/** How long tasks must stay up; what a job has done stays done. */
+/**
+ * Returns how long tasks must stay up. Jobs need no monitoring, because completed tasks stay
+ * completed.
+ */
 export function monitorMs(service: ServiceJson): number {
-  if (goalOf(service) === 'complete') return 0
+  if (targetState(service) === 'complete') return 0
   const ns = service.Spec.UpdateConfig?.Monitor
   return ns === undefined || ns === 0 ? MONITOR_DEFAULT_MS : ns / 1e6
 }
 
-/** How far a service is. */
-export function picture(
+/** Computes a service's progress towards its desired state. */
+export function serviceProgress(
   service: ServiceJson,
   tasks: readonly TaskJson[],
   nodes: readonly NodeJson[],
-): Picture {
-  const goal = goalOf(service)
+): ServiceProgress {
+  const goal = targetState(service)
   const up = new Set(nodes.filter((node) => node.Status.State !== 'down').map((node) => node.ID))
-  const wantedTasks = tasks.filter(
+  const desiredTasks = tasks.filter(
     (task) => task.DesiredState === goal && (task.NodeID === undefined || up.has(task.NodeID)),
   )
   const { Replicated, ReplicatedJob: job } = service.Spec.Mode ?? {}
   const replicas =
     job === undefined ? Replicated?.Replicas : job.TotalCompletions || job.MaxConcurrent
-  const wanted = replicas ?? globalCount(wantedTasks, nodes)
-  const bySlot = new Map(wantedTasks.map((task) => [task.Slot ?? task.NodeID, task]))
+  const desired = replicas ?? globalCount(desiredTasks, nodes)
+  const bySlot = new Map(desiredTasks.map((task) => [task.Slot ?? task.NodeID, task]))
   const running = [...bySlot.values()].filter((task) => task.Status.State === goal)
-  const slots = Array.from({ length: wanted }, (_, index) => index + 1)
+  const slots = Array.from({ length: desired }, (_, index) => index + 1)
   return {
     done: running.length,
-    wanted,
+    desired,
     tasks:
-      replicas === undefined || wanted > TASK_LINES_MAX
+      replicas === undefined || desired > TASK_LINES_MAX
         ? []
-        : slots.map((slot) => `${slot}/${wanted}: ${taskText(bySlot.get(slot))}`),
+        : slots.map((slot) => `${slot}/${desired}: ${taskText(bySlot.get(slot))}`),
     rollingBack: service.UpdateStatus?.State === 'rollback_started',
   }
 }
 
 /**
- * A global service wants a task on each node that may run it; before there are any, on each node.
+ * Returns the number of tasks that a global service needs: one per eligible node. Until tasks have
+ * been created, every active node is assumed to be eligible.
  */
 function globalCount(tasks: readonly TaskJson[], nodes: readonly NodeJson[]): number {
   if (tasks.length > 0) return tasks.length
@@ -188,17 +196,20 @@ function taskText(task: TaskJson | undefined): string {
   return `${task.Status.State.padEnd(9)} ${barText(step / STEPS.length)}`
 }
 
-/** Draws pictures: in place on a terminal, elsewhere each changed line once. */
+/**
+ * Displays progress. On a terminal it redraws in place; otherwise it prints each line when it
+ * changes.
+ */
 export class Screen {
   readonly #console: Console
   readonly #quiet: boolean
   readonly #canvas: Canvas
-  /** Last text of each line, by its place. */
+  /** The lines that were shown last. */
   #last: string[] = []
   #verifying = ''
-  /** How often each line was printed. */
-  readonly #said = new Map<string, number>()
-  #lastSaid = ''
+  /** Number of times each line has been printed. */
+  readonly #printCounts = new Map<string, number>()
+  #lastPrinted = ''
 
   constructor(console: Console, quiet: boolean) {
     this.#console = console
@@ -206,20 +217,20 @@ export class Screen {
     this.#quiet = quiet
   }
 
-  /** The first line of what was shown last. */
+  /** The first of the lines that were shown last. */
   get head(): string {
     return this.#last[0] ?? ''
   }
 
-  draw(shown: Picture): void {
-    const what = shown.rollingBack ? 'rolling back update: ' : ''
-    const head = `overall progress: ${what}${shown.done} out of ${shown.wanted} tasks`
-    this.show([head, ...shown.tasks])
+  draw(progress: ServiceProgress): void {
+    const prefix = progress.rollingBack ? 'rolling back update: ' : ''
+    const head = `overall progress: ${prefix}${progress.done} out of ${progress.desired} tasks`
+    this.show([head, ...progress.tasks])
   }
 
   /**
-   * The last line. Without a terminal a countdown is said once: its end, or a step back, comes
-   * next.
+   * Shows the final "verify" line. Without a terminal a countdown is printed only once; the next
+   * line reports either convergence or a setback.
    */
   verify(text: string, options: { readonly isCountdown: boolean }): void {
     const line = `verify: ${text}`
@@ -227,31 +238,31 @@ export class Screen {
     const isRepetition = options.isCountdown && this.#verifying !== ''
     this.#verifying = line
     if (this.#console.isTerminal) this.#redraw(this.#last)
-    else if (!isRepetition) this.#say(line)
+    else if (!isRepetition) this.#print(line)
   }
 
-  /** Leaves what is on the terminal where it is. */
+  /** Stops redrawing and leaves the current output on the terminal. */
   finish(): void {
     this.#canvas.release()
   }
 
-  /** Replaces the picture before; the first line is its head. */
+  /** Replaces the previous output. The first line is the summary. */
   show(lines: readonly string[]): void {
     const changed = lines.filter((line, index) => line !== this.#last[index])
     if (this.#quiet || changed.length === 0) return
-    const restarts = lines[0] !== this.#last[0]
-    if (restarts) this.#verifying = ''
+    const isNewSummary = lines[0] !== this.#last[0]
+    if (isNewSummary) this.#verifying = ''
     this.#last = [...lines]
     if (this.#console.isTerminal) this.#redraw(lines)
-    else for (const line of changed) if (isTelling(line)) this.#say(line)
+    else for (const line of changed) if (isInformative(line)) this.#print(line)
   }
 
-  #say(line: string): void {
-    const count = (this.#said.get(line) ?? 0) + 1
-    this.#said.set(line, count)
-    const isNews = line !== this.#lastSaid && count <= LINE_REPETITIONS_MAX
-    this.#lastSaid = line
-    if (isNews) this.#console.write(`${printableLine(line)}\n`)
+  #print(line: string): void {
+    const count = (this.#printCounts.get(line) ?? 0) + 1
+    this.#printCounts.set(line, count)
+    const shouldPrint = line !== this.#lastPrinted && count <= LINE_REPETITIONS_MAX
+    this.#lastPrinted = line
+    if (shouldPrint) this.#console.write(`${printableLine(line)}\n`)
   }
 
   #redraw(lines: readonly string[]): void {
@@ -259,7 +270,7 @@ export class Screen {
   }
 }
 
-/** Without a terminal, bars are noise: only counts and problems are printed. */
-function isTelling(line: string): boolean {
+/** Progress bars are noise without a terminal, so only counts and errors are printed. */
+function isInformative(line: string): boolean {
   return line.startsWith('overall') || !(line.endsWith(']') || line.endsWith(': '))
 }

@@ -1,4 +1,7 @@
-/** One run of the client: global flags, the command tree, errors as text and exit code. */
+/**
+ * Runs one invocation of the CLI: parses the global flags, finds the command and turns errors into
+ * a message and an exit code.
+ */
 import { errorText, isSwarmError } from '../base/errors.ts'
 import type { Arguments } from './parser/arguments.ts'
 import { NO_COLOUR_FLAG, checkCount, parseArguments } from './parser/parse-arguments.ts'
@@ -11,53 +14,53 @@ import type { Entry, Group } from './parser/entry.ts'
 import { ApiClient, ApiError, ConnectionError } from './client/connection.ts'
 import { defaultSocketPath } from './default-paths.ts'
 import { commandHelp, groupHelp, optionsText, usageLine } from './parser/help.ts'
-import { chosenHost } from './client/hosts.ts'
+import { resolveHost } from './client/hosts.ts'
 import { meantText } from './parser/suggestions.ts'
 import { safeConsole } from './output/safe-console.ts'
 import { processEnvironment } from './environment.ts'
 import type { CliEnvironment } from './environment.ts'
 import { packageVersion } from '../host/program-files.ts'
 
-/** What stands before the command. */
+/** The top-level program, with the global flags that precede the command. */
 const PROGRAM: Command = {
   usage: '[OPTIONS] COMMAND [ARG...]',
-  short: 'A decentralised swarm orchestrator for machines that nobody operates',
+  short: 'A decentralised container orchestrator for unattended machines',
   flags: [
     {
       name: 'host',
       short: 'H',
       kind: 'string',
-      help: 'Daemon, unix:///path or ssh://[USER@]HOST (also SKEIN_HOST, DOCKER_HOST)',
+      help: 'Daemon to connect to: unix:///path or ssh://[USER@]HOST (overrides SKEIN_HOST and DOCKER_HOST)',
     },
     {
       name: 'context',
       short: 'c',
       kind: 'string',
-      help: 'Daemon, by the name that `skein context create` gave it (also SKEIN_CONTEXT)',
+      help: 'Name of the context to use to connect to the daemon (overrides SKEIN_CONTEXT)',
     },
     NO_COLOUR_FLAG,
-    { name: 'version', short: 'v', kind: 'boolean', help: 'Print version and quit' },
+    { name: 'version', short: 'v', kind: 'boolean', help: 'Print version information and quit' },
   ],
   minimum: 0,
   flagsFirst: true,
   run: () => Promise.resolve(0),
 }
 
-/** Runs the command line; resolves to the exit code. */
+/** Runs a command line and resolves to its exit code. */
 export async function run(
   args: readonly string[],
-  surroundings: CliEnvironment = processEnvironment(),
+  processContext: CliEnvironment = processEnvironment(),
 ): Promise<number> {
-  const around = { ...surroundings, console: safeConsole(surroundings.console) }
+  const cli = { ...processContext, console: safeConsole(processContext.console) }
   try {
-    return await dispatch(args, around)
+    return await dispatch(args, cli)
   } catch (error) {
-    return report(error, around.console)
+    return report(error, cli.console)
   }
 }
 
-async function dispatch(args: readonly string[], around: CliEnvironment): Promise<number> {
-  const { console } = around
+async function dispatch(args: readonly string[], cli: CliEnvironment): Promise<number> {
+  const { console } = cli
   const globals = globalFlags(args)
   const words = globals.positionals
   const [first, second] = words
@@ -66,74 +69,82 @@ async function dispatch(args: readonly string[], around: CliEnvironment): Promis
     return 0
   }
   if (first === undefined || first === 'help' || globals.flag('help')) {
-    console.write(await helpOf(first === 'help' ? words.slice(1) : words))
+    console.write(await helpText(first === 'help' ? words.slice(1) : words))
     return 0
   }
   const entry = findEntry(COMMANDS, first)
-  if (entry !== undefined) return runCommand(`skein ${first}`, entry, { globals, skip: 1, around })
-  const group = groupOf(first)
+  if (entry !== undefined) return runCommand(`skein ${first}`, entry, { globals, skip: 1, cli })
+  const group = findGroup(first)
   if (second === undefined || ['help', '-h', '--help'].includes(second)) {
-    console.write(await helpOf([first, ...words.slice(2)]))
+    console.write(await helpText([first, ...words.slice(2)]))
     return 0
   }
-  const member = memberOf(first, group, second)
-  return runCommand(`skein ${first} ${second}`, member, { globals, skip: 2, around })
+  const subcommand = findSubcommand(first, group, second)
+  return runCommand(`skein ${first} ${second}`, subcommand, { globals, skip: 2, cli })
 }
 
-/** Help of what the words name. @throws CommandError */
-async function helpOf([first, second]: readonly string[]): Promise<string> {
+/**
+ * Returns the help text for the program, a group or a command.
+ * @throws CommandError if the command is unknown
+ */
+async function helpText([first, second]: readonly string[]): Promise<string> {
   if (first === undefined) {
-    const short = `${PROGRAM.short}\n\nGlobal options, before the command:\n${optionsText(PROGRAM)}`
+    const short = `${PROGRAM.short}\n\nGlobal options (must precede the command):\n${optionsText(PROGRAM)}`
     return groupHelp('skein', { short, entries: topEntries() })
   }
   const entry = findEntry(COMMANDS, first)
   if (entry !== undefined) return commandHelp(`skein ${first}`, await entry.load())
-  const group = groupOf(first)
+  const group = findGroup(first)
   if (second === undefined) {
-    return groupHelp(`skein ${first}`, { short: group.short, entries: shorts(group) })
+    return groupHelp(`skein ${first}`, { short: group.short, entries: summaries(group) })
   }
-  return commandHelp(`skein ${first} ${second}`, await memberOf(first, group, second).load())
+  return commandHelp(`skein ${first} ${second}`, await findSubcommand(first, group, second).load())
 }
 
 async function runCommand(
   path: string,
   entry: Entry,
-  at: { readonly globals: Arguments; readonly skip: number; readonly around: CliEnvironment },
+  options: { readonly globals: Arguments; readonly skip: number; readonly cli: CliEnvironment },
 ): Promise<number> {
   const command = await entry.load()
-  const { globals, around } = at
-  const { console, environment } = around
-  const args = globals.positionals.slice(at.skip)
+  const { globals, cli } = options
+  const { console, environment } = cli
+  const args = globals.positionals.slice(options.skip)
   try {
-    const given = parseArguments(command, args)
-    if (given.flag('help')) {
+    const parsed = parseArguments(command, args)
+    if (parsed.flag('help')) {
       console.write(commandHelp(path, command))
       return 0
     }
-    checkCount(command, path, given)
+    checkCount(command, path, parsed)
     const host = hostFor(command, globals, environment)
-    using link = await linkTo(host)
-    const client = new ApiClient(host, path.replace('skein ', ''), link?.socketPath)
-    const isPlain = globals.flag('no-color') || given.flag('no-color')
+    using tunnel = await openTunnel(host)
+    const client = new ApiClient(host, path.replace('skein ', ''), tunnel?.socketPath)
+    const isPlain = globals.flag('no-color') || parsed.flag('no-color')
     const hasColours = !isPlain && mayColour(environment, console.isTerminal)
-    const context = { ...around, client, console: { ...console, hasColours } }
+    const context = { ...cli, client, console: { ...console, hasColours } }
     try {
-      return await command.run(context, given)
+      return await command.run(context, parsed)
     } catch (error) {
-      throw await withMeant(error, client)
+      throw await withSuggestion(error, client)
     }
   } catch (error) {
     throw withUsage(error, path, command)
   }
 }
 
-/** The way to another machine, if the daemon is on one. */
-async function linkTo(host: string): Promise<(Disposable & { socketPath: string }) | undefined> {
+/** Opens an SSH tunnel if the daemon is on another machine. */
+async function openTunnel(
+  host: string,
+): Promise<(Disposable & { socketPath: string }) | undefined> {
   if (!host.startsWith('ssh:')) return undefined
-  return await (await import('./client/ssh-connection.ts')).openSshLink(host)
+  return await (await import('./client/ssh-connection.ts')).openSshTunnel(host)
 }
 
-/** What stands before the command, which is left among the positionals. @throws CommandError */
+/**
+ * Parses the global flags. The command and its arguments are returned as positionals.
+ * @throws CommandError
+ */
 function globalFlags(args: readonly string[]): Arguments {
   try {
     return parseArguments(PROGRAM, args)
@@ -151,28 +162,31 @@ function hostFor(
   const choice = { host: globals.text('host'), context: globals.text('context') }
   return command.needsNoDaemon === true
     ? `unix://${defaultSocketPath(environment)}`
-    : chosenHost(choice, environment)
+    : resolveHost(choice, environment)
 }
 
-/** @throws CommandError when no commands stand under this word */
-function groupOf(name: string): Group {
+/** @throws CommandError if there is no such group */
+function findGroup(name: string): Group {
   const group = Object.hasOwn(GROUPS, name) ? GROUPS[name] : undefined
   if (group !== undefined) return group
-  const near = meantText(name, [...Object.keys(COMMANDS), ...Object.keys(GROUPS)], 'skein ')
-  const home = Object.keys(GROUPS).find((word) => findEntry(GROUPS[word]?.entries ?? {}, name))
-  const below = home === undefined ? '' : `\nDid you mean 'skein ${home} ${name}'?`
-  throw unknownCommand(`skein ${name}`, 'skein', near || below)
+  const similar = meantText(name, [...Object.keys(COMMANDS), ...Object.keys(GROUPS)], 'skein ')
+  const parentGroup = Object.keys(GROUPS).find((word) =>
+    findEntry(GROUPS[word]?.entries ?? {}, name),
+  )
+  const subcommandHint =
+    parentGroup === undefined ? '' : `\nDid you mean 'skein ${parentGroup} ${name}'?`
+  throw unknownCommand(`skein ${name}`, 'skein', similar || subcommandHint)
 }
 
 /** @throws CommandError when the group has no such command */
-function memberOf(first: string, { entries }: Group, second: string): Entry {
-  const member = findEntry(entries, second)
-  if (member !== undefined) return member
-  const meant = meantText(second, Object.keys(entries), `skein ${first} `)
-  throw unknownCommand(`skein ${first} ${second}`, `skein ${first}`, meant)
+function findSubcommand(first: string, { entries }: Group, second: string): Entry {
+  const subcommand = findEntry(entries, second)
+  if (subcommand !== undefined) return subcommand
+  const suggestion = meantText(second, Object.keys(entries), `skein ${first} `)
+  throw unknownCommand(`skein ${first} ${second}`, `skein ${first}`, suggestion)
 }
 
-function shorts(group: Group): ReadonlyMap<string, string> {
+function summaries(group: Group): ReadonlyMap<string, string> {
   return new Map(Object.entries(group.entries).map(([name, entry]) => [name, entry.short]))
 }
 
@@ -184,21 +198,21 @@ function topEntries(): ReadonlyMap<string, string> {
   return new Map([...groups, ...commands].toSorted(([a], [b]) => (a < b ? -1 : 1)))
 }
 
-function unknownCommand(path: string, parent: string, meant: string): CommandError {
+function unknownCommand(path: string, parent: string, suggestion: string): CommandError {
   return new CommandError(
-    `skein: unknown command: ${path}${meant}\n\nRun '${parent} --help' for more information`,
+    `skein: unknown command: ${path}${suggestion}\n\nRun '${parent} --help' for more information`,
   )
 }
 
-/** The error with the name that was probably meant, if it is about one that does not exist. */
-async function withMeant(error: unknown, client: ApiClient): Promise<unknown> {
-  const isRefusal = error instanceof ApiError && error.status === 404
-  if (!isRefusal && !(error instanceof CommandError)) return error
+/** Appends a suggestion to an error that reports an unknown object name. */
+async function withSuggestion(error: unknown, client: ApiClient): Promise<unknown> {
+  const isNotFound = error instanceof ApiError && error.status === 404
+  if (!isNotFound && !(error instanceof CommandError)) return error
   const { meantObject } = await import('./parser/object-names.ts')
-  const meant = await meantObject(client, error.message)
-  if (meant === '') return error
-  if (error instanceof ApiError) return new ApiError(error.status, error.message + meant)
-  return new CommandError(error.message + meant, error)
+  const suggestion = await meantObject(client, error.message)
+  if (suggestion === '') return error
+  if (error instanceof ApiError) return new ApiError(error.status, error.message + suggestion)
+  return new CommandError(error.message + suggestion, error)
 }
 
 function withUsage(error: unknown, path: string, command: Command): unknown {

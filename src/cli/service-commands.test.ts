@@ -1,11 +1,11 @@
-/** `./skein service` as people run it: flags, specs, updates, convergence. */
+/** End-to-end tests of `./skein service`: flags, specs, updates and convergence. */
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { tmpdir } from 'node:os'
 import test from 'ava'
 import { SKEIN, skein, manager } from './testing/skein.ts'
 
-test('service create sends what its flags say', async (t) => {
+test('service create builds the spec from its flags', async (t) => {
   const fixture = await manager()
   t.teardown(() => fixture.close())
   const flags =
@@ -53,7 +53,7 @@ test('service create sends what its flags say', async (t) => {
   t.deepEqual(template?.Placement?.Constraints, ['node.role==manager'])
 })
 
-test('service create turns the flags of health checks into a spec, and refuses bad ones', async (t) => {
+test('service create accepts valid health check flags and rejects invalid ones', async (t) => {
   const fixture = await manager()
   t.teardown(() => fixture.close())
   const create = (name: string, ...flags: string[]) =>
@@ -83,7 +83,7 @@ test('service create turns the flags of health checks into a spec, and refuses b
   t.regex(short.err, /ContainerSpec: Interval in HealthConfig cannot be less than 1ms/)
 })
 
-test('service update changes what its flags name and keeps the rest', async (t) => {
+test('service update changes only the settings that its flags specify', async (t) => {
   const fixture = await manager()
   t.teardown(() => fixture.close())
   const service = (...args: string[]) => skein(fixture, 'service', ...args)
@@ -94,8 +94,8 @@ test('service update changes what its flags name and keeps the rest', async (t) 
   const create = ['create', '-d', '--name', 'web', ...before, ...check, 'web:1']
   t.is((await service(...create)).exitCode, 0)
   const env = ['--env-add', 'A=3', '--env-rm', 'B', '--env-add', 'C=4']
-  const pace = ['--update-order', 'start-first', '--replicas', '2', '--force']
-  const update = await service('update', '-d', ...env, ...pace, '--health-retries', '9', 'web')
+  const rollout = ['--update-order', 'start-first', '--replicas', '2', '--force']
+  const update = await service('update', '-d', ...env, ...rollout, '--health-retries', '9', 'web')
   t.is(update.out, 'web\n', update.err)
   t.deepEqual(container()?.Env, ['A=3', 'C=4'])
   t.deepEqual(container()?.Healthcheck, { Test: ['CMD-SHELL', 'well'], Interval: 5e9, Retries: 9 })
@@ -105,7 +105,11 @@ test('service update changes what its flags name and keeps the rest', async (t) 
   await service('update', '-d', '--no-healthcheck', 'web')
   t.deepEqual(container()?.Healthcheck, { Test: ['NONE'] })
   await service('update', '-d', '--health-timeout', '1s', '--args', 'sleep 9', 'web')
-  t.deepEqual(container()?.Healthcheck, { Timeout: 1e9 }, 'the image’s own again')
+  t.deepEqual(
+    container()?.Healthcheck,
+    { Timeout: 1e9 },
+    'the image’s health check command should apply again',
+  )
   t.deepEqual(container()?.Args, ['sleep', '9'])
   t.regex((await service('update', '-d', 'nosuch')).err, /no such service|not found/)
 })
@@ -133,7 +137,7 @@ test('service ls, ps, inspect, scale and rm', async (t) => {
   t.is(rm.exitCode, 1)
 })
 
-test('a service that cannot be placed is explained, and Ctrl-C leaves it', async (t) => {
+test('an unschedulable service is explained, and Ctrl-C does not remove it', async (t) => {
   const fixture = await manager()
   t.teardown(() => fixture.close())
   const child = spawn(
@@ -159,7 +163,7 @@ test('a service that cannot be placed is explained, and Ctrl-C leaves it', async
   t.is(fixture.swarm.store.find('services', 'name', 'stuck').length, 1)
 })
 
-test('service create shows its way to convergence, each line once', async (t) => {
+test('service create prints each progress line once until the service converges', async (t) => {
   const fixture = await manager()
   t.teardown(() => fixture.close())
   const create = await skein(

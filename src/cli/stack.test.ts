@@ -1,4 +1,7 @@
-/** `skein stack` against an API server; what becomes of stack files is tested in `compose/`. */
+/**
+ * Tests `skein stack` against an API server. The translation of stack files is tested in
+ * `compose/`.
+ */
 import { mkdtemp, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -11,16 +14,16 @@ import { ApiClient } from './client/connection.ts'
 import { parseArguments } from './parser/parse-arguments.ts'
 import { manager } from './testing/skein.ts'
 
-interface Scene {
+interface StackFixture {
   readonly fixture: ApiFixture
   readonly exitCodes: readonly number[]
-  /** Runs a command in this process, with `stack.yml` as it was last written. */
+  /** Runs a command in this process and returns its output. */
   readonly run: (command: Command, ...args: readonly string[]) => Promise<string>
-  /** Resolves to the path. */
+  /** Writes `stack.yml` and resolves to its path. */
   readonly write: (text: string) => Promise<string>
 }
 
-async function scene(t: ExecutionContext): Promise<Scene> {
+async function setUp(t: ExecutionContext): Promise<StackFixture> {
   const fixture = await manager()
   const directory = await mkdtemp(join(tmpdir(), 'skein-stack-'))
   t.teardown(async () => {
@@ -40,9 +43,9 @@ async function scene(t: ExecutionContext): Promise<Scene> {
         client: new ApiClient(`unix://${fixture.socketPath}`, 'test'),
         console: { isTerminal: false, columns: 80, write, writeError: write },
         environment: {},
-        // Each look at the clock takes a minute, so that waits are short.
+        // Every clock reading advances by a minute, so that timeouts expire quickly.
         now: () => (nowMs += 60_000),
-        // Who would wait for ever presses Ctrl-C.
+        // Simulate Ctrl-C when the command would otherwise wait forever.
         interruption: () =>
           args.includes('--timeout=0') ? AbortSignal.abort() : new AbortController().signal,
       }
@@ -76,12 +79,12 @@ secrets:
     content: hidden
 `
 
-test('a stack is deployed, listed, updated and removed whole', async (t) => {
-  const { run, write, fixture } = await scene(t)
+test('a stack is deployed, listed, updated and removed as a whole', async (t) => {
+  const { run, write, fixture } = await setUp(t)
   const { store } = fixture.swarm
   const path = await write(SHOP)
-  const said = await run(deploy, '-c', path, 'shop')
-  const created = said.match(/^(?:Creating|Waiting).*$/gm)
+  const output = await run(deploy, '-c', path, 'shop')
+  const created = output.match(/^(?:Creating|Waiting).*$/gm)
   t.deepEqual(created, [
     'Creating network shop_default',
     'Creating network shop_front',
@@ -90,7 +93,7 @@ test('a stack is deployed, listed, updated and removed whole', async (t) => {
     'Creating service shop_db',
     'Creating service shop_web',
   ])
-  t.regex(said, /overall progress: 2 out of 2 tasks\n[^]*verify: Stack shop converged\n$/)
+  t.regex(output, /overall progress: 2 out of 2 tasks\n[^]*verify: Stack shop converged\n$/)
   t.regex(await run(list), /^NAME +SERVICES\nshop +2\n$/)
   t.regex(await run(services, 'shop'), /\n\w{12} +shop_db +replicated +1\/1 +web:1 *\n/)
   t.regex(await run(tasks, 'shop'), /\n\w{12} +shop_db\.1 +web:1 /)
@@ -100,7 +103,7 @@ test('a stack is deployed, listed, updated and removed whole', async (t) => {
   t.deepEqual(
     store.list('tasks').map((task) => task.id),
     before,
-    'unchanged services keep theirs',
+    'unchanged services should keep their tasks',
   )
 
   await write(SHOP.replace(/  web:[^]*?  db:/, '  db:'))
@@ -115,8 +118,8 @@ test('a stack is deployed, listed, updated and removed whole', async (t) => {
   await t.throwsAsync(run(tasks, 'shop'), { message: 'nothing found in stack: shop' })
 })
 
-test('a fault in a stack names its line and changes nothing', async (t) => {
-  const { run, write, fixture } = await scene(t)
+test('an invalid stack file is reported with its line number and changes nothing', async (t) => {
+  const { run, write, fixture } = await setUp(t)
   const { store } = fixture.swarm
   const fails = async (text: string, message: RegExp): Promise<void> => {
     const path = await write(text)
@@ -136,16 +139,16 @@ test('a fault in a stack names its line and changes nothing', async (t) => {
   await fails(SHOP.replace('content: hidden', 'content: new'), /:17: secrets\.key: .*another name/)
 })
 
-test('a service that its dependency keeps waiting is deployed after a time', async (t) => {
-  const { run, write, exitCodes } = await scene(t)
-  const nowhere = 'deploy: {placement: {constraints: [node.id==x]}}'
-  const path = await write(SHOP.replace('secrets: [key]', nowhere))
-  const said = await run(deploy, '--quiet', '-c', path, 'shop')
-  t.regex(said, /^Waiting for service shop_db: shop_web depends on it$/m)
-  t.regex(said, /^Service shop_db is not ready after 120 s \(.+\); going on with shop_web\./m)
+test('a service is deployed after a timeout if its dependency never becomes ready', async (t) => {
+  const { run, write, exitCodes } = await setUp(t)
+  const unschedulable = 'deploy: {placement: {constraints: [node.id==x]}}'
+  const path = await write(SHOP.replace('secrets: [key]', unschedulable))
+  const output = await run(deploy, '--quiet', '-c', path, 'shop')
+  t.regex(output, /^Waiting for service shop_db: shop_web depends on it$/m)
+  t.regex(output, /^Service shop_db is not ready after 120 s \(.+\); going on with shop_web\./m)
   t.regex(
-    said,
-    /Creating service shop_web\n[^]*no task has come to run for 300 s\.\nshop_db: 0 out of 1 tasks: .+\n/,
+    output,
+    /Creating service shop_web\n[^]*no task has started in the last 300s\.\nshop_db: 0 out of 1 tasks: .+\n/,
   )
   const stopped = await run(deploy, '--timeout=0', '-c', path, 'shop')
   t.regex(stopped, /Operation continuing in background\.\nUse `skein stack ps shop` to check/)

@@ -1,53 +1,56 @@
-/** Tasks by the place that they take in their service: a slot, or a node of a global service. */
+/** Groups tasks by slot. For a global service, the node acts as the slot. */
 import type { ServiceJson, TaskJson } from './client/swarm-api.ts'
 
-/** States from which no task comes back, in order and by accident. */
+/** Terminal task states, split into normal and abnormal ones. */
 const DONE = new Set(['complete', 'shutdown', 'remove'])
 const FAILED = new Set(['failed', 'rejected', 'orphaned'])
 
-/** Tells places apart. */
-export function placeOf({ ServiceID, Slot, NodeID }: TaskJson): string {
+/** Returns a key that identifies the task's slot. */
+export function slotKey({ ServiceID, Slot, NodeID }: TaskJson): string {
   return `${ServiceID} ${Slot ?? NodeID}`
 }
 
 /**
- * What runs or is to run; where that has failed and has no successor yet, the last attempt. Tasks
- * of a service that was removed end, and have no name any more.
+ * Returns the tasks that are running or about to run, plus the last attempt of each slot that
+ * failed and has no replacement yet. Tasks of removed services are left out, because they are
+ * shutting down and no longer have a name.
  */
 export function currentTasks(
   tasks: readonly TaskJson[],
   services: ReadonlyMap<string, ServiceJson>,
 ): readonly TaskJson[] {
   const known = tasks.filter(({ ServiceID: id }) => services.has(id))
-  return [...Map.groupBy(known, placeOf).values()].flatMap((place) => {
-    const alive = place.filter(({ Status: { State } }) => !DONE.has(State) && !FAILED.has(State))
+  return [...Map.groupBy(known, slotKey).values()].flatMap((slotTasks) => {
+    const alive = slotTasks.filter(
+      ({ Status: { State } }) => !DONE.has(State) && !FAILED.has(State),
+    )
     if (alive.length > 0) return alive
-    const last = latest(place)
+    const last = latest(slotTasks)
     const isFailed = last !== undefined && FAILED.has(last.Status.State)
-    return isFailed && isWanted(last, services.get(last.ServiceID)) ? [last] : []
+    return isFailed && isSlotInUse(last, services.get(last.ServiceID)) ? [last] : []
   })
 }
 
-/** A slot that scaling took away keeps its history for some time. */
-function isWanted({ Slot }: TaskJson, service: ServiceJson | undefined): boolean {
+/** A slot that was removed by scaling down keeps its task history for a while. */
+function isSlotInUse({ Slot }: TaskJson, service: ServiceJson | undefined): boolean {
   return (Slot ?? 0) <= (service?.Spec.Mode?.Replicated?.Replicas ?? Infinity)
 }
 
-/** Why a task does not run: its own trouble, or that of the one whose place it takes. */
-export function reasonOf(task: TaskJson, all: readonly TaskJson[]): string {
-  const own = task.Status.Err ?? ''
-  if (own !== '' || task.Status.State === 'running') return own
-  const before = all.filter(
-    (one) =>
-      placeOf(one) === placeOf(task) &&
-      one.CreatedAt < task.CreatedAt &&
-      (one.Status.Err ?? '') !== '',
+/** Explains why a task is not running, using its own error or that of the task it replaces. */
+export function taskReason(task: TaskJson, all: readonly TaskJson[]): string {
+  const error = task.Status.Err ?? ''
+  if (error !== '' || task.Status.State === 'running') return error
+  const earlierFailures = all.filter(
+    (other) =>
+      slotKey(other) === slotKey(task) &&
+      other.CreatedAt < task.CreatedAt &&
+      (other.Status.Err ?? '') !== '',
   )
-  const last = latest(before)
-  return last === undefined ? '' : `starts again after: ${last.Status.Err}`
+  const last = latest(earlierFailures)
+  return last === undefined ? '' : `restarting after: ${last.Status.Err}`
 }
 
-/** The one that was made last. */
+/** Returns the most recently created task. */
 export function latest(tasks: readonly TaskJson[]): TaskJson | undefined {
   return tasks.toSorted((a, b) => b.CreatedAt.localeCompare(a.CreatedAt))[0]
 }

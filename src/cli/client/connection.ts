@@ -1,6 +1,6 @@
 /**
- * The client's side of the API: HTTP over a unix socket. One request object a call, JSON in and
- * out; errors of the daemon come as docker prints them.
+ * HTTP client for the daemon's API on a Unix socket. Each call makes one request and exchanges
+ * JSON. Errors from the daemon are worded as Docker prints them.
  */
 import type { IncomingMessage, RequestOptions } from 'node:http'
 import type { Duplex, Readable } from 'node:stream'
@@ -9,15 +9,15 @@ import { IDENTIFIER_BYTES, IDENTIFIER_DIGITS, base36 } from '../../base/identifi
 import { parseJson } from '../../api/http/go-json.ts'
 
 /**
- * Not imported: an `import` evaluates every export of the module at once, and `node:http` has some
- * that load a whole WebSocket client, which takes longer than all else that a command does.
+ * An `import` would evaluate every export of `node:http`, and some of them load a whole WebSocket
+ * client, which takes longer than the rest of a command.
  */
 const { request: httpRequest } = process.getBuiltinModule('node:http')
 
 /** API version that this client speaks. */
 export const API_VERSION = '1.50'
 
-/** The daemon's refusal. */
+/** An error response from the daemon. */
 export class ApiError extends Error {
   override readonly name = 'ApiError'
   readonly status: number
@@ -33,10 +33,9 @@ export class ConnectionError extends Error {
   override readonly name = 'ConnectionError'
 }
 
-/** Query parameters; undefined ones are left out, of a list each value is one. */
+/** Query parameters. Undefined values are omitted, and a list becomes a repeated parameter. */
 export type Query = Readonly<Record<string, string | readonly string[] | undefined>>
 
-/** A call's optional parts. */
 export interface CallOptions {
   readonly query?: Query
   /** Sent as JSON. */
@@ -45,22 +44,25 @@ export interface CallOptions {
   readonly headers?: Readonly<Record<string, string>>
 }
 
-/** Talks to one daemon. */
+/** A client for one daemon. */
 export class ApiClient {
-  /** As the user named it: `unix:///run/skein/skein.sock`. */
+  /** The daemon's address as the user gave it, such as `unix:///run/skein/skein.sock`. */
   readonly host: string
   readonly socketPath: string
-  /** `service update`: what the daemon notes beside a change. */
+  /** The CLI command, such as `service update`, which the daemon records in the audit log. */
   readonly #command: string
 
-  /** @param socketPath what leads to a host that is no socket itself */
+  /** @param socketPath the local end of the tunnel, if the host is not a local socket */
   constructor(host: string, command: string, socketPath = host.replace(/^unix:\/\//, '')) {
     this.host = host
     this.#command = command
     this.socketPath = socketPath
   }
 
-  /** The answer's JSON, `undefined` if it has none. @throws ApiError, ConnectionError */
+  /**
+   * Returns the parsed JSON response, or undefined if the body is empty.
+   * @throws ApiError, ConnectionError
+   */
   async call(method: string, path: string, options: CallOptions = {}): Promise<unknown> {
     const body = options.body === undefined ? undefined : JSON.stringify(options.body)
     const message = await this.#send(method, path, options, (request) => request.end(body))
@@ -73,8 +75,8 @@ export class ApiClient {
   }
 
   /**
-   * Sends bytes.
-   * @yields the answer's JSON objects as they come, one a line
+   * Streams a request body to the daemon.
+   * @yields each line of the response as parsed JSON, as it arrives
    * @throws ApiError, ConnectionError
    */
   async *upload(path: string, source: Readable, options: CallOptions = {}): AsyncGenerator {
@@ -82,8 +84,8 @@ export class ApiClient {
   }
 
   /**
-   * Has the daemon do what takes long.
-   * @yields the answer's JSON objects as they come, one a line
+   * Starts a long-running operation.
+   * @yields each line of the response as parsed JSON, as it arrives
    * @throws ApiError, ConnectionError
    */
   async *follow(path: string, options: CallOptions = {}): AsyncGenerator {
@@ -91,9 +93,9 @@ export class ApiClient {
   }
 
   /**
-   * Reads bytes for as long as the daemon sends some.
-   * @yields them as they come
-   * @throws ApiError, ConnectionError also when the daemon goes away in between
+   * Streams a response body until the daemon ends it.
+   * @yields chunks as they arrive
+   * @throws ApiError, or ConnectionError (also if the connection is lost mid-stream)
    */
   async *download(path: string, query: Query = {}): AsyncGenerator<Uint8Array> {
     const message = await this.#send('GET', path, { query }, (request) => request.end())
@@ -104,7 +106,10 @@ export class ApiClient {
     }
   }
 
-  /** A connection that carries bytes both ways from here on. @throws ApiError, ConnectionError */
+  /**
+   * Upgrades a request to a raw bidirectional connection.
+   * @throws ApiError, ConnectionError
+   */
   async openSession(path: string, options: CallOptions = {}): Promise<Duplex> {
     const body = JSON.stringify(options.body ?? {})
     const upgrade = { Connection: 'Upgrade', Upgrade: 'tcp' }
@@ -113,13 +118,13 @@ export class ApiClient {
     const request = httpRequest(
       this.#requestOptions('POST', path, options, { ...headers, 'Skein-Command': this.#command }),
     )
-    request.once('upgrade', (_answer, connection, head) => {
+    request.once('upgrade', (_response, connection, head) => {
       if (head.length > 0) connection.unshift(head)
       resolve(connection)
     })
-    request.once('response', (answer) => {
-      const status = answer.statusCode ?? 0
-      readAll(answer).then((text) => reject(apiError(status, text)), reject)
+    request.once('response', (response) => {
+      const status = response.statusCode ?? 0
+      readAll(response).then((text) => reject(apiError(status, text)), reject)
     })
     request.once('error', (error) => reject(this.unreachable(error)))
     request.end(body)
@@ -140,11 +145,11 @@ export class ApiClient {
     const message = await new Promise<IncomingMessage>((resolve, reject) => {
       const request = httpRequest(
         this.#requestOptions(method, path, options, headers),
-        (answer) => {
-          // A daemon that refuses reads no further: what is still being sent must not keep us
-          // alive.
-          if (isRefusal(answer)) answer.once('close', () => request.destroy())
-          resolve(answer)
+        (response) => {
+          // The daemon stops reading after an error response, so an unfinished upload must not keep
+          // this process alive.
+          if (isErrorResponse(response)) response.once('close', () => request.destroy())
+          resolve(response)
         },
       )
       request.once('error', (error) => {
@@ -152,7 +157,7 @@ export class ApiClient {
       })
       finish(request)
     })
-    if (!isRefusal(message)) return message
+    if (!isErrorResponse(message)) return message
     const status = message.statusCode ?? 0
     throw apiError(status, await readAll(message))
   }
@@ -172,24 +177,24 @@ export class ApiClient {
     }
   }
 
-  /** What is to be said when the daemon cannot be spoken to. */
+  /** Turns a socket error into a message for the user. */
   unreachable(error: NodeJS.ErrnoException): ConnectionError {
     const options = { cause: error }
     if (error.code === 'EACCES') {
       const text =
         `permission denied while trying to connect to the Skein daemon at ${this.host}: ` +
-        'only root and the group of its socket may'
+        'you must be root or a member of the group that owns the socket'
       return new ConnectionError(text, options)
     }
     if (error.code === 'ENOENT' || error.code === 'ECONNREFUSED') {
       return new ConnectionError(
         `Cannot connect to the Skein daemon at ${this.host}. Is it running? ` +
-          '(start it with `skein daemon`, or name its socket with --host)',
+          '(start it with `skein daemon`, or specify its socket with --host)',
         options,
       )
     }
     const advice = this.host.startsWith('ssh:')
-      ? '. `skein system dial-stdio` must work on that machine; what ssh says stands above'
+      ? '. Check that `skein system dial-stdio` works on the remote host, and see the ssh output above'
       : ''
     return new ConnectionError(
       `error during connect to ${this.host}: ${error.message}${advice}`,
@@ -207,21 +212,21 @@ async function* jsonLines(message: IncomingMessage): AsyncGenerator {
   }
 }
 
-function isRefusal(answer: IncomingMessage): boolean {
-  return (answer.statusCode ?? 0) >= 400
+function isErrorResponse(response: IncomingMessage): boolean {
+  return (response.statusCode ?? 0) >= 400
 }
 
-/** `?a=1&b=2`, or nothing. */
+/** Returns `?a=1&b=2`, or an empty string if there are no parameters. */
 function queryText(query: Query): string {
   const parameters = new URLSearchParams()
   for (const [name, value] of Object.entries(query)) {
-    for (const one of [value ?? []].flat()) parameters.append(name, one)
+    for (const item of [value ?? []].flat()) parameters.append(name, item)
   }
   const text = parameters.toString()
   return text === '' ? '' : `?${text}`
 }
 
-/** A write names its intent, so that it takes effect once however often it is sent. */
+/** Every write carries a request ID, so that it takes effect once however often it is retried. */
 async function requestHeaders(
   method: string,
   options: CallOptions,
@@ -233,7 +238,10 @@ async function requestHeaders(
   }
 }
 
-/** `node:crypto` takes longer to load than all else here: what only reads does without it. */
+/**
+ * Imports `node:crypto` lazily: it takes longer to load than everything else here, and reads do not
+ * need it.
+ */
 async function newRequestId(): Promise<string> {
   const { randomBytes } = await import('node:crypto')
   return base36(randomBytes(IDENTIFIER_BYTES), IDENTIFIER_DIGITS)
@@ -254,7 +262,7 @@ function errorMessage(text: string, status: number): string {
     const body: unknown = JSON.parse(text)
     if (typeof body === 'object' && body !== null && 'message' in body) return String(body.message)
   } catch {
-    // Not JSON: whatever answered speaks for itself below.
+    // The body is not JSON, so fall back to the raw text.
   }
   return text.trim() === '' ? `status ${status} without a message` : text.trim()
 }

@@ -1,6 +1,6 @@
 /**
- * Contexts: names for daemons, of which one is in use. They are the user's own, in one file beside
- * the settings of other programs.
+ * Contexts are named daemon addresses, one of which is current. They are stored per user, in a
+ * single file in the XDG configuration directory.
  */
 import { mkdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs'
 import { homedir } from 'node:os'
@@ -12,62 +12,64 @@ import { meantText } from '../parser/suggestions.ts'
 
 type Environment = Readonly<Record<string, string | undefined>>
 
-/** The context that is always there: this machine's own daemon. */
-export const OWN_CONTEXT = 'default'
+/** The built-in context, which refers to the local daemon. */
+export const DEFAULT_CONTEXT = 'default'
 
-/** A name for a daemon. */
 interface HostContext {
   readonly host: string
   readonly description: string
 }
 
-/** All contexts but `default`. */
+/** The contents of the contexts file, which holds every context except `default`. */
 interface Contexts {
-  /** The name of the one in use. */
+  /** Name of the current context. */
   readonly current: string
   readonly contexts: Readonly<Record<string, HostContext>>
 }
 
-const NONE: Contexts = { current: OWN_CONTEXT, contexts: {} }
+const NO_CONTEXTS: Contexts = { current: DEFAULT_CONTEXT, contexts: {} }
 
-function fileOf({ XDG_CONFIG_HOME: chosen = '', HOME: home = '' }: Environment): string {
-  // A relative path is to be ignored (XDG Base Directory Specification).
-  const base = isAbsolute(chosen) ? chosen : join(home === '' ? homedir() : home, '.config')
+function contextsPath({ XDG_CONFIG_HOME: configHome = '', HOME: home = '' }: Environment): string {
+  // The XDG Base Directory Specification says to ignore a relative path.
+  const base = isAbsolute(configHome) ? configHome : join(home === '' ? homedir() : home, '.config')
   return join(base, 'skein/contexts.json')
 }
 
-/** @throws CommandError when the file cannot be understood */
+/** @throws CommandError if the file is not valid JSON */
 export function readContexts(environment: Environment): Contexts {
-  const path = fileOf(environment)
+  const path = contextsPath(environment)
   let bytes: Uint8Array
   try {
     bytes = readFileSync(path)
   } catch {
-    // Who never made a context has no such file, or none that this user may read.
-    return NONE
+    // A user who has never created a context has no such file, or cannot read it.
+    return NO_CONTEXTS
   }
   try {
-    return { ...NONE, ...(JSON.parse(decodeSource(bytes, path)) as Partial<Contexts>) }
+    return { ...NO_CONTEXTS, ...(JSON.parse(decodeSource(bytes, path)) as Partial<Contexts>) }
   } catch (error) {
-    throw new CommandError(`${path}: is not JSON: ${String(error)}`)
+    throw new CommandError(`${path}: invalid JSON: ${String(error)}`)
   }
 }
 
-/** Replaces the file whole, so that nobody reads half of it. */
+/** Replaces the file atomically, so that readers never see a partial write. */
 export function writeContexts(environment: Environment, contexts: Contexts): void {
-  const path = fileOf(environment)
+  const path = contextsPath(environment)
   mkdirSync(dirname(path), { recursive: true })
   const temporary = `${path}.${process.pid}`
   writeFileSync(temporary, `${JSON.stringify(contexts, null, 2)}\n`)
   renameSync(temporary, path)
 }
 
-/** Where the daemon of a context is. @throws CommandError when there is no such context */
+/**
+ * Returns the daemon address of a context.
+ * @throws CommandError if there is no such context
+ */
 export function contextHost(environment: Environment, name: string): string {
-  if (name === OWN_CONTEXT) return `unix://${defaultSocketPath(environment)}`
+  if (name === DEFAULT_CONTEXT) return `unix://${defaultSocketPath(environment)}`
   const { contexts } = readContexts(environment)
   const found = Object.hasOwn(contexts, name) ? contexts[name] : undefined
   if (found !== undefined) return found.host
-  const meant = meantText(name, [OWN_CONTEXT, ...Object.keys(contexts)])
-  throw new CommandError(`context "${name}" does not exist (see: skein context ls)${meant}`)
+  const suggestion = meantText(name, [DEFAULT_CONTEXT, ...Object.keys(contexts)])
+  throw new CommandError(`context "${name}" does not exist (see: skein context ls)${suggestion}`)
 }

@@ -1,6 +1,7 @@
 /**
- * The account that `docker login` has stored for a registry, in its file or in the credential
- * helper that the file names. Source: docker/cli `cli/config`, docker-credential-helpers.
+ * Reads the registry credentials that `docker login` stored, either in Docker's config file or in
+ * the credential helper that the file names. Source: docker/cli `cli/config`,
+ * docker-credential-helpers.
  */
 import { spawnSync } from 'node:child_process'
 import { readFileSync } from 'node:fs'
@@ -12,40 +13,43 @@ import type { Arguments } from '../parser/arguments.ts'
 import { decodeSource } from '../../compose/source-text.ts'
 import { CommandError } from '../parser/command.ts'
 
-/** Under which Docker Hub's account is stored. */
+/** The key under which Docker Hub credentials are stored. */
 const HUB_KEY = 'https://index.docker.io/v1/'
-/** The user's name when the password is an identity token. */
+/** The user name that marks the password as an identity token. */
 const TOKEN_USER = '<token>'
-const HELPER_MS = 30_000
+const HELPER_TIMEOUT_MS = 30_000
 
-/** What is read of `config.json`. */
+/** The fields of `config.json` that Skein uses. */
 interface DockerConfig {
   readonly auths?: Readonly<Record<string, { readonly auth?: string; identitytoken?: string }>>
   readonly credsStore?: string
   readonly credHelpers?: Readonly<Record<string, string>>
 }
 
-/** `X-Registry-Auth` for the registry of `reference`. @throws CommandError */
-export function accountHeader(
+/**
+ * Returns the `X-Registry-Auth` header for the registry of `reference`.
+ * @throws CommandError
+ */
+export function registryAuthHeader(
   reference: string,
   environment: Readonly<Record<string, string | undefined>>,
 ): Readonly<Record<string, string>> {
   const host = hostOfImage(reference)
   const isHub = host === undefined || /^(index\.)?docker\.io$/.test(host)
-  const account = accountFor(isHub ? HUB_KEY : host, environment)
-  return { 'X-Registry-Auth': Buffer.from(JSON.stringify(account)).toString('base64url') }
+  const credentials = findCredentials(isHub ? HUB_KEY : host, environment)
+  return { 'X-Registry-Auth': Buffer.from(JSON.stringify(credentials)).toString('base64url') }
 }
 
-/** The same for a service whose nodes are to have the account: `--with-registry-auth`. */
-export function serviceAccountHeader(
-  given: Arguments,
+/** Returns the `X-Registry-Auth` header for a service's image if `--with-registry-auth` is set. */
+export function serviceAuthHeader(
+  args: Arguments,
   { Image: image }: ContainerSpec,
   environment: Readonly<Record<string, string | undefined>>,
 ): Readonly<Record<string, string>> {
-  return given.flag('with-registry-auth') ? accountHeader(image, environment) : {}
+  return args.flag('with-registry-auth') ? registryAuthHeader(image, environment) : {}
 }
 
-function accountFor(
+function findCredentials(
   key: string,
   environment: Readonly<Record<string, string | undefined>>,
 ): object {
@@ -53,7 +57,7 @@ function accountFor(
     environment['DOCKER_CONFIG'] ?? join(environment['HOME'] ?? homedir(), '.docker')
   const config = readConfig(join(directory, 'config.json'))
   const helper = config.credHelpers?.[key] ?? config.credsStore
-  if (helper !== undefined && helper !== '') return askHelper(helper, key, environment)
+  if (helper !== undefined && helper !== '') return queryHelper(helper, key, environment)
   return { ...config.auths?.[key], serveraddress: key }
 }
 
@@ -62,28 +66,33 @@ function readConfig(path: string): DockerConfig {
   try {
     bytes = readFileSync(path)
   } catch {
-    // Who never logged in has no such file, or none that this user may read.
+    // A user who has never logged in has no such file, or cannot read it.
     return {}
   }
   try {
     return JSON.parse(decodeSource(bytes, path)) as DockerConfig
   } catch (error) {
-    throw new CommandError(`${path}: is not JSON: ${String(error)}`)
+    throw new CommandError(`${path}: invalid JSON: ${String(error)}`)
   }
 }
 
-function askHelper(
+function queryHelper(
   helper: string,
   key: string,
   environment: Readonly<Record<string, string | undefined>>,
 ): object {
   const program = `docker-credential-${helper}`
-  const options = { input: key, env: environment, timeout: HELPER_MS, encoding: 'utf8' } as const
+  const options = {
+    input: key,
+    env: environment,
+    timeout: HELPER_TIMEOUT_MS,
+    encoding: 'utf8',
+  } as const
   const { status, stdout, error } = spawnSync(program, ['get'], options)
   if (error !== undefined) throw new CommandError(`${program}: ${error.message}`)
-  // It has no account for this registry.
+  // The helper has no credentials for this registry.
   if (status !== 0) return {}
-  const found = JSON.parse(stdout) as { readonly Username: string; readonly Secret: string }
-  if (found.Username === TOKEN_USER) return { identitytoken: found.Secret, serveraddress: key }
-  return { username: found.Username, password: found.Secret, serveraddress: key }
+  const stored = JSON.parse(stdout) as { readonly Username: string; readonly Secret: string }
+  if (stored.Username === TOKEN_USER) return { identitytoken: stored.Secret, serveraddress: key }
+  return { username: stored.Username, password: stored.Secret, serveraddress: key }
 }

@@ -1,34 +1,33 @@
 /**
- * The daemon's log stream: frames of an 8-byte header (stream, three zeros, length) and one record
- * each.
- * Source: Docker Engine API, "Stream format".
+ * Decodes the daemon's multiplexed log stream. Each frame is an 8-byte header (stream, three zeros,
+ * length) followed by one record. Source: Docker Engine API, "Stream format".
  */
 import { CommandError } from '../parser/command.ts'
 
 const HEADER_BYTES = 8
 
-/** Longest record that is read, in bytes; the daemon's lines are far shorter. */
+/** Maximum size of a record. The daemon's lines are far shorter. */
 const RECORD_BYTES_MAX = 16 * 1024 * 1024
 
-/** Number of the stream that carries errors. */
+/** ID of the stream that carries the daemon's own errors. */
 const ERROR_STREAM = 3
 
-/** A piece of a program's output. */
+/** A chunk of a process's output. */
 interface StreamFrame {
   readonly stream: 'stdout' | 'stderr'
   readonly bytes: Buffer
 }
 
-/** One record: a line, with what the daemon put before it. */
+/** A log line, including any prefix that the daemon added. */
 interface StreamRecord {
   readonly stream: 'stdout' | 'stderr'
   readonly text: string
 }
 
 /**
- * Cuts the stream into records.
+ * Splits the stream into text records.
  * @yields records in order
- * @throws as {@link readFrames}
+ * @throws see {@link readFrames}
  */
 export async function* readRecords(
   chunks: AsyncIterable<Uint8Array>,
@@ -39,9 +38,9 @@ export async function* readRecords(
 }
 
 /**
- * Cuts the stream where the daemon has joined it.
- * @yields pieces in order
- * @throws CommandError with what the daemon says went wrong, after all that came before it
+ * Splits the stream into frames.
+ * @yields frames in order
+ * @throws CommandError if the daemon reports an error, after yielding every frame that preceded it
  */
 export async function* readFrames(chunks: AsyncIterable<Uint8Array>): AsyncGenerator<StreamFrame> {
   let rest: Buffer = Buffer.alloc(0)
@@ -59,7 +58,10 @@ export async function* readFrames(chunks: AsyncIterable<Uint8Array>): AsyncGener
   if (rest.length > 0) throw new CommandError('the log stream ended in the middle of a record')
 }
 
-/** Where the first frame ends; beyond the end of `bytes` when it is not whole yet. */
+/**
+ * Returns the offset at which the first frame ends. It lies beyond the end of `bytes` if the frame
+ * is incomplete.
+ */
 function frameEnd(bytes: Buffer): number {
   if (bytes.length < HEADER_BYTES) return Infinity
   const length = bytes.readUInt32BE(4)

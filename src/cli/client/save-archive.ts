@@ -1,4 +1,4 @@
-/** Where an archive goes that the daemon sends. */
+/** Writes an archive from the daemon to a file or to standard output. */
 import { createWriteStream } from 'node:fs'
 import { rename, rm, stat } from 'node:fs/promises'
 import { dirname } from 'node:path'
@@ -9,7 +9,7 @@ import { CommandError } from '../parser/command.ts'
 import type { Console } from '../parser/command.ts'
 import { openError } from '../commands/image/image.ts'
 
-/** `-o` of commands that save an archive. */
+/** The `-o` flag of the commands that save an archive. */
 export const OUTPUT_FLAG = {
   name: 'output',
   short: 'o',
@@ -17,16 +17,19 @@ export const OUTPUT_FLAG = {
   help: 'Write to a file, instead of STDOUT',
 } as const
 
-/** Only its user reads what is in it. */
+/** Only the owner may read a saved archive. */
 const FILE_MODE = 0o600
 
-/** Writes to a file, or to standard output unless that is a terminal. @throws CommandError */
+/**
+ * Writes to a file, or to standard output unless that is a terminal.
+ * @throws CommandError
+ */
 export async function saveArchive(
   console: Console,
   output: string | undefined,
   archive: AsyncIterable<Uint8Array>,
 ): Promise<void> {
-  if (output !== undefined) return writeWhole(output, archive)
+  if (output !== undefined) return writeAtomically(output, archive)
   if (console.isTerminal) {
     const text = 'cowardly refusing to save to a terminal. Use the -o flag or redirect'
     throw new CommandError(text)
@@ -34,10 +37,16 @@ export async function saveArchive(
   return pipeline(archive, process.stdout, { end: false })
 }
 
-/** A file gets its name when it is whole and on disk; a device or pipe is written to as it is. */
-export async function writeWhole(path: string, archive: AsyncIterable<Uint8Array>): Promise<void> {
+/**
+ * Writes a regular file under a temporary name and renames it once it is complete and synced.
+ * Devices and pipes are written directly.
+ */
+export async function writeAtomically(
+  path: string,
+  archive: AsyncIterable<Uint8Array>,
+): Promise<void> {
   const isSpecial = await stat(path).then(
-    (found) => !found.isFile(),
+    (stats) => !stats.isFile(),
     () => false,
   )
   const target = isSpecial ? path : `${path}.part`

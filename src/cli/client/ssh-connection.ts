@@ -1,7 +1,7 @@
 /**
- * The daemon of another machine, reached as docker does it: each connection to a socket of ours is
- * an `ssh` to there, which runs `skein system dial-stdio` and speaks to its daemon. All share one
- * login.
+ * Connects to a remote daemon the way Docker does. Each connection to a local socket starts an
+ * `ssh` process that runs `skein system dial-stdio` on the remote host. All connections share one
+ * SSH login.
  */
 import { spawn, spawnSync } from 'node:child_process'
 import { existsSync, mkdtempSync, rmSync } from 'node:fs'
@@ -10,19 +10,22 @@ import type { Socket } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 
-/** How long `ssh` may try to connect, in seconds, and keeps the login when we cannot end it. */
+/**
+ * The connection timeout of `ssh`, and how long it keeps an idle login open if this process fails
+ * to close it.
+ */
 const CONNECT_SECONDS_MAX = 30
 const IDLE_SECONDS_MAX = 30
 
-/** A socket of this machine that leads to the daemon of another. */
-interface SshLink extends Disposable {
+/** A local socket that forwards to a remote daemon. */
+interface SshTunnel extends Disposable {
   readonly socketPath: string
 }
 
 /** @param host `ssh://[USER@]HOST[:PORT][/SOCKET]` */
-export async function openSshLink(host: string): Promise<SshLink> {
+export async function openSshTunnel(host: string): Promise<SshTunnel> {
   const { hostname, username, port, pathname } = new URL(host)
-  // Only the user may enter it.
+  // Only the current user can access this directory.
   const directory = mkdtempSync(join(tmpdir(), 'skein-ssh-'))
   const control = join(directory, 'login')
   const target = hostname.replace(/^\[(.*)\]$/, '$1')
@@ -33,21 +36,24 @@ export async function openSshLink(host: string): Promise<SshLink> {
     ...(port === '' ? [] : ['-p', port]),
   ]
   const login = ['-oControlMaster=auto', `-oControlPersist=${IDLE_SECONDS_MAX}`, '-T']
-  const socket = pathname.length > 1 ? ['-H', quoted(decodeURIComponent(pathname))] : []
+  const socket = pathname.length > 1 ? ['-H', shellQuote(decodeURIComponent(pathname))] : []
   const remote = ['skein', ...socket, 'system', 'dial-stdio']
   const clients = new Set<Socket>()
-  // Later connections wait for the first one's login, so that a password is asked for once.
+  // Later connections wait for the first to log in, so that the user is prompted for a password
+  // only once.
   let loggedIn: Promise<boolean> | undefined
   const args = [...options, ...login, '--', target, ...remote]
   const server = createServer({ allowHalfOpen: true }, (client) => {
     clients.add(client)
     client.once('close', () => clients.delete(client))
     client.on('error', () => client.destroy())
-    loggedIn = loggedIn?.then((isIn) => follow(client, args, isIn)) ?? carry(client, args)
+    loggedIn =
+      loggedIn?.then((isLoggedIn) => forwardAfterLogin(client, args, isLoggedIn)) ??
+      forward(client, args)
   })
   const socketPath = join(directory, 'api.sock')
   await new Promise<void>((resolve) => server.listen(socketPath, resolve))
-  // A command that is over does not wait for it.
+  // The server must not keep the process alive after the command finishes.
   server.unref()
   const close = (): void => {
     if (existsSync(control)) {
@@ -60,7 +66,7 @@ export async function openSshLink(host: string): Promise<SshLink> {
     socketPath,
     [Symbol.dispose]: () => {
       server.close()
-      // Clients keep connections for a next call.
+      // HTTP clients keep idle connections open for reuse.
       for (const client of clients) client.destroy()
       process.off('exit', close)
       close()
@@ -68,36 +74,36 @@ export async function openSshLink(host: string): Promise<SshLink> {
   }
 }
 
-/** A later connection; after a failed login it fails too, without another attempt. */
-function follow(client: Socket, args: readonly string[], isLoggedIn: boolean): boolean {
-  if (isLoggedIn && !client.destroyed) void carry(client, args)
+/** Forwards a subsequent connection. If the first login failed, closes it without trying again. */
+function forwardAfterLogin(client: Socket, args: readonly string[], isLoggedIn: boolean): boolean {
+  if (isLoggedIn && !client.destroyed) void forward(client, args)
   else client.destroy()
   return isLoggedIn
 }
 
 /**
- * One connection; the user sees what `ssh` prints. Resolves at the first answer or at the end of
- * `ssh`, to false if that failed.
+ * Forwards one connection through `ssh`, whose messages go to the user's terminal. Resolves on the
+ * first response or when `ssh` exits, to false if `ssh` failed.
  */
-function carry(client: Socket, args: readonly string[]): Promise<boolean> {
+function forward(client: Socket, args: readonly string[]): Promise<boolean> {
   const remote = spawn('ssh', args, { stdio: ['pipe', 'pipe', 'inherit'] })
   remote.once('error', (error) => {
     process.stderr.write(`ssh: ${error.message}\n`)
     client.destroy()
   })
-  // Whoever goes first takes the other along.
+  // When either side closes, close the other.
   remote.stdin.on('error', () => client.destroy())
   client.once('close', () => remote.kill())
   client.pipe(remote.stdin)
   remote.stdout.pipe(client)
   return new Promise((resolve) => {
     remote.stdout.once('data', () => resolve(true))
-    // Without a code we have ended it, since its client went away.
+    // There is no exit code if we killed `ssh` because the client disconnected.
     remote.once('close', (code) => resolve(code === null || code === 0))
   })
 }
 
-/** As the shell of the other machine takes it for one word. */
-function quoted(text: string): string {
+/** Quotes text as a single word for the remote shell. */
+function shellQuote(text: string): string {
   return `'${text.replaceAll("'", String.raw`'\''`)}'`
 }

@@ -1,6 +1,7 @@
 /**
- * The calls that commands make, with the members of the answers that they read. The daemon is
- * trusted to answer in Docker's shape: this is the one place where its JSON gets a type.
+ * Typed wrappers for the API calls that commands make. The types list only the response fields that
+ * the CLI reads. The daemon is trusted to respond in Docker's format, and this is the only place
+ * where its JSON is cast to a type.
  */
 import type {
   ClusterSpec,
@@ -13,14 +14,13 @@ import type {
 import { ApiError } from './connection.ts'
 import type { ApiClient, CallOptions, Query } from './connection.ts'
 
-/** What all objects of a swarm have. */
+/** Fields common to all swarm objects. */
 interface ObjectJson {
   readonly ID: string
   readonly Version: { readonly Index: number }
   readonly CreatedAt: string
 }
 
-/** A node. */
 export interface NodeJson extends ObjectJson {
   readonly Spec: NodeSpec
   readonly Description: {
@@ -37,9 +37,9 @@ export interface NodeJson extends ObjectJson {
     readonly State: string
     readonly Addr: string
     readonly Message?: string
-    /** Of a node that lives and cannot be spoken to. */
+    /** Set if the node is alive but runs an incompatible protocol version. */
     readonly ForeignVersion?: number
-    /** Of a node that does not take every task: which, why, and what to do. */
+    /** Set if the node rejects some tasks. Describes which ones, why, and what to do. */
     readonly Refuses?: string
   }
   readonly ManagerStatus?: {
@@ -49,7 +49,6 @@ export interface NodeJson extends ObjectJson {
   }
 }
 
-/** A published port. */
 export interface PortJson {
   readonly Protocol: string
   readonly TargetPort: number
@@ -57,7 +56,6 @@ export interface PortJson {
   readonly PublishMode: string
 }
 
-/** A service. */
 export interface ServiceJson extends ObjectJson {
   readonly Spec: ServiceSpec
   readonly Endpoint: { readonly Ports?: readonly PortJson[] }
@@ -71,7 +69,6 @@ export interface ServiceJson extends ObjectJson {
   readonly SkeinHold?: { readonly Reason: string; readonly Advice: string }
 }
 
-/** A task. */
 export interface TaskJson extends ObjectJson {
   readonly Spec: ServiceSpec['TaskTemplate']
   readonly ServiceID: string
@@ -89,18 +86,17 @@ export interface TaskJson extends ObjectJson {
   }
 }
 
-/** The swarm. */
 interface SwarmJson extends ObjectJson {
   readonly Spec: ClusterSpec
   readonly JoinTokens: { readonly Worker: string; readonly Manager: string }
   readonly TLSInfo: { readonly TrustRoot: string }
 }
 
-/** What is read of `GET /info`; all of it is printed by `info --format json`. */
+/** The fields of `GET /info` that the CLI reads. `info --format json` prints the whole response. */
 export interface InfoJson {
   readonly Name: string
   readonly ServerVersion: string
-  /** Absent: release 0.1.0, which says its own above. */
+  /** Missing in release 0.1.0, which reports its version in `ServerVersion`. */
   readonly SkeinVersion?: string
   readonly Containers: number
   readonly ContainersRunning: number
@@ -129,41 +125,40 @@ export interface InfoJson {
   }
 }
 
-/** An image. */
 export interface ImageJson {
   readonly Id: string
   readonly Created: number
   readonly Size: number
   readonly RepoTags: readonly string[]
   readonly RepoDigests: readonly string[]
-  /** How many nodes that are up have it; absent: an older daemon. */
+  /** Number of live nodes that have the image. Older daemons omit it. */
   readonly Copies?: number
 }
 
-/** An image that is on its way to nodes. */
+/** An image that is being prefetched. */
 export interface PrefetchJson {
-  /** With its digest. */
+  /** The image reference, pinned to a digest. */
   readonly Image: string
-  /** Their ids. */
+  /** IDs of the target nodes. */
   readonly Nodes: readonly string[]
 }
 
-/** What a node would fetch of an image. */
+/** How much of an image a node would have to download. */
 export interface ImageCostJson {
   readonly NodeID: string
   readonly Hostname: string
-  /** Null: unknown, and `Message` says why. */
+  /** Null if unknown, in which case `Message` gives the reason. */
   readonly Bytes: number | null
-  /** Host names; empty: none. */
+  /** `From` and `Via` are host names, or empty if there is none. */
   readonly From: string
   readonly Via: string
-  /** Milliseconds. */
+  /** Round-trip time in milliseconds. */
   readonly RoundTrip: number | null
   readonly Message: string
 }
 
-/** A node that is to have an image. */
-export interface PlaceJson {
+/** The prefetch status of an image on one node. */
+export interface PrefetchStatusJson {
   readonly NodeID: string
   readonly Hostname: string
   readonly NodeState: string
@@ -171,14 +166,14 @@ export interface PlaceJson {
   readonly Message: string
 }
 
-/** A name or an image that was removed. */
+/** A tag or an image that was removed. */
 export interface RemovalJson {
   readonly Untagged?: string
   readonly Deleted?: string
 }
 
-/** A step in the making of an image. */
-interface ImageStepJson {
+/** An entry in an image's history. */
+interface ImageHistoryJson {
   readonly Id: string
   readonly Created: number
   readonly CreatedBy: string
@@ -186,7 +181,6 @@ interface ImageStepJson {
   readonly Size: number
 }
 
-/** A network. */
 export interface NetworkJson {
   readonly Id: string
   readonly Name: string
@@ -199,14 +193,14 @@ export interface NetworkJson {
   readonly IPAM: { readonly Config?: readonly { readonly Subnet: string }[] | null }
 }
 
-/** A container of this node. */
+/** A standalone container on this node. */
 export interface ContainerJson {
   readonly Id: string
-  /** Each after a slash. */
+  /** Each name starts with a slash. */
   readonly Names: readonly string[]
   readonly Image: string
   readonly Command: string
-  /** Seconds since 1970. */
+  /** Unix time in seconds. */
   readonly Created: number
   readonly Labels: Labels
   readonly State: string
@@ -219,7 +213,7 @@ export interface ContainerJson {
   }[]
 }
 
-/** A secret or config as it is sent; `Data` in base64. */
+/** The request body for a secret or config. `Data` is base64-encoded. */
 interface FileBody {
   readonly Name: string
   readonly Labels: Labels
@@ -227,13 +221,13 @@ interface FileBody {
   readonly Templating?: TemplatingSpec
 }
 
-/** A secret or config; of a secret there is no `Data`. */
+/** A secret or config. Secrets have no `Data`. */
 export interface FileJson extends ObjectJson {
   readonly UpdatedAt: string
   readonly Spec: Omit<FileBody, 'Data'> & { readonly Data?: string }
 }
 
-/** A volume of this node. */
+/** A node-local volume. */
 interface VolumeJson {
   readonly Name: string
   readonly Driver: string
@@ -242,7 +236,7 @@ interface VolumeJson {
   readonly Labels: Labels | null
 }
 
-/** Filters in the encoding of Docker's clients. */
+/** Encodes filters as Docker clients do. */
 export function filterQuery(filters: Readonly<Record<string, readonly string[]>>): Query {
   const entries = Object.entries(filters).filter(([, values]) => values.length > 0)
   if (entries.length === 0) return {}
@@ -255,7 +249,6 @@ export function filterQuery(filters: Readonly<Record<string, readonly string[]>>
 
 const PREFETCH_PATH = '/skein/images/prefetch'
 
-/** Typed calls of one client. */
 export class SwarmApi {
   readonly client: ApiClient
 
@@ -301,10 +294,13 @@ export class SwarmApi {
     return this.#get('/swarm')
   }
 
-  /** The daemon says Docker's version where Docker's clients look; here Skein's is asked for. */
+  /**
+   * For the benefit of Docker clients, the daemon reports a Docker version in `ServerVersion`. This
+   * method replaces it with Skein's own version.
+   */
   async info(): Promise<InfoJson> {
-    const answer = await this.#get<InfoJson>('/info')
-    return { ...answer, ServerVersion: answer.SkeinVersion ?? answer.ServerVersion }
+    const response = await this.#get<InfoJson>('/info')
+    return { ...response, ServerVersion: response.SkeinVersion ?? response.ServerVersion }
   }
 
   images(query: Query = {}): Promise<ImageJson[]> {
@@ -315,15 +311,15 @@ export class SwarmApi {
     return this.#get(`/images/${encodeURIComponent(reference)}/json`)
   }
 
-  imageHistory(reference: string): Promise<ImageStepJson[]> {
+  imageHistory(reference: string): Promise<ImageHistoryJson[]> {
     return this.#get(`/images/${encodeURIComponent(reference)}/history`)
   }
 
-  /** Warnings for the user. */
+  /** Tags an image and returns any warnings. */
   async tagImage(reference: string, name: string): Promise<readonly string[]> {
     const path = `/images/${encodeURIComponent(reference)}/tag`
-    const answer = await this.client.call('POST', path, { query: { repo: name } })
-    return (answer as { readonly Warnings: readonly string[] } | undefined)?.Warnings ?? []
+    const response = await this.client.call('POST', path, { query: { repo: name } })
+    return (response as { readonly Warnings: readonly string[] } | undefined)?.Warnings ?? []
   }
 
   createService(
@@ -343,7 +339,7 @@ export class SwarmApi {
     return decoded(this.client.call('POST', path, { query, body: spec, headers }))
   }
 
-  /** Back to the spec before the last update. */
+  /** Reverts a service to the spec that it had before its last update. */
   async rollBackService(service: ServiceJson): Promise<void> {
     const query = { version: String(service.Version.Index), rollback: 'previous' }
     const path = `/services/${service.ID}/update`
@@ -367,12 +363,12 @@ export class SwarmApi {
     return decoded(this.client.call('POST', '/networks/create', { body: spec }))
   }
 
-  /** Names of the networks that are gone. */
+  /** Returns the names of the removed networks. */
   async pruneNetworks(query: Query = {}): Promise<readonly string[]> {
-    const answer: { readonly NetworksDeleted: readonly string[] | null } = await decoded(
+    const response: { readonly NetworksDeleted: readonly string[] | null } = await decoded(
       this.client.call('POST', '/networks/prune', { query }),
     )
-    return answer.NetworksDeleted ?? []
+    return response.NetworksDeleted ?? []
   }
 
   files(table: 'secrets' | 'configs', query: Query = {}): Promise<FileJson[]> {
@@ -415,21 +411,21 @@ export class SwarmApi {
   async pruneVolumes(
     query: Query,
   ): Promise<{ readonly removed: readonly string[]; readonly freedBytes: number }> {
-    const answer: {
+    const response: {
       readonly VolumesDeleted: readonly string[] | null
       readonly SpaceReclaimed: number
     } = await decoded(this.client.call('POST', '/volumes/prune', { query }))
-    return { removed: answer.VolumesDeleted ?? [], freedBytes: answer.SpaceReclaimed }
+    return { removed: response.VolumesDeleted ?? [], freedBytes: response.SpaceReclaimed }
   }
 
   async pruneImages(
     query: Query,
   ): Promise<{ readonly removed: readonly RemovalJson[]; readonly freedBytes: number }> {
-    const answer: {
+    const response: {
       readonly ImagesDeleted: readonly RemovalJson[] | null
       readonly SpaceReclaimed: number
     } = await decoded(this.client.call('POST', '/images/prune', { query }))
-    return { removed: answer.ImagesDeleted ?? [], freedBytes: answer.SpaceReclaimed }
+    return { removed: response.ImagesDeleted ?? [], freedBytes: response.SpaceReclaimed }
   }
 
   removeImage(reference: string, query: Query): Promise<RemovalJson[]> {
@@ -447,7 +443,7 @@ export class SwarmApi {
     return decoded(this.client.call('POST', PREFETCH_PATH, { body }))
   }
 
-  prefetched(image: string): Promise<readonly PlaceJson[]> {
+  prefetched(image: string): Promise<readonly PrefetchStatusJson[]> {
     return this.#get(PREFETCH_PATH, { image })
   }
 
@@ -455,7 +451,7 @@ export class SwarmApi {
     await this.client.call('DELETE', PREFETCH_PATH, { query: { image } })
   }
 
-  /** `self` is this daemon's node. */
+  /** Resolves `self` to the ID of this daemon's node. */
   async nodeReference(reference: string): Promise<string> {
     if (reference !== 'self') return reference
     const { Swarm: swarm } = await this.info()
@@ -466,14 +462,17 @@ export class SwarmApi {
     return decoded(this.client.get(path, query))
   }
 }
-async function decoded<T>(answer: Promise<unknown>): Promise<T> {
-  return (await answer) as T
+async function decoded<T>(response: Promise<unknown>): Promise<T> {
+  return (await response) as T
 }
 
-/** An answer, or undefined from a node that is no manager: only these know the swarm. */
-export async function ifManager<T>(answer: Promise<T>): Promise<T | undefined> {
+/**
+ * Resolves to the response, or to undefined if this node is not a manager and so cannot read the
+ * swarm's state.
+ */
+export async function ifManager<T>(response: Promise<T>): Promise<T | undefined> {
   try {
-    return await answer
+    return await response
   } catch (error) {
     if (error instanceof ApiError && error.status === 503) return undefined
     throw error

@@ -1,32 +1,31 @@
 /**
- * Ties this process's terminal or pipes to a program in a container, until the program or the user
- * ends that.
+ * Connects this process's terminal or pipes to a process in a container, until that process exits
+ * or the user detaches.
  */
 import type { Duplex } from 'node:stream'
 import { CommandError } from '../parser/command.ts'
 import { readFrames } from './log-stream.ts'
 
-/** What the program is given. */
 interface SessionOptions {
   readonly hasInput: boolean
   readonly hasTerminal: boolean
-  /** Tells the daemon how large the terminal is. */
+  /** Sends the terminal size to the daemon. */
   readonly resize: (rows: number, columns: number) => Promise<unknown>
 }
 
-/** @throws CommandError in docker's words when there is no terminal to give */
+/** @throws CommandError with Docker's message if standard input is not a terminal */
 export function assertTerminal(): void {
   if (!process.stdin.isTTY) throw new CommandError('the input device is not a TTY')
 }
 
-/** Resolves when the program writes no more, or the user has left it. */
+/** Resolves when the process's output ends or the user detaches. */
 export async function joinSession(connection: Duplex, options: SessionOptions): Promise<void> {
   const { hasInput, hasTerminal } = options
   const { stdin, stdout, stderr } = process
   const resize = (): void => {
-    // Some terminals do not know their own.
+    // Some terminals do not know their own size.
     if (stdout.rows === 0 || stdout.columns === 0) return
-    // The program may have ended just now.
+    // The process may have just exited, so a failed resize is ignored.
     void options.resize(stdout.rows, stdout.columns).catch(() => {})
   }
   const isRaw = hasInput && hasTerminal && stdin.isTTY
@@ -47,7 +46,7 @@ export async function joinSession(connection: Duplex, options: SessionOptions): 
   } finally {
     if (isRaw) stdin.setRawMode(false)
     stdout.off('resize', resize)
-    // Nobody waits for the next key.
+    // Stop reading, so that the CLI exits without waiting for another key press.
     if (hasInput) stdin.destroy()
   }
 }

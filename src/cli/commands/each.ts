@@ -1,12 +1,12 @@
 /**
- * Commands that do one thing to each of several objects: all are tried, and the exit code says
- * whether any failed.
+ * Applies an action to several objects. A failure does not stop the remaining objects from being
+ * tried, but it sets the exit code.
  */
 import type { CommandContext } from '../parser/command.ts'
 import { ApiError } from '../client/connection.ts'
 import { meantObject } from '../parser/object-names.ts'
 
-/** Calls `act` for each reference and prints what it returns. Resolves to the exit code. */
+/** Calls `act` for each reference and prints its result. Resolves to the exit code. */
 export async function forEach(
   { client, console }: CommandContext,
   references: readonly string[],
@@ -18,8 +18,8 @@ export async function forEach(
       console.write(`${await act(reference)}\n`)
     } catch (error) {
       if (!(error instanceof ApiError)) throw error
-      const meant = error.status === 404 ? await meantObject(client, error.message) : ''
-      console.writeError(`Error response from daemon: ${error.message}${meant}\n`)
+      const suggestion = error.status === 404 ? await meantObject(client, error.message) : ''
+      console.writeError(`Error response from daemon: ${error.message}${suggestion}\n`)
       exitCode = 1
     }
   }

@@ -1,4 +1,7 @@
-/** `inspect` of several objects: a JSON array; what is missing is said last. */
+/**
+ * Shared implementation of the `inspect` commands: prints the objects as a JSON array, followed by
+ * errors for any that were not found.
+ */
 import { printableData } from '../../base/printable.ts'
 import type { Arguments } from '../parser/arguments.ts'
 import { CommandError, OBJECT_FORMAT_FLAG } from '../parser/command.ts'
@@ -7,35 +10,37 @@ import { ApiError } from '../client/connection.ts'
 import { meantObject } from '../parser/object-names.ts'
 import { writeTemplateResult } from '../output/safe-console.ts'
 
-/** Flags of all inspect commands. */
+/** Flags common to all inspect commands. */
 export const INSPECT_FLAGS: readonly Flag[] = [
   {
     ...OBJECT_FORMAT_FLAG,
-    help: "Format output: 'json' (all on one line), or a Go template such as '{{.ID}}'",
+    help: "Format output: 'json' (on a single line) or a Go template such as '{{.ID}}'",
   },
 ]
 
 /**
- * How one object is found, and what is said when the daemon has none (by default its own words).
+ * Describes how to load an object and how to report a missing one (by default, with the daemon's
+ * message).
  */
 interface Inspection<T> {
-  /** Of the objects, if not as they are on the command line. */
+  /** The objects to inspect. Defaults to the positional arguments. */
   readonly names?: readonly string[]
   readonly load: (reference: string) => Promise<T>
   readonly missing?: (reference: string) => string
-  /** The object for people, where there is a `--pretty`. */
+  /** Formats an object for `--pretty`, if the command supports it. */
   readonly text?: (object: T) => string
 }
 
 /**
- * Prints one object as `--format` says; resolves to whether it said anything. @throws CommandError
+ * Prints an object using `--format`. Resolves to false, without printing, if no format was given.
+ * @throws CommandError
  */
 export async function printObject(
   { console }: CommandContext,
-  given: Arguments,
+  args: Arguments,
   object: unknown,
 ): Promise<boolean> {
-  const format = given.text('format')
+  const format = args.text('format')
   if (format === undefined || format === '') return false
   if (format === 'json') {
     console.write(`${JSON.stringify(object)}\n`)
@@ -49,19 +54,19 @@ export async function printObject(
 /** Prints each object that is found. Resolves to the exit code. */
 export async function inspectAll<T>(
   { client, console }: CommandContext,
-  given: Arguments,
+  args: Arguments,
   inspection: Inspection<T>,
 ): Promise<number> {
-  const print = await printer(console, given, inspection)
+  const print = await printer(console, args, inspection)
   const found: T[] = []
   const problems: string[] = []
-  for (const reference of inspection.names ?? given.positionals) {
+  for (const reference of inspection.names ?? args.positionals) {
     try {
       found.push(await inspection.load(reference))
     } catch (error) {
       if (!(error instanceof ApiError)) throw error
-      const said = error.status === 404 ? inspection.missing?.(reference) : undefined
-      const problem = said ?? `Error response from daemon: ${error.message}`
+      const notFound = error.status === 404 ? inspection.missing?.(reference) : undefined
+      const problem = notFound ?? `Error response from daemon: ${error.message}`
       problems.push(problem + (error.status === 404 ? await meantObject(client, problem) : ''))
     }
   }
@@ -70,26 +75,26 @@ export async function inspectAll<T>(
   return problems.length === 0 ? 0 : 1
 }
 
-/** @throws CommandError for two forms at once */
+/** @throws CommandError if both `--format` and `--pretty` are given */
 async function printer<T>(
   console: Console,
-  given: Arguments,
+  args: Arguments,
   { text }: Inspection<T>,
 ): Promise<(found: readonly T[]) => void> {
-  const format = given.text('format')
-  if (format !== undefined && format !== 'json' && !given.flag('pretty')) {
+  const format = args.text('format')
+  if (format !== undefined && format !== 'json' && !args.flag('pretty')) {
     const { objectText } = await import('../output/template.ts')
     return (found) => {
-      const results = found.map((one) => `${objectText(format, one)}\n`)
+      const results = found.map((object) => `${objectText(format, object)}\n`)
       writeTemplateResult(console, format, results.join(''))
     }
   }
-  if (text === undefined || !given.flag('pretty')) {
+  if (text === undefined || !args.flag('pretty')) {
     const indentation = format === 'json' ? 0 : 4
     return (found) => console.write(`${JSON.stringify(found, null, indentation)}\n`)
   }
   if (format !== undefined) {
     throw new CommandError('--format is incompatible with human friendly format')
   }
-  return (found) => console.write(found.map((one) => text(printableData(one))).join('\n'))
+  return (found) => console.write(found.map((object) => text(printableData(object))).join('\n'))
 }

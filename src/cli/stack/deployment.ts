@@ -13,7 +13,7 @@ import { dependenciesOf, startOrder } from '../../compose/start-order.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import type { CommandContext } from '../parser/command.ts'
 import { ApiError } from '../client/connection.ts'
-import { accountHeader } from '../client/docker-credentials.ts'
+import { registryAuthHeader } from '../client/docker-credentials.ts'
 import { SwarmApi } from '../client/swarm-api.ts'
 import type { ServiceJson } from '../client/swarm-api.ts'
 import { DependencyWait } from './dependency-wait.ts'
@@ -212,7 +212,7 @@ export class Deployment {
 
   #account(spec: ServiceSpec): Readonly<Record<string, string>> {
     if (!this.#options.withRegistryAuth) return {}
-    return accountHeader(spec.TaskTemplate.ContainerSpec.Image, this.#context.environment)
+    return registryAuthHeader(spec.TaskTemplate.ContainerSpec.Image, this.#context.environment)
   }
 }
 

@@ -4,7 +4,14 @@
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { CommandContext } from '../parser/command.ts'
-import { POLL_MS, Screen, isUpdating, monitorMs, picture, updateFailure } from '../progress.ts'
+import {
+  POLL_MS,
+  Screen,
+  isUpdating,
+  monitorMs,
+  serviceProgress,
+  updateFailure,
+} from '../progress.ts'
 import { ProgressTimeout, latestTaskError } from '../progress-timeout.ts'
 import { SwarmApi, filterQuery } from '../client/swarm-api.ts'
 import type { NodeJson, ServiceJson, TaskJson } from '../client/swarm-api.ts'
@@ -82,13 +89,13 @@ function stateOf(
   nodes: readonly NodeJson[],
 ): State {
   const own = tasks.filter((task) => task.ServiceID === service.ID)
-  const { done, wanted } = picture(service, own, nodes)
+  const { done, desired } = serviceProgress(service, own, nodes)
   const failure = updateFailure(service)
-  const isSettled = failure !== undefined || (done === wanted && !isUpdating(service))
+  const isSettled = failure !== undefined || (done === desired && !isUpdating(service))
   return {
     name: service.Spec.Name,
     done,
-    wanted,
+    wanted: desired,
     failure,
     isSettled,
     trouble: latestTaskError(own),

@@ -18,7 +18,7 @@ import { SwarmApi, ifManager } from '../../client/swarm-api.ts'
 import type { ContainerJson, NodeJson, ServiceJson, TaskJson } from '../../client/swarm-api.ts'
 import { printRows } from '../../output/table.ts'
 import type { Row } from '../../output/table.ts'
-import { currentTasks, placeOf, reasonOf } from '../../task-slots.ts'
+import { currentTasks, slotKey, taskReason } from '../../task-slots.ts'
 import { resolvedNames } from '../service/tasks.ts'
 
 /** Longest reason in a table without `--no-trunc`. */
@@ -96,9 +96,9 @@ async function taskRows(api: SwarmApi, isAll: boolean, view: View): Promise<PsRo
   const byId = new Map(services.map((service) => [service.ID, service]))
   const away = new Set(nodes.flatMap(({ ID, Status }) => (Status.State === 'ready' ? [] : [ID])))
   const namer = resolvedNames(services, nodes)
-  const places = Map.groupBy(tasks, placeOf)
+  const places = Map.groupBy(tasks, slotKey)
   return (isAll ? tasks : currentTasks(tasks, byId)).map((task) => {
-    const reason = reasonOf(task, places.get(placeOf(task)) ?? [])
+    const reason = taskReason(task, places.get(slotKey(task)) ?? [])
     const service = byId.get(task.ServiceID)
     const row = taskRow(task, { names: namer(task), service, reason, view })
     const isAway = task.Status.State === 'running' && away.has(task.NodeID ?? '')

@@ -5,7 +5,7 @@ import { CommandError, QUIET_FLAG } from '../../parser/command.ts'
 import type { Command, CommandContext } from '../../parser/command.ts'
 import { Screen } from '../../progress.ts'
 import { SwarmApi } from '../../client/swarm-api.ts'
-import type { PlaceJson, PrefetchJson } from '../../client/swarm-api.ts'
+import type { PrefetchStatusJson, PrefetchJson } from '../../client/swarm-api.ts'
 
 /** How often the daemon is asked, in milliseconds. */
 const POLL_MS = 500
@@ -74,13 +74,13 @@ async function waitForNodes(
   }
 }
 
-function nodeText({ Hostname, State: state, Message, ...node }: PlaceJson): string {
+function nodeText({ Hostname, State: state, Message, ...node }: PrefetchStatusJson): string {
   if (state === 'present') return `${Hostname}: has it`
   if (!isUp(node)) return `${Hostname}: is down, gets it when it is back`
   if (state === 'full') return `${Hostname}: ${Message}`
   return Message === '' ? `${Hostname}: fetching` : `${Hostname}: tries again: ${Message}`
 }
 
-function isUp({ NodeState }: Pick<PlaceJson, 'NodeState'>): boolean {
+function isUp({ NodeState }: Pick<PrefetchStatusJson, 'NodeState'>): boolean {
   return NodeState === 'ready'
 }

@@ -1,7 +1,7 @@
 /** `skein image pull | push` */
 import { printableData } from '../../../base/printable.ts'
 import type { Arguments } from '../../parser/arguments.ts'
-import { accountHeader } from '../../client/docker-credentials.ts'
+import { registryAuthHeader } from '../../client/docker-credentials.ts'
 import { Canvas, barText } from '../../output/canvas.ts'
 import { CommandError, QUIET_FLAG } from '../../parser/command.ts'
 import type { Command, CommandContext, Console } from '../../parser/command.ts'
@@ -76,7 +76,7 @@ async function transfer(
   { client, console, environment }: CommandContext,
   { path, query, reference, quiet }: Transfer,
 ): Promise<void> {
-  const headers = accountHeader(reference, environment)
+  const headers = registryAuthHeader(reference, environment)
   const screen = new TransferScreen(console)
   for await (const line of client.follow(path, { query, headers })) {
     const step = printableData(line as StepJson)

@@ -1,7 +1,7 @@
 /** `skein service create` */
 import { indentedMessage } from '../../../base/printable.ts'
 import type { Command } from '../../parser/command.ts'
-import { serviceAccountHeader } from '../../client/docker-credentials.ts'
+import { serviceAuthHeader } from '../../client/docker-credentials.ts'
 import { findFiles } from '../../flags/secret-flags.ts'
 import { waitForService } from '../../progress.ts'
 import { SERVICE_FLAGS } from '../../flags/service-flags.ts'
@@ -20,7 +20,7 @@ export const create: Command = {
     const files = await findFiles(api, given)
     const spec = serviceSpecOf(given, context.environment, files)
     const { ContainerSpec: container } = spec.TaskTemplate
-    const headers = serviceAccountHeader(given, container, context.environment)
+    const headers = serviceAuthHeader(given, container, context.environment)
     const created = await api.createService(spec, headers)
     for (const warning of created.Warnings ?? [])
       context.console.writeError(`${indentedMessage(warning)}\n`)

@@ -7,7 +7,7 @@ import type { Arguments } from '../../parser/arguments.ts'
 import { changedSpec } from '../../flags/changed-spec.ts'
 import { CommandError } from '../../parser/command.ts'
 import type { Command, CommandContext } from '../../parser/command.ts'
-import { serviceAccountHeader } from '../../client/docker-credentials.ts'
+import { serviceAuthHeader } from '../../client/docker-credentials.ts'
 import { findFiles } from '../../flags/secret-flags.ts'
 import { parseNetworkAttachment } from '../../flags/network-attachment.ts'
 import { waitForService } from '../../progress.ts'
@@ -69,7 +69,7 @@ async function change(
   const networkNames = await namesOfNetworks(api, given)
   const files = await findFiles(api, given, '-add')
   const spec = changedSpec(given, service.Spec, { environment, networkNames, files })
-  const headers = serviceAccountHeader(given, spec.TaskTemplate.ContainerSpec, environment)
+  const headers = serviceAuthHeader(given, spec.TaskTemplate.ContainerSpec, environment)
   const { Warnings } = await api.updateService(service, spec, headers)
   for (const warning of Warnings ?? []) console.writeError(`${indentedMessage(warning)}\n`)
 }

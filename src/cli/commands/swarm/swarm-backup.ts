@@ -8,7 +8,7 @@ import { waitForService } from '../../progress.ts'
 import { SwarmApi } from '../../client/swarm-api.ts'
 import { forEach } from '../each.ts'
 import { openError } from '../image/image.ts'
-import { writeWhole } from '../../client/save-archive.ts'
+import { writeAtomically } from '../../client/save-archive.ts'
 import { enteredKey } from './swarm-lock.ts'
 
 interface BackupJson {
@@ -34,7 +34,7 @@ export const backup: Command = {
   async run({ client, console }, given) {
     const [path = ''] = given.positionals
     const { Key: key, Data: data } = (await client.get('/skein/backup')) as BackupJson
-    await writeWhole(path, Readable.from([Buffer.from(data, 'base64')]))
+    await writeAtomically(path, Readable.from([Buffer.from(data, 'base64')]))
     const text =
       `Saved to ${path}.\n\nTo restore it, run \`skein swarm restore ${path}\` on a manager and ` +
       `provide the following key:\n\n    ${key}\n\n` +

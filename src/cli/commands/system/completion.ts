@@ -3,8 +3,8 @@ import { CommandError } from '../../parser/command.ts'
 import type { Command } from '../../parser/command.ts'
 import { SHELLS, candidates, completionScript } from '../../parser/completion.ts'
 import { ApiClient } from '../../client/connection.ts'
-import { OWN_CONTEXT, readContexts } from '../../client/contexts.ts'
-import { chosenHost } from '../../client/hosts.ts'
+import { DEFAULT_CONTEXT, readContexts } from '../../client/contexts.ts'
+import { resolveHost } from '../../client/hosts.ts'
 
 /** `completion` */
 export const completion: Command = {
@@ -32,8 +32,8 @@ export const complete: Command = {
   flags: [],
   async run({ console, environment }, { positionals }) {
     const { choice, words } = withoutGlobals(positionals)
-    const contexts = [OWN_CONTEXT, ...Object.keys(readContexts(environment).contexts)]
-    const host = chosenHost(choice, environment)
+    const contexts = [DEFAULT_CONTEXT, ...Object.keys(readContexts(environment).contexts)]
+    const host = resolveHost(choice, environment)
     const client = new ApiClient(host, 'completion')
     for (const word of await candidates({ words, client, contexts })) console.write(`${word}\n`)
     return 0

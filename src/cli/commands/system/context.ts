@@ -1,8 +1,8 @@
 /** `skein context`: names for the daemons of other machines. */
 import { CommandError, FORMAT_FLAG, OBJECT_FORMAT_FLAG, QUIET_FLAG } from '../../parser/command.ts'
 import type { Command, CommandContext } from '../../parser/command.ts'
-import { OWN_CONTEXT, contextHost, readContexts, writeContexts } from '../../client/contexts.ts'
-import { hostOf } from '../../client/hosts.ts'
+import { DEFAULT_CONTEXT, contextHost, readContexts, writeContexts } from '../../client/contexts.ts'
+import { parseHost } from '../../client/hosts.ts'
 import { byName } from '../../output/human.ts'
 import { isTable, printRows } from '../../output/table.ts'
 import { inspectAll } from '../inspect.ts'
@@ -31,10 +31,10 @@ export const create: Command = {
       throw new CommandError('where is the daemon? For example: --host ssh://root@ship')
     }
     const known = readContexts(environment)
-    if (name === OWN_CONTEXT || Object.hasOwn(known.contexts, name)) {
+    if (name === DEFAULT_CONTEXT || Object.hasOwn(known.contexts, name)) {
       throw new CommandError(`context "${name}" already exists`)
     }
-    const added = { host: hostOf(address), description: given.text('description') ?? '' }
+    const added = { host: parseHost(address), description: given.text('description') ?? '' }
     writeContexts(environment, { ...known, contexts: { ...known.contexts, [name]: added } })
     console.write(`${name}\n`)
     return Promise.resolve(0)
@@ -52,7 +52,7 @@ export const list: Command = {
   async run(context, given) {
     const { environment } = context
     const { current, contexts } = readContexts(environment)
-    const rows = [OWN_CONTEXT, ...Object.keys(contexts).toSorted(byName)].map((Name) => ({
+    const rows = [DEFAULT_CONTEXT, ...Object.keys(contexts).toSorted(byName)].map((Name) => ({
       Name,
       Description: contexts[Name]?.description ?? "This machine's own daemon",
       DockerEndpoint: contextHost(environment, Name),
@@ -111,7 +111,7 @@ export const show: Command = {
     const { SKEIN_HOST: skein = '', DOCKER_HOST: docker = '', SKEIN_CONTEXT = '' } = environment
     const isOwn = skein !== '' || docker !== ''
     const name = SKEIN_CONTEXT || readContexts(environment).current
-    console.write(`${isOwn ? OWN_CONTEXT : name}\n`)
+    console.write(`${isOwn ? DEFAULT_CONTEXT : name}\n`)
     return Promise.resolve(0)
   },
 }
@@ -125,14 +125,14 @@ export const remove: Command = {
   flags: [{ name: 'force', short: 'f', kind: 'boolean', help: 'Also the one that is in use' }],
   run({ environment, console }, given) {
     for (const name of given.positionals) {
-      if (name === OWN_CONTEXT) throw new CommandError(`context "${name}" cannot be removed`)
+      if (name === DEFAULT_CONTEXT) throw new CommandError(`context "${name}" cannot be removed`)
       contextHost(environment, name)
       const { current, contexts } = readContexts(environment)
       if (name === current && !given.flag('force')) {
         throw new CommandError(`context "${name}" is in use: use another one first, or --force`)
       }
       const { [name]: _gone, ...rest } = contexts
-      const next = name === current ? OWN_CONTEXT : current
+      const next = name === current ? DEFAULT_CONTEXT : current
       writeContexts(environment, { current: next, contexts: rest })
       console.write(`${name}\n`)
     }

@@ -6,7 +6,7 @@ import type { Command } from '../../parser/command.ts'
 import { byName, shortened } from '../../output/human.ts'
 import { SwarmApi, ifManager } from '../../client/swarm-api.ts'
 import type { InfoJson, NodeJson, ServiceJson, TaskJson } from '../../client/swarm-api.ts'
-import { currentTasks, reasonOf } from '../../task-slots.ts'
+import { currentTasks, taskReason } from '../../task-slots.ts'
 import { printObject } from '../inspect.ts'
 
 /** Most problems of a kind that are shown, and how much of a reason: one screen is enough. */
@@ -155,7 +155,7 @@ function serviceProblem(service: ServiceJson, tasks: readonly TaskJson[]): Probl
   const own = tasks.filter((task) => task.ServiceID === service.ID)
   const current = currentTasks(own, new Map([[service.ID, service]]))
   const missing = current.filter((task) => task.Status.State !== 'running')
-  const reasons = missing.map((task) => reasonOf(task, own)).filter((reason) => reason !== '')
+  const reasons = missing.map((task) => taskReason(task, own)).filter((reason) => reason !== '')
   const [Reason = missing[0]?.Status.Message ?? ''] = reasons
   return [{ Subject, State, Reason, Advice: adviceFor(Reason, Subject, Spec.TaskTemplate) }]
 }
