@@ -1,4 +1,9 @@
-/** IPv4 addresses and ranges, as numbers and as text. */
+/**
+ * IPv4 addresses and ranges. ipaddr.js parses and formats them. Ranges are kept as plain numbers,
+ * because they are checked for every packet and the library cannot count or merge them.
+ */
+import { isIPv4 } from 'node:net'
+import ipaddr from 'ipaddr.js'
 import { SwarmError } from './errors.ts'
 
 /** A block of addresses. */
@@ -11,11 +16,19 @@ export interface Ipv4Range {
   readonly size: number
 }
 
-/** `a.b.c.d` as a number; undefined when the text is no such address. */
+const DOTTED_QUAD = /^\d{1,3}(?:\.\d{1,3}){3}$/
+const LEADING_ZEROS = /\b0+(?=\d)/g
+
+/**
+ * Parses `a.b.c.d` into a number, or returns undefined if the text is not an IPv4 address. Octets
+ * are always decimal. On its own, ipaddr.js would read `010` as octal and accept hex and short
+ * forms.
+ */
 export function parseIpv4(text: string): number | undefined {
-  const parts = text.split('.')
-  const isValid = parts.length === 4 && parts.every((part) => /^\d{1,3}$/.test(part) && +part < 256)
-  return isValid ? parts.reduce((sum, part) => sum * 256 + Number(part), 0) : undefined
+  if (!DOTTED_QUAD.test(text)) return undefined
+  const decimal = text.replace(LEADING_ZEROS, '')
+  if (!isIPv4(decimal)) return undefined
+  return ipaddr.IPv4.parse(decimal).octets.reduce((sum, octet) => sum * 256 + octet, 0)
 }
 
 /** The range `a.b.c.d/n`; host bits are dropped. Undefined when the text is no such range. */
@@ -46,7 +59,7 @@ export function ipv4Range(text: string): Ipv4Range {
 
 /** A number as `a.b.c.d`. */
 export function ipv4Text(number: number): string {
-  return [24, 16, 8, 0].map((shift) => Math.floor(number / 2 ** shift) % 256).join('.')
+  return new ipaddr.IPv4([24, 16, 8, 0].map((shift) => (number >>> shift) & 0xff)).toString()
 }
 
 /** A range as `a.b.c.d/n`. */

@@ -3,6 +3,7 @@
  * peer id: it is a hint where somebody might be found, the key says who it is.
  */
 import { isIP } from 'node:net'
+import ipaddr from 'ipaddr.js'
 import { SwarmError } from '../base/errors.ts'
 import { isLinkLocal } from '../host/host-addresses.ts'
 
@@ -94,9 +95,8 @@ export function sourceOf(remoteAddress: string): string {
   const host = ipOf(remoteAddress) ?? ''
   const isLocal = host.startsWith('fe80:') || host.startsWith('::ffff:')
   if (isIP(host) !== 6 || isLocal) return host
-  const [head = [], tail = []] = host.split('::').map((part) => part.split(':').filter(Boolean))
-  const zeros = Array.from({ length: 8 - head.length - tail.length }, () => '0')
-  return `${[...head, ...zeros, ...tail].slice(0, 4).join(':')}::/64`
+  const groups = ipaddr.IPv6.parse(host).toNormalizedString().split(':')
+  return `${groups.slice(0, 4).join(':')}::/64`
 }
 
 /** `text` without its `/p2p/…` part. */

@@ -4,8 +4,8 @@
  * stored (`docs/internals/decisions/0006-data-plane.md`).
  */
 import { createHash } from 'node:crypto'
+import ipaddr from 'ipaddr.js'
 import { ipv4Number, ipv4Range, ipv4Text } from '../base/ipv4.ts'
-import { ipv6Text } from '../base/ipv6-text.ts'
 import type { Network } from './tables/networks.ts'
 import type { Task } from './tables/tasks.ts'
 import type { StoreView } from './view.ts'
@@ -38,10 +38,11 @@ export function ipv6PrefixOf(clusterId: string): string {
 /** The IPv6 address that belongs to an IPv4 one. @throws INVALID_ARGUMENT */
 export function ipv6Of(prefix: string, address: string): string {
   const number = ipv4Number(address)
+  // This runs for every address in a DNS answer, and parsing the prefix with ipaddr.js is slower.
   const [head = ''] = prefix.split('::')
   const groups = head.split(':').map((group) => Number.parseInt(group, 16))
   const zeros = Array<number>(GROUPS_BEFORE - groups.length).fill(0)
-  return ipv6Text([...groups, ...zeros, Math.floor(number / 2 ** 16), number % 2 ** 16])
+  return new ipaddr.IPv6([...groups, ...zeros, number >>> 16, number & 0xffff]).toRFC5952String()
 }
 
 /** The IPv6 range that belongs to an IPv4 one; host bits are dropped. @throws INVALID_ARGUMENT */

@@ -148,6 +148,8 @@ test('addresses are read as they were written, and their text is canonical', (t)
     }),
   )
   t.is(addressText(10, addressBytes('::ffff:10.0.0.1')), '::ffff:a00:1')
+  t.is(addressText(10, addressBytes('::10.0.0.1')), '::a00:1')
+  t.is(addressText(10, addressBytes('fe80::1%br-1.5')), 'fe80::1')
   for (const wrong of ['', '1.2.3', '1::2::3', 'host']) t.throws(() => addressBytes(wrong))
   for (const wrong of ['10.0.0.0/33', '10.0.0.0/', '10.0.0.0/8/8', 'fd00::/129', '1/2']) {
     t.like(

@@ -1,7 +1,7 @@
 /** Internet and Ethernet addresses between text and bytes. Text of IPv6 is RFC 5952's. */
 import { isIPv4, isIPv6 } from 'node:net'
+import ipaddr from 'ipaddr.js'
 import { SwarmError } from '../../../base/errors.ts'
-import { ipv6Text } from '../../../base/ipv6-text.ts'
 import { malformed } from '../netlink-error.ts'
 
 /** Address families, by the kernel's numbers. */
@@ -10,7 +10,7 @@ export const AF_INET = 2
 export const AF_BRIDGE = 7
 export const AF_INET6 = 10
 
-const GROUPS = 8
+const IPV6_BYTES = 16
 const DOT = '.'.charCodeAt(0)
 const ZERO = '0'.charCodeAt(0)
 
@@ -24,16 +24,12 @@ export function familyOf(address: string): number {
 /** 4 or 16 bytes of an address. @throws INVALID_ARGUMENT */
 export function addressBytes(address: string): Uint8Array {
   if (familyOf(address) === AF_INET) return quadBytes(address)
-  const [head = '', tail] = withoutDottedQuad(address.split('%', 1).join('')).split('::')
-  const first = groupsOf(head)
-  const last = tail === undefined ? [] : groupsOf(tail)
-  const bytes = new Uint8Array(2 * GROUPS)
-  writeGroups(bytes, 0, first)
-  writeGroups(bytes, 2 * (GROUPS - last.length), last)
-  return bytes
+  // ipaddr.js rejects some valid zone names, and reads `::a.b.c.d` as `::ffff:a.b.c.d`.
+  const text = address.replace(/%.*/, '').replace(/^::(?=\d+\.)/, '0::')
+  return new Uint8Array(ipaddr.IPv6.parse(text).toByteArray())
 }
 
-/** Digit by digit: a large table has tens of thousands of these. */
+/** Three times as fast as ipaddr.js, and a large table has tens of thousands of addresses. */
 function quadBytes(address: string): Uint8Array {
   const bytes = new Uint8Array(4)
   let index = 0
@@ -45,43 +41,15 @@ function quadBytes(address: string): Uint8Array {
   return bytes
 }
 
-/** `::ffff:10.0.0.1` with its last four bytes as two groups. */
-function withoutDottedQuad(text: string): string {
-  const quadStart = text.lastIndexOf(':') + 1
-  const quad = text.slice(quadStart)
-  if (!quad.includes('.')) return text
-  const [a = 0, b = 0, c = 0, d = 0] = quad.split('.').map(Number)
-  return `${text.slice(0, quadStart)}${(a * 256 + b).toString(16)}:${(c * 256 + d).toString(16)}`
-}
-
-function groupsOf(text: string): readonly number[] {
-  return text === '' ? [] : text.split(':').map((group) => Number.parseInt(group, 16))
-}
-
-function writeGroups(bytes: Uint8Array, offset: number, groups: readonly number[]): void {
-  for (const [index, group] of groups.entries()) {
-    bytes[offset + 2 * index] = group >> 8
-    bytes[offset + 2 * index + 1] = group & 0xff
-  }
-}
-
 /**
  * Text of the first 4 bytes (`AF_INET`) or 16 bytes (`AF_INET6`). @throws EBADMSG when too short
  */
 export function addressText(family: number, bytes: Uint8Array): string {
   if (family === AF_INET && bytes.length >= 4) return bytes.subarray(0, 4).join('.')
-  if (family !== AF_INET6 || bytes.length < 2 * GROUPS) {
+  if (family !== AF_INET6 || bytes.length < IPV6_BYTES) {
     throw malformed(`address of family ${family} in ${bytes.length} bytes`)
   }
-  const groups: number[] = []
-  for (let index = 0; index < GROUPS; index += 1) {
-    groups.push(at16(bytes, 2 * index))
-  }
-  return ipv6Text(groups)
-}
-
-function at16(bytes: Uint8Array, offset: number): number {
-  return ((bytes[offset] ?? 0) << 8) | (bytes[offset + 1] ?? 0)
+  return new ipaddr.IPv6([...bytes.subarray(0, IPV6_BYTES)]).toRFC5952String()
 }
 
 /** An address as {@link addressText} writes it: equal ones are equal texts. @throws as there */
