@@ -22,7 +22,7 @@ import { features } from '../store/features.ts'
 import { compareTaskStates, isTerminal } from '../store/tables/tasks.ts'
 import type { Task } from '../store/tables/tasks.ts'
 import type { Secret } from '../store/tables/secrets.ts'
-import type { StopWish } from '../runtime/standalone-container.ts'
+import type { StopOptions } from '../runtime/standalone-container.ts'
 import type { MountSpec } from '../store/specs/spec.ts'
 import { successorTaskId } from '../store/specs/restart-policy.ts'
 import type { Proposer } from '../store/transactions/transaction.ts'
@@ -216,7 +216,7 @@ export class Agent {
    * Ends a task's container for somebody who asks for that alone: what follows is what follows when
    * its program ends. @throws NOT_FOUND
    */
-  async stopContainer(taskId: string, wish: StopWish): Promise<void> {
+  async stopContainer(taskId: string, wish: StopOptions): Promise<void> {
     const record = this.#runners.get(taskId)?.runner.record
     if (record === undefined) throw notHere(taskId)
     const options = { ...stopOptions(record), ...withoutUndefined(wish) }
@@ -231,7 +231,7 @@ export class Agent {
     }
     return readTaskLog(new TaskFiles(directory), query, {
       clock: this.#parts.clock,
-      readers: this.#parts.executor.work.logReaders,
+      readers: this.#parts.executor.operations.logReaders,
       isFinished: () => {
         const status = this.#runners.get(taskId)?.runner.status
         return Promise.resolve(status === undefined || isTerminal(status.state))

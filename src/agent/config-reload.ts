@@ -13,7 +13,7 @@ import { reportText } from '../store/report-limits.ts'
 import type { Task, TaskReload, TaskState, TaskStatus } from '../store/tables/tasks.ts'
 import { readTextFile } from '../base/json-file.ts'
 import { replaceMemoryFiles, toldOfFiles } from '../runtime/shared/memory-files.ts'
-import type { GivenFile } from '../runtime/executor.ts'
+import type { InjectedFile } from '../runtime/executor.ts'
 import { signalProcess } from '../host/process-identity.ts'
 import { pause } from './status-reporter.ts'
 import type { TaskRecord } from '../runtime/task-directory.ts'
@@ -28,7 +28,7 @@ export interface ReloadParts {
   readonly clock: Clock
   readonly log: Logger
   /** The task's files as they are to be. @throws INVALID_ARGUMENT, UNAVAILABLE */
-  readonly files: (task: Task) => readonly GivenFile[]
+  readonly files: (task: Task) => readonly InjectedFile[]
 }
 
 /** A task whose process lives. */

@@ -4,7 +4,7 @@ import { Store } from '../store/store.ts'
 import { FIXTURE_TIME, taskDraft, transactionOf } from '../store/testing/fixtures.ts'
 import type { Action } from '../store/transactions/transaction.ts'
 import { givenFiles } from './secret-files.ts'
-import type { GivenFile } from '../runtime/executor.ts'
+import type { InjectedFile } from '../runtime/executor.ts'
 
 const bytes = (text: string): Uint8Array => new TextEncoder().encode(text)
 
@@ -31,7 +31,7 @@ const created = store.applyTransaction(
   2,
 )
 
-function filesOf(container: Partial<ContainerSpec>): readonly GivenFile[] {
+function filesOf(container: Partial<ContainerSpec>): readonly InjectedFile[] {
   const meta = { version: 1, createdVersion: 1, createdAt: FIXTURE_TIME, updatedAt: FIXTURE_TIME }
   const spec = { ContainerSpec: { Image: 'web:1', ...container } }
   const values = {

@@ -12,7 +12,7 @@ import type { FileTarget, TemplatingSpec } from '../store/specs/spec.ts'
 import type { Secret } from '../store/tables/secrets.ts'
 import type { Task } from '../store/tables/tasks.ts'
 import type { StoreView } from '../store/view.ts'
-import type { GivenFile } from '../runtime/executor.ts'
+import type { InjectedFile } from '../runtime/executor.ts'
 import { expandContent } from '../store/specs/task-templates.ts'
 import type { TemplateValues } from '../store/specs/task-templates.ts'
 
@@ -50,7 +50,7 @@ export function givenFiles(
   task: Task,
   sources: ContentSources,
   known: ContentValues,
-): readonly GivenFile[] {
+): readonly InjectedFile[] {
   const references = referencesOf(task)
   return references.map((reference) => {
     const { kind, name, target } = reference
@@ -116,7 +116,7 @@ function isTemplate(templating: TemplatingSpec | undefined): boolean {
 function placeOf(
   kind: Reference['kind'],
   { Name: target, UID, GID, Mode = MODE_DEFAULT }: FileTarget,
-): Omit<GivenFile, 'content' | 'isSecret'> {
+): Omit<InjectedFile, 'content' | 'isSecret'> {
   const path = filePath(kind, target)
   if (path === undefined) {
     throw new SwarmError('INVALID_ARGUMENT', `target "${target}" is not the path of a file`)

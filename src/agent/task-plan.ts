@@ -11,11 +11,11 @@ import type { Node } from '../store/tables/nodes.ts'
 import type { Service } from '../store/tables/services.ts'
 import { isOnHostNetwork } from '../store/tables/tasks.ts'
 import type { Task } from '../store/tables/tasks.ts'
-import { readinessOf } from '../runtime/health/readiness.ts'
+import { readinessCondition } from '../runtime/health/readiness.ts'
 import { givenFiles } from './secret-files.ts'
 import type { ContentSources } from './secret-files.ts'
 import { bridgeName } from '../runtime/bridge-task-networks.ts'
-import type { ExtraInterface, GivenFile, TaskNetworking, TaskPlan } from '../runtime/executor.ts'
+import type { ExtraInterface, InjectedFile, TaskNetworking, TaskPlan } from '../runtime/executor.ts'
 import {
   expandMount,
   expandTemplate,
@@ -68,12 +68,12 @@ export function makePlan(inputs: PlanInputs): TaskPlan {
     env: inputs.environment.map((one) => expandVariable(one, values)),
     files: filesOf(inputs),
     networking,
-    readiness: readinessOf(task, image.config),
+    readiness: readinessCondition(task, image.config),
   }
 }
 
 /** The files of a task. @throws as {@link makePlan} */
-export function filesOf(surroundings: TaskSurroundings): readonly GivenFile[] {
+export function filesOf(surroundings: TaskSurroundings): readonly InjectedFile[] {
   const { task, contents, environment } = surroundings
   if (contents === undefined) return []
   const values = templateValues(surroundings)

@@ -268,7 +268,7 @@ export class TaskRunner {
 
   #logRotation(): LogRotation {
     const { clock, log, executor, directories } = this.#parts
-    const parts = { clock, log, readers: executor.work.logReaders }
+    const parts = { clock, log, readers: executor.operations.logReaders }
     const files = new TaskFiles(directories.path(this.id))
     return new LogRotation(parts, files, logLimits(logDriverOf(this.task)))
   }

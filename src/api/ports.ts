@@ -11,7 +11,7 @@ import type { Random } from '../base/random.ts'
 import type { ImageCommands, Images, RegistryImages } from '../image/ports.ts'
 import type { Requester } from '../identity/requester.ts'
 import type { NodeDescription } from '../store/tables/nodes.ts'
-import type { ContainerLives, StopWish } from '../runtime/standalone-container.ts'
+import type { ContainerLifecycle, StopOptions } from '../runtime/standalone-container.ts'
 import type { ClusterSpec } from '../store/specs/spec.ts'
 import type { Proposer } from '../store/transactions/transaction.ts'
 import type { Commit, StoreView } from '../store/view.ts'
@@ -268,7 +268,7 @@ export interface ApiComponents {
   describe(): NodeDescription
   readonly containers: NodeContainers
   /** Absent: this node runs none but those of services. */
-  readonly lives?: ContainerLives
+  readonly lives?: ContainerLifecycle
   /** Networks of this node alone. Absent: there are only the swarm's. */
   readonly localNetworks?: LocalNetworks | undefined
   /** Absent: `exec`, `attach`, `stats` and the like answer 501. */
@@ -279,7 +279,7 @@ export interface ApiComponents {
    * Ends the container of a task of this node; its service decides what follows. Absent: tasks are
    * stopped by their services alone.
    */
-  readonly stopTask?: (taskId: string, wish: StopWish) => Promise<void>
+  readonly stopTask?: (taskId: string, wish: StopOptions) => Promise<void>
   /** Containers of this node's tasks that run, and all that exist. */
   containerCounts(): { readonly running: number; readonly total: number }
   /** What of the network does not work on this node, for people. Absent: nothing is known. */

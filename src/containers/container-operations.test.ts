@@ -15,7 +15,7 @@ import { silentLogger } from '../base/log.ts'
 import { lackOf, testUnless } from '../base/testing/needs.ts'
 import { patience } from '../base/testing/until.ts'
 import { collected, stream, tarOf } from '../image/testing/image-fixtures.ts'
-import type { LocalContainerFacts } from '../runtime/standalone-container.ts'
+import type { StandaloneContainerState } from '../runtime/standalone-container.ts'
 import type { Task } from '../store/tables/tasks.ts'
 import { taskDraft } from '../store/testing/fixtures.ts'
 import { AllContainers } from './all-containers.ts'
@@ -113,9 +113,12 @@ withTasks('logs contain only the requested streams, and kill ends the wait', asy
 })
 
 /** A container of this node alone; only the facts that are read here are filled in. */
-function localContainer(status: LocalContainerFacts['status'], exitCode: number): NodeContainer {
+function localContainer(
+  status: StandaloneContainerState['status'],
+  exitCode: number,
+): NodeContainer {
   const task = taskDraft('own') as Task
-  return { id: 'own', name: 'own', task, local: { status, exitCode } as LocalContainerFacts }
+  return { id: 'own', name: 'own', task, local: { status, exitCode } as StandaloneContainerState }
 }
 
 test('the root of a stopped container is closed again, also after a failure', async (t) => {

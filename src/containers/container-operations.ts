@@ -180,8 +180,8 @@ export class NodeContainerWork implements ContainerWork {
     await syncRoot(root.path)
   }
 
-  get #work(): Executor['work'] {
-    return this.#components.executor.work
+  get #work(): Executor['operations'] {
+    return this.#components.executor.operations
   }
 
   async #root(container: NodeContainer, withMounts: boolean): Promise<OpenRoot> {

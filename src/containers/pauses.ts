@@ -17,7 +17,7 @@ import { SerialQueues } from '../base/serial-queue.ts'
 const MARKER_FILE = 'paused-for-backup'
 
 interface Components {
-  readonly executor: { readonly work: Pick<Executor['work'], 'freeze' | 'isFrozen'> }
+  readonly executor: { readonly work: Pick<Executor['operations'], 'freeze' | 'isFrozen'> }
   readonly log: Logger
 }
 

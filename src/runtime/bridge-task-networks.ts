@@ -1,11 +1,12 @@
 /**
- * The node's container network where the kernel's data plane is not used (`src/network/plane/`, by
- * way of {@link TaskNetworks}): one bridge that carries the gateway address, a veth pair and a
- * network namespace per task, and an nftables table that lets containers reach the outside under
- * the node's address.
+ * The container network of a node that does not use the kernel data plane (`src/network/plane/`,
+ * which also implements {@link TaskNetworks}). It consists of a bridge that holds the gateway
+ * address, a veth pair and a network namespace per task, and an nftables table that masquerades
+ * outbound traffic.
  *
- * Names and MACs are those of the data plane (`host/kernel-names.ts`). Detaching deletes the veth
- * first: it vanishes at once, while the kernel destroys a namespace at leisure.
+ * Device names and MAC addresses match those of the data plane (`host/kernel-names.ts`). Detaching
+ * deletes the veth first, because that is immediate, whereas the kernel destroys a namespace
+ * asynchronously.
  */
 import { existsSync } from 'node:fs'
 import { readFile, writeFile } from 'node:fs/promises'
@@ -25,33 +26,31 @@ import { runNft } from '../host/run-nft.ts'
 import { cannotEncrypt } from './cannot-encrypt.ts'
 import type { TaskNetworking, TaskNetworks } from './executor.ts'
 
-/** Name of a node's bridge. */
 export function bridgeName(nodeId: string): string {
   return kernelNames(nodeId).bridge
 }
 
-/** Where the namespace of a task can be opened. */
+/** Returns the path at which a task's network namespace can be opened. */
 export function networkNamespacePath(taskId: string): string {
   return `${NAMESPACE_DIRECTORY}/${namespaceName(taskId)}`
 }
 
-/** What the node's network needs. */
 interface BridgeTaskNetworksOptions {
-  /** Asked when needed: this node has another id in each swarm, and none outside. */
+  /** A function, because the node has a different ID in each swarm and none outside a swarm. */
   readonly nodeId: () => string
-  /** The cluster's pools: traffic to them keeps its source address. */
+  /** The cluster's address pools. Traffic to them is not masqueraded. */
   readonly addressPools: () => readonly string[]
-  /** Makes the host forward packets; default: writes the setting, which then stays. */
+  /** Enables IP forwarding on the host. The default sets the sysctl and never resets it. */
   readonly enableForwarding?: () => Promise<void>
 }
 
-/** Makes and removes bridge, firewall table and tasks' namespaces. */
+/** Creates and removes the bridge, the firewall table and the tasks' network namespaces. */
 export class BridgeTaskNetworks implements TaskNetworks {
   readonly #log: Logger
   readonly #options: BridgeTaskNetworksOptions
-  /** The bridge as it was made, `address/prefix`; the promise is shared by concurrent starts. */
+  /** The bridge and its `address/prefix`. Tasks that start concurrently share the promise. */
   #bridge:
-    | { readonly name: string; readonly gatewayCidr: string; readonly made: Promise<void> }
+    | { readonly name: string; readonly gatewayCidr: string; readonly ready: Promise<void> }
     | undefined
 
   constructor(components: { readonly log: Logger }, options: BridgeTaskNetworksOptions) {
@@ -59,7 +58,10 @@ export class BridgeTaskNetworks implements TaskNetworks {
     this.#options = options
   }
 
-  /** Connects a task. Returns the path of its namespace. @throws RUNTIME_FAILED */
+  /**
+   * Connects a task and returns the path of its network namespace.
+   * @throws RUNTIME_FAILED
+   */
   async attach(taskId: string, networking: TaskNetworking): Promise<string> {
     if (networking.isEncrypted === true) throw cannotEncrypt(taskId)
     const prefix = networking.cidr.split('/')[1] ?? '32'
@@ -83,22 +85,22 @@ export class BridgeTaskNetworks implements TaskNetworks {
     return networkNamespacePath(taskId)
   }
 
-  /** Disconnects a task. Does nothing when it is not connected. */
+  /** Disconnects a task. Does nothing if it is not connected. */
   async detach(taskId: string): Promise<void> {
-    if (!(await isThere(taskId))) return
-    await undo(detachLines(taskId), `network of task ${taskId}`)
+    if (!(await hasTaskNetwork(taskId))) return
+    await runDeletions(detachLines(taskId), `network of task ${taskId}`)
   }
 
   /**
-   * Makes a bridge, a namespace and a veth pair under the names of `id`, and removes them: whether
-   * this host can network containers at all. What is there of these names goes first.
-   * @throws UNAVAILABLE (no `ip`), RUNTIME_FAILED with its words
+   * Tests whether this host supports container networking by creating and removing a bridge, a
+   * namespace and a veth pair named after `id`. Leftovers with those names are removed first.
+   * @throws UNAVAILABLE if `ip` is not installed, RUNTIME_FAILED with its error message
    */
   async probe(id: string): Promise<void> {
     const bridge = probeBridgeName(id)
     const peer = `peer name eth0 netns ${namespaceName(id)}`
     const clear = (): Promise<void> =>
-      undo([`link delete ${bridge}`, ...detachLines(id)], `network probe ${id}`)
+      runDeletions([`link delete ${bridge}`, ...detachLines(id)], `network probe ${id}`)
     await clear()
     try {
       await ip([
@@ -111,7 +113,7 @@ export class BridgeTaskNetworks implements TaskNetworks {
     }
   }
 
-  /** Removes bridge and table. */
+  /** Removes the bridge and the firewall table. */
   async dispose(): Promise<void> {
     const bridge = this.#bridge?.name ?? bridgeName(this.#options.nodeId())
     const { table } = kernelNames(bridge)
@@ -119,7 +121,7 @@ export class BridgeTaskNetworks implements TaskNetworks {
     await runCommand(['ip', 'link', 'delete', bridge])
     const script = `add table ip ${table}\ndelete table ip ${table}\n`
     await runNft(script).catch((error: unknown) => {
-      // Without nft there is no table either.
+      // If nft is not installed, the table was never created.
       if (isSwarmError(error, 'UNAVAILABLE')) return
       this.#log.warn({ err: error, table }, 'cannot remove an nftables table')
     })
@@ -127,18 +129,18 @@ export class BridgeTaskNetworks implements TaskNetworks {
 
   async #ensureBridge(bridge: string, gatewayCidr: string): Promise<void> {
     if (this.#bridge?.gatewayCidr !== gatewayCidr || this.#bridge.name !== bridge) {
-      const made = this.#makeBridge(bridge, gatewayCidr)
-      const entry = { name: bridge, gatewayCidr, made }
+      const ready = this.#createBridge(bridge, gatewayCidr)
+      const entry = { name: bridge, gatewayCidr, ready }
       this.#bridge = entry
-      // A failed attempt is not remembered: the cause may be gone at the next task.
-      made.catch(() => {
+      // Do not cache a failure: its cause may be gone when the next task starts.
+      ready.catch(() => {
         if (this.#bridge === entry) this.#bridge = undefined
       })
     }
-    await this.#bridge.made
+    await this.#bridge.ready
   }
 
-  async #makeBridge(bridge: string, gatewayCidr: string): Promise<void> {
+  async #createBridge(bridge: string, gatewayCidr: string): Promise<void> {
     try {
       const { code } = await runCommand(['ip', 'link', 'show', 'dev', bridge])
       const create = code === 0 ? [] : [`link add ${bridge} type bridge`]
@@ -146,16 +148,19 @@ export class BridgeTaskNetworks implements TaskNetworks {
       await ip([...create, address, `link set ${bridge} up`])
       await (this.#options.enableForwarding ?? enableForwarding)()
     } catch (cause) {
-      throw new SwarmError('RUNTIME_FAILED', `bridge ${bridge}: cannot make it`, { cause })
+      throw new SwarmError('RUNTIME_FAILED', `bridge ${bridge}: cannot be created`, { cause })
     }
-    await this.#makeTable(bridge, gatewayCidr)
+    await this.#createTable(bridge, gatewayCidr)
   }
 
-  /** Containers work without it, but reach nothing outside: worth a warning, not a failed task. */
-  async #makeTable(bridge: string, gatewayCidr: string): Promise<void> {
+  /**
+   * Without the table, containers still work but cannot reach outside addresses. A failure is
+   * therefore logged and does not fail the task.
+   */
+  async #createTable(bridge: string, gatewayCidr: string): Promise<void> {
     const { table } = kernelNames(bridge)
-    const inside = [...new Set([subnetOf(gatewayCidr), ...this.#options.addressPools()])]
-    const conditions = inside.map((pool) => `ip daddr != ${pool}`).join(' ')
+    const internalRanges = [...new Set([subnetOf(gatewayCidr), ...this.#options.addressPools()])]
+    const conditions = internalRanges.map((pool) => `ip daddr != ${pool}`).join(' ')
     const rule = `ip saddr ${subnetOf(gatewayCidr)} oifname != "${bridge}" ${conditions} masquerade`
     const script = `add table ip ${table}
 delete table ip ${table}
@@ -179,23 +184,23 @@ async function ip(lines: readonly string[], namespace?: string): Promise<void> {
   await runTool(['ip', ...where, '-batch', '-'], { input: `${lines.join('\n')}\n` })
 }
 
-/** Runs deletions; ignores what does not exist. */
-async function undo(lines: readonly string[], subject: string): Promise<void> {
+/** Runs delete commands, ignoring errors about objects that do not exist. */
+async function runDeletions(lines: readonly string[], subject: string): Promise<void> {
   const result = await runCommand(['ip', '-force', '-batch', '-'], { input: lines.join('\n') })
-  const faults = result.stderr
+  const errors = result.stderr
     .split('\n')
     .filter((line) => line !== '' && !/Cannot find device|No such file|^Command failed/.test(line))
-  if (faults.length === 0) return
-  throw new SwarmError('RUNTIME_FAILED', `${subject}: ${faults.join('; ')}`)
+  if (errors.length === 0) return
+  throw new SwarmError('RUNTIME_FAILED', `${subject}: ${errors.join('; ')}`)
 }
 
-/** Whether anything of a task's network exists: a look costs far less than a program. */
-async function isThere(taskId: string): Promise<boolean> {
+/** Whether the task's namespace or veth exists. Checking is far cheaper than running `ip`. */
+async function hasTaskNetwork(taskId: string): Promise<boolean> {
   if (existsSync(networkNamespacePath(taskId))) return true
   return (await readFile('/proc/net/dev', 'utf8')).includes(`${vethName(taskId)}:`)
 }
 
-/** The veth first: it vanishes at once. */
+/** Deletes the veth first, because that takes effect immediately. */
 function detachLines(taskId: string): string[] {
   return [`link delete ${vethName(taskId)}`, `netns delete ${namespaceName(taskId)}`]
 }

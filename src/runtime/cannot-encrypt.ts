@@ -1,11 +1,11 @@
-/** A node that can encrypt nothing runs no task that relies on it. */
+/** A node that cannot encrypt traffic must not run tasks that rely on encryption. */
 import { SwarmError } from '../base/errors.ts'
 
-/** What a task on an encrypted network is refused with where nothing can be encrypted. */
+/** Builds the error for a task that needs an encrypted network on such a node. */
 export function cannotEncrypt(taskId: string): SwarmError {
-  const what = 'is on an encrypted network, and this node cannot encrypt'
+  const problem = 'is on an encrypted network, but this node cannot encrypt traffic'
   return new SwarmError(
     'FAILED_PRECONDITION',
-    `task ${taskId}: ${what}; run skein doctor here to see why`,
+    `task ${taskId}: ${problem}; run skein doctor on this node to see why`,
   )
 }

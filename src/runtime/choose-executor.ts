@@ -1,8 +1,11 @@
 /**
- * How this node runs tasks: the best way that passed a real test, and why not a better one.
- * containers (crun, runc) → processes with a root directory of their own → the same from copied
- * files → none. Processes have most rights of their user, root mostly, so they take an operator's
- * word (`--isolation`). The first release asked nobody: what it ran so goes on, and is restarted.
+ * Chooses the best executor that passes a real test on this node, and records why better ones were
+ * rejected. In order of preference: containers (crun, runc), processes with their own root
+ * directory, processes in a copied root directory, none.
+ *
+ * Plain processes keep most privileges of their user, usually root, so the operator must opt in
+ * with `--isolation`. Release 0.1.0 did not require that, so tasks that it ran as processes keep
+ * running and are restarted.
  */
 import { join } from 'node:path'
 import type { Clock } from '../base/clock.ts'
@@ -23,46 +26,46 @@ import { tryScopes } from './shared/task-scope.ts'
 import { ProcessExecutor } from './process/process-executor.ts'
 import type { ProcessOptions, ProcessTools } from './process/process-executor.ts'
 
-/** What choosing needs. */
 interface ChooseComponents {
   readonly clock: Clock
   readonly random: Random
   readonly log: Logger
   readonly copyLayers: LayerCopier
-  /** How containers are connected; default: by `bridge-task-networks.ts`. */
+  /** Connects containers to the network. Defaults to `bridge-task-networks.ts`. */
   readonly networks?: TaskNetworks
 }
 
-/** The weakest separation of tasks that a node accepts, strongest first. */
+/** The weakest task isolation that a node accepts. The values are listed strongest first. */
 type IsolationLevel = 'container' | 'chroot' | 'copy'
 
-/** A level that takes an operator's word. */
+/** A level that the operator must opt in to. */
 type WeakIsolation = Exclude<IsolationLevel, 'container'>
 
-/** What is wanted and where. */
 export interface ChooseOptions {
   readonly dataDirectory: string
-  readonly swarm: SwarmFacts
-  /** This node's API; see `shared/mounts.ts`. */
+  readonly swarm: SwarmSettings
+  /** This node's API socket; see `shared/mounts.ts`. */
   readonly apiSocket?: MountPlace['apiSocket']
-  /** Absent: `container`, unless tasks ran here without one before. */
+  /** Defaults to `container`, unless this node has previously run tasks without a container. */
   readonly isolation?: IsolationLevel | undefined
-  /** As in `oci-executor.ts`; processes without a container keep what their user may do. */
+  /** See `oci-executor.ts`. Processes without a container keep their user's privileges. */
   readonly noNewPrivileges?: boolean | undefined
-  /** `auto`: the best that works; `process`: no containers even if they would work. */
+  /** `auto` picks the best executor that works; `process` skips containers even if they work. */
   readonly wanted?: 'auto' | 'process'
 }
 
-/** What is asked of the swarm when a task starts; the choice is made before there is one. */
-export interface SwarmFacts {
+/**
+ * Swarm settings that are read when a task starts. The executor is chosen before a swarm exists.
+ */
+export interface SwarmSettings {
   nodeId(): string
   /** The cluster's address pools; see `bridge-task-networks.ts`. */
   addressPools(): readonly string[]
 }
 
 /**
- * Tests what this host can do and makes the executor. Where nothing works, its name is `none`, and
- * it refuses tasks with the reasons.
+ * Probes the host and creates the executor. If nothing works, the executor is named `none` and
+ * rejects tasks with the reasons.
  */
 export async function chooseExecutor(
   components: ChooseComponents,
@@ -71,10 +74,11 @@ export async function chooseExecutor(
   const { dataDirectory, swarm, noNewPrivileges, apiSocket } = options
   const scopes = await tryScopes(newIdentifier(components.random))
   const hasScopes = scopes === true
-  const lacks = typeof scopes === 'string' ? [`no scopes of systemd: ${scopes}`] : []
-  const refusals: string[] = []
+  const limitations =
+    typeof scopes === 'string' ? [`systemd scopes are unavailable: ${scopes}`] : []
+  const rejections: string[] = []
   if (options.wanted === 'process') {
-    refusals.push(...lacks, 'containers: disabled by configuration')
+    rejections.push(...limitations, 'containers: disabled by configuration')
   } else {
     const network =
       components.networks ??
@@ -84,26 +88,26 @@ export async function chooseExecutor(
       })
     const found = await probeRuntimes(
       { ...components, network },
-      { dataDirectory, apiSocket, noNewPrivileges, hasScopes, lacks },
+      { dataDirectory, apiSocket, noNewPrivileges, hasScopes, lacks: limitations },
     )
     if (found.executor !== undefined) return found.executor
-    refusals.push(...found.refusals)
+    rejections.push(...found.refusals)
   }
-  return chooseProcessExecutor(components, { ...options, hasScopes }, refusals)
+  return chooseProcessExecutor(components, { ...options, hasScopes }, rejections)
 }
 
 async function chooseProcessExecutor(
   components: ChooseComponents,
   options: ChooseOptions & { readonly hasScopes: boolean },
-  refusals: string[],
+  rejections: string[],
 ): Promise<Executor> {
   const { dataDirectory, isolation, hasScopes } = options
-  const goesOn = isolation === undefined && (await ranProcesses(dataDirectory))
-  const accepted: readonly IsolationLevel[] = goesOn
+  const isGrandfathered = isolation === undefined && (await ranProcesses(dataDirectory))
+  const accepted: readonly IsolationLevel[] = isGrandfathered
     ? ['chroot']
     : ACCEPTED[isolation ?? 'container']
   const tools = findTools()
-  const make = (mode: ProcessOptions['mode'], needs?: WeakIsolation): ProcessExecutor => {
+  const createExecutor = (mode: ProcessOptions['mode'], needs?: WeakIsolation): ProcessExecutor => {
     const volumesDirectory = join(dataDirectory, 'volumes')
     return new ProcessExecutor(components, {
       mode,
@@ -112,26 +116,26 @@ async function chooseProcessExecutor(
       apiSocket: options.apiSocket,
       hasScopes,
       needs,
-      reason: refusals.join('; '),
+      reason: rejections.join('; '),
     })
   }
-  for (const [mode, level] of waysHere()) {
+  for (const [mode, level] of availableModes()) {
     const missing = missingTool(mode, tools)
     if (missing !== undefined) {
-      refusals.push(`${mode}: ${missing} is not installed`)
+      rejections.push(`${mode}: ${missing} is not installed`)
       continue
     }
-    const executor = make(mode, goesOn ? level : undefined)
+    const executor = createExecutor(mode, isGrandfathered ? level : undefined)
     try {
       await runProbe(executor, components.random, dataDirectory)
     } catch (error) {
-      components.log.debug({ err: error, mode }, 'processes cannot have a root of their own')
-      refusals.push(`${mode}: ${refusalText(error)}`)
+      components.log.debug({ err: error, mode }, 'cannot give processes their own root directory')
+      rejections.push(`${mode}: ${refusalText(error)}`)
       continue
     }
-    return accepted.includes(level) ? executor : make('none', level)
+    return accepted.includes(level) ? executor : createExecutor('none', level)
   }
-  return make('none')
+  return createExecutor('none')
 }
 
 const ACCEPTED: Readonly<Record<IsolationLevel, readonly IsolationLevel[]>> = {
@@ -140,8 +144,11 @@ const ACCEPTED: Readonly<Record<IsolationLevel, readonly IsolationLevel[]>> = {
   copy: ['chroot', 'copy'],
 }
 
-/** Ways to run a task without a container, strongest first, and the level that allows each. */
-function waysHere(): readonly (readonly [ProcessMode, WeakIsolation])[] {
+/**
+ * Lists the modes that run a task without a container, strongest first, each with the isolation
+ * level that allows it.
+ */
+function availableModes(): readonly (readonly [ProcessMode, WeakIsolation])[] {
   const isRoot = process.getuid?.() === 0
   return [
     [isRoot ? 'chroot' : 'user-chroot', 'chroot'],
@@ -149,7 +156,7 @@ function waysHere(): readonly (readonly [ProcessMode, WeakIsolation])[] {
   ]
 }
 
-/** Whether a task of this node ran without a container, as far as its directories tell. */
+/** Whether the task directories show that this node has run a task without a container. */
 async function ranProcesses(dataDirectory: string): Promise<boolean> {
   const directories = new TaskDirectories(dataDirectory)
   const { records } = await directories.list()

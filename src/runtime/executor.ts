@@ -1,10 +1,10 @@
 /**
- * Executors: how this node runs a task. The agent (`agent.ts`) decides *what* should run; an
- * executor knows *how*. The task directory on disk is the truth: an executor keeps nothing in
- * memory that it cannot read again after SIGKILL of the daemon.
+ * The executor interface. The agent (`agent/agent.ts`) decides *what* should run, and an executor
+ * knows *how* to run it. The task directory is the source of truth: an executor keeps nothing in
+ * memory that it cannot read back after the daemon is killed with SIGKILL.
  */
 import type { ReadyImage } from '../image/ports.ts'
-import type { LocalSettings } from './standalone-container.ts'
+import type { StandaloneSettings } from './standalone-container.ts'
 import type { NodeDescription } from '../store/tables/nodes.ts'
 import type { Task, TaskStatus } from '../store/tables/tasks.ts'
 import type { Readiness } from './health/readiness.ts'
@@ -14,103 +14,106 @@ import type { TaskWork } from './operations/task-operations.ts'
 export interface TaskPlan {
   readonly task: Task
   readonly image: ReadyImage
-  /** `<data>/tasks/<task id>`, existing and empty but for what the agent wrote. */
+  /** `<data>/tasks/<task id>`. It exists and contains only the agent's own files. */
   readonly directory: string
   /** Templates such as `{{.Task.Slot}}` are already filled in. */
   readonly hostname: string
   readonly env: readonly string[]
-  /** Its secrets and configs; absent: none. */
-  readonly files?: readonly GivenFile[]
+  /** The task's secrets and configs, if any. */
+  readonly files?: readonly InjectedFile[]
   readonly networking?: TaskNetworking | undefined
-  /** How one knows that it is ready; absent: by having started. */
+  /** How to detect that the task is ready. By default it is ready as soon as it has started. */
   readonly readiness?: Readiness | undefined
-  /** Of a container of this node alone, whose files stay when it has ended. Absent: a task's. */
-  readonly local?: LocalSettings
-  /** Absent: a container has all of them for itself. */
+  /** Set only for a standalone container, whose files are kept after it exits. */
+  readonly local?: StandaloneSettings
+  /** Namespaces to join. By default a container gets its own. */
   readonly namespaces?: SharedNamespaces
 }
 
 /**
- * Namespaces that are there before a container and stay after it, by their paths; empty: the
- * node's. `network` alone is never empty: for the node's there is the network `host`.
+ * Paths of existing namespaces that a container joins and that outlive it. An empty path means the
+ * host's namespace. `network` is never empty, because the `host` network serves that purpose.
  */
 export type SharedNamespaces = {
   readonly [kind in 'network' | 'pid' | 'ipc' | 'uts' | 'cgroup']?: string
 }
 
-/** A file that a container finds, read-only. */
-export interface GivenFile {
-  /** Absolute, in the container. */
+/** A secret or config file that is mounted read-only into a container. */
+export interface InjectedFile {
+  /** Absolute path inside the container. */
   readonly path: string
   readonly uid: number
   readonly gid: number
   readonly mode: number
   readonly content: Uint8Array
-  /** Never to be written to a disk. */
+  /** A secret must never be written to disk. */
   readonly isSecret: boolean
 }
 
-/** The container's place on its node's bridge. */
+/** A container's attachment to its node's bridge. */
 export interface TaskNetworking {
-  /** `10.1.2.3/24` */
+  /** For example, `10.1.2.3/24`. */
   readonly cidr: string
   readonly gateway: string
   /** Bridge device on the host. */
   readonly bridge: string
   readonly nameservers: readonly string[]
-  /** Largest packet that its networks want; absent: the node's. */
+  /** The MTU that the task's networks require. Defaults to the node's MTU. */
   readonly mtu?: number
-  /** Whether one of its networks has IPv6. */
+  /** Whether any of the task's networks has IPv6. */
   readonly hasIpv6?: boolean
-  /** Whether one of its networks is encrypted. */
+  /** Whether any of the task's networks is encrypted. */
   readonly isEncrypted?: boolean
-  /** Devices with an address of their own: eth1, eth2, … */
+  /** Additional interfaces with their own addresses: eth1, eth2, … */
   readonly extras?: readonly ExtraInterface[]
 }
 
-/** A device of a macvlan or ipvlan network. */
+/** An interface on a macvlan or ipvlan network. */
 export interface ExtraInterface {
   readonly kind: 'macvlan' | 'ipvlan'
-  /** Name of the host's device below it. */
+  /** Name of the parent device on the host. */
   readonly parent: string
   readonly mode?: string
-  /** Default: the parent's. */
+  /** Defaults to the parent's MTU. */
   readonly mtu?: number
-  /** `192.168.7.20/24` */
+  /** For example, `192.168.7.20/24`. */
   readonly cidr: string
 }
 
 /**
- * Connects tasks to the network. Implemented by `bridge-task-networks.ts`, and by `node/` with a
- * kernel.
+ * Connects tasks to the network. Implemented by `bridge-task-networks.ts` and, on top of the kernel
+ * data plane, by `daemon/`.
  */
 export interface TaskNetworks {
-  /** Connects a task. Returns the path of its namespace. @throws RUNTIME_FAILED */
+  /**
+   * Connects a task and returns the path of its network namespace.
+   * @throws RUNTIME_FAILED
+   */
   attach(taskId: string, networking: TaskNetworking): Promise<string>
   /** Disconnects a task. Idempotent. */
   detach(taskId: string): Promise<void>
-  /** Whether this host can connect tasks at all: tries it under names of `id`. @throws */
+  /** Throws unless this host can connect tasks. The test uses devices named after `id`. */
   probe(id: string): Promise<void>
-  /** Removes what all tasks shared: bridge, firewall table. */
+  /** Removes the resources that all tasks share: the bridge and the firewall table. */
   dispose(): Promise<void>
 }
 
 /** How a task ended. */
 export interface TaskExit {
-  /** 0–255; over 128 is a signal. Undefined: nothing was there to record it. */
+  /** 0–255, where values above 128 mean a signal. Undefined if the exit was not recorded. */
   readonly exitCode: number | undefined
   readonly outOfMemory: boolean
-  /** The node went down with it: the machine, or the container that is the node. */
+  /** The task ended because its node (a machine, or a container acting as one) went down. */
   readonly isNodesEnd?: boolean
 }
 
-/** What one health check said. */
+/** The result of one health check. */
 export interface CheckResult {
-  /** 0: well. Undefined: it was killed, or could not be run. */
+  /** 0 means healthy. Undefined if the check was killed or could not be run. */
   readonly exitCode: number | undefined
-  /** What it printed, cut to 4096 bytes, or why it has no exit code. */
+  /** The check's output, truncated to 4096 bytes, or the reason why it has no exit code. */
   readonly output: string
-  /** Whether its process is gone by now: always, but for one that cannot be killed. */
+  /** Whether the check's process has exited. False only if it could not be killed. */
   isGone(): boolean
 }
 
@@ -121,60 +124,64 @@ export type TaskPresence =
   | { readonly state: 'running'; readonly pid: number; readonly ports?: TaskStatus['ports'] }
   | { readonly state: 'exited'; readonly exit: TaskExit }
 
-/** How much a task may use. */
+/** A task's resource limits. */
 export interface TaskLimits {
   readonly resources: Task['spec']['Resources']
-  readonly kernel: LocalSettings['limits']
+  readonly kernel: StandaloneSettings['limits']
 }
 
-/** Runs tasks one way. Implemented by `oci/` (crun or runc) and `process/`. */
+/** Runs tasks. Implemented by `oci/` (crun or runc) and `process/`. */
 export interface Executor {
   readonly name: string
-  /** `container`, `process`: what separates a task from its host. */
+  /** How tasks are isolated from the host: `container` or `process`. */
   readonly isolation: string
-  /** Whether tasks have an address of their own on this node's bridge. */
+  /** Whether tasks get their own address on this node's bridge. */
   readonly hasNetwork: boolean
-  /** Why this executor and not a better one, for `info` and `node inspect`. */
+  /** Why no better executor was chosen. Shown by `info` and `node inspect`. */
   readonly reason: string
   /** Whether the files of a running task can change (`memory-files.ts`). */
   readonly canReload: boolean
-  /** What people can do with tasks that run. */
-  readonly work: TaskWork
-  /** As in `NodeDescription`. */
+  /** User operations on running tasks, such as exec, attach and pause. */
+  readonly operations: TaskWork
+  /** See `NodeDescription`. */
   readonly needs?: NodeDescription['executor']['needs']
-  /** Mounts, namespaces, config: everything up to but not including the user's process. */
+  /** Sets up mounts, namespaces and configuration without starting the user's process. */
   prepare(plan: TaskPlan, options: { readonly signal: AbortSignal }): Promise<void>
-  /** Starts the user's process. @throws RUNTIME_FAILED with the runtime's own words */
+  /**
+   * Starts the user's process.
+   * @throws RUNTIME_FAILED with the runtime's error message
+   */
   start(plan: TaskPlan): Promise<{ readonly pid: number; readonly ports?: TaskStatus['ports'] }>
   /**
-   * Runs the plan's health check beside the running task: in its namespaces and cgroup, as its
-   * user, in its directory and environment. Never throws: what cannot be run has failed. Not to be
-   * called again before the last one is gone.
+   * Runs the plan's health check with the running task's namespaces, cgroup, user, working
+   * directory and environment. Never throws: a check that cannot be run counts as failed. Must not
+   * be called again until the previous check's process has exited.
    */
   check(
     directory: string,
     options: { readonly timeoutMs: number; readonly signal: AbortSignal },
   ): Promise<CheckResult>
-  /** Gives a running task other limits. Absent: they hold from its next start on. */
+  /** Updates a running task's limits. Without this method, new limits apply from the next start. */
   limit?(directory: string, limits: TaskLimits): Promise<void>
-  /** What is true now; used to adopt tasks after a restart. */
+  /** Returns the task's current state. Used to adopt tasks after a daemon restart. */
   inspect(directory: string): Promise<TaskPresence>
-  /** Resolves when the task has ended. Many may wait. */
+  /** Resolves when the task has exited. Supports concurrent callers. */
   wait(directory: string, options: { readonly signal: AbortSignal }): Promise<TaskExit>
-  /** Sends the stop signal, then SIGKILL after the grace period. Resolves when it has ended. */
+  /** Sends the stop signal, then SIGKILL after the grace period. Resolves once the task exits. */
   stop(
     directory: string,
     options: { readonly signalName: string; readonly graceMs: number },
   ): Promise<void>
   /**
-   * Frees what an ended task still holds of the node (mounts, network, cgroup); its log and exit
-   * stay readable. Its address may be used again when this resolves. Idempotent.
+   * Frees an exited task's mounts, network and cgroup. Its log and exit status remain readable. Its
+   * address can be reused once this resolves. Idempotent.
    */
   release(directory: string): Promise<void>
-  /** Kills what runs, releases, and deletes the directory. Idempotent. */
+  /** Kills the task if it is running, releases it and deletes its directory. Idempotent. */
   remove(directory: string): Promise<void>
   /**
-   * Removes what all tasks shared (bridge, firewall table). Only when no task is left. Idempotent.
+   * Removes the resources that all tasks share (the bridge and the firewall table). Call it only
+   * when no task is left. Idempotent.
    */
   dispose(): Promise<void>
 }

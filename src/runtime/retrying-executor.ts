@@ -87,8 +87,8 @@ class RetryingExecutor implements Executor, AsyncDisposable {
     return this.#chosen.canReload
   }
 
-  get work(): Executor['work'] {
-    return this.#chosen.work
+  get operations(): Executor['operations'] {
+    return this.#chosen.operations
   }
 
   get reason(): string {

@@ -1,7 +1,7 @@
 /**
- * Containers of one node alone (`docker run`), as the API asks for them and the agent runs them:
- * tasks without a service. They are described by the same specs (`spec.ts`) and what a service
- * cannot have, and never stand in the replicated store.
+ * Standalone containers (`docker run`), as the API requests them and the agent runs them. They are
+ * tasks without a service: they use the same specs (`spec.ts`) plus settings that services do not
+ * support, and they are never written to the replicated store.
  */
 import type {
   AttachedContainer,
@@ -11,121 +11,120 @@ import type {
 import type { PlainRecord } from '../store/plain-value.ts'
 import type { TaskSpec } from '../store/specs/spec.ts'
 
-/** A device of the node that a container may use. */
-export interface DeviceWish {
-  /** On the node; a directory stands for the devices in it. */
+/** A host device that a container may use. */
+export interface DeviceMapping {
+  /** Path on the host. A directory selects all the devices in it. */
   readonly source: string
-  /** In the container. */
+  /** Path in the container. */
   readonly target: string
-  /** `rwm`: read, write, make. */
+  /** Any combination of `r` (read), `w` (write) and `m` (mknod). */
   readonly access: string
 }
 
-/** Limits that the kernel knows and services do not have. Absent: the kernel's default. */
+/** Kernel limits that services do not support. Unset limits keep the kernel's default. */
 export interface KernelLimits {
   readonly cpuShares?: number | undefined
-  /** Microseconds. */
+  /** In microseconds. */
   readonly cpuPeriod?: number | undefined
   readonly cpuQuota?: number | undefined
-  /** `0-3,5` */
+  /** A CPU list, such as `0-3,5`. */
   readonly cpus?: string | undefined
   readonly memoryNodes?: string | undefined
-  /** Bytes of memory and swap together; -1: no limit. */
+  /** Limit on memory plus swap, in bytes; -1 means unlimited. */
   readonly memoryAndSwap?: number | undefined
   /** 0 to 100. */
   readonly swappiness?: number | undefined
   readonly blockWeight?: number | undefined
 }
 
-/** Whose namespace a container shares: its node's, or that of the container with this id. */
+/** The owner of a namespace that a container shares: the host, or the container with this ID. */
 export type SharedNamespace = 'host' | { readonly container: string }
 
-/** What a container of one node can have beyond a service's. */
-export interface LocalSettings {
+/** Settings that are available to standalone containers but not to services. */
+export interface StandaloneSettings {
   readonly isPrivileged?: boolean | undefined
-  readonly devices?: readonly DeviceWish[] | undefined
-  /** `c 1:3 rwm`, as cgroups have them. */
+  readonly devices?: readonly DeviceMapping[] | undefined
+  /** Device cgroup rules, such as `c 1:3 rwm`. */
   readonly deviceRules?: readonly string[] | undefined
-  /** The first client that ends its input ends the program's. */
+  /** Close the container's stdin as soon as a client closes its own. */
   readonly endsInput?: boolean | undefined
-  /** Bytes of /dev/shm. */
+  /** Size of /dev/shm in bytes. */
   readonly shmBytes?: number | undefined
   readonly limits?: KernelLimits | undefined
-  /** Absent: one of its own. */
+  /** The PID namespace to share. By default the container gets its own. */
   readonly processes?: SharedNamespace | undefined
   readonly ipc?: SharedNamespace | undefined
   readonly hasHostName?: boolean | undefined
   readonly hasHostCgroups?: boolean | undefined
-  /** In place of the usual ones. */
+  /** Replaces the default list. */
   readonly maskedPaths?: readonly string[] | undefined
   readonly readonlyPaths?: readonly string[] | undefined
   readonly annotations?: Readonly<Record<string, string>> | undefined
 }
 
-/** How a container is connected. */
-export type NetworkWish =
+/** A container's network mode. */
+export type ContainerNetworkMode =
   | { readonly type: 'none' }
   | { readonly type: 'host' }
-  /** With all that another one has. */
+  /** Shares the network stack of another container. */
   | { readonly type: 'container'; readonly reference: string }
   | {
       readonly type: 'networks'
       readonly endpoints: readonly EndpointRequest[]
       readonly ports: readonly HostPortRequest[]
-      /** Ports that the image exposes get free ones of the host. */
+      /** Publish the image's exposed ports on free host ports. */
       readonly publishesAll: boolean
     }
 
-/** When a container that ended is started again, in Docker's words. */
-export interface RestartWish {
+/** Docker's restart policy for a container. */
+export interface ContainerRestartPolicy {
   readonly name: 'no' | 'always' | 'unless-stopped' | 'on-failure'
-  /** Of `on-failure`; 0: no limit. */
+  /** Maximum number of retries for `on-failure`; 0 means unlimited. */
   readonly attemptsMax: number
 }
 
-/** What a container is made from. */
-export interface ContainerWish {
-  /** Empty: one is invented. */
+export interface ContainerCreateRequest {
+  /** If empty, a name is generated. */
   readonly name: string
   readonly spec: TaskSpec
-  readonly local: LocalSettings
-  readonly network: NetworkWish
-  readonly restart: RestartWish
-  /** Goes when it ends, with its volumes that have no name. */
+  readonly local: StandaloneSettings
+  readonly network: ContainerNetworkMode
+  readonly restart: ContainerRestartPolicy
+  /** Remove the container and its anonymous volumes when it exits (`--rm`). */
   readonly isBrief: boolean
-  /** Containers whose mounts it has too: `NAME` or `NAME:ro`. */
+  /** Containers whose mounts this one inherits, as `NAME` or `NAME:ro`. */
   readonly volumesFrom: readonly string[]
-  /** `Config` and `HostConfig` as the client gave them, for `inspect`. */
+  /** `Config` and `HostConfig` as the client sent them, for `inspect`. */
   readonly asked: { readonly config: PlainRecord; readonly hostConfig: PlainRecord }
 }
 
-/** A container's life, in Docker's words. */
+/** A container's state, as Docker names it. */
 export type ContainerStatus = 'created' | 'running' | 'restarting' | 'exited' | 'removing'
 
-/** What is known of a container of one node beyond its task. */
-export interface LocalContainerFacts extends Omit<ContainerWish, 'name' | 'spec'> {
+/** The state of a standalone container that its task does not cover. */
+export interface StandaloneContainerState extends Omit<ContainerCreateRequest, 'name' | 'spec'> {
   readonly status: ContainerStatus
-  /** RFC 3339; absent: never. */
+  /** RFC 3339 timestamp; undefined if the container has never started. */
   readonly startedAt?: string | undefined
   readonly finishedAt?: string | undefined
-  /** By its policy, since a user started it. */
+  /** Number of restarts by the restart policy since a user last started the container. */
   readonly restartCount: number
-  /** Docker's id of the image that it was made from. */
+  /** Docker's ID of the image that the container was created from. */
   readonly imageId: string
   readonly image: ImageDefaults
-  /** What it runs, with the image's defaults. */
+  /** The command line, with the image's defaults applied. */
   readonly command: readonly string[]
-  /** Of the last run; 0 while it runs. */
+  /** Exit code of the last run; 0 while the container is running. */
   readonly exitCode: number
-  /** Ended for lack of memory. */
+  /** Whether the container was killed for running out of memory. */
   readonly isOutOfMemory: boolean
-  /** Names of the networks that it asks for, by their ids. */
+  /** Names of the requested networks, keyed by network ID. */
   readonly networkNames: Readonly<Record<string, string>>
-  /** Its networks and ports while it is on some. */
+  /** The container's networks and ports while it is attached. */
   readonly place?: AttachedContainer | undefined
 }
 
-/** What an image says of its containers, as far as clients are shown it. */
+/** The parts of an image's configuration that are shown to clients. */
 export interface ImageDefaults {
   readonly env: readonly string[]
   readonly entrypoint: readonly string[]
@@ -135,45 +134,56 @@ export interface ImageDefaults {
   readonly exposedPorts: readonly string[]
 }
 
-/** What happened to a container, in Docker's words. */
+/** A container event, in Docker's format. */
 export interface ContainerEvent {
   readonly id: string
   /** `create`, `start`, `die`, `health_status: healthy`, `rename`, `update`, `destroy`. */
   readonly action: string
-  /** Its labels, image and name, and what belongs to the event. */
+  /** The container's labels, image and name, plus attributes specific to the event. */
   readonly attributes: Readonly<Record<string, string>>
 }
 
-/** How a container is to end. */
-export interface StopWish {
-  /** Absent: its own. */
+export interface StopOptions {
+  /** Defaults to the container's stop signal. */
   readonly signalName?: string | undefined
-  /** Until SIGKILL; Infinity: for ever. Absent: its own. */
+  /** Time until SIGKILL, or Infinity to wait forever. Defaults to the container's stop timeout. */
   readonly graceMs?: number | undefined
 }
 
-/** What `update` changes of a container. */
+/** The settings that `update` can change. */
 export interface ContainerChanges {
-  readonly restart?: RestartWish | undefined
+  readonly restart?: ContainerRestartPolicy | undefined
   readonly resources?: TaskSpec['Resources']
   readonly limits?: KernelLimits
-  /** Members of `HostConfig` as the client gave them. */
+  /** Fields of `HostConfig` as the client sent them. */
   readonly asked?: PlainRecord
 }
 
 /**
- * The lives of this node's own containers, by their whole ids. Containers of tasks live as their
- * service says. Implemented by `containers/standalone/`.
+ * Manages the lifecycle of this node's standalone containers, identified by their full IDs. Task
+ * containers are managed by their service instead. Implemented by `containers/standalone/`.
  */
-export interface ContainerLives {
-  /** @returns its id. @throws NOT_FOUND no such image, ALREADY_EXISTS, INVALID_ARGUMENT */
-  create(wish: ContainerWish, options: { readonly signal: AbortSignal }): Promise<string>
-  /** Resolves when its process runs; false: it did already. @throws RUNTIME_FAILED … */
+export interface ContainerLifecycle {
+  /**
+   * @returns the container's ID
+   * @throws NOT_FOUND if the image does not exist, ALREADY_EXISTS, INVALID_ARGUMENT
+   */
+  create(
+    request: ContainerCreateRequest,
+    options: { readonly signal: AbortSignal },
+  ): Promise<string>
+  /**
+   * Resolves once the container's process is running. Returns false if it was already running.
+   * @throws RUNTIME_FAILED, among others
+   */
   start(id: string): Promise<boolean>
-  /** Resolves when it has ended; false: it had already. No policy starts it again. */
-  stop(id: string, wish?: StopWish): Promise<boolean>
-  restart(id: string, wish?: StopWish): Promise<void>
-  /** @throws FAILED_PRECONDITION it runs, and `isForced` is false */
+  /**
+   * Resolves once the container has exited. Returns false if it had already exited. The restart
+   * policy does not start it again.
+   */
+  stop(id: string, options?: StopOptions): Promise<boolean>
+  restart(id: string, options?: StopOptions): Promise<void>
+  /** @throws FAILED_PRECONDITION if the container is running and `isForced` is false */
   remove(
     id: string,
     options: { readonly isForced: boolean; readonly withVolumes: boolean },
@@ -182,12 +192,16 @@ export interface ContainerLives {
   rename(id: string, name: string): Promise<void>
   /** @throws INVALID_ARGUMENT */
   update(id: string, changes: ContainerChanges): Promise<void>
-  /** Puts it on one more network, from its next start on if it does not run. @throws NOT_FOUND … */
+  /**
+   * Connects the container to another network. For a stopped container, this takes effect at the
+   * next start.
+   * @throws NOT_FOUND, among others
+   */
   connect(id: string, endpoint: EndpointRequest): Promise<void>
   /** @throws NOT_FOUND */
   disconnect(id: string, networkId: string): Promise<void>
-  /** Calls `listener` when something of a container has changed; returns the undo. */
+  /** Calls `listener` whenever a container changes. Returns a function that unsubscribes. */
   onChange(listener: (id: string) => void): () => void
-  /** Calls `listener` with each event; returns the undo. */
+  /** Calls `listener` with each event. Returns a function that unsubscribes. */
   onEvent(listener: (event: ContainerEvent) => void): () => void
 }

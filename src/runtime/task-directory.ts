@@ -1,10 +1,10 @@
 /**
- * The tasks of this node on disk: `<data>/tasks/<task id>/task.json` beside the executor's files
- * (`task-files.ts`). This is the truth about what runs here; memory and store are read from it and
- * from the replica again after a crash.
+ * Stores this node's tasks on disk, in `<data>/tasks/<task id>/task.json` next to the executor's
+ * files (`task-files.ts`). These records are the source of truth for what runs on the node. After a
+ * crash, the agent rebuilds its state from them and from the replica.
  *
- * `seenIndex` guards against a replica that is behind: after a restart the store may not yet know a
- * task that it knew before. A task is taken for removed only when the store is at least as new as
+ * `seenIndex` guards against a stale replica: after a restart, the store may not yet contain a task
+ * that it contained before. A task is considered removed only when the store is at least as new as
  * the record.
  */
 import { mkdir, readdir, rm } from 'node:fs/promises'
@@ -15,30 +15,30 @@ import type { Readiness } from './health/readiness.ts'
 import { readJsonFile, writeJsonFile } from '../base/json-file.ts'
 import type { TaskNetworking } from './executor.ts'
 
-/** Version of the record; another version is not read. */
+/** Version of the record format. Records of any other version are treated as unreadable. */
 const RECORD_VERSION = 1
 
-/** What the agent keeps of one task. */
+/** The agent's persistent state for one task. */
 export interface TaskRecord {
-  /** As last seen in the store, or as made here by a local restart. */
+  /** The task as last seen in the store, or as created by a local restart. */
   readonly task: Task
-  /** `local`: made by this node's restart; the store does not know it yet, as far as we know. */
+  /** `local` means that a local restart created the task and it has not been seen in the store. */
   readonly origin: 'store' | 'local'
-  /** The store's index when this was written. */
+  /** The store's index when this record was written. */
   readonly seenIndex: number
-  /** What this node observed last. */
+  /** The status that this node last observed. */
   readonly status: TaskStatus
-  /** Of a local task: how its predecessor ended, to be reported with it. */
+  /** For a local task, its predecessor's final status, which is reported together with it. */
   readonly predecessorStatus?: TaskStatus
-  /** Of a local task: nanoseconds before it may run. */
+  /** For a local task, the restart delay in nanoseconds. */
   readonly delayNs?: number
-  /** The delay comes before it is prepared: its predecessor never ran. */
+  /** Wait for the delay before preparing the task, because its predecessor never ran. */
   readonly isDelayedFirst?: boolean
-  /** What the image wants as stop signal; known once the task was planned. */
+  /** The image's stop signal. Set once the task has been planned. */
   readonly imageStopSignal?: string
-  /** How one knows that it is ready; known once the task was planned. */
+  /** How to detect that the task is ready. Set once the task has been planned. */
   readonly readiness?: Readiness
-  /** Kept so that a boot without any peer has it. */
+  /** Stored so that it is available when the node boots without reaching any peer. */
   readonly networking?: TaskNetworking
 }
 
@@ -50,26 +50,25 @@ export class TaskDirectories {
     this.#root = join(dataDirectory, 'tasks')
   }
 
-  /** The directory of a task. */
   path(taskId: string): string {
     return join(this.#root, taskId)
   }
 
-  /** Replaces a record; makes the directory when it is new. */
+  /** Writes or replaces a record, creating its directory if necessary. */
   async write(record: TaskRecord): Promise<void> {
     const directory = this.path(record.task.id)
     await mkdir(directory, { recursive: true, mode: 0o700 })
     const path = join(directory, 'task.json')
     const content = { version: RECORD_VERSION, ...record }
-    // Without a leader, only this record keeps a task that ended from running again after a reboot.
+    // Without a leader, only this record stops a finished task from running again after a reboot.
     const hasEnded = record.status.state === 'complete' || record.status.state === 'failed'
     if (hasEnded) await writeFileDurably(path, Buffer.from(JSON.stringify(content)))
     else await writeJsonFile(path, content)
   }
 
   /**
-   * All records. `unreadable` are directories whose record is torn; nothing is known of them but
-   * their id, which is their name.
+   * Reads all records. `unreadable` lists the directories with a corrupt record; all that is known
+   * about those tasks is their ID, which is the directory's name.
    */
   async list(): Promise<{ readonly records: TaskRecord[]; readonly unreadable: string[] }> {
     await mkdir(this.#root, { recursive: true, mode: 0o700 })
@@ -83,13 +82,13 @@ export class TaskDirectories {
     return { records, unreadable }
   }
 
-  /** Deletes what the executor left of a directory. */
+  /** Deletes whatever the executor left in a task's directory. */
   async delete(taskId: string): Promise<void> {
     await rm(this.path(taskId), { recursive: true, force: true })
   }
 }
 
-/** Only this module writes the file; a version and the members that all depend on are checked. */
+/** Checks only the version and the essential fields, because only this module writes the file. */
 function decodeRecord(value: unknown): TaskRecord | undefined {
   if (typeof value !== 'object' || value === null) return undefined
   if (!('version' in value) || value.version !== RECORD_VERSION) return undefined

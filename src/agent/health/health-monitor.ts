@@ -16,8 +16,8 @@ import type { HealthCheck } from '../../runtime/health/health-check.ts'
 import { HealthState } from './health-state.ts'
 import { isServed, missingPorts } from './listening.ts'
 import type { OpenPortReader } from './listening.ts'
-import { wishText } from '../../runtime/health/readiness.ts'
-import type { ListenWish, Readiness, ServedPort } from '../../runtime/health/readiness.ts'
+import { formatListenCondition } from '../../runtime/health/readiness.ts'
+import type { ListenCondition, Readiness, ServedPort } from '../../runtime/health/readiness.ts'
 
 /** Health checks that run at the same time on a node; each is a process or two. */
 export const CHECKS_AT_ONCE_MAX = 16
@@ -51,7 +51,7 @@ const EXCERPT_LENGTH_MAX = 200
 export interface AttendantParts {
   readonly executor: Pick<Executor, 'check'> & {
     /** Absent: none is ever held. */
-    readonly work?: Pick<Executor['work'], 'isFrozen'>
+    readonly work?: Pick<Executor['operations'], 'isFrozen'>
   }
   readonly clock: Clock
   readonly log: Logger
@@ -100,7 +100,7 @@ export async function attend(
 async function untilHeard(
   { clock, openPorts }: AttendantParts,
   task: Attended,
-  wish: ListenWish,
+  wish: ListenCondition,
   signal: AbortSignal,
 ): Promise<void> {
   const query = { pid: task.pid, wish: mappedWish(wish, task.ports), byLoopback: true }
@@ -193,7 +193,7 @@ function onUnhealthy({ log }: AttendantParts, task: Attended, result: CheckResul
 async function untilListening(
   { clock, log, openPorts }: AttendantParts,
   task: Attended,
-  wish: ListenWish,
+  wish: ListenCondition,
   signal: AbortSignal,
 ): Promise<Partial<TaskStatus>> {
   const query = { pid: task.pid, wish: mappedWish(wish, task.ports), byLoopback: isMapped(task) }
@@ -209,13 +209,13 @@ async function untilListening(
       deadlineMs = Math.min(deadlineMs, nowMs + LISTEN_REST_MS_MAX)
     }
     if (nowMs >= deadlineMs) break
-    const text = wishText({ ...wish, ports: missing })
+    const text = formatListenCondition({ ...wish, ports: missing })
     if (looks === 0)
       await task.onWaiting({ message: `started, waiting for it to listen on ${text}` })
     if (!(await pause(clock, Math.min(lookMs, deadlineMs - nowMs), signal))) return {}
     lookMs = Math.min(lookMs * LOOK_GROWTH, LOOK_MS_MAX)
   }
-  const text = wishText({ ...wish, ports: missing })
+  const text = formatListenCondition({ ...wish, ports: missing })
   log.warn({ task: task.id, ports: text }, 'a task does not listen on its ports')
   const message = `started, does not listen on ${text}`
   return isMapped(task) ? { message, err: portError(task.ports, missing) } : { message }
@@ -236,7 +236,7 @@ function isMapped({ ports }: Attended): boolean {
 }
 
 /** The wish in ports of the host, where the task's own are mapped to those. */
-function mappedWish(wish: ListenWish, ports: TaskStatus['ports']): ListenWish {
+function mappedWish(wish: ListenCondition, ports: TaskStatus['ports']): ListenCondition {
   if (ports === undefined) return wish
   const mapped = wish.ports.flatMap(({ protocol, port }) => {
     const found =

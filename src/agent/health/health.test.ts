@@ -10,7 +10,7 @@ import { HEALTH_DEFAULTS, effectiveCheck } from '../../runtime/health/health-che
 import type { HealthCheck } from '../../runtime/health/health-check.ts'
 import { HealthState } from './health-state.ts'
 import { isServed, missingPorts, openPorts } from './listening.ts'
-import { readinessOf, wishText } from '../../runtime/health/readiness.ts'
+import { readinessCondition, formatListenCondition } from '../../runtime/health/readiness.ts'
 import type { Readiness } from '../../runtime/health/readiness.ts'
 
 const SECOND = 1_000_000_000
@@ -119,7 +119,7 @@ function readiness(
     ports: about.ports ?? [],
     ...(networks === undefined ? {} : { networks }),
   }
-  return readinessOf(task, image(config))
+  return readinessCondition(task, image(config))
 }
 
 test('a task is ready by its check, else by its published, else by its exposed ports', (t) => {
@@ -138,7 +138,10 @@ test('a task is ready by its check, else by its published, else by its exposed p
   })
   t.is(readiness({}, exposed), undefined, 'nobody can reach it')
   const member = readiness({ networks: ['front'] }, exposed)
-  t.is(member?.type === 'listen' ? wishText(member.wish) : '', '80/tcp or 53/udp or 8080/tcp')
+  t.is(
+    member?.type === 'listen' ? formatListenCondition(member.wish) : '',
+    '80/tcp or 53/udp or 8080/tcp',
+  )
   t.is(readiness({ networks: ['front'] }), undefined, 'it does not say what it serves')
 })
 

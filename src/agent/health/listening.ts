@@ -8,7 +8,7 @@
  * Source: proc_net(5), Linux `net/ipv4/tcp_ipv4.c` (`get_openreq4`), `net/ipv4/udp.c`.
  */
 import { readTextFile } from '../../base/json-file.ts'
-import type { ListenWish, ServedPort } from '../../runtime/health/readiness.ts'
+import type { ListenCondition, ServedPort } from '../../runtime/health/readiness.ts'
 
 /** Column of the local address, `<hexadecimal address>:<hexadecimal port>`. */
 const LOCAL_COLUMN = 1
@@ -21,7 +21,7 @@ const OPEN_STATES: Readonly<Record<ServedPort['protocol'], string>> = { tcp: '0A
 /** Where and what to look for. */
 interface ListenQuery {
   readonly pid: number
-  readonly wish: ListenWish
+  readonly wish: ListenCondition
   /** Whether clients come by loopback. */
   readonly byLoopback: boolean
 }
@@ -73,7 +73,7 @@ async function portsOfFiles(
 }
 
 /** Whether nothing more of the wish is to be waited for. */
-export function isServed(wish: ListenWish, missing: readonly ServedPort[]): boolean {
+export function isServed(wish: ListenCondition, missing: readonly ServedPort[]): boolean {
   return missing.length === 0 || (wish.enough === 'any' && missing.length < wish.ports.length)
 }
 

@@ -6,7 +6,7 @@ import type {
   ProgramSession,
   TerminalSize,
 } from '../../runtime/operations/process-session.ts'
-import type { LocalContainerFacts } from '../../runtime/standalone-container.ts'
+import type { StandaloneContainerState } from '../../runtime/standalone-container.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { LogOptions, LogRecord } from '../services/log-ports.ts'
 
@@ -18,7 +18,7 @@ export interface NodeContainer {
   /** How it is to run and what was observed; one of the node's own has no service. */
   readonly task: Task
   /** Absent: of a service's task. */
-  readonly local?: LocalContainerFacts | undefined
+  readonly local?: StandaloneContainerState | undefined
 }
 
 /** All containers of this node, in a swarm or not. */

@@ -5,7 +5,7 @@
  */
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import { logWarnings } from '../../control/commands/task-warnings.ts'
-import type { ContainerLives, StopWish } from '../../runtime/standalone-container.ts'
+import type { ContainerLifecycle, StopOptions } from '../../runtime/standalone-container.ts'
 import { isUp } from './container-filters.ts'
 import type { NodeContainer } from './container-ports.ts'
 import { Filters } from '../http/filters.ts'
@@ -57,7 +57,7 @@ export function containerLifeRoutes(components: ApiComponents): readonly Route[]
 
 async function create(
   components: ApiComponents,
-  lives: ContainerLives,
+  lives: ContainerLifecycle,
   request: ApiRequest,
 ): Promise<Reply> {
   const wish = decodeContainerWish(await jsonBody(request), request.query.get('name') ?? '')
@@ -90,7 +90,7 @@ async function stopTask(
 }
 
 /** @throws INVALID_ARGUMENT */
-function stopWish({ query }: ApiRequest): StopWish {
+function stopWish({ query }: ApiRequest): StopOptions {
   const text = query.get('t') ?? ''
   const seconds = Number(text)
   if (Number.isNaN(seconds)) {
@@ -103,7 +103,7 @@ function stopWish({ query }: ApiRequest): StopWish {
   }
 }
 
-async function remove(lives: ContainerLives, id: string, request: ApiRequest): Promise<Reply> {
+async function remove(lives: ContainerLifecycle, id: string, request: ApiRequest): Promise<Reply> {
   if (flag(request, 'link')) {
     throw new SwarmError('UNIMPLEMENTED', 'links are not supported; use networks')
   }
@@ -118,7 +118,7 @@ async function remove(lives: ContainerLives, id: string, request: ApiRequest): P
 
 async function prune(
   { containers, clock }: ApiComponents,
-  lives: ContainerLives,
+  lives: ContainerLifecycle,
   request: ApiRequest,
 ): Promise<Reply> {
   const filters = Filters.parse(request.query, PRUNE_FILTERS)

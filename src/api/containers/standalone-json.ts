@@ -1,7 +1,7 @@
 /** Containers of this node alone as Docker's API shows them. Source: docker-traffic 053, 054. */
 import { join } from 'node:path'
 import type { Endpoint, HostPortRequest } from '../../network/local/local-network.ts'
-import type { LocalContainerFacts } from '../../runtime/standalone-container.ts'
+import type { StandaloneContainerState } from '../../runtime/standalone-container.ts'
 import type { MountSpec } from '../../store/specs/spec.ts'
 import type { NodeContainer } from './container-ports.ts'
 import { elapsedText } from '../system/elapsed.ts'
@@ -14,7 +14,7 @@ const NO_TIME = '0001-01-01T00:00:00Z'
 const SHM_BYTES_DEFAULT = 64 * 1024 * 1024
 
 /** A container with its facts. */
-type LocalContainer = NodeContainer & { readonly local: LocalContainerFacts }
+type LocalContainer = NodeContainer & { readonly local: StandaloneContainerState }
 
 /** Whether it is this node's alone. */
 export function isLocal(container: NodeContainer): container is LocalContainer {
@@ -76,7 +76,7 @@ function statusText({ local, task }: LocalContainer, nowMs: number): string {
   }
 }
 
-function portList(local: LocalContainerFacts): readonly object[] {
+function portList(local: StandaloneContainerState): readonly object[] {
   if (local.place === undefined) return []
   const published = local.place.ports.flatMap((port) =>
     addressesOf(port).map((IP) => ({
@@ -89,7 +89,7 @@ function portList(local: LocalContainerFacts): readonly object[] {
   return withExposed(published, exposedPorts(local))
 }
 
-function exposedPorts({ image, asked }: LocalContainerFacts): readonly string[] {
+function exposedPorts({ image, asked }: StandaloneContainerState): readonly string[] {
   return [...image.exposedPorts, ...Object.keys(asked.config['ExposedPorts'] ?? {})]
 }
 
@@ -97,7 +97,7 @@ function addressesOf({ hostAddress }: HostPortRequest): readonly string[] {
   return [hostAddress || '0.0.0.0']
 }
 
-function networkMode({ asked }: LocalContainerFacts): unknown {
+function networkMode({ asked }: StandaloneContainerState): unknown {
   return asked.hostConfig['NetworkMode'] || 'default'
 }
 
@@ -146,7 +146,7 @@ function stateJson({ local, task }: LocalContainer): object {
 }
 
 /** As it was asked for, with what holds where nothing was said. */
-function hostConfigJson({ asked, restart, network }: LocalContainerFacts): object {
+function hostConfigJson({ asked, restart, network }: StandaloneContainerState): object {
   const { hostConfig: host } = asked
   const ports = network.type === 'networks' ? network.ports : []
   return {
@@ -251,7 +251,7 @@ function portKey(port: string): string {
   return port.includes('/') ? port : `${port}/tcp`
 }
 
-function networkSettingsJson(local: LocalContainerFacts): object {
+function networkSettingsJson(local: StandaloneContainerState): object {
   const { place } = local
   const [first] = place?.endpoints ?? []
   const closed = Object.fromEntries(exposedPorts(local).map((port) => [portKey(port), null]))
@@ -287,7 +287,7 @@ function bindingsOf(
 }
 
 /** The networks that it is on, or will be on when it starts, by their names. */
-function networksJson({ network, place, networkNames }: LocalContainerFacts): object {
+function networksJson({ network, place, networkNames }: StandaloneContainerState): object {
   if (network.type === 'none' || network.type === 'host') return { [network.type]: endpointJson() }
   if (network.type === 'container') return {}
   return Object.fromEntries(

@@ -1,8 +1,14 @@
 /** How `docker update` changes a standalone container's settings. */
-import type { ContainerChanges, ContainerWish } from '../../runtime/standalone-container.ts'
+import type {
+  ContainerChanges,
+  ContainerCreateRequest,
+} from '../../runtime/standalone-container.ts'
 
 /** Applies `changes`; settings that they do not mention stay as they are. */
-export function applyChanges(wish: ContainerWish, changes: ContainerChanges): ContainerWish {
+export function applyChanges(
+  wish: ContainerCreateRequest,
+  changes: ContainerChanges,
+): ContainerCreateRequest {
   const { restart = wish.restart, resources, limits, asked } = changes
   const Resources = {
     Limits: { ...wish.spec.Resources?.Limits, ...resources?.Limits },

@@ -5,10 +5,10 @@
 import { hostname } from 'node:os'
 import type { AttachedContainer } from '../../network/local/local-network.ts'
 import type { ReadyImage } from '../../image/ports.ts'
-import type { NetworkWish } from '../../runtime/standalone-container.ts'
+import type { ContainerNetworkMode } from '../../runtime/standalone-container.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { commandLine } from '../../runtime/shared/command-line.ts'
-import { readinessOf } from '../../runtime/health/readiness.ts'
+import { readinessCondition } from '../../runtime/health/readiness.ts'
 import type { SharedNamespaces, TaskNetworking, TaskPlan } from '../../runtime/executor.ts'
 import type { ContainerDefinition } from './container-record.ts'
 
@@ -60,14 +60,14 @@ export function containerPlan(definition: ContainerDefinition, found: RunSurroun
     networking,
     namespaces,
     local: wish.local,
-    readiness: readinessOf({ spec: wish.spec, ports: [] }, image.config),
+    readiness: readinessCondition({ spec: wish.spec, ports: [] }, image.config),
   }
 }
 
 /** A container's place on its first network, for its hosts file and resolver. */
 export function placeOf(
   { endpoints, nameservers }: AttachedContainer,
-  wish: NetworkWish,
+  wish: ContainerNetworkMode,
 ): TaskNetworking | undefined {
   const [first] = endpoints
   if (first === undefined || wish.type !== 'networks') return undefined

@@ -16,7 +16,7 @@ import { readdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { makeDirectoryDurably, removeDurably } from '../../host/files/durable-directory.ts'
 import { writeFileDurably } from '../../base/durable-file.ts'
-import type { ContainerWish, ImageDefaults } from '../../runtime/standalone-container.ts'
+import type { ContainerCreateRequest, ImageDefaults } from '../../runtime/standalone-container.ts'
 import { readJsonFile } from '../../base/json-file.ts'
 import { CONTAINER_FILE } from '../../runtime/shared/kept-files.ts'
 import type { TaskRecord } from '../../runtime/task-directory.ts'
@@ -32,7 +32,7 @@ export interface ContainerDefinition {
   /** RFC 3339 */
   readonly createdAt: string
   /** Its mounts all have names or paths. */
-  readonly wish: ContainerWish
+  readonly wish: ContainerCreateRequest
   /** By which the image is found whatever its name means later. */
   readonly image: string
   /** Docker's id of it. */

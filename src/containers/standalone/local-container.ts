@@ -18,8 +18,8 @@ import { SerialQueue } from '../../base/serial-queue.ts'
 import type {
   ContainerEvent,
   ContainerStatus,
-  LocalContainerFacts,
-  StopWish,
+  StandaloneContainerState,
+  StopOptions,
 } from '../../runtime/standalone-container.ts'
 import { compareTaskStates, isTerminal } from '../../store/tables/tasks.ts'
 import type { Task, TaskStatus } from '../../store/tables/tasks.ts'
@@ -132,7 +132,7 @@ export class LocalContainer {
     return record === undefined ? task : { ...task, status: record.status }
   }
 
-  get facts(): LocalContainerFacts {
+  get facts(): StandaloneContainerState {
     const { wish, imageId, command, defaults: image } = this.#definition
     const { name: _name, spec: _spec, ...rest } = wish
     const { startedAt, finishedAt, restartCount, isOutOfMemory } = this.#state
@@ -183,7 +183,7 @@ export class LocalContainer {
   }
 
   /** @returns false when it did not run */
-  async stop({ signalName, graceMs }: StopWish = {}): Promise<boolean> {
+  async stop({ signalName, graceMs }: StopOptions = {}): Promise<boolean> {
     if (this.#life === undefined) return false
     this.#state = { ...this.#state, isStopped: true }
     const runner = this.#runner
@@ -202,7 +202,7 @@ export class LocalContainer {
     return true
   }
 
-  async restart(wish: StopWish): Promise<void> {
+  async restart(wish: StopOptions): Promise<void> {
     this.#restarts += 1
     try {
       await this.stop(wish)

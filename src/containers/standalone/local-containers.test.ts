@@ -9,7 +9,7 @@ import type { LocalNetworks } from '../../network/local/local-network.ts'
 import { until } from '../../base/testing/until.ts'
 import type { Images, ImageSummary } from '../../image/ports.ts'
 import { volumeSeal } from '../../volumes/option-encryption.ts'
-import type { LocalContainerFacts } from '../../runtime/standalone-container.ts'
+import type { StandaloneContainerState } from '../../runtime/standalone-container.ts'
 import { forgetAttempt } from '../../runtime/shared/kept-files.ts'
 import { AgentGround } from '../../agent/testing/agent-world.ts'
 import { COMPONENTS } from '../../runtime/testing/executors.ts'
@@ -59,7 +59,7 @@ async function scene(t: ExecutionContext) {
       return node.containers.create(decodeContainerWish(body, name), { signal })
     },
     names: (): readonly string[] => node.containers.list().map(({ name }) => name),
-    facts: (): LocalContainerFacts => at(node.containers.list(), 0).local,
+    facts: (): StandaloneContainerState => at(node.containers.list(), 0).local,
     untilStatus: (status: string) => until(() => node.facts().status === status, status),
   }
   t.teardown(async () => {

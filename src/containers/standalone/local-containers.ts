@@ -19,11 +19,11 @@ import type { Images, ImageSummary, ReadyImage } from '../../image/ports.ts'
 import type {
   ContainerChanges,
   ContainerEvent,
-  ContainerLives,
-  ContainerWish,
+  ContainerLifecycle,
+  ContainerCreateRequest,
   ImageDefaults,
-  LocalContainerFacts,
-  StopWish,
+  StandaloneContainerState,
+  StopOptions,
 } from '../../runtime/standalone-container.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { START_CONCURRENCY_DEFAULT } from '../../agent/agent.ts'
@@ -75,11 +75,11 @@ interface ListedContainer {
   readonly id: string
   readonly name: string
   readonly task: Task
-  readonly local: LocalContainerFacts
+  readonly local: StandaloneContainerState
 }
 
 /** See the module. */
-export class LocalContainers implements ContainerLives, AsyncDisposable {
+export class LocalContainers implements ContainerLifecycle, AsyncDisposable {
   readonly #components: LocalContainersComponents
   readonly #directories: ContainerDirectories
   readonly #networks: RunNetworks
@@ -170,7 +170,10 @@ export class LocalContainers implements ContainerLives, AsyncDisposable {
     return container.openRoot(filesPlan(definition, { image, directory, withMounts }))
   }
 
-  async create(wish: ContainerWish, { signal }: { readonly signal: AbortSignal }): Promise<string> {
+  async create(
+    wish: ContainerCreateRequest,
+    { signal }: { readonly signal: AbortSignal },
+  ): Promise<string> {
     return await this.#withName(wish.name, (name) => this.#create({ ...wish, name }, signal))
   }
 
@@ -185,7 +188,7 @@ export class LocalContainers implements ContainerLives, AsyncDisposable {
     }
   }
 
-  async #create(wish: ContainerWish, signal: AbortSignal): Promise<string> {
+  async #create(wish: ContainerCreateRequest, signal: AbortSignal): Promise<string> {
     const { clock, images, random, volumes } = this.#components
     const { ContainerSpec: container } = wish.spec
     this.#assertContainers()
@@ -231,11 +234,11 @@ export class LocalContainers implements ContainerLives, AsyncDisposable {
     return this.#get(id).start()
   }
 
-  async stop(id: string, wish?: StopWish): Promise<boolean> {
+  async stop(id: string, wish?: StopOptions): Promise<boolean> {
     return this.#get(id).stop(wish)
   }
 
-  async restart(id: string, wish: StopWish = {}): Promise<void> {
+  async restart(id: string, wish: StopOptions = {}): Promise<void> {
     await this.#get(id).restart(wish)
   }
 

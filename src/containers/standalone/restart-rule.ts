@@ -3,7 +3,7 @@
  * `restartmanager/restartmanager.go`, in its behaviour.
  */
 import { backoffMs } from '../../base/backoff.ts'
-import type { RestartWish } from '../../runtime/standalone-container.ts'
+import type { ContainerRestartPolicy } from '../../runtime/standalone-container.ts'
 
 /** The first delay, which doubles with each start up to the last, milliseconds. */
 const DELAY_MS_MIN = 100
@@ -23,7 +23,7 @@ interface EndedRun {
 }
 
 /** Milliseconds until it is started again; undefined: it is not. */
-export function delayToRestart(policy: RestartWish, run: EndedRun): number | undefined {
+export function delayToRestart(policy: ContainerRestartPolicy, run: EndedRun): number | undefined {
   if (policy.name === 'no') return undefined
   if (policy.name === 'on-failure') {
     const { attemptsMax: most } = policy

@@ -8,7 +8,7 @@ import type {
   LocalNetworks,
 } from '../../network/local/local-network.ts'
 import type { ReadyImage } from '../../image/ports.ts'
-import type { NetworkWish, SharedNamespace } from '../../runtime/standalone-container.ts'
+import type { ContainerNetworkMode, SharedNamespace } from '../../runtime/standalone-container.ts'
 import { isTerminal } from '../../store/tables/tasks.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { replaceNameservers } from '../../runtime/oci/container-files.ts'
@@ -31,7 +31,7 @@ export class RunNetworks {
   }
 
   /** With the ids of its networks in place of names. @throws NOT_FOUND, INVALID_ARGUMENT … */
-  checked(wish: NetworkWish): NetworkWish {
+  checked(wish: ContainerNetworkMode): ContainerNetworkMode {
     if (wish.type === 'container') this.#taskOf(wish.reference)
     if (wish.type !== 'networks') return wish
     try {
@@ -44,7 +44,10 @@ export class RunNetworks {
   }
 
   /** With a port of the host for each that the image exposes, if all are to be published. */
-  withExposed(wish: NetworkWish, { exposedPorts }: ReadyImage['config']): NetworkWish {
+  withExposed(
+    wish: ContainerNetworkMode,
+    { exposedPorts }: ReadyImage['config'],
+  ): ContainerNetworkMode {
     if (wish.type !== 'networks' || !wish.publishesAll) return wish
     const exposed = exposedPorts.flatMap((text): HostPortRequest[] => {
       const [, port = '', protocol = 'tcp'] = /^(\d+)(?:\/(tcp|udp|sctp))?$/.exec(text) ?? []

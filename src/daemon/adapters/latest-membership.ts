@@ -1,12 +1,12 @@
 import type { SwarmMember } from '../../cluster/member.ts'
-import type { SwarmFacts } from '../../runtime/choose-executor.ts'
+import type { SwarmSettings } from '../../runtime/choose-executor.ts'
 import type { StoreView } from '../../store/view.ts'
 
 /**
  * The most recent swarm membership of this node. The executor, the kernel and the node-local
  * networks outlive any one membership, so they look it up here each time they need it.
  */
-export class LatestMembership implements SwarmFacts {
+export class LatestMembership implements SwarmSettings {
   #member: SwarmMember | undefined
   #abandonedNodeId = ''
 

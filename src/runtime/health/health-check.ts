@@ -1,12 +1,12 @@
 /**
- * The health check that a container really has: the service's words over its image's, with Docker's
- * defaults below both.
- * Source: moby `daemon/health.go`, `daemon/commit.go` (`merge`), in their behaviour.
+ * Computes a container's effective health check. The service's settings override the image's, and
+ * Docker's defaults fill in the rest. Follows the behaviour of moby's `daemon/health.go` and
+ * `daemon/commit.go` (`merge`).
  */
 import type { ReadyImage } from '../../image/ports.ts'
 import type { HealthcheckSpec } from '../../store/specs/spec.ts'
 
-/** Docker's defaults, milliseconds and failures. */
+/** Docker's defaults. */
 export const HEALTH_DEFAULTS = {
   intervalMs: 30_000,
   timeoutMs: 30_000,
@@ -15,39 +15,39 @@ export const HEALTH_DEFAULTS = {
   retries: 3,
 } as const
 
-/** Longest duration that a timer takes (2^31 - 1 ms): an image's are not checked before. */
+/** Longest delay that a timer supports. Durations from an image have not been validated. */
 const TIMER_MS_MAX = 2 ** 31 - 1
 
 const NANOSECONDS_PER_MS = 1e6
 
-/** What runs a line of a check when the image names no SHELL. */
+/** The shell for `CMD-SHELL` checks if the image does not set SHELL. */
 const SHELL_DEFAULT = ['/bin/sh', '-c']
 
-/** A check with everything filled in. */
+/** A health check with all defaults applied. */
 export interface HealthCheck {
   readonly argv: readonly string[]
-  /** Between the end of a check and the next. */
+  /** Time from the end of one check to the start of the next. */
   readonly intervalMs: number
   readonly timeoutMs: number
   /** Failures in the start period do not count. */
   readonly startPeriodMs: number
-  /** The interval in the start period, until a check passed. */
+  /** The interval during the start period, until a check passes. */
   readonly startIntervalMs: number
-  /** Failures in a row that make the container unhealthy. */
+  /** Number of consecutive failures after which the container is unhealthy. */
   readonly retries: number
 }
 
-/** The check of a container; undefined when it has none or one that says nothing. */
+/** Returns a container's health check, or undefined if it has none or the command is empty. */
 export function effectiveCheck(
   spec: HealthcheckSpec | undefined,
   image: ReadyImage['config'],
 ): HealthCheck | undefined {
-  const given = spec ?? {}
+  const configured = spec ?? {}
   const inherited = image.healthcheck ?? {}
-  const argv = argvOf(chosen(given.Test) ?? chosen(inherited.Test) ?? [], image.shell)
+  const argv = toArgv(nonEmpty(configured.Test) ?? nonEmpty(inherited.Test) ?? [], image.shell)
   if (argv === undefined) return undefined
   const ms = (name: DurationName, fallback: number): number => {
-    const ns = positive(given[name]) ?? positive(inherited[name])
+    const ns = positive(configured[name]) ?? positive(inherited[name])
     return ns === undefined ? fallback : Math.min(ns / NANOSECONDS_PER_MS, TIMER_MS_MAX)
   }
   return {
@@ -56,22 +56,22 @@ export function effectiveCheck(
     timeoutMs: ms('Timeout', HEALTH_DEFAULTS.timeoutMs),
     startPeriodMs: ms('StartPeriod', HEALTH_DEFAULTS.startPeriodMs),
     startIntervalMs: ms('StartInterval', HEALTH_DEFAULTS.startIntervalMs),
-    retries: positive(given.Retries) ?? positive(inherited.Retries) ?? HEALTH_DEFAULTS.retries,
+    retries: positive(configured.Retries) ?? positive(inherited.Retries) ?? HEALTH_DEFAULTS.retries,
   }
 }
 
 type DurationName = 'Interval' | 'Timeout' | 'StartPeriod' | 'StartInterval'
 
-function argvOf(
-  [kind, ...words]: readonly string[],
+function toArgv(
+  [kind, ...args]: readonly string[],
   shell: readonly string[] = SHELL_DEFAULT,
 ): readonly string[] | undefined {
-  if (words.length === 0 || words[0] === '') return undefined
-  if (kind === 'CMD') return words
-  return kind === 'CMD-SHELL' ? [...shell, ...words] : undefined
+  if (args.length === 0 || args[0] === '') return undefined
+  if (kind === 'CMD') return args
+  return kind === 'CMD-SHELL' ? [...shell, ...args] : undefined
 }
 
-function chosen(test: readonly string[] | undefined): readonly string[] | undefined {
+function nonEmpty(test: readonly string[] | undefined): readonly string[] | undefined {
   return test === undefined || test.length === 0 ? undefined : test
 }
 

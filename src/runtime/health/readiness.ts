@@ -1,34 +1,34 @@
 /**
- * How one knows that a task is ready, so that no connection is led to a program that does not
- * answer yet. A health check decides when there is one. Else the task's own words about what it
- * serves: its published ports, or, on a network, the ports that its image exposes (of those one is
- * enough: many images expose ports that they open on request only). A task that says nothing is
- * ready when it has started.
+ * Decides when a task is ready, so that no connection is routed to a program that is not answering
+ * yet. If the task has a health check, the check decides. Otherwise the task must listen on all its
+ * published ports or, if it is on a network, on one of the ports that its image exposes. One is
+ * enough because many images expose ports that they open only on request. A task with none of these
+ * is ready as soon as it has started.
  */
 import type { ReadyImage } from '../../image/ports.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { effectiveCheck } from './health-check.ts'
 import type { HealthCheck } from './health-check.ts'
 
-/** A port that a program is to listen on. */
+/** A port that a task is expected to listen on. */
 export interface ServedPort {
   readonly protocol: 'tcp' | 'udp'
   readonly port: number
 }
 
 /** Ports to wait for. */
-export interface ListenWish {
+export interface ListenCondition {
   readonly ports: readonly ServedPort[]
   readonly enough: 'all' | 'any'
 }
 
-/** What must be seen before a task counts as running. */
+/** The condition that a task must meet before it counts as running. */
 export type Readiness =
   | { readonly type: 'check'; readonly check: HealthCheck }
-  | { readonly type: 'listen'; readonly wish: ListenWish }
+  | { readonly type: 'listen'; readonly wish: ListenCondition }
 
-/** What to wait for; undefined: nothing. */
-export function readinessOf(
+/** Returns the task's readiness condition, or undefined if there is nothing to wait for. */
+export function readinessCondition(
   task: Pick<Task, 'spec' | 'ports' | 'networks'>,
   image: ReadyImage['config'],
 ): Readiness | undefined {
@@ -38,19 +38,20 @@ export function readinessOf(
     return protocol === 'sctp' ? [] : [{ protocol, port }]
   })
   if (published.length > 0) return { type: 'listen', wish: { ports: published, enough: 'all' } }
-  const exposed = (task.networks ?? []).length === 0 ? [] : image.exposedPorts.flatMap(exposedPort)
+  const exposed =
+    (task.networks ?? []).length === 0 ? [] : image.exposedPorts.flatMap(parseExposedPort)
   if (exposed.length === 0) return undefined
   return { type: 'listen', wish: { ports: exposed, enough: 'any' } }
 }
 
-/** Text of a wish: `80/tcp and 53/udp`. */
-export function wishText({ ports, enough }: ListenWish): string {
+/** Formats a condition, for example as `80/tcp and 53/udp`. */
+export function formatListenCondition({ ports, enough }: ListenCondition): string {
   const texts = ports.map(({ protocol, port }) => `${port}/${protocol}`)
   return texts.join(enough === 'all' ? ' and ' : ' or ')
 }
 
-/** `80`, `80/tcp`; a range or anything else says nothing. */
-function exposedPort(text: string): ServedPort[] {
+/** Parses `80` or `80/tcp`. Ranges and other forms are ignored. */
+function parseExposedPort(text: string): ServedPort[] {
   const [, digits = '', protocol = 'tcp'] = /^(\d{1,5})(?:\/(tcp|udp))?$/.exec(text) ?? []
   const port = Number(digits)
   if (port < 1 || port > 65_535) return []

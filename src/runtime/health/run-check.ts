@@ -1,9 +1,9 @@
 /**
- * Runs the command of one health check beside its container, to its end or to its timeout.
+ * Runs one health check command until it exits or times out.
  *
- * Invariants: at most `CHECK_OUTPUT_BYTES_MAX` of what it prints are kept, the rest is read and
- * dropped, so that it never waits for us. After its timeout, or when it is withdrawn, its whole
- * process group is killed; what it left in the background goes with its end, so that nothing piles
+ * At most `CHECK_OUTPUT_BYTES_MAX` bytes of output are kept. The rest is read and discarded, so
+ * that the check never blocks on a full pipe. On timeout or cancellation, the whole process group
+ * is killed. Background processes are also killed when the check exits, so that they do not pile
  * up.
  */
 import { spawn } from 'node:child_process'
@@ -14,27 +14,26 @@ import { errorText } from '../../base/errors.ts'
 import type { CheckResult } from '../executor.ts'
 import { killGroup, killOrphanedGroup } from '../../host/process-identity.ts'
 
-/** Most bytes kept of what a check prints: Docker's. */
+/** Maximum amount of output kept per check. Docker uses the same limit. */
 const CHECK_OUTPUT_BYTES_MAX = 4096
 
-/** Milliseconds that the rest of the output has to arrive after the check has ended. */
+/** How long to wait for the remaining output after the check has exited. */
 const DRAIN_MS = 100
 
-/** Milliseconds that a killed check has to vanish; beyond, its result does not wait for it. */
-const VANISH_MS = 2_000
+/** How long to wait for a killed check to exit before returning its result anyway. */
+const KILL_WAIT_MS = 2_000
 
-/** A check to run. */
 export interface CheckCommand {
   readonly argv: readonly string[]
   readonly env: Readonly<Record<string, string>>
-  /** Ends what the check has begun outside of the command's process group. */
+  /** Kills any processes that the check started outside its process group. */
   readonly sweep?: () => Promise<void>
   readonly timeoutMs: number
-  /** Withdraws the check: its result means nothing then. */
+  /** Cancels the check. The result of a cancelled check is meaningless. */
   readonly signal: AbortSignal
 }
 
-/** Runs a check. Never throws: a check that cannot run has failed. */
+/** Runs a check. Never throws: a check that cannot be run counts as failed. */
 export async function runCheck(clock: Clock, command: CheckCommand): Promise<CheckResult> {
   let child
   try {
@@ -42,95 +41,96 @@ export async function runCheck(clock: Clock, command: CheckCommand): Promise<Che
   } catch (error) {
     return { exitCode: undefined, output: errorText(error), isGone: () => true }
   }
-  // No mark: a check may have ended before its start could be read, and still have left something.
+  // Use the bare PID, not a process identity: a check may exit before its start time can be read
+  // and still leave children behind.
   const group = child.pid
   const output = new Output(child)
-  const ended = endOf(child)
+  const ended = waitForExit(child)
   let hasEnded = false
   const isGone = (): boolean => hasEnded
-  const reason = await untilEndOr(
+  const reason = await waitForExitOrAbort(
     clock,
     ended.finally(() => (hasEnded = true)),
     command,
   )
   if (reason === undefined) {
-    const { exitCode, fault } = await ended
-    // After a stall of this process the timer is due before what waits in the pipes is read.
+    const { exitCode, startError } = await ended
+    // If the event loop stalled, the timer fires before the buffered output has been read.
     if (!(await settlesWithin(clock, output.closed, DRAIN_MS))) await setImmediate()
     if (group !== undefined) killOrphanedGroup(group)
     await command.sweep?.()
     output.close()
-    return { exitCode, output: output.text(fault), isGone }
+    return { exitCode, output: output.text(startError), isGone }
   }
   if (group !== undefined && !isGone()) killGroup(group)
   await command.sweep?.()
-  await settlesWithin(clock, ended, VANISH_MS)
+  await settlesWithin(clock, ended, KILL_WAIT_MS)
   output.close()
   return { exitCode: undefined, output: output.text(reason), isGone }
 }
 
-/** @throws TypeError for words that no program can be given */
+/** @throws TypeError if the arguments cannot be passed to a program */
 function start(command: CheckCommand): ChildProcess {
-  const [file = '', ...words] = command.argv
-  return spawn(file, words, {
-    // A session of its own: one kill reaches all of it, and no signal of ours does.
+  const [file = '', ...args] = command.argv
+  return spawn(file, args, {
+    // In its own session, the check can be killed as a group and does not receive our signals.
     detached: true,
     stdio: ['ignore', 'pipe', 'pipe'],
     env: { ...command.env },
   })
 }
 
-interface CheckEnd {
+interface CheckExit {
   readonly exitCode: number | undefined
-  /** Why it could not be run at all. */
-  readonly fault?: string
+  /** Why the check could not be started. */
+  readonly startError?: string
 }
 
-/** Waits for its exit, not for the end of its pipes, which a background child may hold open. */
-function endOf(child: ChildProcess): Promise<CheckEnd> {
+/** Waits for the process to exit, not for its pipes, which a background child may keep open. */
+function waitForExit(child: ChildProcess): Promise<CheckExit> {
   return new Promise((resolve) => {
-    child.once('error', (error) => resolve({ exitCode: undefined, fault: errorText(error) }))
+    child.once('error', (error) => resolve({ exitCode: undefined, startError: errorText(error) }))
     child.once('exit', (code) => resolve({ exitCode: code ?? undefined }))
   })
 }
 
-/** Undefined when it ended in time, otherwise why it must be killed. */
-async function untilEndOr(
+/** Returns undefined if the check exits in time, and otherwise the reason for killing it. */
+async function waitForExitOrAbort(
   clock: Clock,
-  ended: Promise<CheckEnd>,
+  ended: Promise<CheckExit>,
   { timeoutMs, signal }: CheckCommand,
 ): Promise<string | undefined> {
-  const over = Promise.withResolvers<string>()
-  const withdraw = (): void => over.resolve('withdrawn')
-  if (signal.aborted) withdraw()
-  signal.addEventListener('abort', withdraw, { once: true })
+  const interrupted = Promise.withResolvers<string>()
+  const cancel = (): void => interrupted.resolve('withdrawn')
+  if (signal.aborted) cancel()
+  signal.addEventListener('abort', cancel, { once: true })
   const timer = clock.after(timeoutMs, () => {
-    over.resolve(`health check exceeded timeout (${timeoutMs} ms)`)
+    interrupted.resolve(`health check exceeded timeout (${timeoutMs} ms)`)
   })
   try {
-    return await Promise.race([ended.then(() => undefined), over.promise])
+    return await Promise.race([ended.then(() => undefined), interrupted.promise])
   } finally {
     timer.cancel()
-    signal.removeEventListener('abort', withdraw)
+    signal.removeEventListener('abort', cancel)
   }
 }
 
-/** Whether `promise` settles within the time. */
+/** Whether `promise` settles within `limitMs`. */
 async function settlesWithin(
   clock: Clock,
   promise: Promise<unknown>,
   limitMs: number,
 ): Promise<boolean> {
-  const late = Promise.withResolvers<boolean>()
-  const timer = clock.after(limitMs, () => late.resolve(false))
+  const timedOut = Promise.withResolvers<boolean>()
+  const timer = clock.after(limitMs, () => timedOut.resolve(false))
   try {
-    return await Promise.race([promise.then(() => true), late.promise])
+    return await Promise.race([promise.then(() => true), timedOut.promise])
   } finally {
     timer.cancel()
   }
 }
 
-/** The first bytes of both streams, as they come. */
+/** Collects the first bytes of stdout and stderr in order of arrival. */
 class Output {
   readonly #child: ChildProcess
   readonly #chunks: Buffer[] = []
@@ -154,17 +154,17 @@ class Output {
     this.#child.stderr?.destroy()
   }
 
-  /** What it printed, or in its absence `instead`. */
-  text(instead = ''): string {
+  /** Returns the output, preceded by `reason` if there is one. */
+  text(reason = ''): string {
     const printed = Buffer.concat(this.#chunks).toString('utf8').trim()
-    if (instead === '') return printed
-    return printed === '' ? instead : `${instead}: ${printed}`
+    if (reason === '') return printed
+    return printed === '' ? reason : `${reason}: ${printed}`
   }
 
   #add(chunk: Buffer): void {
-    const room = CHECK_OUTPUT_BYTES_MAX - this.#size
-    if (room <= 0) return
-    this.#chunks.push(chunk.subarray(0, room))
-    this.#size += Math.min(room, chunk.length)
+    const remaining = CHECK_OUTPUT_BYTES_MAX - this.#size
+    if (remaining <= 0) return
+    this.#chunks.push(chunk.subarray(0, remaining))
+    this.#size += Math.min(remaining, chunk.length)
   }
 }

@@ -1,11 +1,12 @@
 /**
- * Health checks of containers: `exec` of the OCI runtime, with the container's own process section
- * (user, capabilities, environment, directory, limits) and the check's arguments.
+ * Runs container health checks through the OCI runtime's `exec`, using the container's own
+ * `process` section (user, capabilities, environment, directory, limits) with the check's
+ * arguments.
  *
- * Runtimes run a check in a session of its own and do not report its id. So every check carries a
- * mark in its environment, and all processes in the container with that mark are killed when the
- * check has ended. The runtime writes a file on tmpfs when a check begins, so that a check that
- * outlived its daemon is killed before the next one.
+ * Runtimes run a check in a new session and do not report its ID. Every check therefore carries a
+ * marker in its environment, and all marked processes in the container are killed when the check
+ * ends. The runtime writes a file on tmpfs when a check starts, so that a check that outlived its
+ * daemon is killed before the next one runs.
  */
 import { existsSync } from 'node:fs'
 import { mkdir, rm } from 'node:fs/promises'
@@ -25,60 +26,65 @@ import { runtimeCommand } from './runtime.ts'
 import type { OciRuntime } from './runtime.ts'
 import type { OciSpec } from './spec.ts'
 
-/** The `process` section that a check is run with, in the bundle. */
+/** The file in the bundle that holds the check's `process` section. */
 const PROCESS_FILE = 'check.json'
 
-/** The variable that all processes of a check inherit. */
-const MARK = 'SKEIN_HEALTH_CHECK'
+/** The environment variable that marks all processes of a check. */
+const MARKER = 'SKEIN_HEALTH_CHECK'
 
-/** Rounds in which processes of an ended check are looked for: one may fork while we look. */
+/** Maximum number of scans for a finished check's processes, which may fork during a scan. */
 const SWEEP_ROUNDS_MAX = 10
 
-/** Writes what {@link checkContainer} runs. */
+/** Writes the `process` section that {@link checkContainer} runs. */
 export async function writeCheckProcess(
   directory: string,
   spec: OciSpec,
   check: HealthCheck,
 ): Promise<void> {
   const { env } = spec.process
-  const process = { ...spec.process, terminal: false, args: check.argv, env: [...env, `${MARK}=1`] }
+  const process = {
+    ...spec.process,
+    terminal: false,
+    args: check.argv,
+    env: [...env, `${MARKER}=1`],
+  }
   await writeHidden(directory, PROCESS_FILE, runtimeJson(process))
 }
 
-/** Runs the check of a running container. */
+/** Runs a running container's health check. */
 export async function checkContainer(
   { clock, runtime }: { readonly clock: Clock; readonly runtime: OciRuntime },
   directory: string,
   options: { readonly timeoutMs: number; readonly signal: AbortSignal },
 ): Promise<CheckResult> {
   const files = new TaskFiles(directory)
-  const begunFile = begunFileOf(runtime, files.id)
-  await mkdir(dirname(begunFile), { recursive: true, mode: 0o700 })
-  const sweep = (): Promise<void> => endChecks(files)
-  if (existsSync(begunFile)) await sweep()
-  const words = ['--process', join(directory, PROCESS_FILE), '--pid-file', begunFile, files.id]
-  const argv = runtimeCommand(runtime, 'exec', ...words)
+  const pidFile = checkPidFile(runtime, files.id)
+  await mkdir(dirname(pidFile), { recursive: true, mode: 0o700 })
+  const sweep = (): Promise<void> => killCheckProcesses(files)
+  if (existsSync(pidFile)) await sweep()
+  const args = ['--process', join(directory, PROCESS_FILE), '--pid-file', pidFile, files.id]
+  const argv = runtimeCommand(runtime, 'exec', ...args)
   const result = await runCheck(clock, { argv, env: toolEnvironment(), sweep, ...options })
-  await rm(begunFile, { force: true })
+  await rm(pidFile, { force: true })
   return result
 }
 
-/** Forgets a check that outlived its daemon; its container is gone. */
+/** Removes the file of a check that outlived its daemon. The container must already be gone. */
 export async function forgetCheck(runtime: OciRuntime, id: string): Promise<void> {
-  await rm(begunFileOf(runtime, id), { force: true })
+  await rm(checkPidFile(runtime, id), { force: true })
 }
 
-function begunFileOf(runtime: OciRuntime, id: string): string {
+function checkPidFile(runtime: OciRuntime, id: string): string {
   return join(`${runtime.stateRoot}-checks`, id)
 }
 
-/** Kills every process of a check in the container. */
-async function endChecks(files: TaskFiles): Promise<void> {
-  const first = await files.readProcess()
-  if (first === undefined || !isAlive(first)) return
+/** Kills all health check processes in the container. */
+async function killCheckProcesses(files: TaskFiles): Promise<void> {
+  const init = await files.readProcess()
+  if (init === undefined || !isAlive(init)) return
   for (let round = 0; round < SWEEP_ROUNDS_MAX; round += 1) {
     let found = 0
-    for (const pid of await containerProcesses(first.pid, files.id)) {
+    for (const pid of await containerProcesses(init.pid, files.id)) {
       if (await killMarked(pid)) found += 1
     }
     if (found === 0) return
@@ -87,8 +93,8 @@ async function endChecks(files: TaskFiles): Promise<void> {
 
 async function killMarked(pid: number): Promise<boolean> {
   const SIGKILL = 9
-  const mark = identifyProcess(pid)
+  const identity = identifyProcess(pid)
   const environment = await readTextFile(`/proc/${pid}/environ`)
-  const isMarked = environment?.split('\0').includes(`${MARK}=1`) === true
-  return isMarked && mark !== undefined && signalProcess(mark, SIGKILL)
+  const isMarked = environment?.split('\0').includes(`${MARKER}=1`) === true
+  return isMarked && identity !== undefined && signalProcess(identity, SIGKILL)
 }

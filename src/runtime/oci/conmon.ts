@@ -1,11 +1,11 @@
 /**
- * conmon as the monitor: 2 MB a container, log lines with time and stream, exit code and
- * out-of-memory mark in files.
+ * Uses conmon as the container monitor. It needs 2 MB per container, writes log lines with a
+ * timestamp and a stream name, and records the exit code and out-of-memory kills in files.
  *
- * Protocol: conmon waits for a byte on `_OCI_STARTPIPE`, forks away into its own session, runs
- * `<runtime> create`, and writes one JSON line to `_OCI_SYNCPIPE`: `{"data": pid}`, or a negative
- * number with the runtime's words in `message`. The descriptors' numbers go by environment.
- * Source: conmon 2.1 `src/conmon.c`, `write_sync_fd`.
+ * Protocol: conmon waits for a byte on `_OCI_STARTPIPE`, forks into its own session, runs
+ * `<runtime> create` and writes one JSON line to `_OCI_SYNCPIPE`. The line is `{"data": pid}`, or
+ * has a negative number and the runtime's error in `message`. The descriptor numbers are passed in
+ * the environment. Source: conmon 2.1 `src/conmon.c`, `write_sync_fd`.
  */
 import { spawn } from 'node:child_process'
 import { closeSync, openSync } from 'node:fs'
@@ -27,13 +27,13 @@ import type { OciRuntime } from './runtime.ts'
 const SYNC_DESCRIPTOR = 3
 const START_DESCRIPTOR = 4
 
-/** The byte that conmon waits for; we have nothing left to do before it creates. */
-const GO = '\0'
+/** The byte that conmon waits for. It is sent immediately, because no setup remains. */
+const START_BYTE = '\0'
 
-/** Longest wait for conmon's answer: the runtime makes the container in it. */
+/** Timeout for conmon's answer, which includes the time to create the container. */
 const CREATE_TIMEOUT_MS = 120_000
 
-/** Most bytes read of conmon's answer. */
+/** Maximum size of conmon's answer. */
 const ANSWER_BYTES_MAX = 64 * 1024
 
 interface ConmonRequest {
@@ -43,7 +43,6 @@ interface ConmonRequest {
   readonly log: string
 }
 
-/** conmon at `path`. */
 export class ConmonMonitor implements Monitor {
   readonly name = 'conmon'
   readonly #path: string
@@ -52,15 +51,18 @@ export class ConmonMonitor implements Monitor {
     this.#path = path
   }
 
-  async create(runtime: OciRuntime, files: TaskFiles, wishes: MonitorWishes): Promise<number> {
-    const argv = inScope(wishes.scope, [this.#path, ...conmonArguments(runtime, files, wishes)])
+  async create(runtime: OciRuntime, files: TaskFiles, options: MonitorWishes): Promise<number> {
+    const argv = inScope(options.scope, [this.#path, ...conmonArguments(runtime, files, options)])
     const answer = parseAnswer(await this.#run(argv, files))
     const pid = answer['data'] ?? answer['pid']
     if (typeof pid === 'number' && pid > 0) return pid
     const { message } = answer
-    // conmon says nothing when it cannot start itself.
-    const words = typeof message === 'string' ? message : await readTextFile(files.monitorLog)
-    throw new SwarmError('RUNTIME_FAILED', `container ${files.id}: ${words?.trim() || 'no answer'}`)
+    // conmon does not answer if it fails to start, so fall back to its log.
+    const reason = typeof message === 'string' ? message : await readTextFile(files.monitorLog)
+    throw new SwarmError(
+      'RUNTIME_FAILED',
+      `container ${files.id}: ${reason?.trim() || 'no answer'}`,
+    )
   }
 
   async start(runtime: OciRuntime, files: TaskFiles): Promise<number> {
@@ -77,7 +79,7 @@ export class ConmonMonitor implements Monitor {
       _OCI_STARTPIPE: String(START_DESCRIPTOR),
     }
     const { directory: cwd, monitorLog: log } = files
-    const request = { argv, environment, cwd, log, input: GO, timeoutMs: CREATE_TIMEOUT_MS }
+    const request = { argv, environment, cwd, log, input: START_BYTE, timeoutMs: CREATE_TIMEOUT_MS }
     const result = await maybeRunProgram(request)
     return result === undefined ? this.#spawn(request) : firstLine(result.output)
   }
@@ -94,12 +96,12 @@ export class ConmonMonitor implements Monitor {
       })
       const failure = new Promise<never>((_, reject) => {
         child.once('error', (cause) => {
-          reject(new SwarmError('RUNTIME_FAILED', `${file}: cannot run it`, { cause }))
+          reject(new SwarmError('RUNTIME_FAILED', `${file}: cannot be run`, { cause }))
         })
       })
       child.unref()
-      // Node types the extra descriptors loosely; 'pipe' above makes them what is said here.
-      release(child.stdio[START_DESCRIPTOR] as Writable)
+      // Node types the extra descriptors loosely. The 'pipe' entries above make these casts safe.
+      sendStartByte(child.stdio[START_DESCRIPTOR] as Writable)
       return Promise.race([readAnswer(child.stdio[SYNC_DESCRIPTOR] as Readable), failure])
     } finally {
       closeSync(output)
@@ -112,22 +114,23 @@ function conmonArguments(
   files: TaskFiles,
   { hasTerminal, keepsLog, logBytesMax, input }: MonitorWishes,
 ): string[] {
-  // Only the runtime is wrapped: conmon stays as long as the container, among the host's mounts.
-  const [path, ...before] = wrapForCreate(runtime, runtimeCommand(runtime))
+  // Wrap only the runtime. conmon lives as long as the container and must stay in the host's mount
+  // namespace.
+  const [path, ...runtimeArgs] = wrapForCreate(runtime, runtimeCommand(runtime))
   return [
     '--api-version=1',
     `--cid=${files.id}`,
     `--cuuid=${files.id}`,
     `--name=${files.id}`,
     `--runtime=${path}`,
-    ...before.map((word) => `--runtime-arg=${word}`),
+    ...runtimeArgs.map((arg) => `--runtime-arg=${arg}`),
     ...createOptions(runtime),
     `--bundle=${files.directory}`,
     `--container-pidfile=${files.pid}`,
     `--conmon-pidfile=${files.monitorPid}`,
     `--exit-dir=${files.exitDirectory}`,
     `--persist-dir=${files.exitDirectory}`,
-    // Relative to the bundle: conmon takes what is before a colon for a driver's name.
+    // Use a path relative to the bundle: conmon treats anything before a colon as a driver name.
     keepsLog ? `--log-path=k8s-file:${basename(files.log)}` : '--log-path=none:',
     ...(hasTerminal ? ['--terminal'] : []),
     ...(input === 'none' ? [] : ['--stdin']),
@@ -145,14 +148,14 @@ function conmonArguments(
  * the whole file system also saves the files that a job wrote before it reported success.
  */
 function syncAfterExit({ directory }: TaskFiles): string[] {
-  const words = ['-f', dirname(directory)].map((word) => `--exit-command-arg=${word}`)
-  return [`--exit-command=${findTool('sync') ?? '/bin/sync'}`, ...words]
+  const args = ['-f', dirname(directory)].map((arg) => `--exit-command-arg=${arg}`)
+  return [`--exit-command=${findTool('sync') ?? '/bin/sync'}`, ...args]
 }
 
-function release(pipe: Writable): void {
-  // conmon may have failed already; its answer says so, not this pipe.
+function sendStartByte(pipe: Writable): void {
+  // conmon may already have failed. Its answer reports that, so errors on this pipe are ignored.
   pipe.on('error', () => {})
-  pipe.end(GO)
+  pipe.end(START_BYTE)
 }
 
 async function readAnswer(pipe: Readable): Promise<string> {
@@ -174,7 +177,7 @@ function parseAnswer(
   try {
     return JSON.parse(answer) as ReturnType<typeof parseAnswer>
   } catch {
-    // Not JSON: conmon died before it could answer. The caller says so.
+    // conmon died before it could answer. The caller reports that.
     return {}
   }
 }

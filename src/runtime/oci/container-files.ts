@@ -1,6 +1,7 @@
 /**
- * The files that a container sees bind-mounted from its task directory: hosts, resolv.conf,
- * hostname. A value that would break its line is left out (`store/specs/name-settings.ts`).
+ * Writes the files that are bind-mounted into a container from its task directory: hosts,
+ * resolv.conf and hostname. Values that would span lines are omitted
+ * (`store/specs/name-settings.ts`).
  */
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
@@ -19,7 +20,7 @@ ff02::1\tip6-allnodes
 ff02::2\tip6-allrouters
 `
 
-/** Writes the files and gives their mounts. */
+/** Writes the files and returns their mounts. */
 export async function writeContainerFiles(plan: TaskPlan): Promise<OciMount[]> {
   const contents = {
     hosts: await hostsFile(plan),
@@ -36,7 +37,7 @@ export async function writeContainerFiles(plan: TaskPlan): Promise<OciMount[]> {
   )
 }
 
-/** Gives a container that runs other servers. Written in place, because the file is mounted. */
+/** Updates a running container's nameservers. The file is mounted, so it is written in place. */
 export async function replaceNameservers(
   directory: string,
   servers: readonly string[],
@@ -50,9 +51,10 @@ export async function replaceNameservers(
 }
 
 /**
- * On the host's network the host's own file, which may name servers on loopback, but for what the
- * spec says. Elsewhere the resolver that the plan names, which asks the spec's servers itself, and
- * the host's domains: but a name is first looked up as it is, so that `web` is the swarm's.
+ * Builds resolv.conf. On the host network, this is the host's file, which may list loopback
+ * servers, with the spec's overrides. On other networks it lists the plan's resolver, which
+ * forwards to the spec's servers, and the host's search domains. A name is first looked up as it
+ * is, so that `web` resolves to the swarm's service.
  */
 async function resolverFile(plan: TaskPlan): Promise<string> {
   const { Nameservers: servers = [], ...rest } = plan.task.spec.ContainerSpec.DNSConfig ?? {}
@@ -62,8 +64,8 @@ async function resolverFile(plan: TaskPlan): Promise<string> {
     if (rest.Search !== undefined) return resolverLines({ ...rest, Nameservers })
     const { Options: options = [] } = rest
     const Search = searchDomains(host)
-    const isFree = Search.length > 0 && !options.some((option) => option.startsWith('ndots:'))
-    const Options = isFree ? [...options, 'ndots:0'] : options
+    const needsNdots = Search.length > 0 && !options.some((option) => option.startsWith('ndots:'))
+    const Options = needsNdots ? [...options, 'ndots:0'] : options
     return resolverLines({ Nameservers, Search, Options })
   }
   const kept = host.split('\n').filter((line) => {
@@ -75,7 +77,7 @@ async function resolverFile(plan: TaskPlan): Promise<string> {
   return kept.map((line) => `${line}\n`).join('') + resolverLines({ ...rest, Nameservers: servers })
 }
 
-/** Those of the last line that has any, as resolv.conf(5) says. */
+/** Returns the domains of the last `search` or `domain` line, as resolv.conf(5) specifies. */
 export function searchDomains(text: string): readonly string[] {
   const lines = [...text.matchAll(/^\s*(?:search|domain)\s+(.*)$/gm)]
   return (lines.at(-1)?.[1] ?? '').split(/\s+/).filter((domain) => domain !== '' && domain !== '.')
@@ -92,7 +94,7 @@ function resolverLines(config: DnsConfig): string {
   ].join('')
 }
 
-/** On the host's network its own names, too. */
+/** Builds the hosts file. On the host network, it includes the host's entries. */
 async function hostsFile(plan: TaskPlan): Promise<string> {
   const hosts = plan.task.spec.ContainerSpec.Hosts ?? []
   const extra = hosts.filter(isOneLine).map((line) => `${line}\n`)
@@ -101,6 +103,6 @@ async function hostsFile(plan: TaskPlan): Promise<string> {
     return [host.replace(/\n*$/, '\n'), ...extra].join('')
   }
   const address = plan.networking?.cidr.split('/')[0]
-  const own = address === undefined ? '' : `${address}\t${safeHostname(plan.hostname)}\n`
-  return LOCAL_HOSTS + own + extra.join('')
+  const ownEntry = address === undefined ? '' : `${address}\t${safeHostname(plan.hostname)}\n`
+  return LOCAL_HOSTS + ownEntry + extra.join('')
 }

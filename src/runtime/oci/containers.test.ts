@@ -51,12 +51,12 @@ const network = new BridgeTaskNetworks(
 )
 const components = { clock: systemClock, random: systemRandom, log, network, copyLayers }
 
-const rootfsLack = lackOf('root', 'busybox')
-const places = new Map<string, ExecutorPlace>()
-/** What a container offers works on a whole host too. */
+const rootfsMissing = lackOf('root', 'busybox')
+const fixtures = new Map<string, ExecutorPlace>()
+/** The candidates for nested nodes also work on an ordinary host. */
 const CANDIDATES = [...RUNTIME_CANDIDATES, ...NESTED_CANDIDATES]
 const reasons = new Map<string, string>()
-if (rootfsLack === undefined) {
+if (rootfsMissing === undefined) {
   await mkdir(rootfs)
   await makeRootfs(rootfs)
   for (const candidate of CANDIDATES) await tryCandidate(candidate)
@@ -66,19 +66,19 @@ async function tryCandidate(candidate: RuntimeCandidate): Promise<void> {
   const options = { dataDirectory, candidates: [candidate] }
   const { executor, refusals } = await probeRuntimes(components, options)
   const name = labelOf(candidate)
-  if (executor !== undefined) places.set(name, { executor, dataDirectory, rootfs })
+  if (executor !== undefined) fixtures.set(name, { executor, dataDirectory, rootfs })
   reasons.set(name, refusals.join('; '))
 }
 
-function lackOfRuntime(name: string): Lack | undefined {
-  return places.has(name) ? undefined : { need: name, reason: reasons.get(name) ?? '' }
+function missingRuntime(name: string): Lack | undefined {
+  return fixtures.has(name) ? undefined : { need: name, reason: reasons.get(name) ?? '' }
 }
 
-function placeOf(name: string): () => ExecutorPlace {
+function fixtureFor(name: string): () => ExecutorPlace {
   return () => {
-    const place = places.get(name)
-    if (place === undefined) throw new Error(`${name} does not work here`)
-    return place
+    const fixture = fixtures.get(name)
+    if (fixture === undefined) throw new Error(`${name} does not work on this host`)
+    return fixture
   }
 }
 
@@ -88,34 +88,42 @@ test.after.always(async () => {
 })
 
 for (const name of CANDIDATES.map(labelOf)) {
-  executorConformance(testUnless(rootfsLack ?? lackOfRuntime(name)).serial, name, placeOf(name))
-  workConformance(testUnless(rootfsLack ?? lackOfRuntime(name)).serial, name, placeOf(name))
-  subpathConformance(testUnless(rootfsLack ?? lackOfRuntime(name)).serial, name, placeOf(name))
+  executorConformance(
+    testUnless(rootfsMissing ?? missingRuntime(name)).serial,
+    name,
+    fixtureFor(name),
+  )
+  workConformance(testUnless(rootfsMissing ?? missingRuntime(name)).serial, name, fixtureFor(name))
+  subpathConformance(
+    testUnless(rootfsMissing ?? missingRuntime(name)).serial,
+    name,
+    fixtureFor(name),
+  )
 }
 
-const best = [...places.keys()][0]
+const best = [...fixtures.keys()][0]
 const runtimeName = best?.split('+')[0] ?? ''
 const [firstName = ''] = reasons.keys()
 const withContainers = testUnless(
-  rootfsLack ?? (best === undefined ? lackOfRuntime(firstName) : undefined),
+  rootfsMissing ?? (best === undefined ? missingRuntime(firstName) : undefined),
 ).serial
-const place = placeOf(best ?? 'no runtime')
+const fixture = fixtureFor(best ?? 'no runtime')
 
-withContainers('probing finds the best runtime and says why', async (t) => {
+withContainers('probing finds the best runtime and gives the reason', async (t) => {
   const { executor } = await probeRuntimes(components, { dataDirectory })
   t.is(executor?.name, best)
   t.regex(executor?.reason ?? '', /ran a test container/)
 })
 
-withContainers('probing removes what a daemon left that was killed while it probed', async (t) => {
+withContainers('probing cleans up after a daemon that was killed during a probe', async (t) => {
   const id = newIdentifier(systemRandom)
   const probes = join(dataDirectory, 'probe')
-  const { executor } = place()
-  const plan = await testPlan(place(), { script: 'exit 7' })
-  const cut = { ...plan, task: { ...plan.task, id }, directory: join(probes, id, id) }
-  await mkdir(cut.directory, { recursive: true })
-  await executor.prepare(cut, { signal: patience() })
-  t.is((await executor.inspect(cut.directory)).state, 'created')
+  const { executor } = fixture()
+  const plan = await testPlan(fixture(), { script: 'exit 7' })
+  const interrupted = { ...plan, task: { ...plan.task, id }, directory: join(probes, id, id) }
+  await mkdir(interrupted.directory, { recursive: true })
+  await executor.prepare(interrupted, { signal: patience() })
+  t.is((await executor.inspect(interrupted.directory)).state, 'created')
   t.is((await probeRuntimes(components, { dataDirectory })).executor?.name, best)
   t.false(existsSync(probes))
   t.false(readFileSync('/proc/mounts', 'utf8').includes(probes))
@@ -130,34 +138,37 @@ withContainers('probing removes what a daemon left that was killed while it prob
 
 for (const name of ['crun', 'runc'] as const) {
   const label = `${name}+conmon`
-  const withRuntime = testUnless(rootfsLack ?? lackOfRuntime(label)).serial
-  withRuntime(`${name}: its files say of a living container what it says itself`, async (t) => {
-    const { executor } = placeOf(label)()
-    const stateRoot = join(RUNTIME_STATE_ROOT, name)
-    const host = { hidesUnifiedTree: false, isNested: false }
-    const runtime = { name, path: findTool(name) ?? '', stateRoot, ...host }
-    const plan = await testPlan(placeOf(label)(), { script: 'sleep 600' })
-    t.teardown(() => executor.remove(plan.directory))
-    const states = async () => {
-      const [{ state }, said] = [
-        await executor.inspect(plan.directory),
-        await containerState(runtime, plan.task.id),
-      ]
-      return [state, livingState(runtime, plan.task.id), said?.status]
-    }
-    await executor.prepare(plan, { signal: patience() })
-    t.deepEqual(await states(), ['created', 'created', 'created'])
-    await executor.start(plan)
-    t.deepEqual(await states(), ['running', 'running', 'running'])
-  })
+  const withRuntime = testUnless(rootfsMissing ?? missingRuntime(label)).serial
+  withRuntime(
+    `${name}: the state files of a live container agree with the state command`,
+    async (t) => {
+      const { executor } = fixtureFor(label)()
+      const stateRoot = join(RUNTIME_STATE_ROOT, name)
+      const host = { hidesUnifiedTree: false, isNested: false }
+      const runtime = { name, path: findTool(name) ?? '', stateRoot, ...host }
+      const plan = await testPlan(fixtureFor(label)(), { script: 'sleep 600' })
+      t.teardown(() => executor.remove(plan.directory))
+      const states = async () => {
+        const [{ state }, reported] = [
+          await executor.inspect(plan.directory),
+          await containerState(runtime, plan.task.id),
+        ]
+        return [state, livingState(runtime, plan.task.id), reported?.status]
+      }
+      await executor.prepare(plan, { signal: patience() })
+      t.deepEqual(await states(), ['created', 'created', 'created'])
+      await executor.start(plan)
+      t.deepEqual(await states(), ['running', 'running', 'running'])
+    },
+  )
 }
 
-withContainers('a host that cannot network containers is told so, with the reason', async (t) => {
-  const crippled = new BridgeTaskNetworks({ log }, { nodeId: () => nodeId, addressPools: () => [] })
-  // A name that no device can have makes the real tool refuse for real.
-  crippled.probe = (id) => BridgeTaskNetworks.prototype.probe.call(crippled, `${id.slice(0, -1)}/`)
+withContainers('probing reports why a host cannot network containers', async (t) => {
+  const broken = new BridgeTaskNetworks({ log }, { nodeId: () => nodeId, addressPools: () => [] })
+  // An invalid device name makes the real tool fail.
+  broken.probe = (id) => BridgeTaskNetworks.prototype.probe.call(broken, `${id.slice(0, -1)}/`)
   const options = { dataDirectory }
-  const { executor, refusals } = await probeRuntimes({ ...components, network: crippled }, options)
+  const { executor, refusals } = await probeRuntimes({ ...components, network: broken }, options)
   t.is(executor, undefined)
   t.regex(refusals.join(), /cannot connect containers to a network: .*not a valid ifname/)
 })
@@ -165,7 +176,10 @@ withContainers('a host that cannot network containers is told so, with the reaso
 withContainers('a container has its hostname, working directory, user and files', async (t) => {
   const script =
     'hostname; pwd; id -u; id -g; id -G; cat /etc/hostname; echo $HOME; head -1 /etc/hosts'
-  const { output } = await runTask(t, place(), { script, container: { User: 'web', Dir: '/tmp' } })
+  const { output } = await runTask(t, fixture(), {
+    script,
+    container: { User: 'web', Dir: '/tmp' },
+  })
   t.deepEqual(output, [
     'stdout:testhost',
     'stdout:/tmp',
@@ -184,7 +198,7 @@ withContainers('capabilities and the system call filter are in effect; setuid wo
     unshare -m true 2>/dev/null; echo unshare $?
     echo x 2>/dev/null > /proc/sys/kernel/hostname; echo sysctl $?
     ls /sys/firmware | wc -l`
-  const { output } = await runTask(t, place(), { script })
+  const { output } = await runTask(t, fixture(), { script })
   t.deepEqual(output.slice(0, 4), [
     'stdout:CapInh: 0000000000000000',
     'stdout:CapEff: 00000000a80425fb',
@@ -199,16 +213,16 @@ withContainers('capabilities and the system call filter are in effect; setuid wo
   ])
 })
 
-withContainers('ordinary users listen on low ports, and limits are as under Docker', async (t) => {
+withContainers('non-root users can listen on low ports, and limits match Docker’s', async (t) => {
   const script = `timeout 1 nc -l -p 80 2>/dev/null; echo listened $?
     cat /proc/sys/net/ipv4/ping_group_range | tr '\\t' ' '
     grep -E "core file|open files" /proc/self/limits | tr -s ' '
     ls -d /sys/fs/cgroup/*memory* | wc -l`
   const Ulimits = [{ Name: 'core', Soft: -1, Hard: -1 }]
   const container = { User: 'web', Ulimits }
-  const { output } = await runTask(t, place(), { script, container })
+  const { output } = await runTask(t, fixture(), { script, container })
   t.deepEqual(output.slice(0, 3), [
-    // Ended by the time limit, not refused.
+    // The listener was ended by the timeout, so binding the port succeeded.
     'stdout:listened 143',
     'stdout:0 2147483647',
     'stdout:Max core file size unlimited unlimited bytes ',
@@ -218,88 +232,91 @@ withContainers('ordinary users listen on low ports, and limits are as under Dock
 })
 
 withContainers(
-  'an open input never ends; a seccomp profile of one’s own is in effect',
+  'an open stdin never reaches EOF, and a custom seccomp profile is applied',
   async (t) => {
     const script = 'timeout 1 cat; echo cat $?; mkdir /tmp/a 2>/dev/null; echo mkdir $?'
-    const refusal = { names: ['mkdir', 'mkdirat'], action: 'SCMP_ACT_ERRNO' }
-    const profile = { defaultAction: 'SCMP_ACT_ALLOW', syscalls: [refusal] }
+    const denyMkdir = { names: ['mkdir', 'mkdirat'], action: 'SCMP_ACT_ERRNO' }
+    const profile = { defaultAction: 'SCMP_ACT_ALLOW', syscalls: [denyMkdir] }
     const Profile = Buffer.from(JSON.stringify(profile)).toString('base64')
     const container = { OpenStdin: true, Privileges: { Seccomp: { Mode: 'custom', Profile } } }
-    const own = await runTask(t, place(), { script, container })
-    const printed = own.output.filter((line) => line.startsWith('stdout:'))
+    const custom = await runTask(t, fixture(), { script, container })
+    const printed = custom.output.filter((line) => line.startsWith('stdout:'))
     t.deepEqual(printed, ['stdout:cat 143', 'stdout:mkdir 1'])
-    const usual = await runTask(t, place(), { script })
-    t.deepEqual(usual.output, ['stdout:cat 0', 'stdout:mkdir 0'])
+    const standard = await runTask(t, fixture(), { script })
+    t.deepEqual(standard.output, ['stdout:cat 0', 'stdout:mkdir 0'])
   },
 )
 
 const hasInit = initMount() !== undefined
 const [, bestMonitor] = (best ?? '').split('+')
 
-withContainers('a terminal, a first process and silence are given to who asks', async (t) => {
-  // The shell would replace itself with a program that comes last.
+withContainers('TTY, Init and the log driver "none" take effect', async (t) => {
+  // The final `true` stops the shell from replacing itself with the last command.
   const script = 'tty; echo $TERM; cat /proc/1/comm; true'
   const container = { TTY: true, Init: true }
-  const { output } = await runTask(t, place(), { script, container })
-  const words = output.map((line) => line.replace(/^stdout:/, '').trim())
-  if (bestMonitor === 'conmon') t.deepEqual(words.slice(0, 2), ['/dev/pts/0', 'xterm'])
-  t.is(words.at(-1), hasInit ? 'docker-init' : 'sh')
-  const silent = await runTask(t, place(), { script: 'echo heard', logDriver: 'none' })
+  const { output } = await runTask(t, fixture(), { script, container })
+  const lines = output.map((line) => line.replace(/^stdout:/, '').trim())
+  if (bestMonitor === 'conmon') t.deepEqual(lines.slice(0, 2), ['/dev/pts/0', 'xterm'])
+  t.is(lines.at(-1), hasInit ? 'docker-init' : 'sh')
+  const silent = await runTask(t, fixture(), { script: 'echo heard', logDriver: 'none' })
   t.deepEqual(silent.output, bestMonitor === 'conmon' ? [] : ['stdout:heard'])
 })
 
-withContainers(
-  'a database’s image keeps its files in a volume that its user can write',
-  async (t) => {
-    const layer = join(dataDirectory, 'layers/home')
-    await mkdir(join(layer, 'home/web'), { recursive: true })
-    await chown(join(layer, 'home/web'), 1000, 1001)
-    const { output } = await runTask(t, place(), {
-      script: 'touch /home/web/file && ls /home/web; stat -c %u /home/web; touch /x',
-      container: { User: 'web', ReadOnly: true },
-      layers: [layer],
-      config: { volumes: ['/home/web'] },
-    })
-    t.deepEqual(output.slice(0, 2), ['stdout:file', 'stdout:1000'])
-    t.regex(output.join(), /Read-only file system/)
-  },
-)
+withContainers('an image’s volume is writable by the container’s user', async (t) => {
+  const layer = join(dataDirectory, 'layers/home')
+  await mkdir(join(layer, 'home/web'), { recursive: true })
+  await chown(join(layer, 'home/web'), 1000, 1001)
+  const { output } = await runTask(t, fixture(), {
+    script: 'touch /home/web/file && ls /home/web; stat -c %u /home/web; touch /x',
+    container: { User: 'web', ReadOnly: true },
+    layers: [layer],
+    config: { volumes: ['/home/web'] },
+  })
+  t.deepEqual(output.slice(0, 2), ['stdout:file', 'stdout:1000'])
+  t.regex(output.join(), /Read-only file system/)
+})
 
 withContainers('capabilities can be added and dropped', async (t) => {
   const container = { CapabilityDrop: ['ALL'], CapabilityAdd: ['NET_BIND_SERVICE'] }
-  const { output } = await runTask(t, place(), {
+  const { output } = await runTask(t, fixture(), {
     script: 'grep CapEff /proc/self/status',
     container,
   })
   t.deepEqual(output, ['stdout:CapEff:\t0000000000000400'])
 })
 
-withContainers('limits are in the task’s own cgroup, which vanishes with it', async (t) => {
-  const resources = { Limits: { NanoCPUs: 500_000_000, MemoryBytes: 64 * 1024 * 1024, Pids: 33 } }
-  const plan = await startTask(t, place(), { script: 'echo up; sleep 600', resources })
-  const memory = `/skein/${plan.task.id}`
-  const v1 = await readFile(`/sys/fs/cgroup/memory${memory}/memory.limit_in_bytes`, 'utf8').catch(
-    () => undefined,
-  )
-  const value = v1 ?? (await readFile(`/sys/fs/cgroup${memory}/memory.max`, 'utf8'))
-  t.is(value.trim(), String(64 * 1024 * 1024))
-  const pids = v1 === undefined ? '/sys/fs/cgroup' : '/sys/fs/cgroup/pids'
-  t.is((await readFile(`${pids}${memory}/pids.max`, 'utf8')).trim(), '33')
-  await place().executor.remove(plan.directory)
-  await t.throwsAsync(readFile(`${pids}${memory}/pids.max`, 'utf8'), { code: 'ENOENT' })
-})
+withContainers(
+  'limits are set in the task’s own cgroup, which is removed with the task',
+  async (t) => {
+    const resources = { Limits: { NanoCPUs: 500_000_000, MemoryBytes: 64 * 1024 * 1024, Pids: 33 } }
+    const plan = await startTask(t, fixture(), { script: 'echo up; sleep 600', resources })
+    const memory = `/skein/${plan.task.id}`
+    const v1 = await readFile(`/sys/fs/cgroup/memory${memory}/memory.limit_in_bytes`, 'utf8').catch(
+      () => undefined,
+    )
+    const value = v1 ?? (await readFile(`/sys/fs/cgroup${memory}/memory.max`, 'utf8'))
+    t.is(value.trim(), String(64 * 1024 * 1024))
+    const pids = v1 === undefined ? '/sys/fs/cgroup' : '/sys/fs/cgroup/pids'
+    t.is((await readFile(`${pids}${memory}/pids.max`, 'utf8')).trim(), '33')
+    await fixture().executor.remove(plan.directory)
+    await t.throwsAsync(readFile(`${pids}${memory}/pids.max`, 'utf8'), { code: 'ENOENT' })
+  },
+)
 
-withContainers('a container over its memory limit ends with 137 and the reason', async (t) => {
-  const script = 'x=$(head -c 200000000 /dev/zero | tr "\\0" x); echo survived'
-  const resources = { Limits: { MemoryBytes: 16 * 1024 * 1024 } }
-  const container = { Command: ['sh', '-c', `exec sh -c '${script}'`] }
-  const plan = await startTask(t, place(), { container, resources })
-  const exit = await place().executor.wait(plan.directory, { signal: patience() })
-  t.true(exit.outOfMemory)
-  t.not(exit.exitCode, 0)
-})
+withContainers(
+  'a container that exceeds its memory limit fails and is reported as out of memory',
+  async (t) => {
+    const script = 'x=$(head -c 200000000 /dev/zero | tr "\\0" x); echo survived'
+    const resources = { Limits: { MemoryBytes: 16 * 1024 * 1024 } }
+    const container = { Command: ['sh', '-c', `exec sh -c '${script}'`] }
+    const plan = await startTask(t, fixture(), { container, resources })
+    const exit = await fixture().executor.wait(plan.directory, { signal: patience() })
+    t.true(exit.outOfMemory)
+    t.not(exit.exitCode, 0)
+  },
+)
 
-withContainers('bind mounts, volumes, tmpfs and a read-only root behave as asked', async (t) => {
+withContainers('bind mounts, volumes, tmpfs and a read-only root work as specified', async (t) => {
   const source = join(dataDirectory, 'shared')
   await mkdir(source, { recursive: true })
   await writeFile(join(source, 'word'), 'hello\n')
@@ -307,7 +324,7 @@ withContainers('bind mounts, volumes, tmpfs and a read-only root behave as asked
     cat /word; echo x 2>/dev/null >/word; echo file $?
     touch /x 2>/dev/null; echo root $?; touch /scratch/x; echo tmpfs $?
     touch /data/x; echo volume $?`
-  const { output } = await runTask(t, place(), {
+  const { output } = await runTask(t, fixture(), {
     script,
     container: {
       ReadOnly: true,
@@ -333,25 +350,25 @@ withContainers('bind mounts, volumes, tmpfs and a read-only root behave as asked
 })
 
 withContainers(
-  'a disk that the host unmounts is not held by the monitors of containers',
+  'container monitors do not keep a disk mounted after the host unmounts it',
   async (t) => {
     if (bestMonitor !== 'conmon') {
-      t.pass('the sh monitor has the mounts of its runtime')
+      t.pass('the sh monitor shares its runtime’s mount namespace')
       return
     }
-    const plan = await startTask(t, place(), { script: 'echo up; sleep 600' })
+    const plan = await startTask(t, fixture(), { script: 'echo up; sleep 600' })
     const monitor = readFileSync(new TaskFiles(plan.directory).monitorPid, 'utf8').trim()
     t.is(readlinkSync(`/proc/${monitor}/ns/mnt`), readlinkSync('/proc/self/ns/mnt'))
   },
 )
 
 withContainers('one container’s writes are not seen by another of the same image', async (t) => {
-  await runTask(t, place(), { script: 'echo mine > /etc/mark' })
-  const { output } = await runTask(t, place(), { script: 'cat /etc/mark 2>/dev/null; echo $?' })
+  await runTask(t, fixture(), { script: 'echo mine > /etc/mark' })
+  const { output } = await runTask(t, fixture(), { script: 'cat /etc/mark 2>/dev/null; echo $?' })
   t.deepEqual(output, ['stdout:1'])
 })
 
-withContainers('many layers with long paths become one root', async (t) => {
+withContainers('many layers with long paths can be mounted as one root', async (t) => {
   const layers: string[] = []
   for (let index = 0; index < 60; index += 1) {
     const layer = join(dataDirectory, 'layers', 'l'.repeat(80), String(index))
@@ -360,8 +377,8 @@ withContainers('many layers with long paths become one root', async (t) => {
     await writeFile(join(layer, `etc/of-${index}`), '')
     layers.push(layer)
   }
-  const { executor } = place()
-  const plain = await testPlan(place(), { script: 'cat /etc/top; ls /etc | grep -c of-' })
+  const { executor } = fixture()
+  const plain = await testPlan(fixture(), { script: 'cat /etc/top; ls /etc | grep -c of-' })
   const image = { ...plain.image, layerDirectories: [rootfs, ...layers] }
   const plan = { ...plain, image }
   t.teardown(() => executor.remove(plan.directory))
@@ -372,41 +389,45 @@ withContainers('many layers with long paths become one root', async (t) => {
   t.deepEqual(await outputOf(plan.directory), ['stdout:59', 'stdout:60'])
 })
 
-withContainers('an endless log starts anew at its limit and stays readable', async (t) => {
+withContainers('a log is restarted at its size limit and stays readable', async (t) => {
   const script = 'yes 0123456789012345678901234567890123456789 | head -n 250000; echo last'
-  const { output, exitCode } = await runTask(t, place(), { script })
+  const { output, exitCode } = await runTask(t, fixture(), { script })
   t.is(exitCode, 0)
   t.is(output.at(-1), 'stdout:last')
   t.true(output.length < 250_000)
 })
 
-withContainers('a data directory with a long path is no obstacle', async (t) => {
+withContainers('containers work when the data directory has a long path', async (t) => {
   const long = join(dataDirectory, 'long'.repeat(20), 'path'.repeat(20))
   await mkdir(long, { recursive: true })
-  const deep = { ...place(), dataDirectory: long }
+  const deep = { ...fixture(), dataDirectory: long }
   const { output, exitCode } = await runTask(t, deep, { script: 'echo deep; exit 4' })
   t.deepEqual([output, exitCode], [['stdout:deep'], 4])
 })
 
-withContainers('a directory name with overlay’s own separators is no obstacle', async (t) => {
-  const odd = join(dataDirectory, 'a:b,c')
-  await mkdir(odd)
-  const { output } = await runTask(t, { ...place(), dataDirectory: odd }, { script: 'echo odd' })
-  t.deepEqual(output, ['stdout:odd'])
-})
-
 withContainers(
-  'a program that does not exist is the runtime’s refusal, in its words',
+  'containers work when the data directory’s name contains overlayfs separators',
   async (t) => {
-    const plan = await testPlan(place(), { container: { Command: ['/no/such/program'] } })
-    t.teardown(() => place().executor.remove(plan.directory))
-    const attempt = async (): Promise<void> => {
-      await place().executor.prepare(plan, { signal: patience() })
-      await place().executor.start(plan)
-    }
-    await t.throwsAsync(attempt, { code: 'RUNTIME_FAILED', message: /no\/such\/program/ })
+    const odd = join(dataDirectory, 'a:b,c')
+    await mkdir(odd)
+    const { output } = await runTask(
+      t,
+      { ...fixture(), dataDirectory: odd },
+      { script: 'echo odd' },
+    )
+    t.deepEqual(output, ['stdout:odd'])
   },
 )
+
+withContainers('a missing program fails with the runtime’s error message', async (t) => {
+  const plan = await testPlan(fixture(), { container: { Command: ['/no/such/program'] } })
+  t.teardown(() => fixture().executor.remove(plan.directory))
+  const attempt = async (): Promise<void> => {
+    await fixture().executor.prepare(plan, { signal: patience() })
+    await fixture().executor.start(plan)
+  }
+  await t.throwsAsync(attempt, { code: 'RUNTIME_FAILED', message: /no\/such\/program/ })
+})
 
 withContainers('containers reach each other and the node over the bridge', async (t) => {
   const networking = (host: number): TaskNetworking => ({
@@ -415,7 +436,7 @@ withContainers('containers reach each other and the node over the bridge', async
     bridge: bridgeName(nodeId),
     nameservers: ['192.0.2.53'],
   })
-  const server = await startTask(t, place(), {
+  const server = await startTask(t, fixture(), {
     script: 'mkdir /www; echo from-two > /www/index.html; echo up; exec httpd -f -p 80 -h /www',
     networking: networking(2),
   })
@@ -432,7 +453,7 @@ withContainers('containers reach each other and the node over the bridge', async
       i=$((i+1)); [ $i -lt 50 ] || exit 1; sleep 0.1; done
     wget -q -O - http://${SUBNET}.1:${port}/; echo
     grep nameserver /etc/resolv.conf; grep testhost /etc/hosts; ip route | head -1`
-  const { output } = await runTask(t, place(), { script, networking: networking(3) })
+  const { output } = await runTask(t, fixture(), { script, networking: networking(3) })
   t.deepEqual(output, [
     'stdout:pinged',
     'stdout:from-two',
@@ -445,7 +466,7 @@ withContainers('containers reach each other and the node over the bridge', async
   t.is(await response.text(), 'from-two\n')
 })
 
-withContainers('a container reaches outside hosts, which need no route back to it', async (t) => {
+withContainers('a container can reach outside hosts that have no route back to it', async (t) => {
   const suffix = nodeId.slice(-8)
   const outside = `skout-${suffix}`
   const device = `sko${suffix}`
@@ -466,11 +487,11 @@ withContainers('a container reaches outside hosts, which need no route back to i
     nameservers: [],
   }
   const script = 'ping -c 1 -W 5 198.51.100.2 >/dev/null && echo reached'
-  const { output } = await runTask(t, place(), { script, networking })
+  const { output } = await runTask(t, fixture(), { script, networking })
   t.deepEqual(output, ['stdout:reached'])
 })
 
-withContainers('an address can be used again at once after its holder was released', async (t) => {
+withContainers('an address can be reused as soon as its task has been released', async (t) => {
   const networking = {
     cidr: `${SUBNET}.9/24`,
     gateway: `${SUBNET}.1`,
@@ -480,36 +501,39 @@ withContainers('an address can be used again at once after its holder was releas
   for (const word of ['first', 'second', 'third']) {
     const script = `mkdir /www; echo ${word} > /www/index.html
       httpd -p 80 -h /www; echo up; sleep 600`
-    const plan = await startTask(t, place(), { script, networking })
+    const plan = await startTask(t, fixture(), { script, networking })
     await untilOutput(plan.directory, 'up')
     t.is(await (await fetch(`http://${SUBNET}.9/`)).text(), `${word}\n`)
-    await place().executor.stop(plan.directory, { signalName: 'KILL', graceMs: 0 })
-    await place().executor.release(plan.directory)
+    await fixture().executor.stop(plan.directory, { signalName: 'KILL', graceMs: 0 })
+    await fixture().executor.release(plan.directory)
     await t.throwsAsync(readFile(networkNamespacePath(plan.task.id)), { code: 'ENOENT' })
   }
 })
 
-withContainers('what a dead daemon’s check left under /run goes with its task', async (t) => {
-  const plan = await startTask(t, place(), { script: 'sleep 600', check: 'true' })
-  const { executor } = place()
-  const checks = join(RUNTIME_STATE_ROOT, `${runtimeName}-checks`)
-  await executor.check(plan.directory, { timeoutMs: 9_000, signal: AbortSignal.timeout(9_000) })
-  t.false(readdirSync(checks).includes(plan.task.id))
-  // As the runtime writes it when a check begins.
-  await writeFile(join(checks, plan.task.id), '4711')
-  await executor.stop(plan.directory, { signalName: 'KILL', graceMs: 0 })
-  await executor.release(plan.directory)
-  t.false(readdirSync(checks).includes(plan.task.id))
-})
+withContainers(
+  'releasing a task removes the check file that a dead daemon left under /run',
+  async (t) => {
+    const plan = await startTask(t, fixture(), { script: 'sleep 600', check: 'true' })
+    const { executor } = fixture()
+    const checks = join(RUNTIME_STATE_ROOT, `${runtimeName}-checks`)
+    await executor.check(plan.directory, { timeoutMs: 9_000, signal: AbortSignal.timeout(9_000) })
+    t.false(readdirSync(checks).includes(plan.task.id))
+    // The runtime writes this file when a check starts.
+    await writeFile(join(checks, plan.task.id), '4711')
+    await executor.stop(plan.directory, { signalName: 'KILL', graceMs: 0 })
+    await executor.release(plan.directory)
+    t.false(readdirSync(checks).includes(plan.task.id))
+  },
+)
 
-withContainers('nothing is left of removed containers', (t) => {
+withContainers('removed containers leave nothing behind', (t) => {
   const mounts = execFileSync('cat', ['/proc/mounts'], { encoding: 'utf8' })
   t.false(mounts.includes(dataDirectory))
   const links = execFileSync('ip', ['-o', 'link', 'show', 'master', bridgeName(nodeId)])
   t.is(links.toString(), '')
 })
 
-test('tools are found on the usual path only when they can be run', (t) => {
+test('findTool finds only executables on the search path', (t) => {
   t.regex(findTool('sh') ?? '', /\/sh$/)
   t.is(findTool('no-such-tool-at-all'), undefined)
 })

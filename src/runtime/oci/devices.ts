@@ -1,15 +1,15 @@
 /**
- * Devices of the node that a container may use, in the OCI form.
- * Source: moby `oci/devices_linux.go`, in its behaviour.
+ * Converts the host devices that a container may use to their OCI form. Follows the behaviour of
+ * moby's `oci/devices_linux.go`.
  */
 import { readdir, stat } from 'node:fs/promises'
 import type { Stats } from 'node:fs'
 import { join, resolve } from 'node:path'
 import { SwarmError } from '../../base/errors.ts'
-import type { DeviceWish, LocalSettings } from '../standalone-container.ts'
+import type { DeviceMapping, StandaloneSettings } from '../standalone-container.ts'
 import { hasErrno } from '../../base/json-file.ts'
 
-/** A node in a container's /dev. */
+/** A device node in a container's /dev. */
 interface DeviceNode {
   readonly path: string
   readonly type: 'b' | 'c'
@@ -20,13 +20,13 @@ interface DeviceNode {
   readonly gid: number
 }
 
-/** What a container may do with devices, besides the few that all have. */
+/** The devices that a container may use in addition to the default ones. */
 export interface ContainerDevices {
   readonly nodes: readonly DeviceNode[]
   readonly rules: readonly DeviceRule[]
 }
 
-/** One rule of the cgroup; later ones win. */
+/** A device cgroup rule. Later rules take precedence. */
 interface DeviceRule {
   readonly allow: boolean
   readonly type?: string
@@ -35,11 +35,14 @@ interface DeviceRule {
   readonly access: string
 }
 
-/** Directories of /dev that each container has of its own. */
-const OWN_DIRECTORIES: ReadonlySet<string> = new Set(['pts', 'shm', 'fd', 'mqueue', 'console'])
+/** Entries of /dev that are private to each container. */
+const PRIVATE_ENTRIES: ReadonlySet<string> = new Set(['pts', 'shm', 'fd', 'mqueue', 'console'])
 
-/** Looks the wanted devices up. @throws INVALID_ARGUMENT there is none like this */
-export async function wantedDevices(settings: LocalSettings = {}): Promise<ContainerDevices> {
+/**
+ * Looks up the requested devices.
+ * @throws INVALID_ARGUMENT if a device does not exist
+ */
+export async function resolveDevices(settings: StandaloneSettings = {}): Promise<ContainerDevices> {
   const { isPrivileged = false, devices = [], deviceRules = [] } = settings
   const everything = { source: '/dev', target: '/dev', access: 'rwm' }
   const nodes: DeviceNode[] = []
@@ -48,24 +51,24 @@ export async function wantedDevices(settings: LocalSettings = {}): Promise<Conta
     nodes.push(...(await nodesIn(everything)))
     rules.push({ allow: true, access: 'rwm' })
   }
-  for (const wish of devices) {
-    const found = await nodesOf(wish)
+  for (const mapping of devices) {
+    const found = await resolveNodes(mapping)
     const isNew = ({ path }: DeviceNode): boolean => nodes.every((node) => node.path !== path)
     nodes.push(...found.filter(isNew))
-    const { access } = wish
+    const { access } = mapping
     rules.push(
       ...found.map(({ type, major, minor }) => ({ allow: true, type, major, minor, access })),
     )
   }
-  return { nodes, rules: [...rules, ...deviceRules.map(ruleOf)] }
+  return { nodes, rules: [...rules, ...deviceRules.map(parseRule)] }
 }
 
-async function nodesOf(wish: DeviceWish): Promise<DeviceNode[]> {
-  const { source, target } = wish
+async function resolveNodes(mapping: DeviceMapping): Promise<DeviceNode[]> {
+  const { source, target } = mapping
   try {
     const found = await stat(source)
-    if (found.isDirectory()) return await nodesIn(wish)
-    const node = nodeOf(resolve('/', target), found)
+    if (found.isDirectory()) return await nodesIn(mapping)
+    const node = toDeviceNode(resolve('/', target), found)
     if (node !== undefined) return [node]
   } catch (error) {
     if (!hasErrno(error, 'ENOENT', 'ENOTDIR')) throw error
@@ -74,22 +77,22 @@ async function nodesOf(wish: DeviceWish): Promise<DeviceNode[]> {
   throw new SwarmError('INVALID_ARGUMENT', `${message}: no such device`)
 }
 
-async function nodesIn({ source, target, access }: DeviceWish): Promise<DeviceNode[]> {
+async function nodesIn({ source, target, access }: DeviceMapping): Promise<DeviceNode[]> {
   const nodes: DeviceNode[] = []
   for (const entry of await readdir(source, { withFileTypes: true })) {
-    const inside = { source: join(source, entry.name), target: join(target, entry.name), access }
+    const child = { source: join(source, entry.name), target: join(target, entry.name), access }
     if (entry.isDirectory()) {
-      if (!OWN_DIRECTORIES.has(entry.name)) nodes.push(...(await nodesIn(inside)))
+      if (!PRIVATE_ENTRIES.has(entry.name)) nodes.push(...(await nodesIn(child)))
     } else if (entry.isCharacterDevice() || entry.isBlockDevice()) {
-      const node = nodeOf(inside.target, await stat(inside.source))
-      if (node !== undefined && !OWN_DIRECTORIES.has(entry.name)) nodes.push(node)
+      const node = toDeviceNode(child.target, await stat(child.source))
+      if (node !== undefined && !PRIVATE_ENTRIES.has(entry.name)) nodes.push(node)
     }
   }
   return nodes
 }
 
-/** Undefined: it is no device. Source of the numbers: makedev(3). */
-function nodeOf(path: string, { rdev, mode, uid, gid }: Stats): DeviceNode | undefined {
+/** Returns undefined if the file is not a device. See makedev(3) for the device numbers. */
+function toDeviceNode(path: string, { rdev, mode, uid, gid }: Stats): DeviceNode | undefined {
   const kind = mode & 0o170_000
   if (kind !== 0o060_000 && kind !== 0o020_000) return undefined
   return {
@@ -103,8 +106,8 @@ function nodeOf(path: string, { rdev, mode, uid, gid }: Stats): DeviceNode | und
   }
 }
 
-/** `c 1:3 rwm`, with `*` for all numbers. */
-function ruleOf(text: string): DeviceRule {
+/** Parses a rule such as `c 1:3 rwm`, where `*` matches any number. */
+function parseRule(text: string): DeviceRule {
   const match = /^([abc]) (\d+|\*):(\d+|\*) ([rwm]{1,3})$/.exec(text)
   if (match === null) {
     throw new SwarmError('INVALID_ARGUMENT', `invalid device cgroup rule format: '${text}'`)

@@ -36,7 +36,7 @@ import { endScope, groupOfScope, scopeOf } from '../shared/task-scope.ts'
 import { checkContainer, forgetCheck, writeCheckProcess } from './check-container.ts'
 import { ContainerWork } from './oci-operations.ts'
 import { writeContainerFiles } from './container-files.ts'
-import { wantedDevices } from './devices.ts'
+import { resolveDevices } from './devices.ts'
 import { initMount } from './init.ts'
 import { allLimits } from './standalone-spec.ts'
 import { runtimeJson } from './host-limits.ts'
@@ -100,7 +100,7 @@ export class OciExecutor implements Executor {
   readonly isolation = 'container'
   readonly hasNetwork = true
   readonly canReload = canReplaceMounts()
-  readonly work: ContainerWork
+  readonly operations: ContainerWork
   readonly reason: string
   readonly #parts: OciComponents
   readonly #options: OciOptions
@@ -113,7 +113,7 @@ export class OciExecutor implements Executor {
     const { runtime, monitor } = components
     this.name = `${runtime.name}+${monitor.name}${runtime.isNested ? ' without cgroups' : ''}`
     this.reason = options.reason
-    this.work = new ContainerWork(components)
+    this.operations = new ContainerWork(components)
     this.#subpaths = new SubpathMounts(components.roots.mounter, options.volumesDirectory)
   }
 
@@ -138,7 +138,7 @@ export class OciExecutor implements Executor {
   async start(plan: TaskPlan): Promise<{ readonly pid: number }> {
     const files = new TaskFiles(plan.directory)
     await files.markStarted()
-    await this.work.onStart(plan.directory)
+    await this.operations.onStart(plan.directory)
     const pid = await this.#parts.monitor.start(this.#parts.runtime, files, this.#wishes(plan))
     await this.#remember(files, pid)
     return { pid }
@@ -190,7 +190,7 @@ export class OciExecutor implements Executor {
     const mark = await files.readProcess()
     if (mark === undefined) return
     // What is held gets no signal.
-    if (await this.work.isFrozen(directory)) await this.work.freeze(directory, false)
+    if (await this.operations.isFrozen(directory)) await this.operations.freeze(directory, false)
     const send = (signal: number): boolean => signalProcess(mark, signal)
     // No program of the user's runs in a created container yet, so nothing would handle a signal.
     const graceMs = files.wasStarted() ? options.graceMs : 0
@@ -271,7 +271,7 @@ export class OciExecutor implements Executor {
     }
     const [user, devices, smallFiles, given, asked] = await Promise.all([
       userOf(plan),
-      wantedDevices(plan.local),
+      resolveDevices(plan.local),
       writeContainerFiles(plan),
       writeMemoryFiles(plan.directory, plan.files ?? []),
       specMounts(withImageVolumes(container.Mounts ?? [], config.volumes), place),

@@ -1,5 +1,5 @@
 /** What a container of this node alone can have in its `config.json` beyond a task's. */
-import type { KernelLimits, LocalSettings } from '../standalone-container.ts'
+import type { KernelLimits, StandaloneSettings } from '../standalone-container.ts'
 import type { SharedNamespaces, TaskLimits, TaskPlan } from '../executor.ts'
 import type { OciMount } from '../shared/mounts.ts'
 import { cgroupResources } from './resources.ts'
@@ -71,7 +71,7 @@ function defined(members: Readonly<Record<string, unknown>>): object {
 
 /** Paths that the container cannot read or write; of the usual ones unless it says otherwise. */
 export function guardedPaths(
-  local: LocalSettings = {},
+  local: StandaloneSettings = {},
   usual: { readonly masked: readonly string[]; readonly readonly: readonly string[] },
 ): { readonly maskedPaths: readonly string[]; readonly readonlyPaths: readonly string[] } {
   const { isPrivileged = false, maskedPaths, readonlyPaths } = local

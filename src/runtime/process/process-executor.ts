@@ -108,7 +108,7 @@ export class ProcessExecutor implements Executor {
   readonly name: string
   readonly isolation: string
   readonly hasNetwork = false
-  readonly work: ProcessWork
+  readonly operations: ProcessWork
   readonly reason: string
   readonly needs: Executor['needs']
   readonly canReload: boolean
@@ -122,7 +122,7 @@ export class ProcessExecutor implements Executor {
     this.name = options.mode === 'none' ? 'none' : 'process'
     this.isolation = ISOLATION[options.mode]
     this.reason = options.reason
-    this.work = new ProcessWork({ clock: components.clock, tools: options.tools })
+    this.operations = new ProcessWork({ clock: components.clock, tools: options.tools })
     this.needs = options.needs
     this.canReload = options.mode === 'chroot' && canReplaceMounts()
   }
@@ -170,7 +170,7 @@ export class ProcessExecutor implements Executor {
     assert(mode !== 'none', 'nothing was prepared')
     using root = canMount(mode) ? await this.#openRoot(plan, mode) : undefined
     await files.markStarted()
-    await this.work.onStart(plan.directory)
+    await this.operations.onStart(plan.directory)
     const argv = ['setsid', ...(root?.enter ?? []), 'sh', join(plan.directory, 'launch')]
     const scope = this.#options.hasScopes ? scopeOf(plan) : undefined
     await spawnShMonitor(files, { argv, cwd: plan.directory, env: toolEnvironment(), scope })

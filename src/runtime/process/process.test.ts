@@ -111,8 +111,8 @@ for (const [mode, lack] of lacks) {
       [[], wanted],
       [['LD_PRELOAD'], ' /nowhere'],
     ] as const) {
-      const { work } = place.executor
-      const program = await work.run(directory, {
+      const { operations } = place.executor
+      const program = await operations.run(directory, {
         ...request,
         env: added,
         streams: 'output',

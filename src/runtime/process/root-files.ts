@@ -9,7 +9,7 @@ import {
 import type { OpenLocation, FileLocation } from '../../host/files/rooted-files.ts'
 import { readTextFile } from '../../base/json-file.ts'
 import { writeOwned } from '../shared/memory-files.ts'
-import type { GivenFile } from '../executor.ts'
+import type { InjectedFile } from '../executor.ts'
 
 /** The same path on the host and in a root. */
 export const RESOLVER_FILE = '/etc/resolv.conf'
@@ -56,7 +56,7 @@ export async function completeCopy(root: string): Promise<void> {
 }
 
 /** Writes a config into a copy that nothing runs in yet. @throws INVALID_ARGUMENT */
-export async function writeInRoot(root: string, file: GivenFile): Promise<void> {
+export async function writeInRoot(root: string, file: InjectedFile): Promise<void> {
   await using place = await findInRoot(root, file.path, {
     followsLast: true,
     onCreate: makeReadable,

@@ -23,7 +23,7 @@ import { hasErrno, readTextFile } from '../../base/json-file.ts'
 import { copyLabel } from '../oci/security/selinux.ts'
 import { replaceMount } from './replace-mount.ts'
 import type { OciMount } from './mounts.ts'
-import type { GivenFile } from '../executor.ts'
+import type { InjectedFile } from '../executor.ts'
 
 /** Where memory is looked for; the first is root's. */
 const PLACES = ['/run/skein', '/dev/shm'] as const
@@ -40,7 +40,7 @@ const POINTER = 'memory'
 /** Puts the files there; gives their mounts. @throws UNAVAILABLE this host has no such place */
 export async function writeMemoryFiles(
   directory: string,
-  files: readonly GivenFile[],
+  files: readonly InjectedFile[],
 ): Promise<readonly OciMount[]> {
   if (files.length === 0) return []
   const place = await maybePlace(directory)
@@ -87,7 +87,7 @@ export async function forgetMemoryFiles(directory: string): Promise<void> {
  */
 export async function replaceMemoryFiles(
   directory: string,
-  { pid, files }: { readonly pid: number; readonly files: readonly GivenFile[] },
+  { pid, files }: { readonly pid: number; readonly files: readonly InjectedFile[] },
 ): Promise<boolean> {
   const place = await readTextFile(join(directory, POINTER))
   if (place === undefined) return false
@@ -112,7 +112,7 @@ export async function toldOfFiles(directory: string): Promise<void> {
 }
 
 /** The same for whatever is at the file's path: an update may name files in another order. */
-function nameOf({ path }: GivenFile): string {
+function nameOf({ path }: InjectedFile): string {
   return createHash('sha256').update(path).digest('hex')
 }
 
@@ -143,7 +143,7 @@ async function maybeMakePlace(): Promise<string | undefined> {
 /** Only root can give a file away; elsewhere the container has no other users. */
 export async function writeOwned(
   path: string | Buffer,
-  { content, uid, gid, mode }: GivenFile,
+  { content, uid, gid, mode }: InjectedFile,
 ): Promise<void> {
   await writeFile(path, content, { mode: 0o600 })
   if (process.getuid?.() === 0) await chown(path, uid, gid)

@@ -6,7 +6,7 @@ import { PATIENCE_MS, patience, until } from '../../base/testing/until.ts'
 import { systemClock } from '../../base/clock.ts'
 import { systemRandom } from '../../base/random.ts'
 import type { Declare } from '../../base/testing/needs.ts'
-import type { CheckResult, Executor, GivenFile, TaskPlan } from '../executor.ts'
+import type { CheckResult, Executor, InjectedFile, TaskPlan } from '../executor.ts'
 import { TaskFiles } from '../shared/task-files.ts'
 import { readTaskLog } from '../output/task-log.ts'
 import type { PlanWishes } from './test-plans.ts'
@@ -125,7 +125,7 @@ function lifeTests(test: Declare, name: string, place: () => ExecutorPlace): voi
 function fileTests(test: Declare, name: string, place: () => ExecutorPlace): void {
   test(`${name}: configs and secrets are files, and no secret is on a disk`, async (t) => {
     const word = `secret-${systemRandom.integer(1e9)}`
-    const fileOf = (path: string, text: string): GivenFile => {
+    const fileOf = (path: string, text: string): InjectedFile => {
       const content = new TextEncoder().encode(text)
       return { path, uid: 0, gid: 0, mode: 0o440, content, isSecret: text === word }
     }

@@ -29,12 +29,15 @@ export function workConformance(test: Declare, name: string, place: () => Execut
   outputConformance(test, name, place)
 
   test(`${name}: a program beside the task has its files, streams and exit code`, async (t) => {
-    const { work } = place().executor
+    const { operations } = place().executor
     const script = 'echo here >/tmp/note; echo up; sleep 600'
     const { directory } = await startTask(t, place(), { script, env: ['FROM_SPEC=spec'] })
     await untilOutput(directory, 'up')
     const asked = 'cat; echo "$FROM_SPEC $MORE $(pwd) $(cat note)"; echo bad >&2; exit 7'
-    const program = await work.run(directory, shell(asked, { env: ['MORE=more'], cwd: '/tmp' }))
+    const program = await operations.run(
+      directory,
+      shell(asked, { env: ['MORE=more'], cwd: '/tmp' }),
+    )
     program.input.end('typed ')
     const said = await Promise.all(
       [program.output, program.errors ?? program.output].map((each) => text(each)),
@@ -42,25 +45,27 @@ export function workConformance(test: Declare, name: string, place: () => Execut
     t.deepEqual(said, ['typed spec more /tmp here\n', 'bad\n'])
     t.is(await program.exitCode, 7)
 
-    const missing = await work.run(directory, { ...PLAIN, argv: ['no-such-program'] })
+    const missing = await operations.run(directory, { ...PLAIN, argv: ['no-such-program'] })
     t.true([126, 127].includes(await missing.exitCode))
     t.is(
-      (await readTextInRoot(await work.root(directory, { withMounts: true }), '/tmp/note')).trim(),
+      (
+        await readTextInRoot(await operations.root(directory, { withMounts: true }), '/tmp/note')
+      ).trim(),
       'here',
     )
-    t.true((await work.processes(directory)).length > 0)
-    const usage = await work.usage(directory)
+    t.true((await operations.processes(directory)).length > 0)
+    const usage = await operations.usage(directory)
     t.true(usage.memoryBytes > 0 && usage.processes > 0)
-    await work.signal(directory, 9)
+    await operations.signal(directory, 9)
     await place().executor.wait(directory, { signal: AbortSignal.timeout(60_000) })
-    await t.throwsAsync(work.run(directory, shell('true')), { code: 'FAILED_PRECONDITION' })
+    await t.throwsAsync(operations.run(directory, shell('true')), { code: 'FAILED_PRECONDITION' })
   })
 
   test(`${name}: a program beside the task has a terminal, and ends with it`, async (t) => {
-    const { work } = place().executor
+    const { operations } = place().executor
     const { directory } = await startTask(t, place(), { script: 'echo up; sleep 600' })
     await untilOutput(directory, 'up')
-    const program = await work.run(directory, shell('stty size; exec sh', { terminal: SIZE }))
+    const program = await operations.run(directory, shell('stty size; exec sh', { terminal: SIZE }))
     t.regex(await untilShown(program, '31 97'), /31 97/)
     program.resize({ rows: 12, columns: 34 })
     // The size arrives when the kernel has told it: the shell asks until then.

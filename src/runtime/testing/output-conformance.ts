@@ -63,10 +63,13 @@ function terminalTests(test: Declare, name: string, place: () => ExecutorPlace):
     const { executor } = place()
     const { directory } = await startTask(t, place(), { script: 'sleep 600' })
     const finite = ['head', '-c', '500000', '/dev/zero']
-    const { output } = await executor.work.run(directory, { ...TERMINAL, argv: finite })
+    const { output } = await executor.operations.run(directory, { ...TERMINAL, argv: finite })
     await untilFull(output)
     t.is((await buffer(output)).length, 500_000)
-    const endless = await executor.work.run(directory, { ...TERMINAL, argv: ['cat', '/dev/zero'] })
+    const endless = await executor.operations.run(directory, {
+      ...TERMINAL,
+      argv: ['cat', '/dev/zero'],
+    })
     await untilFull(endless.output)
     await executor.stop(directory, KILL)
     t.is((await executor.wait(directory, { signal: patience() })).exitCode, 137)
@@ -82,7 +85,7 @@ function rotationTests(test: Declare, name: string, place: () => ExecutorPlace):
     t.teardown(() => executor.remove(plan.directory))
     await executor.prepare(plan, { signal: patience() })
     const files = new TaskFiles(plan.directory)
-    const parts = { clock: systemClock, log: silentLogger, readers: executor.work.logReaders }
+    const parts = { clock: systemClock, log: silentLogger, readers: executor.operations.logReaders }
     const limits = logLimits({ Options: { 'max-size': '4k', 'max-file': '3' } })
     const rotation = new LogRotation(parts, files, limits)
     const isFinished = async (): Promise<boolean> => (await files.readExit()) !== undefined
@@ -115,7 +118,7 @@ async function startAttached(
   const plan = await testPlan(place, wishes)
   t.teardown(() => executor.remove(plan.directory))
   await executor.prepare(plan, { signal: patience() })
-  const attached = executor.work.attachAtStart(plan.directory, patience())
+  const attached = executor.operations.attachAtStart(plan.directory, patience())
   await executor.start(plan)
   const session = await attached
   t.teardown(() => session.hangUp())

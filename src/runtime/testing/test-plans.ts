@@ -7,7 +7,7 @@ import type { ReadyImage } from '../../image/ports.ts'
 import type { TaskSpec } from '../../store/specs/spec.ts'
 import { FIXTURE_TIME, taskDraft } from '../../store/testing/fixtures.ts'
 import type { Readiness } from '../health/readiness.ts'
-import type { GivenFile, TaskNetworking, TaskPlan } from '../executor.ts'
+import type { InjectedFile, TaskNetworking, TaskPlan } from '../executor.ts'
 import { imageOf } from './rootfs.ts'
 
 /** What a test says of a task. */
@@ -17,7 +17,7 @@ export interface PlanWishes {
   readonly resources?: TaskSpec['Resources']
   readonly networking?: TaskNetworking
   readonly env?: readonly string[]
-  readonly files?: readonly GivenFile[]
+  readonly files?: readonly InjectedFile[]
   readonly logDriver?: string
   /** Layers above the place's root, and what the image says of itself. */
   readonly layers?: readonly string[]

@@ -2,9 +2,9 @@
 import { withoutUndefined } from '../../../base/without-undefined.ts'
 import type {
   ContainerChanges,
-  ContainerWish,
+  ContainerCreateRequest,
   KernelLimits,
-  LocalSettings,
+  StandaloneSettings,
   SharedNamespace,
 } from '../../../runtime/standalone-container.ts'
 import { assertNameSettings } from '../../../store/specs/name-settings.ts'
@@ -17,7 +17,7 @@ import { assertSupported, isEmpty, privilegesOf, restartWish } from './container
 import { decode } from '../../http/decode.ts'
 
 /** What container is asked for. @throws INVALID_ARGUMENT, UNIMPLEMENTED for what Skein has not */
-export function decodeContainerWish(value: unknown, name: string): ContainerWish {
+export function decodeContainerWish(value: unknown, name: string): ContainerCreateRequest {
   const body = decode(containerBody, value)
   const { HostConfig: host = {}, NetworkingConfig: _networking, ...config } = body
   assertSupported(body, host)
@@ -124,7 +124,7 @@ function logDriver({ LogConfig: log }: HostConfig): Pick<TaskSpec, 'LogDriver'> 
   return Name === '' && Object.keys(Options).length === 0 ? {} : { LogDriver: { Name, Options } }
 }
 
-function localSettings(host: HostConfig): LocalSettings {
+function localSettings(host: HostConfig): StandaloneSettings {
   const settings = {
     isPrivileged: host.Privileged,
     devices: host.Devices?.map(({ PathOnHost: source = '', PathInContainer: target, ...more }) => {

@@ -3,14 +3,14 @@ import type { z } from 'zod'
 import { SwarmError } from '../../../base/errors.ts'
 import type { EndpointRequest, HostPortRequest } from '../../../network/local/local-network.ts'
 import { withoutUndefined } from '../../../base/without-undefined.ts'
-import type { NetworkWish } from '../../../runtime/standalone-container.ts'
+import type { ContainerNetworkMode } from '../../../runtime/standalone-container.ts'
 import type { ContainerBody, HostConfig, endpointSettings } from './container-body.ts'
 
 /** The network that containers are on unless they say otherwise. */
 const DEFAULT_NETWORK = 'bridge'
 
 /** @throws INVALID_ARGUMENT, UNIMPLEMENTED */
-export function wantedNetwork(body: ContainerBody, host: HostConfig): NetworkWish {
+export function wantedNetwork(body: ContainerBody, host: HostConfig): ContainerNetworkMode {
   const mode = networkName(host.NetworkMode ?? '')
   if (body.NetworkDisabled === true || mode === 'none') return { type: 'none' }
   if (mode === 'host') return { type: 'host' }

@@ -1,7 +1,7 @@
 /** What a client may ask of a container and Skein does not do, each with the reason. */
 import { SwarmError } from '../../../base/errors.ts'
 import { assertHealthcheck } from '../../../control/commands/healthcheck.ts'
-import type { RestartWish } from '../../../runtime/standalone-container.ts'
+import type { ContainerRestartPolicy } from '../../../runtime/standalone-container.ts'
 import type { ContainerSpec } from '../../../store/specs/spec.ts'
 import type { ContainerBody, HostConfig } from './container-body.ts'
 
@@ -67,7 +67,7 @@ export function isEmpty(value: unknown): boolean {
 export function restartWish({
   RestartPolicy: policy,
   AutoRemove: isBrief,
-}: HostConfig): RestartWish {
+}: HostConfig): ContainerRestartPolicy {
   const { Name: name = '', MaximumRetryCount: attemptsMax = 0 } = policy ?? {}
   const isKnown = ['', 'no', 'always', 'unless-stopped', 'on-failure'].includes(name)
   if (!isKnown) throw new SwarmError('INVALID_ARGUMENT', `invalid restart policy '${name}'`)
@@ -79,7 +79,7 @@ export function restartWish({
     const message = `can't create 'AutoRemove' container with restart policy`
     throw new SwarmError('INVALID_ARGUMENT', message)
   }
-  return { name: (name || 'no') as RestartWish['name'], attemptsMax }
+  return { name: (name || 'no') as ContainerRestartPolicy['name'], attemptsMax }
 }
 
 type Privileges = NonNullable<ContainerSpec['Privileges']>

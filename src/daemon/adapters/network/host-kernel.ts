@@ -7,7 +7,7 @@
  * share one kernel, whose ports and marks can only belong to one node, so such a node balances in
  * userspace.
  */
-import type { SwarmFacts } from '../../../runtime/choose-executor.ts'
+import type { SwarmSettings } from '../../../runtime/choose-executor.ts'
 import { BridgeTaskNetworks } from '../../../runtime/bridge-task-networks.ts'
 import type { TaskNetworks } from '../../../runtime/executor.ts'
 import type { Clock } from '../../../base/clock.ts'
@@ -41,7 +41,7 @@ interface KernelComponents {
   readonly clock: Clock
   readonly log: Logger
   /** What the swarm says when it is asked; the node id is empty outside a swarm. */
-  readonly swarm: SwarmFacts
+  readonly swarm: SwarmSettings
   /** Called after the host's settings are restored: node-local networks may still need them. */
   readonly onRestored?: () => Promise<void>
 }

@@ -6,7 +6,7 @@ import type { AddressInfo } from 'node:net'
 import test from 'ava'
 import { until } from '../../../base/testing/until.ts'
 import { missingPorts } from '../../../agent/health/listening.ts'
-import type { ListenWish, ServedPort } from '../../../runtime/health/readiness.ts'
+import type { ListenCondition, ServedPort } from '../../../runtime/health/readiness.ts'
 import { addonLack, kernelTest } from '../../../network/netlink/testing/sandbox.ts'
 import { lackOf, testUnless } from '../../../base/testing/needs.ts'
 import { loadNative } from '../../../host/addon.ts'
@@ -15,7 +15,7 @@ import { openPortReader } from './open-ports.ts'
 /** No process has it. */
 const NO_PID = 2 ** 22 + 1
 
-function wish(...asked: readonly string[]): ListenWish {
+function wish(...asked: readonly string[]): ListenCondition {
   const ports = asked.map((text): ServedPort => {
     const [port, protocol] = text.split('/')
     return { protocol: protocol === 'udp' ? 'udp' : 'tcp', port: Number(port) }
