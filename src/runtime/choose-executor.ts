@@ -88,10 +88,10 @@ export async function chooseExecutor(
       })
     const found = await probeRuntimes(
       { ...components, network },
-      { dataDirectory, apiSocket, noNewPrivileges, hasScopes, lacks: limitations },
+      { dataDirectory, apiSocket, noNewPrivileges, hasScopes, limitations },
     )
     if (found.executor !== undefined) return found.executor
-    rejections.push(...found.refusals)
+    rejections.push(...found.rejections)
   }
   return chooseProcessExecutor(components, { ...options, hasScopes }, rejections)
 }

@@ -20,7 +20,7 @@ import { readTextFile } from '../../base/json-file.ts'
 import type { TaskFiles } from '../shared/task-files.ts'
 import { readPidFile } from '../shared/task-files.ts'
 import { inScope } from '../shared/task-scope.ts'
-import type { Monitor, MonitorWishes } from './monitor.ts'
+import type { Monitor, MonitorOptions } from './monitor.ts'
 import { createOptions, runtimeCommand, startContainer, wrapForCreate } from './runtime.ts'
 import type { OciRuntime } from './runtime.ts'
 
@@ -51,7 +51,7 @@ export class ConmonMonitor implements Monitor {
     this.#path = path
   }
 
-  async create(runtime: OciRuntime, files: TaskFiles, options: MonitorWishes): Promise<number> {
+  async create(runtime: OciRuntime, files: TaskFiles, options: MonitorOptions): Promise<number> {
     const argv = inScope(options.scope, [this.#path, ...conmonArguments(runtime, files, options)])
     const answer = parseAnswer(await this.#run(argv, files))
     const pid = answer['data'] ?? answer['pid']
@@ -112,7 +112,7 @@ export class ConmonMonitor implements Monitor {
 function conmonArguments(
   runtime: OciRuntime,
   files: TaskFiles,
-  { hasTerminal, keepsLog, logBytesMax, input }: MonitorWishes,
+  { hasTerminal, keepsLog, logBytesMax, input }: MonitorOptions,
 ): string[] {
   // Wrap only the runtime. conmon lives as long as the container and must stay in the host's mount
   // namespace.

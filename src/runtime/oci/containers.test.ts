@@ -31,14 +31,14 @@ import {
   NESTED_CANDIDATES,
   RUNTIME_CANDIDATES,
   RUNTIME_STATE_ROOT,
-  labelOf,
+  candidateLabel,
   probeRuntimes,
 } from './probe.ts'
 import { findTool } from '../../host/find-tool.ts'
 import { TaskFiles } from '../shared/task-files.ts'
 import { initMount } from './init.ts'
 import type { RuntimeCandidate } from './probe.ts'
-import { containerState, livingState } from './runtime.ts'
+import { containerState, liveState } from './runtime.ts'
 
 const SUBNET = '10.213.41'
 const nodeId = newIdentifier(systemRandom)
@@ -64,10 +64,10 @@ if (rootfsMissing === undefined) {
 
 async function tryCandidate(candidate: RuntimeCandidate): Promise<void> {
   const options = { dataDirectory, candidates: [candidate] }
-  const { executor, refusals } = await probeRuntimes(components, options)
-  const name = labelOf(candidate)
+  const { executor, rejections } = await probeRuntimes(components, options)
+  const name = candidateLabel(candidate)
   if (executor !== undefined) fixtures.set(name, { executor, dataDirectory, rootfs })
-  reasons.set(name, refusals.join('; '))
+  reasons.set(name, rejections.join('; '))
 }
 
 function missingRuntime(name: string): Lack | undefined {
@@ -87,7 +87,7 @@ test.after.always(async () => {
   await rm(dataDirectory, { recursive: true, force: true })
 })
 
-for (const name of CANDIDATES.map(labelOf)) {
+for (const name of CANDIDATES.map(candidateLabel)) {
   executorConformance(
     testUnless(rootfsMissing ?? missingRuntime(name)).serial,
     name,
@@ -153,7 +153,7 @@ for (const name of ['crun', 'runc'] as const) {
           await executor.inspect(plan.directory),
           await containerState(runtime, plan.task.id),
         ]
-        return [state, livingState(runtime, plan.task.id), reported?.status]
+        return [state, liveState(runtime, plan.task.id), reported?.status]
       }
       await executor.prepare(plan, { signal: patience() })
       t.deepEqual(await states(), ['created', 'created', 'created'])
@@ -168,9 +168,9 @@ withContainers('probing reports why a host cannot network containers', async (t)
   // An invalid device name makes the real tool fail.
   broken.probe = (id) => BridgeTaskNetworks.prototype.probe.call(broken, `${id.slice(0, -1)}/`)
   const options = { dataDirectory }
-  const { executor, refusals } = await probeRuntimes({ ...components, network: broken }, options)
+  const { executor, rejections } = await probeRuntimes({ ...components, network: broken }, options)
   t.is(executor, undefined)
-  t.regex(refusals.join(), /cannot connect containers to a network: .*not a valid ifname/)
+  t.regex(rejections.join(), /cannot connect containers to a network: .*not a valid ifname/)
 })
 
 withContainers('a container has its hostname, working directory, user and files', async (t) => {

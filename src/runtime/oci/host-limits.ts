@@ -1,39 +1,39 @@
 /**
- * What this process may hand on: its capabilities and resource limits. A runtime that is asked for
- * more fails outright: raising a hard limit needs CAP_SYS_RESOURCE, which root lacks on some hosts
- * (getrlimit(2)). So everything that is asked for is clamped to this. Source: proc(5).
+ * The capabilities and resource limits that this process can pass on to containers. A runtime fails
+ * outright if asked for more: raising a hard limit requires CAP_SYS_RESOURCE, which root lacks on
+ * some hosts (getrlimit(2)). Every request is therefore clamped to these values. Source: proc(5).
  */
 import { accessSync, constants, existsSync, readFileSync, readdirSync } from 'node:fs'
 import { hasErrno } from '../../base/json-file.ts'
 import { ALL_CAPABILITIES, decodeCapabilityMask } from './security/capabilities.ts'
 
-/** One resource limit in the OCI form. */
+/** A resource limit in OCI form. */
 interface ResourceLimit {
   readonly type: string
   readonly soft: number
   readonly hard: number
 }
 
-/** Our own capabilities and limits. */
+/** The daemon's own capabilities and limits. */
 export interface HostLimits {
   readonly capabilities: ReadonlySet<string>
-  /** Hard limit by OCI name; Infinity = unlimited. */
+  /** Hard limits by OCI name. Infinity means unlimited. */
   readonly hard: ReadonlyMap<string, number>
-  /** How early the kernel ends us when memory runs out: −1000 to 1000. */
+  /** The daemon's OOM score adjustment, from −1000 to 1000. */
   readonly oomScoreAdj: number
-  /** Whether containers can have settings of the kernel's network of their own. */
+  /** Whether containers can have their own network sysctls. */
   readonly setsNetwork: boolean
-  /** Files that tell by the heat of a processor what others compute there. */
+  /** Thermal throttling files, which leak what other processes compute on a CPU. */
   readonly thermalPaths: readonly string[]
 }
 
-/** Files that a container may open unless its spec says otherwise. */
+/** Default limit on a container's open files. */
 const NOFILE_DEFAULT = { soft: 1_048_576, hard: 1_048_576 }
 
-/** `RLIM_INFINITY` is 2^64-1, which no JavaScript number is: see {@link runtimeJson}. */
+/** `RLIM_INFINITY` is 2^64-1, which a JavaScript number cannot hold; see {@link runtimeJson}. */
 const UNLIMITED = 2 ** 64
 
-const PROCESSORS = '/sys/devices/system/cpu'
+const CPU_DIRECTORY = '/sys/devices/system/cpu'
 
 const ROW_NAMES: Readonly<Record<string, string>> = {
   'Max cpu time': 'RLIMIT_CPU',
@@ -54,7 +54,6 @@ const ROW_NAMES: Readonly<Record<string, string>> = {
   'Max realtime timeout': 'RLIMIT_RTTIME',
 }
 
-/** Reads what this process has. */
 export function readHostLimits(): HostLimits {
   const status = readFileSync('/proc/self/status', 'utf8')
   const mask = /^CapBnd:\s*([0-9a-f]+)$/m.exec(status)?.[1]
@@ -63,22 +62,22 @@ export function readHostLimits(): HostLimits {
     hard: parseLimits(readFileSync('/proc/self/limits', 'utf8')),
     oomScoreAdj: Number(readFileSync('/proc/self/oom_score_adj', 'utf8')),
     setsNetwork: isWritable('/proc/sys/net/ipv4/ping_group_range'),
-    thermalPaths: readdirSync(PROCESSORS)
-      .map((name) => `${PROCESSORS}/${name}/thermal_throttle`)
+    thermalPaths: readdirSync(CPU_DIRECTORY)
+      .map((name) => `${CPU_DIRECTORY}/${name}/thermal_throttle`)
       .filter((path) => existsSync(path)),
   }
 }
 
-/** A document for the OCI runtime, with "unlimited" as the kernel has it. */
+/** Serialises a document for the OCI runtime, writing "unlimited" as the exact `RLIM_INFINITY`. */
 export function runtimeJson(document: object): string {
-  // In a user's text the quotes would have backslashes.
+  // This cannot match inside a user's string, where the quotes would be escaped.
   return JSON.stringify(document).replaceAll(
     /"(soft|hard)":18446744073709552000/g,
     '"$1":18446744073709551615',
   )
 }
 
-/** In a container these files are mostly read-only, also for root. */
+/** Inside a container, sysctl files are usually read-only, even for root. */
 function isWritable(path: string): boolean {
   try {
     accessSync(path, constants.W_OK)
@@ -89,7 +88,7 @@ function isWritable(path: string): boolean {
   }
 }
 
-/** Hard limits from the text of `/proc/<pid>/limits`. */
+/** Parses the hard limits from `/proc/<pid>/limits`. */
 export function parseLimits(text: string): ReadonlyMap<string, number> {
   const limits = new Map<string, number>()
   for (const line of text.split('\n')) {
@@ -101,24 +100,22 @@ export function parseLimits(text: string): ReadonlyMap<string, number> {
   return limits
 }
 
-/**
- * The container's resource limits: the requested ones or Docker's default, no higher than our own.
- */
+/** Returns the requested resource limits, or Docker's default, clamped to the daemon's own. */
 export function clampLimits(
-  wishes: readonly { readonly Name: string; readonly Soft: number; readonly Hard: number }[],
+  ulimits: readonly { readonly Name: string; readonly Soft: number; readonly Hard: number }[],
   host: HostLimits,
 ): ResourceLimit[] {
   const byType = new Map<string, { soft: number; hard: number }>([
     ['RLIMIT_NOFILE', NOFILE_DEFAULT],
   ])
-  for (const wish of wishes) {
-    const soft = wish.Soft < 0 ? UNLIMITED : wish.Soft
-    const hard = wish.Hard < 0 ? UNLIMITED : wish.Hard
-    byType.set(`RLIMIT_${wish.Name.toUpperCase()}`, { soft, hard })
+  for (const ulimit of ulimits) {
+    const soft = ulimit.Soft < 0 ? UNLIMITED : ulimit.Soft
+    const hard = ulimit.Hard < 0 ? UNLIMITED : ulimit.Hard
+    byType.set(`RLIMIT_${ulimit.Name.toUpperCase()}`, { soft, hard })
   }
   return [...byType].map(([type, { soft, hard }]) => {
-    const own = host.hard.get(type) ?? Infinity
-    const ceiling = host.capabilities.has('CAP_SYS_RESOURCE') ? Infinity : own
+    const hostLimit = host.hard.get(type) ?? Infinity
+    const ceiling = host.capabilities.has('CAP_SYS_RESOURCE') ? Infinity : hostLimit
     return { type, soft: Math.min(soft, hard, ceiling), hard: Math.min(hard, ceiling) }
   })
 }

@@ -1,34 +1,40 @@
 /**
- * Monitors: the small process that stays with a container, keeps its log and writes its exit code,
- * whatever happens to the daemon. Two implementations, one protocol on disk (`task-files.ts`).
+ * A monitor is the small process that stays with a container, writes its log and records its exit
+ * code, even while the daemon is down. Both implementations use the same files (`task-files.ts`).
  */
 import type { TaskFiles } from '../shared/task-files.ts'
 import type { TaskScope } from '../shared/task-scope.ts'
 import type { OciRuntime } from './runtime.ts'
 
-/** What a container wants of its monitor. */
-export interface MonitorWishes {
-  /** A terminal as its standard streams. Only conmon has them. */
+export interface MonitorOptions {
+  /** Use a terminal for the standard streams. Only conmon supports this. */
   readonly hasTerminal: boolean
-  /** False: what it prints is dropped. */
+  /** If false, the container's output is discarded. */
   readonly keepsLog: boolean
-  /** Size at which the monitor replaces its log file by itself. Only conmon can be told. */
+  /** Size at which the monitor replaces its log file. Only conmon supports this. */
   readonly logBytesMax: number
-  /** Whether it has standard input, and when that ends. Only conmon can be told. */
+  /** Whether the container has stdin and when it is closed. Only conmon supports this. */
   readonly input: 'none' | 'first client' | 'never'
-  /** Where it runs, with its container; absent: among the daemon's processes. */
+  /** The systemd scope for the monitor and its container. Defaults to the daemon's cgroup. */
   readonly scope: TaskScope | undefined
 }
 
-/** How a container is created, started and watched. */
+/** Creates, starts and watches a container. */
 export interface Monitor {
   readonly name: 'conmon' | 'sh'
   /**
-   * Creates the container of the bundle in `files` without letting its process run.
-   * @returns its pid, or undefined when this monitor can only create and start in one step
-   * @throws RUNTIME_FAILED with the runtime's words
+   * Creates the container from the bundle in `files` without starting its process.
+   * @returns its PID, or undefined if this monitor can only create and start in one step
+   * @throws RUNTIME_FAILED with the runtime's error message
    */
-  create(runtime: OciRuntime, files: TaskFiles, wishes: MonitorWishes): Promise<number | undefined>
-  /** Lets it run. @returns its pid. @throws RUNTIME_FAILED */
-  start(runtime: OciRuntime, files: TaskFiles, wishes: MonitorWishes): Promise<number>
+  create(
+    runtime: OciRuntime,
+    files: TaskFiles,
+    options: MonitorOptions,
+  ): Promise<number | undefined>
+  /**
+   * Starts the container and returns its PID.
+   * @throws RUNTIME_FAILED
+   */
+  start(runtime: OciRuntime, files: TaskFiles, options: MonitorOptions): Promise<number>
 }

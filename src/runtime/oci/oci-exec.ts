@@ -1,6 +1,6 @@
 /**
- * A program beside a container's first one: `exec` of the OCI runtime, with the container's own
- * process section but for what was asked.
+ * Runs an exec process in a container through the OCI runtime's `exec`. It uses the container's own
+ * `process` section, with the overrides from the request.
  */
 import { readFileSync } from 'node:fs'
 import { mkdir, mkdtemp, rm, writeFile } from 'node:fs/promises'
@@ -23,63 +23,65 @@ import type { OciRuntime } from './runtime.ts'
 import type { OciSpec } from './spec.ts'
 import { resolveUser } from '../shared/user.ts'
 
-/** What starting one takes. */
-export interface ExtraProgramParts {
+/** Dependencies for starting an exec process. */
+export interface ExecComponents {
   readonly clock: Clock
   readonly runtime: OciRuntime
   readonly host: HostLimits
 }
 
-/** The container that it is for. */
 interface RunningContainer {
   readonly files: TaskFiles
-  /** Of its first process. */
+  /** PID of the init process. */
   readonly pid: number
 }
 
-/** Starts one. @throws INVALID_ARGUMENT an unknown user; UNAVAILABLE */
+/**
+ * Starts an exec process.
+ * @throws INVALID_ARGUMENT if the user is unknown, UNAVAILABLE
+ */
 export async function runInContainer(
-  { clock, runtime, host }: ExtraProgramParts,
+  { clock, runtime, host }: ExecComponents,
   container: RunningContainer,
   request: ExtraProgramRequest,
 ): Promise<ExtraProgram> {
-  const own = await processOf(container.files)
-  const section = await sectionFor(own, container.pid, request)
-  const capabilities = request.isPrivileged ? allCapabilities(host) : own['capabilities']
-  // In memory, as the runtime's state: the environment may hold secrets.
+  const initSection = await readProcessSection(container.files)
+  const section = await buildExecSection(initSection, container.pid, request)
+  const capabilities = request.isPrivileged ? allCapabilities(host) : initSection['capabilities']
+  // Keep the files on tmpfs, like the runtime's state: the environment may contain secrets.
   const parent = `${runtime.stateRoot}-execs`
   await mkdir(parent, { recursive: true, mode: 0o700 })
-  const place = await mkdtemp(join(parent, `${container.files.id}-`))
-  const pidFile = join(place, 'pid')
-  const processFile = join(place, 'process.json')
+  const stateDirectory = await mkdtemp(join(parent, `${container.files.id}-`))
+  const pidFile = join(stateDirectory, 'pid')
+  const processFile = join(stateDirectory, 'process.json')
   await writeFile(processFile, runtimeJson({ ...section, capabilities }), { mode: 0o600 })
-  const forget = (): Promise<void> => rm(place, { recursive: true, force: true })
-  const words = ['--process', processFile, '--pid-file', pidFile, container.files.id]
+  const cleanUp = (): Promise<void> => rm(stateDirectory, { recursive: true, force: true })
+  const args = ['--process', processFile, '--pid-file', pidFile, container.files.id]
   try {
-    const program = await startProgram(clock, {
-      argv: runtimeCommand(runtime, 'exec', ...words),
+    const execProcess = await startProgram(clock, {
+      argv: runtimeCommand(runtime, 'exec', ...args),
       env: toolEnvironment(),
       streams: request.streams,
       terminal: request.terminal,
       pid: pidReader(pidFile),
     })
-    const exitCode = program.exitCode.then(async (code) => {
-      // The runtime has codes of its own for what it could not run.
-      const hasRun = program.pid() !== undefined
-      await forget()
+    const exitCode = execProcess.exitCode.then(async (code) => {
+      // Runtimes use their own exit codes for a command that they could not run.
+      const hasRun = execProcess.pid() !== undefined
+      await cleanUp()
       return hasRun || code === NOT_FOUND ? code : NOT_RUNNABLE
     })
-    return { ...program, exitCode }
+    return { ...execProcess, exitCode }
   } catch (error) {
-    await forget()
+    await cleanUp()
     throw error
   }
 }
 
-/** Of shells: the program is not there. */
+/** The exit code that shells use for "command not found". */
 const NOT_FOUND = 127
 
-/** Remembers what it has read: the file goes with the program. */
+/** Caches the PID, because the file is deleted when the process exits. */
 function pidReader(file: string): () => number | undefined {
   let known: number | undefined
   return () => {
@@ -94,25 +96,34 @@ function pidReader(file: string): () => number | undefined {
   }
 }
 
-/** What its first program runs as. @throws FAILED_PRECONDITION */
-export async function processOf(files: TaskFiles): Promise<OciSpec['process']> {
+/**
+ * Reads the `process` section of the container's init process.
+ * @throws FAILED_PRECONDITION
+ */
+export async function readProcessSection(files: TaskFiles): Promise<OciSpec['process']> {
   const spec = await readJsonFile(join(files.directory, 'config.json'))
   if (spec !== undefined) return (spec as OciSpec).process
   throw new SwarmError('FAILED_PRECONDITION', `container ${files.id} is not running`)
 }
 
-async function sectionFor(
-  own: OciSpec['process'],
+async function buildExecSection(
+  initSection: OciSpec['process'],
   pid: number,
   { argv, env, cwd, user: name, terminal }: ExtraProgramRequest,
 ): Promise<OciSpec['process']> {
   const hasTerminal = terminal !== undefined
-  const base = mergeEnvironment(hasTerminal ? ['TERM=xterm'] : [], own.env)
-  // Else runc sets the size only when the program runs already.
+  const base = mergeEnvironment(hasTerminal ? ['TERM=xterm'] : [], initSection.env)
+  // Without this, runc sets the size only after the process has started.
   const size = hasTerminal
     ? { consoleSize: { height: terminal.rows, width: terminal.columns } }
     : {}
-  const common = { ...own, ...size, terminal: hasTerminal, args: argv, cwd: cwd ?? own['cwd'] }
+  const common = {
+    ...initSection,
+    ...size,
+    terminal: hasTerminal,
+    args: argv,
+    cwd: cwd ?? initSection['cwd'],
+  }
   if (name === undefined) return { ...common, env: mergeEnvironment(base, env) }
   const root = `/proc/${pid}/root`
   const [passwd, group] = await Promise.all([

@@ -1,12 +1,13 @@
 /**
- * Tasks as OCI containers: crun or runc under a monitor, without any daemon.
+ * Runs tasks as OCI containers, using crun or runc under a monitor and no container daemon.
  *
  * ```
- * prepare: root (overlay or copy) · small files · network namespace · config.json · create (waits)
- * start:   `started` mark · runtime start
- * release: network · runtime delete (cgroup) · unmount
+ *   prepare: rootfs (overlay or copy) · /etc files · network namespace · config.json · create
+ *   start:   `started` marker · runtime start
+ *   release: network · runtime delete (cgroup) · unmount
  * ```
- * SIGKILL may interrupt any step; `prepare` first removes what an earlier attempt left.
+ *
+ * SIGKILL may interrupt any step, so `prepare` first cleans up after any earlier attempt.
  */
 import { existsSync } from 'node:fs'
 import { mkdir, rm } from 'node:fs/promises'
@@ -34,7 +35,7 @@ import { stopTask } from '../shared/stop-process.ts'
 import { TaskFiles } from '../shared/task-files.ts'
 import { endScope, groupOfScope, scopeOf } from '../shared/task-scope.ts'
 import { checkContainer, forgetCheck, writeCheckProcess } from './check-container.ts'
-import { ContainerWork } from './oci-operations.ts'
+import { OciOperations } from './oci-operations.ts'
 import { writeContainerFiles } from './container-files.ts'
 import { resolveDevices } from './devices.ts'
 import { initMount } from './init.ts'
@@ -42,13 +43,13 @@ import { allLimits } from './standalone-spec.ts'
 import { runtimeJson } from './host-limits.ts'
 import { forgetAttempt, forgetEnded, isLocal } from '../shared/kept-files.ts'
 import type { HostLimits } from './host-limits.ts'
-import type { Monitor, MonitorWishes } from './monitor.ts'
+import type { Monitor, MonitorOptions } from './monitor.ts'
 import { specMounts, withImageVolumes } from '../shared/mounts.ts'
 import type { MountPlace } from '../shared/mounts.ts'
-import { makeRoot } from './overlay.ts'
-import type { RootMaker } from './overlay.ts'
-import type { CgroupFacts } from './resources.ts'
-import { containerState, deleteContainer, limitContainer, livingState } from './runtime.ts'
+import { createRoot } from './overlay.ts'
+import type { RootComponents } from './overlay.ts'
+import type { CgroupInfo } from './resources.ts'
+import { containerState, deleteContainer, limitContainer, liveState } from './runtime.ts'
 import type { OciRuntime } from './runtime.ts'
 import type { SeccompFilter } from './security/seccomp.ts'
 import { labelsOf, relabel } from './security/selinux.ts'
@@ -59,61 +60,59 @@ import { SubpathMounts } from './subpath-mounts.ts'
 import { resolveUser } from '../shared/user.ts'
 import type { ContainerUser } from '../shared/user.ts'
 
-/** What the executor is built from; `probe.ts` determines it. */
+/** The executor's dependencies, as detected by `probe.ts`. */
 export interface OciComponents {
   readonly clock: Clock
   readonly runtime: OciRuntime
   readonly monitor: Monitor
-  readonly roots: RootMaker
+  readonly roots: RootComponents
   readonly network: TaskNetworks
   readonly host: HostLimits
-  readonly cgroups: CgroupFacts
+  readonly cgroups: CgroupInfo
   readonly seccomp: (capabilities: readonly string[]) => SeccompFilter
   readonly confinement: Confinement
 }
 
-/** What the host's security modules add to every container. */
+/** The AppArmor profile and SELinux labels that apply to every container. */
 export interface Confinement {
   readonly appArmorProfile?: string | undefined
   readonly labels?: Required<SelinuxLabels> | undefined
 }
 
-/** Where things are. */
 interface OciOptions {
   readonly volumesDirectory: string
-  /** As in `mounts.ts`. */
+  /** See `shared/mounts.ts`. */
   readonly apiSocket?: MountPlace['apiSocket']
   /** Why this runtime and monitor were chosen. */
   readonly reason: string
-  /** Whether programs cannot gain rights, as by setuid, unless their service says otherwise. */
+  /** Default for `NoNewPrivileges`, which stops programs from gaining privileges through setuid. */
   readonly noNewPrivileges: boolean
-  /** Whether each task has a scope of systemd. */
+  /** Whether each task runs in its own systemd scope. */
   readonly hasScopes: boolean
 }
 
-/** cgroup under which containers are that have no scope. */
+/** Parent cgroup of containers that have no systemd scope. */
 const CGROUP_PARENT = '/skein'
 
-/** Containers under crun or runc. */
 export class OciExecutor implements Executor {
   readonly name: string
   readonly isolation = 'container'
   readonly hasNetwork = true
   readonly canReload = canReplaceMounts()
-  readonly operations: ContainerWork
+  readonly operations: OciOperations
   readonly reason: string
-  readonly #parts: OciComponents
+  readonly #components: OciComponents
   readonly #options: OciOptions
   readonly #volumes = new SerialQueues()
   readonly #subpaths: SubpathMounts
 
   constructor(components: OciComponents, options: OciOptions) {
-    this.#parts = components
+    this.#components = components
     this.#options = options
     const { runtime, monitor } = components
     this.name = `${runtime.name}+${monitor.name}${runtime.isNested ? ' without cgroups' : ''}`
     this.reason = options.reason
-    this.operations = new ContainerWork(components)
+    this.operations = new OciOperations(components)
     this.#subpaths = new SubpathMounts(components.roots.mounter, options.volumesDirectory)
   }
 
@@ -123,24 +122,35 @@ export class OciExecutor implements Executor {
     options.signal.throwIfAborted()
     await mkdir(files.exitDirectory)
     const labels = this.#labels(plan)
-    await makeRoot(this.#parts.roots, { plan, label: labels?.files }, options.signal)
-    const [inputs, networkNamespace] = await both(this.#inputs(plan, labels), this.#attach(plan))
+    await createRoot(this.#components.roots, { plan, label: labels?.files }, options.signal)
+    const [inputs, networkNamespace] = await awaitBoth(
+      this.#inputs(plan, labels),
+      this.#attach(plan),
+    )
     const spec = ociSpec(networkNamespace === undefined ? inputs : { ...inputs, networkNamespace })
     await writeHidden(plan.directory, 'config.json', runtimeJson(spec))
     if (plan.readiness?.type === 'check') {
       await writeCheckProcess(plan.directory, spec, plan.readiness.check)
     }
     options.signal.throwIfAborted()
-    const pid = await this.#parts.monitor.create(this.#parts.runtime, files, this.#wishes(plan))
-    if (pid !== undefined) await this.#remember(files, pid)
+    const pid = await this.#components.monitor.create(
+      this.#components.runtime,
+      files,
+      this.#monitorOptions(plan),
+    )
+    if (pid !== undefined) await this.#recordProcess(files, pid)
   }
 
   async start(plan: TaskPlan): Promise<{ readonly pid: number }> {
     const files = new TaskFiles(plan.directory)
     await files.markStarted()
     await this.operations.onStart(plan.directory)
-    const pid = await this.#parts.monitor.start(this.#parts.runtime, files, this.#wishes(plan))
-    await this.#remember(files, pid)
+    const pid = await this.#components.monitor.start(
+      this.#components.runtime,
+      files,
+      this.#monitorOptions(plan),
+    )
+    await this.#recordProcess(files, pid)
     return { pid }
   }
 
@@ -148,11 +158,11 @@ export class OciExecutor implements Executor {
     directory: string,
     options: { readonly timeoutMs: number; readonly signal: AbortSignal },
   ): Promise<CheckResult> {
-    return checkContainer(this.#parts, directory, options)
+    return checkContainer(this.#components, directory, options)
   }
 
   async limit(directory: string, { resources, kernel }: TaskLimits): Promise<void> {
-    const { runtime, cgroups } = this.#parts
+    const { runtime, cgroups } = this.#components
     const { devices: _devices, ...limits } = allLimits(resources, kernel, cgroups)
     await limitContainer(runtime, new TaskFiles(directory), limits)
   }
@@ -161,25 +171,25 @@ export class OciExecutor implements Executor {
     const files = new TaskFiles(directory)
     const exit = await files.readExit()
     if (exit !== undefined) return { state: 'exited', exit }
-    const mark = await files.readProcess()
-    if (mark !== undefined && !isAlive(mark)) return this.#lost(files)
-    if (mark === undefined && !existsSync(join(directory, 'config.json'))) {
+    const identity = await files.readProcess()
+    if (identity !== undefined && !isAlive(identity)) return this.#lost(files)
+    if (identity === undefined && !existsSync(join(directory, 'config.json'))) {
       return files.wasStarted() ? this.#lost(files) : { state: 'absent' }
     }
-    if (mark !== undefined) {
-      const state = livingState(this.#parts.runtime, files.id)
-      if (state !== undefined) return { state, pid: mark.pid }
+    if (identity !== undefined) {
+      const state = liveState(this.#components.runtime, files.id)
+      if (state !== undefined) return { state, pid: identity.pid }
     }
-    const state = await containerState(this.#parts.runtime, files.id)
+    const state = await containerState(this.#components.runtime, files.id)
     if (state === undefined || state.pid <= 0) {
-      return mark === undefined && !files.wasStarted() ? { state: 'absent' } : this.#lost(files)
+      return identity === undefined && !files.wasStarted() ? { state: 'absent' } : this.#lost(files)
     }
-    if (mark === undefined) await this.#remember(files, state.pid)
+    if (identity === undefined) await this.#recordProcess(files, state.pid)
     return { state: state.status === 'created' ? 'created' : 'running', pid: state.pid }
   }
 
   wait(directory: string, options: { readonly signal: AbortSignal }): Promise<TaskExit> {
-    return waitForExit(new TaskFiles(directory), this.#parts.clock, options.signal)
+    return waitForExit(new TaskFiles(directory), this.#components.clock, options.signal)
   }
 
   async stop(
@@ -187,14 +197,14 @@ export class OciExecutor implements Executor {
     options: { readonly signalName: string; readonly graceMs: number },
   ): Promise<void> {
     const files = new TaskFiles(directory)
-    const mark = await files.readProcess()
-    if (mark === undefined) return
-    // What is held gets no signal.
+    const identity = await files.readProcess()
+    if (identity === undefined) return
+    // A frozen process cannot receive signals.
     if (await this.operations.isFrozen(directory)) await this.operations.freeze(directory, false)
-    const send = (signal: number): boolean => signalProcess(mark, signal)
-    // No program of the user's runs in a created container yet, so nothing would handle a signal.
+    const send = (signal: number): boolean => signalProcess(identity, signal)
+    // A created container is not running the user's program yet, so nothing handles a signal.
     const graceMs = files.wasStarted() ? options.graceMs : 0
-    await stopTask(files, this.#parts.clock, { ...options, graceMs, send })
+    await stopTask(files, this.#components.clock, { ...options, graceMs, send })
   }
 
   async release(directory: string): Promise<void> {
@@ -203,12 +213,12 @@ export class OciExecutor implements Executor {
       return
     }
     await Promise.all([
-      // The namespace of a container of this node alone is not ours.
-      isLocal(directory) ? undefined : this.#parts.network.detach(files.id),
-      deleteContainer(this.#parts.runtime, files.id),
+      // A standalone container's network namespace is managed elsewhere.
+      isLocal(directory) ? undefined : this.#components.network.detach(files.id),
+      deleteContainer(this.#components.runtime, files.id),
     ])
-    await forgetCheck(this.#parts.runtime, files.id)
-    await this.#parts.roots.mounter.unmount(join(directory, 'rootfs'))
+    await forgetCheck(this.#components.runtime, files.id)
+    await this.#components.roots.mounter.unmount(join(directory, 'rootfs'))
     await this.#subpaths.release(files.id)
     await forgetMemoryFiles(directory)
     await forgetEnded(directory)
@@ -222,23 +232,23 @@ export class OciExecutor implements Executor {
   }
 
   dispose(): Promise<void> {
-    return this.#parts.network.dispose()
+    return this.#components.network.dispose()
   }
 
-  /** Undoes a broken attempt, so that `prepare` begins with nothing but the agent's record. */
+  /** Cleans up after a failed attempt, so that `prepare` starts with only the agent's record. */
   async #clear(files: TaskFiles): Promise<void> {
-    // Its monitor writes how it ended, which would else be taken for the end of the next one.
+    // Wait for the old monitor's exit file, which would otherwise be attributed to the new run.
     await this.stop(files.directory, { signalName: 'SIGKILL', graceMs: 0 })
     await this.release(files.directory)
     if (this.#options.hasScopes) await endScope(files.id)
     await forgetAttempt(files.directory)
   }
 
-  #wishes(plan: TaskPlan): MonitorWishes {
+  #monitorOptions(plan: TaskPlan): MonitorOptions {
     const { ContainerSpec: container, LogDriver: driver } = plan.task.spec
     const inputEnd = plan.local?.endsInput === true ? 'first client' : 'never'
     return {
-      hasTerminal: container.TTY === true && this.#parts.monitor.name === 'conmon',
+      hasTerminal: container.TTY === true && this.#components.monitor.name === 'conmon',
       keepsLog: driver?.Name !== 'none',
       logBytesMax: logLimits(driver).conmonFileBytes,
       input: container.OpenStdin === true ? inputEnd : 'none',
@@ -247,43 +257,43 @@ export class OciExecutor implements Executor {
   }
 
   #labels({ task }: TaskPlan): SelinuxLabels | undefined {
-    const { labels } = this.#parts.confinement
-    const wishes = task.spec.ContainerSpec.Privileges?.SELinuxContext
-    return labels === undefined ? undefined : labelsOf(task.id, labels, wishes)
+    const { labels } = this.#components.confinement
+    const context = task.spec.ContainerSpec.Privileges?.SELinuxContext
+    return labels === undefined ? undefined : labelsOf(task.id, labels, context)
   }
 
   async #attach(plan: TaskPlan): Promise<string | undefined> {
     if (plan.namespaces?.network !== undefined) return plan.namespaces.network
     if (plan.networking === undefined) return undefined
-    return this.#parts.network.attach(plan.task.id, plan.networking)
+    return this.#components.network.attach(plan.task.id, plan.networking)
   }
 
   async #inputs(plan: TaskPlan, labels: SelinuxLabels | undefined): Promise<SpecInputs> {
     const container = plan.task.spec.ContainerSpec
     const config = plan.image.config
-    const place = {
+    const mountContext = {
       volumesDirectory: this.#options.volumesDirectory,
       apiSocket: this.#options.apiSocket,
       queues: this.#volumes,
       taskDirectory: plan.directory,
       root: join(plan.directory, 'rootfs'),
-      label: this.#parts.confinement.labels?.files,
+      label: this.#components.confinement.labels?.files,
     }
-    const [user, devices, smallFiles, given, asked] = await Promise.all([
-      userOf(plan),
+    const [user, devices, etcFiles, injected, requested] = await Promise.all([
+      lookUpUser(plan),
       resolveDevices(plan.local),
       writeContainerFiles(plan),
       writeMemoryFiles(plan.directory, plan.files ?? []),
-      specMounts(withImageVolumes(container.Mounts ?? [], config.volumes), place),
+      specMounts(withImageVolumes(container.Mounts ?? [], config.volumes), mountContext),
     ])
-    const mounts = await this.#subpaths.pin(plan.task.id, asked)
+    const mounts = await this.#subpaths.pin(plan.task.id, requested)
     if (labels !== undefined) {
-      const sources = [...smallFiles, ...given].map(({ source }) => source)
+      const sources = [...etcFiles, ...injected].map(({ source }) => source)
       await relabel(labels.files, sources)
     }
     const cwd = container.Dir ?? config.workingDirectory
-    const taken = new Set([...mounts, ...given].map((mount) => mount.destination))
-    const { hasTerminal } = this.#wishes(plan)
+    const taken = new Set([...mounts, ...injected].map((mount) => mount.destination))
+    const { hasTerminal } = this.#monitorOptions(plan)
     const init = container.Init === true ? initMount() : undefined
     const command = commandLine(config, container)
     return {
@@ -300,9 +310,9 @@ export class OciExecutor implements Executor {
       devices,
       rootPath: 'rootfs',
       mounts: [
-        ...smallFiles.filter((mount) => !taken.has(mount.destination)),
+        ...etcFiles.filter((mount) => !taken.has(mount.destination)),
         ...mounts,
-        ...given,
+        ...injected,
         ...(init === undefined ? [] : [init]),
       ],
       hasTerminal,
@@ -311,37 +321,36 @@ export class OciExecutor implements Executor {
         this.#options.hasScopes ? groupOfScope(plan.task.id) : CGROUP_PARENT,
         plan.task.id,
       ),
-      appArmorProfile: this.#parts.confinement.appArmorProfile,
+      appArmorProfile: this.#components.confinement.appArmorProfile,
       labels,
-      host: this.#parts.host,
-      cgroups: this.#parts.cgroups,
-      seccomp: this.#parts.seccomp,
+      host: this.#components.host,
+      cgroups: this.#components.cgroups,
+      seccomp: this.#components.seccomp,
     }
   }
 
-  async #remember(files: TaskFiles, pid: number): Promise<ProcessIdentity | undefined> {
-    const mark = identifyProcess(pid)
-    // Already gone: the monitor has written, or is about to write, its exit code.
-    if (mark !== undefined) await files.writeProcess(mark)
-    return mark
+  async #recordProcess(files: TaskFiles, pid: number): Promise<ProcessIdentity | undefined> {
+    const identity = identifyProcess(pid)
+    // If the process has already exited, the monitor has written its exit code or soon will.
+    if (identity !== undefined) await files.writeProcess(identity)
+    return identity
   }
 
   async #lost(files: TaskFiles): Promise<TaskPresence> {
-    const exit = await readExitOrLoss(files, this.#parts.clock)
+    const exit = await readExitOrLoss(files, this.#components.clock)
     return { state: 'exited', exit: exit ?? { exitCode: undefined, outOfMemory: false } }
   }
 }
 
 /**
- * Resolves with both results. When one fails, still waits for the other, so that both can be
- * undone.
+ * Resolves with both results. If one fails, still waits for the other so that both can be undone.
  */
-async function both<A, B>(first: Promise<A>, second: Promise<B>): Promise<[A, B]> {
+async function awaitBoth<A, B>(first: Promise<A>, second: Promise<B>): Promise<[A, B]> {
   await Promise.allSettled([first, second])
   return [await first, await second]
 }
 
-async function userOf(plan: TaskPlan): Promise<ContainerUser> {
+async function lookUpUser(plan: TaskPlan): Promise<ContainerUser> {
   const container = plan.task.spec.ContainerSpec
   const root = join(plan.directory, 'rootfs')
   const [passwd, group] = await Promise.all([

@@ -1,4 +1,4 @@
-/** {@link TaskWork} with containers of crun or runc. */
+/** Implements {@link TaskWork} for crun and runc containers. */
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { SwarmError } from '../../base/errors.ts'
@@ -21,24 +21,23 @@ import { runningProcess, signalTask } from '../operations/running-process.ts'
 import type { TaskWork } from '../operations/task-operations.ts'
 import { resizeTerminalOf } from '../operations/terminal.ts'
 import { usageOf } from '../operations/usage.ts'
-import { processOf, runInContainer } from './oci-exec.ts'
-import type { ExtraProgramParts } from './oci-exec.ts'
+import { readProcessSection, runInContainer } from './oci-exec.ts'
+import type { ExecComponents } from './oci-exec.ts'
 
-/** See the module. */
-export class ContainerWork implements TaskWork {
+export class OciOperations implements TaskWork {
   readonly logReaders = new OpenReaders()
-  readonly #parts: ExtraProgramParts
+  readonly #components: ExecComponents
   readonly #starts = new AwaitedStarts()
 
-  constructor(parts: ExtraProgramParts) {
-    this.#parts = parts
+  constructor(components: ExecComponents) {
+    this.#components = components
   }
 
   async run(directory: string, request: ExtraProgramRequest): Promise<ExtraProgram> {
     const files = new TaskFiles(directory)
     const { pid } = await runningProcess(files)
-    if (await isFrozen(pid, files.id)) throw paused(files.id)
-    return runInContainer(this.#parts, { files, pid }, request)
+    if (await isFrozen(pid, files.id)) throw pausedError(files.id)
+    return runInContainer(this.#components, { files, pid }, request)
   }
 
   async attach(directory: string): Promise<ProgramSession> {
@@ -51,7 +50,7 @@ export class ContainerWork implements TaskWork {
     return this.#starts.next(directory, signal)
   }
 
-  /** To be called when the container is there and its program is about to run. */
+  /** Must be called after the container is created and just before its process starts. */
   async onStart(directory: string): Promise<void> {
     await this.#starts.begin(directory, () => this.#attach(new TaskFiles(directory)))
   }
@@ -59,23 +58,23 @@ export class ContainerWork implements TaskWork {
   async resize(directory: string, size: TerminalSize): Promise<void> {
     const files = new TaskFiles(directory)
     const { pid } = await runningProcess(files)
-    if ((await processOf(files))['terminal'] === true) resizeTerminalOf(pid, size)
+    if ((await readProcessSection(files))['terminal'] === true) resizeTerminalOf(pid, size)
   }
 
   signal(directory: string, signalNumber: number): Promise<void> {
     return signalTask(new TaskFiles(directory), signalNumber)
   }
 
-  async freeze(directory: string, isWanted: boolean): Promise<void> {
+  async freeze(directory: string, frozen: boolean): Promise<void> {
     const files = new TaskFiles(directory)
     const { pid } = await runningProcess(files)
-    await setFrozen(this.#parts.clock, { pid, id: files.id }, isWanted)
+    await setFrozen(this.#components.clock, { pid, id: files.id }, frozen)
   }
 
   async isFrozen(directory: string): Promise<boolean> {
     const files = new TaskFiles(directory)
-    const mark = await files.readProcess()
-    return mark !== undefined && (await isFrozen(mark.pid, files.id))
+    const identity = await files.readProcess()
+    return identity !== undefined && (await isFrozen(identity.pid, files.id))
   }
 
   async processes(directory: string): Promise<readonly number[]> {
@@ -90,29 +89,29 @@ export class ContainerWork implements TaskWork {
   }
 
   async root(directory: string, { withMounts }: { readonly withMounts: boolean }): Promise<string> {
-    const own = join(directory, 'rootfs')
+    const rootfs = join(directory, 'rootfs')
     const files = new TaskFiles(directory)
     if (withMounts && (await files.readExit()) === undefined && files.wasStarted()) {
       return `/proc/${(await runningProcess(files)).pid}/root`
     }
-    if (existsSync(own)) return own
-    const reason = 'it has ended, and its files went with it'
+    if (existsSync(rootfs)) return rootfs
+    const reason = 'it has exited and its files have been removed'
     throw new SwarmError('FAILED_PRECONDITION', `container ${files.id}: ${reason}`)
   }
 
   async #attach(files: TaskFiles): Promise<ProgramSession> {
     const path = join(files.directory, 'attach')
     if (!existsSync(path)) {
-      return followLog({ clock: this.#parts.clock, readers: this.logReaders }, files)
+      return followLog({ clock: this.#components.clock, readers: this.logReaders }, files)
     }
-    const hasTerminal = (await processOf(files))['terminal'] === true
-    const mark = await files.readProcess()
-    const hasExited = (): boolean => mark === undefined || !isAlive(mark)
-    return openAttachSocket(this.#parts.clock, path, { hasTerminal, hasExited })
+    const hasTerminal = (await readProcessSection(files))['terminal'] === true
+    const identity = await files.readProcess()
+    const hasExited = (): boolean => identity === undefined || !isAlive(identity)
+    return openAttachSocket(this.#components.clock, path, { hasTerminal, hasExited })
   }
 }
 
-function paused(id: string): SwarmError {
+function pausedError(id: string): SwarmError {
   const message = `Container ${id} is paused, unpause the container before exec`
   return new SwarmError('FAILED_PRECONDITION', message)
 }

@@ -1,7 +1,8 @@
 /**
- * The container's root: an overlay of the image's read-only layers and a private upper directory.
- * mount(2) takes one page of options. Lists that are longer, or paths with characters that
- * overlayfs gives a meaning (`:`, `,`, `\`), go through short links relative to the task directory.
+ * Builds a container's root file system: an overlay of the image's read-only layers and a private
+ * upper directory. mount(2) accepts only one page of options. Longer layer lists, and paths with
+ * characters that are special to overlayfs (`:`, `,`, `\`), use short symlinks relative to the task
+ * directory.
  */
 import { existsSync } from 'node:fs'
 import { mkdir, rename, rm, symlink } from 'node:fs/promises'
@@ -14,25 +15,24 @@ import { MOUNT_OPTIONS_BYTES_MAX } from '../../host/mount.ts'
 import type { Mounter } from '../../host/mount.ts'
 import { relabel } from './security/selinux.ts'
 
-/** How roots are made on this host. */
-export interface RootMaker {
+/** Dependencies for building root file systems on this host. */
+export interface RootComponents {
   readonly mounter: Mounter
   readonly copyLayers: LayerCopier
   /** Whether overlayfs can be mounted over the data directory's file system. */
   readonly canOverlay: boolean
 }
 
-/** A container's root. */
-interface WantedRoot {
+interface RootRequest {
   readonly plan: TaskPlan
-  /** SELinux's, of all files in it. */
+  /** SELinux label for all files in the root. */
   readonly label: string | undefined
 }
 
-/** Makes the root of a container: an overlay, or a copy where that cannot be. */
-export async function makeRoot(
-  { mounter, copyLayers, canOverlay }: RootMaker,
-  { plan, label }: WantedRoot,
+/** Creates a container's root as an overlay, or as a copy if an overlay is not possible. */
+export async function createRoot(
+  { mounter, copyLayers, canOverlay }: RootComponents,
+  { plan, label }: RootRequest,
   signal: AbortSignal,
 ): Promise<void> {
   const target = join(plan.directory, 'rootfs')
@@ -42,19 +42,19 @@ export async function makeRoot(
   } else if (existsSync(keptCopy(plan.directory))) {
     await rename(keptCopy(plan.directory), target)
   } else {
-    const begun = `${target}.new`
-    await mkdir(begun, { mode: 0o755 })
-    await copyLayers(plan.image.layerDirectories, begun, signal)
-    if (label !== undefined) await relabel(label, [begun])
-    await rename(begun, target)
+    const staging = `${target}.new`
+    await mkdir(staging, { mode: 0o755 })
+    await copyLayers(plan.image.layerDirectories, staging, signal)
+    if (label !== undefined) await relabel(label, [staging])
+    await rename(staging, target)
   }
   if (!isKept) await giveAttributes(target, plan.image)
 }
 
-/** Puts the files of a container that has ended where its next start finds them. */
+/** Preserves the files of an exited container for its next start. */
 export async function keepRoot(directory: string): Promise<void> {
   const root = join(directory, 'rootfs')
-  // Of an overlay they are in its upper directory, and the root is an empty mount point.
+  // An overlay keeps them in its upper directory, and its root is just an empty mount point.
   if (existsSync(root) && !existsSync(join(directory, 'upper'))) {
     await rename(root, keptCopy(directory))
   }
@@ -65,17 +65,17 @@ function keptCopy(directory: string): string {
 }
 
 /**
- * Whether an overlay can have its upper directory in `directory`. overlayfs itself refuses that,
- * and so do some network file systems.
+ * Whether an overlay can have its upper directory in `directory`. This is not possible on overlayfs
+ * itself or on some network file systems.
  */
 export async function canOverlayIn(directory: string, mounter: Mounter): Promise<boolean> {
-  const place = join(directory, 'overlay-probe')
-  const target = join(place, 'rootfs')
+  const probeDirectory = join(directory, 'overlay-probe')
+  const target = join(probeDirectory, 'rootfs')
   try {
     for (const name of ['rootfs', 'upper', 'work', 'empty']) {
-      await mkdir(join(place, name), { recursive: true })
+      await mkdir(join(probeDirectory, name), { recursive: true })
     }
-    const options = overlayOptions([join(place, 'empty')], place)
+    const options = overlayOptions([join(probeDirectory, 'empty')], probeDirectory)
     await mounter.mount({ source: 'overlay', target, type: 'overlay', options })
     await mounter.unmount(target)
     return true
@@ -83,20 +83,23 @@ export async function canOverlayIn(directory: string, mounter: Mounter): Promise
     if (isSwarmError(error, 'RUNTIME_FAILED')) return false
     throw error
   } finally {
-    await rm(place, { recursive: true, force: true })
+    await rm(probeDirectory, { recursive: true, force: true })
   }
 }
 
-async function mountRoot(plan: TaskPlan, mounter: Mounter, more: string): Promise<void> {
+async function mountRoot(plan: TaskPlan, mounter: Mounter, extraOptions: string): Promise<void> {
   const target = join(plan.directory, 'rootfs')
   for (const name of ['rootfs', 'upper', 'work', 'empty']) {
     await mkdir(join(plan.directory, name), { recursive: true, mode: 0o755 })
   }
-  // overlayfs wants the topmost layer first, and at least one.
+  // overlayfs requires at least one lower layer, listed topmost first.
   const unpacked = plan.image.layerDirectories.toReversed()
   const layers = unpacked.length > 0 ? unpacked : [join(plan.directory, 'empty')]
-  const options = overlayOptions(layers, plan.directory) + more
-  if (Buffer.byteLength(options) <= MOUNT_OPTIONS_BYTES_MAX && isPlain(layers, plan.directory)) {
+  const options = overlayOptions(layers, plan.directory) + extraOptions
+  if (
+    Buffer.byteLength(options) <= MOUNT_OPTIONS_BYTES_MAX &&
+    hasNoSeparators(layers, plan.directory)
+  ) {
     await mounter.mount({ source: 'overlay', target, type: 'overlay', options })
     return
   }
@@ -108,7 +111,7 @@ async function mountRoot(plan: TaskPlan, mounter: Mounter, more: string): Promis
       return link
     }),
   )
-  const relative = `lowerdir=${links.join(':')},upperdir=upper,workdir=work${more}`
+  const relative = `lowerdir=${links.join(':')},upperdir=upper,workdir=work${extraOptions}`
   const request = { source: 'overlay', target: 'rootfs', type: 'overlay', options: relative }
   await mounter.mount({ ...request, cwd: plan.directory })
 }
@@ -118,6 +121,6 @@ function overlayOptions(layers: readonly string[], directory: string): string {
   return `lowerdir=${layers.join(':')},upperdir=${upper},workdir=${join(directory, 'work')}`
 }
 
-function isPlain(layers: readonly string[], directory: string): boolean {
+function hasNoSeparators(layers: readonly string[], directory: string): boolean {
   return [...layers, directory].every((path) => !/[:,\\]/.test(path))
 }

@@ -1,9 +1,10 @@
 /**
- * Which runtime and monitor work on this host. Being installed proves nothing (crun 1.8 refuses
- * hybrid cgroups, hardened roots lack capabilities): each candidate runs a real container through
- * the same executor that tasks will use, and must bring its exit code back. Best first:
- * crun+conmon, runc+conmon, crun+sh, runc+sh, and in a container that may make namespaces the first
- * and third of them once more, without cgroups.
+ * Finds a runtime and monitor that work on this host. Being installed is not enough: crun 1.8
+ * rejects hybrid cgroups, and root lacks capabilities on hardened hosts. Each candidate therefore
+ * runs a real container through the executor that tasks will use, and must report its exit code.
+ *
+ * The order of preference is crun+conmon, runc+conmon, crun+sh, runc+sh. If the node is itself a
+ * container that can create namespaces, the two crun candidates are then tried without cgroups.
  */
 import { createHash } from 'node:crypto'
 import { readFileSync } from 'node:fs'
@@ -26,21 +27,20 @@ import { canOverlayIn } from './overlay.ts'
 import { OciExecutor } from './oci-executor.ts'
 import type { Confinement, OciComponents } from './oci-executor.ts'
 import { refusalText, runProbe } from '../shared/probe-run.ts'
-import { readCgroupFacts } from './resources.ts'
-import type { CgroupFacts } from './resources.ts'
+import { readCgroupInfo } from './resources.ts'
+import type { CgroupInfo } from './resources.ts'
 import type { OciRuntime } from './runtime.ts'
 import { seccompFilter } from './security/seccomp.ts'
 import type { SeccompFilter } from './security/seccomp.ts'
 import { readSelinuxLabels } from './security/selinux.ts'
 import { ShOciMonitor } from './sh-oci-monitor.ts'
 
-/** Where runtimes keep their state; tmpfs on every distribution. */
+/** Directory for runtime state. It is on tmpfs on every distribution. */
 export const RUNTIME_STATE_ROOT = '/run/skein'
 
-/** Of a way to run containers where the kernel's modules refuse those that they are to confine. */
+/** Label suffix for candidates that run unconfined because confined containers fail to start. */
 const UNCONFINED = ' without AppArmor and SELinux'
 
-/** What probing needs. */
 interface ProbeComponents {
   readonly clock: Clock
   readonly random: Random
@@ -49,22 +49,20 @@ interface ProbeComponents {
   readonly copyLayers: LayerCopier
 }
 
-/** How to probe. */
 interface ProbeOptions {
   readonly dataDirectory: string
-  /** As in {@link OciOptions}. */
+  /** See {@link OciOptions}. */
   readonly apiSocket?: MountPlace['apiSocket']
-  /** As in {@link OciOptions}; default false. */
+  /** See {@link OciOptions}. Defaults to false. */
   readonly noNewPrivileges?: boolean | undefined
-  /** As in {@link OciOptions}; default false. */
+  /** See {@link OciOptions}. Defaults to false. */
   readonly hasScopes?: boolean | undefined
-  /** What is known to be missing here, for the executor's reason. */
-  readonly lacks?: readonly string[]
-  /** Only these, in this order; for tests and for operators who know better. */
+  /** Known limitations of this host, which are included in the executor's `reason`. */
+  readonly limitations?: readonly string[]
+  /** Tries only these candidates, in this order. For tests and operator overrides. */
   readonly candidates?: readonly RuntimeCandidate[]
 }
 
-/** A runtime and a monitor. */
 export interface RuntimeCandidate {
   readonly runtime: 'crun' | 'runc'
   readonly monitor: 'conmon' | 'sh'
@@ -72,11 +70,11 @@ export interface RuntimeCandidate {
   readonly isNested?: boolean
 }
 
-/** What was found: the first executor that works, and why others did not. */
+/** The first executor that works, and the reasons why earlier candidates failed. */
 interface ProbeResult {
   readonly executor: OciExecutor | undefined
-  /** One sentence for each candidate that was passed over. */
-  readonly refusals: readonly string[]
+  /** One sentence for each rejected candidate. */
+  readonly rejections: readonly string[]
 }
 
 /** All candidates, best first. */
@@ -87,79 +85,82 @@ export const RUNTIME_CANDIDATES: readonly RuntimeCandidate[] = [
   { runtime: 'runc', monitor: 'sh' },
 ]
 
-/** What is tried besides where the host's cgroups are read-only. */
+/** Additional candidates for hosts whose cgroups are read-only. */
 export const NESTED_CANDIDATES: readonly RuntimeCandidate[] = [
   { runtime: 'crun', monitor: 'conmon', isNested: true },
   { runtime: 'crun', monitor: 'sh', isNested: true },
 ]
 
-/** Finds the best runtime that really runs a container here. */
+/** Finds the best runtime that can actually run a container on this host. */
 export async function probeRuntimes(
   components: ProbeComponents,
   options: ProbeOptions,
 ): Promise<ProbeResult> {
-  const refusals = [...(options.lacks ?? [])]
+  const rejections = [...(options.limitations ?? [])]
   if (process.getuid?.() !== 0) {
-    return { executor: undefined, refusals: ['containers need root: this process is not root'] }
+    return { executor: undefined, rejections: ['containers need root: this process is not root'] }
   }
   try {
     await components.network.probe(probeId(options.dataDirectory))
   } catch (error) {
-    const refusal = `cannot connect containers to a network: ${refusalText(error)}`
-    return { executor: undefined, refusals: [refusal] }
+    const rejection = `cannot connect containers to a network: ${refusalText(error)}`
+    return { executor: undefined, rejections: [rejection] }
   }
   const shared = await sharedParts(components, options.dataDirectory)
-  const confinement = await findConfinement(refusals)
+  const confinement = await findConfinement(rejections)
   const candidates = options.candidates ?? candidatesFor(shared.cgroups)
-  for (const { candidate, isConfined } of inTurn(candidates, confinement)) {
-    const label = labelOf(candidate) + (isConfined ? '' : UNCONFINED)
+  for (const { candidate, isConfined } of attemptOrder(candidates, confinement)) {
+    const label = candidateLabel(candidate) + (isConfined ? '' : UNCONFINED)
     const parts = findParts(candidate, shared)
     if (typeof parts === 'string') {
-      refusals.push(`${label}: ${parts}`)
+      rejections.push(`${label}: ${parts}`)
       continue
     }
-    const its = { ...parts, confinement: isConfined ? confinement : {} }
-    const executor = new OciExecutor(its, {
+    const confinedParts = { ...parts, confinement: isConfined ? confinement : {} }
+    const executor = new OciExecutor(confinedParts, {
       volumesDirectory: join(options.dataDirectory, 'volumes'),
       apiSocket: options.apiSocket,
       noNewPrivileges: options.noNewPrivileges ?? false,
       hasScopes: options.hasScopes ?? false,
-      reason: [`${label} ran a test container`, ...refusals].join('; '),
+      reason: [`${label} ran a test container`, ...rejections].join('; '),
     })
     try {
       await runProbe(executor, components.random, options.dataDirectory)
-      return { executor, refusals }
+      return { executor, rejections }
     } catch (error) {
-      refusals.push(`${label}: ${refusalText(error)}`)
+      rejections.push(`${label}: ${refusalText(error)}`)
       components.log.debug({ err: error, candidate: label }, 'container runtime does not work')
     }
   }
-  return { executor: undefined, refusals }
+  return { executor: undefined, rejections }
 }
 
-/** What the host's security modules offer. What they lack is said in `refusals`. */
-async function findConfinement(refusals: string[]): Promise<Confinement> {
+/** Detects AppArmor and SELinux support. If the profile fails to load, adds why to `rejections`. */
+async function findConfinement(rejections: string[]): Promise<Confinement> {
   const labels = await readSelinuxLabels()
   try {
     return { labels, appArmorProfile: await loadAppArmorProfile() }
   } catch (error) {
-    refusals.push(`containers have no AppArmor profile: ${refusalText(error)}`)
+    rejections.push(`containers have no AppArmor profile: ${refusalText(error)}`)
     return { labels }
   }
 }
 
-/** All as the host wants it, then, where its modules refuse every container, without them. */
-function inTurn(
+/**
+ * Lists all candidates with the host's security modules, then again without them in case the
+ * modules reject every container.
+ */
+function attemptOrder(
   candidates: readonly RuntimeCandidate[],
   { labels, appArmorProfile }: Confinement,
 ): readonly { readonly candidate: RuntimeCandidate; readonly isConfined: boolean }[] {
-  const isPlain = labels === undefined && appArmorProfile === undefined
-  return (isPlain ? [true] : [true, false]).flatMap((isConfined) =>
+  const hasNoModules = labels === undefined && appArmorProfile === undefined
+  return (hasNoModules ? [true] : [true, false]).flatMap((isConfined) =>
     candidates.map((candidate) => ({ candidate, isConfined })),
   )
 }
 
-/** The same at each start, so that the leftovers of an interrupted probe are found again. */
+/** The ID is stable across restarts, so that leftovers of an interrupted probe can be found. */
 function probeId(dataDirectory: string): string {
   const hash = createHash('sha256').update('skein probe\0').update(dataDirectory).digest()
   return base36(hash.subarray(0, IDENTIFIER_BYTES), IDENTIFIER_DIGITS)
@@ -167,12 +168,12 @@ function probeId(dataDirectory: string): string {
 
 type SharedParts = Omit<OciComponents, 'runtime' | 'monitor' | 'confinement'>
 
-function candidatesFor(cgroups: CgroupFacts): readonly RuntimeCandidate[] {
+function candidatesFor(cgroups: CgroupInfo): readonly RuntimeCandidate[] {
   return cgroups.isReadOnly ? [...RUNTIME_CANDIDATES, ...NESTED_CANDIDATES] : RUNTIME_CANDIDATES
 }
 
-/** The name of a candidate in texts. */
-export function labelOf({ runtime, monitor, isNested }: RuntimeCandidate): string {
+/** Returns a candidate's display name. */
+export function candidateLabel({ runtime, monitor, isNested }: RuntimeCandidate): string {
   return `${runtime}+${monitor}${isNested === true ? ' without cgroups' : ''}`
 }
 
@@ -186,7 +187,7 @@ async function sharedParts(
     network,
     roots: { mounter, copyLayers, canOverlay: await canOverlayIn(dataDirectory, mounter) },
     host: readHostLimits(),
-    cgroups: readCgroupFacts(),
+    cgroups: readCgroupInfo(),
     seccomp: cachedSeccomp(),
   }
 }
@@ -215,7 +216,7 @@ function findMonitor(name: 'conmon' | 'sh', clock: Clock): Monitor | undefined {
   return path === undefined ? undefined : new ConmonMonitor(path)
 }
 
-function hasHybridControllers(cgroups: CgroupFacts): boolean {
+function hasHybridControllers(cgroups: CgroupInfo): boolean {
   if (cgroups.mode !== 'hybrid') return false
   try {
     return readFileSync('/sys/fs/cgroup/unified/cgroup.controllers', 'utf8').trim() !== ''
@@ -225,13 +226,13 @@ function hasHybridControllers(cgroups: CgroupFacts): boolean {
   }
 }
 
-/** Containers mostly have the same capabilities: their filter is made once. */
+/** Caches filters by capability set, since most containers have the same capabilities. */
 function cachedSeccomp(): (capabilities: readonly string[]) => SeccompFilter {
-  const made = new Map<string, SeccompFilter>()
+  const filters = new Map<string, SeccompFilter>()
   return (capabilities) => {
     const key = capabilities.join()
-    const filter = made.get(key) ?? seccompFilter(capabilities, process.arch)
-    made.set(key, filter)
+    const filter = filters.get(key) ?? seccompFilter(capabilities, process.arch)
+    filters.set(key, filter)
     return filter
   }
 }

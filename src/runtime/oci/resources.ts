@@ -1,10 +1,10 @@
 /**
- * Limits and reservations as cgroup settings, in the OCI form that both cgroup versions understand.
+ * Converts limits and reservations to cgroup settings, in the OCI form that works for v1 and v2.
  */
 import { existsSync, readFileSync } from 'node:fs'
 import type { TaskSpec } from '../../store/specs/spec.ts'
 
-/** `linux.resources` of the OCI runtime specification, as far as we set it. */
+/** The fields of `linux.resources` (OCI runtime specification) that Skein sets. */
 export interface CgroupResources {
   readonly devices: readonly { readonly allow: boolean; readonly access: string }[]
   readonly memory?: {
@@ -16,39 +16,39 @@ export interface CgroupResources {
   readonly pids?: { readonly limit: number }
 }
 
-/** The cgroups of this host. */
-export interface CgroupFacts {
-  /** `hybrid`: version 1 with an extra, mostly empty, version 2 tree. */
+/** The cgroup layout and features of this host. */
+export interface CgroupInfo {
+  /** `hybrid` is version 1 with an extra, mostly empty, version 2 tree. */
   readonly mode: 'v1' | 'v2' | 'hybrid' | 'none'
-  /** False where the kernel was started without its memory controller, as on many boards. */
+  /** False if the kernel was booted without the memory controller, as on many ARM boards. */
   readonly limitsMemory: boolean
   /** Whether swap is accounted, so that a memory limit can include it. */
   readonly limitsSwap: boolean
-  /** Whether they are mounted read-only, as in a container. */
+  /** Whether cgroups are mounted read-only, as they are inside a container. */
   readonly isReadOnly: boolean
 }
 
-/** CFS period, microseconds: the kernel's own default. */
+/** The kernel's default CFS period. */
 const CPU_PERIOD_US = 100_000
-/** The shortest quota that the kernel takes, microseconds. */
+/** The shortest CFS quota that the kernel accepts. */
 const CPU_QUOTA_US_MIN = 1_000
 const NANO = 1e9
-/** The least memory a container can start with, bytes: Docker's limit. */
+/** The smallest memory limit that a container can start with. Docker uses the same minimum. */
 const MEMORY_BYTES_MIN = 6 * 1024 * 1024
 
 /**
- * Translates a task's resources. A reservation of processors is a matter of scheduling alone: as
- * shares it would make a task with a small one slower than a task with none.
+ * Converts a task's resources. CPU reservations affect only scheduling: as CPU shares, a small
+ * reservation would make a task slower than a task with none.
  */
 export function cgroupResources(
   resources: TaskSpec['Resources'],
-  facts: CgroupFacts,
+  cgroups: CgroupInfo,
 ): CgroupResources {
   const limits = resources?.Limits
   const reservations = resources?.Reservations
-  const memory = facts.limitsMemory
+  const memory = cgroups.limitsMemory
     ? {
-        ...memoryLimit(limits?.MemoryBytes ?? 0, facts),
+        ...memoryLimit(limits?.MemoryBytes ?? 0, cgroups),
         ...positive('reservation', reservations?.MemoryBytes),
       }
     : {}
@@ -62,11 +62,11 @@ export function cgroupResources(
   }
 }
 
-/** Looks at how cgroups are mounted under `root`. */
-export function readCgroupFacts(
+/** Detects how cgroups are mounted under `root`. */
+export function readCgroupInfo(
   mounts: string = readFileSync('/proc/self/mounts', 'utf8'),
   root = '/sys/fs/cgroup',
-): CgroupFacts {
+): CgroupInfo {
   const rows = mounts.split('\n').map((line) => line.split(' '))
   const unified = rows.some((row) => row[1] === root && row[2] === 'cgroup2')
   const legacy = rows.some((row) => row[2] === 'cgroup' && row[1]?.startsWith(`${root}/`) === true)
@@ -91,12 +91,12 @@ function hasMemoryController(root: string): boolean {
 }
 
 /**
- * Memory and swap together are held to the limit: a container over it is killed, not swapped out.
+ * Limits memory and swap together, so that a container over the limit is killed, not swapped out.
  */
-function memoryLimit(bytes: number, facts: CgroupFacts): { limit?: number; swap?: number } {
+function memoryLimit(bytes: number, cgroups: CgroupInfo): { limit?: number; swap?: number } {
   if (bytes <= 0) return {}
   const limit = Math.max(bytes, MEMORY_BYTES_MIN)
-  return facts.limitsSwap ? { limit, swap: limit } : { limit }
+  return cgroups.limitsSwap ? { limit, swap: limit } : { limit }
 }
 
 function cpuLimit(nanoCpus: number): { quota?: number; period?: number } {

@@ -11,7 +11,7 @@ import { ALL_CAPABILITIES, DEFAULT_CAPABILITIES } from './security/capabilities.
 import { searchDomains, writeContainerFiles } from './container-files.ts'
 import { clampLimits, parseLimits, runtimeJson } from './host-limits.ts'
 import { inOrder, specMounts, systemMounts, withImageVolumes } from '../shared/mounts.ts'
-import { cgroupResources, readCgroupFacts } from './resources.ts'
+import { cgroupResources, readCgroupInfo } from './resources.ts'
 import { ownSeccomp } from './security/custom-seccomp.ts'
 import { seccompFilter } from './security/seccomp.ts'
 import { labelsOf, readSelinuxLabels } from './security/selinux.ts'
@@ -60,7 +60,7 @@ test('capabilities are added and dropped with or without CAP_, and ALL means all
   t.throws(() => containerCapabilities(['FLY'], [], ALL), { message: /"FLY"/ })
 })
 
-test('no capability is asked for that the agent itself lacks', (t) => {
+test('capabilities that the agent itself lacks are not requested', (t) => {
   const own = decodeCapabilityMask('00000000000000ff')
   t.deepEqual([...own], ALL_CAPABILITIES.slice(0, 8))
   t.true(containerCapabilities(['SYS_ADMIN'], [], own).every((name) => own.has(name)))
@@ -73,16 +73,16 @@ Max processes             unlimited            unlimited            processes
 `
   const hard = parseLimits(text)
   t.is(hard.get('RLIMIT_NOFILE'), 4096)
-  const wishes = [{ Name: 'nproc', Soft: 10, Hard: 20 }]
+  const ulimits = [{ Name: 'nproc', Soft: 10, Hard: 20 }]
   const own = { ...HOST, hard }
-  t.deepEqual(clampLimits(wishes, { ...own, capabilities: new Set() }), [
+  t.deepEqual(clampLimits(ulimits, { ...own, capabilities: new Set() }), [
     { type: 'RLIMIT_NOFILE', soft: 4096, hard: 4096 },
     { type: 'RLIMIT_NPROC', soft: 10, hard: 20 },
   ])
   t.deepEqual(clampLimits([], own)[0], { type: 'RLIMIT_NOFILE', soft: 1_048_576, hard: 1_048_576 })
 })
 
-test('an unlimited resource is what the kernel calls so, and no text of a user changes', (t) => {
+test('an unlimited resource is written as RLIM_INFINITY, and user strings are unchanged', (t) => {
   const rlimits = clampLimits([{ Name: 'core', Soft: -1, Hard: -1 }], HOST)
   const text = '"hard":18446744073709552000'
   const written = runtimeJson({ rlimits, text })
@@ -94,17 +94,17 @@ test('the cgroup layout is recognised: version 2, version 1, hybrid, none', (t) 
   const v2 = 'cgroup2 /sys/fs/cgroup cgroup2 rw 0 0\n'
   const v1 = 'tmpfs /none/cg tmpfs rw 0 0\ncgroup /none/cg/memory cgroup rw,memory 0 0\n'
   const hybrid = `${v1}cgroup2 /none/cg/unified cgroup2 rw 0 0\n`
-  t.deepEqual(readCgroupFacts(v2.replace('/sys/fs/cgroup', '/none/cg'), '/none/cg'), CGROUPS)
-  t.is(readCgroupFacts(v1, '/none/cg').mode, 'v1')
-  t.true(readCgroupFacts(v1, '/none/cg').limitsMemory)
+  t.deepEqual(readCgroupInfo(v2.replace('/sys/fs/cgroup', '/none/cg'), '/none/cg'), CGROUPS)
+  t.is(readCgroupInfo(v1, '/none/cg').mode, 'v1')
+  t.true(readCgroupInfo(v1, '/none/cg').limitsMemory)
   const board = v1.replaceAll('memory', 'cpu')
-  t.false(readCgroupFacts(board, '/none/cg').limitsMemory, 'as on a Raspberry Pi')
-  t.is(readCgroupFacts(hybrid, '/none/cg').mode, 'hybrid')
-  t.is(readCgroupFacts('', '/none/cg').mode, 'none')
-  t.true(readCgroupFacts(v2.replace('rw', 'ro,nosuid')).isReadOnly, 'as in a container')
+  t.false(readCgroupInfo(board, '/none/cg').limitsMemory, 'as on a Raspberry Pi')
+  t.is(readCgroupInfo(hybrid, '/none/cg').mode, 'hybrid')
+  t.is(readCgroupInfo('', '/none/cg').mode, 'none')
+  t.true(readCgroupInfo(v2.replace('rw', 'ro,nosuid')).isReadOnly, 'as in a container')
 })
 
-test('limits become quota, memory with swap, and pids; reserved processors cost nothing', (t) => {
+test('limits become quota, memory with swap, and pids; CPU reservations are not applied', (t) => {
   const resources = {
     Limits: { NanoCPUs: 500_000_000, MemoryBytes: 64 * 1024 * 1024, Pids: 20 },
     Reservations: { NanoCPUs: 2_000_000_000, MemoryBytes: 1024 },
@@ -123,7 +123,7 @@ test('limits become quota, memory with swap, and pids; reserved processors cost 
   })
 })
 
-test('containers see cgroups read-only wherever there are any', (t) => {
+test('containers see cgroups read-only on every host that has cgroups', (t) => {
   const modes = ['v1', 'v2', 'hybrid', 'none'] as const
   const seen = modes.filter((mode) =>
     systemMounts({ ...CGROUPS, mode }).some((mount) => mount.type === 'cgroup'),
@@ -131,16 +131,16 @@ test('containers see cgroups read-only wherever there are any', (t) => {
   t.deepEqual(seen, ['v1', 'v2', 'hybrid'])
 })
 
-test('the namespaces fit the cgroup version, and a given network is joined', async (t) => {
-  const place = { dataDirectory: await mkdtemp(join(tmpdir(), 'skein-agent-')), rootfs: '/none' }
-  t.teardown(() => rm(place.dataDirectory, { recursive: true }))
+test('the namespaces match the cgroup version, and a given network is joined', async (t) => {
+  const context = { dataDirectory: await mkdtemp(join(tmpdir(), 'skein-agent-')), rootfs: '/none' }
+  t.teardown(() => rm(context.dataDirectory, { recursive: true }))
   const Sysctls = { 'net.ipv4.ping_group_range': '5 5' }
   const container = { ReadOnly: true, Sysctls, OomScoreAdj: 500 }
-  const plan = await testPlan(place, { container })
-  const make = (mode: 'v1' | 'v2', networkNamespace: string, its = plan): SpecShape =>
+  const plan = await testPlan(context, { container })
+  const build = (mode: 'v1' | 'v2', networkNamespace: string, taskPlan = plan): SpecShape =>
     ociSpec({
       devices: { nodes: [], rules: [] },
-      plan: its,
+      plan: taskPlan,
       argv: ['sh'],
       env: [],
       cwd: '/',
@@ -160,7 +160,7 @@ test('the namespaces fit the cgroup version, and a given network is joined', asy
       seccomp: (capabilities) => seccompFilter(capabilities, 'x64'),
     }) as unknown as SpecShape
   const types = (spec: SpecShape): string[] => spec.linux.namespaces.map(({ type }) => type)
-  const v2 = make('v2', '/run/netns/n')
+  const v2 = build('v2', '/run/netns/n')
   t.deepEqual(types(v2), ['pid', 'ipc', 'uts', 'mount', 'network', 'cgroup'])
   t.is(v2.linux.namespaces.find(({ type }) => type === 'network')?.path, '/run/netns/n')
   t.true(v2.root.readonly)
@@ -169,32 +169,35 @@ test('the namespaces fit the cgroup version, and a given network is joined', asy
   t.is(v2.process.apparmorProfile, 'docker-default')
   t.deepEqual([v2.process.selinuxLabel, v2.linux.mountLabel], ['p', 'f'])
   const Privileges = { AppArmor: { Mode: 'disabled' }, Seccomp: { Mode: 'unconfined' } }
-  const free = make('v2', '', await testPlan(place, { container: { Privileges } }))
-  t.deepEqual([free.process.apparmorProfile, free.linux.seccomp], [undefined, undefined])
-  t.is(free.process.oomScoreAdj, 0, "not the daemon's")
+  const unconfined = build('v2', '', await testPlan(context, { container: { Privileges } }))
+  t.deepEqual(
+    [unconfined.process.apparmorProfile, unconfined.linux.seccomp],
+    [undefined, undefined],
+  )
+  t.is(unconfined.process.oomScoreAdj, 0, "the daemon's score is not inherited")
   t.true(v2.linux.maskedPaths.includes('/hot'))
   const settings = { 'net.ipv4.ip_unprivileged_port_start': '0', ...Sysctls }
-  t.deepEqual(v2.linux.sysctl, settings, 'the user’s words come last')
+  t.deepEqual(v2.linux.sysctl, settings, 'the user’s sysctls take precedence')
   const etc = v2.mounts.map(({ destination }) => destination).filter((at) => at.startsWith('/etc'))
   t.deepEqual(etc, ['/etc', '/etc/hosts'], 'no mount hides another')
   t.deepEqual(v2.process.capabilities.ambient, [])
-  t.false(types(make('v1', '/run/netns/n')).includes('cgroup'))
+  t.false(types(build('v1', '/run/netns/n')).includes('cgroup'))
   const task = { ...plan.task, networks: [{ networkId: 'host', aliases: [] }] }
-  const onHost = make('v2', '/run/netns/n', { ...plan, task })
-  t.false(types(onHost).includes('network'), "the host's")
-  t.deepEqual(onHost.linux.sysctl, Sysctls, "the host's settings stay")
+  const onHost = build('v2', '/run/netns/n', { ...plan, task })
+  t.false(types(onHost).includes('network'), "the task shares the host's network namespace")
+  t.deepEqual(onHost.linux.sysctl, Sysctls, 'the default sysctls are not applied to the host')
 })
 
-test('SELinux: each container has categories of its own, and what its service wants', async (t) => {
+test('SELinux: each container has its own categories, unless its service overrides them', async (t) => {
   const root = await mkdtemp(join(tmpdir(), 'skein-agent-'))
   t.teardown(() => rm(root, { recursive: true }))
   const write = async (path: string, text: string): Promise<void> => {
     await mkdir(dirname(join(root, path)), { recursive: true })
     await writeFile(join(root, path), text)
   }
-  t.is(await readSelinuxLabels(`${root}/`), undefined, 'the kernel has none')
+  t.is(await readSelinuxLabels(`${root}/`), undefined, 'the kernel has no SELinux')
   await write('sys/fs/selinux/enforce', '1')
-  t.is(await readSelinuxLabels(`${root}/`), undefined, 'its policy knows no containers')
+  t.is(await readSelinuxLabels(`${root}/`), undefined, 'the policy has no container contexts')
   await write('etc/selinux/config', '# SELINUXTYPE=\nSELINUXTYPE=mls\n')
   const contexts = 'process = "u:r:container_t:s0"\nfile = "u:object_r:files_t:s0"\n'
   await write('etc/selinux/mls/contexts/lxc_contexts', contexts)
@@ -204,7 +207,11 @@ test('SELinux: each container has categories of its own, and what its service wa
   const { process, files } = labelsOf('one', host)
   const level = /^u:r:container_t:(s0:c\d+,c\d+)$/.exec(process ?? '')?.[1]
   t.is(files, `u:object_r:files_t:${level}`)
-  t.deepEqual(labelsOf('one', host), { process, files } as SelinuxLabels, 'also after a restart')
+  t.deepEqual(
+    labelsOf('one', host),
+    { process, files } as SelinuxLabels,
+    'the labels are stable across restarts',
+  )
   t.not(labelsOf('other', host).files, files)
   t.deepEqual(labelsOf('one', host, { Type: 'spc_t', Level: 's0:c7' }), {
     process: 'u:r:spc_t:s0:c7',
@@ -244,10 +251,10 @@ bad
   t.throws(() => resolve('0:4294967295'), { message: /ids must be between 0/ })
 })
 
-test('mounts are checked in Docker’s words, read-only ones with all below them', async (t) => {
+test('mounts are validated with Docker’s messages, and read-only binds are recursive', async (t) => {
   const taskDirectory = await mkdtemp(join(tmpdir(), 'skein-agent-'))
   const queues = new SerialQueues()
-  const place = { volumesDirectory: join(taskDirectory, 'named'), taskDirectory, queues }
+  const context = { volumesDirectory: join(taskDirectory, 'named'), taskDirectory, queues }
   t.teardown(() => rm(taskDirectory, { recursive: true }))
   const mounts = await specMounts(
     [
@@ -255,7 +262,7 @@ test('mounts are checked in Docker’s words, read-only ones with all below them
       { Type: 'bind', Source: '/etc', Target: '/a', ReadOnly: true },
       { Type: 'volume', Source: 'data', Target: '/a/b' },
     ],
-    place,
+    context,
   )
   t.deepEqual(
     inOrder(mounts).map((mount) => [mount.destination, mount.options.join()]),
@@ -266,23 +273,23 @@ test('mounts are checked in Docker’s words, read-only ones with all below them
     ],
   )
   const missing = { Type: 'bind', Source: '/does/not/exist', Target: '/x' } as const
-  await t.throwsAsync(specMounts([missing], place), {
+  await t.throwsAsync(specMounts([missing], context), {
     message:
       'invalid mount config for type "bind": bind source path does not exist: /does/not/exist',
   })
   const escape = { Type: 'volume', Source: '../x', Target: '/x' } as const
-  await t.throwsAsync(specMounts([escape], place), { message: /invalid volume name/ })
-  const memory = (...Options: string[][]) => {
-    return specMounts([{ Type: 'tmpfs', Target: '/x', TmpfsOptions: { Options } }], place)
+  await t.throwsAsync(specMounts([escape], context), { message: /invalid volume name/ })
+  const tmpfsMounts = (...Options: string[][]) => {
+    return specMounts([{ Type: 'tmpfs', Target: '/x', TmpfsOptions: { Options } }], context)
   }
-  t.deepEqual((await memory(['exec']))[0]?.options.slice(0, 3), ['nosuid', 'nodev', 'exec'])
-  await t.throwsAsync(memory(['uid', '0']), { message: /invalid option: uid=0$/ })
+  t.deepEqual((await tmpfsMounts(['exec']))[0]?.options.slice(0, 3), ['nosuid', 'nodev', 'exec'])
+  await t.throwsAsync(tmpfsMounts(['uid', '0']), { message: /invalid option: uid=0$/ })
 })
 
-test('who mounts Docker’s socket gets this node’s API where there is no dockerd', async (t) => {
+test('mounting Docker’s socket gives this node’s API if dockerd is not installed', async (t) => {
   const base = { volumesDirectory: '/none', taskDirectory: '/none', queues: new SerialQueues() }
-  const place = { ...base, apiSocket: () => Promise.resolve('/run/skein/skein.sock') }
-  const sourceOf = async (Source: string, at: Parameters<typeof specMounts>[1] = place) => {
+  const context = { ...base, apiSocket: () => Promise.resolve('/run/skein/skein.sock') }
+  const sourceOf = async (Source: string, at: Parameters<typeof specMounts>[1] = context) => {
     return (await specMounts([{ Type: 'bind', Source, Target: '/x' }], at))[0]?.source
   }
   for (const path of ['/var/run/docker.sock', '/run/docker.sock']) {
@@ -291,13 +298,13 @@ test('who mounts Docker’s socket gets this node’s API where there is no dock
   await t.throwsAsync(sourceOf('/run/other.sock'), { message: /does not exist/ })
 })
 
-test('an image’s volumes hide nothing that the service keeps', (t) => {
+test('an image’s volumes do not hide the service’s mounts', (t) => {
   const mounts = [
     { Type: 'volume', Source: 'db', Target: '/data' },
     { Type: 'volume', Source: 'log', Target: '/var/log/' },
   ] as const
-  const wanted = ['/data/', '/data/db', '/var/log', '/database/', '/database', 'relative']
-  const added = withImageVolumes(mounts, wanted).slice(mounts.length)
+  const imageVolumes = ['/data/', '/data/db', '/var/log', '/database/', '/database', 'relative']
+  const added = withImageVolumes(mounts, imageVolumes).slice(mounts.length)
   t.deepEqual(
     added.map(({ Target }) => Target),
     ['/database', '/relative'],
@@ -319,25 +326,25 @@ test('the system call filter allows ordinary calls and widens only with capabili
   t.true(names([...DEFAULT_CAPABILITIES, 'CAP_SYS_ADMIN']).has('mount'))
   t.false(names([]).has('chroot'))
   t.true(names([], 'arm64').has('cacheflush'))
-  t.true(names([], 'vax').has('read'), 'no machine goes without')
+  t.true(names([], 'vax').has('read'), 'unknown architectures also get a filter')
 })
 
-test('without CAP_SYS_ADMIN clone makes no namespaces and clone3 says it does not exist', (t) => {
+test('without CAP_SYS_ADMIN, clone cannot create namespaces and clone3 returns ENOSYS', (t) => {
   const rules = seccompFilter(DEFAULT_CAPABILITIES, 'x64').syscalls
   const clone = rules.find((rule) => rule.names.includes('clone'))
   t.is(clone?.args?.[0]?.op, 'SCMP_CMP_MASKED_EQ')
   const clone3 = rules.find((rule) => rule.names.includes('clone3'))
   t.is(clone3?.errnoRet, 38)
-  const mighty = seccompFilter(['CAP_SYS_ADMIN'], 'x64').syscalls[0]
-  t.true(mighty?.names.includes('clone3'))
+  const admin = seccompFilter(['CAP_SYS_ADMIN'], 'x64').syscalls[0]
+  t.true(admin?.names.includes('clone3'))
 })
 
-test('a seccomp profile of one’s own has rules for processors, capabilities and kernels', (t) => {
-  const rule = (name: string, more: object = {}): object => ({
+test('rules of a custom seccomp profile can depend on architecture, capabilities and kernel', (t) => {
+  const rule = (name: string, fields: object = {}): object => ({
     names: [name],
     action: 'SCMP_ACT_ALLOW',
     args: null,
-    ...more,
+    ...fields,
   })
   const profile = {
     defaultAction: 'SCMP_ACT_ERRNO',
@@ -352,22 +359,22 @@ test('a seccomp profile of one’s own has rules for processors, capabilities an
     ],
   }
   const text = Buffer.from(JSON.stringify(profile)).toString('base64')
-  const place = { architecture: 'x64', kernel: '6.1.0-13-amd64' }
+  const context = { architecture: 'x64', kernel: '6.1.0-13-amd64' }
   const allowed = (capabilities: readonly string[]): readonly string[] =>
-    ownSeccomp(text, { ...place, capabilities }).syscalls.flatMap((one) => one.names)
+    ownSeccomp(text, { ...context, capabilities }).syscalls.flatMap((entry) => entry.names)
   t.deepEqual(allowed([]), ['read', 'clone', 'ptrace'])
   t.deepEqual(allowed(['CAP_SYS_ADMIN']), ['read', 'mount', 'ptrace'])
-  const { architectures } = ownSeccomp(JSON.stringify(profile), { ...place, capabilities: [] })
+  const { architectures } = ownSeccomp(JSON.stringify(profile), { ...context, capabilities: [] })
   t.deepEqual(architectures, ['SCMP_ARCH_X86_64', 'SCMP_ARCH_X86'])
-  t.throws(() => ownSeccomp('{}', { ...place, capabilities: [] }), { code: 'INVALID_ARGUMENT' })
+  t.throws(() => ownSeccomp('{}', { ...context, capabilities: [] }), { code: 'INVALID_ARGUMENT' })
 })
 
-test('no container opens sockets to the hypervisor or the kernel’s ciphers', (t) => {
+test('containers cannot open AF_VSOCK or AF_ALG sockets', (t) => {
   const rules = seccompFilter(DEFAULT_CAPABILITIES, 'x64').syscalls
   const sockets = rules
     .filter((rule) => rule.names.includes('socket'))
     .map((rule) => rule.args?.[0])
-  const holds: Readonly<Record<string, (family: number, value: number) => boolean>> = {
+  const comparisons: Readonly<Record<string, (family: number, value: number) => boolean>> = {
     SCMP_CMP_LT: (family, value) => family < value,
     SCMP_CMP_EQ: (family, value) => family === value,
     SCMP_CMP_GT: (family, value) => family > value,
@@ -375,16 +382,16 @@ test('no container opens sockets to the hypervisor or the kernel’s ciphers', (
   const [alg, vsock, last] = [38, 40, 45]
   for (let family = 0; family <= last; family += 1) {
     const isAllowed = sockets.some((rule) => {
-      return holds[rule?.op ?? '']?.(family, rule?.value ?? 0)
+      return comparisons[rule?.op ?? '']?.(family, rule?.value ?? 0)
     })
     t.is(isAllowed, family !== alg && family !== vsock, `family ${family}`)
   }
 })
 
-test("resolv.conf has the node's resolver, and what the spec says of search and options", async (t) => {
+test("resolv.conf has the node's resolver and the spec's search domains and options", async (t) => {
   const dataDirectory = await mkdtemp(join(tmpdir(), 'skein-rules-'))
   t.teardown(() => rm(dataDirectory, { recursive: true }))
-  const place = { dataDirectory, rootfs: '/' }
+  const context = { dataDirectory, rootfs: '/' }
   const DNSConfig = {
     Nameservers: ['192.0.2.9'],
     Search: ['corp.example', 'example'],
@@ -400,11 +407,11 @@ test("resolv.conf has the node's resolver, and what the spec says of search and 
     bridge: 'sk0',
     nameservers: ['10.0.0.1'],
   }
-  const plan = await testPlan(place, { container: { DNSConfig }, networking })
+  const plan = await testPlan(context, { container: { DNSConfig }, networking })
   t.is(
     await text(plan),
     'nameserver 10.0.0.1\nsearch corp.example example\noptions ndots:2\n',
-    'the resolver asks the servers of the spec itself',
+    'the node’s resolver forwards to the spec’s servers',
   )
   t.deepEqual(searchDomains('search old\nsearch  corp.example example\n'), [
     'corp.example',
@@ -414,6 +421,6 @@ test("resolv.conf has the node's resolver, and what the spec says of search and 
   const networks = [{ networkId: 'host', aliases: [] }]
   const onHost = await text({ ...plan, task: { ...plan.task, networks } })
   t.regex(onHost, /^nameserver 192.0.2.9$/m)
-  t.is(onHost.match(/^nameserver/gm)?.length, 1, "in place of the host's")
+  t.is(onHost.match(/^nameserver/gm)?.length, 1, "the spec's server replaces the host's")
   t.is(onHost.match(/^search/gm)?.length, 1)
 })

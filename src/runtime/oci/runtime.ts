@@ -1,10 +1,11 @@
 /**
- * One OCI runtime (crun or runc) as a command. Its state lives under `/run`: it is about processes,
- * and must be gone after a reboot.
+ * Wraps the command line of an OCI runtime (crun or runc). The runtime's state is kept under
+ * `/run`, because it describes processes and must not survive a reboot.
  *
- * crun 1.8 refuses to create containers where cgroup v1 has a v2 tree with controllers beside it
- * ("hybrid"). Creating in a private mount namespace without that tree works, and changes nothing on
- * the host. Only `create` and `run` need it (measured: `start`, `kill`, `delete` do not look).
+ * crun 1.8 refuses to create containers on "hybrid" hosts, where cgroup v1 coexists with a v2 tree
+ * that has controllers. Creating the container in a private mount namespace without that tree works
+ * and does not affect the host. Only `create` and `run` need this; in tests, `start`, `kill` and
+ * `delete` worked without it.
  */
 import { existsSync } from 'node:fs'
 import { writeFile } from 'node:fs/promises'
@@ -14,64 +15,66 @@ import { runCommand, runTool } from '../../host/run-command.ts'
 import { findTool } from '../../host/find-tool.ts'
 import type { TaskFiles } from '../shared/task-files.ts'
 
-/** The extra cgroup tree that crun 1.8 stumbles over. */
+/** The extra cgroup tree that crun 1.8 rejects. */
 const UNIFIED_TREE = '/sys/fs/cgroup/unified'
 
-/** A runtime and how it is called. */
+/** A runtime and the settings for invoking it. */
 export interface OciRuntime {
   readonly name: 'crun' | 'runc'
   /** Absolute path. */
   readonly path: string
-  /** Where the runtime keeps its state; on tmpfs. */
+  /** The runtime's state directory, on tmpfs. */
   readonly stateRoot: string
   /** Create containers in a mount namespace without the hybrid cgroup tree. */
   readonly hidesUnifiedTree: boolean
   /**
-   * This host is a container itself, which may make namespaces, but neither cgroups nor keyrings
-   * nor a new root by pivot_root(2). Then limits are not enforced. Only crun can do without.
+   * The host is itself a container that can create namespaces, but cannot create cgroups or
+   * keyrings or call pivot_root(2). Limits are not enforced in this mode, and only crun supports
+   * it.
    */
   readonly isNested: boolean
 }
 
-/** A command of the runtime, with the options that all of them need. */
-export function runtimeCommand(runtime: OciRuntime, ...words: readonly string[]): string[] {
-  return [runtime.path, ...globalOptions(runtime), ...words]
+/** Builds a runtime command line, including the global options. */
+export function runtimeCommand(runtime: OciRuntime, ...args: readonly string[]): string[] {
+  return [runtime.path, ...globalOptions(runtime), ...args]
 }
 
-/** Options before the runtime's command. */
+/** Returns the options that precede the runtime's subcommand. */
 export function globalOptions({ stateRoot, isNested }: OciRuntime): string[] {
   return [`--root=${stateRoot}`, ...(isNested ? ['--cgroup-manager=disabled'] : [])]
 }
 
-/** Options of `create` and `run`; conmon's have the same names. */
+/** Returns the options for `create` and `run`. conmon accepts them under the same names. */
 export function createOptions({ isNested }: OciRuntime): string[] {
   return isNested ? ['--no-pivot', '--no-new-keyring'] : []
 }
 
-/** What the runtime says of a container. */
+/** A container's state as the runtime reports it. */
 interface RuntimeState {
   readonly status: string
   readonly pid: number
 }
 
-/** The file in which a runtime keeps what it knows of a container; there as long as it does. */
+/** The runtime's per-container state file. It exists until the container is deleted. */
 const STATE_FILE = { crun: 'status', runc: 'state.json' } as const
 
 /**
- * What {@link containerState} says of a container whose first process lives, without starting a
- * program: a node has hundreds when its daemon starts. Both runtimes keep a fifo as long as a
- * created container waits for its start. Undefined when the runtime has to be asked.
- * Source: crun `libcrun_get_container_state_string`, runc `Container.currentStatus`.
+ * Returns what {@link containerState} would report for a container whose init process is alive, but
+ * without spawning the runtime: a starting daemon may have to inspect hundreds of containers. Both
+ * runtimes keep a FIFO while a created container waits to start. Returns undefined if the runtime
+ * must be queried. Source: crun `libcrun_get_container_state_string`, runc
+ * `Container.currentStatus`.
  */
-export function livingState(runtime: OciRuntime, id: string): 'created' | 'running' | undefined {
+export function liveState(runtime: OciRuntime, id: string): 'created' | 'running' | undefined {
   const directory = join(runtime.stateRoot, id)
   if (!existsSync(join(directory, STATE_FILE[runtime.name]))) return undefined
   return existsSync(join(directory, 'exec.fifo')) ? 'created' : 'running'
 }
 
 /**
- * `argv`, a command of the runtime, wrapped so that it can create containers here. What the host
- * unmounts goes there too, or its disk would be in use for as long as the command runs.
+ * Wraps the runtime command `argv` so that it can create containers on this host. Unmounts on the
+ * host propagate to the new namespace; otherwise a disk would stay busy while the command runs.
  */
 export function wrapForCreate(runtime: OciRuntime, argv: readonly string[]): readonly string[] {
   if (!runtime.hidesUnifiedTree) return argv
@@ -80,12 +83,18 @@ export function wrapForCreate(runtime: OciRuntime, argv: readonly string[]): rea
   return [unshare, '--mount', '--propagation', 'slave', 'sh', '-c', script, 'sh', ...argv]
 }
 
-/** Lets a created container run. @throws RUNTIME_FAILED */
+/**
+ * Starts a created container.
+ * @throws RUNTIME_FAILED
+ */
 export async function startContainer(runtime: OciRuntime, id: string): Promise<void> {
   await runTool(runtimeCommand(runtime, 'start', id))
 }
 
-/** Gives a running container other limits, in the OCI form. @throws RUNTIME_FAILED */
+/**
+ * Updates a running container's limits, which are given in OCI form.
+ * @throws RUNTIME_FAILED
+ */
 export async function limitContainer(
   runtime: OciRuntime,
   { id, directory }: Pick<TaskFiles, 'id' | 'directory'>,
@@ -96,14 +105,14 @@ export async function limitContainer(
   await runTool(runtimeCommand(runtime, 'update', '--resources', path, id))
 }
 
-/** Kills what is left of a container and forgets it, cgroup included. Unknown ones are no error. */
+/** Kills and deletes a container, including its cgroup. Does nothing if it does not exist. */
 export async function deleteContainer(runtime: OciRuntime, id: string): Promise<void> {
   const result = await runCommand(runtimeCommand(runtime, 'delete', '--force', id))
   if (result.code === 0 || isUnknown(result.stderr)) return
   throw new SwarmError('RUNTIME_FAILED', `container ${id}: ${result.stderr.trim()}`)
 }
 
-/** The runtime's view of a container; undefined when it knows none. */
+/** Queries the runtime for a container's state. Returns undefined if it does not exist. */
 export async function containerState(
   runtime: OciRuntime,
   id: string,
@@ -120,6 +129,6 @@ export async function containerState(
   return { status: state.status, pid }
 }
 
-function isUnknown(words: string): boolean {
-  return /does not exist|No such file or directory|not found/i.test(words)
+function isUnknown(stderr: string): boolean {
+  return /does not exist|No such file or directory|not found/i.test(stderr)
 }

@@ -1,4 +1,6 @@
-/** crun or runc under the sh monitor: `run` creates and starts in one step. */
+/**
+ * Runs crun or runc under the sh monitor, where `run` creates and starts a container in one step.
+ */
 import { delay } from '../../base/clock.ts'
 import type { Clock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
@@ -7,11 +9,11 @@ import { toolEnvironment } from '../../host/run-command.ts'
 import { spawnShMonitor } from '../shared/sh-monitor.ts'
 import { readPidFile } from '../shared/task-files.ts'
 import type { TaskFiles } from '../shared/task-files.ts'
-import type { Monitor, MonitorWishes } from './monitor.ts'
+import type { Monitor, MonitorOptions } from './monitor.ts'
 import { createOptions, globalOptions, wrapForCreate } from './runtime.ts'
 import type { OciRuntime } from './runtime.ts'
 
-/** Longest wait for the runtime to say the container's pid, milliseconds. */
+/** How long to wait for the runtime to report the container's PID. */
 const START_TIMEOUT_MS = 20_000
 const POLL_MS = 10
 
@@ -28,7 +30,7 @@ export class ShOciMonitor implements Monitor {
     return Promise.resolve(undefined)
   }
 
-  async start(runtime: OciRuntime, files: TaskFiles, { scope }: MonitorWishes): Promise<number> {
+  async start(runtime: OciRuntime, files: TaskFiles, { scope }: MonitorOptions): Promise<number> {
     const errorLog = files.runtimeLog
     const argv = wrapForCreate(runtime, [
       runtime.path,
@@ -47,15 +49,15 @@ export class ShOciMonitor implements Monitor {
   async #awaitPid(files: TaskFiles, errorLog: string): Promise<number> {
     const deadline = this.#clock.monotonicMs() + START_TIMEOUT_MS
     while (this.#clock.monotonicMs() < deadline) {
-      // In this order: a short task may write both files between the two looks.
+      // The order matters: a short-lived task may write both files between the two reads.
       const ended = (await files.readExit()) !== undefined
       const pid = await readPidFile(files.pid)
       if (pid !== undefined) return pid
       if (ended) {
-        const words = (await readTextFile(errorLog))?.trim() ?? ''
+        const reason = (await readTextFile(errorLog))?.trim() ?? ''
         throw new SwarmError(
           'RUNTIME_FAILED',
-          `container ${files.id}: ${words || 'it did not start'}`,
+          `container ${files.id}: ${reason || 'it did not start'}`,
         )
       }
       await delay(this.#clock, POLL_MS)

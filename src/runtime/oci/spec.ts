@@ -1,7 +1,7 @@
 /**
- * The OCI `config.json` of a task: pure, from values that were looked up before. Version 1.0.2 is
- * what both old and new runtimes accept.
- * Source: OCI runtime-spec 1.0.2 `config.md`, `config-linux.md`; Docker's defaults.
+ * Builds a task's OCI `config.json`. This module is pure: all inputs are looked up beforehand. It
+ * uses version 1.0.2, which both old and new runtimes accept. Source: OCI runtime-spec 1.0.2
+ * `config.md`, `config-linux.md`; Docker's defaults.
  */
 import type { TaskPlan } from '../executor.ts'
 import { isOnHostNetwork } from '../../store/tables/tasks.ts'
@@ -9,12 +9,12 @@ import { containerCapabilities } from './security/capabilities.ts'
 import type { ContainerDevices } from './devices.ts'
 import { clampLimits } from './host-limits.ts'
 import type { HostLimits } from './host-limits.ts'
-import { guardedPaths, allLimits, namespaceOf, withSettings } from './standalone-spec.ts'
+import { guardedPaths, allLimits, namespaceEntries, withSettings } from './standalone-spec.ts'
 import { inOrder, systemMounts } from '../shared/mounts.ts'
 import type { OciMount } from '../shared/mounts.ts'
 import { ownSeccomp } from './security/custom-seccomp.ts'
 import { cgroupResources } from './resources.ts'
-import type { CgroupFacts } from './resources.ts'
+import type { CgroupInfo } from './resources.ts'
 import type { SeccompFilter } from './security/seccomp.ts'
 import type { SelinuxLabels } from './security/selinux.ts'
 import type { ContainerUser } from '../shared/user.ts'
@@ -45,15 +45,14 @@ const READONLY_PATHS: readonly string[] = [
 ]
 
 /**
- * As Docker has them: on a network of its own a container's ordinary users may listen on every port
- * and ping.
+ * As in Docker, non-root users in a container with its own network namespace may listen on any port
+ * and use ping.
  */
 const NETWORK_SETTINGS: Readonly<Record<string, string>> = {
   'net.ipv4.ip_unprivileged_port_start': '0',
   'net.ipv4.ping_group_range': '0 2147483647',
 }
 
-/** Values that the pure part needs. */
 export interface SpecInputs {
   readonly plan: TaskPlan
   readonly argv: readonly string[]
@@ -64,31 +63,34 @@ export interface SpecInputs {
   /** Relative to the bundle, or absolute. */
   readonly rootPath: string
   readonly mounts: readonly OciMount[]
-  /** Undefined: a namespace of its own with nothing but loopback. */
+  /** If undefined, the container gets a new namespace with only a loopback device. */
   readonly networkNamespace?: string
   readonly cgroupsPath: string
   /** Standard input and output are a terminal. */
   readonly hasTerminal: boolean
-  /** Whether programs cannot gain rights, unless the spec says. */
+  /** Default for `NoNewPrivileges`; the task's spec can override it. */
   readonly noNewPrivileges: boolean
   readonly host: HostLimits
-  /** Absent on hosts without AppArmor. */
+  /** Undefined on hosts without AppArmor. */
   readonly appArmorProfile?: string | undefined
-  /** Absent on hosts without SELinux. */
+  /** Undefined on hosts without SELinux. */
   readonly labels?: SelinuxLabels | undefined
-  readonly cgroups: CgroupFacts
-  /** The filter for a set of capabilities. */
+  readonly cgroups: CgroupInfo
+  /** Returns the seccomp filter for a set of capabilities. */
   readonly seccomp: (capabilities: readonly string[]) => SeccompFilter
 }
 
-/** The part of a `config.json` that others than the runtime look at. */
+/** The part of `config.json` that Skein itself reads back. */
 export interface OciSpec {
-  /** Also what a health check runs as, but for its arguments. */
+  /** Health checks also use this section, with their own arguments. */
   readonly process: { readonly env: readonly string[]; readonly [member: string]: unknown }
   readonly [section: string]: unknown
 }
 
-/** Makes `config.json`. @throws INVALID_ARGUMENT for a capability that does not exist */
+/**
+ * Builds `config.json`.
+ * @throws INVALID_ARGUMENT if a capability does not exist
+ */
 export function ociSpec(inputs: SpecInputs): OciSpec {
   const { plan, host } = inputs
   const container = plan.task.spec.ContainerSpec
@@ -117,7 +119,7 @@ function processSection(inputs: SpecInputs, capabilities: readonly string[]): Oc
     Privileges: privileges,
     OomScoreAdj: oomScoreAdj,
   } = plan.task.spec.ContainerSpec
-  // Permitted and effective are for root; the kernel clears them on exec for anyone else.
+  // The permitted and effective sets matter only for root; exec clears them for other users.
   return {
     terminal: hasTerminal,
     user: { uid: user.uid, gid: user.gid, additionalGids: user.additionalGids },
@@ -133,22 +135,22 @@ function processSection(inputs: SpecInputs, capabilities: readonly string[]): Oc
     },
     rlimits: clampLimits(ulimits, inputs.host),
     noNewPrivileges: privileges?.NoNewPrivileges ?? inputs.noNewPrivileges,
-    // Ours protects the daemon alone.
+    // Do not inherit the daemon's negative score, which is meant to protect only the daemon.
     oomScoreAdj: oomScoreAdj ?? Math.max(0, inputs.host.oomScoreAdj),
     apparmorProfile:
-      isOff(privileges?.AppArmor) || plan.local?.isPrivileged === true
+      isDisabled(privileges?.AppArmor) || plan.local?.isPrivileged === true
         ? undefined
         : inputs.appArmorProfile,
     selinuxLabel: inputs.labels?.process,
   }
 }
 
-/** Whether the service goes without a security module. */
-function isOff(module: { readonly Mode?: string } | undefined): boolean {
+/** Whether the service disables a security module. */
+function isDisabled(module: { readonly Mode?: string } | undefined): boolean {
   return ['disabled', 'unconfined'].includes(module?.Mode?.toLowerCase() ?? '')
 }
 
-/** None for a task on the network `host`: it keeps the daemon's. */
+/** A task on the `host` network gets no namespace entry and so shares the daemon's. */
 function networkNamespace({ plan, networkNamespace: path }: SpecInputs): object[] {
   if (isOnHostNetwork(plan.task)) return []
   return [path === undefined ? { type: 'network' } : { type: 'network', path }]
@@ -160,13 +162,15 @@ function linuxSection(inputs: SpecInputs, capabilities: readonly string[]): obje
   const masked = [...MASKED_PATHS, ...host.thermalPaths]
   return {
     namespaces: [
-      ...(['pid', 'ipc', 'uts'] as const).flatMap((type) => namespaceOf(type, plan.namespaces)),
+      ...(['pid', 'ipc', 'uts'] as const).flatMap((type) =>
+        namespaceEntries(type, plan.namespaces),
+      ),
       { type: 'mount' },
       ...networkNamespace(inputs),
-      ...(cgroups.mode === 'v2' ? namespaceOf('cgroup', plan.namespaces) : []),
+      ...(cgroups.mode === 'v2' ? namespaceEntries('cgroup', plan.namespaces) : []),
     ],
     devices: devices.nodes,
-    resources: resourcesOf(inputs),
+    resources: resourcesSection(inputs),
     cgroupsPath: inputs.cgroupsPath,
     ...guardedPaths(local, { masked, readonly: READONLY_PATHS }),
     seccomp: seccompSection(inputs, capabilities),
@@ -175,7 +179,7 @@ function linuxSection(inputs: SpecInputs, capabilities: readonly string[]): obje
   }
 }
 
-function resourcesOf({ plan, cgroups, devices }: SpecInputs): object {
+function resourcesSection({ plan, cgroups, devices }: SpecInputs): object {
   const { Resources: resources } = plan.task.spec
   if (plan.local === undefined) return cgroupResources(resources, cgroups)
   const all = allLimits(resources, plan.local.limits, cgroups)
@@ -186,10 +190,11 @@ function seccompSection(
   { plan, seccomp }: SpecInputs,
   capabilities: readonly string[],
 ): SeccompFilter | undefined {
-  const wish = plan.task.spec.ContainerSpec.Privileges?.Seccomp
-  if (isOff(wish) || (plan.local?.isPrivileged === true && wish === undefined)) return undefined
-  if (wish?.Mode?.toLowerCase() !== 'custom') return seccomp(capabilities)
-  return ownSeccomp(wish.Profile ?? '', { capabilities, architecture: process.arch })
+  const requested = plan.task.spec.ContainerSpec.Privileges?.Seccomp
+  if (isDisabled(requested) || (plan.local?.isPrivileged === true && requested === undefined))
+    return undefined
+  if (requested?.Mode?.toLowerCase() !== 'custom') return seccomp(capabilities)
+  return ownSeccomp(requested.Profile ?? '', { capabilities, architecture: process.arch })
 }
 
 function networkSettings({ plan, host }: SpecInputs): Readonly<Record<string, string>> {

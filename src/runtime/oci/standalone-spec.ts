@@ -1,12 +1,14 @@
-/** What a container of this node alone can have in its `config.json` beyond a task's. */
+/** The parts of `config.json` that only standalone containers can configure. */
 import type { KernelLimits, StandaloneSettings } from '../standalone-container.ts'
 import type { SharedNamespaces, TaskLimits, TaskPlan } from '../executor.ts'
 import type { OciMount } from '../shared/mounts.ts'
 import { cgroupResources } from './resources.ts'
-import type { CgroupFacts, CgroupResources } from './resources.ts'
+import type { CgroupInfo, CgroupResources } from './resources.ts'
 
-/** A container's namespace of one kind: its own, another's, or none of its own. */
-export function namespaceOf(
+/**
+ * Returns the entry for one namespace type: a new namespace, a shared one, or none (the host's).
+ */
+export function namespaceEntries(
   type: Exclude<keyof SharedNamespaces, 'network'>,
   shared: SharedNamespaces = {},
 ): object[] {
@@ -15,7 +17,7 @@ export function namespaceOf(
   return path === '' ? [] : [{ type, path }]
 }
 
-/** The kernel's file systems as the container's settings want them. */
+/** Applies the container's settings to the system mounts. */
 export function withSettings(
   mounts: readonly OciMount[],
   { local = {}, namespaces = {} }: Pick<TaskPlan, 'local' | 'namespaces'>,
@@ -24,59 +26,59 @@ export function withSettings(
   return mounts.map((mount) => {
     if (mount.destination === '/dev/shm') return sharedMemory(mount, namespaces.ipc, shmBytes)
     if (!isPrivileged || !mount.destination.startsWith('/sys')) return mount
-    return { ...mount, options: mount.options.map((word) => (word === 'ro' ? 'rw' : word)) }
+    return { ...mount, options: mount.options.map((option) => (option === 'ro' ? 'rw' : option)) }
   })
 }
 
-/** That of whom the container shares its memory with, by the path of the namespace. */
-function sharedMemory(own: OciMount, ipc: string | undefined, sizeBytes: number): OciMount {
+/** Builds the /dev/shm mount. With a shared IPC namespace, it binds the owner's /dev/shm. */
+function sharedMemory(base: OciMount, ipc: string | undefined, sizeBytes: number): OciMount {
   if (ipc !== undefined) {
     const source = ipc === '' ? '/dev/shm' : ipc.replace(/ns\/ipc$/, 'root/dev/shm')
-    return { destination: own.destination, type: 'bind', source, options: ['rbind', 'rprivate'] }
+    return { destination: base.destination, type: 'bind', source, options: ['rbind', 'rprivate'] }
   }
-  if (sizeBytes === 0) return own
-  const others = own.options.filter((word) => !word.startsWith('size='))
-  return { ...own, options: [...others, `size=${sizeBytes}`] }
+  if (sizeBytes === 0) return base
+  const others = base.options.filter((option) => !option.startsWith('size='))
+  return { ...base, options: [...others, `size=${sizeBytes}`] }
 }
 
-/** `linux.resources` of a container with limits beyond a task's. */
+/** Builds `linux.resources` from a task's resources and the additional kernel limits. */
 export function allLimits(
   resources: TaskLimits['resources'],
   kernel: KernelLimits | undefined,
-  facts: CgroupFacts,
+  cgroups: CgroupInfo,
 ): CgroupResources & { readonly blockIO: object } {
-  const own = cgroupResources(resources, facts)
-  const { cpu, memory, blockIO } = kernelLimits(kernel, facts)
-  return { ...own, cpu: { ...own.cpu, ...cpu }, memory: { ...own.memory, ...memory }, blockIO }
+  const base = cgroupResources(resources, cgroups)
+  const { cpu, memory, blockIO } = kernelLimits(kernel, cgroups)
+  return { ...base, cpu: { ...base.cpu, ...cpu }, memory: { ...base.memory, ...memory }, blockIO }
 }
 
-/** Sections of `linux.resources`, to be laid over those of the task's. */
+/** Builds the sections of `linux.resources` that are merged over the task's own. */
 function kernelLimits(
   limits: KernelLimits = {},
-  facts: CgroupFacts,
+  cgroups: CgroupInfo,
 ): Readonly<Record<'cpu' | 'memory' | 'blockIO', object>> {
   const { cpuShares: shares, cpuPeriod: period, cpuQuota: quota } = limits
   const { cpus, memoryNodes: mems, swappiness, blockWeight: weight } = limits
-  const swap = facts.limitsSwap ? limits.memoryAndSwap : undefined
+  const swap = cgroups.limitsSwap ? limits.memoryAndSwap : undefined
   return {
     cpu: defined({ shares, period, quota, cpus, mems }),
-    memory: facts.limitsMemory ? defined({ swap, swappiness }) : {},
+    memory: cgroups.limitsMemory ? defined({ swap, swappiness }) : {},
     blockIO: defined({ weight }),
   }
 }
 
-function defined(members: Readonly<Record<string, unknown>>): object {
-  return Object.fromEntries(Object.entries(members).filter(([, value]) => value !== undefined))
+function defined(fields: Readonly<Record<string, unknown>>): object {
+  return Object.fromEntries(Object.entries(fields).filter(([, value]) => value !== undefined))
 }
 
-/** Paths that the container cannot read or write; of the usual ones unless it says otherwise. */
+/** Returns the masked and read-only paths: the defaults, unless the container overrides them. */
 export function guardedPaths(
   local: StandaloneSettings = {},
-  usual: { readonly masked: readonly string[]; readonly readonly: readonly string[] },
+  defaults: { readonly masked: readonly string[]; readonly readonly: readonly string[] },
 ): { readonly maskedPaths: readonly string[]; readonly readonlyPaths: readonly string[] } {
   const { isPrivileged = false, maskedPaths, readonlyPaths } = local
   return {
-    maskedPaths: maskedPaths ?? (isPrivileged ? [] : usual.masked),
-    readonlyPaths: readonlyPaths ?? (isPrivileged ? [] : usual.readonly),
+    maskedPaths: maskedPaths ?? (isPrivileged ? [] : defaults.masked),
+    readonlyPaths: readonlyPaths ?? (isPrivileged ? [] : defaults.readonly),
   }
 }

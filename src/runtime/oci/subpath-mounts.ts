@@ -4,7 +4,8 @@
  * and mounts its descriptor at `volumes/.subpaths/TASK/N`, which no container can change.
  *
  * These mount points are outside the task directory, which is deleted recursively, and they are
- * only ever removed with rmdir(2): a mount that was left behind cannot cost a volume its files.
+ * only ever removed with rmdir(2). A leftover mount therefore cannot cause a volume's files to be
+ * deleted.
  */
 import { existsSync } from 'node:fs'
 import { mkdir, readdir, rmdir } from 'node:fs/promises'
@@ -35,7 +36,7 @@ export class SubpathMounts {
       await using directory = await openSubpath(mount.source, subpath)
       const source = join(this.#directory, taskId, String(pinned.length))
       await mkdir(source, { recursive: true, mode: 0o700 })
-      // Private, or unmounting it would also unmount what is mounted inside the volume.
+      // The mount must be private, or unmounting it would also unmount the volume's submounts.
       const bind = ['mount', '--no-canonicalize', '--rbind', '--make-rprivate']
       await runTool([...bind, '/proc/self/fd/3', source], { descriptors: [directory.descriptor] })
       pinned.push({ ...mount, source })
@@ -43,7 +44,7 @@ export class SubpathMounts {
     return pinned
   }
 
-  /** Undoes {@link pin}, also one that was interrupted. Idempotent. */
+  /** Undoes {@link pin}, even if that was interrupted. Idempotent. */
   async release(taskId: string): Promise<void> {
     const directory = join(this.#directory, taskId)
     if (!existsSync(directory)) return

@@ -7,7 +7,7 @@ import { isAbsolute, resolve } from 'node:path'
 import { SwarmError } from '../../base/errors.ts'
 import type { MountSpec } from '../../store/specs/spec.ts'
 import { isKernelAtLeast } from '../../host/kernel-version.ts'
-import type { CgroupFacts } from '../oci/resources.ts'
+import type { CgroupInfo } from '../oci/resources.ts'
 import { subpathOf, volumeDirectory } from './volumes.ts'
 import type { VolumePlace } from './volumes.ts'
 
@@ -45,7 +45,7 @@ const DOCKER_SOCKETS: ReadonlySet<string> = new Set(['/var/run/docker.sock', '/r
 const TMPFS_MODE_DEFAULT = 0o1777
 
 /** The filesystems that every container has. */
-export function systemMounts(facts: CgroupFacts): OciMount[] {
+export function systemMounts(facts: CgroupInfo): OciMount[] {
   const guarded = ['nosuid', 'noexec', 'nodev']
   const cgroup: OciMount[] =
     facts.mode === 'none'

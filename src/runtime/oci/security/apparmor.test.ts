@@ -1,4 +1,6 @@
-/** Which profile is handed to the parser. A script stands in for it, so the host is not changed. */
+/**
+ * Tests which profile is passed to the parser. A script replaces it, so the host is not changed.
+ */
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import test from 'ava'
@@ -6,7 +8,7 @@ import { temporaryDirectory } from '../../../image/testing/image-fixtures.ts'
 import { readTextFile } from '../../../base/json-file.ts'
 import { loadAppArmorProfile } from './apparmor.ts'
 
-/** Loads the profile on a host that has an older `docker-default` and these further files. */
+/** Loads the profile on a host that has an older `docker-default` and the given files. */
 async function loadWith(...paths: readonly string[]): Promise<{ name?: string; input?: string }> {
   await using directory = await temporaryDirectory()
   const root = directory.path
@@ -36,7 +38,7 @@ test.serial('an older parser gets no ABI line', async (t) => {
   t.regex((await loadWith('apparmor_parser')).input ?? '', /^profile docker-default /)
 })
 
-test.serial('beside Docker the profile has a name of its own', async (t) => {
+test.serial('the profile has its own name when Docker is installed', async (t) => {
   const { name, input = '' } = await loadWith('apparmor_parser', 'dockerd')
   t.is(name, 'skein-default')
   t.regex(input, /^profile skein-default .*deny network alg/s)
@@ -44,7 +46,7 @@ test.serial('beside Docker the profile has a name of its own', async (t) => {
 })
 
 test.serial(
-  'the loaded profile stays if it is the administrator’s, or without a parser',
+  'the loaded profile is kept if it is the administrator’s or there is no parser',
   async (t) => {
     const kept = { name: 'docker-default' }
     t.deepEqual(await loadWith('apparmor_parser', 'etc/apparmor.d/docker-default'), kept)

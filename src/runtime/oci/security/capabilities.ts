@@ -1,11 +1,10 @@
 /**
- * Linux capabilities of a container: Docker's default fourteen, plus what the spec adds, minus what
- * it drops. They go into the bounding, effective and permitted sets, never into the inheritable or
- * ambient ones (CVE-2022-29162).
+ * A container's Linux capabilities: Docker's default fourteen, adjusted by the spec's add and drop
+ * lists. They go into the bounding, effective and permitted sets, never into the inheritable or
+ * ambient sets (CVE-2022-29162).
  */
 import { SwarmError } from '../../../base/errors.ts'
 
-/** What a container may do unless its spec says otherwise. */
 export const DEFAULT_CAPABILITIES: readonly string[] = [
   'CAP_AUDIT_WRITE',
   'CAP_CHOWN',
@@ -69,9 +68,9 @@ export const ALL_CAPABILITIES: readonly string[] = [
 ]
 
 /**
- * The capabilities of a container, sorted. `available` are those that this process may give; asking
- * for more would make the runtime fail, so others are left out.
- * @throws INVALID_ARGUMENT for a name that Linux does not have
+ * Returns a container's capabilities, sorted. Capabilities outside `available`, the set that this
+ * process can grant, are omitted because the runtime would fail on them.
+ * @throws INVALID_ARGUMENT if a name is not a Linux capability
  */
 export function containerCapabilities(
   add: readonly string[],
@@ -88,7 +87,7 @@ export function containerCapabilities(
   return [...result].filter((capability) => available.has(capability)).toSorted()
 }
 
-/** The capabilities in a hexadecimal mask of `/proc/<pid>/status`. */
+/** Decodes a hexadecimal capability mask from `/proc/<pid>/status`. */
 export function decodeCapabilityMask(hexadecimal: string): ReadonlySet<string> {
   const mask = BigInt(`0x${hexadecimal}`)
   return new Set(ALL_CAPABILITIES.filter((_, bit) => (mask >> BigInt(bit)) & 1n))
