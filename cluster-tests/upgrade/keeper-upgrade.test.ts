@@ -11,12 +11,12 @@ import { lackOf, testUnless } from '../../src/base/testing/needs.ts'
 import { ask, data } from '../../src/network/dns/testing/scene.ts'
 import { loadNative } from '../../src/host/addon.ts'
 import { lockDataDirectory } from '../../src/daemon/data-directory/data-lock.ts'
-import { Keeper, callKeeper, endKeeper } from '../../src/host/keeper/keeper.ts'
+import { Keeper, connectToKeeper, stopKeeper } from '../../src/host/keeper/keeper.ts'
 import {
   CALLER,
   WEB_ADDRESS,
   fillForwardingSlots,
-  teachNames,
+  loadNames,
 } from '../../src/host/testing/keeper-steps.ts'
 import { api, skeinOk, until } from '../../scripts/daemon-process.ts'
 import { HostSwarm, TestHosts } from '../harness/hosts.ts'
@@ -31,14 +31,14 @@ const addonLack = load.type === 'absent' ? { need: 'addon', reason: load.reason 
 const lack = 'need' in release ? release : addonLack
 
 async function isOutdated(dataDirectory: string): Promise<boolean | undefined> {
-  const link = await callKeeper(dataDirectory)
+  const link = await connectToKeeper(dataDirectory)
   link?.destroy()
   return link?.isOutdated
 }
 
 /** Opens the keeper in the order in which a daemon does. */
 async function open(directory: string): Promise<Keeper> {
-  const link = await callKeeper(directory)
+  const link = await connectToKeeper(directory)
   await (await lockDataDirectory(directory)).release()
   const found = await Keeper.open({ load, log: silentLogger, link }, directory)
   if (found.type === 'absent') throw new Error(found.reason)
@@ -55,7 +55,7 @@ testUnless(lack).serial(
       JSON.stringify(identifyProcess(process.pid)),
     )
     t.teardown(async () => {
-      await endKeeper(directory)
+      await stopKeeper(directory)
       rmSync(directory, { recursive: true })
     })
     const checkout = join(dirname(defined(old?.command[1], 'its main file')), '../..')
@@ -66,7 +66,7 @@ testUnless(lack).serial(
     const socket = join(directory, 'api.sock')
     // Neither of the first two daemons does all that starts a replacement.
     const first = await open(directory)
-    const resolver = await teachNames(t, first, '127.0.0.55')
+    const resolver = await loadNames(t, first, '127.0.0.55')
     await first.close()
     const locked = await open(directory)
     closeSync(await locked.listen(`unix ${socket}`))
@@ -79,13 +79,13 @@ testUnless(lack).serial(
     await fillForwardingSlots(resolver)
     const keeper = await open(directory)
     closeSync(await keeper.listen(`unix ${socket}`))
-    await teachNames(t, keeper, resolver.host)
+    await loadNames(t, keeper, resolver.host)
     await keeper.close()
     t.deepEqual(await ended, [null, 'SIGKILL'])
     t.false(await isOutdated(directory))
     t.is(statSync(socket).ino, inode)
     t.deepEqual(await lookUp(), [WEB_ADDRESS])
-    await endKeeper(directory)
+    await stopKeeper(directory)
     t.is(statSync(socket, { throwIfNoEntry: false }), undefined, 'the new keeper owned the file')
   },
 )

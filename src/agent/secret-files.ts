@@ -4,7 +4,7 @@
  * Source: swarmkit `template/getter.go`, moby `daemon/container_operations_unix.go`, in behaviour.
  */
 import { SwarmError, errorText } from '../base/errors.ts'
-import { TemplateFault } from '../formats/go-template/value.ts'
+import { TemplateError } from '../formats/go-template/value.ts'
 import { ID_MAX, parseId } from '../formats/user-database.ts'
 import { filePath, fileReferences } from '../store/specs/file-references.ts'
 import type { FileReference } from '../store/specs/file-references.ts'
@@ -58,7 +58,7 @@ export function givenFiles(
     let isSecret = kind === 'secret'
     const byTarget = (wanted: Reference['kind'], path: string): Uint8Array => {
       const other = references.find((one) => one.kind === wanted && one.target.Name === path)
-      if (other === undefined) throw new TemplateFault(`the task has no ${wanted} with this target`)
+      if (other === undefined) throw new TemplateError(`the task has no ${wanted} with this target`)
       isSecret ||= wanted === 'secret'
       return contentOf(task, sources, other).bytes
     }

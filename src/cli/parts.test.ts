@@ -24,7 +24,7 @@ import {
   parseBytes,
   parseCpus,
   parseDuration,
-  parseMoment,
+  parseTimestamp,
   parseUint,
 } from '../formats/quantity.ts'
 import { tableText } from './output/table.ts'
@@ -386,7 +386,7 @@ test('a listen address without a port gets Docker’s default port', (t) => {
 test('a timestamp can be a date, Unix seconds or a relative duration, and 0 is the epoch', (t) => {
   const timestamps = ['0', '60.5', '1h30m', '1970-01-01T00:00:02Z', 'soon']
   t.deepEqual(
-    timestamps.map((text) => parseMoment(text, 6_000_000)),
+    timestamps.map((text) => parseTimestamp(text, 6_000_000)),
     [0, 60_500, 600_000, 2_000, NaN],
   )
 })

@@ -20,7 +20,7 @@ import { readMembership } from '../cluster/membership-file.ts'
 import { lockDataDirectory, lockHolder } from './data-directory/data-lock.ts'
 import { unlinkDockerSocket } from './system/docker-socket.ts'
 import { HostKernel } from './adapters/network/host-kernel.ts'
-import { endKeeper } from '../host/keeper/keeper.ts'
+import { stopKeeper } from '../host/keeper/keeper.ts'
 import { purgeLocalNetworks } from './adapters/network/local-networks.ts'
 import { LatestMembership } from './adapters/latest-membership.ts'
 import { volumeSeal } from '../volumes/option-encryption.ts'
@@ -50,7 +50,7 @@ interface PurgeOptions {
 export async function purgeNode(components: Components, options: PurgeOptions): Promise<void> {
   const { dataDirectory } = options
   await endDaemon(components.clock, dataDirectory)
-  await endKeeper(dataDirectory)
+  await stopKeeper(dataDirectory)
   const lock = await lockDataDirectory(dataDirectory)
   try {
     let nodeId = await nodeIdOf(join(dataDirectory, 'swarm'))

@@ -1,9 +1,9 @@
 /**
- * The registry that an image's name begins with, if it does: `host:5000` of `host:5000/web:1`,
- * nothing of `shop/web:1`. Source: distribution/reference; a first component is a host when it
- * contains `.`, `:` or an upper-case letter or is `localhost`.
+ * Returns the registry host of an image reference: `host:5000` for `host:5000/web:1`, and undefined
+ * for `shop/web:1`. As in distribution/reference, the first component is a host if it contains `.`,
+ * `:` or an upper-case letter, or is `localhost`.
  */
-export function hostOfImage(reference: string): string | undefined {
+export function registryHost(reference: string): string | undefined {
   const slash = reference.indexOf('/')
   const first = slash === -1 ? '' : reference.slice(0, slash)
   return /[.:A-Z]/.test(first) || first === 'localhost' ? first : undefined

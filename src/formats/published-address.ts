@@ -1,9 +1,9 @@
-/** The host address in a port of a service, which stack files and `--publish` both accept. */
+/** Validates the host address of a published port, for both stack files and `--publish`. */
 
 const WILDCARDS: ReadonlySet<string> = new Set(['', '0.0.0.0', '::', '[::]'])
 
-/** Why a service cannot publish a port on this address; undefined if it means all addresses. */
-export function hostAddressRefusal(address: string): string | undefined {
+/** Explains why a service cannot publish on `address`. Returns undefined for a wildcard. */
+export function hostAddressError(address: string): string | undefined {
   if (WILDCARDS.has(address)) return undefined
   return (
     `a service cannot publish a port on one host address (${address}): it would be open on ` +

@@ -1,6 +1,7 @@
 /**
- * Numbers with units as docker's flags and Dockerfiles have them. NaN: the text is none.
- * Source: Go `time.ParseDuration`, docker `opts.MemBytes` and `opts.NanoCPUs`, in their behaviour.
+ * Parses numbers with units, as used in Docker's flags and in Dockerfiles. Every parser returns NaN
+ * for invalid input. Behaviour follows Go's `time.ParseDuration` and Docker's `opts.MemBytes` and
+ * `opts.NanoCPUs`.
  */
 
 const DURATION_UNITS_NS: Readonly<Record<string, number>> = {
@@ -22,27 +23,27 @@ const SIZE_UNITS: Readonly<Record<string, number>> = {
   t: 1024 ** 4,
 }
 
-/** A whole number from 0. */
+/** Parses a non-negative integer. */
 export function parseUint(text: string): number {
   return /^\d{1,15}$/.test(text) ? Number(text) : NaN
 }
 
-/** CPUs as billionths. */
+/** Parses a number of CPUs into billionths of a CPU. */
 export function parseCpus(text: string): number {
   return /^\d+(\.\d+)?$|^\.\d+$/.test(text) ? Math.round(Number(text) * 1e9) : NaN
 }
 
-/** `64m`, `1.5g`, `512k`, `100` as bytes (units of 1024). */
+/** Parses `64m`, `1.5g`, `512k` or `100` into bytes, using powers of 1024. */
 export function parseBytes(text: string): number {
   const match = /^(\d+(?:\.\d+)?)\s*([bkmgt]?)(?:i?b)?$/i.exec(text)
   if (match === null) return NaN
   return Math.round(Number(match[1]) * (SIZE_UNITS[(match[2] ?? '').toLowerCase()] ?? NaN))
 }
 
-/** `500k`, `1.5MB/s`, and in bits `800kbit`, as bytes a second (units of 1000). */
+/** Parses `500k`, `1.5MB/s` or `800kbit` into bytes per second, using powers of 1000. */
 export function parseRate(text: string): number {
   const match = /^(\d+(?:\.\d+)?) ?([kmg]?)(B|bit)?(?:\/s)?$/.exec(
-    // `M` and `K` as people write them; a `b` could mean both.
+    // Accept `K`, `M` and `G` in either case, but not `b`, which could mean bits or bytes.
     text.replace(/[KMG]/, (unit) => unit.toLowerCase()),
   )
   if (match === null) return NaN
@@ -51,7 +52,7 @@ export function parseRate(text: string): number {
   return Math.round(measure === 'bit' ? bytes / 8 : bytes)
 }
 
-/** `1m30s`, `500ms`, `0` as nanoseconds. */
+/** Parses `1m30s`, `500ms` or `0` into nanoseconds. */
 export function parseDuration(text: string): number {
   if (text === '0') return 0
   if (!/^(\d+(\.\d+)?(ns|us|µs|ms|s|m|h))+$/.test(text)) return NaN
@@ -63,16 +64,16 @@ export function parseDuration(text: string): number {
 }
 
 /**
- * Milliseconds since 1970 of a time, of seconds since then, or of how long ago (`1h30m`). `0` is
- * 1970, as in Docker: all there is.
+ * Parses a date, a Unix time in seconds, or a duration before now (`1h30m`) into milliseconds since
+ * the epoch. As in Docker, `0` means 1970 and therefore selects everything.
  */
-export function parseMoment(text: string, nowMs: number): number {
+export function parseTimestamp(text: string, nowMs: number): number {
   if (/^\d+(\.\d+)?$/.test(text)) return Number(text) * 1000
   const durationNs = parseDuration(text)
   return Number.isNaN(durationNs) ? Date.parse(text) : nowMs - durationNs / 1e6
 }
 
-/** Reader of each numeric kind of flag. */
+/** The parser for each numeric flag type. */
 export const QUANTITIES = {
   uint: parseUint,
   decimal: parseCpus,

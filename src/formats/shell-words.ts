@@ -1,12 +1,12 @@
 /**
- * Splits a command into words as a shell does: quotes and backslashes keep spaces. Nothing else has
- * a meaning: `$`, `*`, `|` and `&&` are text. Source: go-shellwords, in its behaviour.
+ * Splits a command into words like a shell: quotes and backslashes protect spaces. Nothing else is
+ * special, so `$`, `*`, `|` and `&&` are literal. Behaviour follows go-shellwords.
  */
 
 const PART = /"((?:[^"\\]|\\.)*)"|'([^']*)'|((?:[^ \t\r\n"'\\]|\\.|\\$)+)/gs
 const WORD = /(?:"(?:[^"\\]|\\.)*"|'[^']*'|[^ \t\r\n"'\\]|\\.|\\$)+/gs
 
-/** The words; undefined when a quote is not closed. */
+/** Returns the words, or undefined if a quote is not closed. */
 export function shellWords(text: string): string[] | undefined {
   if (text.replaceAll(WORD, '').trim() !== '') return undefined
   return Array.from(text.matchAll(WORD), ([word]) =>

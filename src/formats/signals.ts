@@ -1,26 +1,23 @@
-/** Signal names as Docker's API writes them (`SIGTERM`, `TERM`, `15`, `SIGRTMIN+3`) to numbers. */
+/** Converts the signal names of Docker's API (`SIGTERM`, `TERM`, `15`, `SIGRTMIN+3`) to numbers. */
 import { constants } from 'node:os'
 import { SwarmError } from '../base/errors.ts'
 
-/** What stops a task whose spec and image name no signal. */
+/** The stop signal of a task if neither its spec nor its image sets one. */
 export const STOP_SIGNAL_DEFAULT = 'SIGTERM'
 
-/** Highest signal number of Linux. */
+/** The highest signal number on Linux. */
 const SIGNAL_MAX = 64
-/**
- * First real-time signal that user programs see under glibc and musl alike (34; 32 and 33 are
- * libc's).
- */
+/** The first real-time signal available to programs. The C library reserves 32 and 33. */
 const SIGNAL_RTMIN = 34
 
 const NUMBERS: ReadonlyMap<string, number> = new Map(Object.entries(constants.signals))
 
-/** Whether Linux has a signal of this name. */
+/** Whether `name` is a Linux signal. */
 export function isSignal(name: string): boolean {
   return maybeNumber(name) !== undefined
 }
 
-/** The number of a signal. @throws INVALID_ARGUMENT for a name that Linux does not have */
+/** Returns a signal's number. @throws INVALID_ARGUMENT for an unknown name */
 export function signalNumber(name: string): number {
   const number = maybeNumber(name)
   if (number !== undefined) return number

@@ -1,6 +1,5 @@
-/** Texts of `/etc/passwd` and `/etc/group`, a host's or an image's. Wrong lines are left out. */
+/** Parses the `/etc/passwd` and `/etc/group` of a host or an image, skipping malformed lines. */
 
-/** A user. */
 export interface PasswdEntry {
   readonly name: string
   readonly uid: number
@@ -8,17 +7,15 @@ export interface PasswdEntry {
   readonly home: string
 }
 
-/** A group. */
 export interface GroupEntry {
   readonly name: string
   readonly gid: number
   readonly members: readonly string[]
 }
 
-/** Largest uid or gid that OCI runtimes take. */
+/** The largest UID or GID that OCI runtimes accept. */
 export const ID_MAX = 2 ** 31 - 1
 
-/** The users of a `passwd`. */
 export function parsePasswd(text: string): PasswdEntry[] {
   return rows(text).flatMap(([name = '', , uidText = '', gidText = '', , home = '']) => {
     const uid = parseId(uidText)
@@ -28,7 +25,6 @@ export function parsePasswd(text: string): PasswdEntry[] {
   })
 }
 
-/** The groups of a `group`. */
 export function parseGroups(text: string): GroupEntry[] {
   return rows(text).flatMap(([name = '', , gidText = '', members = '']) => {
     const gid = parseId(gidText)
@@ -36,7 +32,7 @@ export function parseGroups(text: string): GroupEntry[] {
   })
 }
 
-/** A uid or gid, or undefined. */
+/** Parses a UID or GID. Returns undefined if it is invalid. */
 export function parseId(text: string): number | undefined {
   if (!/^\d{1,10}$/.test(text)) return undefined
   const id = Number(text)

@@ -19,7 +19,7 @@ export interface KernelNames {
   readonly vxlan: string
   /** The device for traffic that must be encrypted before it leaves the node. */
   readonly encrypted: string
-  /** Its in-kernel counterpart: the WireGuard device, and the VXLAN device that runs over it. */
+  /** The in-kernel alternative: the WireGuard device, and the VXLAN device that runs over it. */
   readonly wireguard: string
   readonly inWireguard: string
   /** The nftables table, in the families `ip`, `ip6` and `bridge`. */

@@ -31,7 +31,7 @@ interface ProgramResult {
 interface Runner {
   /** Rejects with an error that has an `errno` if the program cannot be started. */
   run(
-    words: Uint8Array,
+    args: Uint8Array,
     environment: Uint8Array,
     cwd: string | null,
     input: Uint8Array | null,

@@ -101,7 +101,7 @@ test('invalid requests are refused before anything runs', async (t) => {
 test('a command that cannot be started has exit code 126', async (t) => {
   await using daemon = await startDaemon()
   const id = await daemon.create({ Cmd: ['/no/such/program'] })
-  await t.throwsAsync(daemon.start(id), { message: /cannot run it/ })
+  await t.throwsAsync(daemon.start(id), { message: /could not be started/ })
   t.like(await daemon.inspect(id), { Running: false, ExitCode: 126 })
 })
 

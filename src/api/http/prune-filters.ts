@@ -1,6 +1,6 @@
 /** Docker's filters of `prune`, which are the same for all kinds of objects. */
 import { SwarmError } from '../../base/errors.ts'
-import { parseMoment } from '../../formats/quantity.ts'
+import { parseTimestamp } from '../../formats/quantity.ts'
 import type { Filters } from './filters.ts'
 
 /** Their keys. */
@@ -24,7 +24,7 @@ export function pruneChoice(filters: Filters, nowMs: number): (object: Prunable)
 
 /** @throws INVALID_ARGUMENT */
 function momentOf(text: string, nowMs: number): number {
-  const moment = parseMoment(text, nowMs)
+  const moment = parseTimestamp(text, nowMs)
   if (!Number.isNaN(moment)) return moment
   throw new SwarmError('INVALID_ARGUMENT', `Invalid filter 'until=${text}'`)
 }

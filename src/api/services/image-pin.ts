@@ -7,7 +7,7 @@
 import { deadline } from '../../base/deadline.ts'
 import { errorText, isSwarmError } from '../../base/errors.ts'
 import type { SwarmError } from '../../base/errors.ts'
-import { hostOfImage } from '../../formats/image-registry.ts'
+import { registryHost } from '../../formats/image-registry.ts'
 import type { RegistryOptions, ResolvedImage } from '../../image/ports.ts'
 import { features } from '../../store/features.ts'
 import { ACCOUNT } from '../../store/specs/spec.ts'
@@ -154,7 +154,7 @@ function unknownImageWarning(image: string, reason: SwarmError | undefined): str
 
 /** No node looks for a name without a registry outside the swarm, as Docker does. */
 function hubAdvice(image: string): string {
-  if (hostOfImage(image) !== undefined) return ''
+  if (registryHost(image) !== undefined) return ''
   const path = image.includes('/') ? image : `library/${image}`
   return ` To take it from Docker Hub, name it docker.io/${path}.`
 }

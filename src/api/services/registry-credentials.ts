@@ -3,7 +3,7 @@
  * never read it, so an update goes on with the one that is there unless it brings another.
  */
 import { SwarmError } from '../../base/errors.ts'
-import { hostOfImage } from '../../formats/image-registry.ts'
+import { registryHost } from '../../formats/image-registry.ts'
 import { features, releaseWithout } from '../../store/features.ts'
 import { ACCOUNT } from '../../store/specs/spec.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
@@ -31,7 +31,7 @@ export function withAccountOf(
   const from = namedSpec(service, request.query.get('registryAuthFrom') ?? '')
   const { Image: image, [ACCOUNT]: account } = from.TaskTemplate.ContainerSpec
   // No registry is shown the account of another.
-  const isSame = hostOfImage(image) === hostOfImage(spec.TaskTemplate.ContainerSpec.Image)
+  const isSame = registryHost(image) === registryHost(spec.TaskTemplate.ContainerSpec.Image)
   return withAccount(spec, isSame ? account : undefined)
 }
 

@@ -7,7 +7,7 @@ import { spawnSync } from 'node:child_process'
 import { readFileSync } from 'node:fs'
 import { homedir } from 'node:os'
 import { join } from 'node:path'
-import { hostOfImage } from '../../formats/image-registry.ts'
+import { registryHost } from '../../formats/image-registry.ts'
 import type { ContainerSpec } from '../../store/specs/spec.ts'
 import type { Arguments } from '../parser/arguments.ts'
 import { decodeSource } from '../../compose/source-text.ts'
@@ -34,7 +34,7 @@ export function registryAuthHeader(
   reference: string,
   environment: Readonly<Record<string, string | undefined>>,
 ): Readonly<Record<string, string>> {
-  const host = hostOfImage(reference)
+  const host = registryHost(reference)
   const isHub = host === undefined || /^(index\.)?docker\.io$/.test(host)
   const credentials = findCredentials(isHub ? HUB_KEY : host, environment)
   return { 'X-Registry-Auth': Buffer.from(JSON.stringify(credentials)).toString('base64url') }

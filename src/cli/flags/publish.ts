@@ -3,7 +3,7 @@
  * `published=8080,target=80,protocol=tcp,mode=host`. Source: docker `opts.PortOpt`, in its
  * behaviour.
  */
-import { hostAddressRefusal } from '../../formats/published-address.ts'
+import { hostAddressError } from '../../formats/published-address.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import type { PortConfig } from '../../store/specs/spec.ts'
 import { CommandError } from '../parser/command.ts'
@@ -77,7 +77,7 @@ function shortForm(text: string): PortConfig[] {
 }
 
 function checkHostAddress(address: string, whole: string): void {
-  const refusal = hostAddressRefusal(address)
+  const refusal = hostAddressError(address)
   if (refusal !== undefined) throw wrong(whole, refusal)
 }
 

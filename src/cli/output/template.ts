@@ -8,12 +8,12 @@ import { errorText, isSwarmError } from '../../base/errors.ts'
 import type { TemplateFunction } from '../../formats/go-template/evaluator.ts'
 import { expandGoTemplate } from '../../formats/go-template/template.ts'
 import {
-  TemplateFault,
-  bytesOf,
+  TemplateError,
+  toByteString,
   isList,
   isMap,
   isStruct,
-  textOf,
+  fromByteString,
 } from '../../formats/go-template/value.ts'
 import type { Value } from '../../formats/go-template/value.ts'
 import { CommandError } from '../parser/command.ts'
@@ -46,7 +46,7 @@ export function objectText(source: string, object: unknown): string {
 
 /** Shells pass `\t` and `\n` on as they are typed. */
 function plainTemplate(source: string): string {
-  return bytesOf(
+  return toByteString(
     source
       .trim()
       .replaceAll(String.raw`\t`, '\t')
@@ -60,7 +60,7 @@ function expand(
   fields: Fields,
 ): string {
   try {
-    return textOf(expandGoTemplate(template, { methods: METHODS, ...world }))
+    return fromByteString(expandGoTemplate(template, { methods: METHODS, ...world }))
   } catch (error) {
     if (!isSwarmError(error)) throw error
     throw new CommandError(`--format: ${errorText(error)}${fieldsText(template, fields)}`)
@@ -70,7 +70,9 @@ function expand(
 /** What could have been meant by a field that is not there. */
 function fieldsText(template: string, fields: Fields): string {
   const names = Object.keys(fields)
-  const named = [...textOf(template).matchAll(/(?<![\w$)])\.(\w+)/g)].map(([, name = '']) => name)
+  const named = [...fromByteString(template).matchAll(/(?<![\w$)])\.(\w+)/g)].map(
+    ([, name = '']) => name,
+  )
   const unknown = named.find((name) => !names.includes(name) && !METHODS.has(name))
   if (names.length === 0 || unknown === undefined) return ''
   return `${meantText(
@@ -82,27 +84,27 @@ function fieldsText(template: string, fields: Fields): string {
 function structOf(row: Fields): Value {
   const fields = Object.entries(row)
   return Object.fromEntries(
-    fields.map(([name, value]) => [name, typeof value === 'string' ? bytesOf(value) : value]),
+    fields.map(([name, value]) => [name, typeof value === 'string' ? toByteString(value) : value]),
   )
 }
 
 /** Plain data as templates see it. */
 function valueOf(plain: unknown): Value {
-  if (typeof plain === 'string') return bytesOf(plain)
+  if (typeof plain === 'string') return toByteString(plain)
   if (typeof plain === 'boolean') return plain
   if (typeof plain === 'number') return Number.isSafeInteger(plain) ? BigInt(plain) : plain
   if (Array.isArray(plain)) return plain.map(valueOf)
   if (typeof plain !== 'object' || plain === null) return undefined
-  return new Map(Object.entries(plain).map(([name, value]) => [bytesOf(name), valueOf(value)]))
+  return new Map(Object.entries(plain).map(([name, value]) => [toByteString(name), valueOf(value)]))
 }
 
 function plainOf(value: Value): unknown {
-  if (typeof value === 'string') return textOf(value)
+  if (typeof value === 'string') return fromByteString(value)
   if (typeof value === 'bigint') return Number(value)
   if (isList(value)) return value.map(plainOf)
   if (typeof value !== 'object') return value ?? null
   const entries = isMap(value) ? [...value] : Object.entries(value)
-  return Object.fromEntries(entries.map(([name, item]) => [textOf(name), plainOf(item)]))
+  return Object.fromEntries(entries.map(([name, item]) => [fromByteString(name), plainOf(item)]))
 }
 
 /** Docker's types say `ID` where the JSON says `Id`; what an object lacks is nothing. */
@@ -113,12 +115,15 @@ function looseMember(map: ReadonlyMap<string, Value>, name: string): Value {
 
 function textArgument(value: Value): string {
   if (typeof value === 'string') return value
-  throw new TemplateFault('the function takes a text')
+  throw new TemplateError('the function takes a text')
 }
 
 /** A function of a text that leaves its bytes alone where they are no letters. */
 function changed(change: (text: string) => string): TemplateFunction {
-  return { takes: [1, 1], call: (value) => bytesOf(change(textOf(textArgument(value)))) }
+  return {
+    arity: [1, 1],
+    call: (value) => toByteString(change(fromByteString(textArgument(value)))),
+  }
 }
 
 /** Blanks beside a text; there are never many. */
@@ -129,15 +134,15 @@ function blanks(count: Value): string {
 /** What docker adds to Go's functions. */
 const FUNCTIONS: ReadonlyMap<string, TemplateFunction> = new Map(
   Object.entries({
-    json: { takes: [1, 1], call: (value) => bytesOf(JSON.stringify(plainOf(value))) },
+    json: { arity: [1, 1], call: (value) => toByteString(JSON.stringify(plainOf(value))) },
     split: {
-      takes: [2, 2],
+      arity: [2, 2],
       call: (text, separator) => textArgument(text).split(textArgument(separator)),
     },
     join: {
-      takes: [2, 2],
+      arity: [2, 2],
       call: (list, separator) => {
-        if (!isList(list)) throw new TemplateFault('join takes a list and a text')
+        if (!isList(list)) throw new TemplateError('join takes a list and a text')
         return list.map(textArgument).join(textArgument(separator))
       },
     },
@@ -145,16 +150,16 @@ const FUNCTIONS: ReadonlyMap<string, TemplateFunction> = new Map(
     lower: changed((text) => text.toLowerCase()),
     upper: changed((text) => text.toUpperCase()),
     pad: {
-      takes: [3, 3],
+      arity: [3, 3],
       call: (text, before, after) => {
         return text === '' ? '' : blanks(before) + textArgument(text) + blanks(after)
       },
     },
     truncate: {
-      takes: [2, 2],
+      arity: [2, 2],
       call: (text, length) =>
-        bytesOf(
-          Array.from(textOf(textArgument(text)))
+        toByteString(
+          Array.from(fromByteString(textArgument(text)))
             .slice(0, Number(length))
             .join(''),
         ),
@@ -164,7 +169,7 @@ const FUNCTIONS: ReadonlyMap<string, TemplateFunction> = new Map(
 
 /** Headings stay as they are, whatever is done with what stands below them. */
 const HEADING_FUNCTIONS: ReadonlyMap<string, TemplateFunction> = new Map(
-  [...FUNCTIONS.keys()].map((name) => [name, { takes: [1, 3], call: (heading) => heading }]),
+  [...FUNCTIONS.keys()].map((name) => [name, { arity: [1, 3], call: (heading) => heading }]),
 )
 
 /** `{{.Label "tier"}}` */
@@ -172,7 +177,7 @@ const METHODS: ReadonlyMap<string, TemplateFunction> = new Map([
   [
     'Label',
     {
-      takes: [2, 2],
+      arity: [2, 2],
       call: (row, name) => {
         const labels = isStruct(row) ? row['Labels'] : undefined
         const found = textArgument(labels ?? '')
@@ -189,7 +194,7 @@ const HEADING_METHODS: ReadonlyMap<string, TemplateFunction> = new Map([
   [
     'Label',
     {
-      takes: [2, 2],
+      arity: [2, 2],
       call: (_, name) =>
         /[^.]*$/.exec(textArgument(name).toUpperCase())?.[0].replaceAll(/[-_]/g, ' '),
     },

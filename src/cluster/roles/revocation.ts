@@ -7,7 +7,7 @@ import type { NodeRevocation } from '../../api/ports.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { features } from '../../store/features.ts'
 import { withoutPasswords } from '../../store/specs/local-volume.ts'
-import { hostOfImage } from '../../formats/image-registry.ts'
+import { registryHost } from '../../formats/image-registry.ts'
 import type { Requester } from '../../identity/requester.ts'
 import { ACCOUNT } from '../../store/specs/spec.ts'
 import type { MountSpec } from '../../store/specs/spec.ts'
@@ -116,7 +116,7 @@ function seenOf({ spec, previousSpec }: Service): NodeRevocation['services'] {
   const texts = both.flatMap(({ Env }) => Env ?? [])
   const variables = [...new Set(texts.map((text) => text.split('=')[0] ?? ''))]
   const withAccount = both.filter((container) => container[ACCOUNT] !== undefined)
-  const registries = [...new Set(withAccount.map((one) => hostOfImage(one.Image) ?? 'docker.io'))]
+  const registries = [...new Set(withAccount.map((one) => registryHost(one.Image) ?? 'docker.io'))]
   const mounts = both.flatMap(({ Mounts }) => Mounts ?? []).filter(hasPassword)
   const volumes = [...new Set(mounts.map(({ Source, Target }) => Source || Target))]
   if (variables.length + registries.length + volumes.length === 0) return []

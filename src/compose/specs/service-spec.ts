@@ -3,7 +3,7 @@
  * that either tool may update what the other one made without replacing a task.
  * Source: docker/cli `cli/compose/convert/service.go`, in its behaviour.
  */
-import { hostAddressRefusal } from '../../formats/published-address.ts'
+import { hostAddressError } from '../../formats/published-address.ts'
 import { parseCpus } from '../../formats/quantity.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import type { PortConfig, ServiceSpec, TaskSpec, UpdateConfig } from '../../store/specs/spec.ts'
@@ -187,7 +187,7 @@ function endpointSpec(
   const found = ports.map((port, index): PortConfig => {
     const { target, protocol } = port
     if (target === undefined) throw new PathError([...path, 'ports', index], 'needs a target')
-    const refusal = hostAddressRefusal(port.host_ip ?? '')
+    const refusal = hostAddressError(port.host_ip ?? '')
     // Without the index, which ranges and merged files have shifted.
     if (refusal !== undefined) throw new PathError([...path, 'ports'], `port ${target}: ${refusal}`)
     return {

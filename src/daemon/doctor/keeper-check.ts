@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { silentLogger } from '../../base/log.ts'
 import { loadNative } from '../../host/addon.ts'
-import { Keeper, endKeeper } from '../../host/keeper/keeper.ts'
+import { Keeper, stopKeeper } from '../../host/keeper/keeper.ts'
 import { pass, warn } from './finding.ts'
 import type { Check, Finding } from './finding.ts'
 
@@ -26,7 +26,7 @@ async function checkKeeper(): Promise<Finding> {
       )
     }
     await found.keeper.close()
-    await endKeeper(directory)
+    await stopKeeper(directory)
     return pass(NAME, 'names and the API socket are kept while the daemon is away')
   } finally {
     await rm(directory, { recursive: true, force: true })

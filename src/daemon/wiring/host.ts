@@ -1,7 +1,7 @@
 /** The first start-up step: the data directory and the daemon's handles on the host. */
 import { loadNative } from '../../host/addon.ts'
 import type { NativeLoad } from '../../host/addon.ts'
-import { Keeper, callKeeper, keeperText } from '../../host/keeper/keeper.ts'
+import { Keeper, connectToKeeper, describeKeeper } from '../../host/keeper/keeper.ts'
 import { AddressWatch } from '../../network/address-watch.ts'
 import { LatestMembership } from '../adapters/latest-membership.ts'
 import { HostKernel } from '../adapters/network/host-kernel.ts'
@@ -19,13 +19,13 @@ export interface Host {
   /** Undefined if this node runs without a keeper. */
   readonly keeper: Keeper | undefined
   /** The keeper's status as the API reports it. */
-  readonly keeperStatus: ReturnType<typeof keeperText>
+  readonly keeperStatus: ReturnType<typeof describeKeeper>
 }
 
 /** Locks and checks the data directory, probes the kernel and connects to the keeper. */
 export async function openHost({ options, base, started, refs }: Startup): Promise<Host> {
   const { dataDirectory } = options
-  const link = await callKeeper(dataDirectory)
+  const link = await connectToKeeper(dataDirectory)
   started.defer(() => link?.destroy())
   const lock = await lockDataDirectory(dataDirectory)
   started.defer(() => lock.release())
@@ -45,5 +45,5 @@ export async function openHost({ options, base, started, refs }: Startup): Promi
   const found = await Keeper.open({ load: native, log: base.log, link }, dataDirectory)
   const keeper = found.type === 'there' ? found.keeper : undefined
   if (keeper !== undefined) started.defer(() => keeper.close())
-  return { membership, kernel, native, addressWatch, keeper, keeperStatus: keeperText(found) }
+  return { membership, kernel, native, addressWatch, keeper, keeperStatus: describeKeeper(found) }
 }

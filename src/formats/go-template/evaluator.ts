@@ -1,34 +1,34 @@
-/** Runs a parsed template. Source: Go, package `text/template`. */
-import type { Place } from './lexer.ts'
+/** Evaluates a parsed template. Source: Go, package `text/template`. */
+import type { Position } from './lexer.ts'
 import type { Control, Operand, Parsed, Pipe, Step } from './parser.ts'
 import { formatted } from './printing.ts'
-import { TemplateFault, isList, isMap, isStruct, isTrue, sortedEntries } from './value.ts'
+import { TemplateError, isList, isMap, isStruct, isTrue, sortedEntries } from './value.ts'
 import type { Value } from './value.ts'
 
-/** A function that templates can call. @throws TemplateFault */
+/** A function that templates can call. @throws TemplateError */
 export interface TemplateFunction {
   readonly call: (...values: Value[]) => Value
-  /** Least and most values that it takes. */
-  readonly takes: readonly [least: number, most: number]
+  /** The minimum and maximum number of arguments. */
+  readonly arity: readonly [min: number, max: number]
 }
 
-/** What a template can name beside its data. */
-export interface TemplateNames {
+/** The functions and methods that a template can use in addition to its data. */
+export interface TemplateFunctions {
   readonly functions: ReadonlyMap<string, TemplateFunction>
-  /** `.Label "tier"`: what stands before the dot is their first value. */
+  /** Methods such as `.Label "tier"`, which get their receiver as the first argument. */
   readonly methods?: ReadonlyMap<string, TemplateFunction>
-  /** What a map gives for a name that it lacks; absent: a fault. */
+  /** Supplies the value of a missing map key. If omitted, a missing key is an error. */
   readonly missing?: (map: ReadonlyMap<string, Value>, name: string) => Value
 }
 
-/** Most steps of one expansion, so that no template holds the daemon up. */
+/** Maximum number of steps in one expansion, so that a template cannot stall the daemon. */
 const STEPS_MAX = 100_000
-/** Most bytes of one expansion: far more than a secret or config can have. */
+/** Maximum output of one expansion, far more than a secret or config can hold. */
 const OUTPUT_BYTES_MAX = 8_000_000
-/** Most templates in each other. */
+/** Maximum nesting depth of template calls. */
 const TEMPLATE_DEPTH_MAX = 100
 
-/** Why the steps after this one are not taken. */
+/** A control-flow statement that skips the remaining steps. */
 type Jump = 'break' | 'continue' | undefined
 
 interface Variable {
@@ -36,34 +36,34 @@ interface Variable {
   value: Value
 }
 
-/** One expansion. */
+/** Evaluates one template once. */
 export class Evaluator {
   readonly #parsed: Parsed
-  readonly #names: TemplateNames
-  readonly #place: Place
+  readonly #names: TemplateFunctions
+  readonly #position: Position
   readonly #output: string[] = []
   #bytes = 0
   #steps = 0
   #depth = 0
   #variables: Variable[] = []
 
-  constructor(parsed: Parsed, names: TemplateNames, place: Place) {
+  constructor(parsed: Parsed, names: TemplateFunctions, position: Position) {
     this.#parsed = parsed
     this.#names = names
-    this.#place = place
+    this.#position = position
   }
 
-  /** The whole text for `data`. @throws TemplateFault */
+  /** Returns the template's output for `data`. @throws TemplateError */
   run(data: Value): string {
     this.#enter(this.#parsed.steps, data)
     return this.#output.join('')
   }
 
-  /** A template sees no variables but its own data. */
+  /** Runs a template in a new scope, whose only variable is its data. */
   #enter(steps: readonly Step[], data: Value): void {
     this.#depth += 1
     if (this.#depth > TEMPLATE_DEPTH_MAX)
-      throw new TemplateFault('too many templates in each other')
+      throw new TemplateError('template calls are nested too deeply')
     const outer = this.#variables
     this.#variables = [{ name: '$', value: data }]
     this.#walk(steps, data)
@@ -89,7 +89,7 @@ export class Evaluator {
       this.#write(step.text)
       return undefined
     }
-    this.#place.action = step.action
+    this.#position.action = step.action
     switch (step.type) {
       case 'print': {
         const value = this.#pipe(step.pipe, dot)
@@ -107,7 +107,7 @@ export class Evaluator {
         return this.#scoped(() => this.#range(step, dot))
       case 'template': {
         const steps = this.#parsed.defined.get(step.name)
-        if (steps === undefined) throw new TemplateFault('unknown template')
+        if (steps === undefined) throw new TemplateError('unknown template')
         this.#enter(steps, step.pipe === undefined ? undefined : this.#pipe(step.pipe, dot))
         return undefined
       }
@@ -130,7 +130,7 @@ export class Evaluator {
     const value = this.#pipe({ ...pipe, variables: [] }, dot)
     const [first, second] = pipe.variables
     let isEmpty = true
-    for (const [key, item] of entriesOf(value)) {
+    for (const [key, item] of rangeEntries(value)) {
       isEmpty = false
       this.#count()
       const known = this.#variables.length
@@ -158,10 +158,10 @@ export class Evaluator {
   }
 
   #variable(name: string): Variable | undefined {
-    return this.#variables.findLast((one) => one.name === name)
+    return this.#variables.findLast((variable) => variable.name === name)
   }
 
-  /** `last` is the result of the command before, if there is one. */
+  /** Evaluates a command. `last` holds the result of the previous command, if any. */
   #command(
     [first, ...rest]: readonly [Operand, ...Operand[]],
     dot: Value,
@@ -173,12 +173,12 @@ export class Evaluator {
     if (first.type === 'field' && method !== undefined) {
       return this.#apply(method, [first.of, ...rest], dot, last)
     }
-    throw new TemplateFault('only a function takes arguments')
+    throw new TemplateError('only functions accept arguments')
   }
 
   #call(name: string, operands: readonly Operand[], dot: Value, last: readonly Value[]): Value {
     this.#count()
-    if (name === 'and' || name === 'or') return this.#choose(name, operands, dot, last)
+    if (name === 'and' || name === 'or') return this.#shortCircuit(name, operands, dot, last)
     return this.#apply(this.#names.functions.get(name), operands, dot, last)
   }
 
@@ -189,21 +189,21 @@ export class Evaluator {
     last: readonly Value[],
   ): Value {
     const count = operands.length + last.length
-    if (known === undefined || count < known.takes[0] || count > known.takes[1]) {
-      throw new TemplateFault('wrong number of arguments')
+    if (known === undefined || count < known.arity[0] || count > known.arity[1]) {
+      throw new TemplateError('wrong number of arguments')
     }
     const values = operands.map((operand) => this.#operand(operand, dot))
     return known.call(...values, ...last)
   }
 
-  /** What follows the deciding value is not looked at. */
-  #choose(
+  /** Evaluates `and` or `or` with short-circuiting. */
+  #shortCircuit(
     name: 'and' | 'or',
     operands: readonly Operand[],
     dot: Value,
     last: readonly Value[],
   ): Value {
-    if (operands.length + last.length === 0) throw new TemplateFault('wrong number of arguments')
+    if (operands.length + last.length === 0) throw new TemplateError('wrong number of arguments')
     let value: Value
     for (const operand of operands) {
       value = this.#operand(operand, dot)
@@ -234,33 +234,33 @@ export class Evaluator {
   #field(value: Value, name: string): Value {
     const { missing } = this.#names
     if (missing !== undefined && isMap(value) && !value.has(name)) return missing(value, name)
-    return fieldOf(value, name)
+    return getField(value, name)
   }
 
   #write(text: string): void {
     this.#bytes += text.length
-    if (this.#bytes > OUTPUT_BYTES_MAX) throw new TemplateFault('the result is too long')
+    if (this.#bytes > OUTPUT_BYTES_MAX) throw new TemplateError('the output is too long')
     this.#output.push(text)
   }
 
   #count(): void {
     this.#steps += 1
-    if (this.#steps > STEPS_MAX) throw new TemplateFault('it takes too long')
+    if (this.#steps > STEPS_MAX) throw new TemplateError('the template takes too many steps')
   }
 }
 
-function fieldOf(value: Value, name: string): Value {
+function getField(value: Value, name: string): Value {
   if (isMap(value) && value.has(name)) return value.get(name)
-  if (isMap(value)) throw new TemplateFault('the map has no such entry')
+  if (isMap(value)) throw new TemplateError('no such key in the map')
   if (isStruct(value) && Object.hasOwn(value, name)) return value[name]
-  throw new TemplateFault('unknown field')
+  throw new TemplateError('unknown field')
 }
 
-function* entriesOf(value: Value): Generator<readonly [Value, Value]> {
+function* rangeEntries(value: Value): Generator<readonly [Value, Value]> {
   if (isMap(value)) yield* sortedEntries(value)
   else if (isList(value)) {
     for (const [index, item] of value.entries()) yield [BigInt(index), item]
   } else if (typeof value === 'bigint') {
     for (let index = 0n; index < value; index += 1n) yield [index, index]
-  } else if (value !== undefined) throw new TemplateFault('range cannot iterate over this value')
+  } else if (value !== undefined) throw new TemplateError('range cannot iterate over this value')
 }

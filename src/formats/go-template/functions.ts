@@ -1,84 +1,85 @@
-/** The functions that every template has. Source: Go, package `text/template`, "Functions". */
+/** The built-in template functions. Source: Go, package `text/template`, "Functions". */
 import type { TemplateFunction } from './evaluator.ts'
 import { print, printFormat, printLine } from './printing.ts'
-import { TemplateFault, isList, isMap, isTrue, textOf } from './value.ts'
+import { TemplateError, isList, isMap, isTrue, fromByteString } from './value.ts'
 import type { Value } from './value.ts'
 
 const MANY = 1_000
 
-/** By their names. `and` and `or` are here for their names; the evaluator knows them. */
+/** `and` and `or` are listed only so that they parse; the evaluator implements them. */
 export const FUNCTIONS: ReadonlyMap<string, TemplateFunction> = new Map(
   Object.entries({
-    and: { takes: [1, MANY], call: (...values) => values.at(-1) },
-    or: { takes: [1, MANY], call: (...values) => values.at(-1) },
-    not: { takes: [1, 1], call: (value) => !isTrue(value) },
-    len: { takes: [1, 1], call: lengthOf },
-    index: { takes: [1, MANY], call: (value, ...keys) => keys.reduce(itemOf, value) },
-    slice: { takes: [1, 3], call: sliceOf },
-    print: { takes: [0, MANY], call: print },
-    println: { takes: [0, MANY], call: printLine },
-    printf: { takes: [1, MANY], call: printFormat },
-    html: { takes: [0, MANY], call: (...values) => escaped(print(...values), HTML) },
-    js: { takes: [0, MANY], call: (...values) => escaped(print(...values), JAVASCRIPT) },
-    urlquery: { takes: [0, MANY], call: (...values) => urlQuery(print(...values)) },
+    and: { arity: [1, MANY], call: (...values) => values.at(-1) },
+    or: { arity: [1, MANY], call: (...values) => values.at(-1) },
+    not: { arity: [1, 1], call: (value) => !isTrue(value) },
+    len: { arity: [1, 1], call: lengthOf },
+    index: { arity: [1, MANY], call: (value, ...keys) => keys.reduce(indexInto, value) },
+    slice: { arity: [1, 3], call: sliceValue },
+    print: { arity: [0, MANY], call: print },
+    println: { arity: [0, MANY], call: printLine },
+    printf: { arity: [1, MANY], call: printFormat },
+    html: { arity: [0, MANY], call: (...values) => escaped(print(...values), HTML) },
+    js: { arity: [0, MANY], call: (...values) => escaped(print(...values), JAVASCRIPT) },
+    urlquery: { arity: [0, MANY], call: (...values) => urlQuery(print(...values)) },
     eq: {
-      takes: [2, MANY],
-      call: (one, ...others) => others.some((other) => isEqual(one, other)),
+      arity: [2, MANY],
+      call: (left, ...others) => others.some((right) => isEqual(left, right)),
     },
-    ne: { takes: [2, 2], call: (one, other) => !isEqual(one, other) },
-    lt: { takes: [2, 2], call: isLess },
-    le: { takes: [2, 2], call: (one, other) => !isLess(other, one) },
-    gt: { takes: [2, 2], call: (one, other) => isLess(other, one) },
-    ge: { takes: [2, 2], call: (one, other) => !isLess(one, other) },
+    ne: { arity: [2, 2], call: (left, right) => !isEqual(left, right) },
+    lt: { arity: [2, 2], call: isLess },
+    le: { arity: [2, 2], call: (left, right) => !isLess(right, left) },
+    gt: { arity: [2, 2], call: (left, right) => isLess(right, left) },
+    ge: { arity: [2, 2], call: (left, right) => !isLess(left, right) },
   } satisfies Readonly<Record<string, TemplateFunction>>),
 )
 
 function lengthOf(value: Value): bigint {
   if (typeof value === 'string' || isList(value)) return BigInt(value.length)
   if (isMap(value)) return BigInt(value.size)
-  throw new TemplateFault('len of a value without a length')
+  throw new TemplateError('len requires a string, list or map')
 }
 
-/** A map without the key gives what is empty, as Go's do. */
-function itemOf(value: Value, key: Value): Value {
+/** Implements `index`. As in Go, a missing map key yields the empty value. */
+function indexInto(value: Value, key: Value): Value {
   if (isMap(value)) {
     if (typeof key === 'string') return value.get(key) ?? ''
-    throw new TemplateFault('the key of a map must be a string')
+    throw new TemplateError('a map key must be a string')
   }
-  const isText = typeof value === 'string'
-  if (!isText && !isList(value)) throw new TemplateFault('index of a value without items')
-  const at = positionIn(key, value.length - 1)
-  return isText ? BigInt(value.charCodeAt(at)) : value[at]
+  const isString = typeof value === 'string'
+  if (!isString && !isList(value)) throw new TemplateError('index requires a string, list or map')
+  const at = checkIndex(key, value.length - 1)
+  return isString ? BigInt(value.charCodeAt(at)) : value[at]
 }
 
-function sliceOf(value: Value, from: Value = 0n, to?: Value): Value {
+function sliceValue(value: Value, from: Value = 0n, to?: Value): Value {
   if (typeof value !== 'string' && !isList(value)) {
-    throw new TemplateFault('slice of a value without items')
+    throw new TemplateError('slice requires a string or list')
   }
-  const end = to === undefined ? value.length : positionIn(to, value.length)
-  return value.slice(positionIn(from, end), end)
+  const end = to === undefined ? value.length : checkIndex(to, value.length)
+  return value.slice(checkIndex(from, end), end)
 }
 
-function positionIn(value: Value, last: number): number {
-  if (typeof value !== 'bigint') throw new TemplateFault('an index must be an integer')
-  if (value < 0n || value > BigInt(last)) throw new TemplateFault('index out of range')
+function checkIndex(value: Value, last: number): number {
+  if (typeof value !== 'bigint') throw new TemplateError('an index must be an integer')
+  if (value < 0n || value > BigInt(last)) throw new TemplateError('index out of range')
   return Number(value)
 }
 
-function isEqual(one: Value, other: Value): boolean {
-  if (typeof one === 'object' || typeof other === 'object') {
-    throw new TemplateFault('only simple values can be compared')
+function isEqual(left: Value, right: Value): boolean {
+  if (typeof left === 'object' || typeof right === 'object') {
+    throw new TemplateError('only simple values can be compared')
   }
-  if (one === undefined || other === undefined) return one === other
-  if (typeof one !== typeof other) throw new TemplateFault('values of two types are compared')
-  return one === other
+  if (left === undefined || right === undefined) return left === right
+  if (typeof left !== typeof right)
+    throw new TemplateError('cannot compare values of different types')
+  return left === right
 }
 
-function isLess(one: Value, other: Value): boolean {
-  if (typeof one === 'string' && typeof other === 'string') return one < other
-  if (typeof one === 'bigint' && typeof other === 'bigint') return one < other
-  if (typeof one === 'number' && typeof other === 'number') return one < other
-  throw new TemplateFault('these values have no order')
+function isLess(left: Value, right: Value): boolean {
+  if (typeof left === 'string' && typeof right === 'string') return left < right
+  if (typeof left === 'bigint' && typeof right === 'bigint') return left < right
+  if (typeof left === 'number' && typeof right === 'number') return left < right
+  throw new TemplateError('these values cannot be ordered')
 }
 
 const HTML: Readonly<Record<string, string>> = {
@@ -111,5 +112,5 @@ function escaped(text: string, escapes: Readonly<Record<string, string>>): strin
 }
 
 function urlQuery(bytes: string): string {
-  return new URLSearchParams([['', textOf(bytes)]]).toString().slice(1)
+  return new URLSearchParams([['', fromByteString(bytes)]]).toString().slice(1)
 }

@@ -1,8 +1,7 @@
-/** From a template's text to tokens. Source: Go, package `text/template`, "Text and spaces". */
+/** Splits a template into tokens. Source: Go, package `text/template`, "Text and spaces". */
 import { unquote } from './quoting.ts'
-import { TemplateFault } from './value.ts'
+import { TemplateError } from './value.ts'
 
-/** A piece of a template. */
 export interface Token {
   readonly kind:
     | 'text'
@@ -15,19 +14,19 @@ export interface Token {
     | 'number'
     | 'character'
     | 'sign'
-  /** Of fields without their dot; of strings what they mean. */
+  /** The token's text. Fields omit the dot, and strings are unquoted. */
   readonly text: string
-  /** Where its action begins in the template. */
+  /** The offset in the template at which the token's action starts. */
   readonly action: number
-  /** Whether there is a space before it. */
-  readonly isApart: boolean
+  /** Whether white space precedes the token. */
+  readonly hasSpaceBefore: boolean
 }
 
 const BEGIN = '{{'
 const END = '}}'
 
 const SPACE = /[ \t\r\n]*/y
-/** With the space that must stand inside the braces of a trimming action. */
+/** Includes the space that a trimming action requires inside its braces. */
 const TRIMMING_END = /[ \t\r\n]+-\}\}/y
 const LETTER = String.raw`[A-Za-z_\x80-\xff]`
 
@@ -41,14 +40,14 @@ const PATTERNS: readonly (readonly [Token['kind'], RegExp])[] = [
   ['sign', /:=|[=|(),.]/y],
 ]
 
-/** Tells where a fault is. */
-export interface Place {
-  /** Where the action begins that is at work. */
+/** Tracks the current position for error messages. */
+export interface Position {
+  /** The offset at which the current action starts. */
   action: number
 }
 
-/** All tokens of `source`. @throws TemplateFault */
-export function tokensOf(source: string, place: Place): Token[] {
+/** Splits `source` into tokens. @throws TemplateError */
+export function tokenize(source: string, position: Position): Token[] {
   const tokens: Token[] = []
   let at = 0
   let isTrimmed = false
@@ -58,9 +57,9 @@ export function tokensOf(source: string, place: Place): Token[] {
     const trims = begin !== -1 && /^-[ \t\r\n]/.test(source.slice(begin + 2, begin + 4))
     const left = isTrimmed ? raw.replace(/^[ \t\r\n]+/, '') : raw
     const text = trims ? trimmedEnd(left) : left
-    if (text !== '') tokens.push({ kind: 'text', text, action: at, isApart: false })
+    if (text !== '') tokens.push({ kind: 'text', text, action: at, hasSpaceBefore: false })
     if (begin === -1) return tokens
-    place.action = begin
+    position.action = begin
     const inside = begin + BEGIN.length + (trims ? 1 : 0)
     const end = endOfComment(source, inside) ?? readAction(source, inside, begin, tokens)
     isTrimmed = source[end - END.length - 1] === '-'
@@ -68,38 +67,38 @@ export function tokensOf(source: string, place: Place): Token[] {
   }
 }
 
-/** A search from the end: a pattern would look at each space of a long text anew. */
+/** Scans from the end, because a regular expression would take quadratic time on long text. */
 function trimmedEnd(text: string): string {
   let length = text.length
   while (length > 0 && ' \t\r\n'.includes(text.charAt(length - 1))) length -= 1
   return text.slice(0, length)
 }
 
-/** Where an action ends that is a comment; undefined: it is none. */
+/** Returns the end offset of a comment action, or undefined if the action is not a comment. */
 function endOfComment(source: string, inside: number): number | undefined {
   const start = inside + matchAt(SPACE, source, inside).length
   if (!source.startsWith('/*', start)) return undefined
   const last = source.indexOf('*/', start + 2)
-  if (last === -1) throw new TemplateFault('unclosed comment')
+  if (last === -1) throw new TemplateError('unclosed comment')
   const end = last + 2 + (endAt(source, last + 2) ?? 0)
-  if (end === last + 2) throw new TemplateFault('comment ends before closing delimiter')
+  if (end === last + 2) throw new TemplateError('comment ends before closing delimiter')
   return end
 }
 
-/** Length of the end of an action at `at`; undefined: there is none. */
+/** Returns the length of the closing delimiter at `at`, or undefined if there is none. */
 function endAt(source: string, at: number): number | undefined {
   const trimming = matchAt(TRIMMING_END, source, at)
   if (trimming !== '') return trimming.length
   return source.startsWith(END, at) ? END.length : undefined
 }
 
-/** Adds the tokens of an action; gives where it ends. */
+/** Appends an action's tokens and returns its end offset. */
 function readAction(source: string, inside: number, action: number, tokens: Token[]): number {
-  tokens.push({ kind: 'begin', text: BEGIN, action, isApart: false })
+  tokens.push({ kind: 'begin', text: BEGIN, action, hasSpaceBefore: false })
   for (let at = inside; at < source.length;) {
     const end = endAt(source, at)
     if (end !== undefined) {
-      tokens.push({ kind: 'end', text: END, action, isApart: false })
+      tokens.push({ kind: 'end', text: END, action, hasSpaceBefore: false })
       return at + end
     }
     const space = matchAt(SPACE, source, at).length
@@ -107,22 +106,22 @@ function readAction(source: string, inside: number, action: number, tokens: Toke
       at += space
       if (at === source.length || endAt(source, at) !== undefined) continue
     }
-    const [kind, text] = wordAt(source, at)
-    tokens.push({ kind, text: meaningOf(kind, text), action, isApart: space > 0 })
+    const [kind, text] = tokenAt(source, at)
+    tokens.push({ kind, text: tokenText(kind, text), action, hasSpaceBefore: space > 0 })
     at += text.length
   }
-  throw new TemplateFault('unclosed action')
+  throw new TemplateError('unclosed action')
 }
 
-function wordAt(source: string, at: number): readonly [Token['kind'], string] {
+function tokenAt(source: string, at: number): readonly [Token['kind'], string] {
   for (const [kind, pattern] of PATTERNS) {
     const text = matchAt(pattern, source, at)
     if (text !== '') return [kind, text]
   }
-  throw new TemplateFault('unexpected character')
+  throw new TemplateError('unexpected character')
 }
 
-function meaningOf(kind: Token['kind'], text: string): string {
+function tokenText(kind: Token['kind'], text: string): string {
   if (kind === 'field') return text.slice(1)
   return kind === 'string' ? unquote(text) : text
 }

@@ -1,10 +1,12 @@
-/** From tokens to a tree. Source: Go, package `text/template`, "Actions" and "Pipelines". */
+/**
+ * Builds a syntax tree from tokens. Source: Go, package `text/template`, "Actions" and "Pipelines".
+ */
 import { unquote } from './quoting.ts'
-import type { Place, Token } from './lexer.ts'
-import { TemplateFault, textOf } from './value.ts'
+import type { Position, Token } from './lexer.ts'
+import { TemplateError, fromByteString } from './value.ts'
 import type { Value } from './value.ts'
 
-/** What a command is made of. */
+/** One element of a command. */
 export type Operand =
   | { readonly type: 'constant'; readonly value: Value }
   | { readonly type: 'dot' }
@@ -13,24 +15,24 @@ export type Operand =
   | { readonly type: 'field'; readonly of: Operand; readonly name: string }
   | { readonly type: 'pipe'; readonly pipe: Pipe }
 
-/** Commands, each of which gets the result of the one before as its last argument. */
+/** A pipeline. Each command receives the previous command's result as its last argument. */
 export interface Pipe {
-  /** The variables that take the result, with their `$`. */
+  /** The variables that receive the result, including their `$`. */
   readonly variables: readonly string[]
-  /** Whether they exist already. */
+  /** Whether the variables are assigned (`=`) rather than declared (`:=`). */
   readonly isAssignment: boolean
   readonly commands: readonly (readonly [Operand, ...Operand[]])[]
 }
 
-/** An action around others. */
+/** An action with a body: `if`, `with` or `range`. */
 export interface Control {
   readonly pipe: Pipe
   readonly body: readonly Step[]
-  /** After `else`. */
+  /** The `else` branch. */
   readonly otherwise: readonly Step[]
 }
 
-/** A text, or what stands between texts. */
+/** Literal text or an action. */
 export type Step =
   | { readonly type: 'text'; readonly text: string }
   | ({ readonly action: number } & (
@@ -40,41 +42,41 @@ export type Step =
       | { readonly type: 'break' | 'continue' }
     ))
 
-/** A template and those that it defines. */
+/** A parsed template, with the named templates that it defines. */
 export interface Parsed {
   readonly steps: readonly Step[]
   readonly defined: ReadonlyMap<string, readonly Step[]>
 }
 
-/** Deepest nesting of actions and parentheses. */
+/** Maximum nesting depth of actions and parentheses. */
 const DEPTH_MAX = 200
 
-/** Reads one template. */
+/** Parses one template. */
 export class Parser {
   readonly #tokens: readonly Token[]
-  readonly #place: Place
+  readonly #position: Position
   readonly #functions: ReadonlySet<string>
   readonly #defined = new Map<string, readonly Step[]>()
-  /** Those that are known where the parser is. */
+  /** The variables in scope at the current position. */
   #variables: string[] = ['$']
   #at = 0
   #depth = 0
   #ranges = 0
 
-  constructor(tokens: readonly Token[], place: Place, functions: ReadonlySet<string>) {
+  constructor(tokens: readonly Token[], position: Position, functions: ReadonlySet<string>) {
     this.#tokens = tokens
-    this.#place = place
+    this.#position = position
     this.#functions = functions
   }
 
-  /** @throws TemplateFault */
+  /** @throws TemplateError */
   parse(): Parsed {
     const { steps, closing } = this.#steps()
-    if (closing !== undefined) throw new TemplateFault(`unexpected ${closing}`)
+    if (closing !== undefined) throw new TemplateError(`unexpected ${closing}`)
     return { steps, defined: this.#defined }
   }
 
-  /** Steps up to the `end` or `else` that closes them, whose action is open still. */
+  /** Parses steps up to the closing `end` or `else`, leaving the rest of that action unread. */
   #steps(): { readonly steps: readonly Step[]; readonly closing?: 'end' | 'else' } {
     const steps: Step[] = []
     for (let token = this.#next(); token !== undefined; token = this.#next()) {
@@ -115,7 +117,7 @@ export class Parser {
       case 'continue':
         if (this.#functions.has(name)) break
         this.#next()
-        if (this.#ranges === 0) throw new TemplateFault(`${name} outside range`)
+        if (this.#ranges === 0) throw new TemplateError(`${name} outside range`)
         this.#end()
         return [{ type: name, action }]
       default:
@@ -140,7 +142,7 @@ export class Parser {
   }
 
   #otherwise(type: 'if' | 'with' | 'range', closing: 'end' | 'else' | undefined): readonly Step[] {
-    if (closing === undefined) throw new TemplateFault(`${type} without end`)
+    if (closing === undefined) throw new TemplateError(`${type} without end`)
     const next = this.#peek()
     if (closing === 'else' && next?.kind === 'name' && next.text === type && type !== 'range') {
       this.#next()
@@ -149,12 +151,12 @@ export class Parser {
     this.#end()
     if (closing === 'end') return []
     const { steps, closing: last } = this.#steps()
-    if (last !== 'end') throw new TemplateFault(`${type} without end`)
+    if (last !== 'end') throw new TemplateError(`${type} without end`)
     this.#end()
     return steps
   }
 
-  /** `block` also stands for itself. */
+  /** Parses a definition. A `block` also calls the template that it defines. */
   #definition(type: 'define' | 'block', action: number): readonly Step[] {
     return this.#nested(() => {
       const name = this.#string()
@@ -165,7 +167,7 @@ export class Parser {
       this.#variables = ['$']
       this.#ranges = 0
       const { steps, closing } = this.#steps()
-      if (closing !== 'end') throw new TemplateFault(`${type} without end`)
+      if (closing !== 'end') throw new TemplateError(`${type} without end`)
       this.#end()
       this.#variables = variables
       this.#ranges = ranges
@@ -181,15 +183,15 @@ export class Parser {
       const command = this.#command()
       const [first] = command
       if (commands.length > 0 && (first.type === 'constant' || first.type === 'dot')) {
-        throw new TemplateFault('a value cannot take the result of another command')
+        throw new TemplateError('cannot pipe into a constant')
       }
       commands.push(command)
-    } while (this.#takes('|'))
+    } while (this.#accept('|'))
     if (!isAssignment) this.#variables.push(...variables)
     return { variables, isAssignment, commands }
   }
 
-  /** `$x :=`, `$x =`, in a range also `$i, $x :=`. */
+  /** Parses `$x :=` or `$x =`, and in a range also `$i, $x :=`. */
   #targets(isRange: boolean): Pick<Pipe, 'variables' | 'isAssignment'> {
     const [first, second, third, fourth] = this.#tokens.slice(this.#at, this.#at + 4)
     const none = { variables: [], isAssignment: false }
@@ -208,20 +210,25 @@ export class Parser {
     const operands: Operand[] = []
     for (let token = this.#peek(); token !== undefined; token = this.#peek()) {
       if (token.kind === 'end' || isSign(token, '|') || isSign(token, ')')) break
-      if (operands.length > 0 && !token.isApart) throw new TemplateFault('unexpected character')
+      if (operands.length > 0 && !token.hasSpaceBefore)
+        throw new TemplateError('unexpected character')
       operands.push(this.#operand())
     }
     const [first, ...rest] = operands
-    if (first === undefined) throw new TemplateFault('missing value')
+    if (first === undefined) throw new TemplateError('missing value')
     if (first.type === 'constant' && first.value === undefined) {
-      throw new TemplateFault('nil is not a command')
+      throw new TemplateError('nil is not a command')
     }
     return [first, ...rest]
   }
 
   #operand(): Operand {
     let operand = this.#term()
-    for (let next = this.#peek(); next?.kind === 'field' && !next.isApart; next = this.#peek()) {
+    for (
+      let next = this.#peek();
+      next?.kind === 'field' && !next.hasSpaceBefore;
+      next = this.#peek()
+    ) {
       this.#next()
       operand = { type: 'field', of: operand, name: next.text }
     }
@@ -234,7 +241,7 @@ export class Parser {
       case 'string':
         return { type: 'constant', value: token.text }
       case 'number':
-        return { type: 'constant', value: numberOf(token.text) }
+        return { type: 'constant', value: parseNumber(token.text) }
       case 'character':
         return { type: 'constant', value: characterValue(token.text) }
       case 'field':
@@ -247,9 +254,9 @@ export class Parser {
       default:
     }
     if (isSign(token, '.')) return { type: 'dot' }
-    if (!isSign(token, '(')) throw new TemplateFault('unexpected character')
+    if (!isSign(token, '(')) throw new TemplateError('unexpected character')
     const pipe = this.#nested(() => this.#pipe())
-    if (!this.#takes(')')) throw new TemplateFault('unclosed left parenthesis')
+    if (!this.#accept(')')) throw new TemplateError('unclosed left parenthesis')
     return { type: 'pipe', pipe }
   }
 
@@ -257,24 +264,24 @@ export class Parser {
     if (name === 'nil') return { type: 'constant', value: undefined }
     if (name === 'true' || name === 'false') return { type: 'constant', value: name === 'true' }
     if (this.#functions.has(name)) return { type: 'function', name }
-    throw new TemplateFault('unknown function')
+    throw new TemplateError('unknown function')
   }
 
   #assertKnown(name: string): void {
-    if (!this.#variables.includes(name)) throw new TemplateFault('undefined variable')
+    if (!this.#variables.includes(name)) throw new TemplateError('undefined variable')
   }
 
   #string(): string {
     const token = this.#next()
     if (token?.kind === 'string') return token.text
-    throw new TemplateFault('a template needs a name between quotes')
+    throw new TemplateError('a template name must be a quoted string')
   }
 
   #end(): void {
-    if (this.#next()?.kind !== 'end') throw new TemplateFault('unexpected text')
+    if (this.#next()?.kind !== 'end') throw new TemplateError('unexpected text')
   }
 
-  #takes(sign: string): boolean {
+  #accept(sign: string): boolean {
     if (!isSign(this.#peek(), sign)) return false
     this.#at += 1
     return true
@@ -287,13 +294,13 @@ export class Parser {
   #next(): Token | undefined {
     const token = this.#tokens[this.#at]
     this.#at += 1
-    if (token !== undefined) this.#place.action = token.action
+    if (token !== undefined) this.#position.action = token.action
     return token
   }
 
   #nested<T>(parse: () => T): T {
     this.#depth += 1
-    if (this.#depth > DEPTH_MAX) throw new TemplateFault('nested too deeply')
+    if (this.#depth > DEPTH_MAX) throw new TemplateError('nested too deeply')
     const parsed = parse()
     this.#depth -= 1
     return parsed
@@ -304,8 +311,8 @@ function isSign(token: Token | undefined, text: string): boolean {
   return token?.kind === 'sign' && token.text === text
 }
 
-/** Go takes `1` for an int, and `1.0` for a float64. */
-function numberOf(text: string): bigint | number {
+/** As in Go, `1` is an int and `1.0` is a float64. */
+function parseNumber(text: string): bigint | number {
   const plain = text.replaceAll('_', '')
   const sign = plain.startsWith('-') ? -1 : 1
   const digits = plain.replace(/^[+-]/, '')
@@ -314,13 +321,14 @@ function numberOf(text: string): bigint | number {
   try {
     return BigInt(sign) * BigInt(digits.replace(/^0(?=\d)/, '0o'))
   } catch {
-    throw new TemplateFault('bad number')
+    throw new TemplateError('invalid number')
   }
 }
 
-/** A character constant is the number of its character. */
+/** A character constant evaluates to its code point. */
 function characterValue(quoted: string): bigint {
-  const [character = '', ...others] = textOf(unquote(quoted))
-  if (others.length > 0) throw new TemplateFault('a character constant holds one character')
+  const [character = '', ...others] = fromByteString(unquote(quoted))
+  if (others.length > 0)
+    throw new TemplateError('a character constant must contain exactly one character')
   return BigInt(character.codePointAt(0) ?? 0)
 }

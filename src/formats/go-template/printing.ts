@@ -1,21 +1,29 @@
-/** How values look in a text. Source: Go, package `fmt`. */
-import { characterOf, quote } from './quoting.ts'
-import { TemplateFault, bytesOf, isList, isMap, isStruct, sortedEntries, textOf } from './value.ts'
+/** Formats values as text. Source: Go, package `fmt`. */
+import { encodeCodePoint, quote } from './quoting.ts'
+import {
+  TemplateError,
+  toByteString,
+  isList,
+  isMap,
+  isStruct,
+  sortedEntries,
+  fromByteString,
+} from './value.ts'
 import type { Value } from './value.ts'
 
-/** Widest field and most digits; Go's limit is 10⁶. */
+/** Maximum field width and precision. Go's limit is 10⁶. */
 const WIDTH_MAX = 10_000
-/** Digits that JavaScript gives after the point; no float64 has more that mean something. */
+/** JavaScript's limit on decimal places. A float64 has no more significant digits than that. */
 const PRECISION_MAX = 100
-/** From this exponent on Go writes a float64 with one, unless a precision is given. */
+/** From this exponent on, Go prints a float64 in scientific notation unless given a precision. */
 const EXPONENT_AT = 6
 
-/** As an action prints it. */
+/** Formats a value as an action prints it. */
 export function formatted(value: Value): string {
   return value === undefined ? '<no value>' : plain(value)
 }
 
-/** As `%v` has it. */
+/** Formats a value like `%v`. */
 function plain(value: Value): string {
   if (value === undefined) return '<nil>'
   if (typeof value === 'string') return value
@@ -28,18 +36,18 @@ function composite(value: Value, item: (value: Value) => string): string {
   if (isList(value)) return `[${value.map(item).join(' ')}]`
   if (isMap(value)) {
     return `map[${sortedEntries(value)
-      .map(([key, one]) => `${item(key)}:${item(one)}`)
+      .map(([key, element]) => `${item(key)}:${item(element)}`)
       .join(' ')}]`
   }
   return isStruct(value) ? `{${Object.values(value).map(item).join(' ')}}` : ''
 }
 
-/** Go's `Sprint`: a space only between two values neither of which is a text. */
+/** Go's `Sprint`, which adds a space between two values only if neither is a string. */
 export function print(...values: readonly Value[]): string {
   return values
     .map((value, at) => {
-      const isApart = at > 0 && typeof value !== 'string' && typeof values[at - 1] !== 'string'
-      return (isApart ? ' ' : '') + plain(value)
+      const needsSpace = at > 0 && typeof value !== 'string' && typeof values[at - 1] !== 'string'
+      return (needsSpace ? ' ' : '') + plain(value)
     })
     .join('')
 }
@@ -49,7 +57,7 @@ export function printLine(...values: readonly Value[]): string {
   return `${values.map(plain).join(' ')}\n`
 }
 
-/** What stands between `%` and the verb. */
+/** A parsed formatting directive such as `%-8.2f`. */
 interface Directive {
   readonly flags: string
   readonly width: number | undefined
@@ -61,12 +69,12 @@ const DIRECTIVE = /%([-+# 0]*)(\d+|\*)?(?:\.(\d+|\*)?)?([^]|$)/g
 
 /** Go's `Sprintf`. */
 export function printFormat(format: Value, ...values: readonly Value[]): string {
-  if (typeof format !== 'string') throw new TemplateFault('printf needs a format')
+  if (typeof format !== 'string') throw new TemplateError('printf requires a format string')
   let used = 0
   const star = (text: string | undefined): number | undefined => {
     const number = text === '*' ? Number(values[used++]) : Number(text)
     if (text === undefined || Number.isNaN(number)) return undefined
-    if (Math.abs(number) > WIDTH_MAX) throw new TemplateFault('printf: a field is too wide')
+    if (Math.abs(number) > WIDTH_MAX) throw new TemplateError('printf: a field is too wide')
     return number
   }
   const text = format.replaceAll(DIRECTIVE, (whole, ...groups: readonly string[]) => {
@@ -83,17 +91,17 @@ export function printFormat(format: Value, ...values: readonly Value[]): string 
       precision,
       verb,
     }
-    return format1(values[used++], directive)
+    return formatValue(values[used++], directive)
   })
   const extra = values.slice(used).map((value) => `${typeName(value)}=${plain(value)}`)
   return extra.length === 0 ? text : `${text}%!(EXTRA ${extra.join(', ')})`
 }
 
-function format1(value: Value, directive: Directive): string {
+function formatValue(value: Value, directive: Directive): string {
   const { verb, width = 0, flags } = directive
   if (verb === 'T') return padded(typeName(value), directive)
   const isComposite = typeof value === 'object'
-  if (isComposite && verb !== 'p') return composite(value, (item) => format1(item, directive))
+  if (isComposite && verb !== 'p') return composite(value, (item) => formatValue(item, directive))
   const text = verbText(value, directive)
   if (text === undefined) return `%!${verb}(${typeName(value)}=${plain(value)})`
   const isNumber = typeof value === 'bigint' || typeof value === 'number'
@@ -111,7 +119,7 @@ function withSign(text: string, flags: string): string {
 
 /** Widths count characters, not bytes. */
 function padded(text: string, { width = 0, flags }: Directive): string {
-  const fill = ' '.repeat(Math.max(0, width - Array.from(textOf(text)).length))
+  const fill = ' '.repeat(Math.max(0, width - Array.from(fromByteString(text)).length))
   return flags.includes('-') ? text + fill : fill + text
 }
 
@@ -128,17 +136,17 @@ function verbText(value: Value, directive: Directive): string | undefined {
 }
 
 function stringText(value: string, { verb, precision, flags }: Directive): string | undefined {
-  const cut =
+  const truncated =
     precision === undefined
       ? value
-      : bytesOf(Array.from(textOf(value)).slice(0, precision).join(''))
+      : toByteString(Array.from(fromByteString(value)).slice(0, precision).join(''))
   switch (verb) {
     case 'v':
-      return flags.includes('#') ? quote(cut) : cut
+      return flags.includes('#') ? quote(truncated) : truncated
     case 's':
-      return cut
+      return truncated
     case 'q':
-      return quote(cut)
+      return quote(truncated)
     case 'x':
     case 'X': {
       const bytes = Buffer.from(value.slice(0, precision), 'latin1').toString('hex')
@@ -161,8 +169,8 @@ const BASES: Readonly<Record<string, readonly [base: number, prefix: string]>> =
 }
 
 function integerText(value: bigint, { verb, precision = 0, flags }: Directive): string | undefined {
-  if (verb === 'c') return characterOf(Number(value))
-  if (verb === 'q') return quote(characterOf(Number(value)), "'")
+  if (verb === 'c') return encodeCodePoint(Number(value))
+  if (verb === 'q') return quote(encodeCodePoint(Number(value)), "'")
   if (verb === 'U') return `U+${value.toString(16).toUpperCase().padStart(4, '0')}`
   const known = Object.hasOwn(BASES, verb) ? BASES[verb] : undefined
   if (known === undefined) return undefined
@@ -173,7 +181,7 @@ function integerText(value: bigint, { verb, precision = 0, flags }: Directive): 
   return verb === 'X' ? text.toUpperCase() : text
 }
 
-/** `verb` is `e`, `f`, or else `g`. */
+/** Formats a float. Any verb other than `e` or `f` is treated as `g`. */
 function floatText(value: number, verb: string, precision?: number): string {
   const digits = Math.min(precision ?? 6, PRECISION_MAX)
   if (verb === 'e') return twoDigitExponent(value.toExponential(digits))
@@ -184,8 +192,8 @@ function floatText(value: number, verb: string, precision?: number): string {
       : value.toExponential(Math.max(0, digits - 1)).replace(/\.?0+(?=e)/, '')
   const [mantissa = '', exponentText = ''] = short.split('e')
   const exponent = Number(exponentText)
-  const most = precision === undefined ? EXPONENT_AT : Math.max(1, digits)
-  if (exponent < -4 || exponent >= most) return twoDigitExponent(short)
+  const threshold = precision === undefined ? EXPONENT_AT : Math.max(1, digits)
+  if (exponent < -4 || exponent >= threshold) return twoDigitExponent(short)
   const decimals = Math.max(0, mantissa.replace(/^-?\d\.?/, '').length - exponent)
   return value.toFixed(Math.min(decimals, PRECISION_MAX))
 }

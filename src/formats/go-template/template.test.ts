@@ -1,10 +1,10 @@
-/** Expectations are those of Go's documentation: text/template, fmt and strconv. */
+/** The expected results come from Go's documentation of text/template, fmt and strconv. */
 import test from 'ava'
 import { expandGoTemplate } from './template.ts'
-import type { TemplateWorld } from './template.ts'
-import { bytesOf, textOf } from './value.ts'
+import type { TemplateContext } from './template.ts'
+import { toByteString, fromByteString } from './value.ts'
 
-const WORLD: TemplateWorld = {
+const CONTEXT: TemplateContext = {
   data: {
     Name: 'web',
     Empty: '',
@@ -14,23 +14,23 @@ const WORLD: TemplateWorld = {
     ]),
     Inner: { Slot: '2' },
   },
-  functions: new Map([['env', { takes: [1, 1], call: (name) => `value of ${name as string}` }]]),
+  functions: new Map([['env', { arity: [1, 1], call: (name) => `value of ${name as string}` }]]),
 }
 
 function expand(source: string): string {
-  return textOf(expandGoTemplate(bytesOf(source), WORLD))
+  return fromByteString(expandGoTemplate(toByteString(source), CONTEXT))
 }
 
-/** Template, text. */
+/** Pairs of a template and its expected output. */
 const CASES: Readonly<Record<string, readonly (readonly [string, string])[]>> = {
-  'texts and spaces': [
+  'text and spaces': [
     ['{{23 -}} < {{- 45}}', '23<45'],
     ['a \n {{- /* a comment */ -}} \n b', 'ab'],
     ['a {{/* one\nand more */}} b', 'a  b'],
     ['{{- 3}}{{-3}}', '3-3'],
     ['{{"{{ }}"}} }} {', '{{ }} }} {'],
   ],
-  'the examples of the documentation for `output`': [
+  'the `output` examples in Go’s documentation': [
     ['{{"\\"output\\""}}', '"output"'],
     ['{{`"output"`}}', '"output"'],
     ['{{printf "%q" "output"}}', '"output"'],
@@ -95,15 +95,15 @@ const CASES: Readonly<Record<string, readonly (readonly [string, string])[]>> = 
 }
 
 for (const [subject, cases] of Object.entries(CASES)) {
-  test(`templates as in Go: ${subject}`, (t) => {
+  test(`templates behave as in Go: ${subject}`, (t) => {
     for (const [source, text] of cases) t.is(expand(source), text, source)
   })
 }
 
-test('what Go refuses is refused with the place and the reason', (t) => {
-  const refused: readonly (readonly [string, RegExp])[] = [
+test('invalid templates are rejected with the location and the reason', (t) => {
+  const invalid: readonly (readonly [string, RegExp])[] = [
     ['a {{.Nothing}}', /^expanding template \{\{\.Nothing\}\}: unknown field$/],
-    ['{{.Labels.none}}', /no such entry/],
+    ['{{.Labels.none}}', /no such key/],
     ['{{constructor}}', /unknown function/],
     ['{{.constructor}}', /unknown field/],
     ['{{.Name.length}}', /unknown field/],
@@ -116,28 +116,31 @@ test('what Go refuses is refused with the place and the reason', (t) => {
     ['{{/* a }}', /unclosed comment/],
     ['{{"a}}', /unexpected character/],
     ['{{}}', /missing value/],
-    ['{{.Name "x"}}', /only a function/],
-    ['{{1 | 2}}', /cannot take the result/],
-    ['{{eq 1 1.0}}', /two types/],
+    ['{{.Name "x"}}', /only functions accept/],
+    ['{{1 | 2}}', /cannot pipe into a constant/],
+    ['{{eq 1 1.0}}', /different types/],
     ['{{index "abc" 3}}', /out of range/],
     ['{{not}}', /number of arguments/],
     ['{{template "none"}}', /unknown template/],
-    ['{{define "x"}}{{template "x"}}{{end}}{{template "x"}}', /in each other/],
-    ['{{range 1000000000000}}{{end}}', /takes too long/],
+    [
+      '{{define "x"}}{{template "x"}}{{end}}{{template "x"}}',
+      /template calls are nested too deeply/,
+    ],
+    ['{{range 1000000000000}}{{end}}', /too many steps/],
     ['{{range 90000}}{{printf "%9999d" 1}}{{end}}', /too long/],
     ['{{if true}}'.repeat(5000), /nested too deeply/],
   ]
-  for (const [source, message] of refused) {
+  for (const [source, message] of invalid) {
     t.throws(() => expand(source), { code: 'INVALID_ARGUMENT', message }, source.slice(0, 80))
   }
-  const world = { ...WORLD, isSecret: true }
+  const context = { ...CONTEXT, isSecret: true }
   const secret = 'a\n{{printf "hunter2" | hunter3}}'
   const message = 'expanding template, line 2: unknown function'
-  t.throws(() => expandGoTemplate(secret, world), { message })
+  t.throws(() => expandGoTemplate(secret, context), { message })
 })
 
-test('bytes that are no text come through unharmed', (t) => {
+test('binary data passes through unchanged', (t) => {
   const bytes = Buffer.from([0, 0xff, 0xfe, 0x0a]).toString('latin1')
-  const functions = new Map([['secret', { takes: [0, 0] as const, call: () => bytes }]])
+  const functions = new Map([['secret', { arity: [0, 0] as const, call: () => bytes }]])
   t.is(expandGoTemplate(`${bytes}{{secret}}`, { data: '', functions }), bytes + bytes)
 })

@@ -1,47 +1,47 @@
 /**
- * Go's templates, as Docker's users know them: what package `text/template` does with plain data,
- * without its methods, channels and function values.
+ * Go templates, as Docker users know them. This implements what package `text/template` does with
+ * plain data; methods, channels and function values are not supported.
  *
  *   text ─lexer─► tokens ─parser─► tree ─evaluator + functions─► text
  *
- * Untrusted: an expansion ends after a bounded number of steps, and reaches nothing but its data.
+ * Templates are untrusted: an expansion is limited in steps and can access only its data.
  */
 import { SwarmError } from '../../base/errors.ts'
 import { Evaluator } from './evaluator.ts'
-import type { TemplateNames } from './evaluator.ts'
+import type { TemplateFunctions } from './evaluator.ts'
 import { FUNCTIONS } from './functions.ts'
-import { tokensOf } from './lexer.ts'
+import { tokenize } from './lexer.ts'
 import { Parser } from './parser.ts'
-import { TemplateFault } from './value.ts'
+import { TemplateError } from './value.ts'
 import type { Value } from './value.ts'
 
-/** What a template works with, in bytes (`value.ts`). */
-export interface TemplateWorld extends Partial<TemplateNames> {
-  /** `functions` stand beside Go's own. */
+/** The data and functions available to a template. Strings are byte strings (`value.ts`). */
+export interface TemplateContext extends Partial<TemplateFunctions> {
+  /** The initial value of dot. Any `functions` are added to the built-in ones. */
   readonly data: Value
-  /** The template is a secret itself: errors name the line, not what stands there. */
+  /** Set if the template is secret. Errors then give a line number instead of quoting it. */
   readonly isSecret?: boolean
 }
 
-/** The template `source` filled in. @throws INVALID_ARGUMENT */
-export function expandGoTemplate(source: string, world: TemplateWorld): string {
+/** Expands the template `source`. @throws INVALID_ARGUMENT */
+export function expandGoTemplate(source: string, context: TemplateContext): string {
   if (!source.includes('{{')) return source
-  const functions = new Map([...FUNCTIONS, ...(world.functions ?? [])])
-  const place = { action: 0 }
+  const functions = new Map([...FUNCTIONS, ...(context.functions ?? [])])
+  const position = { action: 0 }
   try {
-    const tokens = tokensOf(source, place)
-    const parsed = new Parser(tokens, place, new Set(functions.keys())).parse()
-    return new Evaluator(parsed, { ...world, functions }, place).run(world.data)
+    const tokens = tokenize(source, position)
+    const parsed = new Parser(tokens, position, new Set(functions.keys())).parse()
+    return new Evaluator(parsed, { ...context, functions }, position).run(context.data)
   } catch (error) {
-    if (!(error instanceof TemplateFault)) throw error
-    const line = source.slice(0, place.action).split('\n').length
-    const [action = ''] = source.slice(place.action).split('}}')
-    const where = world.isSecret === true ? `, line ${line}` : ` ${shortened(action)}}}`
+    if (!(error instanceof TemplateError)) throw error
+    const line = source.slice(0, position.action).split('\n').length
+    const [action = ''] = source.slice(position.action).split('}}')
+    const where = context.isSecret === true ? `, line ${line}` : ` ${shortened(action)}}}`
     throw new SwarmError('INVALID_ARGUMENT', `expanding template${where}: ${error.message}`)
   }
 }
 
-/** Longest part of a template in an error. */
+/** Maximum length of a template excerpt in an error. */
 const QUOTED_MAX = 80
 
 function shortened(action: string): string {

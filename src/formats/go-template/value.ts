@@ -1,9 +1,12 @@
 /**
- * What templates work with. Texts are bytes, as in Go: each character of a string here is one byte,
- * so a secret that is no UTF-8 comes through a template unharmed.
+ * The values that templates operate on. As in Go, strings are bytes: each character here is one
+ * byte, so a secret that is not valid UTF-8 passes through a template unchanged.
  */
 
-/** `bigint` is Go's int, `number` its float64, a `Map` a map, any other object a struct. */
+/**
+ * `bigint` is Go's int, `number` is its float64, a `Map` is a map, and any other object is a
+ * struct.
+ */
 export type Value =
   | string
   | bigint
@@ -14,16 +17,16 @@ export type Value =
   | ReadonlyMap<string, Value>
   | { readonly [field: string]: Value }
 
-/** Why a template cannot be expanded. Quotes neither its text nor any value: both may be secret. */
-export class TemplateFault extends Error {}
+/** A template error. Its message never quotes the template or a value, since both may be secret. */
+export class TemplateError extends Error {}
 
-/** The bytes of a text. */
-export function bytesOf(text: string): string {
+/** Converts a string to a byte string. */
+export function toByteString(text: string): string {
   return Buffer.from(text, 'utf8').toString('latin1')
 }
 
-/** The text of bytes. */
-export function textOf(bytes: string): string {
+/** Converts a byte string to an ordinary string. */
+export function fromByteString(bytes: string): string {
   return Buffer.from(bytes, 'latin1').toString('utf8')
 }
 
@@ -39,12 +42,12 @@ export function isStruct(value: Value): value is { readonly [field: string]: Val
   return typeof value === 'object' && !isMap(value) && !isList(value)
 }
 
-/** The entries of a map in the order of Go's templates. */
+/** Returns a map's entries sorted by key, the order that Go templates use. */
 export function sortedEntries(map: ReadonlyMap<string, Value>): [string, Value][] {
-  return [...map].toSorted(([one], [other]) => (one < other ? -1 : 1))
+  return [...map].toSorted(([left], [right]) => (left < right ? -1 : 1))
 }
 
-/** Whether `if` takes it for true: what is zero or empty is not. */
+/** Whether `if` treats the value as true. Zero and empty values are false. */
 export function isTrue(value: Value): boolean {
   if (isMap(value)) return value.size > 0
   if (isList(value)) return value.length > 0

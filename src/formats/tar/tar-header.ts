@@ -1,20 +1,18 @@
 /**
- * One tar header block, and the PAX records before it, decoded.
+ * Decodes a tar header block and the PAX records that precede it.
  *
- * Invariants: names are *byte strings* (one character for each byte, "latin1"), because a file name
- * need not be UTF-8; PAX values stay bytes, because capabilities are binary; every number is
- * checked to be a safe non-negative integer. Everything malformed is refused with INVALID_ARGUMENT.
- * Sources: POSIX.1-2017 pax, GNU tar `tar.h`; where tars disagree, Go's archive/tar (that is what
- * Docker unpacks with).
+ * Names are *byte strings* (one "latin1" character per byte), because a file name need not be
+ * UTF-8. PAX values stay bytes, because capabilities are binary. Every number is checked to be a
+ * safe, non-negative integer, and malformed input is rejected with INVALID_ARGUMENT. Sources:
+ * POSIX.1-2017 pax and GNU tar's `tar.h`. Where implementations disagree, this follows Go's
+ * archive/tar, which Docker uses.
  */
 import { badTar } from './tar-error.ts'
 import { decimal as sparseNumber, pairs } from './tar-sparse.ts'
 import type { Extent, SparseHeader } from './tar-sparse.ts'
 
-/** Size of a tar block in bytes. */
 export const BLOCK_BYTES = 512
 
-/** What an entry makes. */
 export type TarEntryType =
   | 'file'
   | 'directory'
@@ -27,19 +25,19 @@ export type TarEntryType =
 /** One member of an archive. */
 export interface TarEntry {
   readonly type: TarEntryType
-  /** Byte string, as written in the archive: not normalised, not trusted. */
+  /** A byte string exactly as in the archive. It is neither normalised nor trusted. */
   readonly path: string
-  /** Byte string; empty unless a symbolic or hard link. */
+  /** A byte string, which is empty unless the entry is a symbolic or hard link. */
   readonly linkPath: string
-  /** Bytes of content in the archive; 0 for everything but files. */
+  /** The size of the content in the archive. It is 0 for anything but a file. */
   readonly sizeBytes: number
-  /** Of a file with holes. */
+  /** Set for a sparse file. */
   readonly sparse?: SparseHeader
-  /** Permission bits with setuid, setgid and sticky. */
+  /** Permission bits, including setuid, setgid and sticky. */
   readonly mode: number
   readonly uid: number
   readonly gid: number
-  /** Seconds since 1970, with fraction. */
+  /** Seconds since the epoch, possibly fractional. */
   readonly modifiedSeconds: number
   readonly major: number
   readonly minor: number
@@ -66,11 +64,11 @@ const TYPES: Readonly<Record<string, TarEntryType>> = {
 const MODE_MASK = 0o7777
 const XATTR_KEYWORD = 'SCHILY.xattr.'
 const SPARSE_MAP = 'GNU.sparse.map'
-/** In the first version of sparse files these come again and again. */
+/** The first version of the sparse format repeats these keywords once per extent. */
 const SPARSE_PARTS: ReadonlySet<string> = new Set(['GNU.sparse.offset', 'GNU.sparse.numbytes'])
-/** Largest user and group id that the kernel knows. */
+/** The largest user or group ID that the kernel accepts. */
 const MAX_ID = 0xffff_fffe
-/** Latest time that is taken over (year 2514); later ones are cut to it. */
+/** Later timestamps are clamped to this one, in the year 2514. */
 const MAX_SECONDS = 2 ** 34
 
 const FIELDS = {
@@ -85,44 +83,43 @@ const FIELDS = {
   major: [329, 337],
   minor: [337, 345],
   prefix: [345, 500],
-  /** Of GNU's own sparse files. */
+  /** Used only by the old GNU sparse format. */
   sparseSize: [483, 495],
 } as const satisfies Record<string, readonly [number, number]>
 
-/** The type flag of a header block. */
 export function typeFlag(block: Uint8Array): string {
   return String.fromCharCode(block[156] ?? 0)
 }
 
-/** The size field of a header block, for headers that precede the real one. */
+/** Returns the size field of a header block. Used for the extension headers before an entry. */
 export function rawSize(block: Uint8Array): number {
   return number(block, FIELDS.size, 'size')
 }
 
-/** Whether a block has the magic of a header, as all but the oldest archives do. */
+/** Whether a block has the ustar magic, which all but the oldest archives use. */
 export function hasMagic(block: Uint8Array): boolean {
   return latin1(block.subarray(257, 262)) === 'ustar'
 }
 
-/** Whether a header block has the checksum that it names. */
+/** Whether a header block's checksum is correct. */
 export function hasChecksum(block: Uint8Array): boolean {
   const [start, end] = FIELDS.checksum
   let sum = (end - start) * 0x20
   for (let index = 0; index < BLOCK_BYTES; index++) {
     if (index < start || index >= end) sum += block[index] ?? 0
   }
-  const named = untilNul(block.subarray(start, end)).trim()
-  return /^[0-7]+$/.test(named) && Number.parseInt(named, 8) === sum
+  const stated = untilNul(block.subarray(start, end)).trim()
+  return /^[0-7]+$/.test(stated) && Number.parseInt(stated, 8) === sum
 }
 
-/** What came before a header: a PAX header, GNU long names. */
+/** The extension headers that precede an entry: PAX records and GNU long names. */
 interface HeaderPrefix {
   readonly pax: PaxRecords
   readonly longPath?: string | undefined
   readonly longLink?: string | undefined
 }
 
-/** Decodes a header block with what preceded it. @throws INVALID_ARGUMENT */
+/** Decodes a header block together with its extension headers. @throws INVALID_ARGUMENT */
 export function decodeHeader(block: Uint8Array, before: HeaderPrefix): TarEntry {
   const { pax } = before
   const path =
@@ -132,7 +129,7 @@ export function decodeHeader(block: Uint8Array, before: HeaderPrefix): TarEntry 
   return {
     type,
     path: withoutNul(path),
-    linkPath: type === 'symlink' || type === 'hardlink' ? linkPathOf(block, before) : '',
+    linkPath: type === 'symlink' || type === 'hardlink' ? decodeLinkPath(block, before) : '',
     sizeBytes: type === 'file' ? (decimal(pax, 'size') ?? rawSize(block)) : 0,
     mode: number(block, FIELDS.mode, 'mode') & MODE_MASK,
     uid: identifier(decimal(pax, 'uid') ?? number(block, FIELDS.uid, 'uid')),
@@ -148,11 +145,11 @@ export function decodeHeader(block: Uint8Array, before: HeaderPrefix): TarEntry 
 function entryType(flag: string, path: string): TarEntryType {
   const type = TYPES[flag]
   if (type === undefined) throw badTar(`entry type ${JSON.stringify(flag)} is not supported`)
-  // Before ustar a directory was a file with a slash at the end.
+  // Before ustar, a directory was stored as a file with a trailing slash.
   return type === 'file' && flag !== '7' && path.endsWith('/') ? 'directory' : type
 }
 
-function linkPathOf(block: Uint8Array, before: HeaderPrefix): string {
+function decodeLinkPath(block: Uint8Array, before: HeaderPrefix): string {
   return withoutNul(text(before.pax, 'linkpath') ?? before.longLink ?? cString(block, FIELDS.link))
 }
 
@@ -172,8 +169,9 @@ export function decodePax(body: Uint8Array): PaxRecords {
     const length = /^[0-9]{1,10}$/.test(digits) ? Number(digits) : 0
     const end = offset + length
     const equals = body.indexOf(0x3d, space + 1)
-    const whole = end <= body.length && body[end - 1] === 0x0a && equals > space && equals < end
-    if (length === 0 || !whole) throw badTar('PAX header is malformed')
+    const isComplete =
+      end <= body.length && body[end - 1] === 0x0a && equals > space && equals < end
+    if (length === 0 || !isComplete) throw badTar('PAX header is malformed')
     const keyword = latin1(body.subarray(space + 1, equals))
     const value = body.slice(equals + 1, end - 1)
     if (SPARSE_PARTS.has(keyword)) map.push(latin1(value))
@@ -184,7 +182,7 @@ export function decodePax(body: Uint8Array): PaxRecords {
   return records
 }
 
-/** Bytes up to the first NUL, as a byte string. */
+/** Returns the bytes before the first NUL as a byte string. */
 export function untilNul(bytes: Uint8Array): string {
   const end = bytes.indexOf(0)
   return latin1(end === -1 ? bytes : bytes.subarray(0, end))
@@ -207,25 +205,26 @@ function headerPath(block: Uint8Array): string {
   return prefix === '' ? name : `${prefix}/${name}`
 }
 
-/** Octal digits, or base 256 when the first bit is set (GNU). */
-function number(block: Uint8Array, field: readonly [number, number], what: string): number {
+/** Decodes a numeric field: octal, or GNU's base 256 if the high bit is set. */
+function number(block: Uint8Array, field: readonly [number, number], fieldName: string): number {
   const bytes = block.subarray(field[0], field[1])
   const first = bytes[0] ?? 0
-  if ((first & 0x80) !== 0) return base256(bytes, what)
+  if ((first & 0x80) !== 0) return base256(bytes, fieldName)
   const digits = latin1(bytes)
     .replace(/[\0 ]+$/, '')
     .replace(/^[\0 ]+/, '')
   if (digits === '') return 0
-  if (!/^[0-7]+$/.test(digits)) throw badTar(`${what} field is malformed`)
+  if (!/^[0-7]+$/.test(digits)) throw badTar(`${fieldName} field is malformed`)
   return Number.parseInt(digits, 8)
 }
 
-function base256(bytes: Uint8Array, what: string): number {
+function base256(bytes: Uint8Array, fieldName: string): number {
   const isNegative = ((bytes[0] ?? 0) & 0x40) !== 0
-  if (isNegative && what === 'time') return 0
+  if (isNegative && fieldName === 'time') return 0
   let value = BigInt((bytes[0] ?? 0) & 0x3f)
   for (const byte of bytes.subarray(1)) value = (value << 8n) | BigInt(byte)
-  if (isNegative || value > BigInt(Number.MAX_SAFE_INTEGER)) throw badTar(`${what} is out of range`)
+  if (isNegative || value > BigInt(Number.MAX_SAFE_INTEGER))
+    throw badTar(`${fieldName} is out of range`)
   return Number(value)
 }
 
@@ -268,7 +267,7 @@ function extendedAttributes(pax: PaxRecords): Map<string, Uint8Array> {
 
 const EXTENT_BYTES = 24
 const NUMBER_BYTES = 12
-/** Where extents are in a header and in a block that goes on with them, and how many at most. */
+/** The offset and number of extents in a header and in a continuation block. */
 const HEADER_EXTENTS = { offset: 386, count: 4, more: 482 } as const
 const BLOCK_EXTENTS = { offset: 0, count: 21, more: 504 } as const
 
@@ -288,25 +287,25 @@ function sparseHeader(block: Uint8Array, pax: PaxRecords): SparseHeader | undefi
   return { sizeBytes, extents: pairs(numbers), rest: 'none' }
 }
 
-/** The extents of a block after the header, and whether another one follows. */
+/** Returns the extents of a continuation block, and whether another block follows. */
 export function moreExtents(block: Uint8Array): ReturnType<typeof extentsIn> {
   return extentsIn(block, BLOCK_EXTENTS)
 }
 
 function extentsIn(
   block: Uint8Array,
-  place: { readonly offset: number; readonly count: number; readonly more: number },
+  layout: { readonly offset: number; readonly count: number; readonly more: number },
 ): { readonly extents: readonly Extent[]; readonly hasMore: boolean } {
   const extents: Extent[] = []
-  for (let index = 0; index < place.count; index += 1) {
-    const start = place.offset + index * EXTENT_BYTES
+  for (let index = 0; index < layout.count; index += 1) {
+    const start = layout.offset + index * EXTENT_BYTES
     const middle = start + NUMBER_BYTES
-    // An unused place is empty.
+    // An empty slot ends the list.
     if (block[start] === 0) break
     extents.push({
       offset: number(block, [start, middle], 'offset'),
       sizeBytes: number(block, [middle, middle + NUMBER_BYTES], 'size'),
     })
   }
-  return { extents, hasMore: block[place.more] !== 0 }
+  return { extents, hasMore: block[layout.more] !== 0 }
 }

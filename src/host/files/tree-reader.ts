@@ -18,7 +18,7 @@ const MODE_BITS = 0o7777
 export interface TreeItem {
   readonly entry: TreeEntry
   readonly location: FileLocation
-  /** For a regular file, exactly `entry.sizeBytes` bytes. */
+  /** The content of a regular file: exactly `entry.sizeBytes` bytes. */
   readonly content?: AsyncIterable<Uint8Array>
 }
 

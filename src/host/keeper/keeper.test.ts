@@ -1,4 +1,4 @@
-/** The keeper as a process: what it says without a daemon is what the daemon said before. */
+/** Tests the real keeper process: while the daemon is down, it must answer as the daemon did. */
 import { once } from 'node:events'
 import {
   closeSync,
@@ -38,14 +38,14 @@ import { loadNative } from '../addon.ts'
 import { ipv6Of } from '../../store/ipv6.ts'
 import { taskDraft, writeTo } from '../../store/testing/fixtures.ts'
 import { lockDataDirectory } from '../../daemon/data-directory/data-lock.ts'
-import { Keeper, callKeeper, endKeeper } from './keeper.ts'
-import { CALLER, WEB_ADDRESS, fillForwardingSlots, teachNames } from '../testing/keeper-steps.ts'
+import { Keeper, connectToKeeper, stopKeeper } from './keeper.ts'
+import { CALLER, WEB_ADDRESS, fillForwardingSlots, loadNames } from '../testing/keeper-steps.ts'
 
 const load = loadNative()
-const lack = load.type === 'absent' ? { need: 'addon', reason: load.reason } : undefined
-const withAddon = testUnless(lack).serial
+const missingAddon = load.type === 'absent' ? { need: 'addon', reason: load.reason } : undefined
+const withAddon = testUnless(missingAddon).serial
 
-/** A data directory with a task that lives as long as this test. */
+/** Creates a data directory with a task that runs for as long as the test does. */
 function dataDirectory(t: ExecutionContext): {
   readonly path: string
   readonly endTask: () => void
@@ -56,7 +56,7 @@ function dataDirectory(t: ExecutionContext): {
   writeFileSync(join(task, 'process.json'), JSON.stringify(identifyProcess(process.pid)))
   const endTask = (): void => rmSync(task, { recursive: true, force: true })
   t.teardown(async () => {
-    await endKeeper(path)
+    await stopKeeper(path)
     rmSync(path, { recursive: true })
   })
   return { path, endTask }
@@ -68,7 +68,7 @@ async function open(directory: string): Promise<Keeper> {
   return found.keeper
 }
 
-withAddon('without a daemon names mean what they meant to it', async (t) => {
+withAddon('the keeper resolves names exactly as the daemon did', async (t) => {
   const { path } = dataDirectory(t)
   const host = '127.0.0.53'
   const port = 20_000 + (process.pid % 10_000)
@@ -91,13 +91,13 @@ withAddon('without a daemon names mean what they meant to it', async (t) => {
   await service.listen(host)
   const answers = async (): Promise<unknown[]> => {
     const found: unknown[] = []
-    for (const [from, name, type = 'A'] of QUESTIONS) {
+    for (const [from, name, type = 'A'] of QUERIES) {
       const answer = await ask({ host, port }, from, { name, type })
       found.push([from, name, type, rcode(answer), data(answer), answer.answers?.[0]?.name])
     }
     return found
   }
-  // Told without being asked.
+  // Changes must reach the keeper even if no query follows them.
   writeTo(store, { type: 'remove', table: 'services', id: 'alone' })
   const before = await answers()
   t.like(before[0], ['127.0.0.11', 'web', 'A', 'NOERROR', ['10.96.0.3']])
@@ -109,9 +109,9 @@ withAddon('without a daemon names mean what they meant to it', async (t) => {
 
 const reverse = (address: string): string =>
   `${address.split('.').toReversed().join('.')}.in-addr.arpa`
-const SIX = `3.0.0.0.0.6.a.0.${'0.'.repeat(20)}0.0.d.f.ip6.arpa`
+const IPV6_REVERSE_NAME = `3.0.0.0.0.6.a.0.${'0.'.repeat(20)}0.0.d.f.ip6.arpa`
 
-const QUESTIONS = [
+const QUERIES = [
   [FRONT, 'web'],
   [FRONT, 'SHOP'],
   [FRONT, 'web.front'],
@@ -121,7 +121,7 @@ const QUESTIONS = [
   [FRONT, 'web', 'AAAA'],
   [FRONT, 'web', 'TXT'],
   [FRONT, reverse(FRONT), 'PTR'],
-  [FRONT, SIX, 'PTR'],
+  [FRONT, IPV6_REVERSE_NAME, 'PTR'],
   [FRONT, 'store'],
   [FRONT, 'tasks.nothing'],
   [FRONT, 'nothing.front'],
@@ -133,101 +133,110 @@ const QUESTIONS = [
   ['127.0.0.99', 'web'],
 ] as const
 
-withAddon('the API’s socket stays the same; it ends with daemon and tasks', async (t) => {
-  const { path, endTask } = dataDirectory(t)
-  const socketPath = join(path, 'api.sock')
-  const serve = async (answer: string): Promise<{ close(): Promise<void> }> => {
-    const keeper = await open(path)
-    const server = createServer((_, response) => response.end(answer))
-    await openSocket(server, socketPath, keeper)
-    const close = async (): Promise<void> => {
-      server.close()
-      server.closeAllConnections()
-      await once(server, 'close')
-      await keeper.close()
+withAddon(
+  'the API socket survives a daemon restart, and is removed after the last daemon and task',
+  async (t) => {
+    const { path, endTask } = dataDirectory(t)
+    const socketPath = join(path, 'api.sock')
+    const serve = async (answer: string): Promise<{ close(): Promise<void> }> => {
+      const keeper = await open(path)
+      const server = createServer((_, response) => response.end(answer))
+      await openSocket(server, socketPath, keeper)
+      const close = async (): Promise<void> => {
+        server.close()
+        server.closeAllConnections()
+        await once(server, 'close')
+        await keeper.close()
+      }
+      return { close }
     }
-    return { close }
-  }
-  const first = await serve('first')
-  t.is(await get(socketPath), 'first')
-  const { ino: inode, mode } = statSync(socketPath)
-  t.is(mode & 0o777, 0o660)
-  await first.close()
-  const early = get(socketPath)
-  const second = await serve('second')
-  t.is(await early, 'second', 'who asked meanwhile has waited')
-  t.is(statSync(socketPath).ino, inode)
-  endTask()
-  t.is(await get(socketPath), 'second')
-  await second.close()
-  while (readFileSync('/proc/net/unix', 'utf8').includes(path)) await delay(systemClock, 20)
-  t.false(await isThere(socketPath), 'nothing is left')
-})
+    const first = await serve('first')
+    t.is(await get(socketPath), 'first')
+    const { ino: inode, mode } = statSync(socketPath)
+    t.is(mode & 0o777, 0o660)
+    await first.close()
+    const early = get(socketPath)
+    const second = await serve('second')
+    t.is(await early, 'second', 'a request made while the daemon was down waited for it')
+    t.is(statSync(socketPath).ino, inode)
+    endTask()
+    t.is(await get(socketPath), 'second')
+    await second.close()
+    while (readFileSync('/proc/net/unix', 'utf8').includes(path)) await delay(systemClock, 20)
+    t.false(await exists(socketPath), 'the socket file was removed')
+  },
+)
 
-withAddon('it leaves all to a daemon that does not know it', async (t) => {
+withAddon(
+  'the keeper exits when a daemon locks the directory without connecting to it',
+  async (t) => {
+    const { path } = dataDirectory(t)
+    const socketPath = join(path, 'api.sock')
+    const first = await open(path)
+    await first.listen(`unix ${socketPath}`)
+    await first.close()
+    const connection = await connectToKeeper(path)
+    await (await lockDataDirectory(path)).release()
+    await delay(systemClock, 200)
+    t.true(await exists(socketPath), 'the keeper stays for a daemon that connected first')
+    connection?.destroy()
+    await delay(systemClock, 200)
+    await (await lockDataDirectory(path)).release()
+    while (await exists(socketPath)) await delay(systemClock, 20)
+    t.is(await connectToKeeper(path), undefined)
+  },
+)
+
+withAddon('a daemon without the addon stops the keeper and frees the API socket', async (t) => {
   const { path } = dataDirectory(t)
   const socketPath = join(path, 'api.sock')
   const first = await open(path)
   await first.listen(`unix ${socketPath}`)
   await first.close()
-  const link = await callKeeper(path)
-  await (await lockDataDirectory(path)).release()
-  await delay(systemClock, 200)
-  t.true(await isThere(socketPath), 'this one has called')
-  link?.destroy()
-  await delay(systemClock, 200)
-  await (await lockDataDirectory(path)).release()
-  while (await isThere(socketPath)) await delay(systemClock, 20)
-  t.is(await callKeeper(path), undefined)
+  const noAddon = { type: 'absent', reason: 'no compiler' } as const
+  const found = await Keeper.open({ load: noAddon, log: silentLogger }, path)
+  t.deepEqual(found, noAddon)
+  t.false(await exists(socketPath))
 })
 
-withAddon('a daemon that cannot use it ends it, and has the API’s socket for itself', async (t) => {
-  const { path } = dataDirectory(t)
-  const socketPath = join(path, 'api.sock')
-  const first = await open(path)
-  await first.listen(`unix ${socketPath}`)
-  await first.close()
-  const lacking = { type: 'absent', reason: 'no compiler' } as const
-  const found = await Keeper.open({ load: lacking, log: silentLogger }, path)
-  t.deepEqual(found, lacking)
-  t.false(await isThere(socketPath))
-})
-
-withAddon('DNS queries that wait for a silent server cannot lock the daemon out', async (t) => {
-  const { path } = dataDirectory(t)
-  const keeper = await open(path)
-  const resolver = await teachNames(t, keeper, '127.0.0.54')
-  await keeper.close()
-  await fillForwardingSlots(resolver)
-  // A plain connection, because `Keeper` would retry until a slot is free.
-  const link = connect(join(path, 'keeper.sock'))
-  t.regex(await text(link.end('version\n')), /^version \d+\n$/)
-  t.deepEqual(data(await ask(resolver, CALLER, { name: 'web' })), [WEB_ADDRESS])
-  const next = await callKeeper(path)
-  t.false(next?.isOutdated, 'the versions in C and TypeScript agree')
-  next?.destroy()
-})
+withAddon(
+  'DNS queries waiting for an unresponsive server cannot lock the daemon out',
+  async (t) => {
+    const { path } = dataDirectory(t)
+    const keeper = await open(path)
+    const resolver = await loadNames(t, keeper, '127.0.0.54')
+    await keeper.close()
+    await fillForwardingSlots(resolver)
+    // A plain connection, because `Keeper` would retry until a slot is free.
+    const connection = connect(join(path, 'keeper.sock'))
+    t.regex(await text(connection.end('version\n')), /^version \d+\n$/)
+    t.deepEqual(data(await ask(resolver, CALLER, { name: 'web' })), [WEB_ADDRESS])
+    const next = await connectToKeeper(path)
+    t.false(next?.isOutdated, 'the versions in C and TypeScript agree')
+    next?.destroy()
+  },
+)
 
 withAddon('text with a line break never reaches the keeper as a command', async (t) => {
   const { path } = dataDirectory(t)
   const keeper = await open(path)
-  const refused = { code: 'INVALID_ARGUMENT' }
-  t.throws(() => keeper.set('c10.0.0.2', '1 front\nend'), refused)
-  await t.throwsAsync(keeper.listen(`unix ${path}/a\nend`), refused)
+  const rejected = { code: 'INVALID_ARGUMENT' }
+  t.throws(() => keeper.set('c10.0.0.2', '1 front\nend'), rejected)
+  await t.throwsAsync(keeper.listen(`unix ${path}/a\nend`), rejected)
   closeSync(await keeper.listen(`unix ${path}/api.sock`))
   await keeper.close()
 })
 
 function get(socketPath: string): Promise<string> {
   return new Promise((resolve, reject) => {
-    const asked = request({ socketPath, path: '/' }, (response) => {
+    const outgoing = request({ socketPath, path: '/' }, (response) => {
       response.setEncoding('utf8').once('data', resolve)
     })
-    asked.once('error', reject)
-    asked.end()
+    outgoing.once('error', reject)
+    outgoing.end()
   })
 }
 
-function isThere(path: string): Promise<boolean> {
+function exists(path: string): Promise<boolean> {
   return Promise.resolve(statSync(path, { throwIfNoEntry: false }) !== undefined)
 }

@@ -1,15 +1,15 @@
 /**
- * The keeper: a small process beside the daemon (`native/keeper/`) that holds the API's socket and
- * the resolver's, and answers on them while the daemon is away. This is the daemon's side: it finds
- * the keeper that is there, or starts one, borrows its sockets, and tells it what it must know.
+ * The daemon's client for the keeper (`native/keeper/`), a small companion process that holds the
+ * API socket and the DNS sockets and serves them while the daemon is down. The client finds a
+ * running keeper or starts one, borrows its sockets and sends it the name table.
  *
- * It belongs to a data directory, outlives daemons and their upgrades, and ends by itself when
- * neither a daemon nor a task is left. Where there is none, the daemon serves as without it.
+ * A keeper belongs to a data directory. It survives daemon restarts and upgrades, and exits when no
+ * daemon and no task is left. The daemon also works without a keeper.
  *
- * A keeper of an older version is replaced once the daemon has borrowed the API's socket and sent
- * all names. Until then the old keeper may be the only process that knows the names, as on a locked
- * manager. The new one inherits the sockets and is sent the names again. The old one is then
- * killed, because an orderly exit would remove the socket's file.
+ * An older keeper is replaced once the daemon has borrowed the API socket and sent all names. Until
+ * then it may be the only process that knows the names, as on a locked manager. The new keeper
+ * inherits the sockets and receives the names again. The old one is then killed, because a clean
+ * exit would remove the socket file.
  */
 import { closeSync } from 'node:fs'
 import { resolve } from 'node:path'
@@ -22,33 +22,34 @@ import { KeeperConnection } from './keeper-connection.ts'
 
 const SOCKET = 'keeper.sock'
 
-/** A keeper, or why there is none. */
+/** A keeper, or the reason why there is none. */
 type FoundKeeper =
   | { readonly type: 'there'; readonly keeper: Keeper }
   | { readonly type: 'absent'; readonly reason: string }
 
-/** What finding a keeper takes. */
 interface KeeperComponents {
   readonly load: NativeLoad
   readonly log: Logger
-  /** From {@link callKeeper}. */
+  /** The result of {@link connectToKeeper}. */
   readonly link?: KeeperConnection | undefined
 }
 
 /**
- * Calls the keeper of a data directory, if there is one. To be done before the directory is locked:
- * a keeper leaves all to who locks it without a word, which is release 0.1.0.
+ * Connects to a data directory's keeper, if it has one. Call this before locking the directory:
+ * when a daemon takes the lock without connecting first, as release 0.1.0 does, the keeper exits.
  */
-export async function callKeeper(dataDirectory: string): Promise<KeeperConnection | undefined> {
+export async function connectToKeeper(
+  dataDirectory: string,
+): Promise<KeeperConnection | undefined> {
   try {
     return await KeeperConnection.connect(resolve(dataDirectory, SOCKET))
   } catch {
-    // `Keeper.open` meets the same and says it.
+    // `Keeper.open` runs into the same error and reports it.
     return undefined
   }
 }
 
-/** The link to a keeper; closed when the daemon ends. */
+/** The daemon's handle to its keeper. It is closed when the daemon stops. */
 export class Keeper {
   readonly #native: Native
   readonly #log: Logger
@@ -57,8 +58,11 @@ export class Keeper {
   readonly #queue = new SerialQueue()
   /** Names of the sockets that were borrowed and not dropped. */
   readonly #sockets = new Set<string>()
-  #link: KeeperConnection
-  /** The last command on each subject, to repeat to a new keeper. Only while one is needed. */
+  #connection: KeeperConnection
+  /**
+   * The latest command for each subject, to replay to a new keeper. Set only while the keeper is
+   * outdated.
+   */
   #commands: Map<string, string> | undefined
 
   private constructor(
@@ -69,42 +73,42 @@ export class Keeper {
     this.#native = parts.native
     this.#log = parts.log
     this.#path = path
-    this.#link = link
+    this.#connection = link
     this.#commands = link.isOutdated ? new Map() : undefined
-    this.#introduce()
+    this.#register()
   }
 
-  /** The keeper of a data directory, started if need be. Never rejects. */
+  /** Connects to a data directory's keeper, starting one if necessary. Never rejects. */
   static async open(
-    { load, log, link: called }: KeeperComponents,
+    { load, log, link: existing }: KeeperComponents,
     dataDirectory: string,
   ): Promise<FoundKeeper> {
     const path = resolve(dataDirectory, SOCKET)
     try {
       if (load.type === 'absent') {
-        // One that a daemon with the addon left holds the API's socket.
-        await endKeeper(dataDirectory)
+        // A keeper left by an earlier daemon that had the addon would still hold the API socket.
+        await stopKeeper(dataDirectory)
         return load
       }
-      const link = called ?? (await KeeperConnection.connect(path)) ?? (await launchKeeper(path))
+      const link = existing ?? (await KeeperConnection.connect(path)) ?? (await launchKeeper(path))
       return { type: 'there', keeper: new Keeper({ native: load.native, log }, path, link) }
     } catch (error) {
       return { type: 'absent', reason: errorText(error) }
     }
   }
 
-  listen(what: string): Promise<number> {
+  listen(socketName: string): Promise<number> {
     return this.#queue.run(async () => {
-      const fd = await this.#link.borrow(this.#native, what)
-      this.#sockets.add(what)
+      const fd = await this.#connection.borrow(this.#native, socketName)
+      this.#sockets.add(socketName)
       this.#replaceSoon()
       return fd
     })
   }
 
-  drop(what: string): void {
-    this.#sockets.delete(what)
-    this.#link.send(`drop ${what}`)
+  drop(socketName: string): void {
+    this.#sockets.delete(socketName)
+    this.#connection.send(`drop ${socketName}`)
   }
 
   renew(): void {
@@ -125,30 +129,30 @@ export class Keeper {
     this.#send('names', `names ${to}`)
   }
 
-  /** Sends an empty table, as a node outside a swarm must. */
+  /** Sends an empty name table, which a node outside a swarm must do. */
   clearNames(): void {
     this.renew()
     this.ready()
   }
 
-  /** The daemon goes; from here on the keeper answers. */
+  /** Disconnects. From then on, the keeper answers in the daemon's place. */
   close(): Promise<void> {
     return this.#queue.run(() => {
       this.#commands = undefined
-      return this.#link.close()
+      return this.#connection.close()
     })
   }
 
-  #introduce(): void {
-    this.#link.send('daemon')
-    // Its sockets are ours as well: what it holds goes on working until this daemon ends.
-    this.#link.onLost(() => {
-      this.#log.warn({}, 'the keeper has ended; the next daemon starts another')
+  #register(): void {
+    this.#connection.send('daemon')
+    // The daemon has its own descriptors for the sockets, so they keep working until it stops.
+    this.#connection.onLost(() => {
+      this.#log.warn({}, 'the keeper exited; a new one will start with the next daemon')
     })
   }
 
   #send(subject: string, command: string): void {
-    this.#link.send(command)
+    this.#connection.send(command)
     this.#commands?.set(subject, command)
   }
 
@@ -158,33 +162,44 @@ export class Keeper {
       .run(() => this.#maybeReplace())
       .catch((error: unknown) => {
         this.#commands = undefined
-        this.#log.warn({ err: error }, 'an older keeper stays; the next daemon tries again')
+        this.#log.warn(
+          { err: error },
+          'failed to replace an outdated keeper; the next daemon will try again',
+        )
       })
   }
 
   async #maybeReplace(): Promise<void> {
     const commands = this.#commands
     const sockets = [...this.#sockets]
-    if (commands?.has('ready') !== true || !sockets.some((what) => what.startsWith('unix '))) return
-    const old = this.#link
+    if (
+      commands?.has('ready') !== true ||
+      !sockets.some((socketName) => socketName.startsWith('unix '))
+    )
+      return
+    const old = this.#connection
     if (old.pid(this.#native) === undefined) {
-      throw new SwarmError('FAILED_PRECONDITION', 'keeper: its process is not visible from here')
+      throw new SwarmError(
+        'FAILED_PRECONDITION',
+        'keeper: its process is not visible in this PID namespace',
+      )
     }
-    this.#link = await this.#launchWith(sockets)
+    this.#connection = await this.#launchWith(sockets)
     this.#commands = undefined
-    this.#introduce()
-    for (const what of sockets) if (!this.#sockets.has(what)) this.drop(what)
-    for (const command of commands.values()) this.#link.send(command)
+    this.#register()
+    for (const socketName of sockets) if (!this.#sockets.has(socketName)) this.drop(socketName)
+    for (const command of commands.values()) this.#connection.send(command)
     const pid = old.pid(this.#native)
     old.destroy()
     if (pid !== undefined) process.kill(pid, 'SIGKILL')
-    this.#log.info({ pid }, 'an older keeper was replaced')
+    this.#log.info({ pid }, 'replaced an outdated keeper')
   }
 
   async #launchWith(sockets: readonly string[]): Promise<KeeperConnection> {
     const borrowed = new Map<string, number>()
     try {
-      for (const what of sockets) borrowed.set(what, await this.#link.borrow(this.#native, what))
+      for (const socketName of sockets)
+        borrowed.set(socketName, await this.#connection.borrow(this.#native, socketName))
       return await launchKeeper(this.#path, borrowed)
     } finally {
       for (const fd of borrowed.values()) closeSync(fd)
@@ -192,18 +207,18 @@ export class Keeper {
   }
 }
 
-/** For `skein info`. */
-export function keeperText(found: FoundKeeper): {
+/** Describes the keeper's state for `skein info`. */
+export function describeKeeper(found: FoundKeeper): {
   readonly state: string
   readonly reason?: string
 } {
   if (found.type === 'there') return { state: 'running' }
-  const reason = `${found.reason}; while the daemon is away, containers resolve no names`
+  const reason = `${found.reason}; containers cannot resolve names while the daemon is down`
   return { state: 'none', reason }
 }
 
-/** Ends the keeper of a data directory, if there is one. */
-export async function endKeeper(dataDirectory: string): Promise<void> {
+/** Stops a data directory's keeper, if it has one. */
+export async function stopKeeper(dataDirectory: string): Promise<void> {
   const link = await KeeperConnection.connect(resolve(dataDirectory, SOCKET))
   link?.send('end')
   await link?.close()

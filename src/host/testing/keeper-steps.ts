@@ -1,4 +1,4 @@
-/** For tests: gives a keeper names, and keeps it busy with DNS queries. All on loopback. */
+/** Test steps that load names into a keeper and saturate it with DNS queries, all on loopback. */
 import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
 import { closeSync } from 'node:fs'
@@ -10,14 +10,14 @@ import type { Keeper } from '../keeper/keeper.ts'
 export const CALLER = '127.0.0.11'
 export const WEB_ADDRESS = '10.96.0.3'
 
-/** Where the keeper answers DNS queries. */
+/** The address on which the keeper answers DNS queries. */
 interface ResolverAddress {
   readonly host: string
   readonly port: number
 }
 
 /** Sends the name `web`, and gives {@link CALLER} an upstream server that never answers. */
-export async function teachNames(
+export async function loadNames(
   t: ExecutionContext,
   keeper: Keeper,
   host: string,
@@ -34,7 +34,7 @@ export async function teachNames(
   return { host, port }
 }
 
-/** Sends queries for the silent server until the keeper fails one, as it does without a slot. */
+/** Sends queries for the unresponsive server until the keeper runs out of slots and fails one. */
 export async function fillForwardingSlots({ host, port }: ResolverAddress): Promise<void> {
   const socket = createSocket('udp4').bind({ address: CALLER })
   const state = { isFull: false }

@@ -5,7 +5,7 @@
  *
  * Source: the grammar of distribution/reference.
  */
-import { hostOfImage } from '../../formats/image-registry.ts'
+import { registryHost } from '../../formats/image-registry.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { isDigest } from './digest.ts'
@@ -71,7 +71,7 @@ function canonicalName(name: string, whole: string): string {
   if (name.length > MAX_NAME_LENGTH) {
     throw malformed(whole, `: the limit for a name is ${MAX_NAME_LENGTH} characters`)
   }
-  const given = hostOfImage(name)
+  const given = registryHost(name)
   const host = given === undefined || given === `index.${DEFAULT_HOST}` ? DEFAULT_HOST : given
   const path = given === undefined ? name : name.slice(given.length + 1)
   if (!HOST_FORM.test(host)) throw malformed(whole)

@@ -5,7 +5,7 @@
  * (`--insecure-registry`, or a mirror with `http://`). Who reads or changes the traffic could
  * otherwise learn passwords, and say what a tag means.
  */
-import { hostOfImage } from '../../formats/image-registry.ts'
+import { registryHost } from '../../formats/image-registry.ts'
 import type { RegistryCredentials } from '../ports.ts'
 import { parseReference } from '../oci/reference.ts'
 
@@ -81,7 +81,7 @@ export function endpointsForService(
   reference: string,
   options: RegistrySettings,
 ): readonly Endpoint[] {
-  if (hostOfImage(reference) === undefined) return options.mirrors.map(mirrorOf)
+  if (registryHost(reference) === undefined) return options.mirrors.map(mirrorOf)
   return endpointsOf(splitName(parseReference(reference).name).host, options)
 }
 

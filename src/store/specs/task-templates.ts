@@ -6,7 +6,7 @@
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import type { TemplateFunction } from '../../formats/go-template/evaluator.ts'
 import { expandGoTemplate } from '../../formats/go-template/template.ts'
-import { TemplateFault, bytesOf, textOf } from '../../formats/go-template/value.ts'
+import { TemplateError, toByteString, fromByteString } from '../../formats/go-template/value.ts'
 import type { Value } from '../../formats/go-template/value.ts'
 import { withoutPasswords } from './local-volume.ts'
 import type { Labels, MountSpec } from './spec.ts'
@@ -53,7 +53,7 @@ export function templateValues(inputs: {
 
 /** What swarmkit adds to Go's functions: `join SEPARATOR TEXT…`. */
 const FUNCTIONS: ReadonlyMap<string, TemplateFunction> = new Map([
-  ['join', { takes: [1, 1_000], call: (separator, ...texts) => joined(separator, texts) }],
+  ['join', { arity: [1, 1_000], call: (separator, ...texts) => joined(separator, texts) }],
 ])
 
 /** Fills in a string. With `isSecret`, errors do not quote it. @throws INVALID_ARGUMENT */
@@ -64,7 +64,7 @@ export function expandTemplate(
 ): string {
   if (!text.includes('{{')) return text
   const world = { data: dataOf(values), functions: FUNCTIONS, isSecret }
-  return textOf(expandGoTemplate(bytesOf(text), world))
+  return fromByteString(expandGoTemplate(toByteString(text), world))
 }
 
 /** Fills in `NAME=value`. Errors name the variable but not its value. @throws INVALID_ARGUMENT */
@@ -104,7 +104,7 @@ interface ContentWorld {
   readonly isSecret: boolean
   /** The task's, `NAME=value`. */
   readonly environment: readonly string[]
-  /** By its target, as the service's spec names it. @throws TemplateFault */
+  /** By its target, as the service's spec names it. @throws TemplateError */
   readonly secret: (target: string) => Uint8Array
   readonly config: (target: string) => Uint8Array
 }
@@ -117,7 +117,7 @@ export function expandContent(
 ): Uint8Array {
   const variable = (name: string): string => {
     const entry = environment.find((one) => one.startsWith(`${name}=`)) ?? ''
-    return bytesOf(entry.slice(name.length + 1))
+    return toByteString(entry.slice(name.length + 1))
   }
   const functions = new Map([
     ...FUNCTIONS,
@@ -131,7 +131,7 @@ export function expandContent(
 
 function joined(separator: Value, texts: readonly Value[]): string {
   if (isText(separator) && texts.every(isText)) return texts.join(separator)
-  throw new TemplateFault('join takes texts')
+  throw new TemplateError('join takes texts')
 }
 
 function isText(value: Value): value is string {
@@ -140,7 +140,7 @@ function isText(value: Value): value is string {
 
 /** A function of one text. */
 function asked(answer: (name: string) => string): TemplateFunction {
-  return { takes: [1, 1], call: (name) => answer(isText(name) ? textOf(name) : '') }
+  return { arity: [1, 1], call: (name) => answer(isText(name) ? fromByteString(name) : '') }
 }
 
 function latinOf(content: Uint8Array): string {
@@ -149,15 +149,15 @@ function latinOf(content: Uint8Array): string {
 
 function dataOf({ service, node, task }: TemplateValues): Value {
   const labels = Object.entries(service.labels).map(([name, value]): [string, string] => {
-    return [bytesOf(name), bytesOf(value)]
+    return [toByteString(name), toByteString(value)]
   })
   return {
-    Service: { ID: service.id, Name: bytesOf(service.name), Labels: new Map(labels) },
+    Service: { ID: service.id, Name: toByteString(service.name), Labels: new Map(labels) },
     Node: {
       ID: node.id,
-      Hostname: bytesOf(node.hostname),
+      Hostname: toByteString(node.hostname),
       Platform: { Architecture: node.architecture, OS: node.os },
     },
-    Task: { ID: task.id, Name: bytesOf(task.name), Slot: task.slot },
+    Task: { ID: task.id, Name: toByteString(task.name), Slot: task.slot },
   }
 }
