@@ -1,4 +1,4 @@
-/* The functions that JavaScript sees (src/host/addon.ts has their types) and their clean-up. */
+/* The functions exported to JavaScript, and their clean-up. src/host/addon.ts has their types. */
 #include "native.h"
 #include <errno.h>
 #include <linux/netlink.h>
@@ -10,7 +10,7 @@
 
 #define ARGUMENTS_MAX 6
 
-/* Marks the objects made by `open`, so that no other object is taken for a socket. */
+/* Tags the objects that `open` creates, so that no other object is mistaken for a socket. */
 static const napi_type_tag SOCKET_TAG = {0x6b3a1d0c5e7f4421u, 0x9f02c8b7d4a6e813u};
 
 bool read_arguments(napi_env env, napi_callback_info info, size_t count, napi_value *arguments) {
@@ -23,7 +23,7 @@ bool read_arguments(napi_env env, napi_callback_info info, size_t count, napi_va
   return false;
 }
 
-/* The text, to be freed; NULL with `error` 0 for undefined and null. */
+/* Returns a string that the caller frees. For undefined and null, returns NULL with `error` 0. */
 char *read_text(napi_env env, napi_value value, int *error) {
   napi_valuetype type;
   size_t length;
@@ -36,13 +36,15 @@ char *read_text(napi_env env, napi_value value, int *error) {
   *error = text == NULL ? ENOMEM : 0;
   if (text != NULL && napi_get_value_string_utf8(env, value, text, length + 1, &length) != napi_ok)
     *error = EINVAL;
-  if (text != NULL && strlen(text) != length) *error = EINVAL; /* a zero inside */
+  if (text != NULL && strlen(text) != length) *error = EINVAL; /* embedded NUL */
   if (*error == 0) return text;
   free(text);
   return NULL;
 }
 
-/* A copy of a Uint8Array's bytes, to be freed: JavaScript may change its own while the work runs. */
+/*
+ * Returns a copy of a Uint8Array, which JavaScript could modify during a job. The caller frees it.
+ */
 uint8_t *read_bytes(napi_env env, napi_value value, size_t *bytes, int *error) {
   bool is_typed = false;
   napi_typedarray_type type;
@@ -59,7 +61,7 @@ uint8_t *read_bytes(napi_env env, napi_value value, size_t *bytes, int *error) {
   return copy;
 }
 
-/* The socket behind a handle; throws and gives NULL when it is none. */
+/* Returns the socket behind a handle. Throws and returns NULL if the value is not a handle. */
 static struct nl_socket *read_socket(napi_env env, napi_value value, const char *operation) {
   bool is_socket = false;
   void *socket = NULL;
@@ -86,7 +88,7 @@ struct open_job {
   struct job base;
   struct addon *addon;
   char *netns;
-  char *name; /* of a device, or an address; NULL for a netlink socket */
+  char *name; /* a device name or an address; NULL for a netlink socket */
   int (*open_named)(const char *name);
   read_function *read;
   int protocol, receive_bytes, send_bytes;
@@ -142,7 +144,7 @@ static void open_release(napi_env env, struct job *base) {
   free(job);
 }
 
-/* Starts an open job; takes over `template`'s texts. `error` refuses it. */
+/* Starts an open job, which takes ownership of `template`'s strings. Throws if `error` is set. */
 static napi_value start_open_job(napi_env env, const struct open_job *template, int error) {
   struct addon *addon;
   struct open_job *job = malloc(sizeof *job);
@@ -174,7 +176,7 @@ static napi_value js_open(napi_env env, napi_callback_info info) {
   return start_open_job(env, &job, error);
 }
 
-/* Takes where and what to open from the call, and how from `job`. */
+/* Reads the namespace and name from the arguments; `job` supplies the open and read functions. */
 static napi_value open_named(napi_env env, napi_callback_info info, struct open_job job) {
   napi_value arguments[2];
   int netns_error, name_error;
@@ -257,7 +259,7 @@ static napi_value js_exchange(napi_env env, napi_callback_info info) {
   return job_start(env, &job->base);
 }
 
-/* ---- subscribe(handle, group, callback | null): joins a group; a callback starts the delivery ---- */
+/* ---- subscribe(handle, group, callback | null): joins a group; a callback starts delivery ---- */
 
 static napi_value js_subscribe(napi_env env, napi_callback_info info) {
   napi_value arguments[3];
@@ -281,7 +283,7 @@ static napi_value js_subscribe(napi_env env, napi_callback_info info) {
   return undefined_value(env, NULL);
 }
 
-/* ---- receive(handle, callback): starts the delivery of a device's frames ---- */
+/* ---- receive(handle, callback): starts delivering a device's frames ---- */
 
 static napi_value js_receive(napi_env env, napi_callback_info info) {
   napi_value arguments[2];
@@ -293,7 +295,7 @@ static napi_value js_receive(napi_env env, napi_callback_info info) {
   return error == 0 ? undefined_value(env, NULL) : throw_errno(env, error, "receive");
 }
 
-/* ---- setPaused(handle, paused): stops or resumes the delivery; does nothing after close ---- */
+/* ---- setPaused(handle, paused): stops or resumes delivery; does nothing after close ---- */
 
 static napi_value js_set_paused(napi_env env, napi_callback_info info) {
   napi_value arguments[2];
@@ -306,7 +308,7 @@ static napi_value js_set_paused(napi_env env, napi_callback_info info) {
   return undefined_value(env, NULL);
 }
 
-/* ---- send(handle, bytes): gives the kernel a frame or an echo request; 0, or why it was not taken ---- */
+/* ---- send(handle, bytes): writes a frame or an echo request; returns 0 or an errno ---- */
 
 static napi_value js_send(napi_env env, napi_callback_info info) {
   napi_value arguments[2], result;
@@ -326,7 +328,7 @@ static napi_value js_send(napi_env env, napi_callback_info info) {
   return napi_create_int32(env, error, &result) == napi_ok ? result : NULL;
 }
 
-/* ---- close(handle): ends a running exchange with ECANCELED and the deliveries; again does nothing ---- */
+/* ---- close(handle): stops delivery and cancels a running exchange (ECANCELED); idempotent ---- */
 
 static napi_value js_close(napi_env env, napi_callback_info info) {
   napi_value arguments[1];
@@ -377,7 +379,7 @@ static void file_release(napi_env env, struct job *base) {
   free(job);
 }
 
-/* Starts a file job; takes over `template`'s texts and bytes. `error` refuses it. */
+/* Starts a file job, which takes ownership of `template`'s buffers. Throws if `error` is set. */
 static napi_value start_file_job(napi_env env, const struct file_job *template, int error) {
   struct file_job *job = malloc(sizeof *job);
   if (job == NULL || error != 0 || template->path == NULL) {
@@ -460,7 +462,7 @@ static napi_value js_borrow(napi_env env, napi_callback_info info) {
 
 /* ---- the module ---- */
 
-/* The environment ends: no socket may wait or read any longer. Memory goes with the last reference. */
+/* Shuts every socket when the environment is torn down. The last reference frees the memory. */
 static void shut_all(void *data) {
   struct addon *addon = data;
   for (struct nl_socket *socket = addon->sockets; socket != NULL; socket = socket->next)

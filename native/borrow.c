@@ -1,4 +1,4 @@
-/* A socket of another process of ours, asked for by a line of text (native/keeper/link.c answers). */
+/* Borrows a socket from the keeper by sending it a request line (see native/keeper/link.c). */
 #define _GNU_SOURCE
 #include "native.h"
 #include <errno.h>
@@ -8,10 +8,10 @@
 #include <sys/un.h>
 #include <unistd.h>
 
-/* Its keeper does nothing that takes long. */
-#define ANSWER_TIMEOUT_S 5
+/* The keeper never does anything slow. */
+#define REPLY_TIMEOUT_S 5
 
-static int read_answer(int fd) {
+static int read_reply(int fd) {
   char text[32] = "", space[CMSG_SPACE(sizeof(int))];
   struct iovec part = {.iov_base = text, .iov_len = sizeof text - 1};
   struct msghdr message = {
@@ -30,10 +30,10 @@ static int read_answer(int fd) {
   return error > 0 ? -error : -EPROTO;
 }
 
-/* The descriptor, or a negative errno. `request` is one line with its end. */
+/* Returns the descriptor, or a negative errno. `request` is one line, including the newline. */
 int borrow(const char *path, const uint8_t *request, size_t bytes) {
   struct sockaddr_un address = {.sun_family = AF_UNIX};
-  struct timeval timeout = {.tv_sec = ANSWER_TIMEOUT_S};
+  struct timeval timeout = {.tv_sec = REPLY_TIMEOUT_S};
   if (strlen(path) >= sizeof address.sun_path) return -ENAMETOOLONG;
   strcpy(address.sun_path, path);
   int fd = socket(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0);
@@ -43,7 +43,7 @@ int borrow(const char *path, const uint8_t *request, size_t bytes) {
   if (connect(fd, (struct sockaddr *)&address, sizeof address) < 0 ||
       send(fd, request, bytes, MSG_NOSIGNAL) < 0)
     result = -errno;
-  else result = read_answer(fd);
+  else result = read_reply(fd);
   close(fd);
   return result;
 }

@@ -1,10 +1,10 @@
 /*
- * One exchange: send a request of one or many messages, collect the answers until the last one is
- * acknowledged. The kernel executes the whole request inside sendmsg, so the answers are queued when it
- * returns; only dumps go on while they are read.
+ * A netlink exchange: sends a request of one or more messages and collects the replies until the
+ * last message is acknowledged. The kernel executes the whole request inside sendmsg, so the
+ * replies are already queued when it returns. Only dumps continue while they are being read.
  *
- * ENOBUFS means that answers were lost, not that work was undone: everything was executed. It is reported
- * as such, and the caller must read the kernel's state before it writes again.
+ * ENOBUFS means that replies were lost, but the request was still executed in full. The error is
+ * passed on, and the caller must read the kernel's state before it writes again.
  */
 #include "native.h"
 #include <errno.h>
@@ -22,24 +22,24 @@ static int64_t monotonic_ms(void) {
   return (int64_t)now.tv_sec * 1000 + now.tv_nsec / 1000000;
 }
 
-/* Receives one datagram of the kernel into the scratch buffer. Its size, or a negative errno. */
+/* Receives one datagram into the scratch buffer. Returns its size, or a negative errno. */
 static ssize_t receive(struct nl_socket *socket) {
   for (;;) {
     struct sockaddr_nl from;
     memset(&from, 0, sizeof from);
-    struct iovec room = {.iov_base = socket->scratch, .iov_len = DATAGRAM_BYTES_MAX};
+    struct iovec buffer = {.iov_base = socket->scratch, .iov_len = DATAGRAM_BYTES_MAX};
     struct msghdr header = {
-        .msg_name = &from, .msg_namelen = sizeof from, .msg_iov = &room, .msg_iovlen = 1};
+        .msg_name = &from, .msg_namelen = sizeof from, .msg_iov = &buffer, .msg_iovlen = 1};
     ssize_t got = recvmsg(socket->fd, &header, MSG_DONTWAIT);
     if (got < 0 && errno == EINTR) continue;
     if (got < 0) return -errno;
-    if (header.msg_namelen != sizeof from || from.nl_pid != 0) continue; /* only the kernel answers */
+    if (header.msg_namelen != sizeof from || from.nl_pid != 0) continue; /* not from the kernel */
     if (header.msg_flags & MSG_TRUNC) return -EMSGSIZE;
     return got;
   }
 }
 
-/* Throws away what an exchange that timed out left behind, latched overruns included. */
+/* Discards anything left by an exchange that timed out, including a pending overrun error. */
 static int drain(struct nl_socket *socket) {
   for (;;) {
     ssize_t got = receive(socket);
@@ -69,7 +69,7 @@ static bool is_last(const struct exchange *exchange, const struct nlmsghdr *head
   return is_error && exchange->head_sequence != 0 && header->nlmsg_seq == exchange->head_sequence;
 }
 
-/* Checks the framing of a datagram in the scratch buffer and looks for the end. */
+/* Checks the framing of the datagram in the scratch buffer and looks for the final reply. */
 static int inspect(struct exchange *exchange, size_t bytes) {
   size_t offset = 0;
   while (offset + sizeof(struct nlmsghdr) <= bytes) {
@@ -98,7 +98,7 @@ static int append(struct exchange *exchange, size_t bytes) {
   return 0;
 }
 
-/* Reads everything that is queued now. */
+/* Reads all queued datagrams. */
 static int collect_queued(struct exchange *exchange) {
   for (;;) {
     ssize_t got = receive(exchange->socket);
@@ -114,7 +114,7 @@ static int collect_queued(struct exchange *exchange) {
   }
 }
 
-/* Waits for the next datagram: 0, or ECANCELED, ETIMEDOUT. */
+/* Waits for the next datagram. Returns 0, -ECANCELED or -ETIMEDOUT. */
 static int wait_readable(const struct exchange *exchange, int64_t deadline) {
   for (;;) {
     int64_t left = deadline - monotonic_ms();
@@ -136,7 +136,7 @@ int exchange_run(struct exchange *exchange) {
   if (result == 0) result = send_request(exchange);
   while (result == 0) {
     result = collect_queued(exchange);
-    /* The kernel has executed all and queued what there was room for: waiting brings nothing more. */
+    /* After an overrun the missing replies will never arrive, so there is no point in waiting. */
     if (result == 0 && exchange->overrun) return -ENOBUFS;
     if (result == 0 && exchange->ended) return 0;
     if (result == 0) result = wait_readable(exchange, deadline);

@@ -1,11 +1,15 @@
-/* Work off the JavaScript thread that settles a promise, and errors that carry an errno. */
+/*
+ * Jobs, which run off the JavaScript thread and settle a promise, and errors that carry an errno.
+ */
 #include "native.h"
 #include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
-/* An Error with `errno` (positive) and `operation`; TypeScript gives it its name and code. */
+/*
+ * Creates an Error with a positive `errno` and an `operation`. TypeScript adds the name and code.
+ */
 napi_value make_error(napi_env env, int error, const char *operation) {
   char text[160], reason[100];
   napi_value message, result, number, subject;
@@ -33,7 +37,7 @@ static void execute(napi_env env, void *data) {
   job->result = job->run(job);
 }
 
-/* When the environment ends, JavaScript cannot run and settling fails: only the clean-up matters then. */
+/* During teardown JavaScript cannot run and settling fails, so only the clean-up matters. */
 static void complete(napi_env env, napi_status status, void *data) {
   struct job *job = data;
   int result = status == napi_ok ? job->result : -ECANCELED;
@@ -52,7 +56,7 @@ static void complete(napi_env env, napi_status status, void *data) {
   job->release(env, job);
 }
 
-/* Queues the job and gives its promise; on failure throws and releases it. */
+/* Queues the job and returns its promise. On failure, throws and releases the job. */
 napi_value job_start(napi_env env, struct job *job) {
   napi_value promise, name;
   if (napi_create_string_utf8(env, job->name, NAPI_AUTO_LENGTH, &name) == napi_ok &&

@@ -1,9 +1,11 @@
 /*
- * Events of multicast groups, and frames of devices: one thread a socket reads what the kernel sends and hands it to
- * JavaScript in order, several datagrams at a time. When JavaScript is slow the thread waits, the kernel's buffer fills,
- * and the kernel says so: the callback gets (empty, ENOBUFS), and what it knew must be read again.
+ * Delivers multicast events and device frames. One thread per socket reads from the kernel and
+ * passes the data to JavaScript in order, several datagrams at a time. If JavaScript is slow, the
+ * thread blocks and the kernel's buffer overflows. The callback then receives (empty, ENOBUFS) and
+ * must read the kernel's state again.
  *
- * The thread-safe function has two owners, the JavaScript thread and the reader; each gives it back once.
+ * The thread-safe function has two owners, the JavaScript thread and the reader. Each releases it
+ * once.
  */
 #include "native.h"
 #include <errno.h>
@@ -15,9 +17,9 @@
 #include <sys/socket.h>
 #include <sys/uio.h>
 
-/* Chunks waiting for JavaScript; more wait in the kernel's buffer. */
+/* Maximum number of chunks queued for JavaScript. Further data waits in the kernel's buffer. */
 #define QUEUED_CHUNKS_MAX 64
-/* A chunk is handed over when it has this many bytes or nothing more is queued. */
+/* A chunk is delivered when it reaches this size or the kernel has nothing more queued. */
 #define CHUNK_BYTES (64u << 10)
 
 struct monitor {
@@ -35,7 +37,7 @@ struct chunk {
   uint8_t data[];
 };
 
-/* One call of the JavaScript callback: (bytes, errno). `env` is NULL when the environment ends. */
+/* Calls the JavaScript callback with (bytes, errno). `env` is NULL during teardown. */
 static void deliver(napi_env env, napi_value callback, void *context, void *data) {
   (void)context;
   struct chunk *chunk = data;
@@ -47,20 +49,20 @@ static void deliver(napi_env env, napi_value callback, void *context, void *data
   free(chunk);
 }
 
-/* A message of the kernel's; those of others do not count. */
+/* Reads one netlink datagram. Returns 0 for one that did not come from the kernel. */
 ssize_t netlink_read(int fd, uint8_t *data) {
   struct sockaddr_nl from;
   memset(&from, 0, sizeof from);
-  struct iovec room = {.iov_base = data, .iov_len = DATAGRAM_BYTES_MAX};
+  struct iovec buffer = {.iov_base = data, .iov_len = DATAGRAM_BYTES_MAX};
   struct msghdr header = {
-      .msg_name = &from, .msg_namelen = sizeof from, .msg_iov = &room, .msg_iovlen = 1};
+      .msg_name = &from, .msg_namelen = sizeof from, .msg_iov = &buffer, .msg_iovlen = 1};
   ssize_t got = recvmsg(fd, &header, MSG_DONTWAIT);
   if (got < 0) return -errno;
   if (header.msg_namelen != sizeof from || from.nl_pid != 0) return 0;
   return header.msg_flags & MSG_TRUNC ? -EMSGSIZE : got;
 }
 
-/* Reads until CHUNK_BYTES are there or nothing is queued. 0, or a negative errno. */
+/* Reads until the chunk has CHUNK_BYTES or nothing is queued. Returns 0 or a negative errno. */
 static int fill(const struct monitor *monitor, struct chunk *chunk) {
   while (chunk->bytes < CHUNK_BYTES) {
     ssize_t got = monitor->read(monitor->fd, chunk->data + chunk->bytes);
@@ -82,7 +84,10 @@ static napi_status hand_over(const struct monitor *monitor, const uint8_t *data,
   return status;
 }
 
-/* ENOBUFS is news, and reading goes on; any other error ends the subscription and is the last news. */
+/*
+ * Reports ENOBUFS and EMSGSIZE and keeps reading. Any other error is reported and ends the
+ * subscription.
+ */
 static napi_status read_and_hand_over(const struct monitor *monitor, struct chunk *chunk, bool *ended) {
   chunk->bytes = 0;
   int result = fill(monitor, chunk);
@@ -109,7 +114,7 @@ static void *monitor_main(void *data) {
     if (fds[0].revents != 0) status = read_and_hand_over(monitor, chunk, &ended);
   }
   free(chunk);
-  /* A call that was answered with "closing" has given the function back already. */
+  /* A call that returned "closing" has already released the function. */
   if (status != napi_closing)
     (void)napi_release_threadsafe_function(monitor->function, napi_tsfn_release);
   return NULL;
@@ -124,7 +129,7 @@ static int start_thread(struct monitor *monitor) {
   return error;
 }
 
-/* Begins to deliver. The subscription does not keep the process alive. 0 or a positive errno. */
+/* Starts delivery, without keeping the process alive. Returns 0 or a positive errno. */
 int monitor_start(napi_env env, struct nl_socket *socket, napi_value callback) {
   struct monitor *monitor = calloc(1, sizeof *monitor);
   if (monitor == NULL) return ENOMEM;
@@ -159,7 +164,10 @@ void monitor_set_paused(struct monitor *monitor, bool paused) {
   else pthread_mutex_unlock(&monitor->gate);
 }
 
-/* The socket's `wake` is readable already. Abort frees a reader that waits for room, so the join ends. */
+/*
+ * The socket's `wake` is already readable. The abort unblocks a reader waiting on a full queue, so
+ * the join completes.
+ */
 void monitor_stop(struct nl_socket *socket) {
   struct monitor *monitor = socket->monitor;
   socket->monitor = NULL;

@@ -1,6 +1,7 @@
 /*
- * What must happen inside another network namespace: a thread is started, enters it, does one thing, ends.
- * No thread that anything else uses ever changes its namespace, so nothing has to be changed back.
+ * Runs operations inside another network namespace. Each one gets a new thread, which enters the
+ * namespace, does its work and exits. Shared threads never change their namespace, so nothing has
+ * to be restored.
  */
 #define _GNU_SOURCE
 #include "native.h"
@@ -12,7 +13,7 @@
 #include <sys/mount.h>
 #include <unistd.h>
 
-/* Room for the calls below and the C library's own needs. */
+/* Enough stack for the calls below and for the C library. */
 #define THREAD_STACK_BYTES (128u << 10)
 
 struct task {
@@ -23,7 +24,7 @@ struct task {
 };
 
 static int enter(const char *netns) {
-  /* O_NONBLOCK: a path that names a pipe by mistake must not hang. */
+  /* O_NONBLOCK keeps this from hanging if the path is a pipe by mistake. */
   int fd = open(netns, O_RDONLY | O_CLOEXEC | O_NONBLOCK);
   if (fd < 0) return -errno;
   int result = setns(fd, CLONE_NEWNET) < 0 ? -errno : 0;
@@ -38,7 +39,7 @@ static void *task_main(void *data) {
   return NULL;
 }
 
-/* Runs in a thread that takes no signals; its result. */
+/* Runs the task in a thread with all signals blocked, and returns its result. */
 static int run_in_thread(struct task *task) {
   pthread_attr_t attributes;
   int error = pthread_attr_init(&attributes);
@@ -56,13 +57,13 @@ static int run_in_thread(struct task *task) {
   return task->result;
 }
 
-/* Runs in a thread of its own, which may change whatever is the thread's. */
+/* Runs a function in a new thread, where it is free to change per-thread state. */
 int run_apart(int (*run)(void *), void *argument) {
   struct task task = {.run = run, .argument = argument};
   return run_in_thread(&task);
 }
 
-/* Runs in the named namespace, or where it is called when `netns` is NULL. */
+/* Runs a function in the given namespace, or on the calling thread if `netns` is NULL. */
 int run_in_netns(const char *netns, int (*run)(void *), void *argument) {
   if (netns == NULL) return run(argument);
   struct task task = {.netns = netns, .run = run, .argument = argument};
@@ -74,7 +75,7 @@ static int make_and_mount(void *data) {
   return mount("/proc/thread-self/ns/net", data, "none", MS_BIND, NULL) < 0 ? -errno : 0;
 }
 
-/* Makes a namespace and keeps it by a mount on a new file, as `ip netns add` does. */
+/* Creates a namespace and keeps it alive with a bind mount on a new file, like `ip netns add`. */
 int netns_create(const char *path) {
   int fd = open(path, O_RDONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0444);
   if (fd < 0) return -errno;
@@ -84,7 +85,7 @@ int netns_create(const char *path) {
   return result;
 }
 
-/* Removes the name; the namespace ends with its last process and socket. */
+/* Removes the file. The namespace is destroyed with its last process and socket. */
 int netns_remove(const char *path) {
   if (umount2(path, MNT_DETACH) < 0 && errno != EINVAL) return -errno; /* EINVAL: nothing mounted */
   return unlink(path) < 0 ? -errno : 0;
@@ -121,7 +122,7 @@ int file_read(const char *netns, const char *path, uint8_t **data, size_t *bytes
   return result;
 }
 
-/* One write call: the kernel takes a sysctl whole or not at all. */
+/* Uses a single write, because the kernel accepts a sysctl value only in one piece. */
 static int write_here(void *argument) {
   struct file *file = argument;
   int fd = open(file->path, O_WRONLY | O_CLOEXEC | O_NONBLOCK);

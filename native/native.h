@@ -1,13 +1,16 @@
 /*
- * Netlink sockets, network namespaces and programs for Node, through the ABI-stable C Node-API and nothing else
- * (no libuv header, few functions of it in quiet.c, no C++): one build loads in every Node from 20 on, on the main thread and in Workers.
+ * Netlink sockets, network namespaces and process spawning for Node. The addon uses only the
+ * ABI-stable C Node-API (no C++ and no libuv header, though quiet.c calls a few libuv functions),
+ * so one build loads in Node 20 and later, on the main thread and in Workers.
  *
- * Rules that all files here keep:
- * - There is no global state. Everything hangs on `struct addon`, one per JavaScript environment.
- * - Namespaces are entered by short-lived threads only (namespace.c); a thread of libuv or of JavaScript
- *   never changes its own. A netlink socket stays in the namespace where it was opened.
- * - `struct nl_socket` is touched by the JavaScript thread alone, except: `fd`, `wake` and `scratch`, which
- *   one running exchange or one monitor thread reads. So counts need no atomics.
+ * Rules for all files in this folder:
+ * - There is no global state. Everything belongs to a `struct addon`, one per JavaScript
+ *   environment.
+ * - Only short-lived threads enter namespaces (namespace.c); libuv and JavaScript threads never do.
+ *   A netlink socket stays in the namespace where it was opened.
+ * - Only the JavaScript thread touches a `struct nl_socket`, except for `fd`, `wake` and `scratch`,
+ *   which one running exchange or one monitor thread uses. Reference counts are therefore not
+ *   atomic.
  * - Functions that run off the JavaScript thread return 0 (or a descriptor) or a negative errno.
  */
 #ifndef SKEIN_NATIVE_H
@@ -21,7 +24,10 @@
 #include <stdint.h>
 #include <sys/types.h>
 
-/* Where glibc moves a function it gives it a new version, which older systems lack: the first one is in all. */
+/*
+ * When glibc moves a function it adds a symbol version that older systems lack, so link to the
+ * first version, which all of them have.
+ */
 #if defined(__GLIBC__) && defined(__x86_64__)
 #define FIRST_VERSION(name) __asm__(".symver " #name ", " #name "@GLIBC_2.2.5")
 #elif defined(__GLIBC__) && defined(__aarch64__)
@@ -34,36 +40,47 @@ FIRST_VERSION(pthread_join);
 FIRST_VERSION(pthread_sigmask);
 FIRST_VERSION(pthread_attr_setstacksize);
 
-/* A request larger than this is refused with EMSGSIZE: what a send buffer of 8 MiB, doubled, can hold. */
+/*
+ * Larger requests fail with EMSGSIZE. This is the capacity of an 8 MiB send buffer, which the
+ * kernel doubles.
+ */
 #define REQUEST_BYTES_MAX (16u << 20)
-/* Replies to one exchange larger than this end it with EOVERFLOW: a million conntrack entries fit. */
+/* An exchange whose replies exceed this fails with EOVERFLOW. A million conntrack entries fit. */
 #define REPLY_BYTES_MAX (512u << 20)
-/* Room for one datagram. The kernel's dumps use at most 32 KiB, single answers less; more is EMSGSIZE. */
+/*
+ * Buffer size for one datagram; a larger one fails with EMSGSIZE. Kernel dumps use at most 32 KiB.
+ */
 #define DATAGRAM_BYTES_MAX (256u << 10)
-/* Largest file that readFile returns: sysctls are one page. */
+/* The largest file that readFile returns. Sysctls are at most one page. */
 #define FILE_BYTES_MAX (64u << 10)
 
 struct nl_socket;
 
-/* What one JavaScript environment owns. Freed when the environment and the last socket have gone. */
+/* The state of one JavaScript environment. Freed after the environment and its last socket. */
 struct addon {
   size_t references;
   struct nl_socket *sockets;
 };
 
-/* Reads one message into DATAGRAM_BYTES_MAX of room: its size, 0 for one that does not count, or a negative errno. */
-typedef ssize_t read_function(int fd, uint8_t *room);
+/*
+ * Reads one message into a buffer of DATAGRAM_BYTES_MAX. Returns its size, 0 if it should be
+ * ignored, or a negative errno.
+ */
+typedef ssize_t read_function(int fd, uint8_t *buffer);
 
-/* A netlink socket, or what `tap_open`, `ping_open` or `attach_open` opened: what is said of one holds for the others. */
+/*
+ * A netlink socket, or a descriptor from `tap_open`, `ping_open` or `attach_open`. All are handled
+ * alike.
+ */
 struct nl_socket {
   struct addon *addon;
   read_function *read;
   struct nl_socket *next, *previous;
   size_t references; /* the JavaScript handle, and a running exchange */
   int fd;            /* the netlink socket or the device; -1 when closed */
-  int wake;          /* eventfd; readable = stop waiting, the socket is being closed */
+  int wake;          /* eventfd; becomes readable when the socket is being closed */
   bool closing;
-  bool busy; /* an exchange runs */
+  bool busy; /* an exchange is running */
   struct monitor *monitor;
   uint8_t *scratch; /* DATAGRAM_BYTES_MAX, allocated at the first exchange */
 };
@@ -98,7 +115,7 @@ struct exchange {
   uint8_t *request;
   size_t request_bytes;
   uint32_t last_sequence; /* its ACK, ERROR or DONE ends the exchange */
-  uint32_t head_sequence; /* an ERROR of this one ends it too; 0 = none (nfnetlink batches) */
+  uint32_t head_sequence; /* its ERROR also ends it; 0 for none (nfnetlink batches) */
   int timeout_ms;
   uint8_t *reply;
   size_t reply_bytes, reply_capacity;
@@ -122,13 +139,13 @@ int file_write(const char *netns, const char *path, const uint8_t *data, size_t 
 /* borrow.c */
 int borrow(const char *path, const uint8_t *request, size_t bytes);
 
-/* job.c: work off the JavaScript thread that settles a promise */
+/* job.c: runs work off the JavaScript thread and settles a promise */
 struct job {
   napi_async_work work;
   napi_deferred deferred;
   const char *name;
   int (*run)(struct job *);                       /* any thread; 0 or negative errno */
-  napi_value (*value)(napi_env env, struct job *); /* JavaScript thread, after success; NULL = failed */
+  napi_value (*value)(napi_env env, struct job *); /* JavaScript thread, after success; NULL on failure */
   void (*release)(napi_env env, struct job *);    /* JavaScript thread, always; frees the job */
   int result;
 };
@@ -136,7 +153,7 @@ napi_value job_start(napi_env env, struct job *job);
 napi_value throw_errno(napi_env env, int error, const char *operation);
 napi_value make_error(napi_env env, int error, const char *operation);
 
-/* addon.c: arguments of a function; what is given is the caller's to free */
+/* addon.c: reads function arguments; the caller frees the results */
 bool read_arguments(napi_env env, napi_callback_info info, size_t count, napi_value *arguments);
 char *read_text(napi_env env, napi_value value, int *error);
 uint8_t *read_bytes(napi_env env, napi_value value, size_t *bytes, int *error);

@@ -1,6 +1,6 @@
 /*
- * Echo requests (ICMP, RFC 792): the kernel at the other end answers them, also while no daemon runs there. Only
- * answers are read, and of each only who sent it, how long it was, and its numbers.
+ * ICMP echo requests (RFC 792). The remote kernel replies even if no daemon is running there. Only
+ * replies are read, and only their sender, length, identifier and sequence number.
  */
 #include "native.h"
 #include <arpa/inet.h>
@@ -16,11 +16,14 @@
 #endif
 
 #define ADDRESS_BYTES 4
-/* Where an IP header has the sender, and an ICMP message its two numbers. */
+/* Offsets of the source address in an IP header, and of the identifier in an ICMP message. */
 #define SENDER_AT 12
 #define NUMBERS_AT 4
 
-/* Opens a socket that sends from this address of the calling thread's namespace, in packets that are never cut. */
+/*
+ * Opens a socket bound to an address in the calling thread's namespace. Its packets are never
+ * fragmented.
+ */
 int ping_open(const char *address) {
   struct sockaddr_in own;
   memset(&own, 0, sizeof own);
@@ -29,9 +32,9 @@ int ping_open(const char *address) {
   int fd = socket(AF_INET, SOCK_RAW | SOCK_CLOEXEC | SOCK_NONBLOCK, IPPROTO_ICMP);
   if (fd < 0) return -errno;
   struct icmp_filter others = {.data = ~(1u << ICMP_ECHOREPLY)};
-  int whole = IP_PMTUDISC_PROBE;
+  int no_fragments = IP_PMTUDISC_PROBE;
   if (setsockopt(fd, SOL_RAW, ICMP_FILTER, &others, sizeof others) == 0 &&
-      setsockopt(fd, IPPROTO_IP, IP_MTU_DISCOVER, &whole, sizeof whole) == 0 &&
+      setsockopt(fd, IPPROTO_IP, IP_MTU_DISCOVER, &no_fragments, sizeof no_fragments) == 0 &&
       bind(fd, (struct sockaddr *)&own, sizeof own) == 0)
     return fd;
   int error = errno;
@@ -39,7 +42,7 @@ int ping_open(const char *address) {
   return -error;
 }
 
-/* Sends what stands behind the address that it goes to. */
+/* Sends a message. `data` starts with the destination address. */
 ssize_t ping_write(int fd, const uint8_t *data, size_t bytes) {
   struct sockaddr_in to;
   memset(&to, 0, sizeof to);
@@ -49,17 +52,20 @@ ssize_t ping_write(int fd, const uint8_t *data, size_t bytes) {
   return sendto(fd, data + ADDRESS_BYTES, bytes - ADDRESS_BYTES, 0, (struct sockaddr *)&to, sizeof to);
 }
 
-/* Of an answer ten bytes: the sender's address, the packet's length, identifier and sequence number, big-endian. */
-ssize_t ping_read(int fd, uint8_t *room) {
-  ssize_t got = recv(fd, room, DATAGRAM_BYTES_MAX, MSG_DONTWAIT);
+/*
+ * Reduces a reply to ten big-endian bytes: sender address, packet length, identifier and sequence
+ * number.
+ */
+ssize_t ping_read(int fd, uint8_t *buffer) {
+  ssize_t got = recv(fd, buffer, DATAGRAM_BYTES_MAX, MSG_DONTWAIT);
   if (got < 0) return -errno;
-  ssize_t message = got > 0 ? (room[0] & 15) * 4 : 0;
+  ssize_t message = got > 0 ? (buffer[0] & 15) * 4 : 0;
   if (message < SENDER_AT + ADDRESS_BYTES || got < message + NUMBERS_AT + 4) return 0;
-  uint8_t answer[10];
-  memcpy(answer, room + SENDER_AT, ADDRESS_BYTES);
-  answer[4] = (uint8_t)(got >> 8);
-  answer[5] = (uint8_t)got;
-  memcpy(answer + 6, room + message + NUMBERS_AT, 4);
-  memcpy(room, answer, sizeof answer);
-  return sizeof answer;
+  uint8_t reply[10];
+  memcpy(reply, buffer + SENDER_AT, ADDRESS_BYTES);
+  reply[4] = (uint8_t)(got >> 8);
+  reply[5] = (uint8_t)got;
+  memcpy(reply + 6, buffer + message + NUMBERS_AT, 4);
+  memcpy(buffer, reply, sizeof reply);
+  return sizeof reply;
 }

@@ -26,13 +26,13 @@ interface Read {
   readonly content: Buffer
 }
 
-function read(tar: Uint8Array, piece = tar.length, maxEntries = 1000): Read[] {
+function read(tar: Uint8Array, chunkSize = tar.length, maxEntries = 1000): Read[] {
   const reader = new TarReader({ maxEntries })
   const entries: Read[] = []
   let parts: Buffer[] = []
   let current: TarEntry | undefined
-  for (let offset = 0; offset < tar.length; offset += piece) {
-    for (const event of reader.push(tar.subarray(offset, offset + piece))) {
+  for (let offset = 0; offset < tar.length; offset += chunkSize) {
+    for (const event of reader.push(tar.subarray(offset, offset + chunkSize))) {
       if (event.type === 'entry') current = event.entry
       else if (event.type === 'data') parts.push(Buffer.from(event.bytes))
       else if (event.type === 'hole') parts.push(Buffer.alloc(event.sizeBytes))
@@ -46,7 +46,7 @@ function read(tar: Uint8Array, piece = tar.length, maxEntries = 1000): Read[] {
   return entries
 }
 
-function refusal(tar: Uint8Array): string {
+function errorMessage(tar: Uint8Array): string {
   try {
     read(tar)
   } catch (error) {
@@ -57,7 +57,7 @@ function refusal(tar: Uint8Array): string {
 }
 
 for (const format of ['ustar', 'pax', 'gnu', 'v7', 'oldgnu']) {
-  test(`a tar that the system's tar wrote as ${format} is read whole`, async (t) => {
+  test(`reads an archive that the system's tar wrote in the ${format} format`, async (t) => {
     await using directory = await temporaryDirectory()
     const root = `${directory.path}/root`
     const long = format === 'v7' ? 'short' : `${'d'.repeat(60)}/${'e'.repeat(70)}`
@@ -81,17 +81,17 @@ for (const format of ['ustar', 'pax', 'gnu', 'v7', 'oldgnu']) {
   })
 }
 
-test('an archive reads the same however its bytes are cut', (t) => {
+test('the result does not depend on how the input is split into chunks', (t) => {
   const path = fc.stringMatching(/^[a-z]{1,200}$/)
   const member = fc.record({ path, content: fc.uint8Array({ maxLength: 2000 }) })
   const property = fc.property(
     fc.array(member, { minLength: 1, maxLength: 6 }),
     fc.integer({ min: 1, max: 1500 }),
-    (members, piece) => {
-      const entries = read(tarOf(members), piece)
+    (members, chunkSize) => {
+      const entries = read(tarOf(members), chunkSize)
       t.deepEqual(
         entries.map(({ entry, content }) => [entry.path, content.toString('hex')]),
-        members.map((one) => [one.path, Buffer.from(one.content).toString('hex')]),
+        members.map((item) => [item.path, Buffer.from(item.content).toString('hex')]),
       )
     },
   )
@@ -104,26 +104,26 @@ const SPARSE_FORMATS = [
 ]
 
 for (const format of SPARSE_FORMATS) {
-  test(`a file with holes is read whole: tar ${format.join(' ')}`, async (t) => {
+  test(`reads a sparse file written by tar ${format.join(' ')}`, async (t) => {
     await using directory = await temporaryDirectory()
     const [KIB, PIECES] = [1024, 30]
     const file = openSync(`${directory.path}/holes`, 'w')
-    // More pieces than a header and one block after it have room for, and a hole at the end.
+    // Use more extents than fit in a header and one continuation block, and end with a hole.
     for (let index = 1; index <= PIECES; index += 1)
       writeSync(file, `piece ${index}`, index * 64 * KIB)
     ftruncateSync(file, (PIECES + 3) * 64 * KIB)
     closeSync(file)
     writeFileSync(`${directory.path}/plain`, 'after it')
-    const words = ['-C', directory.path, '-S', ...format, '-cf', '-', 'holes', 'plain']
-    const tar = execFileSync('tar', words, { maxBuffer: 64 * KIB * KIB })
+    const args = ['-C', directory.path, '-S', ...format, '-cf', '-', 'holes', 'plain']
+    const tar = execFileSync('tar', args, { maxBuffer: 64 * KIB * KIB })
     t.true(tar.length < 600 * KIB, 'the archive itself is sparse')
-    for (const piece of [tar.length, 511]) {
-      const [holes, plain] = read(tar, piece)
+    for (const chunkSize of [tar.length, 511]) {
+      const [holes, plain] = read(tar, chunkSize)
       t.is(holes?.entry.path, 'holes')
       t.true(holes?.content.equals(readFileSync(`${directory.path}/holes`)))
       t.is(plain?.content.toString(), 'after it')
     }
-    t.regex(refusal(tar.subarray(0, 1600)), /cut short|sparse/)
+    t.regex(errorMessage(tar.subarray(0, 1600)), /truncated|sparse/)
   })
 }
 
@@ -139,39 +139,42 @@ test('binary attribute values, long names and names that are not UTF-8 survive',
   t.is(read(Buffer.concat([header, tarEnd()]))[0]?.entry.path, 'a\u00ffb')
 })
 
-test('numbers in base 256 are read, and refused when negative or too large', (t) => {
+test('base-256 numbers are read, and rejected if negative or too large', (t) => {
   t.is(read(withUid([0x80, 0, 0, 0, 0x7f, 0xff, 0xff, 0xff]))[0]?.entry.uid, 0x7fff_ffff)
-  t.regex(refusal(withUid([0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff])), /out of range/)
-  t.regex(refusal(withUid([0x80, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff])), /out of range/)
+  t.regex(errorMessage(withUid([0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff])), /out of range/)
+  t.regex(errorMessage(withUid([0x80, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff])), /out of range/)
 })
 
-test('malformed archives are refused with a reason', (t) => {
+test('malformed archives are rejected with a reason', (t) => {
   const good = tarOf([{ path: 'file', content: 'content' }])
   const damaged = Buffer.from(good)
   damaged[0] = 0x41
-  t.regex(refusal(damaged), /checksum/)
-  t.regex(refusal(good.subarray(0, 700)), /cut short/)
-  t.regex(refusal(good.subarray(0, 100)), /cut short/)
-  t.regex(refusal(Buffer.from('hello '.repeat(200))), /not a tar archive/)
-  t.regex(refusal(new Uint8Array()), /not a tar/)
-  t.regex(refusal(rawMember('x', '9999999999 path=a\n')), /PAX/)
-  t.regex(refusal(rawMember('x', '11 path=a\nxx')), /PAX/)
-  t.regex(refusal(rawMember('x', '10 path=a\0')), /PAX/)
-  t.regex(refusal(rawMember('x', '13 path=a\0bc\n')), /NUL/)
-  t.regex(refusal(rawMember('x', '12 size=-44\n')), /size/)
-  t.regex(refusal(rawMember('V', '')), /not supported/)
-  t.regex(refusal(Buffer.concat(Array.from({ length: 9 }, () => metadata('L', 'a')))), /too many/)
+  t.regex(errorMessage(damaged), /checksum/)
+  t.regex(errorMessage(good.subarray(0, 700)), /truncated/)
+  t.regex(errorMessage(good.subarray(0, 100)), /truncated/)
+  t.regex(errorMessage(Buffer.from('hello '.repeat(200))), /not a tar archive/)
+  t.regex(errorMessage(new Uint8Array()), /not a tar/)
+  t.regex(errorMessage(rawMember('x', '9999999999 path=a\n')), /PAX/)
+  t.regex(errorMessage(rawMember('x', '11 path=a\nxx')), /PAX/)
+  t.regex(errorMessage(rawMember('x', '10 path=a\0')), /PAX/)
+  t.regex(errorMessage(rawMember('x', '13 path=a\0bc\n')), /NUL/)
+  t.regex(errorMessage(rawMember('x', '12 size=-44\n')), /size/)
+  t.regex(errorMessage(rawMember('V', '')), /not supported/)
+  t.regex(
+    errorMessage(Buffer.concat(Array.from({ length: 9 }, () => metadata('L', 'a')))),
+    /too many/,
+  )
 })
 
-test('a metadata header that claims more than a mebibyte is refused before it is read', (t) => {
+test('a metadata header that claims more than 1 MiB is rejected before it is read', (t) => {
   const header = Buffer.from(tarHeader({ path: 'h', sizeBytes: (1 << 20) + 1 }))
   header.write('x', 156)
   writeChecksum(header)
   const reader = new TarReader({ maxEntries: 1 })
-  t.throws(() => [...reader.push(header)], { message: /bad size/ })
+  t.throws(() => [...reader.push(header)], { message: /invalid size/ })
 })
 
-test('holes count as content, so that a small archive cannot ask for a whole disk', (t) => {
+test('holes count as content, so a small archive cannot fill a disk', (t) => {
   const size = '36 GNU.sparse.size=9007199254740991\n'
   t.throws(() => read(rawMember('x', size)), { code: 'RESOURCE_EXHAUSTED' })
 })
@@ -193,7 +196,7 @@ function withUid(bytes: readonly number[]): Buffer {
   return Buffer.concat([header, tarEnd()])
 }
 
-/** A metadata member of type `flag` followed by an ordinary file. */
+/** Builds a metadata member of type `flag`, followed by an ordinary file. */
 function rawMember(flag: string, body: string): Buffer {
   return Buffer.concat([metadata(flag, body), tarHeader({ path: 'after' }), tarEnd()])
 }

@@ -1,10 +1,11 @@
 /**
  * A streaming tar reader: ustar, PAX (binary-safe), GNU long names, base-256 numbers.
  *
- * Bytes are pushed in as they come, events are pulled out; no I/O, no promise inside, so the same
- * reader serves the daemon (asynchronous) and the unpacking child. Memory is bounded: one block,
- * and one metadata body of at most `MAX_METADATA_BYTES`. Why own code: tar-stream decodes PAX
- * values as UTF-8 and so destroys capabilities; node-tar knows no xattrs.
+ * The caller pushes bytes in and pulls events out. The reader does no I/O and uses no promises, so
+ * it serves both the asynchronous daemon and the unpacking child process. Memory is bounded to one
+ * block plus one metadata body of at most `MAX_METADATA_BYTES`. Existing libraries do not fit:
+ * tar-stream decodes PAX values as UTF-8, which corrupts capabilities, and node-tar does not
+ * support extended attributes.
  *
  * ```
  *  header ──x,L,K,g──► metadata ──► padding ──► header
@@ -29,27 +30,27 @@ import {
 import type { PaxRecords, TarEntry } from './tar-header.ts'
 import { badTar } from './tar-error.ts'
 import { SparseContent, SparseMapText, addExtents } from './tar-sparse.ts'
-import type { Extent, SparseHeader, Stretch } from './tar-sparse.ts'
+import type { Extent, SparseHeader, FileSegment } from './tar-sparse.ts'
 
 /**
- * What the reader reports; of files with holes also where these are. `data` is a view into the
- * pushed chunk: use it before pulling on.
+ * An event from the reader, including the holes of sparse files. `data` is a view into the pushed
+ * chunk, so use it before pulling the next event.
  */
 type TarEvent =
   | { readonly type: 'entry'; readonly entry: TarEntry }
-  | Stretch
+  | FileSegment
   | { readonly type: 'entryEnd' }
 
-/** Bounds on an archive; exceeding one is INVALID_ARGUMENT. */
+/** Limits on an archive. Exceeding one throws INVALID_ARGUMENT. */
 export interface TarLimits {
   readonly maxEntries: number
 }
 
-/** Bytes of one PAX header or GNU long name. */
+/** Maximum size of one PAX header or GNU long name. */
 const MAX_METADATA_BYTES = 1 << 20
-/** Bytes of all files with their holes, which take no room in the archive. */
+/** Maximum total size of all files, including holes, which use no space in the archive. */
 const MAX_CONTENT_BYTES = 64 * 2 ** 30
-/** Metadata headers in a row before one entry; more is an attack. */
+/** Maximum number of metadata headers before one entry. Only a hostile archive has more. */
 const MAX_METADATA_HEADERS = 8
 const NO_RECORDS: PaxRecords = new Map()
 
@@ -70,17 +71,17 @@ type State =
 export class TarReader {
   readonly #limits: TarLimits
   readonly #block = new Uint8Array(BLOCK_BYTES)
-  /** Bytes of `#block` that are filled. */
+  /** Number of bytes in `#block` so far. */
   #blockFilled = 0
   #state: State = { name: 'header' }
   #entries = 0
   #contentBytes = 0
-  /** What precedes the next entry. */
+  /** Metadata collected for the next entry. */
   #pax = NO_RECORDS
   #longPath: string | undefined
   #longLink: string | undefined
   #metadataHeaders = 0
-  /** Of a sparse file whose map is being read. */
+  /** The state of the sparse map that is being read. */
   #extents: Extent[] = []
   #mapText = new SparseMapText()
   #mapBytes = 0
@@ -90,8 +91,8 @@ export class TarReader {
   }
 
   /**
-   * Takes the next bytes.
-   * @yields what they contain
+   * Consumes the next bytes.
+   * @yields the events that they contain
    * @throws INVALID_ARGUMENT, RESOURCE_EXHAUSTED
    */
   *push(chunk: Uint8Array): Generator<TarEvent, void> {
@@ -136,14 +137,14 @@ export class TarReader {
 
   /**
    * Marks the end of the input. Without `needsEndMarker`, it may end after any entry.
-   * @throws INVALID_ARGUMENT when the archive is cut short
+   * @throws INVALID_ARGUMENT if the archive is truncated
    */
   finish({ needsEndMarker = false } = {}): void {
-    const isWhole = this.#state.name === 'header' && this.#blockFilled === 0
+    const isAtEntryBoundary = this.#state.name === 'header' && this.#blockFilled === 0
     if (this.#state.name === 'ended') return
-    if (!isWhole || this.#metadataHeaders > 0) throw badTar('archive is cut short')
+    if (!isAtEntryBoundary || this.#metadataHeaders > 0) throw badTar('archive is truncated')
     if (this.#entries === 0) throw badTar('not a tar archive')
-    if (needsEndMarker) throw badTar('archive is cut short: its end marker is missing')
+    if (needsEndMarker) throw badTar('archive is truncated: its end marker is missing')
   }
 
   #fillBlock(rest: Uint8Array): Uint8Array {
@@ -156,13 +157,13 @@ export class TarReader {
   *#onBlock(): Generator<TarEvent, void> {
     this.#blockFilled = 0
     if (this.#block.every((byte) => byte === 0)) {
-      if (this.#metadataHeaders > 0) throw badTar('archive is cut short')
+      if (this.#metadataHeaders > 0) throw badTar('archive is truncated')
       this.#state = { name: 'ended' }
       return
     }
     if (!hasChecksum(this.#block)) {
-      const isOther = this.#entries + this.#metadataHeaders === 0 && !hasMagic(this.#block)
-      throw badTar(isOther ? 'not a tar archive' : 'header checksum is wrong')
+      const isOtherFormat = this.#entries + this.#metadataHeaders === 0 && !hasMagic(this.#block)
+      throw badTar(isOtherFormat ? 'not a tar archive' : 'header checksum is wrong')
     }
     const flag = typeFlag(this.#block)
     if (flag === 'x' || flag === 'g' || flag === 'L' || flag === 'K') {
@@ -182,8 +183,8 @@ export class TarReader {
   }
 
   /**
-   * The content begins, `before` bytes of which were its map.
-   * @yields what is known of it
+   * Starts an entry's content, of which a sparse map has already used `before` bytes.
+   * @yields the closing events if the content is empty
    */
   *#beginBody(entry: TarEntry, extents = entry.sparse?.extents, before = 0): Generator<TarEvent> {
     const { sparse } = entry
@@ -192,7 +193,7 @@ export class TarReader {
       sparse === undefined
         ? undefined
         : new SparseContent(sparse.sizeBytes, extents ?? [], remaining)
-    const body = { remaining, padding: paddingOf(entry.sizeBytes), sparse: content }
+    const body = { remaining, padding: paddingBytes(entry.sizeBytes), sparse: content }
     if (remaining === 0) yield* this.#endBody(body)
     else this.#state = { name: 'body', ...body }
   }
@@ -206,7 +207,7 @@ export class TarReader {
       return
     }
     this.#mapBytes += BLOCK_BYTES
-    if (this.#mapBytes > entry.sizeBytes) throw badTar('the map of a sparse file is cut short')
+    if (this.#mapBytes > entry.sizeBytes) throw badTar('the map of a sparse file is truncated')
     const extents = this.#mapText.take(this.#block)
     if (extents !== undefined) yield* this.#beginBody(entry, extents, this.#mapBytes)
   }
@@ -218,7 +219,7 @@ export class TarReader {
 
   #beginMetadata(flag: string): void {
     const size = rawSize(this.#block)
-    if (size === 0 || size > MAX_METADATA_BYTES) throw badTar('metadata header has a bad size')
+    if (size === 0 || size > MAX_METADATA_BYTES) throw badTar('metadata header has an invalid size')
     this.#metadataHeaders++
     if (this.#metadataHeaders > MAX_METADATA_HEADERS) throw badTar('too many metadata headers')
     this.#state = { name: 'metadata', flag, body: new Uint8Array(size), filled: 0 }
@@ -230,7 +231,7 @@ export class TarReader {
     state.filled += bytes.length
     if (state.filled === state.body.length) {
       this.#takeMetadata(state.flag, state.body)
-      this.#state = afterBody(paddingOf(state.body.length))
+      this.#state = afterBody(paddingBytes(state.body.length))
     }
     return rest.subarray(bytes.length)
   }
@@ -258,8 +259,8 @@ export class TarReader {
     })
     this.#contentBytes += entry.sparse?.sizeBytes ?? entry.sizeBytes
     if (this.#contentBytes > MAX_CONTENT_BYTES) {
-      const what = `tar: files of more than ${MAX_CONTENT_BYTES} bytes`
-      throw new SwarmError('RESOURCE_EXHAUSTED', what)
+      const message = `tar: the files are larger than ${MAX_CONTENT_BYTES} bytes in total`
+      throw new SwarmError('RESOURCE_EXHAUSTED', message)
     }
     this.#pax = NO_RECORDS
     this.#longPath = undefined
@@ -269,13 +270,13 @@ export class TarReader {
   }
 
   #endEntry(padding: number): TarEvent {
-    assert(padding < BLOCK_BYTES, 'padding is less than a block')
+    assert(padding < BLOCK_BYTES, 'padding must be shorter than a block')
     this.#state = afterBody(padding)
     return { type: 'entryEnd' }
   }
 }
 
-function paddingOf(sizeBytes: number): number {
+function paddingBytes(sizeBytes: number): number {
   return (BLOCK_BYTES - (sizeBytes % BLOCK_BYTES)) % BLOCK_BYTES
 }
 

@@ -1,40 +1,41 @@
 /**
- * Sparse files in archives of GNU tar: the content between holes, and a map of where it goes. The
- * map stands in the header (`S`, with blocks after it), in PAX records (0.0 and 0.1), or at the
- * beginning of the content (1.0). Source: GNU tar manual, "Storing Sparse Files".
+ * Sparse files in GNU tar archives, which store the data between holes and a map of where it
+ * belongs. The map is in the header (type `S`, with continuation blocks), in PAX records (versions
+ * 0.0 and 0.1), or at the start of the content (1.0). Source: GNU tar manual, "Storing Sparse
+ * Files".
  */
 import type { SwarmError } from '../../base/errors.ts'
 import { badTar } from './tar-error.ts'
 
-/** A piece of content. */
+/** A range of a sparse file that contains data. */
 export interface Extent {
   readonly offset: number
   readonly sizeBytes: number
 }
 
-/** What a header says of a sparse file. */
+/** The header fields of a sparse file. */
 export interface SparseHeader {
-  /** Of the file with its holes. */
+  /** The size of the file, including holes. */
   readonly sizeBytes: number
-  /** As far as the header has them. */
+  /** The extents listed in the header itself. */
   readonly extents: readonly Extent[]
-  /** Where the rest of the map is. */
+  /** The location of the rest of the map. */
   readonly rest: 'none' | 'blocks' | 'content'
 }
 
-/** What a stretch of a file is. */
-export type Stretch =
+/** A run of data or a hole. */
+export type FileSegment =
   | { readonly type: 'data'; readonly bytes: Uint8Array }
   | { readonly type: 'hole'; readonly sizeBytes: number }
 
-/** Puts the stored content of one sparse file into its places. */
+/** Expands the stored content of one sparse file into data and holes. */
 export class SparseContent {
   readonly #sizeBytes: number
   readonly #extents: readonly Extent[]
   #next = 0
   #position = 0
 
-  /** @throws INVALID_ARGUMENT for a map that is not of such a file */
+  /** @throws INVALID_ARGUMENT if the map is inconsistent with the sizes */
   constructor(sizeBytes: number, extents: readonly Extent[], storedBytes: number) {
     let end = 0
     let total = 0
@@ -43,20 +44,21 @@ export class SparseContent {
       end = extent.offset + extent.sizeBytes
       total += extent.sizeBytes
     }
-    if (end > sizeBytes || total !== storedBytes) throw badTar('the map of a sparse file is wrong')
+    if (end > sizeBytes || total !== storedBytes)
+      throw badTar('the map of a sparse file does not match its size')
     this.#sizeBytes = sizeBytes
     this.#extents = extents.filter((extent) => extent.sizeBytes > 0)
   }
 
   /**
-   * Takes the next stored bytes.
-   * @yields them with the holes before them
+   * Consumes the next stored bytes.
+   * @yields the data, with the holes that precede it
    */
-  *take(bytes: Uint8Array): Generator<Stretch, void> {
+  *take(bytes: Uint8Array): Generator<FileSegment, void> {
     let rest = bytes
     while (rest.length > 0) {
       const extent = this.#extents[this.#next]
-      // The sizes were compared before.
+      // Cannot happen, because the constructor compared the sizes.
       if (extent === undefined) return
       yield* this.#holeTo(extent.offset)
       const end = extent.offset + extent.sizeBytes
@@ -69,46 +71,46 @@ export class SparseContent {
   }
 
   /**
-   * All stored bytes were taken.
-   * @yields the hole at the end
+   * Call this after the last stored byte.
+   * @yields the trailing hole, if any
    */
-  *end(): Generator<Stretch, void> {
+  *end(): Generator<FileSegment, void> {
     yield* this.#holeTo(this.#sizeBytes)
   }
 
-  *#holeTo(offset: number): Generator<Stretch, void> {
+  *#holeTo(offset: number): Generator<FileSegment, void> {
     const sizeBytes = offset - this.#position
-    // Within a piece of content there is none.
+    // There is no hole in the middle of an extent.
     if (sizeBytes <= 0) return
     this.#position = offset
     yield { type: 'hole', sizeBytes }
   }
 }
 
-/** Most pieces of one file; more is an attack. */
+/** Maximum number of extents in one file. Only a hostile archive has more. */
 const EXTENTS_MAX = 1_000_000
-/** Longest line of a map: a 64-bit number. */
+/** Maximum length of a line in a map: a 64-bit number. */
 const LINE_DIGITS_MAX = 20
 
-/** Adds pieces to those of a file. @throws INVALID_ARGUMENT when there are too many */
+/** Appends extents to a file's list. @throws INVALID_ARGUMENT if there are too many */
 export function addExtents(all: Extent[], more: readonly Extent[]): void {
   all.push(...more)
-  if (all.length > EXTENTS_MAX) throw badTar('a sparse file has too many pieces')
+  if (all.length > EXTENTS_MAX) throw badTar('a sparse file has too many extents')
 }
 
-/** The map at the beginning of the content, which comes in blocks: decimal numbers, one a line. */
+/** Parses a version 1.0 map block by block. It has one decimal number per line. */
 export class SparseMapText {
   #text = ''
   readonly #numbers: number[] = []
 
-  /** Takes a block; returns the map when that was its last. @throws INVALID_ARGUMENT */
+  /** Consumes a block, and returns the map once it is complete. @throws INVALID_ARGUMENT */
   take(block: Uint8Array): readonly Extent[] | undefined {
     const lines = (this.#text + Buffer.from(block).toString('latin1')).split('\n')
     this.#text = lines.pop() ?? ''
     for (const line of lines) {
       this.#numbers.push(decimal(line))
       const [count = 0] = this.#numbers
-      if (count > EXTENTS_MAX) throw badTar('a sparse file has too many pieces')
+      if (count > EXTENTS_MAX) throw badTar('a sparse file has too many extents')
       if (this.#numbers.length === 1 + 2 * count) return pairs(this.#numbers.slice(1))
     }
     if (this.#text.length > LINE_DIGITS_MAX) throw malformed()
@@ -116,9 +118,9 @@ export class SparseMapText {
   }
 }
 
-/** Offsets and sizes in turn, as extents. @throws INVALID_ARGUMENT for an odd number */
+/** Converts alternating offsets and sizes to extents. @throws INVALID_ARGUMENT for an odd count */
 export function pairs(numbers: readonly number[]): readonly Extent[] {
-  if (numbers.length % 2 !== 0) throw badTar('the map of a sparse file is cut short')
+  if (numbers.length % 2 !== 0) throw badTar('the map of a sparse file is truncated')
   return Array.from({ length: numbers.length / 2 }, (_, index) => ({
     offset: numbers[2 * index] ?? 0,
     sizeBytes: numbers[2 * index + 1] ?? 0,

@@ -1,12 +1,12 @@
 /**
- * A small tar writer: ustar headers, a PAX header where a value does not fit (long names, large
- * files, extended attributes). Deterministic: the same entries give the same bytes. Used by
- * exports, by `scripts/make-image.ts` and by tests.
+ * A small tar writer. It writes ustar headers, plus a PAX header for values that do not fit (long
+ * names, large files, extended attributes). The output is deterministic. It is used by exports,
+ * `scripts/make-image.ts` and tests.
  */
 import { BLOCK_BYTES } from './tar-header.ts'
 import type { TarEntryType } from './tar-header.ts'
 
-/** What to write; everything left out is zero or empty. */
+/** An archive member. Omitted fields default to zero or empty, except for the mode and type. */
 export interface TarMember {
   readonly path: string
   readonly type?: TarEntryType
@@ -15,12 +15,12 @@ export interface TarMember {
   readonly gid?: number
   readonly modifiedSeconds?: number
   readonly linkPath?: string
-  /** How `path` and `linkPath` become bytes: `latin1` for byte strings. Default: `utf8`. */
+  /** The encoding of `path` and `linkPath`: `utf8` by default, or `latin1` for byte strings. */
   readonly nameEncoding?: 'utf8' | 'latin1'
   readonly major?: number
   readonly minor?: number
   readonly xattrs?: Readonly<Record<string, Uint8Array>>
-  /** Bytes of content that follow the header. */
+  /** The size of the content that follows the header. */
   readonly sizeBytes?: number
 }
 
@@ -35,12 +35,12 @@ const FLAGS: Readonly<Record<TarEntryType, string>> = {
 }
 
 const NAME_BYTES = 100
-/** Largest number in eleven octal digits. */
+/** The largest number that fits in eleven octal digits. */
 const MAX_OCTAL = 8 ** 11 - 1
 const DEFAULT_FILE_MODE = 0o644
 const DEFAULT_DIRECTORY_MODE = 0o755
 
-/** Header blocks of one member; the caller writes the content and then {@link tarPadding}. */
+/** Builds a member's header blocks. The caller writes the content and then {@link tarPadding}. */
 export function tarHeader(member: TarMember): Uint8Array {
   const records = paxRecords(member)
   const header = headerBlock(member)
@@ -50,23 +50,23 @@ export function tarHeader(member: TarMember): Uint8Array {
   return Buffer.concat([before, body, tarPadding(body.length), header])
 }
 
-/** Zeros that fill the last block of `sizeBytes` of content. */
+/** Returns the zeros that pad `sizeBytes` of content to a whole block. */
 export function tarPadding(sizeBytes: number): Uint8Array {
   return new Uint8Array((BLOCK_BYTES - (sizeBytes % BLOCK_BYTES)) % BLOCK_BYTES)
 }
 
-/** One member whose content is in memory. */
+/** Builds a complete member from content in memory. */
 export function tarMember(member: TarMember, content: Uint8Array = new Uint8Array()): Uint8Array {
   const header = tarHeader({ ...member, sizeBytes: content.length })
   return Buffer.concat([header, content, tarPadding(content.length)])
 }
 
-/** The two zero blocks that end an archive. */
+/** Returns the two zero blocks that end an archive. */
 export function tarEnd(): Uint8Array {
   return new Uint8Array(2 * BLOCK_BYTES)
 }
 
-function namesOf(member: TarMember): { readonly path: Buffer; readonly linkPath: Buffer } {
+function encodeNames(member: TarMember): { readonly path: Buffer; readonly linkPath: Buffer } {
   const { path, linkPath = '', nameEncoding } = member
   return { path: Buffer.from(path, nameEncoding), linkPath: Buffer.from(linkPath, nameEncoding) }
 }
@@ -74,7 +74,7 @@ function namesOf(member: TarMember): { readonly path: Buffer; readonly linkPath:
 function paxRecords(member: TarMember): Uint8Array[] {
   const records: Uint8Array[] = []
   const { sizeBytes = 0, xattrs = {} } = member
-  const { path, linkPath } = namesOf(member)
+  const { path, linkPath } = encodeNames(member)
   if (path.length > NAME_BYTES) records.push(paxRecord('path', path))
   if (linkPath.length > NAME_BYTES) records.push(paxRecord('linkpath', linkPath))
   if (sizeBytes > MAX_OCTAL) records.push(paxRecord('size', Buffer.from(String(sizeBytes))))
@@ -84,7 +84,7 @@ function paxRecords(member: TarMember): Uint8Array[] {
   return records
 }
 
-/** `length keyword=value\n`, where length counts its own digits. */
+/** Builds `length keyword=value\n`, where the length includes its own digits. */
 function paxRecord(keyword: string, value: Uint8Array): Uint8Array {
   const rest = Buffer.concat([Buffer.from(` ${keyword}=`), value, Buffer.from('\n')])
   let length = rest.length + 1
@@ -99,7 +99,7 @@ function headerBlock(member: TarMember, flag = FLAGS[member.type ?? 'file']): Ui
     block.write(digits.padStart(width - 1, '0'), offset, 'latin1')
   }
   const defaultMode = member.type === 'directory' ? DEFAULT_DIRECTORY_MODE : DEFAULT_FILE_MODE
-  const { path, linkPath } = namesOf(member)
+  const { path, linkPath } = encodeNames(member)
   block.set(path.subarray(0, NAME_BYTES), 0)
   octal(member.mode ?? defaultMode, 100, 8)
   octal(member.uid ?? 0, 108, 8)
