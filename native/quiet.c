@@ -1,10 +1,12 @@
 /*
- * Quiet lines: connections on which both ends only show that they live. The messages for that are made beforehand
- * (src/mesh/transport/idle-keepalive.ts), so no JavaScript runs for one: it is written when its time has come, and what arrives is
- * compared with what must. Anything else that happens on the connection is left there, and JavaScript is told.
+ * Keepalives for idle connections, on which both ends only prove that they are alive. The messages
+ * are encrypted in advance (src/mesh/transport/idle-keepalive.ts), so no JavaScript runs for them:
+ * each is written when it is due, and incoming bytes are compared with the expected message. Any
+ * other data is left unread, and JavaScript is notified.
  *
- * It all happens on the event loop of the environment, not on a thread: a process whose loop stands still is silent.
- * libuv's functions are in every program that has Node-API. Of its structures nothing is known here, not even the size.
+ * This runs on the environment's event loop rather than a thread, so a process with a stalled loop
+ * stops sending keepalives. Every program that has Node-API also exports libuv's functions. The
+ * code does not depend on the layout or even the size of libuv's structures.
  */
 #include "native.h"
 #include <errno.h>
@@ -16,9 +18,9 @@
 #include <time.h>
 #include <unistd.h>
 
-/* Bytes of each message: a length, and the proof that nothing was said. */
+/* The size of a keepalive: a length prefix and the authentication tag of an empty message. */
 #define MESSAGE_BYTES 18u
-/* Messages that are read at once, and lines that are looked at before other work has its turn. */
+/* Messages per read, and connections handled per event loop iteration. */
 #define READ_MESSAGES 8u
 #define EVENTS 16
 
@@ -38,13 +40,13 @@ LIBUV void *uv_handle_get_data(const void *handle);
 struct line {
   struct line *next;
   uint32_t id;
-  int fd;            /* our own name for the connection: the other one may be closed, and given to another file */
-  uint8_t *messages; /* `count` to be sent, then as many to come */
+  int fd;            /* a duplicate, because the original descriptor may be closed and its number reused */
+  uint8_t *messages; /* `count` messages to send, followed by `count` messages to expect */
   uint32_t count, sent, received;
-  int64_t beat_ms, after_ms; /* a message goes each `beat_ms`, so long after a whole multiple of them */
-  int64_t silent_ms;         /* after which silence is news */
+  int64_t beat_ms, after_ms; /* send every `beat_ms`, at an offset of `after_ms` into the interval */
+  int64_t silent_ms;         /* report the connection after this much silence */
   int64_t sent_ms, heard_ms, looked_ms;
-  bool ended; /* JavaScript was told and has it to itself */
+  bool ended; /* the connection has been handed back to JavaScript */
 };
 
 struct quiet {
@@ -66,17 +68,18 @@ static int64_t clock_ms(clockid_t clock) {
 static int64_t now_ms(void) { return clock_ms(CLOCK_MONOTONIC); }
 
 /*
- * For how long the present beat of the line has lasted. All beats are counted by the time of day, so that a process wakes
- * up once for all its lines. Where machines have the same time, what a peer says is there soon after we have looked.
+ * Returns how far the connection is into its current interval. Intervals are aligned to the wall
+ * clock, so a process wakes once for all its connections. If the machines' clocks agree, a peer's
+ * keepalive arrives shortly after our own check.
  */
 static int64_t beat_age_ms(const struct line *line) {
   return (clock_ms(CLOCK_REALTIME) + line->beat_ms - line->after_ms) % line->beat_ms;
 }
 
-/* Whether nothing was said for so long before `at` that it is time to speak. */
+/* Whether enough time has passed since the last keepalive to send another at `at`. */
 static bool may_say(const struct line *line, int64_t at) { return at - line->sent_ms >= line->beat_ms / 4; }
 
-/* Leaves the line to JavaScript, as it is. */
+/* Hands the connection back to JavaScript, leaving any unread data in the socket. */
 static void end(struct quiet *quiet, struct line *line) {
   if (line->ended) return;
   line->ended = true;
@@ -88,14 +91,14 @@ static void say(struct quiet *quiet, struct line *line, int64_t now) {
   const uint8_t *message = line->messages + line->sent * MESSAGE_BYTES;
   ssize_t wrote = line->sent == line->count ? 0 : send(line->fd, message, MESSAGE_BYTES, MSG_DONTWAIT | MSG_NOSIGNAL);
   if (wrote == (ssize_t)MESSAGE_BYTES) line->sent++;
-  else if (wrote > 0) (void)shutdown(line->fd, SHUT_RDWR); /* Half a message: nothing can follow it. */
+  else if (wrote > 0) (void)shutdown(line->fd, SHUT_RDWR); /* A partial write corrupts the stream. */
   if (wrote == (ssize_t)MESSAGE_BYTES) line->sent_ms = now;
   else end(quiet, line);
 }
 
 /*
- * Takes expected messages. One alone wakes up nobody, and is found when we speak ourselves: it has come at `since` or
- * later.
+ * Consumes the expected keepalives. A single one does not wake the process, so it is found when we
+ * send our own, and we only know that it arrived at `since` or later.
  */
 static void hear(struct quiet *quiet, struct line *line, int64_t since) {
   uint8_t bytes[READ_MESSAGES * MESSAGE_BYTES];
@@ -116,9 +119,9 @@ static void hear(struct quiet *quiet, struct line *line, int64_t since) {
   }
 }
 
-/* Says and notices what is due on a line; gives the time of the next look. */
+/* Receives, checks for silence and sends if due. Returns the time of the next check. */
 static int64_t look_at(struct quiet *quiet, struct line *line, int64_t now) {
-  /* What came while this process was busy could not be read. */
+  /* Messages that arrived while this process was busy could not be read in time. */
   bool is_late = now - line->looked_ms > 2 * line->beat_ms;
   hear(quiet, line, is_late ? now : line->looked_ms);
   line->looked_ms = now;
@@ -137,7 +140,7 @@ static void look(struct quiet *quiet) {
     int64_t due = line->ended ? INT64_MAX : look_at(quiet, line, now);
     if (due < next) next = due;
   }
-  /* One millisecond more, since times are cut to whole ones. No lines: no timer. */
+  /* Add a millisecond because times are rounded down. Without connections, disarm the timer. */
   int64_t rest = next == INT64_MAX ? 0 : next - now + 1;
   struct itimerspec when = {.it_value = {.tv_sec = rest / 1000, .tv_nsec = rest % 1000 * 1000000}};
   (void)timerfd_settime(quiet->timer, 0, &when, NULL);
@@ -158,7 +161,7 @@ static void on_ready(void *poll, int status, int events) {
   if (is_due) look(quiet);
 }
 
-/* How much must have come before it wakes up anybody. */
+/* Sets how many bytes must arrive before the socket becomes readable. */
 static int set_least_bytes(int fd, int bytes) { return setsockopt(fd, SOL_SOCKET, SO_RCVLOWAT, &bytes, sizeof bytes); }
 
 static void release_line(struct quiet *quiet, struct line *line) {
@@ -169,7 +172,10 @@ static void release_line(struct quiet *quiet, struct line *line) {
   free(line);
 }
 
-/* ---- quietOpen(onEnd): a handle; `onEnd` is given the numbers of lines that are quiet no more ---- */
+/*
+ * ---- quietOpen(onEnd): returns a handle; `onEnd` gets the ID of each connection that is no longer
+ * idle ----
+ */
 
 static void call_on_end(napi_env env, napi_value callback, void *context, void *data) {
   (void)context;
@@ -199,7 +205,7 @@ static void shut(struct quiet *quiet) {
   uv_close(quiet->poll, on_closed);
 }
 
-/* The environment ends, and with it `tell`. */
+/* The environment is being torn down, which also releases `notify`. */
 static void on_cleanup(napi_async_cleanup_hook_handle hook, void *data) {
   (void)hook;
   shut(data);
@@ -247,7 +253,7 @@ napi_value js_quiet_open(napi_env env, napi_callback_info info) {
   return napi_create_external(env, quiet, NULL, NULL, &handle) == napi_ok ? handle : NULL;
 }
 
-/* ---- quietClose(handle): ends what is left; the handle is good for nothing then ---- */
+/* ---- quietClose(handle): releases all connections and invalidates the handle ---- */
 
 napi_value js_quiet_close(napi_env env, napi_callback_info info) {
   napi_value argument, result;
@@ -260,7 +266,10 @@ napi_value js_quiet_close(napi_env env, napi_callback_info info) {
   return napi_get_undefined(env, &result) == napi_ok ? result : NULL;
 }
 
-/* ---- quietBegin(handle, fd, messages, beatMs, afterMs, silentMs): a number; first our messages, then the peer's ---- */
+/*
+ * ---- quietBegin(handle, fd, messages, beatMs, afterMs, silentMs): returns an ID; `messages` holds
+ * ours, then the peer's ----
+ */
 
 napi_value js_quiet_begin(napi_env env, napi_callback_info info) {
   napi_value arguments[6], id;
@@ -301,7 +310,10 @@ napi_value js_quiet_begin(napi_env env, napi_callback_info info) {
   return napi_create_uint32(env, line->id, &id) == napi_ok ? id : NULL;
 }
 
-/* ---- quietEnd(handle, number): [messages sent, messages received, milliseconds since the last one came] ---- */
+/*
+ * ---- quietEnd(handle, id): [messages sent, messages received, milliseconds since the last one
+ * arrived] ----
+ */
 
 napi_value js_quiet_end(napi_env env, napi_callback_info info) {
   napi_value arguments[2], result;

@@ -1,8 +1,10 @@
 /*
- * Another file in the place of one that is mounted in a container: whoever opens the path gets the old one or the
- * new one, each whole. A file renamed on the host would not show there, since a mount keeps its file.
+ * Atomically replaces a file that is mounted in a container: a process that opens the path sees
+ * either the complete old file or the complete new one. Renaming on the host would have no effect,
+ * because a bind mount keeps its original file.
  *
- * The new file is mounted beneath the old one, which is then taken away (Linux 6.5); before, on top of it.
+ * On Linux 6.5 and later, the new file is mounted beneath the old one, which is then unmounted. On
+ * older kernels it is mounted on top.
  */
 #define _GNU_SOURCE
 #include "native.h"
@@ -15,7 +17,7 @@
 #include <sys/syscall.h>
 #include <unistd.h>
 
-/* The same on all processors; older C libraries have no names for them. */
+/* These numbers are the same on all architectures. Older C libraries do not define them. */
 #define NR_OPEN_TREE 428
 #define NR_MOVE_MOUNT 429
 #define NR_MOUNT_SETATTR 442
@@ -34,7 +36,7 @@ struct replacement {
   struct job base;
   int32_t pid;
   char *source, *target;
-  int tree; /* the new file as a mount that is nowhere yet */
+  int tree; /* the new file, as a detached mount */
 };
 
 static int open_of(const struct replacement *job, const char *name, int flags) {
@@ -44,7 +46,10 @@ static int open_of(const struct replacement *job, const char *name, int flags) {
   return fd < 0 ? -errno : fd;
 }
 
-/* This thread ends after it, so nothing has to be changed back. */
+/*
+ * Enters the container's mount namespace and root. The thread exits afterwards, so nothing is
+ * restored.
+ */
 static int enter(const struct replacement *job) {
   int root = open_of(job, "root", O_PATH | O_DIRECTORY);
   if (root < 0) return root;
@@ -93,7 +98,7 @@ static void replace_release(napi_env env, struct job *base) {
   free(job);
 }
 
-/* replaceMount(pid, source, target): Promise<void>; `target` is a path in the root of the process */
+/* replaceMount(pid, source, target): Promise<void>; `target` is relative to the process's root */
 napi_value js_replace_mount(napi_env env, napi_callback_info info) {
   napi_value arguments[3];
   int source_error, target_error;

@@ -1,9 +1,9 @@
 /*
- * Runs a program to its end, on a thread of its own. Node's child_process copies the page tables of this process for
- * each program (fork), which holds up all of JavaScript for some 15 ms; vfork lends them until the program is there.
+ * Runs a program to completion on a dedicated thread. Node's child_process forks, which copies this
+ * process's page tables and blocks JavaScript for about 15 ms. vfork shares them until the exec.
  *
- * With a log file the program is one that stays behind, as conmon does: it gets a session, both outputs go to that file,
- * it reads its input from descriptor 4 and answers with one line on descriptor 3.
+ * With a log file, the program is detached, like conmon: it gets its own session, and both outputs
+ * go to that file. It reads its input from descriptor 4 and replies with one line on descriptor 3.
  */
 #define _GNU_SOURCE
 #include "native.h"
@@ -18,12 +18,17 @@
 #include <time.h>
 #include <unistd.h>
 
-/* Most bytes kept of each output; the rest is read and dropped. src/host/run-command.ts says the same. */
+/*
+ * Maximum number of bytes kept per output; the rest is discarded. src/host/run-command.ts has the
+ * same limit.
+ */
 #define OUTPUT_BYTES_MAX (256u << 10)
-/* Descriptors of the program: input, output, errors, answer, start. */
+/*
+ * The program's descriptors: stdin, stdout, stderr, and the reply and input of a detached program.
+ */
 #define DESCRIPTORS 5
 #define ANSWER 3
-/* Ours are above, so that none is overwritten before it has been copied. */
+/* Our descriptors start here, so that dup2 never overwrites one before it has been copied. */
 #define DESCRIPTOR_FREE 10
 #define PATH_BYTES_MAX 4096
 #define THREAD_STACK_BYTES (128u << 10)
@@ -31,22 +36,22 @@
 struct output {
   uint8_t *data;
   size_t bytes;
-  int fd; /* -1: ended */
+  int fd; /* -1 once closed */
 };
 
 struct program {
   napi_deferred deferred;
   napi_threadsafe_function settle;
-  char *words, *environment; /* strings, each with its zero */
+  char *words, *environment; /* NUL-terminated strings */
   char **argv, **envp;
   char *directory, *log; /* or NULL */
-  uint8_t *input;        /* NULL: /dev/null */
+  uint8_t *input;        /* NULL for /dev/null */
   size_t input_bytes;
   int timeout_ms;
   char file[PATH_BYTES_MAX];
   struct output outputs[2];
-  int status; /* of waitpid */
-  int error;  /* positive errno: it could not be started */
+  int status; /* from waitpid */
+  int error;  /* a positive errno if it could not be started */
 };
 
 static int64_t monotonic_ms(void) {
@@ -55,7 +60,7 @@ static int64_t monotonic_ms(void) {
   return (int64_t)time.tv_sec * 1000 + time.tv_nsec / 1000000;
 }
 
-/* Pointers to the strings in `text`, with a NULL behind them. */
+/* Returns a NULL-terminated array of pointers to the strings in `text`. */
 static char **split(char *text, size_t bytes) {
   size_t count = 0;
   for (size_t at = 0; at < bytes; at++) count += text[at] == 0;
@@ -65,7 +70,7 @@ static char **split(char *text, size_t bytes) {
   return list;
 }
 
-/* Looks where the program's own PATH says. 0 or a positive errno. */
+/* Searches the PATH in the program's own environment. Returns 0 or a positive errno. */
 static int find_file(struct program *program) {
   const char *name = program->argv[0], *path = "";
   if (name == NULL || *name == 0) return ENOENT;
@@ -83,7 +88,7 @@ static int find_file(struct program *program) {
   return error;
 }
 
-/* A descriptor out of the program's way; closes `fd`. */
+/* Moves `fd` above the range of the program's descriptors. */
 static int moved(int fd) {
   if (fd < 0) return fd;
   int result = fcntl(fd, F_DUPFD_CLOEXEC, DESCRIPTOR_FREE);
@@ -91,7 +96,10 @@ static int moved(int fd) {
   return result;
 }
 
-/* `theirs` is the program's end, `is_input`: it reads. Returns ours, or -1. */
+/*
+ * Opens a pipe and stores the program's end, the read end if `is_input`, in `theirs`. Returns our
+ * end, or -1.
+ */
 static int open_pipe(int *theirs, bool is_input) {
   int ends[2];
   if (pipe2(ends, O_CLOEXEC) < 0) return -1;
@@ -101,7 +109,10 @@ static int open_pipe(int *theirs, bool is_input) {
   return ours;
 }
 
-/* Opens what the program gets; ours are in `outputs` and `*input`. 0 or a positive errno. */
+/*
+ * Opens the program's descriptors and stores our ends in `outputs` and `*input`. Returns 0 or a
+ * positive errno.
+ */
 static int open_descriptors(struct program *program, int theirs[DESCRIPTORS], int *input) {
   bool stays = program->log != NULL;
   if (program->input != NULL) *input = open_pipe(&theirs[stays ? ANSWER + 1 : 0], true);
@@ -119,8 +130,8 @@ static int open_descriptors(struct program *program, int theirs[DESCRIPTORS], in
 }
 
 /*
- * In the new process, which shares this one's memory until it has become the program: system calls only. Returns
- * when it could not.
+ * Runs in the child, which shares our memory until the exec, so it may only make system calls.
+ * Returns only on failure.
  */
 static void become(const struct program *program, const int theirs[DESCRIPTORS]) {
   struct sigaction usual = {.sa_handler = SIG_DFL};
@@ -135,7 +146,7 @@ static void become(const struct program *program, const int theirs[DESCRIPTORS])
   (void)execve(program->file, program->argv, program->envp);
 }
 
-/* All signals are blocked on this thread, so no handler runs in the borrowed memory. */
+/* This thread blocks all signals, so no handler runs in the shared memory. */
 static pid_t start(struct program *program, const int theirs[DESCRIPTORS]) {
   volatile int error = 0;
   pid_t pid = vfork();
@@ -150,7 +161,10 @@ static pid_t start(struct program *program, const int theirs[DESCRIPTORS]) {
   return error == 0 ? pid : -1;
 }
 
-/* Takes what is there; ends at the end, for an answer at its line's end. */
+/*
+ * Reads available output. Closes the descriptor at end of file, or after a detached program's reply
+ * line.
+ */
 static void take(struct program *program, struct output *output) {
   uint8_t chunk[16384];
   ssize_t got = read(output->fd, chunk, sizeof chunk);
@@ -169,7 +183,7 @@ static void take(struct program *program, struct output *output) {
   output->fd = -1;
 }
 
-/* Gives the rest of the input. A program that does not want it is judged by how it ends. */
+/* Writes more input. If the program does not read it, only its exit status matters. */
 static void give(const struct program *program, int *input, size_t *given) {
   ssize_t bytes = write(*input, program->input + *given, program->input_bytes - *given);
   if (bytes < 0 && (errno == EAGAIN || errno == EINTR)) return;
@@ -179,7 +193,7 @@ static void give(const struct program *program, int *input, size_t *given) {
   *input = -1;
 }
 
-/* Until both outputs have ended, or the time is over. */
+/* Exchanges input and output until both outputs are closed or the deadline passes. */
 static void converse(struct program *program, int input, int64_t end_ms) {
   size_t given = 0;
   struct output *outputs = program->outputs;
@@ -199,7 +213,10 @@ static void converse(struct program *program, int input, int64_t end_ms) {
   if (input >= 0) close(input);
 }
 
-/* Its end comes with that of its outputs, or a moment later. */
+/*
+ * Waits for the program, which normally exits just after closing its outputs. Kills it at the
+ * deadline.
+ */
 static void reap(struct program *program, pid_t pid, int64_t end_ms) {
   for (int pause_ms = 1; monotonic_ms() < end_ms; pause_ms = pause_ms < 50 ? 2 * pause_ms : 50) {
     if (waitpid(pid, &program->status, WNOHANG) != 0) return;
@@ -222,7 +239,10 @@ static void *program_main(void *data) {
   converse(program, input, pid < 0 ? 0 : end_ms);
   if (pid > 0) reap(program, pid, end_ms);
   napi_threadsafe_function settle = program->settle;
-  /* An environment that ends takes no calls: nobody waits then, and the process is about to end. */
+  /*
+   * During teardown the call is rejected. Nothing is waiting for it, and the process is about to
+   * exit.
+   */
   if (napi_call_threadsafe_function(settle, program, napi_tsfn_blocking) != napi_closing)
     (void)napi_release_threadsafe_function(settle, napi_tsfn_release);
   return NULL;
@@ -240,7 +260,7 @@ static void release(struct program *program) {
   free(program);
 }
 
-/* [exit code, or -1 when a signal ended it; standard output or the answer; standard error] */
+/* Builds [exit code or -1 for a signal, standard output or the reply, standard error]. */
 static napi_value result_of(napi_env env, const struct program *program) {
   napi_value result, item;
   int code = WIFEXITED(program->status) ? WEXITSTATUS(program->status) : -1;
@@ -256,7 +276,7 @@ static napi_value result_of(napi_env env, const struct program *program) {
   return result;
 }
 
-/* `env` is NULL when the environment ends. */
+/* `env` is NULL during teardown. */
 static void settle(napi_env env, napi_value callback, void *context, void *data) {
   (void)callback;
   (void)context;
@@ -287,7 +307,7 @@ static int start_thread(struct program *program) {
   return error;
 }
 
-/* run(words, environment, directory | null, input | null, log | null, timeoutMs): Promise<result> */
+/* run(args, environment, directory | null, input | null, log | null, timeoutMs): Promise<result> */
 napi_value js_run(napi_env env, napi_callback_info info) {
   napi_value arguments[6], promise, name;
   napi_valuetype input_type;

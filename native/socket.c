@@ -1,4 +1,7 @@
-/* Life of a netlink socket or device: opened (in a namespace by namespace.c), shut once, freed with its last user. */
+/*
+ * The life cycle of a netlink socket or device: it is opened (in a namespace, by namespace.c), shut
+ * down once, and freed with its last reference.
+ */
 #include "native.h"
 #include <errno.h>
 #include <linux/netlink.h>
@@ -12,7 +15,10 @@
 #define NETLINK_GET_STRICT_CHK 12
 #endif
 
-/* FORCE goes beyond the system's limit and needs CAP_NET_ADMIN; without it the system's limit holds. */
+/*
+ * The FORCE option can exceed the system's limit but requires CAP_NET_ADMIN. Otherwise the limit
+ * applies.
+ */
 static void set_buffer(int fd, int force, int plain, int bytes) {
   if (bytes > 0 && setsockopt(fd, SOL_SOCKET, force, &bytes, sizeof bytes) < 0)
     (void)setsockopt(fd, SOL_SOCKET, plain, &bytes, sizeof bytes);
@@ -22,7 +28,10 @@ static void set_buffer(int fd, int force, int plain, int bytes) {
 int netlink_open(int protocol, int receive_bytes, int send_bytes) {
   int fd = socket(AF_NETLINK, SOCK_RAW | SOCK_CLOEXEC | SOCK_NONBLOCK, protocol);
   if (fd < 0) return -errno;
-  /* Error texts, short acknowledgements, and dumps filtered by the kernel: old kernels may lack each. */
+  /*
+   * Enable error messages, short acknowledgements and kernel-side dump filters. Old kernels may
+   * lack any of them.
+   */
   int one = 1;
   (void)setsockopt(fd, SOL_NETLINK, NETLINK_EXT_ACK, &one, sizeof one);
   (void)setsockopt(fd, SOL_NETLINK, NETLINK_CAP_ACK, &one, sizeof one);
@@ -44,7 +53,7 @@ void addon_release(struct addon *addon) {
   if (--addon->references == 0) free(addon);
 }
 
-/* Takes over both descriptors; on failure (no memory) the caller keeps them. */
+/* Takes ownership of both descriptors, unless it runs out of memory. */
 struct nl_socket *socket_create(struct addon *addon, read_function *read, int fd, int wake) {
   struct nl_socket *socket = calloc(1, sizeof *socket);
   if (socket == NULL) return NULL;
@@ -66,7 +75,10 @@ static void close_descriptors(struct nl_socket *socket) {
   socket->fd = socket->wake = -1;
 }
 
-/* Stops the monitor, wakes a running exchange (it ends with ECANCELED), closes when none runs. */
+/*
+ * Stops the monitor and cancels a running exchange (ECANCELED). The descriptors are closed once no
+ * exchange is running.
+ */
 void socket_shut(struct nl_socket *socket) {
   if (socket->closing) return;
   socket->closing = true;

@@ -1,6 +1,7 @@
 /*
- * A device that hands Ethernet frames to this process and takes them from it (drivers/net/tun.c). Before each frame
- * stands a `struct virtio_net_hdr`: a TCP segment of up to 64 KiB passes as one, and checksums are left to the far end.
+ * A TAP device, which exchanges Ethernet frames with this process (drivers/net/tun.c). Each frame
+ * is preceded by a `struct virtio_net_hdr`, so a TCP segment of up to 64 KiB passes as one frame,
+ * and checksums are left to the receiving end.
  */
 #include "native.h"
 #include <errno.h>
@@ -14,8 +15,8 @@
 #define LENGTH_BYTES 4
 
 /*
- * Opens the device in the calling thread's namespace, and makes it when it is not there. It stays when it is closed,
- * and its routes with it: what is sent there then is lost.
+ * Opens the device in the calling thread's namespace, creating it if necessary. The device and its
+ * routes persist after it is closed, and frames sent to it are then dropped.
  */
 int tap_open(const char *name) {
   struct ifreq request;
@@ -33,7 +34,7 @@ int tap_open(const char *name) {
   return -error;
 }
 
-/* One frame with its header, and before them their length, big-endian. */
+/* Reads one frame with its header, prefixed with their big-endian length. */
 ssize_t tap_read(int fd, uint8_t *room) {
   ssize_t got = read(fd, room + LENGTH_BYTES, DATAGRAM_BYTES_MAX - LENGTH_BYTES);
   if (got < 0) return -errno;

@@ -1,4 +1,4 @@
-/* TCP sockets as Node cannot make them or ask them. A descriptor belongs to the caller, as Node's own do. */
+/* TCP socket operations that Node does not offer. The caller owns every descriptor. */
 #include "native.h"
 #include <errno.h>
 #include <netinet/in.h>
@@ -6,10 +6,10 @@
 #include <sys/socket.h>
 #include <unistd.h>
 
-/* Room for `struct tcp_info`; kernels give as much of it as they know. */
+/* Buffer size for `struct tcp_info`. The kernel fills in the fields that it supports. */
 #define INFO_BYTES 256
 
-/* tcpSocket(isIPv6): a descriptor that is not connected yet */
+/* tcpSocket(isIPv6): returns the descriptor of an unconnected socket */
 napi_value js_tcp_socket(napi_env env, napi_callback_info info) {
   napi_value argument, result;
   bool is_ipv6;
@@ -22,7 +22,7 @@ napi_value js_tcp_socket(napi_env env, napi_callback_info info) {
   return NULL;
 }
 
-/* setTcpOption(fd, option, value): `option` as <netinet/tcp.h> numbers it */
+/* setTcpOption(fd, option, value): `option` is a constant from <netinet/tcp.h> */
 napi_value js_set_tcp_option(napi_env env, napi_callback_info info) {
   napi_value arguments[3], result;
   int32_t fd, option, value;

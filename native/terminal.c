@@ -1,7 +1,7 @@
 /*
- * Terminals for programs beside a container's first, and the socket by which conmon gives the streams of the first
- * (its attach socket): packets in sequence, to it what the container reads, from it a byte that says which stream
- * it is (2 or 3) and what the container wrote there.
+ * Pseudo-terminals for exec processes, and conmon's attach socket, which carries the streams of a
+ * container's main process. It is a sequenced-packet socket. Packets sent to it are the container's
+ * input. Packets received from it start with a stream number (2 or 3), followed by the output.
  */
 #define _GNU_SOURCE
 #include "native.h"
@@ -23,7 +23,7 @@
 
 static int connect_in(int directory, const char *name) {
   struct sockaddr_un address = {.sun_family = AF_UNIX};
-  /* An address has room for 108 bytes, which the path itself may exceed. */
+  /* A socket address holds only 108 bytes, and the full path may be longer. */
   int length = snprintf(address.sun_path, sizeof address.sun_path, "/proc/self/fd/%d/%s", directory, name);
   if (length >= (int)sizeof address.sun_path) return -ENAMETOOLONG;
   int fd = socket(AF_UNIX, SOCK_SEQPACKET | SOCK_CLOEXEC | SOCK_NONBLOCK, 0);
@@ -46,7 +46,10 @@ int attach_open(const char *path) {
   return result;
 }
 
-/* One packet, and before it its length, big-endian. The container's end is EPIPE. */
+/*
+ * Reads one packet, prefixed with its big-endian length. Returns -EPIPE when the container has
+ * exited.
+ */
 ssize_t attach_read(int fd, uint8_t *room) {
   ssize_t got = recv(fd, room + LENGTH_BYTES, DATAGRAM_BYTES_MAX - LENGTH_BYTES, MSG_DONTWAIT);
   /* conmon exited with input unread. The kernel reports that once, ahead of the output that is still queued. */
@@ -58,12 +61,15 @@ ssize_t attach_read(int fd, uint8_t *room) {
   return got + LENGTH_BYTES;
 }
 
-/* Nothing to write: nothing more will come. */
+/* An empty write closes the container's input. */
 ssize_t attach_write(int fd, const uint8_t *data, size_t bytes) {
   return bytes == 0 ? shutdown(fd, SHUT_WR) : send(fd, data, bytes, MSG_NOSIGNAL);
 }
 
-/* ---- openTerminal(): [our side, the program's side], descriptors that are the caller's to close ---- */
+/*
+ * ---- openTerminal(): returns the descriptors [our side, the program's side], which the caller
+ * closes ----
+ */
 
 static int open_terminal(int sides[2]) {
   int unlocked = 0;
@@ -91,7 +97,7 @@ napi_value js_open_terminal(napi_env env, napi_callback_info info) {
   return result;
 }
 
-/* ---- resizeTerminal(descriptor, rows, columns): 0, or why not ---- */
+/* ---- resizeTerminal(descriptor, rows, columns): returns 0 or an errno ---- */
 
 napi_value js_resize_terminal(napi_env env, napi_callback_info info) {
   napi_value arguments[3], result;

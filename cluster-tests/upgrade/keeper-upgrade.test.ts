@@ -112,7 +112,7 @@ kernelTest('containers keep their names and the API socket across the replacemen
 
   await daemon.replaceBy()
   await until('the replacement', () => {
-    return Promise.resolve(swarm.logs().includes('an older keeper was replaced'))
+    return Promise.resolve(swarm.logs().includes('replaced an outdated keeper'))
   })
   t.false(await isOutdated(daemon.dataDirectory))
   await daemon.kill('SIGKILL')
@@ -135,7 +135,7 @@ kernelTest('a node outside a swarm replaces its keeper too', async (t) => {
   const { ino: inode } = statSync(daemon.socket)
   await daemon.replaceBy()
   await until('the replacement', () => {
-    return Promise.resolve(swarm.logs().includes('an older keeper was replaced'))
+    return Promise.resolve(swarm.logs().includes('replaced an outdated keeper'))
   })
   t.false(await isOutdated(daemon.dataDirectory))
   t.is(statSync(daemon.socket).ino, inode)

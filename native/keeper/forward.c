@@ -1,7 +1,7 @@
 /*
- * Questions about names outside the swarm: each goes from a port of its own, under an identifier of its own,
- * to the caller's servers or the host's, one after the other. An answer must match server, port and
- * identifier (RFC 5452).
+ * Forwards queries for names outside the swarm. Each is sent from a new port with a random ID to
+ * the caller's servers, or the host's, one after another. A response must match the server, port
+ * and ID (RFC 5452).
  */
 #include "keeper.h"
 #include <arpa/inet.h>
@@ -19,9 +19,9 @@
 #define SERVER_TEXT 64
 
 struct asked {
-  int socket; /* where the question came in */
+  int socket; /* the socket on which the query arrived */
   struct sockaddr_in client;
-  uint8_t identifier[2]; /* ours */
+  uint8_t identifier[2]; /* the ID that we sent upstream */
   int tries, servers;
   char server[SERVERS_MAX][SERVER_TEXT];
   size_t bytes;
@@ -42,7 +42,7 @@ static int read_servers(char servers[SERVERS_MAX][SERVER_TEXT], const char *give
   return count;
 }
 
-/* `192.0.2.1`, `fd00::1`, either with `#<port>` behind it. */
+/* Parses `192.0.2.1` or `fd00::1`, optionally followed by `#<port>`. */
 static socklen_t read_address(const char *text, struct sockaddr_storage *address) {
   char host[SERVER_TEXT];
   snprintf(host, sizeof host, "%s", text);
@@ -73,7 +73,7 @@ static void fail(struct asked *asked) {
   free(asked);
 }
 
-/* Asks the next server; a failure when there is no other, or no free slot. */
+/* Tries the next server. Fails the query if no server or no slot is left. */
 static void ask_next(struct asked *asked) {
   while (asked->tries < ROUNDS * asked->servers) {
     struct sockaddr_storage address;
@@ -113,7 +113,7 @@ static void wake(struct watch *watch, bool is_due) {
       free(asked);
       return;
     }
-    if (bytes >= 0 || errno == EAGAIN) return; /* not the answer */
+    if (bytes >= 0 || errno == EAGAIN) return; /* not the response */
   }
   watch_end(watch);
   ask_next(asked);

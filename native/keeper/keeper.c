@@ -1,10 +1,11 @@
 /*
- * skein-keeper SOCKET, in the data directory: holds the sockets of the API and of the resolver, so that they outlive the daemon, and
- * answers on them while it is away. It opens them, and the daemon borrows them. It ends with the last of
- * those who need it: the daemon and its tasks. src/host/keeper/keeper.ts is the daemon's side.
+ * The keeper's main loop. It holds the API socket and the DNS sockets so that they outlive the
+ * daemon, and serves them while the daemon is down. The keeper opens the sockets and the daemon
+ * borrows them. It listens on SOCKET, in the data directory, and exits when neither the daemon nor
+ * any task is left. src/host/keeper/keeper.ts is the daemon's side.
  *
- * A keeper that replaces an older one inherits its sockets as descriptors 3, 4 and so on. Further arguments
- * name them as `listen` does (link.c).
+ * A keeper that replaces an older one inherits its sockets as descriptors 3, 4 and so on. The
+ * remaining arguments name them in the syntax of `listen` (link.c).
  */
 #define _GNU_SOURCE
 #include "keeper.h"
@@ -27,20 +28,26 @@
 
 #define WATCHES_MAX 256
 #define HELD_MAX 16
-/* Slots for the held sockets, the link, inotify and the daemon's connections; then for clients of the API. */
+/*
+ * Slots for the held sockets, the link, inotify and the daemon's connections, followed by slots for
+ * API clients.
+ */
 #define DAEMON_WATCHES 32
 #define CLIENT_WATCHES 32
 #define FIRST_INHERITED_FD 3
-/* How long clients of the API wait for a daemon that restarts, before they are told that it is away. */
+/* How long API clients wait for a restarting daemon before they get an error. */
 #define PATIENCE_MS 15000
-/* How often it looks whether a task is left, and how long the daemon may take to call at first. */
+/*
+ * The interval between checks for running tasks, and the time that the daemon has for its first
+ * connection.
+ */
 #define LOOK_MS 2000
 #define FIRST_CALL_MS 20000
 #define BACKLOG 511
 
-/* A socket that is held, and the file of one that has any. */
+/* A held socket and, for a Unix socket, the identity of its file. */
 struct held {
-  char *what; /* NULL: free */
+  char *what; /* NULL if the slot is free */
   struct watch *watch;
   dev_t device;
   ino_t inode;
@@ -93,13 +100,13 @@ static void on_client(struct watch *watch, bool is_due) {
   refuse_client(watch->fd);
 }
 
-/* Nobody answers here: questions over TCP wait for the daemon. */
+/* The keeper does not serve DNS over TCP; those queries wait for the daemon. */
 static void on_nothing(struct watch *watch, bool is_due) {
   (void)watch;
   (void)is_due;
 }
 
-/* Who is listened to depends on who is there. */
+/* Enables the sockets that the keeper must serve, which depends on the daemon's state. */
 static void choose_watches(void) {
   bool is_patient = is_daemon_here || now_ms() < away_ms + PATIENCE_MS;
   for (struct held *one = held; one < held + HELD_MAX; one++) {
@@ -142,7 +149,7 @@ static int open_socket(const char *what) {
   int type = is_udp ? SOCK_DGRAM : SOCK_STREAM, one = 1;
   int fd = socket(name->sa_family, type | SOCK_CLOEXEC | SOCK_NONBLOCK, 0);
   if (fd < 0) return -errno;
-  /* As Node does: connections of an earlier socket may linger. */
+  /* Like Node, allow binding while connections of an earlier socket linger. */
   if (!is_unix && !is_udp) setsockopt(fd, SOL_SOCKET, SO_REUSEADDR, &one, sizeof one);
   mode_t before = umask(0117); /* owner and group may connect */
   int result = bind(fd, name, length);
@@ -197,7 +204,7 @@ int hold(const char *what) {
   bool is_unix = strncmp(what, "unix ", 5) == 0;
   struct held *one = find_held(what);
   if (one != NULL && (!is_unix || is_own_file(one, what + 5))) return one->watch->fd;
-  if (one != NULL) let_go(one); /* somebody removed its file */
+  if (one != NULL) let_go(one); /* its file was removed */
   int fd = open_socket(what);
   return fd < 0 ? fd : adopt(what, fd);
 }
@@ -209,7 +216,7 @@ void end(void) {
   exit(0);
 }
 
-/* A number, with quotes or without, behind a name in JSON. */
+/* Finds the number, quoted or not, that follows a key in JSON text. */
 static const char *number_behind(const char *text, const char *name) {
   const char *at = strstr(text, name);
   return at == NULL ? "" : at + strlen(name) + strspn(at + strlen(name), "\": ");
@@ -223,20 +230,23 @@ static size_t read_text(int directory, const char *path, char *text, size_t byte
   return length < 0 ? 0 : (size_t)length;
 }
 
-/* Whether a task's first process lives: its number and start time are in its directory (src/host/process-identity.ts). */
+/*
+ * Whether a task's main process is running. Its PID and start time are in the task directory
+ * (src/host/process-identity.ts).
+ */
 static bool is_alive(int tasks, const char *id) {
   char path[NAME_MAX + 16], mark[512], stat[1024], state;
   snprintf(path, sizeof path, "%s/process.json", id);
   if (read_text(tasks, path, mark, sizeof mark) == 0) return false;
   snprintf(path, sizeof path, "/proc/%d/stat", atoi(number_behind(mark, "\"pid\"")));
   if (read_text(AT_FDCWD, path, stat, sizeof stat) == 0) return false;
-  const char *at = strrchr(stat, ')'); /* then field 3, the state, and so on */
+  const char *at = strrchr(stat, ')'); /* followed by field 3, the state */
   if (at == NULL || sscanf(at + 1, " %c", &state) != 1 || state == 'Z' || state == 'X') return false;
   for (int field = 2; field < 22 && at != NULL; field++) at = strchr(at + 1, ' ');
   return at != NULL && atoll(at) == atoll(number_behind(mark, "\"startTime\""));
 }
 
-/* Whether anything lives in this folder of the data directory. */
+/* Whether any task in this folder of the data directory is running. */
 static bool has_tasks(const char *folder) {
   char path[PATH_MAX];
   snprintf(path, sizeof path, "%.*s/%s", (int)(strrchr(link_path, '/') - link_path), link_path, folder);
@@ -256,8 +266,8 @@ static void look_for_tasks(void) {
 }
 
 /*
- * A daemon calls before it takes the data directory. One that does not is of release 0.1.0, which knows no
- * keeper and would take it for another daemon: all is left to it.
+ * A daemon connects before it locks the data directory. Release 0.1.0 does not, and it would
+ * mistake the keeper for another daemon, so the keeper exits.
  */
 static void on_directory(struct watch *watch, bool is_due) {
   (void)is_due;
@@ -267,7 +277,7 @@ static void on_directory(struct watch *watch, bool is_due) {
     const struct inotify_event *event = (const struct inotify_event *)at;
     at += sizeof *event + event->len;
     if (event->len == 0 || strcmp(event->name, "daemon.lock") != 0) continue;
-    link_wake(watch->data, false); /* its call may not have been taken yet */
+    link_wake(watch->data, false); /* its connection may not have been accepted yet */
     if (!link_has_peers()) end();
   }
 }
@@ -281,7 +291,7 @@ static void watch_directory(struct watch *link) {
     close(fd);
 }
 
-/* Until something can be read or is due; at most until the next look for tasks. */
+/* Returns the poll timeout: the time until the next deadline or the next check for tasks. */
 static int64_t timeout_ms(void) {
   int64_t now = now_ms(), next = is_daemon_here ? now + 3600000 : look_ms;
   for (struct watch *watch = watches; watch < watches + WATCHES_MAX; watch++)
@@ -298,7 +308,7 @@ static void turn(void) {
   int64_t now = now_ms();
   for (int i = 0; i < WATCHES_MAX; i++) {
     struct watch *watch = &watches[i];
-    /* An earlier one may have closed it, and opened another in its place. */
+    /* An earlier callback may have closed this watch and reused its slot. */
     if (watch->fd < 0 || watch->is_off || watch->fd != polled[i].fd) continue;
     if (polled[i].revents != 0) watch->wake(watch, false);
     else if (watch->due_ms != 0 && watch->due_ms <= now) watch->wake(watch, true);
@@ -329,7 +339,7 @@ int main(int count, char **arguments) {
   away_ms = now_ms();
   look_ms = away_ms + FIRST_CALL_MS;
   srand((unsigned)away_ms);
-  /* Its caller reads until the end of the stream: it can be called now. */
+  /* The parent reads until end of file, which signals that the keeper is ready. */
   int nothing = open("/dev/null", O_RDWR);
   for (int standard = 0; standard < 3; standard++) dup2(nothing, standard);
   if (nothing > 2) close(nothing);

@@ -1,12 +1,13 @@
 /*
- * The keeper: a small process beside the daemon that holds what must go on while the daemon is away.
+ * The keeper is a small companion process that keeps DNS and the API socket working while the
+ * daemon is down.
  *
- *   keeper.c   the event loop, the sockets that it holds, and its end
- *   link.c     what the daemon tells it and asks of it
- *   table.c    what it was told, by key
- *   names.c    one question, one answer, as src/network/dns/responder.ts gives it
- *   forward.c  questions about names outside the swarm
- *   refusal.c  what clients of the API are told when the daemon stays away
+ *   keeper.c   the event loop, the held sockets, and exiting
+ *   link.c     the protocol between the daemon and the keeper
+ *   table.c    the name table that the daemon sends
+ *   names.c    answers DNS queries as src/network/dns/responder.ts does
+ *   forward.c  forwards queries for names outside the swarm
+ *   reject.c   the error for API clients while the daemon is down
  */
 #ifndef SKEIN_KEEPER_H
 #define SKEIN_KEEPER_H
@@ -22,17 +23,17 @@
  */
 #define KEEPER_VERSION "2"
 
-/* Bytes of a question or answer by datagram (RFC 1035, and RFC 6891's customary size). */
+/* Size limits of a DNS message over UDP: RFC 1035's, and the customary one with RFC 6891. */
 #define DATAGRAM_BYTES 512
 #define DATAGRAM_BYTES_MAX 1232
 
 /* ---- keeper.c ---- */
 
-/* A descriptor that the loop looks at. `wake` is called when it can be read, or `due_ms` has come. */
+/* A descriptor that the event loop polls. `wake` is called when it is readable or at `due_ms`. */
 struct watch {
-  int fd; /* -1: free */
+  int fd; /* -1 if the slot is free */
   bool is_off;
-  int64_t due_ms; /* 0: never */
+  int64_t due_ms; /* 0 for no deadline */
   void (*wake)(struct watch *watch, bool is_due);
   void *data;
 };
@@ -40,30 +41,30 @@ struct watch {
 /* Each use has its own slots, so that neither DNS queries nor API clients can lock the daemon out. */
 enum pool { POOL_DAEMON, POOL_CLIENTS, POOL_FORWARDS };
 
-/* NULL when the pool is full; the descriptor is the caller's then. */
+/* Returns NULL if the pool is full, in which case the caller still owns the descriptor. */
 struct watch *watch_begin(enum pool pool, int fd, void (*wake)(struct watch *, bool), void *data);
 /* Closes the descriptor. */
 void watch_end(struct watch *watch);
 int64_t now_ms(void);
 
-/* The descriptor of the socket that `what` names, opened if need be; a negative errno. */
+/* Returns the descriptor of the named socket, opening it if necessary, or a negative errno. */
 int hold(const char *what);
 void drop(const char *what);
-/* The daemon serves, answers names itself (or does not), or is gone. */
+/* Records whether the daemon is connected, and whether it answers DNS queries itself. */
 void on_daemon(bool is_here, bool answers_names);
-/* Ends the process and removes its socket files. */
+/* Removes the socket files and exits. */
 _Noreturn void end(void);
 
 /* ---- link.c ---- */
 
 int link_listen(const char *path);
-/* Whether anybody has called and not hung up. */
+/* Whether any process is connected. */
 bool link_has_peers(void);
 void link_wake(struct watch *watch, bool is_due);
 
 /* ---- table.c ---- */
 
-/* What is told from now on counts when `table_swap` is called, and replaces all that was told before. */
+/* Starts a new table, which replaces the current one when `table_swap` is called. */
 void table_renew(void);
 void table_swap(void);
 void table_drop_new(void);
@@ -71,7 +72,7 @@ void table_drop_new(void);
 bool table_is_ready(void);
 /* A NULL value removes the key. */
 void table_set(const char *key, const char *value);
-/* The value of a key that is made of two parts; NULL when there is none. */
+/* Looks up the key formed by joining two strings. Returns NULL if it is not set. */
 const char *table_get(const char *first, const char *second);
 
 /* ---- names.c ---- */
@@ -79,11 +80,11 @@ const char *table_get(const char *first, const char *second);
 enum { ANSWER_NONE = 0, ANSWER_FORWARD = -1 };
 
 /*
- * Writes the answer to a question from a task's address and gives its length. ANSWER_FORWARD: others know;
- * `servers` are then the caller's own, or NULL.
+ * Writes the response to a query from a task's address and returns its length. Returns
+ * ANSWER_FORWARD for an outside name, and sets `servers` to the task's own servers or NULL.
  */
 int names_answer(const uint8_t *query, size_t bytes, const char *from, uint8_t *answer, const char **servers);
-/* Makes a failure of a question of at most DATAGRAM_BYTES; gives its length. */
+/* Writes a SERVFAIL response to a query of at most DATAGRAM_BYTES, and returns its length. */
 int names_failure(const uint8_t *query, size_t bytes, uint8_t *answer);
 
 /* ---- forward.c ---- */
@@ -91,9 +92,9 @@ int names_failure(const uint8_t *query, size_t bytes, uint8_t *answer);
 void forward(int socket, const struct sockaddr_in *client, const uint8_t *query, size_t bytes,
              const char *servers);
 
-/* ---- refusal.c ---- */
+/* ---- reject.c ---- */
 
-/* Accepts a client of the API and refuses what it asks. */
+/* Accepts an API client and responds with an error. */
 void refuse_client(int listener);
 
 #endif

@@ -1,19 +1,19 @@
 /*
- * The daemon's link: a unix socket that only its user can open, and lines of text.
+ * The daemon's connection: a line protocol on a Unix socket that only the daemon's user can open.
  *
- *   listen udp|tcp ADDRESS PORT   answered by `ok` with the socket attached, or `error ERRNO`
- *   listen unix PATH              the same
- *   drop …                        closes a socket that was asked for so
- *   version                       answered by `version NUMBER`
- *   daemon                        this connection lasts as long as the daemon
- *   renew                         forget all names when `ready` comes
- *   =KEY VALUE, -KEY              names, as names.c has them
- *   ready
- *   names daemon | names keeper   who answers them
- *   end                           the keeper's
+ *   listen udp|tcp ADDRESS PORT   replies `ok` with the socket attached, or `error ERRNO`
+ *   listen unix PATH              likewise
+ *   drop …                        closes the socket that `listen …` opened
+ *   version                       replies `version NUMBER`
+ *   daemon                        marks this connection as the daemon's
+ *   renew                         starts a new name table
+ *   =KEY VALUE, -KEY              sets or removes an entry (see names.c)
+ *   ready                         switches to the new table
+ *   names daemon | names keeper   selects which process answers DNS queries
+ *   end                           stops the keeper
  *
- * Lines keep their meaning in later releases, and unknown ones do nothing: a keeper may be older than its
- * daemon.
+ * A keeper may be older than its daemon, so commands never change their meaning, and unknown ones
+ * are ignored.
  */
 #define _GNU_SOURCE
 #include "keeper.h"
@@ -26,7 +26,7 @@
 #include <sys/un.h>
 #include <unistd.h>
 
-/* A name with all addresses that a node's subnet has is far below that. */
+/* Far more than a name with every address of a node's subnet needs. */
 #define LINE_BYTES_MAX (1 << 20)
 
 struct peer {
@@ -39,7 +39,10 @@ static int peers;
 
 bool link_has_peers(void) { return peers > 0; }
 
-/* Binds beside `path` and renames, so that a keeper which is being replaced stays reachable if this one fails. */
+/*
+ * Binds to a temporary name and then renames it, so that the keeper being replaced stays reachable
+ * if this one fails.
+ */
 int link_listen(const char *path) {
   struct sockaddr_un address = {.sun_family = AF_UNIX};
   if (strlen(path) >= sizeof address.sun_path) return -ENAMETOOLONG;
@@ -100,7 +103,7 @@ static void obey(struct watch *watch, char *line) {
 
 static void hang_up(struct watch *watch) {
   struct peer *peer = watch->data;
-  /* One daemon may have followed the other before this was noticed. */
+  /* A new daemon may have connected before the old one's exit was noticed. */
   bool was_daemon = watch == daemon_watch;
   free(peer->text);
   free(peer);

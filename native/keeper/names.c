@@ -1,13 +1,15 @@
 /*
- * Names as the daemon's resolver means them (src/network/dns/responder.ts), from the table. Its keys:
+ * Resolves names from the table in the same way as the daemon (src/network/dns/responder.ts). The
+ * keys are:
  *
- *   c<address>         a task of this node: `<0|1: asks outside> <network>,… [<server> …]`
- *   w<network>         `<name, lower case> <0|1: has IPv6>`
- *   n<network>/<name>  `<seconds to live> <address> …`
- *   r<network>/<address>  its name
- *   6                  the IPv6 address that belongs to 0.0.0.0
+ *   c<address>            a local task: `<0|1: may forward> <network>,… [<server> …]`
+ *   w<network>            `<name, lower case> <0|1: has IPv6>`
+ *   n<network>/<name>     `<TTL in seconds> <address> …`
+ *   r<network>/<address>  the address's name
+ *   6                     the IPv6 address that corresponds to 0.0.0.0
  *
- * An answer that does not fit is cut without a mark: nobody would answer a second question over TCP.
+ * A response that does not fit is shortened without the TC flag, because a retry over TCP would not
+ * be answered.
  */
 #include "keeper.h"
 #include <arpa/inet.h>
@@ -26,7 +28,7 @@ enum { TYPE_A = 1, TYPE_PTR = 12, TYPE_AAAA = 28, TYPE_OPT = 41, TYPE_ANY = 255 
 struct question {
   char name[NAME_MAX_BYTES + 1]; /* lower case, without a dot at the end */
   int type;
-  size_t end; /* where it ends in the message */
+  size_t end; /* its end offset in the message */
 };
 
 struct reply {
@@ -60,14 +62,19 @@ static bool read_question(const uint8_t *query, size_t bytes, struct question *q
   return true;
 }
 
-/* Bytes that the client takes: what it says in an OPT record, which then follows the question. */
+/*
+ * Returns the largest response that the client accepts, from the OPT record after the question, if
+ * any.
+ */
 static size_t room_of(const uint8_t *query, size_t bytes, size_t at) {
   if (at + 5 > bytes || query[at] != 0 || read16(query + at + 1) != TYPE_OPT) return DATAGRAM_BYTES;
   size_t said = (size_t)read16(query + at + 3);
   return said < DATAGRAM_BYTES ? DATAGRAM_BYTES : said > DATAGRAM_BYTES_MAX ? DATAGRAM_BYTES_MAX : said;
 }
 
-/* The header of an answer and the question; `end` is HEADER where the question makes no sense. */
+/*
+ * Writes the response header and echoes the question. `end` is HEADER if the question is malformed.
+ */
 static int begin_answer(const uint8_t *query, size_t end, int flags, uint8_t *answer) {
   memcpy(answer, query, end);
   write16(answer + 2, 0x8080 | flags | (read16(query + 2) & 0x0100)); /* response, recursion */
@@ -103,7 +110,7 @@ static void add_addresses(struct reply *reply, int type, const char *value, bool
   for (; count < 128 && sscanf(at, " %255s%n", word, &read) == 1; at += read)
     if (inet_pton(AF_INET, word, &addresses[count]) == 1) count++;
   const char *prefix = has_ipv6 ? table_get("6", "") : NULL;
-  int first = count == 0 ? 0 : rand() % count; /* clients take the first */
+  int first = count == 0 ? 0 : rand() % count; /* rotate, because clients use the first address */
   for (int i = 0; i < count; i++) {
     struct in_addr *address = &addresses[(first + i) % count];
     if (type != TYPE_AAAA) add_record(reply, TYPE_A, ttl, address, sizeof *address);
@@ -116,7 +123,7 @@ static void add_addresses(struct reply *reply, int type, const char *value, bool
 
 static void add_name(struct reply *reply, const char *name, const char *network) {
   char whole[2 * WORD_MAX];
-  uint8_t data[2 * WORD_MAX + 1]; /* a byte before each label, and one at the end */
+  uint8_t data[2 * WORD_MAX + 1]; /* a length byte before each label, and a final zero */
   size_t length = 0;
   snprintf(whole, sizeof whole, "%s.%s", name, network);
   char *rest = whole;
@@ -131,7 +138,9 @@ static void add_name(struct reply *reply, const char *name, const char *network)
   add_record(reply, TYPE_PTR, 1, data, length);
 }
 
-/* `4.3.2.1.in-addr.arpa`, or 32 digits of an address that belongs to an IPv4 one. */
+/*
+ * Parses `4.3.2.1.in-addr.arpa`, or the ip6.arpa name of an address derived from an IPv4 address.
+ */
 static bool reverse_address(const char *name, char address[INET_ADDRSTRLEN]) {
   unsigned d, c, b, a;
   int end = 0;
@@ -150,7 +159,7 @@ static bool reverse_address(const char *name, char address[INET_ADDRSTRLEN]) {
   return inet_ntop(AF_INET, six.s6_addr + 12, address, INET_ADDRSTRLEN) != NULL;
 }
 
-/* A network of the caller: its id, its name, and whether it has IPv6. */
+/* One of the caller's networks. */
 struct network {
   char id[WORD_MAX], name[WORD_MAX];
   int has_ipv6;
@@ -175,7 +184,10 @@ static const char *on_network(char kind, const struct network *network, const ch
   return table_get(key, word);
 }
 
-/* Whether `name` ends in the network's, as `web.front`; then `word` is what is before that. */
+/*
+ * Whether `name` ends with the network's name, as in `web.front`. If so, `word` is set to the first
+ * part.
+ */
 static bool is_qualified(const char *name, const struct network *network, char word[WORD_MAX]) {
   size_t whole = strlen(name), end = strlen(network->name);
   if (end == 0 || whole < end + 2 || whole >= WORD_MAX) return false;
@@ -185,7 +197,7 @@ static bool is_qualified(const char *name, const struct network *network, char w
   return true;
 }
 
-/* Returns whether the swarm knows it; the records are in the reply then. */
+/* Adds the records for a name in the swarm. Returns false if the name is unknown. */
 static bool answer_swarm(struct reply *reply, const struct question *question, const char *networks) {
   struct network network;
   char word[WORD_MAX], address[INET_ADDRSTRLEN];
@@ -211,7 +223,7 @@ static bool answer_swarm(struct reply *reply, const struct question *question, c
   return false;
 }
 
-/* Whether servers outside cannot know the name. */
+/* Whether the name can only belong to the swarm, so that forwarding it is pointless. */
 static bool is_swarm_name(const char *name) {
   return strchr(name, '.') == NULL || strncmp(name, "tasks.", 6) == 0;
 }

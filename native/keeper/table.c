@@ -1,4 +1,4 @@
-/* What the daemon told: values by key. */
+/* A hash table for the entries that the daemon sends. */
 #include "keeper.h"
 #include <stdlib.h>
 #include <string.h>

@@ -1,7 +1,7 @@
-/** Time as a component, and how it is shown to people. */
+/** The injectable clock, and time formatting. */
 export * from '../raft/base/clock.ts'
 
-/** RFC 3339 text of a wall time in milliseconds, as Docker's API prints it. */
+/** Formats a wall time in milliseconds as RFC 3339, like Docker's API. */
 export function wallTimeText(wallMs: number): string {
   return new Date(wallMs).toISOString()
 }

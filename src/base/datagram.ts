@@ -1,9 +1,9 @@
-/** Sending a datagram to whoever asked. */
+/** Sends a UDP reply. */
 import type { Socket } from 'node:dgram'
 
 /**
- * Sends `bytes`, and tells `onSent` what kept them from going; null: nothing. A sender that wants
- * no answer may name port 0 as its own (RFC 768), for which Node's `send` throws.
+ * Sends `bytes` and calls `onSent` with the error, or null. A sender that does not want a reply may
+ * use source port 0 (RFC 768), for which Node's `send` would throw.
  */
 export function sendDatagram(
   socket: Socket,
@@ -11,6 +11,6 @@ export function sendDatagram(
   to: { readonly address: string; readonly port: number },
   onSent: (error: Error | null) => void,
 ): void {
-  if (to.port === 0) onSent(new Error(`${to.address} names no port for an answer`))
+  if (to.port === 0) onSent(new Error(`cannot reply to ${to.address}: its source port is 0`))
   else socket.send(bytes, to.port, to.address, onSent)
 }

@@ -1,14 +1,16 @@
 /**
- * Deadlines on the injected clock, for what takes an `AbortSignal`. Every call of libp2p gets one:
- * its own timeouts are too long (6 s for an address that does not answer) or missing.
+ * Deadlines on the injected clock, for calls that accept an `AbortSignal`. Every libp2p call gets
+ * one, because libp2p's own timeouts are missing or too long (6 s for an unresponsive address).
  */
 import type { Clock, Timer } from './clock.ts'
 import { SwarmError } from './errors.ts'
 
-/** A signal that aborts in time; dispose it when the work is done, so that no timer is left. */
+/**
+ * A signal that aborts after a timeout. Dispose of it when the work is done, to cancel the timer.
+ */
 export interface Deadline extends Disposable {
   readonly signal: AbortSignal
-  /** Something came of the work: the time begins anew. */
+  /** Restarts the timeout, because the work has made progress. */
   readonly extend: () => void
 }
 
@@ -42,7 +44,7 @@ export function deadline(
   }
 }
 
-/** What a deadline aborts with. */
+/** Builds the error for an expired deadline. */
 export function timedOut(subject: string, timeoutMs: number): SwarmError {
   return new SwarmError('TIMED_OUT', `${subject}: no answer within ${timeoutMs} ms`)
 }
@@ -57,7 +59,7 @@ export function within<T>(signal: AbortSignal, work: Promise<T>): Promise<T> {
   })
 }
 
-/** What a deadline aborts with when the caller's signal `parent` did. */
+/** Builds the error for a deadline whose `parent` signal was aborted. */
 export function cancelled(subject: string, parent: AbortSignal | undefined): SwarmError {
   return new SwarmError('ABORTED', `${subject}: cancelled by the caller`, {
     cause: parent?.reason as unknown,

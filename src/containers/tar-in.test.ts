@@ -73,7 +73,7 @@ test.serial('a refused entry removes nothing and leaves no descriptor open', asy
     [{ path: 'data/file/below' }, {}, /parent data\/file is not a directory/],
     [{ path: 'x' }, { path: '/data/file' }, /extraction point is not a directory/],
     [{ path: 'x' }, { path: '/none' }, /Could not find the file \/none/],
-    [{ path: 'x' }, { tar: cut }, /cut short/],
+    [{ path: 'x' }, { tar: cut }, /truncated/],
   ]
   for (const [member, options, message] of refusals) {
     await t.throwsAsync(copyIn(scene.root, [member], options), { message })

@@ -136,7 +136,7 @@ test('a backup fails if its volume is restored in the middle of it', async (t) =
   }
   await t.throwsAsync(download, { message: /restored or removed during the backup/ })
   await t.throwsAsync(files.replace('idle', stream(Buffer.concat(received))), {
-    message: /cut short/,
+    message: /truncated/,
   })
 })
 
@@ -149,6 +149,6 @@ test('a backup that was cut off between two files is not restored', async (t) =>
   const archive = await buffer(await files.read('pair', { isPaused: true, signal }))
   const cut = archive.subarray(0, archive.indexOf('./b\0'))
   t.is(cut.length % 512, 0)
-  await t.throwsAsync(files.replace('pair', stream(cut)), { message: /cut short/ })
+  await t.throwsAsync(files.replace('pair', stream(cut)), { message: /truncated/ })
   t.deepEqual((await readdir(join(ground.base, 'volumes/pair'))).toSorted(), ['a', 'b'])
 })

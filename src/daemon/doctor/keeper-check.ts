@@ -18,7 +18,7 @@ async function checkKeeper(): Promise<Finding> {
   try {
     const found = await Keeper.open({ load: loadNative(), log: silentLogger }, directory)
     if (found.type === 'absent') {
-      const message = `${found.reason}; while the daemon is away, containers resolve no names`
+      const message = `${found.reason}; containers cannot resolve names while the daemon is down`
       return warn(
         NAME,
         message,

@@ -89,7 +89,7 @@ const sparseText = [
 ]
 
 const BOMBS: Readonly<Record<string, readonly [Iterable<Uint8Array>, RegExp]>> = {
-  'a map of holes without an end': [endless(sparseHeader(), () => blocks), /too many pieces/],
+  'a map of holes without an end': [endless(sparseHeader(), () => blocks), /too many extents/],
   'a map of holes that is one number': [
     endless(
       Buffer.concat([
@@ -107,7 +107,7 @@ const BOMBS: Readonly<Record<string, readonly [Iterable<Uint8Array>, RegExp]>> =
         tarMember({ path: 'f' }),
       ]),
     ],
-    /more than [0-9]+ bytes/,
+    /larger than [0-9]+ bytes/,
   ],
   'two thousand directories in each other': [
     [tarOf([{ path: `${'d/'.repeat(2_000)}f` }])],

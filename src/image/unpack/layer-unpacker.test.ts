@@ -343,7 +343,7 @@ asRoot('gzip and zstd layers unpack; a wrong diff_id or digest is refused', asyn
   const cut = await unpack(`${directory.path}/c`, gzipSync(tar).subarray(0, 150), { tar })
   t.is(cut.error?.code, 'INVALID_ARGUMENT')
   const twice = await unpack(`${directory.path}/t`, gzipSync(gzipSync(tar)), { tar: gzipSync(tar) })
-  t.regex(twice.error?.message ?? '', /not a tar archive|cut short/)
+  t.regex(twice.error?.message ?? '', /not a tar archive|truncated/)
   const trailing = Buffer.concat([gzipSync(tar), Buffer.from('more')])
   const garbage = await unpack(`${directory.path}/g`, trailing, { tar })
   t.is(garbage.error?.code, 'INVALID_ARGUMENT')

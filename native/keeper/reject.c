@@ -1,4 +1,4 @@
-/* Clients of the API while nobody serves it: each is told so and hung up on. */
+/* Rejects API clients while the daemon is down: each gets an error and is disconnected. */
 #define _GNU_SOURCE
 #include "keeper.h"
 #include <errno.h>
@@ -7,11 +7,11 @@
 #include <sys/socket.h>
 #include <unistd.h>
 
-/* Longest time that a client may take to ask and to hang up. */
+/* Maximum time for a client to send its request and disconnect. */
 #define CLIENT_TIMEOUT_MS 2000
 
 static const char BODY[] =
-    "{\"message\":\"the Skein daemon of this node is not running (its containers are); start it again\"}\n";
+    "{\"message\":\"the Skein daemon on this node is not running, though its containers are; start it again\"}\n";
 
 static void refuse(int fd) {
   char text[512];
@@ -23,7 +23,9 @@ static void refuse(int fd) {
   shutdown(fd, SHUT_WR);
 }
 
-/* What was not read would reach the client as a broken connection: it is read until it hangs up. */
+/*
+ * Reads until the client disconnects, because closing with unread data would reset the connection.
+ */
 static void wake(struct watch *watch, bool is_due) {
   char bytes[4096];
   ssize_t length = is_due ? 0 : recv(watch->fd, bytes, sizeof bytes, MSG_DONTWAIT);
@@ -32,7 +34,7 @@ static void wake(struct watch *watch, bool is_due) {
     watch_end(watch);
     return;
   }
-  /* The first bytes are the beginning of a request, and all requests have the same answer. */
+  /* Every request gets the same response, so send it as soon as the first bytes arrive. */
   if (watch->data == NULL) refuse(watch->fd);
   watch->data = watch;
 }
