@@ -22,9 +22,9 @@ import type { Clock } from '../base/clock.ts'
 import { SwarmError, isSwarmError } from '../base/errors.ts'
 import type {
   ContainerUsage,
-  ExtraProgram,
-  ExtraProgramRequest,
-  ProgramSession,
+  ExecProcess,
+  ExecProcessRequest,
+  ProcessSession,
   TerminalSize,
 } from '../runtime/operations/process-session.ts'
 import { signalNumber } from '../formats/signals.ts'
@@ -62,14 +62,14 @@ export class NodeContainerWork implements ContainerWork {
     this.#dataDirectory = dataDirectory
   }
 
-  run(container: NodeContainer, request: ExtraProgramRequest): Promise<ExtraProgram> {
+  run(container: NodeContainer, request: ExecProcessRequest): Promise<ExecProcess> {
     return this.#work.run(this.#directory(container), request)
   }
 
   attach(
     container: NodeContainer,
     { signal }: { readonly signal: AbortSignal },
-  ): Promise<ProgramSession> {
+  ): Promise<ProcessSession> {
     const directory = this.#directory(container)
     return isUp(container)
       ? this.#work.attach(directory)

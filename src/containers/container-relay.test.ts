@@ -15,7 +15,7 @@ import { FRAME_STREAMS, frame } from '../api/http/stream-frames.ts'
 import { open, send } from '../api/testing/client.ts'
 import { startFixture } from '../api/testing/fixture.ts'
 import { at } from '../base/assert.ts'
-import type { ExtraProgram } from '../runtime/operations/process-session.ts'
+import type { ExecProcess } from '../runtime/operations/process-session.ts'
 import { until } from '../base/testing/until.ts'
 import { ApiClient } from '../cli/client/connection.ts'
 import { readFrames } from '../cli/client/log-stream.ts'
@@ -354,7 +354,7 @@ test.serial('an exec whose terminal output was cut does not report success', asy
 })
 
 test.serial('an exec whose last output was lost fails even when the link is back', async (t) => {
-  const started = Promise.withResolvers<ExtraProgram>()
+  const started = Promise.withResolvers<ExecProcess>()
   await using site: Site = await startSite({
     run(_container, request) {
       started.resolve(site.host.run(request))

@@ -8,7 +8,7 @@ import type { StandaloneSettings } from './standalone-container.ts'
 import type { NodeDescription } from '../store/tables/nodes.ts'
 import type { Task, TaskStatus } from '../store/tables/tasks.ts'
 import type { Readiness } from './health/readiness.ts'
-import type { TaskWork } from './operations/task-operations.ts'
+import type { TaskOperations } from './operations/task-operations.ts'
 
 /** Everything an executor needs to run one task. */
 export interface TaskPlan {
@@ -142,7 +142,7 @@ export interface Executor {
   /** Whether the files of a running task can change (`memory-files.ts`). */
   readonly canReload: boolean
   /** User operations on running tasks, such as exec, attach and pause. */
-  readonly operations: TaskWork
+  readonly operations: TaskOperations
   /** See `NodeDescription`. */
   readonly needs?: NodeDescription['executor']['needs']
   /** Sets up mounts, namespaces and configuration without starting the user's process. */

@@ -1,9 +1,9 @@
 /** The containers of this node, as the API works with them. Implemented by `containers/`. */
 import type {
   ContainerUsage,
-  ExtraProgram,
-  ExtraProgramRequest,
-  ProgramSession,
+  ExecProcess,
+  ExecProcessRequest,
+  ProcessSession,
   TerminalSize,
 } from '../../runtime/operations/process-session.ts'
 import type { StandaloneContainerState } from '../../runtime/standalone-container.ts'
@@ -61,9 +61,9 @@ export interface FileChange {
  */
 export interface ContainerWork {
   /** Starts a program beside the container's own. */
-  run(container: NodeContainer, request: ExtraProgramRequest): Promise<ExtraProgram>
+  run(container: NodeContainer, request: ExecProcessRequest): Promise<ExecProcess>
   /** Its own streams; of one that does not run, from its next start on. */
-  attach(container: NodeContainer, waiter: Waiter): Promise<ProgramSession>
+  attach(container: NodeContainer, waiter: Waiter): Promise<ProcessSession>
   /** Of the terminal of its own program. */
   resize(container: NodeContainer, size: TerminalSize): Promise<void>
   /** Its exit code. */

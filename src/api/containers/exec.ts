@@ -6,8 +6,8 @@ import { z } from 'zod'
 import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
 import { NOT_RUNNABLE } from '../../runtime/operations/process-session.ts'
 import type {
-  ExtraProgram,
-  ExtraProgramRequest,
+  ExecProcess,
+  ExecProcessRequest,
   TerminalSize,
 } from '../../runtime/operations/process-session.ts'
 import { isUp } from './container-filters.ts'
@@ -62,7 +62,7 @@ interface KnownProgram {
   readonly id: string
   readonly container: NodeContainer
   readonly wishes: ExecWishes
-  program?: ExtraProgram
+  program?: ExecProcess
   isStarted: boolean
   exitCode?: number
   /** The session broke off before all output was delivered. */
@@ -188,7 +188,7 @@ class Programs {
     }
   }
 
-  async #run(known: KnownProgram, request: ExtraProgramRequest): Promise<ExtraProgram> {
+  async #run(known: KnownProgram, request: ExecProcessRequest): Promise<ExecProcess> {
     const program = await this.#work.run(known.container, request).catch((error: unknown) => {
       known.exitCode = NOT_RUNNABLE
       throw error
@@ -229,7 +229,7 @@ function programRequest(
     size,
     isDetached,
   }: { readonly size: readonly number[] | undefined; readonly isDetached: boolean },
-): ExtraProgramRequest {
+): ExecProcessRequest {
   const { Cmd: argv = [], Env: env = [], WorkingDir: cwd = '', User: user = '' } = wishes
   const streams = wishes.AttachStdin === true ? 'all' : 'output'
   return {

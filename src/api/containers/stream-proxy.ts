@@ -4,7 +4,7 @@
  * goes on; whoever just goes hangs up.
  */
 import type { Duplex, Readable } from 'node:stream'
-import type { ProgramSession } from '../../runtime/operations/process-session.ts'
+import type { ProcessSession } from '../../runtime/operations/process-session.ts'
 import { withoutDetachKeys } from './detach-keys.ts'
 import { FRAME_STREAMS, frame } from '../http/stream-frames.ts'
 
@@ -25,7 +25,7 @@ interface CarryOptions {
  */
 export async function carrySession(
   connection: Duplex,
-  session: ProgramSession,
+  session: ProcessSession,
   options: CarryOptions,
 ): Promise<void> {
   const { signal, detachKeys } = options

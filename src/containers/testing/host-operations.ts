@@ -1,17 +1,17 @@
 /** For tests of the container API: runs exec and attach sessions as processes of this host. */
-import { startProgram } from '../../runtime/operations/exec-process.ts'
+import { startExecProcess } from '../../runtime/operations/exec-process.ts'
 import type { ContainerWork } from '../../api/containers/container-ports.ts'
 import { systemClock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
-import type { ExtraProgram, ExtraProgramRequest } from '../../runtime/operations/process-session.ts'
+import type { ExecProcess, ExecProcessRequest } from '../../runtime/operations/process-session.ts'
 
 /** Runs programs and records them. Other operations are refused unless a test supplies them. */
 export class HostWork implements Disposable {
-  readonly requests: ExtraProgramRequest[] = []
+  readonly requests: ExecProcessRequest[] = []
   readonly work: ContainerWork
   /** Number of sessions that were hung up. */
   hangUps = 0
-  readonly #running = new Set<ExtraProgram>()
+  readonly #running = new Set<ExecProcess>()
 
   constructor(overrides: Partial<ContainerWork> = {}) {
     this.work = {
@@ -33,10 +33,10 @@ export class HostWork implements Disposable {
     }
   }
 
-  async run(request: ExtraProgramRequest): Promise<ExtraProgram> {
+  async run(request: ExecProcessRequest): Promise<ExecProcess> {
     this.requests.push(request)
     const env = { PATH: process.env['PATH'] ?? '' }
-    const program = await startProgram(systemClock, { ...request, env })
+    const program = await startExecProcess(systemClock, { ...request, env })
     this.#running.add(program)
     const hangUp = (): void => {
       this.hangUps += 1

@@ -8,13 +8,13 @@ import { join } from 'node:path'
 import type { Clock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { NOT_RUNNABLE } from '../operations/process-session.ts'
-import type { ExtraProgram, ExtraProgramRequest } from '../operations/process-session.ts'
+import type { ExecProcess, ExecProcessRequest } from '../operations/process-session.ts'
 import { readTextInRoot } from '../../host/files/rooted-files.ts'
 import { toolEnvironment } from '../../host/run-command.ts'
 import { mergeEnvironment } from '../shared/command-line.ts'
 import { hasErrno, readJsonFile } from '../../base/json-file.ts'
 import type { TaskFiles } from '../shared/task-files.ts'
-import { startProgram } from '../operations/exec-process.ts'
+import { startExecProcess } from '../operations/exec-process.ts'
 import { containerCapabilities } from './security/capabilities.ts'
 import type { HostLimits } from './host-limits.ts'
 import { runtimeJson } from './host-limits.ts'
@@ -43,8 +43,8 @@ interface RunningContainer {
 export async function runInContainer(
   { clock, runtime, host }: ExecComponents,
   container: RunningContainer,
-  request: ExtraProgramRequest,
-): Promise<ExtraProgram> {
+  request: ExecProcessRequest,
+): Promise<ExecProcess> {
   const initSection = await readProcessSection(container.files)
   const section = await buildExecSection(initSection, container.pid, request)
   const capabilities = request.isPrivileged ? allCapabilities(host) : initSection['capabilities']
@@ -58,7 +58,7 @@ export async function runInContainer(
   const cleanUp = (): Promise<void> => rm(stateDirectory, { recursive: true, force: true })
   const args = ['--process', processFile, '--pid-file', pidFile, container.files.id]
   try {
-    const execProcess = await startProgram(clock, {
+    const execProcess = await startExecProcess(clock, {
       argv: runtimeCommand(runtime, 'exec', ...args),
       env: toolEnvironment(),
       streams: request.streams,
@@ -109,7 +109,7 @@ export async function readProcessSection(files: TaskFiles): Promise<OciSpec['pro
 async function buildExecSection(
   initSection: OciSpec['process'],
   pid: number,
-  { argv, env, cwd, user: name, terminal }: ExtraProgramRequest,
+  { argv, env, cwd, user: name, terminal }: ExecProcessRequest,
 ): Promise<OciSpec['process']> {
   const hasTerminal = terminal !== undefined
   const base = mergeEnvironment(hasTerminal ? ['TERM=xterm'] : [], initSection.env)

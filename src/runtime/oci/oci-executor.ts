@@ -52,7 +52,7 @@ import type { CgroupInfo } from './resources.ts'
 import { containerState, deleteContainer, limitContainer, liveState } from './runtime.ts'
 import type { OciRuntime } from './runtime.ts'
 import type { SeccompFilter } from './security/seccomp.ts'
-import { labelsOf, relabel } from './security/selinux.ts'
+import { containerLabels, relabel } from './security/selinux.ts'
 import type { SelinuxLabels } from './security/selinux.ts'
 import { ociSpec } from './spec.ts'
 import type { SpecInputs } from './spec.ts'
@@ -259,7 +259,7 @@ export class OciExecutor implements Executor {
   #labels({ task }: TaskPlan): SelinuxLabels | undefined {
     const { labels } = this.#components.confinement
     const context = task.spec.ContainerSpec.Privileges?.SELinuxContext
-    return labels === undefined ? undefined : labelsOf(task.id, labels, context)
+    return labels === undefined ? undefined : containerLabels(task.id, labels, context)
   }
 
   async #attach(plan: TaskPlan): Promise<string | undefined> {

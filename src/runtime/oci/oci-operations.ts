@@ -1,12 +1,12 @@
-/** Implements {@link TaskWork} for crun and runc containers. */
+/** Implements {@link TaskOperations} for crun and runc containers. */
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { SwarmError } from '../../base/errors.ts'
 import type {
   ContainerUsage,
-  ExtraProgram,
-  ExtraProgramRequest,
-  ProgramSession,
+  ExecProcess,
+  ExecProcessRequest,
+  ProcessSession,
   TerminalSize,
 } from '../operations/process-session.ts'
 import { OpenReaders } from '../output/open-readers.ts'
@@ -18,13 +18,13 @@ import { followLog } from '../operations/followed-log.ts'
 import { isFrozen, setFrozen } from '../operations/freezer.ts'
 import { containerProcesses } from '../operations/processes.ts'
 import { runningProcess, signalTask } from '../operations/running-process.ts'
-import type { TaskWork } from '../operations/task-operations.ts'
-import { resizeTerminalOf } from '../operations/terminal.ts'
-import { usageOf } from '../operations/usage.ts'
+import type { TaskOperations } from '../operations/task-operations.ts'
+import { resizeProcessTerminal } from '../operations/terminal.ts'
+import { readUsage } from '../operations/usage.ts'
 import { readProcessSection, runInContainer } from './oci-exec.ts'
 import type { ExecComponents } from './oci-exec.ts'
 
-export class OciOperations implements TaskWork {
+export class OciOperations implements TaskOperations {
   readonly logReaders = new OpenReaders()
   readonly #components: ExecComponents
   readonly #starts = new AwaitedStarts()
@@ -33,20 +33,20 @@ export class OciOperations implements TaskWork {
     this.#components = components
   }
 
-  async run(directory: string, request: ExtraProgramRequest): Promise<ExtraProgram> {
+  async run(directory: string, request: ExecProcessRequest): Promise<ExecProcess> {
     const files = new TaskFiles(directory)
     const { pid } = await runningProcess(files)
     if (await isFrozen(pid, files.id)) throw pausedError(files.id)
     return runInContainer(this.#components, { files, pid }, request)
   }
 
-  async attach(directory: string): Promise<ProgramSession> {
+  async attach(directory: string): Promise<ProcessSession> {
     const files = new TaskFiles(directory)
     await runningProcess(files)
     return this.#attach(files)
   }
 
-  attachAtStart(directory: string, signal: AbortSignal): Promise<ProgramSession> {
+  attachAtStart(directory: string, signal: AbortSignal): Promise<ProcessSession> {
     return this.#starts.next(directory, signal)
   }
 
@@ -58,7 +58,7 @@ export class OciOperations implements TaskWork {
   async resize(directory: string, size: TerminalSize): Promise<void> {
     const files = new TaskFiles(directory)
     const { pid } = await runningProcess(files)
-    if ((await readProcessSection(files))['terminal'] === true) resizeTerminalOf(pid, size)
+    if ((await readProcessSection(files))['terminal'] === true) resizeProcessTerminal(pid, size)
   }
 
   signal(directory: string, signalNumber: number): Promise<void> {
@@ -85,7 +85,7 @@ export class OciOperations implements TaskWork {
   async usage(directory: string): Promise<ContainerUsage> {
     const files = new TaskFiles(directory)
     const { pid } = await runningProcess(files)
-    return usageOf(pid, files.id, await containerProcesses(pid, files.id))
+    return readUsage(pid, files.id, await containerProcesses(pid, files.id))
   }
 
   async root(directory: string, { withMounts }: { readonly withMounts: boolean }): Promise<string> {
@@ -99,7 +99,7 @@ export class OciOperations implements TaskWork {
     throw new SwarmError('FAILED_PRECONDITION', `container ${files.id}: ${reason}`)
   }
 
-  async #attach(files: TaskFiles): Promise<ProgramSession> {
+  async #attach(files: TaskFiles): Promise<ProcessSession> {
     const path = join(files.directory, 'attach')
     if (!existsSync(path)) {
       return followLog({ clock: this.#components.clock, readers: this.logReaders }, files)

@@ -12,9 +12,9 @@ import { searchDomains, writeContainerFiles } from './container-files.ts'
 import { clampLimits, parseLimits, runtimeJson } from './host-limits.ts'
 import { inOrder, specMounts, systemMounts, withImageVolumes } from '../shared/mounts.ts'
 import { cgroupResources, readCgroupInfo } from './resources.ts'
-import { ownSeccomp } from './security/custom-seccomp.ts'
+import { customSeccompFilter } from './security/custom-seccomp.ts'
 import { seccompFilter } from './security/seccomp.ts'
-import { labelsOf, readSelinuxLabels } from './security/selinux.ts'
+import { containerLabels, readSelinuxLabels } from './security/selinux.ts'
 import type { SelinuxLabels } from './security/selinux.ts'
 import { ociSpec } from './spec.ts'
 import { resolveUser } from '../shared/user.ts'
@@ -204,20 +204,20 @@ test('SELinux: each container has its own categories, unless its service overrid
   const host = { process: 'u:r:container_t:s0', files: 'u:object_r:files_t:s0' }
   t.deepEqual(await readSelinuxLabels(`${root}/`), host)
 
-  const { process, files } = labelsOf('one', host)
+  const { process, files } = containerLabels('one', host)
   const level = /^u:r:container_t:(s0:c\d+,c\d+)$/.exec(process ?? '')?.[1]
   t.is(files, `u:object_r:files_t:${level}`)
   t.deepEqual(
-    labelsOf('one', host),
+    containerLabels('one', host),
     { process, files } as SelinuxLabels,
     'the labels are stable across restarts',
   )
-  t.not(labelsOf('other', host).files, files)
-  t.deepEqual(labelsOf('one', host, { Type: 'spc_t', Level: 's0:c7' }), {
+  t.not(containerLabels('other', host).files, files)
+  t.deepEqual(containerLabels('one', host, { Type: 'spc_t', Level: 's0:c7' }), {
     process: 'u:r:spc_t:s0:c7',
     files: 'u:object_r:files_t:s0:c7',
   })
-  t.is(labelsOf('one', host, { Disable: true }).process, undefined)
+  t.is(containerLabels('one', host, { Disable: true }).process, undefined)
 })
 
 test('users are found by name and number in the image’s own files', (t) => {
@@ -361,12 +361,17 @@ test('rules of a custom seccomp profile can depend on architecture, capabilities
   const text = Buffer.from(JSON.stringify(profile)).toString('base64')
   const context = { architecture: 'x64', kernel: '6.1.0-13-amd64' }
   const allowed = (capabilities: readonly string[]): readonly string[] =>
-    ownSeccomp(text, { ...context, capabilities }).syscalls.flatMap((entry) => entry.names)
+    customSeccompFilter(text, { ...context, capabilities }).syscalls.flatMap((entry) => entry.names)
   t.deepEqual(allowed([]), ['read', 'clone', 'ptrace'])
   t.deepEqual(allowed(['CAP_SYS_ADMIN']), ['read', 'mount', 'ptrace'])
-  const { architectures } = ownSeccomp(JSON.stringify(profile), { ...context, capabilities: [] })
+  const { architectures } = customSeccompFilter(JSON.stringify(profile), {
+    ...context,
+    capabilities: [],
+  })
   t.deepEqual(architectures, ['SCMP_ARCH_X86_64', 'SCMP_ARCH_X86'])
-  t.throws(() => ownSeccomp('{}', { ...context, capabilities: [] }), { code: 'INVALID_ARGUMENT' })
+  t.throws(() => customSeccompFilter('{}', { ...context, capabilities: [] }), {
+    code: 'INVALID_ARGUMENT',
+  })
 })
 
 test('containers cannot open AF_VSOCK or AF_ALG sockets', (t) => {

@@ -12,7 +12,7 @@ import type { HostLimits } from './host-limits.ts'
 import { guardedPaths, allLimits, namespaceEntries, withSettings } from './standalone-spec.ts'
 import { inOrder, systemMounts } from '../shared/mounts.ts'
 import type { OciMount } from '../shared/mounts.ts'
-import { ownSeccomp } from './security/custom-seccomp.ts'
+import { customSeccompFilter } from './security/custom-seccomp.ts'
 import { cgroupResources } from './resources.ts'
 import type { CgroupInfo } from './resources.ts'
 import type { SeccompFilter } from './security/seccomp.ts'
@@ -194,7 +194,7 @@ function seccompSection(
   if (isDisabled(requested) || (plan.local?.isPrivileged === true && requested === undefined))
     return undefined
   if (requested?.Mode?.toLowerCase() !== 'custom') return seccomp(capabilities)
-  return ownSeccomp(requested.Profile ?? '', { capabilities, architecture: process.arch })
+  return customSeccompFilter(requested.Profile ?? '', { capabilities, architecture: process.arch })
 }
 
 function networkSettings({ plan, host }: SpecInputs): Readonly<Record<string, string>> {

@@ -1,18 +1,24 @@
-/** Those who want a program's streams from its first byte on, before it runs. */
-import type { ProgramSession } from './process-session.ts'
+/**
+ * Lets clients attach to a process before it starts, so that they get its output from the first
+ * byte.
+ */
+import type { ProcessSession } from './process-session.ts'
 
 interface Waiter {
-  readonly resolve: (session: ProgramSession) => void
+  readonly resolve: (session: ProcessSession) => void
   readonly reject: (error: unknown) => void
 }
 
-/** Of all tasks, by their directories. */
+/** The waiting clients of all tasks, keyed by task directory. */
 export class AwaitedStarts {
   readonly #waiters = new Map<string, Set<Waiter>>()
 
-  /** Resolves at the next start. @throws the signal's reason */
-  next(directory: string, signal: AbortSignal): Promise<ProgramSession> {
-    const { promise, resolve, reject } = Promise.withResolvers<ProgramSession>()
+  /**
+   * Resolves with a session when the task next starts.
+   * @throws the signal's reason
+   */
+  next(directory: string, signal: AbortSignal): Promise<ProcessSession> {
+    const { promise, resolve, reject } = Promise.withResolvers<ProcessSession>()
     const waiters = this.#waiters.get(directory) ?? new Set()
     const waiter = { resolve, reject }
     this.#waiters.set(directory, waiters.add(waiter))
@@ -26,8 +32,8 @@ export class AwaitedStarts {
     return promise.finally(() => signal.removeEventListener('abort', onAbort))
   }
 
-  /** The program is about to run: opens its streams once for each who waits. */
-  async begin(directory: string, open: () => Promise<ProgramSession>): Promise<void> {
+  /** Opens one session for each waiting client. Call it just before the process starts. */
+  async begin(directory: string, open: () => Promise<ProcessSession>): Promise<void> {
     const waiters = this.#waiters.get(directory)
     this.#waiters.delete(directory)
     await Promise.all(

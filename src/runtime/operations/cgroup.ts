@@ -1,14 +1,14 @@
-/** A container's place among the kernel's cgroups, in both versions. */
+/** Locates and reads a container's cgroups, in both version 1 and version 2. */
 import { join } from 'node:path'
 import { readTextFile } from '../../base/json-file.ts'
 
-const TREE = '/sys/fs/cgroup'
+const CGROUP_ROOT = '/sys/fs/cgroup'
 
-/** The directories of a container's own cgroups; `unified` is version 2. */
+/** A container's cgroup directories, keyed by controller. The key `unified` is version 2. */
 export type Cgroups = ReadonlyMap<string, string>
 
-/** By controller, as `memory`; empty when the container `id` has none of its own. */
-export async function cgroupsOf(pid: number, id: string): Promise<Cgroups> {
+/** Finds the cgroups of container `id`. The result is empty if it has none of its own. */
+export async function findCgroups(pid: number, id: string): Promise<Cgroups> {
   const lines = (await readTextFile(`/proc/${pid}/cgroup`))?.split('\n') ?? []
   const found = new Map<string, string>()
   for (const line of lines) {
@@ -16,13 +16,13 @@ export async function cgroupsOf(pid: number, id: string): Promise<Cgroups> {
     if (!path.endsWith(`/${id}`)) continue
     const hierarchy = controllers.replace(/^name=/, '')
     for (const name of hierarchy === '' ? ['unified'] : hierarchy.split(',')) {
-      found.set(name, join(TREE, hierarchy, path))
+      found.set(name, join(CGROUP_ROOT, hierarchy, path))
     }
   }
   return found
 }
 
-/** The number in a file of a cgroup; undefined when there is none, as for `max`. */
+/** Reads a number from a cgroup file. Returns undefined if there is no number, as with `max`. */
 export async function cgroupNumber(
   directory: string | undefined,
   name: string,
@@ -32,7 +32,7 @@ export async function cgroupNumber(
   return Number.isNaN(value) ? undefined : value
 }
 
-/** The values of a file with a name and a number on each line, as `memory.stat`. */
+/** Reads a cgroup file that has a name and a number on each line, such as `memory.stat`. */
 export async function cgroupTable(
   directory: string | undefined,
   name: string,

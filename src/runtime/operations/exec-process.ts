@@ -1,6 +1,6 @@
 /**
- * Runs a command of this host that brings a program into a container, `crun exec` or `nsenter`,
- * with pipes or a terminal as its streams. The command has the program's exit code.
+ * Starts an exec process by running a host command (`crun exec` or `nsenter`) with pipes or a
+ * terminal as its streams. The command exits with the exec process's exit code.
  */
 import { spawn } from 'node:child_process'
 import type { ChildProcess } from 'node:child_process'
@@ -9,56 +9,61 @@ import { PassThrough, Readable, Writable, pipeline } from 'node:stream'
 import { delay } from '../../base/clock.ts'
 import type { Clock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
-import type { ExtraProgram, ExtraProgramRequest, TerminalSize } from './process-session.ts'
+import type { ExecProcess, ExecProcessRequest, TerminalSize } from './process-session.ts'
 import { findTool } from '../../host/find-tool.ts'
 import { hasErrno } from '../../base/json-file.ts'
 import { identifyProcess } from '../../host/process-identity.ts'
-import { ProgramOutput } from './process-output.ts'
-import { Terminal, resizeTerminalOf } from './terminal.ts'
+import { ProcessOutput } from './process-output.ts'
+import { Terminal, resizeProcessTerminal } from './terminal.ts'
 
-/** Exit codes of shells: 128 and the signal. */
+/** As in shells, a process that is killed by a signal exits with 128 plus the signal number. */
 const SIGNALLED = 128
-/** Signals by name, as Node tells them. */
+/** Signal numbers by name. Node reports only the name. */
 const { signals } = process.getBuiltinModule('node:os').constants
 
-/** How long the program may take to be there, for its terminal's size; milliseconds. */
-const BEGIN_MS = 5_000
+/** How long a terminal resize waits for the exec process to appear. */
+const START_WAIT_MS = 5_000
 const POLL_MS = 25
 
-/** What to start. */
-interface ProgramCommand extends Pick<ExtraProgramRequest, 'streams' | 'terminal'> {
+interface ExecCommand extends Pick<ExecProcessRequest, 'streams' | 'terminal'> {
   readonly argv: readonly string[]
   readonly env: Readonly<Record<string, string>>
-  /** Of the program, as long as it is not known undefined. Absent: the command becomes it. */
+  /**
+   * Returns the exec process's PID once it is known. Omit this if the command itself becomes the
+   * exec process.
+   */
   readonly pid?: () => number | undefined
 }
 
-/** Resolves when the command runs. @throws UNAVAILABLE it cannot, or there are no terminals */
-export async function startProgram(clock: Clock, command: ProgramCommand): Promise<ExtraProgram> {
+/**
+ * Resolves once the command is running.
+ * @throws UNAVAILABLE if it cannot be run, or if terminals are not available
+ */
+export async function startExecProcess(clock: Clock, command: ExecCommand): Promise<ExecProcess> {
   return command.terminal === undefined
     ? await withPipes(command)
     : await withTerminal(clock, command, command.terminal)
 }
 
-async function withPipes(command: ProgramCommand): Promise<ExtraProgram> {
+async function withPipes(command: ExecCommand): Promise<ExecProcess> {
   const { argv, env, streams } = command
-  const [file = '', ...words] = argv
+  const [file = '', ...args] = argv
   const stdio = streams === 'none' ? 'ignore' : 'pipe'
-  const child = spawn(file, words, {
-    // A session of its own: no signal to the daemon reaches it.
+  const child = spawn(file, args, {
+    // In its own session, the process does not receive signals that are sent to the daemon.
     detached: true,
     stdio: [streams === 'all' ? 'pipe' : 'ignore', stdio, stdio],
     env: { ...env },
   })
-  const exitCode = exitCodeOf(child)
+  const exitCode = waitForExitCode(child)
   await untilStarted(child)
   if (streams === 'none') child.unref()
   const { stdin, stdout, stderr } = child
-  // It may end without reading all of it.
+  // The process may exit without reading all its input.
   stdin?.on('error', () => {})
   const [output, errors] = [retained(stdout), retained(stderr)]
   return {
-    input: stdin ?? nowhere(),
+    input: stdin ?? discardingStream(),
     output,
     errors,
     resize: () => {},
@@ -68,7 +73,7 @@ async function withPipes(command: ProgramCommand): Promise<ExtraProgram> {
       output.resume()
       errors.resume()
       for (const stream of [stdout, stderr]) {
-        // What nobody reads does not keep the daemon.
+        // Abandoned streams must not keep the daemon from exiting.
         if (stream instanceof Socket) stream.unref()
       }
     },
@@ -88,19 +93,19 @@ function retained(stream: Readable | null): Readable {
 
 async function withTerminal(
   clock: Clock,
-  { argv, env, ...command }: ProgramCommand,
+  { argv, env, ...command }: ExecCommand,
   size: TerminalSize,
-): Promise<ExtraProgram> {
+): Promise<ExecProcess> {
   const terminal = Terminal.open(size)
   const { descriptor, input, output } = terminal
-  // setsid makes it the terminal of the command's session, or nobody would get its signals.
-  // It is looked up here, because `spawn` would search the host with the container's PATH.
+  // setsid makes this the controlling terminal, which is required for signals such as Ctrl-C. It is
+  // looked up here because `spawn` would search the host with the container's PATH.
   const child = spawn(findTool('setsid') ?? '/usr/bin/setsid', ['-c', ...argv], {
     stdio: [descriptor, descriptor, descriptor],
     env: { ...env },
   })
   const { pid = () => child.pid } = command
-  const exitCode = exitCodeOf(child)
+  const exitCode = waitForExitCode(child)
   try {
     await untilStarted(child)
   } catch (error) {
@@ -109,20 +114,20 @@ async function withTerminal(
   } finally {
     terminal.handOver()
   }
-  let wanted = size
+  let desiredSize = size
   const resizeInside = async (): Promise<void> => {
-    const end = clock.monotonicMs() + BEGIN_MS
+    const end = clock.monotonicMs() + START_WAIT_MS
     while (pid() === undefined && clock.monotonicMs() < end) await delay(clock, POLL_MS)
     const found = pid()
-    if (found !== undefined) resizeTerminalOf(found, wanted)
+    if (found !== undefined) resizeProcessTerminal(found, desiredSize)
   }
-  const streams = outputOf(clock, terminal, pid)
+  const streams = terminalOutput(clock, terminal, pid)
   return {
     input,
     output: streams.output,
     errors: undefined,
     resize: (next) => {
-      wanted = next
+      desiredSize = next
       terminal.resize(next)
       void resizeInside()
     },
@@ -132,9 +137,13 @@ async function withTerminal(
   }
 }
 
-function outputOf(clock: Clock, terminal: Terminal, pid: () => number | undefined): ProgramOutput {
+function terminalOutput(
+  clock: Clock,
+  terminal: Terminal,
+  pid: () => number | undefined,
+): ProcessOutput {
   const { output } = terminal
-  const streams = new ProgramOutput(clock, {
+  const streams = new ProcessOutput(clock, {
     hasTerminal: true,
     setPaused: (isPaused) => void (isPaused ? output.pause() : output.resume()),
     hasExited: () => {
@@ -162,7 +171,7 @@ async function untilStarted(child: ChildProcess): Promise<void> {
   await started.promise
 }
 
-function exitCodeOf(child: ChildProcess): Promise<number> {
+function waitForExitCode(child: ChildProcess): Promise<number> {
   return new Promise((resolve) => {
     child.once('exit', (code, signal) => {
       resolve(code ?? SIGNALLED + (signal === null ? 0 : signals[signal]))
@@ -170,6 +179,6 @@ function exitCodeOf(child: ChildProcess): Promise<number> {
   })
 }
 
-function nowhere(): Writable {
+function discardingStream(): Writable {
   return new Writable({ write: (_chunk, _encoding, done) => done() })
 }

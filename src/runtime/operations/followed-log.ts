@@ -1,31 +1,32 @@
 /**
- * `attach` under the sh monitor, where only the raw log files have the program's output. The bytes
- * come through unchanged. There is no input, and a slow client does not slow the program down.
+ * Implements `attach` under the sh monitor, where the output is only available from the raw log
+ * files. The bytes come through unchanged. There is no input, and a slow client does not slow the
+ * program down.
  */
 import { Readable, Writable } from 'node:stream'
 import type { Clock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
-import type { ProgramSession } from './process-session.ts'
+import type { ProcessSession } from './process-session.ts'
 import { readExitOrLoss } from '../shared/exit-watch.ts'
 import type { OpenReaders } from '../output/open-readers.ts'
 import { RawLog, RawReader } from '../output/raw-log.ts'
 import type { TaskFiles } from '../shared/task-files.ts'
 import { waitForNextPoll } from '../output/task-log.ts'
 
-interface FollowParts {
+interface FollowComponents {
   readonly clock: Clock
   readonly readers: OpenReaders
 }
 
-/** From now on, to the end of the run that there is or is about to begin. */
-export function followLog(parts: FollowParts, files: TaskFiles): ProgramSession {
-  const output = followStream(parts, files, 'stdout')
-  const errors = followStream(parts, files, 'stderr')
+/** Streams new output until the end of the current run, or of the run that is about to start. */
+export function followLog(components: FollowComponents, files: TaskFiles): ProcessSession {
+  const output = followStream(components, files, 'stdout')
+  const errors = followStream(components, files, 'stderr')
   return {
     input: new Writable({
       write: (_chunk, _encoding, done) => {
-        const reason = 'install conmon on this node, and start it again'
-        done(new SwarmError('UNAVAILABLE', `nothing can be typed into this container: ${reason}`))
+        const reason = 'install conmon on this node and restart the container'
+        done(new SwarmError('UNAVAILABLE', `this container cannot receive input: ${reason}`))
       },
     }),
     output,
@@ -38,7 +39,7 @@ export function followLog(parts: FollowParts, files: TaskFiles): ProgramSession 
 }
 
 function followStream(
-  { clock, readers }: FollowParts,
+  { clock, readers }: FollowComponents,
   files: TaskFiles,
   name: 'stdout' | 'stderr',
 ): Readable {
@@ -54,7 +55,7 @@ function followStream(
       }
       if (!isFinished) await waitForNextPoll(clock)
     }
-    if (hasGap) throw incomplete()
+    if (hasGap) throw incompleteOutputError()
   }
   const stream = Readable.from(follow(), { objectMode: false })
   // A reader that starts later finds the error in `errored`.
@@ -68,7 +69,7 @@ async function hasEnded(files: TaskFiles, clock: Clock): Promise<boolean> {
   return isLaunched && (await readExitOrLoss(files, clock)) !== undefined
 }
 
-function incomplete(): SwarmError {
+function incompleteOutputError(): SwarmError {
   const reason = 'the log was rotated or truncated before the client had read it'
   const advice = 'install crun and conmon on this node, so that the program waits for the client'
   return new SwarmError('RESOURCE_EXHAUSTED', `some output is missing: ${reason}; ${advice}`)

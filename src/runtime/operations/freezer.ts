@@ -1,65 +1,65 @@
-/** Holds all processes of a container by its cgroup, in either version. */
+/** Pauses and resumes all processes of a container with the cgroup freezer (version 1 or 2). */
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { delay } from '../../base/clock.ts'
 import type { Clock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { readTextFile } from '../../base/json-file.ts'
-import { cgroupsOf } from './cgroup.ts'
+import { findCgroups } from './cgroup.ts'
 
-/** Longest wait for a process that the kernel cannot hold at once, milliseconds. */
-const FREEZE_MS = 10_000
+/** How long to wait for a process that the kernel cannot freeze immediately. */
+const FREEZE_TIMEOUT_MS = 10_000
 const POLL_MS = 10
 
-/** A file that says and sets the state, and how. */
+/** The control file that sets the state, and the values to write to it. */
 interface Freezer {
   readonly file: string
-  readonly words: { readonly frozen: string; readonly thawed: string }
-  /** Says whether it has come to that. */
+  readonly values: { readonly frozen: string; readonly thawed: string }
+  /** The file that reports whether freezing has completed. */
   readonly reached: { readonly file: string; readonly frozen: RegExp }
 }
 
-async function freezerOf(pid: number, id: string): Promise<Freezer | undefined> {
-  const cgroups = await cgroupsOf(pid, id)
-  const first = cgroups.get('freezer')
-  if (first !== undefined) {
-    const file = join(first, 'freezer.state')
-    const words = { frozen: 'FROZEN', thawed: 'THAWED' }
-    return { file, words, reached: { file, frozen: /^FROZEN/ } }
+async function findFreezer(pid: number, id: string): Promise<Freezer | undefined> {
+  const cgroups = await findCgroups(pid, id)
+  const legacy = cgroups.get('freezer')
+  if (legacy !== undefined) {
+    const file = join(legacy, 'freezer.state')
+    const values = { frozen: 'FROZEN', thawed: 'THAWED' }
+    return { file, values, reached: { file, frozen: /^FROZEN/ } }
   }
   const unified = cgroups.get('unified')
   if (unified === undefined) return undefined
   return {
     file: join(unified, 'cgroup.freeze'),
-    words: { frozen: '1', thawed: '0' },
+    values: { frozen: '1', thawed: '0' },
     reached: { file: join(unified, 'cgroup.events'), frozen: /^frozen 1$/m },
   }
 }
 
-/** Whether the container `id` with the first process `pid` is held. */
+/** Whether container `id`, whose init process is `pid`, is frozen. */
 export async function isFrozen(pid: number, id: string): Promise<boolean> {
-  const freezer = await freezerOf(pid, id)
+  const freezer = await findFreezer(pid, id)
   return freezer !== undefined && (await hasFrozen(freezer))
 }
 
-/** @throws UNAVAILABLE it has no cgroup, or cannot be held */
+/** @throws UNAVAILABLE if the container has no cgroup, TIMED_OUT if it does not freeze in time */
 export async function setFrozen(
   clock: Clock,
   { pid, id }: { readonly pid: number; readonly id: string },
-  isWanted: boolean,
+  frozen: boolean,
 ): Promise<void> {
-  const freezer = await freezerOf(pid, id)
+  const freezer = await findFreezer(pid, id)
   if (freezer === undefined) {
     const reason = 'this node has no cgroups for its containers'
-    throw new SwarmError('UNAVAILABLE', `container ${id}: it cannot be paused: ${reason}`)
+    throw new SwarmError('UNAVAILABLE', `container ${id}: cannot be paused: ${reason}`)
   }
-  const { file, words } = freezer
-  const end = clock.monotonicMs() + FREEZE_MS
-  await writeFile(file, isWanted ? words.frozen : words.thawed)
-  while ((await hasFrozen(freezer)) !== isWanted) {
+  const { file, values } = freezer
+  const end = clock.monotonicMs() + FREEZE_TIMEOUT_MS
+  await writeFile(file, frozen ? values.frozen : values.thawed)
+  while ((await hasFrozen(freezer)) !== frozen) {
     if (clock.monotonicMs() > end) {
-      await writeFile(file, words.thawed)
-      throw new SwarmError('TIMED_OUT', `container ${id}: a process of it cannot be held now`)
+      await writeFile(file, values.thawed)
+      throw new SwarmError('TIMED_OUT', `container ${id}: timed out while freezing its processes`)
     }
     await delay(clock, POLL_MS)
   }

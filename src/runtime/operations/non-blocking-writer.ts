@@ -1,26 +1,27 @@
-/** Writes to a program that may not read for now, without a thread that waits for it. */
+/** Writes to a process that may not be reading, without blocking a thread. */
 import { Writable } from 'node:stream'
 import { setTimeout as wait } from 'node:timers/promises'
 import { callbackify } from 'node:util'
 
-/** Pause before a program that does not read is offered more, milliseconds. */
+/** Delay before retrying when the process is not reading. */
 const RETRY_MS = 10
 
-/** Where the bytes go. */
-interface PatientTarget {
-  /** How many bytes it took of these, perhaps none. */
-  readonly take: (bytes: Uint8Array) => number
-  /** Nothing more will come. */
+interface WriteTarget {
+  /** Writes as many bytes as possible and returns their number, which may be 0. */
+  readonly write: (bytes: Uint8Array) => number
+  /** Signals the end of input. */
   readonly end?: () => void
 }
 
-/** Waits as long as the program does; `take` says when there is none any more by an error. */
-export function patientWriter({ take, end }: PatientTarget): Writable {
+/**
+ * Retries for as long as the process does not read. `write` must throw once the process is gone.
+ */
+export function nonBlockingWriter({ write: writeSome, end }: WriteTarget): Writable {
   const writeAll = async (chunk: Uint8Array): Promise<void> => {
     for (let offset = 0; offset < chunk.length;) {
-      const taken = take(chunk.subarray(offset))
-      offset += taken
-      if (taken === 0) await wait(RETRY_MS, undefined, { ref: false })
+      const written = writeSome(chunk.subarray(offset))
+      offset += written
+      if (written === 0) await wait(RETRY_MS, undefined, { ref: false })
     }
   }
   const write = callbackify(writeAll)

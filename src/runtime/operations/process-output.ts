@@ -16,7 +16,7 @@ import { SwarmError } from '../../base/errors.ts'
  */
 const BUFFER_BYTES_MAX = 16 * 1024 * 1024
 
-/** How often a program that is held back is checked for having exited. */
+/** How often to check whether a blocked program has exited. */
 const EXIT_POLL_MS = 50
 
 /** The socket or terminal that delivers the output. */
@@ -28,7 +28,7 @@ export interface OutputSource {
 }
 
 /** The output streams of one session. They fail with an error if they are incomplete. */
-export class ProgramOutput {
+export class ProcessOutput {
   readonly output: PassThrough
   /** Undefined with a terminal. */
   readonly errors: PassThrough | undefined

@@ -1,78 +1,78 @@
-/** A program in a container whose streams somebody holds, as `exec` and `attach` give it. */
+/** The types through which `exec` and `attach` expose a container process's streams. */
 import type { Readable, Writable } from 'node:stream'
 
-/** Of a terminal, in characters. */
+/** Terminal size in characters. */
 export interface TerminalSize {
   readonly rows: number
   readonly columns: number
 }
 
-/** See the module. Whoever has it reads both outputs to their end. */
-export interface ProgramSession {
-  /** What the program reads; its end is the program's. */
+/** A client's connection to a process. The holder must read both output streams to the end. */
+export interface ProcessSession {
+  /** The process's stdin. Ending this stream closes it. */
   readonly input: Writable
-  /** With a terminal all that it writes. */
+  /** The process's stdout, or all of its output if it has a terminal. */
   readonly output: Readable
   /** Undefined with a terminal. */
   readonly errors: Readable | undefined
   /**
-   * The holder has gone. A program with a terminal of its own is told by SIGHUP; others go on, and
-   * what they write is lost.
+   * Disconnects the client. A process with its own terminal receives SIGHUP. Other processes keep
+   * running, and their output is discarded.
    */
   hangUp(): void
 }
 
-/** A program that was started beside a container's first one. */
-export interface ExtraProgram extends ProgramSession {
+/** An additional process that was started in a running container. */
+export interface ExecProcess extends ProcessSession {
   /** Does nothing without a terminal. */
   resize(size: TerminalSize): void
-  /** On this host; undefined: not known, or it never ran. */
+  /** The host PID, or undefined if it is not known or the process never ran. */
   pid(): number | undefined
-  /** 126 and 127: it could not be run, as a shell says it. */
+  /** As in shells, 126 and 127 mean that the command could not be run. */
   readonly exitCode: Promise<number>
 }
 
-/** What to run beside a container's first program. */
-export interface ExtraProgramRequest {
+/** A request to start an exec process. */
+export interface ExecProcessRequest {
   readonly argv: readonly string[]
-  /** `NAME=value`, besides the container's own. */
+  /** `NAME=value` entries to add to the container's environment. */
   readonly env: readonly string[]
-  /** Absolute; absent: the container's own. */
+  /** An absolute path. Defaults to the container's working directory. */
   readonly cwd?: string | undefined
-  /** As `USER:GROUP`; absent: the container's own. */
+  /** `USER:GROUP`. Defaults to the container's user. */
   readonly user?: string | undefined
-  /** With all rights that the daemon can give. */
+  /** Run with all the capabilities that the daemon can grant. */
   readonly isPrivileged: boolean
-  /** Absent: it gets pipes. */
+  /** Without a terminal, the process gets pipes. */
   readonly terminal?: TerminalSize | undefined
-  /** `none`: nobody holds its streams, and it goes on without the daemon. */
+  /** With `none`, the process runs detached and outlives the daemon. */
   readonly streams: 'all' | 'output' | 'none'
 }
 
-/** What a container takes of its node. */
+/** A container's resource usage. */
 export interface ContainerUsage {
   readonly cpuNs: number
   readonly cpuUserNs: number
   readonly cpuSystemNs: number
   readonly memoryBytes: number
-  /** Of `memoryBytes`, what the kernel can take back at once. */
+  /** The part of `memoryBytes` that the kernel can reclaim immediately. */
   readonly memoryCacheBytes: number
-  /** Undefined: no limit. */
+  /** Undefined if there is no limit. */
   readonly memoryLimitBytes?: number | undefined
   readonly processes: number
   readonly readBytes: number
   readonly writtenBytes: number
-  /** By device of the container; none where it has its node's network. */
+  /** Traffic per interface. Empty if the container uses the host's network. */
   readonly networks: Readonly<Record<string, NetworkUsage>>
 }
 
-/** Of one device, from the container's side. */
+/** Traffic on one interface, as seen from the container. */
 export interface NetworkUsage {
   readonly received: TrafficCount
   readonly sent: TrafficCount
 }
 
-/** Since the device is there. */
+/** Totals since the interface was created. */
 export interface TrafficCount {
   readonly bytes: number
   readonly packets: number
@@ -80,5 +80,5 @@ export interface TrafficCount {
   readonly dropped: number
 }
 
-/** Exit code of a program that cannot be run, as in shells. */
+/** The exit code that shells use for a command that cannot be executed. */
 export const NOT_RUNNABLE = 126

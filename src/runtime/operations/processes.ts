@@ -1,24 +1,24 @@
-/** Which processes of this host are a container's. */
+/** Finds the host processes that belong to a container. */
 import { readdir, readlink } from 'node:fs/promises'
 import { join } from 'node:path'
 import { hasErrno, readTextFile } from '../../base/json-file.ts'
-import { cgroupsOf } from './cgroup.ts'
+import { findCgroups } from './cgroup.ts'
 
-/** Field 6 of `/proc/PID/stat`, counted from the state, which follows the name. */
+/** Index of field 6 of `/proc/PID/stat`, counted from the state field that follows the name. */
 const SESSION_INDEX = 3
 
-/** Those of the container `id` whose first process is `first`. */
-export async function containerProcesses(first: number, id: string): Promise<readonly number[]> {
-  const [directory] = (await cgroupsOf(first, id)).values()
+/** Lists the processes of container `id`, whose init process is `initPid`. */
+export async function containerProcesses(initPid: number, id: string): Promise<readonly number[]> {
+  const [directory] = (await findCgroups(initPid, id)).values()
   if (directory !== undefined) {
     const list = await readTextFile(join(directory, 'cgroup.procs'))
     return (list?.split('\n') ?? []).filter((pid) => pid !== '').map(Number)
   }
-  // Without a cgroup of its own: what is in its pid namespace.
-  return processesWith(first, pidNamespaceOf)
+  // The container has no cgroup, so list the processes in its PID namespace.
+  return processesWith(initPid, readPidNamespace)
 }
 
-/** Those of the session that the process `leader` leads. */
+/** Lists the processes in the session that `leader` leads. */
 export function sessionProcesses(leader: number): Promise<readonly number[]> {
   return processesWith(leader, async (pid) => {
     const stat = (await readTextFile(`/proc/${pid}/stat`)) ?? ''
@@ -26,22 +26,22 @@ export function sessionProcesses(leader: number): Promise<readonly number[]> {
   })
 }
 
-/** Those of which `traitOf` says the same as of `first`. */
+/** Lists the processes for which `readTrait` returns the same value as for `initPid`. */
 async function processesWith(
-  first: number,
-  traitOf: (pid: number) => Promise<string | undefined>,
+  initPid: number,
+  readTrait: (pid: number) => Promise<string | undefined>,
 ): Promise<readonly number[]> {
   const pids = (await readdir('/proc')).filter((name) => /^\d+$/.test(name)).map(Number)
-  const own = await traitOf(first)
-  const traits = await Promise.all(pids.map(traitOf))
-  return pids.filter((_, index) => own !== undefined && traits[index] === own)
+  const expected = await readTrait(initPid)
+  const traits = await Promise.all(pids.map(readTrait))
+  return pids.filter((_, index) => expected !== undefined && traits[index] === expected)
 }
 
-async function pidNamespaceOf(pid: number): Promise<string | undefined> {
+async function readPidNamespace(pid: number): Promise<string | undefined> {
   try {
     return await readlink(`/proc/${pid}/ns/pid`)
   } catch (error) {
-    // It has ended, or is the kernel's.
+    // The process has exited or is a kernel thread.
     if (hasErrno(error, 'ENOENT', 'ESRCH', 'EACCES')) return undefined
     throw error
   }

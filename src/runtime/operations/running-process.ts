@@ -1,17 +1,17 @@
-/** The first process of a task. */
+/** Finds and signals a task's init process. */
 import { SwarmError } from '../../base/errors.ts'
 import { isAlive, signalProcess } from '../../host/process-identity.ts'
 import type { ProcessIdentity } from '../../host/process-identity.ts'
 import type { TaskFiles } from '../shared/task-files.ts'
 
-/** @throws FAILED_PRECONDITION it does not run */
+/** @throws FAILED_PRECONDITION if the task is not running */
 export async function runningProcess(files: TaskFiles): Promise<ProcessIdentity> {
-  const mark = await files.readProcess()
-  if (mark !== undefined && files.wasStarted() && isAlive(mark)) return mark
+  const identity = await files.readProcess()
+  if (identity !== undefined && files.wasStarted() && isAlive(identity)) return identity
   throw new SwarmError('FAILED_PRECONDITION', `container ${files.id} is not running`)
 }
 
-/** @throws FAILED_PRECONDITION it does not run */
+/** @throws FAILED_PRECONDITION if the task is not running */
 export async function signalTask(files: TaskFiles, signalNumber: number): Promise<void> {
   if (signalProcess(await runningProcess(files), signalNumber)) return
   throw new SwarmError('FAILED_PRECONDITION', `container ${files.id} is not running`)

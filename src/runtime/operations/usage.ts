@@ -1,61 +1,65 @@
 /**
- * What a container takes of its node, by its cgroups in either version; of one without any, by what
- * the kernel says of each of its processes. Source: the kernel's `admin-guide/cgroup-v1/`,
- * `admin-guide/cgroup-v2.rst`, proc(5).
+ * Measures a container's resource usage from its cgroups (version 1 or 2) or, if it has none, by
+ * summing the kernel's statistics for each of its processes. Source: the kernel's
+ * `admin-guide/cgroup-v1/`, `admin-guide/cgroup-v2.rst`, proc(5).
  */
 import { readlink } from 'node:fs/promises'
 import type { ContainerUsage, NetworkUsage, TrafficCount } from './process-session.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import { hasErrno, readTextFile } from '../../base/json-file.ts'
-import { cgroupNumber, cgroupTable, cgroupsOf } from './cgroup.ts'
+import { cgroupNumber, cgroupTable, findCgroups } from './cgroup.ts'
 import type { Cgroups } from './cgroup.ts'
 
 /** `USER_HZ` is 100 on every machine that Node runs on. */
 const NS_PER_TICK = 1e7
 const NS_PER_US = 1000
 const PAGE_BYTES = 4096
-/** Version 1 says a number of this size where there is no limit. */
+/** cgroup v1 reports a number at least this large when there is no limit. */
 const UNLIMITED_BYTES = 2 ** 60
 
-type OwnUsage = Omit<ContainerUsage, 'networks'>
+type ResourceUsage = Omit<ContainerUsage, 'networks'>
 
-/** The container `id` with these processes, of which the first is `first`. */
-export async function usageOf(
-  first: number,
+/** Measures container `id`, given its init process and the list of all its processes. */
+export async function readUsage(
+  initPid: number,
   id: string,
   processes: readonly number[],
 ): Promise<ContainerUsage> {
-  const cgroups = await cgroupsOf(first, id)
-  const own = await (cgroups.size === 0
+  const cgroups = await findCgroups(initPid, id)
+  const usage = await (cgroups.size === 0
     ? usageOfProcesses(processes)
     : cgroups.has('memory') || cgroups.has('cpuacct')
-      ? usageInFirstVersion(cgroups)
-      : usageInSecondVersion(cgroups.get('unified')))
-  return { ...own, processes: own.processes || processes.length, networks: await networksOf(first) }
+      ? readUsageV1(cgroups)
+      : readUsageV2(cgroups.get('unified')))
+  return {
+    ...usage,
+    processes: usage.processes || processes.length,
+    networks: await readNetworkUsage(initPid),
+  }
 }
 
-async function usageInFirstVersion(cgroups: Cgroups): Promise<OwnUsage> {
+async function readUsageV1(cgroups: Cgroups): Promise<ResourceUsage> {
   const [memory, cpu] = [cgroups.get('memory'), cgroups.get('cpuacct')]
-  const [times, parts] = await Promise.all([
+  const [times, memoryStats] = await Promise.all([
     cgroupTable(cpu, 'cpuacct.stat'),
     cgroupTable(memory, 'memory.stat'),
   ])
   const limit = await cgroupNumber(memory, 'memory.limit_in_bytes')
-  const moved = await movedBytes(cgroups.get('blkio'), 'blkio.throttle.io_service_bytes_recursive')
+  const io = await readIoBytes(cgroups.get('blkio'), 'blkio.throttle.io_service_bytes_recursive')
   return {
     cpuNs: (await cgroupNumber(cpu, 'cpuacct.usage')) ?? 0,
     cpuUserNs: (times.get('user') ?? 0) * NS_PER_TICK,
     cpuSystemNs: (times.get('system') ?? 0) * NS_PER_TICK,
     memoryBytes: (await cgroupNumber(memory, 'memory.usage_in_bytes')) ?? 0,
-    memoryCacheBytes: parts.get('total_inactive_file') ?? 0,
+    memoryCacheBytes: memoryStats.get('total_inactive_file') ?? 0,
     ...withoutUndefined({ memoryLimitBytes: (limit ?? 0) < UNLIMITED_BYTES ? limit : undefined }),
     processes: (await cgroupNumber(cgroups.get('pids'), 'pids.current')) ?? 0,
-    ...moved,
+    ...io,
   }
 }
 
-async function usageInSecondVersion(directory: string | undefined): Promise<OwnUsage> {
-  const [times, parts] = await Promise.all([
+async function readUsageV2(directory: string | undefined): Promise<ResourceUsage> {
+  const [times, memoryStats] = await Promise.all([
     cgroupTable(directory, 'cpu.stat'),
     cgroupTable(directory, 'memory.stat'),
   ])
@@ -65,18 +69,18 @@ async function usageInSecondVersion(directory: string | undefined): Promise<OwnU
     cpuUserNs: (times.get('user_usec') ?? 0) * NS_PER_US,
     cpuSystemNs: (times.get('system_usec') ?? 0) * NS_PER_US,
     memoryBytes: (await cgroupNumber(directory, 'memory.current')) ?? 0,
-    memoryCacheBytes: parts.get('inactive_file') ?? 0,
+    memoryCacheBytes: memoryStats.get('inactive_file') ?? 0,
     ...withoutUndefined({ memoryLimitBytes }),
     processes: (await cgroupNumber(directory, 'pids.current')) ?? 0,
-    ...(await movedBytes(directory, 'io.stat')),
+    ...(await readIoBytes(directory, 'io.stat')),
   }
 }
 
-/** Lines `8:0 Read 4096` in version 1, `8:0 rbytes=4096 wbytes=0 …` in version 2. */
-async function movedBytes(
+/** Sums lines like `8:0 Read 4096` (version 1) or `8:0 rbytes=4096 wbytes=0 …` (version 2). */
+async function readIoBytes(
   directory: string | undefined,
   name: string,
-): Promise<Pick<OwnUsage, 'readBytes' | 'writtenBytes'>> {
+): Promise<Pick<ResourceUsage, 'readBytes' | 'writtenBytes'>> {
   const text = directory === undefined ? '' : ((await readTextFile(`${directory}/${name}`)) ?? '')
   const sum = (pattern: RegExp): number =>
     [...text.matchAll(pattern)].reduce((total, [, bytes]) => total + Number(bytes), 0)
@@ -86,20 +90,20 @@ async function movedBytes(
   }
 }
 
-async function usageOfProcesses(pids: readonly number[]): Promise<OwnUsage> {
+async function usageOfProcesses(pids: readonly number[]): Promise<ResourceUsage> {
   const all = await Promise.all(pids.map(usageOfProcess))
-  const sum = (pick: (one: ProcessUsage) => number): number =>
-    all.reduce((total, one) => total + pick(one), 0)
-  const [cpuUserNs, cpuSystemNs] = [sum((one) => one.userNs), sum((one) => one.systemNs)]
+  const sum = (pick: (usage: ProcessUsage) => number): number =>
+    all.reduce((total, usage) => total + pick(usage), 0)
+  const [cpuUserNs, cpuSystemNs] = [sum((usage) => usage.userNs), sum((usage) => usage.systemNs)]
   return {
     cpuNs: cpuUserNs + cpuSystemNs,
     cpuUserNs,
     cpuSystemNs,
-    memoryBytes: sum((one) => one.memoryBytes),
+    memoryBytes: sum((usage) => usage.memoryBytes),
     memoryCacheBytes: 0,
     processes: pids.length,
-    readBytes: sum((one) => one.readBytes),
-    writtenBytes: sum((one) => one.writtenBytes),
+    readBytes: sum((usage) => usage.readBytes),
+    writtenBytes: sum((usage) => usage.writtenBytes),
   }
 }
 
@@ -113,12 +117,12 @@ interface ProcessUsage {
 
 async function usageOfProcess(pid: number): Promise<ProcessUsage> {
   const stat = (await readTextFile(`/proc/${pid}/stat`)) ?? ''
-  // From the state on, which follows the name; `utime` is field 14, `rss` field 24.
+  // The list starts at the state field, after the name. `utime` is field 14 and `rss` field 24.
   const fields = stat.slice(stat.lastIndexOf(')') + 2).split(' ')
   const field = (number: number): number => Number(fields[number - 3] ?? 0)
-  const moved = await readMoved(pid)
+  const io = await readProcessIo(pid)
   const count = (name: string): number =>
-    Number(new RegExp(`^${name}: (\\d+)$`, 'm').exec(moved)?.[1] ?? 0)
+    Number(new RegExp(`^${name}: (\\d+)$`, 'm').exec(io)?.[1] ?? 0)
   return {
     userNs: field(14) * NS_PER_TICK,
     systemNs: field(15) * NS_PER_TICK,
@@ -128,20 +132,23 @@ async function usageOfProcess(pid: number): Promise<ProcessUsage> {
   }
 }
 
-async function readMoved(pid: number): Promise<string> {
+async function readProcessIo(pid: number): Promise<string> {
   try {
     return (await readTextFile(`/proc/${pid}/io`)) ?? ''
   } catch (error) {
-    // Of another user's process a daemon may not know it.
+    // The daemon may not be allowed to read this file for another user's process.
     if (hasErrno(error, 'EACCES', 'EPERM')) return ''
     throw error
   }
 }
 
-/** Of a process that has a network of its own. */
-async function networksOf(pid: number): Promise<Readonly<Record<string, NetworkUsage>>> {
-  const [own, ours] = await Promise.all([networkOf(String(pid)), networkOf('self')])
-  if (own === undefined || own === ours) return {}
+/** Reads per-interface traffic. The result is empty unless the process has its own network. */
+async function readNetworkUsage(pid: number): Promise<Readonly<Record<string, NetworkUsage>>> {
+  const [theirs, ours] = await Promise.all([
+    readNetworkNamespace(String(pid)),
+    readNetworkNamespace('self'),
+  ])
+  if (theirs === undefined || theirs === ours) return {}
   const text = (await readTextFile(`/proc/${pid}/net/dev`)) ?? ''
   const rows = [...text.matchAll(/^ *([^:\s]+): *(.*)$/gm)].filter(([, name]) => name !== 'lo')
   return Object.fromEntries(
@@ -157,7 +164,7 @@ function countFrom(numbers: readonly number[], offset: number): TrafficCount {
   return { bytes, packets, errors, dropped }
 }
 
-async function networkOf(pid: string): Promise<string | undefined> {
+async function readNetworkNamespace(pid: string): Promise<string | undefined> {
   try {
     return await readlink(`/proc/${pid}/ns/net`)
   } catch (error) {

@@ -9,7 +9,9 @@ import { READER_LAG_BYTES_MAX } from './log-limits.ts'
 /** Limit of deleted files that one reader holds open; it skips the oldest beyond that. */
 const DELETED_FILES_MAX = 256
 
-/** The newest files may get their numbers later. They stay open so that they are recognised. */
+/**
+ * The newest files may not be numbered yet. They stay open so that they can be recognised later.
+ */
 const UNNUMBERED_FILES_MAX = 2
 
 interface OpenFile {
@@ -20,14 +22,14 @@ interface OpenFile {
   followsGap: boolean
 }
 
-/** Starts at the oldest file. */
+/** Reads from the oldest file onwards. */
 export class ConmonReader implements LogReader {
   readonly #files: TaskFiles
   /** Oldest first. */
   readonly #open = new Set<OpenFile>()
   #reading: OpenFile | undefined
   #lastNumber: number | undefined
-  /** The files of the first read. They are never skipped: the log's own limit bounds them. */
+  /** The files of the first read. They are never skipped, since the log's own limit bounds them. */
   #initial: ReadonlySet<OpenFile> | undefined
 
   constructor(files: TaskFiles) {
@@ -67,7 +69,7 @@ export class ConmonReader implements LogReader {
     for (const [file, end] of ends) {
       remaining -= 1
       if (!this.#open.has(file)) {
-        // Skipped. If the file that reports the gap is beyond this read, it is reported here.
+        // The file was skipped. Report the gap here unless a later file in this read will.
         if (remaining === 0) yield { type: 'gap' }
         continue
       }
@@ -119,7 +121,7 @@ async function* readFile(file: OpenFile, end: number): AsyncGenerator<LogChunk> 
     file.followsGap = false
     yield { type: 'gap' }
   }
-  // Somebody has emptied the file to free space.
+  // The file was truncated, for example to free disk space.
   if (end < file.position) file.position = 0
   while (file.position < end) {
     const bytes = await readChunk(file.descriptor, { start: file.position, end })

@@ -1,17 +1,18 @@
 /**
- * Rotates conmon's log. conmon cannot rotate: when it is told to reopen its log, or reaches its own
- * size limit, it opens `log.tmp` and renames that over `log`. The old file survives because we have
- * given it a second name:
+ * Rotates conmon's log, which conmon cannot do itself. When it is asked to reopen its log, or
+ * reaches its own size limit, it opens `log.tmp` and renames that over `log`. The old file survives
+ * because we have given it a second name:
  *
  * ```
- * log        the file that conmon writes
- * logs/<n>   hard links to all its files, oldest first; a skipped number marks a possible gap
- * log.tmp    an empty file that conmon will open next
- * logs/next  a hard link to that file, which is thereby safe before conmon writes to it
+ *   log        the file that conmon writes
+ *   logs/<n>   hard links to all its files, oldest first; a skipped number marks a possible gap
+ *   log.tmp    an empty file that conmon will open next
+ *   logs/next  a hard link to that file, which preserves it before conmon writes to it
  * ```
- * Every state in between is valid, so the daemon may be killed at any point. Links are made and
- * numbered synchronously, so readers see them in order.
- * Source: conmon 2.1 `src/ctr_logging.c` and `src/ctrl.c`.
+ *
+ * Every intermediate state is valid, so the daemon may be killed at any point. Links are created
+ * and numbered synchronously, so readers see them in order. Source: conmon 2.1 `src/ctr_logging.c`
+ * and `src/ctrl.c`.
  */
 import { closeSync, constants, createReadStream, createWriteStream, existsSync } from 'node:fs'
 import { linkSync, mkdirSync, openSync, readdirSync, renameSync, rmSync } from 'node:fs'
@@ -31,10 +32,11 @@ const REOPEN = '2 0 0\n'
 /** conmon cannot fill and replace a whole file in this time. */
 const FILL_MS_MIN = 10
 
-/** Files are never exactly full; rotated files may miss their limit by this share of one file. */
+/**
+ * Files are never exactly full, so rotated files may miss their limit by this fraction of a file.
+ */
 const TOLERANCE = 0.25
 
-/** One of the numbered files. */
 interface NumberedFile {
   readonly number: number
   readonly path: string
@@ -46,7 +48,7 @@ export function numberedFiles({ logDirectory }: TaskFiles): NumberedFile[] {
     return readdirSync(logDirectory)
       .filter((name) => /^\d+$/.test(name))
       .map((name) => ({ number: Number(name), path: join(logDirectory, name) }))
-      .toSorted((one, other) => one.number - other.number)
+      .toSorted((a, b) => a.number - b.number)
   } catch (error) {
     if (hasErrno(error, 'ENOENT')) return []
     throw error
@@ -75,7 +77,7 @@ export class ConmonRotation {
     this.#beforeDelete = beforeDelete
   }
 
-  /** Rotates if necessary. Returns whether the next step should follow the next write at once. */
+  /** Rotates if necessary. Returns true if the next step should run right after the next write. */
   step(): boolean {
     const current = statIfExists(this.#files.log)
     if (current === undefined) return false
@@ -93,7 +95,9 @@ export class ConmonRotation {
     return isNew || this.#isReopenPending
   }
 
-  /** Deletes the oldest lines of an oversized file. Steps may run meanwhile, but no other trim. */
+  /**
+   * Deletes the oldest lines of an oversized file. May overlap with `step`, but not with itself.
+   */
   async trim(): Promise<void> {
     if (this.#oversized === undefined) return
     const { path, excessBytes } = this.#oversized
@@ -153,12 +157,12 @@ export class ConmonRotation {
     this.#numberOrDelete(currentPath, { wasPrepared: false })
   }
 
-  /** Deletes a link whose file has a number already, or is finished and empty. */
+  /** Numbers a link, or deletes it if its file already has a number or is finished and empty. */
   #numberOrDelete(path: string, { wasPrepared }: { readonly wasPrepared: boolean }): void {
     const file = statSync(path)
     const newest = numberedFiles(this.#files)
       .slice(-2)
-      .map((each) => ({ number: each.number, stats: statSync(each.path) }))
+      .map((entry) => ({ number: entry.number, stats: statSync(entry.path) }))
     const isUnused = file.size === 0 && file.ino !== statSync(this.#files.log).ino
     if (newest.some(({ stats }) => stats.ino === file.ino) || (isUnused && isEmpty(path))) {
       rmSync(path)

@@ -10,7 +10,9 @@ import type { LogChunk } from './log-file.ts'
 /** A line is returned in pieces once it has this many characters. */
 const LINE_LENGTH_MAX = 64 * 1024
 
-/** conmon's records have at most 8 KiB; anything far longer is damage, as from a power cut. */
+/**
+ * conmon's records are at most 8 KiB. A far longer one is corrupt, for example after a power cut.
+ */
 const RECORD_BYTES_MAX = 64 * 1024
 
 const HEADER = /(\d{4}-[\dT:.+Z-]+) (stdout|stderr) ([FP]) $/
@@ -26,23 +28,23 @@ export interface LogLine {
   /** RFC 3339 with up to nine digits of a second. */
   readonly time: string
   readonly line: string
-  /** No newline follows: this is a piece of a long line, or the last line had none. */
+  /** No newline follows, because this is a piece of a long line or an unterminated last line. */
   readonly isPartial?: true
-  /** Not output of the task, but a notice that lines may be missing. */
+  /** Marks a notice that lines may be missing, as opposed to output of the task. */
   readonly isGap?: true
 }
 
 /** Decodes one log. */
 export class LineDecoder {
-  /** Undefined: the log has conmon's format. */
+  /** The stream of a raw log, or undefined if the log is in conmon's format. */
   readonly #rawStream: Stream | undefined
   /** The start of one of conmon's records whose end has not been read yet. */
   #rest: Buffer = Buffer.alloc(0)
-  /** Lines that have no end yet, oldest first. */
+  /** Lines that are not terminated yet, oldest first. */
   readonly #unfinished = new Map<Stream, string>()
   readonly #text = { stdout: new StringDecoder(), stderr: new StringDecoder() }
   #time = new Date(0).toISOString()
-  /** The notice of a gap waits for the next line, whose time it gets. */
+  /** A gap notice is held until the next line arrives, and uses that line's timestamp. */
   #hasGap = false
   #lines: LogLine[] = []
 
@@ -50,7 +52,7 @@ export class LineDecoder {
     this.#rawStream = rawStream
   }
 
-  /** The lines that `chunk` completes. */
+  /** Returns the lines that `chunk` completes. */
   push(chunk: LogChunk): LogLine[] {
     if (chunk.type === 'gap') {
       this.#flush()
@@ -65,7 +67,9 @@ export class LineDecoder {
     return this.#take()
   }
 
-  /** What is left at the end. A line without a newline counts only once the task has finished. */
+  /**
+   * Returns the remaining lines. An unterminated line is included only if the task has finished.
+   */
   end({ isFinished }: { readonly isFinished: boolean }): LogLine[] {
     if (isFinished) this.#flush()
     this.#reportGap()

@@ -8,19 +8,18 @@ import { hasErrno } from '../../base/json-file.ts'
 const READ_BYTES = 64 * 1024
 const readAsync = promisify(read)
 
-/** The byte that ends a line. */
 export const NEWLINE = 10
 
-/** A piece of a log, or the place where some of it is missing. */
+/** A piece of a log, or a marker for missing output. */
 export type LogChunk =
   | { readonly type: 'bytes'; readonly bytes: Buffer; readonly modifiedMs: number }
   | { readonly type: 'gap' }
 
-/** Reads a growing log from where it last stopped. */
+/** Reads a growing log, continuing from the previous read. */
 export interface LogReader extends Disposable {
   /** Opens the files that have appeared, so that they stay readable after they are deleted. */
   openNewFiles(): void
-  /** Reads what the log holds at the time of the call, however fast the task writes. */
+  /** Reads up to the log's size at the time of the call, however fast the task writes. */
   read(): AsyncIterable<LogChunk>
 }
 
@@ -29,7 +28,7 @@ export function statIfExists(path: string): Stats | undefined {
   return statSync(path, { throwIfNoEntry: false })
 }
 
-/** A descriptor for reading; undefined if the file does not exist. */
+/** Opens a file for reading. Returns undefined if it does not exist. */
 export function openIfExists(path: string): number | undefined {
   try {
     return openSync(path, 'r')
@@ -39,7 +38,7 @@ export function openIfExists(path: string): number | undefined {
   }
 }
 
-/** The first bytes of a range; empty if the file ends before it. */
+/** Reads the first bytes of a range. The result is empty if the file ends before the range. */
 export async function readChunk(
   descriptor: number,
   { start, end }: { readonly start: number; readonly end: number },
@@ -49,7 +48,7 @@ export async function readChunk(
   return buffer.subarray(0, bytesRead)
 }
 
-/** Where the line that contains `offset` starts; `offset` itself inside a very long line. */
+/** Finds the start of the line that contains `offset`. In a very long line, returns `offset`. */
 export async function lineStart(path: string, offset: number): Promise<number> {
   await using file = await open(path)
   const start = Math.max(0, offset - READ_BYTES)

@@ -3,7 +3,7 @@ import { parseUint } from '../../formats/quantity.ts'
 import { logBytesMax } from '../../store/specs/log-driver.ts'
 import type { TaskSpec } from '../../store/specs/spec.ts'
 
-/** The limit without `max-size`: an endless log must not fill a flash card. */
+/** The limit if `max-size` is not set. An unbounded log could fill a flash card. */
 const TOTAL_BYTES_DEFAULT = 10 * 1024 * 1024
 const FILES_DEFAULT = 5
 
@@ -11,8 +11,8 @@ const FILES_DEFAULT = 5
 const FILES_MIN = 2
 
 /**
- * conmon replaces its file unasked only at this size or more. That bounds the log while the daemon
- * is down, and leaves a running daemon time to save each file of even the fastest writer.
+ * conmon replaces its file on its own only at this size or more. That bounds the log while the
+ * daemon is down, and gives a running daemon time to save each file of even the fastest writer.
  */
 const CONMON_FILE_BYTES_MIN = 16 * 1024 * 1024
 
@@ -32,7 +32,7 @@ export interface LogLimits {
   readonly conmonFileBytes: number
 }
 
-/** Invalid options count as absent; the API has warned about them. */
+/** Invalid options are ignored. The API has already warned about them. */
 export function logLimits(driver: TaskSpec['LogDriver']): LogLimits {
   const requestedBytes = logBytesMax(driver)
   const totalBytes = requestedBytes || TOTAL_BYTES_DEFAULT

@@ -17,8 +17,7 @@ const CHECK_INTERVAL_MS = 50
 /** Time between checks after a failure, and where inotify is not available. */
 const POLL_MS = 1_000
 
-/** Dependencies of a rotation. */
-interface RotationParts {
+interface RotationComponents {
   readonly clock: Clock
   readonly log: Logger
   readonly readers: OpenReaders
@@ -26,20 +25,20 @@ interface RotationParts {
 
 /** The rotation of one task's log. Failures are logged, since they must not stop the task. */
 export class LogRotation {
-  readonly #parts: RotationParts
+  readonly #components: RotationComponents
   readonly #files: TaskFiles
   readonly #conmon: ConmonRotation
   readonly #raw: readonly RawRotation[]
   #hasWarned = false
 
-  constructor(parts: RotationParts, files: TaskFiles, limits: LogLimits) {
-    this.#parts = parts
+  constructor(components: RotationComponents, files: TaskFiles, limits: LogLimits) {
+    this.#components = components
     this.#files = files
     this.#conmon = new ConmonRotation(files, limits, () => this.#openNewFiles())
     this.#raw = (['stdout', 'stderr'] as const).map((stream) => {
       const log = new RawLog(files, stream)
       const readers = (): RawReader[] =>
-        parts.readers
+        components.readers
           .of(files)
           .filter((reader) => reader instanceof RawReader)
           .filter((reader) => reader.path === log.path)
@@ -50,7 +49,7 @@ export class LogRotation {
   /** Rotates the log until `work` has settled. */
   async during<Result>(work: () => Promise<Result>): Promise<Result> {
     const done = new AbortController()
-    // Two loops, because conmon's files must be saved at once, also during a slow trim.
+    // Use two loops, because conmon's files must be saved immediately, even during a slow trim.
     const loops = [
       this.#repeat(() => this.#conmon.step(), done.signal),
       this.#repeat(() => this.#trim().then(() => false), done.signal),
@@ -74,11 +73,11 @@ export class LogRotation {
     }
   }
 
-  /** Runs `step` after changes. It returns whether the next one is urgent. */
+  /** Runs `step` after each change. If it returns true, the next run is not delayed. */
   async #repeat(step: () => boolean | Promise<boolean>, signal: AbortSignal): Promise<void> {
     const pause = (ms: number): Promise<void> =>
       // It rejects only when the signal aborts, which ends the loop.
-      delay(this.#parts.clock, ms, signal).catch(() => {})
+      delay(this.#components.clock, ms, signal).catch(() => {})
     while (!signal.aborted) {
       try {
         using change = new NextChange(this.#files.directory, signal)
@@ -97,13 +96,13 @@ export class LogRotation {
   }
 
   #openNewFiles(): void {
-    for (const reader of this.#parts.readers.of(this.#files)) reader.openNewFiles()
+    for (const reader of this.#components.readers.of(this.#files)) reader.openNewFiles()
   }
 
   #warn(error: unknown): void {
     if (this.#hasWarned) return
     this.#hasWarned = true
-    this.#parts.log.warn({ err: error, task: this.#files.id }, 'could not rotate a task log')
+    this.#components.log.warn({ err: error, task: this.#files.id }, 'could not rotate a task log')
   }
 }
 

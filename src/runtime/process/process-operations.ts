@@ -1,25 +1,25 @@
-/** {@link TaskWork} with supervised processes: all but what takes a container. */
+/** {@link TaskOperations} with supervised processes: all but what takes a container. */
 import { join } from 'node:path'
 import type { Clock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { readTextInRoot } from '../../host/files/rooted-files.ts'
 import type {
   ContainerUsage,
-  ExtraProgram,
-  ExtraProgramRequest,
-  ProgramSession,
+  ExecProcess,
+  ExecProcessRequest,
+  ProcessSession,
 } from '../operations/process-session.ts'
 import { mergeEnvironment } from '../shared/command-line.ts'
 import { OpenReaders } from '../output/open-readers.ts'
 import { resolveUser } from '../shared/user.ts'
 import { TaskFiles } from '../shared/task-files.ts'
 import { AwaitedStarts } from '../operations/awaited-starts.ts'
-import { startProgram } from '../operations/exec-process.ts'
+import { startExecProcess } from '../operations/exec-process.ts'
 import { followLog } from '../operations/followed-log.ts'
 import { sessionProcesses } from '../operations/processes.ts'
 import { runningProcess, signalTask } from '../operations/running-process.ts'
-import type { TaskWork } from '../operations/task-operations.ts'
-import { usageOf } from '../operations/usage.ts'
+import type { TaskOperations } from '../operations/task-operations.ts'
+import { readUsage } from '../operations/usage.ts'
 import { commandBeside, modeOf, readProcessCheck } from './check-process.ts'
 import type { ProcessCheck } from './check-process.ts'
 import { canMount } from './launch-script.ts'
@@ -32,7 +32,7 @@ interface ProcessWorkParts {
 }
 
 /** See the module. */
-export class ProcessWork implements TaskWork {
+export class ProcessWork implements TaskOperations {
   readonly logReaders = new OpenReaders()
   readonly #parts: ProcessWorkParts
   readonly #starts = new AwaitedStarts()
@@ -41,7 +41,7 @@ export class ProcessWork implements TaskWork {
     this.#parts = parts
   }
 
-  async run(directory: string, request: ExtraProgramRequest): Promise<ExtraProgram> {
+  async run(directory: string, request: ExecProcessRequest): Promise<ExecProcess> {
     const files = new TaskFiles(directory)
     const { pid } = await runningProcess(files)
     const own = await entryOf(files)
@@ -49,16 +49,16 @@ export class ProcessWork implements TaskWork {
     const { env, user } = await identityFor(own, await this.root(directory), request)
     const entry = { ...own, argv: request.argv, cwd, env, user }
     const command = commandBeside(entry, this.#parts.tools, { pid, directory })
-    return startProgram(this.#parts.clock, { ...command, streams, terminal })
+    return startExecProcess(this.#parts.clock, { ...command, streams, terminal })
   }
 
-  async attach(directory: string): Promise<ProgramSession> {
+  async attach(directory: string): Promise<ProcessSession> {
     const files = new TaskFiles(directory)
     await runningProcess(files)
     return this.#follow(files)
   }
 
-  attachAtStart(directory: string, signal: AbortSignal): Promise<ProgramSession> {
+  attachAtStart(directory: string, signal: AbortSignal): Promise<ProcessSession> {
     return this.#starts.next(directory, signal)
   }
 
@@ -95,7 +95,7 @@ export class ProcessWork implements TaskWork {
   async usage(directory: string): Promise<ContainerUsage> {
     const files = new TaskFiles(directory)
     const { pid } = await runningProcess(files)
-    return usageOf(pid, files.id, await sessionProcesses(pid))
+    return readUsage(pid, files.id, await sessionProcesses(pid))
   }
 
   async root(directory: string): Promise<string> {
@@ -105,7 +105,7 @@ export class ProcessWork implements TaskWork {
     return isMounted ? `/proc/${pid}/root` : join(directory, 'rootfs')
   }
 
-  #follow(files: TaskFiles): ProgramSession {
+  #follow(files: TaskFiles): ProcessSession {
     return followLog({ clock: this.#parts.clock, readers: this.logReaders }, files)
   }
 }
@@ -121,7 +121,7 @@ async function entryOf(files: TaskFiles): Promise<ProcessCheck> {
 async function identityFor(
   own: ProcessCheck,
   root: string,
-  { env, user: name, isPrivileged, terminal }: ExtraProgramRequest,
+  { env, user: name, isPrivileged, terminal }: ExecProcessRequest,
 ): Promise<Pick<ProcessCheck, 'env' | 'user'>> {
   const base = mergeEnvironment(terminal === undefined ? [] : ['TERM=xterm'], own.env)
   if (name === undefined && !isPrivileged) {

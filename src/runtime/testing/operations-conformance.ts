@@ -1,6 +1,6 @@
 /** What every executor must let people do with a running task; part of its conformance suite. */
 import { text } from 'node:stream/consumers'
-import type { ExtraProgram, ExtraProgramRequest } from '../operations/process-session.ts'
+import type { ExecProcess, ExecProcessRequest } from '../operations/process-session.ts'
 import { readTextInRoot } from '../../host/files/rooted-files.ts'
 import type { Declare } from '../../base/testing/needs.ts'
 import { startTask, untilOutput } from './executor-conformance.ts'
@@ -10,12 +10,12 @@ import { outputConformance } from './output-conformance.ts'
 const PLAIN = { env: [], isPrivileged: false, streams: 'all' } as const
 const SIZE = { rows: 31, columns: 97 }
 
-function shell(script: string, wishes: Partial<ExtraProgramRequest> = {}): ExtraProgramRequest {
+function shell(script: string, wishes: Partial<ExecProcessRequest> = {}): ExecProcessRequest {
   return { ...PLAIN, argv: ['sh', '-c', script], ...wishes }
 }
 
 /** Resolves when the terminal has shown `wanted`, with all that it has shown. */
-async function untilShown({ output }: ExtraProgram, wanted: string): Promise<string> {
+async function untilShown({ output }: ExecProcess, wanted: string): Promise<string> {
   let shown = ''
   for await (const chunk of output.iterator({ destroyOnReturn: false })) {
     shown += String(chunk)

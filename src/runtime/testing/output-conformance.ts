@@ -6,7 +6,7 @@ import { buffer } from 'node:stream/consumers'
 import type { ExecutionContext } from 'ava'
 import { systemClock } from '../../base/clock.ts'
 import { silentLogger } from '../../base/log.ts'
-import type { ProgramSession } from '../operations/process-session.ts'
+import type { ProcessSession } from '../operations/process-session.ts'
 import type { Declare } from '../../base/testing/needs.ts'
 import { patience, until } from '../../base/testing/until.ts'
 import { logLimits } from '../output/log-limits.ts'
@@ -113,7 +113,7 @@ async function startAttached(
   t: ExecutionContext,
   place: ExecutorPlace,
   wishes: PlanWishes,
-): Promise<ProgramSession & { readonly directory: string }> {
+): Promise<ProcessSession & { readonly directory: string }> {
   const { executor } = place
   const plan = await testPlan(place, wishes)
   t.teardown(() => executor.remove(plan.directory))

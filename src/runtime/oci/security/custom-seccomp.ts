@@ -1,13 +1,14 @@
 /**
- * Seccomp profiles of users, in Docker's form: rules that hold for some processors, capabilities
- * or kernels only. Source: moby `profiles/seccomp/seccomp_linux.go`, in its behaviour.
+ * Parses custom seccomp profiles in Docker's format, where a rule can be limited to certain
+ * architectures, capabilities or kernel versions. Follows the behaviour of moby's
+ * `profiles/seccomp/seccomp_linux.go`.
  */
 import { release } from 'node:os'
 import { z } from 'zod'
 import { SwarmError, errorText } from '../../../base/errors.ts'
 import type { SeccompFilter, SeccompRule } from './seccomp.ts'
 
-/** Where a rule holds, or does not. */
+/** The condition under which a rule is included or excluded. */
 const condition = z
   .looseObject({ caps: z.array(z.string()), arches: z.array(z.string()), minKernel: z.string() })
   .exactPartial()
@@ -40,8 +41,8 @@ const profile = z.looseObject({
     .nullish(),
 })
 
-/** Node's names of processors: Go's, and libseccomp's. */
-const PROCESSORS: Readonly<Record<string, readonly [go: string, seccomp: string]>> = {
+/** Maps Node's architecture names to those of Go and libseccomp. */
+const ARCHITECTURES: Readonly<Record<string, readonly [go: string, seccomp: string]>> = {
   x64: ['amd64', 'SCMP_ARCH_X86_64'],
   ia32: ['386', 'SCMP_ARCH_X86'],
   arm64: ['arm64', 'SCMP_ARCH_AARCH64'],
@@ -51,27 +52,27 @@ const PROCESSORS: Readonly<Record<string, readonly [go: string, seccomp: string]
   ppc64: ['ppc64le', 'SCMP_ARCH_PPC64LE'],
 }
 
-/** What a profile is read for. */
-interface SeccompPlace {
+/** The container and host against which a profile's conditions are evaluated. */
+interface SeccompContext {
   readonly capabilities: readonly string[]
-  /** Node's name of the processor. */
+  /** As in `process.arch`. */
   readonly architecture: string
-  /** `6.1.0-13-amd64` */
+  /** Kernel release, such as `6.1.0-13-amd64`. */
   readonly kernel?: string
 }
 
 /**
- * The filter that `text` describes: JSON, or JSON in base64, as the API has it.
+ * Builds a filter from a profile given as JSON or, as in the API, base64-encoded JSON.
  * @throws INVALID_ARGUMENT
  */
-export function ownSeccomp(text: string, place: SeccompPlace): SeccompFilter {
-  const { defaultAction, defaultErrnoRet, syscalls, ...given } = parse(text)
-  const [go = place.architecture, own = ''] = PROCESSORS[place.architecture] ?? []
-  const mapped = given.archMap?.find(({ architecture }) => architecture === own)
-  const architectures = mapped && [own, ...(mapped.subArchitectures ?? [])]
-  const all = architectures ?? given.architectures ?? []
+export function customSeccompFilter(text: string, context: SeccompContext): SeccompFilter {
+  const { defaultAction, defaultErrnoRet, syscalls, ...parsed } = parse(text)
+  const [go = context.architecture, native = ''] = ARCHITECTURES[context.architecture] ?? []
+  const mapped = parsed.archMap?.find(({ architecture }) => architecture === native)
+  const architectures = mapped && [native, ...(mapped.subArchitectures ?? [])]
+  const all = architectures ?? parsed.architectures ?? []
   const rules = (syscalls ?? []).filter(({ includes, excludes }) => {
-    return !isExcluded(excludes ?? {}, go, place) && isIncluded(includes ?? {}, go, place)
+    return !isExcluded(excludes ?? {}, go, context) && isIncluded(includes ?? {}, go, context)
   })
   return {
     defaultAction,
@@ -101,30 +102,30 @@ type Condition = z.output<typeof condition>
 function isExcluded(
   { arches = [], caps = [], minKernel }: Condition,
   architecture: string,
-  place: SeccompPlace,
+  context: SeccompContext,
 ): boolean {
   return (
     arches.includes(architecture) ||
-    caps.some((name) => place.capabilities.includes(name)) ||
-    (minKernel !== undefined && isKernel(minKernel, place))
+    caps.some((name) => context.capabilities.includes(name)) ||
+    (minKernel !== undefined && isKernelAtLeast(minKernel, context))
   )
 }
 
 function isIncluded(
   { arches = [], caps = [], minKernel }: Condition,
   architecture: string,
-  place: SeccompPlace,
+  context: SeccompContext,
 ): boolean {
   return (
     (arches.length === 0 || arches.includes(architecture)) &&
-    caps.every((name) => place.capabilities.includes(name)) &&
-    (minKernel === undefined || isKernel(minKernel, place))
+    caps.every((name) => context.capabilities.includes(name)) &&
+    (minKernel === undefined || isKernelAtLeast(minKernel, context))
   )
 }
 
-/** Whether the kernel is that version or a newer one. */
-function isKernel(minimum: string, { kernel = release() }: SeccompPlace): boolean {
+/** Whether the kernel version is at least `minimum`. */
+function isKernelAtLeast(minimum: string, { kernel = release() }: SeccompContext): boolean {
   const [major = 0, minor = 0] = kernel.split('.').map((part) => parseInt(part, 10))
-  const [leastMajor = 0, leastMinor = 0] = minimum.split('.').map(Number)
-  return major > leastMajor || (major === leastMajor && minor >= leastMinor)
+  const [minimumMajor = 0, minimumMinor = 0] = minimum.split('.').map(Number)
+  return major > minimumMajor || (major === minimumMajor && minor >= minimumMinor)
 }

@@ -1,22 +1,24 @@
 /**
- * Which system calls a container may make: data only; `seccomp.ts` turns it into the OCI form. The
- * rule is an allow list; what is absent fails with EPERM. Written by subsystem from the kernel's
- * own table (`syscalls(2)`), leaving out what reaches the whole machine (modules, mounts, clocks,
- * keyrings, kexec, swap, raw I/O, BPF, userfaultfd, io_uring, NUMA policy) unless a capability says
- * otherwise: the same line that Docker's default draws, so that images behave alike.
+ * The default allow list of system calls. `seccomp.ts` converts it to OCI form. Calls that are not
+ * listed fail with EPERM.
+ *
+ * The list was compiled by subsystem from the kernel's table (`syscalls(2)`). Calls that affect the
+ * whole machine (modules, mounts, clocks, keyrings, kexec, swap, raw I/O, BPF, userfaultfd,
+ * io_uring, NUMA policy) are omitted unless a capability allows them. Docker's default profile
+ * draws the same line, so images behave the same way.
  */
 
-/** A set of calls and when they are allowed. */
+/** A set of system calls and the conditions under which they are allowed. */
 export interface SyscallGroup {
   readonly about: string
   readonly names: string
-  /** Needs any one of these capabilities. */
+  /** Allowed only if the container has one of these capabilities. */
   readonly capabilities?: readonly string[]
-  /** Only on these (Node's `process.arch`). */
+  /** Allowed only on these architectures (as in `process.arch`). */
   readonly architectures?: readonly string[]
 }
 
-/** Calls that are allowed whatever their arguments. */
+/** System calls that are allowed regardless of their arguments. */
 export const SYSCALL_GROUPS: readonly SyscallGroup[] = [
   {
     about: 'opening, reading, writing files',
@@ -114,7 +116,7 @@ export const SYSCALL_GROUPS: readonly SyscallGroup[] = [
   },
   { about: 'PowerPC', names: 'sync_file_range2 swapcontext', architectures: ['ppc64'] },
   {
-    about: 'handles past permissions',
+    about: 'file handles, which bypass permissions',
     names: 'open_by_handle_at',
     capabilities: ['CAP_DAC_READ_SEARCH'],
   },
@@ -134,7 +136,7 @@ export const SYSCALL_GROUPS: readonly SyscallGroup[] = [
   },
   { about: 'process accounting', names: 'acct', capabilities: ['CAP_SYS_PACCT'] },
   {
-    about: 'looking into other processes',
+    about: 'inspecting other processes',
     names: 'kcmp pidfd_getfd process_madvise',
     capabilities: ['CAP_SYS_PTRACE'],
   },
@@ -155,14 +157,18 @@ export const SYSCALL_GROUPS: readonly SyscallGroup[] = [
   { about: 'tracing', names: 'perf_event_open', capabilities: ['CAP_PERFMON'] },
 ]
 
-/** Values of personality(2) that cannot weaken a process: Linux, 32-bit uname, both, and "ask". */
+/**
+ * Values of personality(2) that cannot weaken a process: Linux, 32-bit, UNAME26, both, and query.
+ */
 export const PERSONALITIES: readonly number[] = [0x0, 0x8, 0x20000, 0x20008, 0xffffffff]
 
-/** All CLONE_NEW… flags: a container without CAP_SYS_ADMIN may make processes, not namespaces. */
+/**
+ * All CLONE_NEW… flags. Without CAP_SYS_ADMIN, a container may create processes but not namespaces.
+ */
 export const CLONE_NAMESPACE_FLAGS = 0x7e020000
 
-/** AF_ALG: the kernel's ciphers, whose faults have led to root more than once (CVE-2026-31431). */
+/** AF_ALG, the kernel's crypto API, has had several privilege escalation bugs (CVE-2026-31431). */
 export const ADDRESS_FAMILY_ALG = 38
 
-/** AF_VSOCK: reaches the hypervisor past every network namespace. */
+/** AF_VSOCK reaches the hypervisor regardless of network namespaces. */
 export const ADDRESS_FAMILY_VSOCK = 40

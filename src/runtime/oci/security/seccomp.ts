@@ -30,7 +30,7 @@ export interface SeccompRule {
 export interface SeccompFilter {
   readonly defaultAction: string
   readonly defaultErrnoRet?: number
-  /** Absent: the machine's own alone. */
+  /** Defaults to the native architecture only. */
   readonly architectures?: readonly string[]
   readonly syscalls: readonly SeccompRule[]
 }
@@ -46,7 +46,6 @@ const ARCHITECTURES: Readonly<Record<string, readonly string[]>> = {
   ppc64: ['SCMP_ARCH_PPC64LE'],
 }
 
-/** Makes the filter. */
 export function seccompFilter(
   capabilities: readonly string[],
   architecture: string,
@@ -89,7 +88,10 @@ function argumentRules(): SeccompRule[] {
   ]
 }
 
-/** All address families but two. One rule cannot compare the same argument twice. */
+/**
+ * Allows every address family except two. This takes three rules, because a rule cannot compare the
+ * same argument twice.
+ */
 function socketRules(): SeccompRule[] {
   const between = ADDRESS_FAMILY_ALG + 1
   const families = [
@@ -104,7 +106,10 @@ function socketRules(): SeccompRule[] {
   }))
 }
 
-/** clone(2) without new namespaces; clone3(2) hides its flags in memory, so libc must fall back. */
+/**
+ * Allows clone(2) without new namespaces. seccomp cannot read the flags of clone3(2), which are
+ * passed in memory, so that call returns ENOSYS and libc falls back to clone(2).
+ */
 function cloneRules(architecture: string): SeccompRule[] {
   const flagsIndex = architecture === 's390x' ? 1 : 0
   return [

@@ -1,8 +1,8 @@
 /**
- * SELinux: containers run in the domain that the host's policy has for them, each with categories
- * of its own, so that one cannot touch another's files. Their root is mounted with the label of
- * such files; what we bind into it gets that label.
- * Source: selinux(8), the policy's file `lxc_contexts`.
+ * SELinux support. Containers run in the host policy's container domain, each with its own
+ * categories, so that they cannot access each other's files. A container's root is mounted with the
+ * container file label, and files that are bound into it are relabelled. Source: selinux(8) and the
+ * policy's `lxc_contexts` file.
  */
 import { createHash } from 'node:crypto'
 import { existsSync } from 'node:fs'
@@ -12,17 +12,17 @@ import { readTextFile } from '../../../base/json-file.ts'
 
 /** Labels as `user:role:type:level`. */
 export interface SelinuxLabels {
-  /** Of its processes; absent: the runtime's own. */
+  /** Label of the container's processes. If undefined, they inherit the runtime's label. */
   readonly process?: string
   readonly files: string
 }
 
-/** Categories of the policy (`c0` to `c1023`). */
+/** Number of categories in the policy (`c0` to `c1023`). */
 const CATEGORIES = 1024
-/** Longest run of chcon(1), milliseconds: it looks at every file of a volume. */
+/** Timeout for chcon(1), which visits every file in a volume. */
 const RELABEL_TIMEOUT_MS = 60 * 60_000
 
-/** What the policy says of containers; undefined without SELinux or such a policy. */
+/** Reads the policy's container labels. Undefined without SELinux or a container policy. */
 export async function readSelinuxLabels(root = '/'): Promise<Required<SelinuxLabels> | undefined> {
   if ((await readTextFile(`${root}sys/fs/selinux/enforce`)) === undefined) return undefined
   const config = await readTextFile(`${root}etc/selinux/config`)
@@ -34,30 +34,36 @@ export async function readSelinuxLabels(root = '/'): Promise<Required<SelinuxLab
   return process === undefined || files === undefined ? undefined : { process, files }
 }
 
-/** The labels of one container, whose service may want others. */
-export function labelsOf(
+/** Returns a container's labels, with its service's overrides applied. */
+export function containerLabels(
   taskId: string,
   host: Required<SelinuxLabels>,
-  wishes: NonNullable<ContainerSpec['Privileges']>['SELinuxContext'] = {},
+  overrides: NonNullable<ContainerSpec['Privileges']>['SELinuxContext'] = {},
 ): SelinuxLabels {
-  const { User: user, Role: role, Type: type, Level: level = ownLevel(taskId) } = wishes
+  const { User: user, Role: role, Type: type, Level: level = deriveLevel(taskId) } = overrides
   const files = withParts(host.files, { user, level })
-  if (wishes.Disable === true) return { files }
+  if (overrides.Disable === true) return { files }
   return { process: withParts(host.process, { user, role, type, level }), files }
 }
 
-/** Gives everything in `directory` the label. @throws RUNTIME_FAILED */
+/**
+ * Recursively applies the label to `paths`.
+ * @throws RUNTIME_FAILED
+ */
 export async function relabel(label: string, paths: readonly string[]): Promise<void> {
   await runTool(['chcon', '--recursive', label, ...paths], { timeoutMs: RELABEL_TIMEOUT_MS })
 }
 
-/** Gives `path` the label of another file, on hosts that have labels. @throws RUNTIME_FAILED */
+/**
+ * Copies the label of `from` to `path`. Does nothing on hosts without SELinux.
+ * @throws RUNTIME_FAILED
+ */
 export async function copyLabel(from: string, path: string): Promise<void> {
   if (existsSync('/sys/fs/selinux/enforce')) await runTool(['chcon', '--reference', from, path])
 }
 
-/** Two categories, the same after a restart of the daemon: one pair in 523,776. */
-function ownLevel(taskId: string): string {
+/** Derives one of 523,776 category pairs from the task ID, so that it is stable across restarts. */
+function deriveLevel(taskId: string): string {
   const hash = createHash('sha256').update(taskId).digest()
   const first = hash.readUInt32BE(0) % CATEGORIES
   const other = (first + 1 + (hash.readUInt32BE(4) % (CATEGORIES - 1))) % CATEGORIES
@@ -69,7 +75,7 @@ function withParts(
   parts: Readonly<Partial<Record<'user' | 'role' | 'type' | 'level', string | undefined>>>,
 ): string {
   const [user = '', role = '', type = '', ...level] = label.split(':')
-  const own = { user, role, type, level: level.join(':') }
-  const choose = (name: keyof typeof own): string => parts[name] || own[name]
+  const current = { user, role, type, level: level.join(':') }
+  const choose = (name: keyof typeof current): string => parts[name] || current[name]
   return [choose('user'), choose('role'), choose('type'), choose('level')].join(':')
 }
