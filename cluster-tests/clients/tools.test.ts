@@ -8,7 +8,7 @@ import { join } from 'node:path'
 import test from 'ava'
 import { send } from '../../src/api/testing/client.ts'
 import { at } from '../../src/base/assert.ts'
-import { lackOf, needing } from '../../src/base/testing/needs.ts'
+import { firstMissing, needing } from '../../src/base/testing/needs.ts'
 import { api, run, until } from '../../scripts/daemon-process.ts'
 import { docker } from '../harness/docker.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
@@ -80,7 +80,7 @@ async function actionsOf(container: string): Promise<readonly string[]> {
 }
 
 test.before(async () => {
-  if (lackOf(...NEEDS) !== undefined) return
+  if (firstMissing(...NEEDS) !== undefined) return
   await swarm.start()
   await swarm.form(1)
   await swarm.loadImage()

@@ -84,7 +84,7 @@ kernelTest('while a daemon is away names are answered, and its socket stays', as
   t.notRegex(await changes, /^delete element/m, 'the kernel never forgets the task')
   await first.kill()
   const refused = await skein(first, 'node', 'ls')
-  t.regex(refused.stderr, /the Skein daemon of this node is not running/)
+  t.regex(refused.stderr, /the Skein daemon on this node is not running/)
   await first.start()
   t.log(`${asking.asked} look-ups, ${asking.failed} failed`)
   t.true(asking.asked > 10)

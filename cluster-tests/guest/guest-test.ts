@@ -1,11 +1,11 @@
 /** Tests that boot guests. */
 import { testUnless } from '../../src/base/testing/needs.ts'
-import type { PlacedTest } from '../../src/base/testing/needs.ts'
+import type { ConditionalTest } from '../../src/base/testing/needs.ts'
 import type { GuestTier } from './guest-run.ts'
 import { missingGuest } from './run-in-guest.ts'
 
 /** Declares tests, one at a time, of what runs in such a guest. */
-export function guestTest(tier: GuestTier): PlacedTest['serial'] {
+export function guestTest(tier: GuestTier): ConditionalTest['serial'] {
   const reason = missingGuest(tier)
   return testUnless(reason === undefined ? undefined : { need: tier, reason }).serial
 }

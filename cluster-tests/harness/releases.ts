@@ -7,7 +7,7 @@ import { cpSync, existsSync, mkdirSync, renameSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { errorText } from '../../src/base/errors.ts'
 import { SYSTEM_PATH } from '../../src/base/testing/system-path.ts'
-import type { Lack } from '../../src/base/testing/needs.ts'
+import type { MissingPrerequisite } from '../../src/base/testing/needs.ts'
 import { ROOT } from '../../scripts/daemon-process.ts'
 import type { Program } from '../../scripts/daemon-process.ts'
 
@@ -18,7 +18,7 @@ export type Release = keyof typeof RELEASE_COMMITS
 const INSTALL = ['ci', '--ignore-scripts', '--omit=dev', '--prefer-offline', '--no-audit']
 
 /** The daemon of a release, or why it is not available here. */
-export function earlierRelease(release: Release): Program | Lack {
+export function earlierRelease(release: Release): Program | MissingPrerequisite {
   const commit = RELEASE_COMMITS[release]
   const directory = join(ROOT, 'build/releases', commit)
   try {

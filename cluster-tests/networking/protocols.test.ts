@@ -6,7 +6,7 @@
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
-import { lackOf, testUnless } from '../../src/base/testing/needs.ts'
+import { firstMissing, testUnless } from '../../src/base/testing/needs.ts'
 import { rawSocket, netnsPlace } from '../../src/network/testing/netns-sockets.ts'
 import { LOOPBACK_STAGE } from '../../src/network/conformance/conformance-peers.ts'
 import type { Place } from '../../src/network/conformance/conformance-peers.ts'
@@ -41,7 +41,7 @@ const HEARD_MS = 10_000
 /** Digits of a task's id that are its host name. */
 const ID_DIGITS = 12
 
-const hostsLack = lackOf('namespaces', 'nftables')
+const hostsLack = firstMissing('namespaces', 'nftables')
 const kernelTest = testUnless(hostsLack).serial
 
 interface Site {
@@ -295,7 +295,7 @@ kernelTest(
 
 /** By the docker CLI where there is one. */
 async function createByDocker(daemon: Daemon, words: readonly string[]): Promise<void> {
-  if (lackOf('docker') !== undefined) {
+  if (firstMissing('docker') !== undefined) {
     await skeinOk(daemon, ...words)
     return
   }

@@ -6,7 +6,7 @@
 import { mkdirSync, readdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { ExecutionContext } from 'ava'
-import { lackOf, testUnless } from '../../src/base/testing/needs.ts'
+import { firstMissing, testUnless } from '../../src/base/testing/needs.ts'
 import { api, run, until } from '../../scripts/daemon-process.ts'
 import type { CommandResult, Daemon } from '../../scripts/daemon-process.ts'
 import { HostSwarm, TestHosts } from '../harness/hosts.ts'
@@ -120,7 +120,7 @@ function isThere(service: ServiceJson, all: readonly TaskOfService[], version: s
   return isCurrent && !isUpdating && RunningTasks === DesiredTasks && DesiredTasks > 0
 }
 
-const lack = lackOf('docker', 'namespaces', 'nftables')
+const lack = firstMissing('docker', 'namespaces', 'nftables')
 
 testUnless(lack).serial(
   'docker runs twelve stacks from the first deployment to the removal',

@@ -7,7 +7,7 @@ import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { errorText } from '../../src/base/errors.ts'
-import { lackOf, testUnless } from '../../src/base/testing/needs.ts'
+import { firstMissing, testUnless } from '../../src/base/testing/needs.ts'
 import { ROOT, SKEIN, run, skeinOk, until } from '../../scripts/daemon-process.ts'
 import type { Daemon } from '../../scripts/daemon-process.ts'
 import { HostSwarm, TestHosts } from '../harness/hosts.ts'
@@ -35,7 +35,7 @@ const lackOfImages =
   IMAGES === undefined
     ? { need: 'images', reason: 'run cluster-tests/software/run.sh, which makes them' }
     : undefined
-const kernelTest = testUnless(lackOfImages ?? lackOf('namespaces', 'nftables')).serial
+const kernelTest = testUnless(lackOfImages ?? firstMissing('namespaces', 'nftables')).serial
 
 /** Runs a program in the container of a service's one task, and gives what it prints. */
 async function inside(daemon: Daemon, service: string, ...words: readonly string[]) {

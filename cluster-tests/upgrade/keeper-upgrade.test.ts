@@ -7,7 +7,7 @@ import { dirname, join } from 'node:path'
 import { identifyProcess } from '../../src/host/process-identity.ts'
 import { defined } from '../../src/base/assert.ts'
 import { silentLogger } from '../../src/base/log.ts'
-import { lackOf, testUnless } from '../../src/base/testing/needs.ts'
+import { firstMissing, testUnless } from '../../src/base/testing/needs.ts'
 import { ask, data } from '../../src/network/dns/testing/scene.ts'
 import { loadNative } from '../../src/host/addon.ts'
 import { lockDataDirectory } from '../../src/daemon/data-directory/data-lock.ts'
@@ -90,7 +90,7 @@ testUnless(lack).serial(
   },
 )
 
-const kernelTest = testUnless(lack ?? lackOf('namespaces', 'nftables')).serial
+const kernelTest = testUnless(lack ?? firstMissing('namespaces', 'nftables')).serial
 
 kernelTest('containers keep their names and the API socket across the replacement', async (t) => {
   using hosts = new TestHosts('sktku', '172.31.141', 1)

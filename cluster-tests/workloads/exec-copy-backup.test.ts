@@ -2,7 +2,7 @@
 import { mkdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import test from 'ava'
-import { lackOf, needing } from '../../src/base/testing/needs.ts'
+import { firstMissing, needing } from '../../src/base/testing/needs.ts'
 import { SKEIN, run, skein, skeinOk } from '../../scripts/daemon-process.ts'
 import { docker } from '../harness/docker.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
@@ -12,7 +12,7 @@ const containerTest = needing(...NEEDS).serial
 
 const swarm = new TestSwarm(1, 183)
 const node = swarm.node(0)
-const isPossible = lackOf(...NEEDS) === undefined
+const isPossible = firstMissing(...NEEDS) === undefined
 
 function shell(script: string): Promise<string> {
   return skeinOk(node, 'exec', 'db.1', 'sh', '-c', script)

@@ -6,7 +6,7 @@ import { writeFileSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { ExecutionContext } from 'ava'
 import { needing } from '../../src/base/testing/needs.ts'
-import type { PlacedTest } from '../../src/base/testing/needs.ts'
+import type { ConditionalTest } from '../../src/base/testing/needs.ts'
 import { api, skeinOk, until } from '../../scripts/daemon-process.ts'
 import { HostSwarm, TestHosts } from '../harness/hosts.ts'
 import { failureText } from '../harness/load.ts'
@@ -168,7 +168,7 @@ function fallIll(action: 'pause' | 'rollback'): Body {
 interface Kind {
   readonly name: string
   readonly run: (t: ExecutionContext, body: Body) => Promise<void>
-  readonly test: PlacedTest
+  readonly test: ConditionalTest
   readonly action: 'pause' | 'rollback'
   /** End of the tests' titles. */
   readonly tag: string

@@ -6,11 +6,11 @@ import { isIPv4 } from 'node:net'
 import ipaddr from 'ipaddr.js'
 import { SwarmError } from './errors.ts'
 
-/** A block of addresses. */
+/** A CIDR block. */
 export interface Ipv4Range {
-  /** Its first address. */
+  /** The first address. */
   readonly base: number
-  /** Bits that all its addresses share. */
+  /** The prefix length in bits. */
   readonly prefix: number
   /** Number of addresses. */
   readonly size: number
@@ -31,7 +31,7 @@ export function parseIpv4(text: string): number | undefined {
   return ipaddr.IPv4.parse(decimal).octets.reduce((sum, octet) => sum * 256 + octet, 0)
 }
 
-/** The range `a.b.c.d/n`; host bits are dropped. Undefined when the text is no such range. */
+/** Parses `a.b.c.d/n`, dropping the host bits. Returns undefined if the text is invalid. */
 export function parseIpv4Range(text: string): Ipv4Range | undefined {
   const [address = '', length = '', ...rest] = text.split('/')
   const number = parseIpv4(address)
@@ -43,26 +43,26 @@ export function parseIpv4Range(text: string): Ipv4Range | undefined {
   return { base: Math.floor(number / size) * size, prefix, size }
 }
 
-/** `a.b.c.d` as a number. @throws INVALID_ARGUMENT */
+/** Converts `a.b.c.d` to a number. @throws INVALID_ARGUMENT */
 export function ipv4Number(address: string): number {
   const number = parseIpv4(address)
   if (number !== undefined) return number
-  throw new SwarmError('INVALID_ARGUMENT', `address "${address}": is not IPv4`)
+  throw new SwarmError('INVALID_ARGUMENT', `address "${address}": not a valid IPv4 address`)
 }
 
-/** The range `a.b.c.d/n`, or the one address `a.b.c.d`. @throws INVALID_ARGUMENT */
+/** Parses the range `a.b.c.d/n` or the single address `a.b.c.d`. @throws INVALID_ARGUMENT */
 export function ipv4Range(text: string): Ipv4Range {
   const range = parseIpv4Range(text.includes('/') ? text : `${text}/32`)
   if (range !== undefined) return range
-  throw new SwarmError('INVALID_ARGUMENT', `range "${text}": is not an IPv4 address and a length`)
+  throw new SwarmError('INVALID_ARGUMENT', `range "${text}": not a valid IPv4 CIDR range`)
 }
 
-/** A number as `a.b.c.d`. */
+/** Formats a number as `a.b.c.d`. */
 export function ipv4Text(number: number): string {
   return new ipaddr.IPv4([24, 16, 8, 0].map((shift) => (number >>> shift) & 0xff)).toString()
 }
 
-/** A range as `a.b.c.d/n`. */
+/** Formats a range as `a.b.c.d/n`. */
 export function rangeText({ base, prefix }: Ipv4Range): string {
   return `${ipv4Text(base)}/${prefix}`
 }
@@ -83,31 +83,31 @@ export function rangesOverlap(
   return a.base < b.base + b.size && b.base < a.base + a.size
 }
 
-/** The subnet of `10.1.2.3/24`: `10.1.2.0/24`. @throws INVALID_ARGUMENT */
+/** Returns the subnet of an address: `10.1.2.0/24` for `10.1.2.3/24`. @throws INVALID_ARGUMENT */
 export function subnetOf(cidr: string): string {
   return rangeText(ipv4Range(cidr))
 }
 
-/** First address of a node's subnet: its tunnel end. @throws INVALID_ARGUMENT */
+/** Returns the first address of a node's subnet, its tunnel endpoint. @throws INVALID_ARGUMENT */
 export function baseOf(subnet: string): string {
   return ipv4Text(ipv4Range(subnet).base)
 }
 
-/** Second address of a node's subnet: its gateway and resolver. @throws INVALID_ARGUMENT */
+/** Returns the second address of a node's subnet, its gateway and DNS. @throws INVALID_ARGUMENT */
 export function gatewayOf(subnet: string): string {
   return ipv4Text(ipv4Range(subnet).base + 1)
 }
 
-/** Addresses from `first` to `last`, as numbers. */
+/** An inclusive range of addresses, as numbers. */
 export interface AddressSpan {
   readonly first: number
   readonly last: number
 }
 
-/** The addresses of all ranges as spans that neither overlap nor touch, in order. */
-export function mergedRanges(texts: readonly string[]): AddressSpan[] {
+/** Merges ranges into sorted spans that neither overlap nor touch. */
+export function mergedRanges(ranges: readonly string[]): AddressSpan[] {
   const merged: { first: number; last: number }[] = []
-  const sorted = texts.map(ipv4Range).toSorted((a, b) => a.base - b.base)
+  const sorted = ranges.map(ipv4Range).toSorted((a, b) => a.base - b.base)
   for (const { base, size } of sorted) {
     const last = base + size - 1
     const before = merged.at(-1)
@@ -117,13 +117,13 @@ export function mergedRanges(texts: readonly string[]): AddressSpan[] {
   return merged
 }
 
-/** The largest range that is a network: 10.0.0.0/8. */
+/** The size of the largest real network, 10.0.0.0/8. */
 const NETWORK_SIZE_MAX = 2 ** 24
 
 /**
- * Whether a route to this range is the host's way out, and so says nothing of which ranges are in
- * use: the default route, or the halves of it by which VPNs overrule it.
+ * Whether a route to this range is a default route, or one of the halves with which VPNs override
+ * it. Such a route does not indicate which ranges are in use.
  */
-export function isWayOut({ size }: Pick<Ipv4Range, 'size'>): boolean {
+export function isDefaultRoute({ size }: Pick<Ipv4Range, 'size'>): boolean {
   return size > NETWORK_SIZE_MAX
 }

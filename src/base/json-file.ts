@@ -1,18 +1,18 @@
 /**
- * Small JSON files replaced atomically (write beside, rename over). No fsync: everything kept this
- * way can be derived again from the replicated store, and flash wears out. A file torn by power
- * loss reads as absent.
+ * Small JSON files that are replaced atomically, by writing a temporary file and renaming it. There
+ * is no fsync, because everything stored this way can be rebuilt from the replicated store, and
+ * syncing wears out flash. A file torn by a power cut is treated as missing.
  */
 import { readFile, rename, writeFile } from 'node:fs/promises'
 
-/** Replaces `path` with `value`. Two writers of one file must be ordered by the caller. */
+/** Replaces `path` with `value`. The caller must serialise writes to the same file. */
 export async function writeJsonFile(path: string, value: unknown): Promise<void> {
-  const beside = `${path}.tmp`
-  await writeFile(beside, JSON.stringify(value), { mode: 0o600 })
-  await rename(beside, path)
+  const temporary = `${path}.tmp`
+  await writeFile(temporary, JSON.stringify(value), { mode: 0o600 })
+  await rename(temporary, path)
 }
 
-/** The parsed content, or undefined when the file is absent or torn. */
+/** Returns the parsed content, or undefined if the file is missing or torn. */
 export async function readJsonFile(path: string): Promise<unknown> {
   const text = await readTextFile(path)
   if (text === undefined) return undefined
@@ -24,7 +24,7 @@ export async function readJsonFile(path: string): Promise<unknown> {
   }
 }
 
-/** The content of a text file, or undefined when it does not exist. */
+/** Returns the content of a text file, or undefined if it does not exist. */
 export async function readTextFile(path: string): Promise<string | undefined> {
   try {
     return await readFile(path, 'utf8')
@@ -34,7 +34,7 @@ export async function readTextFile(path: string): Promise<string | undefined> {
   }
 }
 
-/** Whether `error` is a system error with one of these names (`ENOENT` …). */
+/** Whether `error` is a system error with one of these codes, such as `ENOENT`. */
 export function hasErrno(error: unknown, ...names: readonly string[]): boolean {
   if (!(error instanceof Error) || !('code' in error)) return false
   return typeof error.code === 'string' && names.includes(error.code)

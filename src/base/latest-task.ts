@@ -1,38 +1,38 @@
 /**
- * Runs one piece of asynchronous work at a time, always towards the latest wish: wishes that come
- * while work runs replace one another. For state that follows another state (leadership → loops).
+ * Drives something towards the latest desired state, one asynchronous run at a time. A request made
+ * during a run replaces any earlier one that has not started. For example, it starts and stops the
+ * leader's loops as leadership changes.
  */
 
-/** Carries out the latest wish; earlier ones that did not start are dropped. */
 export class LatestTask<T> {
-  readonly #carryOut: (wish: T) => Promise<void>
+  readonly #apply: (desired: T) => Promise<void>
   readonly #onFailure: (error: unknown) => void
-  #next: { readonly wish: T } | undefined
+  #next: { readonly desired: T } | undefined
   #running: Promise<void> | undefined
 
-  constructor(carryOut: (wish: T) => Promise<void>, onFailure: (error: unknown) => void) {
-    this.#carryOut = carryOut
+  constructor(apply: (desired: T) => Promise<void>, onFailure: (error: unknown) => void) {
+    this.#apply = apply
     this.#onFailure = onFailure
   }
 
-  /** Asks for `wish`; returns at once. */
-  want(wish: T): void {
-    this.#next = { wish }
-    // Not in this turn: a wish that the work itself makes must find it running.
+  /** Requests a new desired state and returns immediately. */
+  request(desired: T): void {
+    this.#next = { desired }
+    // Start in a later microtask, so that `#running` is set if the work itself makes a request.
     this.#running ??= Promise.resolve().then(() => this.#run())
   }
 
-  /** Resolves when nothing is wanted any more. */
+  /** Resolves when no request is pending or running. */
   async settled(): Promise<void> {
     while (this.#running !== undefined) await this.#running
   }
 
   async #run(): Promise<void> {
     while (this.#next !== undefined) {
-      const { wish } = this.#next
+      const { desired } = this.#next
       this.#next = undefined
       try {
-        await this.#carryOut(wish)
+        await this.#apply(desired)
       } catch (error) {
         this.#onFailure(error)
       }

@@ -1,2 +1,2 @@
-// raft-ts must not import from Skein, so it has this and Skein takes it from there.
+// Re-exported from raft-ts, which must not import from Skein.
 export * from '../raft/base/log.ts'

@@ -20,7 +20,7 @@ export function printableText(text: string): string {
   })
 }
 
-/** A copy of JSON data with {@link printableLine} applied to every string and key. */
+/** Copies JSON data, applying {@link printableLine} to every string and key. */
 export function printableData<T>(data: T): T {
   if (typeof data === 'string') return printableLine(data) as T
   if (Array.isArray(data)) return data.map(printableData) as T

@@ -1,36 +1,36 @@
 /**
- * Lets bytes pass at a rate. Whoever moves bytes takes a turn for each small piece, and turns come
- * in the order in which they were asked for: so all who share a limit get the same, and nothing
- * runs while nobody waits. Source: ITU-T I.371, generic cell rate algorithm.
+ * Limits a byte rate. Callers reserve a turn for each small piece, and turns are granted in order,
+ * so all users of a limit get an equal share. No timer runs while the limit is idle. Source: ITU-T
+ * I.371, generic cell rate algorithm.
  */
 import { delay } from './clock.ts'
 import type { Clock } from './clock.ts'
 
-/** What may pass at once after a pause, and the size of a piece, as time at the rate. */
+/** The burst allowed after a pause, and the size of a piece, expressed as time at the full rate. */
 const BURST_MS = 100
 const PIECE_BYTES_MAX = 64 << 10
 
-/** A rate that several share. */
+/** A rate limit that several streams can share. */
 export class RateLimit {
   readonly bytesPerSecond: number
   readonly #clock: Clock
-  /** When the rate has made up for all that passed; monotonic. */
-  #evenMs = 0
+  /** The monotonic time at which all reserved bytes will have been paid for. */
+  #paidUntilMs = 0
 
   constructor(clock: Clock, bytesPerSecond: number) {
     this.#clock = clock
     this.bytesPerSecond = bytesPerSecond
   }
 
-  /** Resolves when `bytes` may pass. */
+  /** Resolves when `bytes` may be sent. */
   async take(bytes: number, signal?: AbortSignal): Promise<void> {
     const nowMs = this.#clock.monotonicMs()
-    const turnMs = Math.max(this.#evenMs, nowMs - BURST_MS)
-    this.#evenMs = turnMs + (bytes * 1_000) / this.bytesPerSecond
+    const turnMs = Math.max(this.#paidUntilMs, nowMs - BURST_MS)
+    this.#paidUntilMs = turnMs + (bytes * 1_000) / this.bytesPerSecond
     if (turnMs > nowMs) await delay(this.#clock, turnMs - nowMs, signal)
   }
 
-  /** @yields the bytes of `source`, in pieces, when they may pass */
+  /** @yields the bytes of `source` in small pieces, at the allowed rate */
   async *paced(
     source: AsyncIterable<Uint8Array> | Iterable<Uint8Array>,
     signal?: AbortSignal,

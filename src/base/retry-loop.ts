@@ -1,53 +1,53 @@
 /**
- * Tries something until it works, waiting longer after each failure, with full jitter so that the
- * nodes of a site that comes back do not try in step. For ever, until stopped.
+ * Retries an operation until it succeeds or the loop is stopped. It uses exponential backoff with
+ * full jitter, so that the nodes of a recovering site do not retry in lockstep.
  *
- * Invariants: at most one attempt at a time, and at most one timer.
+ * There is at most one attempt in progress and at most one timer.
  */
 import { backoffMs } from './backoff.ts'
 import type { Clock, Timer } from './clock.ts'
 import type { Random } from './random.ts'
 
-/** Bounds of the wait, milliseconds. */
+/** The minimum and maximum delay between attempts. */
 export interface BackoffTimers {
   readonly backoffMinMs: number
   readonly backoffMaxMs: number
 }
 
-/** What a loop tries. */
+/** The operation that a loop retries. */
 interface RetriedWork {
-  /** Whether there is still something to try; asked before and after each attempt. */
-  wanted(): boolean
-  /** One attempt; `failures` is how many failed before. Handles every operating error itself. */
+  /** Whether another attempt is needed. It is checked before and after each attempt. */
+  isNeeded(): boolean
+  /**
+   * Makes one attempt, after `failures` failed ones. It must handle all operating errors itself.
+   */
   attempt(failures: number): Promise<void>
 }
 
-/** Limits how many loops try at once. */
+/** Limits how many loops make an attempt concurrently. */
 interface RetrySlots {
   /** `granted` is false when no further attempts are allowed. */
   take(): Promise<Disposable & { readonly granted: boolean }>
 }
 
-/** What a loop is built from. */
 interface RetryLoopComponents {
   readonly clock: Clock
   readonly random: Random
-  /** Absent: it tries whenever it is time. */
+  /** If omitted, attempts are not limited. */
   readonly slots?: RetrySlots
 }
 
-/** One loop of attempts. */
 export class RetryLoop {
   readonly #components: RetryLoopComponents
   readonly #timers: BackoffTimers
   readonly #work: RetriedWork
-  /** Attempts in a row that did not lead to something lasting. */
+  /** Number of consecutive attempts without lasting success. */
   #failures = 0
-  /** The attempt under way; never rejects. */
+  /** The attempt in progress. It never rejects. */
   #running: Promise<void> | undefined
   #stopped = false
   #timer: Timer | undefined
-  /** When the next attempt begins; only while a timer runs. */
+  /** The time of the next attempt, or infinity if none is scheduled. */
   #dueMs = Number.POSITIVE_INFINITY
 
   constructor(components: RetryLoopComponents, timers: BackoffTimers, work: RetriedWork) {
@@ -56,72 +56,72 @@ export class RetryLoop {
     this.#work = work
   }
 
-  /** Attempts after `delayMs`, in place of what was planned. */
+  /** Schedules an attempt after `delayMs`, replacing any scheduled one. */
   schedule(delayMs: number): void {
     this.#cancelTimer()
-    if (!this.#mayPlan) return
+    if (!this.#maySchedule) return
     const { clock } = this.#components
     this.#dueMs = clock.monotonicMs() + delayMs
     this.#timer = clock.after(delayMs, () => {
       this.#cancelTimer()
-      if (this.#mayPlan) this.#running = this.#run()
+      if (this.#maySchedule) this.#running = this.#run()
     })
   }
 
-  /** Attempts after `delayMs` or when it is planned, whichever comes first. */
-  atLatest(delayMs: number): void {
+  /** Schedules an attempt after `delayMs`, unless one is due sooner. */
+  scheduleWithin(delayMs: number): void {
     if (this.#components.clock.monotonicMs() + delayMs < this.#dueMs) this.schedule(delayMs)
   }
 
-  /** What stood in the way may be gone: attempts soon, whatever failed before. */
+  /** Retries soon regardless of earlier failures, because the cause may have been resolved. */
   nudge(): void {
-    if (!this.#mayPlan) return
+    if (!this.#maySchedule) return
     this.#failures = Math.min(this.#failures, 1)
-    this.atLatest(this.#jitteredDelayMs())
+    this.scheduleWithin(this.#jitteredDelayMs())
   }
 
-  /** What worked was lost after it had lasted: attempts after `delayMs`, as if never failed. */
+  /** Resets the backoff and retries after `delayMs`. Use it when a lasting success has ended. */
   restart(delayMs: number): void {
     this.#failures = 0
     this.schedule(delayMs)
   }
 
-  /** What worked did not last: attempts after a longer wait. */
+  /** Records a failure, or a success that did not last, and retries after a longer delay. */
   failed(): void {
-    if (!this.#mayPlan) return
+    if (!this.#maySchedule) return
     this.#failures += 1
     this.schedule(this.#jitteredDelayMs())
   }
 
-  /** Nothing is wanted for now. */
+  /** Cancels the scheduled attempt. */
   pause(): void {
     this.#cancelTimer()
   }
 
-  /** No attempt begins any more. */
+  /** Prevents any further attempt. */
   stop(): void {
     this.#stopped = true
     this.#cancelTimer()
   }
 
-  /** Resolves when no attempt is under way. */
+  /** Resolves when no attempt is in progress. */
   async settled(): Promise<void> {
     while (this.#running !== undefined) await this.#running
   }
 
-  get #mayPlan(): boolean {
-    return !this.#stopped && this.#running === undefined && this.#work.wanted()
+  get #maySchedule(): boolean {
+    return !this.#stopped && this.#running === undefined && this.#work.isNeeded()
   }
 
   async #run(): Promise<void> {
     using slot = await this.#components.slots?.take()
     const isGranted = slot?.granted ?? true
-    if (isGranted && this.#work.wanted()) await this.#work.attempt(this.#failures)
+    if (isGranted && this.#work.isNeeded()) await this.#work.attempt(this.#failures)
     this.#running = undefined
     this.failed()
   }
 
-  /** Anywhere between the least wait and a bound that doubles. */
+  /** Picks a random delay below an upper bound that doubles with each failure. */
   #jitteredDelayMs(): number {
     const { backoffMinMs: minMs, backoffMaxMs: maxMs } = this.#timers
     const bound = backoffMs(Math.min(this.#failures, 16), { minMs, maxMs })

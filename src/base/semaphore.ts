@@ -1,17 +1,17 @@
-/** A counting semaphore: limits how much of one kind of work runs at once. */
+/** A counting semaphore, which limits how much work of one kind runs concurrently. */
 import { SwarmError } from './errors.ts'
 
-/** A turn to work; gives it back when disposed. */
+/** A permit, which is released when it is disposed of. */
 interface Slot extends Disposable {
-  /** False when the semaphore was closed: do not begin. */
+  /** False if the semaphore was closed, in which case the work must not start. */
   readonly granted: boolean
 }
 
-/** Admits callers in the order of their arrival. */
+/** Admits callers in order of arrival. */
 export class Semaphore {
   #free: number
   #closed = false
-  /** In order of arrival. */
+  /** Waiting callers, oldest first. */
   readonly #waiting = new Set<(granted: boolean) => void>()
 
   constructor(size: number) {
@@ -28,23 +28,23 @@ export class Semaphore {
   /** Waits for a slot, or until {@link close}. @throws the signal's reason when it aborts first */
   async take(signal?: AbortSignal): Promise<Slot> {
     signal?.throwIfAborted()
-    const granted = await this.#turn(signal)
+    const granted = await this.#acquire(signal)
     return {
       granted,
       [Symbol.dispose]: () => {
-        if (granted) this.#giveBack()
+        if (granted) this.#release()
       },
     }
   }
 
-  /** Lets every caller that waits go without a slot. */
+  /** Wakes all waiting callers without granting them a slot. */
   close(): void {
     this.#closed = true
     for (const enter of this.#waiting) enter(false)
     this.#waiting.clear()
   }
 
-  #turn(signal: AbortSignal | undefined): Promise<boolean> | boolean {
+  #acquire(signal: AbortSignal | undefined): Promise<boolean> | boolean {
     if (this.#closed) return false
     if (this.#free > 0) {
       this.#free -= 1
@@ -64,7 +64,7 @@ export class Semaphore {
     })
   }
 
-  #giveBack(): void {
+  #release(): void {
     const [next] = this.#waiting
     if (next === undefined) {
       this.#free += 1

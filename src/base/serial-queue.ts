@@ -1,15 +1,15 @@
-/** Runs asynchronous tasks one after another, in the order in which they were given. */
+/** Runs asynchronous tasks one at a time, in the order of submission. */
 export class SerialQueue {
   /** Settles when the last task has ended. Never rejects. */
   #last: Promise<unknown> = Promise.resolve()
   #size = 0
 
-  /** How many tasks wait or run. */
+  /** Number of tasks that are waiting or running. */
   get size(): number {
     return this.#size
   }
 
-  /** Runs `task` when those before it have ended, also those that failed. */
+  /** Runs `task` after all earlier ones have finished, whether or not they failed. */
   run<T>(task: () => Promise<T>): Promise<T> {
     this.#size += 1
     const result = this.#last.then(task)
@@ -20,13 +20,13 @@ export class SerialQueue {
     return result
   }
 
-  /** Resolves when all tasks given so far have ended. */
+  /** Resolves when all tasks submitted so far have finished. */
   async settled(): Promise<void> {
     await this.#last
   }
 }
 
-/** A queue for each key: what has one key runs one after another. */
+/** One queue per key, so that tasks with the same key run one at a time. */
 export class SerialQueues {
   readonly #queues = new Map<string, SerialQueue>()
 

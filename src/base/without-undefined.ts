@@ -1,10 +1,10 @@
 /**
- * Leaves members that are `undefined` out of an object that is serialised, merged over another or
- * compared: there they would count (msgpackr writes them, a spread overwrites with them).
+ * Removes `undefined` properties from an object that will be serialised, merged or compared, where
+ * they would matter: msgpackr encodes them, and a spread overwrites other values with them.
  */
 export function withoutUndefined<T extends object>(
-  members: T,
+  object: T,
 ): { [K in keyof T]?: Exclude<T[K], undefined> } {
-  const entries = Object.entries(members).filter(([, value]) => value !== undefined)
+  const entries = Object.entries(object).filter(([, value]) => value !== undefined)
   return Object.fromEntries(entries) as { [K in keyof T]?: Exclude<T[K], undefined> }
 }

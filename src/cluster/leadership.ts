@@ -70,13 +70,13 @@ export class Leadership {
 
   start(): void {
     const { raft } = this.#components
-    this.#undo = raft.onLeadership(() => this.#task.want(raft.role === 'leader'))
-    this.#task.want(raft.role === 'leader')
+    this.#undo = raft.onLeadership(() => this.#task.request(raft.role === 'leader'))
+    this.#task.request(raft.role === 'leader')
   }
 
   async stop(): Promise<void> {
     this.#undo?.()
-    this.#task.want(false)
+    this.#task.request(false)
     await this.#task.settled()
   }
 

@@ -407,13 +407,13 @@ test('wishes are carried out one at a time, and only the latest of those that wa
     },
     (error) => t.fail(String(error)),
   )
-  task.want('a')
+  task.request('a')
   await Promise.resolve()
-  task.want('b')
-  task.want('c')
+  task.request('b')
+  task.request('c')
   await task.settled()
   t.deepEqual(events, ['a begins', 'a ends', 'c begins', 'c ends'])
-  task.want('d')
+  task.request('d')
   await task.settled()
   t.is(events.at(-1), 'd ends')
 })
@@ -423,13 +423,13 @@ test('a wish made by the work itself waits for the work’s end', async (t) => {
   const task: LatestTask<string> = new LatestTask(
     async (wish) => {
       events.push(`${wish} begins`)
-      if (wish === 'a') task.want('b')
+      if (wish === 'a') task.request('b')
       await Promise.resolve()
       events.push(`${wish} ends`)
     },
     (error) => t.fail(String(error)),
   )
-  task.want('a')
+  task.request('a')
   await task.settled()
   t.deepEqual(events, ['a begins', 'a ends', 'b begins', 'b ends'])
 })
@@ -446,9 +446,9 @@ test('work that fails is reported, and the next wish is carried out all the same
     (error) => failures.push(error),
   )
   await task.settled()
-  task.want(1)
+  task.request(1)
   await task.settled()
-  task.want(2)
+  task.request(2)
   await task.settled()
   t.is(failures.length, 1)
   t.deepEqual(done, [2])

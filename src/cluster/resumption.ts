@@ -12,7 +12,7 @@
 import type { Clock } from '../base/clock.ts'
 import { ERROR_CODES, SwarmError, errorText, isSwarmError } from '../base/errors.ts'
 import type { ErrorCode } from '../base/errors.ts'
-import { HeldLogger } from '../base/held-logger.ts'
+import { BufferedLogger } from '../base/buffered-logger.ts'
 import type { Logger } from '../base/log.ts'
 import type { Random } from '../base/random.ts'
 import { RetryLoop } from '../base/retry-loop.ts'
@@ -66,9 +66,9 @@ export class Resumption {
   constructor(components: Components, work: ResumedWork) {
     this.#components = components
     this.#loop = new RetryLoop(components, TIMERS, {
-      wanted: () => this.#holds === 0 && work.wanted(),
+      isNeeded: () => this.#holds === 0 && work.wanted(),
       attempt: async () => {
-        const log = new HeldLogger(components.log)
+        const log = new BufferedLogger(components.log)
         const toldBefore = this.#told.size
         await work.attempt(log)
         const isSameAgain = work.wanted() && this.#told.size === toldBefore

@@ -61,11 +61,11 @@ export class SelfReport {
     const undoCommit = components.store.onCommit((commit) => {
       const own =
         commit.type === 'restored' || commit.changes.some((one) => one.id === identity.nodeId)
-      if (own) this.#task.want('report')
+      if (own) this.#task.request('report')
     })
-    const undoHost = components.onHostChange?.(() => this.#task.want('report'))
+    const undoHost = components.onHostChange?.(() => this.#task.request('report'))
     this.#undo = undoHost === undefined ? [undoCommit] : [undoCommit, undoHost]
-    this.#task.want('report')
+    this.#task.request('report')
     this.#lookLater()
   }
 
@@ -78,7 +78,7 @@ export class SelfReport {
 
   #lookLater(): void {
     this.#timer = this.#components.clock.after(LOOK_MS, () => {
-      this.#task.want('report')
+      this.#task.request('report')
       this.#lookLater()
     })
   }

@@ -12,8 +12,8 @@ import type { PlanWishes } from '../runtime/testing/test-plans.ts'
 import type { NodeContainer } from '../api/containers/container-ports.ts'
 import { systemClock } from '../base/clock.ts'
 import { silentLogger } from '../base/log.ts'
-import { lackOf, testUnless } from '../base/testing/needs.ts'
-import { patience } from '../base/testing/until.ts'
+import { firstMissing, testUnless } from '../base/testing/needs.ts'
+import { timeoutSignal } from '../base/testing/until.ts'
 import { collected, stream, tarOf } from '../image/testing/image-fixtures.ts'
 import type { StandaloneContainerState } from '../runtime/standalone-container.ts'
 import type { Task } from '../store/tables/tasks.ts'
@@ -28,7 +28,7 @@ const rootfs = join(dataDirectory, 'rootfs')
 const executor = await executorHere({ dataDirectory })
 const pauses = await ContainerPauses.open({ executor, log: silentLogger }, dataDirectory)
 const noExecutor = { need: 'executor', reason: executor.reason }
-const lack = lackOf('busybox') ?? (executor.name === 'none' ? noExecutor : undefined)
+const lack = firstMissing('busybox') ?? (executor.name === 'none' ? noExecutor : undefined)
 if (lack === undefined) await makeRootfs(rootfs)
 const withTasks = testUnless(lack)
 
@@ -90,7 +90,7 @@ withTasks('nothing is copied into a read-only container', async (t) => {
   await t.throwsAsync(work.stat(container, '/tmp/given'), { code: 'NOT_FOUND' })
 })
 
-testUnless(lack ?? lackOf('overlays'))('changes are those against the image', async (t) => {
+testUnless(lack ?? firstMissing('overlays'))('changes are those against the image', async (t) => {
   const { container, work } = await running(t, { script: 'touch /var/new; rm /bin/yes' })
   const changes = (await work.changes(container)).map(({ kind, path }) => `${kind} ${path}`)
   t.deepEqual(
@@ -101,10 +101,10 @@ testUnless(lack ?? lackOf('overlays'))('changes are those against the image', as
 
 withTasks('logs contain only the requested streams, and kill ends the wait', async (t) => {
   const { container, work } = await running(t, { script: 'echo problem >&2' })
-  const ended = work.ended(container, { condition: 'not-running', signal: patience() })
+  const ended = work.ended(container, { condition: 'not-running', signal: timeoutSignal() })
   await work.kill(container, 'KILL')
   t.is(await ended, 137)
-  const options = { stdout: true, stderr: false, follow: false, signal: patience() }
+  const options = { stdout: true, stderr: false, follow: false, signal: timeoutSignal() }
   const records = await collected(work.logs(container, options))
   t.deepEqual(
     records.map(({ line }) => Buffer.from(line).toString()),
@@ -146,7 +146,7 @@ test('a wait for a local container ends with its exit or with the caller', async
     return () => listeners.delete(listener)
   }
   const work = workWith(list, { onChange })
-  const stopped = work.ended(container, { condition: 'not-running', signal: patience() })
+  const stopped = work.ended(container, { condition: 'not-running', signal: timeoutSignal() })
   const caller = new AbortController()
   const removed = work.ended(container, { condition: 'removed', signal: caller.signal })
   list[0] = localContainer('exited', 3)

@@ -2,7 +2,7 @@ import { execFileSync } from 'node:child_process'
 import { mkdirSync, symlinkSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import test from 'ava'
-import { RaceScene, atEveryStep } from '../base/testing/file-races.ts'
+import { RaceFixture, atEveryStep } from '../base/testing/file-races.ts'
 import { needing } from '../base/testing/needs.ts'
 import { changesOf } from './file-changes.ts'
 
@@ -20,7 +20,7 @@ async function listChanges(upper: string, ...layers: readonly string[]): Promise
 }
 
 test.serial('a file is modified if a layer has it, and added otherwise', async (t) => {
-  await using scene = new RaceScene()
+  await using scene = new RaceFixture()
   const low = withFiles(`${scene.base}/low`, 'usr/low', 'etc/passwd')
   const high = withFiles(`${scene.base}/high`, 'usr/high')
   withFiles(scene.root, 'usr/low', 'usr/high', 'usr/größe', 'new/file', 'etc/hosts')
@@ -35,7 +35,7 @@ test.serial('a file is modified if a layer has it, and added otherwise', async (
 })
 
 needing('root', 'mounts').serial('a whiteout deletes a file, also in a layer', async (t) => {
-  await using scene = new RaceScene()
+  await using scene = new RaceFixture()
   const low = withFiles(`${scene.base}/low`, 'gone', 'again/file')
   const high = withFiles(`${scene.base}/high`, 'other')
   withFiles(scene.root, 'again/file')
@@ -50,7 +50,7 @@ needing('root', 'mounts').serial('a whiteout deletes a file, also in a layer', a
 })
 
 test.serial('a link in a layer does not reveal which files the host has', async (t) => {
-  await using scene = new RaceScene()
+  await using scene = new RaceFixture()
   const layer = withFiles(`${scene.base}/layer`, 'other')
   symlinkSync(scene.host, `${layer}/out`)
   withFiles(scene.root, 'out/secret')
@@ -70,6 +70,6 @@ test.serial('a directory swapped for a symbolic link does not list the host', as
 })
 
 test.serial('without an overlay the changes are unknown', async (t) => {
-  await using scene = new RaceScene()
+  await using scene = new RaceFixture()
   await t.throwsAsync(changesOf(`${scene.root}/upper`, []), { code: 'UNAVAILABLE' })
 })

@@ -7,7 +7,7 @@ import {
   writeFileSync,
 } from 'node:fs'
 import test from 'ava'
-import { RaceScene, atEveryStep } from '../base/testing/file-races.ts'
+import { RaceFixture, atEveryStep } from '../base/testing/file-races.ts'
 import { needing } from '../base/testing/needs.ts'
 import { stream, tarOf } from '../image/testing/image-fixtures.ts'
 import type { Member } from '../image/testing/image-fixtures.ts'
@@ -23,7 +23,7 @@ function copyIn(
 }
 
 test.serial('entries get their content, mode and time, and missing parents', async (t) => {
-  await using scene = new RaceScene()
+  await using scene = new RaceFixture()
   await copyIn(scene.root, [
     { path: 'größe/', type: 'directory', mode: 0o1750, modifiedSeconds: 1_000 },
     { path: 'größe/deep/file', content: 'text', mode: 0o4711, modifiedSeconds: 2_000 },
@@ -37,7 +37,7 @@ test.serial('entries get their content, mode and time, and missing parents', asy
 })
 
 test.serial('.. stays in the target directory, and links stay in the root', async (t) => {
-  await using scene = new RaceScene()
+  await using scene = new RaceFixture()
   const before = scene.hostState()
   mkdirSync(`${scene.root}/target`)
   symlinkSync('/target', `${scene.root}/link`)
@@ -52,7 +52,7 @@ test.serial('.. stays in the target directory, and links stay in the root', asyn
 })
 
 needing('root').serial('the owner is the archive’s, or a user of the container', async (t) => {
-  await using scene = new RaceScene()
+  await using scene = new RaceFixture()
   await copyIn(scene.root, [{ path: 'etc/passwd', content: 'web:x:70:71::/:\n', uid: 5, gid: 6 }])
   await copyIn(scene.root, [{ path: 'owned', uid: 5, gid: 6 }], { owner: 'web' })
   t.like(lstatSync(`${scene.root}/etc/passwd`), { uid: 5, gid: 6 })
@@ -60,7 +60,7 @@ needing('root').serial('the owner is the archive’s, or a user of the container
 })
 
 test.serial('a refused entry removes nothing and leaves no descriptor open', async (t) => {
-  await using scene = new RaceScene()
+  await using scene = new RaceFixture()
   await copyIn(scene.root, [{ path: 'data/file', content: 'kept' }])
   const before = readdirSync('/proc/self/fd').length
   const cut = stream(tarOf([{ path: 'cut', content: 'x'.repeat(2_000) }]).subarray(0, 1_000))

@@ -10,7 +10,7 @@ import {
 } from 'node:fs'
 import { buffer } from 'node:stream/consumers'
 import test from 'ava'
-import { HOST_SECRET, RaceScene, atEveryStep } from '../base/testing/file-races.ts'
+import { HOST_SECRET, RaceFixture, atEveryStep } from '../base/testing/file-races.ts'
 import { unpackInRoot } from './tar-in.ts'
 import { statInRoot, tarOf, tarOfAll } from './tar-out.ts'
 
@@ -27,7 +27,7 @@ function systemTar(input: Buffer, ...words: readonly string[]): string {
 }
 
 test.serial('the path decides what the archive contains and under which names', async (t) => {
-  await using scene = new RaceScene()
+  await using scene = new RaceFixture()
   makeFiles(scene.root)
   const names = async (tar: AsyncIterable<Uint8Array>): Promise<string> =>
     systemTar(await buffer(tar), '-t').replaceAll('\n', ' ')
@@ -49,7 +49,7 @@ test.serial('the path decides what the archive contains and under which names', 
 })
 
 test.serial('stat describes the file itself and says where a link leads', async (t) => {
-  await using scene = new RaceScene()
+  await using scene = new RaceFixture()
   makeFiles(scene.root)
   symlinkSync('../link/secret', `${scene.root}/data/größe`)
   symlinkSync(`${scene.host}/secret`, `${scene.root}/out`)
@@ -67,7 +67,7 @@ test.serial('stat describes the file itself and says where a link leads', async 
 })
 
 test.serial('a backup restores every kind of file, also names that are not UTF-8', async (t) => {
-  await using scene = new RaceScene()
+  await using scene = new RaceFixture()
   const [from, to] = [`${scene.root}/from`, `${scene.root}/to`]
   makeFiles(from)
   mkdirSync(to)
@@ -130,7 +130,7 @@ test.serial('stat does not see the host when a parent is swapped for a link', as
 })
 
 test.serial('a reader that stops early leaves no descriptor open', async (t) => {
-  await using scene = new RaceScene()
+  await using scene = new RaceFixture()
   makeFiles(scene.root)
   const before = readdirSync('/proc/self/fd').length
   for await (const chunk of tarOf(scene.root, '/data')) {

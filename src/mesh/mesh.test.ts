@@ -1,6 +1,6 @@
 /* Requests, streams and links between real meshes on loopback. */
 import test from 'ava'
-import { patience, until } from '../base/testing/until.ts'
+import { timeoutSignal, until } from '../base/testing/until.ts'
 import { SwarmError } from '../base/errors.ts'
 import { systemRandom } from '../base/random.ts'
 import { SimulatedClock } from '../raft/runtime/in-memory/simulated-clock.ts'
@@ -161,7 +161,7 @@ test.serial('a stranger’s dial may resolve, yet it reaches nothing', async (t)
   const { peerId, addresses } = member.self
   for (const protocol of [CONTROL_PROTOCOL, RAFT_PROTOCOL, STREAM_PROTOCOL, JOIN_PROTOCOL]) {
     await t.throwsAsync(async () => {
-      const signal = patience()
+      const signal = timeoutSignal()
       const connection = await stranger.dial(addresses[0] ?? '', peerId, signal)
       await connection.newStream(protocol, { signal })
     })
@@ -182,7 +182,7 @@ test.serial('with the join lane open, a stranger reaches the join protocol alone
     { isMember: () => false, admitsStrangers: () => false },
   )
   t.teardown(() => stranger.stop())
-  const signal = patience()
+  const signal = timeoutSignal()
   const connection = await stranger.dial(member.self.addresses[0] ?? '', undefined, signal)
   for (const protocol of [CONTROL_PROTOCOL, RAFT_PROTOCOL, STREAM_PROTOCOL]) {
     const stream = await connection.newStream(protocol, { signal })
@@ -209,7 +209,7 @@ test.serial('a stranger has one join stream at a time', async (t) => {
     { isMember: () => false, admitsStrangers: () => false },
   )
   t.teardown(() => stranger.stop())
-  const signal = patience()
+  const signal = timeoutSignal()
   const connection = await stranger.dial(member.self.addresses[0] ?? '', undefined, signal)
   const joins = await Promise.allSettled(
     Array.from({ length: 3 }, () => connection.newStream(JOIN_PROTOCOL, { signal })),
@@ -334,7 +334,7 @@ test.serial('a node that is no member may ask one thing, and its key is proven',
   await using asker = await loopbackMesh()
   await using mesh = await loopbackMesh()
   const ask = (body: unknown): Promise<unknown> =>
-    asker.inquire(mesh.self, { body, signal: patience() })
+    asker.inquire(mesh.self, { body, signal: timeoutSignal() })
   t.is((await failure(ask(1))).code, 'UNAVAILABLE')
   const authority = { secrets: () => ({ worker: '', manager: '', once: [] }) }
   mesh.serveJoins(authority as never)

@@ -31,5 +31,5 @@ test('an answer to a sender without a port fails, not the process', async (t) =>
   await using socket = createSocket('udp4')
   const sent = Promise.withResolvers<Error | null>()
   sendDatagram(socket, Uint8Array.of(1), { address: '127.0.0.1', port: 0 }, sent.resolve)
-  t.regex((await sent.promise)?.message ?? '', /names no port/)
+  t.regex((await sent.promise)?.message ?? '', /its source port is 0/)
 })

@@ -52,7 +52,7 @@ class RetryingExecutor implements Executor, AsyncDisposable {
   ) {
     this.#chosen = first
     this.#loop = new RetryLoop(components, timers, {
-      wanted: () => this.name === 'none',
+      isNeeded: () => this.name === 'none',
       attempt: async () => {
         try {
           this.#chosen = await choose()

@@ -6,7 +6,7 @@ import { readFileSync } from 'node:fs'
 import test from 'ava'
 import type { ExecutionContext } from 'ava'
 import { isAlive, identifyProcess } from '../../../src/host/process-identity.ts'
-import { lackOf, testUnless } from '../../../src/base/testing/needs.ts'
+import { firstMissing, testUnless } from '../../../src/base/testing/needs.ts'
 import { dockerArchive, tarOf } from '../../../src/image/testing/image-fixtures.ts'
 import { api, skeinOk, until } from '../../../scripts/daemon-process.ts'
 import type { Daemon } from '../../../scripts/daemon-process.ts'
@@ -339,7 +339,7 @@ const CASES = {
 
 /** Declares the named cases, or all of them, as tests that share one node. */
 export function testPowerCuts(names?: readonly (keyof typeof CASES)[]): void {
-  const lack = lackOf('root', 'mounts', 'namespaces', 'nftables')
+  const lack = firstMissing('root', 'mounts', 'namespaces', 'nftables')
   let node: PowerNode | undefined
   test.after.always(() => node?.[Symbol.asyncDispose]())
   for (const [name, body] of Object.entries(CASES)) {

@@ -9,8 +9,8 @@ import test from 'ava'
 import type { ExecutionContext } from 'ava'
 import { newIdentifier } from '../../base/identifiers.ts'
 import { systemRandom } from '../../base/random.ts'
-import { lackOf, testUnless } from '../../base/testing/needs.ts'
-import type { Lack, PlacedTest } from '../../base/testing/needs.ts'
+import { firstMissing, testUnless } from '../../base/testing/needs.ts'
+import type { MissingPrerequisite, ConditionalTest } from '../../base/testing/needs.ts'
 import type { RestartPolicy, TaskSpec } from '../../store/specs/spec.ts'
 import { Agent } from '../agent.ts'
 import type { Executor } from '../../runtime/executor.ts'
@@ -33,7 +33,7 @@ export class AgentGround {
   readonly #prefix: string
   /** Of the kinds that were wanted, in that order, each once; none where tasks cannot run. */
   readonly executors: Executor[] = []
-  readonly #lack: Lack | undefined = lackOf('busybox')
+  readonly #lack: MissingPrerequisite | undefined = firstMissing('busybox')
   #nextHost = 10
 
   private constructor(base: string, prefix: string) {
@@ -70,12 +70,12 @@ export class AgentGround {
   }
 
   /** Declares a test of real tasks. */
-  get test(): PlacedTest['serial'] {
+  get test(): ConditionalTest['serial'] {
     return testUnless(this.#lack).serial
   }
 
   /** Declares a test of what only containers have: mounts and a network of their own. */
-  get containerTest(): PlacedTest['serial'] {
+  get containerTest(): ConditionalTest['serial'] {
     const [best] = this.executors
     return testUnless(this.#lack ?? (best && lackOfContainers(best))).serial
   }

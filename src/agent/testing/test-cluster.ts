@@ -5,7 +5,7 @@
 import { SwarmError } from '../../base/errors.ts'
 import { newIdentifier } from '../../base/identifiers.ts'
 import { systemRandom } from '../../base/random.ts'
-import { PATIENCE_MS } from '../../base/testing/until.ts'
+import { WAIT_TIMEOUT_MS } from '../../base/testing/until.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { TaskSpec } from '../../store/specs/spec.ts'
 import { Store } from '../../store/store.ts'
@@ -85,7 +85,7 @@ export class TestCluster implements Proposer {
   }
 
   /** Resolves when `condition` holds of the store; rejects after `timeoutMs`. */
-  until(condition: () => boolean, what: string, timeoutMs = PATIENCE_MS): Promise<void> {
+  until(condition: () => boolean, what: string, timeoutMs = WAIT_TIMEOUT_MS): Promise<void> {
     if (condition()) return Promise.resolve()
     return new Promise((resolve, reject) => {
       const undo = this.store.onCommit(() => {

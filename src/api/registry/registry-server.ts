@@ -72,12 +72,12 @@ export class RegistryServer implements RegistryEndpoint, AsyncDisposable {
       ...manifestRoutes(components),
     ])
     this.#loop = new RetryLoop(components, TIMERS, {
-      wanted: () => (this.#server === undefined) === (this.#publisher() === undefined),
+      isNeeded: () => (this.#server === undefined) === (this.#publisher() === undefined),
       attempt: () => this.#follow(),
     })
     this.#undo = components.onCommit((commit) => {
       const concerns = commit.type === 'restored' || commit.changes.some(isOfService)
-      if (concerns) this.#loop.atLatest(0)
+      if (concerns) this.#loop.scheduleWithin(0)
     })
   }
 

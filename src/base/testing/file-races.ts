@@ -1,7 +1,7 @@
 /**
- * Deterministic races with code that uses the file system. The interference runs just before one
- * asynchronous call is handed to the kernel, and every such moment gets its turn. Calls of other
- * tests would be counted too, so tests that use this must be serial.
+ * Deterministic races against code that uses the file system. The interference runs just before one
+ * asynchronous call is passed to the kernel, and each call gets its turn. Calls made by other tests
+ * would be counted too, so tests that use this must be serial.
  */
 import { createHook } from 'node:async_hooks'
 import {
@@ -19,11 +19,11 @@ import { rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 
-/** The content of the file that stands in for one of the host. */
+/** The content of the files that represent the host's. */
 export const HOST_SECRET = 'only for the host'
 
-/** A container's root, and beside it a directory that stands in for the host's files. */
-export class RaceScene implements AsyncDisposable {
+/** A container's root, next to a directory that represents the host's files. */
+export class RaceFixture implements AsyncDisposable {
   readonly base = mkdtempSync(join(tmpdir(), 'skein-race-'))
   readonly root = join(this.base, 'root')
   /** Contains `secret` and `inner/secret`. */
@@ -39,13 +39,13 @@ export class RaceScene implements AsyncDisposable {
 
   /** Replaces `path` in the root with a symbolic link to `target` in the host's directory. */
   swap(path: string, target = ''): void {
-    const place = join(this.root, path)
-    if (!existsSync(place)) return
-    renameSync(place, join(this.root, '.swapped'))
-    symlinkSync(join(this.host, target), place)
+    const victim = join(this.root, path)
+    if (!existsSync(victim)) return
+    renameSync(victim, join(this.root, '.swapped'))
+    symlinkSync(join(this.host, target), victim)
   }
 
-  /** Names, metadata and contents of the host's files. */
+  /** Returns the names, metadata and contents of the host's files. */
   hostState(): readonly string[] {
     const names = readdirSync(this.host, { recursive: true, encoding: 'utf8' })
     return ['.', ...names.toSorted()].map((name) => {
@@ -61,20 +61,20 @@ export class RaceScene implements AsyncDisposable {
   }
 }
 
-/** Runs `work` and calls `interfere` at this round's moment. Losing the race may fail the work. */
+/** Runs `work`, and calls `interfere` at this round's step. The work may fail if it loses. */
 type Race = <T>(work: () => Promise<T>, interfere: () => void) => Promise<PromiseSettledResult<T>>
 
 /**
- * Repeats `round` with a new scene for each file system call that its race makes. The last round
+ * Repeats `round` with a new fixture for each file system call that its work makes. The last round
  * has no interference, and its work must succeed.
  */
 export async function atEveryStep(
-  round: (scene: RaceScene, race: Race) => Promise<void>,
+  round: (fixture: RaceFixture, race: Race) => Promise<void>,
 ): Promise<void> {
   for (let step = 1, calls = 1; calls >= step - 1; step += 1) {
-    await using scene = new RaceScene()
+    await using fixture = new RaceFixture()
     calls = 0
-    await round(scene, async (work, interfere) => {
+    await round(fixture, async (work, interfere) => {
       const hook = createHook({
         init(_id, type) {
           if (type.startsWith('FSREQ') && ++calls === step) interfere()

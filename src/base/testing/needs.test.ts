@@ -17,7 +17,7 @@ testUnless({ need: 'wings', reason: 'no feathers\\n here' })('in the air', body)
 testUnless({ need: 'wings', reason: 'no feathers\\n here' }).serial('high in the air', body)
 testUnless({ need: 'fins', reason: 'no sea' })('in the sea', body)`
 
-/** Runs tests that lack wings and fins; `maySkip` as in the environment. */
+/** Runs tests with missing prerequisites, with `maySkip` as `SKEIN_TEST_MAY_SKIP`. */
 async function runTests(
   t: ExecutionContext,
   maySkip: string | undefined,
@@ -39,7 +39,7 @@ async function runTests(
   }
 }
 
-test('what a place lacks is skipped with its reason and counted', async (t) => {
+test('a test with a missing prerequisite is skipped with the reason, and counted', async (t) => {
   const { code, output } = await runTests(t, undefined)
   t.is(code, 0, output)
   t.regex(output, /\[skip\] in the air \(needs wings: no feathers here\)/)
@@ -47,7 +47,7 @@ test('what a place lacks is skipped with its reason and counted', async (t) => {
   t.regex(output, /3 skipped, .*\n +2 need wings: no feathers here\n +1 need fins: no sea\n/)
 })
 
-test('a lack that SKEIN_TEST_MAY_SKIP does not name fails the run', async (t) => {
+test('a missing prerequisite that SKEIN_TEST_MAY_SKIP does not name fails the run', async (t) => {
   const some = await runTests(t, 'hands,wings')
   t.is(some.code, 1)
   t.regex(some.output, /1 test failed/)

@@ -1,4 +1,4 @@
-/** Gives every property of fast-check the tests' seed. ava loads this before each test file. */
+/** Seeds every fast-check property with the test seed. ava loads this before each test file. */
 import { configureGlobal } from 'fast-check'
 import { TEST_SEED } from './seed.ts'
 

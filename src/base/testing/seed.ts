@@ -1,13 +1,13 @@
 /**
- * The seed of all tests that draw their input. It is the same in every run, so that each run has
- * the same input; `npm run explore` tries others, and `SKEIN_TEST_SEED` repeats one.
+ * The seed for all tests with random input. It is fixed, so every run has the same input. `npm run
+ * explore` tries other seeds, and `SKEIN_TEST_SEED` selects one.
  */
-const USUAL_SEED = '1'
+const DEFAULT_SEED = '1'
 
-const text = (process.env['SKEIN_TEST_SEED'] ?? USUAL_SEED).trim()
+const text = (process.env['SKEIN_TEST_SEED'] ?? DEFAULT_SEED).trim()
 if (!/^-?\d{1,10}$/.test(text)) {
   throw new Error(`SKEIN_TEST_SEED must be an integer of at most ten digits, not "${text}"`)
 }
 
-/** What `SKEIN_TEST_SEED` says, else the usual seed. */
+/** The value of `SKEIN_TEST_SEED`, or the default seed. */
 export const TEST_SEED: number = Number(text)

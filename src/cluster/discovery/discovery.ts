@@ -86,7 +86,7 @@ export class Discovery {
         ? BeaconEar.open(components, (bytes, from) => this.#onDatagram(bytes, from))
         : undefined
     this.#loop = new RetryLoop(components, TIMERS, {
-      wanted: () => mesh.peers().some(({ reachable }) => !reachable),
+      isNeeded: () => mesh.peers().some(({ reachable }) => !reachable),
       attempt: () => this.#search(),
     })
     const soon = (): void => this.#loop.nudge()

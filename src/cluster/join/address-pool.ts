@@ -8,7 +8,7 @@
  */
 import { readFile } from 'node:fs/promises'
 import { at } from '../../base/assert.ts'
-import { isWayOut, rangeText, rangesOverlap } from '../../base/ipv4.ts'
+import { isDefaultRoute, rangeText, rangesOverlap } from '../../base/ipv4.ts'
 import type { Ipv4Range } from '../../base/ipv4.ts'
 import type { Random } from '../../base/random.ts'
 
@@ -23,7 +23,7 @@ export async function defaultPool(random: Random): Promise<string> {
 
 /** Draws among what the routes (text of `/proc/net/route`) leave free. */
 export function choosePool(random: Random, routes: string): string {
-  const used = routedRanges(routes).filter((range) => !isWayOut(range))
+  const used = routedRanges(routes).filter((range) => !isDefaultRoute(range))
   const size = 2 ** (32 - PREFIX_LENGTH)
   const all = Array.from({ length: POOLS }, (_, index) => {
     return { base: FIRST + index * size, prefix: PREFIX_LENGTH, size }

@@ -61,7 +61,7 @@ export class RemovalWatch {
     this.#nodeId = nodeId
     this.#onRemoved = onRemoved
     this.#loop = new RetryLoop(components, TIMERS, {
-      wanted: () => this.#isCutOff(),
+      isNeeded: () => this.#isCutOff(),
       attempt: () => this.#attempt(),
     })
     const { mesh } = components

@@ -80,7 +80,7 @@ export class KeyLock {
     const wanted = isLocked && node.spec.Role === 'manager' ? this.#unlockKey() : undefined
     if (wanted === 'unknown' || isSame(wanted, this.#present)) return
     this.#present = wanted
-    this.#task.want(wanted)
+    this.#task.request(wanted)
   }
 
   /** `unknown`: this manager has no data key yet. */

@@ -53,7 +53,7 @@ export class Resealing {
   constructor(components: Components) {
     this.#components = components
     this.#loop = new RetryLoop(components, TIMERS, {
-      wanted: () =>
+      isNeeded: () =>
         !this.#stop.signal.aborted && nextStep(components, this.#tooLarge) !== undefined,
       attempt: () => this.#attempt(),
     })
@@ -62,9 +62,9 @@ export class Resealing {
   start(): void {
     const { store } = this.#components
     this.#undo = store.onCommit((commit) => {
-      if (mayMatter(store, commit)) this.#loop.atLatest(0)
+      if (mayMatter(store, commit)) this.#loop.scheduleWithin(0)
     })
-    this.#loop.atLatest(0)
+    this.#loop.scheduleWithin(0)
   }
 
   async stop(): Promise<void> {
@@ -86,7 +86,7 @@ export class Resealing {
       if (!isSwarmError(error)) throw error
       if (this.#stop.signal.aborted) return
       // Somebody else wrote one of the objects: the next look begins with what is there then.
-      if (isSwarmError(error, 'OUT_OF_SEQUENCE')) this.#loop.atLatest(0)
+      if (isSwarmError(error, 'OUT_OF_SEQUENCE')) this.#loop.scheduleWithin(0)
       else log.warn({ err: errorText(error) }, 'could not seal the swarm’s secrets anew yet')
     }
   }

@@ -138,7 +138,7 @@ export class MemberLinks {
   }
 
   #store(): void {
-    this.#file.want(this.#settled ? this.#members : this.#options.record.members)
+    this.#file.request(this.#settled ? this.#members : this.#options.record.members)
   }
 
   #onCommit(commit: Commit): void {

@@ -68,7 +68,7 @@ export class ClearText {
     if (wish === this.#wish) return
     this.#wish = wish
     if (wish === 'note') this.#isNoted = true
-    if (this.#isNoted) this.#task.want(wish)
+    if (this.#isNoted) this.#task.request(wish)
   }
 
   async #note(): Promise<void> {

@@ -69,7 +69,7 @@ export class DataKeyExchange {
     const wish = this.#look()
     if (wish === this.#wish) return
     this.#wish = wish
-    this.#task.want(wish)
+    this.#task.request(wish)
   }
 
   /** A manager keeps its file until its record has the key. */

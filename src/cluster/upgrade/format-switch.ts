@@ -49,14 +49,14 @@ export class FormatSwitch {
   constructor(components: Components) {
     this.#components = components
     this.#loop = new RetryLoop(components, TIMERS, {
-      wanted: () => this.#dueFormat() !== undefined,
+      isNeeded: () => this.#dueFormat() !== undefined,
       attempt: () => this.#attempt(),
     })
   }
 
   start(): void {
     const { store, mesh } = this.#components
-    const look = (): void => this.#loop.atLatest(0)
+    const look = (): void => this.#loop.scheduleWithin(0)
     this.#undo = [
       mesh.onPeer(look),
       store.onCommit((commit) => {

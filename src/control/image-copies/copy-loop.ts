@@ -47,7 +47,7 @@ export class CopyLoop {
   constructor(components: Components) {
     this.#components = components
     this.#loop = new RetryLoop(components, TIMERS, {
-      wanted: () => this.#isDue && !this.#stop.signal.aborted,
+      isNeeded: () => this.#isDue && !this.#stop.signal.aborted,
       attempt: () => this.#attempt(),
     })
   }
@@ -67,7 +67,7 @@ export class CopyLoop {
 
   #want(): void {
     this.#isDue = true
-    this.#loop.atLatest(COPY_SETTLE_MS)
+    this.#loop.scheduleWithin(COPY_SETTLE_MS)
   }
 
   #lookNowAndThen(): void {

@@ -2,9 +2,9 @@ import { mkdirSync, readdirSync, symlinkSync, writeFileSync } from 'node:fs'
 import { execFileSync } from 'node:child_process'
 import test from 'ava'
 import { findInRoot, openFile, openInRoot, readTextInRoot } from './rooted-files.ts'
-import { RaceScene, atEveryStep } from '../../base/testing/file-races.ts'
+import { RaceFixture, atEveryStep } from '../../base/testing/file-races.ts'
 
-function makeFiles({ root, host }: RaceScene): void {
+function makeFiles({ root, host }: RaceFixture): void {
   mkdirSync(`${root}/etc`)
   writeFileSync(`${root}/etc/passwd`, 'own')
   execFileSync('mkfifo', [`${root}/pipe`])
@@ -19,7 +19,7 @@ function makeFiles({ root, host }: RaceScene): void {
 }
 
 test.serial('links and .. are resolved inside the root', async (t) => {
-  await using fixture = new RaceScene()
+  await using fixture = new RaceFixture()
   makeFiles(fixture)
   for (const path of ['/absolute/passwd', 'up/etc/passwd', '/etc/../../etc/passwd']) {
     await using location = await findInRoot(fixture.root, path, { followsLast: true })
@@ -32,7 +32,7 @@ test.serial('links and .. are resolved inside the root', async (t) => {
 })
 
 test.serial('a path that does not lead to a regular file reads as empty', async (t) => {
-  await using fixture = new RaceScene()
+  await using fixture = new RaceFixture()
   makeFiles(fixture)
   for (const path of ['/host', '/beside', '/loop', '/etc', '/pipe', '/none/passwd', '/pipe/x']) {
     t.is(await readTextInRoot(fixture.root, path), '', path)
@@ -40,7 +40,7 @@ test.serial('a path that does not lead to a regular file reads as empty', async 
 })
 
 test.serial('failed lookups report the reason, and no lookup leaks a descriptor', async (t) => {
-  await using fixture = new RaceScene()
+  await using fixture = new RaceFixture()
   makeFiles(fixture)
   const before = readdirSync('/proc/self/fd').length
   const find = (path: string) => findInRoot(fixture.root, path, { followsLast: true })

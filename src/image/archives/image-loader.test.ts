@@ -239,7 +239,7 @@ function refusedArchives(): Record<string, readonly [Uint8Array, RegExp]> {
   return {
     'is no tar': [Buffer.from('hello'.repeat(300)), /image archive: tar/],
     'is empty': [new Uint8Array(), /not a tar archive/],
-    'is cut short': [dockerArchive(['web:1'], [appLayer]).subarray(0, 3000), /cut short/],
+    'is truncated': [dockerArchive(['web:1'], [appLayer]).subarray(0, 3000), /truncated/],
     'has no manifest': [tarOf([{ path: 'readme', content: 'x' }]), /neither index.json nor/],
     'is from before Docker 1.10': [
       tarOf([{ path: 'repositories', content: '{}' }]),
@@ -267,7 +267,7 @@ function refusedArchives(): Record<string, readonly [Uint8Array, RegExp]> {
       dockerArchive(['web:1'], [appLayer], { diffIds: [sha256(appLayer), sha256(baseLayer)] }),
       /different numbers of layers/,
     ],
-    'has a layer that is no tar': [dockerArchive(['web:1'], [Buffer.from('x')]), /cut short/],
+    'has a layer that is no tar': [dockerArchive(['web:1'], [Buffer.from('x')]), /truncated/],
     'has a hostile layer': [
       dockerArchive(['web:1'], [tarOf([{ path: '.wh.' }])]),
       /does not name a file/,

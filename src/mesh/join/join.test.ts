@@ -5,7 +5,7 @@
 import type { Stream } from '@libp2p/interface'
 import test from 'ava'
 import type { ExecutionContext } from 'ava'
-import { patience } from '../../base/testing/until.ts'
+import { timeoutSignal } from '../../base/testing/until.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { systemRandom } from '../../base/random.ts'
 import { needing } from '../../base/testing/needs.ts'
@@ -192,7 +192,7 @@ async function challengeOf(
   const gate = { isMember: () => false, admitsStrangers: () => false }
   const host = await startHost(components, { privateKeySeed: seed, listenAddresses: [] }, gate)
   t.teardown(() => host.stop())
-  const signal = patience()
+  const signal = timeoutSignal()
   const connection = await host.dial(self.addresses[0] ?? '', undefined, signal)
   const exchange = new JoinExchange(
     await connection.newStream(JOIN_PROTOCOL, { signal }),

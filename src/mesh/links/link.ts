@@ -107,14 +107,14 @@ export class Link {
     this.#sinceMs = components.clock.monotonicMs()
     this.#heardMs = this.#sinceMs
     this.#dials = new RetryLoop(components, this.#timers, {
-      wanted: () => !this.#freshSessions().some((session) => session.via === undefined),
+      isNeeded: () => !this.#freshSessions().some((session) => session.via === undefined),
       attempt: (failures) => this.#dialAddresses(failures),
     })
     const tunnelComponents = { ...components, slots: components.tunnelSlots }
     const { backoffMinMs, backoffMaxMs } = this.#timers
     const tunnelTimers = { backoffMinMs, backoffMaxMs: TUNNEL_PATIENCE * backoffMaxMs }
     this.#tunnels = new RetryLoop(tunnelComponents, tunnelTimers, {
-      wanted: () =>
+      isNeeded: () =>
         this.direct === undefined && this.#freshSessions().every(({ via }) => via === undefined),
       attempt: () => this.#openTunnel(),
     })
@@ -405,7 +405,7 @@ export class Link {
     if (session.via === undefined) {
       if (lasted) this.#dials.restart(this.#yieldMs())
       else this.#dials.failed()
-      this.#tunnels.atLatest(this.#tunnelYieldMs())
+      this.#tunnels.scheduleWithin(this.#tunnelYieldMs())
     } else if (lasted) this.#tunnels.restart(this.#yieldMs())
     else this.#tunnels.failed()
   }

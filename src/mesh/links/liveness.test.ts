@@ -5,7 +5,7 @@ import { readFileSync } from 'node:fs'
 import { fileURLToPath } from 'node:url'
 import { createInterface } from 'node:readline'
 import test, { type ExecutionContext } from 'ava'
-import { patience, until } from '../../base/testing/until.ts'
+import { timeoutSignal, until } from '../../base/testing/until.ts'
 import { systemClock, type Clock } from '../../base/clock.ts'
 import { systemRandom } from '../../base/random.ts'
 import { addonLack } from '../../network/netlink/testing/sandbox.ts'
@@ -155,7 +155,7 @@ test.serial('a process that closes its mesh ends by itself', async (t) => {
   const script = fileURLToPath(new URL('../testing/closing-process.ts', import.meta.url))
   const child = spawn(process.execPath, [script], { stdio: 'inherit' })
   t.teardown(() => child.kill('SIGKILL'))
-  const [code] = await once(child, 'exit', { signal: patience() })
+  const [code] = await once(child, 'exit', { signal: timeoutSignal() })
   t.is(code, 0)
 })
 

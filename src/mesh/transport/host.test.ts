@@ -3,7 +3,7 @@ import { createServer } from 'node:net'
 import type { AddressInfo } from 'node:net'
 import { queryObjects } from 'node:v8'
 import test from 'ava'
-import { patience } from '../../base/testing/until.ts'
+import { timeoutSignal } from '../../base/testing/until.ts'
 import { systemRandom } from '../../base/random.ts'
 import { nodeKey } from '../../identity/node-key.ts'
 import { startHost } from './host.ts'
@@ -23,7 +23,7 @@ test('nothing is kept of peers that are gone', async (t) => {
   const { port } = server.address() as AddressInfo
   const meet = async (): Promise<void> => {
     const { peerId } = nodeKey(systemRandom.bytes(32))
-    const signal = patience()
+    const signal = timeoutSignal()
     await t.throwsAsync(host.dial(`/ip4/127.0.0.1/tcp/${port}`, peerId, signal))
   }
   const count = (): number => queryObjects(Uint8Array, { format: 'count' })

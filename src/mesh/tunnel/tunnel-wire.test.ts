@@ -1,7 +1,7 @@
 /* Wires between two real libp2p hosts, with a relay in the middle that writes down what it sees. */
 import type { Connection } from '@libp2p/interface'
 import test, { type ExecutionContext } from 'ava'
-import { patience, until } from '../../base/testing/until.ts'
+import { timeoutSignal, until } from '../../base/testing/until.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { systemRandom } from '../../base/random.ts'
 import { nodeKey } from '../../identity/node-key.ts'
@@ -102,7 +102,7 @@ function meet(
     relayPeerId,
     direction: 'inbound',
   })
-  const signal = patience()
+  const signal = timeoutSignal()
   const abortOn =
     (wire: TunnelWire) =>
     (error: unknown): never => {

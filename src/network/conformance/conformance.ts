@@ -7,7 +7,7 @@ import { once } from 'node:events'
 import { createServer } from 'node:net'
 import type { Socket } from 'node:net'
 import { until } from '../../base/testing/until.ts'
-import type { PlacedTest } from '../../base/testing/needs.ts'
+import type { ConditionalTest } from '../../base/testing/needs.ts'
 import { at } from '../../base/assert.ts'
 import {
   LOOPBACK,
@@ -52,7 +52,7 @@ const ON_LOOPBACK: StageSource = { driver: 'sockets', stage: () => LOOPBACK_STAG
  * wanted.
  */
 export function testLoadBalancer(
-  test: Pick<PlacedTest, 'serial'>,
+  test: Pick<ConditionalTest, 'serial'>,
   make: () => Promise<LoadBalancer>,
   { driver, stage, suffix = '' }: StageSource = ON_LOOPBACK,
 ): void {

@@ -5,7 +5,7 @@
 import { closeSync, openSync } from 'node:fs'
 import { join } from 'node:path'
 import { SwarmError } from '../../base/errors.ts'
-import { ipv4Range, isWayOut } from '../../base/ipv4.ts'
+import { ipv4Range, isDefaultRoute } from '../../base/ipv4.ts'
 import { NAMESPACE_DIRECTORY, bridgeMac, taskMac, namespaceName } from '../../host/kernel-names.ts'
 import { makeNamespace, removeNamespace } from '../namespaces.ts'
 import { decodeLink } from '../netlink/rtnetlink/link-reply.ts'
@@ -83,7 +83,7 @@ export class LocalLinks implements AsyncDisposable {
     const taken = (range: string, link: number | undefined, what: string): TakenRange[] => {
       const device = names.get(link ?? 0) ?? 'another device'
       const isOurs = bridges.has(device)
-      const isNetwork = !range.includes(':') && !isWayOut(ipv4Range(range))
+      const isNetwork = !range.includes(':') && !isDefaultRoute(ipv4Range(range))
       return isOurs || !isNetwork ? [] : [{ range, holder: `${what} ${device}` }]
     }
     const addresses = (await this.#socket.dump(dumpAddresses())).map(decodeAddress)

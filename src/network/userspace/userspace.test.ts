@@ -7,7 +7,7 @@ import { performance } from 'node:perf_hooks'
 import { duplexPair } from 'node:stream'
 import type { Duplex } from 'node:stream'
 import test from 'ava'
-import { PATIENCE_MS, until } from '../../base/testing/until.ts'
+import { WAIT_TIMEOUT_MS, until } from '../../base/testing/until.ts'
 import { systemClock, type Clock } from '../../base/clock.ts'
 import { silentLogger } from '../../base/log.ts'
 import { seededRandom } from '../../base/random.ts'
@@ -45,7 +45,7 @@ function make(
 ): UserspaceBalancer {
   const components = { clock, random: seededRandom(1), log: silentLogger, dialer }
   // On loopback a dial that takes long is one of a busy machine.
-  return UserspaceBalancer.create(components, { dialTimeoutMs: PATIENCE_MS, ...options })
+  return UserspaceBalancer.create(components, { dialTimeoutMs: WAIT_TIMEOUT_MS, ...options })
 }
 
 testLoadBalancer(test, () => Promise.resolve(make()))
@@ -295,7 +295,11 @@ test('a udp session that is idle too long is forgotten', async (t) => {
 /** Dials remote backends over an in-memory pair with a TCP connection to the backend behind it. */
 const pairDialer: RemoteDialer = {
   async dial(target, { signal }) {
-    const socket = await dialLocal(target, { clock: systemClock, timeoutMs: PATIENCE_MS, signal })
+    const socket = await dialLocal(target, {
+      clock: systemClock,
+      timeoutMs: WAIT_TIMEOUT_MS,
+      signal,
+    })
     const [near, far] = duplexPair()
     far.on('error', () => socket.destroy()).on('close', () => socket.destroySoon())
     near.once('close', () => far.destroy())

@@ -5,13 +5,13 @@ import { chown, mkdir, mkdtemp, readFile, rm, writeFile } from 'node:fs/promises
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'ava'
-import { patience } from '../../base/testing/until.ts'
+import { timeoutSignal } from '../../base/testing/until.ts'
 import { systemClock } from '../../base/clock.ts'
 import { newIdentifier } from '../../base/identifiers.ts'
 import { silentLogger } from '../../base/log.ts'
 import { systemRandom } from '../../base/random.ts'
-import { lackOf, testUnless } from '../../base/testing/needs.ts'
-import type { Lack } from '../../base/testing/needs.ts'
+import { firstMissing, testUnless } from '../../base/testing/needs.ts'
+import type { MissingPrerequisite } from '../../base/testing/needs.ts'
 import { copyLayers } from '../../image/storage/layer-copy.ts'
 import { BridgeTaskNetworks, bridgeName, networkNamespacePath } from '../bridge-task-networks.ts'
 import type { TaskNetworking } from '../executor.ts'
@@ -51,7 +51,7 @@ const network = new BridgeTaskNetworks(
 )
 const components = { clock: systemClock, random: systemRandom, log, network, copyLayers }
 
-const rootfsMissing = lackOf('root', 'busybox')
+const rootfsMissing = firstMissing('root', 'busybox')
 const fixtures = new Map<string, ExecutorPlace>()
 /** The candidates for nested nodes also work on an ordinary host. */
 const CANDIDATES = [...RUNTIME_CANDIDATES, ...NESTED_CANDIDATES]
@@ -70,7 +70,7 @@ async function tryCandidate(candidate: RuntimeCandidate): Promise<void> {
   reasons.set(name, rejections.join('; '))
 }
 
-function missingRuntime(name: string): Lack | undefined {
+function missingRuntime(name: string): MissingPrerequisite | undefined {
   return fixtures.has(name) ? undefined : { need: name, reason: reasons.get(name) ?? '' }
 }
 
@@ -122,7 +122,7 @@ withContainers('probing cleans up after a daemon that was killed during a probe'
   const plan = await testPlan(fixture(), { script: 'exit 7' })
   const interrupted = { ...plan, task: { ...plan.task, id }, directory: join(probes, id, id) }
   await mkdir(interrupted.directory, { recursive: true })
-  await executor.prepare(interrupted, { signal: patience() })
+  await executor.prepare(interrupted, { signal: timeoutSignal() })
   t.is((await executor.inspect(interrupted.directory)).state, 'created')
   t.is((await probeRuntimes(components, { dataDirectory })).executor?.name, best)
   t.false(existsSync(probes))
@@ -155,7 +155,7 @@ for (const name of ['crun', 'runc'] as const) {
         ]
         return [state, liveState(runtime, plan.task.id), reported?.status]
       }
-      await executor.prepare(plan, { signal: patience() })
+      await executor.prepare(plan, { signal: timeoutSignal() })
       t.deepEqual(await states(), ['created', 'created', 'created'])
       await executor.start(plan)
       t.deepEqual(await states(), ['running', 'running', 'running'])
@@ -310,7 +310,7 @@ withContainers(
     const resources = { Limits: { MemoryBytes: 16 * 1024 * 1024 } }
     const container = { Command: ['sh', '-c', `exec sh -c '${script}'`] }
     const plan = await startTask(t, fixture(), { container, resources })
-    const exit = await fixture().executor.wait(plan.directory, { signal: patience() })
+    const exit = await fixture().executor.wait(plan.directory, { signal: timeoutSignal() })
     t.true(exit.outOfMemory)
     t.not(exit.exitCode, 0)
   },
@@ -382,7 +382,7 @@ withContainers('many layers with long paths can be mounted as one root', async (
   const image = { ...plain.image, layerDirectories: [rootfs, ...layers] }
   const plan = { ...plain, image }
   t.teardown(() => executor.remove(plan.directory))
-  const signal = patience()
+  const signal = timeoutSignal()
   await executor.prepare(plan, { signal })
   await executor.start(plan)
   t.is((await executor.wait(plan.directory, { signal })).exitCode, 0)
@@ -423,7 +423,7 @@ withContainers('a missing program fails with the runtime’s error message', asy
   const plan = await testPlan(fixture(), { container: { Command: ['/no/such/program'] } })
   t.teardown(() => fixture().executor.remove(plan.directory))
   const attempt = async (): Promise<void> => {
-    await fixture().executor.prepare(plan, { signal: patience() })
+    await fixture().executor.prepare(plan, { signal: timeoutSignal() })
     await fixture().executor.start(plan)
   }
   await t.throwsAsync(attempt, { code: 'RUNTIME_FAILED', message: /no\/such\/program/ })

@@ -5,14 +5,14 @@ import { join } from 'node:path'
 import { text } from 'node:stream/consumers'
 import test from 'ava'
 import type { ExecutionContext } from 'ava'
-import { patience, until } from '../../base/testing/until.ts'
+import { timeoutSignal, until } from '../../base/testing/until.ts'
 import { systemClock } from '../../base/clock.ts'
 import { errorText } from '../../base/errors.ts'
 import { silentLogger } from '../../base/log.ts'
 import { systemRandom } from '../../base/random.ts'
 import { atEveryStep } from '../../base/testing/file-races.ts'
-import { lackOf, testUnless } from '../../base/testing/needs.ts'
-import type { Lack } from '../../base/testing/needs.ts'
+import { firstMissing, testUnless } from '../../base/testing/needs.ts'
+import type { MissingPrerequisite } from '../../base/testing/needs.ts'
 import { copyLayers } from '../../image/storage/layer-copy.ts'
 import { chooseExecutor } from '../choose-executor.ts'
 import type { ChooseOptions } from '../choose-executor.ts'
@@ -45,7 +45,7 @@ const tools = { nsenter, proot, busybox }
 const volumesDirectory = join(dataDirectory, 'volumes')
 const places = new Map<ProcessMode, ExecutorPlace>()
 
-const rootfsLack = lackOf('busybox')
+const rootfsLack = firstMissing('busybox')
 if (rootfsLack === undefined) {
   await mkdir(rootfs)
   await makeRootfs(rootfs)
@@ -57,7 +57,7 @@ const MODES: readonly ProcessMode[] = isRoot
   : ['user-chroot', 'proot']
 
 /** Why tasks cannot run so here. */
-async function lackOfMode(mode: ProcessMode): Promise<Lack | undefined> {
+async function lackOfMode(mode: ProcessMode): Promise<MissingPrerequisite | undefined> {
   if (rootfsLack !== undefined) return rootfsLack
   if (mode === 'proot' && proot === '') return { need: mode, reason: 'it is not installed' }
   const options = { mode, tools, volumesDirectory, reason: '', hasScopes: false }
@@ -73,7 +73,7 @@ async function lackOfMode(mode: ProcessMode): Promise<Lack | undefined> {
   return undefined
 }
 
-const lacks = new Map<ProcessMode, Lack | undefined>()
+const lacks = new Map<ProcessMode, MissingPrerequisite | undefined>()
 for (const mode of MODES) lacks.set(mode, await lackOfMode(mode))
 
 test.after.always(() => rm(dataDirectory, { recursive: true, force: true }))
@@ -152,7 +152,7 @@ for (const [mode, lack] of lacks) {
     const container = { Dir: '/link/made' }
     const plan = await startTask(t, place, { script, container, check: 'pwd; ls' })
     await writeFile(join(dataDirectory, 'secret'), 'host')
-    const signal = patience()
+    const signal = timeoutSignal()
     const { output } = await place.executor.check(plan.directory, { timeoutMs: 10_000, signal })
     t.is(output, '/etc/made')
     t.false(existsSync('/etc/made'))
@@ -191,7 +191,7 @@ for (const [mode, lack] of lacks) {
   modeTest(`${mode}: what a short task leaves in the background goes with it`, async (t) => {
     const place = placeHere()
     const plan = await startTask(t, place, { script: 'sleep 602 & echo "$!"' })
-    await place.executor.wait(plan.directory, { signal: patience() })
+    await place.executor.wait(plan.directory, { signal: timeoutSignal() })
     const child = (await readFile(join(plan.directory, 'stdout.log'), 'utf8')).trim()
     await place.executor.release(plan.directory)
     await untilGone(t, child)
@@ -292,7 +292,7 @@ test('isolation is said honestly, and nobody gets less than was asked for', asyn
   t.like(none, { name: 'none', isolation: 'none', needs })
   t.like(await choose({}), { name: 'none', needs })
   const plan = await testPlan({ dataDirectory, rootfs }, { script: 'true' })
-  const attempt = none.prepare(plan, { signal: patience() })
+  const attempt = none.prepare(plan, { signal: timeoutSignal() })
   await t.throwsAsync(attempt, { code: 'UNAVAILABLE', message: /this node cannot run tasks: / })
   const weakest = await choose({ isolation: 'copy' })
   t.not(weakest.isolation, 'none')

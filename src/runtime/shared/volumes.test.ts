@@ -9,7 +9,7 @@ import type { ExecutionContext } from 'ava'
 import { Directory } from '../../host/files/rooted-files.ts'
 import { SerialQueues } from '../../base/serial-queue.ts'
 import { readXattrs, setXattr } from '../../host/system-calls.ts'
-import { RaceScene, atEveryStep } from '../../base/testing/file-races.ts'
+import { RaceFixture, atEveryStep } from '../../base/testing/file-races.ts'
 import { needing } from '../../base/testing/needs.ts'
 import { copyTree } from '../../host/files/tree-copy.ts'
 import type { MountSpec } from '../../store/specs/spec.ts'
@@ -95,7 +95,7 @@ test('a part of a volume must be a directory in it', async (t) => {
 })
 
 /** Fills the volume that is the scene's root from `image/data`. */
-function fill({ base }: RaceScene): Promise<string> {
+function fill({ base }: RaceFixture): Promise<string> {
   const place = { volumesDirectory: base, taskDirectory: base, queues: new SerialQueues() }
   const mount = { Type: 'volume', Source: 'root', Target: '/data' } as const
   return volumeDirectory(mount, { ...place, root: join(base, 'image') })
@@ -104,7 +104,7 @@ function fill({ base }: RaceScene): Promise<string> {
 needing('root').serial(
   'a new volume keeps owners, times, links, holes and attributes',
   async (t) => {
-    await using files = new RaceScene()
+    await using files = new RaceFixture()
     const data = join(files.base, 'image/data')
     mkdirSync(data, { recursive: true })
     const script = `mkdir deep; echo x >deep/tool; chown -R 7:8 .; chmod 4750 deep/tool; mkfifo pipe
@@ -131,7 +131,7 @@ needing('root').serial(
 )
 
 test.serial('an interrupted copy is completed without following the volume’s links', async (t) => {
-  await using files = new RaceScene()
+  await using files = new RaceFixture()
   for (const path of ['image/data/inner', 'image/data/zone', 'root/zone', '.unfinished']) {
     mkdirSync(join(files.base, path), { recursive: true })
   }

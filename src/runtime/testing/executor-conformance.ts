@@ -2,7 +2,7 @@
 import { existsSync, readFileSync, readdirSync } from 'node:fs'
 import { join } from 'node:path'
 import type { ExecutionContext } from 'ava'
-import { PATIENCE_MS, patience, until } from '../../base/testing/until.ts'
+import { WAIT_TIMEOUT_MS, timeoutSignal, until } from '../../base/testing/until.ts'
 import { systemClock } from '../../base/clock.ts'
 import { systemRandom } from '../../base/random.ts'
 import type { Declare } from '../../base/testing/needs.ts'
@@ -37,7 +37,7 @@ export async function startTask(
 ): Promise<TaskPlan> {
   const plan = await testPlan(place, wishes)
   t.teardown(() => place.executor.remove(plan.directory))
-  await place.executor.prepare(plan, { signal: patience() })
+  await place.executor.prepare(plan, { signal: timeoutSignal() })
   await place.executor.start(plan)
   return plan
 }
@@ -49,13 +49,13 @@ export async function runTask(
   wishes: PlanWishes,
 ): Promise<{ readonly output: string[]; readonly exitCode: number | undefined }> {
   const plan = await startTask(t, place, wishes)
-  const { exitCode } = await place.executor.wait(plan.directory, { signal: patience() })
+  const { exitCode } = await place.executor.wait(plan.directory, { signal: timeoutSignal() })
   return { output: await outputOf(plan.directory), exitCode }
 }
 
 /** Resolves when the task has printed `line`. */
 export async function untilOutput(directory: string, line: string): Promise<void> {
-  const signal = patience()
+  const signal = timeoutSignal()
   const components = { clock: systemClock, isFinished: () => Promise.resolve(signal.aborted) }
   const query = { follow: true, signal }
   for await (const entry of readTaskLog(new TaskFiles(directory), query, components)) {
@@ -85,7 +85,7 @@ function lifeTests(test: Declare, name: string, place: () => ExecutorPlace): voi
     const plan = await testPlan(place(), { script: 'echo up; sleep 600' })
     t.teardown(() => executor.remove(plan.directory))
     t.is((await executor.inspect(plan.directory)).state, 'absent')
-    await executor.prepare(plan, { signal: patience() })
+    await executor.prepare(plan, { signal: timeoutSignal() })
     const { pid } = await executor.start(plan)
     await untilOutput(plan.directory, 'up')
     const presence = await executor.inspect(plan.directory)
@@ -101,7 +101,7 @@ function lifeTests(test: Declare, name: string, place: () => ExecutorPlace): voi
   test(`${name}: output outlives release; release and remove are idempotent`, async (t) => {
     const { executor } = place()
     const plan = await startTask(t, place(), { script: 'echo kept' })
-    await executor.wait(plan.directory, { signal: patience() })
+    await executor.wait(plan.directory, { signal: timeoutSignal() })
     await executor.release(plan.directory)
     await executor.release(plan.directory)
     t.deepEqual(await outputOf(plan.directory), ['stdout:kept'])
@@ -115,10 +115,10 @@ function lifeTests(test: Declare, name: string, place: () => ExecutorPlace): voi
     const { executor } = place()
     const plan = await testPlan(place(), { script: 'exit 5' })
     t.teardown(() => executor.remove(plan.directory))
-    await executor.prepare(plan, { signal: patience() })
-    await executor.prepare(plan, { signal: patience() })
+    await executor.prepare(plan, { signal: timeoutSignal() })
+    await executor.prepare(plan, { signal: timeoutSignal() })
     await executor.start(plan)
-    t.is((await executor.wait(plan.directory, { signal: patience() })).exitCode, 5)
+    t.is((await executor.wait(plan.directory, { signal: timeoutSignal() })).exitCode, 5)
   })
 }
 
@@ -160,7 +160,7 @@ function stopTests(test: Declare, name: string, place: () => ExecutorPlace): voi
     const plan = await startTask(t, place(), { script })
     await untilOutput(plan.directory, 'up')
     await place().executor.stop(plan.directory, { signalName: 'SIGTERM', graceMs: 10_000 })
-    const exit = await place().executor.wait(plan.directory, { signal: patience() })
+    const exit = await place().executor.wait(plan.directory, { signal: timeoutSignal() })
     t.is(exit.exitCode, 3)
     t.deepEqual(await outputOf(plan.directory), ['stdout:up', 'stdout:bye'])
   })
@@ -172,7 +172,7 @@ function stopTests(test: Declare, name: string, place: () => ExecutorPlace): voi
     const before = systemClock.monotonicMs()
     await place().executor.stop(plan.directory, { signalName: 'SIGTERM', graceMs: 300 })
     t.true(systemClock.monotonicMs() - before >= 290)
-    const exit = await place().executor.wait(plan.directory, { signal: patience() })
+    const exit = await place().executor.wait(plan.directory, { signal: timeoutSignal() })
     t.is(exit.exitCode, 137)
   })
 
@@ -195,10 +195,10 @@ async function checkOnce(
   place: ExecutorPlace,
   wishes: PlanWishes & { readonly timeoutMs?: number; readonly signal?: AbortSignal },
 ): Promise<{ readonly plan: TaskPlan; readonly result: CheckResult }> {
-  const { timeoutMs = PATIENCE_MS, signal, ...planned } = wishes
+  const { timeoutMs = WAIT_TIMEOUT_MS, signal, ...planned } = wishes
   const plan = await startTask(t, place, { script: 'echo up; sleep 600', ...planned })
   await untilOutput(plan.directory, 'up')
-  const limits = { timeoutMs, signal: signal ?? patience() }
+  const limits = { timeoutMs, signal: signal ?? timeoutSignal() }
   return { plan, result: await place.executor.check(plan.directory, limits) }
 }
 
@@ -232,7 +232,7 @@ function checkTests(test: Declare, name: string, place: () => ExecutorPlace): vo
     const check = `echo begun; sleep ${seconds} & sleep ${seconds}`
     let [timeoutMs, last] = [1_500, await checkOnce(t, place(), { check, timeoutMs: 1_500 })]
     // A busy machine may need longer to begin.
-    while (!last.result.output.endsWith('begun') && timeoutMs < PATIENCE_MS) {
+    while (!last.result.output.endsWith('begun') && timeoutMs < WAIT_TIMEOUT_MS) {
       timeoutMs *= 4
       last = await checkOnce(t, place(), { check, timeoutMs })
     }
@@ -274,7 +274,7 @@ function checkTests(test: Declare, name: string, place: () => ExecutorPlace): vo
     await vanish(seconds)
     const { executor } = place()
     await executor.stop(plan.directory, { signalName: 'KILL', graceMs: 0 })
-    const late = await executor.check(plan.directory, { timeoutMs: 5_000, signal: patience() })
+    const late = await executor.check(plan.directory, { timeoutMs: 5_000, signal: timeoutSignal() })
     t.not(late.exitCode, 0)
   })
 }

@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { systemClock } from '../../base/clock.ts'
 import { silentLogger } from '../../base/log.ts'
 import { systemRandom } from '../../base/random.ts'
-import type { Lack } from '../../base/testing/needs.ts'
+import type { MissingPrerequisite } from '../../base/testing/needs.ts'
 import { copyLayers } from '../../image/storage/layer-copy.ts'
 import { chooseExecutor } from '../choose-executor.ts'
 import type { ChooseOptions } from '../choose-executor.ts'
@@ -28,12 +28,15 @@ export function executorHere(
 }
 
 /** Why there are no containers, which have a network of their own; undefined when there are. */
-export function lackOfContainers({ hasNetwork, reason }: Executor): Lack | undefined {
+export function lackOfContainers({
+  hasNetwork,
+  reason,
+}: Executor): MissingPrerequisite | undefined {
   return hasNetwork ? undefined : { need: 'containers', reason }
 }
 
 /** The same for who needs no executor. */
-export async function findLackOfContainers(): Promise<Lack | undefined> {
+export async function findLackOfContainers(): Promise<MissingPrerequisite | undefined> {
   const dataDirectory = await mkdtemp(join(tmpdir(), 'skein-executor-'))
   try {
     const executor = await executorHere({ dataDirectory })

@@ -8,7 +8,7 @@ import { systemClock } from '../../base/clock.ts'
 import { silentLogger } from '../../base/log.ts'
 import type { ProcessSession } from '../operations/process-session.ts'
 import type { Declare } from '../../base/testing/needs.ts'
-import { patience, until } from '../../base/testing/until.ts'
+import { timeoutSignal, until } from '../../base/testing/until.ts'
 import { logLimits } from '../output/log-limits.ts'
 import { LogRotation } from '../output/log-rotation.ts'
 import { TaskFiles } from '../shared/task-files.ts'
@@ -51,7 +51,7 @@ function attachTests(test: Declare, name: string, place: () => ExecutorPlace): v
     const { directory, output } = await startAttached(t, place(), { script })
     await untilFull(output)
     await executor.stop(directory, KILL)
-    t.is((await executor.wait(directory, { signal: patience() })).exitCode, 137)
+    t.is((await executor.wait(directory, { signal: timeoutSignal() })).exitCode, 137)
     const logged = (await outputOf(directory)).join('').replaceAll(/[^\0]/g, '')
     await executor.remove(directory)
     t.is((await readAll(output)).length, logged.length)
@@ -72,7 +72,7 @@ function terminalTests(test: Declare, name: string, place: () => ExecutorPlace):
     })
     await untilFull(endless.output)
     await executor.stop(directory, KILL)
-    t.is((await executor.wait(directory, { signal: patience() })).exitCode, 137)
+    t.is((await executor.wait(directory, { signal: timeoutSignal() })).exitCode, 137)
     endless.hangUp()
   })
 }
@@ -83,7 +83,7 @@ function rotationTests(test: Declare, name: string, place: () => ExecutorPlace):
     const script = 'for i in 0 1 2 3 4; do seq -w ${i}0000 ${i}9999; usleep 30000; done'
     const plan = await testPlan(place(), { script })
     t.teardown(() => executor.remove(plan.directory))
-    await executor.prepare(plan, { signal: patience() })
+    await executor.prepare(plan, { signal: timeoutSignal() })
     const files = new TaskFiles(plan.directory)
     const parts = { clock: systemClock, log: silentLogger, readers: executor.operations.logReaders }
     const limits = logLimits({ Options: { 'max-size': '4k', 'max-file': '3' } })
@@ -93,7 +93,7 @@ function rotationTests(test: Declare, name: string, place: () => ExecutorPlace):
     const followed: Promise<LogLine[]> = Readable.from(follower).toArray()
     await rotation.during(async () => {
       await executor.start(plan)
-      await executor.wait(plan.directory, { signal: patience() })
+      await executor.wait(plan.directory, { signal: timeoutSignal() })
     })
     const all = Array.from({ length: 50_000 }, (_, index) => String(index).padStart(5, '0'))
     t.true((await followed).map(({ line }) => line).join() === all.join())
@@ -117,8 +117,8 @@ async function startAttached(
   const { executor } = place
   const plan = await testPlan(place, wishes)
   t.teardown(() => executor.remove(plan.directory))
-  await executor.prepare(plan, { signal: patience() })
-  const attached = executor.operations.attachAtStart(plan.directory, patience())
+  await executor.prepare(plan, { signal: timeoutSignal() })
+  const attached = executor.operations.attachAtStart(plan.directory, timeoutSignal())
   await executor.start(plan)
   const session = await attached
   t.teardown(() => session.hangUp())

@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { newIdentifier } from '../../base/identifiers.ts'
 import { systemRandom } from '../../base/random.ts'
 import type { Declare } from '../../base/testing/needs.ts'
-import { patience } from '../../base/testing/until.ts'
+import { timeoutSignal } from '../../base/testing/until.ts'
 import type { MountSpec } from '../../store/specs/spec.ts'
 import { mountsIn } from '../../volumes/volume-mount.ts'
 import { outputOf, runTask } from './executor-conformance.ts'
@@ -41,13 +41,13 @@ export function subpathConformance(test: Declare, name: string, place: () => Exe
     const wishes = { script: 'cat /data/word', container: { Mounts: [mount] } }
     const plan = await testPlan(place(), wishes)
     t.teardown(() => executor.remove(plan.directory))
-    await executor.prepare(plan, { signal: patience() })
+    await executor.prepare(plan, { signal: timeoutSignal() })
     await rename(join(volume, 'part'), join(volume, 'moved'))
     await symlink(host, join(volume, 'part'))
     const [start] = await Promise.allSettled([executor.start(plan)])
     if (start.status === 'rejected') t.regex(String(start.reason), /"part"/)
     else {
-      await executor.wait(plan.directory, { signal: patience() })
+      await executor.wait(plan.directory, { signal: timeoutSignal() })
       t.deepEqual(await outputOf(plan.directory), ['stdout:volume'])
     }
     await executor.remove(plan.directory)

@@ -11,13 +11,13 @@ import { json } from '../../../api/http/reply.ts'
 import { createApiServer } from '../../../api/server.ts'
 import { send } from '../../../api/testing/client.ts'
 import { manager } from '../../../api/testing/manager-steps.ts'
-import { lackOf, testUnless } from '../../../base/testing/needs.ts'
+import { firstMissing, testUnless } from '../../../base/testing/needs.ts'
 import { loadNative } from '../../../host/addon.ts'
 import { callersOf, openToGroups } from './callers.ts'
 
 const native = loadNative()
 const addonLack = native.type === 'absent' ? { need: 'addon', reason: native.reason } : undefined
-const rootTest = testUnless(lackOf('root') ?? addonLack)
+const rootTest = testUnless(firstMissing('root') ?? addonLack)
 
 const [SKEIN, READERS, OLD, ANN] = [12_001, 12_002, 12_003, 12_010]
 const MARKER = 'correct-horse'

@@ -8,7 +8,7 @@ import { join } from 'node:path'
 import { promisify } from 'node:util'
 import type { ExecutionContext } from 'ava'
 import type { LocalCallers } from '../../../api/access/callers.ts'
-import { lackOf, testUnless } from '../../../base/testing/needs.ts'
+import { firstMissing, testUnless } from '../../../base/testing/needs.ts'
 import { addonLack } from '../../../network/netlink/testing/sandbox.ts'
 import { loadNative } from '../../../host/addon.ts'
 import { localCallersOf } from './local-callers.ts'
@@ -45,7 +45,7 @@ async function scene(
   }
 }
 
-testUnless(addonLack ?? lackOf('root', 'busybox', 'ptrace'))(
+testUnless(addonLack ?? firstMissing('root', 'busybox', 'ptrace'))(
   'the kernel says who connects; a container on the host’s network is a stranger',
   async (t) => {
     const from = await scene(t)
@@ -56,7 +56,7 @@ testUnless(addonLack ?? lackOf('root', 'busybox', 'ptrace'))(
     t.deepEqual(await from('127.0.0.1'), { user: 'root', access: 'change', isSelf: false })
     t.like(await from('127.0.0.1', ...as()), { user: 'ann', access: 'none' })
     t.like(await from('127.0.0.1', ...as(SKEIN)), { user: 'ann', access: 'change' })
-    if (lackOf('ipv6') === undefined) t.like(await from('::1', ...as()), { user: 'ann' })
+    if (firstMissing('ipv6') === undefined) t.like(await from('::1', ...as()), { user: 'ann' })
 
     const root = await mkdtemp(join(tmpdir(), 'skein-root-'))
     t.teardown(() => rm(root, { recursive: true }))

@@ -93,9 +93,9 @@ export class CopyFetcher {
       if (!concerns) return
       const { id = '', controller } = this.#fetching ?? {}
       if (store.get('imageCopies', id) === undefined) controller?.abort(UNWANTED)
-      this.#task.want('look')
+      this.#task.request('look')
     })
-    this.#task.want('look')
+    this.#task.request('look')
   }
 
   async stop(): Promise<void> {
@@ -107,7 +107,7 @@ export class CopyFetcher {
 
   #lookIn(waitMs: number): void {
     this.#timer?.cancel()
-    this.#timer = this.#components.clock.after(waitMs, () => this.#task.want('look'))
+    this.#timer = this.#components.clock.after(waitMs, () => this.#task.request('look'))
   }
 
   async #look(): Promise<void> {

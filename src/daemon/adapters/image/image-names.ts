@@ -78,9 +78,9 @@ export class SwarmImageNames implements SwarmNames {
     this.#member = member
     this.#detached = new AbortController()
     this.#undo = member.store.onCommit((commit) => {
-      if (concerns(commit, member.nodeId)) this.#task.want('publish')
+      if (concerns(commit, member.nodeId)) this.#task.request('publish')
     })
-    this.#task.want('publish')
+    this.#task.request('publish')
   }
 
   /** This node is in no swarm: the next one that it is in is another. */
@@ -119,7 +119,7 @@ export class SwarmImageNames implements SwarmNames {
   async publish(asker?: Requester): Promise<boolean> {
     if (this.#member === undefined) return true
     this.#asker = asker ?? this.#asker
-    this.#task.want('publish')
+    this.#task.request('publish')
     if (this.#member.raft.leader !== undefined) {
       using limit = deadline(this.#clock, PUBLISH_MS, 'image names')
       await within(limit.signal, this.#task.settled()).catch((error: unknown) => {

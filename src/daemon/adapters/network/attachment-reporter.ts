@@ -56,7 +56,7 @@ export class AttachmentReporter {
   constructor(components: ReporterComponents) {
     this.#components = components
     this.#loop = new RetryLoop(components, RETRIES, {
-      wanted: () => this.#outdated().length > 0,
+      isNeeded: () => this.#outdated().length > 0,
       attempt: async () => {
         await Promise.all(this.#outdated().map((id) => this.#tell(id)))
       },

@@ -14,7 +14,7 @@ import { chooseExecutor } from '../../../runtime/choose-executor.ts'
 import { imageOf, makeRootfs, oneImage } from '../../../runtime/testing/rootfs.ts'
 import { TestCluster } from '../../../agent/testing/test-cluster.ts'
 import { newIdentifier } from '../../../base/identifiers.ts'
-import { lackOf, testUnless } from '../../../base/testing/needs.ts'
+import { firstMissing, testUnless } from '../../../base/testing/needs.ts'
 import { copyLayers } from '../../../image/storage/layer-copy.ts'
 import type { MeshHost } from '../../../mesh/mesh.ts'
 import {
@@ -45,7 +45,7 @@ const SUBNET = '10.213.47.0/24'
 const SERVICE = 'published'
 const base = await mkdtemp(join(tmpdir(), 'skein-drain-'))
 const rootfs = join(base, 'rootfs')
-const lack = lackOf('busybox')
+const lack = firstMissing('busybox')
 if (lack === undefined) {
   await mkdir(rootfs)
   await makeRootfs(rootfs)

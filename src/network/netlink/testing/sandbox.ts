@@ -7,9 +7,9 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { ExecutionContext } from 'ava'
-import { lackOf, testUnless } from '../../../base/testing/needs.ts'
+import { firstMissing, testUnless } from '../../../base/testing/needs.ts'
 import { SYSTEM_PATH } from '../../../base/testing/system-path.ts'
-import type { Lack } from '../../../base/testing/needs.ts'
+import type { MissingPrerequisite } from '../../../base/testing/needs.ts'
 import { decodeLink } from '../rtnetlink/link-reply.ts'
 import type { Link } from '../rtnetlink/link-reply.ts'
 import { getLink } from '../rtnetlink/link.ts'
@@ -20,10 +20,10 @@ import type { Protocol } from '../socket.ts'
 
 const load = loadNative()
 /** Why there is no addon here. */
-export const addonLack: Lack | undefined =
+export const addonLack: MissingPrerequisite | undefined =
   load.type === 'absent' ? { need: 'addon', reason: load.reason } : undefined
 /** Why tests against this machine's kernel cannot run here. */
-export const kernelLack = addonLack ?? lackOf('namespaces', 'nftables')
+export const kernelLack = addonLack ?? firstMissing('namespaces', 'nftables')
 
 /** The addon; only in tests that need it. */
 export function loadedNative(): Native {

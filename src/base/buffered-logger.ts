@@ -1,0 +1,53 @@
+/**
+ * Buffers log lines until the caller knows whether they are worth logging. Otherwise an operation
+ * that is retried repeatedly would fill the log with the steps of every attempt.
+ */
+import type { Logger } from './log.ts'
+
+/** The buffer shared by a logger and its children. It is undefined once buffering has ended. */
+interface LogBuffer {
+  waiting: (() => void)[] | undefined
+}
+
+/** A logger that buffers everything until `settle` is called. */
+export class BufferedLogger implements Logger {
+  readonly #log: Logger
+  readonly #buffer: LogBuffer
+
+  constructor(log: Logger, buffer: LogBuffer = { waiting: [] }) {
+    this.#log = log
+    this.#buffer = buffer
+  }
+
+  /** Logs or discards the buffered lines. Later lines are logged immediately. */
+  settle(shouldLog: boolean): void {
+    const waiting = this.#buffer.waiting ?? []
+    this.#buffer.waiting = undefined
+    if (shouldLog) for (const line of waiting) line()
+  }
+
+  debug(fields: object, message: string): void {
+    this.#write(() => this.#log.debug(fields, message))
+  }
+
+  info(fields: object, message: string): void {
+    this.#write(() => this.#log.info(fields, message))
+  }
+
+  warn(fields: object, message: string): void {
+    this.#write(() => this.#log.warn(fields, message))
+  }
+
+  error(fields: object, message: string): void {
+    this.#write(() => this.#log.error(fields, message))
+  }
+
+  child(bindings: Record<string, unknown>): Logger {
+    return new BufferedLogger(this.#log.child(bindings), this.#buffer)
+  }
+
+  #write(line: () => void): void {
+    if (this.#buffer.waiting === undefined) line()
+    else this.#buffer.waiting.push(line)
+  }
+}
