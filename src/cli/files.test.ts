@@ -66,9 +66,12 @@ test('secrets and configs can be created from binary files, listed, inspected an
   await writeFile(path, Buffer.alloc(5_000_000))
   await t.throwsAsync(run(secret.create, 'x', path), { message: /less than 512000 bytes/ })
   await fixture.swarm.addNode({ role: 'worker', host: '127.0.0.2', hostname: 'mast' })
-  t.regex(await run(reach, 'mast', '127.0.0.2'), /^Node mast answers at 127\.0\.0\.2\. /)
-  t.regex(await run(reach, 'mast', '192.0.2.9'), /^Nobody answers at 192\.0\.2\.9 yet\. /)
-  t.regex(await run(revoke, 'mast'), /It could read these secrets\. Replace them: db\n/)
+  t.regex(await run(reach, 'mast', '127.0.0.2'), /^Node mast is reachable at 127\.0\.0\.2\. /)
+  t.regex(await run(reach, 'mast', '192.0.2.9'), /^No response from 192\.0\.2\.9 yet\. /)
+  t.regex(
+    await run(revoke, 'mast'),
+    /It had access to these secrets, which you should replace: db\n/,
+  )
 })
 
 test('Docker’s flags add secrets and configs to a service, and an update rotates them', async (t) => {

@@ -91,9 +91,9 @@ test('image prefetch waits until every node that is up has the image', async (t)
   })
   const [exitCode] = (await once(child, 'close')) as [number]
   t.is(exitCode, 0)
-  t.regex(output, /^overall progress: 0 out of 2 nodes have it\nhost-n/)
-  t.regex(output, /host-n3: is down, gets it when it is back\n/)
-  t.regex(output, /overall progress: 1 out of 2 nodes have it\nhost-n2: has it\n$/)
+  t.regex(output, /^overall progress: 0 out of 2 nodes have the image\nhost-n/)
+  t.regex(output, /host-n3: node is down, will fetch when it is back\n/)
+  t.regex(output, /overall progress: 1 out of 2 nodes have the image\nhost-n2: done\n$/)
 
   const other = await skein(
     fixture,
@@ -103,7 +103,7 @@ test('image prefetch waits until every node that is up has the image', async (t)
     'node.hostname==host-n3',
     'web:1',
   )
-  t.regex(other.out, /^overall progress: 0 out of 1 nodes have it\nhost-n3: is down/)
+  t.regex(other.out, /^overall progress: 0 out of 1 nodes have the image\nhost-n3: node is down/)
 
   reportCopy('full', 'images: the disk is full')
   const full = await skein(fixture, 'image', 'prefetch', ...CONSTRAINT, 'web:1')

@@ -30,7 +30,9 @@ const PROGRAM: Command = {
       name: 'host',
       short: 'H',
       kind: 'string',
-      help: 'Daemon to connect to: unix:///path or ssh://[USER@]HOST (overrides SKEIN_HOST and DOCKER_HOST)',
+      help:
+        'Daemon to connect to: unix:///path or ssh://[USER@]HOST ' +
+        '(overrides SKEIN_HOST and DOCKER_HOST)',
     },
     {
       name: 'context',
@@ -89,7 +91,7 @@ async function dispatch(args: readonly string[], cli: CliEnvironment): Promise<n
  */
 async function helpText([first, second]: readonly string[]): Promise<string> {
   if (first === undefined) {
-    const short = `${PROGRAM.short}\n\nGlobal options (must precede the command):\n${optionsText(PROGRAM)}`
+    const short = `${PROGRAM.short}\n\nGlobal options (before the command):\n${optionsText(PROGRAM)}`
     return groupHelp('skein', { short, entries: topEntries() })
   }
   const entry = findEntry(COMMANDS, first)

@@ -194,7 +194,7 @@ export class ApiClient {
       )
     }
     const advice = this.host.startsWith('ssh:')
-      ? '. Check that `skein system dial-stdio` works on the remote host, and see the ssh output above'
+      ? '. Check that `skein system dial-stdio` works on that host; see the ssh output above'
       : ''
     return new ConnectionError(
       `error during connect to ${this.host}: ${error.message}${advice}`,

@@ -18,7 +18,6 @@ import { forEach } from './each.ts'
 import { INSPECT_FLAGS, inspectAll } from './inspect.ts'
 import { PRUNE_FLAGS } from './prune-flags.ts'
 
-/** `network create` */
 export const create: Command = {
   usage: '[OPTIONS] NETWORK',
   short: 'Create a network',
@@ -29,16 +28,18 @@ export const create: Command = {
       name: 'driver',
       short: 'd',
       kind: 'string',
-      help: 'Driver ("overlay", "bridge", "macvlan", "ipvlan") (default "overlay")',
+      help:
+        'Driver to manage the network ("overlay", "bridge", "macvlan", "ipvlan") ' +
+        '(default "overlay")',
     },
     { name: 'subnet', kind: 'string', help: 'Subnet in CIDR format' },
-    { name: 'gateway', kind: 'string', help: 'IPv4 gateway of the subnet' },
+    { name: 'gateway', kind: 'string', help: 'IPv4 gateway for the subnet' },
     {
       name: 'ip-range',
       kind: 'string',
-      help: 'Allocate container addresses from this part of the subnet',
+      help: 'Allocate container IP addresses from a sub-range of the subnet',
     },
-    { name: 'ingress', kind: 'boolean', help: 'Create the network of published ports' },
+    { name: 'ingress', kind: 'boolean', help: 'Create the swarm routing-mesh network' },
     { name: 'internal', kind: 'boolean', help: 'Restrict external access to the network' },
     { name: 'attachable', kind: 'boolean', help: 'Enable manual container attachment' },
     { name: 'ipv6', kind: 'boolean', help: 'Enable IPv6 networking' },
@@ -47,30 +48,29 @@ export const create: Command = {
       name: 'opt',
       short: 'o',
       kind: 'list',
-      help: 'Set driver specific options ("encrypted": encrypt what tasks send to other nodes)',
+      help: 'Set driver specific options ("encrypted" encrypts traffic between nodes)',
     },
     {
       name: 'aux-address',
       kind: 'list',
       value: 'name=address',
-      help: 'Reserved addresses of the subnet, which no container gets',
+      help: 'Reserve an address in the subnet so that it is not assigned to a container',
     },
   ],
   async run(context, given) {
-    const spec = networkSpecOf(given)
+    const spec = buildNetworkSpec(given)
     const { Id: id } = await new SwarmApi(context.client).createNetwork(spec)
     context.console.write(`${id}\n`)
     return 0
   },
 }
 
-/** `network ls` */
 export const list: Command = {
   usage: '[OPTIONS]',
   short: 'List networks',
   minimum: 0,
   maximum: 0,
-  // Ids are shown whole in any case.
+  // IDs are never truncated, so `--no-trunc` has no effect.
   flags: [FILTER_FLAG, FORMAT_FLAG, NO_TRUNC_FLAG, QUIET_FLAG],
   async run(context, given) {
     const found = await new SwarmApi(context.client).networks(filterQuery(filtersOf(given)))
@@ -99,7 +99,6 @@ export const list: Command = {
   },
 }
 
-/** `network inspect` */
 export const inspect: Command = {
   usage: '[OPTIONS] NETWORK [NETWORK...]',
   short: 'Display detailed information on one or more networks',
@@ -110,7 +109,7 @@ export const inspect: Command = {
       name: 'verbose',
       short: 'v',
       kind: 'boolean',
-      help: 'Show the services on the network, their addresses and tasks',
+      help: 'Show the services on the network, with their addresses and tasks',
     },
   ],
   async run(context, given) {
@@ -120,10 +119,9 @@ export const inspect: Command = {
   },
 }
 
-/** `network prune` */
 export const prune: Command = {
   usage: '[OPTIONS]',
-  short: 'Remove all networks that no service uses',
+  short: 'Remove all networks that are not used by a service',
   minimum: 0,
   maximum: 0,
   flags: PRUNE_FLAGS,
@@ -135,7 +133,6 @@ export const prune: Command = {
   },
 }
 
-/** `network rm` */
 export const remove: Command = {
   usage: 'NETWORK [NETWORK...]',
   short: 'Remove one or more networks',
@@ -149,37 +146,37 @@ export const remove: Command = {
 }
 
 /** @throws CommandError */
-function networkSpecOf(given: Arguments): NetworkSpec {
+function buildNetworkSpec(given: Arguments): NetworkSpec {
   const [name = ''] = given.positionals
   const driver = given.text('driver') ?? 'overlay'
   const subnet = given.text('subnet')
   const gateway = given.text('gateway')
-  const part = given.text('ip-range')
-  const reserved = reservedOf(given.list('aux-address'))
-  const parts = [gateway, part, Object.keys(reserved)[0]]
-  if (subnet === undefined && parts.some((one) => one !== undefined)) {
+  const ipRange = given.text('ip-range')
+  const reserved = parseAuxAddresses(given.list('aux-address'))
+  const parts = [gateway, ipRange, Object.keys(reserved)[0]]
+  if (subnet === undefined && parts.some((value) => value !== undefined)) {
     throw new CommandError('--gateway, --ip-range and --aux-address require --subnet')
   }
   const range = {
-    ...withoutUndefined({ Subnet: subnet, IPRange: part, Gateway: gateway }),
+    ...withoutUndefined({ Subnet: subnet, IPRange: ipRange, Gateway: gateway }),
     ...(Object.keys(reserved).length === 0 ? {} : { AuxiliaryAddresses: reserved }),
   }
   return {
     Name: name,
     Driver: driver,
-    // Else it would be one of this node alone, which services cannot be on.
+    // A bridge network would otherwise be node-local, and services cannot use those.
     ...(driver === 'bridge' ? { Scope: 'swarm' } : {}),
     Internal: given.flag('internal'),
     ...(given.flag('ingress') ? { Ingress: true } : {}),
     Attachable: given.flag('attachable'),
     EnableIPv6: given.flag('ipv6'),
-    Labels: labels(given.list('label')),
-    Options: labels(given.list('opt')),
+    Labels: parseKeyValues(given.list('label')),
+    Options: parseKeyValues(given.list('opt')),
     IPAM: { Driver: 'default', Config: subnet === undefined ? [] : [range] },
   }
 }
 
-function labels(texts: readonly string[]): Record<string, string> {
+function parseKeyValues(texts: readonly string[]): Record<string, string> {
   return Object.fromEntries(
     texts.map((text) => {
       const [key = '', ...value] = text.split('=')
@@ -188,11 +185,11 @@ function labels(texts: readonly string[]): Record<string, string> {
   )
 }
 
-/** @throws CommandError when a text is not `name=address` */
-function reservedOf(texts: readonly string[]): Record<string, string> {
-  const wrong = texts.find((text) => text.indexOf('=') < 1)
-  if (wrong !== undefined) {
-    throw new CommandError(`--aux-address ${wrong}: must have the form name=address`)
+/** @throws CommandError if a value is not of the form `name=address` */
+function parseAuxAddresses(texts: readonly string[]): Record<string, string> {
+  const invalid = texts.find((text) => text.indexOf('=') < 1)
+  if (invalid !== undefined) {
+    throw new CommandError(`--aux-address ${invalid}: must have the form name=address`)
   }
-  return labels(texts)
+  return parseKeyValues(texts)
 }

@@ -1,8 +1,8 @@
-/** Flags that all `prune` commands have. */
+/** Flags common to all `prune` commands. */
 import { FILTER_FLAG } from '../parser/command.ts'
 import type { Flag } from '../parser/command.ts'
 
-/** `-f` is docker's short word for `--force` here. */
+/** `--filter` has no shorthand here, because Docker uses `-f` for `--force`. */
 const { short: _short, ...longFilter } = FILTER_FLAG
 
 export const PRUNE_FLAGS: readonly Flag[] = [

@@ -1,4 +1,4 @@
-/** `skein secret` and `skein config`: `create`, `ls`, `inspect` and `rm` of either. */
+/** The `create`, `ls`, `inspect` and `rm` commands of `skein secret` and `skein config`. */
 import { CommandError, FILTER_FLAG, FORMAT_FLAG, QUIET_FLAG } from '../parser/command.ts'
 import type { Command } from '../parser/command.ts'
 import { filtersOf } from '../flags/filters.ts'
@@ -9,29 +9,32 @@ import { SwarmApi, filterQuery } from '../client/swarm-api.ts'
 import type { FileJson } from '../client/swarm-api.ts'
 import { printRows } from '../output/table.ts'
 import { forEach } from './each.ts'
-import { archive } from './image/image.ts'
+import { openInput } from './image/image.ts'
 import { INSPECT_FLAGS, inspectAll } from './inspect.ts'
 
-/** No more is read: the daemon takes less, and says so. */
+/**
+ * Reading stops at this size. The daemon's limit is lower, so it will reject the content with its
+ * own error.
+ */
 const CONTENT_BYTES_MAX = 1024 * 1024
 
 type Kind = 'secret' | 'config'
 
-export const secret = commandsOf('secret')
-export const config = commandsOf('config')
+export const secret = buildCommands('secret')
+export const config = buildCommands('config')
 
-function commandsOf(
+function buildCommands(
   kind: Kind,
 ): Readonly<Record<'create' | 'list' | 'inspect' | 'remove', Command>> {
   return {
-    create: creation(kind),
-    list: listing(kind),
-    inspect: inspection(kind),
-    remove: removal(kind),
+    create: createCommand(kind),
+    list: listCommand(kind),
+    inspect: inspectCommand(kind),
+    remove: removeCommand(kind),
   }
 }
 
-function creation(kind: Kind): Command {
+function createCommand(kind: Kind): Command {
   return {
     usage: `[OPTIONS] ${kind.toUpperCase()} file|-`,
     short: `Create a ${kind} from a file or STDIN`,
@@ -42,19 +45,19 @@ function creation(kind: Kind): Command {
       {
         name: 'template-driver',
         kind: 'string',
-        help: 'Fill in templates for each task ("golang")',
+        help: 'Template driver that expands the content for each task ("golang")',
       },
     ],
     async run({ client, console }, given) {
       const [Name = '', path] = given.positionals
       if (path === undefined) {
-        throw new CommandError(`name a file with the content of the ${kind}, or - for STDIN`)
+        throw new CommandError(`specify a file that contains the ${kind}, or - for STDIN`)
       }
       const driver = given.text('template-driver')
       const { ID: id } = await new SwarmApi(client).createFile(`${kind}s`, {
         Name,
         Labels: pairs(given.list('label')),
-        Data: (await contentOf(path)).toString('base64'),
+        Data: (await readContent(path)).toString('base64'),
         ...(driver === undefined ? {} : { Templating: { Name: driver } }),
       })
       console.write(`${id}\n`)
@@ -63,7 +66,7 @@ function creation(kind: Kind): Command {
   }
 }
 
-function listing(kind: Kind): Command {
+function listCommand(kind: Kind): Command {
   return {
     usage: '[OPTIONS]',
     short: `List ${kind}s`,
@@ -98,7 +101,7 @@ function listing(kind: Kind): Command {
   }
 }
 
-function inspection(kind: Kind): Command {
+function inspectCommand(kind: Kind): Command {
   const name = kind.toUpperCase()
   return {
     usage: `[OPTIONS] ${name} [${name}...]`,
@@ -116,7 +119,7 @@ function inspection(kind: Kind): Command {
   }
 }
 
-function removal(kind: Kind): Command {
+function removeCommand(kind: Kind): Command {
   const name = kind.toUpperCase()
   return {
     usage: `${name} [${name}...]`,
@@ -131,11 +134,11 @@ function removal(kind: Kind): Command {
   }
 }
 
-/** @throws CommandError when the file is not there */
-async function contentOf(path: string): Promise<Buffer> {
+/** @throws CommandError if the file cannot be opened */
+async function readContent(path: string): Promise<Buffer> {
   const chunks: Uint8Array[] = []
   let sizeBytes = 0
-  for await (const chunk of (await archive('content', path)) as AsyncIterable<Uint8Array>) {
+  for await (const chunk of (await openInput('content', path)) as AsyncIterable<Uint8Array>) {
     chunks.push(chunk)
     sizeBytes += chunk.length
     if (sizeBytes > CONTENT_BYTES_MAX) break

@@ -31,16 +31,15 @@ const FILE_FLAG: Flag = {
   short: 'c',
   kind: 'list',
   value: 'file',
-  help: 'Path to a Compose file, or "-" to read from stdin; later files change earlier ones',
+  help: 'Path to a Compose file, or "-" to read from stdin; later files override earlier ones',
 }
 
-/** Whether a tag is looked up again. */
+/** When to resolve an image tag to a digest. */
 const RESOLVE_CHOICES = ['always', 'changed', 'never'] as const
 
-/** `stack config` */
 export const config: Command = {
   usage: '[OPTIONS]',
-  short: 'Show the stack file after merging and variables',
+  short: 'Output the final stack file, after merging and interpolation',
   minimum: 0,
   maximum: 0,
   flags: [
@@ -48,7 +47,7 @@ export const config: Command = {
     {
       name: 'skip-interpolation',
       kind: 'boolean',
-      help: 'Leave variables as they are written',
+      help: 'Skip interpolation and output only the merged file',
     },
   ],
   async run(context, given) {
@@ -58,7 +57,6 @@ export const config: Command = {
   },
 }
 
-/** `stack deploy` */
 export const deploy: Command = {
   usage: '[OPTIONS] STACK',
   short: 'Deploy a new stack or update an existing stack',
@@ -72,18 +70,18 @@ export const deploy: Command = {
       kind: 'boolean',
       help: 'Exit immediately instead of waiting for the services to converge',
     },
-    { name: 'prune', kind: 'boolean', help: 'Remove services that the files do not have' },
+    { name: 'prune', kind: 'boolean', help: 'Prune services that are no longer referenced' },
     { name: 'quiet', short: 'q', kind: 'boolean', help: 'Suppress progress output' },
     TIMEOUT_FLAG,
     {
       name: 'resolve-image',
       kind: 'string',
-      help: 'When to look up what a tag means ("always", "changed", "never") (default "always")',
+      help: 'When to resolve image tags to digests ("always", "changed", "never") (default "always")',
     },
     {
       name: 'with-registry-auth',
       kind: 'boolean',
-      help: "Let the services' nodes pull their images with your account (docker login)",
+      help: "Send registry credentials (from docker login) to the swarm's nodes",
     },
   ],
   async run(context, given) {
@@ -100,7 +98,7 @@ export const deploy: Command = {
 /** @throws CommandError */
 function deployOptions(given: Arguments): DeployOptions {
   const text = given.text('resolve-image') ?? 'always'
-  const resolveImage = RESOLVE_CHOICES.find((one) => one === text)
+  const resolveImage = RESOLVE_CHOICES.find((choice) => choice === text)
   if (resolveImage === undefined) {
     const message = `must be one of ${RESOLVE_CHOICES.join(', ')}`
     throw new CommandError(`invalid argument "${text}" for "--resolve-image" flag: ${message}`, {
@@ -117,7 +115,10 @@ function deployOptions(given: Arguments): DeployOptions {
   }
 }
 
-/** Reads the files and says what they have in vain. @throws CommandError, INVALID_ARGUMENT */
+/**
+ * Loads the stack files and prints a notice for each ignored setting.
+ * @throws CommandError, INVALID_ARGUMENT
+ */
 function load({ console, environment }: CommandContext, given: Arguments): LoadedStack {
   const files = given.list('compose-file').flatMap((text) => text.split(','))
   if (files.length === 0) throw new CommandError('Specify a Compose file (with --compose-file)')
@@ -127,7 +128,6 @@ function load({ console, environment }: CommandContext, given: Arguments): Loade
   return loaded
 }
 
-/** `stack ls` */
 export const list: Command = {
   usage: '[OPTIONS]',
   short: 'List stacks',
@@ -150,7 +150,6 @@ export const list: Command = {
   },
 }
 
-/** `stack ps` */
 export const tasks: Command = {
   usage: '[OPTIONS] STACK',
   short: 'List the tasks in the stack',
@@ -167,7 +166,6 @@ export const tasks: Command = {
   },
 }
 
-/** `stack services` */
 export const services: Command = {
   usage: '[OPTIONS] STACK',
   short: 'List the services in the stack',
@@ -182,7 +180,6 @@ export const services: Command = {
   },
 }
 
-/** `stack rm` */
 export const remove: Command = {
   usage: '[OPTIONS] STACK [STACK...]',
   short: 'Remove one or more stacks',
@@ -192,14 +189,14 @@ export const remove: Command = {
       name: 'detach',
       short: 'd',
       kind: 'boolean',
-      help: 'Do not wait until the tasks have stopped',
+      help: "Do not wait for the stack's tasks to stop",
     },
   ],
   async run(context, given) {
     const failed: string[] = []
     for (const stack of given.positionals) {
-      const isGone = await removeStack(context, stack, { detach: given.flag('detach') })
-      if (!isGone) failed.push(stack)
+      const isRemoved = await removeStack(context, stack, { detach: given.flag('detach') })
+      if (!isRemoved) failed.push(stack)
     }
     if (failed.length === 0) return 0
     throw new CommandError(`Failed to remove some resources from stack: ${failed.join(', ')}`)

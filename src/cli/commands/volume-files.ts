@@ -1,16 +1,15 @@
 /** `skein volume backup` and `restore` */
 import type { Command } from '../parser/command.ts'
 import { OUTPUT_FLAG, saveArchive } from '../client/save-archive.ts'
-import { archive } from './image/image.ts'
+import { openInput } from './image/image.ts'
 
-function filesOf(volume: string | undefined): string {
+function filesPath(volume: string | undefined): string {
   return `/skein/volumes/${encodeURIComponent(volume ?? '')}/files`
 }
 
-/** `volume backup` */
 export const backup: Command = {
   usage: '[OPTIONS] VOLUME',
-  short: 'Save the files of a volume to a tar archive (streamed to STDOUT by default)',
+  short: 'Back up a volume to a tar archive (streamed to STDOUT by default)',
   minimum: 1,
   maximum: 1,
   flags: [
@@ -18,21 +17,20 @@ export const backup: Command = {
     {
       name: 'no-pause',
       kind: 'boolean',
-      help: 'Let containers write meanwhile: files may not fit each other',
+      help: 'Do not pause containers during the backup (the files may be inconsistent)',
     },
   ],
   async run({ client, console }, given) {
     const query = given.flag('no-pause') ? {} : { pause: '1' }
-    const files = client.download(filesOf(given.positionals[0]), query)
+    const files = client.download(filesPath(given.positionals[0]), query)
     await saveArchive(console, given.text('output'), files)
     return 0
   },
 }
 
-/** `volume restore` */
 export const restore: Command = {
   usage: '[OPTIONS] VOLUME',
-  short: 'Replace all files of a volume with those of a tar archive, plain or compressed',
+  short: 'Replace the contents of a volume with a tar archive, which may be compressed',
   minimum: 1,
   maximum: 1,
   flags: [
@@ -40,9 +38,9 @@ export const restore: Command = {
   ],
   async run({ client, console }, given) {
     const [name = ''] = given.positionals
-    const source = await archive('restore', given.text('input'))
-    // The answer is empty.
-    await client.upload(filesOf(name), source).next()
+    const source = await openInput('restore', given.text('input'))
+    // The response has no body.
+    await client.upload(filesPath(name), source).next()
     console.write(`${name}\n`)
     return 0
   },

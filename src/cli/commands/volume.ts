@@ -1,4 +1,4 @@
-/** `skein volume create`, `inspect`, `ls`, `prune` and `rm`: the volumes of this node. */
+/** `skein volume create`, `inspect`, `ls`, `prune` and `rm`, which manage node-local volumes. */
 import { FILTER_FLAG, FORMAT_FLAG, QUIET_FLAG } from '../parser/command.ts'
 import type { Command } from '../parser/command.ts'
 import { filtersOf } from '../flags/filters.ts'
@@ -10,20 +10,19 @@ import { forEach } from './each.ts'
 import { INSPECT_FLAGS, inspectAll } from './inspect.ts'
 import { PRUNE_FLAGS } from './prune-flags.ts'
 
-/** `volume create` */
 export const create: Command = {
   usage: '[OPTIONS] [VOLUME]',
   short: 'Create a volume on this node',
   minimum: 0,
   maximum: 1,
   flags: [
-    { name: 'driver', short: 'd', kind: 'string', help: 'Volume driver ("local")' },
+    { name: 'driver', short: 'd', kind: 'string', help: 'Volume driver name (default "local")' },
     { name: 'label', kind: 'list', help: 'Set metadata for a volume' },
     {
       name: 'opt',
       short: 'o',
       kind: 'list',
-      help: 'Set driver options: type=nfs, device=:/share, o=addr=HOST,rw',
+      help: 'Set driver specific options (e.g. type=nfs, device=:/share, o=addr=HOST,rw)',
     },
   ],
   async run({ client, console }, given) {
@@ -39,7 +38,6 @@ export const create: Command = {
   },
 }
 
-/** `volume inspect` */
 export const inspect: Command = {
   usage: '[OPTIONS] VOLUME [VOLUME...]',
   short: 'Display detailed information on one or more volumes',
@@ -51,10 +49,9 @@ export const inspect: Command = {
   },
 }
 
-/** `volume ls` */
 export const list: Command = {
   usage: '[OPTIONS]',
-  short: 'List the volumes of this node',
+  short: 'List volumes on this node',
   minimum: 0,
   maximum: 0,
   flags: [FILTER_FLAG, FORMAT_FLAG, { ...QUIET_FLAG, help: 'Only display volume names' }],
@@ -79,14 +76,18 @@ export const list: Command = {
   },
 }
 
-/** `volume prune` */
 export const prune: Command = {
   usage: '[OPTIONS]',
-  short: 'Remove volumes that no container uses',
+  short: 'Remove unused volumes on this node',
   minimum: 0,
   maximum: 0,
   flags: [
-    { name: 'all', short: 'a', kind: 'boolean', help: 'Also volumes that have a name' },
+    {
+      name: 'all',
+      short: 'a',
+      kind: 'boolean',
+      help: 'Remove all unused volumes, not just anonymous ones',
+    },
     ...PRUNE_FLAGS,
   ],
   async run({ client, console }, given) {
@@ -98,17 +99,16 @@ export const prune: Command = {
   },
 }
 
-/** `volume rm` */
 export const remove: Command = {
   usage: '[OPTIONS] VOLUME [VOLUME...]',
-  short: 'Remove one or more volumes with all that is in them',
+  short: 'Remove one or more volumes and their contents',
   minimum: 1,
   flags: [
     {
       name: 'force',
       short: 'f',
       kind: 'boolean',
-      help: 'Say nothing of volumes that do not exist',
+      help: 'Do not report an error if a volume does not exist',
     },
   ],
   run: (context, given) => {

@@ -1,9 +1,9 @@
-/** `skein attach`: as docker's, and on any node. */
+/** `skein attach` works like `docker attach`, but reaches containers on any node. */
 import type { Command, CommandContext } from '../../parser/command.ts'
 import { assertTerminal, joinSession } from '../../client/terminal-session.ts'
 
-/** Signals that go to the program instead of ending this one. */
-const PASSED = ['SIGINT', 'SIGTERM', 'SIGHUP', 'SIGQUIT'] as const
+/** Signals that are forwarded to the container instead of terminating the CLI. */
+const FORWARDED_SIGNALS = ['SIGINT', 'SIGTERM', 'SIGHUP', 'SIGQUIT'] as const
 
 interface ContainerJson {
   readonly Id: string
@@ -11,14 +11,17 @@ interface ContainerJson {
   readonly State: { readonly Running: boolean; readonly ExitCode: number }
 }
 
-/** `attach` */
 export const attach: Command = {
   usage: '[OPTIONS] CONTAINER',
-  short: 'Attach to the program of a container, on any node: SERVICE.SLOT names one',
+  short: 'Attach to a running container on any node. Use SERVICE.SLOT to refer to a task.',
   minimum: 1,
   maximum: 1,
   flags: [
-    { name: 'detach-keys', kind: 'string', help: 'Keys by which one leaves the program' },
+    {
+      name: 'detach-keys',
+      kind: 'string',
+      help: 'Override the key sequence for detaching from a container',
+    },
     { name: 'no-stdin', kind: 'boolean', help: 'Do not attach STDIN' },
   ],
   async run({ client }, given) {
@@ -34,7 +37,7 @@ export const attach: Command = {
       detachKeys: given.text('detach-keys'),
     }
     const connection = await client.openSession(`/containers/${name}/attach`, { query })
-    const stopPassing = config.Tty ? () => {} : passSignals(client, name)
+    const stopForwarding = config.Tty ? () => {} : forwardSignals(client, name)
     try {
       await joinSession(connection, {
         hasInput,
@@ -45,20 +48,20 @@ export const attach: Command = {
         },
       })
     } finally {
-      stopPassing()
+      stopForwarding()
     }
     const { State: state } = (await client.get(`/containers/${name}/json`)) as ContainerJson
     return state.Running ? 0 : state.ExitCode
   },
 }
 
-function passSignals(client: CommandContext['client'], name: string): () => void {
-  const pass = (signal: NodeJS.Signals): void => {
-    // It may have ended just now; its output says so.
+function forwardSignals(client: CommandContext['client'], name: string): () => void {
+  const forward = (signal: NodeJS.Signals): void => {
+    // The container may have just exited, in which case its output stream ends too.
     void client.call('POST', `/containers/${name}/kill`, { query: { signal } }).catch(() => {})
   }
-  for (const signal of PASSED) process.on(signal, pass)
+  for (const signal of FORWARDED_SIGNALS) process.on(signal, forward)
   return () => {
-    for (const signal of PASSED) process.off(signal, pass)
+    for (const signal of FORWARDED_SIGNALS) process.off(signal, forward)
   }
 }

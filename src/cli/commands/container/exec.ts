@@ -1,24 +1,31 @@
-/** `skein exec`: as docker's, and on any node: `skein exec -it web.1 sh`. */
+/**
+ * `skein exec` works like `docker exec`, but reaches containers on any node: `skein exec -it web.1
+ * sh`.
+ */
 import type { Arguments } from '../../parser/arguments.ts'
 import { CommandError } from '../../parser/command.ts'
 import type { Command } from '../../parser/command.ts'
 import { assertTerminal, joinSession } from '../../client/terminal-session.ts'
 
-/** `exec` */
 export const exec: Command = {
   usage: '[OPTIONS] CONTAINER COMMAND [ARG...]',
-  short: 'Run a program beside that of a container, on any node: SERVICE.SLOT names one',
+  short:
+    'Execute a command in a running container on any node. Use SERVICE.SLOT to refer to a task.',
   minimum: 2,
   flagsFirst: true,
   flags: [
-    { name: 'detach', short: 'd', kind: 'boolean', help: 'Leave the program to itself' },
-    { name: 'detach-keys', kind: 'string', help: 'Keys by which one leaves the program' },
+    { name: 'detach', short: 'd', kind: 'boolean', help: 'Run the command in the background' },
+    {
+      name: 'detach-keys',
+      kind: 'string',
+      help: 'Override the key sequence for detaching from the command',
+    },
     { name: 'env', short: 'e', kind: 'list', help: 'Set environment variables' },
     { name: 'interactive', short: 'i', kind: 'boolean', help: 'Keep STDIN open' },
-    { name: 'privileged', kind: 'boolean', help: 'Give the program all rights of the daemon' },
-    { name: 'tty', short: 't', kind: 'boolean', help: 'Give the program a terminal' },
-    { name: 'user', short: 'u', kind: 'string', value: 'USER[:GROUP]', help: 'User or UID' },
-    { name: 'workdir', short: 'w', kind: 'string', help: 'Directory in which it starts' },
+    { name: 'privileged', kind: 'boolean', help: 'Give the command all privileges of the daemon' },
+    { name: 'tty', short: 't', kind: 'boolean', help: 'Allocate a pseudo-TTY' },
+    { name: 'user', short: 'u', kind: 'string', value: 'USER[:GROUP]', help: 'Username or UID' },
+    { name: 'workdir', short: 'w', kind: 'string', help: 'Working directory inside the container' },
   ],
   async run({ client }, given) {
     const [container = '', ...argv] = given.positionals
@@ -27,7 +34,7 @@ export const exec: Command = {
     const hasInput = given.flag('interactive') && !isDetached
     if (hasTerminal && hasInput) assertTerminal()
     const path = `/containers/${encodeURIComponent(container)}/exec`
-    const body = wishes(given, { argv, hasTerminal, hasInput, isDetached })
+    const body = buildExecRequest(given, { argv, hasTerminal, hasInput, isDetached })
     const { Id: id } = (await client.call('POST', path, { body })) as { readonly Id: string }
     const start = { Detach: isDetached, Tty: hasTerminal }
     if (isDetached) {
@@ -47,14 +54,14 @@ export const exec: Command = {
     // Only the detach keys end a session normally while its command still runs.
     if (hasTerminal && hasInput) return 0
     throw new CommandError(
-      'the session was cut before the command finished; it may still be running',
+      'the connection was lost before the command finished; it may still be running',
     )
   },
 }
 
-function wishes(
+function buildExecRequest(
   given: Arguments,
-  how: {
+  options: {
     readonly argv: readonly string[]
     readonly hasTerminal: boolean
     readonly hasInput: boolean
@@ -65,21 +72,21 @@ function wishes(
   const env = given.list('env').flatMap((entry) => {
     if (entry.startsWith('=')) throw new CommandError(`invalid environment variable: ${entry}`)
     const value = process.env[entry]
-    // A name alone takes the value from here, if there is one.
+    // A name without a value is taken from the CLI's own environment, if it is set there.
     if (entry.includes('=')) return [entry]
     return value === undefined ? [] : [`${entry}=${value}`]
   })
   return {
-    Cmd: how.argv,
+    Cmd: options.argv,
     Env: env,
     User: given.text('user') ?? '',
     WorkingDir: given.text('workdir') ?? '',
     Privileged: given.flag('privileged'),
     DetachKeys: given.text('detach-keys') ?? '',
-    Tty: how.hasTerminal,
-    AttachStdin: how.hasInput,
-    AttachStdout: !how.isDetached,
-    AttachStderr: !how.isDetached,
-    ...(how.hasTerminal && isTTY && { ConsoleSize: [rows, columns] }),
+    Tty: options.hasTerminal,
+    AttachStdin: options.hasInput,
+    AttachStdout: !options.isDetached,
+    AttachStderr: !options.isDetached,
+    ...(options.hasTerminal && isTTY && { ConsoleSize: [rows, columns] }),
   }
 }

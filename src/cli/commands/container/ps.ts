@@ -1,6 +1,6 @@
 /**
- * `skein ps`: what runs in the swarm, and what should run and does not, with the reason. A node
- * that is no manager lists its own containers.
+ * `skein ps` lists the swarm's running tasks, along with those that should be running and the
+ * reason why they are not. A node that is not a manager lists only its own containers.
  */
 import {
   CommandError,
@@ -21,7 +21,7 @@ import type { Row } from '../../output/table.ts'
 import { currentTasks, slotKey, taskReason } from '../../task-slots.ts'
 import { resolvedNames } from '../service/tasks.ts'
 
-/** Longest reason in a table without `--no-trunc`. */
+/** Reasons are truncated to this length unless `--no-trunc` is set. */
 const REASON_LENGTH_MAX = 60
 
 const FILTERS = {
@@ -34,36 +34,45 @@ const FILTERS = {
   status: 'State',
 } as const
 
-/** `ps` */
 export const ps: Command = {
   usage: '[OPTIONS]',
-  short: 'List what runs in the swarm, and what should run and why it does not',
+  short: 'List containers across the swarm, including tasks that cannot start',
   minimum: 0,
   maximum: 0,
   flags: [
-    { name: 'all', short: 'a', kind: 'boolean', help: 'Show all (default shows just running)' },
-    { ...FILTER_FLAG, help: `Only what has this ${Object.keys(FILTERS).join('=, ')}=` },
+    {
+      name: 'all',
+      short: 'a',
+      kind: 'boolean',
+      help: 'Show all containers, including stopped ones',
+    },
+    { ...FILTER_FLAG, help: `Filter output by ${Object.keys(FILTERS).join('=, ')}=` },
     FORMAT_FLAG,
-    { name: 'last', short: 'n', kind: 'uint', help: 'Show n last created (includes all states)' },
+    {
+      name: 'last',
+      short: 'n',
+      kind: 'uint',
+      help: 'Show the n most recently created (in any state)',
+    },
     NO_TRUNC_FLAG,
     QUIET_FLAG,
   ],
   async run(context, given) {
-    const isWanted = filterOf(filtersOf(given))
+    const matchesFilters = buildFilter(filtersOf(given))
     const last = given.number('last', 'uint')
     const isAll = given.flag('all') || last !== undefined
-    const view = { whole: given.flag('no-trunc'), nowMs: context.now() }
+    const view = { noTrunc: given.flag('no-trunc'), nowMs: context.now() }
     const api = new SwarmApi(context.client)
     const [tasks, containers] = await Promise.all([
       ifManager(taskRows(api, isAll, view)),
       api.containers({ all: isAll ? 'true' : undefined }),
     ])
-    const isKnown = ({ Labels }: ContainerJson): boolean =>
+    const isListedAsTask = ({ Labels }: ContainerJson): boolean =>
       tasks !== undefined && Labels['com.docker.swarm.task.id'] !== undefined
-    const own = containers.filter((one) => !isKnown(one))
-    const node = own.length === 0 ? '' : (await api.info()).Name
-    const rows = [...(tasks ?? []), ...own.map((one) => containerRow(one, node, view))]
-      .filter(isWanted)
+    const standalone = containers.filter((item) => !isListedAsTask(item))
+    const node = standalone.length === 0 ? '' : (await api.info()).Name
+    const rows = [...(tasks ?? []), ...standalone.map((item) => containerRow(item, node, view))]
+      .filter(matchesFilters)
       .toSorted((a, b) =>
         last === undefined ? byName(a.Name, b.Name) : b.CreatedAt.localeCompare(a.CreatedAt),
       )
@@ -85,7 +94,7 @@ export const ps: Command = {
 }
 
 interface View {
-  readonly whole: boolean
+  readonly noTrunc: boolean
   readonly nowMs: number
 }
 
@@ -94,20 +103,22 @@ type PsRow = Row & { readonly Name: string; readonly CreatedAt: string }
 async function taskRows(api: SwarmApi, isAll: boolean, view: View): Promise<PsRow[]> {
   const [tasks, services, nodes] = await Promise.all([api.tasks(), api.services(), api.nodes()])
   const byId = new Map(services.map((service) => [service.ID, service]))
-  const away = new Set(nodes.flatMap(({ ID, Status }) => (Status.State === 'ready' ? [] : [ID])))
+  const downNodes = new Set(
+    nodes.flatMap(({ ID, Status }) => (Status.State === 'ready' ? [] : [ID])),
+  )
   const namer = resolvedNames(services, nodes)
-  const places = Map.groupBy(tasks, slotKey)
+  const slots = Map.groupBy(tasks, slotKey)
   return (isAll ? tasks : currentTasks(tasks, byId)).map((task) => {
-    const reason = taskReason(task, places.get(slotKey(task)) ?? [])
+    const reason = taskReason(task, slots.get(slotKey(task)) ?? [])
     const service = byId.get(task.ServiceID)
     const row = taskRow(task, { names: namer(task), service, reason, view })
-    const isAway = task.Status.State === 'running' && away.has(task.NodeID ?? '')
-    return isAway ? { ...row, ...UNKNOWN } : row
+    const isNodeDown = task.Status.State === 'running' && downNodes.has(task.NodeID ?? '')
+    return isNodeDown ? { ...row, ...UNKNOWN } : row
   })
 }
 
-/** What ran when its node was heard last. */
-const UNKNOWN = { State: 'unknown', Status: 'Unknown', Reason: 'its node does not answer' }
+/** Overrides for a task that was running when its node was last heard from. */
+const UNKNOWN = { State: 'unknown', Status: 'Unknown', Reason: 'its node is not responding' }
 
 function taskRow(
   task: TaskJson,
@@ -131,7 +142,7 @@ function taskRow(
   ]
   const elapsedMs = Math.max(0, view.nowMs - Date.parse(status.Timestamp))
   return {
-    ...rowOf(view, { id: task.ID, image, labels, created: task.CreatedAt }),
+    ...commonColumns(view, { id: task.ID, image, labels, created: task.CreatedAt }),
     Name: names.task,
     Names: names.task,
     Node: names.node,
@@ -142,7 +153,7 @@ function taskRow(
         ? `Up ${durationText(elapsedMs).toLowerCase()}`
         : `${capitalized(status.State)} ${agoText(status.Timestamp, view.nowMs).toLowerCase()}`,
     Ports: ports.filter((text) => text !== '').join(', '),
-    Reason: view.whole ? reason : shortened(reason, REASON_LENGTH_MAX),
+    Reason: view.noTrunc ? reason : shortened(reason, REASON_LENGTH_MAX),
     Command: [...Command, ...Args].join(' '),
   }
 }
@@ -156,7 +167,7 @@ function containerRow(container: ContainerJson, node: string, view: View): PsRow
   const { Id: id, Image: image, Labels: labels } = container
   const created = new Date(container.Created * 1000).toISOString()
   return {
-    ...rowOf(view, { id, image, labels, created }),
+    ...commonColumns(view, { id, image, labels, created }),
     Name: names,
     Names: names,
     Node: node,
@@ -169,10 +180,10 @@ function containerRow(container: ContainerJson, node: string, view: View): PsRow
   }
 }
 
-/** What tasks and containers have alike. */
-function rowOf(
-  { whole, nowMs }: View,
-  of: {
+/** Builds the columns that tasks and containers have in common. */
+function commonColumns(
+  { noTrunc, nowMs }: View,
+  source: {
     readonly id: string
     readonly image: string
     readonly labels: Readonly<Record<string, string>>
@@ -180,31 +191,34 @@ function rowOf(
   },
 ): { readonly CreatedAt: string } & Row {
   return {
-    ID: whole ? of.id : shortId(of.id),
-    Image: whole ? of.image : imageText(of.image),
-    Labels: labelsText(of.labels),
-    CreatedAt: of.created,
-    RunningFor: agoText(of.created, nowMs),
+    ID: noTrunc ? source.id : shortId(source.id),
+    Image: noTrunc ? source.image : imageText(source.image),
+    Labels: labelsText(source.labels),
+    CreatedAt: source.created,
+    RunningFor: agoText(source.created, nowMs),
   }
 }
 
-/** What `--filter` lets through. @throws CommandError for a key that nothing here has */
-function filterOf(filters: Readonly<Record<string, readonly string[]>>): (row: Row) => boolean {
+/**
+ * Builds the predicate for `--filter`.
+ * @throws CommandError if a filter key is unknown
+ */
+function buildFilter(filters: Readonly<Record<string, readonly string[]>>): (row: Row) => boolean {
   const unknown = Object.keys(filters).find((key) => !Object.hasOwn(FILTERS, key))
   if (unknown !== undefined) {
     throw new CommandError(`invalid filter '${unknown}': use ${Object.keys(FILTERS).join(', ')}`)
   }
   return (row) =>
-    Object.entries(FILTERS).every(([key, member]) => {
+    Object.entries(FILTERS).every(([key, column]) => {
       const values = filters[key] ?? []
-      const text = String(row[member])
-      return values.length === 0 || values.some((value) => fits(key, value, text))
+      const text = String(row[column])
+      return values.length === 0 || values.some((value) => matches(key, value, text))
     })
 }
 
-function fits(key: string, value: string, text: string): boolean {
+function matches(key: string, value: string, text: string): boolean {
   if (key === 'name') return text.includes(value)
   if (key === 'id' || key === 'ancestor') return text.startsWith(value)
   if (key !== 'label') return text.toLowerCase() === value.toLowerCase()
-  return text.split(',').some((one) => one === value || one.startsWith(`${value}=`))
+  return text.split(',').some((item) => item === value || item.startsWith(`${value}=`))
 }

@@ -2,12 +2,11 @@
 import { Readable } from 'node:stream'
 import { CommandError } from '../../parser/command.ts'
 import type { Command } from '../../parser/command.ts'
-import { archive } from './image.ts'
+import { openInput } from './image.ts'
 
-/** `image import` */
 export const importFiles: Command = {
   usage: '[OPTIONS] FILE|- [REPOSITORY[:TAG]]',
-  short: 'Make an image of the files in a tar archive',
+  short: 'Import the contents from a tarball to create a filesystem image',
   minimum: 1,
   maximum: 2,
   flags: [
@@ -15,18 +14,27 @@ export const importFiles: Command = {
       name: 'change',
       short: 'c',
       kind: 'list',
-      help: 'Apply an instruction of a Dockerfile, such as \'CMD ["/bin/app"]\'',
+      help: 'Apply a Dockerfile instruction to the image, such as \'CMD ["/bin/app"]\'',
     },
-    { name: 'message', short: 'm', kind: 'string', help: 'Set a comment for the image' },
-    { name: 'platform', kind: 'string', help: 'Platform of the files, such as linux/arm64' },
+    {
+      name: 'message',
+      short: 'm',
+      kind: 'string',
+      help: 'Set a commit message for the imported image',
+    },
+    {
+      name: 'platform',
+      kind: 'string',
+      help: 'Set the platform of the image, such as linux/arm64',
+    },
   ],
   async run({ client, console }, given) {
     const [path = '', repo] = given.positionals
-    // What becomes of an address is said by the daemon, as it is to docker.
-    const isAddress = /^https?:\/\//i.test(path)
-    const source = isAddress ? Readable.from([]) : await archive('import', path)
+    // URLs are passed on to the daemon, which handles them as it does for the Docker CLI.
+    const isUrl = /^https?:\/\//i.test(path)
+    const source = isUrl ? Readable.from([]) : await openInput('import', path)
     const query = {
-      fromSrc: isAddress ? path : '-',
+      fromSrc: isUrl ? path : '-',
       repo,
       changes: given.list('change'),
       message: given.text('message'),

@@ -7,13 +7,12 @@ import { SwarmApi } from '../../client/swarm-api.ts'
 import { printRows } from '../../output/table.ts'
 import { INSPECT_FLAGS, inspectAll } from '../inspect.ts'
 
-/** Characters of a layer's command in a table, as with docker. */
+/** Width of the CREATED BY column, as in Docker. */
 const COMMAND_WIDTH = 45
 
-/** `image tag` */
 export const tag: Command = {
   usage: 'SOURCE_IMAGE[:TAG] TARGET_IMAGE[:TAG]',
-  short: 'Give an image another name',
+  short: 'Create a tag TARGET_IMAGE that refers to SOURCE_IMAGE',
   minimum: 2,
   maximum: 2,
   flags: [],
@@ -25,7 +24,6 @@ export const tag: Command = {
   },
 }
 
-/** `image inspect` */
 export const inspect: Command = {
   usage: '[OPTIONS] IMAGE [IMAGE...]',
   short: 'Display detailed information on one or more images',
@@ -37,23 +35,22 @@ export const inspect: Command = {
   },
 }
 
-/** `image history` */
 export const history: Command = {
   usage: '[OPTIONS] IMAGE',
-  short: 'Show how an image was made',
+  short: 'Show the history of an image',
   minimum: 1,
   maximum: 1,
   flags: [FORMAT_FLAG, NO_TRUNC_FLAG, { ...QUIET_FLAG, help: 'Only show image IDs' }],
   async run(context, given) {
     const [reference = ''] = given.positionals
     const steps = await new SwarmApi(context.client).imageHistory(reference)
-    const whole = given.flag('no-trunc')
+    const noTrunc = given.flag('no-trunc')
     const nowMs = context.now()
     const rows = steps.map((step) => ({
-      ID: whole ? step.Id : shortId(step.Id),
+      ID: noTrunc ? step.Id : shortId(step.Id),
       CreatedAt: new Date(step.Created * 1000).toISOString().replace('.000', ''),
       CreatedSince: agoText(step.Created * 1000, nowMs),
-      CreatedBy: whole ? step.CreatedBy : shortened(step.CreatedBy, COMMAND_WIDTH),
+      CreatedBy: noTrunc ? step.CreatedBy : shortened(step.CreatedBy, COMMAND_WIDTH),
       Size: sizeText(step.Size),
       Comment: step.Comment,
     }))

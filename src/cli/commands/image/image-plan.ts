@@ -7,16 +7,19 @@ import type { ImageCostJson } from '../../client/swarm-api.ts'
 import { printRows } from '../../output/table.ts'
 import type { Row } from '../../output/table.ts'
 
-/** `image plan` */
 export const plan: Command = {
   usage: '[OPTIONS] IMAGE',
-  short: 'Show what nodes would fetch of an image, and over which links',
+  short: 'Show how much of an image each node would download, and from where',
   minimum: 1,
   maximum: 1,
   flags: [
-    { name: 'constraint', kind: 'list', help: 'Only nodes that meet it, as for services' },
+    {
+      name: 'constraint',
+      kind: 'list',
+      help: 'Only include nodes that match a placement constraint',
+    },
     FORMAT_FLAG,
-    { ...QUIET_FLAG, help: 'Only display IDs of nodes that would fetch something' },
+    { ...QUIET_FLAG, help: 'Only display the IDs of nodes that would download data' },
   ],
   async run(context, given) {
     const [reference = ''] = given.positionals
@@ -24,7 +27,7 @@ export const plan: Command = {
     const costs = await api.imageCosts(reference, given.list('constraint'))
     const sorted = costs.toSorted((a, b) => byName(a.Hostname, b.Hostname))
     const isQuiet = given.flag('quiet')
-    await printRows(context, sorted.filter(({ Bytes }) => !isQuiet || Bytes !== 0).map(rowOf), {
+    await printRows(context, sorted.filter(({ Bytes }) => !isQuiet || Bytes !== 0).map(toRow), {
       given,
       identifier: 'NodeID',
       columns: [
@@ -46,9 +49,9 @@ export const plan: Command = {
   },
 }
 
-function rowOf({ NodeID, Hostname, Bytes, From, Via, RoundTrip, Message }: ImageCostJson): Row {
-  const way = Via === '' ? 'direct' : `through ${Via}`
-  const link = RoundTrip === null ? way : `${way}, ${Math.max(1, Math.round(RoundTrip))} ms`
+function toRow({ NodeID, Hostname, Bytes, From, Via, RoundTrip, Message }: ImageCostJson): Row {
+  const route = Via === '' ? 'direct' : `through ${Via}`
+  const link = RoundTrip === null ? route : `${route}, ${Math.max(1, Math.round(RoundTrip))} ms`
   return {
     NodeID,
     Hostname,

@@ -7,19 +7,31 @@ import { Screen } from '../../progress.ts'
 import { SwarmApi } from '../../client/swarm-api.ts'
 import type { PrefetchStatusJson, PrefetchJson } from '../../client/swarm-api.ts'
 
-/** How often the daemon is asked, in milliseconds. */
+/** Interval between polls of the daemon. */
 const POLL_MS = 500
 
-/** `image prefetch` */
 export const prefetch: Command = {
   usage: '[OPTIONS] IMAGE',
-  short: 'Bring an image to nodes before a service needs it',
+  short: 'Download an image to nodes before a service needs it',
   minimum: 1,
   maximum: 1,
   flags: [
-    { name: 'constraint', kind: 'list', help: 'Only to nodes that meet it, as for services' },
-    { name: 'cancel', kind: 'boolean', help: 'Keep it only as long as services need it' },
-    { name: 'detach', short: 'd', kind: 'boolean', help: 'Do not wait until the nodes have it' },
+    {
+      name: 'constraint',
+      kind: 'list',
+      help: 'Only include nodes that match a placement constraint',
+    },
+    {
+      name: 'cancel',
+      kind: 'boolean',
+      help: 'Cancel the prefetch and keep the image only while services need it',
+    },
+    {
+      name: 'detach',
+      short: 'd',
+      kind: 'boolean',
+      help: 'Do not wait for the downloads to finish',
+    },
     { ...QUIET_FLAG, help: 'Suppress progress output' },
   ],
   async run(context, given) {
@@ -27,22 +39,27 @@ export const prefetch: Command = {
     const api = new SwarmApi(context.client)
     if (given.flag('cancel')) {
       if (given.list('constraint').length > 0) {
-        throw new CommandError('--cancel ends it on all nodes: leave --constraint out')
+        throw new CommandError(
+          '--cancel applies to all nodes and cannot be combined with --constraint',
+        )
       }
       await api.cancelPrefetch(reference)
       context.console.write(`${reference}\n`)
       return 0
     }
-    const asked = await api.prefetchImage(reference, given.list('constraint'))
+    const request = await api.prefetchImage(reference, given.list('constraint'))
     if (given.flag('detach')) {
-      context.console.write(`${asked.Image}\n`)
+      context.console.write(`${request.Image}\n`)
       return 0
     }
-    return await waitForNodes(context, given, asked)
+    return await waitForNodes(context, given, request)
   },
 }
 
-/** Resolves to 0 when all nodes that are up have it, not when the user stopped the watching. */
+/**
+ * Resolves to 0 once every live node has the image, and to 1 if a node is out of space or the user
+ * presses Ctrl-C.
+ */
 async function waitForNodes(
   context: CommandContext,
   given: Arguments,
@@ -55,8 +72,8 @@ async function waitForNodes(
   try {
     for (;;) {
       const nodes = (await api.prefetched(image)).filter((node) => ids.includes(node.NodeID))
-      const there = nodes.filter(({ State: state }) => state === 'present')
-      const head = `overall progress: ${there.length} out of ${nodes.length} nodes have it`
+      const present = nodes.filter(({ State: state }) => state === 'present')
+      const head = `overall progress: ${present.length} out of ${nodes.length} nodes have the image`
       screen.show([head, ...nodes.map(nodeText)])
       const up = nodes.filter(isUp)
       if (up.every(({ State: state }) => state !== 'wanted')) {
@@ -68,17 +85,17 @@ async function waitForNodes(
   } catch (error) {
     if (!signal.aborted) throw error
     screen.finish()
-    const advice = `Use \`skein image prefetch --cancel ${image}\` to end it.`
+    const advice = `Use \`skein image prefetch --cancel ${image}\` to cancel it.`
     console.writeError(`Operation continuing in background.\n${advice}\n`)
     return 1
   }
 }
 
 function nodeText({ Hostname, State: state, Message, ...node }: PrefetchStatusJson): string {
-  if (state === 'present') return `${Hostname}: has it`
-  if (!isUp(node)) return `${Hostname}: is down, gets it when it is back`
+  if (state === 'present') return `${Hostname}: done`
+  if (!isUp(node)) return `${Hostname}: node is down, will fetch when it is back`
   if (state === 'full') return `${Hostname}: ${Message}`
-  return Message === '' ? `${Hostname}: fetching` : `${Hostname}: tries again: ${Message}`
+  return Message === '' ? `${Hostname}: fetching` : `${Hostname}: retrying: ${Message}`
 }
 
 function isUp({ NodeState }: Pick<PrefetchStatusJson, 'NodeState'>): boolean {

@@ -2,14 +2,13 @@
 import type { Command } from '../../parser/command.ts'
 import { OUTPUT_FLAG, saveArchive } from '../../client/save-archive.ts'
 
-/** `image save` */
 export const save: Command = {
   usage: '[OPTIONS] IMAGE [IMAGE...]',
   short: 'Save one or more images to a tar archive (streamed to STDOUT by default)',
   minimum: 1,
   flags: [
     OUTPUT_FLAG,
-    { name: 'platform', kind: 'string', help: 'Save only this platform, such as linux/arm64' },
+    { name: 'platform', kind: 'string', help: 'Save only the given platform, such as linux/arm64' },
   ],
   async run({ client, console }, given) {
     const query = { names: given.positionals, platform: given.text('platform') }

@@ -8,14 +8,17 @@ import type { Command, CommandContext, Console } from '../../parser/command.ts'
 import { sizeText } from '../../output/human.ts'
 import type { Query } from '../../client/connection.ts'
 
-/** `image pull` */
 export const pull: Command = {
   usage: '[OPTIONS] NAME[:TAG|@DIGEST]',
   short: 'Download an image from a registry',
   minimum: 1,
   maximum: 1,
   flags: [
-    { name: 'platform', kind: 'string', help: 'Platform of the image, such as linux/arm64' },
+    {
+      name: 'platform',
+      kind: 'string',
+      help: 'Pull the image for this platform, such as linux/arm64',
+    },
     { ...QUIET_FLAG, help: 'Suppress verbose output' },
   ],
   async run(context, given) {
@@ -32,7 +35,6 @@ export const pull: Command = {
   },
 }
 
-/** `image push` */
 export const push: Command = {
   usage: '[OPTIONS] NAME[:TAG]',
   short: 'Upload an image to a registry',
@@ -48,7 +50,9 @@ export const push: Command = {
   },
 }
 
-/** The reference that was named; without a tag, `latest` is meant, which is said. */
+/**
+ * Returns the image reference from the command line. If it has no tag, adds `latest` and says so.
+ */
 function withTag({ console }: CommandContext, given: Arguments): string {
   const [name = ''] = given.positionals
   if (/[:@][^/]*$/.test(name)) return name
@@ -63,7 +67,7 @@ interface Transfer {
   readonly quiet: boolean
 }
 
-/** A line of the daemon's answer, in Docker's shape. */
+/** A progress message from the daemon, in Docker's format. */
 interface StepJson {
   readonly status?: string
   readonly id?: string
@@ -71,7 +75,7 @@ interface StepJson {
   readonly error?: string
 }
 
-/** Has the daemon move an image, and shows how far it is. */
+/** Asks the daemon to pull or push an image and shows the progress. */
 async function transfer(
   { client, console, environment }: CommandContext,
   { path, query, reference, quiet }: Transfer,
@@ -85,7 +89,10 @@ async function transfer(
   }
 }
 
-/** A line for each layer, redrawn on a terminal; elsewhere a line for each change but counts. */
+/**
+ * Shows one line per layer, redrawn in place on a terminal. Without a terminal it prints each
+ * status change but no byte counts.
+ */
 class TransferScreen {
   readonly #console: Console
   readonly #canvas: Canvas

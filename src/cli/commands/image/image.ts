@@ -18,7 +18,6 @@ import type { Row } from '../../output/table.ts'
 import { forEach } from '../each.ts'
 import { PRUNE_FLAGS } from '../prune-flags.ts'
 
-/** `image load` */
 export const load: Command = {
   usage: '[OPTIONS]',
   short: 'Load an image from a tar archive or STDIN',
@@ -29,7 +28,7 @@ export const load: Command = {
     { name: 'quiet', short: 'q', kind: 'boolean', help: 'Suppress the load output' },
   ],
   async run({ client, console }, given) {
-    const source = await archive('load', given.text('input'))
+    const source = await openInput('load', given.text('input'))
     for await (const line of client.upload('/images/load', source, { query: { quiet: '1' } })) {
       if (typeof line !== 'object' || line === null) continue
       if ('error' in line) throw new CommandError(String(line.error))
@@ -39,7 +38,6 @@ export const load: Command = {
   },
 }
 
-/** `image ls` */
 export const list: Command = {
   usage: '[OPTIONS] [REPOSITORY[:TAG]]',
   short: 'List images',
@@ -57,11 +55,11 @@ export const list: Command = {
     const [reference] = given.positionals
     if (reference !== undefined) filters['reference'] = [reference]
     const images = await new SwarmApi(context.client).images(filterQuery(filters))
-    const whole = given.flag('no-trunc')
+    const noTrunc = given.flag('no-trunc')
     const nowMs = context.now()
     await printRows(
       context,
-      images.flatMap((image) => imageRows(image, { whole, nowMs })),
+      images.flatMap((image) => imageRows(image, { noTrunc, nowMs })),
       {
         given,
         identifier: 'ID',
@@ -80,7 +78,6 @@ export const list: Command = {
   },
 }
 
-/** `image rm` */
 export const remove: Command = {
   usage: '[OPTIONS] IMAGE [IMAGE...]',
   short: 'Remove one or more images',
@@ -95,21 +92,25 @@ export const remove: Command = {
   },
 }
 
-/** `image prune` */
 export const prune: Command = {
   usage: '[OPTIONS]',
-  short: 'Remove images that nothing needs',
+  short: 'Remove unused images',
   minimum: 0,
   maximum: 0,
   flags: [
-    { name: 'all', short: 'a', kind: 'boolean', help: 'Also images that have a name' },
+    {
+      name: 'all',
+      short: 'a',
+      kind: 'boolean',
+      help: 'Remove all unused images, not just dangling ones',
+    },
     ...PRUNE_FLAGS,
   ],
   async run({ client, console }, given) {
     const filters = { dangling: [String(!given.flag('all'))], ...filtersOf(given) }
     const { removed, freedBytes } = await new SwarmApi(client).pruneImages(filterQuery(filters))
     if (removed.length > 0) {
-      const lines = removed.map((one) => removalText(one).replace(/^./, (c) => c.toLowerCase()))
+      const lines = removed.map((item) => removalText(item).replace(/^./, (c) => c.toLowerCase()))
       console.write(`Deleted Images:\n${lines.join('\n')}\n\n`)
     }
     console.write(`Total reclaimed space: ${sizeText(freedBytes)}\n`)
@@ -121,11 +122,14 @@ function removalText({ Untagged: name, Deleted: id }: RemovalJson): string {
   return name === undefined ? `Deleted: ${id}` : `Untagged: ${name}`
 }
 
-/** @throws CommandError when the file is not there, or a terminal would have to be the archive */
-export async function archive(verb: string, path: string | undefined): Promise<Readable> {
+/**
+ * Opens an input file, or standard input if the path is `-` or missing.
+ * @throws CommandError if the file cannot be opened or standard input is a terminal
+ */
+export async function openInput(verb: string, path: string | undefined): Promise<Readable> {
   if (path === undefined || path === '-') {
-    const nothing = `requested ${verb} from stdin, but stdin is empty`
-    if (process.stdin.isTTY) throw new CommandError(nothing)
+    const message = `requested ${verb} from stdin, but stdin is empty`
+    if (process.stdin.isTTY) throw new CommandError(message)
     return process.stdin
   }
   const stream = createReadStream(path)
@@ -136,23 +140,23 @@ export async function archive(verb: string, path: string | undefined): Promise<R
   return stream
 }
 
-/** A row for each tag of an image. */
+/** Returns one row for each tag of an image. */
 function imageRows(
   image: ImageJson,
-  show: { readonly whole: boolean; readonly nowMs: number },
+  view: { readonly noTrunc: boolean; readonly nowMs: number },
 ): Row[] {
   const tags = image.RepoTags.length === 0 ? ['<none>:<none>'] : image.RepoTags
   return tags.map((reference) => {
     const separator = reference.lastIndexOf(':')
     const repository = reference.slice(0, separator)
-    const digest = image.RepoDigests.find((one) => one.startsWith(`${repository}@`))
+    const digest = image.RepoDigests.find((item) => item.startsWith(`${repository}@`))
     return {
       Containers: 'N/A',
       Copies: String(image.Copies ?? 'N/A'),
       CreatedAt: `${createdText(image)} +0000 UTC`,
-      CreatedSince: agoText(image.Created * 1000, show.nowMs),
+      CreatedSince: agoText(image.Created * 1000, view.nowMs),
       Digest: digest?.split('@')[1] ?? '<none>',
-      ID: show.whole ? image.Id : shortId(image.Id),
+      ID: view.noTrunc ? image.Id : shortId(image.Id),
       Repository: repository,
       SharedSize: 'N/A',
       Size: sizeText(image.Size),
@@ -166,7 +170,7 @@ function createdText(image: ImageJson): string {
   return new Date(image.Created * 1000).toISOString().slice(0, 19).replace('T', ' ')
 }
 
-/** In the words of docker: `open web.tar: no such file or directory`. */
+/** Formats a file error as Docker does: `open web.tar: no such file or directory`. */
 export function openError(path: string, error: NodeJS.ErrnoException): string {
   return error.code === 'ENOENT' ? `open ${path}: no such file or directory` : error.message
 }

@@ -8,23 +8,24 @@ interface PasswordJson {
   readonly Warning: string
 }
 
-/** `registry password` */
 export const password: Command = {
   usage: '[OPTIONS] [USER]',
   short:
-    'Print the password with which a user (default: you) pushes images to this node: ' +
+    'Print the password with which a user (default: you) can push images to this node. Example: ' +
     'skein registry password | docker login 127.0.0.1:5000 --username skein --password-stdin',
   minimum: 0,
   maximum: 1,
   flags: [
-    { name: 'rotate', kind: 'boolean', help: 'Make a new one: the old one no longer counts' },
+    { name: 'rotate', kind: 'boolean', help: 'Generate a new password and invalidate the old one' },
   ],
   async run({ client, console }, given) {
     const [User] = given.positionals
     const body = { User, Rotate: given.flag('rotate') }
-    const answer = (await client.call('POST', '/skein/registry/password', { body })) as PasswordJson
-    console.write(`${answer.Password}\n`)
-    if (answer.Warning !== '') console.writeError(`WARNING: registry: ${answer.Warning}\n`)
+    const response = (await client.call('POST', '/skein/registry/password', {
+      body,
+    })) as PasswordJson
+    console.write(`${response.Password}\n`)
+    if (response.Warning !== '') console.writeError(`WARNING: registry: ${response.Warning}\n`)
     return 0
   },
 }

@@ -1,4 +1,7 @@
-/** `skein node ls --links` and `skein doctor NODE`: how the daemon's node reaches others. */
+/**
+ * `skein node ls --links` and `skein doctor NODE`, which show how this node is connected to the
+ * others.
+ */
 import type { Finding } from '../../../daemon/doctor/doctor.ts'
 import type { Arguments } from '../../parser/arguments.ts'
 import type { CommandContext } from '../../parser/command.ts'
@@ -19,16 +22,16 @@ interface LinkJson {
   readonly RepeatedPackets?: number
   readonly SentBytes?: number
   readonly ReceivedBytes?: number
-  /** How containers of the two nodes reach each other. */
-  readonly Containers?: { readonly Way: keyof typeof CONTAINER_WAYS; readonly Why: string }
+  /** How containers on the two nodes reach each other. */
+  readonly Containers?: { readonly Way: keyof typeof CONTAINER_PATHS; readonly Why: string }
 }
 
-/** Share of repeated packets, in hundredths, from which a line counts as bad. */
-const LOSS_WARNING = 2
-/** Fewer packets say nothing about a line. */
+/** Percentage of retransmitted packets at which a link gets a warning. */
+const LOSS_WARNING_PERCENT = 2
+/** Minimum number of packets needed to judge a link's loss rate. */
 const LOSS_PACKETS_MIN = 200
 
-const CONTAINER_WAYS = {
+const CONTAINER_PATHS = {
   tunnel: 'by tunnel',
   mesh: 'by the daemons',
   wireguard: 'by WireGuard',
@@ -36,7 +39,7 @@ const CONTAINER_WAYS = {
   none: 'published ports',
 } as const
 
-/** Prints the table. */
+/** Prints the table for `node ls --links`. */
 export async function printLinks(context: CommandContext, given: Arguments): Promise<void> {
   const links = (await context.client.call('GET', '/skein/links')) as readonly LinkJson[]
   const rows = links.toSorted((a, b) => byName(a.Hostname, b.Hostname)).map(linkRow)
@@ -57,7 +60,7 @@ export async function printLinks(context: CommandContext, given: Arguments): Pro
   })
 }
 
-/** What is to be said of the link to one node. */
+/** Returns the `doctor` findings for the link to one node. */
 export async function examineLink(
   { client }: CommandContext,
   node: string,
@@ -65,7 +68,7 @@ export async function examineLink(
   const query = { node }
   const links = (await client.call('GET', '/skein/links', { query })) as readonly LinkJson[]
   return links.flatMap((link) => [
-    wayFinding(link),
+    routeFinding(link),
     ...containersFinding(link),
     ...lossFinding(link),
     ...packetFinding(link),
@@ -77,57 +80,66 @@ function linkRow(link: LinkJson): Row {
   return {
     ID: link.ID,
     Hostname: link.Hostname,
-    Way: wayText(link),
-    Containers: link.Containers === undefined ? '' : CONTAINER_WAYS[link.Containers.Way],
+    Way: routeText(link),
+    Containers: link.Containers === undefined ? '' : CONTAINER_PATHS[link.Containers.Way],
     Address: link.Address ?? '',
     Delay: DelayMs === undefined ? '' : delayText(DelayMs),
-    Repeated: link.SentPackets === undefined ? '' : `${repeated(link).toFixed(1)}%`,
+    Repeated: link.SentPackets === undefined ? '' : `${retransmittedPercent(link).toFixed(1)}%`,
     MTU: PacketBytes === undefined ? '' : String(PacketBytes),
     Sent: SentBytes === undefined ? '' : sizeText(SentBytes),
     Received: ReceivedBytes === undefined ? '' : sizeText(ReceivedBytes),
   }
 }
 
-function wayText({ Way: way, Via: via = '' }: LinkJson): string {
+function routeText({ Way: route, Via: via = '' }: LinkJson): string {
   const texts = { self: 'this node', direct: 'direct', relayed: `through ${via}`, none: 'none' }
-  return texts[way]
+  return texts[route]
 }
 
-function wayFinding(link: LinkJson): Finding {
-  const { Way: way, Hostname: name, Address: address = '', DelayMs: delayMs } = link
+function routeFinding(link: LinkJson): Finding {
+  const { Way: route, Hostname: name, Address: address = '', DelayMs: delayMs } = link
   const check = 'link'
-  const delay = delayMs === undefined ? '' : `, ${delayText(delayMs)} there and back`
-  if (way === 'self') return { check, level: 'pass', message: `${name} is this node` }
-  if (way === 'none') {
-    const advice = `check that ${name} is on, and that TCP reaches the address that it listens on`
-    return { check, level: 'fail', message: `${name} cannot be reached from here`, advice }
+  const delay = delayMs === undefined ? '' : `, round trip ${delayText(delayMs)}`
+  if (route === 'self') return { check, level: 'pass', message: `${name} is this node` }
+  if (route === 'none') {
+    const advice = `check that ${name} is running and that its listen address is reachable over TCP`
+    return { check, level: 'fail', message: `${name} is unreachable from this node`, advice }
   }
-  if (way === 'direct') {
-    return { check, level: 'pass', message: `${name} is reached at ${address}${delay}` }
+  if (route === 'direct') {
+    return { check, level: 'pass', message: `${name} is reachable at ${address}${delay}` }
   }
-  const message = `${name} is reached ${wayText(link)}${delay}`
-  return { check, level: 'warn', message, advice: 'a direct way is faster: open TCP between them' }
+  const message = `${name} is reachable ${routeText(link)}${delay}`
+  return {
+    check,
+    level: 'warn',
+    message,
+    advice: 'a direct connection is faster: allow TCP between the two nodes',
+  }
 }
 
 function containersFinding({
   Containers: containers,
-  Way: way,
+  Way: route,
   Hostname: name,
 }: LinkJson): readonly Finding[] {
-  if (containers === undefined || way === 'none') return []
+  if (containers === undefined || route === 'none') return []
   const check = 'containers'
-  const { Way: by, Why: why } = containers
-  if (by !== 'mesh' && by !== 'none') {
-    const more = by === 'host' || why === '' ? '' : `; ${why}`
+  const { Way: path, Why: reason } = containers
+  if (path !== 'mesh' && path !== 'none') {
+    const detail = path === 'host' || reason === '' ? '' : `; ${reason}`
     return [
-      { check, level: 'pass', message: `reach those of ${name} ${CONTAINER_WAYS[by]}${more}` },
+      {
+        check,
+        level: 'pass',
+        message: `connected to containers on ${name} ${CONTAINER_PATHS[path]}${detail}`,
+      },
     ]
   }
-  const what =
-    by === 'mesh'
-      ? `reach those of ${name} through the daemons, which is slower`
-      : `reach only published ports of ${name}`
-  return [{ check, level: 'warn', message: `${what}: ${why}` }]
+  const summary =
+    path === 'mesh'
+      ? `connected to containers on ${name} through the daemons, which is slower`
+      : `only the published ports of ${name} are reachable`
+  return [{ check, level: 'warn', message: `${summary}: ${reason}` }]
 }
 
 function lossFinding(link: LinkJson): readonly Finding[] {
@@ -135,33 +147,44 @@ function lossFinding(link: LinkJson): readonly Finding[] {
   if (sent === 0) return []
   const check = 'packets'
   const bytes = `${sizeText(SentBytes)} sent, ${sizeText(ReceivedBytes)} received`
-  const message = `${repeated(link).toFixed(1)}% of ${sent} had to be repeated; ${bytes}`
-  if (sent < LOSS_PACKETS_MIN || repeated(link) < LOSS_WARNING) {
+  const message = `${retransmittedPercent(link).toFixed(1)}% of ${sent} were retransmitted; ${bytes}`
+  if (sent < LOSS_PACKETS_MIN || retransmittedPercent(link) < LOSS_WARNING_PERCENT) {
     return [{ check, level: 'pass', message }]
   }
-  return [{ check, level: 'warn', message, advice: 'the line loses packets: check cable or radio' }]
+  return [
+    {
+      check,
+      level: 'warn',
+      message,
+      advice: 'the link is losing packets: check the cable or radio',
+    },
+  ]
 }
 
 function packetFinding(link: LinkJson): readonly Finding[] {
-  const { PacketBytes: bytes, InterfacePacketBytes: own = 0, Way: way } = link
-  if (way !== 'direct') return []
+  const { PacketBytes: bytes, InterfacePacketBytes: interfaceMtu = 0, Way: route } = link
+  if (route !== 'direct') return []
   const check = 'packet size'
   if (bytes === undefined) {
-    const message = 'unknown: datagrams of the other node do not arrive here'
+    const message = 'unknown: no datagrams from the other node are arriving'
     return [{ check, level: 'pass', message }]
   }
-  if (bytes >= own) return [{ check, level: 'pass', message: `${bytes} bytes pass (MTU)` }]
-  const message = `at most ${bytes} bytes pass, and this node's interface takes ${own} (MTU)`
+  if (bytes >= interfaceMtu)
+    return [{ check, level: 'pass', message: `the path MTU is ${bytes} bytes` }]
+  const message = `the path MTU is ${bytes} bytes, but this node's interface has an MTU of ${interfaceMtu}`
   const advice =
-    'Skein sends smaller packets, and those of containers through the daemons. For the faster way, ' +
-    'and where other programs hang after they have connected, give the interface an MTU of ' +
+    'Skein uses smaller packets and relays container traffic through the daemons. To restore the faster ' +
+    'path, or if other programs hang after connecting, set the interface MTU to ' +
     `${bytes} (ip link set DEVICE mtu ${bytes}) on both nodes`
   return [{ check, level: 'warn', message, advice }]
 }
 
-/** In hundredths. */
-function repeated({ SentPackets: sent = 0, RepeatedPackets: again = 0 }: LinkJson): number {
-  return sent === 0 ? 0 : (100 * again) / sent
+/** Returns the percentage of packets that were retransmitted. */
+function retransmittedPercent({
+  SentPackets: sent = 0,
+  RepeatedPackets: retransmitted = 0,
+}: LinkJson): number {
+  return sent === 0 ? 0 : (100 * retransmitted) / sent
 }
 
 function delayText(delayMs: number): string {

@@ -5,7 +5,6 @@ import type { Command, CommandContext } from '../../parser/command.ts'
 import { SwarmApi } from '../../client/swarm-api.ts'
 import { forEach } from '../each.ts'
 
-/** `node promote` */
 export const promote: Command = {
   usage: 'NODE [NODE...]',
   short: 'Promote one or more nodes to manager in the swarm',
@@ -19,7 +18,6 @@ export const promote: Command = {
     }),
 }
 
-/** `node demote` */
 export const demote: Command = {
   usage: 'NODE [NODE...]',
   short: 'Demote one or more nodes from manager in the swarm',
@@ -33,7 +31,6 @@ export const demote: Command = {
     }),
 }
 
-/** `node update` */
 export const update: Command = {
   usage: '[OPTIONS] NODE',
   short: 'Update a node',
@@ -67,15 +64,15 @@ export const update: Command = {
     await api.updateNode(node, {
       ...node.Spec,
       Labels: labels,
-      Availability: choice(given.text('availability'), AVAILABILITIES) ?? node.Spec.Availability,
-      Role: choice(given.text('role'), ROLES) ?? node.Spec.Role,
+      Availability:
+        parseChoice(given.text('availability'), AVAILABILITIES) ?? node.Spec.Availability,
+      Role: parseChoice(given.text('role'), ROLES) ?? node.Spec.Role,
     })
     context.console.write(`${reference}\n`)
     return 0
   },
 }
 
-/** `node rm` */
 export const remove: Command = {
   usage: '[OPTIONS] NODE [NODE...]',
   short: 'Remove one or more nodes from the swarm',
@@ -97,31 +94,29 @@ export const remove: Command = {
   },
 }
 
-/** `node reach` */
 export const reach: Command = {
   usage: 'NODE HOST[:PORT]',
-  short: 'Tell this node at which address another one is',
+  short: 'Give this node an address at which to reach another node',
   minimum: 2,
   maximum: 2,
   flags: [],
   async run({ client, console }, given) {
     const [reference = '', Address = ''] = given.positionals
     const path = `/skein/nodes/${encodeURIComponent(reference)}/reach`
-    const answer = await client.call('POST', path, { body: { Address } })
-    const { Answers: answers } = answer as { readonly Answers: boolean }
+    const response = await client.call('POST', path, { body: { Address } })
+    const { Answers: isReachable } = response as { readonly Answers: boolean }
     console.write(
-      answers
-        ? `Node ${reference} answers at ${Address}. This node remembers the address.\n`
-        : `Nobody answers at ${Address} yet. This node remembers the address and keeps trying.\n`,
+      isReachable
+        ? `Node ${reference} is reachable at ${Address}. The address has been saved.\n`
+        : `No response from ${Address} yet. This node has saved the address and will keep trying.\n`,
     )
     return 0
   },
 }
 
-/** `node revoke` */
 export const revoke: Command = {
   usage: '[OPTIONS] NODE [NODE...]',
-  short: 'Remove nodes that were stolen or given away, and make new keys and tokens',
+  short: 'Remove stolen or given-away nodes, and rotate keys and join tokens',
   minimum: 1,
   flags: [
     {
@@ -142,47 +137,47 @@ export const revoke: Command = {
 interface RevocationJson {
   readonly Name: string
   readonly WasManager: boolean
-  /** Absent: an older daemon. */
+  /** Older daemons omit this field. */
   readonly KeepsKeys?: boolean
-  /** Absent: an older daemon. */
+  /** Older daemons omit this field. */
   readonly Secrets?: readonly string[]
   readonly Services: readonly {
     readonly Name: string
     readonly Variables: readonly string[]
     readonly Registries: readonly string[]
-    /** Absent: an older daemon. */
+    /** Older daemons omit this field. */
     readonly Volumes?: readonly string[]
   }[]
 }
 
-function renewalText({ WasManager: wasManager, KeepsKeys: keepsKeys }: RevocationJson): string {
+function rotationText({ WasManager: wasManager, KeepsKeys: keepsKeys }: RevocationJson): string {
   if (keepsKeys !== true) {
-    return `New are ${wasManager ? 'the root key, ' : ''}the data key and both join tokens.`
+    return `Replaced ${wasManager ? 'the root key, ' : ''}the data key and both join tokens.`
   }
-  if (!wasManager) return 'Both join tokens were replaced.'
+  if (!wasManager) return 'Replaced both join tokens.'
   return (
-    'Both join tokens were replaced.\nWARNING: it still has the root key, which a swarm in the ' +
-    'format of Skein 0.1.0 cannot replace. Upgrade all nodes, then run `skein swarm ca --rotate`.'
+    'Replaced both join tokens.\nWARNING: the node still has the root key, which cannot be replaced in the ' +
+    'Skein 0.1.0 format. Upgrade all nodes, then run `skein swarm ca --rotate`.'
   )
 }
 
 function revocationText(revocation: RevocationJson): string {
   const { Name: name, Secrets: secrets = [], Services: services } = revocation
   const lines = [
-    `${name} is out of the swarm. ${renewalText(revocation)}`,
+    `${name} was removed from the swarm. ${rotationText(revocation)}`,
     ...(secrets.length === 0
       ? []
-      : [`It could read these secrets. Replace them: ${secrets.join(', ')}`]),
+      : [`It had access to these secrets, which you should replace: ${secrets.join(', ')}`]),
   ]
   if (services.length === 0)
-    return [...lines, 'It could read no environment or account of a service.'].join('\n')
+    return [...lines, 'It had no access to service variables or credentials.'].join('\n')
   return [
     ...lines,
-    'It could read these variables and accounts. Change what is secret among them:',
+    'It had access to these variables and credentials. Change any that are secret:',
     ...services.map((service) => {
-      const accounts = service.Registries.map((registry) => `account at ${registry}`)
-      const passwords = (service.Volumes ?? []).map((volume) => `password of volume ${volume}`)
-      return `  ${service.Name}: ${[...service.Variables, ...accounts, ...passwords].join(', ')}`
+      const credentials = service.Registries.map((registry) => `credentials for ${registry}`)
+      const passwords = (service.Volumes ?? []).map((volume) => `password for volume ${volume}`)
+      return `  ${service.Name}: ${[...service.Variables, ...credentials, ...passwords].join(', ')}`
     }),
   ].join('\n')
 }
@@ -210,10 +205,13 @@ function changeRole(
   })
 }
 
-/** @throws CommandError when `text` is none of `choices` */
-function choice<T extends string>(text: string | undefined, choices: readonly T[]): T | undefined {
+/** @throws CommandError if `text` is not one of `choices` */
+function parseChoice<T extends string>(
+  text: string | undefined,
+  choices: readonly T[],
+): T | undefined {
   if (text === undefined) return undefined
-  const found = choices.find((one) => one === text.toLowerCase())
+  const found = choices.find((item) => item === text.toLowerCase())
   if (found !== undefined) return found
   throw new CommandError(`invalid value "${text}", only ${choices.join(', ')} are supported`)
 }

@@ -12,7 +12,6 @@ import type { Row } from '../../output/table.ts'
 import { INSPECT_FLAGS, inspectAll } from '../inspect.ts'
 import { printLinks } from './links.ts'
 
-/** `node ls` */
 export const list: Command = {
   usage: '[OPTIONS]',
   short: 'List nodes in the swarm',
@@ -24,13 +23,14 @@ export const list: Command = {
     {
       name: 'links',
       kind: 'boolean',
-      help: 'How this node reaches the others: way, delay, repeated packets, MTU, bytes',
+      help: "Show this node's links to the others: route, latency, retransmissions, MTU and traffic",
     },
     QUIET_FLAG,
   ],
   async run(context, given) {
     if (given.flag('links')) {
-      if (given.list('filter').length > 0) throw new CommandError('--links takes no --filter')
+      if (given.list('filter').length > 0)
+        throw new CommandError('--links cannot be used with --filter')
       await printLinks(context, given)
       return 0
     }
@@ -67,7 +67,6 @@ export const list: Command = {
   },
 }
 
-/** `node inspect` */
 export const inspect: Command = {
   usage: '[OPTIONS] self|NODE [NODE...]',
   short: 'Display detailed information on one or more nodes',
@@ -107,7 +106,9 @@ function statusText({ Status: { State, ForeignVersion: foreign } }: NodeJson): s
   return `${capitalized(State)}${foreign === undefined ? '' : ' (other mesh version)'}`
 }
 
-/** Whether the node trusts the root key that the swarm has now, in docker's words. */
+/**
+ * Returns Docker's TLS status, which shows whether the node trusts the swarm's current root key.
+ */
 function trustText(node: NodeJson, info: InfoJson | undefined): string {
   const trusted = node.Description.TLSInfo?.TrustRoot
   if (trusted === undefined || info?.Swarm.Cluster === undefined) return 'Unknown'

@@ -9,7 +9,6 @@ import { parseUint } from '../../../formats/quantity.ts'
 import { SwarmApi } from '../../client/swarm-api.ts'
 import { forEach } from '../each.ts'
 
-/** `service rm` */
 export const remove: Command = {
   usage: 'SERVICE [SERVICE...]',
   short: 'Remove one or more services',
@@ -22,7 +21,6 @@ export const remove: Command = {
     }),
 }
 
-/** `service accept-volumes` */
 export const acceptVolumes: Command = {
   usage: 'SERVICE [SERVICE...]',
   short: 'Dismiss the notice that tasks started on different volumes',
@@ -36,7 +34,6 @@ export const acceptVolumes: Command = {
     }),
 }
 
-/** `service scale` */
 export const scale: Command = {
   usage: 'SERVICE=REPLICAS [SERVICE=REPLICAS...]',
   short: 'Scale one or multiple replicated services',
@@ -51,18 +48,18 @@ export const scale: Command = {
     TIMEOUT_FLAG,
   ],
   async run(context, given) {
-    const wanted = given.positionals.map(scaleSpecifier)
+    const targets = given.positionals.map(parseScaleSpecifier)
     const ids: string[] = []
     let exitCode = 0
-    for (const { name, replicas } of wanted) {
+    for (const { name, replicas } of targets) {
       try {
         ids.push(await scaleOne(context, name, replicas))
         context.console.write(`${name} scaled to ${replicas}\n`)
       } catch (error) {
         if (!(error instanceof ApiError) && !(error instanceof CommandError)) throw error
-        const who = error instanceof ApiError ? 'Error response from daemon: ' : ''
-        const meant = await meantObject(context.client, error.message)
-        context.console.writeError(`${name}: ${who}${error.message}${meant}\n`)
+        const prefix = error instanceof ApiError ? 'Error response from daemon: ' : ''
+        const suggestion = await meantObject(context.client, error.message)
+        context.console.writeError(`${name}: ${prefix}${error.message}${suggestion}\n`)
         exitCode = 1
       }
     }
@@ -88,8 +85,11 @@ async function scaleOne(context: CommandContext, name: string, replicas: number)
   return service.ID
 }
 
-/** @throws CommandError in docker's words */
-function scaleSpecifier(text: string): { readonly name: string; readonly replicas: number } {
+/**
+ * Parses `SERVICE=REPLICAS`.
+ * @throws CommandError with Docker's message
+ */
+function parseScaleSpecifier(text: string): { readonly name: string; readonly replicas: number } {
   const separator = text.indexOf('=')
   if (separator < 1) {
     throw new CommandError(`invalid scale specifier '${text}'.\nSee 'skein service scale --help'.`)

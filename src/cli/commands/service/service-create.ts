@@ -8,7 +8,6 @@ import { SERVICE_FLAGS } from '../../flags/service-flags.ts'
 import { serviceSpecOf } from '../../flags/service-spec.ts'
 import { SwarmApi } from '../../client/swarm-api.ts'
 
-/** `service create` */
 export const create: Command = {
   usage: '[OPTIONS] IMAGE [COMMAND] [ARG...]',
   short: 'Create a new service',

@@ -11,7 +11,6 @@ import { printRows } from '../../output/table.ts'
 import type { Row } from '../../output/table.ts'
 import { INSPECT_FLAGS, inspectAll } from '../inspect.ts'
 
-/** `service ls` */
 export const list: Command = {
   usage: '[OPTIONS]',
   short: 'List services',
@@ -24,7 +23,7 @@ export const list: Command = {
   },
 }
 
-/** Prints services that the filters let through; resolves to how many there are. */
+/** Prints the services that match the filters and resolves to their number. */
 export async function printServices(
   context: CommandContext,
   given: Arguments,
@@ -50,7 +49,6 @@ export async function printServices(
   return rows.length
 }
 
-/** `service inspect` */
 export const inspect: Command = {
   usage: '[OPTIONS] SERVICE [SERVICE...]',
   short: 'Display detailed information on one or more services',
@@ -84,7 +82,7 @@ function modeText(service: ServiceJson): string {
   return mode.GlobalJob === undefined ? 'replicated' : 'global job'
 }
 
-/** How far a job is; nothing for other services. */
+/** Returns a job's completion count, or an empty string for other services. */
 function completedText({ Spec: { Mode: mode }, ServiceStatus: status }: ServiceJson): string {
   const { DesiredTasks: desired = 0, CompletedTasks: completed = 0 } = status ?? {}
   if (mode?.GlobalJob !== undefined) return ` (${completed}/${desired + completed} completed)`
@@ -96,6 +94,6 @@ function completedText({ Spec: { Mode: mode }, ServiceStatus: status }: ServiceJ
 function replicasText(service: ServiceJson): string {
   const status = service.ServiceStatus
   const text = `${status?.RunningTasks ?? 0}/${status?.DesiredTasks ?? 0}${completedText(service)}`
-  const most = service.Spec.TaskTemplate.Placement?.MaxReplicas ?? 0
-  return most > 0 ? `${text} (max ${most} per node)` : text
+  const maxPerNode = service.Spec.TaskTemplate.Placement?.MaxReplicas ?? 0
+  return maxPerNode > 0 ? `${text} (max ${maxPerNode} per node)` : text
 }

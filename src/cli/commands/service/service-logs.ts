@@ -1,7 +1,7 @@
 /**
- * `skein service logs` and `skein logs`: lines as the daemon gives them, each after the name of its
- * task and node. Of a line the daemon says its origin (`details`); names are asked for when an id
- * is met first.
+ * `skein service logs` and `skein logs` print the daemon's log lines, each prefixed with its task
+ * and node. The daemon identifies the origin of a line by ID (`details`), and the CLI looks up the
+ * names the first time it sees an ID.
  */
 import { printableLine } from '../../../base/printable.ts'
 import type { Arguments } from '../../parser/arguments.ts'
@@ -15,7 +15,6 @@ import { SwarmApi, filterQuery, ifManager } from '../../client/swarm-api.ts'
 import { latest } from '../../task-slots.ts'
 import type { ServiceJson, TaskJson } from '../../client/swarm-api.ts'
 
-/** `service logs` */
 export const logs: Command = {
   usage: '[OPTIONS] SERVICE|TASK',
   short: 'Fetch the logs of a service or task',
@@ -43,11 +42,10 @@ export const logs: Command = {
   run: (context, given) => printLogs(context, given, findTarget),
 }
 
-/** `logs` */
 export const anyLogs: Command = {
   ...logs,
   usage: '[OPTIONS] SERVICE|TASK|CONTAINER',
-  short: 'Fetch the logs of a service, a task (web.1) or a container',
+  short: 'Fetch the logs of a service, task (such as web.1) or container',
   run: (context, given) => printLogs(context, given, findAnything),
 }
 
@@ -68,37 +66,41 @@ async function printLogs(
   if (target.terminal) return copy(context, chunks)
   const names = new TaskNames(api, given, target.slotWidth)
   for await (const { stream, text } of readRecords(chunks)) {
-    const line = details === undefined ? text : await named(text, names, given.flag('timestamps'))
+    const line =
+      details === undefined ? text : await withTaskName(text, names, given.flag('timestamps'))
     if (stream === 'stderr') context.console.writeError(line, 'verbatim')
     else context.console.write(line, 'verbatim')
   }
   return 0
 }
 
-/** What to read: the path of its logs, and how wide its slot numbers are. */
+/** The source of the logs: its API path, and the width of its slot numbers. */
 interface Target {
   readonly path: string
   readonly terminal: boolean
   readonly slotWidth: number
-  /** Its lines stand alone: there is one container. */
+  /** True for a single container, whose lines need no prefix. */
   readonly isContainer?: boolean
 }
 
-/** A service, a task, `web.1` for the latest in that slot, or a container. @throws CommandError */
+/**
+ * Finds a service, a task, the latest task in a slot (`web.1`) or a container.
+ * @throws CommandError
+ */
 async function findAnything(api: SwarmApi, reference: string): Promise<Target> {
   const [, service = '', slot = ''] = /^(.+)\.(\w+)$/.exec(reference) ?? []
   const target = await ifManager(
     findTarget(api, reference).catch(async (error: unknown) => {
-      const tasks = slot === '' ? [] : await maybe(api.tasks(filterQuery({ service: [service] })))
-      const own = (tasks ?? []).filter((task) => String(task.Slot ?? task.NodeID) === slot)
-      const last = latest(own)
+      const tasks = slot === '' ? [] : await ifFound(api.tasks(filterQuery({ service: [service] })))
+      const slotTasks = (tasks ?? []).filter((task) => String(task.Slot ?? task.NodeID) === slot)
+      const last = latest(slotTasks)
       if (last !== undefined) return findTarget(api, last.ID)
       if (error instanceof CommandError) return undefined
       throw error
     }),
   )
   if (target !== undefined) return target
-  const container = await maybe(api.container(reference))
+  const container = await ifFound(api.container(reference))
   if (container === undefined) {
     throw new CommandError(`no such service, task or container: ${reference}`)
   }
@@ -106,11 +108,14 @@ async function findAnything(api: SwarmApi, reference: string): Promise<Target> {
   return { path, terminal: container.Config.Tty, slotWidth: 0, isContainer: true }
 }
 
-/** A service of that name or id, else a task. @throws CommandError in docker's words */
+/**
+ * Finds a service by name or ID, or failing that a task.
+ * @throws CommandError with Docker's message
+ */
 async function findTarget(api: SwarmApi, reference: string): Promise<Target> {
-  const service = await maybe(api.service(reference))
+  const service = await ifFound(api.service(reference))
   if (service !== undefined) return serviceTarget(service)
-  const task = await maybe(api.task(reference))
+  const task = await ifFound(api.task(reference))
   if (task === undefined) throw new CommandError(`no such task or service: ${reference}`)
   return {
     path: `/tasks/${task.ID}/logs`,
@@ -127,9 +132,9 @@ function serviceTarget({ ID, Spec: spec }: ServiceJson): Target {
   }
 }
 
-async function maybe<T>(answer: Promise<T>): Promise<T | undefined> {
+async function ifFound<T>(response: Promise<T>): Promise<T | undefined> {
   try {
-    return await answer
+    return await response
   } catch (error) {
     if (error instanceof ApiError && error.status === 404) return undefined
     throw error
@@ -160,14 +165,14 @@ async function copy(context: CommandContext, chunks: AsyncIterable<Uint8Array>):
   return 0
 }
 
-/** `[time ]details line` becomes `[time ]task@node    | line`. */
-async function named(text: string, names: TaskNames, hasTime: boolean): Promise<string> {
+/** Rewrites `[time ]details line` as `[time ]task@node    | line`. */
+async function withTaskName(text: string, names: TaskNames, hasTime: boolean): Promise<string> {
   const pattern = hasTime ? /^(\S+ )(\S+) (.*)$/s : /^()(\S+) (.*)$/s
   const [, time = '', details = '', line = text] = pattern.exec(text) ?? []
-  return `${time}${await names.of(details)}    | ${line}`
+  return `${time}${await names.get(details)}    | ${line}`
 }
 
-/** Names of tasks as they stand before their lines, each asked for once. */
+/** Builds and caches the task names that prefix log lines. */
 class TaskNames {
   readonly #api: SwarmApi
   readonly #given: Arguments
@@ -180,28 +185,28 @@ class TaskNames {
     this.#slotWidth = slotWidth
   }
 
-  async of(details: string): Promise<string> {
+  async get(details: string): Promise<string> {
     const known = this.#byDetails.get(details)
     if (known !== undefined) return known
-    const name = printableLine(await this.#make(new Map(details.split(',').map(nameAndValue))))
+    const name = printableLine(await this.#build(new Map(details.split(',').map(nameAndValue))))
     this.#byDetails.set(details, name)
     return name
   }
 
-  async #make(origin: ReadonlyMap<string, string>): Promise<string> {
+  async #build(origin: ReadonlyMap<string, string>): Promise<string> {
     const taskId = origin.get('com.docker.swarm.task.id') ?? ''
     const nodeId = origin.get('com.docker.swarm.node.id') ?? ''
     const serviceId = origin.get('com.docker.swarm.service.id') ?? ''
     const resolve = !this.#given.flag('no-resolve')
-    // What is gone meanwhile keeps its id.
+    // An object that has since been removed is shown by its ID.
     const [task, node, service] = await Promise.all([
-      maybe<TaskJson>(this.#api.task(taskId)),
-      resolve ? maybe(this.#api.node(nodeId)) : undefined,
-      resolve ? maybe(this.#api.service(serviceId)) : undefined,
+      ifFound<TaskJson>(this.#api.task(taskId)),
+      resolve ? ifFound(this.#api.node(nodeId)) : undefined,
+      resolve ? ifFound(this.#api.service(serviceId)) : undefined,
     ])
     const slot = String(task?.Slot ?? 0)
-    const shown = this.#given.flag('no-trunc') ? taskId : shortId(taskId)
-    const suffix = this.#given.flag('no-task-ids') ? '' : `.${shown}`
+    const idText = this.#given.flag('no-trunc') ? taskId : shortId(taskId)
+    const suffix = this.#given.flag('no-task-ids') ? '' : `.${idText}`
     const padding = ' '.repeat(Math.max(0, this.#slotWidth - slot.length))
     const host = node?.Description.Hostname ?? nodeId
     return `${service?.Spec.Name ?? serviceId}.${slot}${suffix}@${host}${padding}`

@@ -1,6 +1,7 @@
 /**
- * `skein service update` and `service rollback`: read the spec, change what the flags name, write
- * it back under the version that was read. Source: docker `service update`, in its behaviour.
+ * `skein service update` and `service rollback`. An update reads the spec, applies the flags and
+ * writes the spec back with the version that it read. The behaviour follows `docker service
+ * update`.
  */
 import { indentedMessage } from '../../../base/printable.ts'
 import type { Arguments } from '../../parser/arguments.ts'
@@ -15,13 +16,12 @@ import { SERVICE_UPDATE_FLAGS } from '../../flags/service-flags.ts'
 import { SwarmApi } from '../../client/swarm-api.ts'
 import type { ServiceJson } from '../../client/swarm-api.ts'
 
-/** Flags that say how the command waits. */
-const WAITING: ReadonlySet<string> = new Set(['detach', 'quiet', 'timeout'])
+/** Flags that control how the command waits. */
+const WAIT_FLAGS: ReadonlySet<string> = new Set(['detach', 'quiet', 'timeout'])
 
-/** Flags that say how the command behaves, not what the service becomes. */
-const OWN_FLAGS: ReadonlySet<string> = new Set(['rollback', ...WAITING])
+/** Flags that control the command itself and do not change the service. */
+const COMMAND_FLAGS: ReadonlySet<string> = new Set(['rollback', ...WAIT_FLAGS])
 
-/** `service update` */
 export const update: Command = {
   usage: '[OPTIONS] SERVICE',
   short: 'Update a service',
@@ -31,21 +31,20 @@ export const update: Command = {
   async run(context, given) {
     const api = new SwarmApi(context.client)
     const isRollback = given.flag('rollback')
-    if (isRollback) refuseOthers(given)
+    if (isRollback) rejectSpecFlags(given)
     const service = await api.service(given.positionals[0] ?? '')
     if (isRollback) await api.rollBackService(service)
-    else await change(context, { api, given, service })
+    else await applyUpdate(context, { api, given, service })
     return finish(context, given, service)
   },
 }
 
-/** `service rollback` */
 export const rollback: Command = {
   usage: '[OPTIONS] SERVICE',
   short: "Revert changes to a service's configuration",
   minimum: 1,
   maximum: 1,
-  flags: SERVICE_UPDATE_FLAGS.filter(({ name }) => WAITING.has(name)),
+  flags: SERVICE_UPDATE_FLAGS.filter(({ name }) => WAIT_FLAGS.has(name)),
   async run(context, given) {
     const api = new SwarmApi(context.client)
     const service = await api.service(given.positionals[0] ?? '')
@@ -54,19 +53,22 @@ export const rollback: Command = {
   },
 }
 
-/** @throws CommandError: a rollback takes the spec before, as it was */
-function refuseOthers(given: Arguments): void {
-  const other = SERVICE_UPDATE_FLAGS.find(({ name }) => !OWN_FLAGS.has(name) && given.has(name))
+/**
+ * @throws CommandError if a flag would change the spec, because a rollback restores the previous
+ * spec unchanged
+ */
+function rejectSpecFlags(given: Arguments): void {
+  const other = SERVICE_UPDATE_FLAGS.find(({ name }) => !COMMAND_FLAGS.has(name) && given.has(name))
   if (other === undefined) return
   throw new CommandError(`other flags may not be combined with --rollback: --${other.name}`)
 }
 
-async function change(
+async function applyUpdate(
   { environment, console }: CommandContext,
-  about: { readonly api: SwarmApi; readonly given: Arguments; readonly service: ServiceJson },
+  options: { readonly api: SwarmApi; readonly given: Arguments; readonly service: ServiceJson },
 ): Promise<void> {
-  const { api, given, service } = about
-  const networkNames = await namesOfNetworks(api, given)
+  const { api, given, service } = options
+  const networkNames = await resolveNetworks(api, given)
   const files = await findFiles(api, given, '-add')
   const spec = changedSpec(given, service.Spec, { environment, networkNames, files })
   const headers = serviceAuthHeader(given, spec.TaskTemplate.ContainerSpec, environment)
@@ -74,8 +76,11 @@ async function change(
   for (const warning of Warnings ?? []) console.writeError(`${indentedMessage(warning)}\n`)
 }
 
-/** Name and id of each network that the flags name. @throws ApiError: there is none */
-async function namesOfNetworks(
+/**
+ * Looks up the name and ID of each network that the flags mention.
+ * @throws ApiError if a network does not exist
+ */
+async function resolveNetworks(
   api: SwarmApi,
   given: Arguments,
 ): Promise<ReadonlyMap<string, readonly string[]>> {
