@@ -135,7 +135,7 @@ test('swarm upgrade --force lists the nodes that it leaves behind', async (t) =>
   t.teardown(() => fixture.close())
   t.regex((await skein(fixture, 'swarm', 'upgrade')).err, /This node is not a swarm manager/)
   await skein(fixture, 'swarm', 'init', '--advertise-addr', '127.0.0.1')
-  const done = 'The swarm uses what Skein 7.8.9 can do.\n'
+  const done = 'The swarm now uses the features of Skein 7.8.9.\n'
   t.is((await skein(fixture, 'swarm', 'upgrade')).out, done)
   fixture.swarm.lacking = ['n2 (runs Skein 0.1.0)', 'n3 (is away)']
   const refused = await skein(fixture, 'swarm', 'upgrade')
@@ -143,7 +143,7 @@ test('swarm upgrade --force lists the nodes that it leaves behind', async (t) =>
   t.regex(refused.err, /lacks n2/)
   t.is(
     (await skein(fixture, 'swarm', 'upgrade', '--force')).out,
-    `${done}These nodes take no part until they are upgraded: n2 (runs Skein 0.1.0), n3 (is away)\n`,
+    `${done}These nodes are excluded until they are upgraded: n2 (runs Skein 0.1.0), n3 (is away)\n`,
   )
 })
 

@@ -310,7 +310,7 @@ test('ps, status and logs show the state of the swarm and explain its problems',
   const { out: healthy } = await type('status')
   t.is(
     healthy,
-    'Swarm:    1 node, 1 manager\nLeader:   goose\nNodes:    1/1 ready\nServices: 0/0 as wanted\n',
+    'Swarm:    1 node, 1 manager\nLeader:   goose\nNodes:    1/1 ready\nServices: 0/0 converged\n',
   )
   await type('service create -d --name web -p 8080:80 web:1')
   await type('service create -d --name api --constraint node.role==worker web:1')
@@ -323,7 +323,7 @@ test('ps, status and logs show the state of the swarm and explain its problems',
   const { out: status } = await type('status')
   t.regex(
     status,
-    /1\/2 as wanted\n\napi 0\/1: no suitable node .*\n {2}→ change a node, or: .*-rm 'node\.role==worker' api/,
+    /1\/2 converged\n\napi 0\/1: no suitable node .*\n {2}→ make a node match, or: .*-rm 'node\.role==worker' api/,
   )
   t.is((await type(['status', '--format', '{{(index .Problems 0).Subject}}'])).out, 'api\n')
   await fixture.swarm.addNode({
@@ -334,7 +334,7 @@ test('ps, status and logs show the state of the swarm and explain its problems',
   })
   t.regex(
     (await type('status')).out,
-    /gosling down.*\n {2}→ switch it on; .*node rm --force gosling/,
+    /gosling down.*\n {2}→ start the node; .*node rm --force gosling/,
   )
   t.regex(
     (await type('logs wbe')).err,

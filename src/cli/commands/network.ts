@@ -10,7 +10,7 @@ import {
   QUIET_FLAG,
 } from '../parser/command.ts'
 import type { Command } from '../parser/command.ts'
-import { filtersOf } from '../flags/filters.ts'
+import { parseFilters } from '../flags/filters.ts'
 import { byName, labelsText } from '../output/human.ts'
 import { SwarmApi, filterQuery } from '../client/swarm-api.ts'
 import { printRows } from '../output/table.ts'
@@ -73,7 +73,7 @@ export const list: Command = {
   // IDs are never truncated, so `--no-trunc` has no effect.
   flags: [FILTER_FLAG, FORMAT_FLAG, NO_TRUNC_FLAG, QUIET_FLAG],
   async run(context, given) {
-    const found = await new SwarmApi(context.client).networks(filterQuery(filtersOf(given)))
+    const found = await new SwarmApi(context.client).networks(filterQuery(parseFilters(given)))
     const networks = found.toSorted((a, b) => byName(a.Name, b.Name))
     const rows = networks.map(({ Id: ID, Name, Driver, Scope, Internal, IPAM }) => {
       const Subnet = IPAM.Config?.map((range) => range.Subnet).join(', ') ?? ''
@@ -126,7 +126,7 @@ export const prune: Command = {
   maximum: 0,
   flags: PRUNE_FLAGS,
   async run(context, given) {
-    const query = filterQuery(filtersOf(given))
+    const query = filterQuery(parseFilters(given))
     const removed = await new SwarmApi(context.client).pruneNetworks(query)
     for (const name of removed) context.console.write(`${name}\n`)
     return 0

@@ -1,7 +1,7 @@
 /** The `create`, `ls`, `inspect` and `rm` commands of `skein secret` and `skein config`. */
 import { CommandError, FILTER_FLAG, FORMAT_FLAG, QUIET_FLAG } from '../parser/command.ts'
 import type { Command } from '../parser/command.ts'
-import { filtersOf } from '../flags/filters.ts'
+import { parseFilters } from '../flags/filters.ts'
 import { agoText, byName, labelsText } from '../output/human.ts'
 import { field, labelLines } from '../output/node-text.ts'
 import { pairs } from '../flags/service-parts.ts'
@@ -74,7 +74,7 @@ function listCommand(kind: Kind): Command {
     maximum: 0,
     flags: [FILTER_FLAG, FORMAT_FLAG, QUIET_FLAG],
     async run(context, given) {
-      const query = filterQuery(filtersOf(given))
+      const query = filterQuery(parseFilters(given))
       const files = await new SwarmApi(context.client).files(`${kind}s`, query)
       const nowMs = context.now()
       const rows = files

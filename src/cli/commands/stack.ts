@@ -13,7 +13,7 @@ import {
   QUIET_FLAG,
 } from '../parser/command.ts'
 import type { Command, CommandContext, Flag } from '../parser/command.ts'
-import { filtersOf } from '../flags/filters.ts'
+import { parseFilters } from '../flags/filters.ts'
 import { byName } from '../output/human.ts'
 import { TIMEOUT_FLAG, progressTimeoutMs } from '../progress-timeout.ts'
 import { Deployment } from '../stack/deployment.ts'
@@ -158,7 +158,7 @@ export const tasks: Command = {
   flags: TASK_FLAGS,
   async run(context, given) {
     const [stack = ''] = given.positionals
-    const filters = stackFilters(stack, filtersOf(given))
+    const filters = stackFilters(stack, parseFilters(given))
     const services = await new SwarmApi(context.client).services()
     const count = await printTasks(context, given, { filters, services, fullIds: false })
     if (count === 0) throw new CommandError(`nothing found in stack: ${stack}`)
@@ -174,7 +174,7 @@ export const services: Command = {
   flags: [FILTER_FLAG, FORMAT_FLAG, NO_TRUNC_FLAG, QUIET_FLAG],
   async run(context, given) {
     const [stack = ''] = given.positionals
-    const count = await printServices(context, given, stackFilters(stack, filtersOf(given)))
+    const count = await printServices(context, given, stackFilters(stack, parseFilters(given)))
     if (count === 0) context.console.writeError(`Nothing found in stack: ${stack}\n`)
     return 0
   },

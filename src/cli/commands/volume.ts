@@ -1,7 +1,7 @@
 /** `skein volume create`, `inspect`, `ls`, `prune` and `rm`, which manage node-local volumes. */
 import { FILTER_FLAG, FORMAT_FLAG, QUIET_FLAG } from '../parser/command.ts'
 import type { Command } from '../parser/command.ts'
-import { filtersOf } from '../flags/filters.ts'
+import { parseFilters } from '../flags/filters.ts'
 import { byName, labelsText, sizeText } from '../output/human.ts'
 import { pairs } from '../flags/service-parts.ts'
 import { SwarmApi, filterQuery } from '../client/swarm-api.ts'
@@ -56,7 +56,7 @@ export const list: Command = {
   maximum: 0,
   flags: [FILTER_FLAG, FORMAT_FLAG, { ...QUIET_FLAG, help: 'Only display volume names' }],
   async run(context, given) {
-    const volumes = await new SwarmApi(context.client).volumes(filterQuery(filtersOf(given)))
+    const volumes = await new SwarmApi(context.client).volumes(filterQuery(parseFilters(given)))
     const rows = volumes
       .toSorted((a, b) => byName(a.Name, b.Name))
       .map(({ Name, Driver, Scope, Mountpoint, Labels }) => {
@@ -91,7 +91,7 @@ export const prune: Command = {
     ...PRUNE_FLAGS,
   ],
   async run({ client, console }, given) {
-    const filters = { ...filtersOf(given), ...(given.flag('all') ? { all: ['true'] } : {}) }
+    const filters = { ...parseFilters(given), ...(given.flag('all') ? { all: ['true'] } : {}) }
     const { removed, freedBytes } = await new SwarmApi(client).pruneVolumes(filterQuery(filters))
     if (removed.length > 0) console.write(`Deleted Volumes:\n${removed.join('\n')}\n\n`)
     console.write(`Total reclaimed space: ${sizeText(freedBytes)}\n`)

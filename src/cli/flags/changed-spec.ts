@@ -1,7 +1,7 @@
 /**
- * Applies the flags of `service update` to a service's spec; whatever the flags do not name stays
- * as it was. Removals come before additions, so that one command can replace. Source: docker
- * `service update`, in its behaviour.
+ * Applies the flags of `service update` to a service spec, leaving everything else unchanged.
+ * Removals are applied before additions, so that a single command can replace a value. The
+ * behaviour follows `docker service update`.
  */
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import type {
@@ -37,12 +37,12 @@ import {
 import type { Environment } from './service-parts.ts'
 import { updateConfigOf } from './update-config.ts'
 
-/** What the change needs to know besides the flags. */
-interface ChangeScene {
+/** Inputs to the update other than the flags. */
+interface UpdateInputs {
   readonly environment: Environment
-  /** Every name that a network of `--network-rm` or `--network-add` goes by, by what was given. */
+  /** Maps each network given to `--network-rm` or `--network-add` to its name and ID. */
   readonly networkNames: ReadonlyMap<string, readonly string[]>
-  /** Of `--secret-add` and `--config-add`. */
+  /** The objects named by `--secret-add` and `--config-add`. */
   readonly files: FoundFiles
 }
 
@@ -50,7 +50,7 @@ interface ChangeScene {
 export function changedSpec(
   given: Arguments,
   spec: ServiceSpec,
-  { environment, networkNames, files }: ChangeScene,
+  { environment, networkNames, files }: UpdateInputs,
 ): ServiceSpec {
   const { TaskTemplate: template } = spec
   return {
@@ -67,34 +67,34 @@ export function changedSpec(
       ...placementMember(given, template.Placement),
       ...networksMember(given, template, networkNames),
       ...logDriver(given, template.LogDriver),
-      ForceUpdate: forced(template.ForceUpdate ?? 0, given.flag('force')),
+      ForceUpdate: nextForceUpdate(template.ForceUpdate ?? 0, given.flag('force')),
     },
     ...modeMember(given, spec),
     ...endpointMember(given, spec),
     ...withoutUndefined({
-      UpdateConfig: changedPace(given, 'update', spec.UpdateConfig),
-      RollbackConfig: changedPace(given, 'rollback', spec.RollbackConfig),
+      UpdateConfig: changedUpdateConfig(given, 'update', spec.UpdateConfig),
+      RollbackConfig: changedUpdateConfig(given, 'rollback', spec.RollbackConfig),
     }),
   }
 }
 
-/** The next count when an update is forced; a text has more digits than a number. */
-function forced(count: number | string, isForced: boolean): number | string {
+/** Increments the counter if the update is forced. Counters too large for a number are strings. */
+function nextForceUpdate(count: number | string, isForced: boolean): number | string {
   if (!isForced) return count
   return typeof count === 'number' ? count + 1 : String(BigInt(count) + 1n)
 }
 
-/** Undefined when no flag says anything of it. */
-function changedPace(
+/** Returns undefined if no flag affects this configuration. */
+function changedUpdateConfig(
   given: Arguments,
   kind: 'update' | 'rollback',
   before: UpdateConfig | undefined,
 ): UpdateConfig | undefined {
-  const asked = updateConfigOf(given, kind)
-  if (asked === undefined || before === undefined) return asked
-  const { Parallelism: parallelism, ...change } = asked
-  const isChosen = given.has(`${kind}-parallelism`) && parallelism !== undefined
-  return { ...before, ...change, ...(isChosen ? { Parallelism: parallelism } : {}) }
+  const requested = updateConfigOf(given, kind)
+  if (requested === undefined || before === undefined) return requested
+  const { Parallelism: parallelism, ...change } = requested
+  const isExplicit = given.has(`${kind}-parallelism`) && parallelism !== undefined
+  return { ...before, ...change, ...(isExplicit ? { Parallelism: parallelism } : {}) }
 }
 
 function changedContainer(
@@ -123,9 +123,9 @@ function labelsMember(
   before: Labels | undefined,
 ): { readonly Labels?: Labels } {
   const added = pairs(given.list(`${flag}-add`))
-  const gone = new Set(given.list(`${flag}-rm`))
-  if (gone.size === 0 && Object.keys(added).length === 0) return {}
-  const kept = Object.entries(before ?? {}).filter(([key]) => !gone.has(key))
+  const removals = new Set(given.list(`${flag}-rm`))
+  if (removals.size === 0 && Object.keys(added).length === 0) return {}
+  const kept = Object.entries(before ?? {}).filter(([key]) => !removals.has(key))
   return { Labels: { ...Object.fromEntries(kept), ...added } }
 }
 
@@ -135,24 +135,27 @@ function envMember(
   environment: Environment,
 ): Pick<ContainerSpec, 'Env'> {
   const added = given.list('env-add').flatMap((text) => environmentEntry(text, environment))
-  const gone = new Set([...given.list('env-rm'), ...added.map(nameOf)])
-  if (gone.size === 0) return {}
-  return { Env: [...before.filter((entry) => !gone.has(nameOf(entry))), ...added] }
+  const removals = new Set([...given.list('env-rm'), ...added.map(nameOf)])
+  if (removals.size === 0) return {}
+  return { Env: [...before.filter((entry) => !removals.has(nameOf(entry))), ...added] }
 }
 
 function nameOf(entry: string): string {
   return entry.split('=')[0] ?? ''
 }
 
-/** Of two mounts on one target the one that is added counts. */
+/** An added mount replaces an existing one with the same target. */
 function mountsMember(
   given: Arguments,
   before: NonNullable<ContainerSpec['Mounts']>,
 ): Pick<ContainerSpec, 'Mounts'> {
   const added = given.list('mount-add').map(parseMount)
-  const gone = new Set([...given.list('mount-rm'), ...added.map(({ Target: target }) => target)])
-  if (gone.size === 0) return {}
-  return { Mounts: [...before.filter(({ Target: target }) => !gone.has(target)), ...added] }
+  const removals = new Set([
+    ...given.list('mount-rm'),
+    ...added.map(({ Target: target }) => target),
+  ])
+  if (removals.size === 0) return {}
+  return { Mounts: [...before.filter(({ Target: target }) => !removals.has(target)), ...added] }
 }
 
 /** A capability that is added is no longer dropped, and vice versa. */
@@ -172,10 +175,10 @@ function capabilitiesMember(
 
 function merged(
   before: readonly string[],
-  more: readonly string[],
-  less: readonly string[],
+  additions: readonly string[],
+  removals: readonly string[],
 ): readonly string[] {
-  return [...new Set([...before, ...more])].filter((name) => !less.includes(name))
+  return [...new Set([...before, ...additions])].filter((name) => !removals.includes(name))
 }
 
 function resourcesMember(given: Arguments, template: TaskSpec): Pick<TaskSpec, 'Resources'> {
@@ -195,15 +198,15 @@ function resourcesMember(given: Arguments, template: TaskSpec): Pick<TaskSpec, '
   }
 }
 
-/** Of two reservations of one kind the one that is added counts. */
+/** An added reservation replaces an existing one of the same kind. */
 function genericMember(
   given: Arguments,
   { GenericResources: before = [] }: ResourceSpec = {},
 ): Pick<ResourceSpec, 'GenericResources'> {
   const added = given.list('generic-resource-add').map(genericResource)
-  const gone = new Set([...given.list('generic-resource-rm'), ...added.map(kindOf)])
-  if (gone.size === 0) return {}
-  return { GenericResources: [...before.filter((one) => !gone.has(kindOf(one))), ...added] }
+  const removals = new Set([...given.list('generic-resource-rm'), ...added.map(kindOf)])
+  if (removals.size === 0) return {}
+  return { GenericResources: [...before.filter((item) => !removals.has(kindOf(item))), ...added] }
 }
 
 function kindOf({ DiscreteResourceSpec, NamedResourceSpec }: GenericResourceSpec): string {
@@ -219,46 +222,46 @@ function restartMember(given: Arguments, template: TaskSpec): Pick<TaskSpec, 'Re
 function placementMember(given: Arguments, before: Placement = {}): Pick<TaskSpec, 'Placement'> {
   const constraints = changedList(before.Constraints ?? [], {
     added: given.list('constraint-add'),
-    gone: given.list('constraint-rm'),
+    removals: given.list('constraint-rm'),
   })
   const preferences = changedList(before.Preferences ?? [], {
     added: given.list('placement-pref-add').map(preferenceOf),
-    gone: given.list('placement-pref-rm').map(preferenceOf),
+    removals: given.list('placement-pref-rm').map(preferenceOf),
   })
-  const most = given.number('replicas-max-per-node', 'uint')
-  if (constraints === undefined && preferences === undefined && most === undefined) return {}
-  const change = { Constraints: constraints, Preferences: preferences, MaxReplicas: most }
+  const maxPerNode = given.number('replicas-max-per-node', 'uint')
+  if (constraints === undefined && preferences === undefined && maxPerNode === undefined) return {}
+  const change = { Constraints: constraints, Preferences: preferences, MaxReplicas: maxPerNode }
   return { Placement: { ...before, ...withoutUndefined(change) } }
 }
 
-/** Undefined when nothing is to change. Values are compared by their content. */
+/** Returns undefined if there are no changes. Items are compared by value. */
 function changedList<T>(
   before: readonly T[],
-  change: { readonly added: readonly T[]; readonly gone: readonly T[] },
+  change: { readonly added: readonly T[]; readonly removals: readonly T[] },
 ): readonly T[] | undefined {
-  const { added, gone } = change
-  if (added.length + gone.length === 0) return undefined
-  const leaving = new Set([...gone, ...added].map((one) => JSON.stringify(one)))
-  return [...before.filter((one) => !leaving.has(JSON.stringify(one))), ...added]
+  const { added, removals } = change
+  if (added.length + removals.length === 0) return undefined
+  const excluded = new Set([...removals, ...added].map((item) => JSON.stringify(item)))
+  return [...before.filter((item) => !excluded.has(JSON.stringify(item))), ...added]
 }
 
-/** A spec names a network by its name or its id. */
+/** A spec may refer to a network by name or by ID. */
 function networksMember(
   given: Arguments,
   template: TaskSpec,
-  networkNames: ChangeScene['networkNames'],
+  networkNames: UpdateInputs['networkNames'],
 ): Pick<TaskSpec, 'Networks'> {
   const added = given.list('network-add').map(parseNetworkAttachment)
   const removed = given.list('network-rm')
   if (added.length + removed.length === 0) return {}
-  const leaving = new Set(
+  const excluded = new Set(
     [...removed, ...added.map(({ Target: target }) => target)].flatMap((name) => [
       name,
       ...(networkNames.get(name) ?? []),
     ]),
   )
   const before = template.Networks ?? []
-  return { Networks: [...before.filter(({ Target: target }) => !leaving.has(target)), ...added] }
+  return { Networks: [...before.filter(({ Target: target }) => !excluded.has(target)), ...added] }
 }
 
 function endpointMember(given: Arguments, spec: ServiceSpec): Pick<ServiceSpec, 'EndpointSpec'> {
@@ -269,8 +272,8 @@ function endpointMember(given: Arguments, spec: ServiceSpec): Pick<ServiceSpec, 
   const before = spec.EndpointSpec?.Ports ?? []
   const kept = before.filter(
     (port) =>
-      !removed.some((gone) => sameTarget(port, gone)) &&
-      !added.some((more) => samePublished(port, more)),
+      !removed.some((removals) => sameTarget(port, removals)) &&
+      !added.some((additions) => samePublished(port, additions)),
   )
   return {
     EndpointSpec: {
@@ -281,17 +284,17 @@ function endpointMember(given: Arguments, spec: ServiceSpec): Pick<ServiceSpec, 
   }
 }
 
-function sameTarget(one: PortConfig, other: PortConfig): boolean {
-  return one.TargetPort === other.TargetPort && protocolOf(one) === protocolOf(other)
+function sameTarget(item: PortConfig, other: PortConfig): boolean {
+  return item.TargetPort === other.TargetPort && protocolOf(item) === protocolOf(other)
 }
 
-/** One published port leads to one target: the one that was asked for last. */
-function samePublished(one: PortConfig, other: PortConfig): boolean {
+/** A published port maps to a single target, so the latest mapping replaces an earlier one. */
+function samePublished(item: PortConfig, other: PortConfig): boolean {
   return (
-    one.PublishedPort !== undefined &&
-    one.PublishedPort !== 0 &&
-    one.PublishedPort === other.PublishedPort &&
-    protocolOf(one) === protocolOf(other)
+    item.PublishedPort !== undefined &&
+    item.PublishedPort !== 0 &&
+    item.PublishedPort === other.PublishedPort &&
+    protocolOf(item) === protocolOf(other)
   )
 }
 
@@ -299,7 +302,7 @@ function protocolOf({ Protocol: protocol = 'tcp' }: PortConfig): string {
   return protocol
 }
 
-/** @throws CommandError for a service without replicas */
+/** @throws CommandError if the service is not replicated */
 function modeMember(given: Arguments, spec: ServiceSpec): Pick<ServiceSpec, 'Mode'> {
   const replicas = given.number('replicas', 'uint')
   if (replicas === undefined) return {}

@@ -1,6 +1,7 @@
 /**
- * Flags of a container's names, groups, limits and logs, for `service create` (`--host`) and
- * `service update` (`--host-add`, `--host-rm`). Source: docker `service create`, in its behaviour.
+ * Container flags for DNS, hosts, groups, limits and logging, in the forms for `service create`
+ * (`--host`) and `service update` (`--host-add`, `--host-rm`). The behaviour follows `docker
+ * service create`.
  */
 import { readEnvFile } from '../../compose/variable-files.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
@@ -9,18 +10,21 @@ import type { Arguments } from '../parser/arguments.ts'
 import { CommandError, EXIT_WRONG_FLAG } from '../parser/command.ts'
 import type { Flag } from '../parser/command.ts'
 
-/** Lists that an update adds to and takes from, with how one of them is named to take it away. */
+/**
+ * The lists that an update can add to and remove from. `removeBy` describes the value that the
+ * `-rm` flag takes.
+ */
 export const CONTAINER_LISTS = [
-  { name: 'dns', help: 'custom DNS servers', gone: 'address' },
-  { name: 'dns-option', help: 'DNS options', gone: 'option' },
-  { name: 'dns-search', help: 'DNS search domains', gone: 'domain' },
-  { name: 'group', help: 'supplementary user groups of the container', gone: 'group' },
-  { name: 'host', help: 'host-to-IP mappings (host:ip)', gone: 'host' },
-  { name: 'sysctl', help: 'sysctl options (name=value)', gone: 'name' },
-  { name: 'ulimit', help: 'ulimit options (name=soft[:hard])', gone: 'name' },
+  { name: 'dns', help: 'custom DNS servers', removeBy: 'address' },
+  { name: 'dns-option', help: 'DNS options', removeBy: 'option' },
+  { name: 'dns-search', help: 'DNS search domains', removeBy: 'domain' },
+  { name: 'group', help: 'supplementary user groups for the container', removeBy: 'group' },
+  { name: 'host', help: 'host-to-IP mappings (host:ip)', removeBy: 'host' },
+  { name: 'sysctl', help: 'sysctl options (name=value)', removeBy: 'name' },
+  { name: 'ulimit', help: 'ulimit options (name=soft[:hard])', removeBy: 'name' },
 ] as const
 
-/** Flags that `service create` and `service update` have alike. */
+/** Flags common to `service create` and `service update`. */
 export const CONTAINER_FLAGS: readonly Flag[] = [
   { name: 'log-driver', kind: 'string', help: 'Logging driver for service' },
   { name: 'log-opt', kind: 'list', help: 'Logging driver options' },
@@ -33,14 +37,17 @@ export const CONTAINER_FLAGS: readonly Flag[] = [
   {
     name: 'no-resolve-image',
     kind: 'boolean',
-    help: 'Accepted for docker: what an image is called is asked among the nodes, not a registry',
+    help: "Ignored, for Docker compatibility (images are resolved by the swarm's nodes)",
   },
 ]
 
-/** The members that the flags name, as they change those of `before`. @throws CommandError */
+/**
+ * Returns the fields of `before` that the flags change, with the changes applied.
+ * @throws CommandError
+ */
 export function containerExtras(given: Arguments, before: ContainerSpec): Partial<ContainerSpec> {
-  const list = (name: string, old: readonly string[] | undefined, key = same): Texts => {
-    return changedTexts(given, { name, key, before: old ?? [] })
+  const list = (name: string, old: readonly string[] | undefined, key = identity): OptionalList => {
+    return changedList(given, { name, key, before: old ?? [] })
   }
   const { DNSConfig: dns, Sysctls: sysctls } = before
   const names = {
@@ -48,20 +55,22 @@ export function containerExtras(given: Arguments, before: ContainerSpec): Partia
     Search: list('dns-search', dns?.Search),
     Options: list('dns-option', dns?.Options),
   }
-  const isNamed = Object.values(names).some((one) => one !== undefined)
+  const hasDnsChange = Object.values(names).some((item) => item !== undefined)
   const lines = Object.entries(sysctls ?? {}).map(([name, value]) => `${name}=${value}`)
   const sysctl = list('sysctl', lines, nameOf)
   return withoutUndefined({
     Groups: list('group', before.Groups),
     Hosts: changedHosts(given, before.Hosts)?.map(hostLine),
-    DNSConfig: isNamed ? { ...dns, ...withoutUndefined(names) } : undefined,
-    Sysctls: sysctl === undefined ? undefined : Object.fromEntries(sysctl.map(pairOf)),
-    Ulimits: list('ulimit', before.Ulimits?.map(ulimitText), nameOf)?.map(ulimitOf),
+    DNSConfig: hasDnsChange ? { ...dns, ...withoutUndefined(names) } : undefined,
+    Sysctls: sysctl === undefined ? undefined : Object.fromEntries(sysctl.map(splitPair)),
+    Ulimits: list('ulimit', before.Ulimits?.map(ulimitText), nameOf)?.map(parseUlimit),
     OomScoreAdj: oomScore(given.text('oom-score-adj')),
   })
 }
 
-/** `--log-driver` and `--log-opt`; options of another driver go with it. */
+/**
+ * Applies `--log-driver` and `--log-opt`. Changing the driver discards the old driver's options.
+ */
 export function logDriver(
   given: Arguments,
   before: TaskSpec['LogDriver'],
@@ -69,54 +78,57 @@ export function logDriver(
   const driver = given.text('log-driver')
   if (driver === undefined && !given.has('log-opt')) return {}
   const kept = driver === undefined || driver === before?.Name ? before?.Options : {}
-  const Options = { ...kept, ...Object.fromEntries(given.list('log-opt').map(pairOf)) }
+  const Options = { ...kept, ...Object.fromEntries(given.list('log-opt').map(splitPair)) }
   return { LogDriver: { ...withoutUndefined({ Name: driver ?? before?.Name }), Options } }
 }
 
 /**
- * Variables of the files of `--env-file`; of two with one name the later counts. What `--env` says
- * too is left out.
+ * Reads the variables from the `--env-file` files. A later definition overrides an earlier one, and
+ * variables that `--env` also sets are omitted.
  */
 export function fileEnvironment(
   given: Arguments,
   environment: Readonly<Record<string, string | undefined>>,
 ): readonly string[] {
-  const found = new Map<string, string | undefined>()
+  const variables = new Map<string, string | undefined>()
   for (const path of given.list('env-file')) {
     for (const [name, value] of Object.entries(readEnvFile(path))) {
-      found.set(name, value === null ? environment[name] : unquoted(value))
+      variables.set(name, value === null ? environment[name] : unquoted(value))
     }
   }
-  for (const entry of given.list('env')) found.delete(nameOf(entry))
-  return [...found].flatMap(([name, value]) => (value === undefined ? [] : `${name}=${value}`))
+  for (const entry of given.list('env')) variables.delete(nameOf(entry))
+  return [...variables].flatMap(([name, value]) => (value === undefined ? [] : `${name}=${value}`))
 }
 
-/** A value as people mean it: quotes and blanks around it are not part of it, those inside are. */
+/** Strips the whitespace and quotes around a value. Whitespace inside the quotes is kept. */
 function unquoted(value: string): string {
   const [, , inner] = /^(["'])((?:(?!\1).)*)\1$/s.exec(value.trim()) ?? []
   return inner ?? value.trim()
 }
 
-type Texts = readonly string[] | undefined
+type OptionalList = readonly string[] | undefined
 
-/** Undefined when no flag names the list. What has the key of an addition goes. */
-function changedTexts(
+/**
+ * Applies a list's flags, or returns undefined if none is set. An added item replaces any item with
+ * the same key.
+ */
+function changedList(
   given: Arguments,
   list: {
     readonly name: string
     readonly before: readonly string[]
     readonly key: (text: string) => string
   },
-): Texts {
+): OptionalList {
   const { name, before, key } = list
   const added = [...given.list(name), ...given.list(`${name}-add`)]
-  const gone = given.list(`${name}-rm`)
-  if (added.length + gone.length === 0) return undefined
-  const leaving = new Set([...added.map(key), ...gone, ...gone.map(key)])
-  return [...before.filter((one) => !leaving.has(key(one))), ...added]
+  const removed = given.list(`${name}-rm`)
+  if (added.length + removed.length === 0) return undefined
+  const excluded = new Set([...added.map(key), ...removed, ...removed.map(key)])
+  return [...before.filter((item) => !excluded.has(key(item))), ...added]
 }
 
-function same(text: string): string {
+function identity(text: string): string {
   return text
 }
 
@@ -124,23 +136,29 @@ function nameOf(entry: string): string {
   return entry.split('=', 1)[0] ?? ''
 }
 
-function pairOf(entry: string): readonly [string, string] {
+function splitPair(entry: string): readonly [string, string] {
   const name = nameOf(entry)
   return [name, entry.slice(name.length + 1)]
 }
 
-/** A host may have several addresses: `--host-rm` takes all of them, or `host:ip` one. */
-function changedHosts(given: Arguments, before: readonly string[] = []): Texts {
-  const gone = given.list('host-rm')
-  const kept = before.map(hostText).filter((text) => !gone.includes(text.split(':', 1)[0] ?? ''))
-  return changedTexts(given, { name: 'host', before: kept, key: same })
+/**
+ * A host may have several addresses. `--host-rm host` removes all of them, and `--host-rm host:ip`
+ * only one.
+ */
+function changedHosts(given: Arguments, before: readonly string[] = []): OptionalList {
+  const removed = given.list('host-rm')
+  const kept = before.map(hostText).filter((text) => !removed.includes(text.split(':', 1)[0] ?? ''))
+  return changedList(given, { name: 'host', before: kept, key: identity })
 }
 
-/** `name:address` as a line of `/etc/hosts`, and back. @throws CommandError */
+/**
+ * Converts `name:address` to an `/etc/hosts` line; {@link hostText} is the inverse.
+ * @throws CommandError
+ */
 function hostLine(text: string): string {
   const [, name = '', address = ''] = /^([^:=\s]+)[:=](\S+)$/.exec(text) ?? []
   if (name !== '') return `${address.replace(/^\[(.*)\]$/, '$1')} ${name}`
-  throw wrong('host', text, 'must have the form host:ip')
+  throw invalidFlag('host', text, 'must have the form host:ip')
 }
 
 function hostText(line: string): string {
@@ -148,10 +166,13 @@ function hostText(line: string): string {
   return `${names.join(' ')}:${address}`
 }
 
-/** `nofile=1024:2048` @throws CommandError */
-function ulimitOf(text: string): NonNullable<ContainerSpec['Ulimits']>[number] {
+/**
+ * Parses a ulimit such as `nofile=1024:2048`.
+ * @throws CommandError
+ */
+function parseUlimit(text: string): NonNullable<ContainerSpec['Ulimits']>[number] {
   const [, Name = '', soft = '', hard = soft] = /^(\w+)=(-?\d+)(?::(-?\d+))?$/.exec(text) ?? []
-  if (Name === '') throw wrong('ulimit', text, 'must have the form name=soft[:hard]')
+  if (Name === '') throw invalidFlag('ulimit', text, 'must have the form name=soft[:hard]')
   return { Name, Soft: Number(soft), Hard: Number(hard) }
 }
 
@@ -163,10 +184,10 @@ function oomScore(text: string | undefined): number | undefined {
   if (text === undefined) return undefined
   const score = /^-?\d+$/.test(text) ? Number(text) : Infinity
   if (Math.abs(score) <= 1000) return score
-  throw wrong('oom-score-adj', text, 'must be an integer from -1000 to 1000')
+  throw invalidFlag('oom-score-adj', text, 'must be an integer from -1000 to 1000')
 }
 
-function wrong(flag: string, text: string, reason: string): CommandError {
+function invalidFlag(flag: string, text: string, reason: string): CommandError {
   return new CommandError(`invalid argument "${text}" for "--${flag}" flag: ${reason}`, {
     exitCode: EXIT_WRONG_FLAG,
     showUsage: true,

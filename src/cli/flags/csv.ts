@@ -1,6 +1,9 @@
-/** Values that docker's flags take as one line of comma-separated values. */
+/** Parses the comma-separated values that some Docker flags take. */
 
-/** Its fields, where quotes keep commas: `a,"b=c,d"`. Undefined: the quotes do not match. */
+/**
+ * Splits a line into fields. A quoted field may contain commas: `a,"b=c,d"`. Returns undefined if
+ * the quotes are unbalanced.
+ */
 export function csvFields(line: string): readonly string[] | undefined {
   const fields: string[] = []
   const field = /(?:"((?:[^"]|"")*)"|([^",]*))(,|$)/y

@@ -1,9 +1,12 @@
-/** `--filter key=value`, as many times as wanted. */
+/** Parses the repeatable `--filter key=value` flag. */
 import type { Arguments } from '../parser/arguments.ts'
 import { CommandError, EXIT_WRONG_FLAG } from '../parser/command.ts'
 
-/** Values by key. @throws CommandError in docker's words */
-export function filtersOf(given: Arguments): Record<string, string[]> {
+/**
+ * Returns the filter values, grouped by key.
+ * @throws CommandError with Docker's message
+ */
+export function parseFilters(given: Arguments): Record<string, string[]> {
   const filters: Record<string, string[]> = {}
   for (const text of given.list('filter')) {
     const separator = text.indexOf('=')

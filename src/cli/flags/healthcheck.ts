@@ -1,13 +1,13 @@
 /**
- * The health check flags of `service create` and `update`, as docker's client turns them into a
- * spec.
+ * Converts the health check flags of `service create` and `update` to a spec, as the Docker CLI
+ * does.
  */
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import type { ContainerSpec, HealthcheckSpec } from '../../store/specs/spec.ts'
 import type { Arguments } from '../parser/arguments.ts'
 import { CommandError } from '../parser/command.ts'
 
-/** What is sent; nothing without any of the flags: then the image's own counts. */
+/** Returns an empty object if no flag is set, so that the image's own health check applies. */
 export function healthcheckMember(given: Arguments): Pick<ContainerSpec, 'Healthcheck'> {
   const spec = healthcheck(given)
   if (!given.flag('no-healthcheck')) {
@@ -19,7 +19,10 @@ export function healthcheckMember(given: Arguments): Pick<ContainerSpec, 'Health
   return { Healthcheck: { Test: ['NONE'] } }
 }
 
-/** The check after an update that found `before`; undefined: still none of the service's own. */
+/**
+ * Applies the flags to the existing health check. Returns undefined if the service still has none
+ * of its own.
+ */
 export function changedHealthcheck(
   given: Arguments,
   before: HealthcheckSpec | undefined,
@@ -27,7 +30,7 @@ export function changedHealthcheck(
   const { Healthcheck: change } = healthcheckMember(given)
   if (change === undefined || given.flag('no-healthcheck')) return change ?? before
   const { Test: test, ...kept } = before ?? {}
-  // What was disabled is not any more when somebody says how it is to be.
+  // Setting any health check option re-enables a disabled check.
   const isKept = test !== undefined && test[0] !== 'NONE'
   return { ...kept, ...(isKept ? { Test: test } : {}), ...change }
 }

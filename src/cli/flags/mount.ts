@@ -1,6 +1,6 @@
 /**
- * `--mount type=bind,source=/a,target=/b,readonly`. A field with a comma is quoted whole:
- * `"volume-opt=o=addr=nas,rw"`. Source: docker `opts.MountOpt`, in its behaviour.
+ * Parses `--mount type=bind,source=/a,target=/b,readonly`. A field that contains a comma must be
+ * quoted as a whole: `"volume-opt=o=addr=nas,rw"`. The behaviour follows Docker's `opts.MountOpt`.
  */
 import { isAbsolute, resolve } from 'node:path'
 import { parseBytes } from '../../formats/quantity.ts'
@@ -10,12 +10,15 @@ import { csvFields } from './csv.ts'
 
 type Volume = NonNullable<MountSpec['VolumeOptions']>
 
-/** Changes a mount by the value of one field. @throws Error saying what is wrong */
+/**
+ * Applies the value of one field to a mount.
+ * @throws Error if the value is invalid
+ */
 type Field = (mount: Partial<MountSpec>, value: string) => Partial<MountSpec>
 
 const source: Field = (_, value) => ({ Source: /^\.(?:\/|$)/.test(value) ? resolve(value) : value })
 const target: Field = (_, value) => ({ Target: value })
-const readOnly: Field = (_, value) => ({ ReadOnly: truth(value) })
+const readOnly: Field = (_, value) => ({ ReadOnly: parseBoolean(value) })
 
 function bind(change: (value: string) => MountSpec['BindOptions']): Field {
   return ({ BindOptions: before }, value) => ({ BindOptions: { ...before, ...change(value) } })
@@ -32,7 +35,7 @@ function tmpfs(change: (value: string) => MountSpec['TmpfsOptions']): Field {
 }
 
 const FIELDS: Readonly<Record<string, Field>> = {
-  type: (_, value) => ({ Type: typeOf(value.toLowerCase()) }),
+  type: (_, value) => ({ Type: parseType(value.toLowerCase()) }),
   source,
   src: source,
   target,
@@ -40,13 +43,13 @@ const FIELDS: Readonly<Record<string, Field>> = {
   destination: target,
   readonly: readOnly,
   ro: readOnly,
-  // It is for Docker Desktop, and does nothing on Linux.
+  // This option is for Docker Desktop and has no effect on Linux.
   consistency: () => ({}),
   'bind-propagation': bind((value) => ({ Propagation: value.toLowerCase() })),
-  'bind-nonrecursive': bind((value) => ({ NonRecursive: truth(value) })),
-  'bind-create-src': bind((value) => ({ CreateMountpoint: truth(value) })),
-  'bind-recursive': bind(recursion),
-  'volume-nocopy': volume((value) => ({ NoCopy: truth(value) })),
+  'bind-nonrecursive': bind((value) => ({ NonRecursive: parseBoolean(value) })),
+  'bind-create-src': bind((value) => ({ CreateMountpoint: parseBoolean(value) })),
+  'bind-recursive': bind(parseRecursion),
+  'volume-nocopy': volume((value) => ({ NoCopy: parseBoolean(value) })),
   'volume-subpath': volume((value) => ({ Subpath: value })),
   'volume-label': volume((value, { Labels: before }) => ({ Labels: withPair(before, value) })),
   'volume-driver': volume((value, { DriverConfig: before }) => ({
@@ -69,7 +72,7 @@ const FIELDS: Readonly<Record<string, Field>> = {
 /** @throws CommandError */
 export function parseMount(text: string): MountSpec {
   try {
-    return mountOf(text)
+    return buildMount(text)
   } catch (error) {
     const reason = error instanceof Error ? error.message : String(error)
     throw new CommandError(`invalid argument "${text}" for "--mount" flag: ${reason}`, {
@@ -79,7 +82,7 @@ export function parseMount(text: string): MountSpec {
   }
 }
 
-function mountOf(text: string): MountSpec {
+function buildMount(text: string): MountSpec {
   let mount: Partial<MountSpec> = {}
   const parts = csvFields(text)
   if (parts === undefined) throw new Error('a quoted field must begin and end with a quote')
@@ -89,19 +92,25 @@ function mountOf(text: string): MountSpec {
     if (field === undefined) throw new Error(`unexpected key "${key}"`)
     mount = { ...mount, ...field(mount, rest.length === 0 ? 'true' : rest.join('=')) }
   }
-  const { Type: type = 'volume', Target: at } = mount
-  if (at === undefined || at === '') throw new Error('target is required')
-  const whole = { ...mount, Type: type, Target: at }
-  assertFits(whole)
-  return whole
+  const { Type: type = 'volume', Target: targetPath } = mount
+  if (targetPath === undefined || targetPath === '') throw new Error('target is required')
+  const complete = { ...mount, Type: type, Target: targetPath }
+  validateMount(complete)
+  return complete
 }
 
-function assertFits(mount: MountSpec): void {
+function validateMount(mount: MountSpec): void {
   const { Type: type, Source: from, BindOptions: options = {} } = mount
-  const own = { bind: mount.BindOptions, volume: mount.VolumeOptions, tmpfs: mount.TmpfsOptions }
-  const foreign = Object.entries(own).find(([kind, given]) => given !== undefined && kind !== type)
-  if (foreign !== undefined) {
-    throw new Error(`cannot mix '${foreign[0]}-*' options with mount type '${type}'`)
+  const optionsByType = {
+    bind: mount.BindOptions,
+    volume: mount.VolumeOptions,
+    tmpfs: mount.TmpfsOptions,
+  }
+  const mismatched = Object.entries(optionsByType).find(
+    ([kind, value]) => value !== undefined && kind !== type,
+  )
+  if (mismatched !== undefined) {
+    throw new Error(`cannot mix '${mismatched[0]}-*' options with mount type '${type}'`)
   }
   if (type === 'bind' && (from === undefined || !isAbsolute(from))) {
     throw new Error('a bind mount requires an absolute source path')
@@ -116,12 +125,12 @@ function assertFits(mount: MountSpec): void {
   }
 }
 
-function typeOf(value: string): MountSpec['Type'] {
+function parseType(value: string): MountSpec['Type'] {
   if (value === 'bind' || value === 'volume' || value === 'tmpfs') return value
   throw new Error(`type must be bind, volume or tmpfs, not "${value}"`)
 }
 
-function recursion(value: string): MountSpec['BindOptions'] {
+function parseRecursion(value: string): MountSpec['BindOptions'] {
   switch (value) {
     case 'enabled':
       return {}
@@ -144,7 +153,7 @@ function withPair(before: Labels | undefined, text: string): Labels {
   return { ...before, [key]: value.join('=') }
 }
 
-function truth(value: string): boolean {
+function parseBoolean(value: string): boolean {
   if (['true', '1', ''].includes(value)) return true
   if (['false', '0'].includes(value)) return false
   throw new Error(`"${value}" must be true or false`)

@@ -1,8 +1,11 @@
-/** The value of `--network`: a name, or docker's long form with aliases. */
+/** Parses the value of `--network`: a name, or Docker's long syntax with aliases. */
 import type { TaskSpec } from '../../store/specs/spec.ts'
 import { CommandError } from '../parser/command.ts'
 
-/** `NAME` or `name=NAME[,alias=ALIAS]…`. @throws CommandError */
+/**
+ * Parses `NAME` or `name=NAME[,alias=ALIAS]…`.
+ * @throws CommandError
+ */
 export function parseNetworkAttachment(text: string): NonNullable<TaskSpec['Networks']>[number] {
   if (!text.includes('=')) {
     if (text === '') throw new CommandError('--network: a network name is required')

@@ -1,7 +1,6 @@
 /**
- * `--publish`: `80`, `8080:80`, `8080:80/udp`, `8000-8002:80-82`, or
- * `published=8080,target=80,protocol=tcp,mode=host`. Source: docker `opts.PortOpt`, in its
- * behaviour.
+ * Parses `--publish`: `80`, `8080:80`, `8080:80/udp`, `8000-8002:80-82`, or
+ * `published=8080,target=80,protocol=tcp,mode=host`. The behaviour follows Docker's `opts.PortOpt`.
  */
 import { hostAddressError } from '../../formats/published-address.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
@@ -25,7 +24,8 @@ function longForm(text: string): PortConfig {
     const [key = '', ...rest] = part.split('=')
     const value = rest.join('=')
     const field = key.trim().toLowerCase()
-    if (seen.has(field)) throw wrong(text, `"${field}" is given twice; use one flag for each port`)
+    if (seen.has(field))
+      throw invalidPublish(text, `"${field}" is given twice; use one flag for each port`)
     seen.add(field)
     switch (field) {
       case 'host_ip':
@@ -41,14 +41,15 @@ function longForm(text: string): PortConfig {
         protocol = protocolName(value, text)
         break
       case 'mode':
-        if (value !== 'ingress' && value !== 'host') throw wrong(text, `invalid mode "${value}"`)
+        if (value !== 'ingress' && value !== 'host')
+          throw invalidPublish(text, `invalid mode "${value}"`)
         mode = value
         break
       default:
-        throw wrong(text, `unknown field "${key}"`)
+        throw invalidPublish(text, `unknown field "${key}"`)
     }
   }
-  if (target === undefined) throw wrong(text, '"target" is required')
+  if (target === undefined) throw invalidPublish(text, '"target" is required')
   return {
     Protocol: protocol,
     TargetPort: target,
@@ -59,14 +60,14 @@ function longForm(text: string): PortConfig {
 
 function shortForm(text: string): PortConfig[] {
   const [ports = '', protocolText = 'tcp', extra] = text.split('/')
-  if (extra !== undefined) throw wrong(text, 'more than one protocol')
+  if (extra !== undefined) throw invalidPublish(text, 'more than one protocol')
   const protocol = protocolName(protocolText, text)
   const parts = ports.split(':')
   checkHostAddress(parts.slice(0, -2).join(':'), text)
   const targets = portRange(parts.at(-1) ?? '', text)
   const published = parts.length >= 2 ? portRange(parts.at(-2) ?? '', text) : undefined
   if (published !== undefined && published.length !== targets.length) {
-    throw wrong(text, 'the port ranges must have the same length')
+    throw invalidPublish(text, 'the port ranges must have the same length')
   }
   return targets.map((target, index) => ({
     Protocol: protocol,
@@ -76,31 +77,31 @@ function shortForm(text: string): PortConfig[] {
   }))
 }
 
-function checkHostAddress(address: string, whole: string): void {
-  const refusal = hostAddressError(address)
-  if (refusal !== undefined) throw wrong(whole, refusal)
+function checkHostAddress(address: string, argument: string): void {
+  const reason = hostAddressError(address)
+  if (reason !== undefined) throw invalidPublish(argument, reason)
 }
 
-function portRange(text: string, whole: string): number[] {
+function portRange(text: string, argument: string): number[] {
   const [firstText = '', lastText = firstText, extra] = text.split('-')
-  const first = portNumber(firstText, whole)
-  const last = portNumber(lastText, whole)
-  if (last < first || extra !== undefined) throw wrong(whole, `invalid range ${text}`)
+  const first = portNumber(firstText, argument)
+  const last = portNumber(lastText, argument)
+  if (last < first || extra !== undefined) throw invalidPublish(argument, `invalid range ${text}`)
   return Array.from({ length: last - first + 1 }, (_, index) => first + index)
 }
 
-function portNumber(text: string, whole: string): number {
+function portNumber(text: string, argument: string): number {
   const port = /^\d{1,5}$/.test(text) ? Number(text) : NaN
   if (port >= 1 && port <= PORT_MAX) return port
-  throw wrong(whole, `invalid port "${text}"`)
+  throw invalidPublish(argument, `invalid port "${text}"`)
 }
 
-function protocolName(text: string, whole: string): 'tcp' | 'udp' | 'sctp' {
+function protocolName(text: string, argument: string): 'tcp' | 'udp' | 'sctp' {
   if (text === 'tcp' || text === 'udp' || text === 'sctp') return text
-  throw wrong(whole, `invalid protocol "${text}"`)
+  throw invalidPublish(argument, `invalid protocol "${text}"`)
 }
 
-function wrong(text: string, reason: string): CommandError {
+function invalidPublish(text: string, reason: string): CommandError {
   return new CommandError(`invalid argument "${text}" for "-p, --publish" flag: ${reason}`, {
     exitCode: 125,
     showUsage: true,

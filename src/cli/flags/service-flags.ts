@@ -261,6 +261,8 @@ export const SERVICE_UPDATE_FLAGS: readonly Flag[] = [
   ...listFlags('constraint', 'a placement constraint', { value: 'constraint' }),
   ...listFlags('placement-pref', 'a placement preference', { value: 'pref' }),
   ...listFlags('generic-resource', 'a reserved resource', { value: 'kind' }),
-  ...CONTAINER_LISTS.flatMap(({ name, help, gone }) => listFlags(name, help, { value: gone })),
+  ...CONTAINER_LISTS.flatMap(({ name, help, removeBy }) =>
+    listFlags(name, help, { value: removeBy }),
+  ),
   ...SERVICE_FLAGS.filter(({ name }) => !CREATE_ONLY.has(name)),
 ]

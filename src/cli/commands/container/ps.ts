@@ -10,7 +10,7 @@ import {
   QUIET_FLAG,
 } from '../../parser/command.ts'
 import type { Command } from '../../parser/command.ts'
-import { filtersOf } from '../../flags/filters.ts'
+import { parseFilters } from '../../flags/filters.ts'
 import { agoText, byName, capitalized, durationText } from '../../output/human.ts'
 import { imageText, labelsText, shortId, shortened } from '../../output/human.ts'
 import { portsText } from '../../output/ports-text.ts'
@@ -58,7 +58,7 @@ export const ps: Command = {
     QUIET_FLAG,
   ],
   async run(context, given) {
-    const matchesFilters = buildFilter(filtersOf(given))
+    const matchesFilters = buildFilter(parseFilters(given))
     const last = given.number('last', 'uint')
     const isAll = given.flag('all') || last !== undefined
     const view = { noTrunc: given.flag('no-trunc'), nowMs: context.now() }

@@ -9,7 +9,7 @@ import {
   QUIET_FLAG,
 } from '../../parser/command.ts'
 import type { Command } from '../../parser/command.ts'
-import { filtersOf } from '../../flags/filters.ts'
+import { parseFilters } from '../../flags/filters.ts'
 import { agoText, shortId, sizeText } from '../../output/human.ts'
 import { SwarmApi, filterQuery } from '../../client/swarm-api.ts'
 import type { ImageJson, RemovalJson } from '../../client/swarm-api.ts'
@@ -51,7 +51,7 @@ export const list: Command = {
     { name: 'digests', kind: 'boolean', help: 'Show digests' },
   ],
   async run(context, given) {
-    const filters = { ...filtersOf(given) }
+    const filters = { ...parseFilters(given) }
     const [reference] = given.positionals
     if (reference !== undefined) filters['reference'] = [reference]
     const images = await new SwarmApi(context.client).images(filterQuery(filters))
@@ -107,7 +107,7 @@ export const prune: Command = {
     ...PRUNE_FLAGS,
   ],
   async run({ client, console }, given) {
-    const filters = { dangling: [String(!given.flag('all'))], ...filtersOf(given) }
+    const filters = { dangling: [String(!given.flag('all'))], ...parseFilters(given) }
     const { removed, freedBytes } = await new SwarmApi(client).pruneImages(filterQuery(filters))
     if (removed.length > 0) {
       const lines = removed.map((item) => removalText(item).replace(/^./, (c) => c.toLowerCase()))

@@ -2,7 +2,7 @@
 import { printableLine } from '../../../base/printable.ts'
 import { CommandError, FILTER_FLAG, FORMAT_FLAG, QUIET_FLAG } from '../../parser/command.ts'
 import type { Command } from '../../parser/command.ts'
-import { filtersOf } from '../../flags/filters.ts'
+import { parseFilters } from '../../flags/filters.ts'
 import { byName, capitalized } from '../../output/human.ts'
 import { nodeText } from '../../output/node-text.ts'
 import { SwarmApi, filterQuery } from '../../client/swarm-api.ts'
@@ -36,7 +36,7 @@ export const list: Command = {
     }
     const api = new SwarmApi(context.client)
     const [nodes, info] = await Promise.all([
-      api.nodes(filterQuery(filtersOf(given))),
+      api.nodes(filterQuery(parseFilters(given))),
       given.flag('quiet') ? undefined : api.info(),
     ])
     const sorted = nodes.toSorted((a, b) => byName(a.Description.Hostname, b.Description.Hostname))

@@ -2,7 +2,7 @@
 import { FILTER_FLAG, FORMAT_FLAG, NO_TRUNC_FLAG, QUIET_FLAG } from '../../parser/command.ts'
 import type { Arguments } from '../../parser/arguments.ts'
 import type { Command, CommandContext } from '../../parser/command.ts'
-import { filtersOf } from '../../flags/filters.ts'
+import { parseFilters } from '../../flags/filters.ts'
 import { byName, imageText, shortId } from '../../output/human.ts'
 import { portsText } from '../../output/ports-text.ts'
 import { SwarmApi, filterQuery } from '../../client/swarm-api.ts'
@@ -18,7 +18,7 @@ export const list: Command = {
   maximum: 0,
   flags: [FILTER_FLAG, FORMAT_FLAG, NO_TRUNC_FLAG, QUIET_FLAG],
   async run(context, given) {
-    await printServices(context, given, filtersOf(given))
+    await printServices(context, given, parseFilters(given))
     return 0
   },
 }

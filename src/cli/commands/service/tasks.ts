@@ -1,5 +1,6 @@
 /**
- * `skein service ps` and `skein node ps`: tasks, newest first in each slot, older ones indented.
+ * `skein service ps` and `skein node ps`. Each slot lists its newest task first, with older ones
+ * indented below it.
  */
 import { printableLine } from '../../../base/printable.ts'
 import type { Arguments } from '../../parser/arguments.ts'
@@ -11,7 +12,7 @@ import {
   QUIET_FLAG,
 } from '../../parser/command.ts'
 import type { Command, CommandContext } from '../../parser/command.ts'
-import { filtersOf } from '../../flags/filters.ts'
+import { parseFilters } from '../../flags/filters.ts'
 import { agoText, byName, capitalized, imageText, shortId, shortened } from '../../output/human.ts'
 import { portsText } from '../../output/ports-text.ts'
 import { SwarmApi, filterQuery } from '../../client/swarm-api.ts'
@@ -19,10 +20,10 @@ import type { NodeJson, ServiceJson, TaskJson } from '../../client/swarm-api.ts'
 import { isTable, printRows } from '../../output/table.ts'
 import type { Row } from '../../output/table.ts'
 
-/** Longest error that a table shows without `--no-trunc`. */
+/** Errors are truncated to this length unless `--no-trunc` is set. */
 const ERROR_LENGTH_MAX = 30
 
-/** How tasks are listed. */
+/** Flags common to the commands that list tasks. */
 export const TASK_FLAGS = [
   FILTER_FLAG,
   FORMAT_FLAG,
@@ -31,7 +32,6 @@ export const TASK_FLAGS = [
   { name: 'no-resolve', kind: 'boolean', help: 'Do not map IDs to Names' },
 ] as const
 
-/** `service ps` */
 export const serviceTasks: Command = {
   usage: '[OPTIONS] SERVICE [SERVICE...]',
   short: 'List the tasks of one or more services',
@@ -40,15 +40,15 @@ export const serviceTasks: Command = {
   async run(context, given) {
     const api = new SwarmApi(context.client)
     const services = await api.services()
-    const chosen: ServiceJson[] = []
+    const selected: ServiceJson[] = []
     const missing: string[] = []
     for (const reference of given.positionals) {
       const service = findService(services, reference)
       if (service === undefined) missing.push(`no such service: ${reference}`)
-      else chosen.push(service)
+      else selected.push(service)
     }
-    if (chosen.length > 0) {
-      const filters = { ...filtersOf(given), service: chosen.map((service) => service.ID) }
+    if (selected.length > 0) {
+      const filters = { ...parseFilters(given), service: selected.map((service) => service.ID) }
       await printTasks(context, given, { filters, services, fullIds: true })
     }
     if (missing.length > 0) throw new CommandError(missing.join('\n'))
@@ -56,7 +56,6 @@ export const serviceTasks: Command = {
   },
 }
 
-/** `node ps` */
 export const nodeTasks: Command = {
   usage: '[OPTIONS] [NODE...]',
   short: 'List tasks running on one or more nodes, defaults to current node',
@@ -69,7 +68,7 @@ export const nodeTasks: Command = {
     for (const reference of references) {
       ids.push((await api.node(await api.nodeReference(reference))).ID)
     }
-    const filters = { ...filtersOf(given), node: ids }
+    const filters = { ...parseFilters(given), node: ids }
     const services = await api.services()
     await printTasks(context, given, { filters, services, fullIds: false })
     return 0
@@ -77,20 +76,22 @@ export const nodeTasks: Command = {
 }
 
 function findService(services: readonly ServiceJson[], reference: string): ServiceJson | undefined {
-  const exact = services.find((one) => one.ID === reference || one.Spec.Name === reference)
+  const exact = services.find(
+    (service) => service.ID === reference || service.Spec.Name === reference,
+  )
   if (exact !== undefined) return exact
-  const byPrefix = services.filter((one) => one.ID.startsWith(reference))
+  const byPrefix = services.filter((service) => service.ID.startsWith(reference))
   return byPrefix.length === 1 ? byPrefix[0] : undefined
 }
 
 interface TaskQuery {
   readonly filters: Readonly<Record<string, readonly string[]>>
   readonly services: readonly ServiceJson[]
-  /** Docker's `service ps --quiet` prints whole ids, its `node ps --quiet` does not. */
+  /** Docker prints full IDs for `service ps --quiet`, but not for `node ps --quiet`. */
   readonly fullIds: boolean
 }
 
-/** Resolves to how many there are. */
+/** Prints the tasks that match the filters and resolves to their number. */
 export async function printTasks(
   context: CommandContext,
   given: Arguments,
@@ -115,7 +116,7 @@ export async function printTasks(
     }),
   )
   await printRows(context, rows, { given, identifier: 'ID', columns: COLUMNS })
-  // The table cuts a notice short before it names the node.
+  // The table truncates a volume notice before the node's name, so print it again in full.
   for (const { task, names } of isIndented && !whole ? named : []) {
     if (task.SkeinVolumeMove === undefined) continue
     context.console.writeError(`${names.task} ${printableLine(task.SkeinVolumeMove.Message)}\n`)
@@ -134,7 +135,7 @@ const COLUMNS = [
   ['PORTS', 'Ports'],
 ] as const
 
-/** What a task and its node are called. */
+/** Display names of a task and its node. */
 interface Names {
   readonly task: string
   readonly node: string
@@ -144,7 +145,9 @@ function plainNames(task: TaskJson): Names {
   return { task: `${task.ServiceID}.${slotText(task)}`, node: task.NodeID ?? '' }
 }
 
-/** What tasks and their nodes are called. */
+/**
+ * Returns a function that names a task and its node by service name and host name instead of by ID.
+ */
 export function resolvedNames(
   services: readonly ServiceJson[],
   nodes: readonly NodeJson[],
@@ -157,7 +160,7 @@ export function resolvedNames(
   })
 }
 
-/** Tasks of global services have no slot; their node takes its place. */
+/** Tasks of global services have no slot, so the node ID is used instead. */
 function slotText(task: TaskJson): string {
   return task.Slot === undefined ? (task.NodeID ?? '') : String(task.Slot)
 }
@@ -165,20 +168,20 @@ function slotText(task: TaskJson): string {
 function taskRow(
   task: TaskJson,
   names: Names,
-  show: { readonly older: boolean; readonly whole: boolean; readonly nowMs: number },
+  view: { readonly older: boolean; readonly whole: boolean; readonly nowMs: number },
 ): Row {
   const { Status: status } = task
   const image = task.Spec.ContainerSpec.Image
   const error = status.Err ?? ''
-  const shownError = show.whole ? error : shortened(error, ERROR_LENGTH_MAX)
-  const ago = agoText(status.Timestamp, show.nowMs).toLowerCase()
+  const shownError = view.whole ? error : shortened(error, ERROR_LENGTH_MAX)
+  const ago = agoText(status.Timestamp, view.nowMs).toLowerCase()
   return {
     CurrentState: `${capitalized(status.State)} ${ago}`,
     DesiredState: capitalized(task.DesiredState),
     Error: error === '' ? '' : `"${shownError}"`,
-    ID: show.whole ? task.ID : shortId(task.ID),
-    Image: show.whole ? image : imageText(image),
-    Name: show.older ? ` \\_ ${names.task}` : names.task,
+    ID: view.whole ? task.ID : shortId(task.ID),
+    Image: view.whole ? image : imageText(image),
+    Name: view.older ? ` \\_ ${names.task}` : names.task,
     Node: names.node,
     Ports: portsText(status.PortStatus.Ports, 'host', ','),
   }

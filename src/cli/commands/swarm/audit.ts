@@ -1,12 +1,12 @@
-/** `skein audit`: who changed what. */
+/** `skein audit` prints the audit log. */
 import { FILTER_FLAG, FORMAT_FLAG } from '../../parser/command.ts'
 import type { Command } from '../../parser/command.ts'
-import { filtersOf } from '../../flags/filters.ts'
+import { parseFilters } from '../../flags/filters.ts'
 import { MOMENT_EXAMPLES, momentText } from '../../flags/timestamp.ts'
 import { filterQuery } from '../../client/swarm-api.ts'
 import { printRows } from '../../output/table.ts'
 
-interface NoteJson {
+interface AuditEventJson {
   readonly Time: string
   readonly User: string
   readonly NodeID: string
@@ -22,50 +22,54 @@ interface NoteJson {
   readonly More: number
 }
 
-const DONE: Readonly<Record<string, string>> = {
+const PAST_TENSE: Readonly<Record<string, string>> = {
   create: 'created',
   update: 'changed',
   remove: 'removed',
   use: 'used',
 }
 
-/** `audit` */
 export const audit: Command = {
   usage: '[OPTIONS]',
-  short: 'Show who changed what in the swarm, from which node and by which command',
+  short: 'Show the audit log: who changed what, from which node and with which command',
   minimum: 0,
   maximum: 0,
   flags: [
-    { ...FILTER_FLAG, help: 'Only changes with user=, node=, command=, type= or name= this value' },
+    { ...FILTER_FLAG, help: 'Filter output by user=, node=, command=, type= or name=' },
     FORMAT_FLAG,
-    { name: 'json', kind: 'boolean', help: 'One JSON object a line' },
-    { name: 'since', kind: 'string', help: `Only changes since timestamp ${MOMENT_EXAMPLES}` },
-    { name: 'until', kind: 'string', help: `Only changes before timestamp ${MOMENT_EXAMPLES}` },
-    { name: 'tail', short: 'n', kind: 'uint', help: 'Only this many changes, the latest' },
+    { name: 'json', kind: 'boolean', help: 'Print one JSON object per line' },
+    { name: 'since', kind: 'string', help: `Show changes since timestamp ${MOMENT_EXAMPLES}` },
+    { name: 'until', kind: 'string', help: `Show changes before timestamp ${MOMENT_EXAMPLES}` },
+    {
+      name: 'tail',
+      short: 'n',
+      kind: 'uint',
+      help: 'Number of changes to show from the end of the log',
+    },
   ],
   async run(context, given) {
     const { client, console } = context
     const nowMs = context.now()
-    const moment = (name: string): string | undefined => {
+    const timestampFlag = (name: string): string | undefined => {
       const text = given.text(name)
       return text === undefined ? undefined : momentText(name, text, nowMs)
     }
-    const notes = (await client.get('/skein/audit', {
-      ...filterQuery(filtersOf(given)),
-      since: moment('since'),
-      until: moment('until'),
+    const events = (await client.get('/skein/audit', {
+      ...filterQuery(parseFilters(given)),
+      since: timestampFlag('since'),
+      until: timestampFlag('until'),
       tail: given.number('tail', 'uint')?.toString(),
-    })) as readonly NoteJson[]
+    })) as readonly AuditEventJson[]
     if (given.text('format') === 'json') {
-      for (const note of notes) console.write(`${JSON.stringify(note)}\n`)
+      for (const event of events) console.write(`${JSON.stringify(event)}\n`)
       return 0
     }
-    const rows = notes.map((note) => ({
-      Time: localTime(note.Time),
-      User: note.User || '-',
-      Node: note.Node || note.NodeID,
-      Command: note.Command,
-      Change: changeText(note),
+    const rows = events.map((event) => ({
+      Time: localTime(event.Time),
+      User: event.User || '-',
+      Node: event.Node || event.NodeID,
+      Command: event.Command,
+      Change: changeText(event),
     }))
     const columns = ['Time', 'User', 'Node', 'Command', 'Change'] as const
     await printRows(context, rows, {
@@ -77,17 +81,17 @@ export const audit: Command = {
   },
 }
 
-/** `service web changed (Image, Replicas); 3 more` */
-function changeText({ Changes: changes, More: more }: NoteJson): string {
+/** Summarises an event's changes: `service web changed (Image, Replicas); 3 more`. */
+function changeText({ Changes: changes, More: more }: AuditEventJson): string {
   const texts = changes.map(({ Type, ID, Name, Action, Members }) => {
-    const done = Type === 'node' && Action === 'create' ? 'joined' : (DONE[Action] ?? Action)
-    const what = `${Type === 'swarm' ? Type : `${Type} ${Name || ID}`} ${done}`
-    return Members.length === 0 ? what : `${what} (${Members.join(', ')})`
+    const verb = Type === 'node' && Action === 'create' ? 'joined' : (PAST_TENSE[Action] ?? Action)
+    const summary = `${Type === 'swarm' ? Type : `${Type} ${Name || ID}`} ${verb}`
+    return Members.length === 0 ? summary : `${summary} (${Members.join(', ')})`
   })
   return [...texts, ...(more === 0 ? [] : [`${more} more`])].join('; ')
 }
 
-/** `2026-01-31 13:05:09` on this machine's clock. */
+/** Formats a time as `2026-01-31 13:05:09` in the local time zone. */
 function localTime(time: string): string {
   const date = new Date(time)
   if (Number.isNaN(date.getTime())) return time

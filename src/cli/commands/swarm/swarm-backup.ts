@@ -9,7 +9,7 @@ import { SwarmApi } from '../../client/swarm-api.ts'
 import { forEach } from '../each.ts'
 import { openError } from '../image/image.ts'
 import { writeAtomically } from '../../client/save-archive.ts'
-import { enteredKey } from './swarm-lock.ts'
+import { readKey } from './swarm-lock.ts'
 
 interface BackupJson {
   readonly Key: string
@@ -20,14 +20,13 @@ interface RestoreJson {
   readonly Restored: readonly string[]
   readonly Kept: readonly string[]
   readonly Refused: readonly string[]
-  /** Absent from the answers of release 0.2.0. */
+  /** Release 0.2.0 omits this field. */
   readonly Notes?: readonly string[]
 }
 
-/** `swarm backup` */
 export const backup: Command = {
   usage: '[OPTIONS] FILE',
-  short: 'Save services, networks, configs and secrets to a sealed file',
+  short: 'Back up services, networks, configs and secrets to an encrypted file',
   minimum: 1,
   maximum: 1,
   flags: [{ name: 'quiet', short: 'q', kind: 'boolean', help: 'Only display the key' }],
@@ -38,16 +37,15 @@ export const backup: Command = {
     const text =
       `Saved to ${path}.\n\nTo restore it, run \`skein swarm restore ${path}\` on a manager and ` +
       `provide the following key:\n\n    ${key}\n\n` +
-      'Keep the key apart from the file: without it nobody can read the file.\n'
+      'Store the key separately from the file. The backup cannot be read without it.\n'
     console.write(given.flag('quiet') ? `${key}\n` : text)
     return 0
   },
 }
 
-/** `swarm restore` */
 export const restore: Command = {
   usage: 'FILE',
-  short: 'Make what a backup has and the swarm has not',
+  short: 'Restore missing objects from a backup',
   minimum: 1,
   maximum: 1,
   flags: [],
@@ -57,25 +55,24 @@ export const restore: Command = {
     const data = await readFile(path).catch((error: Error) => {
       throw new CommandError(openError(path, error))
     })
-    const key = await enteredKey(context, 'Please enter the key of the backup: ')
+    const key = await readKey(context, 'Please enter the backup key: ')
     const body = Readable.from([Buffer.from(`${key}\n`), data])
-    for await (const answer of client.upload('/skein/backup', body)) {
+    for await (const result of client.upload('/skein/backup', body)) {
       const {
-        Restored: made,
+        Restored: restored,
         Kept: kept,
-        Refused: refused,
+        Refused: rejected,
         Notes: notes = [],
-      } = answer as RestoreJson
-      for (const name of made) console.write(`${name}\n`)
-      for (const name of kept) console.writeError(`${name}: exists already and stays as it is\n`)
-      for (const text of [...notes, ...refused]) console.writeError(`${text}\n`)
-      if (refused.length > 0) return 1
+      } = result as RestoreJson
+      for (const name of restored) console.write(`${name}\n`)
+      for (const name of kept) console.writeError(`${name}: already exists, left unchanged\n`)
+      for (const text of [...notes, ...rejected]) console.writeError(`${text}\n`)
+      if (rejected.length > 0) return 1
     }
     return 0
   },
 }
 
-/** `service resume` */
 export const resume: Command = {
   usage: '[OPTIONS] SERVICE [SERVICE...]',
   short: 'Start restored services that are waiting for their volumes',
@@ -90,12 +87,12 @@ export const resume: Command = {
     {
       name: 'node',
       kind: 'list',
-      help: 'Node that has the data, if not the one in the backup ([SLOT=]NODE)',
+      help: 'Node that has the data, if it differs from the one in the backup ([SLOT=]NODE)',
     },
     TIMEOUT_FLAG,
   ],
   async run(context, given) {
-    const body = chosenNodes(given.list('node'))
+    const body = buildResumeRequest(given.list('node'))
     const starting: string[] = []
     let exitCode = await forEach(context, given.positionals, async (reference) => {
       const {
@@ -114,8 +111,8 @@ export const resume: Command = {
   },
 }
 
-/** The request body for the values of `--node`. */
-function chosenNodes(values: readonly string[]): object {
+/** Builds the request body from the values of `--node`. */
+function buildResumeRequest(values: readonly string[]): object {
   const nodes = new Map<string, string>()
   for (const value of values) {
     const [, slot = '', node] = /^(?:([1-9]\d*)=)?([^=]+)$/.exec(value) ?? []

@@ -8,7 +8,6 @@ import { SETTING_FLAGS, changedSettings } from './swarm-settings.ts'
 
 const CTRL_C = '\u0003'
 
-/** `swarm update` */
 export const update: Command = {
   usage: '[OPTIONS]',
   short: 'Update the swarm',
@@ -18,7 +17,7 @@ export const update: Command = {
     {
       name: 'autolock',
       kind: 'boolean',
-      help: 'Lock managers: after a restart they need the unlock key',
+      help: 'Change manager autolocking (an unlock key is required to restart a manager)',
     },
     ...SETTING_FLAGS,
   ],
@@ -31,18 +30,17 @@ export const update: Command = {
       ...(autolock === undefined ? {} : { EncryptionConfig: { AutoLockManagers: autolock } }),
     }
     if (Object.keys(changes).length === 0)
-      throw new CommandError('nothing to update: give an option')
+      throw new CommandError('nothing to update: specify at least one option')
     await context.client.call('POST', '/swarm/update', {
       query: { version: String(version.Index) },
       body: { ...spec, ...changes },
     })
     context.console.write('Swarm updated.\n')
-    if (autolock === true) context.console.write(lockedText(await unlockKeyOf(context)))
+    if (autolock === true) context.console.write(unlockKeyText(await fetchUnlockKey(context)))
     return 0
   },
 }
 
-/** `swarm unlock` */
 export const unlock: Command = {
   usage: '',
   short: 'Unlock this manager after a restart',
@@ -50,65 +48,66 @@ export const unlock: Command = {
   maximum: 0,
   flags: [],
   async run(context) {
-    const UnlockKey = await enteredKey(context, 'Please enter unlock key: ')
+    const UnlockKey = await readKey(context, 'Please enter unlock key: ')
     await context.client.call('POST', '/swarm/unlock', { body: { UnlockKey } })
     return 0
   },
 }
 
-/** `swarm unlock-key` */
 export const unlockKey: Command = {
   usage: '[OPTIONS]',
-  short: 'Show or replace the key that unlocks managers',
+  short: 'Display or rotate the manager unlock key',
   minimum: 0,
   maximum: 0,
   flags: [
     { name: 'quiet', short: 'q', kind: 'boolean', help: 'Only display the key' },
-    { name: 'rotate', kind: 'boolean', help: 'Replace the key' },
+    { name: 'rotate', kind: 'boolean', help: 'Rotate the unlock key' },
   ],
   async run(context, given) {
     const { client, console } = context
     if (given.flag('rotate')) {
       const { Spec: spec, Version: version } = await new SwarmApi(client).swarm()
-      if (spec.EncryptionConfig?.AutoLockManagers !== true) throw notLocking()
+      if (spec.EncryptionConfig?.AutoLockManagers !== true) throw autolockDisabled()
       const query = { version: String(version.Index), rotateManagerUnlockKey: 'true' }
       await client.call('POST', '/swarm/update', { query, body: spec })
       if (!given.flag('quiet')) console.write('Successfully rotated manager unlock key.\n\n')
     }
-    const key = await unlockKeyOf(context)
-    if (key === '') throw notLocking()
-    console.write(given.flag('quiet') ? `${key}\n` : lockedText(key))
+    const key = await fetchUnlockKey(context)
+    if (key === '') throw autolockDisabled()
+    console.write(given.flag('quiet') ? `${key}\n` : unlockKeyText(key))
     return 0
   },
 }
 
-/** What people are told when the swarm locks its managers. */
-export function lockedText(key: string): string {
+/** Returns the instructions that accompany the unlock key. */
+export function unlockKeyText(key: string): string {
   return (
     'To unlock a swarm manager after it restarts, run the `skein swarm unlock` command and provide ' +
     `the following key:\n\n    ${key}\n\n` +
-    'Keep it in a safe place: without it a manager that restarted cannot take part again.\n'
+    'Store this key in a safe place. A restarted manager cannot rejoin the swarm without it.\n'
   )
 }
 
-/** Empty when managers do not lock themselves. */
-export async function unlockKeyOf({ client }: CommandContext): Promise<string> {
-  const answer = (await client.call('GET', '/swarm/unlockkey')) as { readonly UnlockKey: string }
-  return answer.UnlockKey
+/** Fetches the unlock key, which is empty if autolock is disabled. */
+export async function fetchUnlockKey({ client }: CommandContext): Promise<string> {
+  const response = (await client.call('GET', '/swarm/unlockkey')) as { readonly UnlockKey: string }
+  return response.UnlockKey
 }
 
-function notLocking(): CommandError {
-  return new CommandError('no unlock key is set: `skein swarm update --autolock` makes one')
+function autolockDisabled(): CommandError {
+  return new CommandError(
+    'no unlock key is set: enable autolock with `skein swarm update --autolock`',
+  )
 }
 
-/** What somebody types, or what is piped in. */
-export async function enteredKey(context: CommandContext, prompt: string): Promise<string> {
+/** Reads a key from a terminal prompt or from piped input. */
+export async function readKey(context: CommandContext, prompt: string): Promise<string> {
   const { stdin } = process
-  return (stdin.isTTY ? await ask(context, prompt) : await readAll(stdin)).trim()
+  return (stdin.isTTY ? await promptHidden(context, prompt) : await readAll(stdin)).trim()
 }
 
-/** A line from the terminal, which does not show it. */
-async function ask({ console }: CommandContext, prompt: string): Promise<string> {
+/** Reads a line from the terminal without echoing it. */
+async function promptHidden({ console }: CommandContext, prompt: string): Promise<string> {
   const { stdin } = process
   console.writeError(prompt)
   stdin.setRawMode(true)

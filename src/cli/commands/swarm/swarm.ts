@@ -1,4 +1,4 @@
-/** `skein swarm …` */
+/** `skein swarm init`, `join`, `leave`, `join-token`, `upgrade` and `ca` */
 import { setInterval as every } from 'node:timers/promises'
 import { printableLine } from '../../../base/printable.ts'
 import type { Arguments } from '../../parser/arguments.ts'
@@ -7,9 +7,9 @@ import type { Command, CommandContext, Flag } from '../../parser/command.ts'
 import { CHANGE_GROUP, HIDDEN } from '../../../api/access/callers.ts'
 import { SwarmApi } from '../../client/swarm-api.ts'
 import { SETTING_FLAGS, changedSettings } from './swarm-settings.ts'
-import { lockedText, unlockKeyOf } from './swarm-lock.ts'
+import { unlockKeyText, fetchUnlockKey } from './swarm-lock.ts'
 
-/** Between two words of progress. */
+/** Interval between progress messages while joining. */
 const PROGRESS_MS = 5_000
 
 const ADDRESS_FLAGS: readonly Flag[] = [
@@ -27,7 +27,7 @@ const ADDRESS_FLAGS: readonly Flag[] = [
   {
     name: 'data-path-addr',
     kind: 'string',
-    help: "Accepted for docker: containers' traffic goes to the advertised address",
+    help: 'Ignored, for Docker compatibility (container traffic uses the advertised address)',
   },
   {
     name: 'availability',
@@ -36,7 +36,6 @@ const ADDRESS_FLAGS: readonly Flag[] = [
   },
 ]
 
-/** `swarm init` */
 export const init: Command = {
   usage: '[OPTIONS]',
   short: 'Initialize a swarm',
@@ -47,7 +46,7 @@ export const init: Command = {
     {
       name: 'autolock',
       kind: 'boolean',
-      help: 'Lock managers: after a restart they need the unlock key',
+      help: 'Enable manager autolocking (an unlock key is required to restart a manager)',
     },
     {
       name: 'default-addr-pool',
@@ -58,7 +57,7 @@ export const init: Command = {
     {
       name: 'default-addr-pool-mask-length',
       kind: 'uint',
-      help: "Subnet mask length of each node's subnet (default 24)",
+      help: 'Prefix length of the subnet that each node gets from the pool (default 24)',
     },
     {
       name: 'force-new-cluster',
@@ -68,7 +67,7 @@ export const init: Command = {
     {
       name: 'data-path-port',
       kind: 'uint',
-      help: "UDP port for containers' traffic between nodes (1024 - 49151, default 4789)",
+      help: 'UDP port for container traffic between nodes (1024 - 49151, default 4789)',
     },
     ...SETTING_FLAGS,
   ],
@@ -94,12 +93,11 @@ export const init: Command = {
         "To add a manager to this swarm, run 'skein swarm join-token manager' " +
         'and follow the instructions.\n\n',
     )
-    if (given.flag('autolock')) console.write(lockedText(await unlockKeyOf(context)))
+    if (given.flag('autolock')) console.write(unlockKeyText(await fetchUnlockKey(context)))
     return 0
   },
 }
 
-/** `swarm join` */
 export const join: Command = {
   usage: '[OPTIONS] [HOST:PORT]',
   short: 'Join a swarm as a node and/or manager',
@@ -111,8 +109,8 @@ export const join: Command = {
       name: 'token',
       kind: 'string',
       help:
-        'Token for entry into the swarm; without HOST:PORT a manager on the same network is ' +
-        'found',
+        'Token for entry into the swarm. Without HOST:PORT, a manager on the local network is ' +
+        'discovered automatically',
     },
   ],
   async run(context, given) {
@@ -122,7 +120,7 @@ export const join: Command = {
     const joined = client.call('POST', '/swarm/join', {
       body: { ...addresses(given), RemoteAddrs: given.positionals, JoinToken: token },
     })
-    await sayingProgress(context, joined)
+    await awaitWithProgress(context, joined)
     const { Swarm: swarm } = await new SwarmApi(client).info()
     const role = swarm.ControlAvailable ? 'manager' : 'worker'
     console.write(`This node joined a swarm as a ${role}.\n`)
@@ -130,30 +128,32 @@ export const join: Command = {
   },
 }
 
-/** A thin line takes its time: says now and then how far a join is. */
-async function sayingProgress(
+/**
+ * Waits for a join and reports its progress periodically, because joining over a low-bandwidth link
+ * can take a long time.
+ */
+async function awaitWithProgress(
   { client, console }: CommandContext,
   joined: Promise<unknown>,
 ): Promise<void> {
-  const over = new AbortController()
-  const say = async (): Promise<void> => {
-    for await (const _ of every(PROGRESS_MS, undefined, { signal: over.signal })) {
+  const finished = new AbortController()
+  const reportProgress = async (): Promise<void> => {
+    for await (const _ of every(PROGRESS_MS, undefined, { signal: finished.signal })) {
       const { Swarm: swarm } = await new SwarmApi(client).info()
-      if (!over.signal.aborted && swarm.Error !== '')
+      if (!finished.signal.aborted && swarm.Error !== '')
         console.writeError(`${printableLine(swarm.Error)}\n`)
     }
   }
-  // What goes wrong with the progress shows in the join itself.
-  const said = say().catch(() => undefined)
+  // Errors while polling are ignored, because the join request reports any real failure.
+  const reporting = reportProgress().catch(() => undefined)
   try {
     await joined
   } finally {
-    over.abort()
-    await said
+    finished.abort()
+    await reporting
   }
 }
 
-/** `swarm leave` */
 export const leave: Command = {
   usage: '[OPTIONS]',
   short: 'Leave the swarm',
@@ -175,7 +175,6 @@ export const leave: Command = {
   },
 }
 
-/** `swarm join-token` */
 export const joinToken: Command = {
   usage: '[OPTIONS] (worker|manager)',
   short: 'Manage join tokens',
@@ -184,7 +183,7 @@ export const joinToken: Command = {
   flags: [
     { name: 'quiet', short: 'q', kind: 'boolean', help: 'Only display token' },
     { name: 'rotate', kind: 'boolean', help: 'Rotate join token' },
-    { name: 'once', kind: 'boolean', help: 'Make a token that admits only one node' },
+    { name: 'once', kind: 'boolean', help: 'Generate a single-use token' },
   ],
   async run(context, given) {
     const [role] = given.positionals
@@ -195,22 +194,23 @@ export const joinToken: Command = {
       throw new CommandError('--once and --rotate cannot be used together')
     }
     if (given.flag('rotate')) await rotate(context, api, { role, quiet: given.flag('quiet') })
-    const token = given.flag('once') ? await onceToken(context, role) : await roleToken(api, role)
+    const token = given.flag('once')
+      ? await createSingleUseToken(context, role)
+      : await roleToken(api, role)
     if (given.flag('quiet')) {
       context.console.write(`${token}\n`)
       return 0
     }
     const node = await api.node(await api.nodeReference('self'))
     context.console.write(joinText(role, token, node.ManagerStatus?.Addr ?? node.Status.Addr))
-    if (given.flag('once')) context.console.write('The token admits one node.\n\n')
+    if (given.flag('once')) context.console.write('This token can be used by only one node.\n\n')
     return 0
   },
 }
 
-/** `swarm upgrade` */
 export const upgrade: Command = {
   usage: '[OPTIONS]',
-  short: 'Use what the new release can do on all nodes',
+  short: 'Enable the features of the new release on all nodes',
   minimum: 0,
   maximum: 0,
   flags: [
@@ -218,40 +218,39 @@ export const upgrade: Command = {
       name: 'force',
       short: 'f',
       kind: 'boolean',
-      help: 'Go on without nodes that are away or run an older release, until they are upgraded',
+      help: 'Upgrade even if nodes are down or run an older release; they are excluded until upgraded',
     },
   ],
   async run({ client, console }, given) {
     const query = given.flag('force') ? { force: '1' } : {}
-    const answer = await client.call('POST', '/skein/swarm/upgrade', { query })
-    const { Release: release, Without: without } = answer as {
+    const response = await client.call('POST', '/skein/swarm/upgrade', { query })
+    const { Release: release, Without: excluded } = response as {
       readonly Release: string
       readonly Without: readonly string[]
     }
-    console.write(`The swarm uses what Skein ${release} can do.\n`)
-    if (without.length > 0) {
+    console.write(`The swarm now uses the features of Skein ${release}.\n`)
+    if (excluded.length > 0) {
       console.write(
-        `These nodes take no part until they are upgraded: ${printableLine(without.join(', '))}\n`,
+        `These nodes are excluded until they are upgraded: ${printableLine(excluded.join(', '))}\n`,
       )
     }
     return 0
   },
 }
 
-/** `swarm ca` */
 export const authority: Command = {
   usage: '[OPTIONS]',
-  short: 'Display and rotate the root key of the swarm',
+  short: "Display and rotate the swarm's root key",
   minimum: 0,
   maximum: 0,
   flags: [
     {
       name: 'rotate',
       kind: 'boolean',
-      help: 'Replace the root key, all certificates and the join tokens',
+      help: 'Rotate the root key, all certificates and the join tokens',
     },
-    { name: 'detach', short: 'd', kind: 'boolean', help: 'Accepted for docker: there is no wait' },
-    { name: 'quiet', short: 'q', kind: 'boolean', help: 'Print nothing when rotating' },
+    { name: 'detach', short: 'd', kind: 'boolean', help: 'Ignored, for Docker compatibility' },
+    { name: 'quiet', short: 'q', kind: 'boolean', help: 'Suppress output when rotating' },
   ],
   async run({ client, console }, given) {
     const api = new SwarmApi(client)
@@ -273,12 +272,12 @@ async function roleToken(api: SwarmApi, role: 'worker' | 'manager'): Promise<str
   const { JoinTokens: tokens } = await api.swarm()
   const token = role === 'worker' ? tokens.Worker : tokens.Manager
   if (token !== HIDDEN) return token
-  throw new CommandError(`join tokens are shown to root and members of the group ${CHANGE_GROUP}`)
+  throw new CommandError(`only root and members of the ${CHANGE_GROUP} group can view join tokens`)
 }
 
-async function onceToken({ client }: CommandContext, role: string): Promise<string> {
-  const answer = await client.call('POST', '/skein/swarm/join-tokens', { body: { Role: role } })
-  return (answer as { readonly Token: string }).Token
+async function createSingleUseToken({ client }: CommandContext, role: string): Promise<string> {
+  const response = await client.call('POST', '/skein/swarm/join-tokens', { body: { Role: role } })
+  return (response as { readonly Token: string }).Token
 }
 
 async function rotate(

@@ -1,4 +1,4 @@
-/** `skein completion`, and `skein __complete`, which the scripts of shells run. */
+/** `skein completion`, and the hidden `skein __complete` that the generated scripts call. */
 import { CommandError } from '../../parser/command.ts'
 import type { Command } from '../../parser/command.ts'
 import { SHELLS, candidates, completionScript } from '../../parser/completion.ts'
@@ -6,24 +6,23 @@ import { ApiClient } from '../../client/connection.ts'
 import { DEFAULT_CONTEXT, readContexts } from '../../client/contexts.ts'
 import { resolveHost } from '../../client/hosts.ts'
 
-/** `completion` */
 export const completion: Command = {
   usage: `(${SHELLS.join('|')})`,
-  short:
-    'Print what makes a shell complete commands, flags and names: source <(skein completion bash)',
+  short: 'Generate a shell completion script. To enable it: source <(skein completion bash)',
   needsNoDaemon: true,
   minimum: 1,
   maximum: 1,
   flags: [],
   run({ console }, given) {
-    const shell = SHELLS.find((one) => one === given.positionals[0])
-    if (shell === undefined) throw new CommandError(`only ${SHELLS.join(', ')} are supported`)
+    const shell = SHELLS.find((name) => name === given.positionals[0])
+    if (shell === undefined)
+      throw new CommandError(`unsupported shell: must be one of ${SHELLS.join(', ')}`)
     console.write(completionScript(shell))
     return Promise.resolve(0)
   },
 }
 
-/** `__complete`: words that may stand in place of the last one, a line each. */
+/** Prints the candidates for the last word, one per line. */
 export const complete: Command = {
   usage: '-- WORD...',
   short: 'Complete a command line',
@@ -40,7 +39,9 @@ export const complete: Command = {
   },
 }
 
-/** What stands before the command, in its long and short forms, and the rest. */
+/**
+ * Splits a leading `--host` or `--context` flag, long or short, from the rest of the command line.
+ */
 function withoutGlobals(typed: readonly string[]): {
   readonly choice: { readonly host?: string; readonly context?: string }
   readonly words: readonly string[]

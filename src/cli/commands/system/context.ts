@@ -1,4 +1,4 @@
-/** `skein context`: names for the daemons of other machines. */
+/** `skein context` manages named daemon addresses. */
 import { CommandError, FORMAT_FLAG, OBJECT_FORMAT_FLAG, QUIET_FLAG } from '../../parser/command.ts'
 import type { Command, CommandContext } from '../../parser/command.ts'
 import { DEFAULT_CONTEXT, contextHost, readContexts, writeContexts } from '../../client/contexts.ts'
@@ -9,16 +9,20 @@ import { inspectAll } from '../inspect.ts'
 
 const NAME = /^[a-zA-Z0-9][\w.+-]*$/
 
-/** `context create` */
 export const create: Command = {
   usage: '[OPTIONS] CONTEXT',
-  short: 'Give the daemon of a machine a name',
+  short: "Create a context, a name for a daemon's address",
   needsNoDaemon: true,
   minimum: 1,
   maximum: 1,
   flags: [
-    { name: 'host', kind: 'string', help: 'Its address: ssh://[USER@]HOST, or unix:///path' },
-    { name: 'docker', kind: 'string', value: 'host=address', help: 'The same, as docker has it' },
+    { name: 'host', kind: 'string', help: 'Daemon address: ssh://[USER@]HOST or unix:///path' },
+    {
+      name: 'docker',
+      kind: 'string',
+      value: 'host=address',
+      help: "Daemon address in Docker's syntax (an alternative to --host)",
+    },
     { name: 'description', kind: 'string', help: 'Description of the context' },
   ],
   run({ environment, console }, given) {
@@ -28,20 +32,19 @@ export const create: Command = {
     }
     const address = given.text('host') ?? /^host=(.+)$/.exec(given.text('docker') ?? '')?.[1]
     if (address === undefined) {
-      throw new CommandError('where is the daemon? For example: --host ssh://root@ship')
+      throw new CommandError('a daemon address is required, for example --host ssh://root@ship')
     }
-    const known = readContexts(environment)
-    if (name === DEFAULT_CONTEXT || Object.hasOwn(known.contexts, name)) {
+    const stored = readContexts(environment)
+    if (name === DEFAULT_CONTEXT || Object.hasOwn(stored.contexts, name)) {
       throw new CommandError(`context "${name}" already exists`)
     }
     const added = { host: parseHost(address), description: given.text('description') ?? '' }
-    writeContexts(environment, { ...known, contexts: { ...known.contexts, [name]: added } })
+    writeContexts(environment, { ...stored, contexts: { ...stored.contexts, [name]: added } })
     console.write(`${name}\n`)
     return Promise.resolve(0)
   },
 }
 
-/** `context ls` */
 export const list: Command = {
   usage: '[OPTIONS]',
   short: 'List contexts',
@@ -54,7 +57,7 @@ export const list: Command = {
     const { current, contexts } = readContexts(environment)
     const rows = [DEFAULT_CONTEXT, ...Object.keys(contexts).toSorted(byName)].map((Name) => ({
       Name,
-      Description: contexts[Name]?.description ?? "This machine's own daemon",
+      Description: contexts[Name]?.description ?? 'The local daemon',
       DockerEndpoint: contextHost(environment, Name),
       Current: Name === current,
     }))
@@ -67,15 +70,14 @@ export const list: Command = {
         ['ENDPOINT', 'DockerEndpoint'],
       ],
     })
-    if (isTable(given) && !given.flag('quiet')) warnOfVariables(context)
+    if (isTable(given) && !given.flag('quiet')) warnIfOverridden(context)
     return 0
   },
 }
 
-/** `context use` */
 export const use: Command = {
   usage: 'CONTEXT',
-  short: 'Speak to the daemon of this context from now on',
+  short: 'Set the current context',
   needsNoDaemon: true,
   minimum: 1,
   maximum: 1,
@@ -85,53 +87,55 @@ export const use: Command = {
     contextHost(environment, current)
     writeContexts(environment, { ...readContexts(environment), current })
     console.write(`${current}\n`)
-    warnOfVariables({ console, environment })
+    warnIfOverridden({ console, environment })
     return Promise.resolve(0)
   },
 }
 
-function warnOfVariables({
+function warnIfOverridden({
   console,
   environment,
 }: Pick<CommandContext, 'console' | 'environment'>): void {
-  const chosen = ['SKEIN_HOST', 'DOCKER_HOST', 'SKEIN_CONTEXT'].find((name) => environment[name])
-  if (chosen === undefined) return
-  console.writeError(`WARNING: ${chosen} is set and goes before the context in use\n`)
+  const variable = ['SKEIN_HOST', 'DOCKER_HOST', 'SKEIN_CONTEXT'].find((name) => environment[name])
+  if (variable === undefined) return
+  console.writeError(`WARNING: ${variable} is set and overrides the current context\n`)
 }
 
-/** `context show` */
 export const show: Command = {
   usage: '',
-  short: 'Print the name of the context in use',
+  short: 'Print the name of the current context',
   needsNoDaemon: true,
   minimum: 0,
   maximum: 0,
   flags: [],
   run({ environment, console }) {
     const { SKEIN_HOST: skein = '', DOCKER_HOST: docker = '', SKEIN_CONTEXT = '' } = environment
-    const isOwn = skein !== '' || docker !== ''
+    const isHostSet = skein !== '' || docker !== ''
     const name = SKEIN_CONTEXT || readContexts(environment).current
-    console.write(`${isOwn ? DEFAULT_CONTEXT : name}\n`)
+    console.write(`${isHostSet ? DEFAULT_CONTEXT : name}\n`)
     return Promise.resolve(0)
   },
 }
 
-/** `context rm` */
 export const remove: Command = {
   usage: '[OPTIONS] CONTEXT [CONTEXT...]',
   short: 'Remove one or more contexts',
   needsNoDaemon: true,
   minimum: 1,
-  flags: [{ name: 'force', short: 'f', kind: 'boolean', help: 'Also the one that is in use' }],
+  flags: [
+    { name: 'force', short: 'f', kind: 'boolean', help: 'Force the removal of a context in use' },
+  ],
   run({ environment, console }, given) {
     for (const name of given.positionals) {
       if (name === DEFAULT_CONTEXT) throw new CommandError(`context "${name}" cannot be removed`)
       contextHost(environment, name)
       const { current, contexts } = readContexts(environment)
       if (name === current && !given.flag('force')) {
-        throw new CommandError(`context "${name}" is in use: use another one first, or --force`)
+        throw new CommandError(
+          `context "${name}" is in use: switch to another one first, or use --force`,
+        )
       }
-      const { [name]: _gone, ...rest } = contexts
+      const { [name]: _removed, ...rest } = contexts
       const next = name === current ? DEFAULT_CONTEXT : current
       writeContexts(environment, { current: next, contexts: rest })
       console.write(`${name}\n`)
@@ -140,7 +144,6 @@ export const remove: Command = {
   },
 }
 
-/** `context inspect` */
 export const inspect: Command = {
   usage: '[OPTIONS] [CONTEXT...]',
   short: 'Display detailed information on one or more contexts',

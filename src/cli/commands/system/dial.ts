@@ -1,11 +1,10 @@
-/** `skein system dial-stdio`: what `-H ssh://…` runs on the other machine. */
+/** `skein system dial-stdio`, which `-H ssh://…` runs on the remote host. */
 import { createConnection } from 'node:net'
 import type { Command } from '../../parser/command.ts'
 
-/** `system dial-stdio` */
 export const dialStdio: Command = {
   usage: '',
-  short: "Connect standard input and output to the daemon's API, as -H ssh://HOST does",
+  short: "Proxy standard input and output to the daemon's API (used by -H ssh://HOST)",
   minimum: 0,
   maximum: 0,
   flags: [],

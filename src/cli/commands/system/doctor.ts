@@ -11,10 +11,9 @@ import { defaultDataDirectory } from '../../default-paths.ts'
 
 const MARKS = { pass: 'ok  ', warn: 'WARN', fail: 'FAIL' } as const
 
-/** `doctor` */
 export const doctor: Command = {
   usage: '[OPTIONS] [NODE]',
-  short: 'Examine this host, or its link to a node. Exit code 1 when something fails',
+  short: 'Check this host, or its link to a node, for problems. Exits with 1 if a check fails.',
   minimum: 0,
   maximum: 1,
   flags: [
@@ -23,7 +22,7 @@ export const doctor: Command = {
     {
       name: 'listen-addr',
       kind: 'string',
-      help: 'Address on which the daemon will accept other nodes',
+      help: 'Address that the daemon will listen on for other nodes',
     },
   ],
   async run(context, given) {

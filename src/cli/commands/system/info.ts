@@ -8,7 +8,6 @@ import { SwarmApi } from '../../client/swarm-api.ts'
 import type { InfoJson } from '../../client/swarm-api.ts'
 import { printObject } from '../inspect.ts'
 
-/** `info` */
 export const info: Command = {
   usage: '[OPTIONS]',
   short: 'Display system-wide information',
@@ -17,41 +16,45 @@ export const info: Command = {
   flags: [OBJECT_FORMAT_FLAG],
   async run(context, given) {
     const { client, console } = context
-    const answer = await new SwarmApi(client).info()
-    if (await printObject(context, given, answer)) return 0
-    console.write(`${infoLines(printableData(answer)).join('\n')}\n`)
-    for (const warning of answer.Warnings ?? []) console.writeError(`${indentedMessage(warning)}\n`)
+    const details = await new SwarmApi(client).info()
+    if (await printObject(context, given, details)) return 0
+    console.write(`${infoLines(printableData(details)).join('\n')}\n`)
+    for (const warning of details.Warnings ?? [])
+      console.writeError(`${indentedMessage(warning)}\n`)
     return 0
   },
 }
 
-/** Docker's layout, with what Skein has: how it runs tasks and balances, and why so. */
-function infoLines(answer: InfoJson): string[] {
+/**
+ * Uses Docker's layout, with added lines for the executor and load balancer and why each was
+ * chosen.
+ */
+function infoLines(details: InfoJson): string[] {
   return [
     'Client:',
     ` Version:    ${packageVersion()}`,
     '',
     'Server:',
-    ` Containers: ${answer.Containers}`,
-    `  Running: ${answer.ContainersRunning}`,
-    `  Stopped: ${answer.ContainersStopped}`,
-    ` Images: ${answer.Images}`,
-    ` Server Version: ${answer.ServerVersion}`,
-    ...answer.DriverStatus.map(driverLine),
-    ` Cgroup Version: ${answer.CgroupVersion}`,
-    ...swarmLines(answer.Swarm).map((line) => ` ${line}`),
-    ` Kernel Version: ${answer.KernelVersion}`,
-    ` Operating System: ${answer.OperatingSystem}`,
-    ` OSType: ${answer.OSType}`,
-    ` Architecture: ${answer.Architecture}`,
-    ` CPUs: ${answer.NCPU}`,
-    ` Total Memory: ${memoryText(answer.MemTotal)}`,
-    ` Name: ${answer.Name}`,
-    ` Data Directory: ${answer.DockerRootDir}`,
+    ` Containers: ${details.Containers}`,
+    `  Running: ${details.ContainersRunning}`,
+    `  Stopped: ${details.ContainersStopped}`,
+    ` Images: ${details.Images}`,
+    ` Server Version: ${details.ServerVersion}`,
+    ...details.DriverStatus.map(driverLine),
+    ` Cgroup Version: ${details.CgroupVersion}`,
+    ...swarmLines(details.Swarm).map((line) => ` ${line}`),
+    ` Kernel Version: ${details.KernelVersion}`,
+    ` Operating System: ${details.OperatingSystem}`,
+    ` OSType: ${details.OSType}`,
+    ` Architecture: ${details.Architecture}`,
+    ` CPUs: ${details.NCPU}`,
+    ` Total Memory: ${memoryText(details.MemTotal)}`,
+    ` Name: ${details.Name}`,
+    ` Data Directory: ${details.DockerRootDir}`,
   ]
 }
 
-/** A driver, and indented under it the reason for it. */
+/** Formats a driver, or the indented reason that follows it. */
 function driverLine([name, value]: readonly [string, string]): string {
   return name.endsWith(' Reason') ? `  Reason: ${value}` : ` ${name}: ${value}`
 }

@@ -1,4 +1,7 @@
-/** `skein status`: on one screen how the swarm is, what it lacks, why, and what to do. */
+/**
+ * `skein status` summarises the health of the swarm on one screen, with a reason and a suggested
+ * fix for each problem.
+ */
 import { printableData } from '../../../base/printable.ts'
 import { coloured } from '../../output/colours.ts'
 import { OBJECT_FORMAT_FLAG } from '../../parser/command.ts'
@@ -9,16 +12,18 @@ import type { InfoJson, NodeJson, ServiceJson, TaskJson } from '../../client/swa
 import { currentTasks, taskReason } from '../../task-slots.ts'
 import { printObject } from '../inspect.ts'
 
-/** Most problems of a kind that are shown, and how much of a reason: one screen is enough. */
+/**
+ * Limits on the number of problems shown and the length of each reason, so that the report fits on
+ * one screen.
+ */
 const PROBLEMS_MAX = 8
 const REASON_LENGTH_MAX = 110
 
-/** Something that is not as it should be. */
 interface Problem {
   readonly Subject: string
   readonly State: string
   readonly Reason: string
-  /** What to type or do. */
+  /** A command to run or an action to take. */
   readonly Advice: string
 }
 
@@ -30,10 +35,9 @@ interface Report {
   readonly Problems: readonly Problem[]
 }
 
-/** `status` */
 export const status: Command = {
   usage: '[OPTIONS]',
-  short: 'Show how the swarm is, what it lacks and why, and what to do',
+  short: 'Show the health of the swarm, with suggested fixes for any problems',
   minimum: 0,
   maximum: 0,
   flags: [OBJECT_FORMAT_FLAG],
@@ -41,10 +45,10 @@ export const status: Command = {
     const { client, console } = context
     const api = new SwarmApi(client)
     const info = await api.info()
-    const seen = await ifManager(
+    const swarmState = await ifManager(
       Promise.all([api.nodes(), api.services({ status: 'true' }), api.tasks()]),
     )
-    const report = seen === undefined ? ownReport(info) : swarmReport(info, ...seen)
+    const report = swarmState === undefined ? localReport(info) : swarmReport(info, ...swarmState)
     if (await printObject(context, given, report)) return 0
     const paint = console.hasColours === true ? coloured : (text: string): string => text
     console.write(reportText(printableData(report), paint), 'verbatim')
@@ -52,15 +56,15 @@ export const status: Command = {
   },
 }
 
-/** What a node knows that is no manager. */
-function ownReport({ Swarm: swarm, Name: name }: InfoJson): Report {
+/** Builds the report for a node that is not a manager and knows only its own state. */
+function localReport({ Swarm: swarm, Name: name }: InfoJson): Report {
   const { LocalNodeState: state, Error: error, RemoteManagers: managers } = swarm
   const isWorker = state === 'active'
-  const places = (managers ?? []).map(({ Addr: address }) => address)
-  const Advice = isWorker ? '' : (ADVICE_BY_STATE[state] ?? 'see: skein info')
+  const addresses = (managers ?? []).map(({ Addr: address }) => address)
+  const Advice = isWorker ? '' : (ADVICE_BY_STATE[state] ?? 'for details: skein info')
   return {
-    Swarm: isWorker ? `${name} is a worker` : `${name} is in no swarm (${state})`,
-    Leader: isWorker ? `ask a manager: ${places.join(', ')}` : '',
+    Swarm: isWorker ? `${name} is a worker` : `${name} is not part of a swarm (${state})`,
+    Leader: isWorker ? `run this command on a manager: ${addresses.join(', ')}` : '',
     Nodes: '',
     Services: '',
     Problems:
@@ -71,7 +75,7 @@ function ownReport({ Swarm: swarm, Name: name }: InfoJson): Report {
 const ADVICE_BY_STATE: Readonly<Record<string, string>> = {
   inactive: 'skein swarm init, or skein swarm join --token TOKEN',
   locked: 'skein swarm unlock',
-  pending: 'it joins: wait, or see: skein info',
+  pending: 'wait for the node to finish joining; for details: skein info',
 }
 
 function swarmReport(
@@ -85,44 +89,50 @@ function swarmReport(
   const spare = up.length - (Math.floor(managers.length / 2) + 1)
   const leader = managers.find(({ ManagerStatus }) => ManagerStatus?.Leader === true)
   const ready = nodes.filter(({ Status }) => Status.State === 'ready')
-  const short = services.flatMap((service) => serviceProblem(service, tasks))
+  const serviceProblems = services.flatMap((service) => serviceProblem(service, tasks))
   return {
-    Swarm: `${counted(nodes.length, 'node')}, ${counted(managers.length, 'manager')}`,
-    Leader: leader?.Description.Hostname ?? 'none: nothing can be changed',
+    Swarm: `${pluralise(nodes.length, 'node')}, ${pluralise(managers.length, 'manager')}`,
+    Leader: leader?.Description.Hostname ?? 'none (the swarm cannot be changed)',
     Nodes: `${ready.length}/${nodes.length} ready`,
-    Services: `${services.length - short.length}/${services.length} as wanted`,
+    Services: `${services.length - serviceProblems.length}/${services.length} converged`,
     Problems: [
       ...(info.Swarm.Error === ''
         ? []
         : [{ Subject: info.Name, State: 'error', Reason: info.Swarm.Error, Advice: 'skein info' }]),
-      ...(managers.length === 1 && nodes.length === 1 ? [] : spareProblem(spare, managers.length)),
+      ...(managers.length === 1 && nodes.length === 1 ? [] : quorumProblem(spare, managers.length)),
       ...nodes.toSorted(byHostname).flatMap(nodeProblem),
       ...moveProblems(services, tasks),
-      ...short.toSorted((a, b) => byName(a.Subject, b.Subject)),
+      ...serviceProblems.toSorted((a, b) => byName(a.Subject, b.Subject)),
     ],
   }
 }
 
-function byHostname({ Description: one }: NodeJson, { Description: other }: NodeJson): number {
-  return byName(one.Hostname, other.Hostname)
+function byHostname(
+  { Description: first }: NodeJson,
+  { Description: alternative }: NodeJson,
+): number {
+  return byName(first.Hostname, alternative.Hostname)
 }
 
-function counted(count: number, what: string): string {
-  return `${count} ${what}${count === 1 ? '' : 's'}`
+function pluralise(count: number, noun: string): string {
+  return `${count} ${noun}${count === 1 ? '' : 's'}`
 }
 
-/** @param spare managers that may go before the swarm cannot be changed */
-function spareProblem(spare: number, count: number): Problem[] {
+/** @param spare number of managers that can fail before quorum is lost */
+function quorumProblem(spare: number, count: number): Problem[] {
   if (spare > 0) return []
   const Subject = 'managers'
   if (spare < 0) {
-    const Reason = 'more than half of them do not answer: services run on, nothing can be changed'
-    const Advice = 'bring managers back; if they are lost: skein swarm init --force-new-cluster'
+    const Reason = 'quorum is lost: services keep running, but the swarm cannot be changed'
+    const Advice =
+      'bring the managers back; if they are gone for good: skein swarm init --force-new-cluster'
     return [{ Subject, State: 'down', Reason, Advice }]
   }
-  const Reason = `none of the ${count} may be lost`
+  const Reason = `losing one more manager will lose quorum (${count} in total)`
   const Advice =
-    count < 3 ? 'have three: skein node promote NODE' : 'bring back the one that is away'
+    count < 3
+      ? 'run at least three managers: skein node promote NODE'
+      : 'bring the unreachable managers back'
   return [{ Subject, State: 'at risk', Reason, Advice }]
 }
 
@@ -130,7 +140,7 @@ function nodeProblem({ Description, Status, Spec }: NodeJson): Problem[] {
   const Subject = Description.Hostname
   const { State, Message = '', Refuses } = Status
   if (State !== 'ready') {
-    const Advice = `switch it on; if it does not come back: skein node rm --force ${Subject}`
+    const Advice = `start the node; if it is gone for good: skein node rm --force ${Subject}`
     return [{ Subject, State, Reason: Message, Advice }]
   }
   if (Refuses !== undefined) {
@@ -138,29 +148,31 @@ function nodeProblem({ Description, Status, Spec }: NodeJson): Problem[] {
   }
   if (Spec.Availability === 'active') return []
   const Advice = `skein node update --availability active ${Subject}`
-  return [{ Subject, State: Spec.Availability, Reason: 'it gets no tasks', Advice }]
+  return [{ Subject, State: Spec.Availability, Reason: 'no new tasks are scheduled on it', Advice }]
 }
 
 function serviceProblem(service: ServiceJson, tasks: readonly TaskJson[]): Problem[] {
   const { ServiceStatus, UpdateStatus, Spec, SkeinHold } = service
-  const { RunningTasks: running = 0, DesiredTasks: wanted = 0 } = ServiceStatus ?? {}
+  const { RunningTasks: running = 0, DesiredTasks: desired = 0 } = ServiceStatus ?? {}
   const { Name: Subject } = Spec
-  const State = `${running}/${wanted}`
+  const State = `${running}/${desired}`
   if (SkeinHold !== undefined) return [{ Subject, State, ...SkeinHold }]
   if (UpdateStatus?.State.endsWith('paused') === true) {
     const Advice = `skein service rollback ${Subject}`
     return [{ Subject, State, Reason: `update paused: ${UpdateStatus.Message}`, Advice }]
   }
-  if (running >= wanted) return []
-  const own = tasks.filter((task) => task.ServiceID === service.ID)
-  const current = currentTasks(own, new Map([[service.ID, service]]))
+  if (running >= desired) return []
+  const serviceTasks = tasks.filter((task) => task.ServiceID === service.ID)
+  const current = currentTasks(serviceTasks, new Map([[service.ID, service]]))
   const missing = current.filter((task) => task.Status.State !== 'running')
-  const reasons = missing.map((task) => taskReason(task, own)).filter((reason) => reason !== '')
+  const reasons = missing
+    .map((task) => taskReason(task, serviceTasks))
+    .filter((reason) => reason !== '')
   const [Reason = missing[0]?.Status.Message ?? ''] = reasons
   return [{ Subject, State, Reason, Advice: adviceFor(Reason, Subject, Spec.TaskTemplate) }]
 }
 
-/** Tasks that run without their slot's data, one problem for each service. */
+/** Reports tasks that are running without their slot's data, as one problem per service. */
 function moveProblems(services: readonly ServiceJson[], tasks: readonly TaskJson[]): Problem[] {
   const moved = tasks.filter((task) => task.SkeinVolumeMove !== undefined)
   const byService = Map.groupBy(moved, (task) => task.ServiceID)
@@ -171,11 +183,11 @@ function moveProblems(services: readonly ServiceJson[], tasks: readonly TaskJson
     const unpin = labels?.['skein.volumes'] === 'pin' ? ' --label-rm skein.volumes' : ''
     const back = `--constraint-add node.id==${move.NodeID}${unpin}`
     // A constraint would apply to every replica.
-    const other =
+    const alternative =
       (mode?.Replicated?.Replicas ?? 1) === 1
-        ? `to go back: skein service update ${back} ${name}`
+        ? `to move back: skein service update ${back} ${name}`
         : `to see all tasks: skein service ps ${name}`
-    const Advice = `to carry on: skein service accept-volumes ${name}; ${other}`
+    const Advice = `to accept: skein service accept-volumes ${name}; ${alternative}`
     return [{ Subject: name, State: 'moved', Reason: move.Message, Advice }]
   })
   return problems.toSorted((a, b) => byName(a.Subject, b.Subject))
@@ -187,7 +199,7 @@ function adviceFor(
   { ContainerSpec, Placement }: ServiceJson['Spec']['TaskTemplate'],
 ): string {
   if (/image .*not found|on no node|No such image/.test(reason)) {
-    return `skein image load --input FILE, with ${ContainerSpec.Image.split('@', 1)[0]} in it`
+    return `load an archive that contains ${ContainerSpec.Image.split('@', 1)[0]}: skein image load --input FILE`
   }
   if (reason.includes('(skein.volumes=pin)')) {
     return `make that node available; to start without the data: skein service update --label-rm skein.volumes ${name}`
@@ -196,7 +208,7 @@ function adviceFor(
   const [constraint] = Placement?.Constraints ?? []
   if (reason.includes('constraints not satisfied') && constraint !== undefined) {
     const quoted = `'${constraint.replaceAll("'", String.raw`'\''`)}'`
-    return `change a node, or: skein service update --constraint-rm ${quoted} ${name}`
+    return `make a node match, or: skein service update --constraint-rm ${quoted} ${name}`
   }
   return `skein service ps --no-trunc ${name}`
 }

@@ -7,7 +7,6 @@ import { API_VERSION } from '../../client/connection.ts'
 import { packageVersion } from '../../../host/program-files.ts'
 import { printObject } from '../inspect.ts'
 
-/** `version` */
 export const version: Command = {
   usage: '[OPTIONS]',
   short: 'Show the Skein version information',
@@ -16,21 +15,21 @@ export const version: Command = {
   flags: [OBJECT_FORMAT_FLAG],
   async run(context, given) {
     const { client, console } = context
-    const own = ownVersion()
-    // It is there without a daemon, too.
-    if (!given.has('format')) console.write(`Client:\n${lines(clientFacts(own), 1)}`)
-    const server = ownNames((await client.get('/version')) as VersionJson)
-    if (await printObject(context, given, { Client: own, Server: server })) return 0
+    const local = clientVersion()
+    // Print the client section first, so that it appears even if no daemon is running.
+    if (!given.has('format')) console.write(`Client:\n${lines(clientFacts(local), 1)}`)
+    const server = withSkeinVersion((await client.get('/version')) as VersionJson)
+    if (await printObject(context, given, { Client: local, Server: server })) return 0
     const { Platform, Components } = printableData(server)
     console.write(`\nServer: ${Platform.Name}\n${Components.map(section).join('')}`)
     return 0
   },
 }
 
-/** What is read of `GET /version`. */
+/** The fields of `GET /version` that the CLI reads. */
 interface VersionJson {
   readonly Version: string
-  /** Absent: that of release 0.1.0, whose `Version` is its own. */
+  /** Missing in release 0.1.0, which reports its version in `Version`. */
   readonly SkeinVersion?: string
   readonly Platform: { readonly Name: string }
   readonly Components: readonly {
@@ -40,19 +39,19 @@ interface VersionJson {
   }[]
 }
 
-/** The daemon says Docker's version where Docker's clients look; here Skein's is asked for. */
-function ownNames(server: VersionJson): VersionJson {
+/** Replaces the Docker version, which the daemon reports for Docker clients, with Skein's own. */
+function withSkeinVersion(server: VersionJson): VersionJson {
   const { SkeinVersion: Version } = server
   if (Version === undefined) return server
-  const Components = server.Components.filter(({ Name }) => Name !== 'skein').map((one) =>
-    one.Name === 'Engine' ? { ...one, Version } : one,
+  const Components = server.Components.filter(({ Name }) => Name !== 'skein').map((component) =>
+    component.Name === 'Engine' ? { ...component, Version } : component,
   )
   return { ...server, Version, Components }
 }
 
 type Facts = readonly (readonly [name: string, value: string])[]
 
-function ownVersion(): Readonly<
+function clientVersion(): Readonly<
   Record<'Version' | 'ApiVersion' | 'NodeVersion' | 'Os' | 'Arch', string>
 > {
   return {
@@ -64,15 +63,15 @@ function ownVersion(): Readonly<
   }
 }
 
-/** Docker's clients print Go's names of architectures. */
+/** Docker clients print Go's architecture names. */
 const GO_ARCHITECTURES: Readonly<Record<string, string>> = { x64: 'amd64', ia32: '386' }
 
-function clientFacts(own: ReturnType<typeof ownVersion>): Facts {
+function clientFacts(local: ReturnType<typeof clientVersion>): Facts {
   return [
-    ['Version', own.Version],
-    ['API version', own.ApiVersion],
-    ['Node version', own.NodeVersion],
-    ['OS/Arch', `${own.Os}/${own.Arch}`],
+    ['Version', local.Version],
+    ['API version', local.ApiVersion],
+    ['Node version', local.NodeVersion],
+    ['OS/Arch', `${local.Os}/${local.Arch}`],
   ]
 }
 
@@ -106,5 +105,5 @@ function lines(facts: Facts, indentation: number): string {
     .join('')
 }
 
-/** Where values stand, as with docker. */
+/** The column in which values start, as in Docker. */
 const VALUE_COLUMN = 20
