@@ -58,7 +58,7 @@ static int run_in_thread(struct task *task) {
 }
 
 /* Runs a function in a new thread, where it is free to change per-thread state. */
-int run_apart(int (*run)(void *), void *argument) {
+int run_on_new_thread(int (*run)(void *), void *argument) {
   struct task task = {.run = run, .argument = argument};
   return run_in_thread(&task);
 }
@@ -80,7 +80,7 @@ int netns_create(const char *path) {
   int fd = open(path, O_RDONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0444);
   if (fd < 0) return -errno;
   close(fd);
-  int result = run_apart(make_and_mount, (void *)path);
+  int result = run_on_new_thread(make_and_mount, (void *)path);
   if (result < 0) unlink(path);
   return result;
 }

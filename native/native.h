@@ -129,7 +129,7 @@ void monitor_set_paused(struct monitor *monitor, bool paused);
 void monitor_stop(struct nl_socket *socket);
 
 /* namespace.c */
-int run_apart(int (*run)(void *), void *argument);
+int run_on_new_thread(int (*run)(void *), void *argument);
 int run_in_netns(const char *netns, int (*run)(void *), void *argument);
 int netns_create(const char *path);
 int netns_remove(const char *path);

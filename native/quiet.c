@@ -37,15 +37,15 @@ LIBUV void uv_close(void *handle, void (*closed)(void *handle));
 LIBUV void uv_handle_set_data(void *handle, void *data);
 LIBUV void *uv_handle_get_data(const void *handle);
 
-struct line {
-  struct line *next;
+struct connection {
+  struct connection *next;
   uint32_t id;
   int fd;            /* a duplicate, because the original descriptor may be closed and its number reused */
   uint8_t *messages; /* `count` messages to send, followed by `count` messages to expect */
   uint32_t count, sent, received;
   int64_t beat_ms, after_ms; /* send every `beat_ms`, at an offset of `after_ms` into the interval */
   int64_t silent_ms;         /* report the connection after this much silence */
-  int64_t sent_ms, heard_ms, looked_ms;
+  int64_t sent_ms, received_ms, checked_ms;
   bool ended; /* the connection has been handed back to JavaScript */
 };
 
@@ -54,8 +54,8 @@ struct quiet {
   int events, timer;
   bool closing;
   uint32_t last_id;
-  struct line *lines;
-  napi_threadsafe_function tell;
+  struct connection *connections;
+  napi_threadsafe_function notify;
   napi_async_cleanup_hook_handle hook;
 };
 
@@ -72,72 +72,73 @@ static int64_t now_ms(void) { return clock_ms(CLOCK_MONOTONIC); }
  * clock, so a process wakes once for all its connections. If the machines' clocks agree, a peer's
  * keepalive arrives shortly after our own check.
  */
-static int64_t beat_age_ms(const struct line *line) {
-  return (clock_ms(CLOCK_REALTIME) + line->beat_ms - line->after_ms) % line->beat_ms;
+static int64_t interval_age_ms(const struct connection *connection) {
+  return (clock_ms(CLOCK_REALTIME) + connection->beat_ms - connection->after_ms) % connection->beat_ms;
 }
 
 /* Whether enough time has passed since the last keepalive to send another at `at`. */
-static bool may_say(const struct line *line, int64_t at) { return at - line->sent_ms >= line->beat_ms / 4; }
+static bool may_send(const struct connection *connection, int64_t at) { return at - connection->sent_ms >= connection->beat_ms / 4; }
 
 /* Hands the connection back to JavaScript, leaving any unread data in the socket. */
-static void end(struct quiet *quiet, struct line *line) {
-  if (line->ended) return;
-  line->ended = true;
-  (void)epoll_ctl(quiet->events, EPOLL_CTL_DEL, line->fd, NULL);
-  (void)napi_call_threadsafe_function(quiet->tell, (void *)(uintptr_t)line->id, napi_tsfn_nonblocking);
+static void end(struct quiet *quiet, struct connection *connection) {
+  if (connection->ended) return;
+  connection->ended = true;
+  (void)epoll_ctl(quiet->events, EPOLL_CTL_DEL, connection->fd, NULL);
+  (void)napi_call_threadsafe_function(quiet->notify, (void *)(uintptr_t)connection->id, napi_tsfn_nonblocking);
 }
 
-static void say(struct quiet *quiet, struct line *line, int64_t now) {
-  const uint8_t *message = line->messages + line->sent * MESSAGE_BYTES;
-  ssize_t wrote = line->sent == line->count ? 0 : send(line->fd, message, MESSAGE_BYTES, MSG_DONTWAIT | MSG_NOSIGNAL);
-  if (wrote == (ssize_t)MESSAGE_BYTES) line->sent++;
-  else if (wrote > 0) (void)shutdown(line->fd, SHUT_RDWR); /* A partial write corrupts the stream. */
-  if (wrote == (ssize_t)MESSAGE_BYTES) line->sent_ms = now;
-  else end(quiet, line);
+static void send_keepalive(struct quiet *quiet, struct connection *connection, int64_t now) {
+  const uint8_t *message = connection->messages + connection->sent * MESSAGE_BYTES;
+  ssize_t wrote = connection->sent == connection->count
+                      ? 0 : send(connection->fd, message, MESSAGE_BYTES, MSG_DONTWAIT | MSG_NOSIGNAL);
+  if (wrote == (ssize_t)MESSAGE_BYTES) connection->sent++;
+  else if (wrote > 0) (void)shutdown(connection->fd, SHUT_RDWR); /* A partial write corrupts the stream. */
+  if (wrote == (ssize_t)MESSAGE_BYTES) connection->sent_ms = now;
+  else end(quiet, connection);
 }
 
 /*
  * Consumes the expected keepalives. A single one does not wake the process, so it is found when we
  * send our own, and we only know that it arrived at `since` or later.
  */
-static void hear(struct quiet *quiet, struct line *line, int64_t since) {
+static void receive_keepalives(struct quiet *quiet, struct connection *connection, int64_t since) {
   uint8_t bytes[READ_MESSAGES * MESSAGE_BYTES];
-  while (!line->ended) {
-    ssize_t there = recv(line->fd, bytes, sizeof bytes, MSG_PEEK | MSG_DONTWAIT);
-    if (there < 0 && errno == EAGAIN) return;
-    const uint8_t *expected = line->messages + (line->count + line->received) * MESSAGE_BYTES;
-    size_t known = 0, left = line->count - line->received;
-    while (known < left && (ssize_t)((known + 1) * MESSAGE_BYTES) <= there &&
+  while (!connection->ended) {
+    ssize_t available = recv(connection->fd, bytes, sizeof bytes, MSG_PEEK | MSG_DONTWAIT);
+    if (available < 0 && errno == EAGAIN) return;
+    const uint8_t *expected = connection->messages + (connection->count + connection->received) * MESSAGE_BYTES;
+    size_t known = 0, left = connection->count - connection->received;
+    while (known < left && (ssize_t)((known + 1) * MESSAGE_BYTES) <= available &&
            memcmp(bytes + known * MESSAGE_BYTES, expected + known * MESSAGE_BYTES, MESSAGE_BYTES) == 0)
       known++;
-    if (known > 0 && recv(line->fd, bytes, known * MESSAGE_BYTES, MSG_DONTWAIT) > 0) {
-      line->received += (uint32_t)known;
-      if (since > line->heard_ms) line->heard_ms = since;
+    if (known > 0 && recv(connection->fd, bytes, known * MESSAGE_BYTES, MSG_DONTWAIT) > 0) {
+      connection->received += (uint32_t)known;
+      if (since > connection->received_ms) connection->received_ms = since;
     }
-    if ((ssize_t)(known * MESSAGE_BYTES) != there || known == 0) end(quiet, line);
+    if ((ssize_t)(known * MESSAGE_BYTES) != available || known == 0) end(quiet, connection);
     else if (known < READ_MESSAGES) return;
   }
 }
 
 /* Receives, checks for silence and sends if due. Returns the time of the next check. */
-static int64_t look_at(struct quiet *quiet, struct line *line, int64_t now) {
+static int64_t check_connection(struct quiet *quiet, struct connection *connection, int64_t now) {
   /* Messages that arrived while this process was busy could not be read in time. */
-  bool is_late = now - line->looked_ms > 2 * line->beat_ms;
-  hear(quiet, line, is_late ? now : line->looked_ms);
-  line->looked_ms = now;
-  if (now - line->heard_ms >= line->silent_ms) end(quiet, line);
-  int64_t beat = now - beat_age_ms(line);
-  if (!line->ended && may_say(line, beat)) say(quiet, line, now);
-  if (line->ended) return INT64_MAX;
-  int64_t next = beat + line->beat_ms, late = line->heard_ms + line->silent_ms;
-  if (!may_say(line, next)) next += line->beat_ms;
+  bool is_late = now - connection->checked_ms > 2 * connection->beat_ms;
+  receive_keepalives(quiet, connection, is_late ? now : connection->checked_ms);
+  connection->checked_ms = now;
+  if (now - connection->received_ms >= connection->silent_ms) end(quiet, connection);
+  int64_t beat = now - interval_age_ms(connection);
+  if (!connection->ended && may_send(connection, beat)) send_keepalive(quiet, connection, now);
+  if (connection->ended) return INT64_MAX;
+  int64_t next = beat + connection->beat_ms, late = connection->received_ms + connection->silent_ms;
+  if (!may_send(connection, next)) next += connection->beat_ms;
   return next < late ? next : late;
 }
 
-static void look(struct quiet *quiet) {
+static void check_all(struct quiet *quiet) {
   int64_t now = now_ms(), next = INT64_MAX;
-  for (struct line *line = quiet->lines; line != NULL; line = line->next) {
-    int64_t due = line->ended ? INT64_MAX : look_at(quiet, line, now);
+  for (struct connection *connection = quiet->connections; connection != NULL; connection = connection->next) {
+    int64_t due = connection->ended ? INT64_MAX : check_connection(quiet, connection, now);
     if (due < next) next = due;
   }
   /* Add a millisecond because times are rounded down. Without connections, disarm the timer. */
@@ -155,21 +156,21 @@ static void on_ready(void *poll, int status, int events) {
   bool is_due = false;
   for (int index = 0; index < count; index++) {
     uint64_t times;
-    if (ready[index].data.ptr != NULL) hear(quiet, ready[index].data.ptr, now_ms());
+    if (ready[index].data.ptr != NULL) receive_keepalives(quiet, ready[index].data.ptr, now_ms());
     else is_due = read(quiet->timer, &times, sizeof times) > 0;
   }
-  if (is_due) look(quiet);
+  if (is_due) check_all(quiet);
 }
 
 /* Sets how many bytes must arrive before the socket becomes readable. */
-static int set_least_bytes(int fd, int bytes) { return setsockopt(fd, SOL_SOCKET, SO_RCVLOWAT, &bytes, sizeof bytes); }
+static int set_low_water_mark(int fd, int bytes) { return setsockopt(fd, SOL_SOCKET, SO_RCVLOWAT, &bytes, sizeof bytes); }
 
-static void release_line(struct quiet *quiet, struct line *line) {
-  if (!line->ended) (void)epoll_ctl(quiet->events, EPOLL_CTL_DEL, line->fd, NULL);
-  (void)set_least_bytes(line->fd, 1);
-  close(line->fd);
-  free(line->messages);
-  free(line);
+static void release_connection(struct quiet *quiet, struct connection *connection) {
+  if (!connection->ended) (void)epoll_ctl(quiet->events, EPOLL_CTL_DEL, connection->fd, NULL);
+  (void)set_low_water_mark(connection->fd, 1);
+  close(connection->fd);
+  free(connection->messages);
+  free(connection);
 }
 
 /*
@@ -197,10 +198,10 @@ static void on_closed(void *poll) {
 static void shut(struct quiet *quiet) {
   if (quiet->closing) return;
   quiet->closing = true;
-  while (quiet->lines != NULL) {
-    struct line *line = quiet->lines;
-    quiet->lines = line->next;
-    release_line(quiet, line);
+  while (quiet->connections != NULL) {
+    struct connection *connection = quiet->connections;
+    quiet->connections = connection->next;
+    release_connection(quiet, connection);
   }
   uv_close(quiet->poll, on_closed);
 }
@@ -234,18 +235,18 @@ napi_value js_quiet_open(napi_env env, napi_callback_info info) {
   if (quiet == NULL) return throw_errno(env, ENOMEM, "quietOpen");
   quiet->events = quiet->timer = -1;
   int error = 0;
-  if (napi_create_string_utf8(env, "quiet lines", NAPI_AUTO_LENGTH, &name) != napi_ok ||
+  if (napi_create_string_utf8(env, "idle keepalives", NAPI_AUTO_LENGTH, &name) != napi_ok ||
       napi_create_threadsafe_function(env, callback, NULL, name, 0, 1, NULL, NULL, NULL, call_on_end,
-                                      &quiet->tell) != napi_ok)
+                                      &quiet->notify) != napi_ok)
     error = EINVAL;
-  if (error == 0 && (error = start(env, quiet)) != 0) (void)napi_release_threadsafe_function(quiet->tell, napi_tsfn_abort);
+  if (error == 0 && (error = start(env, quiet)) != 0) (void)napi_release_threadsafe_function(quiet->notify, napi_tsfn_abort);
   if (error != 0) {
     if (quiet->events >= 0) close(quiet->events);
     if (quiet->timer >= 0) close(quiet->timer);
     free(quiet);
     return throw_errno(env, error, "quietOpen");
   }
-  (void)napi_unref_threadsafe_function(env, quiet->tell);
+  (void)napi_unref_threadsafe_function(env, quiet->notify);
   uv_handle_set_data(quiet->poll, quiet);
   (void)uv_poll_start(quiet->poll, UV_READABLE, on_ready);
   uv_unref(quiet->poll);
@@ -261,7 +262,7 @@ napi_value js_quiet_close(napi_env env, napi_callback_info info) {
   if (!read_arguments(env, info, 1, &argument)) return NULL;
   if (napi_get_value_external(env, argument, &data) != napi_ok) return throw_errno(env, EINVAL, "quietClose");
   struct quiet *quiet = data;
-  (void)napi_release_threadsafe_function(quiet->tell, napi_tsfn_abort);
+  (void)napi_release_threadsafe_function(quiet->notify, napi_tsfn_abort);
   shut(quiet);
   return napi_get_undefined(env, &result) == napi_ok ? result : NULL;
 }
@@ -278,36 +279,36 @@ napi_value js_quiet_begin(napi_env env, napi_callback_info info) {
   size_t bytes;
   int error;
   if (!read_arguments(env, info, 6, arguments)) return NULL;
-  struct line *line = calloc(1, sizeof *line);
-  if (line == NULL) return throw_errno(env, ENOMEM, "quietBegin");
+  struct connection *connection = calloc(1, sizeof *connection);
+  if (connection == NULL) return throw_errno(env, ENOMEM, "quietBegin");
   if (napi_get_value_external(env, arguments[0], &quiet_data) != napi_ok ||
       napi_get_value_int32(env, arguments[1], &fd) != napi_ok ||
-      napi_get_value_int64(env, arguments[3], &line->beat_ms) != napi_ok ||
-      napi_get_value_int64(env, arguments[4], &line->after_ms) != napi_ok ||
-      napi_get_value_int64(env, arguments[5], &line->silent_ms) != napi_ok || line->beat_ms <= 0) {
-    free(line);
+      napi_get_value_int64(env, arguments[3], &connection->beat_ms) != napi_ok ||
+      napi_get_value_int64(env, arguments[4], &connection->after_ms) != napi_ok ||
+      napi_get_value_int64(env, arguments[5], &connection->silent_ms) != napi_ok || connection->beat_ms <= 0) {
+    free(connection);
     return throw_errno(env, EINVAL, "quietBegin");
   }
   struct quiet *quiet = quiet_data;
-  line->messages = read_bytes(env, arguments[2], &bytes, &error);
-  line->fd = error == 0 ? dup(fd) : -1;
-  if (error == 0 && line->fd < 0) error = errno;
-  struct epoll_event event = {.events = EPOLLIN | EPOLLRDHUP, .data.ptr = line};
-  if (error == 0 && set_least_bytes(line->fd, MESSAGE_BYTES + 1) < 0) error = errno;
-  if (error == 0 && epoll_ctl(quiet->events, EPOLL_CTL_ADD, line->fd, &event) < 0) error = errno;
+  connection->messages = read_bytes(env, arguments[2], &bytes, &error);
+  connection->fd = error == 0 ? dup(fd) : -1;
+  if (error == 0 && connection->fd < 0) error = errno;
+  struct epoll_event event = {.events = EPOLLIN | EPOLLRDHUP, .data.ptr = connection};
+  if (error == 0 && set_low_water_mark(connection->fd, MESSAGE_BYTES + 1) < 0) error = errno;
+  if (error == 0 && epoll_ctl(quiet->events, EPOLL_CTL_ADD, connection->fd, &event) < 0) error = errno;
   if (error != 0) {
-    if (line->fd >= 0) close(line->fd);
-    free(line->messages);
-    free(line);
+    if (connection->fd >= 0) close(connection->fd);
+    free(connection->messages);
+    free(connection);
     return throw_errno(env, error, "quietBegin");
   }
-  line->count = (uint32_t)(bytes / MESSAGE_BYTES / 2);
-  line->id = ++quiet->last_id;
-  line->heard_ms = line->sent_ms = line->looked_ms = now_ms();
-  line->next = quiet->lines;
-  quiet->lines = line;
-  look(quiet);
-  return napi_create_uint32(env, line->id, &id) == napi_ok ? id : NULL;
+  connection->count = (uint32_t)(bytes / MESSAGE_BYTES / 2);
+  connection->id = ++quiet->last_id;
+  connection->received_ms = connection->sent_ms = connection->checked_ms = now_ms();
+  connection->next = quiet->connections;
+  quiet->connections = connection;
+  check_all(quiet);
+  return napi_create_uint32(env, connection->id, &id) == napi_ok ? id : NULL;
 }
 
 /*
@@ -324,13 +325,13 @@ napi_value js_quiet_end(napi_env env, napi_callback_info info) {
       napi_get_value_uint32(env, arguments[1], &id) != napi_ok)
     return throw_errno(env, EINVAL, "quietEnd");
   struct quiet *quiet = quiet_data;
-  struct line **place = &quiet->lines;
-  while (*place != NULL && (*place)->id != id) place = &(*place)->next;
-  struct line *line = *place;
-  if (line == NULL) return throw_errno(env, ENOENT, "quietEnd");
-  *place = line->next;
-  const double values[3] = {line->sent, line->received, (double)(now_ms() - line->heard_ms)};
-  release_line(quiet, line);
+  struct connection **slot = &quiet->connections;
+  while (*slot != NULL && (*slot)->id != id) slot = &(*slot)->next;
+  struct connection *connection = *slot;
+  if (connection == NULL) return throw_errno(env, ENOENT, "quietEnd");
+  *slot = connection->next;
+  const double values[3] = {connection->sent, connection->received, (double)(now_ms() - connection->received_ms)};
+  release_connection(quiet, connection);
   if (napi_create_array_with_length(env, 3, &result) != napi_ok) return NULL;
   for (uint32_t index = 0; index < 3; index++) {
     napi_value value;

@@ -39,7 +39,7 @@ struct replacement {
   int tree; /* the new file, as a detached mount */
 };
 
-static int open_of(const struct replacement *job, const char *name, int flags) {
+static int open_proc_entry(const struct replacement *job, const char *name, int flags) {
   char path[64];
   snprintf(path, sizeof path, "/proc/%d/%s", job->pid, name);
   int fd = open(path, flags | O_CLOEXEC);
@@ -51,19 +51,19 @@ static int open_of(const struct replacement *job, const char *name, int flags) {
  * restored.
  */
 static int enter(const struct replacement *job) {
-  int root = open_of(job, "root", O_PATH | O_DIRECTORY);
+  int root = open_proc_entry(job, "root", O_PATH | O_DIRECTORY);
   if (root < 0) return root;
-  int space = open_of(job, "ns/mnt", O_RDONLY);
-  int result = space < 0 ? space : 0;
-  if (result == 0 && (unshare(CLONE_FS) < 0 || setns(space, CLONE_NEWNS) < 0 || fchdir(root) < 0 ||
+  int namespace_fd = open_proc_entry(job, "ns/mnt", O_RDONLY);
+  int result = namespace_fd < 0 ? namespace_fd : 0;
+  if (result == 0 && (unshare(CLONE_FS) < 0 || setns(namespace_fd, CLONE_NEWNS) < 0 || fchdir(root) < 0 ||
                       chroot(".") < 0))
     result = -errno;
-  if (space >= 0) close(space);
+  if (namespace_fd >= 0) close(namespace_fd);
   close(root);
   return result;
 }
 
-static int replace_there(void *argument) {
+static int replace_in_container(void *argument) {
   const struct replacement *job = argument;
   int result = enter(job);
   if (result < 0) return result;
@@ -80,7 +80,7 @@ static int replace_run(struct job *base) {
   if (job->tree < 0) return -errno;
   if (syscall(NR_MOUNT_SETATTR, job->tree, "", AT_EMPTY_PATH, &attributes, sizeof attributes) < 0)
     return -errno;
-  return run_apart(replace_there, job);
+  return run_on_new_thread(replace_in_container, job);
 }
 
 static napi_value replace_value(napi_env env, struct job *base) {

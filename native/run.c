@@ -27,7 +27,7 @@
  * The program's descriptors: stdin, stdout, stderr, and the reply and input of a detached program.
  */
 #define DESCRIPTORS 5
-#define ANSWER 3
+#define REPLY 3
 /* Our descriptors start here, so that dup2 never overwrites one before it has been copied. */
 #define DESCRIPTOR_FREE 10
 #define PATH_BYTES_MAX 4096
@@ -42,7 +42,7 @@ struct output {
 struct program {
   napi_deferred deferred;
   napi_threadsafe_function settle;
-  char *words, *environment; /* NUL-terminated strings */
+  char *args, *environment; /* NUL-terminated strings */
   char **argv, **envp;
   char *directory, *log; /* or NULL */
   uint8_t *input;        /* NULL for /dev/null */
@@ -89,7 +89,7 @@ static int find_file(struct program *program) {
 }
 
 /* Moves `fd` above the range of the program's descriptors. */
-static int moved(int fd) {
+static int move_up(int fd) {
   if (fd < 0) return fd;
   int result = fcntl(fd, F_DUPFD_CLOEXEC, DESCRIPTOR_FREE);
   close(fd);
@@ -103,8 +103,8 @@ static int moved(int fd) {
 static int open_pipe(int *theirs, bool is_input) {
   int ends[2];
   if (pipe2(ends, O_CLOEXEC) < 0) return -1;
-  *theirs = moved(ends[is_input ? 0 : 1]);
-  int ours = moved(ends[is_input ? 1 : 0]);
+  *theirs = move_up(ends[is_input ? 0 : 1]);
+  int ours = move_up(ends[is_input ? 1 : 0]);
   if (ours >= 0) fcntl(ours, F_SETFL, O_NONBLOCK);
   return ours;
 }
@@ -114,28 +114,28 @@ static int open_pipe(int *theirs, bool is_input) {
  * positive errno.
  */
 static int open_descriptors(struct program *program, int theirs[DESCRIPTORS], int *input) {
-  bool stays = program->log != NULL;
-  if (program->input != NULL) *input = open_pipe(&theirs[stays ? ANSWER + 1 : 0], true);
-  if (theirs[0] < 0) theirs[0] = moved(open("/dev/null", O_RDONLY | O_CLOEXEC));
-  if (stays) {
-    theirs[1] = moved(open(program->log, O_WRONLY | O_APPEND | O_CREAT | O_CLOEXEC, 0600));
+  bool is_detached = program->log != NULL;
+  if (program->input != NULL) *input = open_pipe(&theirs[is_detached ? REPLY + 1 : 0], true);
+  if (theirs[0] < 0) theirs[0] = move_up(open("/dev/null", O_RDONLY | O_CLOEXEC));
+  if (is_detached) {
+    theirs[1] = move_up(open(program->log, O_WRONLY | O_APPEND | O_CREAT | O_CLOEXEC, 0600));
     if (theirs[1] >= 0) theirs[2] = fcntl(theirs[1], F_DUPFD_CLOEXEC, DESCRIPTOR_FREE);
-    program->outputs[0].fd = open_pipe(&theirs[ANSWER], false);
+    program->outputs[0].fd = open_pipe(&theirs[REPLY], false);
   } else {
     program->outputs[0].fd = open_pipe(&theirs[1], false);
     program->outputs[1].fd = open_pipe(&theirs[2], false);
   }
-  bool is_whole = theirs[0] >= 0 && theirs[1] >= 0 && theirs[2] >= 0 && program->outputs[0].fd >= 0;
-  return is_whole && (program->input == NULL || *input >= 0) ? 0 : errno;
+  bool is_open = theirs[0] >= 0 && theirs[1] >= 0 && theirs[2] >= 0 && program->outputs[0].fd >= 0;
+  return is_open && (program->input == NULL || *input >= 0) ? 0 : errno;
 }
 
 /*
  * Runs in the child, which shares our memory until the exec, so it may only make system calls.
  * Returns only on failure.
  */
-static void become(const struct program *program, const int theirs[DESCRIPTORS]) {
-  struct sigaction usual = {.sa_handler = SIG_DFL};
-  for (int number = 1; number < NSIG; number++) (void)sigaction(number, &usual, NULL);
+static void exec_child(const struct program *program, const int theirs[DESCRIPTORS]) {
+  struct sigaction default_action = {.sa_handler = SIG_DFL};
+  for (int number = 1; number < NSIG; number++) (void)sigaction(number, &default_action, NULL);
   if (program->log != NULL) (void)setsid();
   for (int fd = 0; fd < DESCRIPTORS; fd++)
     if (theirs[fd] >= 0 && dup2(theirs[fd], fd) < 0) return;
@@ -151,7 +151,7 @@ static pid_t start(struct program *program, const int theirs[DESCRIPTORS]) {
   volatile int error = 0;
   pid_t pid = vfork();
   if (pid == 0) {
-    become(program, theirs);
+    exec_child(program, theirs);
     error = errno;
     _exit(127);
   }
@@ -165,12 +165,12 @@ static pid_t start(struct program *program, const int theirs[DESCRIPTORS]) {
  * Reads available output. Closes the descriptor at end of file, or after a detached program's reply
  * line.
  */
-static void take(struct program *program, struct output *output) {
+static void read_output(struct program *program, struct output *output) {
   uint8_t chunk[16384];
   ssize_t got = read(output->fd, chunk, sizeof chunk);
   if (got < 0 && (errno == EAGAIN || errno == EINTR)) return;
   if (got > 0) {
-    size_t room = OUTPUT_BYTES_MAX - output->bytes, kept = (size_t)got < room ? (size_t)got : room;
+    size_t space = OUTPUT_BYTES_MAX - output->bytes, kept = (size_t)got < space ? (size_t)got : space;
     uint8_t *data = kept == 0 ? NULL : realloc(output->data, output->bytes + kept);
     if (data != NULL) {
       memcpy(data + output->bytes, chunk, kept);
@@ -184,18 +184,18 @@ static void take(struct program *program, struct output *output) {
 }
 
 /* Writes more input. If the program does not read it, only its exit status matters. */
-static void give(const struct program *program, int *input, size_t *given) {
-  ssize_t bytes = write(*input, program->input + *given, program->input_bytes - *given);
+static void write_input(const struct program *program, int *input, size_t *written) {
+  ssize_t bytes = write(*input, program->input + *written, program->input_bytes - *written);
   if (bytes < 0 && (errno == EAGAIN || errno == EINTR)) return;
-  if (bytes > 0) *given += (size_t)bytes;
-  if (bytes >= 0 && *given < program->input_bytes) return;
+  if (bytes > 0) *written += (size_t)bytes;
+  if (bytes >= 0 && *written < program->input_bytes) return;
   close(*input);
   *input = -1;
 }
 
 /* Exchanges input and output until both outputs are closed or the deadline passes. */
-static void converse(struct program *program, int input, int64_t end_ms) {
-  size_t given = 0;
+static void pump(struct program *program, int input, int64_t end_ms) {
+  size_t written = 0;
   struct output *outputs = program->outputs;
   while (outputs[0].fd >= 0 || outputs[1].fd >= 0) {
     struct pollfd fds[3] = {{.fd = outputs[0].fd, .events = POLLIN},
@@ -205,8 +205,8 @@ static void converse(struct program *program, int input, int64_t end_ms) {
     if (left_ms <= 0) break;
     if (poll(fds, 3, (int)left_ms) < 0 && errno != EINTR) break;
     for (int index = 0; index < 2; index++)
-      if (fds[index].fd >= 0 && fds[index].revents != 0) take(program, &outputs[index]);
-    if (input >= 0 && fds[2].revents != 0) give(program, &input, &given);
+      if (fds[index].fd >= 0 && fds[index].revents != 0) read_output(program, &outputs[index]);
+    if (input >= 0 && fds[2].revents != 0) write_input(program, &input, &written);
   }
   for (int index = 0; index < 2; index++)
     if (outputs[index].fd >= 0) close(outputs[index].fd);
@@ -236,7 +236,7 @@ static void *program_main(void *data) {
   if (program->error == 0) pid = start(program, theirs);
   for (int fd = 0; fd < DESCRIPTORS; fd++)
     if (theirs[fd] >= 0) close(theirs[fd]);
-  converse(program, input, pid < 0 ? 0 : end_ms);
+  pump(program, input, pid < 0 ? 0 : end_ms);
   if (pid > 0) reap(program, pid, end_ms);
   napi_threadsafe_function settle = program->settle;
   /*
@@ -250,7 +250,7 @@ static void *program_main(void *data) {
 
 static void release(struct program *program) {
   for (int index = 0; index < 2; index++) free(program->outputs[index].data);
-  free(program->words);
+  free(program->args);
   free(program->environment);
   free(program->argv);
   free(program->envp);
@@ -261,7 +261,7 @@ static void release(struct program *program) {
 }
 
 /* Builds [exit code or -1 for a signal, standard output or the reply, standard error]. */
-static napi_value result_of(napi_env env, const struct program *program) {
+static napi_value build_result(napi_env env, const struct program *program) {
   napi_value result, item;
   int code = WIFEXITED(program->status) ? WEXITSTATUS(program->status) : -1;
   if (napi_create_array_with_length(env, 3, &result) != napi_ok ||
@@ -282,7 +282,7 @@ static void settle(napi_env env, napi_value callback, void *context, void *data)
   (void)context;
   struct program *program = data;
   if (env != NULL) {
-    napi_value value = program->error == 0 ? result_of(env, program) : NULL;
+    napi_value value = program->error == 0 ? build_result(env, program) : NULL;
     if (value != NULL) (void)napi_resolve_deferred(env, program->deferred, value);
     else {
       int error = program->error == 0 ? ENOMEM : program->error;
@@ -311,7 +311,7 @@ static int start_thread(struct program *program) {
 napi_value js_run(napi_env env, napi_callback_info info) {
   napi_value arguments[6], promise, name;
   napi_valuetype input_type;
-  size_t words_bytes, environment_bytes;
+  size_t args_bytes, environment_bytes;
   int errors[5] = {0};
   struct program *program = calloc(1, sizeof *program);
   if (program == NULL) return throw_errno(env, ENOMEM, "run");
@@ -320,7 +320,7 @@ napi_value js_run(napi_env env, napi_callback_info info) {
     release(program);
     return NULL;
   }
-  program->words = (char *)read_bytes(env, arguments[0], &words_bytes, &errors[0]);
+  program->args = (char *)read_bytes(env, arguments[0], &args_bytes, &errors[0]);
   program->environment = (char *)read_bytes(env, arguments[1], &environment_bytes, &errors[1]);
   program->directory = read_text(env, arguments[2], &errors[2]);
   if (napi_typeof(env, arguments[3], &input_type) == napi_ok && input_type != napi_null)
@@ -329,7 +329,7 @@ napi_value js_run(napi_env env, napi_callback_info info) {
   int error = napi_get_value_int32(env, arguments[5], &program->timeout_ms) == napi_ok ? 0 : EINVAL;
   for (int index = 0; index < 5; index++) error = error == 0 ? errors[index] : error;
   if (error == 0) {
-    program->argv = split(program->words, words_bytes);
+    program->argv = split(program->args, args_bytes);
     program->envp = split(program->environment, environment_bytes);
     if (program->argv == NULL || program->envp == NULL) error = ENOMEM;
   }

@@ -35,10 +35,10 @@ int tap_open(const char *name) {
 }
 
 /* Reads one frame with its header, prefixed with their big-endian length. */
-ssize_t tap_read(int fd, uint8_t *room) {
-  ssize_t got = read(fd, room + LENGTH_BYTES, DATAGRAM_BYTES_MAX - LENGTH_BYTES);
+ssize_t tap_read(int fd, uint8_t *buffer) {
+  ssize_t got = read(fd, buffer + LENGTH_BYTES, DATAGRAM_BYTES_MAX - LENGTH_BYTES);
   if (got < 0) return -errno;
   for (int index = 0; index < LENGTH_BYTES; index++)
-    room[index] = (uint8_t)((size_t)got >> (8 * (LENGTH_BYTES - 1 - index)));
+    buffer[index] = (uint8_t)((size_t)got >> (8 * (LENGTH_BYTES - 1 - index)));
   return got + LENGTH_BYTES;
 }

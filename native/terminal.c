@@ -37,12 +37,12 @@ static int connect_in(int directory, const char *name) {
 int attach_open(const char *path) {
   const char *slash = strrchr(path, '/');
   if (slash == NULL || slash == path) return -EINVAL;
-  char *place = strndup(path, (size_t)(slash - path));
-  if (place == NULL) return -ENOMEM;
-  int directory = open(place, O_PATH | O_DIRECTORY | O_CLOEXEC);
+  char *parent = strndup(path, (size_t)(slash - path));
+  if (parent == NULL) return -ENOMEM;
+  int directory = open(parent, O_PATH | O_DIRECTORY | O_CLOEXEC);
   int result = directory < 0 ? -errno : connect_in(directory, slash + 1);
   if (directory >= 0) close(directory);
-  free(place);
+  free(parent);
   return result;
 }
 
@@ -50,14 +50,14 @@ int attach_open(const char *path) {
  * Reads one packet, prefixed with its big-endian length. Returns -EPIPE when the container has
  * exited.
  */
-ssize_t attach_read(int fd, uint8_t *room) {
-  ssize_t got = recv(fd, room + LENGTH_BYTES, DATAGRAM_BYTES_MAX - LENGTH_BYTES, MSG_DONTWAIT);
+ssize_t attach_read(int fd, uint8_t *buffer) {
+  ssize_t got = recv(fd, buffer + LENGTH_BYTES, DATAGRAM_BYTES_MAX - LENGTH_BYTES, MSG_DONTWAIT);
   /* conmon exited with input unread. The kernel reports that once, ahead of the output that is still queued. */
   if (got < 0 && errno == ECONNRESET) return 0;
   if (got < 0) return -errno;
   if (got == 0) return -EPIPE;
   for (int index = 0; index < LENGTH_BYTES; index++)
-    room[index] = (uint8_t)((size_t)got >> (8 * (LENGTH_BYTES - 1 - index)));
+    buffer[index] = (uint8_t)((size_t)got >> (8 * (LENGTH_BYTES - 1 - index)));
   return got + LENGTH_BYTES;
 }
 

@@ -18,7 +18,7 @@
 #define ROUNDS 2
 #define SERVER_TEXT 64
 
-struct asked {
+struct pending {
   int socket; /* the socket on which the query arrived */
   struct sockaddr_in client;
   uint8_t identifier[2]; /* the ID that we sent upstream */
@@ -28,10 +28,10 @@ struct asked {
   uint8_t query[DATAGRAM_BYTES];
 };
 
-static int read_servers(char servers[SERVERS_MAX][SERVER_TEXT], const char *given) {
+static int read_servers(char servers[SERVERS_MAX][SERVER_TEXT], const char *configured) {
   int count = 0, end = 0;
-  if (given != NULL) {
-    for (; count < SERVERS_MAX && sscanf(given, " %63s%n", servers[count], &end) == 1; given += end) count++;
+  if (configured != NULL) {
+    for (; count < SERVERS_MAX && sscanf(configured, " %63s%n", servers[count], &end) == 1; configured += end) count++;
     return count;
   }
   FILE *file = fopen("/etc/resolv.conf", "re");
@@ -65,71 +65,71 @@ static socklen_t read_address(const char *text, struct sockaddr_storage *address
 
 static void wake(struct watch *watch, bool is_due);
 
-static void fail(struct asked *asked) {
-  uint8_t answer[DATAGRAM_BYTES];
-  int bytes = names_failure(asked->query, asked->bytes, answer);
-  sendto(asked->socket, answer, (size_t)bytes, MSG_DONTWAIT, (struct sockaddr *)&asked->client,
-         sizeof asked->client);
-  free(asked);
+static void fail(struct pending *pending) {
+  uint8_t response[DATAGRAM_BYTES];
+  int bytes = names_failure(pending->query, pending->bytes, response);
+  sendto(pending->socket, response, (size_t)bytes, MSG_DONTWAIT, (struct sockaddr *)&pending->client,
+         sizeof pending->client);
+  free(pending);
 }
 
 /* Tries the next server. Fails the query if no server or no slot is left. */
-static void ask_next(struct asked *asked) {
-  while (asked->tries < ROUNDS * asked->servers) {
+static void try_next_server(struct pending *pending) {
+  while (pending->tries < ROUNDS * pending->servers) {
     struct sockaddr_storage address;
-    socklen_t length = read_address(asked->server[asked->tries++ % asked->servers], &address);
+    socklen_t length = read_address(pending->server[pending->tries++ % pending->servers], &address);
     if (length == 0) continue;
     int fd = socket(address.ss_family, SOCK_DGRAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0);
     if (fd < 0) break;
-    struct watch *watch = watch_begin(POOL_FORWARDS, fd, wake, asked);
+    struct watch *watch = watch_begin(POOL_FORWARDS, fd, wake, pending);
     if (watch == NULL) {
       close(fd);
       break;
     }
     uint8_t query[DATAGRAM_BYTES];
-    memcpy(query, asked->query, asked->bytes);
-    if (getrandom(asked->identifier, 2, GRND_NONBLOCK) == 2) memcpy(query, asked->identifier, 2);
-    else memcpy(asked->identifier, query, 2);
+    memcpy(query, pending->query, pending->bytes);
+    if (getrandom(pending->identifier, 2, GRND_NONBLOCK) == 2) memcpy(query, pending->identifier, 2);
+    else memcpy(pending->identifier, query, 2);
     if (connect(fd, (struct sockaddr *)&address, length) == 0 &&
-        send(fd, query, asked->bytes, 0) == (ssize_t)asked->bytes) {
+        send(fd, query, pending->bytes, 0) == (ssize_t)pending->bytes) {
       watch->due_ms = now_ms() + SERVER_TIMEOUT_MS;
       return;
     }
     watch_end(watch);
   }
-  fail(asked);
+  fail(pending);
 }
 
 static void wake(struct watch *watch, bool is_due) {
-  struct asked *asked = watch->data;
-  uint8_t answer[DATAGRAM_BYTES_MAX];
+  struct pending *pending = watch->data;
+  uint8_t response[DATAGRAM_BYTES_MAX];
   if (!is_due) {
-    ssize_t bytes = recv(watch->fd, answer, sizeof answer, MSG_DONTWAIT);
-    if (bytes >= 12 && memcmp(answer, asked->identifier, 2) == 0 && (answer[2] & 0x80) != 0) {
-      memcpy(answer, asked->query, 2);
-      sendto(asked->socket, answer, (size_t)bytes, MSG_DONTWAIT, (struct sockaddr *)&asked->client,
-             sizeof asked->client);
+    ssize_t bytes = recv(watch->fd, response, sizeof response, MSG_DONTWAIT);
+    if (bytes >= 12 && memcmp(response, pending->identifier, 2) == 0 && (response[2] & 0x80) != 0) {
+      memcpy(response, pending->query, 2);
+      sendto(pending->socket, response, (size_t)bytes, MSG_DONTWAIT, (struct sockaddr *)&pending->client,
+             sizeof pending->client);
       watch_end(watch);
-      free(asked);
+      free(pending);
       return;
     }
     if (bytes >= 0 || errno == EAGAIN) return; /* not the response */
   }
   watch_end(watch);
-  ask_next(asked);
+  try_next_server(pending);
 }
 
 void forward(int socket, const struct sockaddr_in *client, const uint8_t *query, size_t bytes,
              const char *servers) {
-  struct asked *asked = calloc(1, sizeof *asked);
-  if (asked == NULL || bytes > sizeof asked->query) {
-    free(asked);
+  struct pending *pending = calloc(1, sizeof *pending);
+  if (pending == NULL || bytes > sizeof pending->query) {
+    free(pending);
     return;
   }
-  asked->socket = socket;
-  asked->client = *client;
-  asked->bytes = bytes;
-  memcpy(asked->query, query, bytes);
-  asked->servers = read_servers(asked->server, servers);
-  ask_next(asked);
+  pending->socket = socket;
+  pending->client = *client;
+  pending->bytes = bytes;
+  memcpy(pending->query, query, bytes);
+  pending->servers = read_servers(pending->server, servers);
+  try_next_server(pending);
 }

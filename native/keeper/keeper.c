@@ -36,18 +36,18 @@
 #define CLIENT_WATCHES 32
 #define FIRST_INHERITED_FD 3
 /* How long API clients wait for a restarting daemon before they get an error. */
-#define PATIENCE_MS 15000
+#define RESTART_GRACE_MS 15000
 /*
  * The interval between checks for running tasks, and the time that the daemon has for its first
  * connection.
  */
-#define LOOK_MS 2000
-#define FIRST_CALL_MS 20000
+#define TASK_CHECK_MS 2000
+#define FIRST_CONNECT_MS 20000
 #define BACKLOG 511
 
 /* A held socket and, for a Unix socket, the identity of its file. */
 struct held {
-  char *what; /* NULL if the slot is free */
+  char *spec; /* NULL if the slot is free */
   struct watch *watch;
   dev_t device;
   ino_t inode;
@@ -57,7 +57,7 @@ static struct watch watches[WATCHES_MAX];
 static struct held held[HELD_MAX];
 static const char *link_path;
 static bool is_daemon_here, does_daemon_answer;
-static int64_t away_ms, look_ms;
+static int64_t daemon_left_ms, task_check_ms;
 
 int64_t now_ms(void) {
   struct timespec time;
@@ -80,7 +80,7 @@ void watch_end(struct watch *watch) {
   watch->fd = -1;
 }
 
-static void on_question(struct watch *watch, bool is_due) {
+static void on_query(struct watch *watch, bool is_due) {
   (void)is_due;
   uint8_t query[DATAGRAM_BYTES], answer[DATAGRAM_BYTES_MAX];
   struct sockaddr_in client;
@@ -97,7 +97,7 @@ static void on_question(struct watch *watch, bool is_due) {
 
 static void on_client(struct watch *watch, bool is_due) {
   (void)is_due;
-  refuse_client(watch->fd);
+  reject_client(watch->fd);
 }
 
 /* The keeper does not serve DNS over TCP; those queries wait for the daemon. */
@@ -108,42 +108,42 @@ static void on_nothing(struct watch *watch, bool is_due) {
 
 /* Enables the sockets that the keeper must serve, which depends on the daemon's state. */
 static void choose_watches(void) {
-  bool is_patient = is_daemon_here || now_ms() < away_ms + PATIENCE_MS;
-  for (struct held *one = held; one < held + HELD_MAX; one++) {
-    if (one->what == NULL) continue;
-    if (one->watch->wake == on_client) one->watch->is_off = is_patient;
-    else one->watch->is_off = does_daemon_answer || !table_is_ready() || one->watch->wake == on_nothing;
+  bool holds_clients = is_daemon_here || now_ms() < daemon_left_ms + RESTART_GRACE_MS;
+  for (struct held *slot = held; slot < held + HELD_MAX; slot++) {
+    if (slot->spec == NULL) continue;
+    if (slot->watch->wake == on_client) slot->watch->is_off = holds_clients;
+    else slot->watch->is_off = does_daemon_answer || !table_is_ready() || slot->watch->wake == on_nothing;
   }
 }
 
 void on_daemon(bool is_here, bool answers_names) {
   if (is_daemon_here && !is_here) {
-    away_ms = now_ms();
-    look_ms = 0;
+    daemon_left_ms = now_ms();
+    task_check_ms = 0;
   }
   is_daemon_here = is_here;
   does_daemon_answer = answers_names;
 }
 
-static bool is_own_file(const struct held *one, const char *path) {
+static bool is_own_file(const struct held *slot, const char *path) {
   struct stat found;
-  return stat(path, &found) == 0 && found.st_ino == one->inode && found.st_dev == one->device;
+  return stat(path, &found) == 0 && found.st_ino == slot->inode && found.st_dev == slot->device;
 }
 
-static int open_socket(const char *what) {
+static int open_socket(const char *spec) {
   char kind[8], host[64];
   unsigned port;
   struct sockaddr_un path = {.sun_family = AF_UNIX};
   struct sockaddr_in address = {.sin_family = AF_INET};
   struct sockaddr *name = (struct sockaddr *)&address;
   socklen_t length = sizeof address;
-  bool is_unix = strncmp(what, "unix ", 5) == 0, is_udp = strncmp(what, "udp ", 4) == 0;
+  bool is_unix = strncmp(spec, "unix ", 5) == 0, is_udp = strncmp(spec, "udp ", 4) == 0;
   if (is_unix) {
-    if (strlen(what + 5) >= sizeof path.sun_path) return -ENAMETOOLONG;
-    strcpy(path.sun_path, what + 5);
+    if (strlen(spec + 5) >= sizeof path.sun_path) return -ENAMETOOLONG;
+    strcpy(path.sun_path, spec + 5);
     name = (struct sockaddr *)&path;
     length = sizeof path;
-  } else if (sscanf(what, "%7s %63s %u", kind, host, &port) != 3 ||
+  } else if (sscanf(spec, "%7s %63s %u", kind, host, &port) != 3 ||
              inet_pton(AF_INET, host, &address.sin_addr) != 1) return -EINVAL;
   else address.sin_port = htons((uint16_t)port);
   int type = is_udp ? SOCK_DGRAM : SOCK_STREAM, one = 1;
@@ -160,64 +160,64 @@ static int open_socket(const char *what) {
   return -error;
 }
 
-static struct held *find_held(const char *what) {
-  for (struct held *one = held; one < held + HELD_MAX; one++)
-    if (one->what != NULL && strcmp(one->what, what) == 0) return one;
+static struct held *find_held(const char *spec) {
+  for (struct held *slot = held; slot < held + HELD_MAX; slot++)
+    if (slot->spec != NULL && strcmp(slot->spec, spec) == 0) return slot;
   return NULL;
 }
 
-static void let_go(struct held *one) {
-  if (strncmp(one->what, "unix ", 5) == 0 && is_own_file(one, one->what + 5)) unlink(one->what + 5);
-  watch_end(one->watch);
-  free(one->what);
-  one->what = NULL;
+static void release_held(struct held *slot) {
+  if (strncmp(slot->spec, "unix ", 5) == 0 && is_own_file(slot, slot->spec + 5)) unlink(slot->spec + 5);
+  watch_end(slot->watch);
+  free(slot->spec);
+  slot->spec = NULL;
 }
 
-void drop(const char *what) {
-  struct held *one = find_held(what);
-  if (one != NULL) let_go(one);
+void drop(const char *spec) {
+  struct held *slot = find_held(spec);
+  if (slot != NULL) release_held(slot);
 }
 
-/* Holds the open socket `fd` under the name `what`. Closes it and returns a negative errno on failure. */
-static int adopt(const char *what, int fd) {
-  bool is_unix = strncmp(what, "unix ", 5) == 0;
-  struct held *one = held;
-  while (one < held + HELD_MAX && one->what != NULL) one++;
-  void (*wake)(struct watch *, bool) = is_unix ? on_client : what[0] == 'u' ? on_question : on_nothing;
-  char *copy = one == held + HELD_MAX ? NULL : strdup(what);
+/* Holds the open socket `fd` under the name `spec`. Closes it and returns a negative errno on failure. */
+static int adopt(const char *spec, int fd) {
+  bool is_unix = strncmp(spec, "unix ", 5) == 0;
+  struct held *slot = held;
+  while (slot < held + HELD_MAX && slot->spec != NULL) slot++;
+  void (*wake)(struct watch *, bool) = is_unix ? on_client : spec[0] == 'u' ? on_query : on_nothing;
+  char *copy = slot == held + HELD_MAX ? NULL : strdup(spec);
   struct watch *watch = copy == NULL ? NULL : watch_begin(POOL_DAEMON, fd, wake, NULL);
   if (watch == NULL) {
     close(fd);
     free(copy);
     return -EMFILE;
   }
-  *one = (struct held){.what = copy, .watch = watch};
+  *slot = (struct held){.spec = copy, .watch = watch};
   struct stat found;
-  if (is_unix && stat(what + 5, &found) == 0) {
-    one->device = found.st_dev;
-    one->inode = found.st_ino;
+  if (is_unix && stat(spec + 5, &found) == 0) {
+    slot->device = found.st_dev;
+    slot->inode = found.st_ino;
   }
   return fd;
 }
 
-int hold(const char *what) {
-  bool is_unix = strncmp(what, "unix ", 5) == 0;
-  struct held *one = find_held(what);
-  if (one != NULL && (!is_unix || is_own_file(one, what + 5))) return one->watch->fd;
-  if (one != NULL) let_go(one); /* its file was removed */
-  int fd = open_socket(what);
-  return fd < 0 ? fd : adopt(what, fd);
+int hold(const char *spec) {
+  bool is_unix = strncmp(spec, "unix ", 5) == 0;
+  struct held *slot = find_held(spec);
+  if (slot != NULL && (!is_unix || is_own_file(slot, spec + 5))) return slot->watch->fd;
+  if (slot != NULL) release_held(slot); /* its file was removed */
+  int fd = open_socket(spec);
+  return fd < 0 ? fd : adopt(spec, fd);
 }
 
 void end(void) {
-  for (struct held *one = held; one < held + HELD_MAX; one++)
-    if (one->what != NULL) let_go(one);
+  for (struct held *slot = held; slot < held + HELD_MAX; slot++)
+    if (slot->spec != NULL) release_held(slot);
   unlink(link_path);
   exit(0);
 }
 
 /* Finds the number, quoted or not, that follows a key in JSON text. */
-static const char *number_behind(const char *text, const char *name) {
+static const char *number_after(const char *text, const char *name) {
   const char *at = strstr(text, name);
   return at == NULL ? "" : at + strlen(name) + strspn(at + strlen(name), "\": ");
 }
@@ -235,15 +235,15 @@ static size_t read_text(int directory, const char *path, char *text, size_t byte
  * (src/host/process-identity.ts).
  */
 static bool is_alive(int tasks, const char *id) {
-  char path[NAME_MAX + 16], mark[512], stat[1024], state;
+  char path[NAME_MAX + 16], identity[512], stat[1024], state;
   snprintf(path, sizeof path, "%s/process.json", id);
-  if (read_text(tasks, path, mark, sizeof mark) == 0) return false;
-  snprintf(path, sizeof path, "/proc/%d/stat", atoi(number_behind(mark, "\"pid\"")));
+  if (read_text(tasks, path, identity, sizeof identity) == 0) return false;
+  snprintf(path, sizeof path, "/proc/%d/stat", atoi(number_after(identity, "\"pid\"")));
   if (read_text(AT_FDCWD, path, stat, sizeof stat) == 0) return false;
   const char *at = strrchr(stat, ')'); /* followed by field 3, the state */
   if (at == NULL || sscanf(at + 1, " %c", &state) != 1 || state == 'Z' || state == 'X') return false;
   for (int field = 2; field < 22 && at != NULL; field++) at = strchr(at + 1, ' ');
-  return at != NULL && atoll(at) == atoll(number_behind(mark, "\"startTime\""));
+  return at != NULL && atoll(at) == atoll(number_after(identity, "\"startTime\""));
 }
 
 /* Whether any task in this folder of the data directory is running. */
@@ -259,10 +259,10 @@ static bool has_tasks(const char *folder) {
   return found;
 }
 
-static void look_for_tasks(void) {
-  if (is_daemon_here || now_ms() < look_ms) return;
+static void check_tasks(void) {
+  if (is_daemon_here || now_ms() < task_check_ms) return;
   if (!has_tasks("tasks") && !has_tasks("containers")) end();
-  look_ms = now_ms() + LOOK_MS;
+  task_check_ms = now_ms() + TASK_CHECK_MS;
 }
 
 /*
@@ -293,13 +293,13 @@ static void watch_directory(struct watch *link) {
 
 /* Returns the poll timeout: the time until the next deadline or the next check for tasks. */
 static int64_t timeout_ms(void) {
-  int64_t now = now_ms(), next = is_daemon_here ? now + 3600000 : look_ms;
+  int64_t now = now_ms(), next = is_daemon_here ? now + 3600000 : task_check_ms;
   for (struct watch *watch = watches; watch < watches + WATCHES_MAX; watch++)
     if (watch->fd >= 0 && watch->due_ms != 0 && watch->due_ms < next) next = watch->due_ms;
   return next < now ? 0 : next - now;
 }
 
-static void turn(void) {
+static void poll_once(void) {
   struct pollfd polled[WATCHES_MAX];
   choose_watches();
   for (int i = 0; i < WATCHES_MAX; i++)
@@ -313,7 +313,7 @@ static void turn(void) {
     if (polled[i].revents != 0) watch->wake(watch, false);
     else if (watch->due_ms != 0 && watch->due_ms <= now) watch->wake(watch, true);
   }
-  look_for_tasks();
+  check_tasks();
 }
 
 int main(int count, char **arguments) {
@@ -336,12 +336,12 @@ int main(int count, char **arguments) {
     return 1;
   }
   watch_directory(watch_begin(POOL_DAEMON, fd, link_wake, NULL));
-  away_ms = now_ms();
-  look_ms = away_ms + FIRST_CALL_MS;
-  srand((unsigned)away_ms);
+  daemon_left_ms = now_ms();
+  task_check_ms = daemon_left_ms + FIRST_CONNECT_MS;
+  srand((unsigned)daemon_left_ms);
   /* The parent reads until end of file, which signals that the keeper is ready. */
   int nothing = open("/dev/null", O_RDWR);
   for (int standard = 0; standard < 3; standard++) dup2(nothing, standard);
   if (nothing > 2) close(nothing);
-  for (;;) turn();
+  for (;;) poll_once();
 }

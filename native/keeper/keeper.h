@@ -48,8 +48,8 @@ void watch_end(struct watch *watch);
 int64_t now_ms(void);
 
 /* Returns the descriptor of the named socket, opening it if necessary, or a negative errno. */
-int hold(const char *what);
-void drop(const char *what);
+int hold(const char *spec);
+void drop(const char *spec);
 /* Records whether the daemon is connected, and whether it answers DNS queries itself. */
 void on_daemon(bool is_here, bool answers_names);
 /* Removes the socket files and exits. */
@@ -95,6 +95,6 @@ void forward(int socket, const struct sockaddr_in *client, const uint8_t *query,
 /* ---- reject.c ---- */
 
 /* Accepts an API client and responds with an error. */
-void refuse_client(int listener);
+void reject_client(int listener);
 
 #endif

@@ -82,7 +82,7 @@ static void answer_version(int fd) {
   (void)!send(fd, text, sizeof text - 1, MSG_NOSIGNAL | MSG_DONTWAIT);
 }
 
-static void obey(struct watch *watch, char *line) {
+static void run_command(struct watch *watch, char *line) {
   char *value = strchr(line, ' ');
   if (line[0] == '=' && value != NULL) {
     *value = 0;
@@ -138,7 +138,7 @@ static void read_lines(struct watch *watch, bool is_due) {
   char *begin = peer->text, *stop;
   while ((stop = memchr(begin, '\n', (size_t)(peer->text + peer->used - begin))) != NULL) {
     *stop = 0;
-    obey(watch, begin);
+    run_command(watch, begin);
     begin = stop + 1;
   }
   peer->used = (size_t)(peer->text + peer->used - begin);

@@ -33,7 +33,7 @@ struct question {
 
 struct reply {
   uint8_t *bytes;
-  size_t length, room;
+  size_t length, capacity;
   int count;
 };
 
@@ -66,10 +66,10 @@ static bool read_question(const uint8_t *query, size_t bytes, struct question *q
  * Returns the largest response that the client accepts, from the OPT record after the question, if
  * any.
  */
-static size_t room_of(const uint8_t *query, size_t bytes, size_t at) {
+static size_t client_capacity(const uint8_t *query, size_t bytes, size_t at) {
   if (at + 5 > bytes || query[at] != 0 || read16(query + at + 1) != TYPE_OPT) return DATAGRAM_BYTES;
-  size_t said = (size_t)read16(query + at + 3);
-  return said < DATAGRAM_BYTES ? DATAGRAM_BYTES : said > DATAGRAM_BYTES_MAX ? DATAGRAM_BYTES_MAX : said;
+  size_t advertised = (size_t)read16(query + at + 3);
+  return advertised < DATAGRAM_BYTES ? DATAGRAM_BYTES : advertised > DATAGRAM_BYTES_MAX ? DATAGRAM_BYTES_MAX : advertised;
 }
 
 /*
@@ -90,7 +90,7 @@ int names_failure(const uint8_t *query, size_t bytes, uint8_t *answer) {
 }
 
 static void add_record(struct reply *reply, int type, int ttl, const void *data, size_t bytes) {
-  if (reply->length + 12 + bytes > reply->room) return;
+  if (reply->length + 12 + bytes > reply->capacity) return;
   uint8_t *at = reply->bytes + reply->length;
   write16(at, 0xc000 | HEADER); /* the question's name */
   write16(at + 2, type);
@@ -122,11 +122,11 @@ static void add_addresses(struct reply *reply, int type, const char *value, bool
 }
 
 static void add_name(struct reply *reply, const char *name, const char *network) {
-  char whole[2 * WORD_MAX];
+  char full[2 * WORD_MAX];
   uint8_t data[2 * WORD_MAX + 1]; /* a length byte before each label, and a final zero */
   size_t length = 0;
-  snprintf(whole, sizeof whole, "%s.%s", name, network);
-  char *rest = whole;
+  snprintf(full, sizeof full, "%s.%s", name, network);
+  char *rest = full;
   for (char *label = strsep(&rest, "."); label != NULL; label = strsep(&rest, ".")) {
     size_t bytes = strlen(label);
     if (bytes == 0 || bytes > 63) return;
@@ -189,11 +189,11 @@ static const char *on_network(char kind, const struct network *network, const ch
  * part.
  */
 static bool is_qualified(const char *name, const struct network *network, char word[WORD_MAX]) {
-  size_t whole = strlen(name), end = strlen(network->name);
-  if (end == 0 || whole < end + 2 || whole >= WORD_MAX) return false;
-  if (name[whole - end - 1] != '.' || strcmp(name + whole - end, network->name) != 0) return false;
-  memcpy(word, name, whole - end - 1);
-  word[whole - end - 1] = 0;
+  size_t full = strlen(name), end = strlen(network->name);
+  if (end == 0 || full < end + 2 || full >= WORD_MAX) return false;
+  if (name[full - end - 1] != '.' || strcmp(name + full - end, network->name) != 0) return false;
+  memcpy(word, name, full - end - 1);
+  word[full - end - 1] = 0;
   return true;
 }
 
@@ -237,7 +237,7 @@ int names_answer(const uint8_t *query, size_t bytes, const char *from, uint8_t *
   const char *caller = table_get("c", from);
   if (caller == NULL) return begin_answer(query, question.end, REFUSED, answer);
   const char *networks = caller + 2;
-  struct reply reply = {.bytes = answer, .room = room_of(query, bytes, question.end)};
+  struct reply reply = {.bytes = answer, .capacity = client_capacity(query, bytes, question.end)};
   reply.length = (size_t)begin_answer(query, question.end, 0x0400, answer); /* authoritative */
   if (answer_swarm(&reply, &question, networks)) {
     write16(answer + 6, reply.count);

@@ -13,7 +13,7 @@
 static const char BODY[] =
     "{\"message\":\"the Skein daemon on this node is not running, though its containers are; start it again\"}\n";
 
-static void refuse(int fd) {
+static void reject(int fd) {
   char text[512];
   int bytes = snprintf(text, sizeof text,
                        "HTTP/1.1 503 Service Unavailable\r\nContent-Type: application/json\r\n"
@@ -35,11 +35,11 @@ static void wake(struct watch *watch, bool is_due) {
     return;
   }
   /* Every request gets the same response, so send it as soon as the first bytes arrive. */
-  if (watch->data == NULL) refuse(watch->fd);
+  if (watch->data == NULL) reject(watch->fd);
   watch->data = watch;
 }
 
-void refuse_client(int listener) {
+void reject_client(int listener) {
   int fd = accept4(listener, NULL, NULL, SOCK_CLOEXEC | SOCK_NONBLOCK);
   if (fd < 0) return;
   struct watch *watch = watch_begin(POOL_CLIENTS, fd, wake, NULL);

@@ -22,11 +22,11 @@ static struct entry **find(struct entry **table, const char *first, const char *
   for (const char *c = first; *c != 0; c++) hash = (hash ^ (uint8_t)*c) * 16777619u;
   for (const char *c = second; *c != 0; c++) hash = (hash ^ (uint8_t)*c) * 16777619u;
   size_t length = strlen(first);
-  struct entry **place = &table[hash % BUCKETS];
-  while (*place != NULL &&
-         (strncmp((*place)->key, first, length) != 0 || strcmp((*place)->key + length, second) != 0))
-    place = &(*place)->next;
-  return place;
+  struct entry **slot = &table[hash % BUCKETS];
+  while (*slot != NULL &&
+         (strncmp((*slot)->key, first, length) != 0 || strcmp((*slot)->key + length, second) != 0))
+    slot = &(*slot)->next;
+  return slot;
 }
 
 static void empty(int which) {
@@ -59,11 +59,11 @@ void table_swap(void) {
 bool table_is_ready(void) { return is_ready; }
 
 void table_set(const char *key, const char *value) {
-  struct entry **place = find(tables[filled], key, "");
-  struct entry *entry = *place;
+  struct entry **slot = find(tables[filled], key, "");
+  struct entry *entry = *slot;
   if (value == NULL) {
     if (entry == NULL) return;
-    *place = entry->next;
+    *slot = entry->next;
     free(entry->value);
     free(entry);
     return;
@@ -79,7 +79,7 @@ void table_set(const char *key, const char *value) {
     entry->next = NULL;
     entry->value = NULL;
     strcpy(entry->key, key);
-    *place = entry;
+    *slot = entry;
   }
   free(entry->value);
   entry->value = copy;
