@@ -12,7 +12,7 @@ import { signalNumber } from '../formats/signals.ts'
 import { reportText } from '../store/report-limits.ts'
 import type { Task, TaskReload, TaskState, TaskStatus } from '../store/tables/tasks.ts'
 import { readTextFile } from '../base/json-file.ts'
-import { replaceMemoryFiles, toldOfFiles } from '../runtime/shared/memory-files.ts'
+import { replaceMemoryFiles, markNotified } from '../runtime/shared/memory-files.ts'
 import type { InjectedFile } from '../runtime/executor.ts'
 import { signalProcess } from '../host/process-identity.ts'
 import { pause } from './status-reporter.ts'
@@ -93,7 +93,7 @@ async function reloadFiles(
     if (!(await pause(clock, LOOK_MS, signal))) return
   }
   signalProcess(mark, number)
-  await toldOfFiles(directory)
+  await markNotified(directory)
 }
 
 /** Whether the process has a handler for the signal, or holds it back to take it itself. */

@@ -24,7 +24,7 @@ import type { Semaphore } from '../base/semaphore.ts'
 import { logDriverOf } from '../store/specs/log-driver.ts'
 import { compareTaskStates, isTerminal } from '../store/tables/tasks.ts'
 import type { Task, TaskState, TaskStatus } from '../store/tables/tasks.ts'
-import { foundExit } from '../runtime/shared/exit-watch.ts'
+import { classifyUnwatchedExit } from '../runtime/shared/exit-watch.ts'
 import { logLimits } from '../runtime/output/log-limits.ts'
 import { LogRotation } from '../runtime/output/log-rotation.ts'
 import { observe, observeExit } from './observations.ts'
@@ -228,7 +228,9 @@ export class TaskRunner {
     signal.throwIfAborted()
     switch (presence.state) {
       case 'exited':
-        return this.#exitStatus(await foundExit(new TaskFiles(directory), presence.exit, this.task))
+        return this.#exitStatus(
+          await classifyUnwatchedExit(new TaskFiles(directory), presence.exit, this.task),
+        )
       case 'running':
         return this.#logRotation().during(() => this.#watch(presence))
       case 'created':

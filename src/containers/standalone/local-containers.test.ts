@@ -10,7 +10,7 @@ import { until } from '../../base/testing/until.ts'
 import type { Images, ImageSummary } from '../../image/ports.ts'
 import { volumeSeal } from '../../volumes/option-encryption.ts'
 import type { StandaloneContainerState } from '../../runtime/standalone-container.ts'
-import { forgetAttempt } from '../../runtime/shared/kept-files.ts'
+import { cleanUpAttempt } from '../../runtime/shared/kept-files.ts'
 import { AgentGround } from '../../agent/testing/agent-world.ts'
 import { COMPONENTS } from '../../runtime/testing/executors.ts'
 import { imageOf, oneImage } from '../../runtime/testing/rootfs.ts'
@@ -119,7 +119,7 @@ test('a change succeeds while a run cleans up the container directory', async (t
       .rename(id, `name-${round}`)
       .finally(() => (renaming.isOver = true))
     const cleanUp = async (): Promise<void> => {
-      while (!renaming.isOver) await forgetAttempt(node.containers.directoryOf(id))
+      while (!renaming.isOver) await cleanUpAttempt(node.containers.directoryOf(id))
     }
     await Promise.all([rename, cleanUp()])
   }
@@ -178,7 +178,7 @@ test('a container is restarted when a power cut lost the files of its run', asyn
     const executor = at(ground.executors, 0)
     await executor.stop(directory, { signalName: 'SIGKILL', graceMs: 0 })
     await executor.release(directory)
-    await forgetAttempt(directory)
+    await cleanUpAttempt(directory)
   })
   await until(
     () =>

@@ -15,7 +15,7 @@ import type { Clock } from '../../base/clock.ts'
 import type { HealthCheck } from '../health/health-check.ts'
 import { runCheck } from '../health/run-check.ts'
 import { readTextFile } from '../../base/json-file.ts'
-import { writeHidden } from '../shared/memory-files.ts'
+import { writeSensitiveFile } from '../shared/memory-files.ts'
 import type { CheckResult } from '../executor.ts'
 import { isAlive, identifyProcess, signalProcess } from '../../host/process-identity.ts'
 import { toolEnvironment } from '../../host/run-command.ts'
@@ -48,7 +48,7 @@ export async function writeCheckProcess(
     args: check.argv,
     env: [...env, `${MARKER}=1`],
   }
-  await writeHidden(directory, PROCESS_FILE, runtimeJson(process))
+  await writeSensitiveFile(directory, PROCESS_FILE, runtimeJson(process))
 }
 
 /** Runs a running container's health check. */

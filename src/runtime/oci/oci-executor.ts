@@ -18,7 +18,7 @@ import { SerialQueues } from '../../base/serial-queue.ts'
 import { commandLine, CONTAINER_PATH_DEFAULT, mergeEnvironment } from '../shared/command-line.ts'
 import { readExitOrLoss, waitForExit } from '../shared/exit-watch.ts'
 import { logLimits } from '../output/log-limits.ts'
-import { forgetMemoryFiles, writeHidden, writeMemoryFiles } from '../shared/memory-files.ts'
+import { removeMemoryFiles, writeSensitiveFile, writeMemoryFiles } from '../shared/memory-files.ts'
 import type {
   CheckResult,
   Executor,
@@ -41,7 +41,7 @@ import { resolveDevices } from './devices.ts'
 import { initMount } from './init.ts'
 import { allLimits } from './standalone-spec.ts'
 import { runtimeJson } from './host-limits.ts'
-import { forgetAttempt, forgetEnded, isLocal } from '../shared/kept-files.ts'
+import { cleanUpAttempt, cleanUpAfterExit, isStandaloneDirectory } from '../shared/kept-files.ts'
 import type { HostLimits } from './host-limits.ts'
 import type { Monitor, MonitorOptions } from './monitor.ts'
 import { specMounts, withImageVolumes } from '../shared/mounts.ts'
@@ -128,7 +128,7 @@ export class OciExecutor implements Executor {
       this.#attach(plan),
     )
     const spec = ociSpec(networkNamespace === undefined ? inputs : { ...inputs, networkNamespace })
-    await writeHidden(plan.directory, 'config.json', runtimeJson(spec))
+    await writeSensitiveFile(plan.directory, 'config.json', runtimeJson(spec))
     if (plan.readiness?.type === 'check') {
       await writeCheckProcess(plan.directory, spec, plan.readiness.check)
     }
@@ -214,14 +214,14 @@ export class OciExecutor implements Executor {
     }
     await Promise.all([
       // A standalone container's network namespace is managed elsewhere.
-      isLocal(directory) ? undefined : this.#components.network.detach(files.id),
+      isStandaloneDirectory(directory) ? undefined : this.#components.network.detach(files.id),
       deleteContainer(this.#components.runtime, files.id),
     ])
     await forgetCheck(this.#components.runtime, files.id)
     await this.#components.roots.mounter.unmount(join(directory, 'rootfs'))
     await this.#subpaths.release(files.id)
-    await forgetMemoryFiles(directory)
-    await forgetEnded(directory)
+    await removeMemoryFiles(directory)
+    await cleanUpAfterExit(directory)
   }
 
   async remove(directory: string): Promise<void> {
@@ -241,7 +241,7 @@ export class OciExecutor implements Executor {
     await this.stop(files.directory, { signalName: 'SIGKILL', graceMs: 0 })
     await this.release(files.directory)
     if (this.#options.hasScopes) await endScope(files.id)
-    await forgetAttempt(files.directory)
+    await cleanUpAttempt(files.directory)
   }
 
   #monitorOptions(plan: TaskPlan): MonitorOptions {

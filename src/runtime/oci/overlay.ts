@@ -9,7 +9,7 @@ import { mkdir, rename, rm, symlink } from 'node:fs/promises'
 import { join } from 'node:path'
 import { isSwarmError } from '../../base/errors.ts'
 import type { LayerCopier } from '../../image/ports.ts'
-import { giveAttributes } from '../shared/image-directories.ts'
+import { applyDirectoryAttributes } from '../shared/image-directories.ts'
 import type { TaskPlan } from '../executor.ts'
 import { MOUNT_OPTIONS_BYTES_MAX } from '../../host/mount.ts'
 import type { Mounter } from '../../host/mount.ts'
@@ -48,7 +48,7 @@ export async function createRoot(
     if (label !== undefined) await relabel(label, [staging])
     await rename(staging, target)
   }
-  if (!isKept) await giveAttributes(target, plan.image)
+  if (!isKept) await applyDirectoryAttributes(target, plan.image)
 }
 
 /** Preserves the files of an exited container for its next start. */

@@ -22,10 +22,10 @@ import { RawReader } from './raw-log.ts'
 const TIME = '2026-01-01T10:00:00.000000001+00:00'
 const LIMITS = logLimits({ Options: { 'max-size': '1k', 'max-file': '3' } })
 
-/** A task directory, written as conmon writes it. */
+/** A task directory whose log is written the way conmon writes it. */
 class TestLog {
   readonly files = new TaskFiles(mkdtempSync(join(tmpdir(), 'skein-logs-')))
-  readonly parts = { clock: systemClock, log: silentLogger, readers: new OpenReaders() }
+  readonly components = { clock: systemClock, log: silentLogger, readers: new OpenReaders() }
   isFinished = true
 
   constructor(t: ExecutionContext) {
@@ -41,20 +41,20 @@ class TestLog {
     renameSync(`${this.files.log}.tmp`, this.files.log)
   }
 
-  /** The rotation of a daemon that has just started. */
+  /** Creates a rotation in the state that a freshly started daemon would have. */
   rotation(): ConmonRotation {
     return new ConmonRotation(this.files, LIMITS, () => {
-      for (const reader of this.parts.readers.of(this.files)) reader.openNewFiles()
+      for (const reader of this.components.readers.of(this.files)) reader.openNewFiles()
     })
   }
 
   finish(): Promise<void> {
-    return new LogRotation(this.parts, this.files, LIMITS).finish()
+    return new LogRotation(this.components, this.files, LIMITS).finish()
   }
 
   read(query: LogQuery = {}): AsyncGenerator<LogLine> {
     const isFinished = (): Promise<boolean> => Promise.resolve(this.isFinished)
-    return readTaskLog(this.files, query, { ...this.parts, isFinished })
+    return readTaskLog(this.files, query, { ...this.components, isFinished })
   }
 
   async text(query: LogQuery = {}): Promise<string> {
@@ -71,7 +71,7 @@ function numbers(from: number, count: number): string[] {
   return Array.from({ length: count }, (_, index) => String(from + index))
 }
 
-/** The lines of a log that must end with the error for a gap. */
+/** Reads a log's lines and asserts that it ends with the error that reports a gap. */
 async function readIncomplete(t: ExecutionContext, log: AsyncIterable<LogLine>): Promise<string[]> {
   const lines: string[] = []
   const readAll = async (): Promise<void> => {
@@ -81,7 +81,7 @@ async function readIncomplete(t: ExecutionContext, log: AsyncIterable<LogLine>):
   return lines
 }
 
-test('max-size and max-file set the limits, and a log always has two files or more', (t) => {
+test('max-size and max-file set the limits, and a log always has at least two files', (t) => {
   const sizes = (Options: Record<string, string>): number[] => {
     const { fileBytes, rotatedBytes } = logLimits({ Options })
     return [fileBytes / 1024, rotatedBytes / 1024]
@@ -141,7 +141,7 @@ test('a stalled follower keeps the files that the rotation deletes', async (t) =
   )
   t.is(await log.text(), `${numbers(1160, 40).join('\n')}\n`)
   t.is(await log.text({ tail: 21 }), `${numbers(1179, 21).join('\n')}\n`)
-  t.deepEqual(log.parts.readers.of(log.files), [])
+  t.deepEqual(log.components.readers.of(log.files), [])
 })
 
 test('a follower that falls too far behind gets a notice, the rest, and an error', async (t) => {
@@ -176,7 +176,7 @@ test('a tail is complete however much the task writes while it is read', async (
   const tail = log.read({ tail: 2 })
   const first = tail.next()
   // The reader opens its files immediately, and reads them only in later turns of the event loop.
-  while (log.parts.readers.of(log.files).length === 0) await Promise.resolve()
+  while (log.components.readers.of(log.files).length === 0) await Promise.resolve()
   truncateSync(log.files.log, READER_LAG_BYTES_MAX + 1)
   for (const from of [1000, 1020, 1040, 1060, 1080]) {
     rotation.step()
@@ -192,7 +192,7 @@ test('a tail is complete however much the task writes while it is read', async (
 
 test('a tail has the right length when the task writes while the log is opened', async (t) => {
   const log = new TestLog(t)
-  const { readers } = log.parts
+  const { readers } = log.components
   const add = readers.add.bind(readers)
   readers.add = (...parameters) => {
     log.write('y')
@@ -206,7 +206,7 @@ test('a tail of a raw log reports the lines that it had to skip', async (t) => {
   const path = log.files.rawLog('stdout')
   writeFileSync(path, 'a\nb\nc\n')
   const tail = readIncomplete(t, log.read({ tail: 1 }))
-  const readers = (): LogReader[] => log.parts.readers.of(log.files)
+  const readers = (): LogReader[] => log.components.readers.of(log.files)
   while (readers().length === 0) await Promise.resolve()
   readers()
     .findLast((reader): reader is RawReader => reader instanceof RawReader && reader.path === path)
@@ -264,7 +264,7 @@ test('a raw log keeps its newest lines, and starts again when the task truncates
 test('an attached client that falls too far behind a raw log gets an error', async (t) => {
   const log = new TestLog(t)
   await log.files.markStarted()
-  const session = followLog(log.parts, log.files)
+  const session = followLog(log.components, log.files)
   writeFileSync(log.files.rawLog('stdout'), '')
   truncateSync(log.files.rawLog('stdout'), 2 * READER_LAG_BYTES_MAX)
   await log.finish()

@@ -15,7 +15,7 @@ import type { LogChunk, LogReader } from './log-file.ts'
 import { READER_LAG_BYTES_MAX } from './log-limits.ts'
 import type { LogLimits } from './log-limits.ts'
 
-/** Less than this is not worth a sync and a run of fallocate(1). */
+/** Freeing less than this is not worth a sync and a run of fallocate(1). */
 const PUNCH_BYTES_MIN = 256 * 1024
 
 /** One stream's file. */
@@ -129,7 +129,7 @@ export class RawRotation {
     this.#readers = readers
   }
 
-  /** @throws why the old output could not be freed, after emptying the whole file instead */
+  /** @throws if the old output could not be freed, after truncating the whole file instead */
   async step(): Promise<void> {
     const log = this.#log
     const { size } = log
@@ -140,7 +140,7 @@ export class RawRotation {
     try {
       await this.#advance(this.#start, size)
     } catch (error) {
-      // The disk is full, or the file system has no holes.
+      // The disk is full, or the file system does not support holes.
       await truncate(log.path)
       for (const reader of this.#readers()) reader.skipTo(0)
       await this.#reset()
@@ -153,7 +153,7 @@ export class RawRotation {
     let start = oldStart
     if (size - start > fileBytes + rotatedBytes) {
       start = await lineStart(this.#log.path, size - rotatedBytes)
-      // A start that a power cut sets back would point into the hole.
+      // Flush before punching: after a power cut, a stale start offset would point into the hole.
       await this.#log.setStart(start, { flush: start - this.#freedBytes >= PUNCH_BYTES_MIN })
       this.#start = start
     }

@@ -15,27 +15,26 @@ import type { TaskFiles } from '../shared/task-files.ts'
 
 export type { LogLine }
 
-/** Milliseconds between looks at a followed log. */
+/** How often a followed log is polled. */
 const FOLLOW_POLL_MS = 100
 
-/** What to read. */
 export interface LogQuery {
   readonly follow?: boolean
-  /** Number of last lines to read (of each stream for raw logs); undefined = all. */
+  /** Number of lines to read from the end (per stream for raw logs). Defaults to all. */
   readonly tail?: number | undefined
-  /** RFC 3339; only lines from then on. */
+  /** Return only lines at or after this RFC 3339 time. */
   readonly since?: string | undefined
   readonly signal?: AbortSignal
 }
 
-/** Whether a follower may stop: the task has ended and will write no more. */
+/** Returns true once the task has ended and will write no more, so that a follower can stop. */
 type IsFinished = () => Promise<boolean>
 
 /** Dependencies for reading a log. */
-interface LogParts {
+interface LogComponents {
   readonly clock: Clock
   readonly isFinished: IsFinished
-  /** Absent: the rotation does not keep files for this reader. */
+  /** Registers this reader with the rotation. If omitted, no files are retained for it. */
   readonly readers?: OpenReaders
 }
 
@@ -46,18 +45,17 @@ interface Cursor {
 }
 
 /**
- * The log of the task in `files`. Ends at the end of the log, or, following, when the task has
- * ended.
- * @yields lines in the order of the log; of raw logs, first all of one stream, then of the other
+ * Reads a task's log to its end or, with `follow`, until the task has ended.
+ * @yields lines in log order; for raw logs, all of one stream and then all of the other
  * @throws RESOURCE_EXHAUSTED after the last line, if lines in between may be missing
  */
 export async function* readTaskLog(
   files: TaskFiles,
   query: LogQuery,
-  parts: LogParts,
+  components: LogComponents,
 ): AsyncGenerator<LogLine> {
   let hasGap = false
-  for await (const lines of readBatches(files, query, parts)) {
+  for await (const lines of readBatches(files, query, components)) {
     hasGap ||= lines.some((line) => line.isGap === true)
     yield* lines
   }
@@ -71,11 +69,11 @@ export async function* readTaskLog(
 async function* readBatches(
   files: TaskFiles,
   query: LogQuery,
-  parts: LogParts,
+  components: LogComponents,
 ): AsyncGenerator<readonly LogLine[]> {
   const { tail, signal } = query
   const since = query.since === undefined ? undefined : timeKey(query.since)
-  let isFinished = await parts.isFinished()
+  let isFinished = await components.isFinished()
   // The rotation cannot delete anything before the next `await`.
   const read = ({ reader, decoder }: Cursor): AsyncIterable<readonly LogLine[]> =>
     decode(reader.read(), decoder, { isFinished, since })
@@ -83,8 +81,8 @@ async function* readBatches(
   using countingScope = new DisposableStack()
   // An extra pass counts the lines first, so that a long tail needs no memory. It is opened first
   // too: the task may write in between, and every line that it counts must also be read.
-  const counted = tail === undefined ? [] : openCursors(files, parts, countingScope).map(read)
-  const cursors = openCursors(files, parts, scope)
+  const counted = tail === undefined ? [] : openCursors(files, components, countingScope).map(read)
+  const cursors = openCursors(files, components, scope)
   const existing = cursors.map(read)
   const counts = []
   for (const batches of counted) counts.push(tail === 0 ? Infinity : await count(batches))
@@ -93,18 +91,26 @@ async function* readBatches(
     const lineCount = counts[index]
     const start = (lineCount ?? 0) - (tail ?? 0)
     const end = query.follow === true ? Infinity : (lineCount ?? Infinity)
-    // A gap in a raw log arises while it is read, so it makes the count wrong.
+    // A gap in a raw log appears only during the read, so the count does not include it.
     const keepsGaps = cursors[index]?.reader instanceof RawReader
     yield* slice(batches, { start, end, keepsGaps })
   }
-  while (query.follow === true && !isFinished && (await waitForNextPoll(parts.clock, signal))) {
-    isFinished = await parts.isFinished()
+  while (
+    query.follow === true &&
+    !isFinished &&
+    (await waitForNextPoll(components.clock, signal))
+  ) {
+    isFinished = await components.isFinished()
     for (const cursor of cursors) yield* read(cursor)
   }
 }
 
-function openCursors(files: TaskFiles, parts: LogParts, scope: DisposableStack): Cursor[] {
-  const { readers = new OpenReaders() } = parts
+function openCursors(
+  files: TaskFiles,
+  components: LogComponents,
+  scope: DisposableStack,
+): Cursor[] {
+  const { readers = new OpenReaders() } = components
   const raw = (['stdout', 'stderr'] as const).map((stream) => ({
     reader: readers.add(files, new RawReader(new RawLog(files, stream), 'start'), scope),
     decoder: new LineDecoder(stream),
@@ -118,9 +124,9 @@ async function* decode(
   decoder: LineDecoder,
   { isFinished, since }: { readonly isFinished: boolean; readonly since: string | undefined },
 ): AsyncGenerator<readonly LogLine[]> {
-  const isWanted = (line: LogLine): boolean => since === undefined || timeKey(line.time) >= since
-  for await (const chunk of chunks) yield decoder.push(chunk).filter(isWanted)
-  yield decoder.end({ isFinished }).filter(isWanted)
+  const isInRange = (line: LogLine): boolean => since === undefined || timeKey(line.time) >= since
+  for await (const chunk of chunks) yield decoder.push(chunk).filter(isInRange)
+  yield decoder.end({ isFinished }).filter(isInRange)
 }
 
 async function count(batches: AsyncIterable<readonly LogLine[]>): Promise<number> {
@@ -132,7 +138,7 @@ async function count(batches: AsyncIterable<readonly LogLine[]>): Promise<number
 interface LineRange {
   readonly start: number
   readonly end: number
-  /** Notices of gaps are kept outside the range too. */
+  /** Keep gap notices even if they are outside the range. */
   readonly keepsGaps: boolean
 }
 
@@ -160,7 +166,7 @@ export async function waitForNextPoll(clock: Clock, signal?: AbortSignal): Promi
   }
 }
 
-/** Compares RFC 3339 texts in UTC whatever the number of their decimals. */
+/** Normalises an RFC 3339 time to UTC with nine decimals, so that times compare as strings. */
 function timeKey(time: string): string {
   const match = /^(.{19})(?:\.(\d+))?/.exec(toUtc(time))
   return `${match?.[1] ?? ''}.${(match?.[2] ?? '').padEnd(9, '0')}`

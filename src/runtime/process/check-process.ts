@@ -1,13 +1,13 @@
 /**
- * What runs beside a supervised process, health checks among it: with its files as root, its user,
- * environment and directory. Like the task it is in no cgroup of its own.
+ * Runs health checks and exec processes for a supervised process, with its root directory, user,
+ * environment and working directory. Like the task itself, they have no cgroup of their own.
  */
 import { join } from 'node:path'
 import type { Clock } from '../../base/clock.ts'
 import { runCheck } from '../health/run-check.ts'
 import type { CheckCommand } from '../health/run-check.ts'
 import { readJsonFile } from '../../base/json-file.ts'
-import { writeHidden } from '../shared/memory-files.ts'
+import { writeSensitiveFile } from '../shared/memory-files.ts'
 import type { CheckResult } from '../executor.ts'
 import { isAlive } from '../../host/process-identity.ts'
 import type { TaskFiles } from '../shared/task-files.ts'
@@ -17,44 +17,44 @@ import type { Entry, EntryTools, ProcessMode } from './launch-script.ts'
 
 const CHECK_FILE = 'check.json'
 
-/** What the task directory keeps for it; only this module writes the file. */
+/** The settings stored in the task directory. Only this module writes the file. */
 export interface ProcessCheck extends Omit<Entry, 'root'> {
-  /** The health check; empty: it has none. */
+  /** The health check command, or empty if the task has none. */
   readonly argv: readonly string[]
   readonly env: readonly string[]
-  /** The task's own: a later daemon may start tasks another way. */
+  /** The mode that the task was started in, since a later daemon may use a different one. */
   readonly mode?: ProcessMode
 }
 
-/** Writes what {@link checkProcess} runs. */
+/** Writes the settings that {@link checkProcess} uses. */
 export async function writeProcessCheck(directory: string, check: ProcessCheck): Promise<void> {
   const { argv, env, cwd, user, shown, mode } = check
   const document = JSON.stringify({ argv, env, cwd, user, shown, mode })
-  await writeHidden(directory, CHECK_FILE, document)
+  await writeSensitiveFile(directory, CHECK_FILE, document)
 }
 
-/** Runs the check of a running task. */
+/** Runs a running task's health check. */
 export async function checkProcess(
   { clock, tools }: { readonly clock: Clock; readonly tools: EntryTools },
   files: TaskFiles,
   options: { readonly timeoutMs: number; readonly signal: AbortSignal },
 ): Promise<CheckResult> {
   const check = await readProcessCheck(files)
-  const mark = await files.readProcess()
-  if (check === undefined || mark === undefined || !isAlive(mark)) {
+  const identity = await files.readProcess()
+  if (check === undefined || identity === undefined || !isAlive(identity)) {
     return { exitCode: undefined, output: 'the task is not running', isGone: () => true }
   }
-  const place = { pid: mark.pid, directory: files.directory }
-  return runCheck(clock, { ...commandBeside(check, tools, place), ...options })
+  const task = { pid: identity.pid, directory: files.directory }
+  return runCheck(clock, { ...commandInTask(check, tools, task), ...options })
 }
 
-/** Undefined: of a task without a health check that an older release began. */
+/** Returns undefined for a task that an older release started without a health check. */
 export async function readProcessCheck(files: TaskFiles): Promise<ProcessCheck | undefined> {
   return (await readJsonFile(join(files.directory, CHECK_FILE))) as ProcessCheck | undefined
 }
 
-/** Brings `check.argv` into the files and namespaces of the process `pid`. */
-export function commandBeside(
+/** Builds the command that runs `check.argv` in the root and namespaces of process `pid`. */
+export function commandInTask(
   check: ProcessCheck,
   tools: EntryTools,
   { pid, directory }: { readonly pid: number; readonly directory: string },
@@ -62,19 +62,19 @@ export function commandBeside(
   const { cwd, user, shown } = check
   const { argv, env: variables } = withSafeEnvironment(check)
   const mode = modeOf(check)
-  const env = Object.fromEntries(variables.map(variable))
+  const env = Object.fromEntries(variables.map(splitVariable))
   const root = canMount(mode) ? `/proc/${pid}/root` : join(directory, 'rootfs')
-  const [tool = '', ...words] = enterRoot(mode, tools, { root, cwd, user, shown }, 'check')
+  const [tool = '', ...args] = enterRoot(mode, tools, { root, cwd, user, shown }, 'check')
   const namespaces = canMount(mode) ? joinNamespaces(mode, pid) : []
-  return { argv: [tool, ...namespaces, ...words, ...argv], env }
+  return { argv: [tool, ...namespaces, ...args, ...argv], env }
 }
 
-/** Files of older releases, which had no copies, do not name a mode. */
+/** Older releases did not record a mode, and did not have the copy modes. */
 export function modeOf({ mode }: ProcessCheck): ProcessMode {
   return mode ?? (process.getuid?.() === 0 ? 'chroot' : 'user-chroot')
 }
 
-function variable(entry: string): [string, string] {
+function splitVariable(entry: string): [string, string] {
   const separator = entry.indexOf('=')
   return [entry.slice(0, separator), entry.slice(separator + 1)]
 }

@@ -1,9 +1,9 @@
 /**
- * Keeps an image's environment from steering the host's programs. nsenter, setsid and proot must
- * carry the task's environment into its root, and they run on the host's files with the daemon's
- * rights. So variables that make a program load or write files are withheld from them, and set by
- * the image's own `env` once it runs inside the root. No shell of the host sees the environment.
- * Source: ld.so(8), "Secure-execution mode".
+ * Keeps an image's environment from influencing the host's programs. nsenter, setsid and proot must
+ * carry the task's environment into its root, but they run on the host's file system with the
+ * daemon's privileges. Variables that make a program load or write files are therefore withheld
+ * from them, and are set by the image's own `env` inside the root. No host shell sees the
+ * environment. Source: ld.so(8), "Secure-execution mode".
  */
 import { SwarmError } from '../../base/errors.ts'
 import { findInRoot, ignoreUnresolved } from '../../host/files/rooted-files.ts'
@@ -23,10 +23,10 @@ interface GuestCommand {
   readonly env: readonly string[]
 }
 
-/** The same command, with an environment that is safe to pass through the host's programs. */
+/** Rewrites a command so that its environment is safe to pass through the host's programs. */
 export function withSafeEnvironment({ argv, env }: GuestCommand): GuestCommand {
   if (!env.some(isWithheld)) return { argv, env }
-  // The task's own PATH may not lead to `env`.
+  // The task's own PATH may not contain `env`, so it is also set inside the root.
   const inside = env.filter((entry) => isWithheld(entry) || entry.startsWith('PATH='))
   const safe = env.filter((entry) => !isWithheld(entry))
   return {
@@ -36,7 +36,7 @@ export function withSafeEnvironment({ argv, env }: GuestCommand): GuestCommand {
 }
 
 /** @throws INVALID_ARGUMENT if `env` needs the image's `env` program and no layer has one */
-export async function assertEnvironmentFits(
+export async function assertEnvironmentSupported(
   env: readonly string[],
   layers: readonly string[],
 ): Promise<void> {
@@ -58,6 +58,8 @@ function isWithheld(entry: string): boolean {
 }
 
 async function exists(root: string, path: string): Promise<boolean> {
-  await using place = await findInRoot(root, path, { followsLast: false }).catch(ignoreUnresolved)
-  return place?.stats !== undefined
+  await using location = await findInRoot(root, path, { followsLast: false }).catch(
+    ignoreUnresolved,
+  )
+  return location?.stats !== undefined
 }

@@ -1,19 +1,20 @@
 /**
- * The first process inside a proot(1): a static busybox with a script, both in the image's copy.
+ * The init process inside proot(1): a static busybox and a script, both placed in the copied root.
  *
- * proot ends with the last process that it traces and forgets how a killed one ended. So this
- * script waits for the task's own program, ends its leftovers, and exits with its exit code. It
- * passes the program's pid out through descriptor 3: signals must reach the program, and proot
- * ignores them. A check needs no session of its own: it is killed together with its proot.
+ * proot exits with the last process that it traces and loses the exit status of a killed one. So
+ * this script waits for the task's program, kills any leftover processes and exits with the
+ * program's exit code. It reports the program's PID on descriptor 3, because signals must be sent
+ * to the program itself: proot ignores them. A check needs no session of its own, because it is
+ * killed together with its proot.
  */
 import { constants } from 'node:fs'
 import { copyFile, mkdir, rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 
-/** Its path in the root. */
+/** The directory inside the root that holds busybox and the script. */
 const DIRECTORY = '/.skein'
 
-/** The words that begin it; `task` or `check` and the command follow. */
+/** The command that runs the script. Append `task` or `check`, then the program's arguments. */
 export const GUEST_INIT: readonly string[] = [`${DIRECTORY}/busybox`, 'sh', `${DIRECTORY}/init`]
 
 /**
@@ -61,7 +62,7 @@ done
 exit $code
 `
 
-/** Puts it into `root`. `busybox` is the host's, statically linked. */
+/** Installs the script and the host's statically linked `busybox` in `root`. */
 export async function writeGuestInit(root: string, busybox: string): Promise<void> {
   const directory = join(root, DIRECTORY)
   await rm(directory, { recursive: true, force: true })

@@ -1,23 +1,23 @@
 /**
- * The small shell script that turns the monitor's child into the task: one `exec` follows another,
- * so that the pid never changes. Generated with every value quoted, readable by its owner only:
- * environments hold secrets, and arguments show in `ps`.
+ * Generates the shell script that turns the monitor's child into the task. It is a chain of `exec`
+ * calls, so the PID never changes. Every value is quoted. The values go into a file that only its
+ * owner can read, because environments contain secrets and arguments are visible in `ps`.
  *
- * It resolves no path of the image. The daemon has completed the root directory before it runs
- * (`mounted-root.ts`, `root-files.ts`).
+ * The script never resolves a path inside the image. The daemon prepares the root directory
+ * beforehand (`mounted-root.ts`, `root-files.ts`).
  */
 import { withSafeEnvironment } from './guest-environment.ts'
 import { GUEST_INIT } from './guest-init.ts'
 
 /** How a task without a container gets its image's files as root directory. */
 export type ProcessMode =
-  /** An overlay in a mount namespace; as root. */
+  /** An overlay in a mount namespace. Requires root. */
   | 'chroot'
-  /** The same in a user namespace, where the user is root. */
+  /** An overlay in a user namespace that maps the user to root. */
   | 'user-chroot'
-  /** A copy, where root may make no namespace. */
+  /** A copy of the image, for hosts where root cannot create namespaces. */
   | 'copy'
-  /** A copy, and a proot(1) that pretends it is the root directory; without root. */
+  /** A copy of the image that proot(1) presents as the root directory. Does not require root. */
   | 'proot'
 
 /** The modes in which a task has a mount namespace. */
@@ -28,29 +28,28 @@ export function canMount(mode: ProcessMode): mode is MountingMode {
   return mode === 'chroot' || mode === 'user-chroot'
 }
 
-/** Host tools that a mode enters the root with, as absolute paths. */
+/** Absolute paths of the host tools that are used to enter the root. */
 export interface EntryTools {
   readonly nsenter: string
-  /** Empty where it is not installed. */
+  /** Empty if proot is not installed. */
   readonly proot: string
 }
 
-/** User and directory of a process; `root` is the path of the root directory. */
+/** The root directory, working directory and user of a process. */
 export interface Entry {
   readonly root: string
-  /** Absolute, inside the root. */
+  /** An absolute path inside the root. */
   readonly cwd: string
-  /** Undefined: stays who we are. */
+  /** Defaults to the daemon's user. */
   readonly user?: { readonly uid: number; readonly gid: number } | undefined
-  /** Files of the host that a proot shows, `SOURCE:PATH`. */
+  /** Host files that proot binds into the root, as `SOURCE:PATH`. */
   readonly shown?: readonly string[] | undefined
 }
 
-/** What the script must do. */
 interface LaunchRequest extends Omit<Entry, 'root'> {
   readonly mode: ProcessMode
   readonly tools: EntryTools
-  /** Absolute. */
+  /** Absolute path of the task directory. */
   readonly directory: string
   readonly argv: readonly string[]
   readonly env: readonly string[]
@@ -63,8 +62,8 @@ export function joinNamespaces(mode: MountingMode, pid: number): readonly string
 }
 
 /**
- * The words before a command that runs it in `entry.root`. `purpose` tells a proot whether it
- * begins a task or a check beside one.
+ * Returns the prefix that runs a command in `entry.root`. In proot mode, `purpose` tells the init
+ * script whether it is starting a task or a check.
  */
 export function enterRoot(
   mode: ProcessMode,
@@ -74,23 +73,14 @@ export function enterRoot(
 ): string[] {
   const { root, cwd, user, shown = [] } = entry
   if (mode === 'proot') {
-    const places = ['/dev', '/proc', '/sys', '/etc/resolv.conf', ...shown]
-    const shared = places.map((place) => `--bind=${place}`)
-    return [
-      tools.proot,
-      '-0',
-      `--rootfs=${root}`,
-      `--cwd=${cwd}`,
-      ...shared,
-      ...GUEST_INIT,
-      purpose,
-    ]
+    const paths = ['/dev', '/proc', '/sys', '/etc/resolv.conf', ...shown]
+    const binds = paths.map((path) => `--bind=${path}`)
+    return [tools.proot, '-0', `--rootfs=${root}`, `--cwd=${cwd}`, ...binds, ...GUEST_INIT, purpose]
   }
   const identity = user === undefined ? [] : [`--setgid=${user.gid}`, `--setuid=${user.uid}`]
   return [tools.nsenter, `--root=${root}`, `--wdns=${cwd}`, ...identity, '--']
 }
 
-/** Makes the script. */
 export function launchScript(request: LaunchRequest): string {
   const { mode, tools, cwd, user, shown } = request
   const entry = { root: 'rootfs', cwd, user, shown }
@@ -102,7 +92,7 @@ export function launchScript(request: LaunchRequest): string {
     'umask 022',
     `cd ${quote(request.directory)}`,
     ...(mode === 'copy' ? COPIED_DEVICES : []),
-    // The first process inside a proot writes its own pid.
+    // With proot, the init script writes the PID to descriptor 3.
     ...(mode === 'proot' ? ['exec 3>pid'] : ['echo $$ >pid.tmp', 'mv pid.tmp pid']),
     `exec env -i -- ${[...env, ...command].map(quote).join(' ')}`,
   ]
@@ -110,8 +100,9 @@ export function launchScript(request: LaunchRequest): string {
 }
 
 /**
- * What programs expect although nothing can be mounted. `/dev/stdout` and `/dev/stderr` are pipes
- * to the task's own streams: without /proc there is no other name for those.
+ * Creates the devices that programs expect, for a root in which nothing can be mounted.
+ * `/dev/stdout` and `/dev/stderr` are FIFOs that feed the task's streams, which have no other path
+ * without /proc.
  */
 const COPIED_DEVICES = [
   'at=rootfs/dev',
@@ -121,13 +112,13 @@ const COPIED_DEVICES = [
   'done',
   'rm -rf "$at/stdout" "$at/stderr"',
   'mkfifo -m 666 "$at/stdout" "$at/stderr"',
-  // Not the task's children: some programs wait for all of theirs.
+  // Use subshells, so that these are not the task's children: some programs wait for every child.
   '(cat <>"$at/stdout" &)',
   '(cat <>"$at/stderr" >&2 &)',
   'mkdir -p -m 1777 "$at/shm"',
 ]
 
-/** One word for the shell, whatever is in it. */
+/** Quotes any string as a single shell word. */
 export function quote(word: string): string {
   return `'${word.replaceAll("'", String.raw`'\''`)}'`
 }

@@ -1,10 +1,10 @@
-/** Free loopback ports for processes that share the host's network. */
+/** Finds free loopback ports for processes that share the host's network. */
 import { createServer } from 'node:net'
 import { SwarmError } from '../../base/errors.ts'
 
 /**
- * A TCP port that is free on loopback now. Somebody else may take it before the task does; the task
- * then fails to listen and is restarted with another.
+ * Returns a TCP port that is currently free on loopback. If another process takes it first, the
+ * task fails to listen and is restarted with a different port.
  */
 export function freeLoopbackPort(): Promise<number> {
   return new Promise((resolve, reject) => {

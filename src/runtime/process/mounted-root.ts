@@ -1,11 +1,11 @@
 /**
  * The root directory of a supervised process, mounted in a mount namespace of its own.
  *
- * A small holder process creates the namespace and mounts the overlay. The daemon looks into the
- * namespace through `/proc/PID`, resolves every mount point and subpath there, and mounts on the
- * open descriptors: neither a link of the image nor a container that shares a volume can lead a
- * mount to the host. The task then joins the namespace. The holder ends when its input closes, so
- * a daemon that dies leaves nothing behind.
+ * A small holder process creates the namespace and mounts the overlay. The daemon accesses the
+ * namespace through `/proc/PID`, resolves every mount point and subpath there, and mounts onto the
+ * open descriptors. Neither a symlink in the image nor a container that shares a volume can
+ * therefore redirect a mount to the host. The task then joins the namespace. The holder exits when
+ * its stdin closes, so a daemon that dies leaves nothing behind.
  */
 import { spawn } from 'node:child_process'
 import type { Stats } from 'node:fs'
@@ -32,22 +32,21 @@ const RESTRICTIONS: ReadonlySet<string> = new Set(['ro', 'nosuid', 'nodev', 'noe
 const TARGET = '/proc/self/fd/3'
 const SOURCE = '/proc/self/fd/4'
 
-/** What the overlay is made of. */
 interface OverlayRequest {
   readonly mode: MountingMode
   /** The path of nsenter(1). */
   readonly nsenter: string
   /** The task directory, with `rootfs`, `upper` and `work`. */
   readonly directory: string
-  /** Topmost first, relative to `directory`. */
+  /** The lower layers, topmost first, relative to `directory`. */
   readonly lower: readonly string[]
 }
 
-/** A namespace with a task's root. Dispose of it once the task has joined. */
+/** A mount namespace that contains a task's root. Dispose of it once the task has joined. */
 export class MountedRoot implements Disposable {
-  /** The words before a command that run it in the namespace. */
+  /** The prefix that runs a command in the namespace. */
   readonly enter: readonly string[]
-  /** The root directory, as the daemon reaches it. */
+  /** The path through which the daemon accesses the root directory. */
   readonly path: string
   readonly #holder: string
   readonly #release: () => void
@@ -64,15 +63,15 @@ export class MountedRoot implements Disposable {
     const { mode, directory, lower } = request
     const extra = mode === 'user-chroot' ? ',userxattr' : ''
     const options = `lowerdir=${lower.join(':')},upperdir=upper,workdir=work${extra}`
-    const words = [...UNSHARE[mode], 'sh', '-c', HOLDER, 'skein-mounts', options]
-    const holder = spawn('unshare', words, { cwd: directory, env: toolEnvironment() })
+    const args = [...UNSHARE[mode], 'sh', '-c', HOLDER, 'skein-mounts', options]
+    const holder = spawn('unshare', args, { cwd: directory, env: toolEnvironment() })
     let errors = ''
     holder.stderr.setEncoding('utf8').on('data', (chunk: string) => (errors += chunk))
     const isMounted = await new Promise<boolean>((resolve, reject) => {
       holder.stdout.once('data', () => resolve(true))
       holder.once('close', () => resolve(false))
       holder.once('error', (cause) => {
-        reject(new SwarmError('RUNTIME_FAILED', 'unshare: cannot run it', { cause }))
+        reject(new SwarmError('RUNTIME_FAILED', 'unshare: cannot be run', { cause }))
       })
     })
     if (!isMounted || holder.pid === undefined) {
@@ -99,16 +98,16 @@ export class MountedRoot implements Disposable {
       return
     }
     // A descriptor can only be mounted in the namespace that it was opened in.
-    await using part =
+    await using subdirectory =
       subpath === undefined
         ? undefined
         : await openSubpath(`${this.#holder}/root${await realpath(source)}`, subpath)
-    const stats = await stat(part?.at('.') ?? source)
-    await using place = await this.#mountPoint(destination, stats.isDirectory())
-    await using target = await pinMountPoint(place, destination)
-    if (part === undefined) await this.#run(['--rbind', source], [target.fd])
-    else await this.#run(['--rbind', SOURCE], [target.fd, part.descriptor])
-    if (options.includes('ro')) await this.#restrict(mount, place, stats)
+    const stats = await stat(subdirectory?.at('.') ?? source)
+    await using location = await this.#mountPoint(destination, stats.isDirectory())
+    await using target = await pinMountPoint(location, destination)
+    if (subdirectory === undefined) await this.#run(['--rbind', source], [target.fd])
+    else await this.#run(['--rbind', SOURCE], [target.fd, subdirectory.descriptor])
+    if (options.includes('ro')) await this.#restrict(mount, location, stats)
   }
 
   [Symbol.dispose](): void {
@@ -116,40 +115,43 @@ export class MountedRoot implements Disposable {
   }
 
   async #mountPoint(path: string, isDirectory: boolean): Promise<OpenLocation> {
-    const place = await findInRoot(this.path, path, { followsLast: true, onCreate: makeReadable })
-    const { directory, name, stats } = place
-    if (stats !== undefined) return place
+    const location = await findInRoot(this.path, path, {
+      followsLast: true,
+      onCreate: makeReadable,
+    })
+    const { directory, name, stats } = location
+    if (stats !== undefined) return location
     try {
       if (isDirectory) await mkdir(directory.at(name), 0o755)
       else await writeFile(directory.at(name), '', { flag: 'wx', mode: 0o644 })
-      return place
+      return location
     } catch (error) {
-      await place[Symbol.asyncDispose]()
+      await location[Symbol.asyncDispose]()
       throw error
     }
   }
 
   /** Makes a new bind mount read-only. The earlier descriptor refers to the file beneath it. */
-  async #restrict(mount: TaskMount, place: OpenLocation, source: Stats): Promise<void> {
-    await using mounted = await pinMountPoint(place, mount.destination)
+  async #restrict(mount: TaskMount, location: OpenLocation, source: Stats): Promise<void> {
+    await using mounted = await pinMountPoint(location, mount.destination)
     const { dev, ino } = await mounted.stat()
-    if (dev !== source.dev || ino !== source.ino) throw moved(mount.destination)
-    const wanted = [...(await this.#optionsOf(mounted)), ...mount.options]
-    const flags = wanted.filter((option) => RESTRICTIONS.has(option))
+    if (dev !== source.dev || ino !== source.ino) throw mountPointChangedError(mount.destination)
+    const options = [...(await this.#readMountOptions(mounted)), ...mount.options]
+    const flags = options.filter((option) => RESTRICTIONS.has(option))
     await this.#run(['-o', ['remount', 'bind', ...flags].join(','), 'none'], [mounted.fd])
   }
 
-  /** A remount would drop the restrictions that it does not repeat. Source: proc(5). */
-  async #optionsOf({ fd }: FileHandle): Promise<readonly string[]> {
+  /** Reads a mount's options, because a remount drops any that it does not repeat. See proc(5). */
+  async #readMountOptions({ fd }: FileHandle): Promise<readonly string[]> {
     const id = /^mnt_id:\s*(\d+)/m.exec(await readFile(`/proc/self/fdinfo/${fd}`, 'utf8'))?.[1]
     const table = await readFile(`${this.#holder}/mountinfo`, 'utf8')
-    const line = table.split('\n').find((each) => each.startsWith(`${id} `))
+    const line = table.split('\n').find((entry) => entry.startsWith(`${id} `))
     return line?.split(' ')[5]?.split(',') ?? []
   }
 
   /** Runs mount(8) in the namespace, with the first descriptor as its target. */
-  async #run(words: readonly string[], descriptors: readonly number[]): Promise<void> {
-    await runTool([...this.enter, 'mount', '--no-canonicalize', ...words, TARGET], { descriptors })
+  async #run(args: readonly string[], descriptors: readonly number[]): Promise<void> {
+    await runTool([...this.enter, 'mount', '--no-canonicalize', ...args, TARGET], { descriptors })
   }
 }
 
@@ -157,13 +159,13 @@ function sharedPath(path: string): TaskMount {
   return { type: 'bind', source: path, destination: path, options: [] }
 }
 
-async function pinMountPoint(place: OpenLocation, destination: string): Promise<FileHandle> {
-  const pinned = await pinEntry(place)
-  if (pinned === undefined) throw moved(destination)
+async function pinMountPoint(location: OpenLocation, destination: string): Promise<FileHandle> {
+  const pinned = await pinEntry(location)
+  if (pinned === undefined) throw mountPointChangedError(destination)
   return pinned
 }
 
-function moved(destination: string): SwarmError {
+function mountPointChangedError(destination: string): SwarmError {
   const reason = 'another container changed the mount point while it was being mounted'
   return new SwarmError('RUNTIME_FAILED', `mount ${destination}: ${reason}`)
 }

@@ -1,12 +1,12 @@
 /**
- * Tasks as plain supervised processes, for nodes without a container runtime or without root. A
- * task gets a session of its own and its image's files as root directory (see `launch-script.ts`);
- * it shares everything else with the host, including the network. So it must listen on an assigned
- * port: `SKEIN_PORT_<target port>` on loopback (`PORT` for the first), which the node reports as
- * the task's ports. Limits are not enforced. `isolation` states all this.
+ * Runs tasks as plain supervised processes, on nodes without a container runtime or without root. A
+ * task gets its own session and its image's files as the root directory (see `launch-script.ts`).
+ * It shares everything else with the host, including the network, so it must listen on the loopback
+ * port assigned in `SKEIN_PORT_<target port>` (also `PORT` for the first one). The node reports
+ * these as the task's ports. Limits are not enforced. `isolation` reports which mode is in use.
  *
- * Where there is no way to give a task its own root directory, the executor only looks after tasks
- * that an earlier daemon started: an image's command never runs on the host's files.
+ * If the host cannot give a task its own root directory, the executor only manages tasks that an
+ * earlier daemon started. An image's command never runs on the host's file system.
  */
 import { existsSync } from 'node:fs'
 import { chmod, mkdir, rm, symlink, writeFile } from 'node:fs/promises'
@@ -21,11 +21,11 @@ import { SerialQueues } from '../../base/serial-queue.ts'
 import type { LayerCopier } from '../../image/ports.ts'
 import type { TaskStatus } from '../../store/tables/tasks.ts'
 import { CONTAINER_PATH_DEFAULT, commandLine, mergeEnvironment } from '../shared/command-line.ts'
-import { forgetAttempt, forgetEnded } from '../shared/kept-files.ts'
-import { giveAttributes } from '../shared/image-directories.ts'
+import { cleanUpAttempt, cleanUpAfterExit } from '../shared/kept-files.ts'
+import { applyDirectoryAttributes } from '../shared/image-directories.ts'
 import { readExitOrLoss, waitForExit } from '../shared/exit-watch.ts'
 import { readJsonFile, readTextFile, writeJsonFile } from '../../base/json-file.ts'
-import { forgetMemoryFiles, writeHidden, writeMemoryFiles } from '../shared/memory-files.ts'
+import { removeMemoryFiles, writeSensitiveFile, writeMemoryFiles } from '../shared/memory-files.ts'
 import { inOrder, specMounts } from '../shared/mounts.ts'
 import type { MountPlace, OciMount, TaskMount } from '../shared/mounts.ts'
 import { resolveUser } from '../shared/user.ts'
@@ -43,43 +43,41 @@ import { stopTask } from '../shared/stop-process.ts'
 import { TaskFiles, readPidFile } from '../shared/task-files.ts'
 import { scopeOf } from '../shared/task-scope.ts'
 import { checkProcess, writeProcessCheck } from './check-process.ts'
-import { assertEnvironmentFits } from './guest-environment.ts'
+import { assertEnvironmentSupported } from './guest-environment.ts'
 import { writeGuestInit } from './guest-init.ts'
 import { canMount, launchScript } from './launch-script.ts'
 import type { EntryTools, MountingMode, ProcessMode } from './launch-script.ts'
 import { freeLoopbackPort } from './loopback-ports.ts'
 import { MountedRoot } from './mounted-root.ts'
-import { ProcessWork } from './process-operations.ts'
+import { ProcessOperations } from './process-operations.ts'
 import { completeCopy, makeWorkingDirectory, writeInRoot } from './root-files.ts'
 
-/** Longest wait for the script to reach the task's own program, milliseconds. */
+/** How long to wait for the launch script to start the task's program. */
 const START_TIMEOUT_MS = 30_000
 const POLL_MS = 5
 
-/** What the executor works with. */
 interface ProcessComponents {
   readonly clock: Clock
   readonly copyLayers: LayerCopier
 }
 
-/** How the executor works. */
 export interface ProcessOptions {
-  /** `none`: this host has no way to start a task. */
+  /** `none` means that this host cannot start tasks. */
   readonly mode: ProcessMode | 'none'
   readonly tools: ProcessTools
   readonly volumesDirectory: string
-  /** As in `shared/mounts.ts`. */
+  /** See `shared/mounts.ts`. */
   readonly apiSocket?: MountPlace['apiSocket']
   readonly reason: string
-  /** As in `oci-executor.ts`. */
+  /** Whether each task runs in its own systemd scope. */
   readonly hasScopes: boolean
-  /** As in {@link Executor}. */
+  /** See {@link Executor}. */
   readonly needs?: Executor['needs']
 }
 
-/** Host tools as absolute paths; empty where one is not installed. */
+/** Absolute paths of host tools. A path is empty if the tool is not installed. */
 export interface ProcessTools extends EntryTools {
-  /** Statically linked, for `proot`. */
+  /** A statically linked busybox, used in `proot` mode. */
   readonly busybox: string
 }
 
@@ -93,9 +91,9 @@ const ISOLATION: Readonly<Record<ProcessOptions['mode'], string>> = {
 
 type TaskPorts = NonNullable<TaskStatus['ports']>
 
-/** What `prepare` leaves for `start` to mount. */
+/** The mounts that `prepare` plans and `start` performs. */
 interface RootPlan {
-  /** As in `mounted-root.ts`. */
+  /** See `mounted-root.ts`. */
   readonly lower: readonly string[]
   readonly mounts: readonly TaskMount[]
   readonly cwd: string
@@ -103,12 +101,12 @@ interface RootPlan {
 
 const ROOT_PLAN_FILE = 'mounts.json'
 
-/** Processes under the sh monitor. */
+/** Runs processes under the sh monitor. */
 export class ProcessExecutor implements Executor {
   readonly name: string
   readonly isolation: string
   readonly hasNetwork = false
-  readonly operations: ProcessWork
+  readonly operations: ProcessOperations
   readonly reason: string
   readonly needs: Executor['needs']
   readonly canReload: boolean
@@ -122,7 +120,7 @@ export class ProcessExecutor implements Executor {
     this.name = options.mode === 'none' ? 'none' : 'process'
     this.isolation = ISOLATION[options.mode]
     this.reason = options.reason
-    this.operations = new ProcessWork({ clock: components.clock, tools: options.tools })
+    this.operations = new ProcessOperations({ clock: components.clock, tools: options.tools })
     this.needs = options.needs
     this.canReload = options.mode === 'chroot' && canReplaceMounts()
   }
@@ -133,9 +131,9 @@ export class ProcessExecutor implements Executor {
     if (mode === 'none') {
       throw new SwarmError('UNAVAILABLE', `this node cannot run tasks: ${this.reason}`)
     }
-    await forgetMemoryFiles(directory)
+    await removeMemoryFiles(directory)
     await unlockWork(directory)
-    await forgetAttempt(directory)
+    await cleanUpAttempt(directory)
     options.signal.throwIfAborted()
     for (const name of ['exits', 'rootfs', 'upper', 'work', 'l']) {
       await mkdir(join(directory, name), { mode: 0o755 })
@@ -143,13 +141,13 @@ export class ProcessExecutor implements Executor {
     if (!canMount(mode)) await this.#copyRoot(plan, mode, options.signal)
     const ports = await allocatePorts(plan)
     await writeJsonFile(join(directory, 'ports.json'), ports)
-    const given = await this.#give(plan, mode)
-    const shown = given.map(({ source, destination }) => `${source}:${destination}`)
+    const injected = await this.#injectFiles(plan, mode)
+    const shown = injected.map(({ source, destination }) => `${source}:${destination}`)
     const identity = { ...(await this.#identity(plan, ports, mode)), shown }
-    await assertEnvironmentFits(identity.env, plan.image.layerDirectories)
+    await assertEnvironmentSupported(identity.env, plan.image.layerDirectories)
     const check = plan.readiness?.type === 'check' ? plan.readiness.check.argv : []
     await writeProcessCheck(directory, { ...identity, mode, argv: check })
-    const mounts = inOrder([...(await this.#mounts(plan, mode)), ...given])
+    const mounts = inOrder([...(await this.#mounts(plan, mode)), ...injected])
     if (canMount(mode)) {
       const root: RootPlan = { lower: await linkLayers(plan), mounts, cwd: identity.cwd }
       await writeFile(join(directory, ROOT_PLAN_FILE), JSON.stringify(root))
@@ -161,13 +159,13 @@ export class ProcessExecutor implements Executor {
       argv: commandLine(plan.image.config, plan.task.spec.ContainerSpec),
       ...identity,
     })
-    await writeHidden(directory, 'launch', script)
+    await writeSensitiveFile(directory, 'launch', script)
   }
 
   async start(plan: TaskPlan): Promise<{ readonly pid: number; readonly ports?: TaskPorts }> {
     const files = new TaskFiles(plan.directory)
     const { mode } = this.#options
-    assert(mode !== 'none', 'nothing was prepared')
+    assert(mode !== 'none', 'a task cannot be started in mode "none"')
     using root = canMount(mode) ? await this.#openRoot(plan, mode) : undefined
     await files.markStarted()
     await this.operations.onStart(plan.directory)
@@ -191,11 +189,11 @@ export class ProcessExecutor implements Executor {
     const files = new TaskFiles(directory)
     const exit = await files.readExit()
     if (exit !== undefined) return { state: 'exited', exit }
-    const mark = await files.readProcess()
-    if (mark !== undefined && isAlive(mark)) {
-      return { state: 'running', pid: mark.pid, ports: await readPorts(directory) }
+    const mainProcess = await files.readProcess()
+    if (mainProcess !== undefined && isAlive(mainProcess)) {
+      return { state: 'running', pid: mainProcess.pid, ports: await readPorts(directory) }
     }
-    if (mark === undefined && !files.wasStarted()) return { state: 'absent' }
+    if (mainProcess === undefined && !files.wasStarted()) return { state: 'absent' }
     const late = await readExitOrLoss(files, this.#components.clock)
     return { state: 'exited', exit: late ?? { exitCode: undefined, outOfMemory: false } }
   }
@@ -209,52 +207,52 @@ export class ProcessExecutor implements Executor {
     options: { readonly signalName: string; readonly graceMs: number },
   ): Promise<void> {
     const files = new TaskFiles(directory)
-    const mark = await files.readProcess()
-    if (mark === undefined) return
-    const send = (signal: number): boolean => signalProcess(mark, signal)
+    const mainProcess = await files.readProcess()
+    if (mainProcess === undefined) return
+    const send = (signal: number): boolean => signalProcess(mainProcess, signal)
     await stopTask(files, this.#components.clock, { ...options, send })
-    killOrphans(mark)
+    killOrphans(mainProcess)
   }
 
-  /** Mounts vanish with the processes' namespace; what the first process left behind is killed. */
+  /** Kills leftover processes. The mounts disappear together with their namespace. */
   async release(directory: string): Promise<void> {
-    const mark = await new TaskFiles(directory).readProcess()
-    if (mark !== undefined) killOrphans(mark)
-    await forgetMemoryFiles(directory)
+    const mainProcess = await new TaskFiles(directory).readProcess()
+    if (mainProcess !== undefined) killOrphans(mainProcess)
+    await removeMemoryFiles(directory)
     if (!existsSync(join(directory, 'rootfs'))) return
     await unlockWork(directory)
-    await forgetEnded(directory)
+    await cleanUpAfterExit(directory)
   }
 
   async remove(directory: string): Promise<void> {
     if (!existsSync(directory)) return
     await this.stop(directory, { signalName: 'SIGKILL', graceMs: 0 })
-    await forgetMemoryFiles(directory)
+    await removeMemoryFiles(directory)
     await unlockWork(directory)
     await rm(directory, { recursive: true, force: true })
   }
 
   async dispose(): Promise<void> {
-    // Tasks share nothing that belongs to the node.
+    // This executor has no shared resources to remove.
   }
 
-  /** The image's files as the task's own. */
+  /** Copies the image's files into the task's root. */
   async #copyRoot(plan: TaskPlan, mode: ProcessMode, signal: AbortSignal): Promise<void> {
     const root = join(plan.directory, 'rootfs')
     await this.#components.copyLayers(plan.image.layerDirectories, root, signal)
-    await giveAttributes(root, plan.image)
+    await applyDirectoryAttributes(root, plan.image)
     if (mode === 'proot') await writeGuestInit(root, this.#options.tools.busybox)
     else await completeCopy(root)
   }
 
-  /** The image's files with all mounts of the task, in a new namespace. */
+  /** Mounts the image and all of the task's mounts in a new namespace. */
   async #openRoot({ directory, image }: TaskPlan, mode: MountingMode): Promise<MountedRoot> {
     // Only `prepare` writes the file.
     const { lower, mounts, cwd } = (await readJsonFile(join(directory, ROOT_PLAN_FILE))) as RootPlan
     const { nsenter } = this.#options.tools
     const root = await MountedRoot.open({ mode, nsenter, directory, lower })
     try {
-      await giveAttributes(root.path, image)
+      await applyDirectoryAttributes(root.path, image)
       await root.mountSystem()
       for (const mount of mounts) await root.mount(mount)
       await makeWorkingDirectory(root.path, cwd)
@@ -265,16 +263,16 @@ export class ProcessExecutor implements Executor {
     }
   }
 
-  /** Secrets and configs; gives what is to be mounted or shown. */
-  async #give(
+  /** Writes the task's secrets and configs, and returns the mounts that expose them. */
+  async #injectFiles(
     { directory, files = [] }: TaskPlan,
     mode: ProcessMode,
   ): Promise<readonly OciMount[]> {
     if (mode !== 'copy') return writeMemoryFiles(directory, files)
     const secret = files.find(({ isSecret }) => isSecret)
     if (secret !== undefined) {
-      const reason = `this node cannot mount anything, and ${secret.path} must not lie on its disk`
-      const advice = 'install crun or runc here, or keep the service off this node by a constraint'
+      const reason = `this node cannot mount anything, and ${secret.path} must not be written to disk`
+      const advice = 'install crun or runc on this node, or exclude the node with a constraint'
       throw new SwarmError('INVALID_ARGUMENT', `secrets: ${reason}; ${advice}`)
     }
     for (const file of files) await writeInRoot(join(directory, 'rootfs'), file)
@@ -285,7 +283,7 @@ export class ProcessExecutor implements Executor {
     const mounts = plan.task.spec.ContainerSpec.Mounts ?? []
     if (!canMount(mode) && mounts.length > 0) {
       const names = mounts.map(({ Target: target }) => target).join(', ')
-      const message = `mounts: this node cannot mount anything, so the task cannot have ${names}`
+      const message = `mounts: this node cannot mount anything, but the task requires ${names}`
       throw new SwarmError('INVALID_ARGUMENT', message)
     }
     return specMounts(mounts, {
@@ -296,7 +294,7 @@ export class ProcessExecutor implements Executor {
     })
   }
 
-  /** User, environment and working directory of the process. */
+  /** Determines the process's user, environment and working directory. */
   async #identity(
     plan: TaskPlan,
     ports: TaskPorts,
@@ -304,17 +302,17 @@ export class ProcessExecutor implements Executor {
   ): Promise<{ env: string[]; cwd: string; user?: { uid: number; gid: number } }> {
     const container = plan.task.spec.ContainerSpec
     const { config } = plan.image
-    const user = await userOf(plan)
+    const user = await lookUpUser(plan)
     const env = mergeEnvironment(
       [`PATH=${CONTAINER_PATH_DEFAULT}`, `HOSTNAME=${plan.hostname}`, `HOME=${user.home}`],
       config.env,
       portVariables(ports),
       plan.env,
     )
-    const inside = container.Dir ?? config.workingDirectory
-    const cwd = isAbsolute(inside) ? inside : `/${inside}`
+    const directory = container.Dir ?? config.workingDirectory
+    const cwd = isAbsolute(directory) ? directory : `/${directory}`
     const { uid, gid } = user
-    // A user namespace has one id, and without root the user cannot be changed either.
+    // A user namespace maps only one ID, and without root the user cannot be changed either.
     const canChange = mode === 'chroot' || mode === 'copy'
     return canChange && uid !== 0 ? { env, cwd, user: { uid, gid } } : { env, cwd }
   }
@@ -322,15 +320,15 @@ export class ProcessExecutor implements Executor {
   async #awaitPid(files: TaskFiles): Promise<number> {
     const deadline = this.#components.clock.monotonicMs() + START_TIMEOUT_MS
     for (;;) {
-      // In this order: a short task may write both files between the two looks.
+      // The order matters: a short-lived task may write both files between the two reads.
       const ended = (await files.readExit()) !== undefined
       const pid = await readPidFile(files.pid)
       if (pid !== undefined) return pid
       if (ended || this.#components.clock.monotonicMs() > deadline) {
-        const words = (await readTextFile(files.rawLog('stderr')))?.trim() ?? ''
+        const reason = (await readTextFile(files.rawLog('stderr')))?.trim() ?? ''
         throw new SwarmError(
           'RUNTIME_FAILED',
-          `process ${files.id}: ${words || 'did not start in time'}`,
+          `process ${files.id}: ${reason || 'did not start in time'}`,
         )
       }
       await delay(this.#components.clock, POLL_MS)
@@ -338,7 +336,9 @@ export class ProcessExecutor implements Executor {
   }
 }
 
-/** overlayfs leaves whiteouts in a directory of mode 0, which only root could delete as it is. */
+/**
+ * overlayfs leaves whiteouts in a directory of mode 0, which only root can delete without a chmod.
+ */
 async function unlockWork(directory: string): Promise<void> {
   const work = join(directory, 'work/work')
   if (existsSync(work)) await chmod(work, 0o700)
@@ -380,7 +380,7 @@ async function linkLayers(plan: TaskPlan): Promise<string[]> {
   return ['empty']
 }
 
-async function userOf(plan: TaskPlan): Promise<ContainerUser> {
+async function lookUpUser(plan: TaskPlan): Promise<ContainerUser> {
   const container = plan.task.spec.ContainerSpec
   const layers = plan.image.layerDirectories.toReversed()
   const find = async (path: string): Promise<string> => {

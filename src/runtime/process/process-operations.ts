@@ -1,4 +1,6 @@
-/** {@link TaskOperations} with supervised processes: all but what takes a container. */
+/**
+ * Implements {@link TaskOperations} for supervised processes, except those that need a container.
+ */
 import { join } from 'node:path'
 import type { Clock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
@@ -20,36 +22,34 @@ import { sessionProcesses } from '../operations/processes.ts'
 import { runningProcess, signalTask } from '../operations/running-process.ts'
 import type { TaskOperations } from '../operations/task-operations.ts'
 import { readUsage } from '../operations/usage.ts'
-import { commandBeside, modeOf, readProcessCheck } from './check-process.ts'
+import { commandInTask, modeOf, readProcessCheck } from './check-process.ts'
 import type { ProcessCheck } from './check-process.ts'
 import { canMount } from './launch-script.ts'
 import type { EntryTools } from './launch-script.ts'
 
-/** What it takes. */
-interface ProcessWorkParts {
+interface ProcessOperationsComponents {
   readonly clock: Clock
   readonly tools: EntryTools
 }
 
-/** See the module. */
-export class ProcessWork implements TaskOperations {
+export class ProcessOperations implements TaskOperations {
   readonly logReaders = new OpenReaders()
-  readonly #parts: ProcessWorkParts
+  readonly #components: ProcessOperationsComponents
   readonly #starts = new AwaitedStarts()
 
-  constructor(parts: ProcessWorkParts) {
-    this.#parts = parts
+  constructor(components: ProcessOperationsComponents) {
+    this.#components = components
   }
 
   async run(directory: string, request: ExecProcessRequest): Promise<ExecProcess> {
     const files = new TaskFiles(directory)
     const { pid } = await runningProcess(files)
-    const own = await entryOf(files)
-    const { cwd = own.cwd, streams, terminal } = request
-    const { env, user } = await identityFor(own, await this.root(directory), request)
-    const entry = { ...own, argv: request.argv, cwd, env, user }
-    const command = commandBeside(entry, this.#parts.tools, { pid, directory })
-    return startExecProcess(this.#parts.clock, { ...command, streams, terminal })
+    const settings = await readSettings(files)
+    const { cwd = settings.cwd, streams, terminal } = request
+    const { env, user } = await identityFor(settings, await this.root(directory), request)
+    const entry = { ...settings, argv: request.argv, cwd, env, user }
+    const command = commandInTask(entry, this.#components.tools, { pid, directory })
+    return startExecProcess(this.#components.clock, { ...command, streams, terminal })
   }
 
   async attach(directory: string): Promise<ProcessSession> {
@@ -62,13 +62,13 @@ export class ProcessWork implements TaskOperations {
     return this.#starts.next(directory, signal)
   }
 
-  /** To be called when the program is about to run. */
+  /** Must be called just before the process starts. */
   async onStart(directory: string): Promise<void> {
     const files = new TaskFiles(directory)
     await this.#starts.begin(directory, () => Promise.resolve(this.#follow(files)))
   }
 
-  /** None of these has a terminal. */
+  /** Supervised processes never have a terminal. */
   resize(): Promise<void> {
     return Promise.resolve()
   }
@@ -80,7 +80,7 @@ export class ProcessWork implements TaskOperations {
   freeze(directory: string): Promise<void> {
     const { id } = new TaskFiles(directory)
     const reason = 'this node runs tasks without containers'
-    const message = `container ${id}: it cannot be paused: ${reason}`
+    const message = `container ${id}: cannot be paused: ${reason}`
     return Promise.reject(new SwarmError('UNAVAILABLE', message))
   }
 
@@ -101,40 +101,40 @@ export class ProcessWork implements TaskOperations {
   async root(directory: string): Promise<string> {
     const files = new TaskFiles(directory)
     const { pid } = await runningProcess(files)
-    const isMounted = canMount(modeOf(await entryOf(files)))
+    const isMounted = canMount(modeOf(await readSettings(files)))
     return isMounted ? `/proc/${pid}/root` : join(directory, 'rootfs')
   }
 
   #follow(files: TaskFiles): ProcessSession {
-    return followLog({ clock: this.#parts.clock, readers: this.logReaders }, files)
+    return followLog({ clock: this.#components.clock, readers: this.logReaders }, files)
   }
 }
 
-async function entryOf(files: TaskFiles): Promise<ProcessCheck> {
+async function readSettings(files: TaskFiles): Promise<ProcessCheck> {
   const entry = await readProcessCheck(files)
   if (entry !== undefined) return entry
-  const advice = 'an older release of Skein started it, so it must be started anew first'
+  const advice = 'it was started by an older release of Skein and must be restarted first'
   throw new SwarmError('FAILED_PRECONDITION', `container ${files.id}: ${advice}`)
 }
 
-/** @throws INVALID_ARGUMENT for a user that the image lacks, or that this node cannot take on */
+/** @throws INVALID_ARGUMENT if the image has no such user, or this node cannot switch to it */
 async function identityFor(
-  own: ProcessCheck,
+  settings: ProcessCheck,
   root: string,
   { env, user: name, isPrivileged, terminal }: ExecProcessRequest,
 ): Promise<Pick<ProcessCheck, 'env' | 'user'>> {
-  const base = mergeEnvironment(terminal === undefined ? [] : ['TERM=xterm'], own.env)
+  const base = mergeEnvironment(terminal === undefined ? [] : ['TERM=xterm'], settings.env)
   if (name === undefined && !isPrivileged) {
-    return { env: mergeEnvironment(base, env), user: own.user }
+    return { env: mergeEnvironment(base, env), user: settings.user }
   }
   const [passwd, group] = await Promise.all([
     readTextInRoot(root, '/etc/passwd'),
     readTextInRoot(root, '/etc/group'),
   ])
   const { uid, gid, home } = resolveUser({ user: name ?? '', groups: [], passwd, group })
-  const canChange = ['chroot', 'copy'].includes(modeOf(own))
+  const canChange = ['chroot', 'copy'].includes(modeOf(settings))
   if (uid !== 0 && !canChange) {
-    const reason = 'the daemon of this node is not root, so there is one user only'
+    const reason = 'this node cannot switch users, because its daemon is not running as root'
     throw new SwarmError('INVALID_ARGUMENT', `user ${name}: ${reason}`)
   }
   return {

@@ -43,10 +43,10 @@ const [nsenter = '', proot = '', busybox = ''] = ['nsenter', 'proot', 'busybox']
 )
 const tools = { nsenter, proot, busybox }
 const volumesDirectory = join(dataDirectory, 'volumes')
-const places = new Map<ProcessMode, ExecutorPlace>()
+const fixtures = new Map<ProcessMode, ExecutorPlace>()
 
-const rootfsLack = firstMissing('busybox')
-if (rootfsLack === undefined) {
+const rootfsMissing = firstMissing('busybox')
+if (rootfsMissing === undefined) {
   await mkdir(rootfs)
   await makeRootfs(rootfs)
 }
@@ -56,116 +56,122 @@ const MODES: readonly ProcessMode[] = isRoot
   ? ['chroot', 'copy', 'proot']
   : ['user-chroot', 'proot']
 
-/** Why tasks cannot run so here. */
-async function lackOfMode(mode: ProcessMode): Promise<MissingPrerequisite | undefined> {
-  if (rootfsLack !== undefined) return rootfsLack
+/** Returns the reason why `mode` does not work on this host, if any. */
+async function probeMode(mode: ProcessMode): Promise<MissingPrerequisite | undefined> {
+  if (rootfsMissing !== undefined) return rootfsMissing
   if (mode === 'proot' && proot === '') return { need: mode, reason: 'it is not installed' }
   const options = { mode, tools, volumesDirectory, reason: '', hasScopes: false }
   const executor = new ProcessExecutor(components, options)
   try {
     await runProbe(executor, systemRandom, dataDirectory)
   } catch (error) {
-    // In `copy` nothing is needed that root cannot have anywhere: there the fault is ours.
+    // `copy` needs nothing but root, so a failure is a bug and not a missing prerequisite.
     if (mode === 'copy') throw error
     return { need: mode, reason: errorText(error) }
   }
-  places.set(mode, { executor, dataDirectory, rootfs })
+  fixtures.set(mode, { executor, dataDirectory, rootfs })
   return undefined
 }
 
-const lacks = new Map<ProcessMode, MissingPrerequisite | undefined>()
-for (const mode of MODES) lacks.set(mode, await lackOfMode(mode))
+const missingByMode = new Map<ProcessMode, MissingPrerequisite | undefined>()
+for (const mode of MODES) missingByMode.set(mode, await probeMode(mode))
 
 test.after.always(() => rm(dataDirectory, { recursive: true, force: true }))
 
-for (const [mode, lack] of lacks) {
-  const modeTest = testUnless(lack)
-  const placeHere = (): ExecutorPlace => places.get(mode) ?? missing()
-  executorConformance(modeTest, `process by ${mode}`, placeHere)
-  workConformance(modeTest, `process by ${mode}`, placeHere)
-  if (canMount(mode)) subpathConformance(modeTest, `process by ${mode}`, placeHere)
+for (const [mode, prerequisite] of missingByMode) {
+  const modeTest = testUnless(prerequisite)
+  const modeFixture = (): ExecutorPlace => fixtures.get(mode) ?? missing()
+  executorConformance(modeTest, `process (${mode})`, modeFixture)
+  workConformance(modeTest, `process (${mode})`, modeFixture)
+  if (canMount(mode)) subpathConformance(modeTest, `process (${mode})`, modeFixture)
 
   modeTest(`${mode}: a process sees its image’s files and not the host’s`, async (t) => {
-    const place = placeHere()
+    const fixture = modeFixture()
     await writeFile(join(dataDirectory, 'secret'), 'host')
     const script = `cat /etc/passwd | wc -l; cat ${dataDirectory}/secret 2>/dev/null; echo $?`
-    const { output } = await runTask(t, place, { script })
+    const { output } = await runTask(t, fixture, { script })
     t.deepEqual(output, ['stdout:2', 'stdout:1'])
   })
 
-  modeTest(`${mode}: the environment reaches the task, but steers no host program`, async (t) => {
-    const place = placeHere()
-    // The host's loader would complain about the library; the image's busybox is static.
-    const env = ['LD_PRELOAD=/missing.so', 'PATH=/nowhere']
-    const script = 'echo "$LD_PRELOAD $PATH"'
-    const wanted = '/missing.so /nowhere'
-    const { directory } = await startTask(t, place, {
-      container: { Command: ['/bin/sh', '-c', `${script}; /bin/sleep 600`] },
-      env,
-    })
-    await untilOutput(directory, wanted)
-    t.deepEqual(await outputOf(directory), [`stdout:${wanted}`])
-    const request = { argv: ['/bin/sh', '-c', script], isPrivileged: false } as const
-    const terminal = { rows: 24, columns: 80 }
-    for (const [added, shown] of [
-      [[], wanted],
-      [['LD_PRELOAD'], ' /nowhere'],
-    ] as const) {
-      const { operations } = place.executor
-      const program = await operations.run(directory, {
-        ...request,
-        env: added,
-        streams: 'output',
-        terminal,
+  modeTest(
+    `${mode}: the environment reaches the task, but does not affect host programs`,
+    async (t) => {
+      const fixture = modeFixture()
+      // The host's loader would complain about the library; the image's busybox is static.
+      const env = ['LD_PRELOAD=/missing.so', 'PATH=/nowhere']
+      const script = 'echo "$LD_PRELOAD $PATH"'
+      const expected = '/missing.so /nowhere'
+      const { directory } = await startTask(t, fixture, {
+        container: { Command: ['/bin/sh', '-c', `${script}; /bin/sleep 600`] },
+        env,
       })
-      t.is(await text(program.output), `${shown}\r\n`)
-    }
-  })
+      await untilOutput(directory, expected)
+      t.deepEqual(await outputOf(directory), [`stdout:${expected}`])
+      const request = { argv: ['/bin/sh', '-c', script], isPrivileged: false } as const
+      const terminal = { rows: 24, columns: 80 }
+      for (const [added, printed] of [
+        [[], expected],
+        [['LD_PRELOAD'], ' /nowhere'],
+      ] as const) {
+        const { operations } = fixture.executor
+        const program = await operations.run(directory, {
+          ...request,
+          env: added,
+          streams: 'output',
+          terminal,
+        })
+        t.is(await text(program.output), `${printed}\r\n`)
+      }
+    },
+  )
 
-  modeTest(`${mode}: LD_PRELOAD is refused for an image that has no env`, async (t) => {
-    const place = { ...placeHere(), rootfs: await mkdtemp(join(dataDirectory, 'empty-')) }
-    await t.throwsAsync(startTask(t, place, { script: 'true', env: ['LD_PRELOAD=/a.so'] }), {
+  modeTest(`${mode}: LD_PRELOAD is rejected if the image has no env program`, async (t) => {
+    const fixture = { ...modeFixture(), rootfs: await mkdtemp(join(dataDirectory, 'empty-')) }
+    await t.throwsAsync(startTask(t, fixture, { script: 'true', env: ['LD_PRELOAD=/a.so'] }), {
       code: 'INVALID_ARGUMENT',
       message: /^variable LD_PRELOAD: .* add \/usr\/bin\/env to the image/,
     })
   })
 
-  modeTest(`${mode}: what a task writes stays out of its image`, async (t) => {
-    const place = placeHere()
+  modeTest(`${mode}: a task’s writes do not change its image`, async (t) => {
+    const fixture = modeFixture()
     const script = 'echo changed >/etc/passwd; rm /etc/group; cat /etc/passwd'
-    const { output } = await runTask(t, place, { script })
+    const { output } = await runTask(t, fixture, { script })
     t.deepEqual(output, ['stdout:changed'])
     t.regex(await readFile(join(rootfs, 'etc/passwd'), 'utf8'), /^root:/)
   })
 
-  modeTest(`${mode}: devices and the names of the streams work`, async (t) => {
-    const place = placeHere()
+  modeTest(`${mode}: devices, /dev/stdout and /dev/stderr work`, async (t) => {
+    const fixture = modeFixture()
     const script = `echo gone >/dev/null; head -c 3 /dev/zero | wc -c; head -c 5 /dev/urandom | wc -c
       echo out >>/dev/stdout; echo err >>/dev/stderr; sleep 0.2`
-    const { output } = await runTask(t, place, { script })
+    const { output } = await runTask(t, fixture, { script })
     t.deepEqual(output.toSorted(), ['stderr:err', 'stdout:3', 'stdout:5', 'stdout:out'])
   })
 
-  modeTest(`${mode}: a working directory behind a link of the image is the image’s`, async (t) => {
-    const place = placeHere()
-    const script = 'pwd; ls; sleep 600'
-    const container = { Dir: '/link/made' }
-    const plan = await startTask(t, place, { script, container, check: 'pwd; ls' })
-    await writeFile(join(dataDirectory, 'secret'), 'host')
-    const signal = timeoutSignal()
-    const { output } = await place.executor.check(plan.directory, { timeoutMs: 10_000, signal })
-    t.is(output, '/etc/made')
-    t.false(existsSync('/etc/made'))
-  })
+  modeTest(
+    `${mode}: a symlink in the working directory is resolved inside the image`,
+    async (t) => {
+      const fixture = modeFixture()
+      const script = 'pwd; ls; sleep 600'
+      const container = { Dir: '/link/made' }
+      const plan = await startTask(t, fixture, { script, container, check: 'pwd; ls' })
+      await writeFile(join(dataDirectory, 'secret'), 'host')
+      const signal = timeoutSignal()
+      const { output } = await fixture.executor.check(plan.directory, { timeoutMs: 10_000, signal })
+      t.is(output, '/etc/made')
+      t.false(existsSync('/etc/made'))
+    },
+  )
 
   modeTest(
-    `${mode}: target ports become loopback ports, told to the process and reported`,
+    `${mode}: target ports become loopback ports that are passed to the process and reported`,
     async (t) => {
-      const place = placeHere()
+      const fixture = modeFixture()
       const script = 'echo "$PORT $SKEIN_PORT_80 $SKEIN_PORT_443"; echo up; sleep 600'
-      const plan = await startTask(t, place, { script, targetPorts: [80, 443] })
+      const plan = await startTask(t, fixture, { script, targetPorts: [80, 443] })
       await untilOutput(plan.directory, 'up')
-      const presence = await place.executor.inspect(plan.directory)
+      const presence = await fixture.executor.inspect(plan.directory)
       const ports = presence.state === 'running' ? (presence.ports ?? []) : []
       t.deepEqual(
         ports.map((port) => port.targetPort),
@@ -177,23 +183,23 @@ for (const [mode, lack] of lacks) {
     },
   )
 
-  modeTest(`${mode}: stopping ends all that the task began`, async (t) => {
-    const place = placeHere()
+  modeTest(`${mode}: stopping a task kills all its child processes`, async (t) => {
+    const fixture = modeFixture()
     const script = 'sleep 601 & echo "child $!"; echo up; wait'
-    const plan = await startTask(t, place, { script })
+    const plan = await startTask(t, fixture, { script })
     await untilOutput(plan.directory, 'up')
     const output = await readFile(join(plan.directory, 'stdout.log'), 'utf8')
     const child = /child (\d+)/.exec(output)?.[1] ?? '0'
-    await place.executor.stop(plan.directory, { signalName: 'SIGTERM', graceMs: 5_000 })
+    await fixture.executor.stop(plan.directory, { signalName: 'SIGTERM', graceMs: 5_000 })
     await untilGone(t, child)
   })
 
-  modeTest(`${mode}: what a short task leaves in the background goes with it`, async (t) => {
-    const place = placeHere()
-    const plan = await startTask(t, place, { script: 'sleep 602 & echo "$!"' })
-    await place.executor.wait(plan.directory, { signal: timeoutSignal() })
+  modeTest(`${mode}: releasing a short-lived task kills its background processes`, async (t) => {
+    const fixture = modeFixture()
+    const plan = await startTask(t, fixture, { script: 'sleep 602 & echo "$!"' })
+    await fixture.executor.wait(plan.directory, { signal: timeoutSignal() })
     const child = (await readFile(join(plan.directory, 'stdout.log'), 'utf8')).trim()
-    await place.executor.release(plan.directory)
+    await fixture.executor.release(plan.directory)
     await untilGone(t, child)
   })
 }
@@ -204,10 +210,10 @@ async function untilGone(t: ExecutionContext, pid: string): Promise<void> {
   t.pass()
 }
 
-const mounted = places.get('chroot') ?? places.get('user-chroot')
-const withMounts = testUnless(mounted === undefined ? [...lacks.values()][0] : undefined)
+const mounted = fixtures.get('chroot') ?? fixtures.get('user-chroot')
+const withMounts = testUnless(mounted === undefined ? [...missingByMode.values()][0] : undefined)
 
-withMounts('working directory, user and mounts are as asked', async (t) => {
+withMounts('working directory, user and mounts are applied as specified', async (t) => {
   const source = join(dataDirectory, 'shared')
   await mkdir(source, { recursive: true })
   await writeFile(join(source, 'word'), 'hello\n')
@@ -223,10 +229,10 @@ withMounts('working directory, user and mounts are as asked', async (t) => {
     },
   })
   t.deepEqual(output, ['stdout:/var', 'stdout:hello', 'stdout:1', 'stdout:hello'])
-  t.false(existsSync('/etc/within'), 'a link of the image does not lead a mount to the host')
+  t.false(existsSync('/etc/within'), 'a symlink in the image does not redirect a mount to the host')
 })
 
-withMounts('files and tmpfs are mounted, and a missing subpath is named', async (t) => {
+withMounts('files and tmpfs are mounted, and a missing subpath is reported', async (t) => {
   const Source = join(dataDirectory, 'word')
   await writeFile(Source, 'hello\n')
   const Mounts = [
@@ -236,46 +242,49 @@ withMounts('files and tmpfs are mounted, and a missing subpath is named', async 
   const script = 'cat /new/deep/word; stat -f -c %T /new; touch /new/deep/word 2>/dev/null; echo $?'
   const { output } = await runTask(t, mounted ?? missing(), { script, container: { Mounts } })
   t.deepEqual(output, ['stdout:hello', 'stdout:tmpfs', 'stdout:1'])
-  const part = {
+  const subpathMount = {
     Type: 'volume' as const,
     Source: 'empty',
     Target: '/v',
     VolumeOptions: { Subpath: 'x' },
   }
-  const attempt = startTask(t, mounted ?? missing(), { script, container: { Mounts: [part] } })
+  const attempt = startTask(t, mounted ?? missing(), {
+    script,
+    container: { Mounts: [subpathMount] },
+  })
   await t.throwsAsync(attempt, { message: 'volume "empty": has no directory "x"' })
 })
 
 withMounts.serial('a mount point in a shared volume is never created on the host', async (t) => {
   const mode = isRoot ? 'chroot' : 'user-chroot'
-  await atEveryStep(async (scene, race) => {
-    const directory = scene.base
+  await atEveryStep(async (tree, race) => {
+    const directory = tree.base
     for (const name of ['rootfs', 'upper', 'work', 'empty', 'root/inner']) {
       mkdirSync(join(directory, name))
     }
     using root = await MountedRoot.open({ mode, nsenter, directory, lower: ['empty'] })
     const bind = { type: 'bind', options: [] }
-    await root.mount({ ...bind, source: scene.root, destination: '/volume' })
-    const before = scene.hostState()
+    await root.mount({ ...bind, source: tree.root, destination: '/volume' })
+    const before = tree.hostState()
     await race(
       () => root.mount({ ...bind, source: busybox, destination: '/volume/inner/new/file' }),
-      () => scene.swap('inner'),
+      () => tree.swap('inner'),
     )
-    t.deepEqual(scene.hostState(), before)
+    t.deepEqual(tree.hostState(), before)
   })
 })
 
-const copied = places.get('copy') ?? places.get('proot')
-const withCopy = testUnless(copied === undefined ? lacks.get('proot') : undefined)
+const copied = fixtures.get('copy') ?? fixtures.get('proot')
+const withCopy = testUnless(copied === undefined ? missingByMode.get('proot') : undefined)
 
-withCopy('a copy refuses mounts, which it cannot have, and names them', async (t) => {
+withCopy('a copied root rejects mounts and lists them in the error', async (t) => {
   const container = { Mounts: [{ Type: 'tmpfs' as const, Target: '/x' }] }
   const attempt = startTask(t, copied ?? missing(), { script: 'true', container })
   await t.throwsAsync(attempt, { code: 'INVALID_ARGUMENT', message: /cannot mount anything.*\/x/ })
 })
 
 function missing(): never {
-  throw new Error('this test does not run without a place')
+  throw new Error('this test requires a working executor')
 }
 
 const choose = (options: Partial<ChooseOptions>): ReturnType<typeof chooseExecutor> => {
@@ -283,8 +292,8 @@ const choose = (options: Partial<ChooseOptions>): ReturnType<typeof chooseExecut
   return chooseExecutor(components, { dataDirectory, wanted: 'process', swarm, ...options })
 }
 
-test('isolation is said honestly, and nobody gets less than was asked for', async (t) => {
-  for (const [mode, { executor }] of places) {
+test('isolation is reported accurately and is never weaker than requested', async (t) => {
+  for (const [mode, { executor }] of fixtures) {
     t.is(executor.isolation, mode === 'user-chroot' ? 'chroot' : mode)
   }
   const none = await choose({ isolation: 'container' })
@@ -301,18 +310,18 @@ test('isolation is said honestly, and nobody gets less than was asked for', asyn
   t.is(chroot.isolation, mounted === undefined ? 'none' : 'chroot')
 })
 
-withMounts('a node that ran processes before anybody was asked goes on with them', async (t) => {
+withMounts('a node that ran processes before --isolation existed keeps running them', async (t) => {
   const older = await mkdtemp(join(tmpdir(), 'skein-agent-older-'))
   t.teardown(() => rm(older, { recursive: true }))
   const task = { id: 'a', status: {}, seenIndex: 1, version: 1, task: { id: 'a' } }
   await mkdir(join(older, 'tasks/a'), { recursive: true })
   await writeFile(join(older, 'tasks/a/task.json'), JSON.stringify(task))
-  t.is((await choose({ dataDirectory: older })).name, 'none', 'it never started')
+  t.is((await choose({ dataDirectory: older })).name, 'none', 'the task never started')
   await writeFile(join(older, 'tasks/a/stdout.log'), '')
   t.like(await choose({ dataDirectory: older }), { isolation: 'chroot', needs: 'chroot' })
   t.is((await choose({ dataDirectory: older, isolation: 'container' })).name, 'none')
   await writeFile(join(older, 'tasks/a/runtime.log'), '')
-  t.is((await choose({ dataDirectory: older })).name, 'none', 'it was a container')
+  t.is((await choose({ dataDirectory: older })).name, 'none', 'the task was a container')
 })
 
 test('every word of a launch script is quoted', (t) => {

@@ -1,4 +1,4 @@
-/** What the daemon puts into the root of a supervised process before it starts. */
+/** Creates the files that a supervised process needs in its root before it starts. */
 import { mkdir, writeFile } from 'node:fs/promises'
 import {
   Directory,
@@ -11,10 +11,10 @@ import { readTextFile } from '../../base/json-file.ts'
 import { writeOwned } from '../shared/memory-files.ts'
 import type { InjectedFile } from '../executor.ts'
 
-/** The same path on the host and in a root. */
+/** This path is the same on the host and inside a root. */
 export const RESOLVER_FILE = '/etc/resolv.conf'
 
-/** Lets every user of the task into a new directory, whatever the daemon's umask is. */
+/** Makes a new directory accessible to all users of the task, regardless of the daemon's umask. */
 export function makeReadable({ directory, name }: FileLocation): Promise<void> {
   return directory.chmod(name, 0o755)
 }
@@ -30,17 +30,19 @@ export async function makeWorkingDirectory(root: string, path: string): Promise<
   await (await makeDirectoryInRoot(root, path))[Symbol.asyncDispose]()
 }
 
-/** The image's `resolv.conf`; undefined if it has none. */
+/** Finds the image's `resolv.conf`. Returns undefined if it has none. */
 export async function findResolverFile(root: string): Promise<OpenLocation | undefined> {
-  const place = await findInRoot(root, RESOLVER_FILE, { followsLast: true }).catch(ignoreUnresolved)
-  if (place?.stats?.isFile() === true) return place
-  await place?.[Symbol.asyncDispose]()
+  const location = await findInRoot(root, RESOLVER_FILE, { followsLast: true }).catch(
+    ignoreUnresolved,
+  )
+  if (location?.stats?.isFile() === true) return location
+  await location?.[Symbol.asyncDispose]()
   return undefined
 }
 
 /**
- * For a copy that nothing runs in yet: gives it the host's `resolv.conf`, and a `/dev` that is a
- * real directory, which the launch script fills by its path.
+ * Prepares a copied root in which nothing is running yet. Adds the host's `resolv.conf` and ensures
+ * that `/dev` is a real directory, because the launch script populates it by path.
  */
 export async function completeCopy(root: string): Promise<void> {
   await using top = await Directory.openRoot(root)
@@ -55,13 +57,16 @@ export async function completeCopy(root: string): Promise<void> {
   await writeFile(resolver.directory.at(resolver.name), (await readTextFile(RESOLVER_FILE)) ?? '')
 }
 
-/** Writes a config into a copy that nothing runs in yet. @throws INVALID_ARGUMENT */
+/**
+ * Writes a config into a copied root in which nothing is running yet.
+ * @throws INVALID_ARGUMENT
+ */
 export async function writeInRoot(root: string, file: InjectedFile): Promise<void> {
-  await using place = await findInRoot(root, file.path, {
+  await using location = await findInRoot(root, file.path, {
     followsLast: true,
     onCreate: makeReadable,
   })
-  const { directory, name, stats } = place
+  const { directory, name, stats } = location
   if (stats !== undefined) await directory.calls.unlink(directory.at(name))
   await writeOwned(directory.at(name), file)
 }

@@ -1,17 +1,16 @@
 /**
- * What a task runs and in which environment: the image's defaults under the spec's words. Docker's
- * rules:
- * `Command` replaces the image's entry point and drops its arguments, `Args` replaces the
- * arguments.
+ * Computes a task's command line and environment from the image's defaults and the spec. As in
+ * Docker, `Command` replaces the image's entry point and drops its arguments, and `Args` replaces
+ * the arguments.
  */
 import { SwarmError } from '../../base/errors.ts'
 import type { ReadyImage } from '../../image/ports.ts'
 import type { ContainerSpec } from '../../store/specs/spec.ts'
 
-/** Where programs are looked for when neither image nor spec names a PATH. */
+/** The PATH to use if neither the image nor the spec sets one. */
 export const CONTAINER_PATH_DEFAULT = '/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin'
 
-/** The argument vector. @throws INVALID_ARGUMENT when neither image nor spec names a command */
+/** @throws INVALID_ARGUMENT if neither the image nor the spec has a command */
 export function commandLine(image: ReadyImage['config'], spec: ContainerSpec): readonly string[] {
   const command = spec.Command ?? []
   const args = spec.Args ?? []
@@ -25,9 +24,7 @@ export function commandLine(image: ReadyImage['config'], spec: ContainerSpec): r
   return argv
 }
 
-/**
- * `name=value` lists merged, later ones winning; a bare `name` removes the variable, as in Docker.
- */
+/** Merges `name=value` lists. Later entries win, and a bare `name` unsets it, as in Docker. */
 export function mergeEnvironment(...lists: readonly (readonly string[])[]): string[] {
   const merged = new Map<string, string>()
   for (const entry of lists.flat()) {

@@ -1,7 +1,7 @@
 /**
- * Waiting for a task's end. The exit file is the truth; inotify is only a hint that saves waiting,
- * and a rescan every `RESCAN_MS` catches what a hint missed. A process that is gone without an exit
- * file (its monitor was killed, or the machine was) ended with an unknown code.
+ * Waits for a task to exit. The exit file is the source of truth. inotify only reduces the delay,
+ * and a rescan every `RESCAN_MS` catches missed events. If a process is gone without an exit file
+ * (because its monitor was killed or the machine went down), its exit code is unknown.
  */
 import { existsSync, watch } from 'node:fs'
 import type { FSWatcher } from 'node:fs'
@@ -14,15 +14,18 @@ import type { TaskExit } from '../executor.ts'
 import { isAlive, predatesNodeRestart } from '../../host/process-identity.ts'
 import type { TaskFiles } from './task-files.ts'
 
-/** Milliseconds between looks at the exit file when no hint comes. */
+/** How often the exit file is checked in the absence of inotify events. */
 const RESCAN_MS = 5_000
 
-/** A monitor has this long, in milliseconds, to write the exit file after its process is gone. */
+/** How long a monitor may take to write the exit file after its process has exited. */
 const EXIT_FILE_GRACE_MS = 1_000
 
 const GRACE_POLL_MS = 25
 
-/** Resolves when the task in `files` has ended. @throws the signal's reason */
+/**
+ * Resolves when the task has exited.
+ * @throws the signal's reason
+ */
 export async function waitForExit(
   files: TaskFiles,
   clock: Clock,
@@ -33,24 +36,24 @@ export async function waitForExit(
     signal.throwIfAborted()
     const exit = await readExitOrLoss(files, clock)
     if (exit !== undefined) return exit
-    const mark = await files.readProcess()
-    // While nothing has changed, a look needs no other thread and makes no errors: both cost.
-    const isRunning = () => mark !== undefined && isAlive(mark) && !existsSync(files.exit)
+    const identity = await files.readProcess()
+    // This check is cheap: it neither uses the thread pool nor creates error objects.
+    const isRunning = () => identity !== undefined && isAlive(identity) && !existsSync(files.exit)
     do {
       await hints.next(clock, signal)
     } while (isRunning())
   }
 }
 
-/** How the task ended, or undefined while its process lives. */
+/** Returns the task's exit status, or undefined while its process is alive. */
 export async function readExitOrLoss(
   files: TaskFiles,
   clock: Clock,
 ): Promise<TaskExit | undefined> {
   const exit = await files.readExit()
   if (exit !== undefined) return exit
-  const mark = await files.readProcess()
-  if (mark !== undefined && isAlive(mark)) return undefined
+  const identity = await files.readProcess()
+  if (identity !== undefined && isAlive(identity)) return undefined
   for (let waited = 0; waited < EXIT_FILE_GRACE_MS; waited += GRACE_POLL_MS) {
     await delay(clock, GRACE_POLL_MS)
     const late = await files.readExit()
@@ -60,25 +63,25 @@ export async function readExitOrLoss(
 }
 
 /**
- * How a task ended that nobody watched. The node's end is that of a process of its last run,
- * whatever code it left when it was told to stop; and what left neither a code nor a mark was
- * not begun well enough to fail. A job that exited with 0 is the exception: it has reported that
- * its work is done, and doing that work again could be harmful.
+ * Classifies an exit that happened while the daemon was down. If the process predates the node's
+ * last restart, the exit is attributed to the node, whatever code the process returned when it was
+ * stopped. The same applies to a task with neither an exit code nor a recorded process, which never
+ * got far enough to fail. A job that exited with 0 is the exception: it has reported that its work
+ * is done, and doing that work again could be harmful.
  */
-export async function foundExit(
+export async function classifyUnwatchedExit(
   files: TaskFiles,
   exit: TaskExit,
   { jobIteration }: Pick<Task, 'jobIteration'>,
 ): Promise<TaskExit> {
   if (jobIteration !== undefined && exit.exitCode === 0) return exit
-  const mark = await files.readProcess()
-  const isNodesEnd = mark === undefined ? exit.exitCode === undefined : predatesNodeRestart(mark)
+  const identity = await files.readProcess()
+  const isNodesEnd =
+    identity === undefined ? exit.exitCode === undefined : predatesNodeRestart(identity)
   return { ...exit, isNodesEnd }
 }
 
-/**
- * Wakes its one waiter when something in a directory changed. Changes between waits are remembered.
- */
+/** Wakes a single waiter when a directory changes. Changes between waits are not lost. */
 class ExitHints implements Disposable {
   readonly #watcher: FSWatcher | undefined
   #changed = false
@@ -89,7 +92,7 @@ class ExitHints implements Disposable {
       this.#watcher = watch(directory, { persistent: false }, () => this.#hint())
       this.#watcher.on('error', () => this.#hint())
     } catch (error) {
-      // No inotify left, or no directory yet: the rescan alone still finds the exit.
+      // inotify is exhausted or the directory does not exist yet. The rescan still finds the exit.
       if (!hasErrno(error, 'ENOSPC', 'EMFILE', 'ENOENT')) throw error
     }
   }
@@ -111,10 +114,12 @@ class ExitHints implements Disposable {
       const onAbort = (): void => {
         timer.cancel()
         this.#wake = undefined
-        reject(new SwarmError('ABORTED', 'wait for a task: cancelled', { cause: signal.reason }))
+        reject(
+          new SwarmError('ABORTED', 'waiting for the task was cancelled', { cause: signal.reason }),
+        )
       }
-      // All tasks at the same moments, so that an idle node wakes up once for them. A timer that
-      // fired a millisecond early would be due again at once.
+      // Align the timers of all tasks, so that an idle node wakes up once for all of them. The
+      // extra 2 ms keep a timer that fires slightly early from being due again immediately.
       const timer = clock.after(RESCAN_MS - (clock.monotonicMs() % RESCAN_MS) + 2, finish)
       this.#wake = finish
       signal.addEventListener('abort', onAbort, { once: true })

@@ -1,22 +1,22 @@
 /**
- * What stays of a task directory. Of a task: its log and its end. A container of this node alone
- * (its directory has {@link CONTAINER_FILE}) starts again with the files that it wrote, and its log
- * goes on.
+ * Decides which files in a task directory are kept. A task keeps its log and exit status. A
+ * standalone container, whose directory contains {@link CONTAINER_FILE}, also keeps the files that
+ * it wrote, and its log continues across restarts.
  */
 import { existsSync } from 'node:fs'
 import { readdir, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { keepRoot } from '../oci/overlay.ts'
 
-/** What a container of this node alone is; see `containers/standalone/`. */
+/** The record of a standalone container; see `containers/standalone/`. */
 export const CONTAINER_FILE = 'container.json'
 
-/** A user can rename or update a container at any time, so its next record may be half written. */
+/** A container can be renamed or updated at any time, so a new record may be being written. */
 const RECORDS = [CONTAINER_FILE, `.${CONTAINER_FILE}.new`, 'state.json', 'task.json']
-const OF_CONTAINER = ['upper', 'root', 'log', 'logs', 'stdout.log', 'stderr.log']
+const STANDALONE_FILES = ['upper', 'root', 'log', 'logs', 'stdout.log', 'stderr.log']
 
-/** Those of the agent and of the monitor. */
-const OF_ENDED = [
+/** The agent's and the monitor's files, which are kept after a task has exited. */
+const EXITED_TASK_FILES = [
   'process.json',
   'started',
   'exits',
@@ -28,26 +28,33 @@ const OF_ENDED = [
   'runtime.log',
 ]
 
-/** Whether the directory is that of a container of this node alone. */
-export function isLocal(directory: string): boolean {
+/** Whether the directory belongs to a standalone container. */
+export function isStandaloneDirectory(directory: string): boolean {
   return existsSync(join(directory, CONTAINER_FILE))
 }
 
-/** Deletes what an ended task leaves that nobody needs. Nothing in it may be mounted any more. */
-export async function forgetEnded(directory: string): Promise<void> {
-  const isKept = isLocal(directory)
+/** Deletes the files that an exited task no longer needs. Everything must already be unmounted. */
+export async function cleanUpAfterExit(directory: string): Promise<void> {
+  const isKept = isStandaloneDirectory(directory)
   if (isKept) await keepRoot(directory)
-  await removeAllBut(directory, [...RECORDS, ...OF_ENDED, ...(isKept ? OF_CONTAINER : [])])
+  await removeAllBut(directory, [
+    ...RECORDS,
+    ...EXITED_TASK_FILES,
+    ...(isKept ? STANDALONE_FILES : []),
+  ])
 }
 
-/** Deletes what an earlier attempt left, after {@link forgetEnded}. */
-export async function forgetAttempt(directory: string): Promise<void> {
-  await removeAllBut(directory, [...RECORDS, ...(isLocal(directory) ? OF_CONTAINER : [])])
+/** Deletes the files of an earlier attempt. Call it after {@link cleanUpAfterExit}. */
+export async function cleanUpAttempt(directory: string): Promise<void> {
+  await removeAllBut(directory, [
+    ...RECORDS,
+    ...(isStandaloneDirectory(directory) ? STANDALONE_FILES : []),
+  ])
 }
 
 async function removeAllBut(directory: string, kept: readonly string[]): Promise<void> {
-  const doomed = (await readdir(directory)).filter((name) => !kept.includes(name))
+  const unneeded = (await readdir(directory)).filter((name) => !kept.includes(name))
   await Promise.all(
-    doomed.map((name) => rm(join(directory, name), { recursive: true, force: true })),
+    unneeded.map((name) => rm(join(directory, name), { recursive: true, force: true })),
   )
 }

@@ -1,7 +1,7 @@
 /**
- * Files of a task that no disk may see: they are in memory, in a directory of their own on a file
- * system that the host has there, and the task directory says which. So they outlive the daemon as
- * containers do, and are gone after a reboot, when the task is prepared anew.
+ * Stores task files that must never reach a disk. They live in a per-task directory on one of the
+ * host's in-memory file systems, and the task directory records its path. Like containers, they
+ * survive a daemon restart but not a reboot, after which the task is prepared again.
  */
 import { createHash } from 'node:crypto'
 import { existsSync } from 'node:fs'
@@ -25,32 +25,38 @@ import { replaceMount } from './replace-mount.ts'
 import type { OciMount } from './mounts.ts'
 import type { InjectedFile } from '../executor.ts'
 
-/** Where memory is looked for; the first is root's. */
-const PLACES = ['/run/skein', '/dev/shm'] as const
+/** Candidate in-memory directories. Only root can write to the first. */
+const MEMORY_ROOTS = ['/run/skein', '/dev/shm'] as const
 
 /** `f_type` of tmpfs and ramfs (statfs(2)). */
 const MEMORY_TYPES: ReadonlySet<number> = new Set([0x01_02_19_94, 0x85_84_58_f6])
 
-/** Beside the files as long as their process has not been told that they changed. */
-const UNTOLD = 'untold'
+/** Marker file that exists until the process has been notified that its files changed. */
+const NOTIFY_MARKER = 'untold'
 
-/** Has the path; a link would be followed by who searches or copies the data directory. */
+/** The file that records the path. A symlink would be followed by backup and search tools. */
 const POINTER = 'memory'
 
-/** Puts the files there; gives their mounts. @throws UNAVAILABLE this host has no such place */
+/**
+ * Writes the files to memory and returns their mounts.
+ * @throws UNAVAILABLE if the host has no in-memory file system
+ */
 export async function writeMemoryFiles(
   directory: string,
   files: readonly InjectedFile[],
 ): Promise<readonly OciMount[]> {
   if (files.length === 0) return []
-  const place = await maybePlace(directory)
-  if (place === undefined) {
+  const location = await ensureLocation(directory)
+  if (location === undefined) {
     const advice = 'mount a tmpfs at /run or /dev/shm'
-    throw new SwarmError('UNAVAILABLE', `this node has no place in memory for secrets: ${advice}`)
+    throw new SwarmError(
+      'UNAVAILABLE',
+      `this node has no in-memory file system for secrets: ${advice}`,
+    )
   }
   return Promise.all(
     files.map(async (file) => {
-      const source = join(place, nameOf(file))
+      const source = join(location, storedName(file))
       await writeOwned(source, file)
       const options = ['rbind', 'ro', 'nosuid', 'nodev', 'noexec', 'rprivate']
       return { destination: file.path, type: 'bind', source, options }
@@ -59,80 +65,88 @@ export async function writeMemoryFiles(
 }
 
 /**
- * Writes a file that has the task's environment. The task directory has a link to it; the file
- * itself only on a host without a place in memory.
+ * Writes a file that contains the task's environment to memory and symlinks it from the task
+ * directory. On a host without an in-memory file system, it is written to the task directory.
  */
-export async function writeHidden(directory: string, name: string, text: string): Promise<void> {
+export async function writeSensitiveFile(
+  directory: string,
+  name: string,
+  text: string,
+): Promise<void> {
   const path = join(directory, name)
-  const place = await maybePlace(directory)
-  const hidden = place === undefined ? path : join(place, name)
-  await writeFile(hidden, text, { mode: 0o600 })
-  if (hidden !== path) await symlink(hidden, path)
+  const location = await ensureLocation(directory)
+  const target = location === undefined ? path : join(location, name)
+  await writeFile(target, text, { mode: 0o600 })
+  if (target !== path) await symlink(target, path)
 }
 
-/** Deletes all of them; nothing of the task may run any more. Idempotent. */
-export async function forgetMemoryFiles(directory: string): Promise<void> {
+/** Deletes the task's in-memory files. The task must not be running. Idempotent. */
+export async function removeMemoryFiles(directory: string): Promise<void> {
   const pointer = join(directory, POINTER)
-  const place = await readTextFile(pointer)
-  if (place === undefined) return
-  if (PLACES.some((one) => place.startsWith(`${one}/`))) {
-    await rm(place, { recursive: true, force: true })
+  const location = await readTextFile(pointer)
+  if (location === undefined) return
+  if (MEMORY_ROOTS.some((root) => location.startsWith(`${root}/`))) {
+    await rm(location, { recursive: true, force: true })
   }
   await rm(pointer)
 }
 
 /**
- * Gives a running task's files other contents. Returns whether its process has to be told, until
- * {@link toldOfFiles}: also of a change that an earlier daemon made. @throws UNAVAILABLE
+ * Replaces the contents of a running task's files. Returns whether the process must be notified.
+ * That stays true until {@link markNotified} is called, even across daemon restarts.
+ * @throws UNAVAILABLE
  */
 export async function replaceMemoryFiles(
   directory: string,
   { pid, files }: { readonly pid: number; readonly files: readonly InjectedFile[] },
 ): Promise<boolean> {
-  const place = await readTextFile(join(directory, POINTER))
-  if (place === undefined) return false
-  const untold = join(place, UNTOLD)
+  const location = await readTextFile(join(directory, POINTER))
+  if (location === undefined) return false
+  const marker = join(location, NOTIFY_MARKER)
   for (const file of files) {
-    const path = join(place, nameOf(file))
+    const path = join(location, storedName(file))
     if (Buffer.compare(await readFile(path), file.content) === 0) continue
-    await writeFile(untold, '')
+    await writeFile(marker, '')
     await writeOwned(`${path}.new`, file)
     await copyLabel(path, `${path}.new`)
     await replaceMount(pid, `${path}.new`, file.path)
-    // Only what containers see counts: until here, it is replaced again after a crash.
+    // Rename last. If the daemon crashes before this point, the mount is replaced again.
     await rename(`${path}.new`, path)
   }
-  return existsSync(untold)
+  return existsSync(marker)
 }
 
-/** The process has been told of its new files. */
-export async function toldOfFiles(directory: string): Promise<void> {
-  const place = await readTextFile(join(directory, POINTER))
-  if (place !== undefined) await rm(join(place, UNTOLD), { force: true })
+/** Records that the process has been notified of its new files. */
+export async function markNotified(directory: string): Promise<void> {
+  const location = await readTextFile(join(directory, POINTER))
+  if (location !== undefined) await rm(join(location, NOTIFY_MARKER), { force: true })
 }
 
-/** The same for whatever is at the file's path: an update may name files in another order. */
-function nameOf({ path }: InjectedFile): string {
+/** Derives the name from the target path, because an update may list the files in another order. */
+function storedName({ path }: InjectedFile): string {
   return createHash('sha256').update(path).digest('hex')
 }
 
-/** The task's place, made when it has none; undefined: the host has no memory for it. */
-async function maybePlace(directory: string): Promise<string | undefined> {
+/**
+ * Returns the task's in-memory directory, creating it if necessary. Undefined if the host has no
+ * in-memory file system.
+ */
+async function ensureLocation(directory: string): Promise<string | undefined> {
   const pointer = join(directory, POINTER)
   const known = await readTextFile(pointer)
   if (known !== undefined) return known
-  const place = await maybeMakePlace()
-  if (place !== undefined) await writeFile(pointer, place, { mode: 0o600 })
-  return place
+  const location = await maybeCreateLocation()
+  if (location !== undefined) await writeFile(pointer, location, { mode: 0o600 })
+  return location
 }
 
-async function maybeMakePlace(): Promise<string | undefined> {
-  for (const place of PLACES) {
+async function maybeCreateLocation(): Promise<string | undefined> {
+  for (const location of MEMORY_ROOTS) {
     try {
-      // Others may have to pass: the API's socket can be in the same directory.
-      await mkdir(place, { recursive: true, mode: 0o755 })
-      const { type } = await statfs(place)
-      if (MEMORY_TYPES.has(type)) return await mkdtemp(join(place, 'files-'))
+      // Other users need access, because the API socket can be in the same directory.
+      await mkdir(location, { recursive: true, mode: 0o755 })
+      const { type } = await statfs(location)
+      if (MEMORY_TYPES.has(type)) return await mkdtemp(join(location, 'files-'))
     } catch (error) {
       if (!hasErrno(error, 'EACCES', 'EPERM', 'EROFS', 'ENOENT')) throw error
     }
@@ -140,7 +154,7 @@ async function maybeMakePlace(): Promise<string | undefined> {
   return undefined
 }
 
-/** Only root can give a file away; elsewhere the container has no other users. */
+/** Only root can change a file's owner. Without root, the container has only one user anyway. */
 export async function writeOwned(
   path: string | Buffer,
   { content, uid, gid, mode }: InjectedFile,
