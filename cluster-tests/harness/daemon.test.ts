@@ -2,7 +2,7 @@ import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'ava'
-import { Daemon } from './daemon-process.ts'
+import { Daemon } from '../../scripts/daemon-process.ts'
 
 for (const [end, said] of [
   ['exit 3', '3'],
