@@ -17,7 +17,7 @@ import { SerialQueues } from '../base/serial-queue.ts'
 const MARKER_FILE = 'paused-for-backup'
 
 interface Components {
-  readonly executor: { readonly work: Pick<Executor['operations'], 'freeze' | 'isFrozen'> }
+  readonly executor: { readonly operations: Pick<Executor['operations'], 'freeze' | 'isFrozen'> }
   readonly log: Logger
 }
 
@@ -95,8 +95,8 @@ export class ContainerPauses {
     return { [Symbol.asyncDispose]: release }
   }
 
-  get #work(): Components['executor']['work'] {
-    return this.#components.executor.work
+  get #work(): Components['executor']['operations'] {
+    return this.#components.executor.operations
   }
 
   async #release(directory: string): Promise<void> {
