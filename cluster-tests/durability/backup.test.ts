@@ -49,7 +49,7 @@ test.serial(
     const { status, stdout, stderr } = restore(key)
     t.is(status, 0, stderr)
     t.is(stdout, 'network inner\nsecret password\nservice app\n')
-    t.regex(stderr, /config colors: exists already/)
+    t.regex(stderr, /config colors: already exists/)
     await swarm.untilRunning(fresh, 1)
     t.is(restore(key).stdout, '', 'a second time there is nothing left to make')
     t.regex((await skein(fresh, 'service', 'ls')).stdout, /app +replicated +1\/1/)

@@ -91,7 +91,9 @@ dataTest('a service keeps its volume, waits for it when pinned, and reports a mo
   t.notRegex(status, /s_scratch/)
 
   await setAvailability(worker.options.name, 'active')
-  await update(...(/to go back: skein service update (.*) s_db/.exec(status)?.[1] ?? '').split(' '))
+  await update(
+    ...(/to move back: skein service update (.*) s_db/.exec(status)?.[1] ?? '').split(' '),
+  )
   await untilStarts(3)
   await ok('service', 'accept-volumes', 's_db')
   await untilTask(/^n2 Running [^"]*$/)

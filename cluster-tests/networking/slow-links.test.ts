@@ -67,9 +67,9 @@ needing('namespaces', 'nftables').serial(
       return said.code === 0 && said.stdout.includes('large packets of the overlay') && said.stdout
     })
     t.log(stdout)
-    t.regex(stdout, /link: n2 is reached at 10\.67\.9\.2, /)
-    t.regex(stdout, /WARN {2}containers: reach those of n2 through the daemons/)
-    t.regex(stdout, /WARN {2}packet size: at most 1280 bytes pass, and .* takes 1500/)
+    t.regex(stdout, /link: n2 is reachable at 10\.67\.9\.2, /)
+    t.regex(stdout, /WARN {2}containers: connected to containers on n2 through the daemons/)
+    t.regex(stdout, /WARN {2}packet size: the path MTU is 1280 bytes, but .* an MTU of 1500/)
     t.regex(
       await skeinOk(manager, 'node', 'ls', '--links'),
       /n2 +direct +by the daemons +10\.67\.9\.2 .* 1280 /,

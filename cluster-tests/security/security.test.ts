@@ -104,7 +104,10 @@ test.serial(
     const itself = await skein(first, 'node', 'revoke', 'n1')
     t.regex(itself.stderr, /is this node itself/)
     const said = await skeinOk(second, 'node', 'revoke', 'n3')
-    t.regex(said, /n3 is out of the swarm\. New are the root key.*\n.*variables.*\n +web: KEY/)
+    t.regex(
+      said,
+      /n3 was removed from the swarm\. Replaced the root key.*\n.*variables.*\n +web: KEY/,
+    )
     await until('the stolen node to know', async () => {
       return (await skeinOk(stolen, 'info')).includes('Swarm: inactive')
     })

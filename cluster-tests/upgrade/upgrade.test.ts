@@ -137,7 +137,7 @@ upgradeTest('a swarm goes on without a node that is away, until that is upgraded
   const refused = await skein(first, 'swarm', 'upgrade')
   t.regex(refused.stderr, /not every node runs Skein 0\.3\.0 or later: n2 \(is away\)/)
   const forced = await skeinOk(first, 'swarm', 'upgrade', '--force')
-  t.regex(forced, /These nodes take no part until they are upgraded: n2 \(is away\)/)
+  t.regex(forced, /These nodes are excluded until they are upgraded: n2 \(is away\)/)
 
   await second.start()
   await until('the old node to be down for that reason', async () => {

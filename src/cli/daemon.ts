@@ -12,7 +12,7 @@ import { systemRandom } from '../base/random.ts'
 import { parseNodeResources } from '../store/specs/generic-resources.ts'
 import type { GenericResource } from '../store/specs/generic-resources.ts'
 import type { Arguments } from './parser/arguments.ts'
-import { CommandError, EXIT_WRONG_FLAG } from './parser/command.ts'
+import { CommandError, EXIT_INVALID_FLAG } from './parser/command.ts'
 import type { Command } from './parser/command.ts'
 import {
   BALANCERS,
@@ -341,7 +341,7 @@ function isNetwork(text: string): boolean {
 
 function invalidFlag(name: string, text: string, rule: string): CommandError {
   return new CommandError(`invalid argument "${text}" for "--${name}" flag: ${rule}`, {
-    exitCode: EXIT_WRONG_FLAG,
+    exitCode: EXIT_INVALID_FLAG,
     showUsage: true,
   })
 }

@@ -15,7 +15,7 @@ import { ApiClient, ApiError, ConnectionError } from './client/connection.ts'
 import { defaultSocketPath } from './default-paths.ts'
 import { commandHelp, groupHelp, optionsText, usageLine } from './parser/help.ts'
 import { resolveHost } from './client/hosts.ts'
-import { meantText } from './parser/suggestions.ts'
+import { suggestionText } from './parser/suggestions.ts'
 import { safeConsole } from './output/safe-console.ts'
 import { processEnvironment } from './environment.ts'
 import type { CliEnvironment } from './environment.ts'
@@ -171,7 +171,7 @@ function hostFor(
 function findGroup(name: string): Group {
   const group = Object.hasOwn(GROUPS, name) ? GROUPS[name] : undefined
   if (group !== undefined) return group
-  const similar = meantText(name, [...Object.keys(COMMANDS), ...Object.keys(GROUPS)], 'skein ')
+  const similar = suggestionText(name, [...Object.keys(COMMANDS), ...Object.keys(GROUPS)], 'skein ')
   const parentGroup = Object.keys(GROUPS).find((word) =>
     findEntry(GROUPS[word]?.entries ?? {}, name),
   )
@@ -184,7 +184,7 @@ function findGroup(name: string): Group {
 function findSubcommand(first: string, { entries }: Group, second: string): Entry {
   const subcommand = findEntry(entries, second)
   if (subcommand !== undefined) return subcommand
-  const suggestion = meantText(second, Object.keys(entries), `skein ${first} `)
+  const suggestion = suggestionText(second, Object.keys(entries), `skein ${first} `)
   throw unknownCommand(`skein ${first} ${second}`, `skein ${first}`, suggestion)
 }
 
@@ -210,7 +210,7 @@ function unknownCommand(path: string, parent: string, suggestion: string): Comma
 async function withSuggestion(error: unknown, client: ApiClient): Promise<unknown> {
   const isNotFound = error instanceof ApiError && error.status === 404
   if (!isNotFound && !(error instanceof CommandError)) return error
-  const { meantObject } = await import('./parser/object-names.ts')
+  const { meantObject: suggestObject } = await import('./parser/object-names.ts')
   const suggestion = await meantObject(client, error.message)
   if (suggestion === '') return error
   if (error instanceof ApiError) return new ApiError(error.status, error.message + suggestion)

@@ -151,7 +151,7 @@ test('skein exec fails when its session ends while the command still runs', asyn
   const host = `unix://${daemon.fixture.socketPath}`
   const outcome = await runSkein({ args: ['--host', host, 'exec', 'up', 'sleep', '300'] })
   t.is(outcome.exitCode, 1)
-  t.regex(outcome.err, /the session was cut before the command finished/)
+  t.regex(outcome.err, /the connection was lost before the command finished/)
 })
 
 test('a command is hung up when its client leaves while it is starting', async (t) => {

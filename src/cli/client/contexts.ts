@@ -8,7 +8,7 @@ import { dirname, isAbsolute, join } from 'node:path'
 import { decodeSource } from '../../compose/source-text.ts'
 import { CommandError } from '../parser/command.ts'
 import { defaultSocketPath } from '../default-paths.ts'
-import { meantText } from '../parser/suggestions.ts'
+import { suggestionText } from '../parser/suggestions.ts'
 
 type Environment = Readonly<Record<string, string | undefined>>
 
@@ -70,6 +70,6 @@ export function contextHost(environment: Environment, name: string): string {
   const { contexts } = readContexts(environment)
   const found = Object.hasOwn(contexts, name) ? contexts[name] : undefined
   if (found !== undefined) return found.host
-  const suggestion = meantText(name, [DEFAULT_CONTEXT, ...Object.keys(contexts)])
+  const suggestion = suggestionText(name, [DEFAULT_CONTEXT, ...Object.keys(contexts)])
   throw new CommandError(`context "${name}" does not exist (see: skein context ls)${suggestion}`)
 }

@@ -2,7 +2,7 @@
  * Selects the daemon to connect to. In order of precedence: the command line, the environment, the
  * current context and the local daemon.
  */
-import { CommandError, EXIT_WRONG_FLAG } from '../parser/command.ts'
+import { CommandError, EXIT_INVALID_FLAG } from '../parser/command.ts'
 import { contextHost, readContexts } from './contexts.ts'
 
 type Environment = Readonly<Record<string, string | undefined>>
@@ -20,7 +20,7 @@ interface HostChoice {
 export function resolveHost({ host, context }: HostChoice, environment: Environment): string {
   if (host !== undefined && context !== undefined) {
     throw new CommandError('--host and --context cannot be used together', {
-      exitCode: EXIT_WRONG_FLAG,
+      exitCode: EXIT_INVALID_FLAG,
     })
   }
   const { SKEIN_HOST: skein = '', DOCKER_HOST: docker = '', SKEIN_CONTEXT = '' } = environment

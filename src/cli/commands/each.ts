@@ -4,7 +4,7 @@
  */
 import type { CommandContext } from '../parser/command.ts'
 import { ApiError } from '../client/connection.ts'
-import { meantObject } from '../parser/object-names.ts'
+import { suggestObject } from '../parser/object-names.ts'
 
 /** Calls `act` for each reference and prints its result. Resolves to the exit code. */
 export async function forEach(
@@ -18,7 +18,7 @@ export async function forEach(
       console.write(`${await act(reference)}\n`)
     } catch (error) {
       if (!(error instanceof ApiError)) throw error
-      const suggestion = error.status === 404 ? await meantObject(client, error.message) : ''
+      const suggestion = error.status === 404 ? await suggestObject(client, error.message) : ''
       console.writeError(`Error response from daemon: ${error.message}${suggestion}\n`)
       exitCode = 1
     }

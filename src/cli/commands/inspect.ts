@@ -7,7 +7,7 @@ import type { Arguments } from '../parser/arguments.ts'
 import { CommandError, OBJECT_FORMAT_FLAG } from '../parser/command.ts'
 import type { CommandContext, Console, Flag } from '../parser/command.ts'
 import { ApiError } from '../client/connection.ts'
-import { meantObject } from '../parser/object-names.ts'
+import { suggestObject } from '../parser/object-names.ts'
 import { writeTemplateResult } from '../output/safe-console.ts'
 
 /** Flags common to all inspect commands. */
@@ -67,7 +67,7 @@ export async function inspectAll<T>(
       if (!(error instanceof ApiError)) throw error
       const notFound = error.status === 404 ? inspection.missing?.(reference) : undefined
       const problem = notFound ?? `Error response from daemon: ${error.message}`
-      problems.push(problem + (error.status === 404 ? await meantObject(client, problem) : ''))
+      problems.push(problem + (error.status === 404 ? await suggestObject(client, problem) : ''))
     }
   }
   print(found)

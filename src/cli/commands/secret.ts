@@ -4,7 +4,7 @@ import type { Command } from '../parser/command.ts'
 import { parseFilters } from '../flags/filters.ts'
 import { agoText, byName, labelsText } from '../output/human.ts'
 import { field, labelLines } from '../output/node-text.ts'
-import { pairs } from '../flags/service-parts.ts'
+import { parsePairs } from '../flags/service-parts.ts'
 import { SwarmApi, filterQuery } from '../client/swarm-api.ts'
 import type { FileJson } from '../client/swarm-api.ts'
 import { printRows } from '../output/table.ts'
@@ -56,7 +56,7 @@ function createCommand(kind: Kind): Command {
       const driver = given.text('template-driver')
       const { ID: id } = await new SwarmApi(client).createFile(`${kind}s`, {
         Name,
-        Labels: pairs(given.list('label')),
+        Labels: parsePairs(given.list('label')),
         Data: (await readContent(path)).toString('base64'),
         ...(driver === undefined ? {} : { Templating: { Name: driver } }),
       })

@@ -6,7 +6,7 @@ import { stackText } from '../../compose/stack-text.ts'
 import type { Arguments } from '../parser/arguments.ts'
 import {
   CommandError,
-  EXIT_WRONG_FLAG,
+  EXIT_INVALID_FLAG,
   FILTER_FLAG,
   FORMAT_FLAG,
   NO_TRUNC_FLAG,
@@ -76,7 +76,7 @@ export const deploy: Command = {
     {
       name: 'resolve-image',
       kind: 'string',
-      help: 'When to resolve image tags to digests ("always", "changed", "never") (default "always")',
+      help: 'When to resolve tags to digests ("always", "changed", "never") (default "always")',
     },
     {
       name: 'with-registry-auth',
@@ -102,7 +102,7 @@ function deployOptions(given: Arguments): DeployOptions {
   if (resolveImage === undefined) {
     const message = `must be one of ${RESOLVE_CHOICES.join(', ')}`
     throw new CommandError(`invalid argument "${text}" for "--resolve-image" flag: ${message}`, {
-      exitCode: EXIT_WRONG_FLAG,
+      exitCode: EXIT_INVALID_FLAG,
       showUsage: true,
     })
   }

@@ -3,7 +3,7 @@ import { FILTER_FLAG, FORMAT_FLAG, QUIET_FLAG } from '../parser/command.ts'
 import type { Command } from '../parser/command.ts'
 import { parseFilters } from '../flags/filters.ts'
 import { byName, labelsText, sizeText } from '../output/human.ts'
-import { pairs } from '../flags/service-parts.ts'
+import { parsePairs } from '../flags/service-parts.ts'
 import { SwarmApi, filterQuery } from '../client/swarm-api.ts'
 import { printRows } from '../output/table.ts'
 import { forEach } from './each.ts'
@@ -30,8 +30,8 @@ export const create: Command = {
     const { Name: name } = await new SwarmApi(client).createVolume({
       ...(Name === undefined ? {} : { Name }),
       Driver: given.text('driver') ?? 'local',
-      DriverOpts: pairs(given.list('opt')),
-      Labels: pairs(given.list('label')),
+      DriverOpts: parsePairs(given.list('opt')),
+      Labels: parsePairs(given.list('label')),
     })
     console.write(`${name}\n`)
     return 0

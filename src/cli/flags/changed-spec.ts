@@ -19,7 +19,7 @@ import type { Arguments } from '../parser/arguments.ts'
 import { CommandError } from '../parser/command.ts'
 import { containerExtras, logDriver } from './container-flags.ts'
 import { changedFiles } from './secret-flags.ts'
-import type { FoundFiles } from './secret-flags.ts'
+import type { FileReferences } from './secret-flags.ts'
 import { changedHealthcheck } from './healthcheck.ts'
 import { parseMount } from './mount.ts'
 import { parseNetworkAttachment } from './network-attachment.ts'
@@ -28,14 +28,14 @@ import {
   containerSettings,
   endpointMode,
   environmentEntry,
-  genericResource,
-  pairs,
-  preferenceOf,
+  parseGenericResource,
+  parsePairs,
+  parsePreference,
   resources,
   restartPolicy,
 } from './service-parts.ts'
 import type { Environment } from './service-parts.ts'
-import { updateConfigOf } from './update-config.ts'
+import { parseUpdateConfig } from './update-config.ts'
 
 /** Inputs to the update other than the flags. */
 interface UpdateInputs {
@@ -43,7 +43,7 @@ interface UpdateInputs {
   /** Maps each network given to `--network-rm` or `--network-add` to its name and ID. */
   readonly networkNames: ReadonlyMap<string, readonly string[]>
   /** The objects named by `--secret-add` and `--config-add`. */
-  readonly files: FoundFiles
+  readonly files: FileReferences
 }
 
 /** @throws CommandError */
@@ -90,7 +90,7 @@ function changedUpdateConfig(
   kind: 'update' | 'rollback',
   before: UpdateConfig | undefined,
 ): UpdateConfig | undefined {
-  const requested = updateConfigOf(given, kind)
+  const requested = parseUpdateConfig(given, kind)
   if (requested === undefined || before === undefined) return requested
   const { Parallelism: parallelism, ...change } = requested
   const isExplicit = given.has(`${kind}-parallelism`) && parallelism !== undefined
@@ -122,7 +122,7 @@ function labelsMember(
   flag: 'label' | 'container-label',
   before: Labels | undefined,
 ): { readonly Labels?: Labels } {
-  const added = pairs(given.list(`${flag}-add`))
+  const added = parsePairs(given.list(`${flag}-add`))
   const removals = new Set(given.list(`${flag}-rm`))
   if (removals.size === 0 && Object.keys(added).length === 0) return {}
   const kept = Object.entries(before ?? {}).filter(([key]) => !removals.has(key))
@@ -203,7 +203,7 @@ function genericMember(
   given: Arguments,
   { GenericResources: before = [] }: ResourceSpec = {},
 ): Pick<ResourceSpec, 'GenericResources'> {
-  const added = given.list('generic-resource-add').map(genericResource)
+  const added = given.list('generic-resource-add').map(parseGenericResource)
   const removals = new Set([...given.list('generic-resource-rm'), ...added.map(kindOf)])
   if (removals.size === 0) return {}
   return { GenericResources: [...before.filter((item) => !removals.has(kindOf(item))), ...added] }
@@ -225,8 +225,8 @@ function placementMember(given: Arguments, before: Placement = {}): Pick<TaskSpe
     removals: given.list('constraint-rm'),
   })
   const preferences = changedList(before.Preferences ?? [], {
-    added: given.list('placement-pref-add').map(preferenceOf),
-    removals: given.list('placement-pref-rm').map(preferenceOf),
+    added: given.list('placement-pref-add').map(parsePreference),
+    removals: given.list('placement-pref-rm').map(parsePreference),
   })
   const maxPerNode = given.number('replicas-max-per-node', 'uint')
   if (constraints === undefined && preferences === undefined && maxPerNode === undefined) return {}

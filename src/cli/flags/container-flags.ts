@@ -7,7 +7,7 @@ import { readEnvFile } from '../../compose/variable-files.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import type { ContainerSpec, TaskSpec } from '../../store/specs/spec.ts'
 import type { Arguments } from '../parser/arguments.ts'
-import { CommandError, EXIT_WRONG_FLAG } from '../parser/command.ts'
+import { CommandError, EXIT_INVALID_FLAG } from '../parser/command.ts'
 import type { Flag } from '../parser/command.ts'
 
 /**
@@ -189,7 +189,7 @@ function oomScore(text: string | undefined): number | undefined {
 
 function invalidFlag(flag: string, text: string, reason: string): CommandError {
   return new CommandError(`invalid argument "${text}" for "--${flag}" flag: ${reason}`, {
-    exitCode: EXIT_WRONG_FLAG,
+    exitCode: EXIT_INVALID_FLAG,
     showUsage: true,
   })
 }

@@ -1,6 +1,6 @@
 /** Parses the repeatable `--filter key=value` flag. */
 import type { Arguments } from '../parser/arguments.ts'
-import { CommandError, EXIT_WRONG_FLAG } from '../parser/command.ts'
+import { CommandError, EXIT_INVALID_FLAG } from '../parser/command.ts'
 
 /**
  * Returns the filter values, grouped by key.
@@ -14,7 +14,7 @@ export function parseFilters(given: Arguments): Record<string, string[]> {
       throw new CommandError(
         `invalid argument "${text}" for "-f, --filter" flag: ` +
           'bad format of filter (expected name=value)',
-        { exitCode: EXIT_WRONG_FLAG, showUsage: true },
+        { exitCode: EXIT_INVALID_FLAG, showUsage: true },
       )
     }
     const key = text.slice(0, separator).trim().toLowerCase()

@@ -5,7 +5,7 @@
 import { isAbsolute, resolve } from 'node:path'
 import { parseBytes } from '../../formats/quantity.ts'
 import type { Labels, MountSpec } from '../../store/specs/spec.ts'
-import { CommandError, EXIT_WRONG_FLAG } from '../parser/command.ts'
+import { CommandError, EXIT_INVALID_FLAG } from '../parser/command.ts'
 import { csvFields } from './csv.ts'
 
 type Volume = NonNullable<MountSpec['VolumeOptions']>
@@ -76,7 +76,7 @@ export function parseMount(text: string): MountSpec {
   } catch (error) {
     const reason = error instanceof Error ? error.message : String(error)
     throw new CommandError(`invalid argument "${text}" for "--mount" flag: ${reason}`, {
-      exitCode: EXIT_WRONG_FLAG,
+      exitCode: EXIT_INVALID_FLAG,
       showUsage: true,
     })
   }

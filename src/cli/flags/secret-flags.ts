@@ -1,7 +1,7 @@
 /**
- * `--secret` and `--config` of services, in docker's short and long form, and the references that
- * come of them: a spec names a secret or config by name and id. Source: docker `opts.SecretOpt`,
- * `service.ParseSecrets`, in their behaviour.
+ * Parses a service's `--secret` and `--config` flags, in Docker's short and long syntax, and
+ * resolves them to references, which hold both a name and an ID. The behaviour follows Docker's
+ * `opts.SecretOpt` and `service.ParseSecrets`.
  */
 import type {
   ConfigReference,
@@ -10,37 +10,40 @@ import type {
   SecretReference,
 } from '../../store/specs/spec.ts'
 import type { Arguments } from '../parser/arguments.ts'
-import { CommandError, EXIT_WRONG_FLAG } from '../parser/command.ts'
+import { CommandError, EXIT_INVALID_FLAG } from '../parser/command.ts'
 import { filterQuery } from '../client/swarm-api.ts'
 import type { SwarmApi } from '../client/swarm-api.ts'
 
-/** Readable by everybody in the container. */
+/** Readable by every user in the container. */
 const MODE_DEFAULT = '0444'
 
-/** Most that permissions can be. */
+/** The largest valid file mode. */
 const MODE_MAX = 0o7777
 
-/** What a flag asks for, before its id is known. */
-interface AskedFile {
+/** A secret or config as a flag specifies it, before its ID has been looked up. */
+interface FileRequest {
   readonly name: string
   readonly target: FileTarget
 }
 
-/** Secrets and configs as a container's spec names them. */
-export interface FoundFiles {
+/** Secret and config references for a container spec. */
+export interface FileReferences {
   readonly secrets: readonly SecretReference[]
   readonly configs: readonly ConfigReference[]
 }
 
 type Kind = 'secret' | 'config'
 
-/** `NAME`, or `source=NAME,target=PATH,uid=1000,gid=1000,mode=0400`. @throws CommandError */
-export function parseFile(text: string, kind: Kind): AskedFile {
+/**
+ * Parses `NAME` or `source=NAME,target=PATH,uid=1000,gid=1000,mode=0400`.
+ * @throws CommandError
+ */
+export function parseFile(text: string, kind: Kind): FileRequest {
   const fields = /[,=]/.test(text) ? longForm(text, kind) : { source: text }
   const { source = '', target = '', uid = '0', gid = '0', mode = MODE_DEFAULT } = fields
-  if (source === '') throw wrong(text, kind, 'source is required')
-  const Mode = modeOf(mode)
-  if (Mode === undefined) throw wrong(text, kind, `invalid mode specified: "${mode}"`)
+  if (source === '') throw invalidFlag(text, kind, 'source is required')
+  const Mode = parseMode(mode)
+  if (Mode === undefined) throw invalidFlag(text, kind, `invalid mode specified: "${mode}"`)
   return {
     name: source,
     target: { Name: target === '' ? source : target, UID: uid, GID: gid, Mode },
@@ -53,42 +56,46 @@ function longForm(text: string, kind: Kind): { [name in (typeof FIELDS)[number]]
   const entries = text.split(',').map((field) => {
     const [key = '', ...value] = field.split('=')
     if (key === '' || value.length === 0) {
-      throw wrong(text, kind, `invalid field '${field}' must be a key=value pair`)
+      throw invalidFlag(text, kind, `invalid field '${field}' must be a key=value pair`)
     }
-    const name = FIELDS.find((one) => one === key.toLowerCase().replace(/^src$/, 'source'))
-    if (name === undefined) throw wrong(text, kind, `invalid field in ${kind} request: ${key}`)
+    const name = FIELDS.find((item) => item === key.toLowerCase().replace(/^src$/, 'source'))
+    if (name === undefined)
+      throw invalidFlag(text, kind, `invalid field in ${kind} request: ${key}`)
     return [name, value.join('=')] as const
   })
   return Object.fromEntries(entries)
 }
 
-/** Go's numbers: `0444` and `0o444` are octal, `292` is decimal. */
-function modeOf(text: string): number | undefined {
+/** Parses a number in Go's syntax: `0444` and `0o444` are octal, and `292` is decimal. */
+function parseMode(text: string): number | undefined {
   const octal = /^0o?([0-7]+)$/i.exec(text)?.[1]
   const mode = octal === undefined ? Number(text) : parseInt(octal, 8)
   const isNumber = octal !== undefined || /^(?:[1-9]\d*|0|0x[\da-f]+|0b[01]+)$/i.test(text)
   return isNumber && mode <= MODE_MAX ? mode : undefined
 }
 
-function wrong(text: string, kind: Kind, reason: string): CommandError {
+function invalidFlag(text: string, kind: Kind, reason: string): CommandError {
   return new CommandError(`invalid argument "${text}" for "--${kind}" flag: ${reason}`, {
-    exitCode: EXIT_WRONG_FLAG,
+    exitCode: EXIT_INVALID_FLAG,
     showUsage: true,
   })
 }
 
-/** What `--secret` and `--config`, or with `-add` those of an update, name. @throws CommandError */
+/**
+ * Resolves `--secret` and `--config`, or their `-add` forms for an update.
+ * @throws CommandError
+ */
 export async function findFiles(
   api: SwarmApi,
   given: Arguments,
   suffix: '' | '-add' = '',
-): Promise<FoundFiles> {
-  const asked = (kind: Kind): readonly AskedFile[] => {
+): Promise<FileReferences> {
+  const requested = (kind: Kind): readonly FileRequest[] => {
     return given.list(`${kind}${suffix}`).map((text) => parseFile(text, kind))
   }
-  const [secrets, configs] = [asked('secret'), asked('config')]
-  const secretIds = await idsOf(api, 'secret', secrets)
-  const configIds = await idsOf(api, 'config', configs)
+  const [secrets, configs] = [requested('secret'), requested('config')]
+  const secretIds = await lookUpIds(api, 'secret', secrets)
+  const configIds = await lookUpIds(api, 'config', configs)
   return {
     secrets: secrets.map(({ name, target }) => {
       return { File: target, SecretID: secretIds.get(name) ?? '', SecretName: name }
@@ -99,14 +106,17 @@ export async function findFiles(
   }
 }
 
-/** Ids by name. @throws CommandError when one is not there */
-async function idsOf(
+/**
+ * Maps names to IDs.
+ * @throws CommandError if a name does not exist
+ */
+async function lookUpIds(
   api: SwarmApi,
   kind: Kind,
-  asked: readonly AskedFile[],
+  requested: readonly FileRequest[],
 ): Promise<ReadonlyMap<string, string>> {
-  if (asked.length === 0) return new Map()
-  const names = [...new Set(asked.map(({ name }) => name))]
+  if (requested.length === 0) return new Map()
+  const names = [...new Set(requested.map(({ name }) => name))]
   const found = await api.files(`${kind}s`, filterQuery({ names }))
   const ids = new Map(found.map(({ ID, Spec }) => [Spec.Name, ID]))
   const missing = names.find((name) => !ids.has(name))
@@ -114,37 +124,40 @@ async function idsOf(
   return ids
 }
 
-/** The members of a container's spec that name files; none are left out. */
-export function filesMember({ secrets, configs }: FoundFiles): Partial<ContainerSpec> {
+/** Returns the `Secrets` and `Configs` fields of a container spec, omitting empty ones. */
+export function filesMember({ secrets, configs }: FileReferences): Partial<ContainerSpec> {
   return {
     ...(secrets.length === 0 ? {} : { Secrets: secrets }),
     ...(configs.length === 0 ? {} : { Configs: configs }),
   }
 }
 
-/** What an update makes of them: what is added takes the place of what has its target. */
+/**
+ * Applies an update to the secrets and configs. An added file replaces an existing one with the
+ * same target.
+ */
 export function changedFiles(
   given: Arguments,
   { Secrets, Configs }: ContainerSpec,
-  { secrets, configs }: FoundFiles,
+  { secrets, configs }: FileReferences,
 ): Partial<ContainerSpec> {
-  const [goneSecrets, goneConfigs] = [given.list('secret-rm'), given.list('config-rm')]
+  const [removedSecrets, removedConfigs] = [given.list('secret-rm'), given.list('config-rm')]
   return {
-    ...(goneSecrets.length + secrets.length === 0
+    ...(removedSecrets.length + secrets.length === 0
       ? {}
-      : { Secrets: merged(Secrets, secrets, (one) => goneSecrets.includes(one.SecretName)) }),
-    ...(goneConfigs.length + configs.length === 0
+      : { Secrets: merged(Secrets, secrets, (item) => removedSecrets.includes(item.SecretName)) }),
+    ...(removedConfigs.length + configs.length === 0
       ? {}
-      : { Configs: merged(Configs, configs, (one) => goneConfigs.includes(one.ConfigName)) }),
+      : { Configs: merged(Configs, configs, (item) => removedConfigs.includes(item.ConfigName)) }),
   }
 }
 
 function merged<T extends { readonly File?: FileTarget }>(
   before: readonly T[] | undefined,
   added: readonly T[],
-  isGone: (one: T) => boolean,
+  isRemoved: (item: T) => boolean,
 ): readonly T[] {
   const targets = new Set(added.map(({ File: file }) => file?.Name))
-  const kept = (before ?? []).filter((one) => !isGone(one) && !targets.has(one.File?.Name))
+  const kept = (before ?? []).filter((item) => !isRemoved(item) && !targets.has(item.File?.Name))
   return [...kept, ...added]
 }

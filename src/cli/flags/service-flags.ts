@@ -6,12 +6,12 @@ import { TIMEOUT_FLAG } from '../progress-timeout.ts'
 /** The flags that updates and rollbacks have in common. */
 function updateFlags(kind: 'update' | 'rollback'): readonly Flag[] {
   const article = kind === 'update' ? 'an' : 'a'
-  const done = kind === 'update' ? 'updated' : 'rolled back'
+  const verb = kind === 'update' ? 'updated' : 'rolled back'
   return [
     {
       name: `${kind}-parallelism`,
       kind: 'uint',
-      help: `Maximum number of tasks ${done} simultaneously (0 = all at once) (default 1)`,
+      help: `Maximum number of tasks ${verb} simultaneously (0 = all at once) (default 1)`,
     },
     { name: `${kind}-delay`, kind: 'duration', help: `Delay between ${kind}s (ns|us|ms|s|m|h)` },
     {
@@ -40,7 +40,7 @@ function updateFlags(kind: 'update' | 'rollback'): readonly Flag[] {
   ]
 }
 
-/** All of them, as docker names them. */
+/** The flags of `service create`, with the same names as in Docker. */
 export const SERVICE_FLAGS: readonly Flag[] = [
   ...updateFlags('update'),
   ...updateFlags('rollback'),
@@ -103,7 +103,7 @@ export const SERVICE_FLAGS: readonly Flag[] = [
     name: 'generic-resource',
     kind: 'list',
     value: 'kind=number',
-    help: 'Reserve what nodes have besides, such as gpu=1',
+    help: 'Reserve a user-defined resource, such as gpu=1',
   },
   {
     name: 'restart-condition',
@@ -205,7 +205,7 @@ export const SERVICE_FLAGS: readonly Flag[] = [
   {
     name: 'with-registry-auth',
     kind: 'boolean',
-    help: "Let the service's nodes pull its image with your account (docker login)",
+    help: "Send registry credentials (from docker login) to the swarm's nodes",
   },
   {
     name: 'detach',
@@ -217,15 +217,19 @@ export const SERVICE_FLAGS: readonly Flag[] = [
   TIMEOUT_FLAG,
 ]
 
-/** A list that an update adds to and takes from. */
-function listFlags(name: string, what: string, gone: { readonly value: string }): readonly Flag[] {
+/** Builds the `-add` and `-rm` flags for one list. */
+function listFlags(
+  name: string,
+  noun: string,
+  removal: { readonly value: string },
+): readonly Flag[] {
   return [
-    { name: `${name}-add`, kind: 'list', help: `Add or update ${what}` },
-    { name: `${name}-rm`, kind: 'list', value: gone.value, help: `Remove ${what}` },
+    { name: `${name}-add`, kind: 'list', help: `Add or update ${noun}` },
+    { name: `${name}-rm`, kind: 'list', value: removal.value, help: `Remove ${noun}` },
   ]
 }
 
-/** Flags of `service create` that do not mean the same of a service that is there. */
+/** Flags of `service create` that do not apply to an existing service in the same form. */
 const CREATE_ONLY: ReadonlySet<string> = new Set([
   'name',
   'mode',

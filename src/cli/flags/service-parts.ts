@@ -1,4 +1,7 @@
-/** Parts of a service's spec that `service create` and `service update` read from equal flags. */
+/**
+ * Builds the parts of a service spec whose flags are the same in `service create` and `service
+ * update`.
+ */
 import { shellWords } from '../../formats/shell-words.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import type {
@@ -9,12 +12,12 @@ import type {
   RestartPolicy,
 } from '../../store/specs/spec.ts'
 import type { Arguments } from '../parser/arguments.ts'
-import { CommandError, EXIT_WRONG_FLAG } from '../parser/command.ts'
+import { CommandError, EXIT_INVALID_FLAG } from '../parser/command.ts'
 
-/** Environment of the client: `--env NAME` without a value takes it from there. */
+/** The CLI's environment, from which `--env NAME` takes its value. */
 export type Environment = Readonly<Record<string, string | undefined>>
 
-/** What single flags say of the container; nothing of what they leave out. */
+/** Returns the container settings that single-valued flags specify, omitting the rest. */
 export function containerSettings(given: Arguments): Partial<ContainerSpec> {
   const entrypoint = given.text('entrypoint')
   const flag = (name: string): boolean | undefined =>
@@ -24,7 +27,7 @@ export function containerSettings(given: Arguments): Partial<ContainerSpec> {
     User: given.text('user'),
     Dir: given.text('workdir'),
     StopSignal: given.text('stop-signal'),
-    Command: entrypoint === undefined ? undefined : words(entrypoint),
+    Command: entrypoint === undefined ? undefined : parseEntrypoint(entrypoint),
     StopGracePeriod: given.number('stop-grace-period', 'duration'),
     Init: flag('init'),
     ReadOnly: flag('read-only'),
@@ -38,11 +41,11 @@ export function endpointMode(given: Arguments): 'vip' | 'dnsrr' | undefined {
   if (mode === undefined || mode === 'vip' || mode === 'dnsrr') return mode
   throw new CommandError(
     `invalid argument "${mode}" for "--endpoint-mode" flag: must be vip or dnsrr`,
-    { exitCode: EXIT_WRONG_FLAG, showUsage: true },
+    { exitCode: EXIT_INVALID_FLAG, showUsage: true },
   )
 }
 
-/** `--limit-…` or `--reserve-…`. */
+/** Reads the `--limit-…` or `--reserve-…` flags. */
 export function resources(given: Arguments, kind: 'limit' | 'reserve'): ResourceSpec {
   return withoutUndefined({
     NanoCPUs: given.number(`${kind}-cpu`, 'decimal'),
@@ -51,21 +54,27 @@ export function resources(given: Arguments, kind: 'limit' | 'reserve'): Resource
   })
 }
 
-/** `gpu=2`. @throws CommandError */
-export function genericResource(text: string): GenericResourceSpec {
+/**
+ * Parses a reservation such as `gpu=2`.
+ * @throws CommandError
+ */
+export function parseGenericResource(text: string): GenericResourceSpec {
   const [, kind = '', count = ''] = /^([^=\s]+)=(\d+)$/.exec(text) ?? []
   const Value = Number(count)
   if (kind !== '' && Number.isSafeInteger(Value)) {
     return { DiscreteResourceSpec: { Kind: kind, Value } }
   }
-  const rule = 'must be KIND=NUMBER; nodes decide which ones a task gets'
+  const rule = 'must be KIND=NUMBER; a task cannot ask for a particular unit'
   throw new CommandError(`invalid argument "${text}" for a generic resource: ${rule}`, {
-    exitCode: EXIT_WRONG_FLAG,
+    exitCode: EXIT_INVALID_FLAG,
     showUsage: true,
   })
 }
 
-/** `--restart-…`. @throws CommandError */
+/**
+ * Reads the `--restart-…` flags.
+ * @throws CommandError
+ */
 export function restartPolicy(given: Arguments): RestartPolicy {
   return withoutUndefined({
     Condition: restartCondition(given.text('restart-condition')),
@@ -79,26 +88,32 @@ function restartCondition(text: string | undefined): RestartPolicy['Condition'] 
   if (text === undefined || text === 'none' || text === 'on-failure' || text === 'any') return text
   throw new CommandError(
     `invalid argument "${text}" for "--restart-condition" flag: must be none, on-failure or any`,
-    { exitCode: EXIT_WRONG_FLAG, showUsage: true },
+    { exitCode: EXIT_INVALID_FLAG, showUsage: true },
   )
 }
 
-/** `spread=node.labels.site`. @throws CommandError */
-export function preferenceOf(text: string): NonNullable<Placement['Preferences']>[number] {
+/**
+ * Parses a placement preference such as `spread=node.labels.site`.
+ * @throws CommandError
+ */
+export function parsePreference(text: string): NonNullable<Placement['Preferences']>[number] {
   const descriptor = /^spread=(.+)$/.exec(text)?.[1]
   if (descriptor !== undefined) return { Spread: { SpreadDescriptor: descriptor } }
   throw new CommandError(`unsupported placement preference "${text}" (only spread is supported)`)
 }
 
-/** `NAME=value` as it is; `NAME` with the client's own value, or not at all. */
+/**
+ * Returns `NAME=value` unchanged. A bare `NAME` takes its value from the CLI's environment, and is
+ * dropped if it is not set there.
+ */
 export function environmentEntry(text: string, environment: Environment): string[] {
   if (text.includes('=')) return [text]
   const value = environment[text]
   return value === undefined ? [] : [`${text}=${value}`]
 }
 
-/** `key=value` texts as labels. */
-export function pairs(texts: readonly string[]): Record<string, string> {
+/** Parses `key=value` strings into a record. */
+export function parsePairs(texts: readonly string[]): Record<string, string> {
   return Object.fromEntries(
     texts.map((text) => {
       const [key = '', ...value] = text.split('=')
@@ -107,16 +122,14 @@ export function pairs(texts: readonly string[]): Record<string, string> {
   )
 }
 
-/** @throws CommandError for a quote that is not closed */
-function words(text: string): string[] {
+/** @throws CommandError if a quote is not closed */
+function parseEntrypoint(text: string): string[] {
   const found = shellWords(text)
   if (found !== undefined) return found
-  throw new CommandError(
-    `invalid argument "${text}" for "--entrypoint" flag: a quote is not closed`,
-  )
+  throw new CommandError(`invalid argument "${text}" for "--entrypoint" flag: unterminated quote`)
 }
 
-/** A member that is left out when it is empty. */
+/** Returns an object with one list field, or an empty object if the list is empty. */
 export function listMember<K extends string>(
   name: K,
   values: readonly string[],

@@ -1,5 +1,5 @@
 /**
- * From the flags of `service create` to the spec that is sent, in the shape that docker's client
+ * Builds a service spec from the flags of `service create`, in the same shape that the Docker CLI
  * sends.
  */
 import { withoutUndefined } from '../../base/without-undefined.ts'
@@ -8,7 +8,7 @@ import type { Arguments } from '../parser/arguments.ts'
 import { CommandError } from '../parser/command.ts'
 import { containerExtras, fileEnvironment, logDriver } from './container-flags.ts'
 import { filesMember } from './secret-flags.ts'
-import type { FoundFiles } from './secret-flags.ts'
+import type { FileReferences } from './secret-flags.ts'
 import { healthcheckMember } from './healthcheck.ts'
 import { parseMount } from './mount.ts'
 import { parseNetworkAttachment } from './network-attachment.ts'
@@ -17,31 +17,31 @@ import {
   containerSettings,
   endpointMode,
   environmentEntry,
-  genericResource,
+  parseGenericResource,
   listMember,
-  pairs,
-  preferenceOf,
+  parsePairs,
+  parsePreference,
   resources,
   restartPolicy,
 } from './service-parts.ts'
 import type { Environment } from './service-parts.ts'
-import { updateConfigOf } from './update-config.ts'
+import { parseUpdateConfig } from './update-config.ts'
 
 /** @throws CommandError */
-export function serviceSpecOf(
+export function buildServiceSpec(
   given: Arguments,
   environment: Environment,
-  files: FoundFiles,
+  files: FileReferences,
 ): ServiceSpec {
   const ports = given.list('publish').flatMap(parsePublish)
   return {
     Name: given.text('name') ?? '',
-    Labels: pairs(given.list('label')),
+    Labels: parsePairs(given.list('label')),
     TaskTemplate: taskTemplate(given, environment, files),
-    Mode: modeOf(given),
+    Mode: buildMode(given),
     ...withoutUndefined({
-      UpdateConfig: updateConfigOf(given, 'update'),
-      RollbackConfig: updateConfigOf(given, 'rollback'),
+      UpdateConfig: parseUpdateConfig(given, 'update'),
+      RollbackConfig: parseUpdateConfig(given, 'rollback'),
     }),
     EndpointSpec: {
       Mode: endpointMode(given) ?? 'vip',
@@ -50,9 +50,9 @@ export function serviceSpecOf(
   }
 }
 
-function taskTemplate(given: Arguments, environment: Environment, files: FoundFiles): TaskSpec {
+function taskTemplate(given: Arguments, environment: Environment, files: FileReferences): TaskSpec {
   const restart = restartPolicy(given)
-  const generic = given.list('generic-resource').map(genericResource)
+  const generic = given.list('generic-resource').map(parseGenericResource)
   return {
     ContainerSpec: { ...containerSpec(given, environment), ...filesMember(files) },
     Resources: {
@@ -73,15 +73,15 @@ function taskTemplate(given: Arguments, environment: Environment, files: FoundFi
 
 function containerSpec(given: Arguments, environment: Environment): ContainerSpec {
   const [image = '', ...args] = given.positionals
-  const named = given.list('env').flatMap((text) => environmentEntry(text, environment))
-  const env = [...fileEnvironment(given, environment), ...named]
+  const flagEnv = given.list('env').flatMap((text) => environmentEntry(text, environment))
+  const env = [...fileEnvironment(given, environment), ...flagEnv]
   const mounts = given.list('mount').map(parseMount)
   return {
     Image: image,
     ...(args.length === 0 ? {} : { Args: args }),
     ...listMember('Env', env),
     ...(mounts.length === 0 ? {} : { Mounts: mounts }),
-    ...(given.has('container-label') ? { Labels: pairs(given.list('container-label')) } : {}),
+    ...(given.has('container-label') ? { Labels: parsePairs(given.list('container-label')) } : {}),
     ...containerSettings(given),
     ...containerExtras(given, { Image: image }),
     ...healthcheckMember(given),
@@ -95,8 +95,8 @@ function networksMember(given: Arguments): Pick<TaskSpec, 'Networks'> {
   return networks.length === 0 ? {} : { Networks: networks }
 }
 
-/** @throws CommandError for a mode that docker does not have, or replicas of a global service */
-function modeOf(given: Arguments): NonNullable<ServiceSpec['Mode']> {
+/** @throws CommandError if the mode is unknown, or if `--replicas` is set for a global service */
+function buildMode(given: Arguments): NonNullable<ServiceSpec['Mode']> {
   const replicas = given.number('replicas', 'uint')
   const mode = given.text('mode') ?? 'replicated'
   switch (mode) {
@@ -125,7 +125,7 @@ function modeOf(given: Arguments): NonNullable<ServiceSpec['Mode']> {
 
 function placement(given: Arguments): Placement {
   const constraints = given.list('constraint')
-  const preferences = given.list('placement-pref').map(preferenceOf)
+  const preferences = given.list('placement-pref').map(parsePreference)
   return {
     ...(constraints.length === 0 ? {} : { Constraints: constraints }),
     ...(preferences.length === 0 ? {} : { Preferences: preferences }),

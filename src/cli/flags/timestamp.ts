@@ -1,12 +1,15 @@
-/** Times on the command line, as `--since` takes them. */
+/** Parses the timestamps that flags such as `--since` take. */
 import { CommandError } from '../parser/command.ts'
 import { parseTimestamp } from '../../formats/quantity.ts'
 
-/** How help shows what {@link momentText} reads. */
-export const MOMENT_EXAMPLES = '(e.g. "2013-01-02T13:23:37Z") or relative (e.g. "42m")'
+/** Help text for the formats that {@link toUnixSeconds} accepts. */
+export const TIMESTAMP_EXAMPLES = '(e.g. "2013-01-02T13:23:37Z") or relative (e.g. "42m")'
 
-/** Seconds since 1970 for a duration before now, such seconds, or a time. @throws CommandError */
-export function momentText(flag: string, text: string, nowMs: number): string {
+/**
+ * Converts a relative duration, a Unix timestamp or a date to Unix seconds.
+ * @throws CommandError
+ */
+export function toUnixSeconds(flag: string, text: string, nowMs: number): string {
   const ms = parseTimestamp(text, nowMs)
   if (!Number.isNaN(ms)) return String(ms / 1000)
   throw new CommandError(`invalid value for "${flag}": failed to parse ${text}`)

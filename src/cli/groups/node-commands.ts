@@ -1,15 +1,15 @@
-/** Groups of commands for what a node has, and for the client itself. */
+/** Command groups for a node's resources and for the CLI's own settings. */
 import type { Group } from '../parser/entry.ts'
 
 export const image: Group = {
   short: 'Manage images',
   entries: {
     history: {
-      short: 'Show how an image was made',
+      short: 'Show the history of an image',
       load: async () => (await import('../commands/image/image-inspect.ts')).history,
     },
     import: {
-      short: 'Make an image of the files in a tar archive',
+      short: 'Import the contents from a tarball to create a filesystem image',
       load: async () => (await import('../commands/image/image-import.ts')).importFiles,
     },
     inspect: {
@@ -26,15 +26,15 @@ export const image: Group = {
       load: async () => (await import('../commands/image/image.ts')).list,
     },
     plan: {
-      short: 'Show what nodes would fetch of an image, and over which links',
+      short: 'Show how much of an image each node would download, and from where',
       load: async () => (await import('../commands/image/image-plan.ts')).plan,
     },
     prefetch: {
-      short: 'Bring an image to nodes before a service needs it',
+      short: 'Download an image to nodes before a service needs it',
       load: async () => (await import('../commands/image/image-prefetch.ts')).prefetch,
     },
     prune: {
-      short: 'Remove images that nothing needs',
+      short: 'Remove unused images',
       load: async () => (await import('../commands/image/image.ts')).prune,
     },
     pull: {
@@ -55,7 +55,7 @@ export const image: Group = {
       load: async () => (await import('../commands/image/image-save.ts')).save,
     },
     tag: {
-      short: 'Give an image another name',
+      short: 'Create a tag TARGET_IMAGE that refers to SOURCE_IMAGE',
       load: async () => (await import('../commands/image/image-inspect.ts')).tag,
     },
   },
@@ -78,7 +78,7 @@ export const network: Group = {
       load: async () => (await import('../commands/network.ts')).list,
     },
     prune: {
-      short: 'Remove all networks that no service uses',
+      short: 'Remove all networks that are not used by a service',
       load: async () => (await import('../commands/network.ts')).prune,
     },
     rm: {
@@ -90,10 +90,10 @@ export const network: Group = {
 }
 
 export const volume: Group = {
-  short: 'Manage volumes of this node',
+  short: 'Manage volumes on this node',
   entries: {
     backup: {
-      short: 'Save the files of a volume to a tar archive',
+      short: 'Back up a volume to a tar archive',
       load: async () => (await import('../commands/volume-files.ts')).backup,
     },
     create: {
@@ -105,20 +105,20 @@ export const volume: Group = {
       load: async () => (await import('../commands/volume.ts')).inspect,
     },
     ls: {
-      short: 'List the volumes of this node',
+      short: 'List volumes on this node',
       aliases: ['list'],
       load: async () => (await import('../commands/volume.ts')).list,
     },
     prune: {
-      short: 'Remove volumes that no container uses',
+      short: 'Remove unused volumes on this node',
       load: async () => (await import('../commands/volume.ts')).prune,
     },
     restore: {
-      short: 'Replace all files of a volume with those of a tar archive',
+      short: 'Replace the contents of a volume with a tar archive',
       load: async () => (await import('../commands/volume-files.ts')).restore,
     },
     rm: {
-      short: 'Remove one or more volumes with all that is in them',
+      short: 'Remove one or more volumes and their contents',
       aliases: ['remove'],
       load: async () => (await import('../commands/volume.ts')).remove,
     },
@@ -126,20 +126,20 @@ export const volume: Group = {
 }
 
 export const registry: Group = {
-  short: 'Use this node as a registry',
+  short: "Manage this node's built-in registry",
   entries: {
     password: {
-      short: 'Print the password with which a user pushes images to this node',
+      short: 'Print the password for pushing images to this node',
       load: async () => (await import('../commands/image/registry.ts')).password,
     },
   },
 }
 
 export const context: Group = {
-  short: 'Manage names for the daemons of other machines',
+  short: 'Manage contexts',
   entries: {
     create: {
-      short: 'Give the daemon of a machine a name',
+      short: 'Create a context',
       load: async () => (await import('../commands/system/context.ts')).create,
     },
     inspect: {
@@ -157,11 +157,11 @@ export const context: Group = {
       load: async () => (await import('../commands/system/context.ts')).remove,
     },
     show: {
-      short: 'Print the name of the context in use',
+      short: 'Print the name of the current context',
       load: async () => (await import('../commands/system/context.ts')).show,
     },
     use: {
-      short: 'Speak to the daemon of this context from now on',
+      short: 'Set the current context',
       load: async () => (await import('../commands/system/context.ts')).use,
     },
   },
@@ -171,7 +171,7 @@ export const system: Group = {
   short: 'Manage Skein',
   entries: {
     'dial-stdio': {
-      short: "Connect standard input and output to the daemon's API, as -H ssh://HOST does",
+      short: "Proxy standard input and output to the daemon's API",
       load: async () => (await import('../commands/system/dial.ts')).dialStdio,
     },
     info: {

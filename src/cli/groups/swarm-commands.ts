@@ -1,11 +1,11 @@
-/** Groups of commands for what a swarm has. */
+/** Command groups for swarm-wide objects. */
 import type { Group } from '../parser/entry.ts'
 
 export const swarm: Group = {
   short: 'Manage Swarm',
   entries: {
     backup: {
-      short: 'Save services, networks, configs and secrets to a sealed file',
+      short: 'Back up services, networks, configs and secrets to an encrypted file',
       load: async () => (await import('../commands/swarm/swarm-backup.ts')).backup,
     },
     init: {
@@ -17,7 +17,7 @@ export const swarm: Group = {
       load: async () => (await import('../commands/swarm/swarm.ts')).join,
     },
     ca: {
-      short: 'Display and rotate the root key of the swarm',
+      short: "Display and rotate the swarm's root key",
       load: async () => (await import('../commands/swarm/swarm.ts')).authority,
     },
     'join-token': {
@@ -29,7 +29,7 @@ export const swarm: Group = {
       load: async () => (await import('../commands/swarm/swarm.ts')).leave,
     },
     restore: {
-      short: 'Make what a backup has and the swarm has not',
+      short: 'Restore missing objects from a backup',
       load: async () => (await import('../commands/swarm/swarm-backup.ts')).restore,
     },
     unlock: {
@@ -37,7 +37,7 @@ export const swarm: Group = {
       load: async () => (await import('../commands/swarm/swarm-lock.ts')).unlock,
     },
     'unlock-key': {
-      short: 'Show or replace the key that unlocks managers',
+      short: 'Display or rotate the manager unlock key',
       load: async () => (await import('../commands/swarm/swarm-lock.ts')).unlockKey,
     },
     update: {
@@ -45,7 +45,7 @@ export const swarm: Group = {
       load: async () => (await import('../commands/swarm/swarm-lock.ts')).update,
     },
     upgrade: {
-      short: 'Use what the new release can do on all nodes',
+      short: 'Enable the features of the new release on all nodes',
       load: async () => (await import('../commands/swarm/swarm.ts')).upgrade,
     },
   },
@@ -76,11 +76,11 @@ export const node: Group = {
       load: async () => (await import('../commands/service/tasks.ts')).nodeTasks,
     },
     reach: {
-      short: 'Tell this node at which address another one is',
+      short: 'Give this node an address at which to reach another node',
       load: async () => (await import('../commands/node/node-change.ts')).reach,
     },
     revoke: {
-      short: 'Remove nodes that were stolen or given away, and make new keys and tokens',
+      short: 'Remove stolen or given-away nodes, and rotate keys and join tokens',
       load: async () => (await import('../commands/node/node-change.ts')).revoke,
     },
     rm: {
@@ -151,7 +151,7 @@ export const stack: Group = {
   short: 'Manage Swarm stacks',
   entries: {
     config: {
-      short: 'Show the stack file after merging and variables',
+      short: 'Output the final stack file, after merging and interpolation',
       load: async () => (await import('../commands/stack.ts')).config,
     },
     deploy: {

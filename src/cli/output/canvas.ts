@@ -1,4 +1,4 @@
-/** Lines on a terminal that are drawn again in place, and bars in them. */
+/** Redraws lines in place on a terminal, and renders progress bars. */
 import { printableLine } from '../../base/printable.ts'
 import type { Console } from '../parser/command.ts'
 import { shortened } from './human.ts'
@@ -6,36 +6,37 @@ import { shortened } from './human.ts'
 /** Width of a bar in characters. */
 const BAR_WIDTH = 50
 
-/** Draws one picture over the other. */
+/** Draws each frame over the previous one. */
 export class Canvas {
   readonly #console: Console
-  /** Lines on the terminal that belong to this canvas. */
+  /** Number of terminal lines that the last frame occupies. */
   #height = 0
 
   constructor(console: Console) {
     this.#console = console
   }
 
-  /** Replaces the picture before. */
+  /** Replaces the previous frame. */
   draw(lines: readonly string[]): void {
-    // A line that wraps would be two, and the next picture would be drawn over the wrong ones.
-    const all = lines.map((line) => shortened(printableLine(line), this.#console.columns - 1))
+    // Truncate long lines. A wrapped line takes two rows, so the next frame would overwrite the
+    // wrong ones.
+    const rows = lines.map((line) => shortened(printableLine(line), this.#console.columns - 1))
     const up = this.#height === 0 ? '' : `\u001B[${this.#height}A`
     this.#console.write(
-      up + all.map((line) => `\u001B[2K\r${line}\n`).join('') + '\u001B[0J',
+      up + rows.map((line) => `\u001B[2K\r${line}\n`).join('') + '\u001B[0J',
       'verbatim',
     )
-    this.#height = all.length
+    this.#height = rows.length
   }
 
-  /** Leaves what is on the terminal where it is. */
+  /** Stops redrawing and leaves the current frame on the terminal. */
   release(): void {
     this.#height = 0
   }
 }
 
-/** `[=====>    ]`, for a share from 0 to 1. */
-export function barText(share: number): string {
-  const filled = Math.min(BAR_WIDTH, Math.max(1, Math.round(BAR_WIDTH * share)))
+/** Renders a fraction between 0 and 1 as a progress bar: `[=====>    ]`. */
+export function barText(fraction: number): string {
+  const filled = Math.min(BAR_WIDTH, Math.max(1, Math.round(BAR_WIDTH * fraction)))
   return `[${`${'='.repeat(filled - 1)}>`.padEnd(BAR_WIDTH)}]`
 }

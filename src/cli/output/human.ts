@@ -1,8 +1,8 @@
-/** Times, sizes and names as docker prints them. Source: docker go-units, in its behaviour. */
+/** Formats times, sizes and names as Docker does. The behaviour follows Docker's go-units. */
 
 const SECOND_MS = 1000
 
-/** `About a minute`, `3 hours`, `2 weeks`. */
+/** Formats a duration: `About a minute`, `3 hours`, `2 weeks`. */
 export function durationText(durationMs: number): string {
   const seconds = Math.floor(durationMs / SECOND_MS)
   if (seconds < 1) return 'Less than a second'
@@ -21,19 +21,19 @@ export function durationText(durationMs: number): string {
   return `${Math.floor(days / 365)} years`
 }
 
-/** `2 minutes ago` for a time in RFC 3339, or in milliseconds. */
+/** Formats an RFC 3339 time, or Unix milliseconds, relative to now: `2 minutes ago`. */
 export function agoText(time: string | number, nowMs: number): string {
   const then = typeof time === 'number' ? time : Date.parse(time)
   if (Number.isNaN(then)) return 'N/A'
   return `${durationText(Math.max(0, nowMs - then))} ago`
 }
 
-/** `1.98MB`: decimal units, three digits. */
+/** Formats a size in decimal units with three significant digits: `1.98MB`. */
 export function sizeText(bytes: number): string {
   return scaled(bytes, { base: 1000, digits: 3, units: ['B', 'kB', 'MB', 'GB', 'TB', 'PB'] })
 }
 
-/** `23.54GiB`: binary units, four digits. */
+/** Formats a size in binary units with four significant digits: `23.54GiB`. */
 export function memoryText(bytes: number): string {
   return scaled(bytes, { base: 1024, digits: 4, units: ['B', 'KiB', 'MiB', 'GiB', 'TiB', 'PiB'] })
 }
@@ -51,33 +51,32 @@ function scaled(
   return `${Number(value.toPrecision(scale.digits))}${scale.units[step] ?? ''}`
 }
 
-/** The first letter in upper case. */
 export function capitalized(text: string): string {
   return text.charAt(0).toUpperCase() + text.slice(1)
 }
 
-/** At most `length` characters, the last one an ellipsis when something was cut. */
+/** Truncates text to at most `length` characters, ending with an ellipsis if it was cut. */
 export function shortened(text: string, length: number): string {
   return text.length <= length ? text : `${text.slice(0, length - 1)}…`
 }
 
-/** The 12 characters by which docker names an object. */
+/** Returns the 12-character short ID that Docker displays. */
 export function shortId(id: string): string {
   return id.replace(/^sha256:/, '').slice(0, 12)
 }
 
-/** An image reference without the digest that pins it, if a tag is left. */
+/** Strips the digest from an image reference, unless nothing else would be left. */
 export function imageText(reference: string): string {
   const [name = '', digest] = reference.split('@', 2)
   return digest === undefined || name === '' ? reference : name
 }
 
-/** Order in which docker lists names: numbers inside them count as numbers. */
+/** Compares names in natural order, as Docker does: embedded numbers are compared by value. */
 export function byName(a: string, b: string): number {
   return a.localeCompare(b, 'en', { numeric: true })
 }
 
-/** Labels as docker lists them: `tier=front,zone=a`. */
+/** Formats labels as Docker does: `tier=front,zone=a`. */
 export function labelsText(labels: Readonly<Record<string, string>> | null): string {
   return Object.entries(labels ?? {})
     .map(([key, value]) => `${key}=${value}`)

@@ -1,7 +1,7 @@
 /**
- * A node for people: `node inspect --pretty`. Docker's layout, but instead of engine labels it
- * shows how the node runs tasks and balances connections, and why; the daemon reports that in
- * labels (`skein.executor` …).
+ * The output of `node inspect --pretty`. It follows Docker's layout, and adds the node's executor
+ * and load balancer and why each was chosen. The daemon reports those in engine labels
+ * (`skein.executor` …).
  */
 import { capitalized, memoryText } from './human.ts'
 import type { NodeJson } from '../client/swarm-api.ts'
@@ -9,7 +9,6 @@ import type { NodeJson } from '../client/swarm-api.ts'
 /** Column at which values begin. */
 const VALUE_COLUMN = 24
 
-/** The node in lines. */
 export function nodeText(node: NodeJson): string {
   const { Description: description, Spec: spec, Status: status } = node
   return [
@@ -48,23 +47,23 @@ function managerLines({ ManagerStatus: manager }: NodeJson): string[] {
 
 function driverLines(labels: Readonly<Record<string, string>>): string[] {
   const isolation = labels['skein.executor.isolation']
-  const own = Object.entries(labels).filter(([name]) => !name.startsWith('skein.'))
+  const otherLabels = Object.entries(labels).filter(([name]) => !name.startsWith('skein.'))
   return [
     field('Executor', `${labels['skein.executor'] ?? 'unknown'} (${isolation ?? 'unknown'})`),
     field(' Reason', labels['skein.executor.reason'] ?? ''),
     field('Balancer', labels['skein.balancer'] ?? 'unknown'),
     field(' Reason', labels['skein.balancer.reason'] ?? ''),
-    ...labelLines('Engine Labels', Object.fromEntries(own)),
+    ...labelLines('Engine Labels', Object.fromEntries(otherLabels)),
   ]
 }
 
-/** Labels under a heading; nothing without any. */
+/** Formats labels under a heading. Returns no lines if there are no labels. */
 export function labelLines(name: string, labels: Readonly<Record<string, string>>): string[] {
   const lines = Object.entries(labels).map(([label, value]) => ` - ${label}=${value}`)
   return lines.length === 0 ? [] : [`${name}:`, ...lines]
 }
 
-/** A name and its value. */
+/** Formats a name and a value, aligned to the value column. */
 export function field(name: string, value: string): string {
   return `${`${name}:`.padEnd(VALUE_COLUMN)}${value}`
 }

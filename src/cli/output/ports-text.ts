@@ -1,7 +1,10 @@
-/** Published ports as docker's tables show them. */
+/** Formats published ports for tables, as Docker does. */
 import type { PortJson } from '../client/swarm-api.ts'
 
-/** `*:8080->80/tcp, *:8443->443/tcp`, in order of published ports, only those of `mode`. */
+/**
+ * Formats the ports of one publish mode, sorted by published port: `*:8080->80/tcp,
+ * *:8443->443/tcp`.
+ */
 export function portsText(
   ports: readonly PortJson[] | undefined,
   mode: 'ingress' | 'host',

@@ -1,4 +1,7 @@
-/** Text from users, images and other nodes cannot control the terminal or pose as the CLI's own. */
+/**
+ * Checks that text from users, images and other nodes cannot control the terminal or pass for the
+ * CLI's own output.
+ */
 import { once } from 'node:events'
 import { writeFile } from 'node:fs/promises'
 import { createServer } from 'node:http'
@@ -13,21 +16,21 @@ import { run } from '../run.ts'
 import { manager } from '../testing/skein.ts'
 
 const HOSTILE = 'x\u001B]0;title\u0007\u009B2J\u202E\r\tz\nFORGED'
-/** Any trace of it that is still active. */
-const ACTIVE = /(?![\n\t])\p{Cc}|\u202E|^FORGED/mu
+/** Matches any part of the hostile text that was not escaped. */
+const UNESCAPED = /(?![\n\t])\p{Cc}|\u202E|^FORGED/mu
 const ESCAPED = String.raw`x\u001b]0;title\u0007\u009b2J\u202e\r`
 
-/** Members that a user, an image or another node can fill with any text. */
+/** Fields that a user, an image or another node can fill with arbitrary text. */
 const FREE_TEXT = new Set(['Name', 'Hostname', 'Image', 'Command', 'Error', 'message', 'note'])
 
 function tainted(name: string, value: unknown): unknown {
-  const isAnswerObject = name === '' && !Array.isArray(value)
-  if (isAnswerObject) return { ...(value as object), Warnings: [HOSTILE] }
+  const isResponseObject = name === '' && !Array.isArray(value)
+  if (isResponseObject) return { ...(value as object), Warnings: [HOSTILE] }
   return typeof value === 'string' && FREE_TEXT.has(name) ? value + HOSTILE : value
 }
 
-/** A real API server behind a proxy that appends hostile text to those members. */
-async function scene(t: ExecutionContext) {
+/** Starts a real API server behind a proxy that appends hostile text to those fields. */
+async function setUp(t: ExecutionContext) {
   const fixture = await manager()
   const directory = dirname(fixture.socketPath)
   const proxy = createServer((request, response) => {
@@ -60,7 +63,7 @@ async function scene(t: ExecutionContext) {
 }
 
 test('tables, reports, warnings and errors show control characters as escapes', async (t) => {
-  const { type, directory } = await scene(t)
+  const { type, directory } = await setUp(t)
   await writeFile(join(directory, 'config'), 'one\ntwo\u001B[2J\n')
   await type(['config', 'create', '--label', `${HOSTILE}=1`, 'site', join(directory, 'config')])
   for (const line of [
@@ -78,29 +81,29 @@ test('tables, reports, warnings and errors show control characters as escapes', 
     String.raw`node ls --format=table\t{{.Hostname}}\t{{.ID}}`,
   ]) {
     const printed = await type(line)
-    t.notRegex(printed, ACTIVE, line)
+    t.notRegex(printed, UNESCAPED, line)
     t.true(printed.includes(ESCAPED), `${line}\n${printed}`)
   }
-  t.notRegex(await type(['\u001B[2J']), ACTIVE)
+  t.notRegex(await type(['\u001B[2J']), UNESCAPED)
   t.regex(await type('config inspect --pretty site'), /^Data:\none\ntwo\\u001b\[2J\n/m)
   const [head = '', row = ''] = (await type('node ls')).split('\n')
-  t.is(row.indexOf('Ready'), head.indexOf('STATUS'), 'columns stay aligned')
+  t.is(row.indexOf('Ready'), head.indexOf('STATUS'), 'columns should stay aligned')
 })
 
 test('colours are the only escape sequences on a terminal', async (t) => {
-  const { type } = await scene(t)
+  const { type } = await setUp(t)
   for (const line of ['node ls', 'status']) {
     const printed = await type(line, true)
     t.true(printed.includes('\u001B[32m'), line)
     const plain = printed.replaceAll(/\p{Cc}\[(?:0|3[1-3])m/gu, '')
-    t.notRegex(plain, ACTIVE, line)
+    t.notRegex(plain, UNESCAPED, line)
   }
   t.true((await type('node ls --format {{.Hostname}}', true)).includes(ESCAPED))
   t.is(await type(['info', '--format', '{{printf "\\033[1m"}}'], true), '\u001B[1m\n')
 })
 
 test('scripts get the exact values from JSON, templates and stack config', async (t) => {
-  const { type, directory } = await scene(t)
+  const { type, directory } = await setUp(t)
   const exact = await type('info --format {{.Name}}')
   t.true(exact.endsWith(`${HOSTILE}\n`))
   t.is(
@@ -109,13 +112,13 @@ test('scripts get the exact values from JSON, templates and stack config', async
   )
   for (const format of ['json', '{{json .}}']) {
     const printed = await type(['info', '--format', format], true)
-    t.notRegex(printed, ACTIVE, format)
+    t.notRegex(printed, UNESCAPED, format)
     t.like(JSON.parse(printed), { Name: exact.slice(0, -1) }, format)
   }
   const web = { image: 'web:1', environment: { A: HOSTILE, B: 'a\u202Eb', C: 'a\u2028b' } }
   await writeFile(join(directory, 'stack.yml'), JSON.stringify({ services: { web } }))
   const printed = await type(['stack', 'config', '-c', join(directory, 'stack.yml')])
-  t.notRegex(printed, ACTIVE)
+  t.notRegex(printed, UNESCAPED)
   t.like(parseYaml(printed), { services: { web } })
 })
 

@@ -1,6 +1,7 @@
 /**
- * Listings: a table with docker's columns, one JSON object a line with docker's member names, or
- * Go's templates over these. Columns are at least 10 wide and 3 apart; the last one is not padded.
+ * Prints listings as a table with Docker's columns, as one JSON object per line with Docker's field
+ * names, or through a Go template over those fields. Columns are at least 10 characters wide and 3
+ * apart, and the last one is not padded.
  */
 import { printableData, printableLine } from '../../base/printable.ts'
 import { CommandError } from '../parser/command.ts'
@@ -9,35 +10,34 @@ import type { Arguments } from '../parser/arguments.ts'
 import { coloured } from './colours.ts'
 import { writeTemplateResult } from './safe-console.ts'
 
-/** Narrowest column with its gap, and the gap. */
+/** The minimum column width, which includes the gap, and the gap between columns. */
 const COLUMN_WIDTH_MIN = 10
 const COLUMN_GAP = 3
 
-/** One object of a listing, by docker's member names. */
+/** One object in a listing, keyed by Docker's field names. */
 export type Row = Readonly<Record<string, string | boolean>>
 
 /**
- * A column: its heading, the member that it shows or a function that combines several, and whether
- * that names a state, which has a colour on a terminal.
+ * A column consists of its heading, the field to show (or a function that combines several) and an
+ * optional marker for states, which are coloured on a terminal.
  */
-type Column = readonly [head: string, member: string | ((row: Row) => string), kind?: 'state']
+type Column = readonly [head: string, field: string | ((row: Row) => string), kind?: 'state']
 
-/** Whether `--format` asks for a table, with docker's columns or others. */
+/** Returns whether `--format` selects a table, with either default or custom columns. */
 export function isTable(given: Arguments): boolean {
   return /^\s*(?:$|table\b)/.test(given.text('format') ?? '')
 }
 
-/** How rows are printed. */
 interface Listing {
   readonly columns: readonly Column[]
   readonly given: Arguments
-  /** Member that `--quiet` prints. */
+  /** The field that `--quiet` prints. */
   readonly identifier: string
-  /** Of each row, what only templates can name. */
+  /** Additional fields for each row that only templates can use. */
   readonly more?: readonly Row[]
 }
 
-/** Prints rows as `--quiet` (that member alone), `--format json`, a template, or a table. */
+/** Prints rows as a table, as JSON, through a template, or as identifiers only (`--quiet`). */
 export async function printRows(
   { console }: Pick<CommandContext, 'console'>,
   rows: readonly Row[],
@@ -74,19 +74,19 @@ async function templateText(
   const source = format.slice('table'.length)
   const names = Object.keys(rows[0] ?? {})
   const headings = Object.fromEntries([
-    ...names.map((name) => [name, headingOf(name)] as const),
-    ...columns.flatMap(([head, member]) => (typeof member === 'string' ? [[member, head]] : [])),
+    ...names.map((name) => [name, toHeading(name)] as const),
+    ...columns.flatMap(([head, field]) => (typeof field === 'string' ? [[field, head]] : [])),
   ]) as Record<string, string>
   const lines = [headingText(source, headings), ...rowTexts(source, printableData(rows))]
   return linesText(lines.map((line) => line.split('\t')))
 }
 
 /** `CreatedAt` → `CREATED AT` */
-function headingOf(name: string): string {
+function toHeading(name: string): string {
   return name.replaceAll(/(?<=[a-z])(?=[A-Z])/g, ' ').toUpperCase()
 }
 
-/** The whole table, heads first. */
+/** Renders a table, including its headings. */
 export function tableText(
   rows: readonly Row[],
   columns: readonly Column[],
@@ -94,18 +94,18 @@ export function tableText(
 ): string {
   const lines = [
     columns.map(([head]) => head),
-    ...rows.map((row) => columns.map(([, member]) => cellText(row, member))),
+    ...rows.map((row) => columns.map(([, field]) => cellText(row, field))),
   ]
   return linesText(lines, (cell, column) => {
     return hasColours && columns[column]?.[2] === 'state' ? coloured(cell) : cell
   })
 }
 
-function cellText(row: Row, member: Column[1]): string {
-  return printableLine(typeof member === 'string' ? String(row[member] ?? '') : member(row))
+function cellText(row: Row, field: Column[1]): string {
+  return printableLine(typeof field === 'string' ? String(row[field] ?? '') : field(row))
 }
 
-/** Cells in columns; `paint` adds what has no width. */
+/** Aligns cells in columns. `paint` may add zero-width text, such as colour codes. */
 function linesText(
   lines: readonly (readonly string[])[],
   paint: (cell: string, column: number) => string = (cell) => cell,
@@ -117,8 +117,8 @@ function linesText(
   const text = (cells: readonly string[]): string =>
     cells
       .map((cell, index) => {
-        const blanks = index === cells.length - 1 ? 0 : (widths[index] ?? 0) - cell.length
-        return paint(cell, index) + ' '.repeat(blanks)
+        const padding = index === cells.length - 1 ? 0 : (widths[index] ?? 0) - cell.length
+        return paint(cell, index) + ' '.repeat(padding)
       })
       .join('')
   return lines.map((cells) => `${text(cells)}\n`).join('')

@@ -1,8 +1,7 @@
 /**
- * `--format` with Go's templates, as the docker CLI has them: the functions that it adds to Go's,
- * `table` with headings, and objects as their JSON has them.
- * Source: docker/cli `templates`, `cli/command/formatter`, `cli/command/inspect`, in their
- * behaviour.
+ * Implements `--format` with Go templates as the Docker CLI does, including its extra functions,
+ * `table` with headings, and access to objects by their JSON field names. The behaviour follows
+ * docker/cli `templates`, `cli/command/formatter` and `cli/command/inspect`.
  */
 import { errorText, isSwarmError } from '../../base/errors.ts'
 import type { TemplateFunction } from '../../formats/go-template/evaluator.ts'
@@ -17,35 +16,44 @@ import {
 } from '../../formats/go-template/value.ts'
 import type { Value } from '../../formats/go-template/value.ts'
 import { CommandError } from '../parser/command.ts'
-import { meantText } from '../parser/suggestions.ts'
+import { suggestionText } from '../parser/suggestions.ts'
 
-/** What a row of a listing has. */
+/** The fields of one row in a listing. */
 type Fields = Readonly<Record<string, string | boolean>>
 
-/** Each row filled into the template. @throws CommandError */
+/**
+ * Renders the template once for each row.
+ * @throws CommandError
+ */
 export function rowTexts(source: string, rows: readonly Fields[]): readonly string[] {
-  const template = plainTemplate(source)
-  return rows.map((row) => expand(template, { data: structOf(row), functions: FUNCTIONS }, row))
+  const template = unescapeTemplate(source)
+  return rows.map((row) => expand(template, { data: toStruct(row), functions: FUNCTIONS }, row))
 }
 
-/** The headings of `table …`, whose template is `source`. @throws CommandError */
+/**
+ * Renders the heading line of a `table …` format whose template is `source`.
+ * @throws CommandError
+ */
 export function headingText(source: string, headings: Readonly<Record<string, string>>): string {
-  const world = {
-    data: structOf(headings),
+  const scope = {
+    data: toStruct(headings),
     functions: HEADING_FUNCTIONS,
     methods: HEADING_METHODS,
   }
-  return expand(plainTemplate(source), world, headings)
+  return expand(unescapeTemplate(source), scope, headings)
 }
 
-/** An object of the API filled into the template. @throws CommandError */
+/**
+ * Renders the template for an API object.
+ * @throws CommandError
+ */
 export function objectText(source: string, object: unknown): string {
-  const world = { data: valueOf(object), functions: FUNCTIONS, missing: looseMember }
-  return expand(plainTemplate(source), world, {})
+  const scope = { data: toValue(object), functions: FUNCTIONS, missing: findIgnoringCase }
+  return expand(unescapeTemplate(source), scope, {})
 }
 
-/** Shells pass `\t` and `\n` on as they are typed. */
-function plainTemplate(source: string): string {
+/** Expands `\t` and `\n`, which shells pass through literally. */
+function unescapeTemplate(source: string): string {
   return toByteString(
     source
       .trim()
@@ -56,85 +64,88 @@ function plainTemplate(source: string): string {
 
 function expand(
   template: string,
-  world: Parameters<typeof expandGoTemplate>[1],
+  scope: Parameters<typeof expandGoTemplate>[1],
   fields: Fields,
 ): string {
   try {
-    return fromByteString(expandGoTemplate(template, { methods: METHODS, ...world }))
+    return fromByteString(expandGoTemplate(template, { methods: METHODS, ...scope }))
   } catch (error) {
     if (!isSwarmError(error)) throw error
-    throw new CommandError(`--format: ${errorText(error)}${fieldsText(template, fields)}`)
+    throw new CommandError(`--format: ${errorText(error)}${fieldHint(template, fields)}`)
   }
 }
 
-/** What could have been meant by a field that is not there. */
-function fieldsText(template: string, fields: Fields): string {
+/** If the template uses an unknown field, returns a suggestion and the list of valid fields. */
+function fieldHint(template: string, fields: Fields): string {
   const names = Object.keys(fields)
-  const named = [...fromByteString(template).matchAll(/(?<![\w$)])\.(\w+)/g)].map(
+  const used = [...fromByteString(template).matchAll(/(?<![\w$)])\.(\w+)/g)].map(
     ([, name = '']) => name,
   )
-  const unknown = named.find((name) => !names.includes(name) && !METHODS.has(name))
+  const unknown = used.find((name) => !names.includes(name) && !METHODS.has(name))
   if (names.length === 0 || unknown === undefined) return ''
-  return `${meantText(
+  return `${suggestionText(
     `.${unknown}`,
     names.map((name) => `.${name}`),
   )}\nFields: ${names.join(', ')}`
 }
 
-function structOf(row: Fields): Value {
+function toStruct(row: Fields): Value {
   const fields = Object.entries(row)
   return Object.fromEntries(
     fields.map(([name, value]) => [name, typeof value === 'string' ? toByteString(value) : value]),
   )
 }
 
-/** Plain data as templates see it. */
-function valueOf(plain: unknown): Value {
+/** Converts plain data to template values. */
+function toValue(plain: unknown): Value {
   if (typeof plain === 'string') return toByteString(plain)
   if (typeof plain === 'boolean') return plain
   if (typeof plain === 'number') return Number.isSafeInteger(plain) ? BigInt(plain) : plain
-  if (Array.isArray(plain)) return plain.map(valueOf)
+  if (Array.isArray(plain)) return plain.map(toValue)
   if (typeof plain !== 'object' || plain === null) return undefined
-  return new Map(Object.entries(plain).map(([name, value]) => [toByteString(name), valueOf(value)]))
+  return new Map(Object.entries(plain).map(([name, value]) => [toByteString(name), toValue(value)]))
 }
 
-function plainOf(value: Value): unknown {
+function toPlain(value: Value): unknown {
   if (typeof value === 'string') return fromByteString(value)
   if (typeof value === 'bigint') return Number(value)
-  if (isList(value)) return value.map(plainOf)
+  if (isList(value)) return value.map(toPlain)
   if (typeof value !== 'object') return value ?? null
   const entries = isMap(value) ? [...value] : Object.entries(value)
-  return Object.fromEntries(entries.map(([name, item]) => [fromByteString(name), plainOf(item)]))
+  return Object.fromEntries(entries.map(([name, item]) => [fromByteString(name), toPlain(item)]))
 }
 
-/** Docker's types say `ID` where the JSON says `Id`; what an object lacks is nothing. */
-function looseMember(map: ReadonlyMap<string, Value>, name: string): Value {
+/**
+ * Looks up a field ignoring case, because Docker's Go types use `ID` where the JSON has `Id`. A
+ * missing field is nil.
+ */
+function findIgnoringCase(map: ReadonlyMap<string, Value>, name: string): Value {
   const lower = name.toLowerCase()
   return [...map].find(([known]) => known.toLowerCase() === lower)?.[1]
 }
 
 function textArgument(value: Value): string {
   if (typeof value === 'string') return value
-  throw new TemplateError('the function takes a text')
+  throw new TemplateError('expected a string argument')
 }
 
-/** A function of a text that leaves its bytes alone where they are no letters. */
-function changed(change: (text: string) => string): TemplateFunction {
+/** Wraps a string transformation so that it operates on characters instead of UTF-8 bytes. */
+function stringFunction(transform: (text: string) => string): TemplateFunction {
   return {
     arity: [1, 1],
-    call: (value) => toByteString(change(fromByteString(textArgument(value)))),
+    call: (value) => toByteString(transform(fromByteString(textArgument(value)))),
   }
 }
 
-/** Blanks beside a text; there are never many. */
-function blanks(count: Value): string {
+/** Returns spaces for `pad`, up to a fixed limit. */
+function spaces(count: Value): string {
   return ' '.repeat(Math.min(1_000, Number(count) || 0))
 }
 
-/** What docker adds to Go's functions. */
+/** The functions that Docker adds to Go's built-in ones. */
 const FUNCTIONS: ReadonlyMap<string, TemplateFunction> = new Map(
   Object.entries({
-    json: { arity: [1, 1], call: (value) => toByteString(JSON.stringify(plainOf(value))) },
+    json: { arity: [1, 1], call: (value) => toByteString(JSON.stringify(toPlain(value))) },
     split: {
       arity: [2, 2],
       call: (text, separator) => textArgument(text).split(textArgument(separator)),
@@ -142,17 +153,19 @@ const FUNCTIONS: ReadonlyMap<string, TemplateFunction> = new Map(
     join: {
       arity: [2, 2],
       call: (list, separator) => {
-        if (!isList(list)) throw new TemplateError('join takes a list and a text')
+        if (!isList(list)) throw new TemplateError('join expects a list and a string')
         return list.map(textArgument).join(textArgument(separator))
       },
     },
-    title: changed((text) => text.replaceAll(/(?<!\S)\S/g, (letter) => letter.toUpperCase())),
-    lower: changed((text) => text.toLowerCase()),
-    upper: changed((text) => text.toUpperCase()),
+    title: stringFunction((text) =>
+      text.replaceAll(/(?<!\S)\S/g, (letter) => letter.toUpperCase()),
+    ),
+    lower: stringFunction((text) => text.toLowerCase()),
+    upper: stringFunction((text) => text.toUpperCase()),
     pad: {
       arity: [3, 3],
       call: (text, before, after) => {
-        return text === '' ? '' : blanks(before) + textArgument(text) + blanks(after)
+        return text === '' ? '' : spaces(before) + textArgument(text) + spaces(after)
       },
     },
     truncate: {
@@ -167,12 +180,14 @@ const FUNCTIONS: ReadonlyMap<string, TemplateFunction> = new Map(
   } satisfies Readonly<Record<string, TemplateFunction>>),
 )
 
-/** Headings stay as they are, whatever is done with what stands below them. */
+/**
+ * In the heading line every function returns its argument, so that headings are not transformed.
+ */
 const HEADING_FUNCTIONS: ReadonlyMap<string, TemplateFunction> = new Map(
   [...FUNCTIONS.keys()].map((name) => [name, { arity: [1, 3], call: (heading) => heading }]),
 )
 
-/** `{{.Label "tier"}}` */
+/** Methods of a row, such as `{{.Label "tier"}}`. */
 const METHODS: ReadonlyMap<string, TemplateFunction> = new Map([
   [
     'Label',
@@ -189,7 +204,7 @@ const METHODS: ReadonlyMap<string, TemplateFunction> = new Map([
   ],
 ])
 
-/** The last part of the label's name. */
+/** The heading of a label column is the last component of the label's name. */
 const HEADING_METHODS: ReadonlyMap<string, TemplateFunction> = new Map([
   [
     'Label',

@@ -1,7 +1,7 @@
-/** What was given on a command line, as the command reads it; `parse-arguments.ts` makes it. */
+/** A parsed command line, as produced by `parse-arguments.ts`. */
 import { QUANTITIES } from '../../formats/quantity.ts'
 
-/** What was given on the command line. */
+/** The flags and positional arguments of a command. */
 export class Arguments {
   readonly #values: ReadonlyMap<string, readonly string[]>
   readonly positionals: readonly string[]
@@ -31,7 +31,8 @@ export class Arguments {
   }
 
   /**
-   * The last value of a numeric flag: whole number, nanoseconds, bytes or billionths by its kind.
+   * The last value of a numeric flag. Depending on `kind`, it is an integer, nanoseconds, bytes or
+   * billionths.
    */
   number(name: string, kind: keyof typeof QUANTITIES): number | undefined {
     const text = this.text(name)

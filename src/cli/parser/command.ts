@@ -1,74 +1,86 @@
 /**
- * What a client command is: its flags, its arguments and what it does. A command is loaded only
- * when it is run, so that start-up stays short.
+ * Defines a CLI command: its flags, its arguments and its action. A command is loaded only when it
+ * is run, to keep start-up fast.
  */
 import type { Arguments } from './arguments.ts'
 import type { ApiClient } from '../client/connection.ts'
 
-/** What the text after a flag must be. `list` may be given many times. */
+/** The type of a flag's value. A `list` flag may be repeated. */
 type FlagKind = 'boolean' | 'string' | 'list' | 'uint' | 'decimal' | 'bytes' | 'duration'
 
-/** One flag of a command. */
 export interface Flag {
   readonly name: string
   readonly short?: string
   readonly kind: FlagKind
-  /** How help names the value, if not by its kind. */
+  /** Placeholder for the value in the help text. Defaults to the name of the kind. */
   readonly value?: string
   readonly help: string
 }
 
 /**
- * Where text goes. Lines are written whole; `isTerminal` says whether they may be redrawn. Control
- * characters are escaped (`safe-console.ts`) unless the mode is `verbatim`, which is for logs,
- * script output, and text with colours or cursor movements whose other parts are already escaped.
+ * The CLI's output. Lines are written whole, and `isTerminal` says whether they may be redrawn.
+ * Control characters are escaped (`safe-console.ts`) unless the mode is `verbatim`, which is for
+ * logs, script output, and text with colours or cursor movements whose other parts are already
+ * escaped.
  */
 export interface Console {
   readonly isTerminal: boolean
   /** Width of the terminal in characters. */
   readonly columns: number
-  /** Whether states may have colours; absent: not. */
+  /** Whether states may be coloured. Defaults to false. */
   readonly hasColours?: boolean
-  /** Standard output. */
+  /** Writes to standard output. */
   write(text: string, mode?: 'verbatim'): void
-  /** Standard error. */
+  /** Writes to standard error. */
   writeError(text: string, mode?: 'verbatim'): void
 }
 
-/** What a command works with. */
+/** The dependencies of a command. */
 export interface CommandContext {
   readonly client: ApiClient
   readonly console: Console
   readonly environment: Readonly<Record<string, string | undefined>>
   /** Wall time in milliseconds, for relative times. */
   now(): number
-  /** From the call on, Ctrl-C aborts the signal instead of ending the process. */
+  /**
+   * Returns a signal that Ctrl-C aborts. After this call, Ctrl-C no longer terminates the process.
+   */
   interruption(): AbortSignal
 }
 
-/** A command. */
 export interface Command {
-  /** After the command's name: `[OPTIONS] SERVICE [SERVICE...]`. */
+  /**
+   * The part of the usage line that follows the command's name: `[OPTIONS] SERVICE [SERVICE...]`.
+   */
   readonly usage: string
-  /** One sentence. */
+  /** A short description for the help text. */
   readonly short: string
   readonly flags: readonly Flag[]
   readonly minimum: number
-  /** Most positional arguments; undefined = any number. */
+  /** Maximum number of positional arguments. Unlimited if undefined. */
   readonly maximum?: number
-  /** The first positional argument ends the flags (the rest belongs to the container). */
+  /**
+   * If true, flag parsing stops at the first positional argument, and the rest is passed to the
+   * container.
+   */
   readonly flagsFirst?: boolean
-  /** It works whatever `--host` and the environment say. */
+  /** If true, the command works even if `--host` or the environment names an invalid daemon. */
   readonly needsNoDaemon?: boolean
-  /** Resolves to the exit code. @throws CommandError, ApiError */
+  /**
+   * Resolves to the exit code.
+   * @throws CommandError, ApiError
+   */
   run(context: CommandContext, given: Arguments): Promise<number>
 }
 
-/** A refusal of this client: printed as it is. Exit code 1, or 125 for flags, as with docker. */
+/**
+ * An error raised by the CLI itself, whose message is printed as is. As in Docker, the exit code is
+ * 1, or 125 for an invalid flag.
+ */
 export class CommandError extends Error {
   override readonly name = 'CommandError'
   readonly exitCode: number
-  /** Whether usage lines follow. */
+  /** Whether to print the usage line after the message. */
   readonly showUsage: boolean
 
   constructor(
@@ -81,26 +93,26 @@ export class CommandError extends Error {
   }
 }
 
-/** Exit code of a wrong flag. */
-export const EXIT_WRONG_FLAG = 125
+/** Exit code for an invalid flag. */
+export const EXIT_INVALID_FLAG = 125
 
-/** `--format`, `--quiet`, `--filter` and `--no-trunc` as all listings have them. */
+/** `--format` for commands that print a listing. */
 export const FORMAT_FLAG: Flag = {
   name: 'format',
   kind: 'string',
   help: "Format output: 'table', 'json', 'table TEMPLATE' or a Go template such as '{{.ID}}'",
 }
 
-/** `--format` of what is one object. */
+/** `--format` for commands that print a single object. */
 export const OBJECT_FORMAT_FLAG: Flag = {
   ...FORMAT_FLAG,
-  help: "Format output: 'json', or a Go template such as '{{json .}}'",
+  help: "Format output: 'json' or a Go template such as '{{json .}}'",
 }
 
-/** What every command with `--format` has besides. */
-const JSON_FLAG: Flag = { name: 'json', kind: 'boolean', help: 'The same as --format json' }
+/** Added to every command that has `--format`. */
+const JSON_FLAG: Flag = { name: 'json', kind: 'boolean', help: 'Shorthand for --format json' }
 
-/** The flags that a command has, as its help shows them. */
+/** Returns a command's flags, including the implicit `--json`. */
 export function flagsOf({ flags }: Pick<Command, 'flags'>): readonly Flag[] {
   const has = (name: string): boolean => flags.some((flag) => flag.name === name)
   return has('format') && !has('json') ? [...flags, JSON_FLAG] : flags

@@ -1,6 +1,6 @@
 /**
- * What may follow the words that stand on a command line: commands, flags, and names of what the
- * daemon has, as the usage of each command says which it takes.
+ * Shell completion for commands, flags and object names. A command's usage line determines which
+ * kind of object each argument takes.
  */
 import type { Command, Flag } from './command.ts'
 import { flagsOf } from './command.ts'
@@ -8,63 +8,67 @@ import { COMMANDS, GROUPS } from '../commands.ts'
 import type { ApiClient } from '../client/connection.ts'
 import { findEntry } from './entry.ts'
 import type { Entry } from './entry.ts'
-import { isKind, namesOf } from './object-names.ts'
+import { isKind, listNames } from './object-names.ts'
 
-/** A command line that is being typed. */
-interface Typed {
-  /** After `skein`, without what stands before the command; the last one is being typed. */
+/** A partially typed command line. */
+interface CompletionRequest {
+  /** The words after `skein` and any global flags. The last one is being completed. */
   readonly words: readonly string[]
   readonly client: ApiClient
   readonly contexts: readonly string[]
 }
 
-/** Shells whose scripts {@link completionScript} knows. */
+/** The shells that {@link completionScript} supports. */
 export const SHELLS = ['bash', 'zsh', 'fish'] as const
 
-/** Words that may stand in place of the last one. */
-export async function candidates(typed: Typed): Promise<readonly string[]> {
-  const last = typed.words.at(-1) ?? ''
-  const found = new Set(await following(typed, last.startsWith('-')))
-  return [...found].filter((one) => one.startsWith(last)).toSorted()
+/** Returns the completions for the last word. */
+export async function candidates(request: CompletionRequest): Promise<readonly string[]> {
+  const last = request.words.at(-1) ?? ''
+  const found = new Set(await allCandidates(request, last.startsWith('-')))
+  return [...found].filter((word) => word.startsWith(last)).toSorted()
 }
 
-async function following(typed: Typed, isFlag: boolean): Promise<readonly string[]> {
-  const { words } = typed
+async function allCandidates(
+  request: CompletionRequest,
+  isFlag: boolean,
+): Promise<readonly string[]> {
+  const { words } = request
   const [first = '', second = ''] = words
-  if (words.length <= 1) return [...shown(COMMANDS), ...Object.keys(GROUPS), 'help']
+  if (words.length <= 1) return [...visibleNames(COMMANDS), ...Object.keys(GROUPS), 'help']
   const group = Object.hasOwn(GROUPS, first) ? GROUPS[first] : undefined
-  if (group !== undefined && words.length === 2) return shown(group.entries)
+  if (group !== undefined && words.length === 2) return visibleNames(group.entries)
   const entries = group?.entries ?? COMMANDS
   const name = group === undefined ? first : second
   const command = await findEntry(entries, name)?.load()
   if (command === undefined) return []
   if (isFlag) return flagsOf(command).map((flag) => `--${flag.name}`)
-  const given = words.slice(group === undefined ? 1 : 2, -1)
-  // What is to be made has a new name.
-  const wanted = wantedBy(command, given, name === 'create' ? first : '')
-  return namesFor(wanted, command, typed)
+  const preceding = words.slice(group === undefined ? 1 : 2, -1)
+  // `create` takes a new name, so existing objects of that kind are not suggested.
+  const expected = expectedKind(command, preceding, name === 'create' ? first : '')
+  return namesFor(expected, command, request)
 }
 
 async function namesFor(
-  wanted: string,
+  expected: string,
   { usage }: Command,
-  { client, contexts }: Typed,
+  { client, contexts }: CompletionRequest,
 ): Promise<readonly string[]> {
-  if (wanted === 'context') return contexts
-  if (!isKind(wanted)) return []
-  const own = wanted === 'node' && usage.includes('self') ? ['self'] : []
-  return [...own, ...(await namesOf(client, wanted))]
+  if (expected === 'context') return contexts
+  if (!isKind(expected)) return []
+  const selfAlias = expected === 'node' && usage.includes('self') ? ['self'] : []
+  return [...selfAlias, ...(await listNames(client, expected))]
 }
 
-function shown(entries: Readonly<Record<string, Entry>>): string[] {
+function visibleNames(entries: Readonly<Record<string, Entry>>): string[] {
   return Object.keys(entries).filter((name) => entries[name]?.isHidden !== true)
 }
 
 /**
- * The kind of object that stands next: the value of a flag, or what the usage says.
- * @param made the kind that the command makes
+ * Returns the kind of object that the next word names, based on the preceding flag or the usage
+ * line.
+ * @param createdKind the kind of object that the command creates
  */
-function wantedBy(command: Command, words: readonly string[], made: string): string {
+function expectedKind(command: Command, words: readonly string[], createdKind: string): string {
   const flags = flagsOf(command)
   const flagOf = (word: string): Flag | undefined =>
     flags.find(({ name, short }) => word === `--${name}` || word === `-${short}`)
@@ -74,23 +78,20 @@ function wantedBy(command: Command, words: readonly string[], made: string): str
   const count = words.filter((word, index) => {
     return !word.startsWith('-') && !takesValue(words[index - 1] ?? '')
   }).length
-  const places = command.usage.replace('[OPTIONS]', '').match(/[A-Z][\w|=-]*/g) ?? []
-  const place = places[Math.min(count, places.length - 1)] ?? ''
-  // `SERVICE|TASK`, `SERVICE=REPLICAS`, `SOURCE_IMAGE`
-  const [kind = ''] = place.split(/[|=]/)
+  const placeholders = command.usage.replace('[OPTIONS]', '').match(/[A-Z][\w|=-]*/g) ?? []
+  const placeholder = placeholders[Math.min(count, placeholders.length - 1)] ?? ''
+  // Placeholders look like `SERVICE|TASK`, `SERVICE=REPLICAS` or `SOURCE_IMAGE`.
+  const [kind = ''] = placeholder.split(/[|=]/)
   const found = (/[^_]*$/.exec(kind)?.[0] ?? '').toLowerCase()
-  return found === made ? '' : found
+  return found === createdKind ? '' : found
 }
 
-/** What a shell reads to complete the command lines of `skein`. */
+/** Returns the script that enables completion in a shell. */
 export function completionScript(shell: (typeof SHELLS)[number]): string {
   return SCRIPTS[shell]
 }
 
-/**
- * Bash makes words of their own of `:` and `=`, and replaces only what stands behind the last of
- * them.
- */
+/** Bash splits words at `:` and `=`, and replaces only the text after the last separator. */
 const SCRIPTS = {
   bash: `_skein() {
   local IFS=$'\\n' word= part before=

@@ -1,23 +1,23 @@
-/** Where commands stand: under a word of their own, or in a group. */
+/** The nodes of the command tree: commands and groups of commands. */
 import type { Command } from './command.ts'
 
 /** A command that is loaded when it is run. */
 export interface Entry {
   readonly short: string
-  /** Other names, not shown in help. */
+  /** Alternative names, which the help does not list. */
   readonly aliases?: readonly string[]
-  /** Neither help nor completion shows it. */
+  /** Hides the command from help and completion. */
   readonly isHidden?: boolean
   readonly load: () => Promise<Command>
 }
 
-/** Commands under one word. */
+/** A group of subcommands, such as `skein service`. */
 export interface Group {
   readonly short: string
   readonly entries: Readonly<Record<string, Entry>>
 }
 
-/** The command of this name, or with this alias. */
+/** Finds a command by name or alias. */
 export function findEntry(
   entries: Readonly<Record<string, Entry>>,
   name: string,

@@ -1,11 +1,11 @@
-/** Help texts in docker's form. */
+/** Renders help texts in Docker's format. */
 import { flagsOf } from './command.ts'
 import type { Command, Flag } from './command.ts'
 
-/** Widest line of help. */
+/** Maximum width of a help line. */
 const WIDTH = 80
 
-/** How help names the value of a flag, by its kind. */
+/** Default placeholder for a flag's value, by kind. */
 const VALUE_NAMES: Readonly<Record<Flag['kind'], string>> = {
   boolean: '',
   string: 'string',
@@ -16,14 +16,14 @@ const VALUE_NAMES: Readonly<Record<Flag['kind'], string>> = {
   duration: 'duration',
 }
 
-/** `skein service rm --help`. */
+/** Renders the help of a command, as for `skein service rm --help`. */
 export function commandHelp(path: string, command: Command): string {
   const options = optionsText(command)
-  const shown = options === '' ? '' : `\nOptions:\n${options}\n`
-  return `${usageLine(path, command)}\n\n${command.short}\n${shown}`
+  const section = options === '' ? '' : `\nOptions:\n${options}\n`
+  return `${usageLine(path, command)}\n\n${command.short}\n${section}`
 }
 
-/** A line for each flag. */
+/** Renders a command's flags and their descriptions. */
 export function optionsText(command: Command): string {
   return flagLines(flagsOf(command)).join('\n')
 }
@@ -33,7 +33,7 @@ export function usageLine(path: string, command: Command): string {
   return `Usage:  ${`${path} ${command.usage}`.trimEnd()}`
 }
 
-/** Help of `skein` or of a group such as `skein service`. */
+/** Renders the help of `skein` or of a group such as `skein service`. */
 export function groupHelp(
   path: string,
   group: { readonly short: string; readonly entries: ReadonlyMap<string, string> },

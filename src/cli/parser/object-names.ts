@@ -1,11 +1,11 @@
-/** Names of what the daemon has, for "did you mean" and for completion in shells. */
+/** Lists the names of the daemon's objects, for "did you mean" suggestions and shell completion. */
 import { NAMESPACE_LABEL } from '../../compose/stack-names.ts'
 import { ApiError, ConnectionError } from '../client/connection.ts'
 import type { ApiClient } from '../client/connection.ts'
-import { meantText } from './suggestions.ts'
+import { suggestionText } from './suggestions.ts'
 import { SwarmApi } from '../client/swarm-api.ts'
 
-/** Names by kind of object. */
+/** Fetches the names of each kind of object. */
 const NAMES = {
   service: async (api: SwarmApi) => (await api.services()).map(({ Spec }) => Spec.Name),
   node: async (api: SwarmApi) => (await api.nodes()).map(({ Description }) => Description.Hostname),
@@ -24,15 +24,15 @@ const NAMES = {
     ),
 } as const
 
-/** What has names that a person types. */
+/** The kinds of object that users refer to by name. */
 type Kind = keyof typeof NAMES
 
 export function isKind(word: string): word is Kind {
   return Object.hasOwn(NAMES, word)
 }
 
-/** Their names; none when the daemon does not say them. */
-export async function namesOf(client: ApiClient, kind: Kind): Promise<readonly string[]> {
+/** Returns the names of one kind of object, or an empty list if the request fails. */
+export async function listNames(client: ApiClient, kind: Kind): Promise<readonly string[]> {
   try {
     return await NAMES[kind](new SwarmApi(client))
   } catch (error) {
@@ -41,8 +41,8 @@ export async function namesOf(client: ApiClient, kind: Kind): Promise<readonly s
   }
 }
 
-/** How refusals name an object that is not there. */
-const REFUSALS: readonly RegExp[] = [
+/** Patterns that extract the kind and name from a "not found" error. */
+const NOT_FOUND_PATTERNS: readonly RegExp[] = [
   /\b(?<kind>service|node|network|secret|config) (?<name>\S+) not found/,
   /\b(?<kind>service|node|network|secret|config) not found: (?<name>\S+)/,
   /\bget (?<name>\S+): no such (?<kind>volume)/,
@@ -51,9 +51,14 @@ const REFUSALS: readonly RegExp[] = [
   /\bno such (?<kind>service), task or container: (?<name>\S+)/,
 ]
 
-/** "Did you mean" for the object that a refusal does not find; empty: nothing is near. */
-export async function meantObject(client: ApiClient, refusal: string): Promise<string> {
-  const found = REFUSALS.map((one) => one.exec(refusal)?.groups).find((groups) => groups)
+/**
+ * Returns a "did you mean" line for the object in a "not found" error, or an empty string if no
+ * name is similar.
+ */
+export async function suggestObject(client: ApiClient, message: string): Promise<string> {
+  const found = NOT_FOUND_PATTERNS.map((pattern) => pattern.exec(message)?.groups).find(
+    (groups) => groups,
+  )
   const { kind = '', name = '' } = found ?? {}
-  return isKind(kind) ? meantText(name, await namesOf(client, kind)) : ''
+  return isKind(kind) ? suggestionText(name, await listNames(client, kind)) : ''
 }

@@ -1,20 +1,20 @@
 /**
- * Command lines as docker takes them: `--flag value`, `--flag=value`, `-f value`, `-fvalue`,
- * grouped short flags, `--` to end the flags; docker's words for what is wrong. The splitting is
- * Node's `parseArgs`; the meaning is ours.
+ * Parses command lines as Docker does: `--flag value`, `--flag=value`, `-f value`, `-fvalue`,
+ * grouped short flags, and `--` to end the flags. Errors use Docker's wording. Node's `parseArgs`
+ * splits the arguments into tokens, and this module interprets them.
  */
 import { parseArgs } from 'node:util'
 import { Arguments } from './arguments.ts'
-import { CommandError, EXIT_WRONG_FLAG, flagsOf } from './command.ts'
+import { CommandError, EXIT_INVALID_FLAG, flagsOf } from './command.ts'
 import type { Command, Flag } from './command.ts'
 import { QUANTITIES } from '../../formats/quantity.ts'
-import { meantText } from './suggestions.ts'
+import { suggestionText } from './suggestions.ts'
 
-/** Taken before the command and after it. */
+/** Accepted both before and after the command. */
 export const NO_COLOUR_FLAG: Flag = {
   name: 'no-color',
   kind: 'boolean',
-  help: 'Leave out colours (also NO_COLOR)',
+  help: 'Disable coloured output (same as setting NO_COLOR)',
 }
 
 /** Flags that every command has. */
@@ -23,7 +23,7 @@ const COMMON_FLAGS: readonly Flag[] = [
   NO_COLOUR_FLAG,
 ]
 
-/** @throws CommandError in docker's words */
+/** @throws CommandError with Docker's message if a flag is unknown or invalid */
 export function parseArguments(command: Command, args: readonly string[]): Arguments {
   const flags = [...flagsOf(command), ...COMMON_FLAGS]
   const tokens = tokenize(flags, args)
@@ -40,12 +40,15 @@ export function parseArguments(command: Command, args: readonly string[]): Argum
       continue
     }
     const flag = knownFlag(flags, token)
-    values.set(flag.name, [...(values.get(flag.name) ?? []), valueOf(flag, token)])
+    values.set(flag.name, [...(values.get(flag.name) ?? []), parseValue(flag, token)])
   }
   return new Arguments(withJson(command, values), positionals)
 }
 
-/** `--json` is a word for `--format json`. @throws CommandError */
+/**
+ * Expands `--json` to `--format json`.
+ * @throws CommandError if both are given
+ */
 function withJson(
   { flags }: Command,
   values: ReadonlyMap<string, readonly string[]>,
@@ -54,12 +57,12 @@ function withJson(
   if (!hasFormat || values.get('json')?.at(-1) !== 'true') return values
   if (!values.has('format')) return new Map([...values, ['format', ['json']]])
   throw new CommandError('--json and --format cannot be used together', {
-    exitCode: EXIT_WRONG_FLAG,
+    exitCode: EXIT_INVALID_FLAG,
     showUsage: true,
   })
 }
 
-/** @throws CommandError when there are too few or too many */
+/** @throws CommandError if there are too few or too many positional arguments */
 export function checkCount(command: Command, path: string, given: Arguments): void {
   const count = given.positionals.length
   const { minimum, maximum } = command
@@ -79,12 +82,12 @@ interface OptionToken {
   readonly kind: 'option'
   readonly index: number
   readonly name: string
-  /** As it was spelled: `-d`, `--detach`. */
+  /** The flag as it was typed: `-d` or `--detach`. */
   readonly rawName: string
   readonly value?: string | undefined
 }
 
-/** What `parseArgs` splits a command line into. */
+/** A token from `parseArgs`. */
 type Token =
   | OptionToken
   | { readonly kind: 'positional'; readonly index: number; readonly value: string }
@@ -100,40 +103,42 @@ function tokenize(flags: readonly Flag[], args: readonly string[]): readonly Tok
       },
     ]),
   )
-  const spelled = args.map((argument) => spellOut(flags, argument))
-  return parseArgs({ args: spelled, options, strict: false, allowPositionals: true, tokens: true })
+  const expanded = args.map((argument) => expandShortFlag(flags, argument))
+  return parseArgs({ args: expanded, options, strict: false, allowPositionals: true, tokens: true })
     .tokens
 }
 
 /** `-d=false` means `--detach=false`; `parseArgs` would read it as a group of short flags. */
-function spellOut(flags: readonly Flag[], argument: string): string {
+function expandShortFlag(flags: readonly Flag[], argument: string): string {
   const match = /^-([a-zA-Z])=(.*)$/s.exec(argument)
-  const flag = flags.find((one) => one.short !== undefined && one.short === match?.[1])
+  const flag = flags.find(
+    (candidate) => candidate.short !== undefined && candidate.short === match?.[1],
+  )
   return flag === undefined ? argument : `--${flag.name}=${match?.[2] ?? ''}`
 }
 
 function knownFlag(flags: readonly Flag[], token: OptionToken): Flag {
-  const flag = flags.find((one) => one.name === token.name)
+  const flag = flags.find((candidate) => candidate.name === token.name)
   if (flag !== undefined) return flag
   const text = token.rawName.startsWith('--')
-    ? `unknown flag: --${token.name}${meantFlag(flags, token.name)}`
+    ? `unknown flag: --${token.name}${suggestFlag(flags, token.name)}`
     : `unknown shorthand flag: '${token.name}' in -${token.name}`
-  throw new CommandError(text, { exitCode: EXIT_WRONG_FLAG, showUsage: true })
+  throw new CommandError(text, { exitCode: EXIT_INVALID_FLAG, showUsage: true })
 }
 
-function meantFlag(flags: readonly Flag[], name: string): string {
-  return meantText(
+function suggestFlag(flags: readonly Flag[], name: string): string {
+  return suggestionText(
     name,
     flags.map((flag) => flag.name),
     '--',
   )
 }
 
-function valueOf(flag: Flag, token: OptionToken): string {
+function parseValue(flag: Flag, token: OptionToken): string {
   if (flag.kind === 'boolean') return booleanText(flag, token.value)
   if (token.value === undefined) {
     throw new CommandError(`flag needs an argument: ${token.rawName}`, {
-      exitCode: EXIT_WRONG_FLAG,
+      exitCode: EXIT_INVALID_FLAG,
       showUsage: true,
     })
   }
@@ -144,10 +149,10 @@ function valueOf(flag: Flag, token: OptionToken): string {
 function checkQuantity(flag: Flag, text: string): void {
   if (flag.kind === 'boolean' || flag.kind === 'string' || flag.kind === 'list') return
   if (!Number.isNaN(QUANTITIES[flag.kind](text))) return
-  throw wrongValue(flag, text, `must be a ${WORDS[flag.kind]}`)
+  throw invalidValue(flag, text, `must be a ${KIND_DESCRIPTIONS[flag.kind]}`)
 }
 
-const WORDS = {
+const KIND_DESCRIPTIONS = {
   uint: 'non-negative integer',
   decimal: 'decimal number',
   bytes: 'size such as 512m (b|k|m|g)',
@@ -157,15 +162,15 @@ const WORDS = {
 function booleanText(flag: Flag, value: string | undefined): string {
   if (value === undefined || /^(1|t|true)$/i.test(value)) return 'true'
   if (/^(0|f|false)$/i.test(value)) return 'false'
-  throw wrongValue(flag, value, 'must be true or false')
+  throw invalidValue(flag, value, 'must be true or false')
 }
 
-function wrongValue(flag: Flag, value: string, reason: string): CommandError {
+function invalidValue(flag: Flag, value: string, reason: string): CommandError {
   const short = flag.short === undefined ? '' : `-${flag.short}, `
   return new CommandError(
     `invalid argument "${value}" for "${short}--${flag.name}" flag: ${reason}`,
     {
-      exitCode: EXIT_WRONG_FLAG,
+      exitCode: EXIT_INVALID_FLAG,
       showUsage: true,
     },
   )

@@ -1,34 +1,38 @@
-/** "Did you mean": the known word that is nearest to a mistyped one. */
+/** "Did you mean" suggestions for mistyped words. */
 
-/** The word that was probably meant; undefined: none is near. */
+/** Returns the closest known word, or undefined if none is close enough. */
 function nearest(word: string, known: Iterable<string>): string | undefined {
   const typed = word.toLowerCase()
-  const candidates = [...new Set(known)].filter((one) => one !== word)
-  const beginsSo = candidates.filter((one) => one.toLowerCase().startsWith(typed))
-  if (typed.length > 1 && beginsSo.length === 1) return beginsSo[0]
-  const farthest = Math.max(1, Math.floor(typed.length / 3))
+  const candidates = [...new Set(known)].filter((candidate) => candidate !== word)
+  const prefixMatches = candidates.filter((candidate) => candidate.toLowerCase().startsWith(typed))
+  if (typed.length > 1 && prefixMatches.length === 1) return prefixMatches[0]
+  const maxDistance = Math.max(1, Math.floor(typed.length / 3))
   const [best] = candidates
-    .map((one) => ({ one, steps: distance(typed, one.toLowerCase()) }))
-    .filter(({ one, steps }) => steps <= farthest && steps < one.length)
+    .map((candidate) => ({ name: candidate, steps: distance(typed, candidate.toLowerCase()) }))
+    .filter(({ name: candidate, steps }) => steps <= maxDistance && steps < candidate.length)
     .toSorted((a, b) => a.steps - b.steps)
-  return best?.one
+  return best?.name
 }
 
-/** A line that asks for the nearest word, on a line of its own; empty when none is near. */
-export function meantText(word: string, known: Iterable<string>, before = ''): string {
+/**
+ * Returns a "Did you mean" line with a leading newline, or an empty string if there is no
+ * suggestion.
+ */
+export function suggestionText(word: string, known: Iterable<string>, prefix = ''): string {
   const found = nearest(word, known)
-  return found === undefined ? '' : `\nDid you mean '${before}${found}'?`
+  return found === undefined ? '' : `\nDid you mean '${prefix}${found}'?`
 }
 
-/** How many letters to add, take away, change or swap with their neighbour. */
-function distance(one: string, other: string): number {
-  const rows: number[][] = [Array.from({ length: other.length + 1 }, (_, column) => column)]
+/** Edit distance, counting insertions, deletions, substitutions and swaps of adjacent letters. */
+function distance(source: string, target: string): number {
+  const rows: number[][] = [Array.from({ length: target.length + 1 }, (_, column) => column)]
   const at = (row: number, column: number): number => rows[row]?.[column] ?? Infinity
-  for (let row = 1; row <= one.length; row++) {
+  for (let row = 1; row <= source.length; row++) {
     rows.push([row])
-    for (let column = 1; column <= other.length; column++) {
-      const isSame = one[row - 1] === other[column - 1]
-      const isSwapped = one[row - 1] === other[column - 2] && one[row - 2] === other[column - 1]
+    for (let column = 1; column <= target.length; column++) {
+      const isSame = source[row - 1] === target[column - 1]
+      const isSwapped =
+        source[row - 1] === target[column - 2] && source[row - 2] === target[column - 1]
       const steps = Math.min(
         at(row - 1, column) + 1,
         at(row, column - 1) + 1,
@@ -38,5 +42,5 @@ function distance(one: string, other: string): number {
       rows[row]?.push(steps)
     }
   }
-  return at(one.length, other.length)
+  return at(source.length, target.length)
 }

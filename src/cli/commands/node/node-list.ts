@@ -23,7 +23,7 @@ export const list: Command = {
     {
       name: 'links',
       kind: 'boolean',
-      help: "Show this node's links to the others: route, latency, retransmissions, MTU and traffic",
+      help: 'Show links to other nodes: route, latency, retransmissions, MTU and traffic',
     },
     QUIET_FLAG,
   ],

@@ -2,7 +2,7 @@
 import { CommandError } from '../../parser/command.ts'
 import type { Command, CommandContext } from '../../parser/command.ts'
 import { ApiError } from '../../client/connection.ts'
-import { meantObject } from '../../parser/object-names.ts'
+import { suggestObject } from '../../parser/object-names.ts'
 import { TIMEOUT_FLAG } from '../../progress-timeout.ts'
 import { waitForService } from '../../progress.ts'
 import { parseUint } from '../../../formats/quantity.ts'
@@ -58,7 +58,7 @@ export const scale: Command = {
       } catch (error) {
         if (!(error instanceof ApiError) && !(error instanceof CommandError)) throw error
         const prefix = error instanceof ApiError ? 'Error response from daemon: ' : ''
-        const suggestion = await meantObject(context.client, error.message)
+        const suggestion = await suggestObject(context.client, error.message)
         context.console.writeError(`${name}: ${prefix}${error.message}${suggestion}\n`)
         exitCode = 1
       }

@@ -5,7 +5,7 @@ import { serviceAuthHeader } from '../../client/docker-credentials.ts'
 import { findFiles } from '../../flags/secret-flags.ts'
 import { waitForService } from '../../progress.ts'
 import { SERVICE_FLAGS } from '../../flags/service-flags.ts'
-import { serviceSpecOf } from '../../flags/service-spec.ts'
+import { buildServiceSpec } from '../../flags/service-spec.ts'
 import { SwarmApi } from '../../client/swarm-api.ts'
 
 export const create: Command = {
@@ -17,7 +17,7 @@ export const create: Command = {
   async run(context, given) {
     const api = new SwarmApi(context.client)
     const files = await findFiles(api, given)
-    const spec = serviceSpecOf(given, context.environment, files)
+    const spec = buildServiceSpec(given, context.environment, files)
     const { ContainerSpec: container } = spec.TaskTemplate
     const headers = serviceAuthHeader(given, container, context.environment)
     const created = await api.createService(spec, headers)

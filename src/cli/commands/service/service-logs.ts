@@ -10,7 +10,7 @@ import type { Command, CommandContext } from '../../parser/command.ts'
 import { ApiError } from '../../client/connection.ts'
 import { shortId } from '../../output/human.ts'
 import { readRecords } from '../../client/log-stream.ts'
-import { MOMENT_EXAMPLES, momentText } from '../../flags/timestamp.ts'
+import { TIMESTAMP_EXAMPLES, toUnixSeconds } from '../../flags/timestamp.ts'
 import { SwarmApi, filterQuery, ifManager } from '../../client/swarm-api.ts'
 import { latest } from '../../task-slots.ts'
 import type { ServiceJson, TaskJson } from '../../client/swarm-api.ts'
@@ -29,7 +29,7 @@ export const logs: Command = {
     {
       name: 'since',
       kind: 'string',
-      help: `Show logs since timestamp ${MOMENT_EXAMPLES}`,
+      help: `Show logs since timestamp ${TIMESTAMP_EXAMPLES}`,
     },
     {
       name: 'tail',
@@ -154,7 +154,7 @@ function logQuery(given: Arguments, nowMs: number): Record<string, string | unde
     follow: given.flag('follow') ? '1' : undefined,
     timestamps: given.flag('timestamps') ? '1' : undefined,
     details: given.flag('raw') ? undefined : '1',
-    since: since === undefined ? undefined : momentText('since', since, nowMs),
+    since: since === undefined ? undefined : toUnixSeconds('since', since, nowMs),
   }
 }
 

@@ -2,7 +2,7 @@
 import { FILTER_FLAG, FORMAT_FLAG } from '../../parser/command.ts'
 import type { Command } from '../../parser/command.ts'
 import { parseFilters } from '../../flags/filters.ts'
-import { MOMENT_EXAMPLES, momentText } from '../../flags/timestamp.ts'
+import { TIMESTAMP_EXAMPLES, toUnixSeconds } from '../../flags/timestamp.ts'
 import { filterQuery } from '../../client/swarm-api.ts'
 import { printRows } from '../../output/table.ts'
 
@@ -38,8 +38,8 @@ export const audit: Command = {
     { ...FILTER_FLAG, help: 'Filter output by user=, node=, command=, type= or name=' },
     FORMAT_FLAG,
     { name: 'json', kind: 'boolean', help: 'Print one JSON object per line' },
-    { name: 'since', kind: 'string', help: `Show changes since timestamp ${MOMENT_EXAMPLES}` },
-    { name: 'until', kind: 'string', help: `Show changes before timestamp ${MOMENT_EXAMPLES}` },
+    { name: 'since', kind: 'string', help: `Show changes since timestamp ${TIMESTAMP_EXAMPLES}` },
+    { name: 'until', kind: 'string', help: `Show changes before timestamp ${TIMESTAMP_EXAMPLES}` },
     {
       name: 'tail',
       short: 'n',
@@ -52,7 +52,7 @@ export const audit: Command = {
     const nowMs = context.now()
     const timestampFlag = (name: string): string | undefined => {
       const text = given.text(name)
-      return text === undefined ? undefined : momentText(name, text, nowMs)
+      return text === undefined ? undefined : toUnixSeconds(name, text, nowMs)
     }
     const events = (await client.get('/skein/audit', {
       ...filterQuery(parseFilters(given)),

@@ -218,7 +218,9 @@ export const upgrade: Command = {
       name: 'force',
       short: 'f',
       kind: 'boolean',
-      help: 'Upgrade even if nodes are down or run an older release; they are excluded until upgraded',
+      help:
+        'Upgrade even if some nodes are down or on an older release; ' +
+        'those nodes are excluded until they are upgraded',
     },
   ],
   async run({ client, console }, given) {
