@@ -12,7 +12,7 @@ import { makeRootfs } from '../../src/runtime/testing/rootfs.ts'
 import { testPlan } from '../../src/runtime/testing/test-plans.ts'
 import { VolumeMounter, mountsIn } from '../../src/volumes/volume-mount.ts'
 import { VolumeStore } from '../../src/volumes/volume-store.ts'
-import { volumeSeal } from '../../src/volumes/option-encryption.ts'
+import { createOptionsCipher } from '../../src/volumes/option-encryption.ts'
 import { systemClock } from '../../src/base/clock.ts'
 import { silentLogger } from '../../src/base/log.ts'
 import { systemRandom } from '../../src/base/random.ts'
@@ -54,7 +54,7 @@ async function makeScene(): Promise<Scene> {
     isolation: 'chroot',
     swarm: { nodeId: () => 'guest', addressPools: () => [] },
   })
-  const seal = volumeSeal(components, dataDirectory)
+  const seal = createOptionsCipher(components, dataDirectory)
   const volumes = await VolumeStore.open({ ...components, mounter, seal }, dataDirectory)
   return { executor, volumes }
 }

@@ -5,7 +5,7 @@
 import { spawn } from 'node:child_process'
 import type { ChildProcess } from 'node:child_process'
 import test from 'ava'
-import { findLackOfContainers } from '../../src/runtime/testing/executors.ts'
+import { findMissingContainerSupport } from '../../src/runtime/testing/executors.ts'
 import { needing, testUnless } from '../../src/base/testing/needs.ts'
 import { SKEIN, skein, skeinOk, until } from '../../scripts/daemon-process.ts'
 import type { Daemon } from '../../scripts/daemon-process.ts'
@@ -21,7 +21,7 @@ const COUNTER =
 const LINE = /^(?<service>\w+)\.(?<slot>\d+)\.(?<task>[0-9a-z]{12})@(?<node>\S+) +\| (?<text>.*)$/
 
 /** Logs of processes do not know when each line was written. */
-const untimed = await findLackOfContainers()
+const untimed = await findMissingContainerSupport()
 const timedTest = testUnless(untimed).serial
 
 interface LogLine {

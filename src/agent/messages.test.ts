@@ -11,7 +11,7 @@ import {
   predatesNodeRestart,
   identifyProcess,
 } from '../host/process-identity.ts'
-import { refusalText } from '../runtime/shared/probe-run.ts'
+import { formatProbeError } from '../runtime/shared/probe-run.ts'
 import { parseNameservers } from './nameservers.ts'
 import { gatewayOf, subnetOf } from '../base/ipv4.ts'
 import { signalNumber } from '../formats/signals.ts'
@@ -21,7 +21,7 @@ import { readTaskLog } from '../runtime/output/task-log.ts'
 import type { LogLine, LogQuery } from '../runtime/output/task-log.ts'
 import { expandMount, expandTemplate } from '../store/specs/task-templates.ts'
 import { taskNetworking } from './task-plan.ts'
-import { imageOf } from '../runtime/testing/rootfs.ts'
+import { buildTestImage } from '../runtime/testing/rootfs.ts'
 import type { MountSpec } from '../store/specs/spec.ts'
 import type { Network, NetworkAttachment } from '../store/tables/networks.ts'
 import type { Node } from '../store/tables/nodes.ts'
@@ -29,12 +29,12 @@ import type { Task } from '../store/tables/tasks.ts'
 import { nodeDraft, taskDraft } from '../store/testing/fixtures.ts'
 
 test('Command replaces the entry point and its arguments; Args only those', (t) => {
-  const { config } = imageOf('/', { entrypoint: ['entry'], command: ['default'] })
+  const { config } = buildTestImage('/', { entrypoint: ['entry'], command: ['default'] })
   t.deepEqual(commandLine(config, { Image: '' }), ['entry', 'default'])
   t.deepEqual(commandLine(config, { Image: '', Args: ['a'] }), ['entry', 'a'])
   t.deepEqual(commandLine(config, { Image: '', Command: ['c'] }), ['c'])
   t.deepEqual(commandLine(config, { Image: '', Command: ['c'], Args: ['a'] }), ['c', 'a'])
-  const nothing = imageOf('/', { command: [] }).config
+  const nothing = buildTestImage('/', { command: [] }).config
   t.throws(() => commandLine(nothing, { Image: '' }), { code: 'INVALID_ARGUMENT' })
 })
 
@@ -142,7 +142,7 @@ test('subnets and gateways are computed from CIDR texts', (t) => {
 test('why a trial failed is one line without the trial’s own names', (t) => {
   const id = 'c2sdean20yahd3i8cbmusfghz'
   const error = new Error(`process ${id}: unshare: refused\nCommand failed -:1\n`)
-  t.is(refusalText(error), 'unshare: refused; Command failed -:1')
+  t.is(formatProbeError(error), 'unshare: refused; Command failed -:1')
 })
 
 test('a process is ours only when its start time and boot agree', (t) => {

@@ -6,9 +6,9 @@ import { buffer } from 'node:stream/consumers'
 import test from 'ava'
 import type { ExecutionContext } from 'ava'
 import { startTask, untilOutput } from '../runtime/testing/executor-conformance.ts'
-import { executorHere } from '../runtime/testing/executors.ts'
-import { imageOf, makeRootfs, oneImage } from '../runtime/testing/rootfs.ts'
-import type { PlanWishes } from '../runtime/testing/test-plans.ts'
+import { chooseTestExecutor } from '../runtime/testing/executors.ts'
+import { buildTestImage, makeRootfs, oneImage } from '../runtime/testing/rootfs.ts'
+import type { PlanOptions } from '../runtime/testing/test-plans.ts'
 import type { NodeContainer } from '../api/containers/container-ports.ts'
 import { systemClock } from '../base/clock.ts'
 import { silentLogger } from '../base/log.ts'
@@ -25,7 +25,7 @@ import { ContainerPauses } from './pauses.ts'
 
 const dataDirectory = await mkdtemp(join(tmpdir(), 'skein-container-work-'))
 const rootfs = join(dataDirectory, 'rootfs')
-const executor = await executorHere({ dataDirectory })
+const executor = await chooseTestExecutor({ dataDirectory })
 const pauses = await ContainerPauses.open({ executor, log: silentLogger }, dataDirectory)
 const noExecutor = { need: 'executor', reason: executor.reason }
 const lack = firstMissing('busybox') ?? (executor.name === 'none' ? noExecutor : undefined)
@@ -45,7 +45,7 @@ function workWith(list: readonly NodeContainer[], lives: Partial<Lives> = {}): N
     pauses,
     clock: systemClock,
     containers: new AllContainers([() => list]),
-    images: oneImage(imageOf(rootfs)),
+    images: oneImage(buildTestImage(rootfs)),
     lives: {
       openRoot: () => Promise.resolve(undefined),
       onChange: () => () => {},
@@ -59,7 +59,7 @@ function workWith(list: readonly NodeContainer[], lives: Partial<Lives> = {}): N
 /** Starts a task, and returns once its script has run and it only sleeps. */
 async function running(
   t: ExecutionContext,
-  { script = ':', ...wishes }: PlanWishes = {},
+  { script = ':', ...wishes }: PlanOptions = {},
 ): Promise<{ readonly container: NodeContainer; readonly work: NodeContainerWork }> {
   const place = { executor, dataDirectory, rootfs }
   const all = { ...wishes, script: `${script}; echo up; sleep 600` }

@@ -6,7 +6,7 @@ import type { ExecutionContext } from 'ava'
 import type { LocalContainers } from './standalone/local-containers.ts'
 import { AgentGround, NEVER } from '../agent/testing/agent-world.ts'
 import { COMPONENTS } from '../runtime/testing/executors.ts'
-import { imageOf, oneImage } from '../runtime/testing/rootfs.ts'
+import { buildTestImage, oneImage } from '../runtime/testing/rootfs.ts'
 import { TestCluster } from '../agent/testing/test-cluster.ts'
 import { VolumeStore } from '../volumes/volume-store.ts'
 import { at } from '../base/assert.ts'
@@ -16,7 +16,7 @@ import { AllContainers, taskContainers } from './all-containers.ts'
 import { NodeContainerWork } from './container-operations.ts'
 import { ContainerPauses } from './pauses.ts'
 import { NodeVolumeFiles } from './volume-archives.ts'
-import { volumeSeal } from '../volumes/option-encryption.ts'
+import { createOptionsCipher } from '../volumes/option-encryption.ts'
 
 const ground = await AgentGround.prepare('backup', '10.231.72')
 const test = ground.executors[0]?.name.endsWith('without cgroups')
@@ -36,10 +36,10 @@ async function scene(t: ExecutionContext) {
     ...COMPONENTS,
     executor: at(ground.executors, 0),
     containers: new AllContainers([taskContainers(() => world.agent.tasks())]),
-    images: oneImage(imageOf(ground.rootfs)),
+    images: oneImage(buildTestImage(ground.rootfs)),
     // Only standalone containers need it.
     lives: {} as LocalContainers,
-    seal: volumeSeal(COMPONENTS, directory),
+    seal: createOptionsCipher(COMPONENTS, directory),
   }
   const restart = (): Promise<ContainerPauses> => ContainerPauses.open(parts, directory)
   const work = new NodeContainerWork({ ...parts, pauses: await restart() }, directory)

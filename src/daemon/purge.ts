@@ -23,7 +23,7 @@ import { HostKernel } from './adapters/network/host-kernel.ts'
 import { stopKeeper } from '../host/keeper/keeper.ts'
 import { purgeLocalNetworks } from './adapters/network/local-networks.ts'
 import { LatestMembership } from './adapters/latest-membership.ts'
-import { volumeSeal } from '../volumes/option-encryption.ts'
+import { createOptionsCipher } from '../volumes/option-encryption.ts'
 
 /** How long the daemon may take to end after SIGKILL: it frees its memory first, on any machine. */
 const KILL_TIMEOUT_MS = 30_000
@@ -68,7 +68,7 @@ export async function purgeNode(components: Components, options: PurgeOptions): 
     }
     await removeTasks(executor, dataDirectory, ['containers', 'tasks'])
     // Nobody uses any: what they have mounted is unmounted.
-    const seal = volumeSeal(components, dataDirectory)
+    const seal = createOptionsCipher(components, dataDirectory)
     await VolumeStore.open({ ...components, seal }, dataDirectory)
     const membership = new LatestMembership()
     const native = loadNative()

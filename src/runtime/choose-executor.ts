@@ -14,10 +14,10 @@ import { newIdentifier } from '../base/identifiers.ts'
 import type { Random } from '../base/random.ts'
 import type { LayerCopier } from '../image/ports.ts'
 import { BridgeTaskNetworks } from './bridge-task-networks.ts'
-import type { MountPlace } from './shared/mounts.ts'
+import type { MountContext } from './shared/mounts.ts'
 import { probeRuntimes } from './oci/probe.ts'
 import { findTool } from '../host/find-tool.ts'
-import { refusalText, runProbe } from './shared/probe-run.ts'
+import { formatProbeError, runProbe } from './shared/probe-run.ts'
 import type { Executor, TaskNetworks } from './executor.ts'
 import type { ProcessMode } from './process/launch-script.ts'
 import { TaskDirectories } from './task-directory.ts'
@@ -45,7 +45,7 @@ export interface ChooseOptions {
   readonly dataDirectory: string
   readonly swarm: SwarmSettings
   /** This node's API socket; see `shared/mounts.ts`. */
-  readonly apiSocket?: MountPlace['apiSocket']
+  readonly apiSocket?: MountContext['apiSocket']
   /** Defaults to `container`, unless this node has previously run tasks without a container. */
   readonly isolation?: IsolationLevel | undefined
   /** See `oci-executor.ts`. Processes without a container keep their user's privileges. */
@@ -130,7 +130,7 @@ async function chooseProcessExecutor(
       await runProbe(executor, components.random, dataDirectory)
     } catch (error) {
       components.log.debug({ err: error, mode }, 'cannot give processes their own root directory')
-      rejections.push(`${mode}: ${refusalText(error)}`)
+      rejections.push(`${mode}: ${formatProbeError(error)}`)
       continue
     }
     return accepted.includes(level) ? executor : createExecutor('none', level)

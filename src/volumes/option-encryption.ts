@@ -1,7 +1,6 @@
 /**
- * The options of volumes may hold passwords of servers, so this node's disk has them only sealed:
- * under a key of their own, which lies outside their directory, and stays when the node leaves its
- * swarm.
+ * Volume options may contain server passwords, so they are encrypted on disk. They have their own
+ * key, which is stored outside the volumes directory and is kept when the node leaves its swarm.
  */
 import { join } from 'node:path'
 import type { OptionsSeal } from './volume-store.ts'
@@ -10,14 +9,14 @@ import { newDataKey, unseal, readDataKey, seal, writeDataKey } from '../identity
 
 const PURPOSE = 'skein volume'
 
-/** Seals and opens with the key of `dataDirectory`, which is made when it is first needed. */
-export function volumeSeal(
+/** Encrypts and decrypts with the key in `dataDirectory`, which is created on first use. */
+export function createOptionsCipher(
   components: { readonly random: Random },
   dataDirectory: string,
 ): OptionsSeal {
   const path = join(dataDirectory, 'volumes.key')
-  let making: Promise<Uint8Array> | undefined
-  const made = async (): Promise<Uint8Array> => {
+  let keyPromise: Promise<Uint8Array> | undefined
+  const loadOrCreateKey = async (): Promise<Uint8Array> => {
     const known = await readDataKey(path)
     if (known !== undefined) return known
     const key = newDataKey(components.random)
@@ -26,14 +25,14 @@ export function volumeSeal(
   }
   return {
     async seal(text) {
-      making ??= made()
-      const box = seal(components, await making, PURPOSE, Buffer.from(text))
-      return Buffer.from(box).toString('base64')
+      keyPromise ??= loadOrCreateKey()
+      const ciphertext = seal(components, await keyPromise, PURPOSE, Buffer.from(text))
+      return Buffer.from(ciphertext).toString('base64')
     },
-    async open(box) {
+    async open(ciphertext) {
       const key = await readDataKey(path)
       if (key === undefined) return undefined
-      const text = unseal(key, PURPOSE, new Uint8Array(Buffer.from(box, 'base64')))
+      const text = unseal(key, PURPOSE, new Uint8Array(Buffer.from(ciphertext, 'base64')))
       return Buffer.from(text).toString('utf8')
     },
   }

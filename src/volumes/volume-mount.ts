@@ -1,8 +1,8 @@
 /**
- * Mounting what a volume's options name: a share of an NFS or CIFS server, a disk, a directory,
- * memory. A server that is dead makes every call that touches its files wait, so all of them are
- * made by other processes, which have a time limit.
- * Source: moby `volume/local/local_unix.go`, in its behaviour.
+ * Mounts the file system that a volume's options describe: an NFS or CIFS share, a disk, a
+ * directory or a tmpfs. If a server is down, every call that touches its files blocks, so all such
+ * calls run in child processes with a timeout. Follows the behaviour of moby's
+ * `volume/local/local_unix.go`.
  */
 import { readFile, rm, writeFile } from 'node:fs/promises'
 import { isIP, isIPv4 } from 'node:net'
@@ -14,14 +14,13 @@ import type { Volume } from '../store/specs/local-volume.ts'
 import { runCommand } from '../host/run-command.ts'
 import type { CommandResult } from '../host/run-command.ts'
 
-/** Longest wait for a server or a disk, milliseconds. */
+/** How long to wait for a server or a disk. */
 const MOUNT_TIMEOUT_MS = 30_000
-/** For a process that not even SIGKILL ends. */
+/** Extra time after which we stop waiting for a process that even SIGKILL cannot end. */
 const KILL_TIMEOUT_MS = 5_000
 
 const NETWORK_TYPES: ReadonlySet<string> = new Set(['nfs', 'nfs4', 'cifs', 'smb3'])
 
-/** Mounts volumes. */
 export class VolumeMounter {
   readonly #clock: Clock
   readonly #timeoutMs: number
@@ -32,9 +31,10 @@ export class VolumeMounter {
   }
 
   /**
-   * Mounts it, if it is not. `table` is a file to be made for this and deleted: arguments of a
-   * process can be read by everybody, and may hold a password.
-   * @throws RUNTIME_FAILED saying why
+   * Mounts the volume unless it is already mounted. The options are passed in a temporary fstab
+   * file at `table`, because they may contain a password and any user can read a process's
+   * arguments.
+   * @throws RUNTIME_FAILED with the reason
    */
   async mount(volume: Volume, table: string): Promise<void> {
     const { name, mountpoint, options = {} } = volume
@@ -44,27 +44,27 @@ export class VolumeMounter {
       const line = await this.#tableLine(volume)
       await writeFile(table, line, { mode: 0o600 })
       try {
-        // Else what may not be written would be mounted read-only, and nobody told.
+        // Without `--read-write`, mount(8) silently falls back to read-only if writing is denied.
         const access = (options['o'] ?? '').split(',').includes('ro') ? [] : ['--read-write']
         const argv = ['mount', '--internal-only', ...access, '--fstab', table, mountpoint]
-        assertDone(subject, await this.#run(subject, argv))
+        assertSucceeded(subject, await this.#run(subject, argv))
       } finally {
         await rm(table, { force: true })
       }
-      // With the option `nofail` a mount that failed has succeeded.
+      // With the `nofail` option, mount(8) reports success even if it failed.
       if (!(await isMountPoint(mountpoint))) {
         throw new SwarmError('RUNTIME_FAILED', `${subject}: could not be mounted`)
       }
     }
-    // Unlike the rest of what a server said, this is never remembered by the kernel.
-    assertDone(subject, await this.#run(subject, ['stat', '-f', mountpoint]))
+    // Check that the server responds. The kernel never caches the result of statfs.
+    assertSucceeded(subject, await this.#run(subject, ['stat', '-f', mountpoint]))
   }
 
-  /** It vanishes at once, and for good when the last who has files open there has ended. */
+  /** Detaches the mount immediately. The kernel releases it once its last open file is closed. */
   async unmount({ name, mountpoint }: Volume): Promise<void> {
     if (!(await isMountPoint(mountpoint))) return
     const argv = ['umount', '--internal-only', '--lazy', '--no-canonicalize', mountpoint]
-    assertDone(`volume "${name}"`, await this.#run(`volume "${name}"`, argv))
+    assertSucceeded(`volume "${name}"`, await this.#run(`volume "${name}"`, argv))
   }
 
   async #run(subject: string, argv: readonly string[]): Promise<CommandResult> {
@@ -76,19 +76,23 @@ export class VolumeMounter {
     throw new SwarmError('RUNTIME_FAILED', message)
   }
 
-  /** As in fstab(5). */
+  /** Builds the volume's fstab(5) line. */
   async #tableLine(volume: Volume): Promise<string> {
     const { type = '', device = '', o = '' } = volume.options ?? {}
-    const asked = { device, o }
+    const requested = { device, o }
     const { device: source, o: options } = NETWORK_TYPES.has(type)
-      ? await this.#resolved(volume.name, type, asked)
-      : asked
+      ? await this.#resolveHosts(volume.name, type, requested)
+      : requested
     const fields = [source || 'none', volume.mountpoint, type, options || 'defaults']
-    return `${fields.map(escaped).join(' ')} 0 0\n`
+    return `${fields.map(escapeField).join(' ')} 0 0\n`
   }
 
-  /** The kernel knows no names of hosts. */
-  async #resolved(name: string, type: string, { device, o }: Place): Promise<Place> {
+  /** Replaces host names with addresses, because the kernel cannot resolve names. */
+  async #resolveHosts(
+    name: string,
+    type: string,
+    { device, o }: MountSource,
+  ): Promise<MountSource> {
     const address = /(?:^|,)addr=([^,]*)/.exec(o)?.[1] ?? ''
     if (address !== '') {
       return {
@@ -103,7 +107,7 @@ export class VolumeMounter {
       return { device, o: o === '' ? found : `${o},${found}` }
     }
     if (withoutPasswords(device) !== device) {
-      const advice = 'put username= and password= into the option o'
+      const advice = 'pass username= and password= in the "o" option instead'
       const message = `volume "${name}": the device must not contain credentials; ${advice}`
       throw new SwarmError('RUNTIME_FAILED', message)
     }
@@ -111,7 +115,7 @@ export class VolumeMounter {
     return { device: device.replace(host, host === '' ? '' : await this.#lookUp(name, host)), o }
   }
 
-  /** By a process, since the system's resolver can keep a thread waiting, and Node has few. */
+  /** Uses a child process, because the system resolver can block one of Node's few threads. */
   async #lookUp(name: string, host: string): Promise<string> {
     if (isIP(host) !== 0) return host
     const subject = `volume "${name}": address of ${host}`
@@ -124,12 +128,12 @@ export class VolumeMounter {
   }
 }
 
-interface Place {
+interface MountSource {
   readonly device: string
   readonly o: string
 }
 
-/** Mount points at or below `directory`, from the kernel's list: nothing is asked of any server. */
+/** Lists the mount points at or below `directory`. It reads mountinfo and contacts no server. */
 export async function mountsIn(directory: string): Promise<readonly string[]> {
   const points = await mountPointsOf('self')
   return points.filter((point) => point === directory || point.startsWith(`${directory}/`))
@@ -138,32 +142,32 @@ export async function mountsIn(directory: string): Promise<readonly string[]> {
 /** All mount points that a process sees, relative to its root. */
 export async function mountPointsOf(pid: string): Promise<readonly string[]> {
   const lines = (await readFile(`/proc/${pid}/mountinfo`, 'utf8')).trimEnd().split('\n')
-  return lines.map((line) => unescaped(line.split(' ')[4] ?? ''))
+  return lines.map((line) => unescapeField(line.split(' ')[4] ?? ''))
 }
 
 async function isMountPoint(directory: string): Promise<boolean> {
   return (await mountsIn(directory)).includes(directory)
 }
 
-const DENIED = 'permission denied: the account is wrong, or may only read (option ro)'
+const DENIED = 'permission denied: the credentials are wrong or allow only reading (use option ro)'
 
-/** @throws RUNTIME_FAILED with the tool's reason alone */
-function assertDone(subject: string, { code, stderr }: CommandResult): void {
+/** @throws RUNTIME_FAILED with the tool's error message, minus its prefix */
+function assertSucceeded(subject: string, { code, stderr }: CommandResult): void {
   if (code === 0) return
   const [line = ''] = stderr.trim().split('\n')
   const reason = line.replace(/^\w+: (?:\/[^:]*: )?/, '') || `exit code ${code}`
-  // What mount(8) makes of every EACCES.
+  // mount(8) reports every EACCES this way.
   const text = reason.includes('is write-protected') ? DENIED : reason
   throw new SwarmError('RUNTIME_FAILED', `${subject}: ${withoutPasswords(text)}`)
 }
 
-function escaped(field: string): string {
-  return field.replaceAll(/[\s\\]/g, (letter) => {
-    return `\\${letter.charCodeAt(0).toString(8).padStart(3, '0')}`
+function escapeField(field: string): string {
+  return field.replaceAll(/[\s\\]/g, (character) => {
+    return `\\${character.charCodeAt(0).toString(8).padStart(3, '0')}`
   })
 }
 
-function unescaped(field: string): string {
+function unescapeField(field: string): string {
   return field.replaceAll(/\\(\d{3})/g, (_, digits: string) => {
     return String.fromCharCode(Number.parseInt(digits, 8))
   })

@@ -12,7 +12,7 @@ import type { VolumeEvent } from '../store/specs/local-volume.ts'
 import { silentLogger } from '../base/log.ts'
 import { systemRandom } from '../base/random.ts'
 import { needing } from '../base/testing/needs.ts'
-import { volumeSeal } from './option-encryption.ts'
+import { createOptionsCipher } from './option-encryption.ts'
 import type { MountSpec } from '../store/specs/spec.ts'
 import { testPlan } from '../runtime/testing/test-plans.ts'
 import { mountsIn } from './volume-mount.ts'
@@ -22,7 +22,7 @@ const withMounts = needing('root', 'mounts')
 
 async function scene(t: ExecutionContext) {
   const dataDirectory = await mkdtemp(join(tmpdir(), 'skein volumes-'))
-  const seal = volumeSeal({ random: systemRandom }, dataDirectory)
+  const seal = createOptionsCipher({ random: systemRandom }, dataDirectory)
   const components = { clock: systemClock, log: silentLogger, seal }
   const open = (): Promise<VolumeStore> => VolumeStore.open(components, dataDirectory)
   const volumes = await open()

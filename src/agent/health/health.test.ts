@@ -5,7 +5,7 @@ import test from 'ava'
 import type { ReadyImage } from '../../image/ports.ts'
 import type { AllocatedPort } from '../../store/tables/services.ts'
 import type { ContainerSpec } from '../../store/specs/spec.ts'
-import { imageOf } from '../../runtime/testing/rootfs.ts'
+import { buildTestImage } from '../../runtime/testing/rootfs.ts'
 import { HEALTH_DEFAULTS, effectiveCheck } from '../../runtime/health/health-check.ts'
 import type { HealthCheck } from '../../runtime/health/health-check.ts'
 import { HealthState } from './health-state.ts'
@@ -17,7 +17,7 @@ const SECOND = 1_000_000_000
 const CHECK: HealthCheck = { argv: ['true'], ...HEALTH_DEFAULTS }
 
 function image(config: Partial<ReadyImage['config']>): ReadyImage['config'] {
-  return imageOf('/none', config).config
+  return buildTestImage('/none', config).config
 }
 
 test('a check without details has Docker’s defaults; its line is run by a shell', (t) => {

@@ -10,7 +10,7 @@ import { copyLayers } from '../../image/storage/layer-copy.ts'
 import type { TaskSpec } from '../../store/specs/spec.ts'
 import { Agent } from '../agent.ts'
 import { chooseExecutor } from '../../runtime/choose-executor.ts'
-import { imageOf, oneImage } from '../../runtime/testing/rootfs.ts'
+import { buildTestImage, oneImage } from '../../runtime/testing/rootfs.ts'
 import { TestCluster } from './test-cluster.ts'
 
 /** What the test gives as the one argument, in JSON. */
@@ -40,7 +40,7 @@ const agent = new Agent(
     store: cluster.store,
     proposer: cluster,
     executor,
-    images: oneImage(imageOf(given.rootfs)),
+    images: oneImage(buildTestImage(given.rootfs)),
   },
   given,
 )

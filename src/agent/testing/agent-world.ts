@@ -14,8 +14,12 @@ import type { MissingPrerequisite, ConditionalTest } from '../../base/testing/ne
 import type { RestartPolicy, TaskSpec } from '../../store/specs/spec.ts'
 import { Agent } from '../agent.ts'
 import type { Executor } from '../../runtime/executor.ts'
-import { COMPONENTS, executorHere, lackOfContainers } from '../../runtime/testing/executors.ts'
-import { imageOf, makeRootfs, oneImage } from '../../runtime/testing/rootfs.ts'
+import {
+  COMPONENTS,
+  chooseTestExecutor,
+  missingContainerSupport,
+} from '../../runtime/testing/executors.ts'
+import { buildTestImage, makeRootfs, oneImage } from '../../runtime/testing/rootfs.ts'
 import { TestCluster } from './test-cluster.ts'
 
 export const NEVER: RestartPolicy = { Condition: 'none' }
@@ -77,7 +81,7 @@ export class AgentGround {
   /** Declares a test of what only containers have: mounts and a network of their own. */
   get containerTest(): ConditionalTest['serial'] {
     const [best] = this.executors
-    return testUnless(this.#lack ?? (best && lackOfContainers(best))).serial
+    return testUnless(this.#lack ?? (best && missingContainerSupport(best))).serial
   }
 
   get subnet(): string {
@@ -91,7 +95,7 @@ export class AgentGround {
 
   /** An executor over this directory, as a daemon chooses it. */
   chooseExecutor(dataDirectory: string, wanted: ExecutorKind = 'auto'): Promise<Executor> {
-    return executorHere({ dataDirectory, wanted }, this.nodeId)
+    return chooseTestExecutor({ dataDirectory, wanted }, this.nodeId)
   }
 
   /** An agent that runs, by the shared executor if no other is given. */
@@ -101,7 +105,7 @@ export class AgentGround {
     executor = this.executors[0],
   ): Promise<Agent> {
     if (executor === undefined) throw new Error('no executor')
-    const images = oneImage(imageOf(this.rootfs))
+    const images = oneImage(buildTestImage(this.rootfs))
     const parts = { ...COMPONENTS, store: cluster.store, proposer: cluster, images, executor }
     const agent = new Agent(parts, { nodeId: this.nodeId, dataDirectory })
     await agent.start()

@@ -14,7 +14,7 @@ import { silentLogger } from '../../base/log.ts'
 import { seededRandom } from '../../base/random.ts'
 import type { Random } from '../../base/random.ts'
 import { AllContainers, taskContainers } from '../../containers/all-containers.ts'
-import { volumeSeal } from '../../volumes/option-encryption.ts'
+import { createOptionsCipher } from '../../volumes/option-encryption.ts'
 import { VolumeStore } from '../../volumes/volume-store.ts'
 import { updateCluster } from '../../control/commands/commands.ts'
 import type { NodeDescription } from '../../store/tables/nodes.ts'
@@ -316,7 +316,7 @@ export async function startFixture(extra: Partial<ApiComponents> = {}): Promise<
     onCommit: (listener) => swarm.store.onCommit(listener),
     images,
     volumes: await VolumeStore.open(
-      { ...parts, seal: volumeSeal({ random: seededRandom(12) }, directory) },
+      { ...parts, seal: createOptionsCipher({ random: seededRandom(12) }, directory) },
       directory,
     ),
     describe: () => DESCRIPTION,

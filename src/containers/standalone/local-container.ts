@@ -361,7 +361,7 @@ export class LocalContainer {
     const { directories, clock } = this.#parts
     await this.#visits.settled()
     await this.closeAbandonedFiles()
-    await new TaskFiles(directories.path(this.id)).forgetRun()
+    await new TaskFiles(directories.path(this.id)).clearRun()
     const status = observe(clock, 'accepted')
     const task = { ...containerTask(this.#definition), status }
     return { task, origin: 'store', seenIndex: 0, status, isDelayedFirst: true }

@@ -8,12 +8,12 @@ import { at } from '../../base/assert.ts'
 import type { LocalNetworks } from '../../network/local/local-network.ts'
 import { until } from '../../base/testing/until.ts'
 import type { Images, ImageSummary } from '../../image/ports.ts'
-import { volumeSeal } from '../../volumes/option-encryption.ts'
+import { createOptionsCipher } from '../../volumes/option-encryption.ts'
 import type { StandaloneContainerState } from '../../runtime/standalone-container.ts'
 import { cleanUpAttempt } from '../../runtime/shared/kept-files.ts'
 import { AgentGround } from '../../agent/testing/agent-world.ts'
 import { COMPONENTS } from '../../runtime/testing/executors.ts'
-import { imageOf, oneImage } from '../../runtime/testing/rootfs.ts'
+import { buildTestImage, oneImage } from '../../runtime/testing/rootfs.ts'
 import { VolumeStore } from '../../volumes/volume-store.ts'
 import { LocalContainers } from './local-containers.ts'
 
@@ -34,10 +34,10 @@ const NETWORK_NAMES = {
 /** A node with real containers and volumes. */
 async function scene(t: ExecutionContext) {
   const directory = await mkdtemp(join(ground.base, 'data-'))
-  const seal = volumeSeal(COMPONENTS, directory)
+  const seal = createOptionsCipher(COMPONENTS, directory)
   const volumes = await VolumeStore.open({ ...COMPONENTS, seal }, directory)
   const images: Images = {
-    ...oneImage(imageOf(ground.rootfs)),
+    ...oneImage(buildTestImage(ground.rootfs)),
     find: (id) => Promise.resolve({ id } as ImageSummary),
   }
   const executor = at(ground.executors, 0)

@@ -69,5 +69,5 @@ export async function closeFiles({ executor, volumes }: Parts, directory: string
   await executor.stop(directory, { signalName: 'SIGKILL', graceMs: 0 })
   await executor.release(directory)
   await volumes?.release(files.id)
-  await files.forgetRun()
+  await files.clearRun()
 }

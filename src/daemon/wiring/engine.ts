@@ -10,7 +10,7 @@ import type { NodeLocalNetworks } from '../../network/local/local-networks.ts'
 import { chooseExecutor } from '../../runtime/choose-executor.ts'
 import type { Executor } from '../../runtime/executor.ts'
 import { openExecutor } from '../../runtime/retrying-executor.ts'
-import { volumeSeal } from '../../volumes/option-encryption.ts'
+import { createOptionsCipher } from '../../volumes/option-encryption.ts'
 import { VolumeStore } from '../../volumes/volume-store.ts'
 import { SwarmImageNames } from '../adapters/image/image-names.ts'
 import { ImageRates } from '../adapters/image/image-rates.ts'
@@ -47,7 +47,7 @@ export async function openEngine(startup: Startup, host: Host): Promise<Engine> 
   const { dataDirectory } = options
   const { membership, kernel, native } = host
 
-  const seal = volumeSeal(base, dataDirectory)
+  const seal = createOptionsCipher(base, dataDirectory)
   const volumes = await VolumeStore.open({ ...base, seal }, dataDirectory)
 
   const overlays = new NodeAttachableNetworks()

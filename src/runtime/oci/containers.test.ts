@@ -22,11 +22,11 @@ import {
   startTask,
   untilOutput,
 } from '../testing/executor-conformance.ts'
-import type { ExecutorPlace } from '../testing/executor-conformance.ts'
+import type { ExecutorFixture } from '../testing/executor-conformance.ts'
 import { makeRootfs } from '../testing/rootfs.ts'
 import { subpathConformance } from '../testing/subpath-conformance.ts'
 import { testPlan } from '../testing/test-plans.ts'
-import { workConformance } from '../testing/operations-conformance.ts'
+import { operationsConformance } from '../testing/operations-conformance.ts'
 import {
   NESTED_CANDIDATES,
   RUNTIME_CANDIDATES,
@@ -52,7 +52,7 @@ const network = new BridgeTaskNetworks(
 const components = { clock: systemClock, random: systemRandom, log, network, copyLayers }
 
 const rootfsMissing = firstMissing('root', 'busybox')
-const fixtures = new Map<string, ExecutorPlace>()
+const fixtures = new Map<string, ExecutorFixture>()
 /** The candidates for nested nodes also work on an ordinary host. */
 const CANDIDATES = [...RUNTIME_CANDIDATES, ...NESTED_CANDIDATES]
 const reasons = new Map<string, string>()
@@ -74,7 +74,7 @@ function missingRuntime(name: string): MissingPrerequisite | undefined {
   return fixtures.has(name) ? undefined : { need: name, reason: reasons.get(name) ?? '' }
 }
 
-function fixtureFor(name: string): () => ExecutorPlace {
+function fixtureFor(name: string): () => ExecutorFixture {
   return () => {
     const fixture = fixtures.get(name)
     if (fixture === undefined) throw new Error(`${name} does not work on this host`)
@@ -93,7 +93,11 @@ for (const name of CANDIDATES.map(candidateLabel)) {
     name,
     fixtureFor(name),
   )
-  workConformance(testUnless(rootfsMissing ?? missingRuntime(name)).serial, name, fixtureFor(name))
+  operationsConformance(
+    testUnless(rootfsMissing ?? missingRuntime(name)).serial,
+    name,
+    fixtureFor(name),
+  )
   subpathConformance(
     testUnless(rootfsMissing ?? missingRuntime(name)).serial,
     name,

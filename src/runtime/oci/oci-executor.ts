@@ -33,7 +33,7 @@ import { isAlive, identifyProcess, signalProcess } from '../../host/process-iden
 import type { ProcessIdentity } from '../../host/process-identity.ts'
 import { stopTask } from '../shared/stop-process.ts'
 import { TaskFiles } from '../shared/task-files.ts'
-import { endScope, groupOfScope, scopeOf } from '../shared/task-scope.ts'
+import { stopScope, scopeCgroup, buildTaskScope } from '../shared/task-scope.ts'
 import { checkContainer, forgetCheck, writeCheckProcess } from './check-container.ts'
 import { OciOperations } from './oci-operations.ts'
 import { writeContainerFiles } from './container-files.ts'
@@ -45,7 +45,7 @@ import { cleanUpAttempt, cleanUpAfterExit, isStandaloneDirectory } from '../shar
 import type { HostLimits } from './host-limits.ts'
 import type { Monitor, MonitorOptions } from './monitor.ts'
 import { specMounts, withImageVolumes } from '../shared/mounts.ts'
-import type { MountPlace } from '../shared/mounts.ts'
+import type { MountContext } from '../shared/mounts.ts'
 import { createRoot } from './overlay.ts'
 import type { RootComponents } from './overlay.ts'
 import type { CgroupInfo } from './resources.ts'
@@ -82,7 +82,7 @@ export interface Confinement {
 interface OciOptions {
   readonly volumesDirectory: string
   /** See `shared/mounts.ts`. */
-  readonly apiSocket?: MountPlace['apiSocket']
+  readonly apiSocket?: MountContext['apiSocket']
   /** Why this runtime and monitor were chosen. */
   readonly reason: string
   /** Default for `NoNewPrivileges`, which stops programs from gaining privileges through setuid. */
@@ -240,7 +240,7 @@ export class OciExecutor implements Executor {
     // Wait for the old monitor's exit file, which would otherwise be attributed to the new run.
     await this.stop(files.directory, { signalName: 'SIGKILL', graceMs: 0 })
     await this.release(files.directory)
-    if (this.#options.hasScopes) await endScope(files.id)
+    if (this.#options.hasScopes) await stopScope(files.id)
     await cleanUpAttempt(files.directory)
   }
 
@@ -252,7 +252,7 @@ export class OciExecutor implements Executor {
       keepsLog: driver?.Name !== 'none',
       logBytesMax: logLimits(driver).conmonFileBytes,
       input: container.OpenStdin === true ? inputEnd : 'none',
-      scope: this.#options.hasScopes ? scopeOf(plan) : undefined,
+      scope: this.#options.hasScopes ? buildTaskScope(plan) : undefined,
     }
   }
 
@@ -318,7 +318,7 @@ export class OciExecutor implements Executor {
       hasTerminal,
       noNewPrivileges: this.#options.noNewPrivileges,
       cgroupsPath: join(
-        this.#options.hasScopes ? groupOfScope(plan.task.id) : CGROUP_PARENT,
+        this.#options.hasScopes ? scopeCgroup(plan.task.id) : CGROUP_PARENT,
         plan.task.id,
       ),
       appArmorProfile: this.#components.confinement.appArmorProfile,

@@ -22,11 +22,11 @@ import { loadAppArmorProfile } from './security/apparmor.ts'
 import { ConmonMonitor } from './conmon.ts'
 import { readHostLimits } from './host-limits.ts'
 import type { Monitor } from './monitor.ts'
-import type { MountPlace } from '../shared/mounts.ts'
+import type { MountContext } from '../shared/mounts.ts'
 import { canOverlayIn } from './overlay.ts'
 import { OciExecutor } from './oci-executor.ts'
 import type { Confinement, OciComponents } from './oci-executor.ts'
-import { refusalText, runProbe } from '../shared/probe-run.ts'
+import { formatProbeError, runProbe } from '../shared/probe-run.ts'
 import { readCgroupInfo } from './resources.ts'
 import type { CgroupInfo } from './resources.ts'
 import type { OciRuntime } from './runtime.ts'
@@ -52,7 +52,7 @@ interface ProbeComponents {
 interface ProbeOptions {
   readonly dataDirectory: string
   /** See {@link OciOptions}. */
-  readonly apiSocket?: MountPlace['apiSocket']
+  readonly apiSocket?: MountContext['apiSocket']
   /** See {@link OciOptions}. Defaults to false. */
   readonly noNewPrivileges?: boolean | undefined
   /** See {@link OciOptions}. Defaults to false. */
@@ -103,7 +103,7 @@ export async function probeRuntimes(
   try {
     await components.network.probe(probeId(options.dataDirectory))
   } catch (error) {
-    const rejection = `cannot connect containers to a network: ${refusalText(error)}`
+    const rejection = `cannot connect containers to a network: ${formatProbeError(error)}`
     return { executor: undefined, rejections: [rejection] }
   }
   const shared = await sharedParts(components, options.dataDirectory)
@@ -128,7 +128,7 @@ export async function probeRuntimes(
       await runProbe(executor, components.random, options.dataDirectory)
       return { executor, rejections }
     } catch (error) {
-      rejections.push(`${label}: ${refusalText(error)}`)
+      rejections.push(`${label}: ${formatProbeError(error)}`)
       components.log.debug({ err: error, candidate: label }, 'container runtime does not work')
     }
   }
@@ -141,7 +141,7 @@ async function findConfinement(rejections: string[]): Promise<Confinement> {
   try {
     return { labels, appArmorProfile: await loadAppArmorProfile() }
   } catch (error) {
-    rejections.push(`containers have no AppArmor profile: ${refusalText(error)}`)
+    rejections.push(`containers have no AppArmor profile: ${formatProbeError(error)}`)
     return { labels }
   }
 }

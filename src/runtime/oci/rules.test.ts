@@ -10,7 +10,7 @@ import { containerCapabilities, decodeCapabilityMask } from './security/capabili
 import { ALL_CAPABILITIES, DEFAULT_CAPABILITIES } from './security/capabilities.ts'
 import { searchDomains, writeContainerFiles } from './container-files.ts'
 import { clampLimits, parseLimits, runtimeJson } from './host-limits.ts'
-import { inOrder, specMounts, systemMounts, withImageVolumes } from '../shared/mounts.ts'
+import { sortMounts, specMounts, systemMounts, withImageVolumes } from '../shared/mounts.ts'
 import { cgroupResources, readCgroupInfo } from './resources.ts'
 import { customSeccompFilter } from './security/custom-seccomp.ts'
 import { seccompFilter } from './security/seccomp.ts'
@@ -265,7 +265,7 @@ test('mounts are validated with Docker’s messages, and read-only binds are rec
     context,
   )
   t.deepEqual(
-    inOrder(mounts).map((mount) => [mount.destination, mount.options.join()]),
+    sortMounts(mounts).map((mount) => [mount.destination, mount.options.join()]),
     [
       ['/a', 'rbind,ro,rro,rprivate'],
       ['/a/b', 'rbind,rw,rprivate'],

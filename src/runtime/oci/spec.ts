@@ -10,7 +10,7 @@ import type { ContainerDevices } from './devices.ts'
 import { clampLimits } from './host-limits.ts'
 import type { HostLimits } from './host-limits.ts'
 import { guardedPaths, allLimits, namespaceEntries, withSettings } from './standalone-spec.ts'
-import { inOrder, systemMounts } from '../shared/mounts.ts'
+import { sortMounts, systemMounts } from '../shared/mounts.ts'
 import type { OciMount } from '../shared/mounts.ts'
 import { customSeccompFilter } from './security/custom-seccomp.ts'
 import { cgroupResources } from './resources.ts'
@@ -106,7 +106,7 @@ export function ociSpec(inputs: SpecInputs): OciSpec {
     process: processSection(inputs, capabilities),
     root: { path: inputs.rootPath, readonly: container.ReadOnly === true },
     ...(plan.namespaces?.uts === undefined ? { hostname: plan.hostname } : {}),
-    mounts: inOrder([...mounts, ...inputs.mounts]),
+    mounts: sortMounts([...mounts, ...inputs.mounts]),
     annotations: { ...annotations, 'skein.task.id': plan.task.id },
     linux: linuxSection(inputs, capabilities),
   }

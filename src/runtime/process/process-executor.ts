@@ -26,8 +26,8 @@ import { applyDirectoryAttributes } from '../shared/image-directories.ts'
 import { readExitOrLoss, waitForExit } from '../shared/exit-watch.ts'
 import { readJsonFile, readTextFile, writeJsonFile } from '../../base/json-file.ts'
 import { removeMemoryFiles, writeSensitiveFile, writeMemoryFiles } from '../shared/memory-files.ts'
-import { inOrder, specMounts } from '../shared/mounts.ts'
-import type { MountPlace, OciMount, TaskMount } from '../shared/mounts.ts'
+import { sortMounts, specMounts } from '../shared/mounts.ts'
+import type { MountContext, OciMount, TaskMount } from '../shared/mounts.ts'
 import { resolveUser } from '../shared/user.ts'
 import type { ContainerUser } from '../shared/user.ts'
 import type { CheckResult, Executor, TaskExit, TaskPlan, TaskPresence } from '../executor.ts'
@@ -41,7 +41,7 @@ import { canReplaceMounts } from '../shared/replace-mount.ts'
 import { spawnShMonitor } from '../shared/sh-monitor.ts'
 import { stopTask } from '../shared/stop-process.ts'
 import { TaskFiles, readPidFile } from '../shared/task-files.ts'
-import { scopeOf } from '../shared/task-scope.ts'
+import { buildTaskScope } from '../shared/task-scope.ts'
 import { checkProcess, writeProcessCheck } from './check-process.ts'
 import { assertEnvironmentSupported } from './guest-environment.ts'
 import { writeGuestInit } from './guest-init.ts'
@@ -67,7 +67,7 @@ export interface ProcessOptions {
   readonly tools: ProcessTools
   readonly volumesDirectory: string
   /** See `shared/mounts.ts`. */
-  readonly apiSocket?: MountPlace['apiSocket']
+  readonly apiSocket?: MountContext['apiSocket']
   readonly reason: string
   /** Whether each task runs in its own systemd scope. */
   readonly hasScopes: boolean
@@ -147,7 +147,7 @@ export class ProcessExecutor implements Executor {
     await assertEnvironmentSupported(identity.env, plan.image.layerDirectories)
     const check = plan.readiness?.type === 'check' ? plan.readiness.check.argv : []
     await writeProcessCheck(directory, { ...identity, mode, argv: check })
-    const mounts = inOrder([...(await this.#mounts(plan, mode)), ...injected])
+    const mounts = sortMounts([...(await this.#mounts(plan, mode)), ...injected])
     if (canMount(mode)) {
       const root: RootPlan = { lower: await linkLayers(plan), mounts, cwd: identity.cwd }
       await writeFile(join(directory, ROOT_PLAN_FILE), JSON.stringify(root))
@@ -170,7 +170,7 @@ export class ProcessExecutor implements Executor {
     await files.markStarted()
     await this.operations.onStart(plan.directory)
     const argv = ['setsid', ...(root?.enter ?? []), 'sh', join(plan.directory, 'launch')]
-    const scope = this.#options.hasScopes ? scopeOf(plan) : undefined
+    const scope = this.#options.hasScopes ? buildTaskScope(plan) : undefined
     await spawnShMonitor(files, { argv, cwd: plan.directory, env: toolEnvironment(), scope })
     const pid = await this.#awaitPid(files)
     await files.writeProcess(identifyStartedProcess(pid))
@@ -271,7 +271,7 @@ export class ProcessExecutor implements Executor {
     if (mode !== 'copy') return writeMemoryFiles(directory, files)
     const secret = files.find(({ isSecret }) => isSecret)
     if (secret !== undefined) {
-      const reason = `this node cannot mount anything, and ${secret.path} must not be written to disk`
+      const reason = `this node cannot mount anything, and ${secret.path} must not be stored on disk`
       const advice = 'install crun or runc on this node, or exclude the node with a constraint'
       throw new SwarmError('INVALID_ARGUMENT', `secrets: ${reason}; ${advice}`)
     }

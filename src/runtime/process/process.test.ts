@@ -25,11 +25,11 @@ import {
   startTask,
   untilOutput,
 } from '../testing/executor-conformance.ts'
-import type { ExecutorPlace } from '../testing/executor-conformance.ts'
+import type { ExecutorFixture } from '../testing/executor-conformance.ts'
 import { makeRootfs } from '../testing/rootfs.ts'
 import { subpathConformance } from '../testing/subpath-conformance.ts'
 import { testPlan } from '../testing/test-plans.ts'
-import { workConformance } from '../testing/operations-conformance.ts'
+import { operationsConformance } from '../testing/operations-conformance.ts'
 import { canMount, launchScript, quote } from './launch-script.ts'
 import type { ProcessMode } from './launch-script.ts'
 import { MountedRoot } from './mounted-root.ts'
@@ -43,7 +43,7 @@ const [nsenter = '', proot = '', busybox = ''] = ['nsenter', 'proot', 'busybox']
 )
 const tools = { nsenter, proot, busybox }
 const volumesDirectory = join(dataDirectory, 'volumes')
-const fixtures = new Map<ProcessMode, ExecutorPlace>()
+const fixtures = new Map<ProcessMode, ExecutorFixture>()
 
 const rootfsMissing = firstMissing('busybox')
 if (rootfsMissing === undefined) {
@@ -80,10 +80,10 @@ test.after.always(() => rm(dataDirectory, { recursive: true, force: true }))
 
 for (const [mode, prerequisite] of missingByMode) {
   const modeTest = testUnless(prerequisite)
-  const modeFixture = (): ExecutorPlace => fixtures.get(mode) ?? missing()
-  executorConformance(modeTest, `process (${mode})`, modeFixture)
-  workConformance(modeTest, `process (${mode})`, modeFixture)
-  if (canMount(mode)) subpathConformance(modeTest, `process (${mode})`, modeFixture)
+  const modeFixture = (): ExecutorFixture => fixtures.get(mode) ?? missing()
+  executorConformance(modeTest, `process/${mode}`, modeFixture)
+  operationsConformance(modeTest, `process/${mode}`, modeFixture)
+  if (canMount(mode)) subpathConformance(modeTest, `process/${mode}`, modeFixture)
 
   modeTest(`${mode}: a process sees its image’s files and not the host’s`, async (t) => {
     const fixture = modeFixture()

@@ -1,6 +1,4 @@
-/**
- * What is mounted inside a container: the kernel's filesystems, our small files, the spec's mounts.
- */
+/** Builds a container's mounts: the kernel's file systems and the mounts in the task's spec. */
 import { existsSync, statSync } from 'node:fs'
 import { mkdir } from 'node:fs/promises'
 import { isAbsolute, resolve } from 'node:path'
@@ -9,15 +7,18 @@ import type { MountSpec } from '../../store/specs/spec.ts'
 import { isKernelAtLeast } from '../../host/kernel-version.ts'
 import type { CgroupInfo } from '../oci/resources.ts'
 import { subpathOf, volumeDirectory } from './volumes.ts'
-import type { VolumePlace } from './volumes.ts'
+import type { VolumeContext } from './volumes.ts'
 
-/** What a task's mounts lead to on its host. */
-export interface MountPlace extends VolumePlace {
-  /** This node's API, for who wants Docker's where there is none. Resolves when it listens. */
+/** The host resources that a task's mounts are resolved against. */
+export interface MountContext extends VolumeContext {
+  /**
+   * Returns the path of this node's API socket once it is listening. It is mounted in place of
+   * Docker's socket on hosts without Docker.
+   */
   readonly apiSocket?: (() => Promise<string>) | undefined
 }
 
-/** One mount in the OCI form. */
+/** A mount in OCI form. */
 export interface OciMount {
   readonly destination: string
   readonly type: string
@@ -25,7 +26,7 @@ export interface OciMount {
   readonly options: readonly string[]
 }
 
-/** A mount that a task asks for. */
+/** A mount that a task's spec requests. */
 export interface TaskMount extends OciMount {
   /** Only this directory inside the volume at `source` is mounted; see `openSubpath`. */
   readonly subpath?: string
@@ -39,16 +40,16 @@ const PROPAGATIONS: ReadonlySet<string> = new Set([
   'slave',
   'rslave',
 ])
-/** Where programs look for Docker's API. */
+/** The usual paths of Docker's API socket. */
 const DOCKER_SOCKETS: ReadonlySet<string> = new Set(['/var/run/docker.sock', '/run/docker.sock'])
-/** Bits of a tmpfs mode: permissions and sticky. */
+/** World-writable with the sticky bit, like /tmp. */
 const TMPFS_MODE_DEFAULT = 0o1777
 
-/** The filesystems that every container has. */
-export function systemMounts(facts: CgroupInfo): OciMount[] {
+/** Returns the file systems that every container has. */
+export function systemMounts(cgroups: CgroupInfo): OciMount[] {
   const guarded = ['nosuid', 'noexec', 'nodev']
   const cgroup: OciMount[] =
-    facts.mode === 'none'
+    cgroups.mode === 'none'
       ? []
       : [
           {
@@ -85,9 +86,9 @@ export function systemMounts(facts: CgroupInfo): OciMount[] {
 }
 
 /**
- * The spec's mounts, and a volume for each directory that the image wants one for. Not below a
- * mount of the spec: what the service keeps there would be hidden, and new files would go with
- * their task.
+ * Adds an anonymous volume for each of the image's volume directories. Directories at or below one
+ * of the spec's mounts are skipped: a volume there would hide the service's data, and new files
+ * would be deleted with the task.
  */
 export function withImageVolumes(
   mounts: readonly MountSpec[],
@@ -103,33 +104,36 @@ export function withImageVolumes(
   return [...mounts, ...[...missing].map((Target): MountSpec => ({ Type: 'volume', Target }))]
 }
 
-/** Translates the spec's mounts. Makes volume directories. @throws INVALID_ARGUMENT */
+/**
+ * Converts the spec's mounts to OCI form, creating volume directories as needed.
+ * @throws INVALID_ARGUMENT
+ */
 export async function specMounts(
   mounts: readonly MountSpec[],
-  place: MountPlace,
+  context: MountContext,
 ): Promise<TaskMount[]> {
   const translated: TaskMount[] = []
-  for (const mount of mounts) translated.push(await specMount(mount, place))
+  for (const mount of mounts) translated.push(await specMount(mount, context))
   return translated
 }
 
-/** In the order in which none hides another. */
-export function inOrder<Mount extends OciMount>(mounts: readonly Mount[]): Mount[] {
+/** Sorts mounts by depth, so that no mount hides another. */
+export function sortMounts<Mount extends OciMount>(mounts: readonly Mount[]): Mount[] {
   const depth = ({ destination }: OciMount): number => destination.split('/').length
   return mounts.toSorted((a, b) => depth(a) - depth(b))
 }
 
-async function specMount(mount: MountSpec, place: MountPlace): Promise<TaskMount> {
-  // Without a slash at the end, which would make another path of the same directory.
+async function specMount(mount: MountSpec, context: MountContext): Promise<TaskMount> {
+  // Normalise the path, so that a trailing slash does not make it look like a different one.
   const destination = resolve('/', mount.Target)
   if (!isAbsolute(mount.Target) || destination === '/') {
     throw invalidMount(mount, `invalid mount target "${mount.Target}"`)
   }
   switch (mount.Type) {
     case 'bind':
-      return bindMount(mount, destination, await bindSource(mount, place))
+      return bindMount(mount, destination, await bindSource(mount, context))
     case 'volume': {
-      const whole = bindMount(mount, destination, await volumeDirectory(mount, place))
+      const whole = bindMount(mount, destination, await volumeDirectory(mount, context))
       const subpath = subpathOf(mount)
       return subpath === undefined ? whole : { ...whole, subpath }
     }
@@ -154,20 +158,20 @@ function bindMount(mount: MountSpec, destination: string, source: string): OciMo
 }
 
 /**
- * Also what is mounted below the source, where the kernel can: mount_setattr(2), Linux 5.12.
- * Nothing is below a file, and crun refuses `rro` there.
+ * Makes submounts read-only too if the kernel supports it (mount_setattr(2), Linux 5.12). A file
+ * has no submounts, and crun rejects `rro` for one.
  */
 function readOnly(mount: MountSpec, source: string): readonly string[] {
   const { ReadOnlyNonRecursive: isShallow, ReadOnlyForceRecursive: isForced } =
     mount.BindOptions ?? {}
   const canRecurse = isKernelAtLeast(5, 12)
   if (isForced === true && !canRecurse) {
-    throw invalidMount(mount, 'read-only mounts below it need Linux 5.12 or later')
+    throw invalidMount(mount, 'recursive read-only mounts require Linux 5.12 or later')
   }
   return canRecurse && isShallow !== true && statSync(source).isDirectory() ? ['ro', 'rro'] : ['ro']
 }
 
-async function bindSource(mount: MountSpec, { apiSocket }: MountPlace): Promise<string> {
+async function bindSource(mount: MountSpec, { apiSocket }: MountContext): Promise<string> {
   const source = mount.Source ?? ''
   if (!isAbsolute(source)) throw invalidMount(mount, 'mount path must be absolute')
   if (existsSync(source)) return source
@@ -182,10 +186,10 @@ async function bindSource(mount: MountSpec, { apiSocket }: MountPlace): Promise<
 function tmpfsMount(mount: MountSpec, destination: string): OciMount {
   const size = mount.TmpfsOptions?.SizeBytes ?? 0
   const mode = mount.TmpfsOptions?.Mode ?? TMPFS_MODE_DEFAULT
-  const asked = (mount.TmpfsOptions?.Options ?? []).map((words) => words.join('='))
-  const unknown = asked.find((option) => option !== 'exec' && option !== 'noexec')
+  const requested = (mount.TmpfsOptions?.Options ?? []).map((parts) => parts.join('='))
+  const unknown = requested.find((option) => option !== 'exec' && option !== 'noexec')
   if (unknown !== undefined) throw invalidMount(mount, `invalid option: ${unknown}`)
-  const options = ['nosuid', 'nodev', asked.at(-1) ?? 'noexec', `mode=${mode.toString(8)}`]
+  const options = ['nosuid', 'nodev', requested.at(-1) ?? 'noexec', `mode=${mode.toString(8)}`]
   if (size > 0) options.push(`size=${size}`)
   if (mount.ReadOnly === true) options.push('ro')
   return { destination, type: 'tmpfs', source: 'tmpfs', options }

@@ -1,8 +1,8 @@
 /**
- * The test of an executor: a task of an image with one program, which must exit with 7. The program
- * is written here, a few machine instructions, so that the test needs nothing of the host: no
- * shell, no libraries, and no mounts, which some executors cannot have. A daemon that is killed
- * meanwhile leaves it behind; the next probe removes it.
+ * Tests an executor by running a task whose image contains one program, which must exit with 7. The
+ * program is a few machine instructions that are generated here, so the test needs no shell, no
+ * libraries and no mounts (which some executors do not support). If the daemon is killed during a
+ * probe, the next probe removes the leftovers.
  */
 import { mkdir, readdir, rm, writeFile } from 'node:fs/promises'
 import { endianness } from 'node:os'
@@ -14,10 +14,9 @@ import type { Task } from '../../store/tables/tasks.ts'
 import type { Executor, TaskPlan } from '../executor.ts'
 
 const PROBE_EXIT_CODE = 7
-/** Longest a probe may take, milliseconds. */
 const PROBE_TIMEOUT_MS = 30_000
 
-/** `exit_group(7)` in machine code, with the number that ELF gives the machine. */
+/** `exit_group(7)` in machine code, with the ELF machine number, for each architecture. */
 const EXIT_PROGRAMS: Readonly<Record<string, { readonly machine: number; readonly code: string }>> =
   {
     // mov edi, 7; mov eax, 231; syscall
@@ -26,18 +25,21 @@ const EXIT_PROGRAMS: Readonly<Record<string, { readonly machine: number; readonl
     arm64: { machine: 183, code: 'e00080d2c80b80d2010000d4' },
   }
 
-/** Runs the test container to its end. @throws RUNTIME_FAILED when anything is not as expected */
+/**
+ * Runs the test container to completion.
+ * @throws RUNTIME_FAILED if it does not behave as expected
+ */
 export async function runProbe(
   executor: Executor,
   random: Random,
   dataDirectory: string,
 ): Promise<void> {
-  const places = join(dataDirectory, 'probe')
-  await removeProbes(executor, places)
+  const probesDirectory = join(dataDirectory, 'probe')
+  await removeProbes(executor, probesDirectory)
   const id = newIdentifier(random)
-  const place = join(places, id)
-  const directory = join(place, id)
-  const layer = join(place, 'layer')
+  const probeDirectory = join(probesDirectory, id)
+  const directory = join(probeDirectory, id)
+  const layer = join(probeDirectory, 'layer')
   const signal = AbortSignal.timeout(PROBE_TIMEOUT_MS)
   try {
     await mkdir(directory, { recursive: true, mode: 0o700 })
@@ -50,31 +52,38 @@ export async function runProbe(
     await executor.start(plan)
     const { exitCode } = await executor.wait(directory, { signal })
     if (exitCode !== PROBE_EXIT_CODE) {
-      throw new SwarmError('RUNTIME_FAILED', `the test container ended with ${exitCode}`)
+      throw new SwarmError('RUNTIME_FAILED', `the test container exited with code ${exitCode}`)
     }
   } finally {
-    await removeProbes(executor, places)
+    await removeProbes(executor, probesDirectory)
   }
 }
 
-/** Why a trial failed, for people: one line, without the name of the trial's container. */
-export function refusalText(error: unknown): string {
+/** Formats a probe failure as a single line, without the test container's ID. */
+export function formatProbeError(error: unknown): string {
   const lines = errorText(error).split('\n')
-  const words = lines.map((line) => line.trim()).filter((line) => line !== '')
-  return words.join('; ').replaceAll(/\b(?:process|container) [0-9a-z]{25}: /g, '')
+  const trimmed = lines.map((line) => line.trim()).filter((line) => line !== '')
+  return trimmed.join('; ').replaceAll(/\b(?:process|container) [0-9a-z]{25}: /g, '')
 }
 
-async function removeProbes(executor: Executor, places: string): Promise<void> {
-  await mkdir(places, { recursive: true, mode: 0o700 })
-  for (const id of await readdir(places)) await executor.remove(join(places, id, id))
-  await rm(places, { recursive: true, force: true })
+async function removeProbes(executor: Executor, probesDirectory: string): Promise<void> {
+  await mkdir(probesDirectory, { recursive: true, mode: 0o700 })
+  for (const id of await readdir(probesDirectory))
+    await executor.remove(join(probesDirectory, id, id))
+  await rm(probesDirectory, { recursive: true, force: true })
 }
 
-/** A static executable that only ends. @throws UNIMPLEMENTED for a machine that we do not know */
+/**
+ * Builds a static executable that exits immediately.
+ * @throws UNIMPLEMENTED for an unsupported architecture
+ */
 function exitProgram(architecture: string): Buffer {
   const program = EXIT_PROGRAMS[architecture]
   if (program === undefined || endianness() !== 'LE') {
-    throw new SwarmError('UNIMPLEMENTED', `no test program for processors of type ${architecture}`)
+    throw new SwarmError(
+      'UNIMPLEMENTED',
+      `no test program is available for the architecture ${architecture}`,
+    )
   }
   const code = Buffer.from(program.code, 'hex')
   const [headerBytes, segmentBytes, address] = [64, 56, 0x40_0000n]

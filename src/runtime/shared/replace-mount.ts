@@ -1,4 +1,4 @@
-/** Other files in the place of those that are mounted in a container (`native/replace.c`). */
+/** Replaces files that are mounted in a running container (`native/replace.c`). */
 import { SwarmError, errorText } from '../../base/errors.ts'
 import { ADDON_PATH, loadAddon } from '../../host/program-files.ts'
 import { isKernelAtLeast } from '../../host/kernel-version.ts'
@@ -7,14 +7,15 @@ interface Replacer {
   replaceMount(pid: number, source: string, target: string): Promise<void>
 }
 
-/** Whether this host can: it takes the addon, root, and mount_setattr(2). */
+/** Whether this host can replace mounts. That requires the addon, root and mount_setattr(2). */
 export function canReplaceMounts(): boolean {
   return process.getuid?.() === 0 && isKernelAtLeast(5, 12) && maybeReplacer() !== undefined
 }
 
 /**
- * Shows `source` at the path `target` of the process `pid`, read-only: who opens it gets the old
- * file or the new one. @throws UNAVAILABLE
+ * Mounts `source` read-only at `target` in the namespace of process `pid`. The switch is atomic: a
+ * reader gets either the old file or the new one.
+ * @throws UNAVAILABLE
  */
 export async function replaceMount(pid: number, source: string, target: string): Promise<void> {
   const replacer = maybeReplacer()
@@ -30,7 +31,7 @@ function maybeReplacer(): Replacer | undefined {
   try {
     return loadAddon(ADDON_PATH) as Replacer
   } catch {
-    // Not built, or made for another machine: what the caller cannot do without it is the same.
+    // The addon is missing or was built for another machine. Callers treat both the same way.
     return undefined
   }
 }

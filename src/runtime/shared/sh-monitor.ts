@@ -1,8 +1,9 @@
 /**
- * The monitor that is always there: `/bin/sh` waits for one command and writes its exit code. Used
- * for OCI runtimes where conmon is missing, and by the process executor. Its log is raw: one file a
- * stream, no times. It then flushes the file system, so that the exit code survives a power cut
- * even while the daemon is down. Its standard error is the task's log, so `sync` stays silent.
+ * The fallback monitor: `/bin/sh` waits for one command and writes its exit code. It is used for
+ * OCI runtimes if conmon is missing, and by the process executor. Its log is raw, with one file per
+ * stream and no timestamps. After the exit it flushes the file system, so that the exit code
+ * survives a power cut even while the daemon is down. Its stderr is the task's log, so errors from
+ * `sync` are discarded.
  *
  * The shell catches HUP, INT and TERM with an empty handler rather than ignoring them: an ignored
  * signal would stay ignored in the command, a handled one is reset. The command runs in the
@@ -22,7 +23,6 @@ echo "$?" >"$exit_file.tmp" && mv "$exit_file.tmp" "$exit_file"
 sync -f "$exit_file" 2>/dev/null
 `
 
-/** What the monitor runs. */
 interface ShMonitorRequest {
   readonly argv: readonly string[]
   readonly cwd: string
@@ -30,7 +30,10 @@ interface ShMonitorRequest {
   readonly scope: TaskScope | undefined
 }
 
-/** Starts a monitor in a session of its own. @returns its pid. @throws RUNTIME_FAILED */
+/**
+ * Starts a monitor in its own session and returns its PID.
+ * @throws RUNTIME_FAILED
+ */
 export function spawnShMonitor(files: TaskFiles, request: ShMonitorRequest): Promise<number> {
   const stdout = openSync(files.rawLog('stdout'), 'a', 0o600)
   const stderr = openSync(files.rawLog('stderr'), 'a', 0o600)
@@ -46,7 +49,7 @@ export function spawnShMonitor(files: TaskFiles, request: ShMonitorRequest): Pro
     child.unref()
     return new Promise((resolve, reject) => {
       child.once('error', (cause) => {
-        reject(new SwarmError('RUNTIME_FAILED', 'sh monitor: cannot run it', { cause }))
+        reject(new SwarmError('RUNTIME_FAILED', 'sh monitor: cannot be run', { cause }))
       })
       child.once('spawn', () => {
         resolve(child.pid ?? 0)

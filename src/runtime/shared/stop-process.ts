@@ -1,4 +1,4 @@
-/** The end of a task: its stop signal, the grace period, SIGKILL. */
+/** Stops a task: sends its stop signal, waits for the grace period, then sends SIGKILL. */
 import type { Clock } from '../../base/clock.ts'
 import { isSwarmError } from '../../base/errors.ts'
 import { signalNumber } from '../../formats/signals.ts'
@@ -7,23 +7,23 @@ import { waitForExit } from './exit-watch.ts'
 import type { TaskFiles } from './task-files.ts'
 
 const SIGKILL = 9
-/** Between stop signal and SIGKILL, as in Docker. */
+/** Default time between the stop signal and SIGKILL, as in Docker. */
 const GRACE_MS_DEFAULT = 10_000
 const NANOSECONDS_PER_MS = 1e6
 
-/** The time that a service grants its tasks to end. */
+/** Returns the time that a service gives its tasks to exit. */
 export function stopGraceMs({ StopGracePeriod: graceNs }: ContainerSpec): number {
   return graceNs === undefined ? GRACE_MS_DEFAULT : graceNs / NANOSECONDS_PER_MS
 }
 
-/** How to stop. `send` delivers a signal and says whether there was anybody to get it. */
+/** `send` delivers a signal and returns whether the process still existed. */
 interface StopRequest {
   readonly signalName: string
   readonly graceMs: number
   readonly send: (signal: number) => boolean
 }
 
-/** Stops the task in `files`; resolves when it has ended. */
+/** Stops a task and resolves once it has exited. */
 export async function stopTask(
   files: TaskFiles,
   clock: Clock,

@@ -1,17 +1,18 @@
 /**
- * The files that an executor and its monitor leave in a task directory, the same for every monitor.
- * A restarted agent learns from them alone what runs and how the rest ended:
+ * The files that an executor and its monitor keep in a task directory. They are the same for every
+ * monitor, and they are all that a restarted agent needs to find out which tasks are running and
+ * how the others ended:
  *
  * ```
- * <data>/tasks/<task id>/
- *   task.json      what the agent knows (task-directory.ts)
- *   process.json   mark of the task's first process (process-mark.ts), written before it may run
- *   started        exists from the moment that the user's process was allowed to run
- *   exits/<id>     exit code in decimal, written atomically by the monitor
- *   exits/oom      the kernel killed it for memory
- *   log            lines `<RFC 3339 ns> <stream> <F|P> <text>` (conmon)
- *   logs/          its rotated files (logs/conmon-rotation.ts), or where raw logs start
- *   stdout.log, stderr.log   raw bytes (sh monitor)
+ *   <data>/tasks/<task id>/
+ *     task.json      the agent's record (task-directory.ts)
+ *     process.json   identity of the init process (process-identity.ts), written before it runs
+ *     started        created just before the user's process is allowed to run
+ *     exits/<id>     exit code in decimal, written atomically by the monitor
+ *     exits/oom      exists if the task was killed for running out of memory
+ *     log            lines `<RFC 3339 ns> <stream> <F|P> <text>` (conmon)
+ *     logs/          rotated files (output/conmon-rotation.ts), or start offsets of raw logs
+ *     stdout.log, stderr.log   raw bytes (sh monitor)
  * ```
  */
 import { existsSync } from 'node:fs'
@@ -22,10 +23,10 @@ import type { TaskExit } from '../executor.ts'
 import { decodeProcessIdentity } from '../../host/process-identity.ts'
 import type { ProcessIdentity } from '../../host/process-identity.ts'
 
-/** Names of everything in one task directory. */
+/** The paths in one task directory, with accessors for its state files. */
 export class TaskFiles {
   readonly directory: string
-  /** Container id: the task's. */
+  /** The task's ID, which is also the container's. */
   readonly id: string
 
   constructor(directory: string) {
@@ -49,7 +50,7 @@ export class TaskFiles {
     return join(this.directory, 'monitor.pid')
   }
 
-  /** What monitor and runtime print on their own. */
+  /** Diagnostics from the monitor and the runtime. */
   get monitorLog(): string {
     return join(this.directory, 'monitor.log')
   }
@@ -59,7 +60,7 @@ export class TaskFiles {
     return join(this.directory, 'log')
   }
 
-  /** What the rotation of the log keeps. */
+  /** The directory for log rotation files. */
   get logDirectory(): string {
     return join(this.directory, 'logs')
   }
@@ -69,7 +70,7 @@ export class TaskFiles {
     return join(this.directory, `${stream}.log`)
   }
 
-  /** What the container runtime says under the sh monitor. */
+  /** The container runtime's log under the sh monitor. */
   get runtimeLog(): string {
     return join(this.directory, 'runtime.log')
   }
@@ -82,20 +83,20 @@ export class TaskFiles {
     return join(this.directory, 'started')
   }
 
-  async writeProcess(mark: ProcessIdentity): Promise<void> {
-    await writeJsonFile(this.#process, mark)
+  async writeProcess(identity: ProcessIdentity): Promise<void> {
+    await writeJsonFile(this.#process, identity)
   }
 
   async readProcess(): Promise<ProcessIdentity | undefined> {
     return decodeProcessIdentity(await readJsonFile(this.#process))
   }
 
-  /** Whether it ran without a container: conmon and runtimes write other logs. */
+  /** Whether the task ran without a container. conmon and the OCI runtimes write different logs. */
   ranAsProcess(): boolean {
     return existsSync(this.rawLog('stdout')) && !existsSync(this.runtimeLog)
   }
 
-  /** From here on the user's process may have run, whatever happens to us. */
+  /** Records that the user's process may have run, even if the daemon dies right afterwards. */
   async markStarted(): Promise<void> {
     await writeFile(this.#started, '', { mode: 0o600 })
   }
@@ -104,13 +105,13 @@ export class TaskFiles {
     return existsSync(this.#started)
   }
 
-  /** Makes room for another run in the same directory. */
-  async forgetRun(): Promise<void> {
-    const doomed = [this.exitDirectory, this.#process, this.#started]
-    await Promise.all(doomed.map((path) => rm(path, { recursive: true, force: true })))
+  /** Deletes the state of the last run, so that the directory can be used for another. */
+  async clearRun(): Promise<void> {
+    const paths = [this.exitDirectory, this.#process, this.#started]
+    await Promise.all(paths.map((path) => rm(path, { recursive: true, force: true })))
   }
 
-  /** How it ended, if the monitor wrote that. */
+  /** Returns the exit status if the monitor has written it. */
   async readExit(): Promise<TaskExit | undefined> {
     const text = await readTextFile(this.exit)
     if (text === undefined) return undefined
@@ -122,7 +123,7 @@ export class TaskFiles {
   }
 }
 
-/** The pid in a pid file. */
+/** Returns undefined if the file is missing or does not contain a valid PID. */
 export async function readPidFile(path: string): Promise<number | undefined> {
   const pid = Number.parseInt((await readTextFile(path)) ?? '', 10)
   return Number.isInteger(pid) && pid > 1 ? pid : undefined

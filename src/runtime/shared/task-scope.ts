@@ -1,11 +1,12 @@
 /**
- * Tasks as units of systemd. Each has a scope for its monitor and its container, so that what
- * happens to the daemon's unit does not reach them. When the machine goes down, systemd ends them
- * after the daemon, which would start successors, and within the time that their service grants.
+ * Runs tasks as systemd units. Each task has a scope for its monitor and its container, so stopping
+ * or restarting the daemon's unit does not affect it. At shutdown, systemd stops the tasks within
+ * their service's grace period, and only after the daemon, which would otherwise start
+ * replacements.
  *
- * Only with version 2 of cgroups, where a group holds either processes or other groups: below its
- * own the scope is ours (`Delegate=`, systemd.resource-control(5)), and the monitor moves into a
- * group beside the container's.
+ * Scopes are used only with cgroup v2, where a group holds either processes or other groups. The
+ * scope's subtree is delegated to us (`Delegate=`, systemd.resource-control(5)), and the monitor
+ * moves into a sibling of the container's group.
  */
 import { existsSync } from 'node:fs'
 import { SwarmError, errorText } from '../../base/errors.ts'
@@ -14,28 +15,27 @@ import { findTool } from '../../host/find-tool.ts'
 import type { TaskPlan } from '../executor.ts'
 import { stopGraceMs } from './stop-process.ts'
 
-/** Set limits of this unit for all tasks together. */
+/** The parent slice of all tasks. Limits on this unit apply to all of them together. */
 const SLICE = 'skein.slice'
 const CGROUPS = '/sys/fs/cgroup'
 
-/** Enters the group $0 and becomes the command. */
+/** Creates and joins the cgroup $0, then executes the command. */
 const ENTER = 'mkdir "$0" && echo $$ >"$0/cgroup.procs" && exec "$@"'
 
-/** A scope to make. */
 export interface TaskScope {
   readonly taskId: string
-  /** Names it to people who list units. */
+  /** Shown in the unit's description. */
   readonly serviceName: string
-  /** Its file system is unmounted after the scope has ended. */
+  /** systemd keeps this directory's file system mounted until the scope has ended. */
   readonly directory: string
-  /** Between SIGTERM and SIGKILL when the machine goes down. */
+  /** Time between SIGTERM and SIGKILL at shutdown. */
   readonly graceMs: number
 }
 
 /**
- * Whether tasks can have scopes here.
- * @param id of no task, for a trial
- * @returns false where no systemd would know them, and its words where it refuses
+ * Tests whether tasks can run in systemd scopes.
+ * @param id an unused task ID for the test scope
+ * @returns false if the host does not support scopes, or systemd's error message if the test fails
  */
 export async function tryScopes(id: string): Promise<boolean | string> {
   const isPossible =
@@ -54,18 +54,17 @@ export async function tryScopes(id: string): Promise<boolean | string> {
   }
 }
 
-/** The group of a task's scope, as the kernel shows it to systemd's processes. */
-export function groupOfScope(taskId: string): string {
-  return `/${SLICE}/${unitOf(taskId)}`
+/** Returns the cgroup path of a task's scope, as seen from systemd's cgroup namespace. */
+export function scopeCgroup(taskId: string): string {
+  return `/${SLICE}/${unitName(taskId)}`
 }
 
-/** What a task's scope must grant. */
-export function scopeOf({ task, directory }: TaskPlan): TaskScope {
+export function buildTaskScope({ task, directory }: TaskPlan): TaskScope {
   const graceMs = stopGraceMs(task.spec.ContainerSpec)
   return { taskId: task.id, serviceName: task.serviceName, directory, graceMs }
 }
 
-/** `argv`, to be run in a new scope if there is one to make. */
+/** Wraps `argv` to run in a new scope. Returns it unchanged if `scope` is undefined. */
 export function inScope(scope: TaskScope | undefined, argv: readonly string[]): readonly string[] {
   if (scope === undefined) return argv
   const { taskId, serviceName, directory, graceMs } = scope
@@ -73,7 +72,7 @@ export function inScope(scope: TaskScope | undefined, argv: readonly string[]): 
     'Delegate=yes',
     'TasksMax=infinity',
     `TimeoutStopSec=${Math.max(1, Math.round(graceMs))}ms`,
-    // What is before another at the start ends after it.
+    // systemd stops units in the reverse of their start order.
     'Before=skein.service',
     `RequiresMountsFor=${JSON.stringify(directory)}`,
   ]
@@ -84,25 +83,25 @@ export function inScope(scope: TaskScope | undefined, argv: readonly string[]): 
     '--collect',
     `--description=Skein task of ${serviceName}`,
     `--slice=${SLICE}`,
-    `--unit=${unitOf(taskId)}`,
+    `--unit=${unitName(taskId)}`,
     ...properties.map((property) => `--property=${property}`),
     'sh',
     '-c',
     ENTER,
-    `${CGROUPS}${groupOfScope(taskId)}/monitor`,
+    `${CGROUPS}${scopeCgroup(taskId)}/monitor`,
     ...argv,
   ]
 }
 
-/** Ends what an interrupted attempt left in the task's scope: no second one can have its name. */
-export async function endScope(taskId: string): Promise<void> {
-  if (!existsSync(CGROUPS + groupOfScope(taskId))) return
-  const { code, stderr } = await runCommand(['systemctl', 'stop', unitOf(taskId)])
-  // It may have ended by itself meanwhile.
+/** Stops a scope that an interrupted attempt left behind, so that its name can be reused. */
+export async function stopScope(taskId: string): Promise<void> {
+  if (!existsSync(CGROUPS + scopeCgroup(taskId))) return
+  const { code, stderr } = await runCommand(['systemctl', 'stop', unitName(taskId)])
+  // The scope may have ended by itself in the meantime.
   if (code === 0 || stderr.includes('not loaded')) return
-  throw new SwarmError('RUNTIME_FAILED', `${unitOf(taskId)}: ${stderr.trim()}`)
+  throw new SwarmError('RUNTIME_FAILED', `${unitName(taskId)}: ${stderr.trim()}`)
 }
 
-function unitOf(taskId: string): string {
+function unitName(taskId: string): string {
   return `skein-${taskId}.scope`
 }

@@ -1,32 +1,31 @@
 /**
- * Resolves the user of a container's process: Docker's user strings (`uid`, `name`, `uid:gid`,
- * `name:group`) against the image's own `/etc/passwd` and `/etc/group`. A number is always an id:
- * an image could name its root `1234`.
+ * Resolves Docker's user strings (`uid`, `name`, `uid:gid`, `name:group`) against the image's own
+ * `/etc/passwd` and `/etc/group`. A number is always treated as an ID, because an image could name
+ * its root user `1234`.
  */
 import { SwarmError } from '../../base/errors.ts'
 import { ID_MAX, parseGroups, parseId, parsePasswd } from '../../formats/user-database.ts'
 import type { GroupEntry, PasswdEntry } from '../../formats/user-database.ts'
 
-/** A resolved user. */
 export interface ContainerUser {
   readonly uid: number
   readonly gid: number
-  /** Begins with `gid`: a process that sets its groups anew keeps that one. */
+  /** Starts with `gid`, so that a process that resets its groups keeps its primary group. */
   readonly additionalGids: readonly number[]
   readonly home: string
 }
 
-/** Texts of the image's databases and what is looked up in them. */
+/** The user to look up, and the contents of the image's passwd and group files. */
 interface UserQuery {
-  /** As in the image or spec; empty = root. */
+  /** The user string from the image or spec. Empty means root. */
   readonly user: string
-  /** Extra groups, names or numbers. */
+  /** Additional groups, by name or number. */
   readonly groups: readonly string[]
   readonly passwd: string
   readonly group: string
 }
 
-/** Resolves a user. @throws INVALID_ARGUMENT in Docker's words for a name that the image lacks */
+/** @throws INVALID_ARGUMENT, with Docker's message, if the image has no such user or group */
 export function resolveUser(query: UserQuery): ContainerUser {
   const separator = query.user.indexOf(':')
   const userPart = separator < 0 ? query.user : query.user.slice(0, separator)
@@ -42,10 +41,10 @@ export function resolveUser(query: UserQuery): ContainerUser {
 
 function findUser(name: string, entries: readonly PasswdEntry[]): PasswdEntry {
   if (isNumber(name)) {
-    const uid = idOf('user', name)
-    return entries.find((entry) => entry.uid === uid) ?? rootlessEntry(uid)
+    const uid = parseNumericId('user', name)
+    return entries.find((entry) => entry.uid === uid) ?? defaultEntry(uid)
   }
-  const entry = entries.find((each) => each.name === name)
+  const entry = entries.find((candidate) => candidate.name === name)
   if (entry !== undefined) return entry
   throw new SwarmError(
     'INVALID_ARGUMENT',
@@ -53,13 +52,13 @@ function findUser(name: string, entries: readonly PasswdEntry[]): PasswdEntry {
   )
 }
 
-function rootlessEntry(uid: number): PasswdEntry {
+function defaultEntry(uid: number): PasswdEntry {
   return { name: '', uid, gid: 0, home: uid === 0 ? '/root' : '/' }
 }
 
 function findGroup(name: string, entries: readonly GroupEntry[]): number {
-  if (isNumber(name)) return idOf('group', name)
-  const entry = entries.find((each) => each.name === name)
+  if (isNumber(name)) return parseNumericId('group', name)
+  const entry = entries.find((candidate) => candidate.name === name)
   if (entry !== undefined) return entry.gid
   throw new SwarmError(
     'INVALID_ARGUMENT',
@@ -75,7 +74,7 @@ function isNumber(text: string): boolean {
   return /^\d+$/.test(text)
 }
 
-function idOf(kind: 'user' | 'group', text: string): number {
+function parseNumericId(kind: 'user' | 'group', text: string): number {
   const id = parseId(text)
   if (id !== undefined) return id
   throw new SwarmError('INVALID_ARGUMENT', `${kind} ${text}: ids must be between 0 and ${ID_MAX}`)

@@ -1,10 +1,10 @@
 /**
  * Copies an image's files into a new volume.
  *
- * cp(1) is fast and shares blocks, but it writes by path, so it may only write where no container
- * can put a symbolic link in its way. For a named volume it fills a private directory, whose
- * entries are then renamed into the volume. Where that cannot be done, as on a mounted share, the
- * files are copied one by one through descriptors.
+ * cp(1) is fast and can use reflinks, but it writes by path, so it is only safe where no container
+ * can insert a symbolic link. For a named volume it fills a private directory, whose entries are
+ * then renamed into the volume. If that is not possible, as on a mounted share, the files are
+ * copied one by one through descriptors.
  */
 import { lutimes, mkdtemp, rename, rm, stat } from 'node:fs/promises'
 import { join } from 'node:path'
@@ -12,16 +12,16 @@ import { Directory } from '../../host/files/rooted-files.ts'
 import { runTool } from '../../host/run-command.ts'
 import { hasErrno } from '../../base/json-file.ts'
 
-/** Longest copy of an image's files, milliseconds: gigabytes on a slow card. */
+/** Timeout for the copy. It allows for gigabytes on a slow SD card. */
 const COPY_TIMEOUT_MS = 60 * 60_000
 
-/** Fills a directory that no container has. It gets the owner and mode of `source` too. */
+/** Fills a directory that no container has mounted, and copies the owner and mode of `source`. */
 export async function seedPrivate(source: Directory, directory: string): Promise<void> {
   const argv = ['cp', '--archive', '--reflink=auto', '--', '/proc/self/fd/3/.', directory]
   await runTool(argv, { timeoutMs: COPY_TIMEOUT_MS, descriptors: [source.descriptor] })
 }
 
-/** Fills a volume that running containers may have. A temporary copy is made in `scratch`. */
+/** Fills a volume that running containers may have mounted, staging the copy in `scratch`. */
 export async function seedShared(
   source: Directory,
   volume: string,
@@ -33,7 +33,7 @@ export async function seedShared(
   await copyTree(source, volume)
 }
 
-/** Returns false if the volume is another mount or has files in the way. */
+/** Returns false if the volume is on another mount or has conflicting files. */
 async function maybeMoveIn(source: Directory, volume: string, scratch: string): Promise<boolean> {
   const staging = await mkdtemp(join(scratch, 'seed-'))
   try {
@@ -42,7 +42,7 @@ async function maybeMoveIn(source: Directory, volume: string, scratch: string): 
     await using from = await Directory.openRoot(staging)
     await using to = await Directory.openRoot(volume)
     for (const name of await from.names()) await rename(from.at(name), to.at(name))
-    // It is empty now, so this only copies its owner, mode and attributes.
+    // The staging directory is empty now, so this only copies its owner, mode and attributes.
     await seedPrivate(from, volume)
     await lutimes(to.at('.'), atimeMs / 1000, mtimeMs / 1000)
     return true

@@ -1,4 +1,4 @@
-/** Volumes begin with the image's files, and keep what containers write. */
+/** Volumes start with the image's files and keep what containers write. */
 import { chmod, mkdir, mkdtemp, readFile, rm, stat, symlink, writeFile } from 'node:fs/promises'
 import { execFileSync } from 'node:child_process'
 import { existsSync, mkdirSync, statSync, symlinkSync, writeFileSync } from 'node:fs'
@@ -15,8 +15,8 @@ import { copyTree } from '../../host/files/tree-copy.ts'
 import type { MountSpec } from '../../store/specs/spec.ts'
 import { openSubpath, volumeDirectory } from './volumes.ts'
 
-/** A root with `/data` (mode 0700, one file) and `/link` to it. */
-async function scene(t: ExecutionContext) {
+/** Creates a root with `/data` (mode 0700, one file) and a symlink `/link` to it. */
+async function createFixture(t: ExecutionContext) {
   const base = await mkdtemp(join(tmpdir(), 'skein-volumes-'))
   t.teardown(() => rm(base, { recursive: true }))
   const root = join(base, 'rootfs')
@@ -25,7 +25,7 @@ async function scene(t: ExecutionContext) {
   await chmod(join(root, 'data'), 0o700)
   await symlink('/data', join(root, 'link'))
   const queues = new SerialQueues()
-  const place = (task: string) => {
+  const context = (task: string) => {
     return {
       volumesDirectory: join(base, 'volumes'),
       taskDirectory: join(base, task),
@@ -35,13 +35,13 @@ async function scene(t: ExecutionContext) {
   }
   const open = async (mount: Partial<MountSpec>, task = 'task'): Promise<string> => {
     await mkdir(join(base, task), { recursive: true })
-    return volumeDirectory({ Type: 'volume', Target: '/data', ...mount }, place(task))
+    return volumeDirectory({ Type: 'volume', Target: '/data', ...mount }, context(task))
   }
   return { base, open }
 }
 
-test('a new volume has the files, owner and mode that the image has in its place', async (t) => {
-  const { open } = await scene(t)
+test('a new volume has the files, owner and mode of the image’s directory', async (t) => {
+  const { open } = await createFixture(t)
   for (const mount of [{ Source: 'named' }, {}, { Source: 'linked', Target: '/link' }]) {
     const directory = await open(mount)
     t.is(await readFile(join(directory, 'seed'), 'utf8'), 'image')
@@ -52,8 +52,8 @@ test('a new volume has the files, owner and mode that the image has in its place
   t.truthy(await open({ Source: 'nowhere', Target: '/not/there' }))
 })
 
-test('what is in a named volume stays, for all tasks; one without a name is its task’s', async (t) => {
-  const { base, open } = await scene(t)
+test('a named volume is shared and persists; an anonymous volume belongs to its task', async (t) => {
+  const { base, open } = await createFixture(t)
   const [first, second] = await Promise.all([
     open({ Source: 'db' }, 'a'),
     open({ Source: 'db' }, 'b'),
@@ -61,13 +61,13 @@ test('what is in a named volume stays, for all tasks; one without a name is its 
   t.is(first, second)
   await writeFile(join(first, 'seed'), 'changed')
   t.is(await readFile(join(await open({ Source: 'db' }, 'c'), 'seed'), 'utf8'), 'changed')
-  const own = await open({}, 'a')
-  t.true(own.startsWith(join(base, 'a/')))
-  t.not(own, await open({}, 'b'))
+  const anonymous = await open({}, 'a')
+  t.true(anonymous.startsWith(join(base, 'a/')))
+  t.not(anonymous, await open({}, 'b'))
 })
 
-test('a volume whose first files were interrupted gets them all, any other stays as it is', async (t) => {
-  const { base, open } = await scene(t)
+test('an interrupted initial copy is repeated, and other volumes are left unchanged', async (t) => {
+  const { base, open } = await createFixture(t)
   const volumes = join(base, 'volumes')
   await mkdir(join(volumes, '.unfinished'), { recursive: true })
   await writeFile(join(volumes, '.unfinished/cut'), '')
@@ -81,8 +81,8 @@ test('a volume whose first files were interrupted gets them all, any other stays
   t.false(existsSync(join(volumes, '.unfinished/cut')))
 })
 
-test('a part of a volume must be a directory in it', async (t) => {
-  const { base, open } = await scene(t)
+test('a subpath must be a directory inside the volume', async (t) => {
+  const { base, open } = await createFixture(t)
   const directory = await open({ Source: 'db' })
   await mkdir(join(directory, 'part'))
   await symlink(base, join(directory, 'out'))
@@ -94,11 +94,11 @@ test('a part of a volume must be a directory in it', async (t) => {
   }
 })
 
-/** Fills the volume that is the scene's root from `image/data`. */
+/** Fills the volume at the fixture's root from `image/data`. */
 function fill({ base }: RaceFixture): Promise<string> {
-  const place = { volumesDirectory: base, taskDirectory: base, queues: new SerialQueues() }
+  const context = { volumesDirectory: base, taskDirectory: base, queues: new SerialQueues() }
   const mount = { Type: 'volume', Source: 'root', Target: '/data' } as const
-  return volumeDirectory(mount, { ...place, root: join(base, 'image') })
+  return volumeDirectory(mount, { ...context, root: join(base, 'image') })
 }
 
 needing('root').serial(
@@ -149,22 +149,25 @@ test.serial('an interrupted copy is completed without following the volume’s l
   }
 })
 
-test.serial('a container that shares a new volume cannot lead the copy to the host', async (t) => {
-  await atEveryStep(async (files, race) => {
-    mkdirSync(join(files.base, 'image/data/inner'), { recursive: true })
-    for (const name of ['inner/secret', 'secret']) {
-      writeFileSync(join(files.base, 'image/data', name), 'image')
-    }
-    const before = files.hostState()
-    await using image = await Directory.openRoot(join(files.base, 'image/data'))
-    await race(
-      () => copyTree(image, files.root),
-      () => {
-        files.swap('inner', 'inner')
-        if (existsSync(join(files.root, 'secret'))) return
-        symlinkSync(join(files.host, 'secret'), join(files.root, 'secret'))
-      },
-    )
-    t.deepEqual(files.hostState(), before)
-  })
-})
+test.serial(
+  'a container that shares a new volume cannot redirect the copy to the host',
+  async (t) => {
+    await atEveryStep(async (files, race) => {
+      mkdirSync(join(files.base, 'image/data/inner'), { recursive: true })
+      for (const name of ['inner/secret', 'secret']) {
+        writeFileSync(join(files.base, 'image/data', name), 'image')
+      }
+      const before = files.hostState()
+      await using image = await Directory.openRoot(join(files.base, 'image/data'))
+      await race(
+        () => copyTree(image, files.root),
+        () => {
+          files.swap('inner', 'inner')
+          if (existsSync(join(files.root, 'secret'))) return
+          symlinkSync(join(files.host, 'secret'), join(files.root, 'secret'))
+        },
+      )
+      t.deepEqual(files.hostState(), before)
+    })
+  },
+)

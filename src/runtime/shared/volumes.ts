@@ -1,9 +1,10 @@
 /**
- * Volumes: directories of this node that containers keep files in. A named one is shared by all of
- * the node's tasks and stays; one without a name belongs to a task and goes with it.
+ * Volumes are host directories in which containers store files. A named volume is shared by all of
+ * the node's tasks and outlives them. An anonymous volume belongs to one task and is deleted with
+ * it.
  *
- * As in Docker a new volume begins with what the image has in its place: files, owner and mode, so
- * that the image's own user can write there.
+ * As in Docker, a new volume is initialised with the files, owner and mode that the image has at
+ * the mount point, so that the image's user can write to it.
  */
 import { existsSync } from 'node:fs'
 import { mkdir, readdir, rm } from 'node:fs/promises'
@@ -19,45 +20,48 @@ import type { MountSpec } from '../../store/specs/spec.ts'
 import { relabel } from '../oci/security/selinux.ts'
 import { seedPrivate, seedShared } from './volume-seed.ts'
 
-/** Where a task's volumes are. */
-export interface VolumePlace {
-  /** Of named ones. */
+/** The directories and settings for creating a task's volumes. */
+export interface VolumeContext {
+  /** Parent directory of named volumes. */
   readonly volumesDirectory: string
-  /** Of those without a name. */
+  /** Holds the task's anonymous volumes. */
   readonly taskDirectory: string
-  /** The container's root, complete, with nothing running in it; absent: volumes begin empty. */
+  /** The container's complete root, with nothing running in it. Without it, volumes start empty. */
   readonly root?: string | undefined
-  /** SELinux's for files that containers share. */
+  /** SELinux label for files that containers share. */
   readonly label?: string | undefined
-  /** By the names of volumes: two tasks must not fill the same one at once. */
+  /** One queue per volume name, so that two tasks never fill the same volume concurrently. */
   readonly queues: SerialQueues
 }
 
-/** The host's directory for a mount of type `volume`, made if need be. @throws INVALID_ARGUMENT */
-export async function volumeDirectory(mount: MountSpec, place: VolumePlace): Promise<string> {
+/**
+ * Returns the host directory for a mount of type `volume`, creating it if necessary.
+ * @throws INVALID_ARGUMENT
+ */
+export async function volumeDirectory(mount: MountSpec, context: VolumeContext): Promise<string> {
   const { Source: name = '', VolumeOptions: options = {} } = mount
   await using source =
-    options.NoCopy === true || place.root === undefined
+    options.NoCopy === true || context.root === undefined
       ? undefined
-      : await openInRoot(place.root, mount.Target)
+      : await openInRoot(context.root, mount.Target)
   if (name === '') {
-    const directory = join(place.taskDirectory, 'volumes', encodeURIComponent(mount.Target))
+    const directory = join(context.taskDirectory, 'volumes', encodeURIComponent(mount.Target))
     await mkdir(directory, { recursive: true, mode: 0o755 })
     if (source !== undefined) await seedPrivate(source, directory)
-    if (place.label !== undefined) await relabel(place.label, [directory])
+    if (context.label !== undefined) await relabel(context.label, [directory])
     return directory
   }
   if (!VOLUME_NAME.test(name)) {
     const message = `invalid mount config for type "volume": invalid volume name "${name}"`
     throw new SwarmError('INVALID_ARGUMENT', message)
   }
-  const directory = join(place.volumesDirectory, name)
+  const directory = join(context.volumesDirectory, name)
   await mkdir(directory, { recursive: true, mode: 0o755 })
-  await place.queues.run(name, () => begin(directory, source, place))
+  await context.queues.run(name, () => initialiseVolume(directory, source, context))
   return directory
 }
 
-/** The directory inside its named volume that a mount asks for; undefined for the whole volume. */
+/** Returns a mount's subpath in its named volume, or undefined if it mounts the whole volume. */
 export function subpathOf({
   Source: name = '',
   VolumeOptions: options,
@@ -77,25 +81,25 @@ export async function openSubpath(directory: string, subpath: string): Promise<D
 }
 
 /**
- * Gives an empty volume the image's files. Until they are safe on disk there is a mark beside the
- * volumes: who finds it after a power cut begins again.
+ * Copies the image's files into an empty volume. A marker in `.unfinished` exists until they are
+ * durable, so that a copy that a power cut interrupted is repeated.
  */
-async function begin(
+async function initialiseVolume(
   directory: string,
   source: Directory | undefined,
-  { volumesDirectory, taskDirectory, label }: VolumePlace,
+  { volumesDirectory, taskDirectory, label }: VolumeContext,
 ): Promise<void> {
-  const marks = join(volumesDirectory, '.unfinished')
-  const mark = join(marks, basename(directory))
+  const markers = join(volumesDirectory, '.unfinished')
+  const marker = join(markers, basename(directory))
   const isEmpty = (await readdir(directory)).length === 0
-  if (!isEmpty && !existsSync(mark)) return
+  if (!isEmpty && !existsSync(marker)) return
   if (source !== undefined && (await source.names()).length > 0) {
-    await mkdir(marks, { recursive: true, mode: 0o755 })
-    await writeFileDurably(mark, new Uint8Array())
+    await mkdir(markers, { recursive: true, mode: 0o755 })
+    await writeFileDurably(marker, new Uint8Array())
     await seedShared(source, directory, taskDirectory)
     await runTool(['sync', '--file-system', directory])
-    await rm(mark)
-    await syncPath(marks)
+    await rm(marker)
+    await syncPath(markers)
   } else if (source !== undefined) {
     await seedShared(source, directory, taskDirectory)
   }

@@ -1,4 +1,4 @@
-/** What every executor must do, run by each implementation's tests. */
+/** The conformance suite that every executor's tests run. */
 import { existsSync, readFileSync, readdirSync } from 'node:fs'
 import { join } from 'node:path'
 import type { ExecutionContext } from 'ava'
@@ -9,17 +9,17 @@ import type { Declare } from '../../base/testing/needs.ts'
 import type { CheckResult, Executor, InjectedFile, TaskPlan } from '../executor.ts'
 import { TaskFiles } from '../shared/task-files.ts'
 import { readTaskLog } from '../output/task-log.ts'
-import type { PlanWishes } from './test-plans.ts'
+import type { PlanOptions } from './test-plans.ts'
 import { testPlan } from './test-plans.ts'
 
-/** An executor under test and where it works. */
-export interface ExecutorPlace {
+/** An executor under test, with its directories. */
+export interface ExecutorFixture {
   readonly executor: Executor
   readonly dataDirectory: string
   readonly rootfs: string
 }
 
-/** All output lines of a task, `stream:text`. */
+/** Returns all of a task's output lines as `stream:text`. */
 export async function outputOf(directory: string): Promise<string[]> {
   const components = { clock: systemClock, isFinished: () => Promise.resolve(true) }
   const lines: string[] = []
@@ -29,27 +29,27 @@ export async function outputOf(directory: string): Promise<string[]> {
   return lines
 }
 
-/** Prepares and starts a task that the test's end removes. */
+/** Prepares and starts a task, which is removed when the test ends. */
 export async function startTask(
   t: ExecutionContext,
-  place: ExecutorPlace,
-  wishes: PlanWishes,
+  fixture: ExecutorFixture,
+  options: PlanOptions,
 ): Promise<TaskPlan> {
-  const plan = await testPlan(place, wishes)
-  t.teardown(() => place.executor.remove(plan.directory))
-  await place.executor.prepare(plan, { signal: timeoutSignal() })
-  await place.executor.start(plan)
+  const plan = await testPlan(fixture, options)
+  t.teardown(() => fixture.executor.remove(plan.directory))
+  await fixture.executor.prepare(plan, { signal: timeoutSignal() })
+  await fixture.executor.start(plan)
   return plan
 }
 
-/** Runs a task to its end; gives its output and exit code. */
+/** Runs a task to completion and returns its output and exit code. */
 export async function runTask(
   t: ExecutionContext,
-  place: ExecutorPlace,
-  wishes: PlanWishes,
+  fixture: ExecutorFixture,
+  options: PlanOptions,
 ): Promise<{ readonly output: string[]; readonly exitCode: number | undefined }> {
-  const plan = await startTask(t, place, wishes)
-  const { exitCode } = await place.executor.wait(plan.directory, { signal: timeoutSignal() })
+  const plan = await startTask(t, fixture, options)
+  const { exitCode } = await fixture.executor.wait(plan.directory, { signal: timeoutSignal() })
   return { output: await outputOf(plan.directory), exitCode }
 }
 
@@ -64,25 +64,31 @@ export async function untilOutput(directory: string, line: string): Promise<void
   throw new Error(`task in ${directory} ended without printing "${line}"`)
 }
 
-/** Adds the tests to `test`. `name` begins their titles; `place` is asked when a test runs. */
-export function executorConformance(test: Declare, name: string, place: () => ExecutorPlace): void {
-  lifeTests(test, name, place)
-  stopTests(test, name, place)
-  fileTests(test, name, place)
-  checkTests(test, name, place)
+/**
+ * Declares the suite's tests. `name` prefixes their titles, and `fixture` is called by each test.
+ */
+export function executorConformance(
+  test: Declare,
+  name: string,
+  fixture: () => ExecutorFixture,
+): void {
+  lifecycleTests(test, name, fixture)
+  stopTests(test, name, fixture)
+  fileTests(test, name, fixture)
+  checkTests(test, name, fixture)
 }
 
-function lifeTests(test: Declare, name: string, place: () => ExecutorPlace): void {
+function lifecycleTests(test: Declare, name: string, fixture: () => ExecutorFixture): void {
   test(`${name}: environment, streams and exit code come through`, async (t) => {
     const script = 'echo "$FROM_IMAGE $FROM_SPEC"; echo problem >&2; exit 42'
-    const { output, exitCode } = await runTask(t, place(), { script, env: ['FROM_SPEC=it is'] })
+    const { output, exitCode } = await runTask(t, fixture(), { script, env: ['FROM_SPEC=it is'] })
     t.deepEqual(output.toSorted(), ['stderr:problem', 'stdout:yes it is'])
     t.is(exitCode, 42)
   })
 
-  test(`${name}: a task passes through absent, running, exited, also seen anew`, async (t) => {
-    const { executor } = place()
-    const plan = await testPlan(place(), { script: 'echo up; sleep 600' })
+  test(`${name}: inspect reports a task as absent, then running, then exited`, async (t) => {
+    const { executor } = fixture()
+    const plan = await testPlan(fixture(), { script: 'echo up; sleep 600' })
     t.teardown(() => executor.remove(plan.directory))
     t.is((await executor.inspect(plan.directory)).state, 'absent')
     await executor.prepare(plan, { signal: timeoutSignal() })
@@ -99,8 +105,8 @@ function lifeTests(test: Declare, name: string, place: () => ExecutorPlace): voi
   })
 
   test(`${name}: output outlives release; release and remove are idempotent`, async (t) => {
-    const { executor } = place()
-    const plan = await startTask(t, place(), { script: 'echo kept' })
+    const { executor } = fixture()
+    const plan = await startTask(t, fixture(), { script: 'echo kept' })
     await executor.wait(plan.directory, { signal: timeoutSignal() })
     await executor.release(plan.directory)
     await executor.release(plan.directory)
@@ -111,9 +117,9 @@ function lifeTests(test: Declare, name: string, place: () => ExecutorPlace): voi
     t.is((await executor.inspect(plan.directory)).state, 'absent')
   })
 
-  test(`${name}: prepare can be repeated after it was cut off`, async (t) => {
-    const { executor } = place()
-    const plan = await testPlan(place(), { script: 'exit 5' })
+  test(`${name}: prepare can be repeated after an interruption`, async (t) => {
+    const { executor } = fixture()
+    const plan = await testPlan(fixture(), { script: 'exit 5' })
     t.teardown(() => executor.remove(plan.directory))
     await executor.prepare(plan, { signal: timeoutSignal() })
     await executor.prepare(plan, { signal: timeoutSignal() })
@@ -122,25 +128,25 @@ function lifeTests(test: Declare, name: string, place: () => ExecutorPlace): voi
   })
 }
 
-function fileTests(test: Declare, name: string, place: () => ExecutorPlace): void {
-  test(`${name}: configs and secrets are files, and no secret is on a disk`, async (t) => {
+function fileTests(test: Declare, name: string, fixture: () => ExecutorFixture): void {
+  test(`${name}: configs and secrets are mounted as files, and secrets stay off disk`, async (t) => {
     const word = `secret-${systemRandom.integer(1e9)}`
-    const fileOf = (path: string, text: string): InjectedFile => {
+    const buildFile = (path: string, text: string): InjectedFile => {
       const content = new TextEncoder().encode(text)
       return { path, uid: 0, gid: 0, mode: 0o440, content, isSecret: text === word }
     }
-    const config = fileOf('/link/new/app.conf', 'port 1')
-    const files = [config, fileOf('/run/secrets/db', word)]
+    const config = buildFile('/link/new/app.conf', 'port 1')
+    const files = [config, buildFile('/run/secrets/db', word)]
     const script = 'echo up; sleep 600'
     const check = 'cat /etc/new/app.conf; stat -c " %a" /etc/new/app.conf; wc -c </run/secrets/db'
     if (name.endsWith('copy')) {
       const message = /^secrets: this node cannot mount/
-      await t.throwsAsync(startTask(t, place(), { files }), { code: 'INVALID_ARGUMENT', message })
-      const { result } = await checkOnce(t, place(), { script, files: [config], check })
+      await t.throwsAsync(startTask(t, fixture(), { files }), { code: 'INVALID_ARGUMENT', message })
+      const { result } = await checkOnce(t, fixture(), { script, files: [config], check })
       t.regex(result.output, /port 1 440/)
       return
     }
-    const { plan, result } = await checkOnce(t, place(), { script, files, check })
+    const { plan, result } = await checkOnce(t, fixture(), { script, files, check })
     t.is(result.output.trim(), `port 1 440\n${word.length}`)
     const onDisk = readdirSync(plan.directory, { recursive: true, withFileTypes: true })
       .filter((entry) => entry.isFile())
@@ -148,131 +154,134 @@ function fileTests(test: Declare, name: string, place: () => ExecutorPlace): voi
     t.deepEqual(onDisk, [])
     const memory = readFileSync(join(plan.directory, 'memory'), 'utf8')
     t.true(existsSync(memory))
-    await place().executor.stop(plan.directory, { signalName: 'KILL', graceMs: 0 })
-    await place().executor.release(plan.directory)
+    await fixture().executor.stop(plan.directory, { signalName: 'KILL', graceMs: 0 })
+    await fixture().executor.release(plan.directory)
     t.false(existsSync(memory))
   })
 }
 
-function stopTests(test: Declare, name: string, place: () => ExecutorPlace): void {
+function stopTests(test: Declare, name: string, fixture: () => ExecutorFixture): void {
   test(`${name}: the stop signal is delivered and its handler’s exit code kept`, async (t) => {
     const script = 'trap "echo bye; exit 3" TERM; echo up; while :; do sleep 0.05; done'
-    const plan = await startTask(t, place(), { script })
+    const plan = await startTask(t, fixture(), { script })
     await untilOutput(plan.directory, 'up')
-    await place().executor.stop(plan.directory, { signalName: 'SIGTERM', graceMs: 10_000 })
-    const exit = await place().executor.wait(plan.directory, { signal: timeoutSignal() })
+    await fixture().executor.stop(plan.directory, { signalName: 'SIGTERM', graceMs: 10_000 })
+    const exit = await fixture().executor.wait(plan.directory, { signal: timeoutSignal() })
     t.is(exit.exitCode, 3)
     t.deepEqual(await outputOf(plan.directory), ['stdout:up', 'stdout:bye'])
   })
 
-  test(`${name}: a task that ignores its stop signal is killed after the grace`, async (t) => {
+  test(`${name}: a task that ignores its stop signal is killed after the grace period`, async (t) => {
     const script = 'trap "" TERM; echo up; while :; do sleep 0.05; done'
-    const plan = await startTask(t, place(), { script })
+    const plan = await startTask(t, fixture(), { script })
     await untilOutput(plan.directory, 'up')
     const before = systemClock.monotonicMs()
-    await place().executor.stop(plan.directory, { signalName: 'SIGTERM', graceMs: 300 })
+    await fixture().executor.stop(plan.directory, { signalName: 'SIGTERM', graceMs: 300 })
     t.true(systemClock.monotonicMs() - before >= 290)
-    const exit = await place().executor.wait(plan.directory, { signal: timeoutSignal() })
+    const exit = await fixture().executor.wait(plan.directory, { signal: timeoutSignal() })
     t.is(exit.exitCode, 137)
   })
 
-  test(`${name}: a signal ends all waiters with their reason, not the task`, async (t) => {
-    const plan = await startTask(t, place(), { script: 'echo up; sleep 600' })
+  test(`${name}: aborting a wait rejects all waiters and leaves the task running`, async (t) => {
+    const plan = await startTask(t, fixture(), { script: 'echo up; sleep 600' })
     await untilOutput(plan.directory, 'up')
     const controller = new AbortController()
     const waits = [1, 2].map(() =>
-      place().executor.wait(plan.directory, { signal: controller.signal }),
+      fixture().executor.wait(plan.directory, { signal: controller.signal }),
     )
     controller.abort(new Error('enough'))
     for (const wait of waits) await t.throwsAsync(wait)
-    t.is((await place().executor.inspect(plan.directory)).state, 'running')
+    t.is((await fixture().executor.inspect(plan.directory)).state, 'running')
   })
 }
 
-/** Starts a task that has come up and runs its check once. */
+/** Starts a task, waits until it is up and runs its health check once. */
 async function checkOnce(
   t: ExecutionContext,
-  place: ExecutorPlace,
-  wishes: PlanWishes & { readonly timeoutMs?: number; readonly signal?: AbortSignal },
+  fixture: ExecutorFixture,
+  options: PlanOptions & { readonly timeoutMs?: number; readonly signal?: AbortSignal },
 ): Promise<{ readonly plan: TaskPlan; readonly result: CheckResult }> {
-  const { timeoutMs = WAIT_TIMEOUT_MS, signal, ...planned } = wishes
-  const plan = await startTask(t, place, { script: 'echo up; sleep 600', ...planned })
+  const { timeoutMs = WAIT_TIMEOUT_MS, signal, ...planOptions } = options
+  const plan = await startTask(t, fixture, { script: 'echo up; sleep 600', ...planOptions })
   await untilOutput(plan.directory, 'up')
   const limits = { timeoutMs, signal: signal ?? timeoutSignal() }
-  return { plan, result: await place.executor.check(plan.directory, limits) }
+  return { plan, result: await fixture.executor.check(plan.directory, limits) }
 }
 
-/** Resolves when no process with this last argument is left: ending one takes a moment. */
-function vanish(word: string): Promise<void> {
-  const isThere = (pid: string): boolean => {
+/** Waits until no process has `word` as its last argument. Killing one takes a moment. */
+function untilGone(word: string): Promise<void> {
+  const hasArgument = (pid: string): boolean => {
     try {
       return readFileSync(`/proc/${pid}/cmdline`, 'utf8').endsWith(`${word}\0`)
     } catch {
-      // Not a process, or gone.
+      // The entry is not a process, or the process has exited.
       return false
     }
   }
-  return until(() => !readdirSync('/proc').some(isThere), `the end of all with ${word}`)
+  return until(
+    () => !readdirSync('/proc').some(hasArgument),
+    `all processes with the argument ${word} to exit`,
+  )
 }
 
-function checkTests(test: Declare, name: string, place: () => ExecutorPlace): void {
+function checkTests(test: Declare, name: string, fixture: () => ExecutorFixture): void {
   test(`${name}: a check sees the task’s environment, directory and user`, async (t) => {
     const script = 'echo "$(pwd) $(id -u) $FROM_SPEC"; echo up; sleep 600'
     const check = 'echo "$(pwd) $(id -u) $FROM_SPEC"; echo $FROM_IMAGE >&2; exit 7'
-    const wishes = { script, check, env: ['FROM_SPEC=it is'] }
-    const { plan, result } = await checkOnce(t, place(), wishes)
+    const options = { script, check, env: ['FROM_SPEC=it is'] }
+    const { plan, result } = await checkOnce(t, fixture(), options)
     t.is(result.exitCode, 7)
-    const [words = ''] = await outputOf(plan.directory)
-    t.deepEqual(result.output.split('\n').toSorted(), [words.replace('stdout:', ''), 'yes'])
+    const [taskLine = ''] = await outputOf(plan.directory)
+    t.deepEqual(result.output.split('\n').toSorted(), [taskLine.replace('stdout:', ''), 'yes'])
     t.true(result.isGone())
   })
 
-  test(`${name}: a check that takes too long is killed with all that it began`, async (t) => {
+  test(`${name}: a check that times out is killed together with its children`, async (t) => {
     const seconds = String(1e6 + systemRandom.integer(1e6))
     const check = `echo begun; sleep ${seconds} & sleep ${seconds}`
-    let [timeoutMs, last] = [1_500, await checkOnce(t, place(), { check, timeoutMs: 1_500 })]
-    // A busy machine may need longer to begin.
+    let [timeoutMs, last] = [1_500, await checkOnce(t, fixture(), { check, timeoutMs: 1_500 })]
+    // A busy machine may need longer to start the check.
     while (!last.result.output.endsWith('begun') && timeoutMs < WAIT_TIMEOUT_MS) {
       timeoutMs *= 4
-      last = await checkOnce(t, place(), { check, timeoutMs })
+      last = await checkOnce(t, fixture(), { check, timeoutMs })
     }
     const { plan, result } = last
     t.is(result.exitCode, undefined)
     t.true(result.output.endsWith(`exceeded timeout (${timeoutMs} ms): begun`), result.output)
     t.true(result.isGone())
-    await vanish(seconds)
-    t.is((await place().executor.inspect(plan.directory)).state, 'running')
+    await untilGone(seconds)
+    t.is((await fixture().executor.inspect(plan.directory)).state, 'running')
   })
 
-  test(`${name}: what a check leaves in the background neither stays nor delays it`, async (t) => {
+  test(`${name}: a check’s background processes are killed and do not delay it`, async (t) => {
     const seconds = String(1e6 + systemRandom.integer(1e6))
-    // runc itself waits until nobody holds the check's output.
-    const quiet = place().executor.name.startsWith('runc') ? '>/dev/null 2>&1' : ''
+    // runc itself waits until every process has closed the check's output.
+    const quiet = fixture().executor.name.startsWith('runc') ? '>/dev/null 2>&1' : ''
     const check = `sleep ${seconds} ${quiet} & echo well`
-    const { result } = await checkOnce(t, place(), { check })
+    const { result } = await checkOnce(t, fixture(), { check })
     t.is(result.exitCode, 0)
     t.is(result.output, 'well')
-    await vanish(seconds)
+    await untilGone(seconds)
   })
 
-  test(`${name}: a check that floods is read to its end and kept to a limit`, async (t) => {
-    const { result } = await checkOnce(t, place(), { check: 'yes | head -n 500000; exit 3' })
+  test(`${name}: a check’s output is read to the end but truncated to the limit`, async (t) => {
+    const { result } = await checkOnce(t, fixture(), { check: 'yes | head -n 500000; exit 3' })
     t.is(result.exitCode, 3)
     t.is(result.output.length, 4095, '4096 bytes without the last newline')
   })
 
-  test(`${name}: a withdrawn check ends at once, one of an ended task fails`, async (t) => {
+  test(`${name}: a cancelled check ends promptly, and checking an exited task fails`, async (t) => {
     const seconds = String(1e6 + systemRandom.integer(1e6))
-    // It has no other end than its withdrawal, in the time of this test.
-    const wishes = {
+    // Only the cancellation can end this check within the test's duration.
+    const options = {
       check: `sleep ${seconds}`,
       signal: AbortSignal.timeout(500),
       timeoutMs: 600_000,
     }
-    const { plan, result } = await checkOnce(t, place(), wishes)
+    const { plan, result } = await checkOnce(t, fixture(), options)
     t.is(result.exitCode, undefined)
-    await vanish(seconds)
-    const { executor } = place()
+    await untilGone(seconds)
+    const { executor } = fixture()
     await executor.stop(plan.directory, { signalName: 'KILL', graceMs: 0 })
     const late = await executor.check(plan.directory, { timeoutMs: 5_000, signal: timeoutSignal() })
     t.not(late.exitCode, 0)

@@ -1,4 +1,4 @@
-/** The executors of this machine, chosen as a daemon does. */
+/** Test helpers that choose an executor for this machine the way a daemon does. */
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -18,8 +18,8 @@ export const COMPONENTS = {
   copyLayers,
 }
 
-/** The best executor for a node of no swarm, the weakest isolation allowed. */
-export function executorHere(
+/** Chooses the best executor for a node outside a swarm, allowing the weakest isolation. */
+export function chooseTestExecutor(
   options: Pick<ChooseOptions, 'dataDirectory' | 'wanted'>,
   nodeId = '',
 ): Promise<Executor> {
@@ -27,21 +27,23 @@ export function executorHere(
   return chooseExecutor(COMPONENTS, { ...options, swarm, isolation: 'copy' })
 }
 
-/** Why there are no containers, which have a network of their own; undefined when there are. */
-export function lackOfContainers({
+/**
+ * Returns why the executor cannot run containers with their own network, or undefined if it can.
+ */
+export function missingContainerSupport({
   hasNetwork,
   reason,
 }: Executor): MissingPrerequisite | undefined {
   return hasNetwork ? undefined : { need: 'containers', reason }
 }
 
-/** The same for who needs no executor. */
-export async function findLackOfContainers(): Promise<MissingPrerequisite | undefined> {
+/** Like {@link missingContainerSupport}, for tests that do not need the executor itself. */
+export async function findMissingContainerSupport(): Promise<MissingPrerequisite | undefined> {
   const dataDirectory = await mkdtemp(join(tmpdir(), 'skein-executor-'))
   try {
-    const executor = await executorHere({ dataDirectory })
+    const executor = await chooseTestExecutor({ dataDirectory })
     await executor.dispose()
-    return lackOfContainers(executor)
+    return missingContainerSupport(executor)
   } finally {
     await rm(dataDirectory, { recursive: true })
   }

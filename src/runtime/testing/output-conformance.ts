@@ -15,9 +15,9 @@ import { TaskFiles } from '../shared/task-files.ts'
 import { readTaskLog } from '../output/task-log.ts'
 import type { LogLine } from '../output/task-log.ts'
 import { outputOf, startTask } from './executor-conformance.ts'
-import type { ExecutorPlace } from './executor-conformance.ts'
+import type { ExecutorFixture } from './executor-conformance.ts'
 import { testPlan } from './test-plans.ts'
-import type { PlanWishes } from './test-plans.ts'
+import type { PlanOptions } from './test-plans.ts'
 
 const KILL = { signalName: 'SIGKILL', graceMs: 0 }
 const TERMINAL = {
@@ -27,17 +27,21 @@ const TERMINAL = {
   terminal: { rows: 24, columns: 80 },
 } as const
 
-/** Adds the tests to `test`, as `executorConformance`. */
-export function outputConformance(test: Declare, name: string, place: () => ExecutorPlace): void {
-  attachTests(test, name, place)
-  terminalTests(test, name, place)
-  rotationTests(test, name, place)
+/** Declares the tests; see `executorConformance`. */
+export function outputConformance(
+  test: Declare,
+  name: string,
+  fixture: () => ExecutorFixture,
+): void {
+  attachTests(test, name, fixture)
+  terminalTests(test, name, fixture)
+  rotationTests(test, name, fixture)
 }
 
-function attachTests(test: Declare, name: string, place: () => ExecutorPlace): void {
+function attachTests(test: Declare, name: string, fixture: () => ExecutorFixture): void {
   test(`${name}: a client that reads late gets every byte, with input left unread`, async (t) => {
     const script = String.raw`head -c 9000000 /dev/zero; printf '\377no newline'`
-    const session = await startAttached(t, place(), { script, container: { OpenStdin: true } })
+    const session = await startAttached(t, fixture(), { script, container: { OpenStdin: true } })
     session.input.on('error', () => {}).write(Buffer.alloc(1_000_000))
     await untilFull(session.output)
     const bytes = await readAll(session.output)
@@ -46,9 +50,9 @@ function attachTests(test: Declare, name: string, place: () => ExecutorPlace): v
   })
 
   test(`${name}: a task is killed and removed while its client does not read`, async (t) => {
-    const { executor } = place()
+    const { executor } = fixture()
     const script = 'head -c 9000000 /dev/zero; sleep 600'
-    const { directory, output } = await startAttached(t, place(), { script })
+    const { directory, output } = await startAttached(t, fixture(), { script })
     await untilFull(output)
     await executor.stop(directory, KILL)
     t.is((await executor.wait(directory, { signal: timeoutSignal() })).exitCode, 137)
@@ -58,10 +62,10 @@ function attachTests(test: Declare, name: string, place: () => ExecutorPlace): v
   })
 }
 
-function terminalTests(test: Declare, name: string, place: () => ExecutorPlace): void {
+function terminalTests(test: Declare, name: string, fixture: () => ExecutorFixture): void {
   test(`${name}: a terminal exec delivers its last bytes and never blocks a kill`, async (t) => {
-    const { executor } = place()
-    const { directory } = await startTask(t, place(), { script: 'sleep 600' })
+    const { executor } = fixture()
+    const { directory } = await startTask(t, fixture(), { script: 'sleep 600' })
     const finite = ['head', '-c', '500000', '/dev/zero']
     const { output } = await executor.operations.run(directory, { ...TERMINAL, argv: finite })
     await untilFull(output)
@@ -77,19 +81,23 @@ function terminalTests(test: Declare, name: string, place: () => ExecutorPlace):
   })
 }
 
-function rotationTests(test: Declare, name: string, place: () => ExecutorPlace): void {
+function rotationTests(test: Declare, name: string, fixture: () => ExecutorFixture): void {
   test(`${name}: a log keeps its newest lines, and a follower sees each line once`, async (t) => {
-    const { executor } = place()
+    const { executor } = fixture()
     const script = 'for i in 0 1 2 3 4; do seq -w ${i}0000 ${i}9999; usleep 30000; done'
-    const plan = await testPlan(place(), { script })
+    const plan = await testPlan(fixture(), { script })
     t.teardown(() => executor.remove(plan.directory))
     await executor.prepare(plan, { signal: timeoutSignal() })
     const files = new TaskFiles(plan.directory)
-    const parts = { clock: systemClock, log: silentLogger, readers: executor.operations.logReaders }
+    const components = {
+      clock: systemClock,
+      log: silentLogger,
+      readers: executor.operations.logReaders,
+    }
     const limits = logLimits({ Options: { 'max-size': '4k', 'max-file': '3' } })
-    const rotation = new LogRotation(parts, files, limits)
+    const rotation = new LogRotation(components, files, limits)
     const isFinished = async (): Promise<boolean> => (await files.readExit()) !== undefined
-    const follower = readTaskLog(files, { follow: true }, { ...parts, isFinished })
+    const follower = readTaskLog(files, { follow: true }, { ...components, isFinished })
     const followed: Promise<LogLine[]> = Readable.from(follower).toArray()
     await rotation.during(async () => {
       await executor.start(plan)
@@ -111,11 +119,11 @@ function rotationTests(test: Declare, name: string, place: () => ExecutorPlace):
 
 async function startAttached(
   t: ExecutionContext,
-  place: ExecutorPlace,
-  wishes: PlanWishes,
+  fixture: ExecutorFixture,
+  options: PlanOptions,
 ): Promise<ProcessSession & { readonly directory: string }> {
-  const { executor } = place
-  const plan = await testPlan(place, wishes)
+  const { executor } = fixture
+  const plan = await testPlan(fixture, options)
   t.teardown(() => executor.remove(plan.directory))
   await executor.prepare(plan, { signal: timeoutSignal() })
   const attached = executor.operations.attachAtStart(plan.directory, timeoutSignal())
@@ -134,7 +142,10 @@ async function untilFull(stream: Readable): Promise<void> {
 
 /** Waits with a timer, because conmon's socket does not keep the process alive. */
 async function readAll(stream: Readable): Promise<Buffer> {
-  const [bytes] = await Promise.all([buffer(stream), until(() => !stream.readable, 'the end')])
+  const [bytes] = await Promise.all([
+    buffer(stream),
+    until(() => !stream.readable, 'the end of the stream'),
+  ])
   return bytes
 }
 

@@ -7,7 +7,7 @@ import { SwarmError } from '../../base/errors.ts'
 
 const BUSYBOX = '/bin/busybox'
 
-/** Makes the root in `directory`. Needs `busybox`. */
+/** Creates the root file system in `directory`. Requires `busybox`. */
 export async function makeRootfs(directory: string): Promise<void> {
   for (const name of ['bin', 'dev', 'etc', 'proc', 'sys', 'tmp', 'root', 'var']) {
     await mkdir(join(directory, name), { recursive: true })
@@ -19,7 +19,7 @@ export async function makeRootfs(directory: string): Promise<void> {
     if (applet !== 'busybox') await symlink('busybox', join(directory, 'bin', applet))
   }
   await chmod(join(directory, 'tmp'), 0o1777)
-  // As `/var/run -> /run` in many images.
+  // An absolute symlink, like `/var/run -> /run` in many images.
   await symlink('/etc', join(directory, 'link'))
   await writeFile(
     join(directory, 'etc/passwd'),
@@ -28,8 +28,11 @@ export async function makeRootfs(directory: string): Promise<void> {
   await writeFile(join(directory, 'etc/group'), 'root:x:0:\nweb:x:1001:\nextra:x:1005:web\n')
 }
 
-/** The image that `rootfs` stands for. */
-export function imageOf(rootfs: string, config: Partial<ReadyImage['config']> = {}): ReadyImage {
+/** Builds an image whose only layer is `rootfs`. */
+export function buildTestImage(
+  rootfs: string,
+  config: Partial<ReadyImage['config']> = {},
+): ReadyImage {
   return {
     digest: `sha256:${'0'.repeat(64)}`,
     layerDirectories: [rootfs],
@@ -48,10 +51,13 @@ export function imageOf(rootfs: string, config: Partial<ReadyImage['config']> = 
 }
 
 function unused(): never {
-  throw new SwarmError('UNIMPLEMENTED', 'images of a test: not used by the agent')
+  throw new SwarmError(
+    'UNIMPLEMENTED',
+    'test images: the agent is not expected to call this method',
+  )
 }
 
-/** Images with one image under the name `busybox:1`; everything else is not found. */
+/** Creates an image store that contains only `image`, under the name `busybox:1`. */
 export function oneImage(image: ReadyImage): Images {
   return {
     ensure: (reference) =>

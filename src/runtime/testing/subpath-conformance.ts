@@ -1,4 +1,4 @@
-/** Volume subpaths, for every executor that can mount. */
+/** Conformance tests for volume subpaths, for every executor that supports mounts. */
 import { mkdir, readFile, rename, symlink, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { newIdentifier } from '../../base/identifiers.ts'
@@ -8,38 +8,42 @@ import { timeoutSignal } from '../../base/testing/until.ts'
 import type { MountSpec } from '../../store/specs/spec.ts'
 import { mountsIn } from '../../volumes/volume-mount.ts'
 import { outputOf, runTask } from './executor-conformance.ts'
-import type { ExecutorPlace } from './executor-conformance.ts'
+import type { ExecutorFixture } from './executor-conformance.ts'
 import { testPlan } from './test-plans.ts'
 
-/** A volume with the file `part/word`, and a mount of `part` at `/data`. */
-async function makeVolume(place: ExecutorPlace): Promise<{ volume: string; mount: MountSpec }> {
+/** Creates a volume with the file `part/word`, and a mount of `part` at `/data`. */
+async function makeVolume(fixture: ExecutorFixture): Promise<{ volume: string; mount: MountSpec }> {
   const name = newIdentifier(systemRandom)
-  const volume = join(place.dataDirectory, 'volumes', name)
+  const volume = join(fixture.dataDirectory, 'volumes', name)
   await mkdir(join(volume, 'part'), { recursive: true })
   await writeFile(join(volume, 'part/word'), 'volume\n')
   const VolumeOptions = { Subpath: 'part' }
   return { volume, mount: { Type: 'volume', Source: name, Target: '/data', VolumeOptions } }
 }
 
-/** Adds the tests to `test`. `name` begins their titles; `place` is asked when a test runs. */
-export function subpathConformance(test: Declare, name: string, place: () => ExecutorPlace): void {
-  test(`${name}: a subpath is mounted, read-only if asked, and outlives its task`, async (t) => {
-    const { volume, mount } = await makeVolume(place())
+/** Declares the tests; see `executorConformance`. */
+export function subpathConformance(
+  test: Declare,
+  name: string,
+  fixture: () => ExecutorFixture,
+): void {
+  test(`${name}: a subpath is mounted, read-only on request, and outlives its task`, async (t) => {
+    const { volume, mount } = await makeVolume(fixture())
     const Mounts = [mount, { ...mount, Target: '/kept', ReadOnly: true }]
     const script = 'echo more >>/data/word; cat /kept/word; touch /kept/x 2>/dev/null; echo $?'
-    const { output } = await runTask(t, place(), { script, container: { Mounts } })
+    const { output } = await runTask(t, fixture(), { script, container: { Mounts } })
     t.deepEqual(output, ['stdout:volume', 'stdout:more', 'stdout:1'])
     t.is(await readFile(join(volume, 'part/word'), 'utf8'), 'volume\nmore\n')
   })
 
   test(`${name}: a subpath swapped for a symbolic link does not leave its volume`, async (t) => {
-    const { executor, dataDirectory } = place()
-    const { volume, mount } = await makeVolume(place())
+    const { executor, dataDirectory } = fixture()
+    const { volume, mount } = await makeVolume(fixture())
     const host = join(dataDirectory, newIdentifier(systemRandom))
     await mkdir(host)
     await writeFile(join(host, 'word'), 'host\n')
-    const wishes = { script: 'cat /data/word', container: { Mounts: [mount] } }
-    const plan = await testPlan(place(), wishes)
+    const options = { script: 'cat /data/word', container: { Mounts: [mount] } }
+    const plan = await testPlan(fixture(), options)
     t.teardown(() => executor.remove(plan.directory))
     await executor.prepare(plan, { signal: timeoutSignal() })
     await rename(join(volume, 'part'), join(volume, 'moved'))

@@ -1,4 +1,4 @@
-/** Task plans for tests of executors, without an agent around them. */
+/** Builds task plans for testing executors without an agent. */
 import { mkdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { newIdentifier } from '../../base/identifiers.ts'
@@ -8,10 +8,9 @@ import type { TaskSpec } from '../../store/specs/spec.ts'
 import { FIXTURE_TIME, taskDraft } from '../../store/testing/fixtures.ts'
 import type { Readiness } from '../health/readiness.ts'
 import type { InjectedFile, TaskNetworking, TaskPlan } from '../executor.ts'
-import { imageOf } from './rootfs.ts'
+import { buildTestImage } from './rootfs.ts'
 
-/** What a test says of a task. */
-export interface PlanWishes {
+export interface PlanOptions {
   readonly script?: string
   readonly container?: Partial<TaskSpec['ContainerSpec']>
   readonly resources?: TaskSpec['Resources']
@@ -19,35 +18,35 @@ export interface PlanWishes {
   readonly env?: readonly string[]
   readonly files?: readonly InjectedFile[]
   readonly logDriver?: string
-  /** Layers above the place's root, and what the image says of itself. */
+  /** Additional layers on top of the fixture's root. */
   readonly layers?: readonly string[]
   readonly config?: Partial<ReadyImage['config']>
   readonly targetPorts?: readonly number[]
-  /** Lines for `sh -c` that check its health. */
+  /** A health check script, which is run with `sh -c`. */
   readonly check?: string
 }
 
-/** A plan that runs `script` under `sh -c`, with its directory made. */
+/** Builds a plan that runs `script` with `sh -c`, and creates its directory. */
 export async function testPlan(
-  place: { readonly dataDirectory: string; readonly rootfs: string },
-  wishes: PlanWishes,
+  fixture: { readonly dataDirectory: string; readonly rootfs: string },
+  options: PlanOptions,
 ): Promise<TaskPlan> {
   const id = newIdentifier(systemRandom)
-  const directory = join(place.dataDirectory, 'tasks', id)
+  const directory = join(fixture.dataDirectory, 'tasks', id)
   await mkdir(directory, { recursive: true })
-  const command = wishes.script === undefined ? {} : { Command: ['sh', '-c', wishes.script] }
+  const command = options.script === undefined ? {} : { Command: ['sh', '-c', options.script] }
   const spec: TaskSpec = {
-    ContainerSpec: { Image: 'busybox:1', ...command, ...wishes.container },
-    ...(wishes.resources === undefined ? {} : { Resources: wishes.resources }),
-    ...(wishes.logDriver === undefined ? {} : { LogDriver: { Name: wishes.logDriver } }),
+    ContainerSpec: { Image: 'busybox:1', ...command, ...options.container },
+    ...(options.resources === undefined ? {} : { Resources: options.resources }),
+    ...(options.logDriver === undefined ? {} : { LogDriver: { Name: options.logDriver } }),
   }
-  const ports = (wishes.targetPorts ?? []).map((targetPort) => ({
+  const ports = (options.targetPorts ?? []).map((targetPort) => ({
     protocol: 'tcp' as const,
     targetPort,
     publishedPort: 0,
     publishMode: 'ingress' as const,
   }))
-  const image = imageOf(place.rootfs, wishes.config)
+  const image = buildTestImage(fixture.rootfs, options.config)
   const meta = {
     version: 1,
     createdVersion: 1,
@@ -58,18 +57,18 @@ export async function testPlan(
     task: { ...taskDraft(id, { spec, ports }), meta },
     image: {
       ...image,
-      layerDirectories: [...image.layerDirectories, ...(wishes.layers ?? [])],
+      layerDirectories: [...image.layerDirectories, ...(options.layers ?? [])],
     },
     directory,
     hostname: 'testhost',
-    env: wishes.env ?? [],
-    files: wishes.files ?? [],
-    networking: wishes.networking,
-    readiness: wishes.check === undefined ? undefined : readinessOf(wishes.check),
+    env: options.env ?? [],
+    files: options.files ?? [],
+    networking: options.networking,
+    readiness: options.check === undefined ? undefined : buildReadiness(options.check),
   }
 }
 
-function readinessOf(line: string): Readiness {
+function buildReadiness(line: string): Readiness {
   const argv = ['sh', '-c', line]
   const check = {
     argv,

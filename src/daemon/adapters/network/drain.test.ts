@@ -11,7 +11,7 @@ import { systemClock } from '../../../base/clock.ts'
 import { unlimitedClock, until } from '../../../base/testing/until.ts'
 import { Agent } from '../../../agent/agent.ts'
 import { chooseExecutor } from '../../../runtime/choose-executor.ts'
-import { imageOf, makeRootfs, oneImage } from '../../../runtime/testing/rootfs.ts'
+import { buildTestImage, makeRootfs, oneImage } from '../../../runtime/testing/rootfs.ts'
 import { TestCluster } from '../../../agent/testing/test-cluster.ts'
 import { newIdentifier } from '../../../base/identifiers.ts'
 import { firstMissing, testUnless } from '../../../base/testing/needs.ts'
@@ -154,7 +154,7 @@ async function startAgent(cluster: TestCluster, nodeId: string, balancers: Drain
     { ...components, copyLayers },
     { dataDirectory, wanted: 'process', isolation: 'copy', swarm },
   )
-  const images = oneImage(imageOf(rootfs))
+  const images = oneImage(buildTestImage(rootfs))
   const { store } = cluster
   const parts = { ...components, store, proposer: cluster, images, executor, balancers }
   const agent = new Agent(parts, { nodeId, dataDirectory })
