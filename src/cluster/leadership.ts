@@ -1,7 +1,7 @@
 /**
- * What only the leader does, started and stopped with leadership: the control plane, Raft's
- * membership, the swarm's format. A new leader first applies everything that earlier leaders
- * committed (`barrier`), so that it decides on the whole truth.
+ * Starts and stops the loops that only run on the leader: the control plane, Raft membership
+ * changes and format upgrades. A new leader first applies everything that earlier leaders committed
+ * (`barrier`), so that its decisions are based on the complete state.
  */
 import type { Clock } from '../base/clock.ts'
 import { SwarmError, errorText } from '../base/errors.ts'
@@ -47,35 +47,32 @@ interface LeaderLoops {
   readonly copies: CopyLoop
 }
 
-/** Follows this node's leadership. */
+/** Watches this node's Raft role and runs the leader loops while it is the leader. */
 export class Leadership {
   readonly #components: Components
   readonly #nodeId: string
   readonly #task: LatestTask<boolean>
   #loops: LeaderLoops | undefined
-  #undo: (() => void) | undefined
+  #unsubscribe: (() => void) | undefined
 
   constructor(components: Components, nodeId: string) {
     this.#components = components
     this.#nodeId = nodeId
     this.#task = new LatestTask(
-      (leads: boolean) => this.#become(leads),
+      (isLeader: boolean) => this.#onRoleChange(isLeader),
       (error) =>
-        components.log.error(
-          { err: errorText(error) },
-          'could not start or stop the work of a leader',
-        ),
+        components.log.error({ err: errorText(error) }, 'could not start or stop the leader loops'),
     )
   }
 
   start(): void {
     const { raft } = this.#components
-    this.#undo = raft.onLeadership(() => this.#task.request(raft.role === 'leader'))
+    this.#unsubscribe = raft.onLeadership(() => this.#task.request(raft.role === 'leader'))
     this.#task.request(raft.role === 'leader')
   }
 
   async stop(): Promise<void> {
-    this.#undo?.()
+    this.#unsubscribe?.()
     this.#task.request(false)
     await this.#task.settled()
   }
@@ -83,16 +80,16 @@ export class Leadership {
   /** See {@link FormatSwitch.raise}. @throws NOT_LEADER */
   async raiseFormat(format: number, origin?: Origin): Promise<void> {
     if (this.#loops === undefined)
-      throw new SwarmError('NOT_LEADER', 'node: is not ready to lead yet')
+      throw new SwarmError('NOT_LEADER', 'node: is not ready to act as the leader yet')
     await this.#loops.format.raise(format, origin)
   }
 
-  async #become(leads: boolean): Promise<void> {
+  async #onRoleChange(isLeader: boolean): Promise<void> {
     const { raft } = this.#components
-    if (this.#loops !== undefined && (!leads || this.#loops.term !== raft.term)) {
+    if (this.#loops !== undefined && (!isLeader || this.#loops.term !== raft.term)) {
       await this.#stopLoops()
     }
-    if (leads && this.#loops === undefined) await this.#startLoops()
+    if (isLeader && this.#loops === undefined) await this.#startLoops()
   }
 
   async #startLoops(): Promise<void> {
@@ -101,7 +98,7 @@ export class Leadership {
     try {
       await raft.barrier()
     } catch (error) {
-      log.warn({ term, err: errorText(error) }, 'leadership ended before it began')
+      log.warn({ term, err: errorText(error) }, 'lost leadership before the leader loops started')
       return
     }
     if (raft.role !== 'leader' || raft.term !== term) return
@@ -120,7 +117,7 @@ export class Leadership {
     format.start()
     resealing.start()
     copies.start()
-    log.info({ term }, 'this node leads')
+    log.info({ term }, 'this node is the leader')
   }
 
   async #stopLoops(): Promise<void> {
@@ -129,6 +126,6 @@ export class Leadership {
     if (loops === undefined) return
     const { control, roles, format, resealing, copies } = loops
     await Promise.all([control, roles, format, resealing, copies].map((loop) => loop.stop()))
-    this.#components.log.info({ term: loops.term }, 'this node no longer leads')
+    this.#components.log.info({ term: loops.term }, 'this node is no longer the leader')
   }
 }

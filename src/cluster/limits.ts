@@ -1,92 +1,97 @@
-/** Named limits of membership: unit, reason and what happens beyond. */
+/** Timeouts and limits for swarm membership. */
 
-/** Longest wait for a proposal's outcome, retries included; then TIMED_OUT or NO_LEADER. */
+/** Overall timeout for a proposal, including retries. It then fails with TIMED_OUT or NO_LEADER. */
 export const PROPOSE_TIMEOUT_MS = 8_000
 
-/** Wait before a proposal is tried again after a leader change. */
+/** Delay before a proposal is retried after a leader change. */
 export const PROPOSE_RETRY_MS = 25
 
-/**
- * Longest single try at one leader; a leader that cannot commit must not hold the caller longer.
- */
+/** Timeout for one attempt, so that a leader that cannot commit does not block the caller. */
 export const PROPOSE_ATTEMPT_TIMEOUT_MS = 4_000
 
-/** Longest wait of `swarm init` for its own election. */
+/** How long `swarm init` waits for this node to be elected. */
 export const INIT_TIMEOUT_MS = 20_000
 
-/** Longest wait of `swarm join` for the replica to catch up; the join itself stands and goes on. */
+/**
+ * How long `swarm join` waits for the replica to catch up. After that, the node stays joined and
+ * continues to catch up in the background.
+ */
 export const JOIN_CATCH_UP_TIMEOUT_MS = 20_000
 
-/** The same while something comes over a thin line, on which one message may take minutes. */
-export const JOIN_THIN_TIMEOUT_MS = 1_200_000
+/** The catch-up timeout while data arrives on a slow link, where one message may take minutes. */
+export const JOIN_SLOW_LINK_TIMEOUT_MS = 1_200_000
 
-/** Longest wait of `swarm leave` for the leader's answer; the node leaves all the same. */
+/** How long `swarm leave` waits for the leader's reply. The node leaves even without one. */
 export const LEAVE_NOTICE_TIMEOUT_MS = 4_000
 
 /**
- * Pause before the leader tries a failed membership change again, and longest pause before it looks
- * whether a node that waits for its promotion has caught up.
+ * Delay before the leader retries a failed membership change. Also the maximum interval between
+ * checks of whether a node that is waiting for promotion has caught up.
  */
 export const ROLE_RETRY_MS = 500
 
-/** First pause before what waits is looked at again; doubles up to `ROLE_RETRY_MS`. */
+/** Initial delay before a pending role change is checked again. Doubles up to `ROLE_RETRY_MS`. */
 export const ROLE_RETRY_MIN_MS = 25
 
 /**
- * Entries that a learner may lack to be promoted: on a busy leader some are always on their way.
+ * Maximum lag, in entries, at which a learner is promoted. A busy leader always has some in flight.
  */
 export const PROMOTION_BEHIND_MAX = 100
 
-/** Bounds of the random pause before the leader tries again to raise the swarm's format. */
+/** Bounds of the randomised backoff before the leader retries raising the swarm's format. */
 export const FORMAT_RETRY_MIN_MS = 500
 export const FORMAT_RETRY_MAX_MS = 30_000
 
-/** Bounds of the random pause before the leader tries again to seal secrets under new keys. */
+/** Bounds of the randomised backoff before the leader retries sealing secrets with new keys. */
 export const RESEAL_RETRY_MIN_MS = 100
 export const RESEAL_RETRY_MAX_MS = 10_000
 
-/** Longest wait for one membership change. */
+/** Timeout for one membership change. */
 export const ROLE_CHANGE_TIMEOUT_MS = 10_000
 
 /**
- * Bounds of the random pause before a membership that failed is taken up again; the upper one
- * doubles with each failure. What stood in the way is often over at once, or lasts for hours: then
- * each attempt reads a few files at most, or the whole log where that is what fails.
+ * Bounds of the randomised backoff before a failed membership is resumed. The upper bound doubles
+ * with each failure. The cause often clears at once, but it can also last for hours. In that case
+ * each attempt reads at most a few files, or the whole log if reading the log is what fails.
  */
 export const RESUME_BACKOFF_MIN_MS = 500
 export const RESUME_BACKOFF_MAX_MS = 30_000
 
-/** A membership that lasted for so long had got over what it failed of before. */
+/** A membership that has lasted this long is considered to have recovered from its last failure. */
 export const RESUME_STABLE_MS = 60_000
 
 /**
- * Longest time that a node whose Raft has failed spends on telling the managers why, before it
- * hangs up: until then they may wait for it.
+ * How long a node whose Raft has failed tries to report the cause to the managers before it
+ * disconnects. They may be waiting for the node until then.
  */
 export const OUTAGE_NOTICE_TIMEOUT_MS = 250
 
-/** The same of a daemon that stops in order; its connections are drained meanwhile. */
+/** The same timeout for a daemon that shuts down cleanly. Its connections are drained meanwhile. */
 export const STOP_NOTICE_TIMEOUT_MS = 1_000
 
 /**
- * Longest wait for the certificate of a node that leads without being known as a manager, and
- * pause before it is asked again: an election timeout, so that a new manager loses one at most.
+ * Timeout for fetching the certificate of a leader that is not known to be a manager, and the delay
+ * before requesting it again. It equals one election timeout, so a new manager loses at most one.
  */
 export const CERTIFICATE_TIMEOUT_MS = 1_000
 
-/** Bounds of the random pause before a node that reaches no manager asks whether it was removed. */
-export const REMOVAL_ASK_MIN_MS = 1_000
-export const REMOVAL_ASK_MAX_MS = 60_000
+/**
+ * Bounds of the randomised backoff before a node that cannot reach a manager checks whether it has
+ * been removed.
+ */
+export const REMOVAL_CHECK_MIN_MS = 1_000
+export const REMOVAL_CHECK_MAX_MS = 60_000
 
-/** Prefix length of a node's container subnet, when `swarm init` names none: 253 tasks a node. */
+/** Default prefix length of a node's container subnet. It allows 253 tasks per node. */
 export const SUBNET_SIZE_DEFAULT = 24
 /**
- * Ticks of Raft (100 ms) between the leader's heartbeats to a manager. Five in an election timeout
- * are plenty: what a link loses TCP sends again, and each costs bytes and processor time.
+ * Interval between the leader's heartbeats to a manager, in Raft ticks (100 ms). Five per election
+ * timeout are enough: TCP retransmits lost packets, and each heartbeat costs bandwidth and CPU.
  */
 export const HEARTBEAT_TICKS = 2
 /**
- * Ticks of Raft (100 ms) between the leader's heartbeats to a worker: with hundreds of workers they
- * are most of an idle leader's messages. Two may be late before a worker thinks of no leader.
+ * Interval between the leader's heartbeats to a worker, in Raft ticks (100 ms). With hundreds of
+ * workers, these make up most of an idle leader's messages. Two can be late before a worker
+ * concludes that there is no leader.
  */
 export const WORKER_HEARTBEAT_TICKS = 4

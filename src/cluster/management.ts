@@ -1,4 +1,4 @@
-/** What managers decide about the swarm itself: its settings, keys, tokens and release. */
+/** Manager operations on the swarm itself: its settings, keys, tokens and upgrades. */
 import type { NodeRevocation, SwarmManagement, SwarmUpgrade } from '../api/ports.ts'
 import { decryptBackup } from '../identity/backup-encryption.ts'
 import { updateCluster } from '../control/commands/commands.ts'
@@ -13,7 +13,7 @@ import { revokeNode } from './roles/revocation.ts'
 import { upgradeSwarm } from './upgrade/upgrade.ts'
 import type { Managing } from './roles/vote-removal.ts'
 
-/** Works on whatever manager `member` gives, which throws where this node is none. */
+/** Each operation calls `swarm.manager()`, which throws if this node is not a manager. */
 export class Management implements SwarmManagement {
   readonly #swarm: Managing<SwarmMember>
   readonly #manager: () => SwarmMember
@@ -30,20 +30,20 @@ export class Management implements SwarmManagement {
 
   async rotateJoinTokens(
     which: { readonly worker: boolean; readonly manager: boolean },
-    asker?: Requester,
+    requester?: Requester,
   ): Promise<void> {
-    await this.#change(asker, (keys, store) => [keys.rotation(store, which)])
+    await this.#change(requester, (keys, store) => [keys.rotation(store, which)])
   }
 
-  async onceToken(role: 'worker' | 'manager', asker?: Requester): Promise<string> {
+  async onceToken(role: 'worker' | 'manager', requester?: Requester): Promise<string> {
     const member = this.#manager()
     const { secret, token } = member.keys.newOnceToken(member.store)
-    await this.#change(asker, (keys, store) => [keys.onceMade(store, { role, secret })])
+    await this.#change(requester, (keys, store) => [keys.onceMade(store, { role, secret })])
     return token
   }
 
-  async update(request: Parameters<typeof updateCluster>[1], asker?: Requester): Promise<void> {
-    await this.#change(asker, (_keys, store) => updateCluster(store, request))
+  async update(request: Parameters<typeof updateCluster>[1], requester?: Requester): Promise<void> {
+    await this.#change(requester, (_keys, store) => updateCluster(store, request))
   }
 
   unlockKey(): Promise<string> {
@@ -51,42 +51,45 @@ export class Management implements SwarmManagement {
     return Promise.resolve(keys.unlockKey(store))
   }
 
-  async newUnlockKey(asker?: Requester): Promise<void> {
-    await this.#change(asker, (keys, store) => [keys.newUnlockKey(store)])
+  async newUnlockKey(requester?: Requester): Promise<void> {
+    await this.#change(requester, (keys, store) => [keys.newUnlockKey(store)])
     // The caller may discard the old unlock key as soon as it has the answer.
     await this.#manager().untilKeyStored()
   }
 
-  async rotateRoot(asker?: Requester): Promise<void> {
-    await this.#change(asker, (keys, store) => keys.rekeyed(store, { root: true }))
+  async rotateRoot(requester?: Requester): Promise<void> {
+    await this.#change(requester, (keys, store) => keys.rekeyed(store, { root: true }))
   }
 
   revoke(
     id: string,
     options: { readonly force: boolean },
-    asker?: Requester,
+    requester?: Requester,
   ): Promise<NodeRevocation> {
-    return revokeNode(this.#swarm, { id, ...options, asker })
+    return revokeNode(this.#swarm, { id, ...options, asker: requester })
   }
 
   sealBackup(content: Uint8Array): ReturnType<SwarmManagement['sealBackup']> {
     return Promise.resolve(this.#manager().keys.sealedBackup(content))
   }
 
-  openBackup(key: string, box: Uint8Array): Promise<Uint8Array> {
-    // Whatever it throws is the answer.
-    return Promise.resolve().then(() => decryptBackup(key, box))
+  openBackup(key: string, ciphertext: Uint8Array): Promise<Uint8Array> {
+    // Turn a synchronous exception into a rejected promise.
+    return Promise.resolve().then(() => decryptBackup(key, ciphertext))
   }
 
-  async upgrade(options: { readonly force: boolean }, asker?: Requester): Promise<SwarmUpgrade> {
-    return upgradeSwarm(this.#manager(), { ...options, asker })
+  async upgrade(
+    options: { readonly force: boolean },
+    requester?: Requester,
+  ): Promise<SwarmUpgrade> {
+    return upgradeSwarm(this.#manager(), { ...options, asker: requester })
   }
 
   async #change(
-    asker: Requester | undefined,
+    requester: Requester | undefined,
     derive: (keys: ClusterKeys, store: StoreView) => readonly Action[],
   ): Promise<void> {
     const { store, keys, proposer, nodeId } = this.#manager()
-    await proposeContended(onBehalf(proposer, asker, nodeId), () => derive(keys, store))
+    await proposeContended(onBehalf(proposer, requester, nodeId), () => derive(keys, store))
   }
 }

@@ -1,11 +1,12 @@
 /**
- * This node as a member: the mesh, the Raft group, the replica, and what follows from them. Built
- * when the daemon starts in a swarm, when `swarm init` makes one, and when `swarm join` was
- * admitted; closed by `swarm leave` and by the daemon's end. Nothing here outlives `close`.
+ * This node as a swarm member: the mesh, the Raft group, the replica, and the components that
+ * depend on them. A member is created when the daemon starts in a swarm, when `swarm init` creates
+ * one, and when `swarm join` succeeds. It is closed by `swarm leave` and at shutdown. Nothing here
+ * outlives `close`.
  *
- * Order of start: mesh (by the caller) → stores → Raft → followers of the replica (roles, data key,
- * own description) → attachments of `daemon/` (agent, network) → `connect`: nobody asks
- * before all that answers is there. Closed in reverse.
+ * Start-up order: mesh (started by the caller) → stores → Raft → followers of the replica (roles,
+ * data key, node description) → services from `daemon/` (agent, network) → `connect`. Connecting
+ * last ensures that every handler is registered before a request arrives. Shutdown is in reverse.
  */
 import type { SwarmContext } from '../api/ports.ts'
 import type { Clock } from '../base/clock.ts'
@@ -64,33 +65,31 @@ import { TwinNotices } from './links/duplicate-notices.ts'
 import { serveUpgrades } from './upgrade/upgrade.ts'
 import { assertLogThere, assertUndamaged, raftStores, noteDamage } from './swarm-directory.ts'
 
-/** What a member is built from. */
 export interface MemberComponents {
   readonly clock: Clock
   readonly random: Random
   readonly log: Logger
-  /** Listening already; closed with the member. */
+  /** Must already be listening. It is closed with the member. */
   readonly mesh: MeshHost
   readonly keys: ClusterKeys
   readonly keyFile: LockedKey
   readonly describe: () => NodeDescription
-  /** Absent: changes of the host are noticed now and then. */
+  /** Without it, changes to the host are only detected by polling. */
   readonly onHostChange?: OnHostChange
-  /** Absent: it dials the addresses that it knows, and looks for no others. */
+  /** Without it, the member only dials known addresses and does not search for others. */
   readonly search?: SearchSettings | undefined
 }
 
-/** What a member is built with. */
 interface MemberOptions {
   readonly record: MembershipRecord
   /** `<data>/swarm` */
   readonly directory: string
   readonly addresses: NodeAddresses
-  /** This node is the first member: found the Raft group. */
+  /** True for the first member, which bootstraps the Raft group. */
   readonly bootstrap: boolean
 }
 
-/** Its share of the group. */
+/** The components that `open` builds before it calls the constructor. */
 interface MemberParts {
   readonly raft: SwarmRaft
   readonly store: Store
@@ -109,12 +108,12 @@ export class SwarmMember {
   readonly keys: ClusterKeys
   readonly formats: MemberFormats
   readonly sealedSpecs: SealedSpecs
-  readonly twins: TwinNotices
+  readonly duplicates: TwinNotices
   readonly #context: SwarmContext
   readonly #leadership: Leadership
   readonly #notices: OutageNotices
   #failure: SwarmError | undefined
-  /** Resolves when a failed member has hung up. */
+  /** Resolves when a failed member has disconnected. */
   #withdrawn: Promise<void> | undefined
   #closing: Promise<void> | undefined
   readonly #log: Logger
@@ -124,8 +123,8 @@ export class SwarmMember {
   readonly #removal: RemovalWatch
   readonly #histories: HistoryWatch
   #onRemoved: ((manager: string) => void) | undefined
-  readonly #connect: () => Connected
-  #connected: Connected | undefined
+  readonly #connect: () => Connections
+  #connections: Connections | undefined
 
   private constructor(
     components: MemberComponents,
@@ -148,15 +147,15 @@ export class SwarmMember {
     this.proposer = new RaftProposer({ raft, mesh, store, formats, sealed, clock, random }, nodeId)
     const { proposer } = this
     const { sealedSpecs } = this
-    const opened = new OpenedStore(store, sealedSpecs)
-    this.#context = { nodeId, store: opened, proposer: this.proposer }
+    const decrypted = new OpenedStore(store, sealedSpecs)
+    this.#context = { nodeId, store: decrypted, proposer: this.proposer }
     const shared = { raft, mesh, store, keys, formats, clock, random, log, proposer, sealedSpecs }
     this.#notices = new OutageNotices({ mesh, store })
-    this.twins = new TwinNotices(shared)
+    this.duplicates = new TwinNotices(shared)
     const reachability = reachabilityOf({ ...shared, histories, notices: this.#notices }, nodeId)
     this.#leadership = new Leadership({ ...shared, reachability }, nodeId)
-    const reachedAt = (told: Node) =>
-      toldAddresses(withOrigin(options.addresses, told), told.advertiseHost)
+    const reachedAt = (node: Node) =>
+      toldAddresses(withOrigin(options.addresses, node), node.advertiseHost)
     const self = onHostChange === undefined ? { describe } : { describe, onHostChange }
     this.#removal = new RemovalWatch({ ...shared, proofs }, nodeId, (manager) => {
       this.#onRemoved?.(manager)
@@ -171,7 +170,7 @@ export class SwarmMember {
       new SelfReport({ ...shared, ...self }, { nodeId, reachedAt }),
     ]
     const { search } = components
-    this.#connect = () => connected({ ...shared, onHostChange, search }, options)
+    this.#connect = () => connectMember({ ...shared, onHostChange, search }, options)
     mesh.handle(LEAVE_METHOD, (body, from) => onLeave(this, from, body))
     serveUpgrades(this, mesh)
     servePathProbes(mesh)
@@ -180,7 +179,7 @@ export class SwarmMember {
     raft.onFatal((error) => this.#onFatal(error))
   }
 
-  /** Opens the stores and joins the group's traffic. @throws STORAGE_CORRUPT, STORAGE_FULL */
+  /** Opens the stores and starts Raft. @throws STORAGE_CORRUPT, STORAGE_FULL */
   static async open(components: MemberComponents, options: MemberOptions): Promise<SwarmMember> {
     const { clock, random, log, mesh } = components
     const { nodeId, hasLog } = options.record
@@ -198,11 +197,11 @@ export class SwarmMember {
     const proofs = new ManagerProofs({ store, mesh, clock, log }, options.record)
     const siteOf = fedSites({ store, formats }, nodeId)
     const mayLead = (id: string) => !proofs.isRequired || proofs.isManager(id)
-    const feed = new SiteFeed({ mesh, clock, log, siteOf, mayLead })
+    const siteRelay = new SiteFeed({ mesh, clock, log, siteOf, mayLead })
     const term = (): number => raft.term
     const histories = new HistoryWatch({ store, formats, clock, term })
     const transport = new AuthorityGate({
-      transport: new FormatGate(new RaftTransport({ mesh, log, feed }), formats),
+      transport: new FormatGate(new RaftTransport({ mesh, log, feed: siteRelay }), formats),
       proofs,
       formats,
       histories,
@@ -220,9 +219,9 @@ export class SwarmMember {
       },
     )
     try {
-      // Nobody decides on a replica that still reads its own log, however long that takes.
+      // No decision may be based on a replica that is still replaying its log, so do not time out.
       await raft.waitApplied(raft.commitIndex, { timeoutMs: Number.POSITIVE_INFINITY })
-      assertOwn(store, options.record)
+      assertSameSwarm(store, options.record)
     } catch (error) {
       await raft.shutdown()
       throw error
@@ -230,95 +229,98 @@ export class SwarmMember {
     return new SwarmMember(components, options, { raft, store, formats, proofs, histories })
   }
 
-  /** Opens the links to the other members; called when everything that answers them is in place. */
+  /** Opens the links to the other members. Call it once all request handlers are registered. */
   connect(): void {
-    this.#connected ??= this.#connect()
+    this.#connections ??= this.#connect()
     this.#removal.start()
   }
 
   /**
-   * Dials a member at `address` (`host[:port]`) from now on, too. False when nobody answers there
-   * yet. @throws INVALID_ARGUMENT when another one does
+   * Adds `address` (`host[:port]`) to the addresses at which a member is dialled. Returns false if
+   * nothing responds there yet.
+   * @throws INVALID_ARGUMENT if a different node responds
    */
   async reach(nodeId: string, address: string): Promise<boolean> {
-    const place = parseHostPort(address)
-    const found = await this.mesh.identify(multiaddrOf(place)).catch((error: unknown) => {
+    const endpoint = parseHostPort(address)
+    const found = await this.mesh.identify(multiaddrOf(endpoint)).catch((error: unknown) => {
       if (isSwarmError(error)) return undefined
       throw error
     })
-    const owner = found === undefined ? nodeId : this.#connected?.links.memberWith(found)
+    const owner = found === undefined ? nodeId : this.#connections?.links.memberWith(found)
     if (owner !== nodeId) {
-      const who = owner === undefined ? 'is no member of this swarm' : `is node ${owner}`
-      const message = `${hostPortText(place)}: who answers there ${who}, not node ${nodeId}`
+      const actual = owner === undefined ? 'is not a member of this swarm' : `is node ${owner}`
+      const message = `${hostPortText(endpoint)}: the peer at this address ${actual}, not node ${nodeId}`
       throw new SwarmError('INVALID_ARGUMENT', message)
     }
-    this.#connected?.links.keep(nodeId, multiaddrOf(place))
+    this.#connections?.links.keep(nodeId, multiaddrOf(endpoint))
     return found !== undefined
   }
 
-  /** Tells the managers that this daemon stops and its containers run on. Never rejects. */
+  /**
+   * Notifies the managers that the daemon is stopping but its containers are not. Never rejects.
+   */
   announceStop(): Promise<void> {
     return this.#notices.tellStop()
   }
 
-  /** Raises the swarm's format, on its leader. @throws NOT_LEADER, FAILED_PRECONDITION */
+  /** Raises the swarm's format. Leader only. @throws NOT_LEADER, FAILED_PRECONDITION */
   readonly raiseFormat = (format: number, origin?: Origin): Promise<void> =>
     this.#leadership.raiseFormat(format, origin)
 
-  /** What the API reads and writes by. */
+  /** The store and proposer that the API uses. */
   get context(): SwarmContext {
     return this.#context
   }
 
   /**
-   * The environment of a task of this node.
-   * @throws UNAVAILABLE the node has not been given its key yet; STORAGE_CORRUPT
+   * Returns the decrypted environment of a task on this node.
+   * @throws UNAVAILABLE if the node has not received its key yet; STORAGE_CORRUPT
    */
   environmentOf(task: Task): readonly string[] {
     return environmentOf(task, this.keys)
   }
 
-  /** The mounts of a task of this node, whole. @throws UNAVAILABLE, STORAGE_CORRUPT */
+  /** Returns the decrypted mounts of a task on this node. @throws UNAVAILABLE, STORAGE_CORRUPT */
   mountsOf(task: Task): readonly MountSpec[] {
     return mountsOf(task, this.keys)
   }
 
-  /** By which this node pulls the image of its task, as `X-Registry-Auth` has it. */
-  accountOf(task: Task): string | undefined {
+  /** Returns the registry credentials for a task's image, in `X-Registry-Auth` format. */
+  credentialsOf(task: Task): string | undefined {
     return accountOf(task, this.keys)
   }
 
-  /** The content of a secret that this node's task names. @throws UNAVAILABLE, STORAGE_CORRUPT */
+  /** Decrypts a secret that a task on this node references. @throws UNAVAILABLE, STORAGE_CORRUPT */
   secretOf(task: Task, secret: Secret): Uint8Array {
     return secretOf(task, secret, this.keys)
   }
 
-  /** Under which this node's key lies on its disk, if any. */
+  /** The unlock key that encrypts this node's key on disk, if any. */
   get unlockKey(): Uint8Array | undefined {
     return this.#keyLock.unlockKey
   }
 
-  /** Resolves when this node's key is on disk, locked or not as its replica says. */
+  /** Resolves once this node's key is on disk, locked or unlocked as the replica requires. */
   untilKeyStored(): Promise<void> {
     return this.#keyLock.untilStored()
   }
 
-  /** The role that the replica says this node has. */
+  /** This node's role according to the replica. */
   get role(): 'manager' | 'worker' | undefined {
     return this.store.get('nodes', this.nodeId)?.spec.Role
   }
 
-  /** Why this member is on its own, though it can reach managers; for people. */
+  /** A user-facing explanation of why this member is isolated although it can reach managers. */
   get notice(): string | undefined {
     return this.#histories.notice ?? this.#removal.notice
   }
 
-  /** Calls `listener`, the only one, when a manager says that this node was removed. */
+  /** Sets the single listener that is called when a manager reports that this node was removed. */
   onRemoved(listener: (manager: string) => void): void {
     this.#onRemoved = listener
   }
 
-  /** Calls `listener` when this member takes no part any more, at once if that is so already. */
+  /** Calls `listener` when this member fails, or immediately if it has already failed. */
   onFailure(listener: (failure: SwarmError) => void): void {
     this.raft.onFatal(() => {
       if (this.#failure !== undefined) listener(this.#failure)
@@ -326,8 +328,8 @@ export class SwarmMember {
   }
 
   /**
-   * Stops everything and closes the mesh; once, however often it is called. With `transfer`, hands
-   * leadership over first. What was read stays readable.
+   * Stops everything and closes the mesh. Idempotent. With `transfer`, it transfers leadership
+   * first. The replica remains readable afterwards.
    */
   close(options: { readonly transfer: boolean }): Promise<void> {
     this.#closing ??= this.#close(options)
@@ -336,16 +338,17 @@ export class SwarmMember {
 
   async #close(options: { readonly transfer: boolean }): Promise<void> {
     this.proposer.close()
-    await this.#connected?.discovery?.stop()
-    await this.#connected?.links.stop()
+    await this.#connections?.discovery?.stop()
+    await this.#connections?.links.stop()
     for (const follower of this.#followers.toReversed()) await follower.stop()
     await this.#leadership.stop()
     try {
       await this.raft.shutdown({ transfer: options.transfer })
     } catch (error) {
-      // The disk that failed refuses this too. If a store is still open, the next member says so.
+      // A failed disk makes the shutdown fail too. If a store stays open, the next member reports
+      // it.
       if (this.#failure === undefined) throw error
-      this.#log.warn({ err: errorText(error) }, 'the stores of a failed member were not closed')
+      this.#log.warn({ err: errorText(error) }, 'could not close the stores of a failed member')
     } finally {
       await this.#withdrawn
       await this.mesh.close()
@@ -353,13 +356,13 @@ export class SwarmMember {
   }
 
   /**
-   * A member that can keep nothing any more must not look alive: its replica stands still, it would
-   * never start what it is given. So it says why and hangs up, and the others go on without it. Its
-   * containers run on, as in a partition. It does not come back: `swarm.ts` opens another one on
-   * what is on disk.
+   * A member that can no longer persist anything must not appear to be alive: its replica is
+   * frozen, so it would never start the tasks assigned to it. It reports the cause and disconnects,
+   * and the other nodes continue without it. Its containers keep running, as in a partition. This
+   * instance never recovers: `swarm.ts` opens a new one from the data on disk.
    */
   #onFatal(cause: SwarmError): void {
-    this.#failure = outage('this node does not take part in the swarm', cause)
+    this.#failure = outage('this node is not participating in the swarm', cause)
     this.proposer.fail(this.#failure)
     this.#withdrawn = this.#withdraw(cause)
   }
@@ -370,22 +373,22 @@ export class SwarmMember {
     try {
       await this.mesh.close()
     } catch (error) {
-      this.#log.error({ err: errorText(error) }, 'mesh was not closed')
+      this.#log.error({ err: errorText(error) }, 'could not close the mesh')
     }
   }
 }
 
-/** The links of a member, and what looks for those that are missing. */
-interface Connected {
+/** A member's links, and the discovery that searches for unreachable members. */
+interface Connections {
   readonly links: MemberLinks
   readonly discovery: Discovery | undefined
 }
 
-type ConnectedComponents = ConstructorParameters<typeof MemberLinks>[0] &
+type ConnectionComponents = ConstructorParameters<typeof MemberLinks>[0] &
   Omit<ConstructorParameters<typeof Discovery>[0], 'links'> &
   Pick<MemberComponents, 'search'>
 
-function connected(components: ConnectedComponents, options: MemberOptions): Connected {
+function connectMember(components: ConnectionComponents, options: MemberOptions): Connections {
   const links = new MemberLinks(components, options)
   const { search } = components
   if (search === undefined) return { links, discovery: undefined }
@@ -395,8 +398,8 @@ function connected(components: ConnectedComponents, options: MemberOptions): Con
   return { links, discovery }
 }
 
-/** A replica restored from elsewhere must not speak for this node. @throws STORAGE_CORRUPT */
-function assertOwn(store: StoreView, { clusterId }: MembershipRecord): void {
+/** Rejects a replica that was restored from a different swarm. @throws STORAGE_CORRUPT */
+function assertSameSwarm(store: StoreView, { clusterId }: MembershipRecord): void {
   const found = store.cluster()?.id
   if (found === undefined || found === clusterId) return
   const message = `raft log: belongs to swarm ${found}, but this node is in ${clusterId}`

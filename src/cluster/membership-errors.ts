@@ -1,10 +1,12 @@
-/** What a node refuses to do with its membership, in Docker's words where it has some. */
+/**
+ * Errors about this node's membership. They use Docker's wording where Docker has an equivalent.
+ */
 import { SwarmError } from '../base/errors.ts'
 import type { StoreView } from '../store/view.ts'
 import { namesOf } from './roles/votes.ts'
 
-/** The directory of a member cannot just be gone; its disk may be. */
-export function dataAway(directory: string): SwarmError {
+/** A member's directory does not vanish by itself, so its disk is probably not mounted. */
+export function membershipMissing(directory: string): SwarmError {
   const hint = 'is its disk mounted?'
   return new SwarmError(
     'UNAVAILABLE',
@@ -12,39 +14,37 @@ export function dataAway(directory: string): SwarmError {
   )
 }
 
-/** What a node says that was removed, and has deleted what it had of the swarm. */
+/** The message that a removed node shows after it has deleted its swarm data. */
 export function removedReason(manager: string): string {
   return (
-    `manager ${manager} says that this node was removed from the swarm. Its tasks were stopped ` +
-    "and its copy of the swarm's data was deleted; skein swarm join takes it in again"
+    `manager ${manager} reports that this node was removed from the swarm. Its tasks were stopped ` +
+    "and its copy of the swarm's data was deleted; run skein swarm join to rejoin"
   )
 }
 
-/** The node's key does not open with it. */
 export function wrongUnlockKey(): SwarmError {
   return new SwarmError('INVALID_ARGUMENT', 'swarm could not be unlocked: invalid key provided')
 }
 
-/** Only a manager can do that. */
 export function notManager(): SwarmError {
   return new SwarmError('NOT_MANAGER', 'This node is not a swarm manager.')
 }
 
-/** Only a member can do that. */
 export function notInSwarm(): SwarmError {
   return new SwarmError('NOT_SWARM_MEMBER', 'This node is not part of a swarm')
 }
 
-/** Only a node in no swarm can do that. */
-export function inSwarmAlready(): SwarmError {
+export function alreadyInSwarm(): SwarmError {
   return new SwarmError(
     'ALREADY_SWARM_MEMBER',
     'This node is already part of a swarm. Use "swarm leave" to leave this swarm and join another one.',
   )
 }
 
-/** A manager leaves by force only. `down`: the voters without which the rest have no quorum. */
-export function managerLeaves(store: StoreView, down: readonly string[]): SwarmError {
+/**
+ * A manager can only leave by force. `down` lists the offline voters that the quorum would need.
+ */
+export function managerCannotLeave(store: StoreView, down: readonly string[]): SwarmError {
   const managers = store.list('nodes').filter((node) => node.spec.Role === 'manager').length
   const last = managers <= 1
   return new SwarmError(
@@ -54,12 +54,12 @@ export function managerLeaves(store: StoreView, down: readonly string[]): SwarmE
         ? 'Removing the last manager erases all current state of the swarm. '
         : `Removing this node leaves ${managers - 1} managers out of ${managers}. `) +
       quorumWarning(store, down) +
-      'Use `--force` to leave all the same.',
+      'Use `--force` to leave anyway.',
   )
 }
 
-/** So does a demoted manager whose vote the leader could not remove yet. */
-export function voterLeaves(store: StoreView, down: readonly string[]): SwarmError {
+/** The same applies to a demoted manager whose vote the leader has not been able to remove yet. */
+export function voterCannotLeave(store: StoreView, down: readonly string[]): SwarmError {
   return new SwarmError(
     'FAILED_PRECONDITION',
     'This node was demoted, but it still has its vote as a manager. ' +

@@ -1,7 +1,8 @@
 /**
- * What a member must know before it can read its replica: who it is, where it listens, whom to
- * call. One JSON file, written whole (write, fsync, rename, fsync directory). Its presence says
- * that this node is in a swarm; a swarm directory without it is the rest of an attempt that failed.
+ * The data that a member needs before it can read its replica: its identity, its listen address and
+ * the peers to dial. It is one JSON file, replaced atomically (write, fsync, rename, fsync the
+ * directory). The node is in a swarm if the file exists. A swarm directory without it is left over
+ * from a failed init or join.
  */
 import { mkdir } from 'node:fs/promises'
 import { join } from 'node:path'
@@ -14,25 +15,25 @@ import type { Member } from '../mesh/ports.ts'
 import type { AddressesByNode } from './discovery/known-addresses.ts'
 import { FORMAT_FIRST, FORMAT_NEWEST, newerFormat, releaseOf } from '../store/format.ts'
 
-/** The swarm at the admission of a node. */
+/** The state of the swarm when a node was admitted. */
 export interface AdmissionRecord {
-  /** How far the replica was that decided: until a node's own is, it goes by this. */
+  /** Log index of the admitting manager. The node relies on this record until it reaches it. */
   readonly index: number
-  /** Ids of the managers. */
+  /** Node IDs of the managers. */
   readonly managers: readonly string[]
 }
 
-/** Options of the daemon as they were given: `--listen-addr` and `--advertise-addr`. */
+/** The daemon's `--listen-addr` and `--advertise-addr` options, exactly as they were given. */
 export interface AddressOptions {
   readonly listenAddress: string
   readonly advertiseAddress: string
 }
 
-/** Durable facts of this node's membership. */
+/** The persistent state of this node's membership. */
 export interface MembershipRecord {
   /**
-   * That of the swarm's format (`store/format.ts`): so an older release leaves the data alone that
-   * it would read wrongly.
+   * The swarm's format (`store/format.ts`). It stops an older release from opening data that it
+   * would misread.
    */
   readonly version: number
   readonly nodeId: string
@@ -47,25 +48,25 @@ export interface MembershipRecord {
   readonly advertiseInterface?: string
   /** See `NodeAddresses`. */
   readonly hasUnknownOrigin?: boolean
-  /** The daemon's own options when this was written: another one later is a new wish. */
+  /** The daemon's options when this was written. If they differ later, the new ones apply. */
   readonly daemonOptions?: AddressOptions
-  /** This node has had a Raft log: if there is none now, what it promised is lost. */
+  /** True once this node has had a Raft log. If the log is then missing, its Raft state is lost. */
   readonly hasLog?: boolean
   /** Base64 of the cluster root's public key. */
   readonly rootPublicKey: string
-  /** What the manager said that admitted this node; absent on the first one of a swarm. */
+  /** Sent by the manager that admitted this node. The first node of a swarm has none. */
   readonly admission?: AdmissionRecord
-  /** Members as they were when last written: hints for the first dial after a restart. */
+  /** The members at the time of the last write. They are dialled first after a restart. */
   readonly members: readonly Member[]
-  /** Where else members were reached. */
+  /** Other addresses at which members have been reached. */
   readonly knownAddresses?: AddressesByNode
 }
 
-/** Its name in the swarm's directory. */
+/** The file's name in the swarm directory. */
 export const MEMBERSHIP_FILE = 'membership.json'
 
 /**
- * The record in `directory`, or undefined when this node is in no swarm.
+ * Reads the record in `directory`. Returns undefined if this node is not in a swarm.
  * @throws STORAGE_CORRUPT, NEWER_FORMAT
  */
 export async function readMembership(directory: string): Promise<MembershipRecord | undefined> {
@@ -89,7 +90,7 @@ export async function writeMembership(directory: string, record: MembershipRecor
   await writePrivateFile(join(directory, MEMBERSHIP_FILE), new TextEncoder().encode(text))
 }
 
-/** @throws Error naming the member that is not as this version writes it */
+/** @throws Error that names the invalid field */
 function decodeMembership(value: unknown): MembershipRecord {
   if (!isRecord(value)) throw new Error('not an object')
   const { version } = value
@@ -99,19 +100,19 @@ function decodeMembership(value: unknown): MembershipRecord {
   if (!Array.isArray(members)) throw new Error('members is not a list')
   return {
     version,
-    nodeId: textOf(value, 'nodeId'),
-    clusterId: textOf(value, 'clusterId'),
-    listenAddress: textOf(value, 'listenAddress'),
-    advertiseAddress: textOf(value, 'advertiseAddress'),
+    nodeId: requiredString(value, 'nodeId'),
+    clusterId: requiredString(value, 'clusterId'),
+    listenAddress: requiredString(value, 'listenAddress'),
+    advertiseAddress: requiredString(value, 'advertiseAddress'),
     ...(value['awaitsAddress'] === true ? { awaitsAddress: true } : {}),
     ...(value['hasUnknownOrigin'] === true ? { hasUnknownOrigin: true } : {}),
     ...(value['hasLog'] === true ? { hasLog: true } : {}),
-    rootPublicKey: textOf(value, 'rootPublicKey'),
+    rootPublicKey: requiredString(value, 'rootPublicKey'),
     ...withoutUndefined({
       admission: decodeAdmission(value['admission']),
-      advertiseInterface: maybeText(value, 'advertiseInterface'),
+      advertiseInterface: optionalString(value, 'advertiseInterface'),
       daemonOptions: decodeOptions(value['daemonOptions']),
-      knownAddresses: decodeKnown(value['knownAddresses']),
+      knownAddresses: decodeKnownAddresses(value['knownAddresses']),
     }),
     members: members.map(decodeMember),
   }
@@ -121,40 +122,47 @@ function decodeOptions(value: unknown): AddressOptions | undefined {
   if (value === undefined) return undefined
   const { listenAddress, advertiseAddress } = isRecord(value) ? value : {}
   if (typeof listenAddress !== 'string' || typeof advertiseAddress !== 'string') {
-    throw new Error('daemonOptions are damaged')
+    throw new Error('daemonOptions is invalid')
   }
   return { listenAddress, advertiseAddress }
 }
 
-function decodeKnown(value: unknown): AddressesByNode | undefined {
+function decodeKnownAddresses(value: unknown): AddressesByNode | undefined {
   if (value === undefined) return undefined
-  if (!isRecord(value)) throw new Error('knownAddresses are damaged')
+  if (!isRecord(value)) throw new Error('knownAddresses is invalid')
   return Object.fromEntries(Object.entries(value).map(([id, known]) => [id, addressList(known)]))
 }
 
 function addressList(value: unknown): readonly string[] {
-  if (Array.isArray(value) && value.every((one) => typeof one === 'string')) return value
+  if (Array.isArray(value) && value.every((address) => typeof address === 'string')) return value
   throw new Error('addresses of a member are not a list of strings')
 }
 
 function decodeAdmission(value: unknown): AdmissionRecord | undefined {
   if (value === undefined) return undefined
   const { index, managers } = isRecord(value) ? value : {}
-  if (typeof index !== 'number' || !Array.isArray(managers)) throw new Error('admission is damaged')
+  if (typeof index !== 'number' || !Array.isArray(managers)) throw new Error('admission is invalid')
   return { index, managers: managers.map(String) }
 }
 
 function decodeMember(value: unknown): Member {
   if (!isRecord(value)) throw new Error('a member is not an object')
   const addresses = addressList(value['addresses'])
-  return { nodeId: textOf(value, 'nodeId'), peerId: textOf(value, 'peerId'), addresses }
+  return {
+    nodeId: requiredString(value, 'nodeId'),
+    peerId: requiredString(value, 'peerId'),
+    addresses,
+  }
 }
 
-function maybeText(value: Readonly<Record<string, unknown>>, name: string): string | undefined {
-  return value[name] === undefined ? undefined : textOf(value, name)
+function optionalString(
+  value: Readonly<Record<string, unknown>>,
+  name: string,
+): string | undefined {
+  return value[name] === undefined ? undefined : requiredString(value, name)
 }
 
-function textOf(value: Readonly<Record<string, unknown>>, name: string): string {
+function requiredString(value: Readonly<Record<string, unknown>>, name: string): string {
   const found = value[name]
   if (typeof found !== 'string' || found === '') throw new Error(`${name} is missing`)
   return found

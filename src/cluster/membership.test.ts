@@ -1,4 +1,4 @@
-/* What membership rests on: its file and directory, the address it tells, the rights it gives. */
+/* Tests for the membership file and directory, the advertised address, and authorisation. */
 import { mkdir, mkdtemp, readdir, rm, stat, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -46,7 +46,7 @@ const RECORD: MembershipRecord = {
   members: [{ nodeId: 'b', peerId: 'p', addresses: ['/ip4/127.0.0.1/tcp/2377'] }],
 }
 
-test('a membership is read as it was written, and its file is private', async (t) => {
+test('a membership record round-trips, and its file is private', async (t) => {
   const path = await directory(t.teardown)
   t.is(await readMembership(path), undefined)
   await writeMembership(path, { ...RECORD, members: [] })
@@ -66,13 +66,13 @@ test('a membership is read as it was written, and its file is private', async (t
   t.is((await stat(path)).mode & 0o777, 0o700)
 })
 
-test('a membership that is damaged in any way is said to be so', async (t) => {
+test('any damage to the membership file is reported as corruption', async (t) => {
   const path = await directory(t.teardown)
   await mkdir(path)
-  const whole = JSON.stringify(RECORD)
+  const valid = JSON.stringify(RECORD)
   const damaged = [
     '',
-    whole.slice(0, -9),
+    valid.slice(0, -9),
     'null',
     '7',
     JSON.stringify({ ...RECORD, version: 'new' }),
@@ -90,7 +90,7 @@ test('a membership that is damaged in any way is said to be so', async (t) => {
   }
 })
 
-test('a membership of a later release names it', async (t) => {
+test('the error for a membership file from a newer release names that release', async (t) => {
   const path = await directory(t.teardown)
   await mkdir(path)
   const record = { ...RECORD, version: FORMAT_NEWEST + 1, release: '7.8.9', unheardOf: true }
@@ -99,7 +99,7 @@ test('a membership of a later release names it', async (t) => {
   await t.throwsAsync(readMembership(path), { code: 'NEWER_FORMAT', message })
 })
 
-test('an attempt without a Raft log leaves the key alone; one with a log leaves nothing', async (t) => {
+test('clearing a failed attempt keeps the node key unless there is a Raft log', async (t) => {
   const path = await directory(t.teardown)
   await clearAttempt(path)
   await writeMembership(path, RECORD)
@@ -112,7 +112,7 @@ test('an attempt without a Raft log leaves the key alone; one with a log leaves 
   await t.throwsAsync(readdir(path), { code: 'ENOENT' })
 })
 
-test('who leaves has neither membership nor key', async (t) => {
+test('leaving removes the membership file and the node key', async (t) => {
   const path = await directory(t.teardown)
   await writeMembership(path, RECORD)
   await writeFile(join(path, 'node.key'), 'key')
@@ -131,15 +131,18 @@ function interfaces(named: Readonly<Record<string, readonly string[]>>): Interfa
   return Object.fromEntries(entries)
 }
 
-test('the listen address is advertised, unless it stands for all', (t) => {
-  const one = interfaces({ lo: ['127.0.0.1', '::1'], eth0: ['fe80::1', '192.168.1.2'] })
-  t.deepEqual(chooseAdvertised('', LISTEN, one), LISTEN)
-  t.deepEqual(chooseAdvertised('', ANYWHERE, one), { host: '192.168.1.2', port: 4000 })
-  t.deepEqual(chooseAdvertised('', { host: '::', port: 1 }, one), { host: '192.168.1.2', port: 1 })
+test('the listen address is advertised unless it is a wildcard', (t) => {
+  const oneInterface = interfaces({ lo: ['127.0.0.1', '::1'], eth0: ['fe80::1', '192.168.1.2'] })
+  t.deepEqual(chooseAdvertised('', LISTEN, oneInterface), LISTEN)
+  t.deepEqual(chooseAdvertised('', ANYWHERE, oneInterface), { host: '192.168.1.2', port: 4000 })
+  t.deepEqual(chooseAdvertised('', { host: '::', port: 1 }, oneInterface), {
+    host: '192.168.1.2',
+    port: 1,
+  })
   t.true(isWildcard('0.0.0.0') && isWildcard('::') && !isWildcard('10.0.0.1'))
 })
 
-test('bridges, containers’ links and link-local addresses are not advertised', (t) => {
+test('bridges, container interfaces and link-local addresses are not advertised', (t) => {
   const named = interfaces({
     eth0: ['192.168.1.2'],
     docker0: ['172.17.0.1'],
@@ -152,37 +155,45 @@ test('bridges, containers’ links and link-local addresses are not advertised',
   t.is(chooseAdvertised('', ANYWHERE, interfaces({ lo: ['127.0.0.1'] })).host, '127.0.0.1')
 })
 
-test('a node that began without an address tells the one that it gets, and keeps it', (t) => {
-  const none = interfaces({ lo: ['127.0.0.1'] })
-  const one = interfaces({ lo: ['127.0.0.1'], eth0: ['192.168.1.2'] })
-  const two = interfaces({ ap0: ['10.0.0.9'], eth0: ['192.168.1.2'] })
-  const node = nodeAddresses(ANYWHERE, '', none)
-  t.deepEqual(advertisedNow(node, '127.0.0.1', none), { host: '127.0.0.1', port: 4000 })
-  t.deepEqual(advertisedNow(node, '127.0.0.1', one), { host: '192.168.1.2', port: 4000 })
-  t.is(advertisedNow(node, '192.168.1.2', two).host, '192.168.1.2')
-  t.is(advertisedNow(node, '192.168.1.2', none).host, '192.168.1.2', 'a cable is pulled')
-  t.is(advertisedNow(node, '127.0.0.1', two).host, '10.0.0.9')
+test('a node that started without an address advertises the first one it gets and keeps it', (t) => {
+  const loopbackOnly = interfaces({ lo: ['127.0.0.1'] })
+  const oneInterface = interfaces({ lo: ['127.0.0.1'], eth0: ['192.168.1.2'] })
+  const twoInterfaces = interfaces({ ap0: ['10.0.0.9'], eth0: ['192.168.1.2'] })
+  const node = nodeAddresses(ANYWHERE, '', loopbackOnly)
+  t.deepEqual(advertisedNow(node, '127.0.0.1', loopbackOnly), { host: '127.0.0.1', port: 4000 })
+  t.deepEqual(advertisedNow(node, '127.0.0.1', oneInterface), { host: '192.168.1.2', port: 4000 })
+  t.is(advertisedNow(node, '192.168.1.2', twoInterfaces).host, '192.168.1.2')
+  t.is(
+    advertisedNow(node, '192.168.1.2', loopbackOnly).host,
+    '192.168.1.2',
+    'the address is kept while the interface is down',
+  )
+  t.is(advertisedNow(node, '127.0.0.1', twoInterfaces).host, '10.0.0.9')
   for (const chosen of [
-    nodeAddresses(ANYWHERE, '127.0.0.1', none),
-    nodeAddresses({ host: '127.0.0.1', port: 4000 }, '', none),
+    nodeAddresses(ANYWHERE, '127.0.0.1', loopbackOnly),
+    nodeAddresses({ host: '127.0.0.1', port: 4000 }, '', loopbackOnly),
   ]) {
-    t.is(advertisedNow(chosen, '127.0.0.1', one).host, '127.0.0.1', 'who named it means it')
+    t.is(
+      advertisedNow(chosen, '127.0.0.1', oneInterface).host,
+      '127.0.0.1',
+      'an explicit address is kept',
+    )
   }
 })
 
-test('who chose an address means the interface that has it', (t) => {
-  const two = interfaces({ eth0: ['192.168.1.2'], wlan0: ['192.168.2.2'] })
-  const node = nodeAddresses(ANYWHERE, 'wlan0', two)
-  const now = (told: string, named: Readonly<Record<string, readonly string[]>>): string =>
-    advertisedNow(node, told, interfaces(named)).host
+test('an explicitly chosen address follows its interface', (t) => {
+  const twoInterfaces = interfaces({ eth0: ['192.168.1.2'], wlan0: ['192.168.2.2'] })
+  const node = nodeAddresses(ANYWHERE, 'wlan0', twoInterfaces)
+  const now = (previous: string, named: Readonly<Record<string, readonly string[]>>): string =>
+    advertisedNow(node, previous, interfaces(named)).host
   t.is(now('192.168.2.2', { eth0: ['192.168.1.2'], wlan0: ['10.0.0.7'] }), '10.0.0.7')
-  t.is(now('10.0.0.7', { eth0: ['192.168.1.2'] }), '10.0.0.7', 'another interface is not meant')
+  t.is(now('10.0.0.7', { eth0: ['192.168.1.2'] }), '10.0.0.7', 'other interfaces are ignored')
   t.is(now('10.0.0.7', { wlan0: ['10.0.0.7', '192.168.2.2'] }), '192.168.2.2')
-  const behindRouter = nodeAddresses(ANYWHERE, '203.0.113.9', two)
-  t.is(advertisedNow(behindRouter, '203.0.113.9', two).host, '203.0.113.9')
+  const behindRouter = nodeAddresses(ANYWHERE, '203.0.113.9', twoInterfaces)
+  t.is(advertisedNow(behindRouter, '203.0.113.9', twoInterfaces).host, '203.0.113.9')
 })
 
-test('machines with IPv6 alone advertise it, and others say both', (t) => {
+test('IPv6-only hosts advertise IPv6, and dual-stack hosts report both addresses', (t) => {
   const six = interfaces({ eth0: ['fe80::1', 'fd00::2', 'fd00::3'] })
   const node = nodeAddresses(ANYWHERE, '', six)
   t.is(node.advertised.host, 'fd00::2')
@@ -196,7 +207,7 @@ test('machines with IPv6 alone advertise it, and others say both', (t) => {
   t.is(parseHostPort('feature:1').host, 'feature')
 })
 
-test('options that a daemon has anew are obeyed, the others leave the membership alone', (t) => {
+test('changed daemon options update the membership, and unchanged ones do not', (t) => {
   const options = { listenAddress: '0.0.0.0:2377', advertiseAddress: '' }
   const old = continued(RECORD, options)
   t.deepEqual(old, { ...RECORD, daemonOptions: options, hasUnknownOrigin: true })
@@ -209,19 +220,23 @@ test('options that a daemon has anew are obeyed, the others leave the membership
   t.is(other.advertiseAddress, '[fd00::1]:4000')
 })
 
-test('a member since 0.1.0 follows its machine if it told an address of the machine', (t) => {
+test('a member from 0.1.0 follows address changes if it advertised a local address', (t) => {
   const record = continued(RECORD, { listenAddress: '0.0.0.0:2377', advertiseAddress: '' })
   const now = interfaces({ eth0: ['192.168.1.2'] })
-  const tells = (advertiseHost: string, ...addresses: readonly string[]): string => {
-    const told = { advertiseHost, description: { ...nodeDraft('a').description, addresses } }
-    return advertisedNow(withOrigin(addressesOf(record), told), advertiseHost, now).host
+  const advertisedAfter = (advertiseHost: string, ...addresses: readonly string[]): string => {
+    const previous = { advertiseHost, description: { ...nodeDraft('a').description, addresses } }
+    return advertisedNow(withOrigin(addressesOf(record), previous), advertiseHost, now).host
   }
-  t.is(tells('fd00::1', '10.0.0.7', 'fd00::1'), '192.168.1.2')
-  t.is(tells('192.168.1.2', '192.168.1.2'), '192.168.1.2', 'also after the next start')
-  t.is(tells('fd00::1', '10.0.0.7'), 'fd00::1', 'its router has it')
+  t.is(advertisedAfter('fd00::1', '10.0.0.7', 'fd00::1'), '192.168.1.2')
+  t.is(
+    advertisedAfter('192.168.1.2', '192.168.1.2'),
+    '192.168.1.2',
+    'it still does after a restart',
+  )
+  t.is(advertisedAfter('fd00::1', '10.0.0.7'), 'fd00::1', 'the address of a NAT router is kept')
 })
 
-test('news of an address comes first, what worked once last', (t) => {
+test('newly discovered addresses are dialled first, and previously working ones last', (t) => {
   const known = new KnownAddresses({ b: ['kept'] })
   const member = { nodeId: 'b', peerId: 'p', addresses: ['told'] }
   for (const address of ['old', '1', '2%eth0', '3']) known.hear('b', address)
@@ -234,9 +249,9 @@ test('news of an address comes first, what worked once last', (t) => {
   t.deepEqual(known.keptOf([]), {})
 })
 
-test('of several addresses the user must choose one', (t) => {
-  const two = interfaces({ eth0: ['192.168.1.2'], wlan0: ['192.168.2.2'] })
-  t.throws(() => chooseAdvertised('', ANYWHERE, two), {
+test('the user must choose if there are several addresses', (t) => {
+  const twoInterfaces = interfaces({ eth0: ['192.168.1.2'], wlan0: ['192.168.2.2'] })
+  t.throws(() => chooseAdvertised('', ANYWHERE, twoInterfaces), {
     code: 'INVALID_ARGUMENT',
     message: /192\.168\.1\.2 on eth0, 192\.168\.2\.2 on wlan0.*--advertise-addr/,
   })
@@ -255,8 +270,8 @@ test('an address or an interface is chosen by name, with or without a port', (t)
   t.is(chosen('eth0:5000'), '192.168.1.2 5000')
   t.is(chosen('six'), 'fd00::3 4000')
   t.is(chosen('goose.example'), 'goose.example 4000')
-  for (const wrong of ['0.0.0.0', '[::]:1', 'no good']) {
-    t.throws(() => chosen(wrong), { code: 'INVALID_ARGUMENT' }, wrong)
+  for (const invalid of ['0.0.0.0', '[::]:1', 'no good']) {
+    t.throws(() => chosen(invalid), { code: 'INVALID_ARGUMENT' }, invalid)
   }
   const bare = interfaces({ tun0: ['fe80::7'] })
   t.throws(() => chooseAdvertised('tun0', ANYWHERE, bare), { message: /^interface tun0: has no/ })
@@ -299,7 +314,7 @@ function observeCopy(id: string, nodeId: string, message = ''): Action {
   return { type: 'observeCopy', id, nodeId, state: 'full', message }
 }
 
-test('a worker may report on itself, its tasks and its copies of images', (t) => {
+test('a worker may report on itself, its tasks and its image copies', (t) => {
   const store = storeWithNodes()
   const own: readonly Action[] = [
     observeNode('own'),
@@ -318,9 +333,9 @@ test('a worker may report on itself, its tasks and its copies of images', (t) =>
   t.notThrows(() => authorize(store, 'own', own))
 })
 
-test('a worker may propose nothing else, not even beside what it may', (t) => {
+test('a worker may not propose anything else, even together with allowed actions', (t) => {
   const store = storeWithNodes()
-  const foreign: readonly Action[] = [
+  const forbidden: readonly Action[] = [
     observeNode('boss'),
     { type: 'observeTask', id: 'other', nodeId: 'own', status: STATUS },
     { type: 'observeTask', id: 'mine', nodeId: 'boss', status: STATUS },
@@ -343,24 +358,24 @@ test('a worker may propose nothing else, not even beside what it may', (t) => {
       object: { id: 'wish', nodeId: 'own', image: 'secret:1', state: 'wanted', message: '' },
     },
   ]
-  for (const action of foreign) {
+  for (const action of forbidden) {
     const actions = [observeNode('own'), action]
     t.throws(() => authorize(store, 'own', actions), { code: 'PERMISSION_DENIED' }, action.type)
     t.notThrows(() => authorize(store, 'boss', actions))
   }
 })
 
-test('a worker’s reports are bounded, once all nodes know the limits', (t) => {
+test('worker reports are size-limited once all nodes support the limits', (t) => {
   const store = storeWithNodes()
-  const [long, honest] = ['x'.repeat(100_000), reportText('長'.repeat(100_000))]
+  const [long, truncated] = ['x'.repeat(100_000), reportText('長'.repeat(100_000))]
   const ports = Array.from({ length: 200 }, (_, index) => ({ targetPort: index, hostPort: 60_000 }))
   const { description, addresses, advertiseHost } = nodeDraft('own')
   const reports = (text: string): readonly Action[] => {
     const status = { ...STATUS, message: text, err: text }
     const executor = { ...description.executor, reason: text }
-    const said = { description: { ...description, executor }, addresses, advertiseHost }
+    const reported = { description: { ...description, executor }, addresses, advertiseHost }
     return [
-      { type: 'observeNode', id: 'own', ...said },
+      { type: 'observeNode', id: 'own', ...reported },
       { type: 'observeTask', id: 'mine', nodeId: 'own', status },
       { type: 'restartTask', predecessor: 'mine', nodeId: 'own', status, successorStatus: STATUS },
       observeCopy('copy-own', 'own', text),
@@ -368,19 +383,19 @@ test('a worker’s reports are bounded, once all nodes know the limits', (t) => 
   }
   t.notThrows(() => authorize(store, 'own', reports(long)))
   writeTo(store, { type: 'create', table: 'cluster', object: clusterDraft({ format: 2 }) })
-  t.notThrows(() => authorize(store, 'own', reports(honest)))
+  t.notThrows(() => authorize(store, 'own', reports(truncated)))
   const busy = { ...STATUS, ports }
   t.notThrows(() =>
     authorize(store, 'own', [{ type: 'observeTask', id: 'mine', nodeId: 'own', status: busy }]),
   )
   for (const action of reports(long)) {
-    const refusal = { code: 'INVALID_ARGUMENT', message: /has \d{6} bytes; a worker may report/ }
-    t.throws(() => authorize(store, 'own', [action]), refusal, action.type)
+    const expected = { code: 'INVALID_ARGUMENT', message: /has \d{6} bytes; a worker may report/ }
+    t.throws(() => authorize(store, 'own', [action]), expected, action.type)
   }
   t.notThrows(() => authorize(store, 'boss', reports(long)))
 })
 
-test('nobody speaks for users of another node, and no worker for any', (t) => {
+test('a manager may only name its own users as the origin, and a worker may name none', (t) => {
   const store = storeWithNodes()
   const origin = { user: 'ann', nodeId: 'boss', command: 'service rm' }
   t.notThrows(() => authorize(store, 'boss', [], origin))
@@ -389,7 +404,7 @@ test('nobody speaks for users of another node, and no worker for any', (t) => {
   t.throws(() => authorize(store, 'own', [], { ...origin, nodeId: 'own' }), denied)
 })
 
-test('who is no member may propose nothing', (t) => {
+test('a non-member may not propose anything', (t) => {
   const store = storeWithNodes()
   t.throws(() => authorize(store, 'stranger', []), {
     code: 'PERMISSION_DENIED',
@@ -397,13 +412,13 @@ test('who is no member may propose nothing', (t) => {
   })
 })
 
-test('wishes are carried out one at a time, and only the latest of those that wait', async (t) => {
+test('requests run one at a time, and only the latest waiting request runs', async (t) => {
   const events: string[] = []
   const task = new LatestTask<string>(
-    async (wish) => {
-      events.push(`${wish} begins`)
+    async (request) => {
+      events.push(`${request} begins`)
       await Promise.resolve()
-      events.push(`${wish} ends`)
+      events.push(`${request} ends`)
     },
     (error) => t.fail(String(error)),
   )
@@ -418,14 +433,14 @@ test('wishes are carried out one at a time, and only the latest of those that wa
   t.is(events.at(-1), 'd ends')
 })
 
-test('a wish made by the work itself waits for the work’s end', async (t) => {
+test('a request made by the running task waits until that task finishes', async (t) => {
   const events: string[] = []
   const task: LatestTask<string> = new LatestTask(
-    async (wish) => {
-      events.push(`${wish} begins`)
-      if (wish === 'a') task.request('b')
+    async (request) => {
+      events.push(`${request} begins`)
+      if (request === 'a') task.request('b')
       await Promise.resolve()
-      events.push(`${wish} ends`)
+      events.push(`${request} ends`)
     },
     (error) => t.fail(String(error)),
   )
@@ -434,13 +449,13 @@ test('a wish made by the work itself waits for the work’s end', async (t) => {
   t.deepEqual(events, ['a begins', 'a ends', 'b begins', 'b ends'])
 })
 
-test('work that fails is reported, and the next wish is carried out all the same', async (t) => {
+test('a failure is reported, and the next request still runs', async (t) => {
   const failures: unknown[] = []
   const done: number[] = []
   const task = new LatestTask<number>(
-    (wish) => {
-      if (wish === 1) return Promise.reject(new Error('no'))
-      done.push(wish)
+    (request) => {
+      if (request === 1) return Promise.reject(new Error('no'))
+      done.push(request)
       return Promise.resolve()
     },
     (error) => failures.push(error),

@@ -1,4 +1,4 @@
-/* Proposals from anywhere: forwarded, retried under one request id, with one definite answer. */
+/* Tests that proposals are forwarded, retried with one request ID, and get one definite result. */
 import test from 'ava'
 import { SwarmError, type ErrorCode } from '../base/errors.ts'
 import { seededRandom } from '../base/random.ts'
@@ -17,7 +17,7 @@ import { PROPOSE_TIMEOUT_MS } from './limits.ts'
 import { RaftProposer, type ProposerRaft } from './raft-proposer.ts'
 import { REPORT_BURST_BYTES, REPORT_BYTES_PER_SECOND } from './roles/report-rate.ts'
 
-/** A table of the second format. */
+/** A table that requires format 2. */
 const lamps: TableDefinition<StoredObject> = {
   since: 2,
   indexes: {},
@@ -26,31 +26,29 @@ const lamps: TableDefinition<StoredObject> = {
 const tables = { ...TABLES, lamps }
 
 type Handler = Parameters<Mesh['handle']>[1]
-/** What one attempt meets: a refusal, nothing at all, or the state machine. */
-type Fate = ErrorCode | 'silence' | 'applied'
+/** The outcome of one attempt: an error, no reply, or an applied entry. */
+type Outcome = ErrorCode | 'silence' | 'applied'
 
-/**
- * One node with its proposer; `fates` are those of its attempts, in turn, the last one for ever.
- */
+/** A node with a proposer. Attempts get the given outcomes in order, and the last one repeats. */
 class TestNode {
   readonly store = new Store(tables)
-  /** Of the entries. */
+  /** The format of each proposed entry. */
   readonly formats: number[] = []
   readonly clock = new SimulatedClock()
   readonly attempts: { readonly at: string; readonly requestId: string }[] = []
   readonly proposer: RaftProposer
   readonly raft: ProposerRaft & { leader: string | undefined }
-  /** Whether what is applied shows in this node's store too. */
+  /** If true, applied entries do not appear in this node's store. */
   isBehind = false
   handler: Handler | undefined
-  #fates: readonly Fate[]
+  #outcomes: readonly Outcome[]
 
-  constructor(leader: string | undefined, fates: readonly Fate[] = ['applied']) {
-    this.#fates = fates
+  constructor(leader: string | undefined, outcomes: readonly Outcome[] = ['applied']) {
+    this.#outcomes = outcomes
     this.raft = {
       leader,
       apply: async (data, options) => {
-        const response = await this.#meet('here', data, options?.signal)
+        const response = await this.#attempt('here', data, options?.signal)
         return { index: response.index, term: 1, response }
       },
     }
@@ -59,23 +57,24 @@ class TestNode {
         this.handler = handler
       },
       request: (nodeId, _method, body, options) => {
-        return this.#meet(nodeId, body as Uint8Array, options?.signal)
+        return this.#attempt(nodeId, body as Uint8Array, options?.signal)
       },
     }
     const { raft, store, clock } = this
     const formats = { lacking: () => ['n2 (runs Skein 0.1.0)', 'n3 (is away)'] }
-    const parts = { raft, mesh, store, formats, tables, clock, random: seededRandom(1) }
-    this.proposer = new RaftProposer(parts, 'a')
+    const components = { raft, mesh, store, formats, tables, clock, random: seededRandom(1) }
+    this.proposer = new RaftProposer(components, 'a')
   }
 
-  async #meet(at: string, data: Uint8Array, signal?: AbortSignal): Promise<TransactionResult> {
+  async #attempt(at: string, data: Uint8Array, signal?: AbortSignal): Promise<TransactionResult> {
     const transaction = decodeTransaction(data, tables)
     this.formats.push(formatIn(data))
     this.attempts.push({ at, requestId: transaction.requestId })
-    const [fate = 'applied', ...rest] = this.#fates
-    if (rest.length > 0) this.#fates = rest
-    if (fate === 'silence') await silence(signal)
-    if (fate !== 'applied' && fate !== 'silence') throw new SwarmError(fate, `test: ${fate}`)
+    const [outcome = 'applied', ...rest] = this.#outcomes
+    if (rest.length > 0) this.#outcomes = rest
+    if (outcome === 'silence') await silence(signal)
+    if (outcome !== 'applied' && outcome !== 'silence')
+      throw new SwarmError(outcome, `test: ${outcome}`)
     if (this.isBehind) return { ok: true, index: this.store.index + 1 }
     return this.store.applyTransaction(transaction, this.store.index + 1, formatIn(data))
   }
@@ -87,7 +86,7 @@ function silence(signal: AbortSignal | undefined): Promise<never> {
   })
 }
 
-test('what only newer nodes know is refused until the format is raised, and who lacks it', async (t) => {
+test('a newer feature is rejected until the format is raised, naming the blocking nodes', async (t) => {
   const node = new TestNode('a')
   await node.proposer.propose([{ type: 'create', table: 'cluster', object: clusterDraft() }])
   const lamp = { type: 'create', table: 'lamps', object: { id: 'lamp' } } as unknown as Action
@@ -107,7 +106,7 @@ test('what only newer nodes know is refused until the format is raised, and who 
   t.truthy(node.store.get('lamps' as TableName, 'lamp'))
 })
 
-test('who asked goes with a change once all can read that, and only their node may say it', async (t) => {
+test('the origin is recorded once the format allows it, and only its own node may send it', async (t) => {
   const node = new TestNode('a')
   const origin = { user: 'ann', nodeId: 'm', command: 'node update' }
   await node.proposer.propose([{ type: 'create', table: 'cluster', object: clusterDraft() }])
@@ -132,7 +131,7 @@ function create(id: string): Action {
   return { type: 'create', table: 'nodes', object: nodeDraft(id) }
 }
 
-test('the leader proposes to its own log, another node asks the leader', async (t) => {
+test('the leader proposes to its own log, and other nodes forward to the leader', async (t) => {
   const leader = new TestNode('a')
   t.deepEqual(await leader.proposer.propose([create('x')]), { index: 1 })
   t.is(leader.attempts[0]?.at, 'here')
@@ -142,7 +141,7 @@ test('the leader proposes to its own log, another node asks the leader', async (
   t.truthy(follower.store.get('nodes', 'x'))
 })
 
-test('an attempt without an answer is repeated with the same request id', async (t) => {
+test('an unanswered attempt is retried with the same request ID', async (t) => {
   const node = new TestNode('b', ['NOT_LEADER', 'UNAVAILABLE', 'TIMED_OUT', 'applied'])
   const proposal = node.proposer.propose([create('x')])
   await node.clock.advance(10)
@@ -156,7 +155,7 @@ test('an attempt without an answer is repeated with the same request id', async 
   t.is(new Set(node.attempts.map(({ requestId }) => requestId)).size, 1)
 })
 
-test('a caller’s request id is used, and two proposals have two', async (t) => {
+test('the caller’s request ID is used, and separate proposals get different IDs', async (t) => {
   const node = new TestNode('a')
   await node.proposer.propose([create('x')], { requestId: 'given' })
   await node.proposer.propose([create('y')])
@@ -166,13 +165,13 @@ test('a caller’s request id is used, and two proposals have two', async (t) =>
   t.is(new Set(ids).size, 3)
 })
 
-test('a proposal that becomes effective twice is answered like the first time', async (t) => {
+test('a proposal that is applied twice returns the first result', async (t) => {
   const node = new TestNode('a')
   const first = await node.proposer.propose([create('x')], { requestId: 'r' })
   t.deepEqual(await node.proposer.propose([create('x')], { requestId: 'r' }), first)
 })
 
-test('a refused transaction and other errors are reported at once', async (t) => {
+test('a rejected transaction and other errors are reported immediately', async (t) => {
   const node = new TestNode('a', ['applied', 'applied', 'PERMISSION_DENIED'])
   await node.proposer.propose([create('x')])
   await t.throwsAsync(node.proposer.propose([create('x')]), { code: 'ALREADY_EXISTS' })
@@ -181,7 +180,7 @@ test('a refused transaction and other errors are reported at once', async (t) =>
   t.is(node.clock.pendingTimers, 0)
 })
 
-test('without a leader nothing is tried, and the error says what is missing', async (t) => {
+test('without a leader no attempt is made, and the error explains why', async (t) => {
   const node = new TestNode(undefined)
   const proposal = t.throwsAsync(node.proposer.propose([create('x')]), {
     code: 'NO_LEADER',
@@ -193,22 +192,22 @@ test('without a leader nothing is tried, and the error says what is missing', as
   t.is(node.clock.pendingTimers, 0)
 })
 
-test('a leader that came too late is NO_LEADER, one that said nothing is TIMED_OUT', async (t) => {
-  for (const [fate, code, message] of [
+test('NOT_LEADER replies end in NO_LEADER, and unanswered attempts in TIMED_OUT', async (t) => {
+  for (const [outcome, code, message] of [
     ['NOT_LEADER', 'NO_LEADER', /does not have a leader/],
     ['TIMED_OUT', 'TIMED_OUT', /^proposal: no answer from the leader; it may still take effect$/],
     ['UNAVAILABLE', 'TIMED_OUT', /may still take effect/],
   ] as const) {
-    const node = new TestNode('b', [fate])
+    const node = new TestNode('b', [outcome])
     const proposal = t.throwsAsync(node.proposer.propose([create('x')]), { code, message })
     await node.clock.advance(PROPOSE_TIMEOUT_MS + 100)
     const error = await proposal
-    t.like(error.cause, { code: fate })
+    t.like(error.cause, { code: outcome })
     t.true(node.attempts.length > 10)
   }
 })
 
-test('a write that this node has not seen in time is TIMED_OUT, though it took effect', async (t) => {
+test('a committed write that this node does not apply in time fails with TIMED_OUT', async (t) => {
   const node = new TestNode('b')
   node.isBehind = true
   const proposal = t.throwsAsync(node.proposer.propose([create('x')]), {
@@ -230,7 +229,7 @@ test('a proposal resolves when its effect is in this node’s store', async (t) 
   t.deepEqual(await proposal, { index: 1 })
 })
 
-test('closing ends what waits and refuses what comes, with the reason', async (t) => {
+test('closing fails pending and future proposals with SHUTTING_DOWN', async (t) => {
   for (const node of [new TestNode(undefined), new TestNode('a', ['silence']), new TestNode('b')]) {
     node.isBehind = true
     const waiting = t.throwsAsync(node.proposer.propose([create('x')]), { code: 'SHUTTING_DOWN' })
@@ -242,7 +241,7 @@ test('closing ends what waits and refuses what comes, with the reason', async (t
   }
 })
 
-test('a caller that withdraws gets ABORTED, whatever its reason', async (t) => {
+test('a caller that cancels gets ABORTED, whatever the abort reason', async (t) => {
   for (const leader of [undefined, 'a']) {
     const node = new TestNode(leader, ['silence'])
     const caller = new AbortController()
@@ -264,22 +263,22 @@ test('a forwarded proposal is checked by the leader before it enters the log', a
   await node.proposer.propose([create('worker')])
   await t.throwsAsync(forward(body, 'worker'), { code: 'PERMISSION_DENIED' })
   await t.throwsAsync(forward('text', 'worker'), { code: 'INVALID_ARGUMENT' })
-  const boss = nodeDraft('boss', { spec: { Role: 'manager', Availability: 'active' } })
-  await node.proposer.propose([{ type: 'create', table: 'nodes', object: boss }])
+  const manager = nodeDraft('boss', { spec: { Role: 'manager', Availability: 'active' } })
+  await node.proposer.propose([{ type: 'create', table: 'nodes', object: manager }])
   t.deepEqual(await forward(body, 'boss'), { ok: true, index: 3 })
   node.raft.leader = 'b'
   await t.throwsAsync(forward(body, 'boss'), { code: 'NOT_LEADER' })
 })
 
-test('a worker that reports without end is heard now and then, others as always', async (t) => {
+test('a worker that floods the leader is rate-limited without affecting other workers', async (t) => {
   const node = new TestNode('a')
   await node.proposer.propose([{ type: 'create', table: 'cluster', object: clusterDraft() }])
   for (const id of ['busy', 'calm']) await node.proposer.propose([create(id)])
   const { description, addresses, advertiseHost } = nodeDraft('busy')
   const engineLabels = { text: 'x'.repeat(60_000) }
   const report = async (id: string, requestId: string): Promise<string> => {
-    const said = { description: { ...description, engineLabels }, addresses, advertiseHost }
-    const action: Action = { type: 'observeNode', id, ...said }
+    const reported = { description: { ...description, engineLabels }, addresses, advertiseHost }
+    const action: Action = { type: 'observeNode', id, ...reported }
     const body = encodeTransaction({ requestId, at: FIXTURE_TIME, actions: [action] })
     try {
       await node.handler?.(body, id)
@@ -288,17 +287,17 @@ test('a worker that reports without end is heard now and then, others as always'
       return error instanceof SwarmError ? error.code : 'other'
     }
   }
-  const heard = async (id: string, times: number): Promise<number> => {
+  const countAccepted = async (id: string, times: number): Promise<number> => {
     const answers: string[] = []
     for (let time = 0; time < times; time += 1) answers.push(await report(id, `${id}${time}`))
     t.true(answers.every((answer) => ['heard', 'RESOURCE_EXHAUSTED'].includes(answer)))
     return answers.filter((answer) => answer === 'heard').length
   }
-  t.is(await heard('busy', 200), 200, 'the first release knows no limit')
+  t.is(await countAccepted('busy', 200), 200, 'there is no limit without the reportLimits feature')
   await node.proposer.propose([raiseFormat('cluster')])
-  t.is(await heard('busy', 200), Math.floor(REPORT_BURST_BYTES / 60_400))
-  t.is(await heard('calm', 20), 20)
+  t.is(await countAccepted('busy', 200), Math.floor(REPORT_BURST_BYTES / 60_400))
+  t.is(await countAccepted('calm', 20), 20)
   await node.clock.advance(10_000)
   const gained = (10 * REPORT_BYTES_PER_SECOND) / 60_400
-  t.true(Math.abs((await heard('busy', 200)) - gained) <= 1)
+  t.true(Math.abs((await countAccepted('busy', 200)) - gained) <= 1)
 })

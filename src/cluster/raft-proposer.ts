@@ -1,9 +1,10 @@
 /**
- * The `Proposer` of every node. On the leader a transaction goes into the log; elsewhere it is
- * forwarded to the leader over the mesh. The request id makes a retry harmless, so an unknown
- * outcome (leader died, answer lost) is simply tried again until the deadline: the caller gets one
- * definite answer or TIMED_OUT, which says that the write may still take effect.
- * Why not leave the retry to the user: swarmkit answered 500 for a write that took effect later.
+ * The `Proposer` that every node uses. The leader appends a transaction to its log, and other nodes
+ * forward it to the leader over the mesh. The request ID makes retries idempotent, so a proposal
+ * with an unknown outcome (the leader died, or the reply was lost) is retried until the deadline.
+ * The caller gets either a definite result or TIMED_OUT, which means that the write may still take
+ * effect. Retries are not left to the user because SwarmKit, which does that, returned 500 for a
+ * write that took effect later.
  */
 import { delay, wallTimeText } from '../base/clock.ts'
 import type { Clock } from '../base/clock.ts'
@@ -30,10 +31,10 @@ import type { MemberFormats } from './upgrade/member-formats.ts'
 import { ReportRate } from './roles/report-rate.ts'
 import type { SwarmRaft } from './swarm-raft.ts'
 
-/** Name of the forwarding request; its body is an encoded transaction. */
+/** The mesh method for forwarded proposals. The body is an encoded transaction. */
 const PROPOSE_METHOD = 'store.propose'
 
-/** After these the outcome is unknown or nothing happened: the same request is tried again. */
+/** These errors mean that nothing happened or the outcome is unknown, so the request is retried. */
 const RETRIED: ReadonlySet<ErrorCode> = new Set<ErrorCode>([
   'NOT_LEADER',
   'NO_LEADER',
@@ -41,7 +42,7 @@ const RETRIED: ReadonlySet<ErrorCode> = new Set<ErrorCode>([
   'TIMED_OUT',
 ])
 
-/** What of Raft takes proposals. */
+/** The subset of Raft that the proposer uses. */
 export type ProposerRaft = Pick<SwarmRaft, 'leader' | 'apply'>
 
 interface Components {
@@ -49,15 +50,15 @@ interface Components {
   readonly mesh: Pick<Mesh, 'handle' | 'request'>
   readonly store: StoreView
   readonly formats: Pick<MemberFormats, 'lacking'>
-  /** Actions as they may stand in the log. Absent: as they are. @throws SwarmError */
+  /** Encrypts the sensitive parts of actions for the log. Optional. @throws SwarmError */
   readonly sealed?: (actions: readonly Action[]) => readonly Action[]
-  /** Those of this release, unless a test has others. */
+  /** Defaults to this release's tables. Tests override it. */
   readonly tables?: TableDefinitions
   readonly clock: Clock
   readonly random: Random
 }
 
-/** Proposes here or at the leader. */
+/** Proposes transactions locally on the leader, and forwards them otherwise. */
 export class RaftProposer implements Proposer {
   readonly #components: Components
   readonly #nodeId: string
@@ -88,7 +89,7 @@ export class RaftProposer implements Proposer {
       ...(origin === undefined ? {} : { origin }),
     }
     const data = encodeTransaction(transaction, { format, tables })
-    const result = await this.#appliedResult(data, store, this.#signal(options.signal))
+    const result = await this.#proposeAndWait(data, store, this.#signal(options.signal))
     if (result.ok) return { index: result.index }
     throw new SwarmError(result.code, result.message)
   }
@@ -98,7 +99,7 @@ export class RaftProposer implements Proposer {
     this.fail(new SwarmError('SHUTTING_DOWN', 'node: is stopping'))
   }
 
-  /** Fails all waiting proposals, and every later one, with `reason`. */
+  /** Fails all pending and future proposals with `reason`. */
   fail(reason: SwarmError): void {
     this.#closed.abort(reason)
   }
@@ -109,26 +110,26 @@ export class RaftProposer implements Proposer {
       : AbortSignal.any([caller, this.#closed.signal])
   }
 
-  /** What becomes of `data`, once it is in this node's store too. */
-  async #appliedResult(
+  /** Proposes `data` and returns the result once this node's store has applied it. */
+  async #proposeAndWait(
     data: Uint8Array,
     store: StoreView,
     signal: AbortSignal,
   ): Promise<TransactionResult> {
     try {
-      const result = await this.#untilDefinite(data, signal)
+      const result = await this.#retryUntilDefinite(data, signal)
       await this.#waitApplied(store, result.index, signal)
       return result
     } catch (error) {
-      const isWithdrawn = isSwarmError(error, 'ABORTED') || !isSwarmError(error)
-      if (!signal.aborted || !isWithdrawn) throw error
+      const isCancelled = isSwarmError(error, 'ABORTED') || !isSwarmError(error)
+      if (!signal.aborted || !isCancelled) throw error
       if (this.#closed.signal.aborted) throw this.#closed.signal.reason
       const message = 'proposal: cancelled by the caller; it may still take effect'
       throw new SwarmError('ABORTED', message, { cause: signal.reason as unknown })
     }
   }
 
-  async #untilDefinite(data: Uint8Array, signal: AbortSignal): Promise<TransactionResult> {
+  async #retryUntilDefinite(data: Uint8Array, signal: AbortSignal): Promise<TransactionResult> {
     const { clock } = this.#components
     const endMs = clock.monotonicMs() + PROPOSE_TIMEOUT_MS
     let attempted = false
@@ -147,7 +148,7 @@ export class RaftProposer implements Proposer {
       }
       await delay(clock, PROPOSE_RETRY_MS, signal)
     }
-    throw undecided(attempted, failure)
+    throw deadlineError(attempted, failure)
   }
 
   async #attempt(
@@ -160,11 +161,11 @@ export class RaftProposer implements Proposer {
     if (leader === this.#nodeId) {
       return (await this.#components.raft.apply(data, { signal, timeoutMs })).response
     }
-    const answer = this.#components.mesh.request(leader, PROPOSE_METHOD, data, {
+    const response = this.#components.mesh.request(leader, PROPOSE_METHOD, data, {
       signal,
       timeoutMs,
     })
-    return (await answer) as TransactionResult
+    return (await response) as TransactionResult
   }
 
   async #onForwarded(body: unknown, from: string): Promise<TransactionResult> {
@@ -173,7 +174,7 @@ export class RaftProposer implements Proposer {
     }
     const { raft, store } = this.#components
     if (raft.leader !== this.#nodeId) {
-      throw new SwarmError('NOT_LEADER', `node ${this.#nodeId}: does not lead`)
+      throw new SwarmError('NOT_LEADER', `node ${this.#nodeId}: is not the leader`)
     }
     if (isBounded(store, from)) this.#rate.charge(from, body.length)
     const { actions, origin } = decodeTransaction(body)
@@ -181,7 +182,7 @@ export class RaftProposer implements Proposer {
     return (await raft.apply(body, { timeoutMs: PROPOSE_ATTEMPT_TIMEOUT_MS })).response
   }
 
-  /** So that the caller reads its own write. */
+  /** Waits for the local store to reach `index`, so that the caller can read its own write. */
   async #waitApplied(store: StoreView, index: number, signal: AbortSignal): Promise<void> {
     if (store.index >= index) return
     using limit = deadline(this.#components.clock, PROPOSE_TIMEOUT_MS, 'proposal')
@@ -196,7 +197,7 @@ export class RaftProposer implements Proposer {
   }
 }
 
-function undecided(attempted: boolean, cause: unknown): SwarmError {
+function deadlineError(attempted: boolean, cause: unknown): SwarmError {
   if (attempted) {
     const message = 'proposal: no answer from the leader; it may still take effect'
     return new SwarmError('TIMED_OUT', message, { cause })

@@ -1,6 +1,6 @@
 /**
- * What users set for the log of every member (`swarm update --snapshot-interval`), from the
- * replicated settings. Docker's defaults, which clients always send, mean our own.
+ * Applies the swarm's Raft settings (`swarm update --snapshot-interval`) to this member's log.
+ * Clients always send Docker's defaults, so those values select Skein's own defaults.
  */
 import type { Raft } from '../raft/index.ts'
 import type { StoreView } from '../store/view.ts'
@@ -8,30 +8,30 @@ import type { StoreView } from '../store/view.ts'
 const SNAPSHOT_INTERVAL_DEFAULT = 10_000
 const TRAILING_ENTRIES_DEFAULT = 500
 
-/** What of Raft is set. */
+/** The subset of Raft that is needed to change its configuration. */
 type SettableRaft = Pick<Raft<unknown>, 'reloadableConfig' | 'reloadConfig'>
 
-/** Follows the settings of the swarm's log. */
+/** Reconfigures Raft whenever the swarm's settings change. */
 export class RaftSettings {
   readonly #raft: SettableRaft
   readonly #store: StoreView
   readonly #defaults: SettableRaft['reloadableConfig']
-  readonly #undo: () => void
+  readonly #unsubscribe: () => void
 
   constructor({ raft, store }: { readonly raft: SettableRaft; readonly store: StoreView }) {
     this.#raft = raft
     this.#store = store
     this.#defaults = raft.reloadableConfig
-    this.#undo = store.onCommit((commit) => {
-      const isNews =
+    this.#unsubscribe = store.onCommit((commit) => {
+      const isRelevant =
         commit.type === 'restored' || commit.changes.some(({ table }) => table === 'cluster')
-      if (isNews) this.#apply()
+      if (isRelevant) this.#apply()
     })
     this.#apply()
   }
 
   stop(): Promise<void> {
-    this.#undo()
+    this.#unsubscribe()
     return Promise.resolve()
   }
 
@@ -40,18 +40,18 @@ export class RaftSettings {
       this.#store.cluster()?.spec.Raft ?? {}
     const { snapshotThreshold, trailingEntries } = this.#defaults
     const next = {
-      snapshotThreshold: chosen(interval, SNAPSHOT_INTERVAL_DEFAULT) ?? snapshotThreshold,
-      trailingEntries: chosen(trailing, TRAILING_ENTRIES_DEFAULT) ?? trailingEntries,
+      snapshotThreshold: userValue(interval, SNAPSHOT_INTERVAL_DEFAULT) ?? snapshotThreshold,
+      trailingEntries: userValue(trailing, TRAILING_ENTRIES_DEFAULT) ?? trailingEntries,
     }
-    const { reloadableConfig: now } = this.#raft
+    const { reloadableConfig: current } = this.#raft
     const isSame =
-      now.snapshotThreshold === next.snapshotThreshold &&
-      now.trailingEntries === next.trailingEntries
+      current.snapshotThreshold === next.snapshotThreshold &&
+      current.trailingEntries === next.trailingEntries
     if (!isSame) this.#raft.reloadConfig(next)
   }
 }
 
-/** Undefined when the user chose nothing. */
-function chosen(value: number, byDefault: number): number | undefined {
-  return value === 0 || value === byDefault ? undefined : value
+/** Returns undefined if the value is unset or is Docker's default. */
+function userValue(value: number, dockerDefault: number): number | undefined {
+  return value === 0 || value === dockerDefault ? undefined : value
 }

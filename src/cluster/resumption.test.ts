@@ -1,4 +1,4 @@
-/** When a membership that failed is tried again, and what the log says of it. */
+/** Tests for when a failed membership is retried, and for what is logged. */
 import test from 'ava'
 import { SwarmError } from '../base/errors.ts'
 import type { ErrorCode } from '../base/errors.ts'
@@ -6,16 +6,16 @@ import type { Logger } from '../base/log.ts'
 import { seededRandom } from '../base/random.ts'
 import { ManualClock } from '../control/testing/manual-clock.ts'
 import { RESUME_BACKOFF_MAX_MS, RESUME_BACKOFF_MIN_MS, RESUME_STABLE_MS } from './limits.ts'
-import { Resumption, mayPass, outage } from './resumption.ts'
+import { Resumption, isTransient, outage } from './resumption.ts'
 
-/** A logger that keeps messages. */
+/** Returns a logger that appends its messages to `lines`. */
 function recorder(lines: string[]): Logger {
   const keep = (_fields: object, message: string): void => void lines.push(message)
   return { debug: keep, info: keep, warn: keep, error: keep, child: () => recorder(lines) }
 }
 
-/** A node whose attempts fail of `cause` while there is one. */
-class Scene {
+/** A node whose attempts fail with `cause` as long as it is set. */
+class Fixture {
   readonly clock = new ManualClock()
   readonly lines: string[] = []
   readonly attemptsMs: number[] = []
@@ -23,7 +23,7 @@ class Scene {
   cause: SwarmError | undefined
   failure: SwarmError | undefined
   hostChanged = (): void => {}
-  /** Attempts wait for it. */
+  /** Each attempt waits for this promise. */
   gate: Promise<void> = Promise.resolve()
 
   constructor(code: ErrorCode = 'UNAVAILABLE') {
@@ -33,13 +33,13 @@ class Scene {
         clock: this.clock,
         random: seededRandom(7),
         log: recorder(this.lines),
-        onHostChange: (told) => {
-          this.hostChanged = told
+        onHostChange: (listener) => {
+          this.hostChanged = listener
           return () => (this.hostChanged = () => {})
         },
       },
       {
-        wanted: () => this.failure !== undefined && mayPass(this.failure),
+        isNeeded: () => this.failure !== undefined && isTransient(this.failure),
         attempt: (log) => this.#attempt(log),
       },
     )
@@ -62,7 +62,7 @@ class Scene {
     this.resumption.succeeded()
   }
 
-  /** Pauses between attempts. */
+  /** The delays between consecutive attempts. */
   get pausesMs(): number[] {
     return this.attemptsMs.slice(1).map((atMs, index) => atMs - (this.attemptsMs[index] ?? 0))
   }
@@ -70,107 +70,107 @@ class Scene {
 
 const HOUR_MS = 3_600_000
 
-test('it tries for ever, ever less often, until it works', async (t) => {
-  const scene = new Scene()
-  scene.fail()
-  await scene.clock.advance(HOUR_MS)
-  t.true(scene.attemptsMs.length >= HOUR_MS / RESUME_BACKOFF_MAX_MS)
-  t.true(scene.pausesMs.every((pauseMs) => pauseMs <= RESUME_BACKOFF_MAX_MS))
-  t.true(scene.pausesMs.some((pauseMs) => pauseMs > RESUME_BACKOFF_MAX_MS / 2))
-  scene.cause = undefined
-  await scene.clock.advance(RESUME_BACKOFF_MAX_MS)
-  t.is(scene.failure, undefined)
-  t.is(scene.clock.pending, 0)
-  await scene.resumption.stop()
+test('attempts continue with increasing backoff until one succeeds', async (t) => {
+  const fixture = new Fixture()
+  fixture.fail()
+  await fixture.clock.advance(HOUR_MS)
+  t.true(fixture.attemptsMs.length >= HOUR_MS / RESUME_BACKOFF_MAX_MS)
+  t.true(fixture.pausesMs.every((pauseMs) => pauseMs <= RESUME_BACKOFF_MAX_MS))
+  t.true(fixture.pausesMs.some((pauseMs) => pauseMs > RESUME_BACKOFF_MAX_MS / 2))
+  fixture.cause = undefined
+  await fixture.clock.advance(RESUME_BACKOFF_MAX_MS)
+  t.is(fixture.failure, undefined)
+  t.is(fixture.clock.pending, 0)
+  await fixture.resumption.stop()
 })
 
-test('the log has each cause once, and the steps of an attempt that was another', async (t) => {
-  const scene = new Scene()
-  const said = 'this node does not take part in the swarm'
-  scene.fail()
-  await scene.clock.advance(HOUR_MS)
-  t.deepEqual(scene.lines, [said])
+test('each cause is logged once, and an attempt is only logged if its outcome differs', async (t) => {
+  const fixture = new Fixture()
+  const outageMessage = 'this node is not participating in the swarm'
+  fixture.fail()
+  await fixture.clock.advance(HOUR_MS)
+  t.deepEqual(fixture.lines, [outageMessage])
   for (const bytes of [0, 4_096, 8_192]) {
-    scene.cause = new SwarmError('STORAGE_FULL', `disk: ${bytes} bytes are free`)
-    await scene.clock.advance(HOUR_MS)
+    fixture.cause = new SwarmError('STORAGE_FULL', `disk: ${bytes} bytes are free`)
+    await fixture.clock.advance(HOUR_MS)
   }
-  t.deepEqual(scene.lines, [said, said, 'a step of the attempt'])
-  scene.cause = undefined
-  await scene.clock.advance(HOUR_MS)
-  t.deepEqual(scene.lines.slice(3), ['a step of the attempt'])
-  scene.cause = new SwarmError('STORAGE_FULL', 'disk: full')
-  scene.fail()
-  t.deepEqual(scene.lines.slice(4), [said], 'another outage is news')
-  await scene.resumption.stop()
+  t.deepEqual(fixture.lines, [outageMessage, outageMessage, 'a step of the attempt'])
+  fixture.cause = undefined
+  await fixture.clock.advance(HOUR_MS)
+  t.deepEqual(fixture.lines.slice(3), ['a step of the attempt'])
+  fixture.cause = new SwarmError('STORAGE_FULL', 'disk: full')
+  fixture.fail()
+  t.deepEqual(fixture.lines.slice(4), [outageMessage], 'a new outage is logged again')
+  await fixture.resumption.stop()
 })
 
-test('damaged data is never tried again', async (t) => {
-  const scene = new Scene('STORAGE_CORRUPT')
-  scene.fail()
-  scene.hostChanged()
-  await scene.clock.advance(HOUR_MS)
-  t.deepEqual(scene.attemptsMs, [])
-  t.regex(scene.failure?.message ?? '', /follow docs\/recovery\.md/)
+test('corrupt data is never retried', async (t) => {
+  const fixture = new Fixture('STORAGE_CORRUPT')
+  fixture.fail()
+  fixture.hostChanged()
+  await fixture.clock.advance(HOUR_MS)
+  t.deepEqual(fixture.attemptsMs, [])
+  t.regex(fixture.failure?.message ?? '', /follow docs\/recovery\.md/)
 })
 
-test('a change of the host hurries the next attempt', async (t) => {
-  const scene = new Scene()
-  scene.fail()
-  await scene.clock.advance(HOUR_MS)
-  scene.cause = undefined
-  scene.hostChanged()
-  await scene.clock.advance(2 * RESUME_BACKOFF_MIN_MS)
-  t.is(scene.failure, undefined)
-  await scene.resumption.stop()
+test('a host change triggers the next attempt early', async (t) => {
+  const fixture = new Fixture()
+  fixture.fail()
+  await fixture.clock.advance(HOUR_MS)
+  fixture.cause = undefined
+  fixture.hostChanged()
+  await fixture.clock.advance(2 * RESUME_BACKOFF_MIN_MS)
+  t.is(fixture.failure, undefined)
+  await fixture.resumption.stop()
 })
 
-test('a membership that never lasts is taken up less and less often', async (t) => {
-  const scene = new Scene()
-  scene.cause = undefined
+test('a membership that keeps failing is resumed less and less often', async (t) => {
+  const fixture = new Fixture()
+  fixture.cause = undefined
   const full = outage('out', new SwarmError('STORAGE_FULL', 'disk: full'))
-  const loseIt = (): void => {
-    scene.failure = full
-    scene.resumption.failed(full)
+  const failMembership = (): void => {
+    fixture.failure = full
+    fixture.resumption.failed(full)
   }
   for (let round = 0; round < 12; round += 1) {
-    loseIt()
-    await scene.clock.advance(RESUME_BACKOFF_MAX_MS)
-    t.is(scene.failure, undefined)
+    failMembership()
+    await fixture.clock.advance(RESUME_BACKOFF_MAX_MS)
+    t.is(fixture.failure, undefined)
   }
-  t.is(scene.attemptsMs.length, 12)
-  const beforeMs = scene.clock.monotonicMs()
-  await scene.clock.advance(RESUME_STABLE_MS)
-  loseIt()
-  await scene.clock.advance(RESUME_BACKOFF_MIN_MS)
-  const lastMs = scene.attemptsMs.at(-1) ?? 0
-  t.true(lastMs > beforeMs, 'one that had lasted comes back at once')
-  await scene.resumption.stop()
+  t.is(fixture.attemptsMs.length, 12)
+  const beforeMs = fixture.clock.monotonicMs()
+  await fixture.clock.advance(RESUME_STABLE_MS)
+  failMembership()
+  await fixture.clock.advance(RESUME_BACKOFF_MIN_MS)
+  const lastMs = fixture.attemptsMs.at(-1) ?? 0
+  t.true(lastMs > beforeMs, 'a membership that was stable is resumed promptly')
+  await fixture.resumption.stop()
 })
 
-test('nothing is tried while the node leaves, and what is under way ends first', async (t) => {
-  const scene = new Scene()
+test('leaving waits for the current attempt and suspends further attempts', async (t) => {
+  const fixture = new Fixture()
   const open = Promise.withResolvers<void>()
-  scene.gate = open.promise
-  scene.fail()
-  await scene.clock.advance(RESUME_BACKOFF_MAX_MS)
-  t.is(scene.attemptsMs.length, 1)
+  fixture.gate = open.promise
+  fixture.fail()
+  await fixture.clock.advance(RESUME_BACKOFF_MAX_MS)
+  t.is(fixture.attemptsMs.length, 1)
   const events: string[] = []
-  const left = scene.resumption.suspendFor(async () => {
+  const left = fixture.resumption.suspendFor(async () => {
     events.push('leaving')
-    await scene.clock.advance(HOUR_MS)
+    await fixture.clock.advance(HOUR_MS)
     return 'left'
   })
-  await scene.clock.advance(1)
+  await fixture.clock.advance(1)
   t.deepEqual(events, [])
   open.resolve()
   t.is(await left, 'left')
-  t.is(scene.attemptsMs.length, 1)
-  await scene.clock.advance(RESUME_BACKOFF_MAX_MS)
-  t.true(scene.attemptsMs.length > 1, 'it did not leave after all')
-  await scene.resumption.stop()
-  t.is(scene.clock.pending, 0)
-  const { length } = scene.attemptsMs
-  scene.hostChanged()
-  await scene.clock.advance(HOUR_MS)
-  t.is(scene.attemptsMs.length, length)
+  t.is(fixture.attemptsMs.length, 1)
+  await fixture.clock.advance(RESUME_BACKOFF_MAX_MS)
+  t.true(fixture.attemptsMs.length > 1, 'attempts resume if the node did not leave')
+  await fixture.resumption.stop()
+  t.is(fixture.clock.pending, 0)
+  const { length } = fixture.attemptsMs
+  fixture.hostChanged()
+  await fixture.clock.advance(HOUR_MS)
+  t.is(fixture.attemptsMs.length, length)
 })

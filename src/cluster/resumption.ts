@@ -3,11 +3,11 @@
  * machine has its address, or another program has released a port. Each attempt does what a daemon
  * does when it starts, from what is on disk; no state of the failed member is reused.
  *
- * Except after STORAGE_CORRUPT: what this node promised may be lost, so it must not vote again
- * before an operator has decided (`docs/guides/troubleshooting.md`), and each opening would let the
- * database rewrite files that may be needed for that. And after NEWER_FORMAT, which needs another
- * release, and LOCKED, which needs the unlock key. Everything else is retried, as a supervisor
- * would by starting the daemon again.
+ * Three errors are not retried. After STORAGE_CORRUPT the node's Raft state may be lost, so it must
+ * not vote until an operator has intervened (`docs/guides/troubleshooting.md`), and reopening the
+ * database could rewrite files that are needed for recovery. NEWER_FORMAT requires a newer release,
+ * and LOCKED requires the unlock key. Everything else is retried, just as a supervisor would
+ * restart the daemon.
  */
 import type { Clock } from '../base/clock.ts'
 import { ERROR_CODES, SwarmError, errorText, isSwarmError } from '../base/errors.ts'
@@ -21,18 +21,22 @@ import type { OnHostChange } from './self-report.ts'
 
 const TIMERS = { backoffMinMs: RESUME_BACKOFF_MIN_MS, backoffMaxMs: RESUME_BACKOFF_MAX_MS }
 
-/** What only an operator can help with. */
-const FINAL: ReadonlySet<ErrorCode> = new Set(['STORAGE_CORRUPT', 'NEWER_FORMAT', 'LOCKED'])
+/** Errors that require an operator. */
+const PERMANENT_CODES: ReadonlySet<ErrorCode> = new Set([
+  'STORAGE_CORRUPT',
+  'NEWER_FORMAT',
+  'LOCKED',
+])
 
-/** Whether what ended a membership may pass without an operator. */
-export function mayPass(failure: SwarmError): boolean {
-  return !FINAL.has(failure.code)
+/** Whether the failure can clear without an operator. */
+export function isTransient(failure: SwarmError): boolean {
+  return !PERMANENT_CODES.has(failure.code)
 }
 
-/** `what` happened for `cause`, and what comes next; for people. */
+/** Builds a user-facing error from `what`, its cause, and what happens next. */
 export function outage(what: string, cause: unknown): SwarmError {
   const failure = isSwarmError(cause) ? cause : new SwarmError('INTERNAL', errorText(cause))
-  const next = mayPass(failure) ? ' (this node keeps trying)' : `: ${ERROR_CODES[failure.code]}`
+  const next = isTransient(failure) ? ' (this node keeps trying)' : `: ${ERROR_CODES[failure.code]}`
   return new SwarmError(failure.code, `${what}${next}`, { cause })
 }
 
@@ -43,65 +47,70 @@ interface Components {
   readonly onHostChange?: OnHostChange
 }
 
-/** What is tried. */
-interface ResumedWork {
-  /** Whether this node has a membership that failed, and may pass. */
-  wanted(): boolean
-  /** Handles every operating error itself. What `log` gets is dropped when it is nothing new. */
+/** The operation that is retried. */
+interface Resumable {
+  /** Whether this node has a failed membership whose failure may be transient. */
+  isNeeded(): boolean
+  /**
+   * Must handle its own operating errors. Output to `log` is dropped if the failure is a repeat.
+   */
   attempt(log: Logger): Promise<void>
 }
 
-/** The attempts of one node. */
+/** Schedules the attempts to resume this node's membership. */
 export class Resumption {
   readonly #components: Components
   readonly #loop: RetryLoop
-  readonly #undo: (() => void) | undefined
-  /** Causes of the present outage that the log has; a cause that comes and goes is said once. */
-  readonly #told = new Set<string>()
-  /** When the membership was taken up last, monotonic milliseconds. */
+  readonly #unsubscribe: (() => void) | undefined
+  /** Causes already logged during this outage, so that an intermittent cause is logged once. */
+  readonly #loggedCauses = new Set<string>()
+  /** When the membership was last resumed, in monotonic milliseconds. */
   #sinceMs: number | undefined
-  /** How many callers of `suspendFor` want no attempts now. */
+  /** Number of `suspendFor` calls in progress. */
   #holds = 0
 
-  constructor(components: Components, work: ResumedWork) {
+  constructor(components: Components, work: Resumable) {
     this.#components = components
     this.#loop = new RetryLoop(components, TIMERS, {
-      isNeeded: () => this.#holds === 0 && work.wanted(),
+      isNeeded: () => this.#holds === 0 && work.isNeeded(),
       attempt: async () => {
         const log = new BufferedLogger(components.log)
-        const toldBefore = this.#told.size
+        const loggedBefore = this.#loggedCauses.size
         await work.attempt(log)
-        const isSameAgain = work.wanted() && this.#told.size === toldBefore
-        log.settle(!isSameAgain)
+        const isRepeat = work.isNeeded() && this.#loggedCauses.size === loggedBefore
+        log.settle(!isRepeat)
       },
     })
-    this.#undo = components.onHostChange?.(() => this.#loop.nudge())
+    this.#unsubscribe = components.onHostChange?.(() => this.#loop.nudge())
   }
 
-  /** The membership ended, or was not taken up: says so once, and plans the next attempt. */
+  /**
+   * Records that the membership failed or could not be resumed. Logs each cause once and schedules
+   * the next attempt.
+   */
   failed(failure: SwarmError): void {
     const { clock, log } = this.#components
     const cause = causeOf(failure)
-    if (!this.#told.has(cause)) {
+    if (!this.#loggedCauses.has(cause)) {
       log.error(
         { code: failure.code, err: errorText(failure) },
-        'this node does not take part in the swarm',
+        'this node is not participating in the swarm',
       )
     }
-    this.#told.add(cause)
+    this.#loggedCauses.add(cause)
     const lastedMs = clock.monotonicMs() - (this.#sinceMs ?? clock.monotonicMs())
     this.#sinceMs = undefined
     if (lastedMs >= RESUME_STABLE_MS) this.#loop.restart(RESUME_BACKOFF_MIN_MS)
     else this.#loop.failed()
   }
 
-  /** The membership was taken up. */
+  /** Records that the membership was resumed. */
   succeeded(): void {
-    this.#told.clear()
+    this.#loggedCauses.clear()
     this.#sinceMs = this.#components.clock.monotonicMs()
   }
 
-  /** Runs `work` when no attempt is under way, and begins none meanwhile. */
+  /** Waits for the current attempt, then runs `work` with further attempts suspended. */
   async suspendFor<T>(work: () => Promise<T>): Promise<T> {
     this.#holds += 1
     this.#loop.pause()
@@ -114,15 +123,18 @@ export class Resumption {
     }
   }
 
-  /** Waits for the attempt under way; no other one follows, and no timer is left. */
+  /** Waits for the current attempt and cancels all further attempts and timers. */
   async stop(): Promise<void> {
-    this.#undo?.()
+    this.#unsubscribe?.()
     this.#loop.stop()
     await this.#loop.settled()
   }
 }
 
-/** A full disk is one cause, whatever met it first; else the text without its figures is. */
+/**
+ * Returns a key that identifies the cause: the error text without its numbers. A full disk counts
+ * as one cause, whichever operation hit it first.
+ */
 function causeOf(failure: SwarmError): string {
   return failure.code === 'STORAGE_FULL' ? failure.code : errorText(failure).replaceAll(/\d+/g, '')
 }

@@ -1,4 +1,4 @@
-/** When a node tells what it is, and when it writes nothing. */
+/** Tests for when a node reports its description and when it writes nothing. */
 import test from 'ava'
 import { silentLogger } from '../base/log.ts'
 import { ManualClock } from '../control/testing/manual-clock.ts'
@@ -7,8 +7,8 @@ import { nodeDraft, transactionOf } from '../store/testing/fixtures.ts'
 import type { Action, Proposer } from '../store/transactions/transaction.ts'
 import { SelfReport } from './self-report.ts'
 
-/** A store that has this node's record, and what the node says of itself. */
-function scene() {
+/** Creates a store with this node's record, and a `SelfReport` for a fake host. */
+function createFixture() {
   const clock = new ManualClock()
   const store = new Store()
   const apply = (actions: readonly Action[]): void => {
@@ -24,7 +24,7 @@ function scene() {
       return Promise.resolve({ index: store.index })
     },
   }
-  const host = { addresses: ['192.0.2.1'], told: () => {} }
+  const host = { addresses: ['192.0.2.1'], notify: () => {} }
   const report = new SelfReport(
     {
       store,
@@ -32,10 +32,10 @@ function scene() {
       clock,
       log: silentLogger,
       describe: () => ({ ...object.description, addresses: host.addresses }),
-      onHostChange: (told) => {
-        host.told = told
+      onHostChange: (listener) => {
+        host.notify = listener
         return () => {
-          host.told = () => {}
+          host.notify = () => {}
         }
       },
     },
@@ -46,30 +46,30 @@ function scene() {
   return { clock, store, host, report, known }
 }
 
-test('a change of the host is reported when it is told, and once', async (t) => {
-  const { clock, store, host, report, known } = scene()
+test('a host change is reported once, as soon as it is signalled', async (t) => {
+  const { clock, store, host, report, known } = createFixture()
   await clock.advance(1)
-  t.deepEqual(known(), ['192.0.2.1'], 'at the start')
+  t.deepEqual(known(), ['192.0.2.1'], 'the description is reported at start-up')
   const { index } = store
-  host.told()
+  host.notify()
   await clock.advance(1)
-  t.is(store.index, index, 'nothing is different')
+  t.is(store.index, index, 'nothing is written without a change')
   host.addresses = ['192.0.2.1', '192.0.2.2']
-  host.told()
-  host.told()
+  host.notify()
+  host.notify()
   await clock.advance(1)
   t.deepEqual(known(), ['192.0.2.1', '192.0.2.2'])
   t.is(store.index, index + 1)
   await report.stop()
   host.addresses = []
-  host.told()
+  host.notify()
   await clock.advance(120_000)
-  t.is(store.index, index + 1, 'it has stopped')
+  t.is(store.index, index + 1, 'nothing is written after stop')
   t.is(clock.pending, 0)
 })
 
-test('a change that nobody told is noticed within a minute', async (t) => {
-  const { clock, store, host, report, known } = scene()
+test('a change that is not signalled is detected within a minute', async (t) => {
+  const { clock, store, host, report, known } = createFixture()
   await clock.advance(1)
   const { index } = store
   host.addresses = ['192.0.2.9']

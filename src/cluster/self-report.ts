@@ -1,8 +1,8 @@
 /**
- * Keeps this node's own record true: when its description or addresses differ from the replicated
- * ones (first start, upgrade, new address, other runtime), it proposes the new ones. Looks when the
- * record changes, when it is told that the host's addresses have, and now and then all the same.
- * Writes nothing while they are equal: an idle cluster stays idle.
+ * Keeps this node's record up to date. If its description or addresses differ from the replicated
+ * ones (after the first start, an upgrade, a new address or a change of runtime), it proposes the
+ * new values. It checks when the record changes, when the host's addresses change, and
+ * periodically. It writes nothing while the values are equal, so an idle cluster stays idle.
  */
 import { isDeepStrictEqual } from 'node:util'
 import { delay } from '../base/clock.ts'
@@ -15,14 +15,14 @@ import type { Proposer } from '../store/transactions/transaction.ts'
 import type { StoreView } from '../store/view.ts'
 import { LatestTask } from '../base/latest-task.ts'
 
-/** Pause before a refused or unanswered report is tried again. */
+/** Delay before a rejected or unanswered report is retried. */
 const RETRY_MS = 1_000
 
-/** Milliseconds between two looks at the host. */
-const LOOK_MS = 60_000
+/** Interval between periodic checks of the host. */
+const POLL_INTERVAL_MS = 60_000
 
-/** Calls `told` after changes of the host, until the function that it gives is called. */
-export type OnHostChange = (told: () => void) => () => void
+/** Subscribes `listener` to changes of the host. Returns a function that unsubscribes it. */
+export type OnHostChange = (listener: () => void) => () => void
 
 interface Components {
   readonly store: StoreView
@@ -35,15 +35,14 @@ interface Components {
 
 interface Identity {
   readonly nodeId: string
-  /** Where peers reach this node, which told them this last. */
-  readonly reachedAt: (told: Node) => Pick<Node, 'addresses' | 'advertiseHost'>
+  /** Returns the addresses at which peers can reach this node, given its current record. */
+  readonly reachedAt: (node: Node) => Pick<Node, 'addresses' | 'advertiseHost'>
 }
 
-/** Follows this node's own record. */
 export class SelfReport {
   readonly #components: Components
   readonly #identity: Identity
-  readonly #undo: readonly (() => void)[]
+  readonly #unsubscribers: readonly (() => void)[]
   readonly #stop = new AbortController()
   readonly #task: LatestTask<'report'>
   #timer: Timer | undefined
@@ -55,31 +54,31 @@ export class SelfReport {
       () => this.#report(),
       (error) => {
         if (this.#stop.signal.aborted) return
-        components.log.error({ err: errorText(error) }, 'could not report this node')
+        components.log.error({ err: errorText(error) }, "could not report this node's description")
       },
     )
-    const undoCommit = components.store.onCommit((commit) => {
-      const own =
-        commit.type === 'restored' || commit.changes.some((one) => one.id === identity.nodeId)
-      if (own) this.#task.request('report')
+    const offCommit = components.store.onCommit((commit) => {
+      const isRelevant =
+        commit.type === 'restored' || commit.changes.some((change) => change.id === identity.nodeId)
+      if (isRelevant) this.#task.request('report')
     })
-    const undoHost = components.onHostChange?.(() => this.#task.request('report'))
-    this.#undo = undoHost === undefined ? [undoCommit] : [undoCommit, undoHost]
+    const offHost = components.onHostChange?.(() => this.#task.request('report'))
+    this.#unsubscribers = offHost === undefined ? [offCommit] : [offCommit, offHost]
     this.#task.request('report')
-    this.#lookLater()
+    this.#schedulePoll()
   }
 
   async stop(): Promise<void> {
-    for (const undo of this.#undo) undo()
+    for (const unsubscribe of this.#unsubscribers) unsubscribe()
     this.#timer?.cancel()
     this.#stop.abort(new SwarmError('SHUTTING_DOWN', 'self report: node is stopping'))
     await this.#task.settled()
   }
 
-  #lookLater(): void {
-    this.#timer = this.#components.clock.after(LOOK_MS, () => {
+  #schedulePoll(): void {
+    this.#timer = this.#components.clock.after(POLL_INTERVAL_MS, () => {
       this.#task.request('report')
-      this.#lookLater()
+      this.#schedulePoll()
     })
   }
 
@@ -92,7 +91,10 @@ export class SelfReport {
         await proposer.propose([action], { signal: this.#stop.signal })
       } catch (error) {
         if (!isSwarmError(error)) throw error
-        log.debug({ err: errorText(error) }, 'cannot report this node to a leader yet')
+        log.debug(
+          { err: errorText(error) },
+          "cannot report this node's description to a leader yet",
+        )
         await delay(clock, RETRY_MS, this.#stop.signal)
       }
     }
@@ -103,7 +105,7 @@ export class SelfReport {
     const node = this.#components.store.get('nodes', nodeId)
     if (node === undefined) return undefined
     const { addresses, advertiseHost } = reachedAt(node)
-    const description = reportable(this.#components.describe())
+    const description = truncateReasons(this.#components.describe())
     const known = {
       description: node.description,
       addresses: node.addresses,
@@ -114,8 +116,8 @@ export class SelfReport {
   }
 }
 
-/** Its reasons may hold whatever programs of the host say. */
-function reportable(description: NodeDescription): NodeDescription {
+/** Truncates the reasons, which can contain arbitrary output from host programs. */
+function truncateReasons(description: NodeDescription): NodeDescription {
   const { executor, balancer } = description
   return {
     ...description,

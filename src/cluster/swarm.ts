@@ -43,10 +43,10 @@ import { INIT_TIMEOUT_MS, LEAVE_NOTICE_TIMEOUT_MS } from './limits.ts'
 import type { SwarmMember } from './member.ts'
 import { readMembership, writeMembership } from './membership-file.ts'
 import type { AddressOptions } from './membership-file.ts'
-import { Resumption, mayPass, outage } from './resumption.ts'
+import { Resumption, isTransient, outage } from './resumption.ts'
 import {
-  dataAway,
-  inSwarmAlready,
+  membershipMissing,
+  alreadyInSwarm,
   notInSwarm,
   notManager,
   removedReason,
@@ -139,7 +139,7 @@ export class Swarm<A extends Attachment> implements SwarmControl {
       clock: components.clock,
     })
     this.#resumption = new Resumption(components, {
-      wanted: () => this.#state.type === 'error' && this.#mayPass(this.#state.failure),
+      isNeeded: () => this.#state.type === 'error' && this.#mayPass(this.#state.failure),
       attempt: (log) => this.#resume(log),
     })
   }
@@ -245,7 +245,7 @@ export class Swarm<A extends Attachment> implements SwarmControl {
 
   linkState(nodeId: string): PeerState | undefined {
     const peer = this.member?.mesh.peers().find((one) => one.nodeId === nodeId)
-    return peer && { ...peer, twins: peer.twins ?? this.member?.twins.placesOf(nodeId) }
+    return peer && { ...peer, twins: peer.twins ?? this.member?.duplicates.placesOf(nodeId) }
   }
 
   /** The daemon ends: everything stops but the containers. */
@@ -364,7 +364,7 @@ export class Swarm<A extends Attachment> implements SwarmControl {
 
   #mayPass(failure: SwarmError): boolean {
     const awaitsKey = failure.code === 'LOCKED' && this.#options.unlockKeyFile !== undefined
-    return mayPass(failure) || awaitsKey
+    return isTransient(failure) || awaitsKey
   }
 
   get #directory(): string {
@@ -384,7 +384,7 @@ export class Swarm<A extends Attachment> implements SwarmControl {
     request: AddressOptions,
     found: (start: Start) => Promise<SwarmMember>,
   ): Promise<string> {
-    if (this.#state.type !== 'inactive') throw inSwarmAlready()
+    if (this.#state.type !== 'inactive') throw alreadyInSwarm()
     const addresses = addressesFor(request, this.#options)
     this.#state = { type: 'pending' }
     try {
@@ -463,7 +463,7 @@ export class Swarm<A extends Attachment> implements SwarmControl {
         this.#state = { type: 'inactive', reason: await readRemoval(this.#directory) }
         return
       }
-      if (stored === undefined) throw dataAway(this.#directory)
+      if (stored === undefined) throw membershipMissing(this.#directory)
       nodeId = stored.nodeId
       const record = continued(stored, this.#options)
       await this.#components.assertSpace()

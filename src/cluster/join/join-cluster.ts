@@ -12,7 +12,7 @@ import { findManagers } from '../discovery/find-managers.ts'
 import type { MeshHost } from '../../mesh/mesh.ts'
 import type { LineMeasure } from '../../mesh/transport/tcp-options.ts'
 import type { Admission } from './join-authority.ts'
-import { JOIN_CATCH_UP_TIMEOUT_MS, JOIN_THIN_TIMEOUT_MS } from '../limits.ts'
+import { JOIN_CATCH_UP_TIMEOUT_MS, JOIN_SLOW_LINK_TIMEOUT_MS } from '../limits.ts'
 import type { SwarmMember } from '../member.ts'
 import { writeMembership } from '../membership-file.ts'
 import { membershipRecord, openMember, ownDetails } from './start.ts'
@@ -65,7 +65,7 @@ async function managersNear(start: Start, token: string): Promise<readonly strin
  * long as something comes. The join stands whether or not that happens. @throws TIMED_OUT
  */
 export async function untilCaughtUp(member: SwarmMember, clock: Clock): Promise<void> {
-  using longest = deadline(clock, JOIN_THIN_TIMEOUT_MS, 'swarm join')
+  using longest = deadline(clock, JOIN_SLOW_LINK_TIMEOUT_MS, 'swarm join')
   using limit = deadline(clock, JOIN_CATCH_UP_TIMEOUT_MS, 'swarm join', longest.signal)
   const caughtUp = Promise.withResolvers<void>()
   const check = (): void => {

@@ -17,11 +17,11 @@ import { isRecord } from '../../identity/fields.ts'
 import type { MeshHost } from '../../mesh/mesh.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import type { HistoryMark, Store } from '../../store/store.ts'
-import { REMOVAL_ASK_MAX_MS, REMOVAL_ASK_MIN_MS } from '../limits.ts'
+import { REMOVAL_CHECK_MAX_MS, REMOVAL_CHECK_MIN_MS } from '../limits.ts'
 import type { ManagerProofs } from '../roles/manager-proofs.ts'
 import type { SwarmRaft } from '../swarm-raft.ts'
 
-const TIMERS = { backoffMinMs: REMOVAL_ASK_MIN_MS, backoffMaxMs: REMOVAL_ASK_MAX_MS }
+const TIMERS = { backoffMinMs: REMOVAL_CHECK_MIN_MS, backoffMaxMs: REMOVAL_CHECK_MAX_MS }
 
 /** Nodes asked besides the managers of this replica: one may have been promoted since. */
 const OTHERS_ASKED = 2

@@ -11,7 +11,7 @@ import { waitForDemotion } from '../../store/demotion.ts'
 import { onBehalf } from '../../store/transactions/transaction.ts'
 import type { Action, Proposer } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
-import { managerLeaves, voterLeaves } from '../membership-errors.ts'
+import { managerCannotLeave, voterCannotLeave } from '../membership-errors.ts'
 import type { SwarmRaft } from '../swarm-raft.ts'
 import { votersMissedWithout, votersOf } from '../roles/votes.ts'
 import type { VotingMember } from '../roles/votes.ts'
@@ -39,7 +39,7 @@ export async function prepareLeave(
   const isManager = store.get('nodes', nodeId)?.spec.Role === 'manager'
   if (force || (!isManager && !votes())) return
   const down = await votersMissedWithout(member, nodeId)
-  throw isManager ? managerLeaves(store, down) : voterLeaves(store, down)
+  throw isManager ? managerCannotLeave(store, down) : voterCannotLeave(store, down)
 }
 
 interface Retirement {
