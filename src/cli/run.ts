@@ -91,7 +91,7 @@ async function dispatch(args: readonly string[], cli: CliEnvironment): Promise<n
  */
 async function helpText([first, second]: readonly string[]): Promise<string> {
   if (first === undefined) {
-    const short = `${PROGRAM.short}\n\nGlobal options (before the command):\n${optionsText(PROGRAM)}`
+    const short = `${PROGRAM.short}\n\nGlobal options (before COMMAND):\n${optionsText(PROGRAM)}`
     return groupHelp('skein', { short, entries: topEntries() })
   }
   const entry = findEntry(COMMANDS, first)

@@ -145,7 +145,7 @@ test('a service is deployed after a timeout if its dependency never becomes read
   const path = await write(SHOP.replace('secrets: [key]', unschedulable))
   const output = await run(deploy, '--quiet', '-c', path, 'shop')
   t.regex(output, /^Waiting for service shop_db: shop_web depends on it$/m)
-  t.regex(output, /^Service shop_db is not ready after 120 s \(.+\); going on with shop_web\./m)
+  t.regex(output, /^Service shop_db is not ready after 120 s \(.+\); continuing with shop_web\./m)
   t.regex(
     output,
     /Creating service shop_web\n[^]*no task has started in the last 300s\.\nshop_db: 0 out of 1 tasks: .+\n/,

@@ -1,53 +1,55 @@
 /**
- * A file of YAML as a tree in which every value knows its line. Anchors, aliases and merge keys
- * (`<<`) are resolved. `!reset` and `!override` take away what files before this one say:
- * `cleared` names these paths. Source: compose-spec `13-merge.md`, yaml.org/type/merge.
+ * Parses a YAML file into a tree in which every value records its line number. Anchors, aliases and
+ * merge keys (`<<`) are resolved. `!reset` and `!override` discard values from earlier files, and
+ * `cleared` lists their paths. Source: compose-spec `13-merge.md`, yaml.org/type/merge.
  */
 import { Lexer, LineCounter, isAlias, isMap, isScalar, isSeq, parseDocument } from 'yaml'
 import type { Alias, Document, Node, ParsedNode, Scalar as YamlScalar, YAMLMap } from 'yaml'
 import { fileProblem, pathText, problem } from './problem.ts'
-import type { Path, Place } from './problem.ts'
+import type { Path, SourceLocation } from './problem.ts'
 import { plainScalar } from './scalar.ts'
 import type { Scalar } from './scalar.ts'
 
-/** A value with the line where it stands. */
+/** A YAML value with its line number. */
 export type Tree = Leaf | List | Mapping
 
-/** A single value. */
+/** A scalar value. */
 export interface Leaf extends Scalar {
   readonly kind: 'leaf'
   readonly line: number
-  /** As it is written, where that is not how it reads: `0440`. */
+  /** The original text, if it differs from the parsed form, as in `0440`. */
   readonly source?: string
 }
 
-/** Values in order. */
 interface List {
   readonly kind: 'list'
   readonly line: number
   readonly items: readonly Tree[]
 }
 
-/** Values by name, with the line of the name. */
+/** A mapping. Each entry records the line of its key. */
 interface Mapping {
   readonly kind: 'mapping'
   readonly line: number
   readonly entries: ReadonlyMap<string, Tree>
 }
 
-/** A file. */
+/** A parsed file. */
 export interface Source {
   readonly file: string
   readonly tree: Mapping
-  /** What files before this one say here does not count. */
+  /** Paths at which values from earlier files are discarded. */
   readonly cleared: readonly Path[]
 }
 
-/** Most values, an alias counted each time: a few lines of them can mean billions. */
+/**
+ * Maximum number of values, counting every expansion of an alias. A few lines of nested aliases can
+ * expand to billions.
+ */
 const VALUES_MAX = 200_000
-const TOO_MANY_VALUES = `the file has more than ${VALUES_MAX} values, aliases included`
+const TOO_MANY_VALUES = `the file has more than ${VALUES_MAX} values after expanding aliases`
 
-/** Spaces that look like one and are another character. */
+/** Unicode spaces that look like an ordinary space. */
 export const NO_BREAK_SPACE = /[\u00A0\u2007\u202F\u3000]/
 
 const MERGE_KEY = '<<'
@@ -66,20 +68,20 @@ export function parseSource(text: string, file: string): Source {
   const reader = new Reader(document, file, lines)
   const [error] = document.errors
   if (error !== undefined) {
-    const place = reader.placeAt(error.pos[0])
-    const line = text.split('\n')[place.line - 1] ?? ''
-    throw problem(place, syntaxText(error.code, error.message, line))
+    const location = reader.locationAt(error.pos[0])
+    const line = text.split('\n')[location.line - 1] ?? ''
+    throw problem(location, syntaxMessage(error.code, error.message, line))
   }
   const tree = reader.read(document.contents, [])
   if (tree?.kind === 'mapping') return { file, tree, cleared: reader.cleared }
   const isEmpty = tree === undefined || (tree.kind === 'leaf' && tree.text === null)
-  const found = isEmpty ? 'is empty' : 'does not begin with a mapping'
-  throw problem({ file, line: tree?.line ?? 1 }, `the file ${found}: a stack file has "services:"`)
+  const found = isEmpty ? 'is empty' : 'does not contain a mapping'
+  throw problem({ file, line: tree?.line ?? 1 }, `the file ${found}: expected a "services:" key`)
 }
 
 /**
- * A cheap look before parsing, which takes about a kilobyte a value: a file has at least as many
- * values as it has of any one of these indicators.
+ * A cheap check before parsing, which needs about a kilobyte per value. A file has at least as many
+ * values as occurrences of any one of these indicators.
  */
 function hasTooManyValues(text: string): boolean {
   if (text.length <= VALUES_MAX) return false
@@ -92,18 +94,18 @@ function hasTooManyValues(text: string): boolean {
   return false
 }
 
-/** What to do about the mistakes that people make most. */
-function syntaxText(code: string, message: string, line: string): string {
-  if (line.startsWith('```')) return 'a fence of Markdown stands here: remove the line'
+/** Rewords a YAML syntax error, with advice for the most common mistakes. */
+function syntaxMessage(code: string, message: string, line: string): string {
+  if (line.startsWith('```')) return 'this line is a Markdown code fence: remove it'
   if (NO_BREAK_SPACE.test(line)) {
-    return 'the line has a space that is none to YAML, perhaps from a web page: type it again'
+    return 'this line contains a non-breaking space, perhaps copied from a web page: retype it'
   }
   if (code === 'TAB_AS_INDENT') return 'a tab is used for indentation: use spaces'
   if (code === 'MULTIPLE_DOCS') {
-    return 'a second document begins here ("---"): give each a file, and each file a -c'
+    return 'a second YAML document starts here ("---"): use separate files, each with its own -c'
   }
   const text = message.charAt(0).toLowerCase() + message.slice(1)
-  return `this is not valid YAML: ${text}`
+  return `invalid YAML: ${text}`
 }
 
 /** Turns the nodes of one document into a tree. */
@@ -113,7 +115,7 @@ class Reader {
   readonly #lines: LineCounter
   readonly cleared: Path[] = []
   #count = 0
-  /** What aliases stand for: to find it, the library goes through the whole document. */
+  /** Cache of alias targets. The library scans the whole document to resolve an alias. */
   readonly #targets = new Map<Node, Node>()
 
   constructor(document: Document.Parsed, file: string, lines: LineCounter) {
@@ -122,85 +124,90 @@ class Reader {
     this.#lines = lines
   }
 
-  placeAt(offset: number): Place {
+  locationAt(offset: number): SourceLocation {
     return { file: this.#file, line: Math.max(1, this.#lines.linePos(offset).line) }
   }
 
-  /** Undefined: the value is to be as if nobody had written it (`!reset`). */
+  /** Returns undefined for a value that is tagged `!reset`, as if it had not been written. */
   read(node: Node | ParsedNode | null, path: Path): Tree | undefined {
     if (node === null) return { kind: 'leaf', line: 1, value: null, text: null }
-    const place = this.placeAt(node.range?.[0] ?? 0)
+    const location = this.locationAt(node.range?.[0] ?? 0)
     if (++this.#count > VALUES_MAX) {
-      throw problem(place, TOO_MANY_VALUES)
+      throw problem(location, TOO_MANY_VALUES)
     }
-    if (isAlias(node)) return this.read(this.#targetOf(node, place), path)
+    if (isAlias(node)) return this.read(this.#resolveAlias(node, location), path)
     if (node.tag === '!reset' || node.tag === '!override') {
       if (path.some((part) => typeof part === 'number')) {
-        throw problem(place, `${node.tag} works on named values only, not inside a list`)
+        throw problem(location, `${node.tag} can be used only on mapping values, not inside a list`)
       }
       this.cleared.push(path)
       if (node.tag === '!reset') return undefined
     }
-    if (isMap(node)) return this.#mapping(node, path, place)
+    if (isMap(node)) return this.#mapping(node, path, location)
     if (isSeq(node)) {
       const items = node.items.map((item, index) => this.read(item as Node, [...path, index]))
-      return { kind: 'list', line: place.line, items: items.filter((item) => item !== undefined) }
+      return {
+        kind: 'list',
+        line: location.line,
+        items: items.filter((item) => item !== undefined),
+      }
     }
-    return { kind: 'leaf', line: place.line, ...scalarOf(node, place) }
+    return { kind: 'leaf', line: location.line, ...toScalar(node, location) }
   }
 
-  #targetOf(node: Alias, place: Place): Node {
+  #resolveAlias(node: Alias, location: SourceLocation): Node {
     const target = this.#targets.get(node) ?? node.resolve(this.#document)
-    if (target === undefined) throw problem(place, `there is no anchor &${node.source}`)
-    // An anchor stands before its aliases, so it contains those that begin before its end.
+    if (target === undefined) throw problem(location, `anchor &${node.source} is not defined`)
+    // An anchor precedes its aliases, so it contains any alias that starts before the anchor ends.
     if ((node.range?.[0] ?? 0) < (target.range?.[1] ?? 0)) {
-      throw problem(place, `*${node.source} is inside its own anchor: move it out`)
+      throw problem(location, `*${node.source} is inside its own anchor: move it out`)
     }
     this.#targets.set(node, target)
     return target
   }
 
-  #mapping(node: YAMLMap, path: Path, place: Place): Mapping {
+  #mapping(node: YAMLMap, path: Path, location: SourceLocation): Mapping {
     const entries = new Map<string, Tree>()
     const merged: Mapping[] = []
     for (const pair of node.items) {
       const key = pair.key as Node | null
-      const at = key?.range === undefined || key.range === null ? place : this.placeAt(key.range[0])
-      if (!isScalar(key)) throw problem(at, 'a name must be a text')
+      const keyLocation =
+        key?.range === undefined || key.range === null ? location : this.locationAt(key.range[0])
+      if (!isScalar(key)) throw problem(keyLocation, 'a key must be a string')
       const name = String(key.value)
       if (name === MERGE_KEY && key.type === 'PLAIN') {
-        merged.push(...this.#merged(pair.value as Node | null, path, at))
+        merged.push(...this.#merged(pair.value as Node | null, path, keyLocation))
         continue
       }
       const before = entries.get(name)
       if (before !== undefined) {
-        const first = `the first is in line ${before.line}`
-        throw problem(at, `${pathText([...path, name])} stands here a second time; ${first}`)
+        const first = `first defined on line ${before.line}`
+        throw problem(keyLocation, `${pathText([...path, name])} is defined twice; ${first}`)
       }
       const value = this.read(pair.value as Node | null, [...path, name])
-      if (value !== undefined) entries.set(name, { ...value, line: at.line })
+      if (value !== undefined) entries.set(name, { ...value, line: keyLocation.line })
     }
-    // What is nearer counts: own names, then the mappings in their order.
-    for (const one of merged) {
-      for (const [name, value] of one.entries) if (!entries.has(name)) entries.set(name, value)
+    // The mapping's own keys take precedence, followed by the merged mappings in order.
+    for (const item of merged) {
+      for (const [name, value] of item.entries) if (!entries.has(name)) entries.set(name, value)
     }
-    return { kind: 'mapping', line: place.line, entries }
+    return { kind: 'mapping', line: location.line, entries }
   }
 
-  #merged(node: Node | null, path: Path, place: Place): readonly Mapping[] {
+  #merged(node: Node | null, path: Path, location: SourceLocation): readonly Mapping[] {
     const tree = this.read(node, path)
     const found = tree?.kind === 'list' ? tree.items : [tree]
-    return found.map((one) => {
-      if (one?.kind === 'mapping') return one
-      throw problem(place, '"<<" takes a mapping, such as *common, or a list of them')
+    return found.map((item) => {
+      if (item?.kind === 'mapping') return item
+      throw problem(location, '"<<" requires a mapping, such as *common, or a list of mappings')
     })
   }
 }
 
-function scalarOf(node: YamlScalar, place: Place): Omit<Leaf, 'kind' | 'line'> {
+function toScalar(node: YamlScalar, location: SourceLocation): Omit<Leaf, 'kind' | 'line'> {
   const text = String(node.value)
   if (node.tag === '!!binary' || node.tag === 'tag:yaml.org,2002:binary') {
-    throw problem(place, 'binary values are not supported')
+    throw problem(location, 'binary values are not supported')
   }
   const isText = node.type !== 'PLAIN' || /(?:^!!|:)str$/.test(node.tag ?? '')
   if (isText && !/(?:^!!|:)(?:int|float|bool)$/.test(node.tag ?? '')) return { value: text, text }
@@ -209,7 +216,7 @@ function scalarOf(node: YamlScalar, place: Place): Omit<Leaf, 'kind' | 'line'> {
   return isChanged ? { ...scalar, source: text } : scalar
 }
 
-/** The line of the value at a path, or of what is nearest above it. */
+/** Returns the line of the value at a path, or of its nearest existing ancestor. */
 export function lineOf(tree: Tree, path: Path): number {
   const [first, ...rest] = path
   const next =
@@ -221,7 +228,7 @@ export function lineOf(tree: Tree, path: Path): number {
   return first === undefined || next === undefined ? tree.line : lineOf(next, rest)
 }
 
-/** Whether a value stands at a path. */
+/** Returns whether there is a value at a path. */
 export function hasPath(tree: Tree, path: Path): boolean {
   const [first, ...rest] = path
   if (first === undefined) return true
@@ -230,14 +237,14 @@ export function hasPath(tree: Tree, path: Path): boolean {
   return next !== undefined && hasPath(next, rest)
 }
 
-/** Plain data in which all single values are texts, or null. */
+/** Converts a tree to plain data in which every scalar is a string or null. */
 export function textData(tree: Tree): unknown {
   if (tree.kind === 'leaf') return tree.text
   if (tree.kind === 'list') return tree.items.map(textData)
   return Object.fromEntries([...tree.entries].map(([name, value]) => [name, textData(value)]))
 }
 
-/** Plain data with numbers and booleans. */
+/** Converts a tree to plain data, keeping numbers and booleans. */
 export function typedData(tree: Tree): unknown {
   if (tree.kind === 'leaf') return tree.value
   if (tree.kind === 'list') return tree.items.map(typedData)

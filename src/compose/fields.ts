@@ -1,21 +1,21 @@
 /**
- * Kinds of values that members of a stack file have, as schemas. All single values come as texts
- * (`document.ts`); null is what stands behind a name without a value, and counts as not written.
+ * Schemas for the value types in a stack file. Every scalar arrives as a string (see
+ * `document.ts`). A key without a value is null, which is treated as if the key were missing.
  */
 import { z } from 'zod'
 import type { core } from 'zod'
 import { parseBytes, parseDuration } from '../formats/quantity.ts'
 import { shellWords } from '../formats/shell-words.ts'
 
-/** How far a name may be from a known one to be taken for a slip. */
-const SLIP_EDITS_MAX = 2
+/** Maximum edit distance at which an unknown key is treated as a typo of a known one. */
+const TYPO_DISTANCE_MAX = 2
 
-/** A text that cannot be read; `listOf` adds where it stands. */
+/** A string that cannot be parsed. `listOf` adds its position. */
 export class FormError extends Error {
   override readonly name = 'FormError'
 }
 
-/** A schema of texts whose reader throws `FormError`. */
+/** Builds a string schema from a parser that throws `FormError`. */
 export function read<T>(reader: (text: string) => T): z.ZodPipe<z.ZodString, z.ZodTransform<T>> {
   return z.string().transform((text, context): T => {
     try {
@@ -30,77 +30,77 @@ export function read<T>(reader: (text: string) => T): z.ZodPipe<z.ZodString, z.Z
 
 export const text = z.string()
 
-export const integer = read((given) => {
-  const value = /^[-+]?\d+$/.test(given.trim()) ? Number(given) : NaN
+export const integer = read((input) => {
+  const value = /^[-+]?\d+$/.test(input.trim()) ? Number(input) : NaN
   if (Number.isSafeInteger(value)) return value
-  throw new FormError(`must be a whole number, not "${given}"`)
+  throw new FormError(`must be an integer, not "${input}"`)
 })
 
-export const count = read((given) => {
-  const value = /^\+?\d+$/.test(given.trim()) ? Number(given) : NaN
+export const count = read((input) => {
+  const value = /^\+?\d+$/.test(input.trim()) ? Number(input) : NaN
   if (Number.isSafeInteger(value)) return value
-  throw new FormError(`must be a whole number from 0, not "${given}"`)
+  throw new FormError(`must be a non-negative integer, not "${input}"`)
 })
 
-export const ratio = read((given) => {
-  const value = given.trim() === '' ? NaN : Number(given)
+export const ratio = read((input) => {
+  const value = input.trim() === '' ? NaN : Number(input)
   if (value >= 0 && value <= 1) return value
-  throw new FormError(`must be between 0 and 1, not "${given}"`)
+  throw new FormError(`must be between 0 and 1, not "${input}"`)
 })
 
-/** As YAML 1.1 has them. */
-export const flag = read((given) => {
-  if (/^(?:y|yes|true|on)$/i.test(given)) return true
-  if (/^(?:n|no|false|off)$/i.test(given)) return false
-  throw new FormError(`must be true or false, not "${given}"`)
+/** A boolean in any of the YAML 1.1 spellings. */
+export const flag = read((input) => {
+  if (/^(?:y|yes|true|on)$/i.test(input)) return true
+  if (/^(?:n|no|false|off)$/i.test(input)) return false
+  throw new FormError(`must be true or false, not "${input}"`)
 })
 
-/** Nanoseconds. */
-export const duration = read((given) => {
-  const value = parseDuration(given.trim())
+/** A duration, parsed to nanoseconds. */
+export const duration = read((input) => {
+  const value = parseDuration(input.trim())
   if (!Number.isNaN(value)) return value
-  throw new FormError(`must be a duration such as 1m30s, not "${given}"`)
+  throw new FormError(`must be a duration such as 1m30s, not "${input}"`)
 })
 
-/** Bytes. */
-export const size = read((given) => {
-  const value = parseBytes(given.trim())
+/** A size, parsed to bytes. */
+export const size = read((input) => {
+  const value = parseBytes(input.trim())
   if (!Number.isNaN(value)) return value
-  throw new FormError(`must be a size such as 512m, not "${given}"`)
+  throw new FormError(`must be a size such as 512m, not "${input}"`)
 })
 
 export const texts = z.array(z.string())
 
-/** A text, or a list of some. */
+/** A string or a list of strings. */
 export const textOrList = z.preprocess(
   (value) => (typeof value === 'string' ? [value] : value),
   texts,
 )
 
-/** A command as a line or as a list. */
+/** A command, either as a shell-style string or as a list. */
 export const command = z.preprocess((value, context) => {
   if (typeof value !== 'string') return value
   const words = shellWords(value)
   if (words === undefined) {
-    context.addIssue({ code: 'custom', message: 'a quote is not closed' })
+    context.addIssue({ code: 'custom', message: 'unterminated quote' })
   }
   return words ?? []
 }, texts)
 
-/** `{a: 1}` or `[a=1]`; a name without a value has null. */
+/** `{a: 1}` or `[a=1]`. A name without a value maps to null. */
 export const variables = z.preprocess(
   (value) => (Array.isArray(value) ? pairs(value, '=') : value),
   z.record(z.string(), z.string().nullable()),
 )
 
-/** The same where a name without a value has an empty one. */
+/** Like `variables`, except that a name without a value maps to an empty string. */
 export const labels = variables.transform((found) =>
   Object.fromEntries(Object.entries(found).map(([name, value]) => [name, value ?? ''])),
 )
 
 function pairs(items: readonly unknown[], separator: string): unknown {
-  const wrong = items.find((item) => typeof item !== 'string')
-  if (wrong !== undefined) return wrong
+  const invalid = items.find((item) => typeof item !== 'string')
+  if (invalid !== undefined) return invalid
   return Object.fromEntries(
     items.map((item) => {
       const [name = '', ...value] = String(item).split(separator)
@@ -109,7 +109,7 @@ function pairs(items: readonly unknown[], separator: string): unknown {
   )
 }
 
-/** A mapping with these members, none of them needed, and `x-…`. */
+/** A mapping with the given keys, all of them optional. Extension keys (`x-…`) are also allowed. */
 export function members<S extends z.ZodRawShape>(
   shape: S,
 ): z.ZodPreprocess<z.ZodObject<{ [K in keyof S]: z.ZodExactOptional<S[K]> }>> {
@@ -119,20 +119,22 @@ export function members<S extends z.ZodRawShape>(
     if (typeof value !== 'object' || value === null || Array.isArray(value)) return value
     for (const name of Object.keys(value)) {
       if (known.includes(name) || name.startsWith('x-')) continue
-      const message = `is no option here${slipText(name, known)}`
+      const message = `unknown option${typoHint(name, known)}`
       context.addIssue({ code: 'custom', path: [name], message })
     }
     return Object.fromEntries(Object.entries(value).filter(([, member]) => member !== null))
   }, schema)
 }
 
-function slipText(name: string, known: readonly string[]): string {
-  const near = known.find((one) => edits(name.toLowerCase(), one) <= SLIP_EDITS_MAX)
-  return near === undefined ? '' : `; is "${near}" meant?`
+function typoHint(name: string, known: readonly string[]): string {
+  const similar = known.find(
+    (candidate) => editDistance(name.toLowerCase(), candidate) <= TYPO_DISTANCE_MAX,
+  )
+  return similar === undefined ? '' : `; did you mean "${similar}"?`
 }
 
-/** How many letters must be changed, added or removed to make `a` of `b`. */
-function edits(a: string, b: string): number {
+/** Levenshtein distance between `a` and `b`. */
+function editDistance(a: string, b: string): number {
   let row = Array.from({ length: b.length + 1 }, (_, index) => index)
   for (const [i, letter] of Array.from(a).entries()) {
     const next = [i + 1]
@@ -145,7 +147,10 @@ function edits(a: string, b: string): number {
   return row[b.length] ?? 0
 }
 
-/** A list whose entries are texts in a short form, which may mean several, or mappings. */
+/**
+ * A list whose entries use either the short syntax (a string, which may expand to several entries)
+ * or the long syntax (a mapping).
+ */
 export function listOf<T>(
   short: (text: string) => readonly T[],
   long: z.ZodType<T>,
@@ -167,13 +172,13 @@ export function listOf<T>(
 }
 
 const KINDS: Readonly<Record<string, string>> = {
-  string: 'one value',
+  string: 'a single value',
   array: 'a list',
   record: 'a mapping',
   object: 'a mapping',
 }
 
-/** What is wrong with a value, without its place. */
+/** Describes a validation issue, without its location. */
 export function issueText(issue: core.$ZodIssue): string {
   if (issue.code === 'invalid_type') return `must be ${KINDS[issue.expected] ?? issue.expected}`
   if (issue.code === 'invalid_value') return `must be one of ${issue.values.join(', ')}`

@@ -1,4 +1,4 @@
-/** The secrets and configs of a service as the API takes them. */
+/** Converts a service's secrets and configs to API references. */
 import type { ConfigReference, FileTarget, SecretReference } from '../store/specs/spec.ts'
 import type { Stack } from './load.ts'
 import { PathError } from './problem.ts'
@@ -7,27 +7,27 @@ import type { Service } from './schema.ts'
 import type { FileReference } from './service-schema.ts'
 import { nameInSwarm } from './stack-names.ts'
 
-/** What the specs of a stack's services are made from. */
+/** The inputs needed to build the specs of a stack's services. */
 export interface StackContext {
   readonly stack: Stack
   /** The stack's name. */
   readonly name: string
-  /** Ids by name, as the swarm has them. */
+  /** IDs keyed by the object's name in the swarm. */
   readonly secrets: ReadonlyMap<string, string>
   readonly configs: ReadonlyMap<string, string>
 }
 
-/** A reference that is for secrets and configs alike. */
+/** A reference to either a secret or a config. */
 interface Reference {
   readonly id: string
   readonly name: string
   readonly file: FileTarget
 }
 
-/** Who says nothing lets everybody read it. */
+/** Files are world-readable by default. */
 const MODE_DEFAULT = 0o444
 
-/** @throws PathError for one that the stack or the swarm does not have */
+/** @throws PathError if a secret is missing from the stack or the swarm */
 export function secretReferences(
   { secrets = [] }: Service,
   context: StackContext,
@@ -40,7 +40,7 @@ export function secretReferences(
   }))
 }
 
-/** @throws PathError for one that the stack or the swarm does not have */
+/** @throws PathError if a config is missing from the stack or the swarm */
 export function configReferences(
   { configs = [], credential_spec: credentials }: Service,
   context: StackContext,
@@ -52,7 +52,7 @@ export function configReferences(
     ConfigName: name,
   }))
   if (credentials?.config === undefined) return files
-  const { id, name } = identified(credentials.config, 'configs', {
+  const { id, name } = resolveFileObject(credentials.config, 'configs', {
     context,
     path: [...path, 'credential_spec', 'config'],
   })
@@ -64,7 +64,9 @@ interface Position {
   readonly path: Path
 }
 
-/** In the order of their names: another order in the file is no change of the service. */
+/**
+ * Sorts the references by name, so that reordering them in the file does not update the service.
+ */
 function references(
   entries: readonly FileReference[],
   kind: 'secrets' | 'configs',
@@ -73,7 +75,7 @@ function references(
   return entries
     .map((entry, index) => {
       const { source = '', target = '', uid: UID = '0', gid: GID = '0', mode } = entry
-      const found = identified(source, kind, { context, path: [...path, kind, index] })
+      const found = resolveFileObject(source, kind, { context, path: [...path, kind, index] })
       const file = { Name: target === '' ? source : target, UID, GID, Mode: mode ?? MODE_DEFAULT }
       return { ...found, file }
     })
@@ -83,19 +85,19 @@ function references(
     })
 }
 
-/** What a name of the file is called in the swarm, and its id. */
-export function identified(
+/** Resolves a name from the stack file to the object's name and ID in the swarm. */
+export function resolveFileObject(
   source: string,
   kind: 'secrets' | 'configs',
   { context, path }: Position,
 ): { readonly id: string; readonly name: string } {
-  const word = kind.slice(0, -1)
+  const noun = kind.slice(0, -1)
   const object = context.stack[kind][source]
   if (object === undefined) {
-    throw new PathError(path, `the ${word} "${source}" is not defined under "${kind}:"`)
+    throw new PathError(path, `the ${noun} "${source}" is not defined under "${kind}:"`)
   }
   const name = nameInSwarm(context.name, source, object)
   const id = context[kind].get(name)
-  if (id === undefined) throw new PathError(path, `the swarm has no ${word} "${name}"`)
+  if (id === undefined) throw new PathError(path, `${noun} "${name}" not found in the swarm`)
   return { id, name }
 }

@@ -1,19 +1,19 @@
 /**
- * Options that a service of a swarm does not have: which are passed over with a message, and which
- * are refused, since what people mean by them has another place. The messages are Docker's.
- * Source: docker/cli `cli/compose/types/types.go`.
+ * Options that swarm services do not support. Some are ignored with a notice; others are rejected,
+ * because there is another way to express them. The messages are Docker's. Source: docker/cli
+ * `cli/compose/types/types.go`.
  */
 import type { Service } from './service-schema.ts'
 
-/** Passed over; nobody needs to do anything about them. */
-const NEEDLESS: Readonly<Record<string, string>> = {
+/** Options that are ignored and need no action from the user. */
+const DEPRECATED: Readonly<Record<string, string>> = {
   container_name: 'Setting the container name is not supported.',
   expose:
     "Exposing ports is unnecessary - services on the same network can access each other's " +
     'containers on any port.',
 }
 
-/** Passed over, with a difference that users may notice. */
+/** Options that are ignored, with an effect that users may notice. */
 const UNSUPPORTED: readonly string[] = [
   'annotations',
   'attach',
@@ -50,11 +50,11 @@ const UNSUPPORTED: readonly string[] = [
 
 const LIMITS = 'Set resource limits using deploy.resources'
 
-/** Refused. */
+/** Options that are rejected. */
 export const FORBIDDEN: Readonly<Record<string, string>> = {
   extends:
-    'Support for `extends` is not implemented. An anchor (&name) with "<<: *name" shares options ' +
-    'within a file, a second file (-c) or `include` between files.',
+    'Support for `extends` is not implemented. Share options within a file with an anchor (&name) ' +
+    'and "<<: *name", or between files with a second file (-c) or `include`.',
   volume_driver:
     'Instead of setting the volume driver on the service, define a volume using the top-level ' +
     '`volumes` option and specify the driver there.',
@@ -78,13 +78,17 @@ export const FORBIDDEN: Readonly<Record<string, string>> = {
   pids_limit: LIMITS,
 }
 
-/** Parts of options, as `path` in the messages, and whether a service has them. */
-const PARTS: readonly (readonly [string, (service: Service) => boolean])[] = [
+/**
+ * Unsupported nested options: the label used in the notice, and a test for whether a service uses
+ * the option.
+ */
+const UNSUPPORTED_NESTED: readonly (readonly [string, (service: Service) => boolean])[] = [
   ['deploy.resources.reservations.devices', hasDevices],
   ['networks: addresses and priorities', (service) => hasAddresses(service)],
   [
     'depends_on.restart',
-    ({ depends_on: needs = {} }) => Object.values(needs).some((one) => one.restart === true),
+    ({ depends_on: dependencies = {} }) =>
+      Object.values(dependencies).some((item) => item.restart === true),
   ],
 ]
 
@@ -93,30 +97,30 @@ function hasDevices({ deploy }: Service): boolean {
 }
 
 /** `docker stack` sends no restart policy for this, so the default applies: always restart. */
-function asksForNoRestart({ restart, deploy }: Service): boolean {
+function disablesRestart({ restart, deploy }: Service): boolean {
   return (restart === 'no' || restart === 'false') && deploy?.restart_policy === undefined
 }
 
 function hasAddresses({ networks = {} }: Service): boolean {
   const known = new Set(['aliases', 'driver_opts'])
-  return Object.values(networks).some((one) =>
-    Object.keys(one ?? {}).some((key) => !known.has(key)),
+  return Object.values(networks).some((item) =>
+    Object.keys(item ?? {}).some((key) => !known.has(key)),
   )
 }
 
-/** Messages about what a deployment of these services leaves out. */
+/** Returns notices about the options that deploying these services will ignore. */
 export function ignoredMessages(services: Readonly<Record<string, Service>>): string[] {
   const all = Object.entries(services)
-  const users = (has: (service: Service) => boolean): string =>
+  const servicesWhere = (has: (service: Service) => boolean): string =>
     all.flatMap(([name, service]) => (has(service) ? [name] : [])).join(', ')
-  const named = (option: string): string =>
-    users((service) => (service as Readonly<Record<string, unknown>>)[option] !== undefined)
+  const servicesUsing = (option: string): string =>
+    servicesWhere((service) => (service as Readonly<Record<string, unknown>>)[option] !== undefined)
   const unsupported = [
-    ...UNSUPPORTED.map((option) => [option, named(option)] as const),
-    ...PARTS.map(([option, has]) => [option, users(has)] as const),
+    ...UNSUPPORTED.map((option) => [option, servicesUsing(option)] as const),
+    ...UNSUPPORTED_NESTED.map(([option, has]) => [option, servicesWhere(has)] as const),
   ].filter(([, names]) => names !== '')
-  const needless = Object.entries(NEEDLESS).filter(([option]) => named(option) !== '')
-  const restarted = users(asksForNoRestart)
+  const deprecated = Object.entries(DEPRECATED).filter(([option]) => servicesUsing(option) !== '')
+  const restarted = servicesWhere(disablesRestart)
   return [
     ...(unsupported.length === 0
       ? []
@@ -124,7 +128,7 @@ export function ignoredMessages(services: Readonly<Record<string, Service>>): st
           'Ignoring unsupported options: ' +
             unsupported.map(([option, names]) => `${option} (${names})`).join(', '),
         ]),
-    ...needless.map(([option, reason]) => `Ignoring deprecated option ${option}: ${reason}`),
+    ...deprecated.map(([option, reason]) => `Ignoring deprecated option ${option}: ${reason}`),
     ...(restarted === ''
       ? []
       : [

@@ -1,31 +1,36 @@
 /**
- * Variables in the values of a stack file: `$NAME`, `${NAME}`, and with `:-`, `-`, `:?`, `?`, `:+`,
- * `+` as in a shell; `$$` is a dollar. The text behind these signs may have variables itself.
- * A `$` that starts none of these forms is kept. Names of members are not touched. `.env` files use
- * the same rules. Source: compose-spec `12-interpolation.md`.
+ * Interpolates variables in the values of a stack file: `$NAME`, `${NAME}`, and the shell operators
+ * `:-`, `-`, `:?`, `?`, `:+` and `+`, whose operands may contain variables too. `$$` is a literal
+ * dollar sign, and so is a `$` that starts none of these forms. Keys are not interpolated. `.env`
+ * files use the same rules. Source: compose-spec `12-interpolation.md`.
  */
 import type { Tree } from './document.ts'
 import { pathText, problem } from './problem.ts'
-import type { Path, Place } from './problem.ts'
+import type { Path, SourceLocation } from './problem.ts'
 
-/** Variables by name. */
 export type Variables = Readonly<Record<string, string | undefined>>
 
-/** How variables are replaced. */
+/** Options for substituting variables in one string. */
 interface Substitution {
   readonly variables: Variables
-  /** Called for a variable that nobody has set and that has no default. */
+  /** Called for a variable that is unset and has no default. */
   readonly onMissing: (name: string) => void
-  /** Refuses `$NAME-x` and the like, which `docker stack` and Compose read differently. */
-  readonly refusesAmbiguity: boolean
+  /**
+   * Whether to reject forms such as `$NAME-x`, which `docker stack` and Compose interpret
+   * differently.
+   */
+  readonly rejectsAmbiguity: boolean
 }
 
-/** What interpolation is given besides the tree. */
+/** Options for interpolating a whole tree. */
 interface Interpolation extends Omit<Substitution, 'refusesAmbiguity'> {
   readonly file: string
 }
 
-/** The tree with all variables replaced. @throws INVALID_ARGUMENT with file and line */
+/**
+ * Returns the tree with all variables substituted.
+ * @throws INVALID_ARGUMENT with file and line
+ */
 export function interpolate(tree: Tree, options: Interpolation, path: Path = []): Tree {
   if (tree.kind === 'list') {
     const items = tree.items.map((item, index) => interpolate(item, options, [...path, index]))
@@ -39,14 +44,17 @@ export function interpolate(tree: Tree, options: Interpolation, path: Path = [])
   }
   if (typeof tree.value !== 'string' || !tree.value.includes('$')) return tree
   const at = { file: options.file, line: tree.line, subject: pathText(path) }
-  const text = interpolateText(tree.value, at, { ...options, refusesAmbiguity: true })
+  const text = interpolateText(tree.value, at, { ...options, rejectsAmbiguity: true })
   return { ...tree, value: text, text }
 }
 
-/** One value with its variables replaced. @throws INVALID_ARGUMENT with file, line and subject */
+/**
+ * Substitutes the variables in one value.
+ * @throws INVALID_ARGUMENT with file, line and subject
+ */
 export function interpolateText(
   text: string,
-  at: Place & { readonly subject: string },
+  at: SourceLocation & { readonly subject: string },
   options: Substitution,
 ): string {
   try {
@@ -57,7 +65,7 @@ export function interpolateText(
   }
 }
 
-/** A text that cannot be interpolated. */
+/** A string that cannot be interpolated. */
 class VariableError extends Error {
   override readonly name = 'VariableError'
 }
@@ -65,7 +73,7 @@ class VariableError extends Error {
 const NAME = /^[A-Za-z_]\w*/
 const OPERATOR = /^(:?[-?+])/
 
-/** One text with its variables replaced. @throws VariableError */
+/** @throws VariableError */
 function substitute(text: string, options: Substitution): string {
   let result = ''
   for (let at = 0; at < text.length;) {
@@ -87,31 +95,35 @@ function substitute(text: string, options: Substitution): string {
 
 interface Replacement {
   readonly value: string
-  /** Characters that it stands for, after the dollar. */
+  /** Number of characters consumed after the dollar sign. */
   readonly length: number
 }
 
 function bare(rest: string, options: Substitution): Replacement {
   const name = NAME.exec(rest)?.[0]
   if (name === undefined) return { value: '$', length: 0 }
-  // Docker's tools take the rest of the text for a default here, Compose does not.
-  const sign = OPERATOR.exec(rest.slice(name.length))?.[0]
-  if (options.refusesAmbiguity && sign !== undefined && !sign.endsWith('+')) {
+  // `docker stack` treats the rest of the string as a default value here, but Compose does not.
+  const ambiguousOperator = OPERATOR.exec(rest.slice(name.length))?.[0]
+  if (
+    options.rejectsAmbiguity &&
+    ambiguousOperator !== undefined &&
+    !ambiguousOperator.endsWith('+')
+  ) {
     throw new VariableError(
-      `"$${name}${sign}" is read in two ways: write "\${${name}}${sign}", or "\${${name}${sign}…}" ` +
+      `"$${name}${ambiguousOperator}" is ambiguous: write "\${${name}}${ambiguousOperator}", or "\${${name}${ambiguousOperator}…}" ` +
         'for a default',
     )
   }
-  return { value: valueOf(name, options), length: name.length }
+  return { value: lookUp(name, options), length: name.length }
 }
 
 function braced(rest: string, options: Substitution): Replacement {
   const end = closingBrace(rest)
   const name = NAME.exec(rest.slice(1))?.[0]
   if (end === -1 || name === undefined) {
-    const shown = rest.slice(0, end === -1 ? undefined : end + 1)
+    const expression = rest.slice(0, end === -1 ? undefined : end + 1)
     throw new VariableError(
-      `"$${shown}" is no variable; a "$" that is meant as such is written "$$"`,
+      `"$${expression}" is not a valid variable; write "$$" for a literal "$"`,
     )
   }
   const tail = rest.slice(1 + name.length, end)
@@ -120,10 +132,10 @@ function braced(rest: string, options: Substitution): Replacement {
     throw new VariableError(`"$${rest.slice(0, end + 1)}": "${tail}" cannot follow the name`)
   }
   const word = tail.slice(operator.length)
-  return { value: applied(name, operator, word, options), length: end + 1 }
+  return { value: applyOperator(name, operator, word, options), length: end + 1 }
 }
 
-/** Position of the brace that ends the one at the beginning. */
+/** Returns the index of the brace that closes the leading one, or -1. */
 function closingBrace(text: string): number {
   let depth = 0
   for (let index = 0; index < text.length; index++) {
@@ -133,25 +145,30 @@ function closingBrace(text: string): number {
   return -1
 }
 
-function applied(name: string, operator: string, word: string, options: Substitution): string {
+function applyOperator(
+  name: string,
+  operator: string,
+  word: string,
+  options: Substitution,
+): string {
   const value = options.variables[name]
-  const isThere = operator.startsWith(':') ? (value ?? '') !== '' : value !== undefined
+  const isSet = operator.startsWith(':') ? (value ?? '') !== '' : value !== undefined
   switch (operator.replace(':', '')) {
     case '-':
-      return isThere ? (value ?? '') : substitute(word, options)
+      return isSet ? (value ?? '') : substitute(word, options)
     case '+':
-      return isThere ? substitute(word, options) : ''
+      return isSet ? substitute(word, options) : ''
     case '?': {
-      if (isThere) return value ?? ''
+      if (isSet) return value ?? ''
       const reason = word === '' ? '' : `: ${substitute(word, options)}`
-      throw new VariableError(`the variable ${name} is needed${reason}`)
+      throw new VariableError(`required variable ${name} is missing a value${reason}`)
     }
     default:
-      return valueOf(name, options)
+      return lookUp(name, options)
   }
 }
 
-function valueOf(name: string, { variables, onMissing }: Substitution): string {
+function lookUp(name: string, { variables, onMissing }: Substitution): string {
   const value = variables[name]
   if (value === undefined) onMissing(name)
   return value ?? ''

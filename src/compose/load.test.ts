@@ -1,4 +1,4 @@
-/** Stack files as people write them: variables, several files, odd encodings, mistakes. */
+/** Tests loading of stack files: variables, multiple files, unusual encodings and mistakes. */
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
@@ -15,7 +15,7 @@ test.after.always(() => rmSync(directory, { recursive: true }))
 
 let folders = 0
 
-/** Loads the files of a new folder that are called `stack…`. */
+/** Writes the files to a new directory and loads those whose names start with `stack`. */
 function load(
   files: Readonly<Record<string, string | Buffer>>,
   environment: Readonly<Record<string, string>> = {},
@@ -34,13 +34,13 @@ function load(
 
 const WEB = 'services:\n  web:\n    image: web:1\n'
 
-/** The value of a service's variable `V` that is written as `text`. */
+/** Returns the interpolated value of a service variable that is written as `text`. */
 function variable(text: string, environment: Readonly<Record<string, string>> = {}): unknown {
   const { stack } = load({ stack: `${WEB}    environment:\n      V: '${text}'\n` }, environment)
   return stack.services['web']?.environment?.['V']
 }
 
-test('variables have the forms of a shell, one in the other', (t) => {
+test('variables support the shell’s operators and can be nested', (t) => {
   const environment = { SET: 'x', EMPTY: '' }
   const forms: Readonly<Record<string, string>> = {
     '$SET ${SET} $$SET $${SET}': 'x x $SET ${SET}',
@@ -56,19 +56,19 @@ test('variables have the forms of a shell, one in the other', (t) => {
     '[$constructor]${toString:-a}': '[]a',
   }
   for (const [text, value] of Object.entries(forms)) t.is(variable(text, environment), value, text)
-  const refused: Readonly<Record<string, RegExp>> = {
-    '${NONE:?say which}': /:5: services\.web\.environment\.V: .*NONE is needed: say which/,
-    '${EMPTY:?}': /EMPTY is needed$/,
-    '$SET-web': /read in two ways: write "\$\{SET\}-"/,
-    '${SET': /"\$\{SET" is no variable/,
+  const rejected: Readonly<Record<string, RegExp>> = {
+    '${NONE:?say which}': /:5: services\.web\.environment\.V: .*NONE is missing a value: say which/,
+    '${EMPTY:?}': /EMPTY is missing a value$/,
+    '$SET-web': /is ambiguous: write "\$\{SET\}-"/,
+    '${SET': /"\$\{SET" is not a valid variable/,
     '${SET!x}': /"!x" cannot follow/,
   }
-  for (const [text, message] of Object.entries(refused)) {
+  for (const [text, message] of Object.entries(rejected)) {
     t.throws(() => variable(text, environment), { message }, text)
   }
 })
 
-test('.env beside the first file sets what the shell does not', (t) => {
+test('.env next to the first file supplies variables that the shell does not set', (t) => {
   const env = [
     '# comment',
     'export A=from file # comment',
@@ -84,7 +84,7 @@ test('.env beside the first file sets what the shell does not', (t) => {
   t.throws(() => load({ stack, '.env': 'A=1\n=2\n' }), { message: /\.env:2: .*NAME=value/ })
 })
 
-/** Loads a stack whose service gets the variable `V` of this `.env` file. */
+/** Loads a stack whose service takes the variable `V` from the given `.env` contents. */
 function loadDotEnv(text: string): LoadedStack {
   const environment = { SET: 'x', EMPTY: '', RAW: String.raw`a\nb\c$SET` }
   return load({ stack: `${WEB}    environment: {V: "$V"}\n`, '.env': text }, environment)
@@ -115,15 +115,15 @@ test('.env interpolates like a stack file, and never changes a substituted value
   }
 })
 
-test('.env refuses or reports a value that would lose text', (t) => {
-  const refused: Readonly<Record<string, RegExp>> = {
-    'A="1\n2"\nV=${NONE:?say which}': /\.env:3: V: .*NONE is needed: say which/,
-    'V=${SET': /\.env:1: V: "\$\{SET" is no variable/,
+test('.env rejects or warns about a value that would lose text', (t) => {
+  const rejected: Readonly<Record<string, RegExp>> = {
+    'A="1\n2"\nV=${NONE:?say which}': /\.env:3: V: .*NONE is missing a value: say which/,
+    'V=${SET': /\.env:1: V: "\$\{SET" is not a valid variable/,
     'V="open\nW=1': /\.env:1: V: the closing " is missing/,
     'V="open\nW="1"': /\.env:1: V: there is text after the closing "/,
     "V='it''s'": /\.env:1: V: there is text after the closing '/,
   }
-  for (const [text, message] of Object.entries(refused)) {
+  for (const [text, message] of Object.entries(rejected)) {
     t.throws(() => loadDotEnv(text), { message }, text)
   }
   t.regex(
@@ -134,12 +134,12 @@ test('.env refuses or reports a value that would lose text', (t) => {
   t.throws(() => load({ stack, 'db.yml': WEB }), { message: /db\.env: there is no such file/ })
 })
 
-test('an env_file reaches the container as it is written, as with docker stack', (t) => {
+test('env_file values reach the container verbatim, as with docker stack', (t) => {
   const { stack } = load({ stack: `${WEB}    env_file: web.env\n`, 'web.env': 'V="pa$$word$X"' })
   t.is(stack.services['web']?.environment?.['V'], '"pa$$word$X"')
 })
 
-test('a notice names values that Docker replaces without saying so', (t) => {
+test('a notice reports values that Docker overrides silently', (t) => {
   const stack = `${WEB}    restart: "no"\n    environment: {PROXY: "", OWN: "", constructor: null}\n`
   const loaded = load({ stack }, { PROXY: 'http://proxy' })
   const environment = { PROXY: 'http://proxy', OWN: '', constructor: null }
@@ -149,12 +149,12 @@ test('a notice names values that Docker replaces without saying so', (t) => {
   t.regex(loaded.notices[1] ?? '', /restart: "no" \(web\).*condition: none/)
 })
 
-test('a port on one host address is refused instead of being opened on all', (t) => {
+test('a port bound to one host address is rejected instead of being opened on all', (t) => {
   const published = (port: string): unknown => {
     const { stack, located } = load({ stack: `${WEB}    ports: [${port}]\n` })
     const context = { stack, name: 'shop', secrets: new Map(), configs: new Map() }
     const spec = located(() => serviceSpec('web', context))
-    return spec.EndpointSpec?.Ports?.map((one) => one.PublishedPort)
+    return spec.EndpointSpec?.Ports?.map((config) => config.PublishedPort)
   }
   for (const port of [
     '"127.0.0.1:8091:80"',
@@ -178,7 +178,7 @@ test('a port on one host address is refused instead of being opened on all', (t)
   }
 })
 
-test('a file reads the same in every encoding in which editors save it', (t) => {
+test('a file loads identically in every common editor encoding', (t) => {
   const text = `${WEB}    hostname: grün\n    command: |\n      a\n       b\n`
   const expected = load({ stack: text }).stack
   const utf16 = Buffer.from(`\uFEFF${text}`, 'utf16le')
@@ -186,36 +186,42 @@ test('a file reads the same in every encoding in which editors save it', (t) => 
     'byte-order mark': `\uFEFF${text}`,
     CRLF: text.replaceAll('\n', '\r\n'),
     'UTF-16': utf16,
-    'UTF-16, without a mark': utf16.subarray(2),
-    'UTF-16, the other order': Buffer.from(utf16).swap16(),
+    'UTF-16 without a byte-order mark': utf16.subarray(2),
+    'UTF-16, big-endian': Buffer.from(utf16).swap16(),
   }
   for (const [name, stack] of Object.entries(forms))
     t.deepEqual(load({ stack }).stack, expected, name)
 })
 
-test('a mistake is told with its file, its line and what to do', (t) => {
-  const faults: readonly (readonly [string | Buffer, RegExp])[] = [
+test('an error names the file and line and says what to do', (t) => {
+  const cases: readonly (readonly [string | Buffer, RegExp])[] = [
     [Buffer.from(`${WEB}    hostname: grün\n`, 'latin1'), /stack:4: is not text in UTF-8/],
     [`${WEB}\thostname: a\n`, /stack:4: a tab is used for indentation: use spaces/],
-    [`${WEB}    image: web:2\n`, /stack:4: services\.web\.image stands .* the first is in line 3/],
-    [`${WEB}    hostnam: a\n`, /stack:4: services\.web\.hostnam: .*is "hostname" meant\?/],
+    [
+      `${WEB}    image: web:2\n`,
+      /stack:4: services\.web\.image is defined twice; first defined on line 3/,
+    ],
+    [`${WEB}    hostnam: a\n`, /stack:4: services\.web\.hostnam: .*did you mean "hostname"\?/],
     [`${WEB}    ports: ["80:x"]\n`, /stack:4: services\.web\.ports\[0\]: "80:x" is no port/],
-    [`${WEB}    deploy:\n      replicas: some\n`, /stack:5: .*replicas: must be a whole number/],
+    [
+      `${WEB}    deploy:\n      replicas: some\n`,
+      /stack:5: .*replicas: must be a non-negative integer/,
+    ],
     [`${WEB}    deploy: {mode: globl}\n`, /stack:4: .*mode: must be one of replicated, global/],
     [`${WEB}    environment: text\n`, /stack:4: services\.web\.environment: must be a mapping/],
     [`${WEB}    extends: {service: x}\n`, /stack:4: services\.web\.extends: Support for `extends`/],
     [`${WEB}    <<: *none\n`, /stack:4: .*none/],
-    [`${WEB}---\n${WEB}`, /stack:4: a second document begins here/],
+    [`${WEB}---\n${WEB}`, /stack:4: a second YAML document starts here/],
     ['', /stack:1: the file is empty/],
-    ['```yaml\nservices:\n```\n', /stack:1: a fence of Markdown/],
+    ['```yaml\nservices:\n```\n', /stack:1: this line is a Markdown code fence/],
     [`a: &a [x, x]\nb: &b [${'*a, '.repeat(999)}]\nc: [${'*b, '.repeat(999)}]`, /more than 200000/],
   ]
-  for (const [stack, message] of faults) {
+  for (const [stack, message] of cases) {
     t.throws(() => load({ stack }), { message }, String(message))
   }
 })
 
-test('later files change earlier ones', (t) => {
+test('later files override earlier ones', (t) => {
   const first = `
 services:
   web:
@@ -254,7 +260,7 @@ networks:
   t.deepEqual(stack.networks, { front: { attachable: true, labels: { a: 'b' } } })
 })
 
-test('included files have their own directory, and profiles choose services', (t) => {
+test('included files use their own directory, and profiles select services', (t) => {
   const files = {
     stack: `include: [db/db.yml]\n${WEB}    profiles: [public]\n`,
     'db/db.yml': 'services:\n  db:\n    image: db:$VERSION\n    volumes: ["./data:/data"]\n',
@@ -265,15 +271,15 @@ test('included files have their own directory, and profiles choose services', (t
   t.is(stack.services['db']?.image, 'db:5')
   t.regex(stack.services['db']?.volumes?.[0]?.source ?? '', /\/db\/data$/)
   t.deepEqual(notices, [
-    'Leaving out service web: COMPOSE_PROFILES names none of its profiles (public).',
+    'Skipping service web: none of its profiles (public) is in COMPOSE_PROFILES.',
   ])
-  const chosen = load(files, { COMPOSE_PROFILES: 'other,public' }).stack
-  t.deepEqual(Object.keys(chosen.services), ['db', 'web'])
-  const circle = { stack: 'include: [stack]\n' }
-  t.throws(() => load(circle), { message: /stack:1: include: .*without end/ })
+  const enabled = load(files, { COMPOSE_PROFILES: 'other,public' }).stack
+  t.deepEqual(Object.keys(enabled.services), ['db', 'web'])
+  const cycle = { stack: 'include: [stack]\n' }
+  t.throws(() => load(cycle), { message: /stack:1: include: .*circular/ })
 })
 
-test('options without effect are named, and numbers that lose their zeros', (t) => {
+test('notices report ignored options and numbers that lose their leading zeros', (t) => {
   const { notices } = load({
     stack: `${WEB}    privileged: true\n    tmpfs: /run\n    container_name: a\n    environment: {M: 0440}\n`,
   })
@@ -282,17 +288,17 @@ test('options without effect are named, and numbers that lose their zeros', (t) 
   t.regex(notices[2] ?? '', /^Ignoring deprecated option container_name: /)
 })
 
-test('services come after those that they depend on; a circle is refused with its names', (t) => {
-  const text = (needs: Readonly<Record<string, string>>): string =>
-    `services:\n${Object.entries(needs)
+test('services start after their dependencies, and a cycle is rejected with its members named', (t) => {
+  const text = (dependencies: Readonly<Record<string, string>>): string =>
+    `services:\n${Object.entries(dependencies)
       .map(([name, others]) => `  ${name}: {image: x, depends_on: ${others}}\n`)
       .join('')}`
-  const order = (needs: Readonly<Record<string, string>>): string[][] => {
-    const { stack, located } = load({ stack: text(needs) })
+  const order = (dependencies: Readonly<Record<string, string>>): string[][] => {
+    const { stack, located } = load({ stack: text(dependencies) })
     return located(() => startOrder(stack.services))
   }
-  const needs = { a: '[b, c]', b: '{c: {condition: service_healthy}}', c: '[]', d: '[]' }
-  t.deepEqual(order(needs), [['c', 'd'], ['b'], ['a']])
+  const dependencies = { a: '[b, c]', b: '{c: {condition: service_healthy}}', c: '[]', d: '[]' }
+  t.deepEqual(order(dependencies), [['c', 'd'], ['b'], ['a']])
   t.throws(() => order({ a: '[b]', b: '[c]', c: '[b]' }), {
     message: /stack:3: services\.b\.depends_on: .* in a circle: b → c → b$/,
   })
@@ -300,7 +306,7 @@ test('services come after those that they depend on; a circle is refused with it
   t.deepEqual(order({ a: '{x: {required: false}}' }), [['a']])
 })
 
-test('what docker stack has no place for reaches the service', (t) => {
+test('options that docker stack does not support still reach the service', (t) => {
   const { stack, located } = load({
     stack: `${WEB}    group_add: [20]\n    oom_score_adj: 5\n    dns_opt: [ndots:1]\n    scale: 3\n`,
   })
@@ -312,7 +318,7 @@ test('what docker stack has no place for reaches the service', (t) => {
   t.deepEqual(spec.Mode, { Replicated: { Replicas: 3 } })
 })
 
-test('a command that is quoted word by word comes back whole', (t) => {
+test('a command survives being quoted word by word and split again', (t) => {
   const quoted = (word: string): string => `"${word.replaceAll(/["\\]/g, '\\$&')}"`
   assert(
     property(array(string()), (words) => {

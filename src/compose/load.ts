@@ -1,7 +1,7 @@
 /**
- * Reads the files of a stack and merges them. Relative paths begin at the first file's directory,
- * those of an included file at its own. `.env` beside the first file sets variables that the client
- * does not have.
+ * Reads and merges the files of a stack. Relative paths are resolved against the first file's
+ * directory, or for an included file against its own. A `.env` file next to the first file supplies
+ * variables that are not set in the CLI's environment.
  */
 import { existsSync, statSync } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
@@ -17,37 +17,39 @@ import { problemAt, readStackSource } from './stack-source.ts'
 import type { StackSource } from './stack-source.ts'
 import { copyVariables, withDotEnv } from './variable-files.ts'
 
-/** A stack as its files say. */
+/** A stack after all of its files have been merged. */
 export interface Stack extends Required<Omit<StackFile, 'name' | 'include'>> {
-  /** `x-…` at the top of the files. */
+  /** Top-level extension keys (`x-…`). */
   readonly extensions: Readonly<Record<string, unknown>>
 }
 
-/** A stack and what its user should know. */
+/** A stack, with notices for the user and helpers for reporting errors. */
 export interface LoadedStack {
   readonly stack: Stack
-  /** The client's variables, and those of `.env`. */
+  /** The CLI's environment, plus the variables from `.env`. */
   readonly variables: Variables
-  /** Messages, such as which options have no effect. */
+  /** Notices for the user, such as which options are ignored. */
   readonly notices: readonly string[]
-  /** Adds file and line to a `PathError` of what it calls. @throws INVALID_ARGUMENT */
+  /**
+   * Calls `act` and adds the file and line to any `PathError` that it throws.
+   * @throws INVALID_ARGUMENT
+   */
   readonly located: <T>(act: () => T) => T
-  /** A refusal that names the file and line of a path. */
-  readonly fault: (path: Path, message: string) => Error
+  /** Builds an error that names the file and line of a path. */
+  readonly errorAt: (path: Path, message: string) => Error
 }
 
-/** How files are read. */
 interface LoadOptions {
-  /** The client's variables. */
+  /** The CLI's environment. */
   readonly environment: Variables
-  /** Leaves variables as they are written. */
+  /** Whether to leave variables unexpanded. */
   readonly skipInterpolation?: boolean
 }
 
-/** What Docker's tools print for files without a version. */
+/** The version that Docker's tools print for files that have none. */
 const VERSION_DEFAULT = '3.13'
 
-/** Files that may include each other, one in the other. */
+/** Maximum nesting depth of `include`. */
 const DEPTH_MAX = 16
 
 /** @throws INVALID_ARGUMENT with file and line */
@@ -66,7 +68,7 @@ export function loadStack(files: readonly string[], options: LoadOptions): Loade
       variables,
     })
     const stack = { ...EMPTY, ...merged, extensions: loader.extensions }
-    return { ...stack, services: loader.chosenServices(stack.services, variables) }
+    return { ...stack, services: loader.enabledServices(stack.services, variables) }
   }
   const stack = loader.located(load)
   return {
@@ -74,7 +76,7 @@ export function loadStack(files: readonly string[], options: LoadOptions): Loade
     variables,
     notices: [...loader.notices, ...ignoredMessages(stack.services)],
     located: (act) => loader.located(act),
-    fault: (path, message) => loader.fault(path, message),
+    errorAt: (path, message) => loader.errorAt(path, message),
   }
 }
 
@@ -87,95 +89,98 @@ const EMPTY = {
   configs: {},
 }
 
-/** Where a file's own names begin. */
-interface Surroundings {
+/** The directory and variables against which a file is resolved. */
+interface FileScope {
   readonly directory: string
   readonly variables: Variables
-  /** How many files include it. */
+  /** Nesting depth of `include`. */
   readonly depth?: number
 }
 
-/** Reads files and remembers where everything stands. */
+/** Reads files and keeps their sources, so that errors can name a file and line. */
 class Loader {
-  readonly #keepsVariables: boolean
+  readonly #skipsInterpolation: boolean
   readonly #sources: StackSource[] = []
   readonly notices = new Set<string>()
   readonly extensions: Record<string, unknown> = {}
   readonly #notice = (message: string): void => void this.notices.add(message)
 
-  constructor(keepsVariables: boolean) {
-    this.#keepsVariables = keepsVariables
+  constructor(skipsInterpolation: boolean) {
+    this.#skipsInterpolation = skipsInterpolation
   }
 
-  /** `outer` and the directory's `.env`, if that is not missing or a directory (a Python venv). */
+  /**
+   * Adds the variables from the directory's `.env` to `outer`, unless `.env` is missing or is a
+   * directory (such as a Python venv).
+   */
   variablesIn(directory: string, outer: Variables): Variables {
     const path = join(directory, '.env')
     const isFile = existsSync(path) && !statSync(path).isDirectory()
     return isFile ? withDotEnv(path, outer, this.#notice) : copyVariables(outer)
   }
 
-  load(files: readonly string[], at: Surroundings): StackFile {
+  load(files: readonly string[], scope: FileScope): StackFile {
     let merged: StackFile = {}
     for (const path of files) {
-      const variables = this.#keepsVariables ? undefined : at.variables
+      const variables = this.#skipsInterpolation ? undefined : scope.variables
       const source = readStackSource(path, variables, this.#notice)
       this.#sources.push(source)
       for (const [name, value] of source.tree.entries) {
         if (name.startsWith('x-')) this.extensions[name] = typedData(value)
       }
-      merged = mergeFiles(merged, this.#included(source, at), [])
+      merged = mergeFiles(merged, this.#included(source, scope), [])
       merged = mergeFiles(
         merged,
-        placeContent(source.content, { ...at, notice: this.#notice }),
+        placeContent(source.content, { ...scope, notice: this.#notice }),
         source.cleared,
       )
     }
     return merged
   }
 
-  #included({ content: { include = [] } }: StackSource, at: Surroundings): StackFile {
-    const { depth = 0 } = at
+  #included({ content: { include = [] } }: StackSource, scope: FileScope): StackFile {
+    const { depth = 0 } = scope
     if (include.length > 0 && depth >= DEPTH_MAX) {
-      throw new PathError(['include'], 'files include each other without end')
+      throw new PathError(['include'], 'includes are circular or nested too deeply')
     }
-    return include.reduce<StackFile>((merged, one) => {
-      const files = (one.path ?? []).map((path) => absolutePath(path, at))
-      const directory = absolutePath(one.project_directory ?? dirname(files[0] ?? '.'), at)
-      const variableFiles = one.env_file?.map((path) => absolutePath(path, at))
+    return include.reduce<StackFile>((merged, item) => {
+      const files = (item.path ?? []).map((path) => absolutePath(path, scope))
+      const directory = absolutePath(item.project_directory ?? dirname(files[0] ?? '.'), scope)
+      const variableFiles = item.env_file?.map((path) => absolutePath(path, scope))
       const variables =
         variableFiles?.reduceRight(
           (outer, path) => withDotEnv(path, outer, this.#notice),
-          at.variables,
-        ) ?? this.variablesIn(directory, at.variables)
+          scope.variables,
+        ) ?? this.variablesIn(directory, scope.variables)
       return mergeFiles(merged, this.load(files, { directory, variables, depth: depth + 1 }), [])
     }, {})
   }
 
-  /** Without those that only some deployments want. */
-  chosenServices(
+  /** Leaves out the services whose profiles are not enabled. */
+  enabledServices(
     services: Readonly<Record<string, Service>>,
     variables: Variables,
   ): Record<string, Service> {
-    const wanted = (variables['COMPOSE_PROFILES'] ?? '').split(',').map((one) => one.trim())
-    const isChosen = ([name, { profiles = [] }]: readonly [string, Service]): boolean => {
-      const found = profiles.length === 0 || wanted.includes('*')
-      if (found || profiles.some((profile) => wanted.includes(profile))) return true
-      const why = `COMPOSE_PROFILES names none of its profiles (${profiles.join(', ')})`
-      this.notices.add(`Leaving out service ${name}: ${why}.`)
+    const enabled = (variables['COMPOSE_PROFILES'] ?? '').split(',').map((item) => item.trim())
+    const isEnabled = ([name, { profiles = [] }]: readonly [string, Service]): boolean => {
+      const found = profiles.length === 0 || enabled.includes('*')
+      if (found || profiles.some((profile) => enabled.includes(profile))) return true
+      const reason = `none of its profiles (${profiles.join(', ')}) is in COMPOSE_PROFILES`
+      this.notices.add(`Skipping service ${name}: ${reason}.`)
       return false
     }
-    return Object.fromEntries(Object.entries(services).filter(isChosen))
+    return Object.fromEntries(Object.entries(services).filter(isEnabled))
   }
 
   located<T>(act: () => T): T {
     try {
       return act()
     } catch (error) {
-      throw error instanceof PathError ? this.fault(error.path, error.message) : error
+      throw error instanceof PathError ? this.errorAt(error.path, error.message) : error
     }
   }
 
-  fault(path: Path, message: string): Error {
+  errorAt(path: Path, message: string): Error {
     return problemAt(this.#sources, path, message)
   }
 }

@@ -1,21 +1,21 @@
 /**
- * Several stack files as one: mappings are united, lists appended, single values replaced. What
- * would contradict itself is replaced whole: a command, a mount of one place, a published port.
- * Source: compose-spec `13-merge.md`; docker/cli `cli/compose/loader/merge.go` for ports and
- * secrets.
+ * Merges stack files. Mappings are merged, lists are appended and scalars are replaced. Values that
+ * would conflict if combined are replaced as a whole: a command, a mount at the same target or a
+ * published port. Source: compose-spec `13-merge.md`; docker/cli `cli/compose/loader/merge.go` for
+ * ports and secrets.
  */
 import type { Path } from './problem.ts'
 import type { Mount, Port } from './short-forms.ts'
 import type { FileReference } from './service-schema.ts'
 
-type Members = Readonly<Record<string, unknown>>
+type Mapping = Readonly<Record<string, unknown>>
 
-/** Below a service: lists of which the later one counts. */
-const REPLACED: ReadonlySet<string> = new Set(['command', 'entrypoint', 'healthcheck.test'])
-/** Below a service: mappings of which the later one counts. */
-const WHOLE = /^ulimits\.|^build$/
+/** Service lists that a later file replaces. */
+const REPLACED_LISTS: ReadonlySet<string> = new Set(['command', 'entrypoint', 'healthcheck.test'])
+/** Service mappings that a later file replaces. */
+const REPLACED_MAPPINGS = /^ulimits\.|^build$/
 
-/** Below a service: lists in which an entry replaces those with the same key. */
+/** Service lists in which an entry replaces earlier entries with the same key. */
 const KEYED: Readonly<Record<string, (entry: unknown) => string | undefined>> = {
   ports: (entry) => {
     const { published, protocol = 'tcp' } = entry as Port
@@ -26,7 +26,7 @@ const KEYED: Readonly<Record<string, (entry: unknown) => string | undefined>> = 
   configs: (entry) => (entry as FileReference).source,
 }
 
-/** How the entries of these lists are ordered once there were two. */
+/** Sort keys for the keyed lists, applied after two of them are merged. */
 const ORDERED: Readonly<Record<string, (entry: unknown) => string | number>> = {
   ports: (entry) => (entry as Port).published ?? 0,
   volumes: (entry) => (entry as Mount).target ?? '',
@@ -34,19 +34,19 @@ const ORDERED: Readonly<Record<string, (entry: unknown) => string | number>> = {
   configs: (entry) => (entry as FileReference).source ?? '',
 }
 
-/** `later` over `earlier`; what `cleared` names is forgotten of the earlier one first. */
-export function mergeFiles<T extends Members>(earlier: T, later: T, cleared: readonly Path[]): T {
-  const base = cleared.reduce<Members>((rest, path) => without(rest, path), earlier)
-  return mergeMembers(base, later, []) as T
+/** Merges `later` into `earlier`, after removing the `cleared` paths from `earlier`. */
+export function mergeFiles<T extends Mapping>(earlier: T, later: T, cleared: readonly Path[]): T {
+  const base = cleared.reduce<Mapping>((rest, path) => without(rest, path), earlier)
+  return mergeMappings(base, later, []) as T
 }
 
-function without(members: Members, [name = '', ...rest]: Path): Members {
-  const { [name]: inner, ...others } = members
+function without(mapping: Mapping, [name = '', ...rest]: Path): Mapping {
+  const { [name]: inner, ...others } = mapping
   if (inner === undefined || rest.length === 0) return others
-  return isMembers(inner) ? { ...members, [name]: without(inner, rest) } : members
+  return isMapping(inner) ? { ...mapping, [name]: without(inner, rest) } : mapping
 }
 
-function mergeMembers(earlier: Members, later: Members, path: readonly string[]): Members {
+function mergeMappings(earlier: Mapping, later: Mapping, path: readonly string[]): Mapping {
   const merged: Record<string, unknown> = { ...earlier }
   for (const [name, value] of Object.entries(later)) {
     merged[name] = name in earlier ? mergeValues(earlier[name], value, [...path, name]) : value
@@ -57,14 +57,15 @@ function mergeMembers(earlier: Members, later: Members, path: readonly string[])
 function mergeValues(earlier: unknown, later: unknown, path: readonly string[]): unknown {
   const inService = path[0] === 'services' ? path.slice(2).join('.') : ''
   if (Array.isArray(earlier) && Array.isArray(later)) {
-    if (REPLACED.has(inService)) return later.length === 0 ? earlier : later
+    if (REPLACED_LISTS.has(inService)) return later.length === 0 ? earlier : later
     return mergeLists(earlier, later, inService)
   }
-  if (!isMembers(earlier) || !isMembers(later) || WHOLE.test(inService)) return later ?? earlier
-  // Options of another driver mean nothing to this one.
+  if (!isMapping(earlier) || !isMapping(later) || REPLACED_MAPPINGS.test(inService))
+    return later ?? earlier
+  // Logging options do not carry over to a different driver.
   const driver = inService === 'logging' ? later['driver'] : undefined
   if (driver !== undefined && driver !== (earlier['driver'] ?? driver)) return later
-  return mergeMembers(earlier, later, path)
+  return mergeMappings(earlier, later, path)
 }
 
 function mergeLists(earlier: readonly unknown[], later: readonly unknown[], name: string): unknown {
@@ -83,6 +84,6 @@ function mergeLists(earlier: readonly unknown[], later: readonly unknown[], name
   })
 }
 
-function isMembers(value: unknown): value is Members {
+function isMapping(value: unknown): value is Mapping {
   return typeof value === 'object' && value !== null && !Array.isArray(value)
 }

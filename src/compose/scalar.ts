@@ -1,19 +1,19 @@
 /**
- * What unquoted values of YAML mean, and what numbers look like as text. Both as in Docker's tools,
- * so that a stack file gives the same containers whichever tool deploys it: `0440` is 288 and
- * `1.10` is 1.1. Source: gopkg.in/yaml.v3 `resolve.go`, Go `strconv`, in their behaviour.
+ * Resolves unquoted YAML scalars and converts numbers back to text. Both follow Docker's tools, so
+ * that a stack file produces the same containers whichever tool deploys it: `0440` is 288 and
+ * `1.10` is 1.1. The behaviour follows gopkg.in/yaml.v3 `resolve.go` and Go's `strconv`.
  */
 
-/** A value as it was written: what its type is decides who reads it. */
+/** A scalar with the type that YAML infers. The schema that reads it decides the final type. */
 type ScalarValue = string | number | boolean | null
 
-/** A value, and how it reads where a text is wanted; null: there is none. */
+/** A scalar and its string form, which is null if there is no value. */
 export interface Scalar {
   readonly value: ScalarValue
   readonly text: string | null
 }
 
-const WORDS: ReadonlyMap<string, boolean | null> = new Map([
+const KEYWORDS: ReadonlyMap<string, boolean | null> = new Map([
   ...['', '~', 'null', 'Null', 'NULL'].map((word) => [word, null] as const),
   ...['true', 'True', 'TRUE'].map((word) => [word, true] as const),
   ...['false', 'False', 'FALSE'].map((word) => [word, false] as const),
@@ -21,30 +21,30 @@ const WORDS: ReadonlyMap<string, boolean | null> = new Map([
 
 const FLOAT = /^[-+]?(?:\.\d+|\d+(?:\.\d*)?)(?:[eE][-+]?\d+)?$/
 const DECIMAL = /^[-+]?(?:0|[1-9]\d*)$/
-/** Other bases, by what stands before the digits. */
+/** Non-decimal integers, by prefix. */
 const BASES = [
   { digits: /^([-+]?)0x([\da-f]+)$/i, radix: 16 },
   { digits: /^([-+]?)0b([01]+)$/i, radix: 2 },
   { digits: /^([-+]?)0o?([0-7]+)$/i, radix: 8 },
 ] as const
 
-/** Go writes an exponent from 1e+06 on, and below 0.0001. */
+/** Go uses exponent notation from 1e+06 upwards and below 0.0001. */
 const EXPONENT_MAX = 5
 const EXPONENT_MIN = -4
 
-/** What an unquoted text means. */
+/** Resolves an unquoted scalar to its value. */
 export function plainScalar(source: string): Scalar {
-  const word = WORDS.get(source)
+  const word = KEYWORDS.get(source)
   if (word !== undefined) return { value: word, text: word === null ? null : String(word) }
   const digits = source.replaceAll('_', '')
   if (!/^[-+.\d]/.test(source)) return { value: source, text: source }
-  const whole = wholeNumber(digits)
-  if (whole !== undefined) return { value: Number(whole), text: String(whole) }
+  const integer = parseInteger(digits)
+  if (integer !== undefined) return { value: Number(integer), text: String(integer) }
   if (!FLOAT.test(digits)) return { value: source, text: source }
   return { value: Number(digits), text: floatText(Number(digits)) }
 }
 
-function wholeNumber(text: string): bigint | undefined {
+function parseInteger(text: string): bigint | undefined {
   if (DECIMAL.test(text)) {
     const value = BigInt(text.replace('+', ''))
     return value < 2n ** 64n ? value : undefined
@@ -56,7 +56,7 @@ function wholeNumber(text: string): bigint | undefined {
   return undefined
 }
 
-/** A number with a fraction or an exponent, as Go prints it. */
+/** Formats a floating-point number as Go does. */
 function floatText(value: number): string {
   const [mantissa = '', power = ''] = value.toExponential().split('e')
   const exponent = Number(power)

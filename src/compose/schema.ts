@@ -1,4 +1,4 @@
-/** What a stack file may have. Source: compose-spec, `docker stack` where it knows more. */
+/** The schema of a stack file. Source: compose-spec, plus the extensions of `docker stack`. */
 import { z } from 'zod'
 import * as field from './fields.ts'
 import { service } from './service-schema.ts'
@@ -6,13 +6,13 @@ import type { Service } from './service-schema.ts'
 
 const { flag, labels, members, text } = field
 
-/** `external: {name: x}` is an old way to write `external: true` and `name: x`. */
+/** `external: {name: x}` is the legacy form of `external: true` with `name: x`. */
 function maybeExternal<S extends z.ZodType>(schema: S): z.ZodPreprocess<S> {
   return z.preprocess((value, context) => {
     const { external, ...rest } = (value ?? {}) as { readonly external?: unknown; name?: unknown }
     if (typeof external !== 'object' || external === null || !('name' in external)) return value
     if (rest.name !== undefined) {
-      const message = 'the name stands here a second time; remove it here'
+      const message = 'conflicts with "name"; remove this one'
       context.addIssue({ code: 'custom', path: ['external', 'name'], message })
     }
     return { ...rest, external: 'true', name: external.name }
@@ -54,20 +54,20 @@ const fileObject = members({
   template_driver: text,
 })
 
-/** Other stack files that a file brings along. */
+/** The `include` list of other stack files. */
 const includes = field.listOf<Include>(
   (path) => [{ path: [path] }],
   members({ path: field.textOrList, project_directory: text, env_file: field.textOrList }),
 )
 
-/** Files that are read as one, with their own directory. */
+/** A group of files that are merged together and have their own project directory. */
 interface Include {
   readonly path?: readonly string[]
   readonly project_directory?: string
   readonly env_file?: readonly string[]
 }
 
-/** Objects by name; a name without a value stands for an object without members. */
+/** A mapping of named objects. A name without a value is an empty object. */
 function objects<S extends z.ZodType>(schema: S): z.ZodPreprocess<z.ZodRecord<z.ZodString, S>> {
   return z.preprocess(
     (value) => {
@@ -78,11 +78,14 @@ function objects<S extends z.ZodType>(schema: S): z.ZodPreprocess<z.ZodRecord<z.
           .map(([name, member]) => [name, (member as unknown) ?? {}]),
       )
     },
-    z.record(z.string().regex(/^[\w.-]+$/, 'may have letters, digits, ".", "_" and "-"'), schema),
+    z.record(
+      z.string().regex(/^[\w.-]+$/, 'may contain only letters, digits, ".", "_" and "-"'),
+      schema,
+    ),
   )
 }
 
-/** A whole file. */
+/** The schema of a whole file. */
 export const stackFile = members({
   version: text,
   name: text,

@@ -6,7 +6,7 @@
 import { interpolateText } from './interpolate.ts'
 import type { Variables } from './interpolate.ts'
 import { problem } from './problem.ts'
-import type { Place } from './problem.ts'
+import type { SourceLocation } from './problem.ts'
 import { readSource } from './source-text.ts'
 
 /** `NAME=value`, `NAME: value` or `NAME`; a name may have all that shells and Java programs use. */
@@ -49,7 +49,7 @@ export function withDotEnv(
         `${file}:${line}: ${name}: the variable ${missing} is not set and is replaced by an ` +
           'empty string. For a literal "$", write "$$" or put the value in single quotes.',
       )
-    const options = { variables, onMissing, refusesAmbiguity: false }
+    const options = { variables, onMissing, rejectsAmbiguity: false }
     variables[name] = interpolateText(template, { file, line, subject: name }, options)
   }
   return variables
@@ -88,7 +88,7 @@ function* assignments(file: string): Generator<Assignment> {
 /** The quoted value that `text` starts with, which may span lines, and its length in `text`. */
 function quotedValue(
   text: string,
-  place: Place,
+  place: SourceLocation,
   name: string,
 ): { readonly template: string; readonly length: number } {
   const quote = text.charAt(0)

@@ -90,7 +90,7 @@ export const deploy: Command = {
     if (options.detach || ids.length === 0) return 0
     return waitForServices(context, options.name, ids, {
       quiet: given.flag('quiet'),
-      patienceMs: progressTimeoutMs(given),
+      timeoutMs: progressTimeoutMs(given),
     })
   },
 }

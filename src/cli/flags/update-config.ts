@@ -37,7 +37,7 @@ function parseChoice<T extends string>(
 ): T | undefined {
   const text = given.text(name)
   if (text === undefined) return undefined
-  const found = choices.find((one) => one === text)
+  const found = choices.find((value) => value === text)
   if (found === undefined) throw invalidFlag(name, text, `must be one of ${choices.join(', ')}`)
   return found
 }

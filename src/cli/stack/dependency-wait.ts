@@ -1,6 +1,6 @@
 /**
- * Waits until what a service depends on runs, and never for ever: when the time is over, or the
- * user presses Ctrl-C, the deployment goes on.
+ * Waits for a service's dependencies to run. The wait is bounded: after a timeout or Ctrl-C, the
+ * deployment continues.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { printableLine } from '../../base/printable.ts'
@@ -9,18 +9,21 @@ import type { CommandContext } from '../parser/command.ts'
 import { filterQuery } from '../client/swarm-api.ts'
 import type { ServiceJson, SwarmApi, TaskJson } from '../client/swarm-api.ts'
 
-/** Longest wait for one service, in milliseconds: an image may have to cross a slow link first. */
+/**
+ * Maximum wait for one service. It is generous because an image may first have to cross a slow
+ * link.
+ */
 const WAIT_MS_MAX = 120_000
 
-/** How often the daemon is asked, in milliseconds. */
+/** Interval between polls of the daemon. */
 const POLL_MS = 250
 
-/** The waits of one deployment. */
+/** Tracks the dependency waits of one deployment. */
 export class DependencyWait {
   readonly #context: CommandContext
   readonly #api: SwarmApi
   readonly #signal: AbortSignal
-  /** What is there already, or was waited for in vain: a service and a condition. */
+  /** Pairs of service and condition that have already been waited for, successfully or not. */
   readonly #settled = new Set<string>()
 
   constructor(context: CommandContext, api: SwarmApi) {
@@ -29,26 +32,27 @@ export class DependencyWait {
     this.#signal = context.interruption()
   }
 
-  /** Until one task of the service's present version runs, or has completed. */
+  /** Waits until a task of the service's current spec is running or has completed. */
   async until(id: string, condition: Dependency['condition'], dependent: string): Promise<void> {
     const key = `${id} ${condition}`
     if (this.#settled.has(key) || this.#signal.aborted) return
     this.#settled.add(key)
     const service = await this.#api.service(id)
-    // Who wants no replicas waits for none.
+    // A service with no replicas has nothing to wait for.
     if (service.Spec.Mode?.Replicated?.Replicas === 0) return
     const endMs = this.#context.now() + WAIT_MS_MAX
-    for (let isSaid = false; ; isSaid = true) {
+    for (let isAnnounced = false; ; isAnnounced = true) {
       const tasks = await this.#api.tasks(filterQuery({ service: [id], '_up-to-date': ['true'] }))
       if (isReady(service, tasks, condition)) return
-      if (!isSaid) this.#say(`Waiting for service ${service.Spec.Name}: ${dependent} depends on it`)
+      if (!isAnnounced)
+        this.#print(`Waiting for service ${service.Spec.Name}: ${dependent} depends on it`)
       if (this.#context.now() >= endMs) return this.#giveUp(service, tasks, dependent)
-      const isStopped = await sleep(POLL_MS, false, { signal: this.#signal }).catch(() => true)
-      if (isStopped) return this.#say('Not waiting any longer')
+      const isInterrupted = await sleep(POLL_MS, false, { signal: this.#signal }).catch(() => true)
+      if (isInterrupted) return this.#print('Interrupted; no longer waiting for dependencies')
     }
   }
 
-  #say(line: string): void {
+  #print(line: string): void {
     this.#context.console.write(`${line}\n`)
   }
 
@@ -56,13 +60,16 @@ export class DependencyWait {
     const reason = tasks.map((task) => task.Status.Err ?? '').find((text) => text !== '')
     this.#context.console.writeError(
       `Service ${Spec.Name} is not ready after ${WAIT_MS_MAX / 1000} s` +
-        `${reason === undefined ? '' : ` (${printableLine(reason)})`}; going on with ${dependent}. ` +
-        `\`skein service ps ${Spec.Name}\` shows its tasks.\n`,
+        `${reason === undefined ? '' : ` (${printableLine(reason)})`}; continuing with ${dependent}. ` +
+        `Use \`skein service ps ${Spec.Name}\` to see its tasks.\n`,
     )
   }
 }
 
-/** One task is enough to go on; of a job that is to be over, all are needed. */
+/**
+ * One running or completed task is enough, except that `service_completed_successfully` needs every
+ * task of the job to complete.
+ */
 function isReady(
   { Spec: { Mode: mode } }: ServiceJson,
   tasks: readonly TaskJson[],
@@ -72,8 +79,8 @@ function isReady(
   if (condition !== 'service_completed_successfully') {
     return complete > 0 || tasks.some((task) => task.Status.State === 'running')
   }
-  const { ReplicatedJob: job, GlobalJob: everywhere } = mode ?? {}
-  const wanted =
-    everywhere === undefined ? job?.TotalCompletions || job?.MaxConcurrent : tasks.length
-  return complete >= Math.max(1, wanted ?? 1)
+  const { ReplicatedJob: job, GlobalJob: globalJob } = mode ?? {}
+  const required =
+    globalJob === undefined ? job?.TotalCompletions || job?.MaxConcurrent : tasks.length
+  return complete >= Math.max(1, required ?? 1)
 }

@@ -1,7 +1,7 @@
 /**
- * Brings a stack into the swarm: what its services need first, then the services, each after those
- * that it depends on. Nothing is sent before the whole stack could be made into requests, so a
- * mistake in a file leaves the swarm as it was.
+ * Deploys a stack: first the networks, secrets and configs, then the services in dependency order.
+ * Nothing is changed until the whole stack has been converted to requests, so an error in a file
+ * leaves the swarm untouched.
  */
 import { indentedMessage } from '../../base/printable.ts'
 import type { StackContext } from '../../compose/file-references.ts'
@@ -21,25 +21,26 @@ import { StackFiles } from './files.ts'
 import { stackObjects } from './objects.ts'
 import type { StackObjects } from './objects.ts'
 
-/** How a stack is deployed. */
 export interface DeployOptions {
   readonly name: string
-  /** Removes services that the files do not have. */
+  /** Whether to remove services that are no longer in the files. */
   readonly prune: boolean
-  /** Whether a tag is looked up again, always or when the files name another one. */
+  /**
+   * When to resolve an image tag again. `changed` means only if the files name a different image.
+   */
   readonly resolveImage: 'always' | 'changed' | 'never'
   readonly withRegistryAuth: boolean
-  /** Does not wait for what services depend on. */
+  /** Whether to skip waiting for dependencies. */
   readonly detach: boolean
 }
 
-/** How often an update is tried when somebody else changes the service at the same time. */
-const UPDATE_TRIES = 3
+/** Maximum number of attempts at an update that conflicts with a concurrent change. */
+const UPDATE_ATTEMPTS_MAX = 3
 
 /** Networks that every node has. */
 const NODE_NETWORKS: ReadonlySet<string> = new Set(['host', 'bridge', 'none'])
 
-/** Deploys one stack once. */
+/** A single deployment of a stack. */
 export class Deployment {
   readonly #context: CommandContext
   readonly #api: SwarmApi
@@ -55,25 +56,29 @@ export class Deployment {
     this.#files = new StackFiles(context, loaded, options.name)
   }
 
-  /** Resolves to the ids of the stack's services. @throws ApiError, INVALID_ARGUMENT */
+  /**
+   * Resolves to the IDs of the stack's services.
+   * @throws ApiError, INVALID_ARGUMENT
+   */
   async run(): Promise<string[]> {
     const { stack, located, variables } = this.#loaded
     const { name } = this.#options
-    const at = { name, variables }
+    const scope = { name, variables }
     const groups = located(() => startOrder(stack.services))
     const bodies = located(() => ({
-      secrets: fileObjectBodies(stack, 'secrets', at),
-      configs: fileObjectBodies(stack, 'configs', at),
+      secrets: fileObjectBodies(stack, 'secrets', scope),
+      configs: fileObjectBodies(stack, 'configs', scope),
     }))
-    const there = await stackObjects(this.#api, name)
+    const existing = await stackObjects(this.#api, name)
     await this.#checkNetworks()
     const planned = await this.#files.find(bodies)
-    // Faults of any service show here; ids of what is still to be made do not matter for that.
+    // Build every spec first to surface errors early. The IDs of objects that do not exist yet are
+    // not needed for that.
     for (const service of Object.keys(stack.services)) this.#spec(service, planned)
-    if (this.#options.prune) await this.#prune(there)
-    await this.#createNetworks(there)
+    if (this.#options.prune) await this.#prune(existing)
+    await this.#createNetworks(existing)
     const files = await this.#files.put(bodies)
-    return this.#deployServices(groups, there, files)
+    return this.#deployServices(groups, existing, files)
   }
 
   #print(line: string): void {
@@ -86,46 +91,51 @@ export class Deployment {
   }
 
   async #checkNetworks(): Promise<void> {
-    for (const title of networkSpecs(this.#loaded.stack, this.#options.name).external) {
-      if (NODE_NETWORKS.has(title)) continue
+    for (const fullName of networkSpecs(this.#loaded.stack, this.#options.name).external) {
+      if (NODE_NETWORKS.has(fullName)) continue
       try {
-        await this.#api.network(title)
+        await this.#api.network(fullName)
       } catch (error) {
         if (!(error instanceof ApiError) || error.status !== 404) throw error
-        const advice = `make it first: skein network create ${title}`
-        throw this.#networkFault(title, `the swarm has no network "${title}"; ${advice}`)
+        const advice = `create it first: skein network create ${fullName}`
+        throw this.#networkError(
+          fullName,
+          `network "${fullName}" not found in the swarm; ${advice}`,
+        )
       }
     }
   }
 
-  #networkFault(title: string, message: string): Error {
-    const { stack, fault } = this.#loaded
+  #networkError(fullName: string, message: string): Error {
+    const { stack, errorAt } = this.#loaded
     const name = Object.keys(stack.networks).find(
-      (one) => nameInSwarm(this.#options.name, one, stack.networks[one]) === title,
+      (item) => nameInSwarm(this.#options.name, item, stack.networks[item]) === fullName,
     )
-    return fault(['networks', name ?? title], message)
+    return errorAt(['networks', name ?? fullName], message)
   }
 
   async #prune({ services }: StackObjects): Promise<void> {
     const { stack } = this.#loaded
-    const wanted = Object.keys(stack.services).map((one) => nameInSwarm(this.#options.name, one))
+    const declared = Object.keys(stack.services).map((item) =>
+      nameInSwarm(this.#options.name, item),
+    )
     for (const { ID, Spec } of services) {
-      if (wanted.includes(Spec.Name)) continue
+      if (declared.includes(Spec.Name)) continue
       this.#print(`Removing service ${Spec.Name}`)
       await this.#context.client.call('DELETE', `/services/${ID}`)
     }
   }
 
   async #createNetworks({ networks }: StackObjects): Promise<void> {
-    const there = new Set(networks.map((one) => one.Name))
+    const existing = new Set(networks.map((item) => item.Name))
     for (const spec of networkSpecs(this.#loaded.stack, this.#options.name).own) {
-      if (there.has(spec.Name)) continue
+      if (existing.has(spec.Name)) continue
       this.#print(`Creating network ${spec.Name}`)
       try {
         await this.#api.createNetwork(spec)
       } catch (error) {
         if (!(error instanceof ApiError)) throw error
-        throw this.#networkFault(spec.Name, `the daemon refuses it: ${error.message}`)
+        throw this.#networkError(spec.Name, `rejected by the daemon: ${error.message}`)
       }
     }
   }
@@ -135,17 +145,20 @@ export class Deployment {
     { services }: StackObjects,
     files: Pick<StackContext, 'secrets' | 'configs'>,
   ): Promise<string[]> {
-    const there = new Map(services.map((service) => [service.Spec.Name, service]))
+    const existing = new Map(services.map((service) => [service.Spec.Name, service]))
     const ids = new Map<string, string>()
     const wait = new DependencyWait(this.#context, this.#api)
     for (const name of groups.flat()) {
-      const title = nameInSwarm(this.#options.name, name)
+      const fullName = nameInSwarm(this.#options.name, name)
       if (!this.#options.detach) {
         for (const dependency of dependenciesOf(this.#loaded.stack.services, name)) {
-          await wait.until(ids.get(dependency.name) ?? '', dependency.condition, title)
+          await wait.until(ids.get(dependency.name) ?? '', dependency.condition, fullName)
         }
       }
-      ids.set(name, await this.#deployService(name, this.#spec(name, files), there.get(title)))
+      ids.set(
+        name,
+        await this.#deployService(name, this.#spec(name, files), existing.get(fullName)),
+      )
     }
     return [...ids.values()]
   }
@@ -163,25 +176,29 @@ export class Deployment {
       return id
     } catch (error) {
       if (!(error instanceof ApiError)) throw error
-      throw this.#loaded.fault(['services', name], `the daemon refuses it: ${error.message}`)
+      throw this.#loaded.errorAt(['services', name], `rejected by the daemon: ${error.message}`)
     }
   }
 
   async #create(spec: ServiceSpec): Promise<Deployed> {
     this.#print(`Creating service ${spec.Name}`)
-    const created = await this.#api.createService(spec, this.#account(spec))
+    const created = await this.#api.createService(spec, this.#authHeader(spec))
     return { id: created.ID, warnings: created.Warnings ?? [] }
   }
 
   async #update(spec: ServiceSpec, found: ServiceJson): Promise<Deployed> {
     this.#print(`Updating service ${spec.Name} (id: ${found.ID})`)
-    for (let tries = 1, before = found; ; tries++) {
+    for (let attempt = 1, before = found; ; attempt++) {
       const next = this.#withKnownImage(spec, before.Spec)
       try {
-        const answer = await this.#api.updateService(before, next, this.#account(spec))
-        return { id: found.ID, warnings: answer.Warnings ?? [] }
+        const response = await this.#api.updateService(before, next, this.#authHeader(spec))
+        return { id: found.ID, warnings: response.Warnings ?? [] }
       } catch (error) {
-        if (!(error instanceof ApiError) || error.status !== 409 || tries === UPDATE_TRIES) {
+        if (
+          !(error instanceof ApiError) ||
+          error.status !== 409 ||
+          attempt === UPDATE_ATTEMPTS_MAX
+        ) {
           throw error
         }
         before = await this.#api.service(found.ID)
@@ -189,7 +206,10 @@ export class Deployment {
     }
   }
 
-  /** What the swarm keeps of a service that a file does not say. */
+  /**
+   * Carries over the values that a stack file does not specify: the force-update counter and,
+   * unless the image is to be resolved again, its digest and platforms.
+   */
   #withKnownImage(spec: ServiceSpec, before: ServiceSpec): ServiceSpec {
     const template = { ...spec.TaskTemplate, ForceUpdate: before.TaskTemplate.ForceUpdate ?? 0 }
     const isSame = spec.Labels?.[IMAGE_LABEL] === before.Labels?.[IMAGE_LABEL]
@@ -210,13 +230,13 @@ export class Deployment {
     }
   }
 
-  #account(spec: ServiceSpec): Readonly<Record<string, string>> {
+  #authHeader(spec: ServiceSpec): Readonly<Record<string, string>> {
     if (!this.#options.withRegistryAuth) return {}
     return registryAuthHeader(spec.TaskTemplate.ContainerSpec.Image, this.#context.environment)
   }
 }
 
-/** A service after its request. */
+/** The result of creating or updating a service. */
 interface Deployed {
   readonly id: string
   readonly warnings: readonly string[]

@@ -1,4 +1,7 @@
-/** The secrets and configs of a stack that is deployed: which are there, and those that are new. */
+/**
+ * Finds the existing secrets and configs of a stack that is being deployed, and creates the missing
+ * ones.
+ */
 import { isDeepStrictEqual } from 'node:util'
 import type { StackContext } from '../../compose/file-references.ts'
 import type { LoadedStack } from '../../compose/load.ts'
@@ -14,14 +17,14 @@ type Kind = 'secrets' | 'configs'
 type Bodies = Readonly<Record<Kind, readonly FileObjectBody[]>>
 type Ids = Pick<StackContext, Kind>
 
-/** Secrets and configs by name. */
+/** The secrets and configs of one deployment. */
 export class StackFiles {
   readonly #context: CommandContext
   readonly #api: SwarmApi
   readonly #loaded: LoadedStack
   /** The stack's name. */
   readonly #stack: string
-  readonly #there: Record<Kind, ReadonlyMap<string, FileJson>> = {
+  readonly #existing: Record<Kind, ReadonlyMap<string, FileJson>> = {
     secrets: new Map(),
     configs: new Map(),
   }
@@ -33,7 +36,10 @@ export class StackFiles {
     this.#loaded = loaded
   }
 
-  /** Looks for all that the stack names. What is still to be made has an empty id. */
+  /**
+   * Looks up every secret and config that the stack names. Those that have yet to be created get an
+   * empty ID.
+   */
   async find(bodies: Bodies): Promise<Ids> {
     await Promise.all(FILE_KINDS.map((kind) => this.#find(kind)))
     const ids = (kind: Kind): ReadonlyMap<string, string> =>
@@ -46,14 +52,14 @@ export class StackFiles {
     if (objects.length === 0) return
     const names = objects.map(([name, object]) => nameInSwarm(this.#stack, name, object))
     const found = await this.#api.files(kind, filterQuery({ names }))
-    this.#there[kind] = new Map(found.map((file) => [file.Spec.Name, file]))
+    this.#existing[kind] = new Map(found.map((file) => [file.Spec.Name, file]))
   }
 
   #ids(kind: Kind): (readonly [string, string])[] {
-    return [...this.#there[kind]].map(([name, { ID }]) => [name, ID])
+    return [...this.#existing[kind]].map(([name, { ID }]) => [name, ID])
   }
 
-  /** Makes those that are not there, and gives the others their labels. */
+  /** Creates the missing objects and updates the labels of the existing ones. */
   async put(bodies: Bodies): Promise<Ids> {
     return {
       secrets: await this.#put('secrets', bodies.secrets),
@@ -63,18 +69,18 @@ export class StackFiles {
 
   async #put(kind: Kind, bodies: readonly FileObjectBody[]): Promise<ReadonlyMap<string, string>> {
     const ids = new Map(this.#ids(kind))
-    const word = kind.slice(0, -1)
+    const noun = kind.slice(0, -1)
     for (const body of bodies) {
-      const before = this.#there[kind].get(body.Name)
+      const before = this.#existing[kind].get(body.Name)
       try {
         if (before !== undefined) await this.#update(kind, body, before)
         else {
-          this.#context.console.write(`Creating ${word} ${body.Name}\n`)
+          this.#context.console.write(`Creating ${noun} ${body.Name}\n`)
           ids.set(body.Name, (await this.#api.createFile(kind, body)).ID)
         }
       } catch (error) {
         if (!(error instanceof ApiError)) throw error
-        throw this.#refusal(kind, body.Name, error, before !== undefined)
+        throw this.#rejection(kind, body.Name, error, before !== undefined)
       }
     }
     return ids
@@ -82,7 +88,7 @@ export class StackFiles {
 
   async #update(kind: Kind, body: FileObjectBody, before: FileJson): Promise<void> {
     const { Name, Labels, Data, Templating } = before.Spec
-    // Nobody reads a secret again, so whether it is the same the daemon says.
+    // A secret cannot be read back, so only the daemon can tell whether it has changed.
     if (
       kind === 'configs' &&
       isDeepStrictEqual(body, { ...body, Name, Labels, Data, Templating })
@@ -92,15 +98,18 @@ export class StackFiles {
     await this.#api.updateFile(kind, before, body)
   }
 
-  #refusal(kind: Kind, title: string, error: ApiError, isThere: boolean): Error {
-    const { stack, fault } = this.#loaded
+  #rejection(kind: Kind, fullName: string, error: ApiError, exists: boolean): Error {
+    const { stack, errorAt } = this.#loaded
     const key = Object.keys(stack[kind]).find(
-      (one) => nameInSwarm(this.#stack, one, stack[kind][one]) === title,
+      (name) => nameInSwarm(this.#stack, name, stack[kind][name]) === fullName,
     )
     const advice =
-      isThere && error.status === 400
-        ? `. Its content cannot change: give the new one another name, such as "name: ${title}-2"`
+      exists && error.status === 400
+        ? `. Its content cannot be changed; use another name, such as "name: ${fullName}-2"`
         : ''
-    return fault([kind, key ?? title], `${title}: the daemon refuses it: ${error.message}${advice}`)
+    return errorAt(
+      [kind, key ?? fullName],
+      `${fullName}: rejected by the daemon: ${error.message}${advice}`,
+    )
   }
 }

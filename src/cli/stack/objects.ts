@@ -1,4 +1,7 @@
-/** What the swarm has of a stack: objects carry its name in a label, whichever tool made them. */
+/**
+ * Finds the objects that belong to a stack. They carry the stack's name in a label, whichever tool
+ * created them.
+ */
 import { NAMESPACE_LABEL } from '../../compose/stack-names.ts'
 import { CommandError } from '../parser/command.ts'
 import { filterQuery } from '../client/swarm-api.ts'
@@ -7,7 +10,6 @@ import type { FileJson, NetworkJson, ServiceJson, SwarmApi } from '../client/swa
 /** The two kinds of objects that appear as files in containers. */
 export const FILE_KINDS = ['secrets', 'configs'] as const
 
-/** The objects of a stack. */
 export interface StackObjects {
   readonly services: readonly ServiceJson[]
   readonly networks: readonly NetworkJson[]
@@ -15,10 +17,10 @@ export interface StackObjects {
   readonly configs: readonly FileJson[]
 }
 
-/** Filters by what a member has, and the values of which it has one. */
+/** API filters: the accepted values for each key. */
 type Filters = Readonly<Record<string, readonly string[]>>
 
-/** Filters for what belongs to a stack, besides others. */
+/** Adds the filter for a stack's objects to other filters. */
 export function stackFilters(stack: string, others: Filters = {}): Filters {
   return { ...others, label: [...(others['label'] ?? []), `${NAMESPACE_LABEL}=${stack}`] }
 }
@@ -34,11 +36,11 @@ export async function stackObjects(api: SwarmApi, stack: string): Promise<StackO
   return { services, networks, secrets, configs }
 }
 
-/** @throws CommandError for a name that no stack can have */
+/** @throws CommandError if the name is invalid */
 export function checkStackName(name: string): string {
   if (/^[A-Za-z0-9][\w.-]*$/.test(name)) return name
   throw new CommandError(
-    `invalid stack name "${name}": it may have letters, digits, ".", "_" and "-", ` +
-      'and begins with a letter or digit',
+    `invalid stack name "${name}": it may contain only letters, digits, ".", "_" and "-", ` +
+      'and must start with a letter or digit',
   )
 }

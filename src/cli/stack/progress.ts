@@ -1,6 +1,7 @@
 /**
- * Shows how the services of a stack converge, all at once, and checks that their tasks stay up.
- * When nothing gets further for some time, it says why and gives up; the services stay.
+ * Shows the combined progress of a stack's services, then verifies that their tasks stay up. If
+ * there is no progress for a while, it explains why and stops waiting; the services are left in
+ * place.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { CommandContext } from '../parser/command.ts'
@@ -16,25 +17,25 @@ import { ProgressTimeout, latestTaskError } from '../progress-timeout.ts'
 import { SwarmApi, filterQuery } from '../client/swarm-api.ts'
 import type { NodeJson, ServiceJson, TaskJson } from '../client/swarm-api.ts'
 
-/** What is known of one service at one moment. */
-interface State {
+/** A snapshot of one service's progress. */
+interface ServiceState {
   readonly name: string
   readonly done: number
-  readonly wanted: number
+  readonly desired: number
   readonly failure: string | undefined
   readonly isSettled: boolean
-  /** What its tasks said last of their trouble; empty: nothing. */
-  readonly trouble: string
+  /** The most recent task error, or an empty string. */
+  readonly taskError: string
 }
 
-/** Resolves to 0 when all are stable, or when the user stopped the watching; else to 1. */
+/** Resolves to 0 when all services are stable or the user presses Ctrl-C, and to 1 otherwise. */
 export async function waitForServices(
   context: CommandContext,
   stack: string,
   ids: readonly string[],
-  options: { readonly quiet: boolean; readonly patienceMs: number },
+  options: { readonly quiet: boolean; readonly timeoutMs: number },
 ): Promise<number> {
-  const patience = new ProgressTimeout(context.now(), options.patienceMs)
+  const timeout = new ProgressTimeout(context.now(), options.timeoutMs)
   const signal = context.interruption()
   const screen = new Screen(context.console, options.quiet)
   const api = new SwarmApi(context.client)
@@ -45,19 +46,19 @@ export async function waitForServices(
       api.tasks(filterQuery({ service: ids, '_up-to-date': ['true'] })),
       api.nodes(),
     ])
-    const states = services.map((service) => stateOf(service, tasks, nodes))
-    screen.show(linesOf(states))
-    stableSinceMs = states.every((one) => one.isSettled)
+    const states = services.map((service) => serviceState(service, tasks, nodes))
+    screen.show(progressLines(states))
+    stableSinceMs = states.every((state) => state.isSettled)
       ? (stableSinceMs ?? context.now())
       : undefined
     if (stableSinceMs !== undefined) {
-      const leftMs = Math.max(0, ...services.map(monitorMs)) - (context.now() - stableSinceMs)
-      if (leftMs <= 0) return finish(context, screen, states, stack)
-      const text = `Waiting ${Math.ceil(leftMs / 1000)} seconds to verify that tasks are stable...`
+      const remainingMs = Math.max(0, ...services.map(monitorMs)) - (context.now() - stableSinceMs)
+      if (remainingMs <= 0) return finish(context, screen, states, stack)
+      const text = `Waiting ${Math.ceil(remainingMs / 1000)} seconds to verify that tasks are stable...`
       screen.verify(text, { isCountdown: true })
-    } else if (patience.hasExpired(context.now(), { services, tasks, done: doneOf(states) })) {
+    } else if (timeout.hasExpired(context.now(), { services, tasks, done: totalDone(states) })) {
       screen.finish()
-      context.console.writeError(patience.message(missingLines(states), `skein stack ps ${stack}`))
+      context.console.writeError(timeout.message(missingLines(states), `skein stack ps ${stack}`))
       return 1
     }
     await sleep(POLL_MS, undefined, { signal }).catch(() => undefined)
@@ -73,51 +74,51 @@ export async function waitForServices(
 function finish(
   { console }: CommandContext,
   screen: Screen,
-  states: readonly State[],
+  states: readonly ServiceState[],
   stack: string,
 ): number {
-  const failures = states.filter((one) => one.failure !== undefined)
+  const failures = states.filter((state) => state.failure !== undefined)
   if (failures.length === 0) screen.verify(`Stack ${stack} converged`, { isCountdown: false })
   screen.finish()
   for (const { name, failure } of failures) console.writeError(`${name}: ${failure ?? ''}\n`)
   return failures.length === 0 ? 0 : 1
 }
 
-function stateOf(
+function serviceState(
   service: ServiceJson,
   tasks: readonly TaskJson[],
   nodes: readonly NodeJson[],
-): State {
-  const own = tasks.filter((task) => task.ServiceID === service.ID)
-  const { done, desired } = serviceProgress(service, own, nodes)
+): ServiceState {
+  const serviceTasks = tasks.filter((task) => task.ServiceID === service.ID)
+  const { done, desired } = serviceProgress(service, serviceTasks, nodes)
   const failure = updateFailure(service)
   const isSettled = failure !== undefined || (done === desired && !isUpdating(service))
   return {
     name: service.Spec.Name,
     done,
-    wanted: desired,
+    desired,
     failure,
     isSettled,
-    trouble: latestTaskError(own),
+    taskError: latestTaskError(serviceTasks),
   }
 }
 
-function missingLines(states: readonly State[]): string[] {
-  const stuck = states.filter((one) => !one.isSettled || one.failure !== undefined)
-  return stuck.map(({ name, done, wanted, failure, trouble }) => {
-    const reason = failure ?? trouble
-    return `${name}: ${done} out of ${wanted} tasks${reason === '' ? '' : `: ${reason}`}`
+function missingLines(states: readonly ServiceState[]): string[] {
+  const stuck = states.filter((state) => !state.isSettled || state.failure !== undefined)
+  return stuck.map(({ name, done, desired, failure, taskError }) => {
+    const reason = failure ?? taskError
+    return `${name}: ${done} out of ${desired} tasks${reason === '' ? '' : `: ${reason}`}`
   })
 }
 
-function linesOf(states: readonly State[]): string[] {
-  const wantedOfAll = states.reduce((sum, { wanted }) => sum + wanted, 0)
+function progressLines(states: readonly ServiceState[]): string[] {
+  const totalDesired = states.reduce((sum, { desired }) => sum + desired, 0)
   const lines = states
     .toSorted((a, b) => (a.name < b.name ? -1 : 1))
-    .map(({ name, done, wanted }) => `${name}: ${done} out of ${wanted} tasks`)
-  return [`overall progress: ${doneOf(states)} out of ${wantedOfAll} tasks`, ...lines]
+    .map(({ name, done, desired }) => `${name}: ${done} out of ${desired} tasks`)
+  return [`overall progress: ${totalDone(states)} out of ${totalDesired} tasks`, ...lines]
 }
 
-function doneOf(states: readonly State[]): number {
+function totalDone(states: readonly ServiceState[]): number {
   return states.reduce((sum, { done }) => sum + done, 0)
 }

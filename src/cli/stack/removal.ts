@@ -1,18 +1,18 @@
-/** Takes a stack out of the swarm, so that nothing of it is left. */
+/** Removes a stack and all of its objects from the swarm. */
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { CommandContext } from '../parser/command.ts'
 import { ApiError } from '../client/connection.ts'
 import { SwarmApi, filterQuery } from '../client/swarm-api.ts'
 import { FILE_KINDS, stackObjects, stackFilters } from './objects.ts'
 
-/** Longest wait for tasks that stop, in milliseconds; a node that is down never tells. */
+/** Maximum wait for tasks to stop. A limit is needed because a node that is down never reports. */
 const STOP_MS_MAX = 120_000
 
-/** How often the daemon is asked, in milliseconds. */
+/** Interval between polls of the daemon. */
 const POLL_MS = 250
 
-/** States in which a task has no container any more. */
-const ENDED: ReadonlySet<string> = new Set([
+/** States in which a task no longer has a container. */
+const TERMINAL_STATES: ReadonlySet<string> = new Set([
   'complete',
   'failed',
   'orphaned',
@@ -21,14 +21,14 @@ const ENDED: ReadonlySet<string> = new Set([
   'shutdown',
 ])
 
-/** What is removed. */
+/** An object to remove. */
 interface Removal {
   readonly kind: string
   readonly path: string
   readonly name: string
 }
 
-/** Resolves to whether all of the stack is gone. */
+/** Resolves to whether the whole stack was removed. */
 export async function removeStack(
   context: CommandContext,
   stack: string,
@@ -52,14 +52,14 @@ export async function removeStack(
     return true
   }
   let failures = 0
-  // Services first: they use the others.
+  // Remove the services first, because they use the other objects.
   for (const removals of [services, ...files]) failures += await removeAll(context, removals)
   if (!options.detach) await waitForTasks(context, api, stack)
   failures += await removeAll(context, networks)
   return failures === 0
 }
 
-/** Resolves to how many are still there. */
+/** Resolves to the number of objects that could not be removed. */
 async function removeAll(
   { client, console }: CommandContext,
   removals: readonly Removal[],
@@ -71,7 +71,7 @@ async function removeAll(
       await client.call('DELETE', path)
     } catch (error) {
       if (!(error instanceof ApiError)) throw error
-      // Somebody else was faster.
+      // The object has already been removed.
       if (error.status === 404) continue
       console.writeError(`Failed to remove ${kind} ${name}: ${error.message}\n`)
       failures++
@@ -80,19 +80,22 @@ async function removeAll(
   return failures
 }
 
-/** Networks stay in use until the containers on them have ended. */
+/**
+ * Waits for the stack's tasks to stop, because a network stays in use until its containers have
+ * exited.
+ */
 async function waitForTasks(context: CommandContext, api: SwarmApi, stack: string): Promise<void> {
   const signal = context.interruption()
   const endMs = context.now() + STOP_MS_MAX
-  for (let isSaid = false; !signal.aborted; isSaid = true) {
+  for (let isAnnounced = false; !signal.aborted; isAnnounced = true) {
     const tasks = await api.tasks(filterQuery(stackFilters(stack)))
-    const stopping = tasks.filter((task) => !ENDED.has(task.Status.State))
+    const stopping = tasks.filter((task) => !TERMINAL_STATES.has(task.Status.State))
     if (stopping.length === 0) return
-    if (!isSaid) context.console.write(`Waiting for ${stopping.length} tasks to stop\n`)
+    if (!isAnnounced) context.console.write(`Waiting for ${stopping.length} tasks to stop\n`)
     if (context.now() >= endMs) {
       context.console.writeError(
         `${stopping.length} tasks have not stopped after ${STOP_MS_MAX / 1000} s, ` +
-          'perhaps since their nodes are down; removing the rest.\n',
+          'possibly because their nodes are down; removing the rest of the stack.\n',
       )
       return
     }

@@ -1,11 +1,11 @@
-/** `./skein` as people run it: processes against a real API server over a real store. */
+/** Test helpers that run `./skein` as a process against a real API server and store. */
 import { execFile } from 'node:child_process'
 import { tmpdir } from 'node:os'
 import { fileURLToPath } from 'node:url'
 import { startFixture } from '../../api/testing/fixture.ts'
 import type { ApiFixture } from '../../api/testing/fixture.ts'
 
-/** The program. */
+/** Path of the `skein` executable. */
 export const SKEIN = fileURLToPath(new URL('../../../skein', import.meta.url))
 
 interface Outcome {
@@ -20,7 +20,7 @@ interface Run {
   readonly program?: string
 }
 
-/** Runs it to its end. */
+/** Runs `skein` and waits for it to exit. */
 export function runSkein({ args, environment = {}, program = SKEIN }: Run): Promise<Outcome> {
   return new Promise((resolve) => {
     const env = { PATH: process.env['PATH'] ?? '', HOME: tmpdir(), ...environment }
@@ -31,12 +31,12 @@ export function runSkein({ args, environment = {}, program = SKEIN }: Run): Prom
   })
 }
 
-/** Runs it against the socket of a fixture. */
+/** Runs `skein` against a fixture's socket. */
 export function skein(fixture: ApiFixture, ...args: readonly string[]): Promise<Outcome> {
   return runSkein({ args, environment: { SKEIN_HOST: `unix://${fixture.socketPath}` } })
 }
 
-/** A server on a node that manages a swarm, and has the image `web:1`. */
+/** Starts an API server on a swarm manager that has the image `web:1`. */
 export async function manager(extra: Parameters<typeof startFixture>[0] = {}): Promise<ApiFixture> {
   const fixture = await startFixture(extra)
   fixture.images.add('web:1')

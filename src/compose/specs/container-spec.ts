@@ -1,7 +1,7 @@
 /** What runs in the containers of a service, as the API takes it. */
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import type { ContainerSpec, HealthcheckSpec } from '../../store/specs/spec.ts'
-import { configReferences, identified, secretReferences } from '../file-references.ts'
+import { configReferences, resolveFileObject, secretReferences } from '../file-references.ts'
 import type { StackContext } from '../file-references.ts'
 import { mountSpec } from './mount-spec.ts'
 import { PathError } from '../problem.ts'
@@ -129,6 +129,6 @@ function credentialSpec(
   if ([config, file, registry].filter((one) => one !== '').length !== 1) {
     throw new PathError(at, 'needs one of config, file and registry')
   }
-  const id = config === '' ? '' : identified(config, 'configs', { context, path: at }).id
+  const id = config === '' ? '' : resolveFileObject(config, 'configs', { context, path: at }).id
   return { CredentialSpec: { Config: id, File: file, Registry: registry } }
 }
