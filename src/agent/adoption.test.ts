@@ -1,4 +1,4 @@
-/** What outlives the agent: tasks that it finds again, and what it did while it was alone. */
+/** Tests that tasks and local restarts survive a restart of the agent. */
 import { spawn } from 'node:child_process'
 import { existsSync, readFileSync, readdirSync } from 'node:fs'
 import { chmod, chown, mkdtemp, readdir, rm, writeFile } from 'node:fs/promises'
@@ -11,7 +11,7 @@ import { NOBODY, needing } from '../base/testing/needs.ts'
 import { successorTaskId } from '../store/specs/restart-policy.ts'
 import type { TaskSpec } from '../store/specs/spec.ts'
 import { isTerminal } from '../store/tables/tasks.ts'
-import { UNTOLD_RESTARTS_MAX } from './local-restarts.ts'
+import { UNREPORTED_RESTARTS_MAX } from './local-restarts.ts'
 import { identifyProcess } from '../host/process-identity.ts'
 import { TaskFiles } from '../runtime/shared/task-files.ts'
 import type { DaemonArguments } from './testing/agent-daemon.ts'
@@ -21,19 +21,23 @@ import { AgentGround, AT_ONCE, NEVER, collect } from './testing/agent-world.ts'
 const ground = await AgentGround.prepare('adoption', '10.213.44')
 const real = ground.test
 
-real('a restarted agent adopts what runs without touching it', async (t) => {
+real('a restarted agent adopts running tasks without disturbing them', async (t) => {
   const world = await ground.world(t)
   const id = await world.run({ script: 'sleep 600' })
   const { status } = await world.cluster.untilState(id, 'running')
-  const mark = identifyProcess(status.container?.pid ?? 0)
+  const identity = identifyProcess(status.container?.pid ?? 0)
   await world.restart()
-  t.is(world.agent.tasks()[0]?.status.state, 'running', 'balancers never see it starting again')
+  t.is(
+    world.agent.tasks()[0]?.status.state,
+    'running',
+    'balancers never see the task as starting again',
+  )
   await until(() => world.agent.containerCounts().running === 1, 'adoption')
-  t.deepEqual(identifyProcess(status.container?.pid ?? 0), mark)
+  t.deepEqual(identifyProcess(status.container?.pid ?? 0), identity)
   t.deepEqual(world.cluster.task(id).status, status)
 })
 
-real('an exit while no agent ran is found with its code', async (t) => {
+real('an exit while the agent was down is reported with its code', async (t) => {
   const world = await ground.world(t)
   const script = 'echo up; while [ ! -e /tmp/go ]; do sleep 0.05; done; exit 23'
   const id = await world.run({ script, RestartPolicy: NEVER })
@@ -41,7 +45,7 @@ real('an exit while no agent ran is found with its code', async (t) => {
   await world.agent.stop()
   const pid = status.container?.pid ?? 0
   await writeFile(`/proc/${pid}/root/tmp/go`, '')
-  await until(() => identifyProcess(pid) === undefined, 'its end')
+  await until(() => identifyProcess(pid) === undefined, 'the task to exit')
   await world.restart()
   const failed = await world.cluster.untilState(id, 'failed')
   t.is(failed.status.err, 'task: non-zero exit (23)')
@@ -58,14 +62,14 @@ real('after a reboot, an unobserved exit 0 completes a job but interrupts a serv
   await world.agent.stop()
   for (const id of [job, service]) {
     const files = new TaskFiles(join(world.dataDirectory, 'tasks', id))
-    const mark = await files.readProcess()
-    assert(mark !== undefined, 'a running task has a process')
-    await writeFile(`/proc/${mark.pid}/root/tmp/go`, '')
-    await until(async () => (await files.readExit()) !== undefined, 'its end')
-    await files.writeProcess({ ...mark, bootId: 'the last one' })
+    const identity = await files.readProcess()
+    assert(identity !== undefined, 'a running task has a process')
+    await writeFile(`/proc/${identity.pid}/root/tmp/go`, '')
+    await until(async () => (await files.readExit()) !== undefined, 'the task to exit')
+    await files.writeProcess({ ...identity, bootId: 'the last one' })
   }
   await world.restart()
-  await until(() => isTerminal(world.cluster.task(job).status.state), 'the end of the job')
+  await until(() => isTerminal(world.cluster.task(job).status.state), 'the job to finish')
   t.is(world.cluster.task(job).status.state, 'complete')
   t.is(world.cluster.store.get('tasks', successorTaskId(job)), undefined)
   await world.cluster.untilState(service, 'shutdown')
@@ -82,7 +86,7 @@ ground.containerTest(
     const monitor = Number(readFileSync(join(directory, 'monitor.pid'), 'utf8'))
     process.kill(monitor, 'SIGKILL')
     process.kill(status.container?.pid ?? 0, 'SIGKILL')
-    await until(() => identifyProcess(status.container?.pid ?? 0) === undefined, 'its end')
+    await until(() => identifyProcess(status.container?.pid ?? 0) === undefined, 'the task to exit')
     await world.restart()
     const failed = await world.cluster.untilState(id, 'failed')
     t.regex(failed.status.err ?? '', /exit code unknown/)
@@ -90,7 +94,7 @@ ground.containerTest(
   },
 )
 
-real('restarts happen without any leader, in a chain, and are told in order later', async (t) => {
+real('chained restarts happen without a leader and are later reported in order', async (t) => {
   const world = await ground.world(t)
   const id = await world.run({ script: 'sleep 600', RestartPolicy: AT_ONCE })
   await world.cluster.untilState(id, 'running')
@@ -110,12 +114,12 @@ real('restarts happen without any leader, in a chain, and are told in order late
   await until(() => world.cluster.store.get('tasks', current) !== undefined, 'the chain')
   const task = await world.cluster.untilState(current, 'running')
   t.is(task.attempt, 3)
-  const states = world.cluster.store.list('tasks').map((each) => each.status.state)
+  const states = world.cluster.store.list('tasks').map((entry) => entry.status.state)
   t.deepEqual(states.toSorted(), ['failed', 'failed', 'failed', 'running'])
 })
 
 ground.containerTest(
-  'a crash loop that nobody can be told of leaves no more than a few attempts',
+  'a crash loop during a partition keeps only a few attempts on disk',
   async (t) => {
     const world = await ground.world(t)
     const script = `cd /shared; echo x >> attempts
@@ -127,27 +131,27 @@ ground.containerTest(
     const directories = (): string[] => readdirSync(join(world.dataDirectory, 'tasks'))
     const id = await world.run({ script, ContainerSpec, RestartPolicy: AT_ONCE })
     world.cluster.partitioned = true
-    const chain = chainOf(id, UNTOLD_RESTARTS_MAX)
+    const chain = chainOf(id, UNREPORTED_RESTARTS_MAX)
     await until(() => directories().length === chain.length && attempts() >= 7, 'seven attempts')
     await world.restart()
     await until(() => attempts() >= 9, 'nine attempts')
     t.deepEqual(directories().toSorted(), chain.toSorted())
     await writeFile(join(world.dataDirectory, 'well'), '')
-    await until(() => existsSync(join(world.dataDirectory, 'recovered')), 'its recovery')
+    await until(() => existsSync(join(world.dataDirectory, 'recovered')), 'the task to recover')
     world.cluster.partitioned = false
     await world.cluster.untilState(chain.at(-1) ?? '', 'running')
     t.deepEqual(
-      chain.map((one) => world.cluster.task(one).status.state),
+      chain.map((taskId) => world.cluster.task(taskId).status.state),
       ['failed', 'failed', 'failed', 'failed', 'failed', 'running'],
     )
   },
 )
 
 ground.containerTest(
-  'what cannot be prepared is tried again after the delay, not at once',
+  'a task that cannot be prepared is retried only after the restart delay',
   async (t) => {
     const world = await ground.world(t)
-    // No directory can be made below a file.
+    // A directory cannot be created below a file.
     const Mounts = [{ Type: 'tmpfs', Target: '/bin/busybox/x' }] as const
     const ContainerSpec = { Image: 'busybox:1', Command: ['true'], Mounts }
     const RestartPolicy = { Delay: 1_500_000_000, MaxAttempts: 1 }
@@ -167,35 +171,35 @@ real('a local successor survives a restart of the agent in a partition', async (
   const directory = join(world.dataDirectory, 'tasks', successorTaskId(id))
   await until(() => existsSync(join(directory, 'started')), 'successor')
   await until(() => world.agent.containerCounts().running === 1, 'successor runs')
-  const mark = identifyProcess(Number(readFileSync(join(directory, 'pid'), 'utf8')))
+  const identity = identifyProcess(Number(readFileSync(join(directory, 'pid'), 'utf8')))
   await world.restart()
   await until(() => world.agent.containerCounts().running === 1, 'adopted')
   world.cluster.partitioned = false
   await until(() => world.cluster.store.get('tasks', successorTaskId(id)) !== undefined, 'told')
   const task = await world.cluster.untilState(successorTaskId(id), 'running')
-  t.is(task.status.container?.pid, mark?.pid)
-  t.deepEqual(identifyProcess(mark?.pid ?? 0), mark)
+  t.is(task.status.container?.pid, identity?.pid)
+  t.deepEqual(identifyProcess(identity?.pid ?? 0), identity)
 })
 
-real('a replica that is behind does not cost a task its life', async (t) => {
+real('a stale replica does not cause a task to be removed', async (t) => {
   const world = await ground.world(t)
   const id = await world.run({ script: 'sleep 600' })
   const { status } = await world.cluster.untilState(id, 'running')
   await world.agent.stop()
-  const mark = identifyProcess(status.container?.pid ?? 0)
+  const identity = identifyProcess(status.container?.pid ?? 0)
   const behind = new TestCluster()
   await behind.begin(ground.nodeId, ground.subnet)
   const later = await ground.world(t, behind, world.dataDirectory)
   await until(() => later.agent.containerCounts().running === 1, 'adoption')
-  t.deepEqual(identifyProcess(status.container?.pid ?? 0), mark)
-  // Once it is as new as the record and still knows no such task, the task is gone.
+  t.deepEqual(identifyProcess(status.container?.pid ?? 0), identity)
+  // Once the replica is as new as the record and still lacks the task, the task is removed.
   while (behind.store.index < world.cluster.store.index) behind.store.skip(behind.store.index + 1)
   behind.store.load(behind.store.image())
   await until(() => !existsSync(join(world.dataDirectory, 'tasks', id)), 'cleaned up')
 })
 
 for (const wanted of ['auto', 'process'] as const) {
-  real(`SIGKILL of the daemon costs no task; another adopts it (${wanted})`, async (t) => {
+  real(`a task survives SIGKILL of the daemon and is adopted (${wanted})`, async (t) => {
     const dataDirectory = await mkdtemp(join(ground.base, 'killed-'))
     const script = 'while [ ! -e /tmp/go ]; do sleep 0.05; done; exit 31'
     const spec: TaskSpec = {
@@ -203,7 +207,7 @@ for (const wanted of ['auto', 'process'] as const) {
       RestartPolicy: NEVER,
     }
     const address = ground.nextAddress()
-    const given: DaemonArguments = {
+    const args: DaemonArguments = {
       nodeId: ground.nodeId,
       dataDirectory,
       rootfs: ground.rootfs,
@@ -213,14 +217,14 @@ for (const wanted of ['auto', 'process'] as const) {
       spec,
     }
     const program = join(import.meta.dirname, 'testing/agent-daemon.ts')
-    const daemon = spawn(process.execPath, [program, JSON.stringify(given)], {
+    const daemon = spawn(process.execPath, [program, JSON.stringify(args)], {
       stdio: ['ignore', 'pipe', 'inherit'],
     })
     t.teardown(() => daemon.kill('SIGKILL'))
     const [line = ''] = await collect(firstLine(daemon.stdout))
     const { id, pid } = JSON.parse(line) as { id: string; pid: number }
-    const mark = identifyProcess(pid)
-    t.truthy(mark)
+    const identity = identifyProcess(pid)
+    t.truthy(identity)
     const dead = new Promise((resolve) => {
       daemon.once('exit', resolve)
     })
@@ -233,9 +237,9 @@ for (const wanted of ['auto', 'process'] as const) {
     const agent = await ground.start(cluster, dataDirectory, again)
     t.teardown(() => agent.removeAll())
     await until(() => agent.containerCounts().running === 1, 'adoption')
-    t.deepEqual(identifyProcess(pid), mark)
+    t.deepEqual(identifyProcess(pid), identity)
     await writeFile(`/proc/${pid}/root/tmp/go`, '')
-    await until(() => agent.containerCounts().running === 0, 'its end')
+    await until(() => agent.containerCounts().running === 0, 'the task to exit')
     const exits = join(dataDirectory, 'tasks', id, 'exits')
     t.true((await readdir(exits)).includes(id))
     t.is(Number(readFileSync(join(exits, id), 'utf8')), 31)
@@ -248,7 +252,7 @@ needing('root', 'busybox', 'nobody').serial(
     const home = await mkdtemp(join(tmpdir(), 'skein-agent-user-'))
     await chown(home, NOBODY, NOBODY)
     await chmod(ground.base, 0o755)
-    const given: DaemonArguments = {
+    const args: DaemonArguments = {
       nodeId: ground.nodeId,
       dataDirectory: home,
       rootfs: ground.rootfs,
@@ -258,7 +262,7 @@ needing('root', 'busybox', 'nobody').serial(
       spec: { ContainerSpec: { Image: 'busybox:1', Command: ['sleep', '600'] } },
     }
     const program = join(import.meta.dirname, 'testing/agent-daemon.ts')
-    const daemon = spawn(process.execPath, [program, JSON.stringify(given)], {
+    const daemon = spawn(process.execPath, [program, JSON.stringify(args)], {
       stdio: ['ignore', 'pipe', 'inherit'],
       uid: NOBODY,
       gid: NOBODY,
@@ -267,16 +271,19 @@ needing('root', 'busybox', 'nobody').serial(
     t.teardown(async () => {
       daemon.kill('SIGKILL')
       if (identifyProcess(pid) !== undefined) process.kill(pid, 'SIGKILL')
-      // The monitor of the task may be writing how it ended.
+      // The task's monitor may still be writing the exit file.
       await rm(home, { recursive: true, force: true, maxRetries: 20, retryDelay: 50 })
     })
     const [line = ''] = await collect(firstLine(daemon.stdout))
     pid = (JSON.parse(line) as { pid: number }).pid
     const uids = /^Uid:\s+(\d+)/m.exec(readFileSync(`/proc/${pid}/status`, 'utf8'))
     t.is(Number(uids?.[1]), NOBODY)
-    // Between two programs of one process the kernel shows an empty command line.
+    // During an exec, the kernel shows an empty command line.
     const commandLine = (): string => readFileSync(`/proc/${pid}/cmdline`, 'utf8')
-    await until(() => commandLine() === ['sleep', '600', ''].join('\0'), 'the program itself')
+    await until(
+      () => commandLine() === ['sleep', '600', ''].join('\0'),
+      'the task’s program to start',
+    )
     t.pass()
   },
 )
@@ -288,7 +295,7 @@ async function* firstLine(stream: NodeJS.ReadableStream): AsyncGenerator<string>
   }
 }
 
-/** A task and its next successors. */
+/** Returns the IDs of a task and its next `length` successors. */
 function chainOf(id: string, length: number): string[] {
   const chain = [id]
   while (chain.length <= length) chain.push(successorTaskId(chain.at(-1) ?? ''))

@@ -1,4 +1,4 @@
-/** What becomes of tasks that are assigned, desired otherwise, ended and restarted. */
+/** Tests how the agent starts, stops and restarts assigned tasks. */
 import { existsSync, readdirSync } from 'node:fs'
 import { readdir } from 'node:fs/promises'
 import { join } from 'node:path'
@@ -59,7 +59,7 @@ real('a desired shutdown stops the container and removal deletes its directory',
   const { status } = await world.cluster.untilState(id, 'running')
   await world.cluster.desire(id, 'shutdown')
   const ended = await world.cluster.untilState(id, 'shutdown')
-  // The first process of a container does not hear a signal that it does not handle.
+  // A container's init process ignores signals for which it has no handler.
   const isContainer = ground.executors[0]?.isolation === 'container'
   t.is(ended.status.container?.exitCode, isContainer ? 137 : 143)
   t.false(existsSync(`/proc/${status.container?.pid ?? 0}`))
@@ -78,7 +78,7 @@ real('a task removed while it runs is stopped and cleaned up', async (t) => {
   t.false(existsSync(`/proc/${status.container?.pid ?? 0}`))
 })
 
-real('a task desired ready is prepared and waits until it may run', async (t) => {
+real('a task with desired state "ready" is prepared but not started', async (t) => {
   const world = await ground.world(t)
   const ContainerSpec = { Image: 'busybox:1', Command: ['sleep', '600'], StopGracePeriod: 0 }
   const fields = { desiredState: 'ready', address: ground.nextAddress() } as const
@@ -101,7 +101,7 @@ real('many tasks at once are reported in few proposals', async (t) => {
 })
 
 ground.containerTest(
-  'a task that ends is restarted here at once, with the same address',
+  'a task that exits is restarted locally at once, with the same address',
   async (t) => {
     const world = await ground.world(t)
     const script = 'ip -o -4 address show eth0 | grep -o "10[.0-9]*/24"; sleep 600'
@@ -122,7 +122,7 @@ ground.containerTest(
   },
 )
 
-real('a refused restart stops the successor and leaves no trace of it', async (t) => {
+real('a rejected restart stops the successor and leaves no trace of it', async (t) => {
   const world = await ground.world(t)
   const id = await world.run({ script: 'sleep 600', RestartPolicy: AT_ONCE })
   const { status } = await world.cluster.untilState(id, 'running')
@@ -130,7 +130,7 @@ real('a refused restart stops the successor and leaves no trace of it', async (t
   process.kill(status.container?.pid ?? 0, 'SIGKILL')
   const successor = join(world.dataDirectory, 'tasks', successorTaskId(id))
   await until(() => existsSync(join(successor, 'started')), 'successor')
-  // The other side of the partition decided meanwhile that the task is not wanted here.
+  // In the meantime, the other side of the partition has decided to shut the task down.
   const { meta, ...object } = world.cluster.task(id)
   const action = {
     type: 'update',
@@ -152,13 +152,16 @@ real('a node that leaves reports how its last tasks ended', async (t) => {
   await world.cluster.untilState(id, 'running')
   world.cluster.partitioned = true
   const removed = world.agent.removeAll()
-  await until(() => readdirSync(join(world.dataDirectory, 'tasks')).length === 0, 'no task')
+  await until(
+    () => readdirSync(join(world.dataDirectory, 'tasks')).length === 0,
+    'all tasks to be removed',
+  )
   world.cluster.partitioned = false
   await removed
   t.is(world.cluster.store.get('tasks', id)?.status.state, 'shutdown')
 })
 
-real('a node that leaves while its tasks end and begin keeps none of them', async (t) => {
+real('a node that leaves while its tasks are restarting keeps none of them', async (t) => {
   for (let round = 0; round < 4; round += 1) {
     const world = await ground.world(t)
     const ids = await Promise.all(

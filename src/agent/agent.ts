@@ -1,13 +1,12 @@
 /**
- * The agent: runs the tasks that the store assigns to this node, reports what it observes, and
- * restarts tasks that end, even when no other node can be reached.
+ * The agent runs the tasks that the store assigns to this node, reports their status and restarts
+ * tasks that exit, even when no other node can be reached.
  *
- * Data path: commits of the local replica → one runner a task (`task-runner.ts`) → executor;
- * statuses →
- * `status-reporter.ts` → proposer. What runs is known from the task directories
- * (`task-directory.ts`), so the daemon may die at any moment: a new agent lists them and goes on.
+ * Data path: commits on the local replica → one runner per task (`task-runner.ts`) → executor;
+ * statuses → `status-reporter.ts` → proposer. The task directories (`task-directory.ts`) record
+ * what is running, so the daemon may die at any moment: the next agent lists them and carries on.
  *
- * Stopping the agent stops no container.
+ * Stopping the agent does not stop any container.
  */
 import { existsSync } from 'node:fs'
 import type { Clock, Timer } from '../base/clock.ts'
@@ -51,65 +50,69 @@ import { stopOptions } from './task-watch.ts'
 import { TaskRunner } from './task-runner.ts'
 import type { RunnerParts, TaskVolumes } from './task-runner.ts'
 
-/** Tasks that are prepared or started at once; two cores gain nothing from more. */
+/** Number of tasks that are prepared or started concurrently. More do not help on two cores. */
 export const START_CONCURRENCY_DEFAULT = 4
 
-/** What the agent is built from. */
 interface AgentComponents {
   readonly store: StoreView
   readonly proposer: Proposer
   readonly images: Images
   readonly executor: Executor
-  /** Absent: nothing leads connections to tasks. */
+  /** Omit this if no load balancer routes connections to tasks. */
   readonly balancers?: Balancers
   readonly volumes?: TaskVolumes | undefined
   readonly clock: Clock
   readonly random: Random
   readonly log: Logger
-  /** Absent: the kernel's files say which ports are open. */
+  /** Reads a task's open ports. Defaults to reading them from /proc. */
   readonly openPorts?: OpenPortReader | undefined
   readonly checkHostPorts?: RunnerParts['checkHostPorts']
-  /** Opens a task's environment. Absent: it is in clear text. @throws UNAVAILABLE not yet */
+  /**
+   * Decrypts a task's environment. By default the spec's environment is used as it is.
+   * @throws UNAVAILABLE if it cannot be decrypted yet
+   */
   readonly environmentOf?: (task: Task) => readonly string[]
-  /** A task's mounts with the options of volumes. Absent: those of its spec are whole. */
+  /** Returns a task's mounts including their volume options. Defaults to the spec's mounts. */
   readonly mountsOf?: (task: Task) => readonly MountSpec[]
-  /** Opens a secret for a task. Absent: there are none. @throws UNAVAILABLE not yet */
+  /**
+   * Decrypts a secret for a task. May be omitted if there are no secrets.
+   * @throws UNAVAILABLE if it cannot be decrypted yet
+   */
   readonly secretOf?: (task: Task, secret: Secret) => Uint8Array
-  /** By which the image of a task is pulled. Absent: there are none. */
-  readonly accountOf?: (task: Task) => RegistryCredentials | undefined
+  /** Returns the registry credentials for pulling a task's image, if any. */
+  readonly credentialsOf?: (task: Task) => RegistryCredentials | undefined
 }
 
-/** How the agent works. */
 interface AgentOptions {
   readonly nodeId: string
   readonly dataDirectory: string
   readonly startConcurrency?: number
-  /** The DNS server for containers that start from now on; undefined: the host's. */
+  /** Returns the DNS server for newly started containers, or undefined to use the host's. */
   readonly resolver?: () => Promise<string | undefined>
 }
 
-/** Longest wait of a node that leaves until it has reported how its tasks ended. */
+/** How long a leaving node waits for its tasks' final statuses to be reported. */
 const LAST_REPORTS_MS = 2_000
 
-interface OwnedRunner {
+interface TrackedRunner {
   readonly runner: TaskRunner
-  /** Resolves when its loop has ended. */
+  /** Resolves when the runner's loop has ended. */
   readonly finished: Promise<void>
 }
 
 /** Runs this node's tasks. */
 export class Agent {
-  readonly #parts: AgentComponents
+  readonly #components: AgentComponents
   readonly #options: AgentOptions
   readonly #directories: TaskDirectories
   readonly #reporter: StatusReporter
   readonly #restarts: RestartReporter
-  readonly #runnerParts: RunnerParts
+  readonly #runnerComponents: RunnerParts
   readonly #stopping = new AbortController()
-  /** Every task with a directory here, also ended ones until the store forgets them. */
-  readonly #runners = new Map<string, OwnedRunner>()
+  /** A runner for every task directory. Finished tasks stay until the store deletes them. */
+  readonly #runners = new Map<string, TrackedRunner>()
   readonly #running = new Set<Promise<void>>()
-  /** Tasks that changed in the store since they were looked at last. */
+  /** Tasks that have changed in the store since they were last processed. */
   readonly #changed = new Set<string>()
   #changedTimer: Timer | undefined
   readonly #listeners = new Set<() => void>()
@@ -118,7 +121,7 @@ export class Agent {
   constructor(components: AgentComponents, options: AgentOptions) {
     const { nodeId, dataDirectory } = options
     const { executor, clock, log, openPorts, store, balancers, volumes } = components
-    this.#parts = components
+    this.#components = components
     this.#options = options
     this.#directories = new TaskDirectories(dataDirectory)
     this.#reporter = new StatusReporter(components, { nodeId })
@@ -126,11 +129,11 @@ export class Agent {
       {
         ...components,
         pending: (id) => this.#pendingRestart(id),
-        onRefused: (id) => this.#onRefused(id),
+        onRejected: (id) => this.#onRejected(id),
       },
       { nodeId },
     )
-    this.#runnerParts = {
+    this.#runnerComponents = {
       executor,
       clock,
       log,
@@ -144,54 +147,52 @@ export class Agent {
       checkHostPorts: components.checkHostPorts,
       signal: this.#stopping.signal,
       plan: (record, signal) => this.#plan(record, signal),
-      files: (task) => filesOf(this.#surroundings(task)),
+      files: (task) => filesOf(this.#taskContext(task)),
       predecessorReleased: (task, signal) => this.#predecessorReleased(task, signal),
-      onUnwanted: () => this.#tell(),
+      onUnwanted: () => this.#notify(),
       onStatus: (runner) => this.#onStatus(runner),
       onEnded: (runner) => this.#onEnded(runner),
     }
   }
 
-  /** Adopts what runs, then follows the store. */
+  /** Adopts the running tasks, then starts watching the store. */
   async start(): Promise<void> {
     const { records, unreadable } = await this.#directories.list()
     for (const id of unreadable) await this.#removeUnreadable(id)
     for (const record of records) this.#launch(record)
-    this.#unwatch = this.#parts.store.onCommit((commit) => this.#onCommit(commit))
+    this.#unwatch = this.#components.store.onCommit((commit) => this.#onCommit(commit))
     this.#resync()
     const local = records.filter((record) => record.origin === 'local')
     for (const record of local.toSorted((a, b) => a.task.attempt - b.task.attempt)) {
       this.#restarts.enqueue(record.task.id)
     }
-    void this.#own(this.#reporter.run(this.#stopping.signal))
-    void this.#own(this.#restarts.run(this.#stopping.signal))
+    void this.#track(this.#reporter.run(this.#stopping.signal))
+    void this.#track(this.#restarts.run(this.#stopping.signal))
   }
 
-  /** Stops watching and reporting. Containers go on. */
+  /** Stops watching and reporting. Containers keep running. */
   async stop(): Promise<void> {
     this.#unwatchStore()
     this.#stopping.abort(new SwarmError('SHUTTING_DOWN', 'agent: stopping'))
     while (this.#running.size > 0) await Promise.all(this.#running)
   }
 
-  /** Stops every task and removes all traces of them from this node: it left its swarm. */
+  /** Stops every task and removes all traces of them. Called when the node leaves its swarm. */
   async removeAll(): Promise<void> {
     this.#unwatchStore()
-    // A task that ends meanwhile may still be given a successor.
+    // Loop, because a task that exits in the meantime may still get a successor.
     while (this.#runners.size > 0) {
       for (const { runner } of this.#runners.values()) runner.remove()
       await Promise.all([...this.#runners.values()].map(({ finished }) => finished))
     }
-    // The swarm would take them for running for ever.
-    const patience = pause(this.#parts.clock, LAST_REPORTS_MS, this.#stopping.signal)
-    await Promise.race([this.#reporter.settled(), patience])
+    // Without the final statuses, the swarm would consider the tasks running forever.
+    const timeout = pause(this.#components.clock, LAST_REPORTS_MS, this.#stopping.signal)
+    await Promise.race([this.#reporter.settled(), timeout])
     await this.stop()
-    await this.#parts.executor.dispose()
+    await this.#components.executor.dispose()
   }
 
-  /**
-   * This node's tasks with their latest status, including those that the store does not know yet.
-   */
+  /** Returns this node's tasks with their latest status, including those not yet in the store. */
   tasks(): readonly Task[] {
     return [...this.#runners.values()].map(({ runner }) => {
       const { task, presumedStatus: status, isWanted } = runner
@@ -199,13 +200,15 @@ export class Agent {
     })
   }
 
-  /** Calls `listener` after each change of what `tasks` gives; returns the undo. */
+  /**
+   * Calls `listener` whenever the result of `tasks` changes. Returns a function that unsubscribes.
+   */
   onChange(listener: () => void): () => void {
     this.#listeners.add(listener)
     return () => this.#listeners.delete(listener)
   }
 
-  /** Containers of this node's tasks that run, and all that exist. */
+  /** Counts the running containers and all containers of this node's tasks. */
   containerCounts(): { readonly running: number; readonly total: number } {
     const runners = [...this.#runners.values()]
     const running = runners.filter(({ runner }) => runner.status.state === 'running').length
@@ -213,25 +216,29 @@ export class Agent {
   }
 
   /**
-   * Ends a task's container for somebody who asks for that alone: what follows is what follows when
-   * its program ends. @throws NOT_FOUND
+   * Stops a task's container on a user's request. The task then proceeds as if its program had
+   * exited.
+   * @throws NOT_FOUND
    */
-  async stopContainer(taskId: string, wish: StopOptions): Promise<void> {
+  async stopContainer(taskId: string, overrides: StopOptions): Promise<void> {
     const record = this.#runners.get(taskId)?.runner.record
-    if (record === undefined) throw notHere(taskId)
-    const options = { ...stopOptions(record), ...withoutUndefined(wish) }
-    await this.#parts.executor.stop(this.#directories.path(taskId), options)
+    if (record === undefined) throw taskNotFoundError(taskId)
+    const options = { ...stopOptions(record), ...withoutUndefined(overrides) }
+    await this.#components.executor.stop(this.#directories.path(taskId), options)
   }
 
-  /** The output of a task of this node. @throws NOT_FOUND */
+  /**
+   * Reads the output of one of this node's tasks.
+   * @throws NOT_FOUND
+   */
   readLogs(taskId: string, query: LogQuery = {}): AsyncIterable<LogLine> {
     const directory = this.#directories.path(taskId)
     if (!/^[0-9a-z]+$/.test(taskId) || !existsSync(directory)) {
-      throw notHere(taskId)
+      throw taskNotFoundError(taskId)
     }
     return readTaskLog(new TaskFiles(directory), query, {
-      clock: this.#parts.clock,
-      readers: this.#parts.executor.operations.logReaders,
+      clock: this.#components.clock,
+      readers: this.#components.executor.operations.logReaders,
       isFinished: () => {
         const status = this.#runners.get(taskId)?.runner.status
         return Promise.resolve(status === undefined || isTerminal(status.state))
@@ -255,9 +262,9 @@ export class Agent {
       if ((after ?? before)?.nodeId === this.#options.nodeId) this.#changed.add(change.id)
     }
     if (this.#changed.size === 0) return
-    // Not at once: a replica that catches up applies many entries in a row, and only the last state
-    // of a task is worth acting on.
-    this.#changedTimer ??= this.#parts.clock.after(0, () => this.#onChanged())
+    // Defer the work: a replica that is catching up applies many entries in a row, and only a
+    // task's last state is worth acting on.
+    this.#changedTimer ??= this.#components.clock.after(0, () => this.#onChanged())
   }
 
   #onChanged(): void {
@@ -265,19 +272,19 @@ export class Agent {
     const ids = [...this.#changed]
     this.#changed.clear()
     for (const id of ids) {
-      const task = this.#parts.store.get('tasks', id)
+      const task = this.#components.store.get('tasks', id)
       if (task === undefined) this.#onRemoved(id)
       else this.#onTask(task)
     }
   }
 
-  /** Compares everything with the store: at the start, and after a snapshot replaced it. */
+  /** Reconciles all tasks with the store, at startup and after a snapshot has been restored. */
   #resync(): void {
-    const { store } = this.#parts
+    const { store } = this.#components
     for (const task of store.find('tasks', 'nodeId', this.#options.nodeId)) this.#onTask(task)
     for (const { runner } of this.#runners.values()) {
       const { id, record } = runner
-      // A replica that is older than our record cannot know that the task is gone.
+      // A replica that is older than our record cannot prove that the task was removed.
       const known = record.origin === 'store' && store.index >= record.seenIndex
       if (known && store.index > 0 && store.get('tasks', id) === undefined) this.#onRemoved(id)
     }
@@ -295,7 +302,7 @@ export class Agent {
     this.#launch({
       task,
       origin: 'store',
-      seenIndex: this.#parts.store.index,
+      seenIndex: this.#components.store.index,
       status: task.status,
     })
   }
@@ -306,38 +313,35 @@ export class Agent {
   }
 
   #launch(record: TaskRecord): void {
-    const runner = new TaskRunner(record, this.#runnerParts)
-    const finished = this.#own(
+    const runner = new TaskRunner(record, this.#runnerComponents)
+    const finished = this.#track(
       runner.run().finally(() => {
         this.#runners.delete(runner.id)
-        this.#tell()
+        this.#notify()
       }),
     )
     this.#runners.set(runner.id, { runner, finished })
   }
 
-  /**
-   * Keeps a loop's promise until it settles; a loop that throws is an error, not the agent's end.
-   */
-  #own(loop: Promise<void>): Promise<void> {
-    const owned = loop
+  /** Tracks a loop's promise until it settles. A failure is logged and does not stop the agent. */
+  #track(loop: Promise<void>): Promise<void> {
+    const tracked = loop
       .catch((error: unknown) => {
-        this.#parts.log.error({ err: error }, 'a loop of the agent ended with an error')
+        this.#components.log.error({ err: error }, 'an agent loop failed')
       })
-      .finally(() => this.#running.delete(owned))
-    this.#running.add(owned)
-    return owned
+      .finally(() => this.#running.delete(tracked))
+    this.#running.add(tracked)
+    return tracked
   }
 
-  #tell(): void {
+  #notify(): void {
     for (const listener of this.#listeners) listener()
   }
 
   #onStatus(runner: TaskRunner): void {
-    this.#tell()
+    this.#notify()
     const { record } = runner
-    // A task that the store does not know is reported by its restart; see `#reportIfAhead` for
-    // after.
+    // A task that is not in the store yet is reported with its restart, then by `#reportIfAhead`.
     if (record.origin === 'local') return
     this.#reporter.observe(runner.id, record.status)
   }
@@ -350,25 +354,26 @@ export class Agent {
   }
 
   async #onEnded(runner: TaskRunner): Promise<TaskRecord | undefined> {
-    this.#tell()
+    this.#notify()
     const { record } = runner
     const ended = { record, task: record.task, status: record.status, ranMs: runner.ranMs() }
     if (!restartsLocally(ended)) {
       this.#onStatus(runner)
       return undefined
     }
-    const { clock, store } = this.#parts
+    const { clock, store } = this.#components
     const successor = successorRecord(ended, {
       clock,
       seenIndex: store.index,
       features: features(store),
     })
-    if (isHistoryFull(record, (one) => this.#predecessorOf(one.task)?.record)) return successor
+    if (isHistoryFull(record, (entry) => this.#predecessorOf(entry.task)?.record)) return successor
     const { id } = successor.task
     const exists = (): boolean => this.#runners.has(id) || store.get('tasks', id) !== undefined
     if (exists()) return undefined
     await this.#directories.write(successor)
-    // The leader may have made the same successor meanwhile; then it runs already.
+    // The leader may have created the same successor in the meantime, and then it is already
+    // running.
     if (exists()) return undefined
     this.#restarts.enqueue(id)
     this.#launch(successor)
@@ -384,8 +389,10 @@ export class Agent {
     return record?.origin === 'local' ? record : undefined
   }
 
-  /** The cluster decided otherwise: our successor must go, its predecessor's end is still news. */
-  #onRefused(successorId: string): void {
+  /**
+   * Removes a successor that the cluster rejected. Its predecessor's exit must still be reported.
+   */
+  #onRejected(successorId: string): void {
     const runner = this.#runners.get(successorId)?.runner
     if (runner?.record.origin !== 'local') return
     const before = this.#predecessorOf(runner.task)
@@ -395,70 +402,81 @@ export class Agent {
 
   async #predecessorReleased(task: Task, signal: AbortSignal): Promise<void> {
     const before = this.#predecessorOf(task)
-    if (before !== undefined && !isToRunOn(before)) await before.untilReleased(signal)
+    if (before !== undefined && !keepsRunning(before)) await before.untilReleased(signal)
   }
 
   async #plan(record: TaskRecord, signal: AbortSignal): Promise<TaskPlan> {
-    const { store, images, executor } = this.#parts
+    const { store, images, executor } = this.#components
     const { task } = record
-    const credentials = this.#parts.accountOf?.(task)
+    const credentials = this.#components.credentialsOf?.(task)
     const image = await images.ensure(task.spec.ContainerSpec.Image, { signal, credentials })
     const node = store.get('nodes', this.#options.nodeId)
-    const own = await this.#options.resolver?.()
-    const { Nameservers: asked = [] } = task.spec.ContainerSpec.DNSConfig ?? {}
-    const others = asked.length > 0 ? asked : await hostNameservers()
-    const nameservers = own === undefined ? others : [own]
-    const place =
+    const resolver = await this.#options.resolver?.()
+    const { Nameservers: configured = [] } = task.spec.ContainerSpec.DNSConfig ?? {}
+    const others = configured.length > 0 ? configured : await hostNameservers()
+    const nameservers = resolver === undefined ? others : [resolver]
+    const attachment =
       taskNetworking(task, node, {
         nameservers,
         networkOf: (id) => store.get('networks', id),
         ingress: store.list('networks').find(({ spec }) => spec.Ingress === true),
       }) ?? record.networking
-    if (place?.isEncrypted === true && !executor.hasNetwork) throw cannotEncrypt(task.id)
-    const networking = executor.hasNetwork ? place : undefined
+    if (attachment?.isEncrypted === true && !executor.hasNetwork) throw cannotEncrypt(task.id)
+    const networking = executor.hasNetwork ? attachment : undefined
     const directory = this.#directories.path(task.id)
-    const surroundings = this.#surroundings(task)
-    return makePlan({ ...surroundings, task: this.#whole(task), image, networking, directory })
+    const context = this.#taskContext(task)
+    return makePlan({
+      ...context,
+      task: this.#withVolumeOptions(task),
+      image,
+      networking,
+      directory,
+    })
   }
 
-  /** Only in memory: the options of volumes may hold passwords. */
-  #whole(task: Task): Task {
-    const Mounts = this.#parts.mountsOf?.(task) ?? []
+  /**
+   * Adds the volume options. The result must stay in memory, because they may contain passwords.
+   */
+  #withVolumeOptions(task: Task): Task {
+    const Mounts = this.#components.mountsOf?.(task) ?? []
     if (Mounts.length === 0) return task
     const ContainerSpec = { ...task.spec.ContainerSpec, Mounts }
     return { ...task, spec: { ...task.spec, ContainerSpec } }
   }
 
-  #surroundings(task: Task): TaskSurroundings {
-    const { store, environmentOf, secretOf = () => new Uint8Array() } = this.#parts
-    const own = environmentOf?.(task) ?? task.spec.ContainerSpec.Env ?? []
+  #taskContext(task: Task): TaskSurroundings {
+    const { store, environmentOf, secretOf = () => new Uint8Array() } = this.#components
+    const env = environmentOf?.(task) ?? task.spec.ContainerSpec.Env ?? []
     return {
       task,
-      environment: [...own, ...resourceVariables(task.genericResources)],
+      environment: [...env, ...resourceVariables(task.genericResources)],
       contents: { store, secretOf },
       node: store.get('nodes', this.#options.nodeId),
       service: store.get('services', task.serviceId),
     }
   }
 
-  /** A torn record says nothing; whatever runs there belongs to no known task. */
+  /** Removes a task directory whose record is corrupt, along with anything that runs in it. */
   async #removeUnreadable(id: string): Promise<void> {
-    this.#parts.log.warn({ task: id }, 'a task directory has no readable record')
-    // A task that the store knows is adopted with the store's record.
-    if (this.#parts.store.get('tasks', id) !== undefined) return
+    this.#components.log.warn({ task: id }, 'a task directory has no readable record')
+    // If the store has the task, it is adopted using the store's record.
+    if (this.#components.store.get('tasks', id) !== undefined) return
     try {
-      await this.#parts.executor.remove(this.#directories.path(id))
+      await this.#components.executor.remove(this.#directories.path(id))
     } catch (error) {
-      this.#parts.log.error({ task: id, err: errorText(error) }, 'cannot remove a task directory')
+      this.#components.log.error(
+        { task: id, err: errorText(error) },
+        'cannot remove a task directory',
+      )
     }
   }
 }
 
-function notHere(taskId: string): SwarmError {
+function taskNotFoundError(taskId: string): SwarmError {
   return new SwarmError('NOT_FOUND', `task ${taskId}: not on this node`)
 }
 
-/** A task that runs on until its successor does (update order `start-first`). */
-function isToRunOn({ task, status }: TaskRunner): boolean {
+/** Whether a task keeps running until its successor is running (update order `start-first`). */
+function keepsRunning({ task, status }: TaskRunner): boolean {
   return task.desiredState === 'running' && !isTerminal(status.state)
 }

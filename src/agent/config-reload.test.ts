@@ -1,4 +1,4 @@
-/** Containers whose configs change while they run. */
+/** Tests reloading the configs of running containers. */
 import { until } from '../base/testing/until.ts'
 import type { ConfigReference } from '../store/specs/spec.ts'
 import type { Action } from '../store/transactions/transaction.ts'
@@ -7,7 +7,7 @@ import type { World } from './testing/agent-world.ts'
 
 const ground = await AgentGround.prepare('reload', '10.213.46')
 
-/** Large, so that a write in place would be seen half done. */
+/** The contents are large so that a write in place would be observed half done. */
 const CONTENTS = ['a', 'b'].map((letter) => `${letter.repeat(300_000)}\n`)
 
 function config(name: string, content: string, templating = {}): Action {
@@ -25,9 +25,9 @@ function reference(name: string): ConfigReference {
 
 async function reload(world: World, id: string, name: string): Promise<number> {
   const specVersion = world.cluster.store.index + 1
-  const wish = { specVersion, signal: 'HUP' }
+  const request = { specVersion, signal: 'HUP' }
   await world.cluster.propose([
-    { type: 'reloadTask', id, configs: [reference(name)], reload: wish },
+    { type: 'reloadTask', id, configs: [reference(name)], reload: request },
   ])
   return specVersion
 }
@@ -43,7 +43,7 @@ async function untilReloaded(
 }
 
 ground.containerTest(
-  'a reader sees the old config or the new one, then its process is told',
+  'a reader sees either the old or the new config, and the process is signalled',
   async (t) => {
     const world = await ground.world(t)
     await world.cluster.propose([
@@ -56,14 +56,15 @@ ground.containerTest(
     const ContainerSpec = { Image: 'busybox:1', Command, Configs: [reference('c0')] }
     const id = await world.run({ script, ContainerSpec, RestartPolicy: NEVER })
     const { status } = await world.cluster.untilState(id, 'running')
-    const says = (line: string) => until(async () => (await logOf(world, id)).includes(line), line)
-    await says('up')
+    const untilLogged = (line: string) =>
+      until(async () => (await logOf(world, id)).includes(line), line)
+    await untilLogged('up')
     for (let round = 1; round <= 20; round += 1) {
       const version = await reload(world, id, `c${round % 2}`)
       t.is(await untilReloaded(world, id, version), undefined)
     }
-    await says('told b')
-    await says('told a')
+    await untilLogged('told b')
+    await untilLogged('told a')
 
     await world.agent.stop()
     const late = await reload(world, id, 'c1')
@@ -71,11 +72,14 @@ ground.containerTest(
     t.is(await untilReloaded(world, id, late), undefined)
 
     const bad = await reload(world, id, 'bad')
-    t.regex((await untilReloaded(world, id, bad)) ?? '', /former configs: config "bad": expanding/)
+    t.regex(
+      (await untilReloaded(world, id, bad)) ?? '',
+      /previous configs: config "bad": expanding/,
+    )
     const now = world.cluster.task(id)
     t.is(now.status.container?.pid, status.container?.pid, 'it is the same process')
     t.is(now.status.state, 'running')
-    t.regex(now.status.err ?? '', /former configs/)
+    t.regex(now.status.err ?? '', /previous configs/)
     const lines = new Set(await logOf(world, id))
     t.deepEqual([...lines].toSorted(), ['a', 'b', 'told a', 'told b', 'up'])
   },

@@ -1,9 +1,10 @@
 /**
- * Other configs for a container that runs (`Task.reload`): its files change, then its process gets
- * the service's signal. What cannot be done leaves the container as it is, and is reported.
+ * Reloads the configs of a running container (`Task.reload`): replaces its files, then sends the
+ * service's reload signal to its process. On failure, the container is left as it is and the error
+ * is reported.
  *
- * A program that has just started may have read the old files and not be ready for the signal yet,
- * so that waits until the program handles it.
+ * A program that has just started may have read the old files but not yet installed a handler, so
+ * the signal is delayed until the program handles it.
  */
 import type { Clock } from '../base/clock.ts'
 import { errorText } from '../base/errors.ts'
@@ -19,84 +20,95 @@ import { pause } from './status-reporter.ts'
 import type { TaskRecord } from '../runtime/task-directory.ts'
 import { TaskFiles } from '../runtime/shared/task-files.ts'
 
-/** Longest wait for a program to handle the signal, from its start; then it gets it anyway. */
+/** Time after a program's start at which the signal is sent even if there is no handler. */
 const HANDLER_WAIT_MS_MAX = 10_000
-const LOOK_MS = 100
+const POLL_MS = 100
 
-/** What reloading needs of the agent. */
-export interface ReloadParts {
+export interface ReloadComponents {
   readonly clock: Clock
   readonly log: Logger
-  /** The task's files as they are to be. @throws INVALID_ARGUMENT, UNAVAILABLE */
+  /**
+   * Returns the task's desired files.
+   * @throws INVALID_ARGUMENT, UNAVAILABLE
+   */
   readonly files: (task: Task) => readonly InjectedFile[]
 }
 
-/** A task whose process lives. */
+/** A task whose process is running. */
 export interface ReloadedTask {
   readonly directory: string
-  /** When its process started, by the monotonic clock; of an adopted one: when it was found. */
+  /** Monotonic time at which the process started or, for an adopted task, was adopted. */
   readonly startedMs: number
-  /** As it is now. */
+  /** Returns the task's current record. */
   record(): TaskRecord
-  /** Something new is known of it. */
+  /** Records a new status for the task. */
   enter(state: TaskState, details: Partial<TaskStatus>): Promise<void>
-  /** Resolves when the store has another `reload` than `known`. @throws the signal's reason */
+  /**
+   * Resolves when the task's `reload` in the store differs from `known`.
+   * @throws the signal's reason
+   */
   untilReload(known: TaskReload | undefined, signal: AbortSignal): Promise<void>
 }
 
-/** Does what the task's `reload` asks, each time that it changes. @throws the signal's reason */
-export async function keepConfigs(
-  parts: ReloadParts,
+/**
+ * Applies the task's `reload` request every time it changes.
+ * @throws the signal's reason
+ */
+export async function watchConfigReloads(
+  components: ReloadComponents,
   task: ReloadedTask,
   signal: AbortSignal,
 ): Promise<void> {
   for (;;) {
     const { reload } = task.record().task
     if (reload !== undefined) {
-      const fault = await maybeReload(parts, task, { reload, signal })
+      const failure = await maybeReload(components, task, { reload, signal })
       signal.throwIfAborted()
-      await report(task, { specVersion: reload.specVersion, ...fault })
+      await report(task, { specVersion: reload.specVersion, ...failure })
     }
     await task.untilReload(reload, signal)
   }
 }
 
 async function maybeReload(
-  parts: ReloadParts,
+  components: ReloadComponents,
   task: ReloadedTask,
-  about: { readonly reload: TaskReload; readonly signal: AbortSignal },
+  request: { readonly reload: TaskReload; readonly signal: AbortSignal },
 ): Promise<{ readonly err?: string }> {
   const record = task.record().task
   try {
-    await reloadFiles(parts, task, about)
+    await reloadFiles(components, task, request)
     return {}
   } catch (error) {
-    about.signal.throwIfAborted()
-    parts.log.warn({ err: error, task: record.id }, 'a container could not get its new configs')
-    return { err: reportText(`it has its former configs: ${errorText(error)}`) }
+    request.signal.throwIfAborted()
+    components.log.warn(
+      { err: error, task: record.id },
+      'could not reload the configs of a container',
+    )
+    return { err: reportText(`the container still has its previous configs: ${errorText(error)}`) }
   }
 }
 
 async function reloadFiles(
-  { clock, files }: ReloadParts,
+  { clock, files }: ReloadComponents,
   task: ReloadedTask,
   { reload, signal }: { readonly reload: TaskReload; readonly signal: AbortSignal },
 ): Promise<void> {
   const { directory, startedMs } = task
-  const mark = await new TaskFiles(directory).readProcess()
-  if (mark === undefined) return
-  const { pid } = mark
+  const identity = await new TaskFiles(directory).readProcess()
+  if (identity === undefined) return
+  const { pid } = identity
   if (!(await replaceMemoryFiles(directory, { pid, files: files(task.record().task) }))) return
   const number = signalNumber(reload.signal)
   while (!(await isHandled(pid, number))) {
     if (clock.monotonicMs() - startedMs >= HANDLER_WAIT_MS_MAX) break
-    if (!(await pause(clock, LOOK_MS, signal))) return
+    if (!(await pause(clock, POLL_MS, signal))) return
   }
-  signalProcess(mark, number)
+  signalProcess(identity, number)
   await markNotified(directory)
 }
 
-/** Whether the process has a handler for the signal, or holds it back to take it itself. */
+/** Whether the process has a handler for the signal, or blocks it to receive it synchronously. */
 async function isHandled(pid: number, number: number): Promise<boolean> {
   const text = (await readTextFile(`/proc/${pid}/status`)) ?? ''
   return [...text.matchAll(/^Sig(?:Cgt|Blk):\s*([\da-f]+)$/gm)].some(([, mask]) => {

@@ -1,12 +1,12 @@
 /**
- * The node's own restarts. When a task ends that should be running, the node creates its successor
- * and starts it at once, whether or not there is a leader, and reports it when one can be reached.
- * Reports go in order: a successor's successor can only be reported after it.
+ * Local restarts. When a task that should be running exits, the node creates its successor and
+ * starts it immediately, with or without a leader, and reports the restart once a leader is
+ * reachable. Restarts are reported in order, because each successor depends on the one before it.
  *
- * A refused report (the task was moved, or is no longer wanted) means that the successor must stop.
+ * If a report is rejected because the task was moved or is no longer desired, the successor stops.
  *
- * A crash loop that nobody can be told of must not fill the disk: the last of
- * `UNTOLD_RESTARTS_MAX` successors is forgotten when it ends, and begins anew under its own id.
+ * A crash loop during a partition must not fill the disk. The last of `UNREPORTED_RESTARTS_MAX`
+ * unreported successors is therefore discarded when it exits, and starts again under the same ID.
  */
 import type { Clock } from '../base/clock.ts'
 import { isSwarmError } from '../base/errors.ts'
@@ -28,32 +28,33 @@ import { observe, reportable } from './observations.ts'
 import { pause, retryDelayMs } from './status-reporter.ts'
 import type { TaskRecord } from '../runtime/task-directory.ts'
 
-/** A task that ran for less, milliseconds, ended rapidly. */
-const RAPID_END_MS = 1_000
-/** The least delay after a rapid end, nanoseconds: a broken program must not eat the node. */
+/** A task that runs for less than this counts as having exited rapidly. */
+const RAPID_EXIT_MS = 1_000
+/** Minimum delay after a rapid exit, so that a broken program cannot overload the node. */
 export const RAPID_RESTART_NS = 1_000_000_000
-/** So many restarts of a slot are as quick as the policy says, rapid or not. */
+/** Number of restarts per slot that use only the policy's delay, even after a rapid exit. */
 export const RAPID_FREE_ATTEMPTS = 3
 
 /**
- * Successors of one task that are kept while the cluster has not been told of them: as many ended
- * ones as the leader keeps of a slot.
+ * Maximum number of unreported successors of one task. It matches the number of finished tasks that
+ * the leader keeps per slot.
  */
-export const UNTOLD_RESTARTS_MAX = 5
+export const UNREPORTED_RESTARTS_MAX = 5
 
-/** Most restarts in one proposal. */
+/** Maximum number of restarts in one proposal. */
 const BATCH_MAX = 50
 
-/** An ended task as the decision sees it. */
+/** The inputs to the decision whether to restart a task. */
 interface EndedTask {
   readonly task: Task
   readonly status: TaskStatus
-  /** Undefined: nobody watched. */
+  /** How long the task ran. Undefined if its exit was not observed. */
   readonly ranMs: number | undefined
 }
 
 /**
- * Whether the node itself restarts an ended task. Rejected ones are the leader's: maybe elsewhere.
+ * Whether the node restarts a finished task itself. Rejected tasks are left to the leader, which
+ * may schedule them elsewhere.
  */
 export function restartsLocally({ task, status }: EndedTask): boolean {
   if (status.state === 'rejected' || status.state === 'orphaned') return false
@@ -61,14 +62,14 @@ export function restartsLocally({ task, status }: EndedTask): boolean {
   return wantsRestart({ ...task, status })
 }
 
-/** The successor of an ended task, ready to be written and run. */
+/** Builds the record of a finished task's successor. */
 export function successorRecord(
   ended: EndedTask & { readonly record: TaskRecord },
   context: { readonly clock: Clock; readonly seenIndex: number; readonly features: Features },
 ): TaskRecord {
   const { task, status } = ended
   const policyNs = restartDelayNs(task.spec.RestartPolicy)
-  const brief = ended.ranMs !== undefined && ended.ranMs < RAPID_END_MS
+  const brief = ended.ranMs !== undefined && ended.ranMs < RAPID_EXIT_MS
   const rapid = brief && task.attempt >= RAPID_FREE_ATTEMPTS
   const delayNs = Math.max(policyNs, rapid ? RAPID_RESTART_NS : 0)
   const accepted = observe(context.clock, 'accepted', { message: 'restarted by its node' })
@@ -86,8 +87,8 @@ export function successorRecord(
 }
 
 /**
- * Whether a successor that ended has to make room for the next. Where attempts are limited all are
- * kept, as the leader does: they are counted by their tasks, unless there is a window.
+ * Whether a finished successor must be discarded to make space for the next. If the policy limits
+ * attempts and has no window, they are counted by their tasks, so all are kept, as on the leader.
  */
 export function isHistoryFull(
   record: TaskRecord,
@@ -95,73 +96,72 @@ export function isHistoryFull(
 ): boolean {
   const { spec, restarts } = record.task
   if ((spec.RestartPolicy?.MaxAttempts ?? 0) > 0 && restarts === undefined) return false
-  let untold = 0
+  let unreported = 0
   for (
-    let one: TaskRecord | undefined = record;
-    one?.origin === 'local';
-    one = predecessorOf(one)
+    let current: TaskRecord | undefined = record;
+    current?.origin === 'local';
+    current = predecessorOf(current)
   ) {
-    untold += 1
-    if (untold >= UNTOLD_RESTARTS_MAX) return true
+    unreported += 1
+    if (unreported >= UNREPORTED_RESTARTS_MAX) return true
   }
   return false
 }
 
-/** What the reports need. */
 interface RestartComponents {
   readonly proposer: Proposer
   readonly clock: Clock
   readonly random: Random
   readonly log: Logger
-  /** The record of a local successor; undefined when it is gone or the store knows it already. */
+  /** Returns a local successor's record, or undefined if it is gone or already in the store. */
   pending(successorId: string): TaskRecord | undefined
-  /** The cluster does not want this successor. */
-  onRefused(successorId: string): void
+  /** Called when the cluster rejects a successor. */
+  onRejected(successorId: string): void
 }
 
-/** Reports local restarts, in order, until each is accepted or refused. */
+/** Reports local restarts in order, retrying until each is accepted or rejected. */
 export class RestartReporter {
-  readonly #parts: RestartComponents
+  readonly #components: RestartComponents
   readonly #nodeId: string
-  /** Ids of successors to report, oldest first. */
+  /** IDs of the successors to report, oldest first. */
   readonly #queue = new Set<string>()
   #wake: (() => void) | undefined
 
   constructor(components: RestartComponents, options: { readonly nodeId: string }) {
-    this.#parts = components
+    this.#components = components
     this.#nodeId = options.nodeId
   }
 
-  /** Whether this successor is still to be told. */
+  /** Whether this successor has yet to be reported. */
   isWaiting(successorId: string): boolean {
     return this.#queue.has(successorId)
   }
 
-  /** Tells of a successor soon. */
+  /** Queues a successor for reporting. */
   enqueue(successorId: string): void {
     this.#queue.add(successorId)
     this.#wake?.()
   }
 
-  /** The one loop; ends when `signal` aborts. */
+  /** Runs the reporting loop until `signal` aborts. Call it only once. */
   async run(signal: AbortSignal): Promise<void> {
-    let most = BATCH_MAX
+    let batchSize = BATCH_MAX
     while (!signal.aborted) {
-      await this.#untilSome(signal)
-      const batch = this.#takeBatch(most)
+      await this.#untilQueued(signal)
+      const batch = this.#takeBatch(batchSize)
       if (batch.length === 0) continue
-      most = (await this.#report(batch, signal)) ? BATCH_MAX : 1
+      batchSize = (await this.#report(batch, signal)) ? BATCH_MAX : 1
     }
   }
 
-  #takeBatch(most: number): RestartTaskAction[] {
+  #takeBatch(batchSize: number): RestartTaskAction[] {
     const batch: RestartTaskAction[] = []
     for (const id of this.#queue) {
-      const record = this.#parts.pending(id)
+      const record = this.#components.pending(id)
       const action = record === undefined ? undefined : this.#action(record)
       if (action === undefined) this.#queue.delete(id)
       else batch.push(action)
-      if (batch.length >= most) break
+      if (batch.length >= batchSize) break
     }
     return batch
   }
@@ -169,7 +169,7 @@ export class RestartReporter {
   #action(record: TaskRecord): RestartTaskAction | undefined {
     const { predecessor } = record.task
     if (predecessor === undefined || record.predecessorStatus === undefined) return undefined
-    const { clock } = this.#parts
+    const { clock } = this.#components
     const ended = isTerminal(record.status.state)
     return {
       type: 'restartTask',
@@ -180,38 +180,37 @@ export class RestartReporter {
     }
   }
 
-  /**
-   * Proposes until there is an answer. Returns false when a batch was refused and must be divided.
-   */
+  /** Retries until the cluster answers. Returns false if a rejected batch must be split. */
   async #report(batch: readonly RestartTaskAction[], signal: AbortSignal): Promise<boolean> {
-    const requestId = newIdentifier(this.#parts.random)
+    const requestId = newIdentifier(this.#components.random)
     for (let failures = 0; ; failures += 1) {
       try {
-        await this.#parts.proposer.propose(batch, { requestId, signal })
+        await this.#components.proposer.propose(batch, { requestId, signal })
         for (const { predecessor } of batch) this.#queue.delete(successorTaskId(predecessor))
         return true
       } catch (error) {
-        if (isRefusal(error)) return this.#onRefusal(batch, error)
+        if (isRejection(error)) return this.#onRejection(batch, error)
         const fields = { err: error, failures, restarts: batch.length }
-        if (failures === 0) this.#parts.log.warn(fields, 'cannot report local restarts now')
-        const waitMs = retryDelayMs(failures, this.#parts.random)
-        if (!(await pause(this.#parts.clock, waitMs, signal))) return true
+        if (failures === 0)
+          this.#components.log.warn(fields, 'cannot report local restarts; retrying')
+        const waitMs = retryDelayMs(failures, this.#components.random)
+        if (!(await pause(this.#components.clock, waitMs, signal))) return true
       }
     }
   }
 
-  #onRefusal(batch: readonly RestartTaskAction[], error: unknown): boolean {
+  #onRejection(batch: readonly RestartTaskAction[], error: unknown): boolean {
     if (batch.length > 1) return false
     for (const { predecessor } of batch) {
       const successorId = successorTaskId(predecessor)
       this.#queue.delete(successorId)
-      this.#parts.log.info({ err: error, task: successorId }, 'local restart refused')
-      this.#parts.onRefused(successorId)
+      this.#components.log.info({ err: error, task: successorId }, 'local restart rejected')
+      this.#components.onRejected(successorId)
     }
     return true
   }
 
-  #untilSome(signal: AbortSignal): Promise<void> {
+  #untilQueued(signal: AbortSignal): Promise<void> {
     if (this.#queue.size > 0 || signal.aborted) return Promise.resolve()
     return new Promise((resolve) => {
       const finish = (): void => {
@@ -225,8 +224,8 @@ export class RestartReporter {
   }
 }
 
-/** Codes with which the cluster answers "no", as opposed to not answering. */
-function isRefusal(error: unknown): boolean {
+/** Whether the cluster rejected the proposal, as opposed to not answering. */
+function isRejection(error: unknown): boolean {
   return (
     isSwarmError(error, 'FAILED_PRECONDITION') ||
     isSwarmError(error, 'NOT_FOUND') ||

@@ -214,7 +214,7 @@ test('one refused restart in a batch does not take the others with it', async (t
   }
   const gone: string[] = []
   const reporter = new RestartReporter(
-    { ...parts(answers), pending: (id) => records.get(id), onRefused: (id) => gone.push(id) },
+    { ...parts(answers), pending: (id) => records.get(id), onRejected: (id) => gone.push(id) },
     { nodeId: 'node' },
   )
   for (const id of records.keys()) reporter.enqueue(id)

@@ -12,8 +12,8 @@ import { withoutUndefined } from '../base/without-undefined.ts'
 import type { TaskState, TaskStatus } from '../store/tables/tasks.ts'
 import { attend } from './health/health-monitor.ts'
 import type { AttendantParts } from './health/health-monitor.ts'
-import { keepConfigs } from './config-reload.ts'
-import type { ReloadParts, ReloadedTask } from './config-reload.ts'
+import { watchConfigReloads } from './config-reload.ts'
+import type { ReloadComponents, ReloadedTask } from './config-reload.ts'
 import type { Executor, TaskExit } from '../runtime/executor.ts'
 import { quiesce } from './quiesce.ts'
 import type { QuiesceParts } from './quiesce.ts'
@@ -21,7 +21,8 @@ import { stopGraceMs } from '../runtime/shared/stop-process.ts'
 import type { TaskRecord } from '../runtime/task-directory.ts'
 
 /** What watching needs of the agent. */
-export interface WatchParts extends Omit<AttendantParts, 'executor'>, QuiesceParts, ReloadParts {
+export interface WatchParts
+  extends Omit<AttendantParts, 'executor'>, QuiesceParts, ReloadComponents {
   readonly executor: Executor
   /** Aborts when the agent stops; containers go on. */
   readonly signal: AbortSignal
@@ -52,7 +53,7 @@ export async function watchTask(parts: WatchParts, task: WatchedTask): Promise<T
     (isWell) => (isWell ? undefined : unwell.abort()),
     () => unwell.abort(),
   )
-  const reloaded = keepConfigs(parts, task, over.signal).catch((error: unknown) => {
+  const reloaded = watchConfigReloads(parts, task, over.signal).catch((error: unknown) => {
     if (over.signal.aborted) return
     parts.log.error({ err: error, task: task.record().task.id }, 'a task gets no new configs')
   })

@@ -36,7 +36,7 @@ import type { ClusterKeys } from './keys/cluster-keys.ts'
 import { DataKeyExchange } from './upgrade/data-key-exchange.ts'
 import { Discovery } from './discovery/discovery.ts'
 import type { SearchSettings } from './discovery/discovery.ts'
-import { accountOf, environmentOf, mountsOf, secretOf } from './keys/task-secrets.ts'
+import { credentialsOf, environmentOf, mountsOf, secretOf } from './keys/task-secrets.ts'
 import { SealedSpecs } from './keys/sealed-specs.ts'
 import { fedSites } from './links/relayed-sites.ts'
 import { FormatGate } from './upgrade/format-gate.ts'
@@ -287,7 +287,7 @@ export class SwarmMember {
 
   /** Returns the registry credentials for a task's image, in `X-Registry-Auth` format. */
   credentialsOf(task: Task): string | undefined {
-    return accountOf(task, this.keys)
+    return credentialsOf(task, this.keys)
   }
 
   /** Decrypts a secret that a task on this node references. @throws UNAVAILABLE, STORAGE_CORRUPT */

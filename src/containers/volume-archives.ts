@@ -8,7 +8,7 @@
 import { open, rm, stat } from 'node:fs/promises'
 import type { FileHandle } from 'node:fs/promises'
 import { join } from 'node:path'
-import { elsewhere } from '../volumes/volume-store.ts'
+import { mountedStorageError } from '../volumes/volume-store.ts'
 import type { VolumeStore } from '../volumes/volume-store.ts'
 import type { NodeContainer, NodeContainers } from '../api/containers/container-ports.ts'
 import { isUp } from '../api/containers/container-filters.ts'
@@ -45,7 +45,7 @@ export class NodeVolumeFiles implements VolumeFiles {
   ): Promise<AsyncIterable<Uint8Array>> {
     const volume = await this.#components.volumes.find(name)
     if (volume === undefined) throw new SwarmError('NOT_FOUND', `get ${name}: no such volume`)
-    if (isElsewhere(volume.options)) throw elsewhere(name)
+    if (isElsewhere(volume.options)) throw mountedStorageError(name)
     const users = isPaused ? await this.#runningWith(name) : []
     const files = archiveOf(volume)
     const { work } = this.#components

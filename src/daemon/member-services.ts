@@ -104,7 +104,7 @@ export class MemberServices implements Attachment {
         environmentOf: (task) => member.environmentOf(task),
         mountsOf: (task) => member.mountsOf(task),
         secretOf: (task, secret) => member.secretOf(task, secret),
-        accountOf: (task) => decodeRegistryAuth(member.credentialsOf(task) ?? ''),
+        credentialsOf: (task) => decodeRegistryAuth(member.credentialsOf(task) ?? ''),
       },
       {
         nodeId,

@@ -3,7 +3,7 @@
  * key, which is stored outside the volumes directory and is kept when the node leaves its swarm.
  */
 import { join } from 'node:path'
-import type { OptionsSeal } from './volume-store.ts'
+import type { OptionsCipher } from './volume-store.ts'
 import type { Random } from '../base/random.ts'
 import { newDataKey, unseal, readDataKey, seal, writeDataKey } from '../identity/sealing.ts'
 
@@ -13,7 +13,7 @@ const PURPOSE = 'skein volume'
 export function createOptionsCipher(
   components: { readonly random: Random },
   dataDirectory: string,
-): OptionsSeal {
+): OptionsCipher {
   const path = join(dataDirectory, 'volumes.key')
   let keyPromise: Promise<Uint8Array> | undefined
   const loadOrCreateKey = async (): Promise<Uint8Array> => {

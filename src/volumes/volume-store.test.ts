@@ -1,4 +1,4 @@
-/** Volumes of a node: what is kept, who uses them, and mounts that come and go with containers. */
+/** Tests how volumes are stored, how their users are tracked and when they are mounted. */
 import { execFileSync } from 'node:child_process'
 import { existsSync, readFileSync } from 'node:fs'
 import { mkdir, mkdtemp, readdir, rename, rm, symlink, writeFile } from 'node:fs/promises'
@@ -20,7 +20,7 @@ import { VolumeStore } from './volume-store.ts'
 
 const withMounts = needing('root', 'mounts')
 
-async function scene(t: ExecutionContext) {
+async function createFixture(t: ExecutionContext) {
   const dataDirectory = await mkdtemp(join(tmpdir(), 'skein volumes-'))
   const seal = createOptionsCipher({ random: systemRandom }, dataDirectory)
   const components = { clock: systemClock, log: silentLogger, seal }
@@ -32,20 +32,20 @@ async function scene(t: ExecutionContext) {
     await rm(dataDirectory, { recursive: true })
   })
   const at = (...names: string[]): string => join(dataDirectory, 'volumes', ...names)
-  /** A task with its directory. */
-  const planOf = (mount: Partial<MountSpec>) => {
+  /** Creates a plan, and its task directory, for a task with one volume. */
+  const createPlan = (mount: Partial<MountSpec>) => {
     const Mounts = [{ Type: 'volume' as const, Target: '/x', ...mount }]
     return testPlan({ dataDirectory, rootfs: '/none' }, { container: { Mounts } })
   }
-  return { dataDirectory, volumes, open, at, planOf }
+  return { dataDirectory, volumes, open, at, planOf: createPlan }
 }
 
-test('what release 0.1.0 made is a volume; a new one keeps labels and options', async (t) => {
-  const { volumes, open, at, planOf } = await scene(t)
+test('a directory from release 0.1.0 is a volume, and a new volume keeps labels and options', async (t) => {
+  const { volumes, open, at, planOf: createPlan } = await createFixture(t)
   await mkdir(at('old'))
   await writeFile(at('old/file'), 'kept')
   const options = { type: 'tmpfs', device: 'tmpfs' }
-  const made = await volumes.create({ name: 'new', labels: { a: 'b' }, options })
+  const created = await volumes.create({ name: 'new', labels: { a: 'b' }, options })
   const again = await open()
   t.deepEqual(
     (await again.list()).map(({ name, labels }) => [name, labels]),
@@ -54,9 +54,9 @@ test('what release 0.1.0 made is a volume; a new one keeps labels and options', 
       ['old', undefined],
     ],
   )
-  t.deepEqual(await again.find('new'), made)
+  t.deepEqual(await again.find('new'), created)
   t.notRegex(readFileSync(at('.records/new'), 'utf8'), /tmpfs/, 'options may hold passwords')
-  t.deepEqual(await again.create({ name: 'new' }), made)
+  t.deepEqual(await again.create({ name: 'new' }), created)
   await t.throwsAsync(again.create({ name: 'new', options: { ...options, o: 'size=1m' } }), {
     code: 'ALREADY_EXISTS',
   })
@@ -67,25 +67,25 @@ test('what release 0.1.0 made is a volume; a new one keeps labels and options', 
     message: /plugin "nfs" not fo/,
   })
   t.regex((await again.create({ name: '' })).name, /^[0-9a-f]{64}$/)
-  // Services of that release go on with what they have, whatever driver they name.
+  // Services from that release keep their existing directories, whatever driver they name.
   const VolumeOptions = { DriverConfig: { Name: 'nfs', Options: { share: 'x' } } }
-  await again.prepare(await planOf({ Source: 'old', VolumeOptions }))
-  const elsewhere = await planOf({ Source: 'other', VolumeOptions })
-  await t.throwsAsync(again.prepare(elsewhere), { message: /plugin "nfs" not found/ })
+  await again.prepare(await createPlan({ Source: 'old', VolumeOptions }))
+  const otherPlan = await createPlan({ Source: 'other', VolumeOptions })
+  await t.throwsAsync(again.prepare(otherPlan), { message: /plugin "nfs" not found/ })
 })
 
-test('a volume is in use for as long as there is a task that wants it', async (t) => {
-  const { dataDirectory, volumes, at, planOf } = await scene(t)
+test('a volume is in use for as long as a task that refers to it exists', async (t) => {
+  const { dataDirectory, volumes, at, planOf: createPlan } = await createFixture(t)
   const seen: VolumeEvent['action'][] = []
   volumes.onEvent(({ action }) => seen.push(action))
-  const plan = await planOf({ Source: 'db', VolumeOptions: { Labels: { stack: 's' } } })
+  const plan = await createPlan({ Source: 'db', VolumeOptions: { Labels: { stack: 's' } } })
   await volumes.prepare(plan)
   t.deepEqual((await volumes.find('db'))?.labels, { stack: 's' })
   await volumes.release(plan.task.id)
-  const refusal = `remove db: volume is in use - [${plan.task.id}]`
-  await t.throwsAsync(volumes.remove('db'), { code: 'FAILED_PRECONDITION', message: refusal })
-  // Not prepared yet, and its template not filled in: it may be any of them.
-  const waiting = await planOf({ Source: 'cache-{{.Task.Slot}}' })
+  const inUse = `remove db: volume is in use - [${plan.task.id}]`
+  await t.throwsAsync(volumes.remove('db'), { code: 'FAILED_PRECONDITION', message: inUse })
+  // This task has not been prepared, so its template could match any `cache-` volume.
+  const waiting = await createPlan({ Source: 'cache-{{.Task.Slot}}' })
   await writeFile(
     join(waiting.directory, 'task.json'),
     JSON.stringify({ version: 1, task: waiting.task, status: {}, seenIndex: 1 }),
@@ -106,11 +106,11 @@ test('a volume is in use for as long as there is a task that wants it', async (t
   t.deepEqual(seen, ['create', 'mount', 'unmount', 'destroy'])
 })
 
-test('a volume whose options no key opens can only be removed', async (t) => {
-  const { dataDirectory, volumes, planOf } = await scene(t)
+test('a volume whose options cannot be decrypted can only be removed', async (t) => {
+  const { dataDirectory, volumes, planOf: createPlan } = await createFixture(t)
   await volumes.create({ name: 'nas', options: { type: 'nfs', device: ':/x', o: 'addr=nas' } })
   await rm(join(dataDirectory, 'volumes.key'))
-  const plan = await planOf({ Source: 'nas' })
+  const plan = await createPlan({ Source: 'nas' })
   await t.throwsAsync(volumes.prepare(plan), { message: /unreadable|mount/ })
   await volumes.release(plan.task.id)
   await rm(plan.directory, { recursive: true })
@@ -118,8 +118,8 @@ test('a volume whose options no key opens can only be removed', async (t) => {
   t.deepEqual(await volumes.list(), [])
 })
 
-test('removing a volume that is a link deletes nothing elsewhere', async (t) => {
-  const { dataDirectory, volumes, at } = await scene(t)
+test('removing a volume that is a symlink does not delete its target', async (t) => {
+  const { dataDirectory, volumes, at } = await createFixture(t)
   await mkdir(join(dataDirectory, 'disk'))
   await writeFile(join(dataDirectory, 'disk/file'), 'kept')
   await symlink(join(dataDirectory, 'disk'), at('linked'))
@@ -128,22 +128,22 @@ test('removing a volume that is a link deletes nothing elsewhere', async (t) => 
 })
 
 withMounts('a volume with options is mounted from the first container to the last', async (t) => {
-  const { dataDirectory, volumes, open, at, planOf } = await scene(t)
+  const { dataDirectory, volumes, open, at, planOf: createPlan } = await createFixture(t)
   const device = join(dataDirectory, 'a disk')
   await mkdir(device)
   await writeFile(join(device, 'file'), 'kept')
   const Options = { type: 'none', o: 'bind', device }
   const mount = { Source: 'disk', VolumeOptions: { DriverConfig: { Options } } }
-  const [first, second] = [await planOf(mount), await planOf({ Source: 'disk' })]
+  const [first, second] = [await createPlan(mount), await createPlan({ Source: 'disk' })]
   for (const plan of [first, second]) await volumes.prepare(plan)
   t.is(readFileSync(at('disk/file'), 'utf8'), 'kept')
   await volumes.release(first.task.id)
-  // The daemon was killed: the next one finds a container that needs it.
+  // After a daemon restart, the volume stays mounted because a container still needs it.
   const next = await open()
   t.deepEqual(await mountsIn(at('disk')), [at('disk')])
   await next.release(second.task.id)
   t.deepEqual(await mountsIn(at('disk')), [])
-  // It was killed before it could unmount.
+  // Simulate a daemon that was killed before it could unmount the volume.
   await next.prepare(first)
   await rm(first.directory, { recursive: true })
   await open()
@@ -153,10 +153,10 @@ withMounts('a volume with options is mounted from the first container to the las
   t.is(readFileSync(join(device, 'file'), 'utf8'), 'kept')
 })
 
-withMounts('what cannot be mounted says why, without the password', async (t) => {
-  const { volumes, at, planOf } = await scene(t)
+withMounts('a failed mount reports the reason without the password', async (t) => {
+  const { volumes, at, planOf: createPlan } = await createFixture(t)
   const attempt = async (Source: string, Options: Record<string, string>): Promise<Error> => {
-    const plan = await planOf({ Source, VolumeOptions: { DriverConfig: { Options } } })
+    const plan = await createPlan({ Source, VolumeOptions: { DriverConfig: { Options } } })
     return await t.throwsAsync(volumes.prepare(plan), { code: 'RUNTIME_FAILED' })
   }
   const gone = await attempt('gone', { type: 'none', o: 'bind,nofail', device: '/does/not/exist' })
@@ -165,7 +165,7 @@ withMounts('what cannot be mounted says why, without the password', async (t) =>
   const odd = await attempt('odd', { type: 'nosuchfs', o, device: '//127.0.0.1/x' })
   t.false(odd.message.includes('secret'))
   t.deepEqual((await readdir(at('.records'))).toSorted(), ['gone', 'odd'])
-  // What somebody mounted in a volume by hand is not this node's to delete.
+  // Files that someone mounted inside a volume by hand must not be deleted.
   await volumes.create({ name: 'own' })
   await mkdir(at('own/deep'))
   execFileSync('mount', ['-t', 'tmpfs', 'tmpfs', at('own/deep')])
@@ -173,7 +173,7 @@ withMounts('what cannot be mounted says why, without the password', async (t) =>
   execFileSync('umount', [at('own/deep')])
 })
 
-test('options are checked in dockerd’s words', (t) => {
+test('options are validated with dockerd’s messages', (t) => {
   const cases: readonly (readonly [Record<string, string>, string | undefined])[] = [
     [{}, undefined],
     [{ type: 'nfs', device: ':/x', o: 'addr=nas,rw' }, undefined],
@@ -186,12 +186,12 @@ test('options are checked in dockerd’s words', (t) => {
       "port not allowed in CIFS device URL, include 'port' in 'o='",
     ],
   ]
-  for (const [options, fault] of cases) t.is(volumeOptionFault(options), fault)
+  for (const [options, problem] of cases) t.is(volumeOptionFault(options), problem)
   t.is(withoutPasswords('username=a,password=b,rw'), 'username=a,password=********,rw')
 })
 
-test('a volume gets other files whole or not at all, and not while a container has it', async (t) => {
-  const { volumes, open, at, planOf } = await scene(t)
+test('replacing a volume’s files is atomic and is rejected while a container uses it', async (t) => {
+  const { volumes, open, at, planOf: createPlan } = await createFixture(t)
   await volumes.create({ name: 'data' })
   await writeFile(at('data/old'), '1')
   const filled = (name: string) => (directory: string) => writeFile(join(directory, name), '2')
@@ -207,20 +207,22 @@ test('a volume gets other files whole or not at all, and not while a container h
   await volumes.replace('other', filled('new'))
   t.deepEqual([await readdir(at('data')), await readdir(at('other'))], [['new'], ['new']])
 
-  const plan = await planOf({ Source: 'data' })
+  const plan = await createPlan({ Source: 'data' })
   await volumes.prepare(plan)
   await t.throwsAsync(volumes.replace('data', filled('x')), { message: /is in use.*stop its/ })
   await volumes.release(plan.task.id)
   await volumes.replace('data', filled('newer'))
   await volumes.create({ name: 'far', options: { type: 'tmpfs', device: 'tmpfs' } })
-  await t.throwsAsync(volumes.replace('far', filled('x')), { message: /files are elsewhere/ })
+  await t.throwsAsync(volumes.replace('far', filled('x')), {
+    message: /files are on mounted storage/,
+  })
   await mkdir(at('.restored/data'), { recursive: true })
   await open()
   t.false(existsSync(at('.restored')))
 })
 
 test('a restore that was interrupted between its renames leaves the old files', async (t) => {
-  const { volumes, open, at } = await scene(t)
+  const { volumes, open, at } = await createFixture(t)
   await volumes.create({ name: 'data', labels: { a: 'b' } })
   await writeFile(at('data/old'), '1')
   await mkdir(at('.restored/data'), { recursive: true })
@@ -232,7 +234,7 @@ test('a restore that was interrupted between its renames leaves the old files', 
 })
 
 test('a restore whose second rename fails leaves the old files', async (t) => {
-  const { volumes, at } = await scene(t)
+  const { volumes, at } = await createFixture(t)
   await volumes.create({ name: 'data' })
   await writeFile(at('data/old'), '1')
   await t.throwsAsync(volumes.replace('data', (directory) => rm(directory, { recursive: true })))
@@ -240,7 +242,7 @@ test('a restore whose second rename fails leaves the old files', async (t) => {
 })
 
 test('a restore cancels an unfinished copy from the image, which would overwrite it', async (t) => {
-  const { volumes, at } = await scene(t)
+  const { volumes, at } = await createFixture(t)
   await volumes.create({ name: 'data' })
   await mkdir(at('.unfinished'))
   await writeFile(at('.unfinished/data'), '')

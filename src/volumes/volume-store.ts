@@ -1,19 +1,21 @@
 /**
- * The named volumes of this node, in its data directory:
+ * Stores this node's named volumes in its data directory:
  *
  * ```
- * volumes/NAME             the files; of a volume with options the place where they are mounted
- * volumes/.records/NAME    labels, options (sealed), time of creation; absent: made by 0.1.0
- * volumes/.users/TASK      which volumes a task uses
- * volumes/.removed/…       on its way out
- * volumes/.restored/…      on its way in
+ *   volumes/NAME             the files, or the mount point of a volume with options
+ *   volumes/.records/NAME    labels, encrypted options, creation time; missing if created by 0.1.0
+ *   volumes/.users/TASK      the volumes that a task uses
+ *   volumes/.removed/…       files that are being deleted
+ *   volumes/.restored/…      files that are being restored
  * ```
- * A restore moves the old files to `.removed` and then the new ones into place. If it is
+ *
+ * A restore moves the old files to `.removed` and then moves the new ones into place. If it is
  * interrupted in between, the next daemon moves the old files back.
  *
- * A volume is there when its directory is. Those with options are mounted before the first
- * container that needs them starts, and unmounted after the last, also when the daemon died in
- * between. Their mount points are not looked into here: a dead server would block this process.
+ * A volume exists if its directory does. A volume with options is mounted before the first
+ * container that needs it starts and unmounted after the last one exits, even if the daemon dies in
+ * between. This module never accesses such mount points, because a dead server would block the
+ * daemon.
  */
 import { randomBytes } from 'node:crypto'
 import { existsSync } from 'node:fs'
@@ -52,44 +54,45 @@ import type { TaskPlan } from '../runtime/executor.ts'
 import { VolumeMounter, mountsIn } from './volume-mount.ts'
 import { VolumeUsers, namedVolumes } from './volume-users.ts'
 
-const INVENTED_NAME_BYTES = 32
-/** Longest count of a volume's files, milliseconds. */
+const GENERATED_NAME_BYTES = 32
+/** Timeout for measuring a volume's size. */
 const SIZE_TIMEOUT_MS = 10 * 60_000
 
-type VolumeWishes = NonNullable<MountSpec['VolumeOptions']>
+type VolumeOptions = NonNullable<MountSpec['VolumeOptions']>
 type VolumeRecord = Pick<Volume, 'createdAt' | 'labels'> & { readonly sealedOptions?: string }
 
-/** Options whose key is lost. Nothing can be mounted by them, and the volume can be removed. */
+/** Placeholder for options whose key is lost. The volume cannot be mounted, but can be removed. */
 const UNREADABLE: NonNullable<Volume['options']> = {
   type: 'none',
-  device:
-    'unreadable: its options were sealed on another node; remove the volume, and make it anew',
+  device: 'unreadable: its options were encrypted on another node; remove and recreate the volume',
 }
 
-/** Keeps options from being read on the disk: they may hold passwords. */
-export interface OptionsSeal {
+/** Encrypts options on disk, because they may contain passwords. */
+export interface OptionsCipher {
   seal(text: string): Promise<string>
-  /** Undefined: the key is not here. @throws STORAGE_CORRUPT */
-  open(box: string): Promise<string | undefined>
+  /**
+   * Returns undefined if this node does not have the key.
+   * @throws STORAGE_CORRUPT
+   */
+  open(ciphertext: string): Promise<string | undefined>
 }
 
 interface Components {
   readonly clock: Clock
   readonly log: Logger
-  readonly seal: OptionsSeal
+  readonly seal: OptionsCipher
   readonly mounter?: VolumeMounter
 }
 
-/** All named volumes of a node. */
 export class VolumeStore implements NodeVolumes {
   readonly #clock: Clock
   readonly #log: Logger
   readonly #mounter: VolumeMounter
-  readonly #seal: OptionsSeal
-  /** Without symbolic links, as the kernel names mount points. */
+  readonly #seal: OptionsCipher
+  /** The volumes directory with symbolic links resolved, to match the kernel's mount table. */
   readonly #root: string
   readonly #users: VolumeUsers
-  /** What changes a volume, by its name: one after another. */
+  /** Serialises changes to each volume, keyed by name. */
   readonly #queues = new SerialQueues()
   readonly #listeners = new Set<(event: VolumeEvent) => void>()
 
@@ -103,7 +106,10 @@ export class VolumeStore implements NodeVolumes {
     this.#users = new VolumeUsers(join(root, '.users'), dataDirectory)
   }
 
-  /** Opens the volumes of a data directory, and ends what an earlier daemon began. */
+  /**
+   * Opens a data directory's volumes and cleans up operations that an earlier daemon left
+   * unfinished.
+   */
   static async open(components: Components, dataDirectory: string): Promise<VolumeStore> {
     const root = join(dataDirectory, 'volumes')
     await makeDirectoryDurably(root, 0o755)
@@ -126,13 +132,18 @@ export class VolumeStore implements NodeVolumes {
     return (await this.#names()).includes(name) ? await this.#read(name) : undefined
   }
 
-  async create({ name: asked, driver = '', labels, options }: VolumeRequest): Promise<Volume> {
-    const isAnonymous = asked === ''
-    const name = isAnonymous ? randomBytes(INVENTED_NAME_BYTES).toString('hex') : asked
+  async create({
+    name: requestedName,
+    driver = '',
+    labels,
+    options,
+  }: VolumeRequest): Promise<Volume> {
+    const isAnonymous = requestedName === ''
+    const name = isAnonymous ? randomBytes(GENERATED_NAME_BYTES).toString('hex') : requestedName
     assertDriver(name, driver)
     return this.#queues.run(name, () => {
       const all = isAnonymous ? { ...labels, [ANONYMOUS_LABEL]: '' } : labels
-      return this.#findOrMake(name, { labels: all, options })
+      return this.#findOrCreate(name, { labels: all, options })
     })
   }
 
@@ -148,19 +159,19 @@ export class VolumeStore implements NodeVolumes {
       if (isElsewhere(volume.options)) await this.#mounter.unmount(volume)
       await this.#delete(volume)
     })
-    this.#tellOf('destroy', name)
+    this.#emitAction('destroy', name)
   }
 
   /**
-   * Gives a volume what `fill` puts in an empty directory, in place of all its files; makes it when
-   * it is not there. When that fails, nothing changes.
-   * @throws FAILED_PRECONDITION a container runs with it, or its files are elsewhere
+   * Replaces a volume's files with those that `fill` writes to an empty directory, creating the
+   * volume if necessary. On failure, nothing changes.
+   * @throws FAILED_PRECONDITION if a running container uses the volume or it mounts other storage
    */
   async replace(name: string, fill: (directory: string) => Promise<void>): Promise<void> {
     assertName(name)
     await this.#queues.run(name, async () => {
       const known = await this.find(name)
-      if (known !== undefined) await this.#assertFree(known)
+      if (known !== undefined) await this.#assertReplaceable(known)
       // Files left by an earlier removal must not be mistaken for this volume's old files.
       await removeDurably(this.#removedPath(name))
       const fresh = join(this.#root, '.restored', name)
@@ -169,7 +180,7 @@ export class VolumeStore implements NodeVolumes {
         await mkdir(fresh, { mode: 0o755 })
         await fill(fresh)
         await syncFileSystems([this.#root])
-        if (known === undefined) await this.#make(name, {}, fresh)
+        if (known === undefined) await this.#createVolume(name, {}, fresh)
         else await this.#swap(known, fresh)
       } finally {
         await this.#undoRestore(name)
@@ -180,8 +191,8 @@ export class VolumeStore implements NodeVolumes {
 
   async #swap(volume: Volume, fresh: string): Promise<void> {
     // A container may have started while the archive was unpacked.
-    await this.#assertFree(volume)
-    await this.#putAway(volume, () => renameDurably(fresh, volume.mountpoint))
+    await this.#assertReplaceable(volume)
+    await this.#discardFiles(volume, () => renameDurably(fresh, volume.mountpoint))
   }
 
   /** Moves the old files back if a restore moved them away and did not put new ones in place. */
@@ -193,8 +204,8 @@ export class VolumeStore implements NodeVolumes {
     this.#log.warn({ volume: name }, 'a restore was interrupted; the volume keeps its old files')
   }
 
-  async #assertFree({ name, options }: Volume): Promise<void> {
-    if (isElsewhere(options)) throw elsewhere(name)
+  async #assertReplaceable({ name, options }: Volume): Promise<void> {
+    if (isElsewhere(options)) throw mountedStorageError(name)
     if (!(await this.#users.opened()).has(name)) return
     const users = (await this.#users.all())(name).join(', ')
     const message = `volume ${name}: is in use - [${users}]; stop its containers first`
@@ -213,53 +224,56 @@ export class VolumeStore implements NodeVolumes {
   }
 
   /**
-   * Has all volumes ready that the task needs mounted. Not to be called while others wait: a server
-   * may take long to answer. @throws INVALID_ARGUMENT, RUNTIME_FAILED
+   * Creates and mounts the named volumes that a task needs. A server may be slow to answer, so do
+   * not call this while blocking other work.
+   * @throws INVALID_ARGUMENT, RUNTIME_FAILED
    */
   async prepare({ task }: Pick<TaskPlan, 'task'>): Promise<void> {
     const mounts = namedVolumes(task.spec.ContainerSpec.Mounts)
     if (mounts.length === 0) return
-    // First, so that nobody removes them.
+    // Register the use first, so that the volumes cannot be removed in the meantime.
     const names = mounts.map(({ Source: name = '' }) => name)
     await this.#users.open(task.id, names)
-    for (const { Source: name = '', VolumeOptions: wishes = {} } of mounts) {
+    for (const { Source: name = '', VolumeOptions: volumeOptions = {} } of mounts) {
       await this.#queues.run(name, async () => {
-        const volume = await this.#ofTask(name, wishes)
+        const volume = await this.#findOrCreateForTask(name, volumeOptions)
         if (!isElsewhere(volume.options)) return
         await this.#mounter.mount(volume, join(this.#root, '.records', `.${name}.mount`))
       })
-      this.#tellOf('mount', name, { container: task.id })
+      this.#emitAction('mount', name, { container: task.id })
     }
   }
 
-  async #ofTask(name: string, wishes: VolumeWishes): Promise<Volume> {
-    const { Labels: labels, DriverConfig: { Name: driver = '', Options: options } = {} } = wishes
+  async #findOrCreateForTask(name: string, volumeOptions: VolumeOptions): Promise<Volume> {
+    const { Labels: labels, DriverConfig: { Name: driver = '', Options: options } = {} } =
+      volumeOptions
     const known = await this.find(name)
-    // Release 0.1.0 took a directory whatever was asked for: what services have there stays theirs.
+    // Release 0.1.0 used a plain directory whatever the options were. Services keep using that
+    // data.
     if (known !== undefined && !existsSync(this.#recordPath(name))) return known
     assertDriver(name, driver)
-    return this.#findOrMake(name, { labels, options })
+    return this.#findOrCreate(name, { labels, options })
   }
 
-  /** A container of this node alone has them whether it runs or not. */
+  /** Registers a standalone container as a user of its volumes, whether or not it is running. */
   claim(containerId: string, names: readonly string[]): Promise<void> {
     return this.#users.claim(containerId, names)
   }
 
-  /** The task's container is gone. */
+  /** Releases a task's volumes once its container is gone. */
   async release(taskId: string): Promise<void> {
     const names = await this.#users.close(taskId)
     await this.#unmount(names)
-    for (const name of names) this.#tellOf('unmount', name, { container: taskId })
+    for (const name of names) this.#emitAction('unmount', name, { container: taskId })
   }
 
-  /** Unmounts what no container needs. */
+  /** Unmounts the volumes that no container needs. */
   async unmountUnused(): Promise<void> {
     const mounted = new Set(await mountsIn(this.#root))
     await this.#unmount((await this.#names()).filter((name) => mounted.has(this.#path(name))))
   }
 
-  tell(event: VolumeEvent): void {
+  emit(event: VolumeEvent): void {
     for (const listener of this.#listeners) listener(event)
   }
 
@@ -268,8 +282,12 @@ export class VolumeStore implements NodeVolumes {
     return () => this.#listeners.delete(listener)
   }
 
-  #tellOf(action: VolumeEvent['action'], name: string, more: VolumeEvent['attributes'] = {}): void {
-    this.tell({ action, name, attributes: { driver: LOCAL_DRIVER, ...more } })
+  #emitAction(
+    action: VolumeEvent['action'],
+    name: string,
+    attributes: VolumeEvent['attributes'] = {},
+  ): void {
+    this.emit({ action, name, attributes: { driver: LOCAL_DRIVER, ...attributes } })
   }
 
   async #unmount(names: readonly string[]): Promise<void> {
@@ -281,7 +299,7 @@ export class VolumeStore implements NodeVolumes {
         try {
           await this.#mounter.unmount(volume)
         } catch (error) {
-          // It is tried again after the next container and at the next start.
+          // The unmount is retried when the volume is next released and when the daemon starts.
           this.#log.warn({ volume: name, err: errorText(error) }, 'a volume could not be unmounted')
         }
       })
@@ -289,65 +307,69 @@ export class VolumeStore implements NodeVolumes {
   }
 
   /** @throws INVALID_ARGUMENT, ALREADY_EXISTS */
-  async #findOrMake(
+  async #findOrCreate(
     name: string,
     { labels, options = {} }: Pick<VolumeRequest, 'labels' | 'options'>,
   ): Promise<Volume> {
     assertName(name)
-    const fault = volumeOptionFault(options)
-    if (fault !== undefined) throw new SwarmError('INVALID_ARGUMENT', `create ${name}: ${fault}`)
+    const problem = volumeOptionFault(options)
+    if (problem !== undefined)
+      throw new SwarmError('INVALID_ARGUMENT', `create ${name}: ${problem}`)
     const known = await this.find(name)
     if (known !== undefined) {
       const isSame = isDeepStrictEqual({ ...known.options }, { ...options })
       if (isSame || Object.keys(options).length === 0) return known
-      throw new SwarmError('ALREADY_EXISTS', otherOptions(name))
+      throw new SwarmError('ALREADY_EXISTS', conflictingOptionsMessage(name))
     }
-    return this.#make(name, { labels, options })
+    return this.#createVolume(name, { labels, options })
   }
 
   /** Creates a volume that is empty, or that takes over the directory `files`. */
-  async #make(
+  async #createVolume(
     name: string,
     { labels, options = {} }: Pick<VolumeRequest, 'labels' | 'options'>,
     files?: string,
   ): Promise<Volume> {
     const createdAt = wallTimeText(this.#clock.wallMs())
-    const said = { createdAt, ...(labels === undefined ? {} : { labels }) }
+    const fields = { createdAt, ...(labels === undefined ? {} : { labels }) }
     const hasOptions = Object.keys(options).length > 0
     const record: VolumeRecord = hasOptions
-      ? { ...said, sealedOptions: await this.#seal.seal(JSON.stringify(options)) }
-      : said
+      ? { ...fields, sealedOptions: await this.#seal.seal(JSON.stringify(options)) }
+      : fields
     await makeDirectoryDurably(join(this.#root, '.records'), 0o700)
     await writeFileDurably(this.#recordPath(name), Buffer.from(JSON.stringify(record)))
     if (files === undefined) await makeDirectoryDurably(this.#path(name), 0o755)
     else await renameDurably(files, this.#path(name))
-    this.#tellOf('create', name)
-    return { name, mountpoint: this.#path(name), ...said, ...(hasOptions ? { options } : {}) }
+    this.#emitAction('create', name)
+    return { name, mountpoint: this.#path(name), ...fields, ...(hasOptions ? { options } : {}) }
   }
 
-  /** All or nothing, when power is cut. @throws FAILED_PRECONDITION something is mounted there */
+  /**
+   * Deletes a volume atomically, even across a power cut.
+   * @throws FAILED_PRECONDITION if something is mounted inside it
+   */
   #delete(volume: Volume): Promise<void> {
-    return this.#putAway(volume, () => rm(this.#recordPath(volume.name), { force: true }))
+    return this.#discardFiles(volume, () => rm(this.#recordPath(volume.name), { force: true }))
   }
 
-  /** Deletes the files; `next` runs when they are out of sight. */
-  async #putAway({ name, mountpoint }: Volume, next: () => Promise<void>): Promise<void> {
+  /** Moves a volume's files aside, runs `next`, and then deletes them. */
+  async #discardFiles({ name, mountpoint }: Volume, next: () => Promise<void>): Promise<void> {
     const [mounted] = await mountsIn(mountpoint)
     if (mounted !== undefined) {
       const message = `remove ${name}: something is mounted at ${mounted}; unmount it first`
       throw new SwarmError('FAILED_PRECONDITION', message)
     }
-    const doomed = this.#removedPath(name)
-    await makeDirectoryDurably(dirname(doomed), 0o700)
-    await renameDurably(mountpoint, doomed)
+    const removed = this.#removedPath(name)
+    await makeDirectoryDurably(dirname(removed), 0o700)
+    await renameDurably(mountpoint, removed)
     await next()
-    // With this mark, `runtime/shared/volumes.ts` would copy an image's files over the volume's
-    // next contents.
+    // If this marker remained, `runtime/shared/volumes.ts` would copy an image's files over the
+    // volume's next contents.
     await removeDurably(join(this.#root, '.unfinished', name))
-    await rm(doomed, { recursive: true, force: true })
+    await rm(removed, { recursive: true, force: true })
   }
 
-  /** In order. The directory is read, not what is in it. */
+  /** Lists the volume names in order, without accessing the volumes themselves. */
   async #names(): Promise<readonly string[]> {
     const entries = await readdir(this.#root, { withFileTypes: true })
     return entries
@@ -357,15 +379,15 @@ export class VolumeStore implements NodeVolumes {
       .toSorted()
   }
 
-  /** Undefined: it vanished. */
+  /** Returns undefined if the volume no longer exists. */
   async #read(name: string): Promise<Volume | undefined> {
     const mountpoint = this.#path(name)
     // Only this module writes the file.
     const record = (await readJsonFile(this.#recordPath(name))) as VolumeRecord | undefined
     if (record !== undefined) {
-      const { sealedOptions: sealed, ...said } = record
-      const options = sealed === undefined ? {} : { options: await this.#opened(sealed) }
-      return { name, mountpoint, ...said, ...options }
+      const { sealedOptions: sealed, ...fields } = record
+      const options = sealed === undefined ? {} : { options: await this.#decryptOptions(sealed) }
+      return { name, mountpoint, ...fields, ...options }
     }
     try {
       const { birthtimeMs } = await stat(mountpoint)
@@ -376,7 +398,7 @@ export class VolumeStore implements NodeVolumes {
     }
   }
 
-  async #opened(sealed: string): Promise<NonNullable<Volume['options']>> {
+  async #decryptOptions(sealed: string): Promise<NonNullable<Volume['options']>> {
     const text = await this.#seal.open(sealed)
     return text === undefined ? UNREADABLE : (JSON.parse(text) as NonNullable<Volume['options']>)
   }
@@ -398,16 +420,16 @@ async function entriesOf(directory: string): Promise<readonly string[]> {
   return existsSync(directory) ? await readdir(directory) : []
 }
 
-/** @throws NOT_FOUND in dockerd's words */
+/** @throws NOT_FOUND, with dockerd's message, for any driver but the local one */
 function assertDriver(name: string, driver: string): void {
   if (driver === '' || driver === LOCAL_DRIVER) return
   const reason = `error looking up volume plugin ${driver}: plugin "${driver}" not found`
   throw new SwarmError('NOT_FOUND', `create ${name}: ${reason}`)
 }
 
-/** What is said of volumes with options by those who want their files. */
-export function elsewhere(name: string): SwarmError {
-  const message = `volume ${name}: its files are elsewhere (see \`volume inspect\`)`
+/** Builds the error for an attempt to access the files of a volume that mounts other storage. */
+export function mountedStorageError(name: string): SwarmError {
+  const message = `volume ${name}: its files are on mounted storage (see \`volume inspect\`)`
   return new SwarmError('FAILED_PRECONDITION', message)
 }
 
@@ -421,9 +443,9 @@ function assertName(name: string): void {
   throw new SwarmError('INVALID_ARGUMENT', message)
 }
 
-function otherOptions(name: string): string {
+function conflictingOptionsMessage(name: string): string {
   return (
     `create ${name}: volume name must be unique: this node has a volume ${name} with other options ` +
-    `(volume inspect ${name}); remove it first, or take another name`
+    `(volume inspect ${name}); remove it first, or choose another name`
   )
 }

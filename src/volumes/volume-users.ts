@@ -1,7 +1,7 @@
 /**
- * Which containers of this node use which volumes, read from disk, so that it is known after any
- * end of the daemon. A container that has ended uses its volumes until its task is forgotten: its
- * successor will want what is in them.
+ * Tracks which of this node's containers use which volumes. The state is on disk, so it survives a
+ * daemon crash. An exited container counts as a user until its task is deleted, because its
+ * successor will need the data.
  */
 import { existsSync } from 'node:fs'
 import { mkdir, readdir, rm } from 'node:fs/promises'
@@ -10,10 +10,10 @@ import type { MountSpec } from '../store/specs/spec.ts'
 import { readJsonFile, writeJsonFile } from '../base/json-file.ts'
 import { TaskDirectories } from '../runtime/task-directory.ts'
 
-/** What a task has of volumes. */
+/** The volumes that one task uses. */
 interface Use {
   readonly names: readonly string[]
-  /** Whether its container is there, and needs them mounted. */
+  /** Whether the task's container exists and needs the volumes mounted. */
   readonly isOpen: boolean
 }
 
@@ -22,11 +22,11 @@ export function namedVolumes(mounts: readonly MountSpec[] = []): readonly MountS
   return mounts.filter(({ Type: type, Source: source = '' }) => type === 'volume' && source !== '')
 }
 
-/** The users of volumes, a file for each task. */
+/** Records the users of volumes in one file per task. */
 export class VolumeUsers {
   readonly #directory: string
   readonly #tasks: TaskDirectories
-  /** Where those of this node alone are. */
+  /** The directory of standalone containers. */
   readonly #containers: string
 
   constructor(directory: string, dataDirectory: string) {
@@ -47,7 +47,7 @@ export class VolumeUsers {
     await this.#write(taskId, { names, isOpen: true })
   }
 
-  /** Its container is gone. Returns the names of its volumes. */
+  /** Records that the task's container is gone, and returns the names of its volumes. */
   async close(taskId: string): Promise<readonly string[]> {
     const use = await this.#read(taskId)
     if (use?.isOpen !== true) return []
@@ -55,19 +55,19 @@ export class VolumeUsers {
     return use.names
   }
 
-  /** Names of volumes that containers need now. */
+  /** Returns the names of the volumes that containers currently need. */
   async opened(): Promise<ReadonlySet<string>> {
     const uses = await Promise.all((await this.#taskIds()).map((id) => this.#read(id)))
     return new Set(uses.flatMap((use) => (use?.isOpen === true ? use.names : [])))
   }
 
-  /** Gives the ids of the tasks that use a volume. */
+  /** Returns a function that lists the IDs of the tasks that use a volume. */
   async all(): Promise<(name: string) => readonly string[]> {
     const known = new Map<string, (name: string) => boolean>()
     const { records } = await this.#tasks.list()
     for (const { task } of records) {
       const sources = namedVolumes(task.spec.ContainerSpec.Mounts).map(({ Source = '' }) => Source)
-      known.set(task.id, (name) => sources.some((source) => mayBe(source, name)))
+      known.set(task.id, (name) => sources.some((source) => mayMatch(source, name)))
     }
     for (const id of await this.#taskIds()) {
       const use = await this.#read(id)
@@ -76,12 +76,12 @@ export class VolumeUsers {
     return (name) => [...known].filter(([, uses]) => uses(name)).map(([id]) => id)
   }
 
-  /** Those whose directory is there: a task and its use of volumes are over together. */
+  /** Lists the users whose directory still exists, and deletes the records of all others. */
   async #taskIds(): Promise<readonly string[]> {
     if (!existsSync(this.#directory)) return []
     const present: string[] = []
     for (const id of await readdir(this.#directory)) {
-      // A file that is being replaced.
+      // Skip the temporary file of an atomic write.
       if (id.includes('.')) continue
       if (existsSync(this.#tasks.path(id)) || existsSync(join(this.#containers, id)))
         present.push(id)
@@ -100,8 +100,8 @@ export class VolumeUsers {
   }
 }
 
-/** Of a task that was not prepared yet, names still have their templates: `db-{{.Task.Slot}}`. */
-function mayBe(source: string, name: string): boolean {
-  const [beginning = '', ...rest] = source.split('{{')
-  return rest.length === 0 ? name === source : name.startsWith(beginning)
+/** Until a task is prepared, its volume names may still be templates, like `db-{{.Task.Slot}}`. */
+function mayMatch(source: string, name: string): boolean {
+  const [prefix = '', ...rest] = source.split('{{')
+  return rest.length === 0 ? name === source : name.startsWith(prefix)
 }

@@ -105,7 +105,7 @@ async function prune(components: ApiComponents, request: ApiRequest): Promise<Re
     removed.push(volume.name)
     freedBytes += Math.max(0, sizeBytes)
   }
-  volumes.tell({ action: 'prune', name: '', attributes: { reclaimed: String(freedBytes) } })
+  volumes.emit({ action: 'prune', name: '', attributes: { reclaimed: String(freedBytes) } })
   return json({ VolumesDeleted: removed, SpaceReclaimed: freedBytes })
 }
 

@@ -29,7 +29,7 @@ import { versionOfSpec } from '../../store/specs/spec-version.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
 import { ClusterKeys } from './cluster-keys.ts'
-import { accountOf, environmentOf, mountsOf, secretOf } from './task-secrets.ts'
+import { credentialsOf, environmentOf, mountsOf, secretOf } from './task-secrets.ts'
 import { SealedSpecs } from './sealed-specs.ts'
 import { raiseFormat } from '../upgrade/format-switch.ts'
 import { OpenedStore } from './decrypted-store.ts'
@@ -315,9 +315,9 @@ test('an account at a registry is sealed as the environment is, and apart from i
   t.false(JSON.stringify(seen).includes('Account'), 'no answer of the API has it')
   t.is(fleet.seen('c').get('services', 'web')?.spec.TaskTemplate.ContainerSpec[ACCOUNT], undefined)
   const task = JSON.parse(JSON.stringify(fleet.store.get('tasks', 'one'))) as Task
-  t.is(accountOf(task, fleet.keysOf('c')), ANN)
+  t.is(credentialsOf(task, fleet.keysOf('c')), ANN)
   t.deepEqual(environmentOf(task, fleet.keysOf('c')), ENV)
-  t.throws(() => accountOf(task, fleet.keysOf('d')), { code: 'STORAGE_CORRUPT' })
+  t.throws(() => credentialsOf(task, fleet.keysOf('d')), { code: 'STORAGE_CORRUPT' })
 
   const update = (spec: ServiceSpec): void => {
     const { meta, ...service } = fleet.seen().get('services', 'web') ?? fail()

@@ -51,7 +51,7 @@ export function mountsOf(
  * The account by which a task's own node pulls its image, as `X-Registry-Auth` has it; undefined:
  * it has none, or no key to it yet. @throws STORAGE_CORRUPT
  */
-export function accountOf(
+export function credentialsOf(
   task: Pick<Task, 'id' | 'spec' | 'accountKey'>,
   keys: OwnKeys,
 ): string | undefined {

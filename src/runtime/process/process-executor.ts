@@ -271,7 +271,7 @@ export class ProcessExecutor implements Executor {
     if (mode !== 'copy') return writeMemoryFiles(directory, files)
     const secret = files.find(({ isSecret }) => isSecret)
     if (secret !== undefined) {
-      const reason = `this node cannot mount anything, and ${secret.path} must not be stored on disk`
+      const reason = `this node cannot mount anything, and ${secret.path} must stay off disk`
       const advice = 'install crun or runc on this node, or exclude the node with a constraint'
       throw new SwarmError('INVALID_ARGUMENT', `secrets: ${reason}; ${advice}`)
     }

@@ -129,7 +129,7 @@ function lifecycleTests(test: Declare, name: string, fixture: () => ExecutorFixt
 }
 
 function fileTests(test: Declare, name: string, fixture: () => ExecutorFixture): void {
-  test(`${name}: configs and secrets are mounted as files, and secrets stay off disk`, async (t) => {
+  test(`${name}: configs and secrets are files, and secrets stay off disk`, async (t) => {
     const word = `secret-${systemRandom.integer(1e9)}`
     const buildFile = (path: string, text: string): InjectedFile => {
       const content = new TextEncoder().encode(text)
@@ -171,7 +171,7 @@ function stopTests(test: Declare, name: string, fixture: () => ExecutorFixture):
     t.deepEqual(await outputOf(plan.directory), ['stdout:up', 'stdout:bye'])
   })
 
-  test(`${name}: a task that ignores its stop signal is killed after the grace period`, async (t) => {
+  test(`${name}: ignoring the stop signal leads to SIGKILL after the grace period`, async (t) => {
     const script = 'trap "" TERM; echo up; while :; do sleep 0.05; done'
     const plan = await startTask(t, fixture(), { script })
     await untilOutput(plan.directory, 'up')

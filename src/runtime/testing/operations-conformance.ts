@@ -32,7 +32,7 @@ export function operationsConformance(
 ): void {
   outputConformance(test, name, fixture)
 
-  test(`${name}: an exec process sees the task’s files and has streams and an exit code`, async (t) => {
+  test(`${name}: an exec process has the task’s files, streams and an exit code`, async (t) => {
     const { operations } = fixture().executor
     const script = 'echo here >/tmp/note; echo up; sleep 600'
     const { directory } = await startTask(t, fixture(), { script, env: ['FROM_SPEC=spec'] })

@@ -64,7 +64,7 @@ export interface NodeVolumes {
   /** Bytes on disk; -1: unknown. */
   sizeOf(volume: Volume): Promise<number>
   /** Tells of an event that its caller knows more of than this. */
-  tell(event: VolumeEvent): void
+  emit(event: VolumeEvent): void
   /** Calls `listener` with each event; returns the undo. */
   onEvent(listener: (event: VolumeEvent) => void): () => void
 }
