@@ -47,8 +47,9 @@ async function untilActive(t: ExecutionContext, daemon: Daemon): Promise<void> {
 /** How often the log says that the node takes no part, and why. */
 function outagesSaid(daemon: Daemon): number {
   const lines = daemon.log().split('\n')
-  return lines.filter((line) => line.includes('"msg":"this node does not take part in the swarm"'))
-    .length
+  return lines.filter((line) =>
+    line.includes('"msg":"this node is not participating in the swarm"'),
+  ).length
 }
 
 diskTest('a lone manager says that its disk is full and loses nothing it said', async (t) => {
@@ -64,7 +65,7 @@ diskTest('a lone manager says that its disk is full and loses nothing it said', 
   t.regex(refusal, /disk is full/)
   await until('the log to say so', async () => {
     const log = await Promise.resolve(daemon.log())
-    return log.includes('STORAGE_FULL') && log.includes('does not take part in the swarm')
+    return log.includes('STORAGE_FULL') && log.includes('is not participating in the swarm')
   })
 
   const info = await until('the node to say so', async () => {

@@ -80,7 +80,7 @@ hostTest('IPv6 alone is enough, also that of the link, and for some of the nodes
   await untilTold(swarm, first, [hosts.addresses[0] ?? '', six, third])
 
   const { stderr } = await skein(first, 'node', 'reach', 'n2', `[${third}]:2377`)
-  t.regex(stderr, /who answers there is node/)
+  t.regex(stderr, /the peer there is node/)
   t.regex(await skeinOk(first, 'node', 'reach', 'n2', `[${six}]`), /^Node n2 answers at/)
   for (const daemon of swarm.daemons) await daemon.kill('SIGTERM')
   for (const index of [0, 1, 2]) renumber(hosts, index, undefined)

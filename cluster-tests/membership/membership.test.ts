@@ -183,7 +183,7 @@ test.serial('a removed node is told, ends its tasks and forgets the swarm (long)
   for (const name of ['n2', 'n3']) await skeinOk(first, 'node', 'rm', '--force', name)
   await away.start()
   for (const daemon of [present, away]) {
-    const removed = /Swarm: inactive\n.*Error: manager n1 says that this node was removed/
+    const removed = /Swarm: inactive\n.*Error: manager n1 reports that this node was removed/
     await untilTold(daemon, removed)
     t.deepEqual(swarm.containerPids([daemon]), [])
     t.deepEqual(readdirSync(join(daemon.dataDirectory, 'swarm')), ['removal.txt'])

@@ -66,7 +66,10 @@ export const RESUME_STABLE_MS = 60_000
  */
 export const OUTAGE_NOTICE_TIMEOUT_MS = 250
 
-/** The same timeout for a daemon that shuts down cleanly. Its connections are drained meanwhile. */
+/**
+ * Timeout for the notice of a daemon that shuts down cleanly. Its connections are drained
+ * meanwhile.
+ */
 export const STOP_NOTICE_TIMEOUT_MS = 1_000
 
 /**

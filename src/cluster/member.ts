@@ -28,7 +28,7 @@ import type { Secret } from '../store/tables/secrets.ts'
 import type { Task } from '../store/tables/tasks.ts'
 import type { Action } from '../store/transactions/transaction.ts'
 import type { StoreView } from '../store/view.ts'
-import { toldAddresses, withOrigin } from './discovery/advertise.ts'
+import { publishedAddresses, withOrigin } from './discovery/advertise.ts'
 import type { NodeAddresses } from './discovery/advertise.ts'
 import { AuthorityGate } from './roles/authority-gate.ts'
 import { ClearText } from './upgrade/clear-text.ts'
@@ -63,7 +63,7 @@ import { RemovalWatch } from './join/removal.ts'
 import { outage } from './resumption.ts'
 import { TwinNotices } from './links/duplicate-notices.ts'
 import { serveUpgrades } from './upgrade/upgrade.ts'
-import { assertLogThere, assertUndamaged, raftStores, noteDamage } from './swarm-directory.ts'
+import { assertLogExists, assertUndamaged, raftStores, recordDamage } from './swarm-directory.ts'
 
 export interface MemberComponents {
   readonly clock: Clock
@@ -155,7 +155,7 @@ export class SwarmMember {
     const reachability = reachabilityOf({ ...shared, histories, notices: this.#notices }, nodeId)
     this.#leadership = new Leadership({ ...shared, reachability }, nodeId)
     const reachedAt = (node: Node) =>
-      toldAddresses(withOrigin(options.addresses, node), node.advertiseHost)
+      publishedAddresses(withOrigin(options.addresses, node), node.advertiseHost)
     const self = onHostChange === undefined ? { describe } : { describe, onHostChange }
     this.#removal = new RemovalWatch({ ...shared, proofs }, nodeId, (manager) => {
       this.#onRemoved?.(manager)
@@ -184,7 +184,7 @@ export class SwarmMember {
     const { clock, random, log, mesh } = components
     const { nodeId, hasLog } = options.record
     await assertUndamaged(options.directory)
-    if (hasLog === true) await assertLogThere(options.directory)
+    if (hasLog === true) await assertLogExists(options.directory)
     const stores = raftStores(options.directory, log)
     const stateMachine = new StoreStateMachine()
     const address = mesh.self.peerId
@@ -249,7 +249,7 @@ export class SwarmMember {
     const owner = found === undefined ? nodeId : this.#connections?.links.memberWith(found)
     if (owner !== nodeId) {
       const actual = owner === undefined ? 'is not a member of this swarm' : `is node ${owner}`
-      const message = `${hostPortText(endpoint)}: the peer at this address ${actual}, not node ${nodeId}`
+      const message = `${hostPortText(endpoint)}: the peer there ${actual}, not node ${nodeId}`
       throw new SwarmError('INVALID_ARGUMENT', message)
     }
     this.#connections?.links.keep(nodeId, multiaddrOf(endpoint))
@@ -368,7 +368,7 @@ export class SwarmMember {
   }
 
   async #withdraw(cause: SwarmError): Promise<void> {
-    await noteDamage(this.#directory, cause, this.#log)
+    await recordDamage(this.#directory, cause, this.#log)
     await this.#notices.tell(errorText(cause))
     try {
       await this.mesh.close()

@@ -58,7 +58,7 @@ export function managerCannotLeave(store: StoreView, down: readonly string[]): S
   )
 }
 
-/** The same applies to a demoted manager whose vote the leader has not been able to remove yet. */
+/** A demoted manager also needs `--force` until the leader has removed its vote. */
 export function voterCannotLeave(store: StoreView, down: readonly string[]): SwarmError {
   return new SwarmError(
     'FAILED_PRECONDITION',

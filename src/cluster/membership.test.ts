@@ -15,10 +15,10 @@ import {
 } from '../store/testing/fixtures.ts'
 import type { Action } from '../store/transactions/transaction.ts'
 import {
-  advertisedNow,
+  currentAdvertised,
   chooseAdvertised,
   nodeAddresses,
-  toldAddresses,
+  publishedAddresses,
   withOrigin,
 } from './discovery/advertise.ts'
 import { authorize } from './roles/authorization.ts'
@@ -160,21 +160,24 @@ test('a node that started without an address advertises the first one it gets an
   const oneInterface = interfaces({ lo: ['127.0.0.1'], eth0: ['192.168.1.2'] })
   const twoInterfaces = interfaces({ ap0: ['10.0.0.9'], eth0: ['192.168.1.2'] })
   const node = nodeAddresses(ANYWHERE, '', loopbackOnly)
-  t.deepEqual(advertisedNow(node, '127.0.0.1', loopbackOnly), { host: '127.0.0.1', port: 4000 })
-  t.deepEqual(advertisedNow(node, '127.0.0.1', oneInterface), { host: '192.168.1.2', port: 4000 })
-  t.is(advertisedNow(node, '192.168.1.2', twoInterfaces).host, '192.168.1.2')
+  t.deepEqual(currentAdvertised(node, '127.0.0.1', loopbackOnly), { host: '127.0.0.1', port: 4000 })
+  t.deepEqual(currentAdvertised(node, '127.0.0.1', oneInterface), {
+    host: '192.168.1.2',
+    port: 4000,
+  })
+  t.is(currentAdvertised(node, '192.168.1.2', twoInterfaces).host, '192.168.1.2')
   t.is(
-    advertisedNow(node, '192.168.1.2', loopbackOnly).host,
+    currentAdvertised(node, '192.168.1.2', loopbackOnly).host,
     '192.168.1.2',
     'the address is kept while the interface is down',
   )
-  t.is(advertisedNow(node, '127.0.0.1', twoInterfaces).host, '10.0.0.9')
+  t.is(currentAdvertised(node, '127.0.0.1', twoInterfaces).host, '10.0.0.9')
   for (const chosen of [
     nodeAddresses(ANYWHERE, '127.0.0.1', loopbackOnly),
     nodeAddresses({ host: '127.0.0.1', port: 4000 }, '', loopbackOnly),
   ]) {
     t.is(
-      advertisedNow(chosen, '127.0.0.1', oneInterface).host,
+      currentAdvertised(chosen, '127.0.0.1', oneInterface).host,
       '127.0.0.1',
       'an explicit address is kept',
     )
@@ -185,12 +188,12 @@ test('an explicitly chosen address follows its interface', (t) => {
   const twoInterfaces = interfaces({ eth0: ['192.168.1.2'], wlan0: ['192.168.2.2'] })
   const node = nodeAddresses(ANYWHERE, 'wlan0', twoInterfaces)
   const now = (previous: string, named: Readonly<Record<string, readonly string[]>>): string =>
-    advertisedNow(node, previous, interfaces(named)).host
+    currentAdvertised(node, previous, interfaces(named)).host
   t.is(now('192.168.2.2', { eth0: ['192.168.1.2'], wlan0: ['10.0.0.7'] }), '10.0.0.7')
   t.is(now('10.0.0.7', { eth0: ['192.168.1.2'] }), '10.0.0.7', 'other interfaces are ignored')
   t.is(now('10.0.0.7', { wlan0: ['10.0.0.7', '192.168.2.2'] }), '192.168.2.2')
   const behindRouter = nodeAddresses(ANYWHERE, '203.0.113.9', twoInterfaces)
-  t.is(advertisedNow(behindRouter, '203.0.113.9', twoInterfaces).host, '203.0.113.9')
+  t.is(currentAdvertised(behindRouter, '203.0.113.9', twoInterfaces).host, '203.0.113.9')
 })
 
 test('IPv6-only hosts advertise IPv6, and dual-stack hosts report both addresses', (t) => {
@@ -198,7 +201,7 @@ test('IPv6-only hosts advertise IPv6, and dual-stack hosts report both addresses
   const node = nodeAddresses(ANYWHERE, '', six)
   t.is(node.advertised.host, 'fd00::2')
   const both = interfaces({ eth0: ['fd00::2', '192.168.1.2', 'fe80::1'] })
-  t.deepEqual(toldAddresses(node, 'fd00::2', both), {
+  t.deepEqual(publishedAddresses(node, 'fd00::2', both), {
     advertiseHost: '192.168.1.2',
     addresses: ['/ip4/192.168.1.2/tcp/4000', '/ip6/fd00::2/tcp/4000'],
   })
@@ -225,7 +228,7 @@ test('a member from 0.1.0 follows address changes if it advertised a local addre
   const now = interfaces({ eth0: ['192.168.1.2'] })
   const advertisedAfter = (advertiseHost: string, ...addresses: readonly string[]): string => {
     const previous = { advertiseHost, description: { ...nodeDraft('a').description, addresses } }
-    return advertisedNow(withOrigin(addressesOf(record), previous), advertiseHost, now).host
+    return currentAdvertised(withOrigin(addressesOf(record), previous), advertiseHost, now).host
   }
   t.is(advertisedAfter('fd00::1', '10.0.0.7', 'fd00::1'), '192.168.1.2')
   t.is(
@@ -239,14 +242,14 @@ test('a member from 0.1.0 follows address changes if it advertised a local addre
 test('newly discovered addresses are dialled first, and previously working ones last', (t) => {
   const known = new KnownAddresses({ b: ['kept'] })
   const member = { nodeId: 'b', peerId: 'p', addresses: ['told'] }
-  for (const address of ['old', '1', '2%eth0', '3']) known.hear('b', address)
+  for (const address of ['old', '1', '2%eth0', '3']) known.addDiscovered('b', address)
   t.deepEqual(known.complete(member).addresses, ['3', '1', '2%eth0', 'told', 'kept'])
   known.reached('b')
-  t.true(known.keep('b', 'newer'))
-  t.false(known.keep('b', 'kept'))
+  t.true(known.save('b', 'newer'))
+  t.false(known.save('b', 'kept'))
   t.deepEqual(known.complete(member).addresses, ['told', 'newer', 'kept'])
-  t.deepEqual(known.keptOf([member]), { b: ['newer', 'kept'] })
-  t.deepEqual(known.keptOf([]), {})
+  t.deepEqual(known.savedFor([member]), { b: ['newer', 'kept'] })
+  t.deepEqual(known.savedFor([]), {})
 })
 
 test('the user must choose if there are several addresses', (t) => {

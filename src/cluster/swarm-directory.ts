@@ -1,14 +1,17 @@
 /**
- * What stands in `<data>/swarm`, and how it goes:
+ * The contents of `<data>/swarm`, and how they are removed:
  *
- *   node.key         the node's identity             data.key    the cluster's, on managers
- *   membership.json  this node is in a swarm         raft, snapshots  its replica
- *   removal.txt      alone: why it no longer is      damage.txt  why this node must not vote
+ *   node.key         the node's identity
+ *   data.key         the cluster's data key, on managers
+ *   membership.json  exists while this node is in a swarm
+ *   raft, snapshots  the node's replica
+ *   removal.txt      why the node is no longer in a swarm (then the only file)
+ *   damage.txt       why this node must not vote
  *
- * A node id is never used with two Raft logs: a log that was acknowledged must not vanish under the
- * same name. So a node that leaves deletes its key, before its log. But a node whose attempt to
- * join ended before it had a log keeps its key: it may have been admitted without hearing of it,
- * and is known by its key when it asks again with a token that admits only one node.
+ * A node ID is never used with two Raft logs, because acknowledged entries must not vanish under
+ * the same ID. A node that leaves therefore deletes its key before its log. However, a node whose
+ * join attempt ended before it had a log keeps its key. It may have been admitted without receiving
+ * the reply, and the key identifies it when it retries with a one-time token.
  */
 import { mkdir, readdir, rm } from 'node:fs/promises'
 import { join } from 'node:path'
@@ -21,14 +24,11 @@ import { FileSnapshotStore, LevelLogStore } from '../raft/index.ts'
 import type { Stores } from '../raft/index.ts'
 import { MEMBERSHIP_FILE } from './membership-file.ts'
 
-/** File of the node's key. */
 export const NODE_KEY_FILE = 'node.key'
-/** Directory of the Raft log. */
 const RAFT_DIRECTORY = 'raft'
-/** Directory of the snapshots. */
 const SNAPSHOTS_DIRECTORY = 'snapshots'
 
-/** Where the replica in `directory` is kept. */
+/** Returns the Raft stores of the replica in `directory`. */
 export function raftStores(directory: string, log: Logger): Stores {
   return {
     logStore: new LevelLogStore({ location: join(directory, RAFT_DIRECTORY), log }),
@@ -36,44 +36,54 @@ export function raftStores(directory: string, log: Logger): Stores {
   }
 }
 
-/** Why a node is in no swarm any more; gone when it enters one. */
+/** Records why the node is no longer in a swarm. It is deleted on the next init or join. */
 const REMOVAL_FILE = 'removal.txt'
 
-/** Keeps the reason of a removal for whoever looks later. */
+/** Saves the reason for a removal, so that it can still be shown after a restart. */
 export async function writeRemoval(directory: string, reason: string): Promise<void> {
   await mkdir(directory, { recursive: true, mode: 0o700 })
   await writeFileDurably(join(directory, REMOVAL_FILE), new TextEncoder().encode(reason))
 }
 
-/** The reason of the last removal; undefined: there was none since a swarm was entered. */
+/**
+ * Returns the reason for the removal, or undefined if there has been none since the last init or
+ * join.
+ */
 export async function readRemoval(directory: string): Promise<string | undefined> {
   const bytes = await readPrivateFile(join(directory, REMOVAL_FILE))
   return bytes && new TextDecoder().decode(bytes)
 }
 
-/** What was found wrong with the log while the swarm was there to tell. */
+/** Records log corruption that could only be detected while the node was connected to the swarm. */
 const DAMAGE_FILE = 'damage.txt'
 
-/** Keeps what a member failed of if that is damage: no later start votes until it is found anew. */
-export async function noteDamage(directory: string, cause: SwarmError, log: Logger): Promise<void> {
+/**
+ * Persists `cause` if it is corruption. Otherwise a restarted node could vote before it detects the
+ * corruption again.
+ */
+export async function recordDamage(
+  directory: string,
+  cause: SwarmError,
+  log: Logger,
+): Promise<void> {
   if (cause.code !== 'STORAGE_CORRUPT') return
   try {
     const reason = new TextEncoder().encode(cause.message)
     await writeFileDurably(join(directory, DAMAGE_FILE), reason)
   } catch (error) {
-    log.error({ err: errorText(error) }, 'the damage of the log could not be noted')
+    log.error({ err: errorText(error) }, 'could not record that the raft log is corrupt')
   }
 }
 
-/** @throws STORAGE_CORRUPT when the log was found to be damaged before */
+/** @throws STORAGE_CORRUPT if corruption was recorded earlier */
 export async function assertUndamaged(directory: string): Promise<void> {
   const bytes = await readPrivateFile(join(directory, DAMAGE_FILE))
   if (bytes !== undefined) throw new SwarmError('STORAGE_CORRUPT', new TextDecoder().decode(bytes))
 }
 
-/** Removes what an attempt to found or join a swarm left, but the key of a node without a log. */
+/** Removes the files of a failed init or join. The node key is kept if there is no Raft log yet. */
 export async function clearAttempt(directory: string): Promise<void> {
-  const names = await namesIn(directory)
+  const names = await listDirectory(directory)
   if (names.includes(RAFT_DIRECTORY) || names.includes(SNAPSHOTS_DIRECTORY)) {
     await removeSwarmDirectory(directory)
     return
@@ -84,23 +94,26 @@ export async function clearAttempt(directory: string): Promise<void> {
 }
 
 /**
- * Asked of a node that had a Raft log: another one would begin anew, from a snapshot or from
- * nothing, and the node could vote twice. @throws STORAGE_CORRUPT
+ * Checks that a node that had a Raft log still has it. A new log would start from a snapshot or
+ * from scratch, and the node could vote twice. @throws STORAGE_CORRUPT
  */
-export async function assertLogThere(directory: string): Promise<void> {
+export async function assertLogExists(directory: string): Promise<void> {
   const path = join(directory, RAFT_DIRECTORY)
-  if ((await namesIn(path)).length > 0) return
+  if ((await listDirectory(path)).length > 0) return
   throw new SwarmError('STORAGE_CORRUPT', `raft log ${path}: is missing`)
 }
 
-/** Forgets the swarm: the membership first, so that a crash half-way leaves a node in no swarm. */
+/**
+ * Deletes the swarm's data. The membership file goes first, so that a crash halfway through leaves
+ * a node that is not in a swarm.
+ */
 export async function removeSwarmDirectory(directory: string): Promise<void> {
   await removeDurably(join(directory, MEMBERSHIP_FILE))
   await removeDurably(join(directory, NODE_KEY_FILE))
   await removeDurably(directory)
 }
 
-async function namesIn(directory: string): Promise<readonly string[]> {
+async function listDirectory(directory: string): Promise<readonly string[]> {
   try {
     return await readdir(directory)
   } catch (error) {

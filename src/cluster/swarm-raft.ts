@@ -1,5 +1,5 @@
 import type { Raft } from '../raft/index.ts'
 import type { TransactionResult } from '../store/transactions/transaction.ts'
 
-/** The Raft group of the swarm: its commands are transactions. */
+/** The swarm's Raft group. Its commands are store transactions. */
 export type SwarmRaft = Raft<TransactionResult>

@@ -1,4 +1,4 @@
-/** A node's membership over what its daemon meets on the way: real files, a real port. */
+/** Tests how a node's membership handles failures at start-up, using real files and a real port. */
 import { mkdir, mkdtemp, readFile, rename, rm, writeFile } from 'node:fs/promises'
 import { createServer } from 'node:net'
 import type { Server } from 'node:net'
@@ -28,25 +28,25 @@ const INIT = {
   subnetSize: 24,
 } as const
 
-/** Something else that listens on the port. */
-async function listener(port: number): Promise<Server> {
+/** Occupies `port`, as another program would. */
+async function occupyPort(port: number): Promise<Server> {
   const server = createServer()
   await new Promise<void>((resolve) => server.listen(port, '127.0.0.1', resolve))
   return server
 }
 
-async function closed(server: Server): Promise<void> {
+async function closeServer(server: Server): Promise<void> {
   await new Promise((resolve) => server.close(resolve))
 }
 
-/** A data directory and a port, on which one swarm after the other is opened. */
-class Place {
+/** A data directory and a port on which swarms are opened one after another. */
+class Fixture {
   readonly directory: string
   readonly port: number
-  /** What was done to tasks. */
+  /** The attach, detach and task clean-up events so far. */
   readonly events: string[] = []
   freeBytes = 1
-  /** Attaching waits for it. */
+  /** `attach` waits for this promise. */
   gate: Promise<void> = Promise.resolve()
 
   private constructor(directory: string, port: number) {
@@ -54,13 +54,13 @@ class Place {
     this.port = port
   }
 
-  static async make(t: ExecutionContext): Promise<Place> {
+  static async create(t: ExecutionContext): Promise<Fixture> {
     const directory = await mkdtemp(join(tmpdir(), 'skein-swarm-'))
     t.teardown(() => rm(directory, { recursive: true, force: true }))
-    return new Place(directory, await freePort())
+    return new Fixture(directory, await freePort())
   }
 
-  /** The file of that name in the swarm's directory. */
+  /** Returns the path of a file in the swarm directory. */
   file(name: string): string {
     return join(this.directory, 'swarm', name)
   }
@@ -100,8 +100,8 @@ class Place {
     )
   }
 
-  /** A node that founded a swarm and whose daemon has ended; gives its id. */
-  async founded(): Promise<string> {
+  /** Initialises a swarm, shuts it down and returns the node ID. */
+  async initSwarm(): Promise<string> {
     const swarm = await this.open()
     const nodeId = await swarm.init(INIT)
     await swarm.close()
@@ -110,8 +110,8 @@ class Place {
   }
 }
 
-/** What a later release writes first into the log of a swarm that it has upgraded. */
-function laterEntry(): Uint8Array {
+/** Returns the first entry that a newer release writes when it upgrades the swarm. */
+function newerFormatEntry(): Uint8Array {
   const format = FORMAT_NEWEST + 1
   const raise = { type: 'raiseFormat', cluster: 'c', format, release: '7.8.9' }
   return Uint8Array.of(format, ...pack({ requestId: 'r', at: '', actions: [raise] }))
@@ -121,13 +121,13 @@ function untilActive(swarm: Swarm<Attachment>): Promise<void> {
   return until(() => swarm.status().state === 'active')
 }
 
-test('a node whose port another program has comes back when that ends', async (t) => {
-  const place = await Place.make(t)
-  const nodeId = await place.founded()
-  const other = await listener(place.port)
-  const swarm = await place.open()
-  const { state, error, nodeId: shown } = swarm.status()
-  t.deepEqual([state, shown], ['error', nodeId])
+test('a node whose port is in use recovers when the port is released', async (t) => {
+  const fixture = await Fixture.create(t)
+  const nodeId = await fixture.initSwarm()
+  const other = await occupyPort(fixture.port)
+  const swarm = await fixture.open()
+  const { state, error, nodeId: reportedId } = swarm.status()
+  t.deepEqual([state, reportedId], ['error', nodeId])
   t.regex(error, /cannot listen on 127\.0\.0\.1:\d+: another program has that port/)
   await t.throwsAsync(swarm.management.joinTokens(), {
     code: 'UNAVAILABLE',
@@ -138,107 +138,109 @@ test('a node whose port another program has comes back when that ends', async (t
   swarm.onCommit((commit) => {
     if (commit.type === 'changes') changed.push(...commit.changes.map(({ table }) => table))
   })
-  await closed(other)
+  await closeServer(other)
   await untilActive(swarm)
   t.is(swarm.status().nodeId, nodeId)
   t.is(swarm.status().error, '')
   await swarm.management.rotateJoinTokens({ worker: true, manager: false })
-  t.true(changed.includes('cluster'), 'who watched before sees the replica of now')
+  t.true(changed.includes('cluster'), 'an earlier listener receives commits from the new replica')
   await swarm.close()
-  t.deepEqual(place.events, ['attaching', 'detached'])
+  t.deepEqual(fixture.events, ['attaching', 'detached'])
 })
 
-test('a node that cannot be taken up can leave, and is asked no more', async (t) => {
-  const place = await Place.make(t)
-  const nodeId = await place.founded()
-  place.freeBytes = 0
-  const swarm = await place.open()
+test('a node that cannot resume can leave, and then stops retrying', async (t) => {
+  const fixture = await Fixture.create(t)
+  const nodeId = await fixture.initSwarm()
+  fixture.freeBytes = 0
+  const swarm = await fixture.open()
   await t.throwsAsync(swarm.leave({ force: false }), { code: 'FAILED_PRECONDITION' })
   await swarm.leave({ force: true })
-  t.deepEqual(place.events, [`abandoned ${nodeId}`])
+  t.deepEqual(fixture.events, [`abandoned ${nodeId}`])
   t.is(swarm.status().state, 'inactive')
-  place.freeBytes = 1
+  fixture.freeBytes = 1
   t.not(await swarm.init(INIT), nodeId)
   await swarm.close()
 })
 
-test('a daemon that ends while it tries leaves nothing open', async (t) => {
-  const place = await Place.make(t)
-  await place.founded()
-  place.freeBytes = 0
-  const swarm = await place.open()
+test('a daemon that shuts down during a retry leaves nothing open', async (t) => {
+  const fixture = await Fixture.create(t)
+  await fixture.initSwarm()
+  fixture.freeBytes = 0
+  const swarm = await fixture.open()
   const gate = Promise.withResolvers<void>()
-  place.gate = gate.promise
-  place.freeBytes = 1
-  await until(() => place.events.includes('attaching'))
-  const ended = swarm.close()
+  fixture.gate = gate.promise
+  fixture.freeBytes = 1
+  await until(() => fixture.events.includes('attaching'))
+  const closing = swarm.close()
   gate.resolve()
-  await ended
-  t.deepEqual(place.events, ['attaching', 'detached'])
-  const again = await place.open()
-  t.is(again.status().state, 'active')
-  await again.close()
+  await closing
+  t.deepEqual(fixture.events, ['attaching', 'detached'])
+  const reopened = await fixture.open()
+  t.is(reopened.status().state, 'active')
+  await reopened.close()
 })
 
-test('a disk that is away is waited for, not taken for no membership', async (t) => {
-  const place = await Place.make(t)
-  await place.founded()
-  place.freeBytes = 0
-  const swarm = await place.open()
-  const swarmDirectory = place.file('.')
-  await rename(swarmDirectory, `${place.directory}/away`)
-  place.freeBytes = 1
+test('a missing disk is retried instead of being treated as no membership', async (t) => {
+  const fixture = await Fixture.create(t)
+  await fixture.initSwarm()
+  fixture.freeBytes = 0
+  const swarm = await fixture.open()
+  const swarmDirectory = fixture.file('.')
+  await rename(swarmDirectory, `${fixture.directory}/away`)
+  fixture.freeBytes = 1
   await until(() => swarm.status().error.includes('contains no membership; is its disk mounted?'))
-  await rename(`${place.directory}/away`, swarmDirectory)
+  await rename(`${fixture.directory}/away`, swarmDirectory)
   await untilActive(swarm)
   await swarm.close()
   t.pass()
 })
 
-test('data of another node or swarm is refused for good', async (t) => {
-  const place = await Place.make(t)
-  const nodeId = await place.founded()
-  const key = await readFile(place.file('node.key'))
-  const refused = async (reason: RegExp): Promise<void> => {
-    const swarm = await place.open()
+test('data from another node or swarm is rejected permanently', async (t) => {
+  const fixture = await Fixture.create(t)
+  const nodeId = await fixture.initSwarm()
+  const key = await readFile(fixture.file('node.key'))
+  const assertRejected = async (reason: RegExp): Promise<void> => {
+    const swarm = await fixture.open()
     const { state, error, failure } = swarm.status()
     t.deepEqual([state, failure?.code], ['error', 'STORAGE_CORRUPT'])
     t.regex(error, reason)
     await swarm.close()
   }
-  await writeFile(place.file('node.key'), systemRandom.bytes(32))
-  await refused(/follow docs\/recovery\.md: node\.key: belongs to node/)
-  await writeFile(place.file('node.key'), key)
-  const record = await readFile(place.file('membership.json'), 'utf8')
+  await writeFile(fixture.file('node.key'), systemRandom.bytes(32))
+  await assertRejected(/follow docs\/recovery\.md: node\.key: belongs to node/)
+  await writeFile(fixture.file('node.key'), key)
+  const record = await readFile(fixture.file('membership.json'), 'utf8')
   const { clusterId } = JSON.parse(record) as { readonly clusterId: string }
-  await writeFile(place.file('membership.json'), record.replace(clusterId, 'another'))
-  await refused(/raft log: belongs to swarm/)
-  await writeFile(place.file('membership.json'), record)
-  await rename(place.file('raft'), `${place.directory}/raft`)
-  await refused(/raft log .*: is missing/)
-  await mkdir(place.file('raft'))
-  await refused(/raft log .*: is missing/)
-  await rm(place.file('raft'), { recursive: true })
-  await rename(`${place.directory}/raft`, place.file('raft'))
-  const swarm = await place.open()
+  await writeFile(fixture.file('membership.json'), record.replace(clusterId, 'another'))
+  await assertRejected(/raft log: belongs to swarm/)
+  await writeFile(fixture.file('membership.json'), record)
+  await rename(fixture.file('raft'), `${fixture.directory}/raft`)
+  await assertRejected(/raft log .*: is missing/)
+  await mkdir(fixture.file('raft'))
+  await assertRejected(/raft log .*: is missing/)
+  await rm(fixture.file('raft'), { recursive: true })
+  await rename(`${fixture.directory}/raft`, fixture.file('raft'))
+  const swarm = await fixture.open()
   t.deepEqual([swarm.status().state, swarm.status().nodeId], ['active', nodeId])
   await swarm.close()
 })
 
-test('a node that meets a later format stops its Raft, not its tasks, and says what it takes', async (t) => {
-  const place = await Place.make(t)
-  await place.founded()
-  const swarm = await place.open()
+test('a newer format stops Raft but not the tasks, and the error names the release', async (t) => {
+  const fixture = await Fixture.create(t)
+  await fixture.initSwarm()
+  const swarm = await fixture.open()
   await until(() => swarm.leaderId() !== undefined)
-  await t.throwsAsync(defined(swarm.member, 'member').raft.apply(laterEntry()))
+  await t.throwsAsync(defined(swarm.member, 'member').raft.apply(newerFormatEntry()))
   const needed = /log entry of format \d+: reading it takes Skein 7\.8\.9 or later/
   await until(() => swarm.status().state === 'error')
   t.regex(swarm.status().error, needed)
   t.notRegex(swarm.status().error, /keeps trying/)
   await swarm.close()
-  const next = await place.open()
+  const next = await fixture.open()
   await until(() => next.status().state === 'error')
   t.regex(next.status().error, needed)
   await next.close()
-  t.false(place.events.some((event) => event.startsWith('purged') || event.startsWith('abandoned')))
+  t.false(
+    fixture.events.some((event) => event.startsWith('purged') || event.startsWith('abandoned')),
+  )
 })

@@ -1,21 +1,21 @@
 /**
- * Whether and how this node is in a swarm: the one state, and the four transitions that users ask
- * for.
+ * The state machine for this node's swarm membership, with the four transitions that users can
+ * request.
  *
  *             init, join                    admitted, caught up
  *   inactive ───────────► pending ─────────────────────────────► active ◄─────┐
- *      ▲                     │ refused                            │  │ failed │ taken up again
+ *      ▲                     │ rejected                           │  │ failed │ resumed
  *      ├─────────────────────┘                leave               │  ▼        │
  *      ├──────────────────────────────────────────────────────────┘ error ────┘
  *      └────────────────────────────────────────────────────────────┘ leave --force
  *
- * An active node that learns that it was removed (`removal.ts`) leaves, too.
+ * An active node also leaves when it learns that it was removed (`removal.ts`).
  *
- * In the state `error` this node tries to take its membership up again until that works, unless its
- * data is damaged (`resumption.ts`). What was attached to the failed member runs on until then.
+ * In the `error` state the node keeps trying to resume its membership, unless its data is corrupt
+ * (`resumption.ts`). The services attached to the failed member keep running until then.
  *
- * A failed init or join leaves no trace but the node's key. Leaving removes the key: who joins
- * again is a new node, so a Raft id is never used twice (`swarm-directory.ts`).
+ * A failed init or join leaves only the node's key behind. Leaving removes the key, so a machine
+ * that rejoins is a new node and a Raft ID is never reused (`swarm-directory.ts`).
  */
 import { mkdir } from 'node:fs/promises'
 import { join } from 'node:path'
@@ -36,7 +36,7 @@ import type { Commit } from '../store/view.ts'
 import type { NodeAddresses } from './discovery/advertise.ts'
 import { Management } from './management.ts'
 import { assertForceable, forceNewCluster } from './join/force-new-cluster.ts'
-import { foundCluster } from './join/found-cluster.ts'
+import { initCluster } from './join/init-cluster.ts'
 import { reportLinks } from './links/link-report.ts'
 import { joinCluster, joiningText, untilCaughtUp } from './join/join-cluster.ts'
 import { INIT_TIMEOUT_MS, LEAVE_NOTICE_TIMEOUT_MS } from './limits.ts'
@@ -63,30 +63,28 @@ import {
   writeRemoval,
 } from './swarm-directory.ts'
 
-/** What runs on a member besides membership; `daemon/` attaches it. */
+/** The services that `daemon/` runs on a member, such as the agent and the network. */
 export interface Attachment {
-  /** `purge`: the node leaves, so tasks are stopped and all they left is removed. */
+  /** `purge` is set when the node leaves: tasks are stopped and their data is removed. */
   stop(options: { readonly purge: boolean }): Promise<void>
 }
 
-/** What the swarm is built from. */
 interface SwarmComponents<A extends Attachment> extends StartComponents {
   readonly attach: (member: SwarmMember, addresses: NodeAddresses) => Promise<A>
-  /** Removes all tasks of a membership that could not be taken up and is given up now. */
+  /** Removes all tasks of a membership that could not be resumed and is being abandoned. */
   readonly abandonTasks: (nodeId: string) => Promise<void>
-  /** Whether the host shuts down. Never rejects. */
+  /** Whether the host is shutting down. Never rejects. */
   readonly isHostStopping: () => Promise<boolean>
-  /** Asked before a membership is taken up. @throws STORAGE_FULL */
+  /** Checks for free disk space before a membership is resumed. @throws STORAGE_FULL */
   readonly assertSpace: () => Promise<void>
 }
 
-/** What the swarm is built with. */
 interface SwarmOptions {
   readonly dataDirectory: string
   /** The daemon's `--listen-addr` and `--advertise-addr`. */
   readonly listenAddress: string
   readonly advertiseAddress: string
-  /** A file that has the unlock key; looked for again while it is missing. */
+  /** A file that contains the unlock key. While it is missing, each retry checks for it again. */
   readonly unlockKeyFile?: string | undefined
 }
 
@@ -96,22 +94,22 @@ interface Active<A extends Attachment> {
   readonly addresses: NodeAddresses
 }
 
-/** A membership that this node has but takes no part in. */
+/** The state of a node that is a member but is not participating. */
 interface Outage<A extends Attachment> {
   readonly nodeId: string
   readonly failure: SwarmError
-  /** What failed; it runs on, cut off from the swarm, until another one takes its place. */
+  /** The failed member. It keeps running, cut off from the swarm, until it is replaced. */
   readonly stalled: Active<A> | undefined
 }
 
 type State<A extends Attachment> =
-  /** `reason`: the swarm has removed this node. */
+  /** `reason` is set if the swarm removed this node. */
   | { readonly type: 'inactive'; readonly reason?: string | undefined }
   | { readonly type: 'pending' }
   | ({ readonly type: 'active' } & Active<A>)
   | ({ readonly type: 'error' } & Outage<A>)
 
-interface Forced {
+interface LeaveOptions {
   readonly force: boolean
 }
 
@@ -123,11 +121,11 @@ export class Swarm<A extends Attachment> implements SwarmControl {
   readonly #listeners = new Set<(commit: Commit) => void>()
   readonly management: Management
   #state: State<A> = { type: 'inactive' }
-  /** The last one that this node was given, or had. */
+  /** The most recent unlock key that this node received or used. */
   #unlockKey: Uint8Array | undefined
-  /** Who is asked while this node joins. */
-  #joins: readonly string[] | undefined
-  /** What is under way since the swarm removed this node. */
+  /** The manager addresses of the join in progress. */
+  #joinAddresses: readonly string[] | undefined
+  /** The clean-up that started when the swarm removed this node. */
   #removal: Promise<void> | undefined
 
   private constructor(components: SwarmComponents<A>, options: SwarmOptions) {
@@ -135,16 +133,16 @@ export class Swarm<A extends Attachment> implements SwarmControl {
     this.#options = options
     this.management = new Management({
       manager: () => this.#manager(),
-      goOnAlone: (asker) => this.#resumption.suspendFor(() => this.#goOnAlone(asker)),
+      goOnAlone: (requester) => this.#resumption.suspendFor(() => this.#forceNewCluster(requester)),
       clock: components.clock,
     })
     this.#resumption = new Resumption(components, {
-      isNeeded: () => this.#state.type === 'error' && this.#mayPass(this.#state.failure),
+      isNeeded: () => this.#state.type === 'error' && this.#isRetryable(this.#state.failure),
       attempt: (log) => this.#resume(log),
     })
   }
 
-  /** Takes up the membership that the data directory holds, if any. */
+  /** Resumes the membership in the data directory, if there is one. */
   static async open<A extends Attachment>(
     components: SwarmComponents<A>,
     options: SwarmOptions,
@@ -166,7 +164,10 @@ export class Swarm<A extends Attachment> implements SwarmControl {
     return this.#active?.addresses
   }
 
-  /** Calls `listener` after each commit of whatever replica this node has; returns the undo. */
+  /**
+   * Calls `listener` after each commit, even if the member is replaced. Returns a function that
+   * unsubscribes it.
+   */
   onCommit(listener: (commit: Commit) => void): () => void {
     this.#listeners.add(listener)
     return () => this.#listeners.delete(listener)
@@ -178,11 +179,11 @@ export class Swarm<A extends Attachment> implements SwarmControl {
     const failure = this.#failure
     const formerId = state.type === 'error' ? state.nodeId : ''
     const nodeId = member?.nodeId ?? formerId
-    const told = member?.store.get('nodes', nodeId)?.advertiseHost
+    const advertiseHost = member?.store.get('nodes', nodeId)?.advertiseHost
     return {
       state: failure?.code === 'LOCKED' ? 'locked' : state.type,
       nodeId,
-      nodeAddress: told ?? addresses?.advertised.host ?? '',
+      nodeAddress: advertiseHost ?? addresses?.advertised.host ?? '',
       controlAvailable: failure === undefined && member?.role === 'manager',
       error: failure === undefined ? this.#notice : errorText(failure),
       failure,
@@ -190,26 +191,26 @@ export class Swarm<A extends Attachment> implements SwarmControl {
     }
   }
 
-  init(request: InitRequest, asker?: Requester): Promise<string> {
+  init(request: InitRequest, requester?: Requester): Promise<string> {
     if (request.forceNewCluster && this.#state.type !== 'inactive') {
-      return this.#resumption.suspendFor(() => this.#goOnAlone(asker))
+      return this.#resumption.suspendFor(() => this.#forceNewCluster(requester))
     }
-    return this.#enter(request, (start) => foundCluster(start, request, asker))
+    return this.#enter(request, (start) => initCluster(start, request, requester))
   }
 
   async join(request: JoinRequest): Promise<void> {
-    this.#joins ??= request.remoteAddresses
+    this.#joinAddresses ??= request.remoteAddresses
     try {
       await this.#enter(request, (start) => joinCluster(start, request))
       const { member } = this
       if (member !== undefined) await untilCaughtUp(member, this.#components.clock)
     } finally {
-      if (this.#joins === request.remoteAddresses) this.#joins = undefined
+      if (this.#joinAddresses === request.remoteAddresses) this.#joinAddresses = undefined
     }
   }
 
-  leave(options: Forced, asker?: Requester): Promise<void> {
-    return this.#resumption.suspendFor(() => this.#leave(options, asker))
+  leave(options: LeaveOptions, requester?: Requester): Promise<void> {
+    return this.#resumption.suspendFor(() => this.#leave(options, requester))
   }
 
   async unlock(text: string): Promise<void> {
@@ -244,11 +245,11 @@ export class Swarm<A extends Attachment> implements SwarmControl {
   }
 
   linkState(nodeId: string): PeerState | undefined {
-    const peer = this.member?.mesh.peers().find((one) => one.nodeId === nodeId)
+    const peer = this.member?.mesh.peers().find((candidate) => candidate.nodeId === nodeId)
     return peer && { ...peer, twins: peer.twins ?? this.member?.duplicates.placesOf(nodeId) }
   }
 
-  /** The daemon ends: everything stops but the containers. */
+  /** Stops everything except the containers, for daemon shutdown. */
   async close(): Promise<void> {
     await this.#removal
     await this.#resumption.stop()
@@ -261,28 +262,30 @@ export class Swarm<A extends Attachment> implements SwarmControl {
     await active.member.close({ transfer: true })
   }
 
-  /** A host that goes down takes its containers along: nobody is to wait for those. */
+  /**
+   * A host shutdown also stops the containers, so in that case the managers must not wait for them.
+   */
   async #announceStop(member: SwarmMember): Promise<void> {
     if (!(await this.#components.isHostStopping())) await member.announceStop()
   }
 
-  /** Takes the membership up again with this node as the only manager; containers run on. */
-  async #goOnAlone(asker: Requester | undefined): Promise<string> {
+  /** Restarts the membership with this node as the only manager. Containers keep running. */
+  async #forceNewCluster(requester: Requester | undefined): Promise<string> {
     const member = this.#manager()
     const { nodeId } = member
     assertForceable(member)
-    const failure = new SwarmError('UNAVAILABLE', 'swarm: this manager is to go on alone')
+    const failure = new SwarmError('UNAVAILABLE', 'swarm: this manager is forcing a new cluster')
     this.#state = { type: 'error', nodeId, failure, stalled: this.#active }
     await member.close({ transfer: false })
     const { clock, random, log } = this.#components
     const stores = raftStores(this.#directory, log)
-    await forceNewCluster({ stores, clock, random }, nodeId, asker)
+    await forceNewCluster({ stores, clock, random }, nodeId, requester)
     await this.#resume(log)
     await this.#manager().raft.readIndex({ timeoutMs: INIT_TIMEOUT_MS })
     return nodeId
   }
 
-  async #leave(options: Forced, asker: Requester | undefined): Promise<void> {
+  async #leave(options: LeaveOptions, requester: Requester | undefined): Promise<void> {
     const { member } = this
     const { clock } = this.#components
     if (member !== undefined) await prepareLeave(member, { ...options, clock })
@@ -292,13 +295,13 @@ export class Swarm<A extends Attachment> implements SwarmControl {
       throw new SwarmError('UNAVAILABLE', 'swarm: this node is still joining; try again shortly')
     }
     if (this.#active === undefined) await this.#abandon(options)
-    else await this.#retire(this.#active, asker)
+    else await this.#retire(this.#active, requester)
     await removeSwarmDirectory(this.#directory)
     this.#state = { type: 'inactive' }
     this.#components.log.info({}, 'left the swarm')
   }
 
-  /** As `leave`, for a node that was removed: nobody is asked, and nobody need be told. */
+  /** Like `leave`, but for a removed node, which needs no checks and notifies no other node. */
   async #onRemoved(active: Active<A>, manager: string): Promise<void> {
     const { member, attachment } = active
     if (this.#state.type !== 'active' || this.#state.member !== member) return
@@ -312,29 +315,32 @@ export class Swarm<A extends Attachment> implements SwarmControl {
       await writeRemoval(this.#directory, reason)
       this.#state = { type: 'inactive', reason }
     } catch (error) {
-      // Taken up again, it learns the same again.
-      const failure = outage('what the removed node had could not be deleted', error)
+      // When the membership is resumed, the node learns of its removal again and retries.
+      const failure = outage("could not delete the removed node's swarm data", error)
       this.#enterError({ nodeId: member.nodeId, failure, stalled: undefined })
     }
   }
 
-  /** Ends what runs, and tells the swarm so if this node takes part in it. */
-  async #retire({ member, attachment }: Active<A>, asker: Requester | undefined): Promise<void> {
+  /** Stops the member and its services, and notifies the swarm if this node is participating. */
+  async #retire(
+    { member, attachment }: Active<A>,
+    requester: Requester | undefined,
+  ): Promise<void> {
     this.#state = { type: 'pending' }
     const signal = AbortSignal.timeout(LEAVE_NOTICE_TIMEOUT_MS)
     const { clock } = this.#components
-    await retire(member, { signal, asker, clock }).catch((error: unknown) => {
+    await retire(member, { signal, asker: requester, clock }).catch((error: unknown) => {
       this.#components.log.warn(
         { err: errorText(error) },
-        'left the swarm without telling the other nodes',
+        'left the swarm without notifying the other nodes',
       )
     })
     await attachment.stop({ purge: true })
     await member.close({ transfer: true })
   }
 
-  /** Gives up a membership that could not be taken up, and what it left on this node. */
-  async #abandon({ force }: Forced): Promise<void> {
+  /** Abandons a membership that could not be resumed, and removes its tasks from this node. */
+  async #abandon({ force }: LeaveOptions): Promise<void> {
     const { failure } = this.status()
     if (!force && failure !== undefined) {
       const message = `swarm: ${errorText(failure)}; use --force to leave`
@@ -343,17 +349,18 @@ export class Swarm<A extends Attachment> implements SwarmControl {
     await this.#components.abandonTasks(this.status().nodeId)
   }
 
-  /** What runs, whether or not it takes part in the swarm. */
+  /** The running member and its services, whether or not it is participating in the swarm. */
   get #active(): Active<A> | undefined {
     const state = this.#state
     if (state.type === 'active') return state
     return state.type === 'error' ? state.stalled : undefined
   }
 
-  /** What people should know though nothing has failed here. */
+  /** A status message for users when nothing has failed on this node. */
   get #notice(): string {
     const state = this.#state
-    if (this.#joins !== undefined) return joiningText(this.#joins, this.member?.mesh)
+    if (this.#joinAddresses !== undefined)
+      return joiningText(this.#joinAddresses, this.member?.mesh)
     const notice = state.type === 'inactive' ? state.reason : this.member?.notice
     return notice ?? ''
   }
@@ -362,7 +369,7 @@ export class Swarm<A extends Attachment> implements SwarmControl {
     return this.#state.type === 'error' ? this.#state.failure : undefined
   }
 
-  #mayPass(failure: SwarmError): boolean {
+  #isRetryable(failure: SwarmError): boolean {
     const awaitsKey = failure.code === 'LOCKED' && this.#options.unlockKeyFile !== undefined
     return isTransient(failure) || awaitsKey
   }
@@ -379,10 +386,13 @@ export class Swarm<A extends Attachment> implements SwarmControl {
     return member
   }
 
-  /** Init and join alike: from inactive to active, or back without a trace but the key. */
+  /**
+   * The common part of init and join. It moves from inactive to active. On failure it returns to
+   * inactive and keeps only the node key.
+   */
   async #enter(
     request: AddressOptions,
-    found: (start: Start) => Promise<SwarmMember>,
+    createMember: (start: Start) => Promise<SwarmMember>,
   ): Promise<string> {
     if (this.#state.type !== 'inactive') throw alreadyInSwarm()
     const addresses = addressesFor(request, this.#options)
@@ -391,7 +401,7 @@ export class Swarm<A extends Attachment> implements SwarmControl {
       await clearAttempt(this.#directory)
       await mkdir(this.#directory, { recursive: true, mode: 0o700 })
       const start = await this.#open({ addresses })
-      return await this.#activate(start, () => found(start))
+      return await this.#activate(start, () => createMember(start))
     } catch (error) {
       await clearAttempt(this.#directory)
       this.#state = { type: 'inactive' }
@@ -406,11 +416,11 @@ export class Swarm<A extends Attachment> implements SwarmControl {
     return openStart(components, this.#directory, { ...options, daemonOptions })
   }
 
-  /** Has `found` make the member and attaches the rest; closes all of it when that fails. */
-  async #activate({ mesh, addresses }: Start, found: () => Promise<SwarmMember>): Promise<string> {
+  /** Creates the member and attaches its services. Closes everything if that fails. */
+  async #activate({ mesh, addresses }: Start, create: () => Promise<SwarmMember>): Promise<string> {
     let member: SwarmMember | undefined
     try {
-      member = await found()
+      member = await create()
       await this.#detachStalled()
       const attachment = await this.#components.attach(member, addresses)
       member.connect()
@@ -423,7 +433,7 @@ export class Swarm<A extends Attachment> implements SwarmControl {
     }
   }
 
-  /** What the failed member was attached to makes room for its successor; containers run on. */
+  /** Stops the failed member's services so that new ones can start. Containers keep running. */
   async #detachStalled(): Promise<void> {
     const state = this.#state
     if (state.type !== 'error') return
@@ -435,7 +445,7 @@ export class Swarm<A extends Attachment> implements SwarmControl {
     const { member } = active
     this.#state = { type: 'active', ...active }
     this.#resumption.succeeded()
-    this.#components.log.info({ node: member.nodeId }, 'this node is in the swarm')
+    this.#components.log.info({ node: member.nodeId }, 'this node is an active swarm member')
     member.store.onCommit((commit) => {
       for (const listener of this.#listeners) listener(commit)
     })
@@ -448,12 +458,12 @@ export class Swarm<A extends Attachment> implements SwarmControl {
     })
   }
 
-  #enterError(found: Outage<A>): void {
-    this.#state = { type: 'error', ...found }
-    this.#resumption.failed(found.failure)
+  #enterError(details: Outage<A>): void {
+    this.#state = { type: 'error', ...details }
+    this.#resumption.failed(details.failure)
   }
 
-  /** Takes up the membership that is on disk, if any; what prevents it is the state then. */
+  /** Resumes the membership on disk, if there is one. A failure moves the node to `error`. */
   async #resume(log: Logger): Promise<void> {
     const isFirst = this.#state.type === 'inactive'
     let nodeId = isFirst ? '' : this.status().nodeId
@@ -467,7 +477,7 @@ export class Swarm<A extends Attachment> implements SwarmControl {
       nodeId = stored.nodeId
       const record = continued(stored, this.#options)
       await this.#components.assertSpace()
-      // It gives back its files and its port.
+      // Release the old member's files and port.
       await this.member?.close({ transfer: false })
       this.#unlockKey =
         this.member?.unlockKey ??
@@ -478,7 +488,7 @@ export class Swarm<A extends Attachment> implements SwarmControl {
       const start = await this.#open(options, log)
       await this.#activate(start, () => openMember(start, record, { bootstrap: false }))
     } catch (error) {
-      const failure = outage('the swarm could not be taken up again', error)
+      const failure = outage('could not resume the swarm membership', error)
       const stalled = this.#active
       this.#enterError({ nodeId, failure, stalled })
     }

@@ -1,12 +1,13 @@
 /**
- * Which address this node tells its peers. Docker's rule: the advertised address is the listen
- * address unless that is a wildcard; then it is this machine's one global address, and with several
- * the user must choose. Source: moby `daemon/cluster/listen_addr.go`, in its behaviour.
+ * Chooses the address that this node advertises to its peers. Docker's rule applies: it is the
+ * listen address, unless that is a wildcard. In that case it is the machine's only global address,
+ * and the user must choose if there are several. Source: the behaviour of moby's
+ * `daemon/cluster/listen_addr.go`.
  *
- * Unlike in Docker that holds for as long as the machine has the address. Nobody named it: the node
- * tells another one that the machine has then. Somebody did: what is meant is the interface that
- * had it, so the node tells the address which that interface gets. An address that this machine
- * never had, such as its router's, stays.
+ * Unlike in Docker, the choice only holds while the machine has that address. If it was chosen
+ * automatically, the node then advertises another of the machine's addresses. If the user chose it,
+ * the node follows the interface that had it. An address that this machine never had, such as that
+ * of its router, does not change.
  */
 import { isIPv4, isIPv6 } from 'node:net'
 import { networkInterfaces } from 'node:os'
@@ -17,25 +18,28 @@ import { isWildcard, multiaddrOf, parseHostPort } from '../../mesh/addresses.ts'
 import type { HostPort } from '../../mesh/addresses.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 
-/** Where this node listens and what it tells peers. */
+/** The addresses that this node listens on and advertises. */
 export interface NodeAddresses {
   readonly listen: HostPort
   readonly advertised: HostPort
   /**
-   * Nobody named an address: this machine's own is told, whichever it has. While it has none,
-   * `advertised` stands in.
+   * True if the user gave no address, so the machine's current address is advertised. `advertised`
+   * is the fallback while it has none.
    */
   readonly awaitsAddress?: boolean
-  /** The interface whose address somebody chose. */
+  /** The interface whose address the user chose. */
   readonly interface?: string | undefined
-  /** Of a member since 0.1.0, which did not write that down; see {@link withOrigin}. */
+  /**
+   * True if the membership file does not say how the address was chosen; see {@link withOrigin}.
+   */
   readonly hasUnknownOrigin?: boolean
 }
 
 /**
- * What a node tells that release 0.1.0 made a member, and that was away while its address changed:
- * was the old one the machine's own, or its router's? Its record has both what it told and what the
- * machine had then.
+ * Works out how the address was chosen when the membership file does not say, as in files from
+ * release 0.1.0. If the address changed while the node was offline, it matters whether the old one
+ * was the machine's own or its router's. The node's record shows this, because it holds both the
+ * advertised host and the addresses that the machine had at the time.
  */
 export function withOrigin(
   node: NodeAddresses,
@@ -45,15 +49,15 @@ export function withOrigin(
   return node.hasUnknownOrigin === true && wasOwn ? { ...node, awaitsAddress: true } : node
 }
 
-/** Told while this machine has no address; reaches nodes on the same machine. */
+/** Advertised while this machine has no address. It works for nodes on the same machine. */
 const NO_ADDRESS = '127.0.0.1'
 
-/** Addresses that a node tells its peers; each is a dial where the node is away. */
-const TOLD_MAX = 4
+/** Maximum number of advertised addresses. Each one costs peers a dial while the node is down. */
+const ADVERTISED_MAX = 4
 
 /**
- * What to tell peers: `advertise` if given (an address or an interface's name, with or without a
- * port), else the listen address, else this machine's address. @throws INVALID_ARGUMENT
+ * Returns the address to advertise: `advertise` if given (an address or interface name, with an
+ * optional port), else the listen address, else this machine's address. @throws INVALID_ARGUMENT
  */
 export function chooseAdvertised(
   advertise: string,
@@ -66,7 +70,7 @@ export function chooseAdvertised(
       throw new SwarmError('INVALID_ARGUMENT', `advertise address "${advertise}": must be specific`)
     }
     if (isIPv6(host) && isLinkLocal(host)) {
-      const reason = 'is valid on one link only; name an interface or another address'
+      const reason = 'is link-local; specify an interface or another address'
       throw new SwarmError('INVALID_ARGUMENT', `advertise address "${advertise}": ${reason}`)
     }
     return { host: interfaceAddress(host, interfaces) ?? host, port }
@@ -75,9 +79,7 @@ export function chooseAdvertised(
   return { host: onlyGlobalAddress(interfaces), port: listen.port }
 }
 
-/**
- * The address of the interface `name`, IPv4 before IPv6; undefined when there is none of that name.
- */
+/** Returns the address of interface `name`, preferring IPv4, or undefined if it does not exist. */
 function interfaceAddress(name: string, interfaces?: Interfaces): string | undefined {
   const all = interfaces ?? networkInterfaces()
   const addresses = Object.hasOwn(all, name) ? all[name] : undefined
@@ -88,7 +90,7 @@ function interfaceAddress(name: string, interfaces?: Interfaces): string | undef
 }
 
 /**
- * Where a node listens that was told `listen` and `advertise`, and what it tells peers.
+ * Resolves the `listen` and `advertise` options into a node's addresses.
  * @throws INVALID_ARGUMENT
  */
 export function nodeAddresses(
@@ -102,42 +104,45 @@ export function nodeAddresses(
   return { listen, advertised, interface: interfaceOf(advertised.host, interfaces) }
 }
 
-/** The interface that has `host`; undefined: it is no address of this machine for others. */
+/**
+ * Returns the interface that has `host`, or undefined if it is not a global address of this
+ * machine.
+ */
 export function interfaceOf(host: string, interfaces?: Interfaces): string | undefined {
   return globalAddresses(interfaces).find(({ address }) => address === host)?.name
 }
 
-/** What a node tells peers now that `told` them this host last. */
-export function advertisedNow(
+/** Returns the address to advertise now, given the host that was advertised last. */
+export function currentAdvertised(
   { advertised, awaitsAddress, interface: chosen }: NodeAddresses,
-  told: string,
+  previousHost: string,
   interfaces?: Interfaces,
 ): HostPort {
   if (awaitsAddress !== true && chosen === undefined) return advertised
   const all = globalAddresses(interfaces)
   const usable = preferred(awaitsAddress === true ? all : all.filter(({ name }) => name === chosen))
   const has = (host: string): boolean => usable.some(({ address }) => address === host)
-  const wished = awaitsAddress === true ? [told] : [advertised.host, told]
-  const host = wished.find(has) ?? usable[0]?.address ?? told
+  const candidates = awaitsAddress === true ? [previousHost] : [advertised.host, previousHost]
+  const host = candidates.find(has) ?? usable[0]?.address ?? previousHost
   return { host, port: advertised.port }
 }
 
 /**
- * What a node's record has of its addresses, now that it has the host `told`: where peers may dial
- * it, best first. That is what it advertises, and all else that it listens on, since a peer may
- * have only IPv6, or be on another of this machine's networks.
+ * Returns the addresses for the node's record, best first, given the host that was advertised last.
+ * They are the advertised address and all others that the node listens on, because a peer may only
+ * have IPv6 or may be on another of this machine's networks.
  */
-export function toldAddresses(
+export function publishedAddresses(
   node: NodeAddresses,
-  told: string,
+  previousHost: string,
   interfaces?: Interfaces,
 ): { readonly advertiseHost: string; readonly addresses: readonly string[] } {
   const { listen } = node
-  const advertised = advertisedNow(node, told, interfaces)
-  const isEverywhere = isWildcard(listen.host) && !advertised.host.startsWith('127.')
-  const others = isEverywhere ? globalAddresses(interfaces).map(({ address }) => address) : []
+  const advertised = currentAdvertised(node, previousHost, interfaces)
+  const listensOnAll = isWildcard(listen.host) && !advertised.host.startsWith('127.')
+  const others = listensOnAll ? globalAddresses(interfaces).map(({ address }) => address) : []
   const hosts = others.toSorted().map((host) => ({ host, port: listen.port }))
-  const addresses = [...new Set([advertised, ...hosts].map(multiaddrOf))].slice(0, TOLD_MAX)
+  const addresses = [...new Set([advertised, ...hosts].map(multiaddrOf))].slice(0, ADVERTISED_MAX)
   return { advertiseHost: advertised.host, addresses }
 }
 
@@ -146,7 +151,7 @@ function onlyGlobalAddress(interfaces?: Interfaces): string {
   const [first, second] = found
   if (first === undefined) return NO_ADDRESS
   if (second === undefined) return first.address
-  const choices = found.map((one) => `${one.address} on ${one.name}`).join(', ')
+  const choices = found.map((candidate) => `${candidate.address} on ${candidate.name}`).join(', ')
   throw new SwarmError(
     'INVALID_ARGUMENT',
     `could not choose an IP address to advertise since this system has multiple addresses ` +
@@ -155,12 +160,14 @@ function onlyGlobalAddress(interfaces?: Interfaces): string {
 }
 
 /**
- * Those to choose from: IPv4, on which most networks agree; without it one of IPv6 for each
- * interface, which has several as a rule.
+ * Returns the candidates to advertise. IPv4 is preferred because most networks support it.
+ * Otherwise one IPv6 address is chosen per interface, since an interface usually has several.
  */
 function preferred(found: readonly HostAddress[]): readonly HostAddress[] {
   const usable = found.filter(({ address }) => !isLinkLocal(address))
   const ipv4 = usable.filter(({ address }) => isIPv4(address))
   if (ipv4.length > 0) return ipv4
-  return usable.filter(({ name }, index) => usable.findIndex((one) => one.name === name) === index)
+  return usable.filter(
+    ({ name }, index) => usable.findIndex((candidate) => candidate.name === name) === index,
+  )
 }

@@ -1,11 +1,13 @@
 /**
- * Looks for members while some are missing: calls them on this machine's links, and asks the seeds
- * that people named. At once when one is lost, then ever more rarely; never while all are there.
- * Who hears a member that it misses dials where the call came from, so one call is enough for both.
+ * Searches for unreachable members by announcing this node on the local networks and querying the
+ * configured seeds. The search starts as soon as a member is lost, backs off over time, and does
+ * not run while all members are reachable. A node that has lost contact with the sender of an
+ * announcement dials its source address, so one announcement reconnects both sides.
  *
- * A call proves only that its sender knows the swarm's id, and may be an old one repeated. So it is
- * a hint and no more: the dial proves who is there, hints for a member are few in a time, and for
- * members with a link there are none. Managers also answer machines that have a join token.
+ * An announcement only proves that its sender knows the swarm's ID, and it may be a replay. It is
+ * therefore only a hint: the dial authenticates the peer, hints for each member are rate-limited,
+ * and hints for connected members are ignored. Managers also reply to machines that have a join
+ * token.
  */
 import type { Clock } from '../../base/clock.ts'
 import { errorText, isSwarmError } from '../../base/errors.ts'
@@ -28,18 +30,18 @@ import type { StoreView } from '../../store/view.ts'
 import type { MemberLinks } from '../links/member-links.ts'
 import type { OnHostChange } from '../self-report.ts'
 
-/** Bounds of the random pause between two calls; the upper one doubles. */
+/** Bounds of the randomised backoff between searches. The upper bound doubles. */
 const TIMERS = { backoffMinMs: 500, backoffMaxMs: 600_000 }
 
-/** Hints for one member within {@link HINTS_WINDOW_MS}: an old call can be repeated for ever. */
+/** Maximum hints per member in {@link HINTS_WINDOW_MS}. An announcement can be replayed forever. */
 const HINTS_MAX = 12
 const HINTS_WINDOW_MS = 60_000
 
-/** How a node looks for others. */
+/** Settings for the discovery of other nodes. */
 export interface SearchSettings {
-  /** Whether it speaks on its links, and answers there. */
+  /** Whether the node sends and answers announcements on its local networks. */
   readonly isOnLink: boolean
-  /** `host[:port]`, host names too: looked up anew each time. */
+  /** Addresses as `host[:port]`. Host names are resolved again for each attempt. */
   readonly seeds: readonly string[]
 }
 
@@ -60,19 +62,18 @@ interface Options {
   readonly search: SearchSettings
 }
 
-/** The search of one member. */
 export class Discovery {
   readonly #components: Components
   readonly #options: Options
   readonly #key: Uint8Array
   readonly #loop: RetryLoop
   readonly #stop = new AbortController()
-  readonly #undo: readonly (() => void)[]
-  /** Resolves when calls can be heard; undefined: this node has no links. */
-  readonly #ear: Promise<BeaconEar> | undefined
-  /** When hints for a member were taken, oldest first. */
+  readonly #unsubscribers: readonly (() => void)[]
+  /** Resolves once announcements can be received. Undefined if local discovery is not in use. */
+  readonly #listener: Promise<BeaconEar> | undefined
+  /** The times at which hints for each member were accepted, oldest first. */
   readonly #hints = new Map<string, readonly number[]>()
-  /** Which member answered at a seed. */
+  /** The member that responded at each seed address. */
   readonly #seedOwners = new Map<string, string>()
 
   constructor(components: Components, options: Options) {
@@ -80,50 +81,52 @@ export class Discovery {
     this.#components = components
     this.#options = options
     this.#key = beaconKey('members', options.clusterId)
-    const isLonely = /^(127\.|::1$)/.test(options.listen.host)
-    this.#ear =
-      options.search.isOnLink && !isLonely
+    const isLoopback = /^(127\.|::1$)/.test(options.listen.host)
+    this.#listener =
+      options.search.isOnLink && !isLoopback
         ? BeaconEar.open(components, (bytes, from) => this.#onDatagram(bytes, from))
         : undefined
     this.#loop = new RetryLoop(components, TIMERS, {
       isNeeded: () => mesh.peers().some(({ reachable }) => !reachable),
       attempt: () => this.#search(),
     })
-    const soon = (): void => this.#loop.nudge()
-    this.#undo = [
-      mesh.onPeer(soon),
+    const nudge = (): void => this.#loop.nudge()
+    this.#unsubscribers = [
+      mesh.onPeer(nudge),
       store.onCommit((commit) => {
         if (commit.type === 'restored' || commit.changes.some(({ table }) => table === 'nodes'))
-          soon()
+          nudge()
       }),
-      onHostChange?.(soon) ?? (() => {}),
+      onHostChange?.(nudge) ?? (() => {}),
     ]
     this.#loop.schedule(0)
   }
 
   async stop(): Promise<void> {
-    for (const undo of this.#undo) undo()
+    for (const unsubscribe of this.#unsubscribers) unsubscribe()
     this.#loop.stop()
     this.#stop.abort()
-    const ear = await this.#ear
-    ear?.[Symbol.dispose]()
+    const listener = await this.#listener
+    listener?.[Symbol.dispose]()
     await this.#loop.settled()
   }
 
   async #search(): Promise<void> {
-    if (this.#ear !== undefined) await this.#call()
-    for (const seed of this.#options.search.seeds) await this.#ask(seed)
+    if (this.#listener !== undefined) await this.#announce()
+    for (const seed of this.#options.search.seeds) await this.#querySeed(seed)
   }
 
-  async #call(): Promise<void> {
+  async #announce(): Promise<void> {
     const { log, random } = this.#components
     const { nodeId, listen } = this.#options
-    using voice = await BeaconVoice.open(log, speakingAddresses(listen.host))
+    using announcer = await BeaconVoice.open(log, speakingAddresses(listen.host))
     const nonce = random.bytes(BEACON_NONCE_BYTES)
-    await voice.send(encodeBeacon({ type: 'here', port: listen.port, nonce, nodeId }, this.#key))
+    await announcer.send(
+      encodeBeacon({ type: 'here', port: listen.port, nonce, nodeId }, this.#key),
+    )
   }
 
-  async #ask(seed: string): Promise<void> {
+  async #querySeed(seed: string): Promise<void> {
     const { mesh, links, log } = this.#components
     const { signal } = this.#stop
     if (signal.aborted || links.isReached(this.#seedOwners.get(seed))) return
@@ -131,14 +134,14 @@ export class Discovery {
     try {
       const nodeId = links.memberWith(await mesh.identify(address, signal))
       if (nodeId === undefined) {
-        log.debug({ seed }, 'no member of this swarm answers at a seed')
+        log.debug({ seed }, 'the peer at a seed address is not a member of this swarm')
         return
       }
       this.#seedOwners.set(seed, nodeId)
       links.hear(nodeId, address)
     } catch (error) {
       if (!isSwarmError(error)) throw error
-      log.debug({ seed, err: errorText(error) }, 'a seed does not answer')
+      log.debug({ seed, err: errorText(error) }, 'seed is not responding')
     }
   }
 
@@ -151,19 +154,22 @@ export class Discovery {
     if (message.type === 'seek' && seek !== undefined) this.#answer(message.nonce, seek, from)
     if (message.type !== 'here' || links.isReached(message.nodeId)) return
     const address = multiaddrOf({ host: from.address, port: message.port })
-    if (links.isHeard(message.nodeId, address) || !this.#takesHint(message.nodeId)) return
+    if (links.isHeard(message.nodeId, address) || !this.#acceptHint(message.nodeId)) return
     links.hear(message.nodeId, address)
   }
 
-  /** As large as the question, and only to who has a token: of no use against a third machine. */
+  /**
+   * Replies to a joining node. The reply is no larger than the query and requires a token, so it
+   * cannot be used to amplify traffic against a third machine.
+   */
   #answer(nonce: Uint8Array, key: Uint8Array, to: Sender): void {
     const { nodeId, listen } = this.#options
     if (this.#components.store.get('nodes', nodeId)?.certificate === undefined) return
     const answer = encodeBeacon({ type: 'answer', port: listen.port, nonce, nodeId }, key)
-    void this.#ear?.then((ear) => ear.answer(answer, to))
+    void this.#listener?.then((listener) => listener.answer(answer, to))
   }
 
-  #takesHint(nodeId: string): boolean {
+  #acceptHint(nodeId: string): boolean {
     if (!this.#components.links.isMember(nodeId)) return false
     const nowMs = this.#components.clock.monotonicMs()
     const recent = (this.#hints.get(nodeId) ?? []).filter((at) => nowMs - at < HINTS_WINDOW_MS)

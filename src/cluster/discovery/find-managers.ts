@@ -1,6 +1,7 @@
 /**
- * Finds managers of the swarm that a join token names, on the links of this machine. Who answers
- * knows the digest of the root key; that it is a manager is proven when this node joins through it.
+ * Searches the local networks for managers of the swarm that a join token belongs to. A reply only
+ * shows that its sender knows the digest of the root key. The join itself proves that it is a
+ * manager.
  */
 import { delay } from '../../base/clock.ts'
 import type { Clock } from '../../base/clock.ts'
@@ -17,10 +18,10 @@ import {
   encodeBeacon,
 } from '../../mesh/discovery/beacon-message.ts'
 
-/** How long answers are waited for after each question. */
-const ANSWERS_MS = [200, 400, 800, 1_600, 2_000]
+/** How long to wait for replies after each successive query. */
+const REPLY_TIMEOUTS_MS = [200, 400, 800, 1_600, 2_000]
 
-/** Managers that are tried; more answers are dropped. */
+/** Maximum number of managers to try. Further replies are dropped. */
 const FOUND_MAX = 8
 
 interface Components {
@@ -29,36 +30,43 @@ interface Components {
   readonly log: Logger
 }
 
-/** `host:port` of each. @throws INVALID_ARGUMENT the token; UNAVAILABLE when nobody answers */
+/**
+ * Returns the `host:port` of each manager found.
+ * @throws INVALID_ARGUMENT for an invalid token; UNAVAILABLE if no manager replies
+ */
 export async function findManagers(
   { clock, random, log }: Components,
-  asker: { readonly token: string; readonly nodeId: string; readonly listenHost: string },
+  request: { readonly token: string; readonly nodeId: string; readonly listenHost: string },
 ): Promise<readonly string[]> {
-  const key = beaconKey('joiners', parseJoinToken(asker.token).rootDigest)
+  const key = beaconKey('joiners', parseJoinToken(request.token).rootDigest)
   const nonce = random.bytes(BEACON_NONCE_BYTES)
   const found = new Set<string>()
-  const addresses = speakingAddresses(asker.listenHost)
-  using voice = await BeaconVoice.open(log, addresses, (bytes, { address }) => {
+  const addresses = speakingAddresses(request.listenHost)
+  using announcer = await BeaconVoice.open(log, addresses, (bytes, { address }) => {
     const answer = decodeBeacon(bytes, { here: undefined, seek: undefined, answer: key })
     if (answer === undefined || !Buffer.from(answer.nonce).equals(nonce)) return
     if (found.size < FOUND_MAX) found.add(hostPortText({ host: address, port: answer.port }))
   })
-  const question = encodeBeacon({ type: 'seek', port: 0, nonce, nodeId: asker.nodeId }, key)
-  for (const waitMs of ANSWERS_MS) {
+  const query = encodeBeacon({ type: 'seek', port: 0, nonce, nodeId: request.nodeId }, key)
+  for (const waitMs of REPLY_TIMEOUTS_MS) {
     if (found.size > 0) break
-    await voice.send(question)
+    await announcer.send(query)
     await delay(clock, waitMs)
   }
-  if (found.size > 0) return [...found].toSorted((a, b) => Number(isLocal(a)) - Number(isLocal(b)))
+  if (found.size > 0)
+    return [...found].toSorted((a, b) => Number(isLinkLocal(a)) - Number(isLinkLocal(b)))
   const names = [...new Set(addresses.map(({ name }) => name))].join(', ')
-  const where = names === '' ? 'this node listens on no link' : `no manager answers on ${names}`
+  const reason =
+    names === '' ? 'this node is not listening on any network' : `no manager responded on ${names}`
   throw new SwarmError(
     'UNAVAILABLE',
-    `swarm join: ${where}; name a manager: skein swarm join --token TOKEN HOST:PORT`,
+    `swarm join: ${reason}; specify a manager: skein swarm join --token TOKEN HOST:PORT`,
   )
 }
 
-/** Addresses of one link are tried last: others of the same machine serve more. */
-function isLocal(address: string): boolean {
+/**
+ * Link-local addresses are tried last, because a machine's other addresses are more widely usable.
+ */
+function isLinkLocal(address: string): boolean {
   return address.includes('%')
 }

@@ -1,71 +1,76 @@
 /**
- * Where members may be reached, besides what they say of themselves in the store. An address is a
- * hint: whoever answers there must prove the member's key.
+ * Addresses at which members may be reachable, in addition to those in their node records. An
+ * address is only a hint: the peer there must still prove that it has the member's key.
  *
- * Dialled in this order: what was heard just now (on the link, of a seed, from a person), what the
- * member told, and where it answered before, which is kept on disk.
+ * The dial order is: recently discovered addresses (from the local network, a seed or the user),
+ * the member's advertised addresses, and then addresses that worked before, which are saved on
+ * disk.
  */
 import type { Member } from '../../mesh/ports.ts'
 
-/** Of each member; a newer one takes the place of the oldest. */
-const HEARD_MAX = 3
-const KEPT_MAX = 4
+/** Limits per member. A new address replaces the oldest. */
+const DISCOVERED_MAX = 3
+const SAVED_MAX = 4
 
-/** Addresses by node id. */
+/** Addresses by node ID. */
 export type AddressesByNode = Readonly<Record<string, readonly string[]>>
 
-/** What one node knows of the others. */
 export class KnownAddresses {
-  readonly #heard = new Map<string, readonly string[]>()
-  readonly #kept: Map<string, readonly string[]>
+  readonly #discovered = new Map<string, readonly string[]>()
+  readonly #saved: Map<string, readonly string[]>
 
-  constructor(kept: AddressesByNode = {}) {
-    this.#kept = new Map(Object.entries(kept))
+  constructor(saved: AddressesByNode = {}) {
+    this.#saved = new Map(Object.entries(saved))
   }
 
-  /** Whether it is news no more that the member is there. */
-  isHeard(nodeId: string, address: string): boolean {
-    return this.#heard.get(nodeId)?.includes(address) === true
+  /** Whether this address has already been discovered for the member. */
+  isDiscovered(nodeId: string, address: string): boolean {
+    return this.#discovered.get(nodeId)?.includes(address) === true
   }
 
-  /** News of where a member is. */
-  hear(nodeId: string, address: string): void {
-    this.#heard.set(nodeId, newestFirst(this.#heard.get(nodeId) ?? [], address, HEARD_MAX))
+  /** Records a newly discovered address of a member. */
+  addDiscovered(nodeId: string, address: string): void {
+    this.#discovered.set(
+      nodeId,
+      newestFirst(this.#discovered.get(nodeId) ?? [], address, DISCOVERED_MAX),
+    )
   }
 
-  /** The member is there: what was heard is not news any more. */
+  /** Forgets the member's discovered addresses once it is connected. */
   reached(nodeId: string): void {
-    this.#heard.delete(nodeId)
+    this.#discovered.delete(nodeId)
   }
 
-  /** Has the address tried after each restart; false when it was kept already. */
-  keep(nodeId: string, address: string): boolean {
-    const known = this.#kept.get(nodeId) ?? []
+  /**
+   * Saves the address so that it is tried after a restart. Returns false if it was already saved.
+   */
+  save(nodeId: string, address: string): boolean {
+    const known = this.#saved.get(nodeId) ?? []
     if (known.includes(address)) return false
-    this.#kept.set(nodeId, newestFirst(known, address, KEPT_MAX))
+    this.#saved.set(nodeId, newestFirst(known, address, SAVED_MAX))
     return true
   }
 
-  /** `member` with all its addresses in the order in which they are dialled. */
+  /** Returns `member` with all its addresses, in dial order. */
   complete(member: Member): Member {
     const { nodeId } = member
-    const [news = [], kept = []] = [this.#heard.get(nodeId), this.#kept.get(nodeId)]
-    // Addresses of one link come last: others see the member by the other ones.
-    const heard = news.toSorted((a, b) => Number(a.includes('%')) - Number(b.includes('%')))
-    return { ...member, addresses: [...new Set([...heard, ...member.addresses, ...kept])] }
+    const [recent = [], saved = []] = [this.#discovered.get(nodeId), this.#saved.get(nodeId)]
+    // Link-local addresses come last, because other nodes know the member by its other addresses.
+    const discovered = recent.toSorted((a, b) => Number(a.includes('%')) - Number(b.includes('%')))
+    return { ...member, addresses: [...new Set([...discovered, ...member.addresses, ...saved])] }
   }
 
-  /** What is kept of `members`, for the disk. */
-  keptOf(members: readonly Member[]): AddressesByNode {
+  /** Returns the saved addresses of `members`, to be written to disk. */
+  savedFor(members: readonly Member[]): AddressesByNode {
     return Object.fromEntries(
       members.flatMap(({ nodeId }) => {
-        const kept = this.#kept.get(nodeId)
-        return kept === undefined ? [] : [[nodeId, kept]]
+        const saved = this.#saved.get(nodeId)
+        return saved === undefined ? [] : [[nodeId, saved]]
       }),
     )
   }
 }
 
 function newestFirst(known: readonly string[], address: string, max: number): readonly string[] {
-  return [address, ...known.filter((one) => one !== address)].slice(0, max)
+  return [address, ...known.filter((other) => other !== address)].slice(0, max)
 }

@@ -11,32 +11,32 @@ function routes(...pairs: readonly (readonly [destination: string, mask: string]
   return `${[HEADER, ...rows].join('\n')}\n`
 }
 
-function drawn(text: string): Set<string> {
+function chosenPools(text: string): Set<string> {
   const random = seededRandom(1)
   return new Set(Array.from({ length: 500 }, () => choosePool(random, text)))
 }
 
-test('any of 16 ranges is drawn on a host that uses none; its default route means nothing', (t) => {
-  t.is(drawn(routes(['00000000', '00000000'], ['000200C0', '00FFFFFF'])).size, 16)
-  t.is(drawn('').size, 16)
+test('any of the 16 ranges can be chosen, and the default route is ignored', (t) => {
+  t.is(chosenPools(routes(['00000000', '00000000'], ['000200C0', '00FFFFFF'])).size, 16)
+  t.is(chosenPools('').size, 16)
 })
 
-test('a range that the host routes into is not drawn', (t) => {
+test('a range that the host has a route into is not chosen', (t) => {
   // 10.136.1.0/24 and 10.144.0.0/12
-  const pools = drawn(routes(['0001880A', '00FFFFFF'], ['0000900A', '0000F0FF']))
+  const pools = chosenPools(routes(['0001880A', '00FFFFFF'], ['0000900A', '0000F0FF']))
   t.is(pools.size, 13)
   for (const used of ['10.136.0.0/13', '10.144.0.0/13', '10.152.0.0/13']) t.false(pools.has(used))
 })
 
-test('when all are used, as in a network 10.0.0.0/8, one is drawn all the same', (t) => {
-  t.is(drawn(routes(['0000000A', '000000FF'])).size, 16)
+test('a range is still chosen when all are in use, as on a 10.0.0.0/8 network', (t) => {
+  t.is(chosenPools(routes(['0000000A', '000000FF'])).size, 16)
 })
 
-test('the halves by which a VPN overrules the default route mean nothing either', (t) => {
+test('the two /1 routes with which a VPN overrides the default route are ignored', (t) => {
   // 0.0.0.0/1, 128.0.0.0/1 and 10.136.1.0/24
   const halves = [
     ['00000000', '00000080'],
     ['00000080', '00000080'],
   ] as const
-  t.is(drawn(routes(...halves, ['0001880A', '00FFFFFF'])).size, 15)
+  t.is(chosenPools(routes(...halves, ['0001880A', '00FFFFFF'])).size, 15)
 })

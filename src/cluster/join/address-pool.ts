@@ -1,10 +1,10 @@
 /**
- * The addresses that a cluster's containers get when `swarm init` names none: one of 16 ranges of
- * 2,048 nodes' subnets each in 10.128.0.0/9, drawn once a cluster, so that two clusters that meet
- * on one network rarely want the same. A range that the founding host already has a route into (its
- * own network, another cluster on this machine) is not drawn: packets would go astray both ways.
- * Source: `linux/Documentation/networking/proc_net_tcp.rst` for the notation, `net/ipv4/fib_trie.c`
- * (`fib_route_seq_show`).
+ * Chooses the address pool for containers when `swarm init` does not specify one. It is one of 16
+ * ranges in 10.128.0.0/9, each with subnets for 2,048 nodes. The choice is random, so two clusters
+ * on the same network rarely collide. A range that the first host already has a route into (its own
+ * network, or another cluster on this machine) is skipped, because packets would be misrouted in
+ * both directions. Sources: `linux/Documentation/networking/proc_net_tcp.rst` for the notation, and
+ * `net/ipv4/fib_trie.c` (`fib_route_seq_show`).
  */
 import { readFile } from 'node:fs/promises'
 import { at } from '../../base/assert.ts'
@@ -16,12 +16,12 @@ const POOLS = 16
 const PREFIX_LENGTH = 13
 const FIRST = 10 * 2 ** 24 + 128 * 2 ** 16
 
-/** Draws a range that this host does not use; any, when it uses them all. */
+/** Picks a random range that this host does not use, or any range if it uses them all. */
 export async function defaultPool(random: Random): Promise<string> {
   return choosePool(random, await readFile('/proc/net/route', 'utf8'))
 }
 
-/** Draws among what the routes (text of `/proc/net/route`) leave free. */
+/** Picks a random range that is free according to `routes`, the text of `/proc/net/route`. */
 export function choosePool(random: Random, routes: string): string {
   const used = routedRanges(routes).filter((range) => !isDefaultRoute(range))
   const size = 2 ** (32 - PREFIX_LENGTH)
@@ -33,7 +33,7 @@ export function choosePool(random: Random, routes: string): string {
   return rangeText(at(choices, random.integer(choices.length)))
 }
 
-/** Destinations of all routes. */
+/** Returns the destinations of all routes. */
 function routedRanges(routes: string): Pick<Ipv4Range, 'base' | 'size'>[] {
   const rows = routes.split('\n').slice(1)
   return rows.flatMap((row) => {
@@ -44,10 +44,7 @@ function routedRanges(routes: string): Pick<Ipv4Range, 'base' | 'size'>[] {
   })
 }
 
-/**
- * The kernel prints an address as the host reads its four bytes; all supported hosts are
- * little-endian.
- */
+/** The kernel prints addresses in host byte order, and all supported hosts are little-endian. */
 function addressNumber(text: string): number {
   return Buffer.from(text.trim(), 'hex').readUInt32LE()
 }

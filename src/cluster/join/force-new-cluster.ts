@@ -1,11 +1,11 @@
 /**
- * `swarm init --force-new-cluster`: after a majority is lost for good, one manager starts a new
- * history with everything that it knows (`raft/runtime/recovery/fork.ts`). Every other node
- * replaces its replica with that history's first snapshot. This needs nothing new in the log or on
- * the wire, so it works in every format and with nodes of older releases.
+ * `swarm init --force-new-cluster`: after a majority is permanently lost, one manager starts a new
+ * history from its own state (`raft/runtime/recovery/fork.ts`). Every other node replaces its
+ * replica with that history's first snapshot. This needs nothing new in the log or on the wire, so
+ * it works in every format and with nodes of older releases.
  *
- * The same snapshot makes the other managers workers and voids their certificates. A crash
- * therefore leaves either the old cluster or the whole new one.
+ * The same snapshot demotes the other managers and revokes their certificates. A crash therefore
+ * leaves either the old cluster or the complete new one.
  */
 import type { Requester } from '../../identity/requester.ts'
 import { wallTimeText } from '../../base/clock.ts'
@@ -39,7 +39,7 @@ export function assertForceable(
   if (votersOf(member).includes(nodeId) && keys.dataKey(store) !== undefined) return
   throw new SwarmError(
     'FAILED_PRECONDITION',
-    'swarm init: the promotion of this node is not complete; force the cluster on another manager',
+    "swarm init: this node's promotion is not complete; force a new cluster on another manager",
   )
 }
 
@@ -47,27 +47,27 @@ export function assertForceable(
 export async function forceNewCluster(
   components: Components,
   nodeId: string,
-  asker: Requester | undefined,
+  requester: Requester | undefined,
 ): Promise<void> {
   try {
-    await fork(components, { nodeId, asker, committedOnly: false })
+    await fork(components, { nodeId, requester, committedOnly: false })
   } catch (error) {
     if (!isSwarmError(error, 'NOT_MANAGER')) throw error
-    // The lost leader had begun to demote this node, and it may be the only manager left.
-    await fork(components, { nodeId, asker, committedOnly: true })
+    // The lost leader had started to demote this node, but it may be the only manager left.
+    await fork(components, { nodeId, requester, committedOnly: true })
   }
 }
 
-interface Fork {
+interface ForkOptions {
   readonly nodeId: string
-  readonly asker: Requester | undefined
+  readonly requester: Requester | undefined
   readonly committedOnly: boolean
 }
 
-/** @throws NOT_MANAGER when the log ends with this node's demotion or removal */
+/** @throws NOT_MANAGER if the log ends with this node's demotion or removal */
 async function fork(
   { stores, clock, random }: Components,
-  { nodeId, asker, committedOnly }: Fork,
+  { nodeId, requester, committedOnly }: ForkOptions,
 ): Promise<void> {
   const stateMachine = new StoreStateMachine()
   const { store } = stateMachine
@@ -79,7 +79,7 @@ async function fork(
       requestId: newIdentifier(random),
       at: wallTimeText(clock.wallMs()),
       actions: demotionOfOthers(store, nodeId),
-      ...(asker === undefined ? {} : { origin: { ...asker, nodeId } }),
+      ...(requester === undefined ? {} : { origin: { ...requester, nodeId } }),
     }
     const result = store.applyTransaction(transaction, index, formatOf(store))
     if (!result.ok) throw new SwarmError(result.code, result.message)

@@ -1,4 +1,4 @@
-/** Forced clusters and removed voters behind the authority gate, on a simulated network. */
+/** Tests forced clusters and removed voters with the authority gate, on a simulated network. */
 import test from 'ava'
 import { defined } from '../../base/assert.ts'
 import { seededRandom } from '../../base/random.ts'
@@ -11,12 +11,12 @@ import { withRole } from '../../store/demotion.ts'
 import { forceNewCluster } from './force-new-cluster.ts'
 import { MixedSwarm } from '../testing/mixed-swarm.ts'
 
-/** Three managers of this release; a worker of 0.1.0 keeps the swarm in format 1. */
+/** Starts three current managers and one old worker, which keeps the swarm in format 1. */
 function firstFormatSwarm(): Promise<MixedSwarm> {
   return MixedSwarm.start(3, 1, [2, 2, 2, 1])
 }
 
-/** Forces a cluster on a running node. */
+/** Forces a new cluster on a running node. */
 async function force(swarm: MixedSwarm, id: string): Promise<void> {
   await swarm.down(id)
   const { logStore, snapshotStore, format } = swarm.place(id)
@@ -34,8 +34,8 @@ function leaders(swarm: MixedSwarm): readonly string[] {
   return swarm.places.flatMap(({ id, raft }) => (raft?.role === 'leader' ? id : []))
 }
 
-/** `n1` is cut off while the others commit the record `lost`, and is then forced. */
-async function forcedApart(): Promise<MixedSwarm> {
+/** Partitions `n1` while the others commit the record `lost`, then forces a new cluster on it. */
+async function forceDuringPartition(): Promise<MixedSwarm> {
   const swarm = await firstFormatSwarm()
   await swarm.until(() => swarm.places.every(({ id }) => has(swarm, id, 'n4')), 'all records')
   swarm.network.cut(['n1'], ['n2', 'n3', 'n4'])
@@ -47,7 +47,7 @@ async function forcedApart(): Promise<MixedSwarm> {
 }
 
 test('in format 1 an old majority and a worker of 0.1.0 adopt the forced history', async (t) => {
-  const swarm = await forcedApart()
+  const swarm = await forceDuringPartition()
   await swarm.until(() => leaders(swarm).length === 2, 'both sides to have a leader')
   swarm.heal()
   await swarm.until(
@@ -60,8 +60,8 @@ test('in format 1 an old majority and a worker of 0.1.0 adopt the forced history
   t.deepEqual(await swarm.end(), [])
 })
 
-test('managers that have heard of a forced cluster no longer continue the old one', async (t) => {
-  const swarm = await forcedApart()
+test('managers that learn of a forced cluster stop serving the old one', async (t) => {
+  const swarm = await forceDuringPartition()
   await swarm.until(() => leaders(swarm).length === 2, 'both sides to have a leader')
   swarm.heal()
   swarm.network.drop((from, _to, { type }) => from === 'n1' && type !== 'heartbeat')
@@ -78,7 +78,7 @@ test('managers that have heard of a forced cluster no longer continue the old on
 })
 
 test('in format 1 two forced survivors do not depose each other', async (t) => {
-  const swarm = await forcedApart()
+  const swarm = await forceDuringPartition()
   await force(swarm, 'n2')
   await swarm.clock.advance(5_000)
   const terms = () => ['n1', 'n2'].map((id) => swarm.place(id).raft?.term)
@@ -109,7 +109,7 @@ test('a node that was removed while it still had its vote is not elected', async
   const [removed = '', other = ''] = ['n1', 'n2', 'n3'].filter((id) => id !== leader)
   await swarm.down(other)
   await swarm.write({ type: 'remove', table: 'nodes', id: removed })
-  await swarm.until(() => !has(swarm, removed, removed), 'it to know')
+  await swarm.until(() => !has(swarm, removed, removed), 'the node to learn of its removal')
   await swarm.down(leader)
   // Only the removed node has a log that is long enough to win.
   await swarm.up(other, 2)

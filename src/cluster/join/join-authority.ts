@@ -1,7 +1,8 @@
 /**
- * What a manager does for a joiner that proved a join secret: it proposes the node record with the
- * role that the secret stands for, and hands over what a member must know to start. Admitting a
- * node that is a member already (its answer was lost) refreshes its addresses and answers the same.
+ * Admits a joining node that has proved it knows a join secret. The manager proposes a node record
+ * with the role that the secret grants, and returns the data that a member needs to start. If the
+ * node is already a member (the first reply was lost), its addresses are refreshed and it gets the
+ * same reply.
  */
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
@@ -21,26 +22,26 @@ import type { ClusterKeys } from '../keys/cluster-keys.ts'
 import { isOutOfSequence, proposeContended } from '../../store/transactions/contended-proposal.ts'
 import type { AdmissionRecord } from '../membership-file.ts'
 
-/** What a new member is given; travels encrypted to the joiner that proved the secret. */
+/** The data that a new member receives. It is encrypted for the node that proved the secret. */
 export interface Admission {
   readonly clusterId: string
   readonly rootPublicKey: Uint8Array
   readonly members: readonly Member[]
   readonly role: 'manager' | 'worker'
-  /** The swarm's format, and who leads it; the first release says neither. */
+  /** The swarm's format and its managers. Managers that only read format 1 send neither. */
   readonly format?: number
   readonly admission?: AdmissionRecord
   /** Only sent to managers, and only while the swarm lacks the `managerKeys` feature. */
   readonly dataKey?: Uint8Array
 }
 
-/** What a joiner says of itself. */
+/** The details that a joining node sends about itself. */
 export interface JoinerDetails {
   readonly addresses: readonly string[]
   readonly advertiseHost: string
   readonly availability: 'active' | 'pause' | 'drain'
   readonly description: NodeDescription
-  /** The newest format of the log that it reads; the first release says none. */
+  /** The newest log format that the node reads. Nodes that only read format 1 omit it. */
   readonly format?: number
 }
 
@@ -50,10 +51,10 @@ interface Components {
   readonly keys: ClusterKeys
 }
 
-/** Whoever had the token. */
-const ASKER = { user: '', command: 'swarm join' }
+/** A join has no known user, only the holder of a token. */
+const JOIN_REQUESTER = { user: '', command: 'swarm join' }
 
-/** The members of the swarm, as peers are dialled. */
+/** Returns the swarm's members with their peer IDs and addresses. */
 export function membersOf(store: StoreView): Member[] {
   return store.list('nodes').map((node) => ({
     nodeId: node.id,
@@ -62,7 +63,7 @@ export function membersOf(store: StoreView): Member[] {
   }))
 }
 
-/** Builds the authority of the manager `nodeId`. */
+/** Builds the join authority of the manager `nodeId`. */
 export function joinAuthority(components: Components, nodeId: string): JoinAuthority {
   const { store, keys } = components
   return {
@@ -73,11 +74,14 @@ export function joinAuthority(components: Components, nodeId: string): JoinAutho
       return { worker: workerSecret, manager: managerSecret, once }
     },
     admit: (joiner) =>
-      admit({ ...components, proposer: onBehalf(components.proposer, ASKER, nodeId) }, joiner),
+      admit(
+        { ...components, proposer: onBehalf(components.proposer, JOIN_REQUESTER, nodeId) },
+        joiner,
+      ),
   }
 }
 
-function certified(store: StoreView): readonly string[] {
+function certifiedNodeIds(store: StoreView): readonly string[] {
   return store.list('nodes').flatMap(({ id, certificate }) => (certificate === undefined ? [] : id))
 }
 
@@ -92,44 +96,44 @@ async function admit(components: Components, joiner: Joiner): Promise<Admission>
     members: membersOf(store),
     role: joiner.role,
     format: formatOf(store),
-    admission: { index: store.index, managers: certified(store) },
+    admission: { index: store.index, managers: certifiedNodeIds(store) },
   }
   if (joiner.role === 'worker') return base
   const dataKey = dataKeyForNewManager(store, keys)
   return { ...base, ...withoutUndefined({ dataKey }) }
 }
 
-/** The record and the use of a one-time token take effect together, or not at all. */
+/** Writes the node record and consumes the one-time token in a single transaction. */
 async function recordJoiner(components: Components, joiner: Joiner): Promise<void> {
   const { store, proposer } = components
   await proposeContended(
     proposer,
-    () => [...recordOf(components, joiner), ...useOf(components, joiner)],
+    () => [...recordActions(components, joiner), ...tokenUseActions(components, joiner)],
     (error) => isOutOfSequence(error) || recordChanged(error, store, joiner),
   )
 }
 
-function recordOf({ store, keys }: Components, joiner: Joiner): readonly Action[] {
+function recordActions({ store, keys }: Components, joiner: Joiner): readonly Action[] {
   const details = joiner.details as JoinerDetails
-  const known = store.get('nodes', joiner.nodeId)
-  if (known === undefined) {
-    const object = nodeOf(joiner, details)
+  const existing = store.get('nodes', joiner.nodeId)
+  if (existing === undefined) {
+    const object = buildNode(joiner, details)
     const keyed = joiner.role === 'manager' ? keys.keyed(store, object) : []
     return [{ type: 'create', table: 'nodes', object }, ...keyed]
   }
-  if (known.spec.Role !== joiner.role) {
-    const what = `node ${joiner.nodeId}: is already a member, as ${known.spec.Role}`
-    throw new SwarmError('ALREADY_EXISTS', `${what}; promote or demote it instead`)
+  if (existing.spec.Role !== joiner.role) {
+    const problem = `node ${joiner.nodeId}: is already a member, as ${existing.spec.Role}`
+    throw new SwarmError('ALREADY_EXISTS', `${problem}; promote or demote it instead`)
   }
   const { addresses, advertiseHost, description } = details
   return [{ type: 'observeNode', id: joiner.nodeId, addresses, advertiseHost, description }]
 }
 
 /**
- * A member may come again with the token that it used. A node that was removed may not: its token
- * admitted it once.
+ * A member may rejoin with the one-time token that it used. A removed node may not, because the
+ * token has already admitted it once.
  */
-function useOf({ store, keys }: Components, joiner: Joiner): readonly Action[] {
+function tokenUseActions({ store, keys }: Components, joiner: Joiner): readonly Action[] {
   const { once, nodeId, peerId } = joiner
   if (once === undefined) return []
   const isMember = store.get('nodes', nodeId) !== undefined
@@ -137,14 +141,17 @@ function useOf({ store, keys }: Components, joiner: Joiner): readonly Action[] {
   return [keys.onceUsed(store, once, peerId)]
 }
 
-/** The same node came twice at a time, or was removed meanwhile: then its record decides anew. */
+/**
+ * Whether the node's record was created by a concurrent join or removed in the meantime. The
+ * actions must then be derived again.
+ */
 function recordChanged(error: unknown, store: StoreView, { nodeId }: Joiner): boolean {
   const exists = store.get('nodes', nodeId) !== undefined
   return isSwarmError(error, exists ? 'ALREADY_EXISTS' : 'NOT_FOUND')
 }
 
-/** The record of a new member. */
-export function nodeOf(
+/** Builds the record of a new member. */
+export function buildNode(
   identity: {
     readonly nodeId: string
     readonly peerId: string

@@ -1,7 +1,7 @@
 /**
- * `swarm join`: prove the token to a manager, be admitted, and become a member. Everything before
- * the membership file is written can fail without a trace here; the manager may then keep a record
- * of a node that never came, which shows as down and is removed like any dead node.
+ * `swarm join`: proves the token to a manager, is admitted, and starts the member. A failure before
+ * the membership file is written leaves nothing on this node. The manager may then keep a record
+ * for a node that never connected, which shows as down and can be removed like any dead node.
  */
 import type { JoinRequest } from '../../api/ports.ts'
 import type { Clock, Timer } from '../../base/clock.ts'
@@ -18,20 +18,20 @@ import { writeMembership } from '../membership-file.ts'
 import { membershipRecord, openMember, ownDetails } from './start.ts'
 import type { Start } from './start.ts'
 
-/** An answer takes so long only where a few kilobytes a second pass, or less. */
-const THIN_RTT_MS = 1_000
-const LOOK_MS = 1_000
+/** Round trips only take this long on links of a few kilobytes per second or less. */
+const SLOW_LINK_RTT_MS = 1_000
+const POLL_INTERVAL_MS = 1_000
 
 /**
- * Joins the cluster of `request.token` through one of `request.remoteAddresses`; without any,
- * through a manager that answers on this machine's links.
+ * Joins the cluster of `request.token` through one of `request.remoteAddresses`. If there are none,
+ * it uses a manager that it discovers on the local networks.
  */
 export async function joinCluster(start: Start, request: JoinRequest): Promise<SwarmMember> {
-  const { remoteAddresses: named, token } = request
-  const isSearch = named.length === 0
+  const { remoteAddresses, token } = request
+  const isSearch = remoteAddresses.length === 0
   const joined = await join(start.components, {
     privateKeySeed: start.key.seed,
-    addresses: isSearch ? await managersNear(start, token) : named,
+    addresses: isSearch ? await discoverManagers(start, token) : remoteAddresses,
     areHints: isSearch,
     token,
     details: ownDetails(start, request.availability),
@@ -39,43 +39,47 @@ export async function joinCluster(start: Start, request: JoinRequest): Promise<S
   const admission = joined.admission as Admission
   if (admission.dataKey !== undefined) await start.keys.file.write(admission.dataKey)
   const manager = admission.members.find(({ peerId }) => peerId === joined.managerPeerId)
-  // The manager may tell another address, which does not lead here: that of its side of a router.
-  const isNews = manager !== undefined && !manager.addresses.includes(joined.address)
+  // A manager behind a NAT router may advertise an address that this node cannot reach.
+  const isUnlisted = manager !== undefined && !manager.addresses.includes(joined.address)
   const record = {
     ...membershipRecord(start, admission),
-    ...(isNews ? { knownAddresses: { [manager.nodeId]: [joined.address] } } : {}),
+    ...(isUnlisted ? { knownAddresses: { [manager.nodeId]: [joined.address] } } : {}),
   }
   await writeMembership(start.directory, record)
   return openMember(start, record, { bootstrap: false })
 }
 
 /** @throws INVALID_ARGUMENT, UNAVAILABLE */
-async function managersNear(start: Start, token: string): Promise<readonly string[]> {
+async function discoverManagers(start: Start, token: string): Promise<readonly string[]> {
   const { components, addresses, key } = start
   if (components.search?.isOnLink !== true) {
-    const why = 'this daemon does not look for any on its links (--discovery off)'
-    throw new SwarmError('INVALID_ARGUMENT', `swarm join: needs the address of a manager: ${why}`)
+    const reason = 'discovery is disabled on this daemon (--discovery off)'
+    throw new SwarmError(
+      'INVALID_ARGUMENT',
+      `swarm join: needs the address of a manager: ${reason}`,
+    )
   }
-  const asker = { token, nodeId: key.nodeId, listenHost: addresses.listen.host }
-  return await findManagers(components, asker)
+  const request = { token, nodeId: key.nodeId, listenHost: addresses.listen.host }
+  return await findManagers(components, request)
 }
 
 /**
- * Waits until the replica knows this node, and a manager can decide; over a thin line that takes as
- * long as something comes. The join stands whether or not that happens. @throws TIMED_OUT
+ * Waits until the replica contains this node and, for a manager, until it is a voter. On a slow
+ * link the timeout is extended while data keeps arriving. The node stays joined even if this times
+ * out. @throws TIMED_OUT
  */
 export async function untilCaughtUp(member: SwarmMember, clock: Clock): Promise<void> {
-  using longest = deadline(clock, JOIN_SLOW_LINK_TIMEOUT_MS, 'swarm join')
-  using limit = deadline(clock, JOIN_CATCH_UP_TIMEOUT_MS, 'swarm join', longest.signal)
+  using overall = deadline(clock, JOIN_SLOW_LINK_TIMEOUT_MS, 'swarm join')
+  using limit = deadline(clock, JOIN_CATCH_UP_TIMEOUT_MS, 'swarm join', overall.signal)
   const caughtUp = Promise.withResolvers<void>()
   const check = (): void => {
     limit.extend()
     if (isCaughtUp(member)) caughtUp.resolve()
   }
-  const undo = [
+  const unsubscribers = [
     member.store.onCommit(check),
     member.raft.onConfiguration(check),
-    onThinArrival(member.mesh, clock, limit.extend),
+    onSlowLinkProgress(member.mesh, clock, limit.extend),
   ]
   check()
   try {
@@ -88,38 +92,39 @@ export async function untilCaughtUp(member: SwarmMember, clock: Clock): Promise<
       { cause },
     )
   } finally {
-    for (const one of undo) one()
+    for (const one of unsubscribers) one()
   }
 }
 
 /**
- * Calls `arrived` while bytes come over a line on which a message takes longer than people wait: it
- * is read, and says something, when all of it is there. Returns the undo.
+ * Calls `onProgress` while bytes arrive on a slow link. One message can take longer than the
+ * timeout there, and has no visible effect until it is complete. Returns a function that stops
+ * polling.
  */
-function onThinArrival(mesh: MeshHost, clock: Clock, arrived: () => void): () => void {
-  let known = 0
+function onSlowLinkProgress(mesh: MeshHost, clock: Clock, onProgress: () => void): () => void {
+  let lastBytes = 0
   let timer: Timer | undefined
-  const look = (): void => {
-    const bytes = receivedBytes(mesh, ({ rttMs }) => rttMs >= THIN_RTT_MS)
-    if (bytes > known) arrived()
-    known = Math.max(known, bytes)
-    timer = clock.after(LOOK_MS, look)
+  const poll = (): void => {
+    const bytes = receivedBytes(mesh, ({ rttMs }) => rttMs >= SLOW_LINK_RTT_MS)
+    if (bytes > lastBytes) onProgress()
+    lastBytes = Math.max(lastBytes, bytes)
+    timer = clock.after(POLL_INTERVAL_MS, poll)
   }
-  look()
+  poll()
   return () => timer?.cancel()
 }
 
-function receivedBytes(mesh: MeshHost, isCounted: (line: LineMeasure) => boolean): number {
-  const lines = mesh.peers().flatMap(({ nodeId }) => mesh.measure(nodeId) ?? [])
-  return lines.filter(isCounted).reduce((sum, { receivedBytes: bytes }) => sum + bytes, 0)
+function receivedBytes(mesh: MeshHost, isCounted: (link: LineMeasure) => boolean): number {
+  const links = mesh.peers().flatMap(({ nodeId }) => mesh.measure(nodeId) ?? [])
+  return links.filter(isCounted).reduce((sum, { receivedBytes: bytes }) => sum + bytes, 0)
 }
 
-/** How far a join is, for people who wait for it over a thin line. */
+/** Describes the progress of a join, for users who are waiting on a slow link. */
 export function joiningText(addresses: readonly string[], mesh: MeshHost | undefined): string {
-  const asked = addresses.join(', ') || 'managers on the same link'
-  if (mesh === undefined) return `joining: asks ${asked}`
+  const targets = addresses.join(', ') || 'managers on the local network'
+  if (mesh === undefined) return `joining: contacting ${targets}`
   const bytes = receivedBytes(mesh, () => true)
-  return `joining: admitted, and fetches what the swarm knows (${Math.ceil(bytes / 1000)} kB so far)`
+  return `joining: admitted, fetching the swarm's state (${Math.ceil(bytes / 1000)} kB so far)`
 }
 
 function isCaughtUp(member: SwarmMember): boolean {
@@ -127,5 +132,5 @@ function isCaughtUp(member: SwarmMember): boolean {
   if (role === undefined) return false
   if (role === 'worker') return true
   const servers = member.raft.configuration.servers
-  return servers.some((one) => one.id === member.nodeId && one.suffrage === 'voter')
+  return servers.some(({ id, suffrage }) => id === member.nodeId && suffrage === 'voter')
 }

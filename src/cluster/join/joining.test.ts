@@ -1,4 +1,4 @@
-/* The cluster's keys and tokens, and what a manager does for those that prove them. */
+/* Tests for the cluster's keys and tokens, and for how a manager admits nodes. */
 import { mkdtemp, readdir, rm, stat } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -42,8 +42,8 @@ class TestCluster implements Proposer {
   readonly path: string
   readonly keys: ClusterKeys
   readonly authority: JoinAuthority
-  /** Runs before each transaction: somebody who is faster. */
-  rival: () => void = () => {}
+  /** Runs before each transaction, to simulate a concurrent write. */
+  beforePropose: () => void = () => {}
 
   private constructor(path: string, keys: ClusterKeys) {
     this.path = path
@@ -75,7 +75,7 @@ class TestCluster implements Proposer {
 
   async propose(actions: readonly Action[]): Promise<{ readonly index: number }> {
     await Promise.resolve()
-    this.rival()
+    this.beforePropose()
     return this.apply(actions)
   }
 
@@ -86,11 +86,11 @@ class TestCluster implements Proposer {
   }
 
   usedBy(secret: string): string | undefined {
-    return this.keys.secrets(this.store).once.find((one) => one.secret === secret)?.usedBy
+    return this.keys.secrets(this.store).once.find((each) => each.secret === secret)?.usedBy
   }
 
-  admit(comer: Joiner): Promise<Admission> {
-    return this.authority.admit(comer) as Promise<Admission>
+  admit(node: Joiner): Promise<Admission> {
+    return this.authority.admit(node) as Promise<Admission>
   }
 }
 
@@ -106,7 +106,7 @@ const USED = {
   message: 'join token: has already been used; ask a manager for a new one',
 }
 
-test('a new cluster has two tokens that name its root, and a certified first manager', async (t) => {
+test('a new cluster has two tokens with its root digest, and a certified first manager', async (t) => {
   const cluster = await TestCluster.create(t.teardown)
   const { keys, store } = cluster
   const { rootPublicKey } = store.cluster() ?? clusterDraft()
@@ -119,13 +119,13 @@ test('a new cluster has two tokens that name its root, and a certified first man
   t.is(verifyCertificate(rootPublicKey, certificate).peerId, BOSS.peerId)
   const { peerId } = nodeKey(systemRandom.bytes(32))
   cluster.apply([{ type: 'create', table: 'nodes', object: nodeDraft('x', { peerId }) }])
-  const comer = store.get('nodes', 'x')
-  if (comer !== undefined) cluster.apply(keys.certified(store, comer))
+  const node = store.get('nodes', 'x')
+  if (node !== undefined) cluster.apply(keys.certified(store, node))
   const later = store.get('nodes', 'x')?.certificate ?? new Uint8Array()
   t.like(verifyCertificate(rootPublicKey, later), { peerId, serial: 2 })
 })
 
-test('the data key is kept across restarts, given to others, and gone after discarding', async (t) => {
+test('the data key survives a restart, can be copied to another node, and can be removed', async (t) => {
   const cluster = await TestCluster.create(t.teardown)
   const { store, keys, path } = cluster
   t.is((await stat(join(path, 'data.key'))).mode & 0o777, 0o600)
@@ -141,7 +141,7 @@ test('the data key is kept across restarts, given to others, and gone after disc
   t.deepEqual(await readdir(path), [])
 })
 
-test('another data key does not open the secrets, and no cluster has none', async (t) => {
+test('secrets cannot be decrypted with the wrong data key or without a cluster', async (t) => {
   const { store } = await TestCluster.create(t.teardown)
   const other = await otherKeys(await directory(t.teardown))
   await other.file.write(systemRandom.bytes(32))
@@ -149,7 +149,7 @@ test('another data key does not open the secrets, and no cluster has none', asyn
   t.throws(() => other.secrets(new Store()), { code: 'UNAVAILABLE' })
 })
 
-test('rotation changes one role’s token, keeps the root, and voids its one-time tokens', async (t) => {
+test('rotation changes one role’s token, keeps the root, and revokes its one-time tokens', async (t) => {
   const cluster = await TestCluster.create(t.teardown)
   const { keys, store } = cluster
   const before = keys.tokens(store)
@@ -160,8 +160,8 @@ test('rotation changes one role’s token, keeps the root, and voids its one-tim
   const after = keys.tokens(store)
   t.not(after.worker, before.worker)
   t.is(after.manager, before.manager)
-  const left = keys.secrets(store).once.map(({ secret }) => secret)
-  t.deepEqual(left, [manager, used])
+  const remaining = keys.secrets(store).once.map(({ secret }) => secret)
+  t.deepEqual(remaining, [manager, used])
   await t.throwsAsync(cluster.admit(joiner('worker', worker)), { message: /was rotated/ })
   t.is(store.list('nodes').length, 2)
 })
@@ -176,7 +176,7 @@ test('a worker gets no data key, a manager does', async (t) => {
   t.is(manager.members.length, 3)
 })
 
-test('a one-time token admits one node, and the other changes nothing', async (t) => {
+test('a one-time token admits one node, and a second attempt changes nothing', async (t) => {
   const cluster = await TestCluster.create(t.teardown)
   const secret = cluster.onceSecret('worker')
   const first = joiner('worker', secret)
@@ -188,7 +188,7 @@ test('a one-time token admits one node, and the other changes nothing', async (t
   t.is(cluster.store.list('nodes').length, 2)
 })
 
-test('a node whose answer was lost is admitted again, with the addresses it has now', async (t) => {
+test('a node whose reply was lost is admitted again with its current addresses', async (t) => {
   const cluster = await TestCluster.create(t.teardown)
   const secret = cluster.onceSecret('manager')
   const first = joiner('manager', secret)
@@ -200,7 +200,7 @@ test('a node whose answer was lost is admitted again, with the addresses it has 
   t.is(cluster.store.list('nodes').length, 2)
 })
 
-test('a node that was removed does not come back with its one-time token', async (t) => {
+test('a removed node cannot rejoin with its one-time token', async (t) => {
   const cluster = await TestCluster.create(t.teardown)
   const first = joiner('worker', cluster.onceSecret('worker'))
   await cluster.admit(first)
@@ -213,33 +213,33 @@ test('of two nodes that race with one token exactly one is admitted', async (t) 
   const cluster = await TestCluster.create(t.teardown)
   const secret = cluster.onceSecret('worker')
   const rivals = Array.from({ length: 5 }, () => joiner('worker', secret))
-  const outcomes = await Promise.allSettled(rivals.map((one) => cluster.admit(one)))
-  const refused = outcomes.filter((one) => one.status === 'rejected')
-  t.is(refused.length, 4)
-  for (const { reason } of refused) t.is((reason as Error).message, USED.message)
+  const outcomes = await Promise.allSettled(rivals.map((each) => cluster.admit(each)))
+  const rejected = outcomes.filter((each) => each.status === 'rejected')
+  t.is(rejected.length, 4)
+  for (const { reason } of rejected) t.is((reason as Error).message, USED.message)
   t.is(cluster.store.list('nodes').length, 2)
 })
 
-test('nodes with different one-time tokens that come at once are all admitted', async (t) => {
+test('concurrent joins with different one-time tokens all succeed', async (t) => {
   const cluster = await TestCluster.create(t.teardown)
   const joiners = Array.from({ length: 9 }, () => joiner('worker', cluster.onceSecret('worker')))
-  await Promise.all(joiners.map((one) => cluster.admit(one)))
+  await Promise.all(joiners.map((each) => cluster.admit(each)))
   t.is(cluster.store.list('nodes').length, 10)
   for (const { once = '', peerId } of joiners) t.is(cluster.usedBy(once), peerId)
 })
 
-test('a rotation that comes between proof and admission voids the token', async (t) => {
+test('a rotation between proof and admission revokes the token', async (t) => {
   const cluster = await TestCluster.create(t.teardown)
   const secret = cluster.onceSecret('worker')
-  cluster.rival = () => {
-    cluster.rival = () => {}
+  cluster.beforePropose = () => {
+    cluster.beforePropose = () => {}
     cluster.apply([cluster.keys.rotation(cluster.store, { worker: true, manager: false })])
   }
   await t.throwsAsync(cluster.admit(joiner('worker', secret)), { code: 'UNAUTHENTICATED' })
   t.is(cluster.store.list('nodes').length, 1)
 })
 
-test('a member of the other role is told so, and keeps the token unused', async (t) => {
+test('a member that rejoins with another role is rejected, and the token stays unused', async (t) => {
   const cluster = await TestCluster.create(t.teardown)
   const first = joiner('worker')
   await cluster.admit(first)
@@ -249,32 +249,32 @@ test('a member of the other role is told so, and keeps the token unused', async 
   t.is(cluster.usedBy(secret), undefined)
 })
 
-test('the same node coming twice at a time is one member', async (t) => {
+test('concurrent joins by the same node create one member', async (t) => {
   const cluster = await TestCluster.create(t.teardown)
-  const one = joiner('worker')
-  await Promise.all([cluster.admit(one), cluster.admit(one)])
+  const each = joiner('worker')
+  await Promise.all([cluster.admit(each), cluster.admit(each)])
   t.is(cluster.store.list('nodes').length, 2)
 })
 
-test('a node that is removed while it comes again is admitted anew', async (t) => {
+test('a node that is removed while it rejoins is admitted again', async (t) => {
   const cluster = await TestCluster.create(t.teardown)
-  const one = joiner('worker')
-  await cluster.admit(one)
-  cluster.rival = () => {
-    cluster.rival = () => {}
-    cluster.apply([{ type: 'remove', table: 'nodes', id: one.nodeId }])
+  const each = joiner('worker')
+  await cluster.admit(each)
+  cluster.beforePropose = () => {
+    cluster.beforePropose = () => {}
+    cluster.apply([{ type: 'remove', table: 'nodes', id: each.nodeId }])
   }
-  await cluster.admit(one)
+  await cluster.admit(each)
   t.is(cluster.store.list('nodes').length, 2)
 })
 
-test('no more one-time tokens are made than may be unused', async (t) => {
+test('the number of unused one-time tokens is limited', async (t) => {
   const cluster = await TestCluster.create(t.teardown)
   for (let n = 0; n < ONE_TIME_TOKENS_MAX; n += 1) cluster.onceSecret('worker')
   t.throws(() => cluster.onceSecret('manager'), { code: 'RESOURCE_EXHAUSTED' })
 })
 
-test('a proposal that others are always ahead of is given up', async (t) => {
+test('a proposal that always loses to concurrent writes eventually fails', async (t) => {
   let attempts = 0
   const propose = (): Promise<never> => {
     attempts += 1

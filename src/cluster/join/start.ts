@@ -13,7 +13,7 @@ import {
 } from '../../mesh/addresses.ts'
 import { createMesh } from '../../mesh/mesh.ts'
 import type { MeshHost } from '../../mesh/mesh.ts'
-import { interfaceOf, nodeAddresses, toldAddresses } from '../discovery/advertise.ts'
+import { interfaceOf, nodeAddresses, publishedAddresses } from '../discovery/advertise.ts'
 import type { NodeAddresses } from '../discovery/advertise.ts'
 import { FORMAT_FIRST, FORMAT_NEWEST } from '../../store/format.ts'
 import { ClusterKeys } from '../keys/cluster-keys.ts'
@@ -183,7 +183,7 @@ export function ownDetails(
   availability: JoinerDetails['availability'],
 ): JoinerDetails {
   return {
-    ...toldAddresses(start.addresses, start.addresses.advertised.host),
+    ...publishedAddresses(start.addresses, start.addresses.advertised.host),
     availability,
     description: start.components.describe(),
     format: FORMAT_NEWEST,

@@ -98,7 +98,7 @@ export class MemberLinks {
 
   /** Whether `hear` would say nothing new. */
   isHeard(nodeId: string, address: string): boolean {
-    return this.#known.isHeard(nodeId, address)
+    return this.#known.isDiscovered(nodeId, address)
   }
 
   /** The id of the member with this key. */
@@ -108,13 +108,13 @@ export class MemberLinks {
 
   /** A member may be at `address`: it is dialled there at once if it is missing. */
   hear(nodeId: string, address: string): void {
-    this.#known.hear(nodeId, address)
+    this.#known.addDiscovered(nodeId, address)
     this.#dial()
   }
 
   /** As `hear`, and again after each restart. */
   keep(nodeId: string, address: string): void {
-    const isNew = this.#known.keep(nodeId, address)
+    const isNew = this.#known.save(nodeId, address)
     this.hear(nodeId, address)
     if (isNew) this.#store()
   }
@@ -129,7 +129,7 @@ export class MemberLinks {
     const seen = isPlace ? multiaddrOf({ host: address, port: hostPortOf(first).port }) : undefined
     const place = dialled ?? seen
     if (place === undefined || told.includes(place)) return
-    if (this.#known.keep(nodeId, place)) this.#store()
+    if (this.#known.save(nodeId, place)) this.#store()
   }
 
   #dial(): void {
@@ -207,7 +207,7 @@ export class MemberLinks {
     const root = store.cluster()?.rootPublicKey
     const rootPublicKey =
       root === undefined ? before.rootPublicKey : Buffer.from(root).toString('base64')
-    const knownAddresses = this.#known.keptOf(members)
+    const knownAddresses = this.#known.savedFor(members)
     const changed = { version, members, rootPublicKey, knownAddresses }
     const text = textOf(changed)
     if (text === this.#written) return

@@ -32,7 +32,7 @@ export interface VoteRemover extends VotingMember {
 
 /** This node's membership. */
 export interface Managing<M> {
-  /** The running member, which is a new one after `goOnAlone`. @throws NOT_MANAGER */
+  /** The running member, which is a new one after `forceNewCluster`. @throws NOT_MANAGER */
   readonly manager: () => M
   /** Forces a new cluster on this node. */
   readonly goOnAlone: (asker: Requester | undefined) => Promise<unknown>

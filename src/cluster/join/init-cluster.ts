@@ -1,7 +1,7 @@
 /**
- * `swarm init`: a cluster of one. The Raft group is founded with this node as its only voter; the
- * first transaction writes the cluster object and this node's record; the membership file, written
- * last, keeps the node in the cluster across restarts.
+ * `swarm init`: creates a single-node cluster. The Raft group is bootstrapped with this node as its
+ * only voter, and the first transaction writes the cluster object and this node's record. The
+ * membership file is written last, and keeps the node in the cluster across restarts.
  */
 import type { InitRequest } from '../../api/ports.ts'
 import { newIdentifier } from '../../base/identifiers.ts'
@@ -13,7 +13,7 @@ import type { Node } from '../../store/tables/nodes.ts'
 import type { ClusterSpec } from '../../store/specs/spec.ts'
 import { defaultPool } from './address-pool.ts'
 import { raiseFormat } from '../upgrade/format-switch.ts'
-import { nodeOf } from './join-authority.ts'
+import { buildNode } from './join-authority.ts'
 import { INIT_TIMEOUT_MS, SUBNET_SIZE_DEFAULT } from '../limits.ts'
 import type { SwarmMember } from '../member.ts'
 import type { NewClusterKeys } from '../keys/cluster-keys.ts'
@@ -39,11 +39,11 @@ const CLUSTER_SPEC_DEFAULT: ClusterSpec = {
   EncryptionConfig: { AutoLockManagers: false },
 }
 
-/** Founds a cluster with this node as its first manager. */
-export async function foundCluster(
+/** Creates a cluster with this node as its first manager. */
+export async function initCluster(
   start: Start,
   request: InitRequest,
-  asker: Requester | undefined,
+  requester: Requester | undefined,
 ): Promise<SwarmMember> {
   const { random } = start.components
   const clusterId = newIdentifier(random)
@@ -55,12 +55,12 @@ export async function foundCluster(
     members: [{ nodeId, peerId, addresses }],
     rootPublicKey: keys.rootPublicKey,
   })
-  const named = request.addressPools
-  const addressPools = named.length > 0 ? named : [await defaultPool(random)]
+  const requestedPools = request.addressPools
+  const addressPools = requestedPools.length > 0 ? requestedPools : [await defaultPool(random)]
   const cluster = clusterObject(clusterId, keys, { ...request, addressPools })
   const member = await openMember(start, record, { bootstrap: true })
   try {
-    const proposer = onBehalf(member.proposer, asker, nodeId)
+    const proposer = onBehalf(member.proposer, requester, nodeId)
     await firstTransaction(proposer, cluster, { self: node, dataKey: keys.dataKey })
     await writeMembership(start.directory, record)
   } catch (error) {
@@ -74,7 +74,7 @@ function firstNode(start: Start, keys: NewClusterKeys, request: InitRequest): Dr
   const { nodeId, peerId } = start.key
   const details = ownDetails(start, request.availability)
   return {
-    ...nodeOf({ nodeId, peerId, role: 'manager' }, details),
+    ...buildNode({ nodeId, peerId, role: 'manager' }, details),
     status: { state: 'ready', message: '' },
     certificate: keys.certificate,
   }
