@@ -103,14 +103,10 @@ function bare(rest: string, options: Substitution): Replacement {
   const name = NAME.exec(rest)?.[0]
   if (name === undefined) return { value: '$', length: 0 }
   // `docker stack` treats the rest of the string as a default value here, but Compose does not.
-  const ambiguousOperator = OPERATOR.exec(rest.slice(name.length))?.[0]
-  if (
-    options.rejectsAmbiguity &&
-    ambiguousOperator !== undefined &&
-    !ambiguousOperator.endsWith('+')
-  ) {
+  const symbol = OPERATOR.exec(rest.slice(name.length))?.[0]
+  if (options.rejectsAmbiguity && symbol !== undefined && !symbol.endsWith('+')) {
     throw new VariableError(
-      `"$${name}${ambiguousOperator}" is ambiguous: write "\${${name}}${ambiguousOperator}", or "\${${name}${ambiguousOperator}…}" ` +
+      `"$${name}${symbol}" is ambiguous: write "\${${name}}${symbol}", or "\${${name}${symbol}…}" ` +
         'for a default',
     )
   }

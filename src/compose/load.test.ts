@@ -131,7 +131,7 @@ test('.env rejects or warns about a value that would lose text', (t) => {
     /\.env:2: V: the variable word is not set.*\$\$/,
   )
   const stack = 'include: [{path: db.yml, env_file: db.env}]\n'
-  t.throws(() => load({ stack, 'db.yml': WEB }), { message: /db\.env: there is no such file/ })
+  t.throws(() => load({ stack, 'db.yml': WEB }), { message: /db\.env: no such file or directory/ })
 })
 
 test('env_file values reach the container verbatim, as with docker stack', (t) => {
@@ -195,14 +195,14 @@ test('a file loads identically in every common editor encoding', (t) => {
 
 test('an error names the file and line and says what to do', (t) => {
   const cases: readonly (readonly [string | Buffer, RegExp])[] = [
-    [Buffer.from(`${WEB}    hostname: grün\n`, 'latin1'), /stack:4: is not text in UTF-8/],
+    [Buffer.from(`${WEB}    hostname: grün\n`, 'latin1'), /stack:4: invalid UTF-8/],
     [`${WEB}\thostname: a\n`, /stack:4: a tab is used for indentation: use spaces/],
     [
       `${WEB}    image: web:2\n`,
       /stack:4: services\.web\.image is defined twice; first defined on line 3/,
     ],
     [`${WEB}    hostnam: a\n`, /stack:4: services\.web\.hostnam: .*did you mean "hostname"\?/],
-    [`${WEB}    ports: ["80:x"]\n`, /stack:4: services\.web\.ports\[0\]: "80:x" is no port/],
+    [`${WEB}    ports: ["80:x"]\n`, /stack:4: services\.web\.ports\[0\]: invalid port "80:x"/],
     [
       `${WEB}    deploy:\n      replicas: some\n`,
       /stack:5: .*replicas: must be a non-negative integer/,
@@ -300,7 +300,7 @@ test('services start after their dependencies, and a cycle is rejected with its 
   const dependencies = { a: '[b, c]', b: '{c: {condition: service_healthy}}', c: '[]', d: '[]' }
   t.deepEqual(order(dependencies), [['c', 'd'], ['b'], ['a']])
   t.throws(() => order({ a: '[b]', b: '[c]', c: '[b]' }), {
-    message: /stack:3: services\.b\.depends_on: .* in a circle: b → c → b$/,
+    message: /stack:3: services\.b\.depends_on: dependency cycle: b → c → b$/,
   })
   t.throws(() => order({ a: '[x]' }), { message: /stack:2: .*there is no service "x"/ })
   t.deepEqual(order({ a: '{x: {required: false}}' }), [['a']])

@@ -9,7 +9,7 @@ import { typedData } from './document.ts'
 import { ignoredMessages } from './ignored.ts'
 import type { Variables } from './interpolate.ts'
 import { mergeFiles } from './merge.ts'
-import { absolutePath, placeContent } from './specs/placement.ts'
+import { absolutePath, resolveContent } from './specs/resolve-content.ts'
 import { PathError } from './problem.ts'
 import type { Path } from './problem.ts'
 import type { Service, StackFile } from './schema.ts'
@@ -131,7 +131,7 @@ class Loader {
       merged = mergeFiles(merged, this.#included(source, scope), [])
       merged = mergeFiles(
         merged,
-        placeContent(source.content, { ...scope, notice: this.#notice }),
+        resolveContent(source.content, { ...scope, notice: this.#notice }),
         source.cleared,
       )
     }

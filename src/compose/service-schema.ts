@@ -1,6 +1,7 @@
 /**
- * What a service of a stack file may have. Short forms become long ones; members are in the order
- * in which `stack config` prints them. Source: compose-spec `05-services.md`, `deploy.md`.
+ * The schema of a service in a stack file. Short syntax is expanded to long syntax, and keys are
+ * listed in the order in which `stack config` prints them. Source: compose-spec `05-services.md`,
+ * `deploy.md`.
  */
 import { z } from 'zod'
 import * as field from './fields.ts'
@@ -9,7 +10,7 @@ import type { Mount, Port } from './short-forms.ts'
 
 const { count, duration, flag, integer, labels, members, text, texts, textOrList } = field
 
-/** A secret or config of a service. */
+/** A service's reference to a secret or config. */
 export interface FileReference {
   readonly source?: string
   readonly target?: string
@@ -73,7 +74,7 @@ const healthcheck = members({
   disable: flag,
 })
 
-/** Two ways to say what a service needs first. */
+/** `depends_on`, as either a list of names or a mapping. */
 const dependencies = z.preprocess(
   (value) =>
     Array.isArray(value) ? Object.fromEntries(value.map((name) => [String(name), {}])) : value,
@@ -131,7 +132,7 @@ const hosts = z.preprocess(
   (value) => {
     if (typeof value !== 'object' || value === null || Array.isArray(value)) return value
     const entries = Object.entries(value).flatMap(([name, address]) =>
-      [address].flat().map((one) => `${name}:${String(one)}`),
+      [address].flat().map((item) => `${name}:${String(item)}`),
     )
     return entries.toSorted()
   },
@@ -143,7 +144,7 @@ const ulimit = z.preprocess(
   members({ single: integer, soft: integer, hard: integer }),
 )
 
-/** A file of variables: its path, or with whether it must be there. */
+/** An `env_file` entry: either a path, or a path with a `required` flag. */
 type EnvironmentFile = string | { readonly path?: string; readonly required?: boolean }
 
 const environmentFiles = z.preprocess(
@@ -156,48 +157,50 @@ const build = z.preprocess(
   z.record(z.string(), z.unknown()),
 )
 
-/** What is read so that `stack config` shows it, and has no place in a swarm (`ignored.ts`). */
-const passive = z.unknown()
+/**
+ * An option that has no effect in a swarm (see `ignored.ts`). It is parsed only so that `stack
+ * config` can print it.
+ */
+const ignored = z.unknown()
 
-/** A service. */
 export const service = members({
   build,
   cap_add: texts,
   cap_drop: texts,
-  cgroupns_mode: passive,
-  cgroup_parent: passive,
+  cgroupns_mode: ignored,
+  cgroup_parent: ignored,
   command: field.command,
   configs: fileReferences,
   container_name: text,
   credential_spec: members({ config: text, file: text, registry: text }),
   depends_on: dependencies,
   deploy,
-  devices: passive,
+  devices: ignored,
   dns: textOrList,
   dns_opt: textOrList,
   dns_search: textOrList,
-  domainname: passive,
+  domainname: ignored,
   entrypoint: field.command,
   environment: field.variables,
   env_file: environmentFiles,
-  expose: passive,
-  external_links: passive,
+  expose: ignored,
+  external_links: ignored,
   extra_hosts: hosts,
   group_add: texts,
   hostname: text,
   healthcheck,
   image: text,
   init: flag,
-  ipc: passive,
+  ipc: ignored,
   isolation: text,
   labels,
-  links: passive,
+  links: ignored,
   logging: members({ driver: text, options: labels }),
-  mac_address: passive,
-  network_mode: passive,
+  mac_address: ignored,
+  network_mode: ignored,
   networks,
   oom_score_adj: integer,
-  pid: passive,
+  pid: ignored,
   ports: field.listOf<Port>(parsePorts, port),
   privileged: flag,
   profiles: texts,
@@ -205,8 +208,8 @@ export const service = members({
   restart: text,
   scale: count,
   secrets: fileReferences,
-  security_opt: passive,
-  shm_size: passive,
+  security_opt: ignored,
+  shm_size: ignored,
   stdin_open: flag,
   stop_grace_period: duration,
   stop_signal: text,
@@ -215,26 +218,26 @@ export const service = members({
   tty: flag,
   ulimits: z.record(z.string(), ulimit),
   user: text,
-  userns_mode: passive,
+  userns_mode: ignored,
   volumes: field.listOf<Mount>(parseMount, mount),
   working_dir: text,
-  // What Compose knows and a swarm does not.
-  annotations: passive,
-  attach: passive,
-  blkio_config: passive,
-  cgroup: passive,
-  develop: passive,
-  device_cgroup_rules: passive,
-  gpus: passive,
-  label_file: passive,
-  platform: passive,
-  post_start: passive,
-  pre_stop: passive,
-  pull_policy: passive,
-  runtime: passive,
-  storage_opt: passive,
-  uts: passive,
+  // Compose options that swarms do not support.
+  annotations: ignored,
+  attach: ignored,
+  blkio_config: ignored,
+  cgroup: ignored,
+  develop: ignored,
+  device_cgroup_rules: ignored,
+  gpus: ignored,
+  label_file: ignored,
+  platform: ignored,
+  post_start: ignored,
+  pre_stop: ignored,
+  pull_policy: ignored,
+  runtime: ignored,
+  storage_opt: ignored,
+  uts: ignored,
 })
 
-/** A service, all short forms made long. */
+/** A service, with all short syntax expanded. */
 export type Service = z.output<typeof service>

@@ -1,10 +1,9 @@
 /**
- * Ports and mounts as people write them on one line. Source: compose-spec `05-services.md`;
- * docker/cli `cli/compose/loader/volume.go`, `opts/port.go`, in their behaviour.
+ * Parses the short syntax for ports and mounts. Source: compose-spec `05-services.md`; the
+ * behaviour follows docker/cli `cli/compose/loader/volume.go` and `opts/port.go`.
  */
 import { FormError } from './fields.ts'
 
-/** A published port. */
 export interface Port {
   readonly name?: string
   readonly mode?: 'ingress' | 'host'
@@ -15,18 +14,20 @@ export interface Port {
 }
 
 const PORT_MAX = 65_535
-/** What ports may speak. */
 export const PROTOCOLS = ['tcp', 'udp', 'sctp'] as const
 type Protocol = (typeof PROTOCOLS)[number]
 const PROPAGATIONS = ['rprivate', 'private', 'rshared', 'shared', 'rslave', 'slave']
 
-/** `[[HOST-ADDRESS:]PUBLISHED:]TARGET[/PROTOCOL]`, ports also as ranges. @throws FormError */
+/**
+ * Parses `[[HOST-ADDRESS:]PUBLISHED:]TARGET[/PROTOCOL]`, where the ports may be ranges.
+ * @throws FormError
+ */
 export function parsePorts(text: string): Port[] {
   const [, address, publishedText, targetText = '', protocolText = 'tcp'] =
     /^(?:(?:(\[[^\]]*\]|[\w.:%-]*):)?([\d-]*):)?([\d-]+)(?:\/(\w+))?$/.exec(text.trim()) ?? []
-  const protocol = PROTOCOLS.find((one) => one === protocolText.toLowerCase())
+  const protocol = PROTOCOLS.find((item) => item === protocolText.toLowerCase())
   if (targetText === '' || protocol === undefined) {
-    throw new FormError(`"${text}" is no port: write 8080:80, 80, 8080:80/udp or 8000-8002:80-82`)
+    throw new FormError(`invalid port "${text}": use 8080:80, 80, 8080:80/udp or 8000-8002:80-82`)
   }
   const targets = portRange(targetText, text)
   const published = (publishedText ?? '') === '' ? [] : portRange(publishedText ?? '', text)
@@ -47,18 +48,17 @@ export function parsePorts(text: string): Port[] {
   })
 }
 
-function portRange(text: string, whole: string): number[] {
-  const [first = '', last = first, more] = text.split('-')
+function portRange(text: string, entry: string): number[] {
+  const [first = '', last = first, extra] = text.split('-')
   const from = Number(first)
   const to = Number(last)
-  const isRange = first !== '' && last !== '' && more === undefined && from <= to
+  const isRange = first !== '' && last !== '' && extra === undefined && from <= to
   if (!isRange || from < 1 || to > PORT_MAX) {
-    throw new FormError(`"${whole}": ports are numbers from 1 to ${PORT_MAX}`)
+    throw new FormError(`"${entry}": ports must be numbers from 1 to ${PORT_MAX}`)
   }
   return Array.from({ length: to - from + 1 }, (_, index) => from + index)
 }
 
-/** A mount of a service. */
 export interface Mount {
   readonly type?: string
   readonly source?: string
@@ -70,26 +70,29 @@ export interface Mount {
   readonly tmpfs?: { readonly size?: number; readonly mode?: number }
 }
 
-/** `[SOURCE:]TARGET[:OPTIONS]`; a source with a dot, slash or tilde first is a path. */
+/**
+ * Parses `[SOURCE:]TARGET[:OPTIONS]`. A source that starts with a dot, slash or tilde is a host
+ * path.
+ */
 export function parseMount(text: string): Mount[] {
   const parts = text.split(':')
-  const [first = '', second, options, more] = parts
-  if (more !== undefined || parts.includes('')) {
-    throw new FormError(`"${text}" is no mount: write SOURCE:TARGET or SOURCE:TARGET:ro`)
+  const [first = '', second, options, extra] = parts
+  if (extra !== undefined || parts.includes('')) {
+    throw new FormError(`invalid mount "${text}": use SOURCE:TARGET or SOURCE:TARGET:ro`)
   }
   if (second === undefined) return [{ type: 'volume', target: first }]
   const type = /^[./~]/.test(first) ? 'bind' : 'volume'
   return [{ type, source: first, target: second, ...mountOptions(options ?? '', text) }]
 }
 
-function mountOptions(options: string, whole: string): Mount {
+function mountOptions(options: string, entry: string): Mount {
   let mount: Mount = {}
-  for (const option of options.split(',').filter((one) => one !== '')) {
+  for (const option of options.split(',').filter((item) => item !== '')) {
     if (option === 'ro') mount = { ...mount, read_only: true }
     else if (option === 'nocopy') mount = { ...mount, volume: { nocopy: true } }
     else if (PROPAGATIONS.includes(option)) mount = { ...mount, bind: { propagation: option } }
     else if (!['rw', 'z', 'Z', 'cached', 'delegated', 'consistent'].includes(option)) {
-      throw new FormError(`"${whole}": there is no option "${option}"`)
+      throw new FormError(`"${entry}": unknown option "${option}"`)
     }
   }
   return mount

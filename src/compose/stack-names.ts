@@ -1,28 +1,34 @@
-/** How the objects of a stack are named and marked, so that Docker's tools know them, too. */
+/**
+ * Names and labels the objects of a stack in the same way as Docker, so that Docker's tools
+ * recognise them.
+ */
 
-/** Label that names the stack of an object. */
+/** The label that holds the name of an object's stack. */
 export const NAMESPACE_LABEL = 'com.docker.stack.namespace'
 
-/** Label with the image as the stack file has it; the spec's own gets a digest. */
+/**
+ * The label that holds the image as written in the stack file. The image in the spec is pinned to a
+ * digest.
+ */
 export const IMAGE_LABEL = 'com.docker.stack.image'
 
-/** The network of services that name none. */
+/** The network for services that do not list any. */
 export const DEFAULT_NETWORK = 'default'
 
-/** An object that may have a name of its own. */
+/** An object that may have an explicit name. */
 interface Named {
   readonly name?: string
   readonly external?: boolean
 }
 
-/** What `name` of a stack file is called in the swarm. */
+/** Returns the name in the swarm of an object from a stack file. */
 export function nameInSwarm(stack: string, name: string, object: Named = {}): string {
-  const { name: own = '', external = false } = object
-  if (own !== '') return own
+  const { name: explicitName = '', external = false } = object
+  if (explicitName !== '') return explicitName
   return external ? name : `${stack}_${name}`
 }
 
-/** Labels with the stack's among them. */
+/** Adds the stack's namespace label to `labels`. */
 export function stackLabels(
   stack: string,
   labels: Readonly<Record<string, string>> = {},

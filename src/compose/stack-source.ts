@@ -1,4 +1,4 @@
-/** One file of a stack: decoded, interpolated and checked, with the lines of all that it says. */
+/** Decodes, interpolates and validates one stack file, keeping the line number of every value. */
 import { NO_BREAK_SPACE, hasPath, lineOf, parseSource, textData } from './document.ts'
 import type { Leaf, Source, Tree } from './document.ts'
 import { issueText } from './fields.ts'
@@ -11,10 +11,10 @@ import { stackFile } from './schema.ts'
 import type { StackFile } from './schema.ts'
 import { readSource } from './source-text.ts'
 
-/** Most faults that one refusal lists. */
-const FAULTS_MAX = 10
+/** Maximum number of problems listed in one error. */
+const ISSUES_MAX = 10
 
-/** A file and its content. */
+/** A parsed file with its validated content. */
 export interface StackSource extends Source {
   readonly content: StackFile
 }
@@ -22,7 +22,7 @@ export interface StackSource extends Source {
 /** @throws INVALID_ARGUMENT with file and line */
 export function readStackSource(
   path: string,
-  /** Undefined: they stay as they are written. */
+  /** If undefined, variables are left unexpanded. */
   variables: Variables | undefined,
   notice: (message: string) => void,
 ): StackSource {
@@ -31,49 +31,51 @@ export function readStackSource(
   const parsed = parseSource(text, file)
   for (const [index, line] of text.split('\n').entries()) {
     if (!NO_BREAK_SPACE.test(line.replace(/(^|\s)#.*/, ''))) continue
-    notice(`${file}:${index + 1}: has a no-break space, which separates no words.`)
+    notice(
+      `${file}:${index + 1}: this line contains a non-breaking space, which does not separate words.`,
+    )
   }
   const onMissing = (name: string): void =>
-    notice(`The variable ${name} is not set: an empty text takes its place.`)
+    notice(`The variable ${name} is not set. Defaulting to an empty string.`)
   const tree =
     variables === undefined
       ? parsed.tree
       : (interpolate(parsed.tree, { file, variables, onMissing }) as Source['tree'])
   const source = { ...parsed, tree }
   const forbidden = forbiddenOptions(tree)
-  if (forbidden.length > 0) throw faults(source, forbidden)
-  for (const { path: at, leaf } of changedNumbers(tree)) {
+  if (forbidden.length > 0) throw combinedError(source, forbidden)
+  for (const { path: numberPath, leaf } of changedNumbers(tree)) {
     notice(
-      `${file}:${leaf.line}: ${pathText(at)}: the number ${leaf.source} becomes ${leaf.text}, ` +
-        'as with Docker; in quotes it stays as it is written.',
+      `${file}:${leaf.line}: ${pathText(numberPath)}: the number ${leaf.source} becomes ${leaf.text}, ` +
+        'as in Docker; quote it to keep it as written.',
     )
   }
   const result = stackFile.safeParse(textData(tree))
   if (result.success) return { ...source, content: result.data }
   const issues = result.error.issues.map((issue) => [issue.path as Path, issueText(issue)] as const)
-  throw faults(source, issues)
+  throw combinedError(source, issues)
 }
 
-type Fault = readonly [path: Path, message: string]
+type Issue = readonly [path: Path, message: string]
 
-function faults(source: Source, found: readonly Fault[]): Error {
+function combinedError(source: Source, found: readonly Issue[]): Error {
   const [first, ...others] = found
-    .slice(0, FAULTS_MAX)
+    .slice(0, ISSUES_MAX)
     .map(([path, message]) => problemAt([source], path, message))
   if (first === undefined || others.length === 0) return first ?? problemAt([source], [], 'invalid')
-  first.message = [first, ...others].map((one) => one.message).join('\n')
+  first.message = [first, ...others].map((error) => error.message).join('\n')
   return first
 }
 
-/** A fault at a path, in the last file that has it. */
+/** Builds an error for a path, located in the last file that contains the path. */
 export function problemAt(sources: readonly Source[], path: Path, message: string): Error {
   for (let length = path.length; length >= 0; length--) {
     const source = sources.findLast(({ tree }) => hasPath(tree, path.slice(0, length)))
     if (source === undefined) continue
-    const place = { file: source.file, line: lineOf(source.tree, path) }
-    return problem(place, path.length === 0 ? message : `${pathText(path)}: ${message}`)
+    const location = { file: source.file, line: lineOf(source.tree, path) }
+    return problem(location, path.length === 0 ? message : `${pathText(path)}: ${message}`)
   }
-  throw new Error('a fault needs a file', { cause: message })
+  throw new Error('no source file for the error', { cause: message })
 }
 
 function servicesOf(tree: Source['tree']): readonly (readonly [string, Tree])[] {
@@ -81,7 +83,7 @@ function servicesOf(tree: Source['tree']): readonly (readonly [string, Tree])[] 
   return services?.kind === 'mapping' ? [...services.entries] : []
 }
 
-function forbiddenOptions(tree: Source['tree']): Fault[] {
+function forbiddenOptions(tree: Source['tree']): Issue[] {
   return servicesOf(tree).flatMap(([name, service]) =>
     Object.entries(FORBIDDEN).flatMap(([option, reason]) =>
       hasPath(service, [option]) ? [[['services', name, option], reason] as const] : [],
@@ -89,7 +91,7 @@ function forbiddenOptions(tree: Source['tree']): Fault[] {
   )
 }
 
-/** Numbers in environments that lose something: who means a text has to say so. */
+/** Finds unquoted numbers in `environment` whose text changes when they are parsed. */
 function changedNumbers(tree: Source['tree']): { readonly path: Path; readonly leaf: Leaf }[] {
   return servicesOf(tree).flatMap(([name, service]) => {
     const found = service.kind === 'mapping' ? service.entries.get('environment') : undefined

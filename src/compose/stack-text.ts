@@ -1,6 +1,6 @@
 /**
- * A stack as one file, as `docker stack config` prints it: short forms made long, names in order,
- * quotes where a reader of an older YAML would see another type.
+ * Prints a stack as a single file, as `docker stack config` does. Short syntax is expanded, names
+ * are sorted, and strings are quoted where an older YAML parser would read another type.
  */
 import { Document, Scalar, visit } from 'yaml'
 import type { z } from 'zod'
@@ -8,21 +8,21 @@ import type { Stack } from './load.ts'
 import { plainScalar } from './scalar.ts'
 import { stackFile } from './schema.ts'
 
-type Members = Readonly<Record<string, unknown>>
+type Mapping = Readonly<Record<string, unknown>>
 type Schema = z.core.$ZodType
 type Definition = z.core.$ZodTypes['_zod']['def']
 
-/** Texts that YAML 1.1 reads as booleans, numbers or dates. */
-const OLD_TYPES = [
+/** Strings that YAML 1.1 reads as booleans, numbers or dates. */
+const YAML_1_1_TYPES = [
   /^(?:y|yes|n|no|on|off)$/i,
   /^[-+]?\d[\d_]*(?::[0-5]?\d)+(?:\.[\d_]*)?$/,
   /^\d{4}-\d{1,2}-\d{1,2}(?:$|[Tt\s])/,
 ]
 
-/** Characters that only a text in double quotes can show. */
-const UNSEEN = /(?!\n)[\p{Cc}\p{Bidi_Control}\u2028\u2029]/u
+/** Characters that must be escaped, which requires double quotes. */
+const INVISIBLE = /(?!\n)[\p{Cc}\p{Bidi_Control}\u2028\u2029]/u
 
-/** Members that hold nanoseconds. */
+/** Keys whose values are in nanoseconds. */
 const DURATIONS: ReadonlySet<string> = new Set([
   'delay',
   'interval',
@@ -34,8 +34,8 @@ const DURATIONS: ReadonlySet<string> = new Set([
   'window',
 ])
 
-/** Members that say nothing when they are 0 or have no members. */
-const VOID: ReadonlySet<string> = new Set([
+/** Keys that are omitted when they are 0 or empty. */
+const OMITTED_IF_EMPTY: ReadonlySet<string> = new Set([
   'deploy',
   'max_failure_ratio',
   'max_replicas_per_node',
@@ -48,9 +48,9 @@ const VOID: ReadonlySet<string> = new Set([
   'update_config.monitor',
 ])
 
-/** YAML, ended by a new line. */
+/** Returns YAML that ends with a newline. */
 export function stackText({ extensions, ...stack }: Stack): string {
-  const sections = Object.entries(shown(stackFile, stack) as Members).filter(
+  const sections = Object.entries(toPrintable(stackFile, stack) as Mapping).filter(
     ([, section]) => typeof section === 'string' || Object.keys(section as object).length > 0,
   )
   const document = new Document({ ...Object.fromEntries(sections), ...extensions })
@@ -61,68 +61,81 @@ export function stackText({ extensions, ...stack }: Stack): string {
 function setStyle(node: Scalar): void {
   const { value } = node
   if (typeof value !== 'string') return
-  const isOther = typeof plainScalar(value).value !== 'string'
-  if (isOther || UNSEEN.test(value) || OLD_TYPES.some((type) => type.test(value))) {
+  const looksLikeOtherType = typeof plainScalar(value).value !== 'string'
+  if (
+    looksLikeOtherType ||
+    INVISIBLE.test(value) ||
+    YAML_1_1_TYPES.some((type) => type.test(value))
+  ) {
     node.type = Scalar.QUOTE_DOUBLE
   } else if (value.includes('\n')) node.type = Scalar.BLOCK_LITERAL
 }
 
-/** A value with its members in the schema's order, and what users name in the order of names. */
-function shown(schema: Schema, value: unknown, path: readonly string[] = []): unknown {
+/**
+ * Prepares a value for printing: known keys follow the schema's order, and user-defined names are
+ * sorted.
+ */
+function toPrintable(schema: Schema, value: unknown, path: readonly string[] = []): unknown {
   const name = path.at(-1) ?? ''
   if (typeof value === 'number') return numberText(name, value)
-  if (!isMembers(value)) return value
+  if (!isMapping(value)) return value
   const definition = definitionOf(schema)
   if (definition.type === 'record') {
     const entries = Object.keys(value)
       .toSorted()
-      .map((key) => [key, shown(definition.valueType, withName(value[key], key), [...path, key])])
-    return shortForm(name, Object.fromEntries(entries) as Members)
+      .map((key) => [
+        key,
+        toPrintable(definition.valueType, withName(value[key], key), [...path, key]),
+      ])
+    return shortForm(name, Object.fromEntries(entries) as Mapping)
   }
   if (definition.type !== 'object') return value
   const entries = Object.entries(definition.shape)
-    .filter(([key]) => !saysNothing(name, key, value[key]))
-    .map(([key, inner]) => [key, shown(inner, value[key], [...path, key])])
+    .filter(([key]) => !isOmitted(name, key, value[key]))
+    .map(([key, inner]) => [key, toPrintable(inner, value[key], [...path, key])])
   return Object.fromEntries(entries)
 }
 
-function isMembers(value: unknown): value is Members {
+function isMapping(value: unknown): value is Mapping {
   return typeof value === 'object' && value !== null && !Array.isArray(value)
 }
 
-/** Numbers that have a unit are printed with it, or as a text. */
+/** Prints durations with a unit, and memory sizes as strings. */
 function numberText(name: string, value: number): string | number {
   if (DURATIONS.has(name)) return durationText(value)
   return name === 'memory' ? String(value) : value
 }
 
-/** What is outside of the stack has its name there. */
+/** An external object is printed with its name. */
 function withName(value: unknown, name: string): unknown {
-  return isMembers(value) && value['external'] === true ? { name, ...value } : value
+  return isMapping(value) && value['external'] === true ? { name, ...value } : value
 }
 
-/** Two mappings that are printed as people write them. */
-function shortForm(name: string, members: Members): unknown {
-  const values = Object.values(members)
-  if (name === 'depends_on' && values.every((one) => isMembers(one) && !Object.keys(one).length)) {
-    return Object.keys(members)
+/** Prints `depends_on` and `ulimits` in their short syntax where possible. */
+function shortForm(name: string, mapping: Mapping): unknown {
+  const values = Object.values(mapping)
+  if (
+    name === 'depends_on' &&
+    values.every((value) => isMapping(value) && !Object.keys(value).length)
+  ) {
+    return Object.keys(mapping)
   }
-  if (name !== 'ulimits') return members
-  const limits = Object.entries(members).map(([key, limit]) => {
-    return [key, isMembers(limit) && 'single' in limit ? limit['single'] : limit]
+  if (name !== 'ulimits') return mapping
+  const limits = Object.entries(mapping).map(([key, limit]) => {
+    return [key, isMapping(limit) && 'single' in limit ? limit['single'] : limit]
   })
   return Object.fromEntries(limits)
 }
 
-function saysNothing(parent: string, name: string, value: unknown): boolean {
+function isOmitted(parent: string, name: string, value: unknown): boolean {
   if (value === undefined || value === '') return true
   if (value === false) return name !== 'init'
   if (Array.isArray(value)) return value.length === 0
-  if (!VOID.has(name) && !VOID.has(`${parent}.${name}`)) return false
-  return value === 0 || (isMembers(value) && Object.keys(value).length === 0)
+  if (!OMITTED_IF_EMPTY.has(name) && !OMITTED_IF_EMPTY.has(`${parent}.${name}`)) return false
+  return value === 0 || (isMapping(value) && Object.keys(value).length === 0)
 }
 
-/** What a schema checks beneath its conversions. */
+/** Returns the definition of a schema, skipping wrappers and transforms. */
 function definitionOf(schema: Schema): Definition {
   const {
     _zod: { def },
@@ -133,7 +146,7 @@ function definitionOf(schema: Schema): Definition {
   return out.type === 'transform' ? definitionOf(def.in) : out
 }
 
-/** Nanoseconds as Go prints them: `1m30s`, `500ms`. */
+/** Formats nanoseconds as Go does: `1m30s`, `500ms`. */
 function durationText(ns: number): string {
   if (ns === 0) return '0s'
   if (ns < 1e3) return `${ns}ns`

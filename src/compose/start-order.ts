@@ -1,14 +1,14 @@
-/** In which order services are deployed: each after those that it depends on. */
+/** Orders services for deployment so that each one follows its dependencies. */
 import { PathError } from './problem.ts'
 import type { Service } from './service-schema.ts'
 
-/** What a service waits for. */
+/** An entry of `depends_on`. */
 export interface Dependency {
   readonly name: string
   readonly condition: 'service_started' | 'service_healthy' | 'service_completed_successfully'
 }
 
-/** Services that a service depends on; those that need not be there and are not, left out. */
+/** Returns a service's dependencies, leaving out optional ones that are not in the stack. */
 export function dependenciesOf(
   services: Readonly<Record<string, Service>>,
   name: string,
@@ -25,16 +25,19 @@ export function dependenciesOf(
   )
 }
 
-/** Names in groups: all of a group may be deployed at once. @throws PathError for a circle */
+/**
+ * Groups the services into stages. The services of one stage can be deployed concurrently.
+ * @throws PathError if there is a dependency cycle
+ */
 export function startOrder(services: Readonly<Record<string, Service>>): string[][] {
   const groups: string[][] = []
   const placed = new Set<string>()
   let rest = Object.keys(services).toSorted()
   while (rest.length > 0) {
     const isReady = (name: string): boolean =>
-      dependenciesOf(services, name).every((one) => placed.has(one.name))
+      dependenciesOf(services, name).every((dependency) => placed.has(dependency.name))
     const group = rest.filter(isReady)
-    if (group.length === 0) throw circle(services, rest)
+    if (group.length === 0) throw cycleError(services, rest)
     groups.push(group)
     for (const name of group) placed.add(name)
     rest = rest.filter((name) => !placed.has(name))
@@ -42,17 +45,22 @@ export function startOrder(services: Readonly<Record<string, Service>>): string[
   return groups
 }
 
-/** Each of `names` depends on another one of them, so any way along them comes to a circle. */
-function circle(services: Readonly<Record<string, Service>>, names: readonly string[]): PathError {
-  const way: string[] = []
+/**
+ * Builds the error for a cycle. Every service in `names` depends on another one of them, so
+ * following dependencies always leads to a cycle.
+ */
+function cycleError(
+  services: Readonly<Record<string, Service>>,
+  names: readonly string[],
+): PathError {
+  const visited: string[] = []
   let name = names[0] ?? ''
-  while (!way.includes(name)) {
-    way.push(name)
-    name = dependenciesOf(services, name).find((one) => names.includes(one.name))?.name ?? name
+  while (!visited.includes(name)) {
+    visited.push(name)
+    name =
+      dependenciesOf(services, name).find((dependency) => names.includes(dependency.name))?.name ??
+      name
   }
-  const found = [...way.slice(way.indexOf(name)), name]
-  return new PathError(
-    ['services', name, 'depends_on'],
-    `services depend on each other in a circle: ${found.join(' → ')}`,
-  )
+  const cycle = [...visited.slice(visited.indexOf(name)), name]
+  return new PathError(['services', name, 'depends_on'], `dependency cycle: ${cycle.join(' → ')}`)
 }

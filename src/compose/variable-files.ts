@@ -1,7 +1,8 @@
 /**
- * Files of variables. `.env` beside a stack file sets what `$NAME` means in it, in the syntax of
- * Compose: quotes, comments, `export`. What `env_file` names goes into containers as it is written,
- * as `docker stack deploy` and `docker run --env-file` take it: quotes belong to the value.
+ * Parses files of variables. A `.env` file next to a stack file defines variables for
+ * interpolation, in Compose's syntax with quotes, comments and `export`. The files listed in
+ * `env_file` are passed to containers verbatim, as by `docker stack deploy` and `docker run
+ * --env-file`, so quotes are part of the value.
  */
 import { interpolateText } from './interpolate.ts'
 import type { Variables } from './interpolate.ts'
@@ -9,9 +10,12 @@ import { problem } from './problem.ts'
 import type { SourceLocation } from './problem.ts'
 import { readSource } from './source-text.ts'
 
-/** `NAME=value`, `NAME: value` or `NAME`; a name may have all that shells and Java programs use. */
+/**
+ * `NAME=value`, `NAME: value` or `NAME`. A name may contain any character that shells or Java
+ * programs use.
+ */
 const LINE = /^\s*(?:export\s+)?([^\s=#]+?)\s*(?:(?:=|:\s)\s*(.*))?$/s
-/** What may follow a closing quote on its line. */
+/** The text that may follow a closing quote on the same line. */
 const LINE_END = /^[^\S\n]*(?:#|\n|$)/
 
 /** Escapes between double quotes. `\$` becomes `$$`, because interpolation comes afterwards. */
@@ -33,7 +37,7 @@ interface Assignment {
 }
 
 /**
- * `outer` together with the variables of a `.env` file that it does not set itself.
+ * Adds the variables of a `.env` file to `outer`, without overriding any that are already set.
  * @throws INVALID_ARGUMENT
  */
 export function withDotEnv(
@@ -85,33 +89,39 @@ function* assignments(file: string): Generator<Assignment> {
   }
 }
 
-/** The quoted value that `text` starts with, which may span lines, and its length in `text`. */
+/**
+ * Parses the quoted value at the start of `text`, which may span lines, and returns it with its
+ * length in `text`.
+ */
 function quotedValue(
   text: string,
-  place: SourceLocation,
+  location: SourceLocation,
   name: string,
 ): { readonly template: string; readonly length: number } {
   const quote = text.charAt(0)
   // A shell ends `'C:\dir\'` at the second quote; Compose continues past the one in `'it\'s'`.
   const forms = quote === '"' ? [/^"(?:[^"\\]|\\.)*"/s] : [/^'[^']*'/, /^'(?:[^'\\]|\\.)*'/s]
   const closed = forms.flatMap((form) => form.exec(text)?.[0] ?? [])
-  const whole = closed.find(({ length }) => LINE_END.test(text.slice(length)))
-  if (whole === undefined) {
+  const literal = closed.find(({ length }) => LINE_END.test(text.slice(length)))
+  if (literal === undefined) {
     const reason =
       closed.length === 0
         ? `the closing ${quote} is missing`
         : `there is text after the closing ${quote}; write a quote inside the value as \\${quote}`
-    throw problem(place, `${name}: ${reason}`)
+    throw problem(location, `${name}: ${reason}`)
   }
-  const inner = whole.slice(1, -1)
+  const inner = literal.slice(1, -1)
   const template =
     quote === '"'
       ? inner.replaceAll(/\\(.)/gs, (escape, sign: string) => ESCAPES[sign] ?? escape)
       : inner.replaceAll("\\'", "'").replaceAll('$', () => '$$')
-  return { template, length: whole.length }
+  return { template, length: literal.length }
 }
 
-/** `NAME=value` lines of an `env_file`; null: the value is to come from the client. */
+/**
+ * Reads the `NAME=value` lines of an `env_file`. A null value must be taken from the CLI's
+ * environment.
+ */
 export function readEnvFile(path: string): Readonly<Record<string, string | null>> {
   const variables: Record<string, string | null> = {}
   for (const [index, raw] of readSource(path).split('\n').entries()) {
@@ -120,10 +130,14 @@ export function readEnvFile(path: string): Readonly<Record<string, string | null
     const equals = line.indexOf('=')
     const name = (equals === -1 ? line : line.slice(0, equals)).trimEnd()
     if (name === '' || /\s/.test(name)) {
-      const what = name === '' ? 'there is no name before "="' : `the name "${name}" has a space`
-      throw problem({ file: path, line: index + 1 }, what)
+      const message =
+        name === ''
+          ? 'missing variable name before "="'
+          : `the variable name "${name}" contains whitespace`
+      throw problem({ file: path, line: index + 1 }, message)
     }
-    // `NAME = value`, which Docker refuses; in `NAME= value` the blank belongs to the value.
+    // `NAME = value` is accepted and trimmed, although Docker rejects it. In `NAME= value` the
+    // space is part of the value.
     const value = line[name.length] === '=' ? line.slice(equals + 1) : line.slice(equals + 1).trim()
     variables[name] = equals === -1 ? null : value
   }

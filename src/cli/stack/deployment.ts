@@ -208,7 +208,7 @@ export class Deployment {
 
   /**
    * Carries over the values that a stack file does not specify: the force-update counter and,
-   * unless the image is to be resolved again, its digest and platforms.
+   * unless the image must be resolved again, its digest and platforms.
    */
   #withKnownImage(spec: ServiceSpec, before: ServiceSpec): ServiceSpec {
     const template = { ...spec.TaskTemplate, ForceUpdate: before.TaskTemplate.ForceUpdate ?? 0 }

@@ -54,7 +54,8 @@ export async function waitForServices(
     if (stableSinceMs !== undefined) {
       const remainingMs = Math.max(0, ...services.map(monitorMs)) - (context.now() - stableSinceMs)
       if (remainingMs <= 0) return finish(context, screen, states, stack)
-      const text = `Waiting ${Math.ceil(remainingMs / 1000)} seconds to verify that tasks are stable...`
+      const seconds = Math.ceil(remainingMs / 1000)
+      const text = `Waiting ${seconds} seconds to verify that tasks are stable...`
       screen.verify(text, { isCountdown: true })
     } else if (timeout.hasExpired(context.now(), { services, tasks, done: totalDone(states) })) {
       screen.finish()

@@ -1,4 +1,4 @@
-/** What runs in the containers of a service, as the API takes it. */
+/** Converts a service in a stack file to the API's container spec. */
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import type { ContainerSpec, HealthcheckSpec } from '../../store/specs/spec.ts'
 import { configReferences, resolveFileObject, secretReferences } from '../file-references.ts'
@@ -42,7 +42,7 @@ export function containerSpec(service: Service, context: StackContext, path: Pat
   }
 }
 
-/** What the API has under another name only. */
+/** Copies the settings that differ only in name. */
 function settings(service: Service): Partial<ContainerSpec> & { readonly Isolation?: string } {
   return {
     ...withoutEmpty({
@@ -61,13 +61,13 @@ function settings(service: Service): Partial<ContainerSpec> & { readonly Isolati
   }
 }
 
-/** A name without a tag means `latest`, and is sent with it. */
+/** Adds the `latest` tag to an image that has no tag or digest. */
 function taggedImage(image: string): string {
-  const isWhole = image.includes('@') || /:[^/]*$/.test(image) || /^[0-9a-f]{64}$/.test(image)
-  return isWhole ? image : `${image}:latest`
+  const isQualified = image.includes('@') || /:[^/]*$/.test(image) || /^[0-9a-f]{64}$/.test(image)
+  return isQualified ? image : `${image}:latest`
 }
 
-/** `name:address` as a line of `/etc/hosts`. */
+/** Converts `name:address` to an `/etc/hosts` line. */
 function hostLine(entry: string): string {
   const [name = '', ...address] = entry.split(':')
   return `${address.join(':')} ${name}`
@@ -81,7 +81,7 @@ function ulimits({ ulimits: limits = {} }: Service): NonNullable<ContainerSpec['
     .toSorted((a, b) => (a.Name < b.Name ? -1 : 1))
 }
 
-/** `NET_ADMIN` as `CAP_NET_ADMIN`; `ALL` stands alone. */
+/** Normalises `NET_ADMIN` to `CAP_NET_ADMIN`. `ALL` replaces all other names. */
 function capabilities(names: readonly string[] = []): readonly string[] {
   const full = names.map((name) => {
     const upper = name.trim().toUpperCase()
@@ -90,7 +90,7 @@ function capabilities(names: readonly string[] = []): readonly string[] {
   return full.includes('ALL') ? ['ALL'] : [...new Set(full)].toSorted()
 }
 
-/** Adding counts more than dropping. */
+/** A capability that is both added and dropped is added. */
 function droppedCapabilities({ cap_add: add, cap_drop: drop }: Service): readonly string[] {
   const added = capabilities(add)
   return capabilities(drop).filter((name) => !added.includes(name))
@@ -100,7 +100,7 @@ function healthcheck({ healthcheck: check }: Service, path: Path): HealthcheckSp
   if (check === undefined) return undefined
   if (check.disable === true) {
     if ((check.test ?? []).length === 0) return { Test: ['NONE'] }
-    throw new PathError([...path, 'healthcheck'], 'has both "test" and "disable": keep one')
+    throw new PathError([...path, 'healthcheck'], '"test" and "disable" cannot be used together')
   }
   return withoutEmpty({
     Test: check.test,
@@ -117,18 +117,22 @@ function dnsConfig({ dns, dns_search, dns_opt }: Service): ContainerSpec['DNSCon
   return Object.keys(config).length === 0 ? undefined : config
 }
 
-/** Accounts of Windows domains; Linux has none, and the daemon says so. */
+/**
+ * Credential specs are for Windows domain accounts. They are passed on, and the daemon reports that
+ * Linux does not support them.
+ */
 function credentialSpec(
-  { credential_spec: given }: Service,
+  { credential_spec: spec }: Service,
   context: StackContext,
   path: Path,
 ): { readonly CredentialSpec?: object } {
-  if (given === undefined) return {}
-  const { config = '', file = '', registry = '' } = given
-  const at = [...path, 'credential_spec']
-  if ([config, file, registry].filter((one) => one !== '').length !== 1) {
-    throw new PathError(at, 'needs one of config, file and registry')
+  if (spec === undefined) return {}
+  const { config = '', file = '', registry = '' } = spec
+  const specPath = [...path, 'credential_spec']
+  if ([config, file, registry].filter((value) => value !== '').length !== 1) {
+    throw new PathError(specPath, 'must have exactly one of config, file or registry')
   }
-  const id = config === '' ? '' : resolveFileObject(config, 'configs', { context, path: at }).id
+  const id =
+    config === '' ? '' : resolveFileObject(config, 'configs', { context, path: specPath }).id
   return { CredentialSpec: { Config: id, File: file, Registry: registry } }
 }

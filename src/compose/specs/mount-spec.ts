@@ -1,4 +1,4 @@
-/** Mounts of a service as the API takes them. */
+/** Converts a service's mounts to API mount specs. */
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import type { MountSpec } from '../../store/specs/spec.ts'
 import type { Stack } from '../load.ts'
@@ -10,54 +10,57 @@ import { nameInSwarm, stackLabels } from '../stack-names.ts'
 const TYPES = ['volume', 'bind', 'tmpfs', 'npipe', 'cluster'] as const
 type MountType = (typeof TYPES)[number]
 
-/** Which options belong to which type. */
+/** The mount types that have a section of options under the same name. */
 const OPTIONS = ['volume', 'bind', 'tmpfs'] as const
 
 /** @throws PathError */
 export function mountSpec(
   mount: Mount,
-  at: { readonly stack: Stack; readonly name: string; readonly path: Path },
+  scope: { readonly stack: Stack; readonly name: string; readonly path: Path },
 ): MountSpec {
-  const type = TYPES.find((one) => one === (mount.type ?? 'volume'))
+  const type = TYPES.find((candidate) => candidate === (mount.type ?? 'volume'))
   if (type === undefined) {
-    throw new PathError([...at.path, 'type'], `must be one of ${TYPES.join(', ')}`)
+    throw new PathError([...scope.path, 'type'], `must be one of ${TYPES.join(', ')}`)
   }
-  checkOptions(mount, type, at.path)
+  checkOptions(mount, type, scope.path)
   return {
     Type: type,
-    ...sourceOf(mount, type, at),
+    ...resolveSource(mount, type, scope),
     Target: mount.target ?? '',
     ...(mount.read_only === true ? { ReadOnly: true } : {}),
     ...withoutUndefined({ Consistency: mount.consistency }),
-    ...ownOptions(mount),
+    ...typeOptions(mount),
   }
 }
 
 function checkOptions(mount: Mount, type: MountType, path: Path): void {
-  const foreign = OPTIONS.find((one) => one !== type && mount[one] !== undefined)
-  if (foreign !== undefined) {
-    throw new PathError([...path, foreign], `these options do not go with type ${type}`)
+  const mismatched = OPTIONS.find(
+    (candidate) => candidate !== type && mount[candidate] !== undefined,
+  )
+  if (mismatched !== undefined) {
+    throw new PathError([...path, mismatched], `these options cannot be used with type ${type}`)
   }
-  if ((mount.target ?? '') === '') throw new PathError(path, 'needs a target')
+  if ((mount.target ?? '') === '') throw new PathError(path, 'a target is required')
   if (type === 'tmpfs' && mount.source !== undefined) {
-    throw new PathError([...path, 'source'], 'a tmpfs has no source')
+    throw new PathError([...path, 'source'], 'a tmpfs mount cannot have a source')
   }
   if (type !== 'tmpfs' && type !== 'volume' && (mount.source ?? '') === '') {
-    throw new PathError(path, 'needs a source')
+    throw new PathError(path, 'a source is required')
   }
 }
 
-function sourceOf(
+function resolveSource(
   mount: Mount,
   type: MountType,
   { stack, name, path }: { readonly stack: Stack; readonly name: string; readonly path: Path },
 ): Pick<MountSpec, 'Source' | 'VolumeOptions'> {
   const { source } = mount
-  const isOwn = type === 'volume' || (type === 'cluster' && source?.startsWith('group:') !== true)
-  if (source === undefined || !isOwn) return withoutUndefined({ Source: source })
+  const isStackVolume =
+    type === 'volume' || (type === 'cluster' && source?.startsWith('group:') !== true)
+  if (source === undefined || !isStackVolume) return withoutUndefined({ Source: source })
   const volume = stack.volumes[source]
   if (volume === undefined) {
-    const advice = `add "${source}:" to the volumes at the end of the file`
+    const advice = `add "${source}:" to the top-level volumes`
     throw new PathError(path, `the volume "${source}" is not defined: ${advice}`)
   }
   const Source = nameInSwarm(name, source, volume)
@@ -73,10 +76,14 @@ function sourceOf(
   return { Source, VolumeOptions: options }
 }
 
-function ownOptions({ type, bind, tmpfs }: Mount): Pick<MountSpec, 'BindOptions' | 'TmpfsOptions'> {
+function typeOptions({
+  type,
+  bind,
+  tmpfs,
+}: Mount): Pick<MountSpec, 'BindOptions' | 'TmpfsOptions'> {
   if (type === 'bind' && bind !== undefined) {
-    const makes = bind.create_host_path === true ? { CreateMountpoint: true } : {}
-    return { BindOptions: { ...withoutUndefined({ Propagation: bind.propagation }), ...makes } }
+    const creation = bind.create_host_path === true ? { CreateMountpoint: true } : {}
+    return { BindOptions: { ...withoutUndefined({ Propagation: bind.propagation }), ...creation } }
   }
   if (tmpfs === undefined) return {}
   return { TmpfsOptions: withoutUndefined({ SizeBytes: tmpfs.size, Mode: tmpfs.mode }) }

@@ -1,4 +1,4 @@
-/** The networks, secrets and configs of a stack as the API takes them. */
+/** Converts the networks, secrets and configs of a stack to API specs. */
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import type { Labels, NetworkSpec, SecretSpec } from '../../store/specs/spec.ts'
 import type { Variables } from '../interpolate.ts'
@@ -8,16 +8,19 @@ import type { FileObject, Network } from '../schema.ts'
 import { readBytes } from '../source-text.ts'
 import { DEFAULT_NETWORK, nameInSwarm, stackLabels } from '../stack-names.ts'
 
-/** What is sent to create a secret or config. */
+/** The request body that creates a secret or config. */
 export interface FileObjectBody extends SecretSpec {
   readonly Labels: Labels
-  /** In base64; empty where a driver has the content. */
+  /** Base64-encoded content, or empty if a driver provides it. */
   readonly Data: string
-  /** Where secrets come from that are not kept in the swarm. */
+  /** The driver for secrets that are stored outside the swarm. */
   readonly Driver?: { readonly Name: string; readonly Options?: Labels }
 }
 
-/** Networks that services use: specs of the stack's own, names of those that must be there. */
+/**
+ * Returns the networks that the services use: specs for the stack's own networks, and the names of
+ * external ones.
+ */
 export function networkSpecs(
   stack: Stack,
   name: string,
@@ -25,25 +28,30 @@ export function networkSpecs(
   const used = new Set(
     Object.values(stack.services).flatMap(({ networks }) => networkNames(networks)),
   )
-  const found = [...used].toSorted().flatMap((one) => {
-    const network = stack.networks[one] ?? (one === DEFAULT_NETWORK ? {} : undefined)
-    return network === undefined ? [] : [{ network, title: nameInSwarm(name, one, network) }]
+  const found = [...used].toSorted().flatMap((item) => {
+    const network = stack.networks[item] ?? (item === DEFAULT_NETWORK ? {} : undefined)
+    return network === undefined ? [] : [{ network, fullName: nameInSwarm(name, item, network) }]
   })
   return {
     own: found
       .filter(({ network }) => network.external !== true)
-      .map(({ network, title }) => networkSpec(network, title, name)),
-    external: found.filter(({ network }) => network.external === true).map(({ title }) => title),
+      .map(({ network, fullName }) => networkSpec(network, fullName, name)),
+    external: found
+      .filter(({ network }) => network.external === true)
+      .map(({ fullName }) => fullName),
   }
 }
 
-/** Networks of a service; one that names none is on the stack's default network. */
+/**
+ * Returns the names of a service's networks. A service that lists none uses the stack's default
+ * network.
+ */
 export function networkNames(networks: Readonly<Record<string, unknown>> = {}): string[] {
   const names = Object.keys(networks)
   return names.length === 0 ? [DEFAULT_NETWORK] : names
 }
 
-function networkSpec(network: Network, title: string, stack: string): NetworkSpec {
+function networkSpec(network: Network, fullName: string, stack: string): NetworkSpec {
   const { ipam } = network
   const ranges = ipam?.config?.map((pool) =>
     withoutUndefined({
@@ -54,7 +62,7 @@ function networkSpec(network: Network, title: string, stack: string): NetworkSpe
     }),
   )
   return {
-    Name: title,
+    Name: fullName,
     Labels: stackLabels(stack, network.labels),
     Driver: network.driver ?? 'overlay',
     Internal: network.internal === true,
@@ -71,20 +79,23 @@ function networkSpec(network: Network, title: string, stack: string): NetworkSpe
   }
 }
 
-/** The secrets or configs that a stack makes. @throws PathError, INVALID_ARGUMENT */
+/**
+ * Builds the request bodies for the stack's non-external secrets or configs.
+ * @throws PathError, INVALID_ARGUMENT
+ */
 export function fileObjectBodies(
   stack: Stack,
   kind: 'secrets' | 'configs',
-  at: { readonly name: string; readonly variables: Variables },
+  scope: { readonly name: string; readonly variables: Variables },
 ): FileObjectBody[] {
   return Object.entries(stack[kind])
     .filter(([, object]) => object.external !== true)
     .map(([name, object]) => {
       const { driver, driver_opts: Options, template_driver: template } = object
       return {
-        Name: nameInSwarm(at.name, name, object),
-        Labels: stackLabels(at.name, object.labels),
-        Data: driver === undefined ? contentOf(object, [kind, name], at.variables) : '',
+        Name: nameInSwarm(scope.name, name, object),
+        Labels: stackLabels(scope.name, object.labels),
+        Data: driver === undefined ? readContent(object, [kind, name], scope.variables) : '',
         ...withoutUndefined({
           Driver:
             driver === undefined ? undefined : { Name: driver, ...withoutUndefined({ Options }) },
@@ -94,12 +105,12 @@ export function fileObjectBodies(
     })
 }
 
-/** In base64. */
-function contentOf(object: FileObject, path: readonly string[], variables: Variables): string {
+/** Returns the object's content, base64-encoded. */
+function readContent(object: FileObject, path: readonly string[], variables: Variables): string {
   const { file, content, environment } = object
-  const given = [file, content, environment].filter((one) => one !== undefined)
-  if (given.length !== 1) {
-    throw new PathError(path, 'needs one of file, content, environment and external')
+  const sources = [file, content, environment].filter((item) => item !== undefined)
+  if (sources.length !== 1) {
+    throw new PathError(path, 'must have exactly one of file, content, environment or external')
   }
   if (file !== undefined) return readBytes(file).toString('base64')
   const text = content ?? variables[environment ?? '']

@@ -1,7 +1,7 @@
 /**
- * A service of a stack as the API takes it: the same request that `docker stack deploy` sends, so
- * that either tool may update what the other one made without replacing a task.
- * Source: docker/cli `cli/compose/convert/service.go`, in its behaviour.
+ * Converts a service in a stack file to an API spec. The result is the same request that `docker
+ * stack deploy` sends, so that either tool can update the other's services without replacing any
+ * tasks. The behaviour follows docker/cli `cli/compose/convert/service.go`.
  */
 import { hostAddressError } from '../../formats/published-address.ts'
 import { parseCpus } from '../../formats/quantity.ts'
@@ -18,16 +18,22 @@ import { withoutEmpty } from './without-empty.ts'
 
 type Deploy = NonNullable<Service['deploy']>
 
-/** Networks of the node itself: their members have no names there. */
+/** Built-in node networks, on which a service gets no alias. */
 const NODE_NETWORKS: ReadonlySet<string> = new Set(['host', 'bridge', 'none', 'default'])
 
-/** The spec of the stack's service `name`. @throws PathError */
+/**
+ * Builds the spec of the stack's service `name`.
+ * @throws PathError
+ */
 export function serviceSpec(name: string, context: StackContext): ServiceSpec {
   const service = context.stack.services[name] ?? {}
   const path = ['services', name]
   const { image = '', deploy = {}, logging } = service
   if (image === '') {
-    throw new PathError(path, 'has no image: build one, push it to a registry and name it here')
+    throw new PathError(
+      path,
+      'no image specified: build one, push it to a registry and set "image"',
+    )
   }
   return {
     Name: nameInSwarm(context.name, name),
@@ -43,7 +49,7 @@ export function serviceSpec(name: string, context: StackContext): ServiceSpec {
       Networks: networks(name, context),
       ForceUpdate: 0,
     },
-    Mode: modeOf(service, path),
+    Mode: buildMode(service, path),
     ...withoutUndefined({
       UpdateConfig: updateConfig(deploy.update_config),
       RollbackConfig: updateConfig(deploy.rollback_config),
@@ -52,26 +58,26 @@ export function serviceSpec(name: string, context: StackContext): ServiceSpec {
   }
 }
 
-function resources({ resources: given }: Deploy, path: Path): NonNullable<TaskSpec['Resources']> {
-  const at = [...path, 'deploy', 'resources']
-  const { limits, reservations } = given ?? {}
+function resources({ resources: config }: Deploy, path: Path): NonNullable<TaskSpec['Resources']> {
+  const resourcesPath = [...path, 'deploy', 'resources']
+  const { limits, reservations } = config ?? {}
   return withoutUndefined({
     Limits:
       limits &&
       withoutEmpty({
-        NanoCPUs: cpus(limits.cpus, [...at, 'limits', 'cpus']),
+        NanoCPUs: cpus(limits.cpus, [...resourcesPath, 'limits', 'cpus']),
         MemoryBytes: limits.memory,
         Pids: limits.pids,
       }),
     Reservations:
       reservations &&
       withoutEmpty({
-        NanoCPUs: cpus(reservations.cpus, [...at, 'reservations', 'cpus']),
+        NanoCPUs: cpus(reservations.cpus, [...resourcesPath, 'reservations', 'cpus']),
         MemoryBytes: reservations.memory,
-        GenericResources: reservations.generic_resources?.map((one) => ({
+        GenericResources: reservations.generic_resources?.map((item) => ({
           DiscreteResourceSpec: {
-            Kind: one.discrete_resource_spec?.kind ?? '',
-            Value: one.discrete_resource_spec?.value ?? 0,
+            Kind: item.discrete_resource_spec?.kind ?? '',
+            Value: item.discrete_resource_spec?.value ?? 0,
           },
         })),
       }),
@@ -81,7 +87,7 @@ function resources({ resources: given }: Deploy, path: Path): NonNullable<TaskSp
 function cpus(text: string | undefined, path: Path): number | undefined {
   const value = text === undefined ? undefined : parseCpus(text)
   if (!Number.isNaN(value)) return value
-  throw new PathError(path, `must be a number of processors such as 0.5, not "${text ?? ''}"`)
+  throw new PathError(path, `must be a number of CPUs such as 0.5, not "${text ?? ''}"`)
 }
 
 function restartPolicy(
@@ -98,42 +104,43 @@ function restartPolicy(
     })
   }
   if (restart === '' || restart === 'no' || restart === 'false') return undefined
-  const [, word, attempts] = /^(always|unless-stopped|on-failure)(?::(\d+))?$/.exec(restart) ?? []
-  if (word === undefined) {
+  const [, condition, attempts] =
+    /^(always|unless-stopped|on-failure)(?::(\d+))?$/.exec(restart) ?? []
+  if (condition === undefined) {
     const known = 'no, always, unless-stopped, on-failure or on-failure:3'
     throw new PathError([...path, 'restart'], `must be ${known}, not "${restart}"`)
   }
   return {
-    Condition: word === 'on-failure' ? 'on-failure' : 'any',
+    Condition: condition === 'on-failure' ? 'on-failure' : 'any',
     ...(Number(attempts ?? 0) > 0 ? { MaxAttempts: Number(attempts) } : {}),
   }
 }
 
-function placement({ placement: given = {} }: Deploy): NonNullable<TaskSpec['Placement']> {
+function placement({ placement: config = {} }: Deploy): NonNullable<TaskSpec['Placement']> {
   return withoutEmpty({
-    Constraints: given.constraints,
-    Preferences: given.preferences?.map(({ spread = '' }) => ({
+    Constraints: config.constraints,
+    Preferences: config.preferences?.map(({ spread = '' }) => ({
       Spread: { SpreadDescriptor: spread },
     })),
-    MaxReplicas: given.max_replicas_per_node,
+    MaxReplicas: config.max_replicas_per_node,
   })
 }
 
 function networks(
   name: string,
-  { stack, name: title }: StackContext,
+  { stack, name: stackName }: StackContext,
 ): NonNullable<TaskSpec['Networks']> {
-  const { networks: given } = stack.services[name] ?? {}
-  return networkNames(given)
-    .map((one) => {
-      const network = stack.networks[one]
-      if (network === undefined && one !== DEFAULT_NETWORK) {
-        const advice = `add "${one}:" to the networks at the end of the file`
-        const path = ['services', name, 'networks', one]
-        throw new PathError(path, `the network "${one}" is not defined: ${advice}`)
+  const { networks: config } = stack.services[name] ?? {}
+  return networkNames(config)
+    .map((item) => {
+      const network = stack.networks[item]
+      if (network === undefined && item !== DEFAULT_NETWORK) {
+        const advice = `add "${item}:" to the top-level networks`
+        const path = ['services', name, 'networks', item]
+        throw new PathError(path, `the network "${item}" is not defined: ${advice}`)
       }
-      const Target = nameInSwarm(title, one, network)
-      const { aliases = [], driver_opts: DriverOpts } = given?.[one] ?? {}
+      const Target = nameInSwarm(stackName, item, network)
+      const { aliases = [], driver_opts: DriverOpts } = config?.[item] ?? {}
       const Aliases = NODE_NETWORKS.has(Target) ? aliases : [...aliases, name]
       return {
         Target,
@@ -144,7 +151,7 @@ function networks(
     .toSorted((a, b) => (a.Target < b.Target ? -1 : 1))
 }
 
-function modeOf({ deploy = {}, scale }: Service, path: Path): NonNullable<ServiceSpec['Mode']> {
+function buildMode({ deploy = {}, scale }: Service, path: Path): NonNullable<ServiceSpec['Mode']> {
   const { mode = 'replicated', replicas = scale } = deploy
   if (replicas !== undefined && mode.startsWith('global')) {
     const message = `a service of mode ${mode} runs once on each node: remove this line`
@@ -166,17 +173,17 @@ function modeOf({ deploy = {}, scale }: Service, path: Path): NonNullable<Servic
   }
 }
 
-function updateConfig(given: Deploy['update_config']): UpdateConfig | undefined {
-  if (given === undefined) return undefined
+function updateConfig(config: Deploy['update_config']): UpdateConfig | undefined {
+  if (config === undefined) return undefined
   return {
-    Parallelism: given.parallelism ?? 1,
+    Parallelism: config.parallelism ?? 1,
     ...withoutEmpty({
-      Delay: given.delay,
-      FailureAction: given.failure_action,
-      Monitor: given.monitor,
-      Order: given.order,
+      Delay: config.delay,
+      FailureAction: config.failure_action,
+      Monitor: config.monitor,
+      Order: config.order,
     }),
-    MaxFailureRatio: given.max_failure_ratio ?? 0,
+    MaxFailureRatio: config.max_failure_ratio ?? 0,
   }
 }
 
@@ -186,10 +193,10 @@ function endpointSpec(
 ): NonNullable<ServiceSpec['EndpointSpec']> {
   const found = ports.map((port, index): PortConfig => {
     const { target, protocol } = port
-    if (target === undefined) throw new PathError([...path, 'ports', index], 'needs a target')
-    const refusal = hostAddressError(port.host_ip ?? '')
-    // Without the index, which ranges and merged files have shifted.
-    if (refusal !== undefined) throw new PathError([...path, 'ports'], `port ${target}: ${refusal}`)
+    if (target === undefined) throw new PathError([...path, 'ports', index], 'a target is required')
+    const reason = hostAddressError(port.host_ip ?? '')
+    // Omit the index, because port ranges and merged files have shifted it.
+    if (reason !== undefined) throw new PathError([...path, 'ports'], `port ${target}: ${reason}`)
     return {
       ...withoutUndefined({ Name: port.name, Protocol: protocol }),
       TargetPort: target,
