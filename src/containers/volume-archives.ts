@@ -17,7 +17,7 @@ import { SwarmError } from '../base/errors.ts'
 import { hasErrno } from '../base/json-file.ts'
 import { isElsewhere } from '../store/specs/local-volume.ts'
 import type { Volume, VolumeFiles } from '../store/specs/local-volume.ts'
-import { expanded } from '../image/archives/decompression.ts'
+import { decompress } from '../image/archives/decompression.ts'
 import type { NodeContainerWork } from './container-operations.ts'
 import { unpackInRoot } from './tar-in.ts'
 import { tarOf } from './tar-out.ts'
@@ -55,7 +55,7 @@ export class NodeVolumeFiles implements VolumeFiles {
 
   async replace(name: string, archive: AsyncIterable<Uint8Array>): Promise<void> {
     const maxOutputBytes = Math.max(0, await bytesAboveReserve(this.#dataDirectory))
-    const tar = expanded(archive, { subject: `volume ${name}`, maxOutputBytes })
+    const tar = decompress(archive, { subject: `volume ${name}`, maxOutputBytes })
     await this.#components.volumes.replace(name, (directory) =>
       unpackInRoot(directory, '/', { tar, keepsKinds: false, needsEndMarker: true }),
     )

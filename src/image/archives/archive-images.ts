@@ -14,7 +14,7 @@ import { documentTooLarge } from '../storage/content-store.ts'
 import type { StagedBlob } from '../storage/content-store.ts'
 import { isDigest } from '../oci/digest.ts'
 import type { Digest } from '../oci/digest.ts'
-import { MAGIC_BYTES, detectFormat, expanded } from './decompression.ts'
+import { MAGIC_BYTES, detectFormat, decompress } from './decompression.ts'
 import { readImageTree } from '../oci/image-tree.ts'
 import type { ImageTree } from '../oci/image-tree.ts'
 import {
@@ -207,7 +207,7 @@ async function layerMediaType(layer: StagedBlob): Promise<string | undefined> {
 /** The tar of a layer, as a blob of its own. */
 function plainLayer(archive: Archive, layer: StagedBlob): Promise<StagedBlob> {
   const limits = { subject: `layer ${layer.digest}`, maxOutputBytes: MAX_LAYER_BYTES }
-  return archive.addAll(expanded(layer.read(), limits))
+  return archive.addAll(decompress(layer.read(), limits))
 }
 
 function required(archive: Archive, path: string): StagedBlob {

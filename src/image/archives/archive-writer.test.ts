@@ -1,4 +1,4 @@
-/** What archives of saved images contain, and who can read them. */
+/** Tests the contents of saved archives and their compatibility with other tools. */
 import { execFileSync } from 'node:child_process'
 import { truncateSync, writeFileSync } from 'node:fs'
 import test from 'ava'
@@ -10,7 +10,7 @@ import { Layout, collected, dockerArchive, temporaryDirectory } from '../testing
 import { appLayer, baseLayer, load, open, refusal } from '../testing/store-steps.ts'
 import type { ImageStore } from '../image-store.ts'
 
-async function saved(
+async function save(
   store: ImageStore,
   references: readonly string[],
   options?: { readonly platform: string },
@@ -18,7 +18,7 @@ async function saved(
   return Buffer.concat(await collected(await store.commands.save(references, options)))
 }
 
-const members = (tar: Buffer): string[] =>
+const listMembers = (tar: Buffer): string[] =>
   execFileSync('tar', ['-t'], { input: tar }).toString().trim().split('\n')
 
 test('saved images share their layers, keep names and digests, and load again', async (t) => {
@@ -26,8 +26,8 @@ test('saved images share their layers, keep names and digests, and load again', 
   await using store = await open(`${directory.path}/a`)
   await load(store, dockerArchive(['web:1', 'web:2', 'other:1'], [baseLayer, appLayer]))
   await load(store, dockerArchive(['shop/base:1'], [baseLayer]))
-  const tar = await saved(store, ['web', 'shop/base:1'])
-  t.is(members(tar).length, 3 + 2 + 2 + 2, 'documents, manifests, configs, layers')
+  const tar = await save(store, ['web', 'shop/base:1'])
+  t.is(listMembers(tar).length, 3 + 2 + 2 + 2, 'documents, manifests, configs, layers')
   await using other = await open(`${directory.path}/b`)
   t.deepEqual((await load(other, tar)).toSorted(), [
     'Loaded image: shop/base:1',
@@ -38,8 +38,8 @@ test('saved images share their layers, keep names and digests, and load again', 
     t.is((await other.find(name))?.digest, (await store.find(name))?.digest)
   }
   const id = (await store.find('web:1'))?.id ?? ''
-  t.deepEqual(await load(other, await saved(store, [id])), [`Loaded image ID: ${id}`])
-  t.like(await refusal(saved(store, ['web', 'none'])), { message: 'No such image: none' })
+  t.deepEqual(await load(other, await save(store, [id])), [`Loaded image ID: ${id}`])
+  t.like(await refusal(save(store, ['web', 'none'])), { message: 'No such image: none' })
 })
 
 needing('skopeo')('skopeo reads saved images as Docker and as OCI archives', async (t) => {
@@ -48,15 +48,15 @@ needing('skopeo')('skopeo reads saved images as Docker and as OCI archives', asy
   await load(store, dockerArchive(['web:1'], [baseLayer, appLayer]))
   await load(store, dockerArchive(['shop/base:1'], [baseLayer]))
   const file = `${directory.path}/web.tar`
-  writeFileSync(file, await saved(store, ['web:1', 'shop/base:1']))
+  writeFileSync(file, await save(store, ['web:1', 'shop/base:1']))
   const copy = (from: string, to: string): Buffer =>
     execFileSync('skopeo', ['--insecure-policy', 'copy', '-q', from, to])
   t.notThrows(() => copy(`docker-archive:${file}:web:1`, `dir:${directory.path}/docker`))
-  writeFileSync(file, await saved(store, ['web:1']))
+  writeFileSync(file, await save(store, ['web:1']))
   t.notThrows(() => copy(`oci-archive:${file}:1`, `oci-archive:${directory.path}/back.tar:web:9`))
 })
 
-test('of several platforms those that are here are saved, or the one that is asked for', async (t) => {
+test('save writes the locally available platforms, or only the requested one', async (t) => {
   await using directory = await temporaryDirectory()
   await using store = await open(`${directory.path}/a`)
   const layout = new Layout()
@@ -70,16 +70,16 @@ test('of several platforms those that are here are saved, or the one that is ask
   const annotations = { 'io.containerd.image.name': 'docker.io/library/web:1' }
   await load(store, layout.tar([{ ...index, annotations }]))
   await using whole = await open(`${directory.path}/b`)
-  await load(whole, await saved(store, ['web:1']))
+  await load(whole, await save(store, ['web:1']))
   t.is((await whole.find('web:1'))?.digest, index.digest)
   await using part = await open(`${directory.path}/c`)
-  await load(part, await saved(store, ['web:1'], { platform: 'linux/s390x' }))
+  await load(part, await save(store, ['web:1'], { platform: 'linux/s390x' }))
   t.like(await part.find('web:1'), { digest: images[1]?.digest, platform: foreign })
-  const absent = await refusal(saved(store, ['web:1'], { platform: 'linux/riscv64' }))
+  const absent = await refusal(save(store, ['web:1'], { platform: 'linux/riscv64' }))
   t.regex(absent.message, /no matching manifest for linux\/riscv64/)
 })
 
-test('a damaged layer ends the archive with an error', async (t) => {
+test('a damaged layer makes save fail', async (t) => {
   await using directory = await temporaryDirectory()
   await using store = await open(directory.path)
   await load(store, dockerArchive(['web:1'], [baseLayer]))
@@ -91,5 +91,5 @@ test('a damaged layer ends the archive with an error', async (t) => {
     .toString()
     .split('\n')
   truncateSync(file, 0)
-  t.is((await refusal(saved(store, ['web:1']))).code, 'STORAGE_CORRUPT')
+  t.is((await refusal(save(store, ['web:1']))).code, 'STORAGE_CORRUPT')
 })

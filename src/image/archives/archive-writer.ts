@@ -14,8 +14,8 @@ import { DIGEST_ANNOTATION, NAME_ANNOTATION, REFERENCE_ANNOTATION } from './arch
 import type { ContentStore } from '../storage/content-store.ts'
 import { digestHex, digestOfHex } from '../oci/digest.ts'
 import type { Digest } from '../oci/digest.ts'
-import { isAsWritten, plainForm, reformed } from './image-form.ts'
-import type { BlobSource } from './image-form.ts'
+import { hasOriginalBlobs, describeStoredLayer, convertImage } from './image-conversion.ts'
+import type { BlobSource } from './image-conversion.ts'
 import { blobsOf, readImageTree } from '../oci/image-tree.ts'
 import type { ImageTree, PlatformImage } from '../oci/image-tree.ts'
 import { MEDIA_TYPES, decodeImageDocument } from '../oci/oci-document.ts'
@@ -105,10 +105,10 @@ async function plain(
   content: ContentStore,
   { tree, image }: SavedImage,
 ): Promise<Pick<SavedImage, 'tree' | 'image'> & { readonly content: BlobSource }> {
-  if (isAsWritten(content, tree)) return { content, tree, image }
-  const formOf = async (layer: Parameters<typeof plainForm>[1]): Promise<Descriptor> =>
-    Promise.resolve(plainForm(content, layer))
-  const { root, content: formed } = await reformed(content, tree, formOf)
+  if (hasOriginalBlobs(content, tree)) return { content, tree, image }
+  const formOf = async (layer: Parameters<typeof describeStoredLayer>[1]): Promise<Descriptor> =>
+    Promise.resolve(describeStoredLayer(content, layer))
+  const { root, content: formed } = await convertImage(content, tree, formOf)
   const plainTree = await readImageTree(formed, root)
   const { digest: id } = image.manifest.config
   const same = plainTree.images.find(({ manifest }) => manifest.config.digest === id)

@@ -1,39 +1,39 @@
 /**
- * The outer tar of a `load`, staged: every file becomes a blob in `ingest/`, hashed while it comes.
- * So nothing is trusted by name, nothing is kept in memory, and nothing is in the store before the
- * whole archive was understood.
+ * Stages the outer tar of a `load`. Every file becomes a blob in `ingest/` and is hashed as it
+ * arrives. As a result no file is trusted by its name, nothing is buffered in memory, and nothing
+ * enters the store until the whole archive has been parsed.
  */
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import { documentTooLarge } from '../storage/content-store.ts'
 import type { ContentStore, StagedBlob } from '../storage/content-store.ts'
 import type { Digest } from '../oci/digest.ts'
-import { expanded } from './decompression.ts'
+import { decompress } from './decompression.ts'
 import type { BlobReader } from '../oci/image-tree.ts'
 import { withdrawn } from '../single-flight.ts'
 import { TarReader } from '../../formats/tar/tar-reader.ts'
 import type { TarEntry } from '../../formats/tar/tar-header.ts'
 
-/** Members of one archive: images × layers × three files. */
+/** Maximum number of entries in an archive: images × layers × three files. */
 const MAX_ARCHIVE_ENTRIES = 20_000
-/** Uncompressed bytes of one archive. */
+/** Maximum uncompressed size of an archive. */
 const MAX_ARCHIVE_BYTES = 64 * 2 ** 30
-/** Links from member to member (old docker-archives share layers so). */
+/** Maximum length of a chain of links. Old docker-archives use links to share layers. */
 const MAX_LINKS = 16
 
-/** A staged archive. Ends by {@link discard}, which spares what was committed. */
+/** A staged archive. Call {@link discard} when done; it leaves committed blobs in place. */
 export class Archive implements BlobReader {
   readonly #store: ContentStore
   readonly #files = new Map<string, StagedBlob>()
   readonly #links = new Map<string, string>()
   readonly #byDigest = new Map<Digest, StagedBlob>()
-  /** Everything that was staged: a path may occur twice. */
+  /** Every staged blob. `#files` is not enough, because a path may occur twice. */
   readonly #blobs = new Set<StagedBlob>()
 
   private constructor(store: ContentStore) {
     this.#store = store
   }
 
-  /** One to which only {@link add} and {@link addAll} bring something. */
+  /** Creates an empty archive to be filled with {@link add} and {@link addAll}. */
   static empty(store: ContentStore): Archive {
     return new Archive(store)
   }
@@ -55,7 +55,7 @@ export class Archive implements BlobReader {
     }
   }
 
-  /** The staged file at `path`, links inside the archive followed. */
+  /** Returns the staged file at `path`, following links inside the archive. */
   file(path: string): StagedBlob | undefined {
     let target = memberPath(path)
     for (let step = 0; step < MAX_LINKS; step++) {
@@ -67,18 +67,24 @@ export class Archive implements BlobReader {
     return undefined
   }
 
-  /** The content of a small file. @throws INVALID_ARGUMENT when it is too large */
+  /**
+   * Reads a small file.
+   * @throws INVALID_ARGUMENT if it is too large
+   */
   async text(path: string): Promise<Uint8Array | undefined> {
     const blob = this.file(path)
-    return blob === undefined ? undefined : documentOf(blob, path)
+    return blob === undefined ? undefined : readDocument(blob, path)
   }
 
-  /** Adds a document that was made here. */
+  /** Adds a locally generated document. */
   async add(bytes: Uint8Array): Promise<StagedBlob> {
     return await this.addAll([bytes])
   }
 
-  /** Adds a blob that was made here. @throws STORAGE_FULL, and what `chunks` throws */
+  /**
+   * Adds a locally generated blob.
+   * @throws STORAGE_FULL, or any error from `chunks`
+   */
   async addAll(chunks: Iterable<Uint8Array> | AsyncIterable<Uint8Array>): Promise<StagedBlob> {
     const blob = await this.#stage()
     for await (const chunk of chunks) await blob.append(chunk)
@@ -90,17 +96,19 @@ export class Archive implements BlobReader {
     return this.#byDigest.get(digest)?.sizeBytes ?? this.#store.sizeOf(digest)
   }
 
-  /** A blob that came with the archive. */
+  /** Returns a blob of the archive itself, ignoring the store. */
   blob(digest: Digest): StagedBlob | undefined {
     return this.#byDigest.get(digest)
   }
 
   document(digest: Digest): Promise<Uint8Array> {
     const blob = this.#byDigest.get(digest)
-    return blob === undefined ? this.#store.document(digest) : documentOf(blob, `blob ${digest}`)
+    return blob === undefined ? this.#store.document(digest) : readDocument(blob, `blob ${digest}`)
   }
 
-  /** Takes a blob over into the store; returns false if it had it. */
+  /**
+   * Moves a blob into the store. Returns false if the store already has it or the archive does not.
+   */
   async commit(digest: Digest): Promise<boolean> {
     const blob = this.#byDigest.get(digest)
     if (blob === undefined || this.#store.has(digest)) return false
@@ -117,7 +125,7 @@ export class Archive implements BlobReader {
     const reader = new TarReader({ maxEntries: MAX_ARCHIVE_ENTRIES })
     const limits = { subject: 'content', maxOutputBytes: MAX_ARCHIVE_BYTES }
     let open: StagedBlob | undefined
-    for await (const chunk of expanded(tar, limits)) {
+    for await (const chunk of decompress(tar, limits)) {
       if (signal?.aborted === true) throw withdrawn('image archive', signal)
       for (const event of reader.push(chunk)) {
         if (event.type === 'entry') open = await this.#begin(event.entry)
@@ -156,13 +164,13 @@ export class Archive implements BlobReader {
   }
 }
 
-async function documentOf(blob: StagedBlob, subject: string): Promise<Uint8Array> {
+async function readDocument(blob: StagedBlob, subject: string): Promise<Uint8Array> {
   const bytes = await blob.document()
   if (bytes !== undefined) return bytes
   throw documentTooLarge(subject)
 }
 
-/** `./a//b/../c` → `a/c`; members cannot climb above the archive. */
+/** Normalises `./a//b/../c` to `a/c`. A path cannot escape the archive root. */
 function memberPath(path: string): string {
   const parts: string[] = []
   for (const part of path.split('/')) {

@@ -1,18 +1,18 @@
-/** Instructions of a Dockerfile as `import --change` takes them. */
+/** Tests the Dockerfile instructions that `import --change` accepts. */
 import test from 'ava'
-import { changedDefaults } from './config-changes.ts'
+import { applyChanges } from './config-changes.ts'
 
-const refusal = (...changes: string[]): string => {
+const errorFor = (...changes: string[]): string => {
   try {
-    return JSON.stringify(changedDefaults(changes))
+    return JSON.stringify(applyChanges(changes))
   } catch (error) {
     return String(error)
   }
 }
 
-test('each instruction sets what it sets in a Dockerfile', (t) => {
+test('each instruction has the same effect as in a Dockerfile', (t) => {
   t.deepEqual(
-    changedDefaults([
+    applyChanges([
       'CMD ["/bin/app", "-v"]',
       'entrypoint exec /start "a  b"',
       'ENV MODE=edge',
@@ -51,27 +51,30 @@ test('each instruction sets what it sets in a Dockerfile', (t) => {
       WorkingDir: '/srv/app',
     },
   )
-  t.deepEqual(changedDefaults(['HEALTHCHECK CMD curl -f localhost']), {
+  t.deepEqual(applyChanges(['HEALTHCHECK CMD curl -f localhost']), {
     Healthcheck: { Test: ['CMD-SHELL', 'curl -f localhost'] },
   })
-  t.deepEqual(changedDefaults(['HEALTHCHECK none']), { Healthcheck: { Test: ['NONE'] } })
+  t.deepEqual(applyChanges(['HEALTHCHECK none']), { Healthcheck: { Test: ['NONE'] } })
 })
 
-test('changes may come as a file has them', (t) => {
+test('changes may contain comments, CRLF and line continuations', (t) => {
   const text = '# defaults\r\n\r\n  Env  A=1 \\\r\n  B=2  \r\nCMD []\r\n'
-  t.deepEqual(changedDefaults([text, 'ENV A=3']), { Env: ['A=3', 'B=2'], Cmd: [] })
-  t.deepEqual(changedDefaults([]), {})
+  t.deepEqual(applyChanges([text, 'ENV A=3']), { Env: ['A=3', 'B=2'], Cmd: [] })
+  t.deepEqual(applyChanges([]), {})
 })
 
-test('what an instruction cannot mean is refused with what it takes', (t) => {
-  t.regex(refusal('RUN make'), /change RUN: is none of CMD, ENTRYPOINT, ENV, .*WORKDIR/)
-  t.regex(refusal('CMD'), /change CMD: needs a value/)
-  t.regex(refusal('ENV A'), /change ENV A: write NAME=VALUE/)
-  t.regex(refusal('ENV A="x'), /change A="x: a quote is not closed/)
+test('an invalid instruction is rejected with the expected syntax', (t) => {
+  t.regex(
+    errorFor('RUN make'),
+    /change RUN: unsupported instruction; use one of CMD, ENTRYPOINT, ENV, .*WORKDIR/,
+  )
+  t.regex(errorFor('CMD'), /change CMD: requires a value/)
+  t.regex(errorFor('ENV A'), /change ENV A: expected NAME=VALUE/)
+  t.regex(errorFor('ENV A="x'), /change A="x: unterminated quote/)
   for (const port of ['0', '70000', '9-8', 'http', '80/icmp']) {
-    t.regex(refusal(`EXPOSE ${port}`), /write a port as 80, 53\/udp or 8000-8010/, port)
+    t.regex(errorFor(`EXPOSE ${port}`), /expected a port such as 80, 53\/udp or 8000-8010/, port)
   }
-  t.regex(refusal('HEALTHCHECK curl'), /write `CMD COMMAND` or `NONE`/)
-  t.regex(refusal('HEALTHCHECK --interval=often CMD x'), /--interval=often: options are/)
-  t.regex(refusal('HEALTHCHECK --user=1 CMD x'), /--user=1: options are --interval/)
+  t.regex(errorFor('HEALTHCHECK curl'), /expected `CMD COMMAND` or `NONE`/)
+  t.regex(errorFor('HEALTHCHECK --interval=often CMD x'), /--interval=often: valid options are/)
+  t.regex(errorFor('HEALTHCHECK --user=1 CMD x'), /--user=1: valid options are --interval/)
 })

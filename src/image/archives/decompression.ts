@@ -1,8 +1,10 @@
 /**
- * Decompression with limits. Format by magic bytes, never by name or media type: producers lie.
+ * Decompression with limits. The format is detected from magic bytes, because producers often get
+ * the file name or media type wrong.
  *
- * A bomb is stopped by a cap on the output. There is none on its ratio to the input, which honest
- * files of zeros exceed: layers keep those as holes. A zstd window is at most 128 MiB.
+ * A cap on the output size stops decompression bombs. The compression ratio is not capped, because
+ * legitimate files full of zeros would exceed any cap; layers store those as holes. A zstd window
+ * is at most 128 MiB.
  */
 import { Readable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
@@ -10,45 +12,44 @@ import { constants, createGunzip, createZstdDecompress } from 'node:zlib'
 import type { Transform } from 'node:stream'
 import { SwarmError } from '../../base/errors.ts'
 import { systemCode } from '../../base/storage-error.ts'
-import { decodedByTool } from './tool-decoder.ts'
+import { decodeWithTool } from './tool-decoder.ts'
 import type { ToolFormat } from './tool-decoder.ts'
 
-/** Bounds of one expansion. */
-interface ExpansionLimits {
-  /** Begins the message of an error: `layer sha256:…`. */
+interface DecompressionLimits {
+  /** Prefix for error messages, such as `layer sha256:…`. */
   readonly subject: string
   readonly maxOutputBytes: number
 }
 
 /** log2 of the largest zstd window in bytes. */
 const MAX_ZSTD_WINDOW_LOG = 27
-/** Bytes that decide the format. */
+/** Number of leading bytes needed to detect the format. */
 export const MAGIC_BYTES = 6
 
 type Format = 'plain' | 'gzip' | 'zstd' | ToolFormat
 
 /**
- * The content of `source`, decompressed if it is gzip, zstd, xz or bzip2.
- * @yields its bytes
+ * Streams `source`, decompressing it if it is gzip, zstd, xz or bzip2.
+ * @yields the uncompressed bytes
  * @throws INVALID_ARGUMENT for damaged data, RESOURCE_EXHAUSTED for a bomb, FAILED_PRECONDITION
- *   when this host cannot read the format; errors of `source` pass unchanged
+ *   if this host cannot read the format; errors from `source` pass through unchanged
  */
-export async function* expanded(
+export async function* decompress(
   source: AsyncIterable<Uint8Array>,
-  limits: ExpansionLimits,
+  limits: DecompressionLimits,
 ): AsyncGenerator<Uint8Array, void> {
-  const iterator = pulled(source)
+  const iterator = toGenerator(source)
   try {
     const head = await readHead(iterator)
     const format = detectFormat(head)
-    const whole = withHead(head, iterator)
-    const output = format === 'plain' ? whole : decoded(whole, format, limits.subject)
+    const input = withHead(head, iterator)
+    const output = format === 'plain' ? input : decode(input, format, limits.subject)
     let outputBytes = 0
     for await (const chunk of output) {
       outputBytes += chunk.length
       if (outputBytes > limits.maxOutputBytes) {
-        const what = `${limits.subject}: more than ${limits.maxOutputBytes} bytes uncompressed`
-        throw new SwarmError('RESOURCE_EXHAUSTED', what)
+        const message = `${limits.subject}: more than ${limits.maxOutputBytes} bytes uncompressed`
+        throw new SwarmError('RESOURCE_EXHAUSTED', message)
       }
       yield chunk
     }
@@ -57,7 +58,7 @@ export async function* expanded(
   }
 }
 
-async function* pulled(source: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array, void> {
+async function* toGenerator(source: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array, void> {
   yield* source
 }
 
@@ -81,7 +82,7 @@ async function* withHead(
   yield* rest
 }
 
-/** How bytes that begin so are packed. */
+/** Detects the compression format from the first bytes of a stream. */
 export function detectFormat(head: Uint8Array): Format {
   const magic = Buffer.from(head.subarray(0, MAGIC_BYTES)).toString('hex')
   if (magic.startsWith('1f8b')) return 'gzip'
@@ -90,23 +91,25 @@ export function detectFormat(head: Uint8Array): Format {
   return magic.startsWith('425a68') ? 'bzip2' : 'plain'
 }
 
-function decoded(
+function decode(
   source: AsyncGenerator<Uint8Array, void>,
   format: Exclude<Format, 'plain'>,
   subject: string,
 ): AsyncGenerator<Uint8Array, void> {
-  const isHere = format === 'gzip' || format === 'zstd'
-  return isHere ? decodedHere(source, format, subject) : decodedByTool(source, format, { subject })
+  const isBuiltIn = format === 'gzip' || format === 'zstd'
+  return isBuiltIn
+    ? decodeWithZlib(source, format, subject)
+    : decodeWithTool(source, format, { subject })
 }
 
-async function* decodedHere(
+async function* decodeWithZlib(
   source: AsyncGenerator<Uint8Array, void>,
   format: 'gzip' | 'zstd',
   subject: string,
 ): AsyncGenerator<Uint8Array, void> {
   const decoder = newDecoder(format)
   const feeding = pipeline(Readable.from(source, { objectMode: false }), decoder)
-  // The reader below sees the same error through the decoder; here it only must not be unhandled.
+  // The loop below gets the same error from the decoder. This only prevents an unhandled rejection.
   feeding.catch(() => undefined)
   try {
     for await (const chunk of decoder) yield chunk as Uint8Array

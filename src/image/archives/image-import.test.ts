@@ -1,4 +1,4 @@
-/** Files of a tar that become an image. */
+/** Tests importing a tar as an image. */
 import { spawnSync } from 'node:child_process'
 import { gzipSync } from 'node:zlib'
 import test from 'ava'
@@ -8,7 +8,7 @@ import { hostPlatform } from '../oci/platform.ts'
 import { collected, stream, temporaryDirectory } from '../testing/image-fixtures.ts'
 import { baseLayer, contents, load, open, refusal } from '../testing/store-steps.ts'
 
-test('an imported tar is an image with one layer, however it was compressed', async (t) => {
+test('an imported tar becomes a single-layer image, whatever its compression', async (t) => {
   await using directory = await temporaryDirectory()
   await using store = await open(`${directory.path}/a`)
   const changes = ['CMD ["/app"]', 'ENV A=1']
@@ -38,9 +38,9 @@ test('an imported tar is an image with one layer, however it was compressed', as
     if (status === 0) forms.push(stdout)
     else t.log(`SKIPPED: ${tool} is not installed`)
   }
-  for (const [at, form] of forms.entries()) {
-    await store.commands.import(stream(form), { name: `form:${at}` })
-    const same = await store.commands.inspect(`form:${at}`)
+  for (const [index, form] of forms.entries()) {
+    await store.commands.import(stream(form), { name: `form:${index}` })
+    const same = await store.commands.inspect(`form:${index}`)
     t.is(same?.layers[0]?.diffId, sha256(baseLayer))
   }
   const saved = Buffer.concat(await collected(await store.commands.save(['shop/web:1'])))
@@ -48,25 +48,31 @@ test('an imported tar is an image with one layer, however it was compressed', as
   t.deepEqual(await load(other, saved), ['Loaded image: shop/web:1'])
 })
 
-test('an import without a name or for another platform is kept so', async (t) => {
+test('an import can be untagged and for another platform', async (t) => {
   await using directory = await temporaryDirectory()
   await using store = await open(directory.path)
   const { id } = await store.commands.import(stream(baseLayer), { platform: 'linux/riscv64' })
   t.like(await store.find(id), { tags: [], platform: { os: 'linux', architecture: 'riscv64' } })
 })
 
-test('what cannot be imported is refused and leaves nothing', async (t) => {
+test('an invalid import is rejected and leaves nothing behind', async (t) => {
   await using directory = await temporaryDirectory()
   await using store = await open(directory.path)
-  const imported = (bytes: Uint8Array, options = {}): Promise<{ code: string; message: string }> =>
+  const importError = (
+    bytes: Uint8Array,
+    options = {},
+  ): Promise<{ code: string; message: string }> =>
     refusal(store.commands.import(stream(bytes), options))
   const text = Buffer.from('This is a letter, not a tar archive. '.repeat(40))
-  for (const none of [text, new Uint8Array()]) {
-    t.regex((await imported(none)).message, /tar: not a tar archive$/)
+  for (const invalid of [text, new Uint8Array()]) {
+    t.regex((await importError(invalid)).message, /tar: not a tar archive$/)
   }
-  t.like(await imported(baseLayer.subarray(0, 700)), { code: 'INVALID_ARGUMENT' })
-  t.regex((await imported(baseLayer, { changes: ['RUN make'] })).message, /RUN: is none of/)
-  t.regex((await imported(baseLayer, { name: 'Web' })).message, /Web/)
-  t.regex((await imported(baseLayer, { platform: 'amiga' })).message, /amiga/)
+  t.like(await importError(baseLayer.subarray(0, 700)), { code: 'INVALID_ARGUMENT' })
+  t.regex(
+    (await importError(baseLayer, { changes: ['RUN make'] })).message,
+    /RUN: unsupported instruction/,
+  )
+  t.regex((await importError(baseLayer, { name: 'Web' })).message, /Web/)
+  t.regex((await importError(baseLayer, { platform: 'amiga' })).message, /amiga/)
   t.deepEqual(contents(directory.path), [])
 })

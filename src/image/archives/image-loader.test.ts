@@ -1,4 +1,4 @@
-/** What archives become images, and which are refused. */
+/** Tests which archives load and which are rejected. */
 import { execFileSync, spawnSync } from 'node:child_process'
 import { createReadStream, existsSync, readFileSync, statSync } from 'node:fs'
 import { gzipSync, zstdCompressSync } from 'node:zlib'
@@ -22,11 +22,11 @@ import {
   temporaryDirectory,
 } from '../testing/image-fixtures.ts'
 import { baseLayer, appLayer, open, load, refusal, contents } from '../testing/store-steps.ts'
-import { decodedByTool } from './tool-decoder.ts'
+import { decodeWithTool } from './tool-decoder.ts'
 
-function lackOfTool(need: string): { need: string; reason: string } | undefined {
-  const isHere = spawnSync(need, ['--version'], { input: '' }).error === undefined
-  return isHere ? undefined : { need, reason: 'it is not installed' }
+function missingTool(need: string): { need: string; reason: string } | undefined {
+  const isInstalled = spawnSync(need, ['--version'], { input: '' }).error === undefined
+  return isInstalled ? undefined : { need, reason: 'it is not installed' }
 }
 
 test('a docker-archive becomes an image with unpacked layers', async (t) => {
@@ -90,7 +90,7 @@ for (const [name, pack] of [
   ['bzip2', (tar: Buffer) => execFileSync('bzip2', ['-c'], { input: tar })],
 ] as const) {
   const declare = testUnless(
-    ['gzip', 'plain', 'zstd'].includes(name) ? undefined : lackOfTool(name),
+    ['gzip', 'plain', 'zstd'].includes(name) ? undefined : missingTool(name),
   )
   declare(`an OCI layout with gzip and zstd layers loads from a ${name} tar`, async (t) => {
     await using directory = await temporaryDirectory()
@@ -109,9 +109,9 @@ for (const [name, pack] of [
   })
 }
 
-const xzTest = testUnless(lackOfTool('xz'))
+const xzTest = testUnless(missingTool('xz'))
 
-xzTest('layers may be compressed with xz; damage and a missing tool are said', async (t) => {
+xzTest('xz layers load, and damaged data or a missing xz tool is reported', async (t) => {
   await using directory = await temporaryDirectory()
   await using store = await open(directory.path)
   const blob = execFileSync('xz', ['-c'], { input: appLayer })
@@ -120,13 +120,13 @@ xzTest('layers may be compressed with xz; damage and a missing tool are said', a
   const [layer = ''] = (await store.ensure('web:1')).layerDirectories
   t.is(readFileSync(`${layer}/app`, 'utf8'), 'app')
   const damaged = Buffer.from(blob).fill(0, 40, 60)
-  const refused = await refusal(load(store, dockerArchive(['web:2'], [damaged], { diffIds })))
-  t.regex(refused.message, /layer sha256:\w+: xz data is damaged/)
-  const absent = decodedByTool(stream(blob), 'xz', { subject: 'web.tar', path: directory.path })
+  const error = await refusal(load(store, dockerArchive(['web:2'], [damaged], { diffIds })))
+  t.regex(error.message, /layer sha256:\w+: xz data is damaged/)
+  const absent = decodeWithTool(stream(blob), 'xz', { subject: 'web.tar', path: directory.path })
   t.deepEqual(await refusal(collected(absent)), {
     code: 'FAILED_PRECONDITION',
     message:
-      'web.tar: is compressed with xz, which this node does not have: ' +
+      'web.tar: compressed with xz, which is not installed on this node: ' +
       'install the package xz-utils, or load it uncompressed',
   })
 })
@@ -136,23 +136,23 @@ test('an OCI archive may name an image, or only its tag', async (t) => {
   await using store = await open(directory.path)
   const layout = new Layout()
   const image = layout.image([{ blob: appLayer, tar: appLayer, type: MEDIA_TYPES.layer }])
-  const named = (name: string): Promise<string[]> => {
+  const loadWithName = (name: string): Promise<string[]> => {
     const annotations = { 'org.opencontainers.image.ref.name': name }
     return load(store, layout.tar([{ ...image, annotations }]))
   }
-  t.regex((await named('latest')).join('\n'), /^Loaded image ID: sha256:\w+$/)
+  t.regex((await loadWithName('latest')).join('\n'), /^Loaded image ID: sha256:\w+$/)
   for (const tag of ['v1.2', '1', 'RC1']) {
-    const [advice = '', line = ''] = await named(tag)
+    const [advice = '', line = ''] = await loadWithName(tag)
     t.regex(line, /^Loaded image ID: sha256:/)
     const [, id = '', name = ''] = /image tag (\w{12}) (NAME:.*)$/.exec(advice) ?? []
     await store.commands.tag(id, name.replace('NAME', 'web'))
     t.is((await store.find(`web:${tag}`))?.digest, image.digest)
   }
-  t.deepEqual(await named('shop'), ['Loaded image: shop:latest'])
-  t.deepEqual(await named('shop:v1.2'), ['Loaded image: shop:v1.2'])
+  t.deepEqual(await loadWithName('shop'), ['Loaded image: shop:latest'])
+  t.deepEqual(await loadWithName('shop:v1.2'), ['Loaded image: shop:v1.2'])
 })
 
-test('of a nested index the host takes its platform and keeps others for others', async (t) => {
+test('a host runs its own platform from a nested index and keeps the others for peers', async (t) => {
   await using directory = await temporaryDirectory()
   const options = { directory: directory.path, platform: { os: 'linux', architecture: 'arm64' } }
   const components = { clock: systemClock, log: silentLogger, random: systemRandom }
@@ -171,7 +171,9 @@ test('of a nested index the host takes its platform and keeps others for others'
     platform: { os: 'unknown', architecture: 'unknown' },
   }
   layout.drop(s390x?.digest ?? sha256(json({})))
-  const inner = layout.index([attestation, amd64, s390x, arm64].filter((one) => one !== undefined))
+  const inner = layout.index(
+    [attestation, amd64, s390x, arm64].filter((entry) => entry !== undefined),
+  )
   const annotations = { 'org.opencontainers.image.ref.name': 'multi:1' }
   t.deepEqual(await load(store, layout.tar([{ ...layout.index([inner]), annotations }])), [
     'Loaded image: multi:1',
@@ -187,7 +189,7 @@ test('of a nested index the host takes its platform and keeps others for others'
   t.not(resolved?.digest, ready.digest)
 })
 
-test('an archive without names loads by id; the name of an old image moves', async (t) => {
+test('an archive without names loads by ID, and a reused name moves to the new image', async (t) => {
   await using directory = await temporaryDirectory()
   await using store = await open(directory.path)
   const [line = ''] = await load(store, dockerArchive(null, [appLayer]))
@@ -201,7 +203,7 @@ test('an archive without names loads by id; the name of an old image moves', asy
   t.deepEqual((await store.find(old?.id ?? ''))?.tags, [])
 })
 
-test('layers that links inside the archive name are found', async (t) => {
+test('layers are found through links inside the archive', async (t) => {
   await using directory = await temporaryDirectory()
   await using store = await open(directory.path)
   const config = json({
@@ -226,18 +228,18 @@ function build(make: (layout: Layout) => readonly object[]): Buffer {
   return layout.tar(make(layout))
 }
 
-/** Archives that must be refused, with the reason. */
-function refusedArchives(): Record<string, readonly [Uint8Array, RegExp]> {
+/** Returns archives that must be rejected, each with its expected error. */
+function invalidArchives(): Record<string, readonly [Uint8Array, RegExp]> {
   const good = { blob: appLayer, tar: appLayer, type: MEDIA_TYPES.layer }
   const foreign = 'application/vnd.docker.image.rootfs.foreign.diff.tar.gzip'
-  const lying = tarOf([{ path: 'other', content: 'x' }])
+  const mismatched = tarOf([{ path: 'other', content: 'x' }])
   const missing = (layout: Layout): object[] => {
     const image = layout.image([good])
     layout.drop(sha256(appLayer))
     return [image]
   }
   return {
-    'is no tar': [Buffer.from('hello'.repeat(300)), /image archive: tar/],
+    'is not a tar': [Buffer.from('hello'.repeat(300)), /image archive: tar/],
     'is empty': [new Uint8Array(), /not a tar archive/],
     'is truncated': [dockerArchive(['web:1'], [appLayer]).subarray(0, 3000), /truncated/],
     'has no manifest': [tarOf([{ path: 'readme', content: 'x' }]), /neither index.json nor/],
@@ -250,24 +252,24 @@ function refusedArchives(): Record<string, readonly [Uint8Array, RegExp]> {
       /not JSON/,
     ],
     'lists no images': [tarOf([{ path: 'manifest.json', content: '[]' }]), /lists no images/],
-    'misses its config': [
+    'is missing its config': [
       tarOf([{ path: 'manifest.json', content: json([{ Config: 'x', Layers: [] }]) }]),
       /"x" is missing/,
     ],
     'has a bad tag': [dockerArchive(['Web:1'], [appLayer]), /invalid reference/],
-    'has a layer that is does not match its diff_id': [
-      dockerArchive(['web:1'], [gzipSync(lying)], { diffIds: [sha256(appLayer)] }),
+    'has a layer that does not match its diff_id': [
+      dockerArchive(['web:1'], [gzipSync(mismatched)], { diffIds: [sha256(appLayer)] }),
       /does not match its diff_id/,
     ],
-    'has a layer that claims the diff_id of a layer that is here': [
-      dockerArchive(['web:1'], [gzipSync(lying)], { diffIds: [sha256(baseLayer)] }),
+    'has a layer that claims the diff_id of a stored layer': [
+      dockerArchive(['web:1'], [gzipSync(mismatched)], { diffIds: [sha256(baseLayer)] }),
       /does not match its diff_id/,
     ],
     'has too few layers': [
       dockerArchive(['web:1'], [appLayer], { diffIds: [sha256(appLayer), sha256(baseLayer)] }),
       /different numbers of layers/,
     ],
-    'has a layer that is no tar': [dockerArchive(['web:1'], [Buffer.from('x')]), /truncated/],
+    'has a layer that is not a tar': [dockerArchive(['web:1'], [Buffer.from('x')]), /truncated/],
     'has a hostile layer': [
       dockerArchive(['web:1'], [tarOf([{ path: '.wh.' }])]),
       /does not name a file/,
@@ -281,13 +283,16 @@ function refusedArchives(): Record<string, readonly [Uint8Array, RegExp]> {
       build((layout) => [layout.image([{ ...good, type: 'application/x' }])]),
       /media type/,
     ],
-    'misses a layer': [build(missing), /missing or damaged/],
+    'is missing a layer': [build(missing), /missing or damaged/],
     'is an index and a manifest': [
       build((layout) => [layout.manifest({ schemaVersion: 2, manifests: [], layers: [] })]),
       /neither an index nor a manifest/,
     ],
-    'lies about a size': [build((layout) => [{ ...layout.image([good]), size: 5 }]), /wrong size/],
-    'names no blob': [
+    'declares a wrong size': [
+      build((layout) => [{ ...layout.image([good]), size: 5 }]),
+      /wrong size/,
+    ],
+    'references a missing blob': [
       build(() => [{ mediaType: MEDIA_TYPES.manifest, digest: sha256(appLayer), size: 1 }]),
       /missing or damaged/,
     ],
@@ -300,8 +305,8 @@ function refusedArchives(): Record<string, readonly [Uint8Array, RegExp]> {
   }
 }
 
-for (const [name, [tar, reason]] of Object.entries(refusedArchives())) {
-  test(`an archive that ${name} is refused and changes nothing`, async (t) => {
+for (const [name, [tar, reason]] of Object.entries(invalidArchives())) {
+  test(`an archive that ${name} is rejected and changes nothing`, async (t) => {
     await using directory = await temporaryDirectory()
     await using store = await open(directory.path)
     await load(store, dockerArchive(['old:1'], [baseLayer]))
@@ -314,7 +319,7 @@ for (const [name, [tar, reason]] of Object.entries(refusedArchives())) {
   })
 }
 
-test('holes in an archive take no room on the disk', async (t) => {
+test('holes in an archive use no disk space', async (t) => {
   await using directory = await temporaryDirectory()
   const { path } = directory
   execFileSync('sh', ['-c', 'truncate -s 300M hole && tar --sparse -cf hole.tar hole'], {

@@ -1,8 +1,9 @@
 /**
- * `load`: an archive becomes images of this node.
+ * Implements `load`, which adds the images of an archive to this node.
  *
- * Order: stage and parse everything, commit blobs, unpack layers, and write names last. So a bad
- * archive changes nothing visible; what was already committed is collected by the caller.
+ * The order is: stage and parse everything, commit blobs, unpack layers, and write names last. A
+ * bad archive therefore changes nothing visible, and the caller collects any blobs that were
+ * already committed.
  */
 import { Archive } from './archive.ts'
 import { readArchiveImages } from './archive-images.ts'
@@ -10,7 +11,7 @@ import type { ArchiveImage } from './archive-images.ts'
 import { digestHex } from '../oci/digest.ts'
 import type { Digest } from '../oci/digest.ts'
 import { eachOf } from '../each-of.ts'
-import type { ImageLayer } from './image-form.ts'
+import type { ImageLayer } from './image-conversion.ts'
 import { layersOf } from '../oci/image-tree.ts'
 import type { ImageTree, PlatformImage } from '../oci/image-tree.ts'
 import type { ImageParts, LocalImages } from '../storage/local-images.ts'
@@ -20,24 +21,25 @@ import type { Tag, Target } from '../storage/tag-table.ts'
 import { verifyLayer } from '../unpack/layer-unpacker.ts'
 import type { LayerSource } from '../unpack/layer-unpacker.ts'
 
-/** Layers unpacked or fetched at once; each costs a process. */
-const LAYERS_AT_ONCE = 2
+/** Maximum number of layers unpacked or fetched concurrently. Each needs a child process. */
+const MAX_CONCURRENT_LAYERS = 2
 
-/** What a name has meant so far, as far as this node can find out; asked once per name. */
+/**
+ * Returns the image that a name currently refers to, as far as this node can tell. It is called
+ * once per name.
+ */
 type LatestOf = (name: string) => Promise<Target | undefined>
 
-/** What came of a load. */
-interface Loaded {
-  /** For the user, in Docker's words. */
+interface LoadResult {
+  /** Output for the user, in Docker's wording. */
   readonly lines: readonly string[]
-  /** By their names in full. */
+  /** Image digests by canonical name. */
   readonly named: ReadonlyMap<string, Digest>
 }
 
-/** Inputs of a load. */
 export interface LoadOptions {
   readonly latestOf: LatestOf
-  /** Called with all names before they are given. @throws what forbids it */
+  /** Called with all names before they are assigned. Throws if they are not allowed. */
   readonly assertNames: (names: Iterable<string>) => void
   /** Called with each image before it gets its names. */
   readonly onUse: (digest: Digest) => void
@@ -50,34 +52,34 @@ export async function loadArchive(
   local: LocalImages,
   tar: AsyncIterable<Uint8Array>,
   options: LoadOptions,
-): Promise<Loaded> {
+): Promise<LoadResult> {
   const archive = await Archive.stage(parts.content, tar, options.signal)
   try {
     const images = await readArchiveImages(archive)
-    return await bringInImages(parts, local, { archive, images }, options)
+    return await commitImages(parts, local, { archive, images }, options)
   } finally {
     await archive.discard()
   }
 }
 
-/** Makes the images of an archive images of this node, with their names. */
-export async function bringInImages(
+/** Adds the images of a staged archive to this node and assigns their names. */
+export async function commitImages(
   parts: ImageParts,
   local: LocalImages,
   { archive, images }: { readonly archive: Archive; readonly images: readonly ArchiveImage[] },
   options: LoadOptions,
-): Promise<Loaded> {
+): Promise<LoadResult> {
   const known = await knownLayers(parts, local)
-  for (const { tree } of images) await bringIn(parts, { archive, known }, tree, options.signal)
+  for (const { tree } of images) await commitTree(parts, { archive, known }, tree, options.signal)
   local.forget()
   for (const { tree } of images) options.onUse(tree.digest)
   return await nameImages(parts, local, images, options)
 }
 
-/** Takes over the images of a tree that are complete, for whatever platform. */
-async function bringIn(
+/** Commits the complete images of a tree, for every platform. */
+async function commitTree(
   parts: ImageParts,
-  { archive, known }: Arriving,
+  { archive, known }: LoadContext,
   tree: ImageTree,
   signal: AbortSignal | undefined,
 ): Promise<void> {
@@ -85,23 +87,23 @@ async function bringIn(
   for (const image of tree.images.filter(({ isComplete }) => isComplete)) {
     await archive.commit(image.digest)
     await archive.commit(image.manifest.config.digest)
-    const fresh = new Map(layersOf(image).map((layer) => [pairOf(layer), layer]))
-    await eachOf([...fresh.values()], LAYERS_AT_ONCE, (layer) =>
-      bringInLayer(parts, { archive, known }, { layer, signal }),
+    const layersByPair = new Map(layersOf(image).map((layer) => [pairKey(layer), layer]))
+    await eachOf([...layersByPair.values()], MAX_CONCURRENT_LAYERS, (layer) =>
+      commitLayer(parts, { archive, known }, { layer, signal }),
     )
-    for (const pair of fresh.keys()) known.add(pair)
+    for (const pair of layersByPair.keys()) known.add(pair)
   }
 }
 
-/** What an archive brings, and layers of which it is known already what their blobs hold. */
-interface Arriving {
+/** The archive being loaded, and the blob/diff ID pairs that are already verified. */
+interface LoadContext {
   readonly archive: Archive
   readonly known: Set<string>
 }
 
-async function bringInLayer(
+async function commitLayer(
   parts: ImageParts,
-  { archive, known }: Arriving,
+  { archive, known }: LoadContext,
   { layer, signal }: { readonly layer: ImageLayer; readonly signal: AbortSignal | undefined },
 ): Promise<void> {
   const { content, layers } = parts
@@ -113,27 +115,27 @@ async function bringInLayer(
     return
   }
   const blob = archive.blob(digest)
-  if (blob === undefined || known.has(pairOf(layer))) return
+  if (blob === undefined || known.has(pairKey(layer))) return
   await verifyLayer({ digest, diffId, read: () => blob.read() })
   if (!content.has(diffId)) await archive.commit(digest)
 }
 
-/** Blobs with the layers that they hold, as the images of this node say. */
+/** Returns the blob/diff ID pairs of the images on this node. */
 async function knownLayers({ tags }: ImageParts, local: LocalImages): Promise<Set<string>> {
   const known = new Set<string>()
   for (const root of tags.images()) {
     for (const image of (await local.maybeTree(root))?.images ?? []) {
-      for (const layer of layersOf(image)) known.add(pairOf(layer))
+      for (const layer of layersOf(image)) known.add(pairKey(layer))
     }
   }
   return known
 }
 
-function pairOf({ digest, diffId }: ImageLayer): string {
+function pairKey({ digest, diffId }: ImageLayer): string {
   return `${digest} ${diffId}`
 }
 
-/** Unpacks all layers of an image whose blobs are here; `onUnpacked` hears of each blob. */
+/** Unpacks all layers of an image whose blobs are stored, calling `onUnpacked` for each blob. */
 export async function unpackImage(
   parts: ImageParts,
   image: PlatformImage,
@@ -142,25 +144,25 @@ export async function unpackImage(
     readonly onUnpacked?: (layer: Digest) => void
   } = {},
 ): Promise<void> {
-  await eachOf(layersOf(image), LAYERS_AT_ONCE, async (layer) => {
+  await eachOf(layersOf(image), MAX_CONCURRENT_LAYERS, async (layer) => {
     await parts.layers.ensure(layerSource(parts, layer), options.signal)
     options.onUnpacked?.(layer.digest)
   })
 }
 
-/** Reads a layer from whichever of its blobs is here. */
+/** Reads a layer from its original blob if that is stored, and from its plain tar otherwise. */
 export function layerSource({ content }: ImageParts, { digest, diffId }: ImageLayer): LayerSource {
-  const form = content.has(digest) ? digest : diffId
-  return { digest: form, diffId, read: () => content.read(form) }
+  const blobDigest = content.has(digest) ? digest : diffId
+  return { digest: blobDigest, diffId, read: () => content.read(blobDigest) }
 }
 
-/** Registers images whose content is here, and gives them their names. */
+/** Registers images whose content is stored, and assigns their names. */
 export async function nameImages(
   parts: ImageParts,
   local: LocalImages,
   images: readonly ArchiveImage[],
   { latestOf, assertNames }: LoadOptions,
-): Promise<Loaded> {
+): Promise<LoadResult> {
   const names = new Map<string, Digest>()
   for (const { tree, tags } of images) for (const tag of tags) names.set(tag, tree.digest)
   assertNames(names.keys())
@@ -175,7 +177,7 @@ export async function nameImages(
     setTags: new Map(
       [...names].map(([name, digest]): [string, Tag] => {
         const known = [latest.get(name), table.tags().get(name)]
-        return [name, { digest, generation: generationOf(digest, known), isLearned: false }]
+        return [name, { digest, generation: nextGeneration(digest, known), isLearned: false }]
       }),
     ),
   }))
@@ -183,16 +185,16 @@ export async function nameImages(
   return { lines, named: names }
 }
 
-/** The next one, unless the name's latest image is this one already. */
-function generationOf(digest: Digest, known: readonly (Target | undefined)[]): number {
-  const all = known.filter((one) => one !== undefined)
-  const highest = Math.max(0, ...all.map((one) => one.generation))
-  const latest = all.filter((one) => one.generation === highest)
-  const isSame = latest.length > 0 && latest.every((one) => one.digest === digest)
+/** Returns the next generation, or the current one if the name already refers to this image. */
+function nextGeneration(digest: Digest, known: readonly (Target | undefined)[]): number {
+  const all = known.filter((target) => target !== undefined)
+  const highest = Math.max(0, ...all.map((target) => target.generation))
+  const latest = all.filter((target) => target.generation === highest)
+  const isSame = latest.length > 0 && latest.every((target) => target.digest === digest)
   return isSame ? highest : highest + 1
 }
 
-/** Docker's words when a name moves from another image. */
+/** Returns Docker's message for a name that moves from another image. */
 async function renamingLines(
   parts: ImageParts,
   local: LocalImages,
@@ -202,8 +204,10 @@ async function renamingLines(
   const old = parts.tags.tags().get(name)
   if (old === undefined || old.digest === digest || old.isLearned) return []
   const id = (await local.summary(old.digest))?.id ?? old.digest
-  const shown = familiar(name)
-  return [`The image ${shown} already exists, renaming the old one with ID ${id} to empty string`]
+  const shortName = familiar(name)
+  return [
+    `The image ${shortName} already exists, renaming the old one with ID ${id} to empty string`,
+  ]
 }
 
 function loadedLines(local: LocalImages, { tree, tags, bareTag }: ArchiveImage): string[] {
@@ -212,5 +216,8 @@ function loadedLines(local: LocalImages, { tree, tags, bareTag }: ArchiveImage):
   const loaded = `Loaded image ID: ${id}`
   if (bareTag === undefined || bareTag === DEFAULT_TAG) return [loaded]
   const advice = `image tag ${digestHex(id).slice(0, 12)} NAME:${bareTag}`
-  return [`The archive names only the tag ${bareTag}; to give the image a name: ${advice}`, loaded]
+  return [
+    `The archive specifies only the tag ${bareTag}; to name the image, run: ${advice}`,
+    loaded,
+  ]
 }

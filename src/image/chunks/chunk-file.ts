@@ -1,7 +1,7 @@
 /**
- * Chunks of a layer that is on its way here: packed runs, one after another in one file, each
- * behind its first chunk, number of chunks and length. What a crash left unfinished at the end is
- * cut off, so a download goes on where it was.
+ * Stores the chunks of a partial layer. Compressed runs are appended to one file, each after a
+ * header with its first chunk, chunk count and length. An incomplete run left by a crash is
+ * truncated on open, so the download resumes where it stopped.
  */
 import { constants } from 'node:fs'
 import { open } from 'node:fs/promises'
@@ -15,8 +15,8 @@ import type { ChunkRun } from './transfer/frame.ts'
 import type { LayerIndex } from './layer-index.ts'
 
 const HEADER_BYTES = 12
-/** Unpacked runs that stay in memory: one of the rest, one of the content, one to spare. */
-const REMEMBERED_MAX = 3
+/** Number of decompressed runs to cache: one of metadata, one of content and one spare. */
+const CACHED_RUNS_MAX = 3
 
 interface StoredRun extends ChunkRun {
   readonly position: number
@@ -27,23 +27,26 @@ interface StoredRun extends ChunkRun {
 export class ChunkFile {
   readonly #file: FileHandle
   readonly #index: LayerIndex
-  readonly #room: DiskRoom
-  /** By each of its chunks. */
+  readonly #reserve: DiskRoom
+  /** The run that contains each stored chunk. */
   readonly #runs = new Map<number, StoredRun>()
-  readonly #remembered = new BoundedMap<StoredRun, Promise<Uint8Array>>(REMEMBERED_MAX)
+  readonly #cache = new BoundedMap<StoredRun, Promise<Uint8Array>>(CACHED_RUNS_MAX)
   #end = 0
 
-  private constructor(file: FileHandle, index: LayerIndex, room: DiskRoom) {
+  private constructor(file: FileHandle, index: LayerIndex, reserve: DiskRoom) {
     this.#file = file
     this.#index = index
-    this.#room = room
+    this.#reserve = reserve
   }
 
-  /** Opens a file, or makes it. @throws STORAGE_FULL */
-  static async open(path: string, index: LayerIndex, room: DiskRoom): Promise<ChunkFile> {
+  /**
+   * Opens or creates a chunk file.
+   * @throws STORAGE_FULL
+   */
+  static async open(path: string, index: LayerIndex, reserve: DiskRoom): Promise<ChunkFile> {
     try {
       const handle = await open(path, constants.O_RDWR | constants.O_CREAT, 0o600)
-      const file = new ChunkFile(handle, index, room)
+      const file = new ChunkFile(handle, index, reserve)
       await file.#resume()
       return file
     } catch (error) {
@@ -51,18 +54,21 @@ export class ChunkFile {
     }
   }
 
-  /** Chunks that are here. */
+  /** Returns the numbers of the stored chunks. */
   chunks(): IterableIterator<number> {
     return this.#runs.keys()
   }
 
-  /** Adds a run, packed without a dictionary. @throws STORAGE_FULL */
+  /**
+   * Appends a run that was compressed without a dictionary.
+   * @throws STORAGE_FULL
+   */
   async add(run: ChunkRun, packed: Uint8Array): Promise<void> {
     const head = Buffer.alloc(HEADER_BYTES)
-    for (const [place, number] of [run.first, run.count, packed.length].entries()) {
-      head.writeUInt32BE(number, place * 4)
+    for (const [field, number] of [run.first, run.count, packed.length].entries()) {
+      head.writeUInt32BE(number, field * 4)
     }
-    await this.#room.take(head.length + packed.length)
+    await this.#reserve.take(head.length + packed.length)
     const position = this.#end
     this.#end += head.length + packed.length
     try {
@@ -70,21 +76,24 @@ export class ChunkFile {
     } catch (error) {
       throw asStorageError('layer', error)
     }
-    this.#remember({ ...run, position, packedBytes: packed.length })
+    this.#register({ ...run, position, packedBytes: packed.length })
   }
 
-  /** The content of a chunk that is here; not verified. @throws INVALID_ARGUMENT when damaged */
+  /**
+   * Reads a stored chunk without verifying it.
+   * @throws INVALID_ARGUMENT if its run is damaged
+   */
   async read(chunk: number): Promise<Uint8Array> {
     const run = this.#runs.get(chunk)
     if (run === undefined) throw new RangeError(`chunk ${chunk} is not in the file`)
-    const known = this.#remembered.get(run) ?? this.#readRun(run)
-    this.#remembered.set(run, known)
-    known.catch(() => this.#remembered.delete(run))
+    const content = this.#cache.get(run) ?? this.#readRun(run)
+    this.#cache.set(run, content)
+    content.catch(() => this.#cache.delete(run))
     const start = this.#bytesOf({ first: run.first, count: chunk - run.first })
-    return (await known).subarray(start, start + (this.#index.sizes[chunk] ?? 0))
+    return (await content).subarray(start, start + (this.#index.sizes[chunk] ?? 0))
   }
 
-  /** Forgets a chunk that is damaged. */
+  /** Forgets a damaged chunk. */
   drop(chunk: number): void {
     this.#runs.delete(chunk)
   }
@@ -102,13 +111,13 @@ export class ChunkFile {
       const packedBytes = head.readUInt32BE(8)
       const next = this.#end + HEADER_BYTES + packedBytes
       if (count === 0 || first + count > this.#index.sizes.length || next > size) break
-      this.#remember({ first, count, position: this.#end, packedBytes })
+      this.#register({ first, count, position: this.#end, packedBytes })
       this.#end = next
     }
     if (this.#end < size) await this.#file.truncate(this.#end)
   }
 
-  #remember(run: StoredRun): void {
+  #register(run: StoredRun): void {
     for (let chunk = run.first; chunk < run.first + run.count; chunk++) this.#runs.set(chunk, run)
   }
 
@@ -123,7 +132,7 @@ export class ChunkFile {
   }
 }
 
-/** Bytes of a run of chunks. */
+/** Returns the total size of a run of chunks. */
 export function bytesOf({ sizes }: LayerIndex, { first, count }: ChunkRun): number {
   let bytes = 0
   for (let chunk = first; chunk < first + count; chunk++) bytes += sizes[chunk] ?? 0

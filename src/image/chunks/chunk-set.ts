@@ -1,16 +1,16 @@
-/** Which chunks of a layer: a bit for each, as nodes tell each other. */
+/** A bitmap of a layer's chunks, in the form that nodes exchange. */
 
 /** A set of chunk numbers below a bound. */
 export class ChunkSet {
-  /** The set on the wire; the first chunk is the lowest bit of the first byte. */
+  /** The wire format. The first chunk is the lowest bit of the first byte. */
   readonly bytes: Uint8Array
   #size = 0
 
-  /** Empty, or what another node sent; that is cut or filled up to `count` chunks. */
-  constructor(count: number, given?: Uint8Array) {
+  /** Creates an empty set, or copies a peer's bitmap, truncated or padded to `count` chunks. */
+  constructor(count: number, bitmap?: Uint8Array) {
     this.bytes = new Uint8Array(Math.ceil(count / 8))
-    if (given === undefined) return
-    for (let chunk = 0; chunk < count; chunk++) if (isIn(given, chunk)) this.add(chunk)
+    if (bitmap === undefined) return
+    for (let chunk = 0; chunk < count; chunk++) if (hasBit(bitmap, chunk)) this.add(chunk)
   }
 
   get size(): number {
@@ -18,7 +18,7 @@ export class ChunkSet {
   }
 
   has(chunk: number): boolean {
-    return isIn(this.bytes, chunk)
+    return hasBit(this.bytes, chunk)
   }
 
   add(chunk: number): void {
@@ -34,6 +34,6 @@ export class ChunkSet {
   }
 }
 
-function isIn(bytes: Uint8Array, chunk: number): boolean {
+function hasBit(bytes: Uint8Array, chunk: number): boolean {
   return (((bytes[chunk >> 3] ?? 0) >> (chunk & 7)) & 1) === 1
 }

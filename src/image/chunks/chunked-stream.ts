@@ -1,12 +1,12 @@
-/** The chunks of a stream, with their digests. */
+/** Splits a stream into chunks and computes their digests. */
 import { createHash } from 'node:crypto'
 import { Chunker } from './chunker.ts'
 import type { ChunkRun } from './transfer/frame.ts'
 import { CHUNK_DIGEST_BYTES } from './layer-index.ts'
 import type { LayerIndex } from './layer-index.ts'
 
-/** Whether the content of a run of chunks is what the index says. */
-export function areRight(
+/** Whether `bytes` matches the digests that the index lists for a run of chunks. */
+export function matchesIndex(
   { sizes, digests }: LayerIndex,
   { first, count }: ChunkRun,
   bytes: Uint8Array,
@@ -14,9 +14,9 @@ export function areRight(
   let start = 0
   for (let chunk = first; chunk < first + count; chunk++) {
     const end = start + (sizes[chunk] ?? 0)
-    const place = chunk * CHUNK_DIGEST_BYTES
+    const offset = chunk * CHUNK_DIGEST_BYTES
     const digest = createHash('sha256').update(bytes.subarray(start, end)).digest()
-    if (digest.compare(digests, place, place + CHUNK_DIGEST_BYTES, 0, CHUNK_DIGEST_BYTES) !== 0) {
+    if (digest.compare(digests, offset, offset + CHUNK_DIGEST_BYTES, 0, CHUNK_DIGEST_BYTES) !== 0) {
       return false
     }
     start = end
@@ -24,18 +24,18 @@ export function areRight(
   return true
 }
 
-/** Takes bytes piece by piece. */
+/** Accepts bytes incrementally and records the size and digest of each chunk. */
 export class ChunkedStream {
   readonly sizes: number[] = []
   readonly digests: Buffer[] = []
   readonly #chunker = new Chunker()
   readonly #onChunk: (pieces: readonly Uint8Array[]) => void
   #hash = createHash('sha256')
-  /** Of the chunk that is open. */
+  /** The data of the current chunk so far. */
   #pieces: Uint8Array[] = []
   #size = 0
 
-  /** `onChunk` gets the content of each. */
+  /** `onChunk` receives the content of each completed chunk. */
   constructor(onChunk: (pieces: readonly Uint8Array[]) => void = () => undefined) {
     this.#onChunk = onChunk
   }
@@ -53,7 +53,7 @@ export class ChunkedStream {
     }
   }
 
-  /** The open chunk ends here. */
+  /** Forces a chunk boundary at the current position. */
   cut(): void {
     this.#chunker.cut()
     if (this.#size > 0) this.#finish()

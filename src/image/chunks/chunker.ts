@@ -1,18 +1,18 @@
 /**
- * Cuts a stream of bytes where its content says so: the same content gives the same chunks wherever
- * it stands, and a change moves only the cuts beside it. A rolling value over the last 32 bytes
- * ends a chunk; below the average size that takes more luck than above it, which keeps sizes
- * together.
+ * Content-defined chunking. The same content produces the same chunks at any offset, and an edit
+ * moves only the boundaries next to it. A rolling hash over the last 32 bytes decides where a chunk
+ * ends. A boundary is less likely below the average size than above it, which narrows the size
+ * distribution.
  *
- * Sizes and table are part of what nodes tell each other: others are another version of
- * {@link LayerIndex}. Source: Xia et al., FastCDC, USENIX ATC 2016.
+ * The sizes and the gear table are part of the peer protocol, so changing them requires a new
+ * version of {@link LayerIndex}. Source: Xia et al., FastCDC, USENIX ATC 2016.
  */
 import { createHash } from 'node:crypto'
 
-/** Sizes of chunks in bytes. The last one of a stream may be smaller. */
+/** Chunk sizes in bytes. The last chunk of a stream may be smaller than `min`. */
 export const CHUNK_BYTES = { min: 4 << 10, average: 16 << 10, max: 64 << 10 } as const
 
-/** Bits that must be zero in the rolling value for a cut, below the average size and above it. */
+/** Hash bits that must be zero at a boundary: strict below the average size, easy above it. */
 const STRICT_MASK = highBits(16)
 const EASY_MASK = highBits(12)
 
@@ -20,21 +20,21 @@ const GEAR = Int32Array.from({ length: 256 }, (_, byte) =>
   createHash('sha256').update(`skein chunk ${byte}`).digest().readInt32LE(0),
 )
 
-/** Finds the ends of chunks in bytes that come piece by piece. */
+/** Finds chunk boundaries in a stream that arrives incrementally. */
 export class Chunker {
-  /** Bytes of the chunk that is open. */
+  /** Length of the current chunk so far, in bytes. */
   #length = 0
   #rolling = 0
 
-  /** The open chunk ends here, whatever its content says. */
+  /** Forces a chunk boundary, regardless of content. */
   cut(): void {
     this.#length = 0
     this.#rolling = 0
   }
 
   /**
-   * Looks at `bytes` from `start` on. Returns where the open chunk ends; 0 when it goes on beyond
-   * them.
+   * Scans `bytes` from `start`. Returns the offset at which the current chunk ends, or 0 if the
+   * chunk continues past the end of `bytes`.
    */
   next(bytes: Uint8Array, start: number): number {
     let position = start + Math.max(0, CHUNK_BYTES.min - this.#length)

@@ -1,6 +1,7 @@
 /**
- * Makes the index of a layer while it is unpacked, and writes down what its files do not hold. What
- * came out is tried before it is believed: the layer's bytes are not kept in another form.
+ * Builds a layer's index while the layer is unpacked, and saves the tar metadata that the unpacked
+ * files do not hold. The result must be verified before use, because no other copy of the layer is
+ * kept.
  */
 import { createHash } from 'node:crypto'
 import { closeSync, openSync, readSync, writeSync } from 'node:fs'
@@ -10,44 +11,44 @@ import type { Digest } from '../oci/digest.ts'
 import { CHUNK_BYTES } from './chunker.ts'
 import { ChunkedStream } from './chunked-stream.ts'
 import type { LayerIndex } from './layer-index.ts'
-import { ContentMap } from './layer-places.ts'
-import type { LayerPlaces } from './layer-places.ts'
-import { startsOf } from './starts.ts'
+import { ContentMap } from './chunk-locations.ts'
+import type { ChunkLocations } from './chunk-locations.ts'
+import { prefixSums } from './offsets.ts'
 import { tarSteps } from './tar-steps.ts'
 
-/** A file of the layer that has content. */
+/** A non-empty file in the layer. */
 export interface FileWithContent {
   /** Byte string without a leading slash. */
   readonly path: string
   readonly sizeBytes: number
 }
 
-/** Takes a tar, split into content of files and all else. */
+/** Consumes a tar that the caller has split into file content and metadata. */
 export class IndexBuilder {
-  /** Open for reading and writing. */
-  readonly #restFile: number
-  readonly #rest = new ChunkedStream((pieces) => this.#store(pieces))
+  /** File descriptor of the metadata file, open for reading and writing. */
+  readonly #metadataFile: number
+  readonly #metadata = new ChunkedStream((pieces) => this.#store(pieces))
   readonly #content = new ChunkedStream()
-  readonly #restBytes: number[] = []
+  readonly #metadataBytes: number[] = []
   readonly #paths: string[] = []
   readonly #runs: number[] = [0]
 
-  /** `restFile` is an open, empty file. */
-  constructor(restFile: number) {
-    this.#restFile = restFile
+  /** The argument is the descriptor of an open, empty file. */
+  constructor(metadataFile: number) {
+    this.#metadataFile = metadataFile
   }
 
-  /** Bytes that belong to no file. */
-  rest(bytes: Uint8Array): void {
+  /** Adds tar bytes that are not file content, such as headers and padding. */
+  metadata(bytes: Uint8Array): void {
     if (bytes.length === 0) return
     if (this.#runs.length % 2 === 0) this.#runs.push(0)
     this.#runs[this.#runs.length - 1] = (this.#runs.at(-1) ?? 0) + bytes.length
-    this.#rest.write(bytes)
+    this.#metadata.write(bytes)
   }
 
   /**
-   * Content of a file; what is large enough for a chunk begins one, so that it does not depend on
-   * what is before it.
+   * Adds file content. A file of at least the average chunk size starts a new chunk, so that its
+   * chunks do not depend on the preceding data.
    */
   content(bytes: Uint8Array, { path, sizeBytes }: FileWithContent): void {
     const isNew = this.#runs.length % 2 === 1
@@ -62,47 +63,47 @@ export class IndexBuilder {
     if (isLast && sizeBytes >= CHUNK_BYTES.average) this.#content.cut()
   }
 
-  /** To be called once, when the tar has ended. */
-  finish(): { readonly index: LayerIndex; readonly places: LayerPlaces } {
-    this.#rest.cut()
+  /** Call once, at the end of the tar. */
+  finish(): { readonly index: LayerIndex; readonly places: ChunkLocations } {
+    this.#metadata.cut()
     this.#content.cut()
-    const streams = [this.#rest, this.#content]
+    const streams = [this.#metadata, this.#content]
     const index = {
       sizes: Uint32Array.from(streams.flatMap(({ sizes }) => sizes)),
       digests: Buffer.concat(streams.flatMap(({ digests }) => digests)),
-      restCount: this.#rest.sizes.length,
+      restCount: this.#metadata.sizes.length,
       runs: this.#runs,
     }
-    return { index, places: { restBytes: this.#restBytes, paths: this.#paths } }
+    return { index, places: { restBytes: this.#metadataBytes, paths: this.#paths } }
   }
 
   #store(pieces: readonly Uint8Array[]): void {
     const packed = zstdCompressSync(Buffer.concat(pieces))
     for (let written = 0; written < packed.length;) {
-      written += writeSync(this.#restFile, packed, written)
+      written += writeSync(this.#metadataFile, packed, written)
     }
-    this.#restBytes.push(packed.length)
+    this.#metadataBytes.push(packed.length)
   }
 }
 
-/** The digest of the tar that an unpacked layer gives back. `root` is where its files are. */
+/** Returns the digest of the tar reassembled from a layer that is unpacked in `root`. */
 export function digestOfUnpacked(
-  { index, places }: { readonly index: LayerIndex; readonly places: LayerPlaces },
-  restFile: number,
+  { index, places }: { readonly index: LayerIndex; readonly places: ChunkLocations },
+  metadataFile: number,
   root: string,
 ): Digest {
   const map = new ContentMap(index, places)
-  const restStarts = startsOf(places.restBytes)
+  const metadataStarts = prefixSums(places.restBytes)
   const hash = createHash('sha256')
-  const readRest = (chunk: number): Uint8Array => {
+  const readMetadata = (chunk: number): Uint8Array => {
     const packed = Buffer.alloc(places.restBytes[chunk] ?? 0)
-    readSync(restFile, packed, 0, packed.length, restStarts[chunk] ?? 0)
+    readSync(metadataFile, packed, 0, packed.length, metadataStarts[chunk] ?? 0)
     return zstdDecompressSync(packed)
   }
   const readContent = (chunk: number): Uint8Array => {
     const bytes = Buffer.alloc(index.sizes[chunk] ?? 0)
     let filled = 0
-    for (const { path, offset, length } of map.stretches(chunk, 1)) {
+    for (const { path, offset, length } of map.fileRanges(chunk, 1)) {
       const file = openSync(Buffer.from(`${root}/${path}`, 'latin1'), 'r')
       readSync(file, bytes, filled, length, offset)
       closeSync(file)
@@ -111,14 +112,14 @@ export function digestOfUnpacked(
     return bytes
   }
   const steps = tarSteps(index)
-  let given: Uint8Array | undefined
-  for (let next = steps.next(); next.done !== true; next = steps.next(given)) {
+  let chunkBytes: Uint8Array | undefined
+  for (let next = steps.next(); next.done !== true; next = steps.next(chunkBytes)) {
     const step = next.value
     if (step.type === 'bytes') {
       hash.update(step.bytes)
-      given = undefined
+      chunkBytes = undefined
     } else {
-      given = step.chunk < index.restCount ? readRest(step.chunk) : readContent(step.chunk)
+      chunkBytes = step.chunk < index.restCount ? readMetadata(step.chunk) : readContent(step.chunk)
     }
   }
   return digestOfHex(hash.digest('hex'))

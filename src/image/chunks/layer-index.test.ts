@@ -1,4 +1,4 @@
-/** The index of a layer on the wire, and the tar that comes from it. */
+/** Tests encoding a layer index and reassembling the tar from it. */
 import test from 'ava'
 import * as fc from 'fast-check'
 import { isSwarmError } from '../../base/errors.ts'
@@ -15,12 +15,12 @@ interface Layer {
   readonly chunks: readonly Uint8Array[]
 }
 
-/** A tar that alternates between rest and content as `runs` says. */
-function layerOf(runs: readonly number[], seed: number): Layer {
+/** Builds a tar that alternates between metadata and content with the lengths in `runs`. */
+function buildLayer(runs: readonly number[], seed: number): Layer {
   const bytes = Buffer.from(seededRandom(seed).bytes(runs.reduce((a, b) => a + b, 0)))
   const chunks: [Uint8Array[], Uint8Array[]] = [[], []]
   const streams = chunks.map(
-    (side) => new ChunkedStream((pieces) => void side.push(Buffer.concat(pieces))),
+    (streamChunks) => new ChunkedStream((pieces) => void streamChunks.push(Buffer.concat(pieces))),
   )
   let start = 0
   for (const [run, length] of runs.entries()) {
@@ -38,9 +38,9 @@ function layerOf(runs: readonly number[], seed: number): Layer {
 
 const layer = fc
   .tuple(fc.array(fc.integer({ min: 1, max: 90_000 }), { minLength: 1, maxLength: 9 }), fc.nat())
-  .map(([runs, seed]) => layerOf(runs, seed))
+  .map(([runs, seed]) => buildLayer(runs, seed))
 
-test('an index is the same after its way over the wire', (t) => {
+test('an index survives encoding and decoding', (t) => {
   const property = fc.property(layer, ({ index }) => {
     const bytes = encodeIndex(index)
     t.deepEqual(decodeIndex(bytes), index)
@@ -49,29 +49,33 @@ test('an index is the same after its way over the wire', (t) => {
   fc.assert(property, { numRuns: 60 })
 })
 
-test('the tar comes back from any place on', async (t) => {
-  const property = fc.asyncProperty(layer, fc.double({ min: 0, max: 1 }), async (made, part) => {
-    const { index, tar, chunks } = made
-    const offset = Math.floor((Number.isNaN(part) ? 0 : part) * tar.length)
-    const read = (chunk: number): Promise<Uint8Array> =>
-      Promise.resolve(chunks[chunk] ?? Buffer.alloc(0))
-    const bytes = Buffer.concat(await collected(tarOfChunks(index, read, offset)))
-    t.true(bytes.equals(tar.subarray(offset)))
-  })
+test('the tar can be reassembled from any offset', async (t) => {
+  const property = fc.asyncProperty(
+    layer,
+    fc.double({ min: 0, max: 1 }),
+    async (generated, fraction) => {
+      const { index, tar, chunks } = generated
+      const offset = Math.floor((Number.isNaN(fraction) ? 0 : fraction) * tar.length)
+      const read = (chunk: number): Promise<Uint8Array> =>
+        Promise.resolve(chunks[chunk] ?? Buffer.alloc(0))
+      const bytes = Buffer.concat(await collected(tarOfChunks(index, read, offset)))
+      t.true(bytes.equals(tar.subarray(offset)))
+    },
+  )
   await fc.assert(property, { numRuns: 60 })
 })
 
-test('nonsense is refused, whatever is changed in an index', (t) => {
-  const { index } = layerOf([700, 30_000, 512, 90_000, 1_024], 7)
+test('a corrupted index is either rejected or still well-formed', (t) => {
+  const { index } = buildLayer([700, 30_000, 512, 90_000, 1_024], 7)
   const good = encodeIndex(index)
   const property = fc.property(
     fc.nat(good.length - 1),
     fc.integer({ min: 1, max: 255 }),
-    (at, by) => {
+    (offset, mask) => {
       const bytes = Buffer.from(good)
-      bytes[at] = (bytes[at] ?? 0) ^ by
+      bytes[offset] = (bytes[offset] ?? 0) ^ mask
       try {
-        // What is left is an index of another layer, which the layer's digest gives away.
+        // This is a valid index of a different layer, which the layer digest check would catch.
         t.is(decodeIndex(bytes).sizes.length, index.sizes.length)
       } catch (error) {
         t.true(isSwarmError(error, 'INVALID_ARGUMENT'), String(error))

@@ -1,85 +1,91 @@
 /**
- * What a layer consists of: its uncompressed tar as chunks, each with size and digest.
+ * A layer index describes a layer's uncompressed tar as a list of chunks, each with its size and
+ * digest.
  *
- * A tar alternates between content of files and all else: headers with names and times, padding.
- * The two are cut apart and chunked as two streams, *rest* and *content*, so that new times leave
- * the content's chunks alone, and a file that moves takes its chunks along.
+ * A tar alternates between file content and metadata (headers with names and times, and padding).
+ * The two are separated and chunked as independent streams, so new timestamps do not affect content
+ * chunks, and a file that moves keeps its chunks.
  *
  * ```
- *  tar      │h1│ file 1 │h2│ file 2 │h3 h4 …│      runs: h1, file 1, h2, file 2, h3+h4+…
- *  chunks   0 … of the rest: h1h2h3h4…, then those of the content: file 1 file 2 …
+ *   tar      │h1│ file 1 │h2│ file 2 │h3 h4 …│      runs: h1, file 1, h2, file 2, h3+h4+…
+ *   chunks   metadata first: h1h2h3h4…, then content: file 1 file 2 …
  * ```
  *
- * The same tar has the same index on every node, down to its bytes. It is only a plan of what to
- * fetch: that the result is the layer follows from the digest of the whole.
+ * The same tar produces a byte-identical index on every node. The index only plans what to fetch;
+ * the digest of the whole tar verifies that the result is the layer.
  */
 import { SwarmError } from '../../base/errors.ts'
 import { CHUNK_BYTES } from './chunker.ts'
 import { NaturalReader, encodeNaturals } from './varint.ts'
 
-/** Raised whenever the same tar would give other bytes. */
+/** Must be incremented whenever the same tar would produce a different encoded index. */
 const VERSION = 1
 
 /**
- * Bytes that are kept of a chunk's SHA-256. Enough to find it and to notice damage; against
- * forgery stands the digest of the layer.
+ * Length to which a chunk's SHA-256 is truncated. This is enough to look up chunks and detect
+ * damage; the layer's full digest protects against forgery.
  */
 export const CHUNK_DIGEST_BYTES = 16
 
-/** Most chunks and runs of a layer: beyond what `unpack/` lets pass. */
+/** Maximum number of chunks or runs in a layer. It exceeds anything that `unpack/` accepts. */
 const COUNT_MAX = 8_000_000
 
-/** Chunks are numbered from 0, those of the rest first. */
+/** Chunks are numbered from 0, with the metadata chunks first. */
 export interface LayerIndex {
-  /** Of each chunk, in bytes. */
+  /** Size of each chunk in bytes. */
   readonly sizes: Uint32Array
-  /** {@link CHUNK_DIGEST_BYTES} of each. */
+  /** Concatenated chunk digests, {@link CHUNK_DIGEST_BYTES} bytes each. */
   readonly digests: Buffer
-  /** How many chunks are of the rest. */
+  /** Number of metadata chunks. */
   readonly restCount: number
-  /** Bytes of rest, of content, of rest … in the order of the tar. */
+  /** Alternating lengths of metadata and content in bytes, in tar order, starting with metadata. */
   readonly runs: readonly number[]
 }
 
-/** Bytes by which a chunk is found, as a key. */
+/** Returns a chunk's digest as a string for use as a map key. */
 export function chunkKey({ digests }: Pick<LayerIndex, 'digests'>, chunk: number): string {
   const start = chunk * CHUNK_DIGEST_BYTES
   return digests.toString('latin1', start, start + CHUNK_DIGEST_BYTES)
 }
 
-/** The index as nodes store it and send it. */
+/** Encodes an index for storage and transfer. */
 export function encodeIndex({ sizes, digests, restCount, runs }: LayerIndex): Uint8Array {
   const head = [VERSION, restCount, sizes.length, runs.length]
   return Buffer.concat([encodeNaturals([...head, ...sizes, ...runs]), digests])
 }
 
-/** @throws INVALID_ARGUMENT for what no layer has */
+/** @throws INVALID_ARGUMENT if the bytes are not a valid index */
 export function decodeIndex(bytes: Uint8Array): LayerIndex {
   const reader = new NaturalReader(bytes)
-  if (reader.next() !== VERSION) throw refused('is of another version')
+  if (reader.next() !== VERSION) throw invalidIndex('unsupported version')
   const [restCount, count, runCount] = [reader.next(), reader.next(), reader.next()]
-  if (restCount > count || count > COUNT_MAX || runCount > COUNT_MAX) throw refused('is too large')
-  const sizes = Uint32Array.from({ length: count }, () => sizeOf(reader.next()))
+  if (restCount > count || count > COUNT_MAX || runCount > COUNT_MAX)
+    throw invalidIndex('too large')
+  const sizes = Uint32Array.from({ length: count }, () => checkChunkSize(reader.next()))
   const runs = Array.from({ length: runCount }, () => reader.next())
-  // It stays for long, and a piece of Node's pool would keep 64 KB with it.
-  const taken = reader.take(count * CHUNK_DIGEST_BYTES)
-  const digests = Buffer.alloc(taken.length)
-  digests.set(taken)
-  if (!reader.isAtEnd) throw refused('has bytes after its end')
+  // Copy into an unpooled buffer: the index is long-lived, and a slice would pin 64 KB of Node's
+  // pool.
+  const encoded = reader.take(count * CHUNK_DIGEST_BYTES)
+  const digests = Buffer.alloc(encoded.length)
+  digests.set(encoded)
+  if (!reader.isAtEnd) throw invalidIndex('unexpected trailing bytes')
   const index = { sizes, digests, restCount, runs }
-  const isFitting = [sizes.subarray(0, restCount), sizes.subarray(restCount)].every(
-    (own, parity) => sum(runs.filter((_, run) => run % 2 === parity)) === sum(own),
+  const isConsistent = [sizes.subarray(0, restCount), sizes.subarray(restCount)].every(
+    (streamSizes, parity) => sum(runs.filter((_, run) => run % 2 === parity)) === sum(streamSizes),
   )
-  if (!isFitting) throw refused('does not add up')
+  if (!isConsistent) throw invalidIndex('run lengths do not match chunk sizes')
   return index
 }
 
-/** Bytes of the whole tar. */
+/** Returns the size of the whole tar. */
 export function tarBytesOf({ sizes }: LayerIndex): number {
   return sum(sizes)
 }
 
-/** Bytes that the layer takes on disk at least: repeated chunks may be zeros, which take none. */
+/**
+ * Returns a lower bound for the layer's disk usage. Repeated chunks count once, because they may be
+ * zeros, which use no space.
+ */
 export function distinctBytesOf(index: LayerIndex): number {
   const seen = new Set<string>()
   let bytes = 0
@@ -91,9 +97,9 @@ export function distinctBytesOf(index: LayerIndex): number {
   return bytes
 }
 
-function sizeOf(size: number): number {
+function checkChunkSize(size: number): number {
   if (size > 0 && size <= CHUNK_BYTES.max) return size
-  throw refused('has a chunk of an impossible size')
+  throw invalidIndex('invalid chunk size')
 }
 
 function sum(numbers: Iterable<number>): number {
@@ -102,6 +108,6 @@ function sum(numbers: Iterable<number>): number {
   return total
 }
 
-function refused(what: string): SwarmError {
-  return new SwarmError('INVALID_ARGUMENT', `layer index: ${what}`)
+function invalidIndex(reason: string): SwarmError {
+  return new SwarmError('INVALID_ARGUMENT', `layer index: ${reason}`)
 }

@@ -14,8 +14,8 @@ import type { Digest } from '../oci/digest.ts'
 import { eachOf } from '../each-of.ts'
 import { decodeIndex } from './layer-index.ts'
 import type { LayerIndex } from './layer-index.ts'
-import { ContentMap, decodePlaces } from './layer-places.ts'
-import { startsOf } from './starts.ts'
+import { ContentMap, decodeLocations } from './chunk-locations.ts'
+import { prefixSums } from './offsets.ts'
 import { tarOfChunks } from './tar-steps.ts'
 
 const decompress = promisify(zstdDecompress)
@@ -43,9 +43,9 @@ export class StoredLayer {
     this.#filesDirectory = place.filesDirectory
     this.index = decodeIndex(index)
     this.indexDigest = sha256(index)
-    const decoded = decodePlaces(places)
+    const decoded = decodeLocations(places)
     this.#map = new ContentMap(this.index, decoded)
-    this.#restStarts = startsOf(decoded.restBytes)
+    this.#restStarts = prefixSums(decoded.restBytes)
   }
 
   /** Opens a layer whose own files are in `filesDirectory`. @throws STORAGE_CORRUPT */
@@ -110,7 +110,7 @@ export class StoredLayer {
     const { sizes } = this.index
     const bytes = Buffer.alloc(sizes.subarray(first, first + count).reduce((a, b) => a + b, 0))
     let filled = 0
-    const parts = [...this.#map.stretches(first, count)].map((stretch) => {
+    const parts = [...this.#map.fileRanges(first, count)].map((stretch) => {
       const part = bytes.subarray(filled, (filled += stretch.length))
       return { ...stretch, part }
     })

@@ -1,5 +1,5 @@
 /** Puts the tar of a layer together from its chunks. */
-import { startsOf, lastAtMost } from './starts.ts'
+import { prefixSums, lastAtMost } from './offsets.ts'
 import type { LayerIndex } from './layer-index.ts'
 
 /** What comes next: bytes of the tar, or the chunk that is needed for them. */
@@ -35,7 +35,7 @@ export function* tarSteps(
 ): Generator<TarStep, void, Uint8Array | undefined> {
   const streams = [sizes.subarray(0, restCount), sizes.subarray(restCount)].map(
     (own, side): Stream => ({
-      starts: startsOf(own),
+      starts: prefixSums(own),
       firstChunk: side * restCount,
       position: 0,
       bytes: NOTHING,

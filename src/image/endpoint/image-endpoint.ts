@@ -10,8 +10,12 @@ import { SwarmError } from '../../base/errors.ts'
 import type { Digest } from '../oci/digest.ts'
 import { isDigest, sha256 } from '../oci/digest.ts'
 import type { CommandParts } from '../image-commands.ts'
-import { isAsWritten, plainForm, reformed } from '../archives/image-form.ts'
-import type { ImageLayer } from '../archives/image-form.ts'
+import {
+  hasOriginalBlobs,
+  describeStoredLayer,
+  convertImage,
+} from '../archives/image-conversion.ts'
+import type { ImageLayer } from '../archives/image-conversion.ts'
 import { nameImages, unpackImage } from '../archives/image-loader.ts'
 import { blobsOf, layersOf, readImageTree } from '../oci/image-tree.ts'
 import type { BlobReader, ImageTree } from '../oci/image-tree.ts'
@@ -82,7 +86,7 @@ export class ImageEndpoint implements EndpointImages {
     retention.onUse(digest)
     await this.#markServed(digest)
     const tree = await local.tree(digest)
-    if (isAsWritten(parts.content, tree)) {
+    if (hasOriginalBlobs(parts.content, tree)) {
       return servedManifest(await parts.content.document(digest))
     }
     if (parseReference(reference).digest === undefined) return await this.#plainManifest(tree)
@@ -93,8 +97,8 @@ export class ImageEndpoint implements EndpointImages {
   /** The image with layers as plain tars, under a digest of its own. */
   async #plainManifest(tree: ImageTree): Promise<ServedManifest> {
     const { content } = this.#store.parts
-    const formed = await reformed(content, tree, (layer) =>
-      Promise.resolve(plainForm(content, layer)),
+    const formed = await convertImage(content, tree, (layer) =>
+      Promise.resolve(describeStoredLayer(content, layer)),
     )
     for (const bytes of formed.documents.values()) await this.#keepForNow(bytes)
     return servedManifest(await formed.content.document(formed.root))

@@ -11,8 +11,8 @@ import { SwarmError } from '../../base/errors.ts'
 import type { ContentStore } from '../storage/content-store.ts'
 import type { Digest } from '../oci/digest.ts'
 import { eachOf } from '../each-of.ts'
-import { reformed } from '../archives/image-form.ts'
-import type { BlobSource } from '../archives/image-form.ts'
+import { convertImage } from '../archives/image-conversion.ts'
+import type { BlobSource } from '../archives/image-conversion.ts'
 import { layersOf, readImageTree } from '../oci/image-tree.ts'
 import type { ImageTree, PlatformImage } from '../oci/image-tree.ts'
 import type { ImageParts, LocalImages } from '../storage/local-images.ts'
@@ -105,7 +105,7 @@ async function sendable(
     .filter(({ digest }) => content.sizeOf(digest) === undefined)
   const isThere = await Promise.all(absent.map(({ digest }) => hasBlob(repository, digest, signal)))
   if (isThere.every(Boolean)) return { content, tree }
-  const { root, content: formed } = await reformed(content, tree, async (layer) => {
+  const { root, content: formed } = await convertImage(content, tree, async (layer) => {
     const { digest, diffId, mediaType, size } = layer
     if (content.sizeOf(digest) !== undefined) return { mediaType, digest, size }
     const packed = await compressedBlob(content, diffId)

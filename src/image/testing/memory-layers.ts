@@ -1,7 +1,7 @@
 /** Layers in memory, for tests of how chunks travel. Their tars need not be any. */
 import { SwarmError } from '../../base/errors.ts'
 import { ChunkedStream } from '../chunks/chunked-stream.ts'
-import type { ChunkSource } from '../chunks/own-chunks.ts'
+import type { ChunkSource } from '../chunks/local-chunks.ts'
 import { encodeIndex } from '../chunks/layer-index.ts'
 import type { LayerIndex } from '../chunks/layer-index.ts'
 import type { LayerTarget } from '../chunks/transfer/layer-exchange.ts'

@@ -12,7 +12,7 @@ import { asStorageError, systemCode } from '../../base/storage-error.ts'
 import { changeRoot, syncFileSystem } from '../../host/system-calls.ts'
 import { digestOfUnpacked } from '../chunks/index-builder.ts'
 import { encodeIndex, tarBytesOf } from '../chunks/layer-index.ts'
-import { encodePlaces } from '../chunks/layer-places.ts'
+import { encodeLocations } from '../chunks/chunk-locations.ts'
 import { LayerTar } from './layer-tar.ts'
 import type { AppliedTar } from './layer-tar.ts'
 import { DESCRIPTION_FILES } from './protocol.ts'
@@ -70,7 +70,7 @@ function describe(
   if (description === undefined) return undefined
   if (digestOfUnpacked(description, DESCRIPTION_FILES.rest, root) !== diffId) return undefined
   writeFileSync(DESCRIPTION_FILES.index, encodeIndex(description.index))
-  writeFileSync(DESCRIPTION_FILES.places, encodePlaces(description.places))
+  writeFileSync(DESCRIPTION_FILES.places, encodeLocations(description.places))
   return tarBytesOf(description.index)
 }
 

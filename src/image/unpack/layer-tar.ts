@@ -2,7 +2,7 @@
 import type { Directory } from '../../host/files/rooted-files.ts'
 import { IndexBuilder } from '../chunks/index-builder.ts'
 import type { LayerIndex } from '../chunks/layer-index.ts'
-import type { LayerPlaces } from '../chunks/layer-places.ts'
+import type { ChunkLocations } from '../chunks/chunk-locations.ts'
 import { TarReader } from '../../formats/tar/tar-reader.ts'
 import type { TarLimits } from '../../formats/tar/tar-reader.ts'
 import { LayerFinder } from './layer-finder.ts'
@@ -24,7 +24,7 @@ interface LayerPlace {
 export interface AppliedTar {
   readonly summary: Omit<UnpackSummary, 'tarBytes'>
   /** Absent when the archive replaces files of its own: what those held is gone. */
-  readonly description?: { readonly index: LayerIndex; readonly places: LayerPlaces }
+  readonly description?: { readonly index: LayerIndex; readonly places: ChunkLocations }
 }
 
 /** Applies one tar, which comes in pieces. */
@@ -53,7 +53,7 @@ export class LayerTar implements AsyncDisposable {
           const file = writer.plainFile
           if (file !== undefined) {
             const start = event.bytes.byteOffset - piece.byteOffset
-            builder.rest(piece.subarray(taken, start))
+            builder.metadata(piece.subarray(taken, start))
             builder.content(event.bytes, file)
             taken = start + event.bytes.length
           }
@@ -70,7 +70,7 @@ export class LayerTar implements AsyncDisposable {
           event satisfies never
       }
     }
-    builder.rest(piece.subarray(taken))
+    builder.metadata(piece.subarray(taken))
   }
 
   /** The tar has ended. @throws INVALID_ARGUMENT when it is cut short */

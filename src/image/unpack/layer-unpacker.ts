@@ -20,7 +20,7 @@ import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import { digestOfHex } from '../oci/digest.ts'
 import type { Digest } from '../oci/digest.ts'
 import { DiskRoom } from '../storage/disk-reserve.ts'
-import { expanded } from '../archives/decompression.ts'
+import { decompress } from '../archives/decompression.ts'
 import { withdrawn } from '../single-flight.ts'
 import { DESCRIPTION_FILES, UNPACK_COMMAND } from './protocol.ts'
 import type { UnpackOrder, UnpackReport, UnpackSummary } from './protocol.ts'
@@ -137,7 +137,7 @@ async function* verified(
   const blobHash = createHash('sha256')
   const tarHash = createHash('sha256')
   const hashed = hashing(source.read(), (chunk) => blobHash.update(chunk))
-  for await (const chunk of expanded(hashed, { subject, maxOutputBytes })) {
+  for await (const chunk of decompress(hashed, { subject, maxOutputBytes })) {
     tarHash.update(chunk)
     yield chunk
   }

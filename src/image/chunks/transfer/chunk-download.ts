@@ -13,12 +13,12 @@ import type { ImageAccess } from '../../swarm-ports.ts'
 import { withdrawn } from '../../single-flight.ts'
 import { PATIENCE_MS, StallWatch } from '../../stall-watch.ts'
 import type { ArrivingLayer } from './partial-layer.ts'
-import type { OwnLayers } from '../own-chunks.ts'
+import type { LocalLayers } from '../local-chunks.ts'
 import { bytesOf } from '../chunk-file.ts'
 import { CHUNK_METHODS, URGENCY, decodeChunkBody } from './chunk-protocol.ts'
 import type { ChunksQuestion, LayerAnswer } from './chunk-protocol.ts'
 import { ChunkSet } from '../chunk-set.ts'
-import { areRight } from '../chunked-stream.ts'
+import { matchesIndex } from '../chunked-stream.ts'
 import { ExpectedFrames, assertDictionary } from './expected-frames.ts'
 import { FRAME_BYTES_MAX, pack, readFrames, unpack } from './frame.ts'
 import type { ChunkRun, Frame, FrameHeader } from './frame.ts'
@@ -78,7 +78,7 @@ export interface ExchangeComponents {
 }
 
 /** What a download works with. */
-type DownloadParts = ExchangeComponents & { readonly layers: OwnLayers }
+type DownloadParts = ExchangeComponents & { readonly layers: LocalLayers }
 
 /** What is downloaded, and from whom. */
 export interface DownloadTask {
@@ -415,7 +415,7 @@ async function verifiedRun(
   const content = await unpack(frame, bytesOf(index, header), dictionary)
   const run = { first: header.first, count: wholeChunks(index, header, content.length) }
   const bytes = content.subarray(0, bytesOf(index, run))
-  if (!areRight(index, run, bytes)) {
+  if (!matchesIndex(index, run, bytes)) {
     throw new SwarmError('INVALID_ARGUMENT', 'chunks: have other content')
   }
   const isAlone = dictionary === undefined && run.count === header.count

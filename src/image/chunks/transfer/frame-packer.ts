@@ -3,8 +3,8 @@ import { BoundedMap } from '../../../base/bounded-map.ts'
 import { SwarmError } from '../../../base/errors.ts'
 import type { Digest } from '../../oci/digest.ts'
 import { Alignment } from '../alignment.ts'
-import type { ChunkSource, OwnLayers } from '../own-chunks.ts'
-import { areRight } from '../chunked-stream.ts'
+import type { ChunkSource, LocalLayers } from '../local-chunks.ts'
+import { matchesIndex } from '../chunked-stream.ts'
 import { pack } from './frame.ts'
 import type { ChunkRun, Frame, FrameHeader } from './frame.ts'
 
@@ -26,17 +26,17 @@ interface Dictionary {
 
 /** Makes frames. */
 export class FramePacker {
-  readonly #layers: OwnLayers
+  readonly #layers: LocalLayers
   readonly #alignments = new BoundedMap<string, Alignment>(ALIGNMENTS_REMEMBERED)
 
-  constructor(layers: OwnLayers) {
+  constructor(layers: LocalLayers) {
     this.#layers = layers
   }
 
   /** @throws STORAGE_CORRUPT when the chunks are damaged here */
   async frame(source: ChunkSource, run: ChunkRun, { isThin, bases }: Receiver): Promise<Frame> {
     const bytes = await source.read(run.first, run.count)
-    if (!areRight(source.index, run, bytes)) {
+    if (!matchesIndex(source.index, run, bytes)) {
       throw new SwarmError('STORAGE_CORRUPT', 'layer: is damaged on the node that has it')
     }
     const found = await this.#dictionary(source, bases, run)

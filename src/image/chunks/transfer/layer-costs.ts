@@ -10,8 +10,8 @@ import { isDigest } from '../../oci/digest.ts'
 import type { Digest } from '../../oci/digest.ts'
 import { bodyDecoder } from '../../peers/peer-body.ts'
 import type { ImagePeers } from '../../ports.ts'
-import { findChunks } from '../own-chunks.ts'
-import type { ChunkSource, OwnLayers } from '../own-chunks.ts'
+import { findChunks } from '../local-chunks.ts'
+import type { ChunkSource, LocalLayers } from '../local-chunks.ts'
 import { bytesOf } from '../chunk-file.ts'
 import { ChunkSet } from '../chunk-set.ts'
 import { FRAME_BYTES_MAX } from './frame.ts'
@@ -40,7 +40,7 @@ const decode = bodyDecoder({ costQuestion, costAnswer })
 /** Answers which chunks are here. `isTrusted` says which nodes may know. */
 export function serveCosts(
   peers: ImagePeers,
-  layers: OwnLayers,
+  layers: LocalLayers,
   isTrusted: (nodeId: string) => boolean,
 ): void {
   peers.handle(METHOD, async (body, nodeId) => {

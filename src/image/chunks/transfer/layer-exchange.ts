@@ -18,7 +18,7 @@ import { SharedWork, withdrawn } from '../../single-flight.ts'
 import { StallWatch } from '../../stall-watch.ts'
 import type { LayerSource } from '../../unpack/layer-unpacker.ts'
 import { ArrivingLayer } from './partial-layer.ts'
-import type { ChunkSource, OwnLayers } from '../own-chunks.ts'
+import type { ChunkSource, LocalLayers } from '../local-chunks.ts'
 import { ChunkDownload } from './chunk-download.ts'
 import type { DownloadTask, ExchangeComponents } from './chunk-download.ts'
 import { CHUNK_METHODS, decodeChunkBody } from './chunk-protocol.ts'
@@ -31,7 +31,7 @@ import { layerCost, serveCosts } from './layer-costs.ts'
 import { decodeIndex, distinctBytesOf } from '../layer-index.ts'
 
 /** Where layers go. */
-export interface LayerTarget extends OwnLayers {
+export interface LayerTarget extends LocalLayers {
   has(diffId: Digest): boolean
   /** Unpacks. @throws INVALID_ARGUMENT when the content is not what its digests say */
   ensure(source: LayerSource, signal?: AbortSignal): Promise<void>

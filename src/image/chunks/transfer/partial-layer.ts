@@ -10,12 +10,12 @@ import type { Digest } from '../../oci/digest.ts'
 import type { DiskRoom } from '../../storage/disk-reserve.ts'
 import { ChunkFile } from '../chunk-file.ts'
 import { ChunkSet } from '../chunk-set.ts'
-import { areRight } from '../chunked-stream.ts'
+import { matchesIndex } from '../chunked-stream.ts'
 import type { ChunkRun } from './frame.ts'
 import { CHUNK_DIGEST_BYTES, decodeIndex } from '../layer-index.ts'
 import type { LayerIndex } from '../layer-index.ts'
-import { findChunks } from '../own-chunks.ts'
-import type { ChunkSource, FoundChunks, OwnChunk, OwnLayers } from '../own-chunks.ts'
+import { findChunks } from '../local-chunks.ts'
+import type { ChunkSource, FoundChunks, LocalChunk, LocalLayers } from '../local-chunks.ts'
 import { readingAhead } from '../stored-layer.ts'
 import { tarOfChunks } from '../tar-steps.ts'
 
@@ -27,12 +27,12 @@ export class ArrivingLayer implements ChunkSource {
   #bases: readonly Digest[]
   readonly #encoded: Uint8Array
   readonly #directory: string
-  readonly #layers: OwnLayers
+  readonly #layers: LocalLayers
   readonly #file: ChunkFile
-  readonly #own: Map<number, OwnChunk>
+  readonly #own: Map<number, LocalChunk>
 
   private constructor(
-    place: { readonly directory: string; readonly layers: OwnLayers },
+    place: { readonly directory: string; readonly layers: LocalLayers },
     found: FoundChunks,
     { index, encoded, file }: IndexedFile,
   ) {
@@ -53,7 +53,7 @@ export class ArrivingLayer implements ChunkSource {
    * @throws INVALID_ARGUMENT for an index that no layer has, STORAGE_FULL
    */
   static async open(
-    place: { readonly directory: string; readonly layers: OwnLayers; readonly room: DiskRoom },
+    place: { readonly directory: string; readonly layers: LocalLayers; readonly room: DiskRoom },
     encoded: Uint8Array,
   ): Promise<ArrivingLayer> {
     const { directory, layers, room } = place
@@ -133,7 +133,8 @@ export class ArrivingLayer implements ChunkSource {
     for (const chunk of this.index.sizes.keys()) {
       if (!this.held.has(chunk)) continue
       const bytes = await this.read(chunk, 1).catch(() => undefined)
-      if (bytes !== undefined && areRight(this.index, { first: chunk, count: 1 }, bytes)) continue
+      if (bytes !== undefined && matchesIndex(this.index, { first: chunk, count: 1 }, bytes))
+        continue
       if (!this.#own.delete(chunk)) this.#file.drop(chunk)
       this.held.delete(chunk)
     }

@@ -1,6 +1,6 @@
 /** Which chunks of a layer a node has sent, and which it sends next. */
 import type { Random } from '../../../base/random.ts'
-import type { ChunkSource } from '../own-chunks.ts'
+import type { ChunkSource } from '../local-chunks.ts'
 import { URGENCY } from './chunk-protocol.ts'
 import type { ChunkSet } from '../chunk-set.ts'
 import type { ChunkRun } from './frame.ts'

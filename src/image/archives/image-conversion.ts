@@ -1,7 +1,8 @@
 /**
- * An image whose layers go out in other blobs than its manifest names: compressed ones are not kept
- * (`layer-store.ts`). Config and content stay the same, so its id does; manifests and indexes are
- * written anew, so its digest changes.
+ * Converts an image so that its layers are exported in different blobs from those in its manifest.
+ * This is needed because compressed blobs are not kept (`layer-store.ts`). The config and content
+ * are unchanged, so the ID stays the same; manifests and indexes are rewritten, so the digest
+ * changes.
  */
 import type { ContentStore } from '../storage/content-store.ts'
 import { sha256 } from '../oci/digest.ts'
@@ -11,38 +12,39 @@ import type { BlobReader, ImageTree, PlatformImage } from '../oci/image-tree.ts'
 import { MEDIA_TYPES, encodeManifest } from '../oci/oci-document.ts'
 import type { Descriptor } from '../oci/oci-document.ts'
 
-/** Blobs that can be read, wherever they are. */
+/** A readable source of blobs. */
 export interface BlobSource extends BlobReader {
   read(digest: Digest, offset?: number): AsyncIterable<Uint8Array>
 }
 
-/** The layer of an image, by its blob and by its plain tar. */
+/** A layer of an image, identified by both its blob digest and its diff ID. */
 export type ImageLayer = ReturnType<typeof layersOf>[number]
 
-/** Whether all layers of a tree's complete images are here as their manifests name them. */
-export function isAsWritten(content: BlobReader, { images }: ImageTree): boolean {
+/** Whether every layer of the tree's complete images is stored as the blob in its manifest. */
+export function hasOriginalBlobs(content: BlobReader, { images }: ImageTree): boolean {
   return images
     .filter(({ isComplete }) => isComplete)
     .every(({ manifest }) =>
-      manifest.layers.every((one) => content.sizeOf(one.digest) !== undefined),
+      manifest.layers.every((layer) => content.sizeOf(layer.digest) !== undefined),
     )
 }
 
-/** An image in another form. */
-interface Reformed {
+interface ConvertedImage {
   readonly root: Digest
   /** The new manifests and indexes. */
   readonly documents: ReadonlyMap<Digest, Uint8Array>
-  /** All its blobs. */
+  /** Serves every blob of the converted image. */
   readonly content: BlobSource
 }
 
-/** The complete images of `tree` with layers as `formOf` says. */
-export async function reformed(
+/**
+ * Rewrites the complete images of `tree`, replacing each layer with the result of `convertLayer`.
+ */
+export async function convertImage(
   content: Pick<ContentStore, 'sizeOf' | 'document' | 'read'>,
   tree: ImageTree,
-  formOf: (layer: ImageLayer) => Promise<Descriptor>,
-): Promise<Reformed> {
+  convertLayer: (layer: ImageLayer) => Promise<Descriptor>,
+): Promise<ConvertedImage> {
   const documents = new Map<Digest, Uint8Array>()
   const add = (bytes: Uint8Array, mediaType: string): Descriptor => {
     const digest = sha256(bytes)
@@ -51,7 +53,7 @@ export async function reformed(
   }
   const manifests: Descriptor[] = []
   for (const image of tree.images.filter(({ isComplete }) => isComplete)) {
-    const layers = await Promise.all(layersOf(image).map(formOf))
+    const layers = await Promise.all(layersOf(image).map(convertLayer))
     const { digest, size } = image.manifest.config
     const config = { mediaType: MEDIA_TYPES.config, digest, size }
     const bytes = encodeManifest(config, layers)
@@ -63,8 +65,8 @@ export async function reformed(
   return { root: root.digest, documents, content: withDocuments(content, documents) }
 }
 
-/** A layer as the plain tar that this node can always give. */
-export function plainForm(
+/** Describes the layer's original blob if it is stored, or else its plain tar, which always is. */
+export function describeStoredLayer(
   content: BlobReader,
   { digest, size, mediaType, diffId }: ImageLayer,
 ): Descriptor {

@@ -1,14 +1,14 @@
-/** Places in what stands in a row. */
+/** Offset arithmetic for consecutive ranges. */
 
-/** Where each of these lengths begins when they stand in a row, and the end. */
-export function startsOf(lengths: Iterable<number>): Float64Array {
+/** Returns the prefix sums of `lengths`: the start of each range, followed by the total. */
+export function prefixSums(lengths: Iterable<number>): Float64Array {
   const starts = [0]
   let end = 0
   for (const length of lengths) starts.push((end += length))
   return Float64Array.from(starts)
 }
 
-/** The last of the ascending `starts` that is not above `value`. */
+/** Returns the index of the last entry in the ascending `starts` that is at most `value`. */
 export function lastAtMost(starts: Float64Array, value: number): number {
   let low = 0
   let high = starts.length - 1
