@@ -16,9 +16,9 @@ import type { ClusterSpec } from '../store/specs/spec.ts'
 import type { Proposer } from '../store/transactions/transaction.ts'
 import type { Commit, StoreView } from '../store/view.ts'
 import type { Callers } from './access/callers.ts'
-import type { FarContainers } from './containers/remote-containers.ts'
+import type { RemoteContainers } from './containers/remote-containers.ts'
 import type { LogOptions, LogRecord } from './services/log-ports.ts'
-import type { ContainerWork, NodeContainers } from './containers/container-ports.ts'
+import type { ContainerOperations, NodeContainers } from './containers/container-ports.ts'
 
 /** Whether and how this node is in a swarm. */
 export interface SwarmStatus {
@@ -272,9 +272,9 @@ export interface ApiComponents {
   /** Networks of this node alone. Absent: there are only the swarm's. */
   readonly localNetworks?: LocalNetworks | undefined
   /** Absent: `exec`, `attach`, `stats` and the like answer 501. */
-  readonly work?: ContainerWork
+  readonly work?: ContainerOperations
   /** Absent: only containers of this node are reached. */
-  readonly farContainers?: FarContainers
+  readonly farContainers?: RemoteContainers
   /**
    * Ends the container of a task of this node; its service decides what follows. Absent: tasks are
    * stopped by their services alone.

@@ -1,11 +1,11 @@
 /** The endpoint table, in the order in which routes are tried. */
-import { needingDataKey } from './access/data-key.ts'
+import { withDataKey } from './access/data-key.ts'
 import { attachRoutes } from './containers/attach.ts'
 import { auditRoutes } from './swarm/audit-routes.ts'
 import { backupRoutes } from './swarm/backup-routes.ts'
-import { containerLifeRoutes } from './containers/lifecycle-routes.ts'
+import { containerLifecycleRoutes } from './containers/lifecycle-routes.ts'
 import { containerFileRoutes } from './containers/container-files.ts'
-import { containerWorkRoutes } from './containers/operation-routes.ts'
+import { containerOperationRoutes } from './containers/operation-routes.ts'
 import { containerRoutes } from './containers/container-routes.ts'
 import { diskUseRoutes } from './system/disk-usage.ts'
 import { eventRoutes } from './system/event-routes.ts'
@@ -38,8 +38,8 @@ export function allRoutes(components: ApiComponents): readonly Route[] {
     ...swarmRoutes(components),
     ...nodeRoutes(components),
     ...linkRoutes(components),
-    ...needingDataKey(components, serviceRoutes(components)),
-    ...needingDataKey(components, taskRoutes(components)),
+    ...withDataKey(components, serviceRoutes(components)),
+    ...withDataKey(components, taskRoutes(components)),
     ...logRoutes(components),
     ...imageRoutes(components),
     ...imagePlanRoutes(components),
@@ -47,15 +47,15 @@ export function allRoutes(components: ApiComponents): readonly Route[] {
     ...registryRoutes(components),
     ...registryPasswordRoutes(components),
     ...networkRoutes(components),
-    ...needingDataKey(components, fileRoutes(components)),
+    ...withDataKey(components, fileRoutes(components)),
     ...volumeRoutes(components),
     ...volumeFileRoutes(components),
     ...containerRoutes(components),
     ...containerUseRoutes(components),
-    ...containerLifeRoutes(components),
+    ...containerLifecycleRoutes(components),
     ...eventRoutes(components),
     ...auditRoutes(components),
-    ...needingDataKey(components, backupRoutes(components)),
+    ...withDataKey(components, backupRoutes(components)),
     ...unsupportedRoutes(),
   ]
 }
@@ -63,7 +63,7 @@ export function allRoutes(components: ApiComponents): readonly Route[] {
 /** What can be done with one container; managers ask other nodes for these. */
 export function containerUseRoutes(components: ApiComponents): readonly Route[] {
   return [
-    ...containerWorkRoutes(components),
+    ...containerOperationRoutes(components),
     ...containerFileRoutes(components),
     ...attachRoutes(components),
     ...execRoutes(components),

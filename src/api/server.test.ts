@@ -1,4 +1,4 @@
-/** The server as a client sees it, over a real unix socket and a real store. */
+/** Tests the server from a client's point of view, over a real Unix socket and a real store. */
 import { once } from 'node:events'
 import { connect } from 'node:net'
 import test from 'ava'
@@ -25,7 +25,7 @@ test('a ping needs no version, works with HEAD, and names the role in the Swarm 
   t.is(after.headers['swarm'], 'active/manager')
 })
 
-test('a version outside the range is refused in Docker’s words', async (t) => {
+test('an unsupported API version is rejected with Docker’s message', async (t) => {
   const fixture = await startFixture()
   t.teardown(() => fixture.close())
   const old = await send(fixture.socketPath, { path: '/v1.11/info' })
@@ -33,92 +33,103 @@ test('a version outside the range is refused in Docker’s words', async (t) => 
   const message =
     'client version 1.11 is too old. Minimum supported API version is 1.12, ' +
     'please upgrade your client to a newer version'
-  t.is(old.text, `${message}\n`, 'as such clients read errors')
+  t.is(old.text, `${message}\n`, 'clients this old expect errors as plain text')
   const oldest = await send(fixture.socketPath, { path: '/v1.12/info' })
   t.is(oldest.status, 200)
 })
 
-test('what is not built says so with 501, and an unknown path is 404', async (t) => {
+test('unimplemented endpoints return 501, and unknown paths return 404', async (t) => {
   const fixture = await startFixture()
   t.teardown(() => fixture.close())
-  const absent = await send(fixture.socketPath, { method: 'POST', path: '/containers/create' })
-  t.is(absent.status, 501)
-  t.regex(absent.text, /does not have this part of Docker's API: POST \/containers\/create/)
+  const unimplemented = await send(fixture.socketPath, {
+    method: 'POST',
+    path: '/containers/create',
+  })
+  t.is(unimplemented.status, 501)
+  t.regex(unimplemented.text, /does not have this part of Docker's API: POST \/containers\/create/)
   const build = await send(fixture.socketPath, { method: 'POST', path: '/v1.44/build' })
   t.regex(build.text, /builds no images.*skein image load/)
   t.is((await send(fixture.socketPath, { path: '/nonsense' })).status, 404)
 })
 
-test('addresses and ports of the overlay that nobody would obey are refused', async (t) => {
+test('swarm init rejects invalid or unsupported overlay addresses and ports', async (t) => {
   const fixture = await startFixture()
   t.teardown(() => fixture.close())
-  const refused = async (body: object, status: number, message: RegExp): Promise<void> => {
-    const answer = await send(fixture.socketPath, { method: 'POST', path: '/swarm/init', body })
-    t.is(answer.status, status, answer.text)
-    t.regex(answer.text, message)
+  const expectRejected = async (body: object, status: number, message: RegExp): Promise<void> => {
+    const response = await send(fixture.socketPath, { method: 'POST', path: '/swarm/init', body })
+    t.is(response.status, status, response.text)
+    t.regex(response.text, message)
   }
   const pool = (...DefaultAddrPool: string[]): object => ({ DefaultAddrPool })
-  await refused(pool('10.1.0.0/33'), 400, /address pool 10.1.0.0.33: must be an IPv4 range/)
-  await refused(pool('fd00::/48'), 400, /must be an IPv4 range of .8 or smaller/)
-  await refused(pool('10.1.0.0/28'), 400, /cannot be divided into subnets of .24/)
-  await refused(
+  await expectRejected(pool('10.1.0.0/33'), 400, /address pool 10.1.0.0.33: must be an IPv4 range/)
+  await expectRejected(pool('fd00::/48'), 400, /must be an IPv4 range of .8 or smaller/)
+  await expectRejected(pool('10.1.0.0/28'), 400, /cannot be divided into subnets of .24/)
+  await expectRejected(
     { ...pool('10.0.0.0/8'), SubnetSize: 31 },
     400,
     /cannot be divided into subnets of .31/,
   )
-  await refused(pool('127.0.0.0/8'), 400, /which is loopback/)
-  await refused(pool('10.0.0.0/8', '10.1.0.0/16'), 400, /10.1.0.0.16: overlaps with 10.0.0.0.8/)
-  await refused({ DataPathPort: 80 }, 400, /Datapath port number must be between 1024 and 49151/)
-  await refused({ DataPathAddr: '192.0.2.1' }, 501, /--data-path-addr 192.0.2.1/)
+  await expectRejected(pool('127.0.0.0/8'), 400, /which is loopback/)
+  await expectRejected(
+    pool('10.0.0.0/8', '10.1.0.0/16'),
+    400,
+    /10.1.0.0.16: overlaps with 10.0.0.0.8/,
+  )
+  await expectRejected(
+    { DataPathPort: 80 },
+    400,
+    /Datapath port number must be between 1024 and 49151/,
+  )
+  await expectRejected({ DataPathAddr: '192.0.2.1' }, 501, /--data-path-addr 192.0.2.1/)
   const authority = { Protocol: 'cfssl', URL: 'https://127.0.0.1:9/sign' }
   const external = { Spec: { CAConfig: { ExternalCAs: [authority] } } }
-  await refused(external, 501, /an external CA is not supported/)
+  await expectRejected(external, 501, /an external CA is not supported/)
   const Spec = { CAConfig: { NodeCertExpiry: 1e12 }, Raft: { KeepOldSnapshots: 3 } }
   const body = { ...pool('10.0.0.0/8'), DataPathPort: 5789, Spec }
-  const made = await send(fixture.socketPath, { method: 'POST', path: '/swarm/init', body })
-  t.is(made.status, 200, made.text)
+  const created = await send(fixture.socketPath, { method: 'POST', path: '/swarm/init', body })
+  t.is(created.status, 200, created.text)
   t.is(fixture.swarm.store.cluster()?.dataPathPort, 5789)
   const { text } = await send(fixture.socketPath, { path: '/info' })
   t.regex(text, /--cert-expiry has no effect.*--max-snapshots 3 has no effect/)
 })
 
-test('what does not work in the network of the node is a warning of info', async (t) => {
-  const faults: string[] = []
-  const fixture = await startFixture({ networkFaults: () => faults })
+test('network problems on the node appear as warnings in info', async (t) => {
+  const problems: string[] = []
+  const fixture = await startFixture({ networkFaults: () => problems })
   t.teardown(() => fixture.close())
   const info = async (): Promise<string> =>
     (await send(fixture.socketPath, { method: 'GET', path: '/info' })).text
   t.notRegex(await info(), /WARNING: network/)
-  faults.push('port 80/tcp on 0.0.0.0: is already in use on this node')
+  problems.push('port 80/tcp on 0.0.0.0: is already in use on this node')
   t.regex(await info(), /"WARNING: network: port 80.tcp on 0.0.0.0: is already in use/)
 })
 
-test('layers that images share count once in what they take of the disk', async (t) => {
+test('layers shared between images count once in the disk usage', async (t) => {
   const named = {
     id: `sha256:${'b'.repeat(64)}`,
     digest: `sha256:${'a'.repeat(64)}`,
     tags: ['web:1'],
   }
-  const said = { createdAt: '', labels: {}, platform: { os: 'linux', architecture: 'amd64' } }
+  const metadata = { createdAt: '', labels: {}, platform: { os: 'linux', architecture: 'amd64' } }
   const rest = { sizeBytes: 0, author: '', comment: '', config: {}, history: [] }
   const layersOf = (...sizes: number[]): ImageDetails['layers'] =>
     sizes.map((sizeBytes) => ({ diffId: sha256(Buffer.from(String(sizeBytes))), sizeBytes }))
   const details: Record<string, ImageDetails> = {
-    [named.id]: { ...named, ...said, ...rest, layers: layersOf(100, 20) },
-    other: { ...named, ...said, ...rest, id: 'other', tags: [], layers: layersOf(100, 3) },
+    [named.id]: { ...named, ...metadata, ...rest, layers: layersOf(100, 20) },
+    other: { ...named, ...metadata, ...rest, id: 'other', tags: [], layers: layersOf(100, 3) },
   }
   const fixture = await startFixture({
     imageCommands: { inspect: (id: string) => Promise.resolve(details[id]) } as ImageCommands,
   })
   t.teardown(() => fixture.close())
   fixture.images.list = () => Promise.resolve(Object.values(details))
-  const use = (await send(fixture.socketPath, { path: '/system/df' })).json() as {
+  const usage = (await send(fixture.socketPath, { path: '/system/df' })).json() as {
     readonly LayersSize: number
     readonly Images: readonly { readonly Size: number; readonly SharedSize: number }[]
   }
-  t.is(use.LayersSize, 123)
+  t.is(usage.LayersSize, 123)
   t.deepEqual(
-    use.Images.map(({ Size, SharedSize }) => [Size, SharedSize]),
+    usage.Images.map(({ Size, SharedSize }) => [Size, SharedSize]),
     [
       [120, 100],
       [103, 100],
@@ -127,18 +138,18 @@ test('layers that images share count once in what they take of the disk', async 
   t.is((await send(fixture.socketPath, { path: '/system/df?type=web' })).status, 400)
 })
 
-test('a service that only publishes a port has an address at which it is reached', async (t) => {
+test('a service that only publishes a port has a virtual IP', async (t) => {
   const fixture = await manager()
   t.teardown(() => fixture.close())
   const Ports = [{ TargetPort: 80, PublishedPort: 8080 }]
   await createService(fixture, { Name: 'web', EndpointSpec: { Ports } })
-  const answer = await send(fixture.socketPath, { path: '/services/web' })
-  const { Endpoint } = answer.json() as { readonly Endpoint: { readonly VirtualIPs: object[] } }
+  const response = await send(fixture.socketPath, { path: '/services/web' })
+  const { Endpoint } = response.json() as { readonly Endpoint: { readonly VirtualIPs: object[] } }
   const NetworkID = fixture.swarm.store.cluster()?.id
   t.deepEqual(Endpoint.VirtualIPs, [{ NetworkID, Addr: '127.0.0.1/32' }])
 })
 
-test('an image that the swarm knows is pinned, an unknown one is a warning', async (t) => {
+test('a known image is pinned, and an unknown one causes a warning', async (t) => {
   const fixture = await manager()
   t.teardown(() => fixture.close())
   fixture.images.add('web:1', `sha256:${'1'.repeat(64)}`)
@@ -161,7 +172,7 @@ test('an image that the swarm knows is pinned, an unknown one is a warning', asy
   )
 })
 
-test('a repeated create with the same request id makes one service', async (t) => {
+test('a repeated create with the same request ID creates one service', async (t) => {
   const fixture = await manager()
   t.teardown(() => fixture.close())
   const request = {
@@ -182,7 +193,7 @@ function healthcheck(Healthcheck: object): object {
   return { Name: 's', TaskTemplate: { ContainerSpec: { Image: 'a', Healthcheck } } }
 }
 
-test('a spec of the wrong shape is refused with the member’s name', async (t) => {
+test('a malformed spec is rejected with the name of the offending field', async (t) => {
   const fixture = await manager()
   t.teardown(() => fixture.close())
   const bad: readonly (readonly [object, RegExp])[] = [
@@ -209,9 +220,9 @@ test('a spec of the wrong shape is refused with the member’s name', async (t) 
     [{ Name: 's'.repeat(64) }, /name must be 63 characters or fewer/],
   ]
   for (const [spec, message] of bad) {
-    const answer = await createService(fixture, spec)
-    t.is(answer.status, 400, answer.text)
-    t.regex((answer.json() as { message: string }).message, message)
+    const response = await createService(fixture, spec)
+    t.is(response.status, 400, response.text)
+    t.regex((response.json() as { message: string }).message, message)
   }
   t.is(fixture.swarm.store.list('services').length, 0)
 })
@@ -238,28 +249,28 @@ test('scaling leaves running tasks up to date, a new template does not', async (
   t.is(await countUpToDate(fixture), 0)
 })
 
-/** The fixture makes tasks in a microtask after the commit; a request later they are there. */
+/** The fixture creates tasks in a microtask after the commit, so they exist one request later. */
 async function settled(fixture: ApiFixture): Promise<void> {
   await send(fixture.socketPath, { path: '/_ping' })
 }
 
 async function updateService(fixture: ApiFixture, changes: object): Promise<void> {
   const [service] = fixture.swarm.store.find('services', 'name', 's')
-  const answer = await send(fixture.socketPath, {
+  const response = await send(fixture.socketPath, {
     method: 'POST',
     path: `/services/s/update?version=${service?.specVersion}`,
     body: { ...service?.spec, ...changes },
   })
-  if (answer.status !== 200) throw new Error(answer.text)
+  if (response.status !== 200) throw new Error(response.text)
 }
 
 async function countUpToDate(fixture: ApiFixture): Promise<number> {
   const filters = encodeURIComponent('{"service":{"s":true},"_up-to-date":{"true":true}}')
-  const answer = await send(fixture.socketPath, { path: `/tasks?filters=${filters}` })
-  return (answer.json() as unknown[]).length
+  const response = await send(fixture.socketPath, { path: `/tasks?filters=${filters}` })
+  return (response.json() as unknown[]).length
 }
 
-test('both encodings of filters mean the same, and malformed ones are refused', async (t) => {
+test('both filter encodings are equivalent, and malformed filters are rejected', async (t) => {
   const fixture = await manager()
   t.teardown(() => fixture.close())
   await fixture.swarm.addNode({ role: 'worker', host: '127.0.0.2', hostname: 'gosling' })
@@ -273,15 +284,15 @@ test('both encodings of filters mean the same, and malformed ones are refused', 
   t.is(await count('{"name":["gos"],"role":["manager"]}'), 0)
   t.is(await count('{"role":null}'), 2)
   t.is(await count('null'), 2)
-  const keysStay = ['{"Role":["worker"]}', '{"role":{"Worker":true}}']
+  const wrongCase = ['{"Role":["worker"]}', '{"role":{"Worker":true}}']
   const malformed = ['{', '[]', '{"role":1}', '{"role":[1]}', '{"role":{"worker":1}}']
-  for (const filters of [...malformed, ...keysStay, '{"nope":["x"]}', '{"role":["king"]}']) {
+  for (const filters of [...malformed, ...wrongCase, '{"nope":["x"]}', '{"role":["king"]}']) {
     const path = `/nodes?filters=${encodeURIComponent(filters)}`
     t.is((await send(fixture.socketPath, { path })).status, 400, filters)
   }
 })
 
-test('a node is found by id, by name and by a unique beginning of its id', async (t) => {
+test('a node is found by ID, by name and by unique ID prefix', async (t) => {
   const fixture = await manager()
   t.teardown(() => fixture.close())
   const id = await fixture.swarm.addNode({ role: 'worker', host: '127.0.0.2', hostname: 'twin' })
@@ -296,67 +307,71 @@ test('a node is found by id, by name and by a unique beginning of its id', async
   t.deepEqual(ambiguous.json(), { message: 'node twin is ambiguous (2 matches found)' })
 })
 
-test('rotating a token changes that token alone', async (t) => {
+test('rotating one token leaves the other unchanged', async (t) => {
   const fixture = await manager()
   t.teardown(() => fixture.close())
   const before = await fixture.swarm.joinTokens()
   const version = fixture.swarm.store.cluster()?.meta.version
-  const answer = await send(fixture.socketPath, {
+  const response = await send(fixture.socketPath, {
     method: 'POST',
     path: `/swarm/update?version=${version}&rotateWorkerToken=true&rotateManagerToken=false`,
     body: fixture.swarm.store.cluster()?.spec,
   })
-  t.is(answer.status, 200)
+  t.is(response.status, 200)
   const after = await fixture.swarm.joinTokens()
   t.not(after.worker, before.worker)
   t.is(after.manager, before.manager)
 })
 
-test('a one-time token is made for a role, by managers alone', async (t) => {
+test('only managers create one-time tokens, and only for a valid role', async (t) => {
   const fixture = await manager()
   t.teardown(() => fixture.close())
-  const ask = (body: unknown) => {
+  const createToken = (body: unknown) => {
     return send(fixture.socketPath, { method: 'POST', path: '/skein/swarm/join-tokens', body })
   }
-  const made = await ask({ Role: 'manager' })
-  t.is(made.status, 201)
-  t.regex((made.json() as { Token: string }).Token, /^SWMTKN-1-/)
-  for (const wrong of [{}, { Role: 'boss' }, { Role: 7 }]) t.is((await ask(wrong)).status, 400)
+  const created = await createToken({ Role: 'manager' })
+  t.is(created.status, 201)
+  t.regex((created.json() as { Token: string }).Token, /^SWMTKN-1-/)
+  for (const invalid of [{}, { Role: 'boss' }, { Role: 7 }])
+    t.is((await createToken(invalid)).status, 400)
   t.deepEqual(fixture.swarm.onceTokens, ['manager'])
   fixture.swarm.setControlAvailable(false)
-  t.is((await ask({ Role: 'worker' })).status, 503)
+  t.is((await createToken({ Role: 'worker' })).status, 503)
 })
 
-test('an archive that cannot be read is an error of the request', async (t) => {
+test('an unreadable archive is a client error', async (t) => {
   const fixture = await startFixture()
   t.teardown(() => fixture.close())
-  const answer = await send(fixture.socketPath, {
+  const response = await send(fixture.socketPath, {
     method: 'POST',
     path: '/images/load',
     body: 'not a tar!',
   })
-  t.is(answer.status, 400)
-  t.deepEqual(answer.json(), { message: 'image archive: not a tar' })
+  t.is(response.status, 400)
+  t.deepEqual(response.json(), { message: 'image archive: not a tar' })
 })
 
 test('a body over the limit is refused', async (t) => {
   const fixture = await manager()
   t.teardown(() => fixture.close())
-  const answer = await createService(fixture, { Name: 'big', Labels: { a: 'x'.repeat(5_000_000) } })
-  t.is(answer.status, 400)
-  t.regex(answer.text, /larger than 4194304 bytes/)
+  const response = await createService(fixture, {
+    Name: 'big',
+    Labels: { a: 'x'.repeat(5_000_000) },
+  })
+  t.is(response.status, 400)
+  t.regex(response.text, /larger than 4194304 bytes/)
 })
 
-test('so is one of too many values, at once', async (t) => {
+test('a body with too many values is refused immediately', async (t) => {
   const fixture = await manager()
   t.teardown(() => fixture.close())
   const Labels = Object.fromEntries(Array.from({ length: 60_000 }, (_, key) => [`l${key}`, '']))
-  const answer = await createService(fixture, { Name: 'many', Labels })
-  t.is(answer.status, 400)
-  t.regex(answer.text, /more than 20000 values/)
+  const response = await createService(fixture, { Name: 'many', Labels })
+  t.is(response.status, 400)
+  t.regex(response.text, /more than 20000 values/)
 })
 
-test('who sends 100 MB before it reads anything still learns why they are refused', async (t) => {
+test('a client that sends 100 MB before reading still receives the error', async (t) => {
   const fixture = await manager()
   t.teardown(() => fixture.close())
   const socket = connect(fixture.socketPath)
@@ -366,9 +381,9 @@ test('who sends 100 MB before it reads anything still learns why they are refuse
   for (let sent = 0; sent < 100; sent += 1) {
     if (!socket.write(part)) await once(socket, 'drain')
   }
-  const [answer] = (await once(socket, 'data')) as [Buffer]
+  const [response] = (await once(socket, 'data')) as [Buffer]
   socket.destroy()
-  t.regex(answer.toString(), /^HTTP\/1.1 400 [^]*larger than 4194304 bytes/)
+  t.regex(response.toString(), /^HTTP\/1.1 400 [^]*larger than 4194304 bytes/)
 })
 
 test('filters may name many objects', async (t) => {
@@ -376,12 +391,12 @@ test('filters may name many objects', async (t) => {
   t.teardown(() => fixture.close())
   const ids = Array.from({ length: 1000 }, (_, index) => `n${index}`.padEnd(25, '0'))
   const path = `/nodes?filters=${encodeURIComponent(JSON.stringify({ id: ids }))}`
-  const answer = await send(fixture.socketPath, { path })
-  t.is(answer.status, 200)
-  t.deepEqual(answer.json(), [])
+  const response = await send(fixture.socketPath, { path })
+  t.is(response.status, 200)
+  t.deepEqual(response.json(), [])
 })
 
-test('a network with IPv6 is shown with both ranges, and so are addresses on it', async (t) => {
+test('a dual-stack network shows both subnets, and its endpoints show both addresses', async (t) => {
   const fixture = await manager()
   t.teardown(() => fixture.close())
   await makeDualStack(fixture.swarm)
@@ -435,15 +450,15 @@ test('a network with IPv6 is shown with both ranges, and so are addresses on it'
   )
 })
 
-test('settings of the swarm that are too large for its log are refused', async (t) => {
+test('swarm settings that are too large for the Raft log are refused', async (t) => {
   const fixture = await manager()
   t.teardown(() => fixture.close())
   const cluster = fixture.swarm.store.cluster()
-  const answer = await send(fixture.socketPath, {
+  const response = await send(fixture.socketPath, {
     method: 'POST',
     path: `/swarm/update?version=${cluster?.meta.version}`,
     body: { ...cluster?.spec, Labels: { note: 'x'.repeat(600_000) } },
   })
-  t.is(answer.status, 400)
-  t.regex(answer.text, /swarm: its spec takes 601 KB, the limit is 500 KB/)
+  t.is(response.status, 400)
+  t.regex(response.text, /swarm: its spec takes 601 KB, the limit is 500 KB/)
 })

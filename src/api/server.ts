@@ -11,10 +11,10 @@ import { AssertionError } from '../base/assert.ts'
 import { SwarmError, isSwarmError } from '../base/errors.ts'
 import { newIdentifier } from '../base/identifiers.ts'
 import { ORIGIN_CHARACTERS_MAX } from '../store/audit/audit-event.ts'
-import { assertMay } from './access/callers.ts'
+import { assertAccess } from './access/callers.ts'
 import type { Caller } from './access/callers.ts'
 import type { NodeContainers } from './containers/container-ports.ts'
-import type { FarRequest } from './containers/remote-containers.ts'
+import type { RemoteRequest } from './containers/remote-containers.ts'
 import { containerRoutes } from './containers/container-routes.ts'
 import { HttpServer } from './http/http-server.ts'
 import type { ApiComponents } from './ports.ts'
@@ -29,7 +29,7 @@ import { allRoutes, containerUseRoutes } from './routes.ts'
 import { errorAnswer } from './http/status.ts'
 import { openSocket } from './http/socket.ts'
 import type { SocketKeeper } from './http/socket.ts'
-import { noteUse } from './access/audit-event.ts'
+import { auditContainerRequest } from './access/audit-event.ts'
 import { API_VERSION_MAX, readsJsonErrors, splitVersion } from './http/version.ts'
 
 /**
@@ -147,8 +147,13 @@ class DockerApiServer implements ApiServer {
     if (caller !== undefined) authorize(caller, match, search)
     if (match === undefined) throw new SwarmError('NOT_FOUND', 'page not found')
     const place = this.#placeOf(path, match.parameters)
-    const asker = { user: caller?.user ?? '', command: commandOf(message, path) }
-    noteUse(this.#components, { method, path, reference: place.parameters['name'], asker })
+    const requester = { user: caller?.user ?? '', command: commandOf(message, path) }
+    auditContainerRequest(this.#components, {
+      method,
+      path,
+      reference: place.parameters['name'],
+      requester,
+    })
     const elsewhere = this.#maybeAskOther(place, {
       method,
       path: `/v${apiVersion}${place.path}?${query}`,
@@ -168,7 +173,7 @@ class DockerApiServer implements ApiServer {
       signal,
       requestId: this.#requestId(message),
       registryAuth: String(message.headers['x-registry-auth'] ?? ''),
-      asker,
+      asker: requester,
     }
     return replyFor(caller, await match.handler(request))
   }
@@ -180,7 +185,7 @@ class DockerApiServer implements ApiServer {
     const { name, id } = parameters
     if (others === undefined) return here
     if (id !== undefined && path.startsWith('/exec/')) {
-      return { ...here, nodeId: others.nodeOfProgram(id) }
+      return { ...here, nodeId: others.nodeOfExec(id) }
     }
     if (name === undefined || !path.startsWith('/containers/')) return here
     if (isKnown(containers, name)) return here
@@ -194,8 +199,10 @@ class DockerApiServer implements ApiServer {
     }
   }
 
-  #maybeAskOther({ nodeId }: Place, request: FarRequest): Promise<Reply> | undefined {
-    return nodeId === undefined ? undefined : this.#components.farContainers?.ask(nodeId, request)
+  #maybeAskOther({ nodeId }: Place, request: RemoteRequest): Promise<Reply> | undefined {
+    return nodeId === undefined
+      ? undefined
+      : this.#components.farContainers?.forward(nodeId, request)
   }
 
   #requestId(message: IncomingMessage): string {
@@ -225,7 +232,7 @@ interface Place {
 
 /** Readers may learn that a path does not exist. @throws PERMISSION_DENIED */
 function authorize(caller: Caller, match: Match | undefined, query: URLSearchParams): void {
-  assertMay(caller, match?.access ?? 'look')
+  assertAccess(caller, match?.access ?? 'look')
   if (caller.access === 'look') match?.assertReaderQuery?.(query)
 }
 

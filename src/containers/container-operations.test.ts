@@ -70,7 +70,11 @@ async function running(
 }
 
 function copyOf(path: string, content: string): Parameters<NodeContainerWork['write']>[2] {
-  return { tar: stream(tarOf([{ path, content }])), keepsKinds: false, ownedByUser: false }
+  return {
+    tar: stream(tarOf([{ path, content }])),
+    noOverwriteDirNonDir: false,
+    ownedByUser: false,
+  }
 }
 
 withTasks('files are copied into and out of a running container', async (t) => {

@@ -11,7 +11,7 @@ import { readTaskLog } from '../runtime/output/task-log.ts'
 import { exitCodeOf, isUp } from '../api/containers/container-filters.ts'
 import type {
   ContainerFile,
-  ContainerWork,
+  ContainerOperations,
   FileChange,
   NodeContainer,
   NodeContainers,
@@ -53,7 +53,7 @@ export interface ContainerWorkComponents {
 }
 
 /** See the module. */
-export class NodeContainerWork implements ContainerWork {
+export class NodeContainerWork implements ContainerOperations {
   readonly #components: ContainerWorkComponents
   readonly #dataDirectory: string
 
@@ -82,7 +82,7 @@ export class NodeContainerWork implements ContainerWork {
 
   async ended(
     container: NodeContainer,
-    { condition, signal }: Parameters<ContainerWork['ended']>[1],
+    { condition, signal }: Parameters<ContainerOperations['ended']>[1],
   ): Promise<number> {
     if (container.local !== undefined) return this.#localEnded(container, condition, signal)
     if (!isUp(container)) return exitCodeOf(container) ?? EXIT_CODE_LOST
@@ -167,7 +167,7 @@ export class NodeContainerWork implements ContainerWork {
   async write(
     container: NodeContainer,
     path: string,
-    { tar, keepsKinds, ownedByUser }: Parameters<ContainerWork['write']>[2],
+    { tar, noOverwriteDirNonDir, ownedByUser }: Parameters<ContainerOperations['write']>[2],
   ): Promise<void> {
     const { ReadOnly: isReadOnly, User: user } = container.task.spec.ContainerSpec
     if (isReadOnly === true) {
@@ -176,7 +176,7 @@ export class NodeContainerWork implements ContainerWork {
     }
     const owner = ownedByUser ? (user ?? '') : undefined
     await using root = await this.#root(container, true)
-    await unpackInRoot(root.path, path, { tar, keepsKinds, owner })
+    await unpackInRoot(root.path, path, { tar, noOverwriteDirNonDir, owner })
     await syncRoot(root.path)
   }
 

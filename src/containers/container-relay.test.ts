@@ -9,7 +9,7 @@ import { PassThrough } from 'node:stream'
 import type { Duplex } from 'node:stream'
 import { buffer, text } from 'node:stream/consumers'
 import test from 'ava'
-import type { ContainerWork } from '../api/containers/container-ports.ts'
+import type { ContainerOperations } from '../api/containers/container-ports.ts'
 import { ContainerApiServer } from '../api/server.ts'
 import { FRAME_STREAMS, frame } from '../api/http/stream-frames.ts'
 import { open, send } from '../api/testing/client.ts'
@@ -33,7 +33,7 @@ const BLOCK = Buffer.alloc(64 * 1024, 'x')
 type Site = Awaited<ReturnType<typeof startSite>>
 
 /** A manager, and a worker that runs the two tasks of the service `web`. */
-async function startSite(overrides: Partial<ContainerWork> = {}) {
+async function startSite(overrides: Partial<ContainerOperations> = {}) {
   const owned = new AsyncDisposableStack()
   const net = owned.use(await FaultyLinks.make(2))
   const host = owned.use(new HostWork(overrides))
@@ -134,7 +134,7 @@ function upload({ socketPath }: Site) {
 /** Operations that begin, report it, and continue until their request is cancelled. */
 function endlessWork() {
   const seen = { begun: 0, ended: 0 }
-  const work: Partial<ContainerWork> = {
+  const work: Partial<ContainerOperations> = {
     stat: () => Promise.resolve(FILE),
     async *read() {
       seen.begun += 1
@@ -317,8 +317,8 @@ test.serial('containers are found by task name or id, and programs by their id',
   }
   for (const name of ['', 'web.3', 'web.2.-', 'db']) t.is(relay.find(name), undefined, name)
   t.throws(() => relay.find('web'), { code: 'INVALID_ARGUMENT', message: /web\.1.*web\.2|2.*1/ })
-  t.is(relay.nodeOfProgram(`${nodeId}0123`), nodeId)
-  t.is(relay.nodeOfProgram('0'.repeat(64)), undefined)
+  t.is(relay.nodeOfExec(`${nodeId}0123`), nodeId)
+  t.is(relay.nodeOfExec('0'.repeat(64)), undefined)
 })
 
 test.serial('the wait of docker run reports output that was not delivered', async (t) => {

@@ -7,7 +7,7 @@ import type { Duplex } from 'node:stream'
 import { finished } from 'node:stream/promises'
 import { z } from 'zod'
 import { BoundedMap } from '../base/bounded-map.ts'
-import type { FarContainers, FarRequest } from '../api/containers/remote-containers.ts'
+import type { RemoteContainers, RemoteRequest } from '../api/containers/remote-containers.ts'
 import type { Caller } from '../api/access/callers.ts'
 import type { SwarmContext } from '../api/ports.ts'
 import type { Reply } from '../api/http/reply.ts'
@@ -96,7 +96,7 @@ interface ContainerRelayComponents {
 }
 
 /** See the module. */
-export class ContainerRelay implements FarContainers {
+export class ContainerRelay implements RemoteContainers {
   readonly #components: ContainerRelayComponents
   /** Ids of execs whose output did not all arrive here. Their own node may not know that. */
   readonly #cutExecs = new BoundedMap<string, true>(CUT_EXECS_MAX)
@@ -105,7 +105,7 @@ export class ContainerRelay implements FarContainers {
     this.#components = components
   }
 
-  nodeOfProgram(id: string): string | undefined {
+  nodeOfExec(id: string): string | undefined {
     const context = this.#components.context()
     const nodeId = id.slice(0, NODE_ID_LENGTH)
     const isFar = context?.store.get('nodes', nodeId) !== undefined && nodeId !== context.nodeId
@@ -118,7 +118,7 @@ export class ContainerRelay implements FarContainers {
     return task && { id: task.id, nodeId: task.nodeId }
   }
 
-  async ask(nodeId: string, request: FarRequest): Promise<Reply> {
+  async forward(nodeId: string, request: RemoteRequest): Promise<Reply> {
     const mesh = this.#components.mesh()
     if (!this.#components.isManager() || mesh === undefined) {
       const advice = 'ask a manager, or that node itself'

@@ -7,7 +7,7 @@
 import type { IncomingMessage } from 'node:http'
 import type { Duplex } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
-import type { FarRequest } from '../api/containers/remote-containers.ts'
+import type { RemoteRequest } from '../api/containers/remote-containers.ts'
 import type { Reply } from '../api/http/reply.ts'
 import { FRAMED_TYPE, wholeFrames } from '../api/http/stream-frames.ts'
 import { SwarmError, isSwarmError } from '../base/errors.ts'
@@ -21,7 +21,7 @@ const { request: httpRequest } = process.getBuiltinModule('node:http')
 const OWN_HEADERS = new Set(['connection', 'transfer-encoding', 'keep-alive', 'upgrade', 'date'])
 
 /** Takes ownership of `stream`. @throws UNAVAILABLE, or the error that the other node sent */
-export async function relayRequest(stream: MeshStream, request: FarRequest): Promise<Reply> {
+export async function relayRequest(stream: MeshStream, request: RemoteRequest): Promise<Reply> {
   const connection = streamOfConnection(stream)
   const { signal } = request
   const cancel = (): void => {
@@ -47,7 +47,7 @@ export async function relayRequest(stream: MeshStream, request: FarRequest): Pro
 /** Sends the request and waits for the head of the response. */
 function exchange(
   connection: Duplex,
-  { method, path, headers, body }: FarRequest,
+  { method, path, headers, body }: RemoteRequest,
 ): Promise<{ readonly message: IncomingMessage; readonly isUpgraded: boolean }> {
   return new Promise((resolve, reject) => {
     const createConnection = (): Duplex => connection

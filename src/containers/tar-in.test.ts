@@ -19,7 +19,11 @@ function copyIn(
   members: readonly Member[],
   { path = '/', ...options }: Partial<UnpackOptions> & { readonly path?: string } = {},
 ): Promise<void> {
-  return unpackInRoot(root, path, { tar: stream(tarOf(members)), keepsKinds: false, ...options })
+  return unpackInRoot(root, path, {
+    tar: stream(tarOf(members)),
+    noOverwriteDirNonDir: false,
+    ...options,
+  })
 }
 
 test.serial('entries get their content, mode and time, and missing parents', async (t) => {
@@ -65,8 +69,16 @@ test.serial('a refused entry removes nothing and leaves no descriptor open', asy
   const before = readdirSync('/proc/self/fd').length
   const cut = stream(tarOf([{ path: 'cut', content: 'x'.repeat(2_000) }]).subarray(0, 1_000))
   const refusals: readonly [Member, Parameters<typeof copyIn>[2], RegExp][] = [
-    [{ path: 'data' }, { keepsKinds: true }, /overwrite directory "\/data" with non-directory/],
-    [{ path: 'data/file', type: 'directory' }, { keepsKinds: true }, /overwrite non-directory/],
+    [
+      { path: 'data' },
+      { noOverwriteDirNonDir: true },
+      /overwrite directory "\/data" with non-directory/,
+    ],
+    [
+      { path: 'data/file', type: 'directory' },
+      { noOverwriteDirNonDir: true },
+      /overwrite non-directory/,
+    ],
     [{ path: '.' }, { path: '/data' }, /root is not a directory/],
     [{ path: 'data/file', type: 'hardlink', linkPath: 'none' }, {}, /none does not exist/],
     [{ path: 'data/file', type: 'hardlink', linkPath: 'data/file' }, {}, /points to itself/],

@@ -20,7 +20,7 @@ const ENTRIES_MAX = 1_000_000
 export interface UnpackOptions {
   readonly tar: AsyncIterable<Uint8Array>
   /** A file takes no directory's place, nor the other way round. */
-  readonly keepsKinds: boolean
+  readonly noOverwriteDirNonDir: boolean
   /** Whose all of it becomes, as `USER:GROUP`; absent: as the archive says. */
   readonly owner?: string | undefined
   /** Refuses an archive that stops between two entries, as an interrupted backup can. */
@@ -38,7 +38,7 @@ export function copyReader(): TarReader {
 export async function unpackInRoot(
   root: string,
   path: string,
-  { tar, keepsKinds, owner, needsEndMarker = false }: UnpackOptions,
+  { tar, noOverwriteDirNonDir, owner, needsEndMarker = false }: UnpackOptions,
 ): Promise<void> {
   await using directory = await Directory.openRoot(root)
   const target = await targetOf(directory, path)
@@ -56,7 +56,7 @@ export async function unpackInRoot(
     for await (const chunk of tar) {
       for (const event of reader.push(chunk)) {
         if (event.type === 'entry')
-          await begin(writer, { ...event.entry, ...ownership }, keepsKinds)
+          await begin(writer, { ...event.entry, ...ownership }, noOverwriteDirNonDir)
         else if (event.type === 'data') await writer.write(event.bytes)
         else if (event.type === 'hole') writer.skip(event.sizeBytes)
         else await writer.end()
@@ -90,9 +90,13 @@ async function ownerOf(root: string, user: string): Promise<Owner> {
   return { uid, gid }
 }
 
-async function begin(writer: TreeWriter, entry: TarEntry, keepsKinds: boolean): Promise<void> {
+async function begin(
+  writer: TreeWriter,
+  entry: TarEntry,
+  noOverwriteDirNonDir: boolean,
+): Promise<void> {
   const place = await writer.locate(entry.path)
-  if (keepsKinds) assertSameKind(place, entry.type === 'directory')
+  if (noOverwriteDirNonDir) assertSameKind(place, entry.type === 'directory')
   await writer.create(entry, place)
 }
 

@@ -76,7 +76,7 @@ test.serial('a backup restores every kind of file, also names that are not UTF-8
   for (const name of ['caf\xE9', '\xFF'.repeat(200)]) {
     writeFileSync(Buffer.from(`${from}/${name}`, 'latin1'), 'latin')
   }
-  await unpackInRoot(to, '/', { tar: tarOf(from, '/.'), keepsKinds: false })
+  await unpackInRoot(to, '/', { tar: tarOf(from, '/.'), noOverwriteDirNonDir: false })
   const script = String.raw`find . -printf '%p %M %n %s %l %Ts\n' | LC_ALL=C sort`
   const list = (cwd: string) => execFileSync('sh', ['-c', script], { cwd, encoding: 'latin1' })
   t.is(list(to), list(from))

@@ -57,7 +57,7 @@ export class NodeVolumeFiles implements VolumeFiles {
     const maxOutputBytes = Math.max(0, await bytesAboveReserve(this.#dataDirectory))
     const tar = decompress(archive, { subject: `volume ${name}`, maxOutputBytes })
     await this.#components.volumes.replace(name, (directory) =>
-      unpackInRoot(directory, '/', { tar, keepsKinds: false, needsEndMarker: true }),
+      unpackInRoot(directory, '/', { tar, noOverwriteDirNonDir: false, needsEndMarker: true }),
     )
   }
 

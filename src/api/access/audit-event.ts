@@ -1,48 +1,60 @@
 /**
- * Notes that somebody works in the container of a task, beside the notes of changes. The manager
- * that was asked does that, wherever the container runs; a worker cannot. Nobody waits for it:
- * containers can be looked into while the swarm has no leader.
+ * Records an audit event when a user operates on a task's container, alongside the events for
+ * changes to the store. The manager that received the request records it, wherever the container
+ * runs; a worker cannot. The request does not wait for the event, so containers remain accessible
+ * while the swarm has no leader.
  */
 import type { Requester } from '../../identity/requester.ts'
 import { isSwarmError } from '../../base/errors.ts'
 import type { ApiComponents } from '../ports.ts'
 
-/** What changes something inside, or shows what is hidden there. */
-const USES = /^\/containers\/[^/]+\/(?:exec|attach|archive|kill|stop|restart|pause|unpause)$/
+/** Routes that change something in a container or can reveal its secrets. */
+const AUDITED_PATHS =
+  /^\/containers\/[^/]+\/(?:exec|attach|archive|kill|stop|restart|pause|unpause)$/
 
-/** Longest wait for a leader, milliseconds. */
-const NOTE_MS_MAX = 30_000
+/** Maximum time to wait for a leader. */
+const AUDIT_TIMEOUT_MS = 30_000
 
-/** A request, perhaps to work in a container. */
-interface Use {
+/** A request that may operate on a container. */
+interface ContainerRequest {
   readonly method: string
   readonly path: string
-  /** That of a container of any node. */
+  /** A reference to a container on any node. */
   readonly reference: string | undefined
-  readonly asker: Requester
+  readonly requester: Requester
 }
 
-/** Notes what is to be noted of a request. */
-export function noteUse(components: ApiComponents, { method, path, reference, asker }: Use): void {
-  const isLook = method === 'GET' || method === 'HEAD'
-  if (isLook || reference === undefined || !USES.test(path)) return
+/** Records an audit event for the request if it needs one. */
+export function auditContainerRequest(
+  components: ApiComponents,
+  { method, path, reference, requester }: ContainerRequest,
+): void {
+  const isRead = method === 'GET' || method === 'HEAD'
+  if (isRead || reference === undefined || !AUDITED_PATHS.test(path)) return
   const { swarm, farContainers, log } = components
   const context = components.context()
-  // Without the others this is the API for managers, which have noted it.
+  // The server for relayed requests has no `remoteContainers`. The relaying manager has already
+  // recorded the event.
   if (context === undefined || farContainers === undefined) return
   if (!swarm.status().controlAvailable) return
-  const id = taskOf(components, reference)
+  const id = findTaskId(components, reference)
   if (id === undefined) return
-  const origin = { ...asker, nodeId: context.nodeId }
-  const signal = AbortSignal.timeout(NOTE_MS_MAX)
+  const origin = { ...requester, nodeId: context.nodeId }
+  const signal = AbortSignal.timeout(AUDIT_TIMEOUT_MS)
   context.proposer
     .propose([{ type: 'useTask', id }], { origin, signal })
     .catch((error: unknown) => {
-      log.warn({ err: error, task: id, ...asker }, 'work in a container could not be noted')
+      log.warn(
+        { err: error, task: id, ...requester },
+        'cannot record the audit event for a container operation',
+      )
     })
 }
 
-function taskOf({ containers, farContainers }: ApiComponents, name: string): string | undefined {
+function findTaskId(
+  { containers, farContainers }: ApiComponents,
+  name: string,
+): string | undefined {
   try {
     const { id, local } = containers.find(name)
     return local === undefined ? id : undefined

@@ -1,13 +1,14 @@
 /**
- * Who may do what over the API's socket. The kernel says who connected; where it cannot be asked,
- * the socket's file alone decides who may connect, and who may that may do everything.
+ * Access control for the API socket. The kernel identifies the connected user. Where that is not
+ * possible, the socket's file permissions are the only check, and anyone who can connect has full
+ * access.
  */
 import type { Socket } from 'node:net'
 import { SwarmError } from '../../base/errors.ts'
 
-/** The group whose members may do everything, and the one whose members may look. */
+/** Members of the first group have full access; members of the second have read-only access. */
 export const CHANGE_GROUP = 'skein'
-export const LOOK_GROUP = 'skein-readers'
+export const READER_GROUP = 'skein-readers'
 
 /** What readers see in place of a secret. */
 export const HIDDEN = '******'
@@ -18,40 +19,37 @@ export const HIDDEN = '******'
  */
 export type Access = 'look' | 'change'
 
-/** Who is at the other end of a connection. */
+/** The user at the other end of a connection. */
 export interface Caller {
-  /** `ann`; `ann as root` after a sudo. */
+  /** For example `ann`, or `ann as root` under sudo. */
   readonly user: string
   readonly access: Access | 'none'
 }
 
-/** Knows who calls. */
+/** Identifies callers on the API socket. */
 export interface Callers {
   identify(connection: Socket): Caller
 }
 
-/** Knows who connects by TCP from this machine. */
+/** Identifies callers that connect over TCP from this machine. */
 export interface LocalCallers {
-  /** `isSelf`: it is this daemon. */
+  /** `isSelf` is true if the caller is this daemon. */
   identify(connection: Socket): Promise<Caller & { readonly isSelf: boolean }>
 }
 
-/** @throws PERMISSION_DENIED naming the group that it takes */
-export function assertMay({ user, access }: Caller, required: Access): void {
+/** @throws PERMISSION_DENIED, with the name of the required group */
+export function assertAccess({ user, access }: Caller, required: Access): void {
   if (access === 'change' || access === required) return
   const [rule, group] =
     access === 'look'
-      ? [
-          `may look but not change anything: that takes root or the group ${CHANGE_GROUP}`,
-          CHANGE_GROUP,
-        ]
+      ? [`has read-only access: changes require root or the group ${CHANGE_GROUP}`, CHANGE_GROUP]
       : [
-          `may not use this node: changing takes the group ${CHANGE_GROUP}, looking ${LOOK_GROUP}`,
-          required === 'look' ? LOOK_GROUP : CHANGE_GROUP,
+          `may not use this node: changes require the group ${CHANGE_GROUP}, reading requires ${READER_GROUP}`,
+          required === 'look' ? READER_GROUP : CHANGE_GROUP,
         ]
   const remedy = `usermod --append --groups ${group} ${user}`
   throw new SwarmError(
     'PERMISSION_DENIED',
-    `user ${user} ${rule} (as root: ${remedy}; it counts from the next login)`,
+    `user ${user} ${rule} (as root, run: ${remedy}; then log in again)`,
   )
 }

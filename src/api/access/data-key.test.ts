@@ -1,4 +1,4 @@
-/** What the API of a promoted node does before the data key has reached it. */
+/** Tests the API of a promoted node that has not yet received the data key. */
 import test from 'ava'
 import type { ExecutionContext } from 'ava'
 import { systemClock } from '../../base/clock.ts'
@@ -42,10 +42,10 @@ test('specs, secrets and backups are refused if the data key does not arrive', a
     ['POST', '/secrets/create', { Name: 'password', Data: 'eA==' }],
     ['GET', '/skein/backup'],
   ] as const) {
-    const answer = call(method, path, body)
+    const response = call(method, path, body)
     await untilWaiting()
     timeouts.pop()?.()
-    const { status, text } = await answer
+    const { status, text } = await response
     t.is(status, 503, path)
     t.regex(text, /has not received the swarm's data key/)
   }
@@ -54,8 +54,8 @@ test('specs, secrets and backups are refused if the data key does not arrive', a
 
 test('a request that waits is answered when the data key arrives', async (t) => {
   const { call, giveKey, untilWaiting } = await promoted(t)
-  const answer = call('GET', '/services/web')
+  const response = call('GET', '/services/web')
   await untilWaiting()
   await giveKey()
-  t.regex((await answer).text, /"Env":\["A=1"\]/)
+  t.regex((await response).text, /"Env":\["A=1"\]/)
 })

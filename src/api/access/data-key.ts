@@ -14,8 +14,8 @@ import type { Route } from '../http/router.ts'
 /** With a leader, the key arrives one or two log entries after the promotion. */
 export const DATA_KEY_TIMEOUT_MS = 10_000
 
-/** The same routes, each of which first waits for the data key. */
-export function needingDataKey(components: ApiComponents, routes: readonly Route[]): Route[] {
+/** Wraps routes so that each one first waits for the data key. */
+export function withDataKey(components: ApiComponents, routes: readonly Route[]): Route[] {
   return routes.map((route) => ({
     ...route,
     handler: async (request) => {

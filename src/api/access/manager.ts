@@ -1,6 +1,7 @@
 /**
- * The gate of everything that reads or changes the cluster: only a manager answers, with Docker's
- * refusals. Reads come from this manager's replica, also when there is no leader; writes need one.
+ * Guards every request that reads or changes the cluster: only managers serve them, and other nodes
+ * return Docker's errors. Reads use this manager's replica and work without a leader; writes need
+ * one.
  */
 import { SwarmError } from '../../base/errors.ts'
 import { identifierFrom } from '../../base/identifiers.ts'
@@ -11,35 +12,38 @@ import type { ApiComponents, SwarmContext } from '../ports.ts'
 import type { ApiRequest } from '../http/request.ts'
 import { NOT_IN_SWARM_TEXT, WORKER_TEXT } from '../http/status.ts'
 
-/** To read. @throws NOT_MANAGER, or why this node takes no part */
+/**
+ * Returns the replica for reading.
+ * @throws NOT_MANAGER, or the error that keeps this node from participating
+ */
 export function requireManager(components: ApiComponents): Omit<SwarmContext, 'proposer'> {
   return managerContext(components)
 }
 
-/** The replica, and the way to change it in the name of who made a request. */
+/** Gives access to the replica and changes it on behalf of the requester. */
 export interface Writer {
   readonly store: StoreView
   /**
-   * With the request's id, so that its retry takes effect once. What takes several transactions
-   * numbers them from 0.
+   * Proposes under the request ID, so that a retried request takes effect once. A request that
+   * needs several transactions numbers them from 0 in `part`.
    */
   readonly propose: (actions: readonly Action[], part?: number) => Promise<void>
   /**
-   * Proposes what `derive` makes of the store, again when the swarm itself wrote the object in the
-   * meantime: only users' changes get in one another's way.
+   * Proposes the actions that `derive` computes from the store, and retries if the swarm itself
+   * wrote the object in the meantime. Only changes by users conflict with each other.
    */
   readonly change: (derive: () => readonly Action[]) => Promise<void>
 }
 
-/** To write. @throws as {@link requireManager} */
+/** Returns a writer for the request. @throws as {@link requireManager} */
 export function requireWriter(
   components: ApiComponents,
   request: ApiRequest,
   options: Pick<ProposeOptions, 'minimumFormat'> = {},
 ): Writer {
   const { store, nodeId, proposer } = managerContext(components)
-  const { requestId, signal, asker } = request
-  const origin = { ...asker, nodeId }
+  const { requestId, signal, asker: requester } = request
+  const origin = { ...requester, nodeId }
   const propose = async (actions: readonly Action[], part = 0): ReturnType<Proposer['propose']> => {
     const id = part === 0 ? requestId : identifierFrom('part', `${requestId} ${part}`)
     return await proposer.propose(actions, { ...options, requestId: id, signal, origin })

@@ -11,24 +11,23 @@ const ALLOWED = ['-e', '-ef', '-eF', '-el', '-elf', '-eLf', '-efww', 'aux', '-au
 const WITH_COLUMNS = ['-eo pid,etime,args', '-e -o user,pid,%cpu,cmd', 'axo pid,user,command']
 const REVEALING = ['axeww', 'e -A ww', '-exww', 'axwwo pid,args e']
 
-const check = (words: string): void =>
-  assertSafePsArguments(new URLSearchParams({ ps_args: words }))
+const check = (args: string): void => assertSafePsArguments(new URLSearchParams({ ps_args: args }))
 
 /** The output of ps, which is empty when it rejects the arguments. */
-async function ps(words: string): Promise<string> {
-  return (await runCommand(['ps', ...words.split(' ').filter(Boolean)])).stdout
+async function ps(args: string): Promise<string> {
+  return (await runCommand(['ps', ...args.split(' ').filter(Boolean)])).stdout
 }
 
 test('readers may pass common ps options, but none that could print environments', (t) => {
-  for (const words of ['', ...ALLOWED, ...WITH_COLUMNS]) t.notThrows(() => check(words), words)
-  for (const words of [
+  for (const args of ['', ...ALLOWED, ...WITH_COLUMNS]) t.notThrows(() => check(args), args)
+  for (const args of [
     ...REVEALING,
     '-ef -o pid,args',
     '-A -o pid,environ',
     '-eo pid --format=environ',
     'aux\te',
   ]) {
-    t.throws(() => check(words), { code: 'PERMISSION_DENIED' }, words)
+    t.throws(() => check(args), { code: 'PERMISSION_DENIED' }, args)
   }
 })
 
@@ -37,9 +36,9 @@ needing('ps')('ps prints environments only with refused options', async (t) => {
   const child = spawn('sleep', ['600'], { env: { PASSWORD: marker, PATH: SYSTEM_PATH } })
   t.teardown(() => void child.kill())
   await once(child, 'spawn')
-  for (const words of [...ALLOWED, ...WITH_COLUMNS, ...REVEALING]) {
-    const table = await ps(words)
-    t.regex(table, new RegExp(`\\b${child.pid}\\b`), words)
-    t.is(table.includes(marker), REVEALING.includes(words), words)
+  for (const args of [...ALLOWED, ...WITH_COLUMNS, ...REVEALING]) {
+    const table = await ps(args)
+    t.regex(table, new RegExp(`\\b${child.pid}\\b`), args)
+    t.is(table.includes(marker), REVEALING.includes(args), args)
   }
 })

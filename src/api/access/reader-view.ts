@@ -1,7 +1,6 @@
 /**
- * What read-only users may see (docs/reference/access.md). Secrets are masked in every JSON
- * response by the name of the member that holds them, so a new route is covered without doing
- * anything.
+ * Limits what read-only users can see (docs/reference/access.md). Secrets are masked by field name
+ * in every JSON response, so new routes are covered automatically.
  */
 import { SwarmError } from '../../base/errors.ts'
 import { withoutPasswords } from '../../store/specs/local-volume.ts'
@@ -10,7 +9,7 @@ import type { Caller } from './callers.ts'
 import { json } from '../http/reply.ts'
 import type { Reply } from '../http/reply.ts'
 
-/** The reply as `caller` may see it. */
+/** Returns the reply with everything masked that `caller` may not see. */
 export function replyFor(caller: Caller | undefined, reply: Reply): Reply {
   if (caller?.access !== 'look' || reply.type !== 'json') return reply
   return json(JSON.parse(JSON.stringify(reply.body ?? null), hideSecrets), reply.status)
@@ -54,9 +53,9 @@ const PS_COLUMN =
 const PS_COLUMNS = `${PS_COLUMN}(?:,${PS_COLUMN})*`
 
 /**
- * Arguments with which ps(1) prints no environment. `-e` selects all processes, but when ps cannot
- * parse its arguments as Unix options it tries them as BSD options, where `e` prints environments
- * (`-ex`). So `-e` is allowed only in combinations that are valid Unix options.
+ * Arguments with which ps(1) never prints environments. `-e` selects all processes, but when ps
+ * cannot parse its arguments as Unix options it tries them as BSD options, where `e` prints
+ * environments (`-ex`). So `-e` is allowed only in combinations that are valid Unix options.
  */
 const SAFE_PS_ARGUMENTS = [
   new RegExp(`^(?:-?${PS_FLAGS}+ )*(?:-?${PS_FLAGS}+|-?${PS_FLAGS}*o ${PS_COLUMNS})?$`),
@@ -65,11 +64,11 @@ const SAFE_PS_ARGUMENTS = [
 
 /** @throws PERMISSION_DENIED when the `ps_args` of `top` could reveal environment variables */
 export function assertSafePsArguments(query: URLSearchParams): void {
-  const words = (query.get('ps_args') ?? '').trim().replaceAll(/\s+/g, ' ')
-  if (SAFE_PS_ARGUMENTS.some((pattern) => pattern.test(words))) return
+  const args = (query.get('ps_args') ?? '').trim().replaceAll(/\s+/g, ' ')
+  if (SAFE_PS_ARGUMENTS.some((pattern) => pattern.test(args))) return
   throw new SwarmError(
     'PERMISSION_DENIED',
-    `top: the ps options ${JSON.stringify(words)} could reveal environment variables and require ` +
+    `top: the ps options ${JSON.stringify(args)} could reveal environment variables and require ` +
       `the group ${CHANGE_GROUP}; read-only users can use options such as -ef, aux or -eo pid,args`,
   )
 }

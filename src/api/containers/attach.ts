@@ -1,10 +1,13 @@
-/** `docker attach`: the streams of a container's own program; and `wait`, for its end. */
+/**
+ * Implements `docker attach`, which connects to the streams of a container's main process, and
+ * `docker wait`.
+ */
 import { SwarmError } from '../../base/errors.ts'
 import { AttachedClients } from './attached-clients.ts'
 import { carrySession } from './stream-proxy.ts'
 import { isUp } from './container-filters.ts'
-import type { ContainerWork, NodeContainer } from './container-ports.ts'
-import { detachSequence } from './detach-keys.ts'
+import type { ContainerOperations, NodeContainer } from './container-ports.ts'
+import { parseDetachKeys } from './detach-keys.ts'
 import type { ApiComponents } from '../ports.ts'
 import { empty, refusal } from '../http/reply.ts'
 import type { Reply } from '../http/reply.ts'
@@ -15,36 +18,34 @@ import type { Route } from '../http/router.ts'
 import { streamType } from '../http/stream-frames.ts'
 import { sizeParameter } from './exec.ts'
 
-/** What `wait` may wait for. */
 const CONDITIONS = ['not-running', 'next-exit', 'removed'] as const
 
-interface Parts {
-  readonly work: ContainerWork
+interface AttachComponents {
+  readonly work: ContainerOperations
   readonly clients: AttachedClients
 }
 
-/** Routes of containers' own streams, and of their end. */
 export function attachRoutes(components: ApiComponents): readonly Route[] {
   const { work, containers } = components
   if (work === undefined) return []
   const find = (request: ApiRequest): NodeContainer => containers.find(parameter(request, 'name'))
-  const parts = { work, clients: new AttachedClients() }
+  const attachComponents = { work, clients: new AttachedClients() }
   return [
     route('POST', '/containers/{name}/attach', 'change', (request) =>
-      attach(parts, find(request), request),
+      attach(attachComponents, find(request), request),
     ),
     route('POST', '/containers/{name}/resize', 'change', async (request) => {
       await work.resize(find(request), sizeParameter(request))
       return empty()
     }),
     route('POST', '/containers/{name}/wait', 'change', (request) =>
-      wait(parts, find(request), request),
+      wait(attachComponents, find(request), request),
     ),
   ]
 }
 
 async function attach(
-  { work, clients }: Parts,
+  { work, clients }: AttachComponents,
   container: NodeContainer,
   request: ApiRequest,
 ): Promise<Reply> {
@@ -57,44 +58,50 @@ async function attach(
     return refusal(409, 'You cannot attach to a paused container, unpause it first')
   }
   const { TTY: hasTerminal = false } = task.spec.ContainerSpec
-  const detachKeys = hasTerminal ? detachSequence(query.get('detachKeys') ?? '') : undefined
-  // Of one that does not run yet it resolves at its start, for which the client waits for us.
+  const detachKeys = hasTerminal ? parseDetachKeys(query.get('detachKeys') ?? '') : undefined
+  // If the container is not running yet, this resolves when it starts. The client starts it only
+  // after our reply, so it must not be awaited in that case.
   const attached = work.attach(container, { signal })
   if (isUp(container)) await attached
   return {
     type: 'session',
     contentType: streamType(request, hasTerminal),
     carry: async (connection) => {
-      const carried = carrySession(connection, await attached, {
+      const proxied = carrySession(connection, await attached, {
         hasInput: flag(request, 'stdin'),
         hasOutput: flag(request, 'stdout'),
         hasErrors: flag(request, 'stderr'),
         detachKeys,
         signal,
       })
-      await clients.track(container.id, carried, signal)
+      await clients.track(container.id, proxied, signal)
     },
   }
 }
 
 /**
- * The headers go at once: a client that waits for them starts the container next. `docker run` uses
- * `next-exit` or `removed`, so those also wait for the output to reach attached clients.
+ * Sends the headers immediately, because clients wait for them before starting the container.
+ * `docker run` uses `next-exit` or `removed`, so those conditions also wait for the output to reach
+ * attached clients.
  */
-function wait({ work, clients }: Parts, container: NodeContainer, request: ApiRequest): Reply {
+function wait(
+  { work, clients }: AttachComponents,
+  container: NodeContainer,
+  request: ApiRequest,
+): Reply {
   const text = request.query.get('condition') || 'not-running'
-  const condition = CONDITIONS.find((one) => one === text)
+  const condition = CONDITIONS.find((candidate) => candidate === text)
   if (condition === undefined) {
     throw new SwarmError('INVALID_ARGUMENT', `invalid condition: ${JSON.stringify(text)}`)
   }
   const ended = work.ended(container, { condition, signal: request.signal })
-  const answer = async function* (): AsyncGenerator<string> {
+  const body = async function* (): AsyncGenerator<string> {
     const code = await ended
     const failure = condition === 'not-running' ? undefined : await clients.failure(container.id)
     const error = failure === undefined ? null : { Message: `the output is incomplete: ${failure}` }
     yield `${JSON.stringify({ StatusCode: code, Error: error })}\n`
   }
-  // Who goes before that gets no answer.
+  // If the client disconnects before the stream starts, nothing awaits `ended`.
   ended.catch(() => {})
-  return { type: 'stream', status: 200, contentType: 'application/json', chunks: answer() }
+  return { type: 'stream', status: 200, contentType: 'application/json', chunks: body() }
 }

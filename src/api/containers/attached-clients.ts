@@ -15,16 +15,16 @@ interface Session {
 export class AttachedClients {
   readonly #sessions = new Set<Session>()
 
-  /** Settles like `carried`. `signal` is the request's. */
-  async track(containerId: string, carried: Promise<void>, signal: AbortSignal): Promise<void> {
-    const failure = carried.then(
+  /** Settles when `proxied` does. `signal` is the request's abort signal. */
+  async track(containerId: string, proxied: Promise<void>, signal: AbortSignal): Promise<void> {
+    const failure = proxied.then(
       () => (isSwarmError(signal.reason, 'SHUTTING_DOWN') ? errorText(signal.reason) : undefined),
       errorText,
     )
     const session = { containerId, failure }
     this.#sessions.add(session)
     try {
-      await carried
+      await proxied
     } finally {
       this.#sessions.delete(session)
     }

@@ -1,7 +1,7 @@
-/** `docker cp` both ways, and `docker export`. */
+/** Implements `docker cp` in both directions, and `docker export`. */
 import { wallTimeText } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
-import type { ContainerFile, ContainerWork, NodeContainer } from './container-ports.ts'
+import type { ContainerFile, ContainerOperations, NodeContainer } from './container-ports.ts'
 import type { ApiComponents } from '../ports.ts'
 import { empty } from '../http/reply.ts'
 import type { Reply } from '../http/reply.ts'
@@ -12,7 +12,7 @@ import type { Route } from '../http/router.ts'
 
 const TAR = 'application/x-tar'
 
-/** Their routes. Who may only look gets no files: they may hold secrets. */
+/** Read-only users cannot fetch files, because files may contain secrets. */
 export function containerFileRoutes(components: ApiComponents): readonly Route[] {
   const { work, containers } = components
   if (work === undefined) return []
@@ -24,7 +24,7 @@ export function containerFileRoutes(components: ApiComponents): readonly Route[]
     route('PUT', '/containers/{name}/archive', 'change', async (request) => {
       await work.write(find(request), pathParameter(request), {
         tar: request.body,
-        keepsKinds: flag(request, 'noOverwriteDirNonDir'),
+        noOverwriteDirNonDir: flag(request, 'noOverwriteDirNonDir'),
         ownedByUser: flag(request, 'copyUIDGID'),
       })
       return empty()
@@ -37,14 +37,14 @@ export function containerFileRoutes(components: ApiComponents): readonly Route[]
 }
 
 async function copyOut(
-  work: ContainerWork,
+  work: ContainerOperations,
   container: NodeContainer,
   request: ApiRequest,
 ): Promise<Reply> {
   const path = pathParameter(request)
   const headers = {
     'Content-Type': TAR,
-    'X-Docker-Container-Path-Stat': statText(await work.stat(container, path)),
+    'X-Docker-Container-Path-Stat': encodeStatHeader(await work.stat(container, path)),
   }
   const chunks = request.method === 'HEAD' ? undefined : work.read(container, path)
   return { type: 'bytes', status: 200, headers, chunks }
@@ -57,8 +57,8 @@ function pathParameter({ query }: ApiRequest): string {
   throw new SwarmError('INVALID_ARGUMENT', "missing parameter: 'path'")
 }
 
-/** Bits of Go's `fs.FileMode` for those of stat(2) beyond the rights. */
-const GO_KINDS: ReadonlyMap<number, number> = new Map([
+/** Maps the file type bits of stat(2) to those of Go's `fs.FileMode`. */
+const GO_FILE_TYPES: ReadonlyMap<number, number> = new Map([
   [0o040000, 0x8000_0000],
   [0o120000, 0x0800_0000],
   [0o060000, 0x0400_0000],
@@ -72,9 +72,15 @@ const GO_FLAGS = [
   [0o1000, 0x0010_0000],
 ] as const
 
-function statText({ name, sizeBytes, mode, modifiedMs, linkTarget }: ContainerFile): string {
+function encodeStatHeader({
+  name,
+  sizeBytes,
+  mode,
+  modifiedMs,
+  linkTarget,
+}: ContainerFile): string {
   const flags = GO_FLAGS.filter(([bit]) => (mode & bit) !== 0).map(([, flagBit]) => flagBit)
-  const kind = GO_KINDS.get(mode & 0o170000) ?? 0
+  const kind = GO_FILE_TYPES.get(mode & 0o170000) ?? 0
   const goMode = flags.reduce((sum, bit) => sum + bit, kind + (mode & 0o777))
   const stat = { name, size: sizeBytes, mode: goMode, mtime: wallTimeText(modifiedMs), linkTarget }
   return Buffer.from(JSON.stringify(stat)).toString('base64')

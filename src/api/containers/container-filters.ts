@@ -1,4 +1,4 @@
-/** Which containers `docker ps` and `prune` mean: the filters of `GET /containers/json`. */
+/** The filters of `GET /containers/json`, which select containers for `docker ps` and `prune`. */
 import type { Task } from '../../store/tables/tasks.ts'
 import { isTerminal } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
@@ -6,20 +6,22 @@ import type { NodeContainer, NodeContainers } from './container-ports.ts'
 import type { Filters } from '../http/filters.ts'
 import { taskName } from '../lookup.ts'
 
-/** Their names. */
 export const CONTAINER_FILTERS =
   'id name label status ancestor health exited before since volume network publish expose is-task'.split(
     ' ',
   )
 
-/** Whether a container runs, or waits to run again. */
+/** Reports whether a container is running or waiting to restart. */
 export function isUp({ local, task }: NodeContainer): boolean {
   if (local === undefined) return !isTerminal(task.status.state)
   return local.status === 'running' || local.status === 'restarting'
 }
 
-/** Whether all filters but `status` hold for a container. @throws NOT_FOUND, INVALID_ARGUMENT */
-export function containerChoice(
+/**
+ * Builds a predicate that applies every filter except `status`.
+ * @throws NOT_FOUND, INVALID_ARGUMENT
+ */
+export function containerPredicate(
   containers: NodeContainers,
   filters: Filters,
   store?: StoreView,
@@ -28,7 +30,7 @@ export function containerChoice(
   const [since] = filters.values('since').map((name) => createdAt(containers.find(name)))
   return (container) =>
     matches(container, filters) &&
-    filters.some('network', (network) => isOn(container, network, store)) &&
+    filters.some('network', (network) => isOnNetwork(container, network, store)) &&
     (before === undefined || createdAt(container) < before) &&
     (since === undefined || createdAt(container) > since)
 }
@@ -41,15 +43,15 @@ function matches(container: NodeContainer, filters: Filters): boolean {
   const { id, name, task, local } = container
   const { Image: image, Mounts: mounts = [] } = task.spec.ContainerSpec
   const exitCode = exitCodeOf(container)
-  const isKnown =
+  const matchesIdentity =
     filters.prefix('id', id) &&
-    filters.some('name', (part) => isNamed(name, part)) &&
+    filters.some('name', (part) => matchesName(name, part)) &&
     filters.labels('label', containerLabels(task))
   return (
-    isKnown &&
+    matchesIdentity &&
     filters.some('health', (health) => health === (task.status.health ?? 'none')) &&
     filters.some('exited', (code) => !isUp(container) && Number(code) === exitCode) &&
-    filters.some('ancestor', (ancestor) => isFrom(ancestor, image, local?.imageId)) &&
+    filters.some('ancestor', (ancestor) => hasAncestor(ancestor, image, local?.imageId)) &&
     filters.some('volume', (volume) =>
       mounts.some(({ Source, Target }) => Source === volume || Target === volume),
     ) &&
@@ -59,27 +61,27 @@ function matches(container: NodeContainer, filters: Filters): boolean {
   )
 }
 
-/** Undefined: it has not ended, or nobody knows how. */
+/** Returns undefined if the container has not exited or its exit code is unknown. */
 export function exitCodeOf({ local, task }: NodeContainer): number | undefined {
   return local?.exitCode ?? task.status.container?.exitCode
 }
 
-/** As a regular expression, with the slash that Docker has before names. */
-function isNamed(name: string, pattern: string): boolean {
+/** Matches `pattern` as a regular expression, with and without Docker's leading slash. */
+function matchesName(name: string, pattern: string): boolean {
   try {
     const expression = new RegExp(pattern)
     return expression.test(name) || expression.test(`/${name}`)
   } catch {
-    // No regular expression: the text itself is meant.
+    // The pattern is not a valid regular expression, so match it literally.
     return name.includes(pattern)
   }
 }
 
-function isFrom(ancestor: string, image: string, imageId = ''): boolean {
+function hasAncestor(ancestor: string, image: string, imageId = ''): boolean {
   return image.startsWith(ancestor) || imageId.replace(/^sha256:/, '').startsWith(ancestor)
 }
 
-function isOn({ local, task }: NodeContainer, network: string, store?: StoreView): boolean {
+function isOnNetwork({ local, task }: NodeContainer, network: string, store?: StoreView): boolean {
   if (local === undefined) {
     return (task.networks ?? []).some(
       ({ networkId: id }) => id === network || store?.get('networks', id)?.spec.Name === network,
@@ -89,29 +91,29 @@ function isOn({ local, task }: NodeContainer, network: string, store?: StoreView
   return Object.entries(local.networkNames).flat().includes(network)
 }
 
-/** `80`, `80/udp`, `8000-8010`. */
+/** Accepts `80`, `80/udp` or `8000-8010`. */
 function hasPort(
   { local }: NodeContainer,
-  asked: string,
-  member: 'hostPort' | 'containerPort',
+  range: string,
+  field: 'hostPort' | 'containerPort',
 ): boolean {
-  const [, first, last, protocol = 'tcp'] = /^(\d+)(?:-(\d+))?(?:\/(\w+))?$/.exec(asked) ?? []
+  const [, first, last, protocol = 'tcp'] = /^(\d+)(?:-(\d+))?(?:\/(\w+))?$/.exec(range) ?? []
   const ports = local?.place?.ports ?? []
   return ports.some((port) => {
-    const isInside = port[member] >= Number(first) && port[member] <= Number(last ?? first)
-    return isInside && port.protocol === protocol
+    const isInRange = port[field] >= Number(first) && port[field] <= Number(last ?? first)
+    return isInRange && port.protocol === protocol
   })
 }
 
-/** In Docker's words, of a task's container. */
+/** Returns Docker's state name for a task's container. */
 export function containerState(task: Task): string {
   const { state, container } = task.status
-  // A container runs before its task counts as running: it may have to become healthy first.
+  // The container runs before its task counts as running, as it may have to become healthy first.
   if (state === 'running' || (state === 'starting' && container !== undefined)) return 'running'
   return isTerminal(task.status.state) ? 'exited' : 'created'
 }
 
-/** Of a task's container with what says which task it is. */
+/** Returns a container's labels. For a service task, adds the labels that identify the task. */
 export function containerLabels(task: Task): Record<string, string> {
   if (task.serviceId === '') return { ...task.spec.ContainerSpec.Labels }
   return {

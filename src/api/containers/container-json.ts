@@ -1,4 +1,4 @@
-/** `GET /containers/{id}/json`: a container of this node, as `docker inspect` shows it. */
+/** Builds the response of `GET /containers/{id}/json` (`docker inspect`) for a task's container. */
 import type { ImageDetails } from '../../image/ports.ts'
 import { logDriverOf } from '../../store/specs/log-driver.ts'
 import type { ResourceSpec } from '../../store/specs/spec.ts'
@@ -11,21 +11,19 @@ import { environmentJson, mountsJson } from './standalone-json.ts'
 import { commandOf, portMap, portsOf, programOf } from './task-container-json.ts'
 import { containerNetworks } from '../services/task-json.ts'
 
-/** What Go has where a time is not known. */
+/** Go's zero time, which stands for an unknown time. */
 const NO_TIME = '0001-01-01T00:00:00Z'
 
-/** What is known around a task's container. */
-interface Surroundings {
+interface InspectContext {
   readonly store: StoreView | undefined
-  /** Undefined: the node no longer has it. */
+  /** Undefined if the node no longer has the image. */
   readonly image: ImageDetails | undefined
   readonly volumesDirectory: string
 }
 
-/** The container of a task. */
 export function containerInspectJson(
   { id, name, task }: NodeContainer,
-  { store, image, volumesDirectory }: Surroundings,
+  { store, image, volumesDirectory }: InspectContext,
 ): object {
   const { ContainerSpec: container } = task.spec
   const [path = '', ...args] = commandOf(task, image)

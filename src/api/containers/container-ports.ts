@@ -1,4 +1,4 @@
-/** The containers of this node, as the API works with them. Implemented by `containers/`. */
+/** The API's interfaces to the containers on this node. Implemented by `containers/`. */
 import type {
   ContainerUsage,
   ExecProcess,
@@ -10,97 +10,99 @@ import type { StandaloneContainerState } from '../../runtime/standalone-containe
 import type { Task } from '../../store/tables/tasks.ts'
 import type { LogOptions, LogRecord } from '../services/log-ports.ts'
 
-/** A container of this node: of a service's task, or one of its own, as `docker run` makes them. */
+/** A container on this node: either a service task's or a standalone one from `docker run`. */
 export interface NodeContainer {
   readonly id: string
-  /** Without a slash. */
+  /** The name, without Docker's leading slash. */
   readonly name: string
-  /** How it is to run and what was observed; one of the node's own has no service. */
+  /** The container's spec and observed status. A standalone container's task has no service. */
   readonly task: Task
-  /** Absent: of a service's task. */
+  /** Set only for standalone containers. */
   readonly local?: StandaloneContainerState | undefined
 }
 
-/** All containers of this node, in a swarm or not. */
+/** All containers on this node, whether or not it is in a swarm. */
 export interface NodeContainers {
-  /** Also those that have ended, until they are removed. */
+  /** Includes exited containers until they are removed. */
   list(): readonly NodeContainer[]
   /**
-   * By id, name, or what an id begins with, as Docker looks them up.
-   * @throws NOT_FOUND; INVALID_ARGUMENT several ids begin so
+   * Finds a container by ID, name or ID prefix, as Docker does.
+   * @throws NOT_FOUND, or INVALID_ARGUMENT if the prefix is ambiguous
    */
   find(reference: string): NodeContainer
 }
 
-/** Somebody who waits. */
-interface Waiter {
+interface WaitOptions {
   readonly signal: AbortSignal
 }
 
-/** A file in a container, as `cp` asks for it. */
+/** Metadata of a file in a container, as `cp` requests it. */
 export interface ContainerFile {
-  /** Its last name. */
+  /** The base name. */
   readonly name: string
   readonly sizeBytes: number
-  /** As stat(2) gives it, kind included. */
+  /** The mode from stat(2), including the file type. */
   readonly mode: number
   readonly modifiedMs: number
-  /** Where a symbolic link leads; empty for others. */
+  /** The target of a symbolic link; empty for other files. */
   readonly linkTarget: string
 }
 
-/** What became of a file since the container was made. */
+/** A change to a file since the container was created. */
 export interface FileChange {
   readonly path: string
   readonly kind: 'modified' | 'added' | 'deleted'
 }
 
 /**
- * What people do with containers besides their lives. Implemented by `containers/`. What this
- * node cannot do throws UNAVAILABLE with the reason.
+ * Operations on containers other than their lifecycle. Implemented by `containers/`. An operation
+ * that this node does not support throws UNAVAILABLE with the reason.
  */
-export interface ContainerWork {
-  /** Starts a program beside the container's own. */
+export interface ContainerOperations {
+  /** Starts an exec process in the container. */
   run(container: NodeContainer, request: ExecProcessRequest): Promise<ExecProcess>
-  /** Its own streams; of one that does not run, from its next start on. */
-  attach(container: NodeContainer, waiter: Waiter): Promise<ProcessSession>
-  /** Of the terminal of its own program. */
+  /** Attaches to the main process. If the container is stopped, attaches at its next start. */
+  attach(container: NodeContainer, options: WaitOptions): Promise<ProcessSession>
+  /** Resizes the terminal of the main process. */
   resize(container: NodeContainer, size: TerminalSize): Promise<void>
-  /** Its exit code. */
+  /** Waits for `condition` and returns the exit code. */
   ended(
     container: NodeContainer,
-    options: Waiter & { readonly condition: 'not-running' | 'next-exit' | 'removed' },
+    options: WaitOptions & { readonly condition: 'not-running' | 'next-exit' | 'removed' },
   ): Promise<number>
-  /** @throws INVALID_ARGUMENT no such signal, FAILED_PRECONDITION it does not run */
+  /** @throws INVALID_ARGUMENT for an unknown signal, FAILED_PRECONDITION if it is not running */
   kill(container: NodeContainer, signalName: string): Promise<void>
   /**
-   * A user's `pause` or `unpause`. Returns false if the container is in that state already.
-   * @throws FAILED_PRECONDITION only a volume backup has paused it
+   * Pauses or unpauses the container for a user. Returns false if it is already in that state.
+   * @throws FAILED_PRECONDITION if only a volume backup has paused it
    */
   freeze(container: NodeContainer, isFrozen: boolean): Promise<boolean>
   isFrozen(container: NodeContainer): Promise<boolean>
-  /** As ps(1) shows them, by its own arguments. */
+  /** Lists the container's processes by running ps(1) with the given arguments. */
   processes(
     container: NodeContainer,
     psArguments: string,
   ): Promise<{ readonly titles: readonly string[]; readonly rows: readonly (readonly string[])[] }>
   usage(container: NodeContainer): Promise<ContainerUsage>
-  /** What its own program wrote, in all its runs. */
+  /** Reads the output of the main process, across all its runs. */
   logs(container: NodeContainer, options: LogOptions): AsyncIterable<LogRecord>
   changes(container: NodeContainer): Promise<readonly FileChange[]>
   /** @throws NOT_FOUND */
   stat(container: NodeContainer, path: string): Promise<ContainerFile>
-  /** A tar of the file or directory, under its last name; without a path, of all its own files. */
+  /**
+   * Returns a tar archive of the file or directory, stored under its base name. Without a path, the
+   * archive contains the container's whole root file system.
+   */
   read(container: NodeContainer, path?: string): AsyncIterable<Uint8Array>
-  /** Unpacks a tar in a directory. @throws NOT_FOUND, INVALID_ARGUMENT */
+  /** Extracts a tar archive into a directory. @throws NOT_FOUND, INVALID_ARGUMENT */
   write(
     container: NodeContainer,
     path: string,
     options: {
       readonly tar: AsyncIterable<Uint8Array>
-      /** A file takes no directory's place, nor the other way round. */
-      readonly keepsKinds: boolean
-      /** What is unpacked is the container's user's. */
+      /** Refuses to replace a directory with a file, or a file with a directory. */
+      readonly noOverwriteDirNonDir: boolean
+      /** Makes the container's user the owner of the extracted files. */
       readonly ownedByUser: boolean
     },
   ): Promise<void>

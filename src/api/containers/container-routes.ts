@@ -1,4 +1,4 @@
-/** `/containers*`: the containers of this node, as `docker ps` lists them. */
+/** Lists and inspects the containers on this node (`docker ps`, `docker inspect`). */
 import { join } from 'node:path'
 import { isSwarmError } from '../../base/errors.ts'
 import type { ImageDetails } from '../../image/ports.ts'
@@ -7,7 +7,7 @@ import { isTerminal } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
 import {
   CONTAINER_FILTERS,
-  containerChoice,
+  containerPredicate,
   containerLabels,
   containerState,
   isUp,
@@ -27,7 +27,6 @@ import type { ApiRequest } from '../http/request.ts'
 import { route } from '../http/router.ts'
 import type { Route } from '../http/router.ts'
 
-/** Routes of containers. */
 export function containerRoutes(components: ApiComponents): readonly Route[] {
   return [
     route('GET', '/containers/json', 'look', (request) => list(components, request)),
@@ -41,12 +40,14 @@ async function list(components: ApiComponents, request: ApiRequest): Promise<Rep
   const limit = Number(request.query.get('limit') ?? '') || 0
   const all =
     flag(request, 'all') || limit > 0 || ['status', 'exited'].some((key) => filters.has(key))
-  const isWanted = containerChoice(components.containers, filters, components.context()?.store)
+  const isSelected = containerPredicate(components.containers, filters, components.context()?.store)
   const listed = await listContainers(components, (container) => {
-    return (all || isUp(container)) && isWanted(container)
+    return (all || isUp(container)) && isSelected(container)
   })
-  // Only the list says which ones are paused.
-  const found = listed.filter((one) => filters.some('status', (state) => state === one['State']))
+  // The status filter comes last, because only the listed entries show the paused state.
+  const found = listed.filter((entry) =>
+    filters.some('status', (state) => state === entry['State']),
+  )
   return json(limit > 0 ? found.slice(0, limit) : found)
 }
 
@@ -55,50 +56,50 @@ async function inspect(components: ApiComponents, request: ApiRequest): Promise<
   const store = components.context()?.store
   const volumesDirectory = join(components.dataDirectory, 'volumes')
   const isPaused = await components.work?.isFrozen(container)
-  const shown = isLocal(container)
+  const body = isLocal(container)
     ? localInspectJson(container, volumesDirectory)
     : containerInspectJson(container, {
         store,
-        image: await imageOf(components, container.task.spec.ContainerSpec.Image),
+        image: await inspectImage(components, container.task.spec.ContainerSpec.Image),
         volumesDirectory,
       })
-  return json(isPaused === true ? pausedInspectJson(shown) : shown)
+  return json(isPaused === true ? pausedInspectJson(body) : body)
 }
 
-async function imageOf(
+async function inspectImage(
   { imageCommands }: ApiComponents,
   reference: string,
 ): Promise<ImageDetails | undefined> {
   try {
     return await imageCommands?.inspect(reference)
   } catch (error) {
-    // A short id that has become ambiguous, or an image that is being removed.
+    // The short ID has become ambiguous, or the image is being removed.
     if (isSwarmError(error, 'INVALID_ARGUMENT') || isSwarmError(error, 'NOT_FOUND'))
       return undefined
     throw error
   }
 }
 
-function pausedListJson(shown: ContainerJson): ContainerJson {
-  return { ...shown, State: 'paused', Status: `${String(shown['Status'])} (Paused)` }
+function pausedListJson(body: ContainerJson): ContainerJson {
+  return { ...body, State: 'paused', Status: `${String(body['Status'])} (Paused)` }
 }
 
-function pausedInspectJson(shown: object): object {
-  const state = 'State' in shown ? shown.State : {}
-  return { ...shown, State: { ...Object(state), Status: 'paused', Paused: true } }
+function pausedInspectJson(body: object): object {
+  const state = 'State' in body ? body.State : {}
+  return { ...body, State: { ...Object(state), Status: 'paused', Paused: true } }
 }
 
-/** One element of the list. */
+/** One entry of the container list. */
 interface ContainerJson {
-  /** As the service names it. */
+  /** The image reference as the service specifies it. */
   readonly Image: string
-  readonly [member: string]: unknown
+  readonly [field: string]: unknown
 }
 
-/** The containers of this node, by default also those that have ended. */
+/** Lists the containers on this node. By default, exited ones are included. */
 export async function listContainers(
   components: ApiComponents,
-  isWanted: (container: NodeContainer) => boolean = () => true,
+  isSelected: (container: NodeContainer) => boolean = () => true,
 ): Promise<readonly ContainerJson[]> {
   const store = components.context()?.store
   const nowMs = components.clock.wallMs()
@@ -106,19 +107,19 @@ export async function listContainers(
     .list()
     .toSorted((a, b) => b.task.meta.createdAt.localeCompare(a.task.meta.createdAt))
   const images = new Map<string, Promise<ImageDetails | undefined>>()
-  const show = async (container: NodeContainer): Promise<ContainerJson> => {
+  const toJson = async (container: NodeContainer): Promise<ContainerJson> => {
     if (isLocal(container)) return localListJson(container, nowMs)
     const { Image: reference } = container.task.spec.ContainerSpec
-    if (!images.has(reference)) images.set(reference, imageOf(components, reference))
+    if (!images.has(reference)) images.set(reference, inspectImage(components, reference))
     const Networks = networksOf(container.task, store)
-    const shown = containerJson(container, await images.get(reference), nowMs)
-    return { ...shown, NetworkSettings: { Networks } }
+    const body = containerJson(container, await images.get(reference), nowMs)
+    return { ...body, NetworkSettings: { Networks } }
   }
   return await Promise.all(
-    newestFirst.filter(isWanted).map(async (container) => {
+    newestFirst.filter(isSelected).map(async (container) => {
       const isPaused = await components.work?.isFrozen(container)
-      const shown = await show(container)
-      return isPaused === true ? pausedListJson(shown) : shown
+      const body = await toJson(container)
+      return isPaused === true ? pausedListJson(body) : body
     }),
   )
 }
@@ -144,12 +145,12 @@ function containerJson(
   }
 }
 
-/** One that has ended is on none. */
+/** An exited container is not on any network. */
 function networksOf(task: Task, store: StoreView | undefined): object {
   return store === undefined || isTerminal(task.status.state) ? {} : containerNetworks(task, store)
 }
 
-/** `Up 3 minutes (healthy)`, `Exited (0) 5 seconds ago`, as clients print it. */
+/** Formats the status that clients print: `Up 3 minutes (healthy)`, `Exited (0) 5 seconds ago`. */
 function statusText(task: Task, nowMs: number): string {
   const { container, message, timestamp } = task.status
   const state = containerState(task)

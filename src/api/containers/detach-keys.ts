@@ -1,30 +1,34 @@
 /**
- * The keys by which somebody leaves a program that goes on: `ctrl-p,ctrl-q` unless the client says
- * otherwise. They are looked for here, since the client sends what is typed as it is.
+ * Detach keys let a user leave a process running. The sequence is `ctrl-p,ctrl-q` unless the client
+ * specifies another. The daemon detects it, because the client sends input unfiltered.
  */
 import { Transform } from 'node:stream'
 import { SwarmError } from '../../base/errors.ts'
 
 const KEYS_DEFAULT = 'ctrl-p,ctrl-q'
 
-/** Control characters that have no letter. */
-const SIGNS = '@[\\]^_'
+/** Control characters that are not written with a letter. */
+const CONTROL_SYMBOLS = '@[\\]^_'
 
-/** The bytes of `ctrl-p,ctrl-q` or `a,b`; empty: the default. @throws INVALID_ARGUMENT */
-export function detachSequence(text: string): Uint8Array {
+/**
+ * Parses a sequence such as `ctrl-p,ctrl-q` or `a,b` into bytes. An empty string selects the
+ * default.
+ * @throws INVALID_ARGUMENT
+ */
+export function parseDetachKeys(text: string): Uint8Array {
   return Uint8Array.from((text || KEYS_DEFAULT).split(','), (key) => {
     const [, control = ''] = /^ctrl-(.)$/.exec(key) ?? []
     if (/^[a-z]$/.test(control)) return control.charCodeAt(0) - 96
-    const sign = control === '' ? -1 : SIGNS.indexOf(control)
-    if (sign >= 0) return sign === 0 ? 0 : 26 + sign
+    const symbol = control === '' ? -1 : CONTROL_SYMBOLS.indexOf(control)
+    if (symbol >= 0) return symbol === 0 ? 0 : 26 + symbol
     if (key.length === 1 && key.charCodeAt(0) < 128) return key.charCodeAt(0)
     throw new SwarmError('INVALID_ARGUMENT', `Unknown character: '${key}'`)
   })
 }
 
-/** Passes on what is typed, up to the sequence, at which it calls `onDetach` once. */
+/** Passes input through until it sees the sequence, and then calls `onDetach` once. */
 export function withoutDetachKeys(sequence: Uint8Array, onDetach: () => void): Transform {
-  // How many keys of the sequence were typed, and held back, last.
+  // Number of keys of the sequence that have been matched and held back so far.
   let matched = 0
   let isDetached = false
   return new Transform({

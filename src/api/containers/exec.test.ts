@@ -1,4 +1,4 @@
-/* The exec routes through a real server, with processes of this host as the container's programs. */
+/* Tests the exec routes through a real server. Host processes stand in for exec processes. */
 import { once } from 'node:events'
 import { connect } from 'node:net'
 import { Readable } from 'node:stream'
@@ -14,7 +14,7 @@ import { AllContainers } from '../../containers/all-containers.ts'
 import { HostWork } from '../../containers/testing/host-operations.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { taskDraft } from '../../store/testing/fixtures.ts'
-import type { ContainerWork, NodeContainer } from './container-ports.ts'
+import type { ContainerOperations, NodeContainer } from './container-ports.ts'
 import { startFixture } from '../testing/fixture.ts'
 
 interface ExecJson {
@@ -28,7 +28,7 @@ function container(name: string, state: Task['status']['state']): NodeContainer 
 }
 
 /** A daemon with the containers `up` and `down`. */
-async function startDaemon(overrides: Partial<ContainerWork> = {}) {
+async function startDaemon(overrides: Partial<ContainerOperations> = {}) {
   const host = new HostWork(overrides)
   const containers = new AllContainers([
     () => [container('up', 'running'), container('down', 'complete')],
@@ -42,8 +42,8 @@ async function startDaemon(overrides: Partial<ContainerWork> = {}) {
     fixture,
     client,
     create,
-    shell: (script: string, more: object = {}) =>
-      create({ Cmd: ['sh', '-c', script], AttachStdout: true, AttachStderr: true, ...more }),
+    shell: (script: string, extra: object = {}) =>
+      create({ Cmd: ['sh', '-c', script], AttachStdout: true, AttachStderr: true, ...extra }),
     start: (id: string) => client.openSession(`/exec/${id}/start`),
     inspect: async (id: string) => (await client.get(`/exec/${id}/json`)) as ExecJson,
     async [Symbol.asyncDispose]() {
@@ -108,11 +108,11 @@ test('a command that cannot be started has exit code 126', async (t) => {
 test('a failure to obtain the exit code fails the command, not the daemon', async (t) => {
   await using daemon: Awaited<ReturnType<typeof startDaemon>> = await startDaemon({
     async run(_container, request) {
-      const program = await daemon.host.run(request)
-      const exitCode = program.exitCode.then(() => {
+      const exec = await daemon.host.run(request)
+      const exitCode = exec.exitCode.then(() => {
         throw new SwarmError('INTERNAL', 'the clean-up failed')
       })
-      return { ...program, exitCode }
+      return { ...exec, exitCode }
     },
   })
   const attached = await daemon.shell('true')
@@ -129,7 +129,7 @@ test('sessions end with an error when the daemon stops', async (t) => {
   const terminal = await daemon.start(await daemon.shell('exec sleep 300', { Tty: true }))
   await Promise.all([
     t.throwsAsync(outputsOf(piped), { message: /the daemon is stopping/ }),
-    text(terminal).then((shown) => t.regex(shown, /the daemon is stopping/)),
+    text(terminal).then((output) => t.regex(output, /the daemon is stopping/)),
     daemon.fixture.close(),
   ])
 })
@@ -137,7 +137,7 @@ test('sessions end with an error when the daemon stops', async (t) => {
 test('skein exec fails when its session ends while the command still runs', async (t) => {
   await using daemon: Awaited<ReturnType<typeof startDaemon>> = await startDaemon({
     async run(_container, request) {
-      const program = await daemon.host.run(request)
+      const exec = await daemon.host.run(request)
       // The session ends with no error frame, as it does when a daemon of 0.2.0 stops.
       const cut = (): Readable =>
         new Readable({
@@ -145,7 +145,7 @@ test('skein exec fails when its session ends while the command still runs', asyn
             this.destroy()
           },
         })
-      return { ...program, output: cut(), errors: cut() }
+      return { ...exec, output: cut(), errors: cut() }
     },
   })
   const host = `unix://${daemon.fixture.socketPath}`
@@ -154,7 +154,7 @@ test('skein exec fails when its session ends while the command still runs', asyn
   t.regex(outcome.err, /the connection was lost before the command finished/)
 })
 
-test('a command is hung up when its client leaves while it is starting', async (t) => {
+test('a command gets a hang-up if its client disconnects while it is starting', async (t) => {
   const starting = Promise.withResolvers<void>()
   const left = Promise.withResolvers<void>()
   await using daemon: Awaited<ReturnType<typeof startDaemon>> = await startDaemon({

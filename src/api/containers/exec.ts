@@ -1,6 +1,6 @@
 /**
- * `docker exec`: a program beside a container's own. It is first described, then started, and its
- * exit code asked for afterwards; this daemon remembers the last of them.
+ * Implements `docker exec`. A client creates an exec session, starts it, and then queries its exit
+ * code. The daemon keeps the most recent sessions in memory.
  */
 import { z } from 'zod'
 import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
@@ -11,9 +11,9 @@ import type {
   TerminalSize,
 } from '../../runtime/operations/process-session.ts'
 import { isUp } from './container-filters.ts'
-import type { ContainerWork, NodeContainer } from './container-ports.ts'
+import type { ContainerOperations, NodeContainer } from './container-ports.ts'
 import { carrySession } from './stream-proxy.ts'
-import { detachSequence } from './detach-keys.ts'
+import { parseDetachKeys } from './detach-keys.ts'
 import type { ApiComponents } from '../ports.ts'
 import { empty, json, refusal } from '../http/reply.ts'
 import type { Reply } from '../http/reply.ts'
@@ -25,14 +25,14 @@ import { decode } from '../http/decode.ts'
 import { integer, texts } from '../http/schema-fields.ts'
 import { streamType } from '../http/stream-frames.ts'
 
-/** Programs that are remembered; of more, the oldest that has ended is forgotten. */
-const PROGRAMS_MAX = 1_000
+/** Maximum number of sessions kept. Beyond that, the oldest one that is not running is dropped. */
+const SESSIONS_MAX = 1_000
 const ID_BYTES = 32
 
 /** Docker's exit code for a process whose real one was lost. */
 const EXIT_CODE_UNKNOWN = 255
 
-/** Where a client says no size: that of old terminals. */
+/** The classic terminal size, used when the client does not specify one. */
 const SIZE_DEFAULT: TerminalSize = { rows: 24, columns: 80 }
 
 const createBody = z
@@ -55,208 +55,207 @@ const startBody = z
   .looseObject({ Detach: z.boolean(), Tty: z.boolean(), ConsoleSize: z.array(integer) })
   .exactPartial()
 
-type ExecWishes = z.output<typeof createBody>
+type ExecConfig = z.output<typeof createBody>
 
-/** One program, from its description on. */
-interface KnownProgram {
+/** An exec session, tracked from its creation. */
+interface ExecSession {
   readonly id: string
   readonly container: NodeContainer
-  readonly wishes: ExecWishes
+  readonly config: ExecConfig
   program?: ExecProcess
   isStarted: boolean
   exitCode?: number
-  /** The session broke off before all output was delivered. */
+  /** True if the session broke off before all output was delivered. */
   isCut?: boolean
 }
 
-/** Routes of programs beside containers. */
 export function execRoutes(components: ApiComponents): readonly Route[] {
   const { work } = components
   if (work === undefined) return []
-  const programs = new Programs(components, work)
+  const sessions = new ExecSessions(components, work)
   return [
-    route('POST', '/containers/{name}/exec', 'change', (request) => programs.create(request)),
-    route('POST', '/exec/{id}/start', 'change', (request) => programs.start(request)),
-    route('POST', '/exec/{id}/resize', 'change', (request) => programs.resize(request)),
-    route('GET', '/exec/{id}/json', 'look', (request) => json(programs.inspect(request))),
+    route('POST', '/containers/{name}/exec', 'change', (request) => sessions.create(request)),
+    route('POST', '/exec/{id}/start', 'change', (request) => sessions.start(request)),
+    route('POST', '/exec/{id}/resize', 'change', (request) => sessions.resize(request)),
+    route('GET', '/exec/{id}/json', 'look', (request) => json(sessions.inspect(request))),
   ]
 }
 
-class Programs {
+class ExecSessions {
   readonly #components: ApiComponents
-  readonly #work: ContainerWork
-  readonly #known = new Map<string, KnownProgram>()
+  readonly #work: ContainerOperations
+  readonly #sessions = new Map<string, ExecSession>()
 
-  constructor(components: ApiComponents, work: ContainerWork) {
+  constructor(components: ApiComponents, work: ContainerOperations) {
     this.#components = components
     this.#work = work
   }
 
   async create(request: ApiRequest): Promise<Reply> {
     const container = this.#components.containers.find(parameter(request, 'name'))
-    const wishes = decode(createBody, await jsonBody(request))
-    const { Cmd: argv = [], WorkingDir: cwd = '' } = wishes
+    const config = decode(createBody, await jsonBody(request))
+    const { Cmd: argv = [], WorkingDir: cwd = '' } = config
     if (argv.length === 0) throw new SwarmError('INVALID_ARGUMENT', 'No exec command specified')
     if (cwd !== '' && !cwd.startsWith('/')) {
-      throw new SwarmError('INVALID_ARGUMENT', `workdir ${cwd}: it must be an absolute path`)
+      throw new SwarmError('INVALID_ARGUMENT', `workdir ${cwd}: must be an absolute path`)
     }
-    detachSequence(wishes.DetachKeys ?? '')
+    parseDetachKeys(config.DetachKeys ?? '')
     if (!isUp(container)) return refusal(409, `container ${container.id} is not running`)
     if (await this.#work.isFrozen(container)) {
       const message = `container ${container.id} is paused, unpause the container before exec`
       return refusal(409, message)
     }
-    // It begins with the node, so that any manager finds the program.
+    // The ID starts with the node ID, so that any manager can locate the session.
     const { nodeId } = this.#components.swarm.status()
     const random = Buffer.from(this.#components.random.bytes(ID_BYTES)).toString('hex')
     const id = `${nodeId}${random}`.slice(0, random.length)
-    this.#forgetOldest()
-    this.#known.set(id, { id, container, wishes, isStarted: false })
+    this.#evictOldest()
+    this.#sessions.set(id, { id, container, config, isStarted: false })
     return json({ Id: id }, 201)
   }
 
   async start(request: ApiRequest): Promise<Reply> {
-    const known = this.#find(request)
-    const { wishes, container } = known
-    const { Detach: isDetached = false, ConsoleSize: size = wishes.ConsoleSize } = decode(
+    const session = this.#find(request)
+    const { config, container } = session
+    const { Detach: isDetached = false, ConsoleSize: size = config.ConsoleSize } = decode(
       startBody,
       await jsonBody(request),
     )
-    if (known.isStarted) return refusal(409, `exec ${known.id} has been started already`)
-    known.isStarted = true
-    const { AttachStdin: hasInput = false, Tty: hasTerminal = false } = wishes
-    const program = await this.#run(known, programRequest(wishes, { size, isDetached }))
+    if (session.isStarted) return refusal(409, `exec ${session.id} has been started already`)
+    session.isStarted = true
+    const { AttachStdin: hasInput = false, Tty: hasTerminal = false } = config
+    const exec = await this.#run(session, buildExecRequest(config, { size, isDetached }))
     const { user, command } = request.asker
     const { log } = this.#components
-    log.info({ container: container.name, program: wishes.Cmd?.[0], user, command }, 'exec')
+    log.info({ container: container.name, program: config.Cmd?.[0], user, command }, 'exec')
     if (isDetached) return empty()
-    const keys = hasTerminal ? detachSequence(wishes.DetachKeys ?? '') : undefined
+    const keys = hasTerminal ? parseDetachKeys(config.DetachKeys ?? '') : undefined
     return {
       type: 'session',
       contentType: streamType(request, hasTerminal),
       carry: async (connection) => {
-        const carried = carrySession(connection, program, {
+        const proxied = carrySession(connection, exec, {
           hasInput,
-          hasOutput: wishes.AttachStdout ?? false,
-          hasErrors: wishes.AttachStderr ?? false,
+          hasOutput: config.AttachStdout ?? false,
+          hasErrors: config.AttachStderr ?? false,
           detachKeys: keys,
           signal: request.signal,
         })
-        await carried.catch((error: unknown) => {
-          known.isCut = true
+        await proxied.catch((error: unknown) => {
+          session.isCut = true
           throw error
         })
         // Only the exit code can tell a client that got no error frame: a terminal has none, and a
         // relaying manager that is killed sends none.
         const isRelayLost = isSwarmError(connection.errored, 'UNAVAILABLE')
-        if (request.signal.aborted && (hasTerminal || isRelayLost)) known.isCut = true
-        // Clients ask for it when the connection has ended.
-        if (program.output.readableEnded) await program.exitCode
+        if (request.signal.aborted && (hasTerminal || isRelayLost)) session.isCut = true
+        // Clients query the exit code as soon as the connection closes.
+        if (exec.output.readableEnded) await exec.exitCode
       },
     }
   }
 
   resize(request: ApiRequest): Reply {
-    const { program } = this.#find(request)
+    const { program: exec } = this.#find(request)
     const size = sizeParameter(request)
-    program?.resize(size)
+    exec?.resize(size)
     return empty()
   }
 
   inspect(request: ApiRequest): object {
-    const known = this.#find(request)
-    const { id, container, wishes, exitCode, program } = known
-    const [entrypoint = '', ...words] = wishes.Cmd ?? []
+    const session = this.#find(request)
+    const { id, container, config, exitCode, program: exec } = session
+    const [entrypoint = '', ...args] = config.Cmd ?? []
     return {
       ID: id,
-      Running: program !== undefined && exitCode === undefined,
-      ExitCode: reportedExitCode(known),
+      Running: exec !== undefined && exitCode === undefined,
+      ExitCode: reportedExitCode(session),
       ProcessConfig: {
-        tty: wishes.Tty ?? false,
+        tty: config.Tty ?? false,
         entrypoint,
-        arguments: words,
-        privileged: wishes.Privileged ?? false,
-        ...(wishes.User && { user: wishes.User }),
+        arguments: args,
+        privileged: config.Privileged ?? false,
+        ...(config.User && { user: config.User }),
       },
-      OpenStdin: wishes.AttachStdin ?? false,
-      OpenStderr: wishes.AttachStderr ?? false,
-      OpenStdout: wishes.AttachStdout ?? false,
+      OpenStdin: config.AttachStdin ?? false,
+      OpenStderr: config.AttachStderr ?? false,
+      OpenStdout: config.AttachStdout ?? false,
       CanRemove: false,
       ContainerID: container.id,
-      DetachKeys: wishes.DetachKeys ?? '',
-      Pid: program?.pid() ?? 0,
+      DetachKeys: config.DetachKeys ?? '',
+      Pid: exec?.pid() ?? 0,
     }
   }
 
-  async #run(known: KnownProgram, request: ExecProcessRequest): Promise<ExecProcess> {
-    const program = await this.#work.run(known.container, request).catch((error: unknown) => {
-      known.exitCode = NOT_RUNNABLE
+  async #run(session: ExecSession, request: ExecProcessRequest): Promise<ExecProcess> {
+    const exec = await this.#work.run(session.container, request).catch((error: unknown) => {
+      session.exitCode = NOT_RUNNABLE
       throw error
     })
-    known.program = program
-    program.exitCode.then(
-      (code) => (known.exitCode = code),
+    session.program = exec
+    exec.exitCode.then(
+      (code) => (session.exitCode = code),
       (error: unknown) => {
-        known.exitCode = EXIT_CODE_UNKNOWN
-        const fields = { container: known.container.name, err: errorText(error) }
+        session.exitCode = EXIT_CODE_UNKNOWN
+        const fields = { container: session.container.name, err: errorText(error) }
         this.#components.log.warn(fields, 'cannot get the exit code of an exec')
       },
     )
-    return program
+    return exec
   }
 
-  #find(request: ApiRequest): KnownProgram {
+  #find(request: ApiRequest): ExecSession {
     const id = parameter(request, 'id')
-    const known = this.#known.get(id)
-    if (known !== undefined) return known
+    const session = this.#sessions.get(id)
+    if (session !== undefined) return session
     throw new SwarmError('NOT_FOUND', `No such exec instance: ${id}`)
   }
 
-  #forgetOldest(): void {
-    if (this.#known.size < PROGRAMS_MAX) return
-    const oldest = [...this.#known.values()].find(isOver)
+  #evictOldest(): void {
+    if (this.#sessions.size < SESSIONS_MAX) return
+    const oldest = [...this.#sessions.values()].find(isEvictable)
     if (oldest === undefined) {
-      const message = `exec: ${PROGRAMS_MAX} programs run beside containers, which is the limit`
+      const message = `exec: the limit of ${SESSIONS_MAX} running exec processes has been reached`
       throw new SwarmError('RESOURCE_EXHAUSTED', message)
     }
-    this.#known.delete(oldest.id)
+    this.#sessions.delete(oldest.id)
   }
 }
 
-function programRequest(
-  wishes: ExecWishes,
+function buildExecRequest(
+  config: ExecConfig,
   {
     size,
     isDetached,
   }: { readonly size: readonly number[] | undefined; readonly isDetached: boolean },
 ): ExecProcessRequest {
-  const { Cmd: argv = [], Env: env = [], WorkingDir: cwd = '', User: user = '' } = wishes
-  const streams = wishes.AttachStdin === true ? 'all' : 'output'
+  const { Cmd: argv = [], Env: env = [], WorkingDir: cwd = '', User: user = '' } = config
+  const streams = config.AttachStdin === true ? 'all' : 'output'
   return {
     argv,
     env,
     cwd: cwd === '' ? undefined : cwd,
     user: user === '' ? undefined : user,
-    isPrivileged: wishes.Privileged ?? false,
-    terminal: wishes.Tty === true ? sizeOf(size) : undefined,
+    isPrivileged: config.Privileged ?? false,
+    terminal: config.Tty === true ? toTerminalSize(size) : undefined,
     streams: isDetached ? 'none' : streams,
   }
 }
 
-/** Clients take both 0 and null for success, which a session that was cut is not. */
-function reportedExitCode({ exitCode, isCut = false }: KnownProgram): number | null {
-  return isCut ? exitCode || EXIT_CODE_UNKNOWN : (exitCode ?? null)
+/** Clients treat both 0 and null as success, so an interrupted session must report neither. */
+function reportedExitCode({ exitCode, isCut: isInterrupted = false }: ExecSession): number | null {
+  return isInterrupted ? exitCode || EXIT_CODE_UNKNOWN : (exitCode ?? null)
 }
 
-function isOver({ isStarted, exitCode }: KnownProgram): boolean {
+function isEvictable({ isStarted, exitCode }: ExecSession): boolean {
   return !isStarted || exitCode !== undefined
 }
 
-function sizeOf([rows = 0, columns = 0]: readonly number[] = []): TerminalSize {
+function toTerminalSize([rows = 0, columns = 0]: readonly number[] = []): TerminalSize {
   return rows > 0 && columns > 0 ? { rows, columns } : SIZE_DEFAULT
 }
 
-/** `h` and `w`. @throws INVALID_ARGUMENT */
+/** Parses the `h` and `w` query parameters. @throws INVALID_ARGUMENT */
 export function sizeParameter({ query }: ApiRequest): TerminalSize {
   const [rows = Number.NaN, columns = Number.NaN] = ['h', 'w'].map((name) => {
     const text = query.get(name) ?? ''

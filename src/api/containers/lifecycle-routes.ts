@@ -1,7 +1,7 @@
 /**
- * The life of this node's own containers (`docker run`): create, start, stop, restart, rename,
- * update, remove, prune. Containers of tasks live as their service says: who stops one has it
- * replaced.
+ * Lifecycle routes for standalone containers (`docker run`): create, start, stop, restart, rename,
+ * update, remove and prune. A task's container is managed by its service, which replaces it if a
+ * user stops it.
  */
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import { logWarnings } from '../../control/commands/task-warnings.ts'
@@ -20,11 +20,10 @@ import { route } from '../http/router.ts'
 import type { Route } from '../http/router.ts'
 import { decodeContainerChanges, decodeContainerWish } from './schemas/container-create.ts'
 
-/** Routes of containers' lives. */
-export function containerLifeRoutes(components: ApiComponents): readonly Route[] {
+export function containerLifecycleRoutes(components: ApiComponents): readonly Route[] {
   const { lives } = components
   if (lives === undefined) return []
-  const idOf = (request: ApiRequest): string => ownId(components, request)
+  const idOf = (request: ApiRequest): string => standaloneId(components, request)
   return [
     route('POST', '/containers/create', 'change', (request) => create(components, lives, request)),
     route('POST', '/containers/prune', 'change', (request) => prune(components, lives, request)),
@@ -32,13 +31,13 @@ export function containerLifeRoutes(components: ApiComponents): readonly Route[]
       empty((await lives.start(idOf(request))) ? 204 : 304),
     ),
     route('POST', '/containers/{name}/stop', 'change', async (request) => {
-      const isOfTask = await stopTask(components, request)
-      if (isOfTask !== undefined) return empty(isOfTask ? 204 : 304)
-      return empty((await lives.stop(idOf(request), stopWish(request))) ? 204 : 304)
+      const wasTaskRunning = await stopTask(components, request)
+      if (wasTaskRunning !== undefined) return empty(wasTaskRunning ? 204 : 304)
+      return empty((await lives.stop(idOf(request), parseStopOptions(request))) ? 204 : 304)
     }),
     route('POST', '/containers/{name}/restart', 'change', async (request) => {
       if ((await stopTask(components, request)) === true) return empty(204)
-      await lives.restart(idOf(request), stopWish(request))
+      await lives.restart(idOf(request), parseStopOptions(request))
       return empty(204)
     }),
     route('POST', '/containers/{name}/rename', 'change', async (request) => {
@@ -60,24 +59,30 @@ async function create(
   lives: ContainerLifecycle,
   request: ApiRequest,
 ): Promise<Reply> {
-  const wish = decodeContainerWish(await jsonBody(request), request.query.get('name') ?? '')
-  const endpoints = wish.network.type === 'networks' ? wish.network.endpoints : []
+  const createRequest = decodeContainerWish(
+    await jsonBody(request),
+    request.query.get('name') ?? '',
+  )
+  const endpoints = createRequest.network.type === 'networks' ? createRequest.network.endpoints : []
   for (const { network } of endpoints) await ensureTwin(components, network)
-  const Id = await lives.create(wish, { signal: request.signal })
-  return json({ Id, Warnings: logWarnings(wish.spec.LogDriver) }, 201)
+  const Id = await lives.create(createRequest, { signal: request.signal })
+  return json({ Id, Warnings: logWarnings(createRequest.spec.LogDriver) }, 201)
 }
 
-/** @throws NOT_FOUND, FAILED_PRECONDITION it is that of a task */
-function ownId({ containers }: ApiComponents, request: ApiRequest): string {
+/** @throws NOT_FOUND, or FAILED_PRECONDITION if the container belongs to a task */
+function standaloneId({ containers }: ApiComponents, request: ApiRequest): string {
   const { id, name, local, task } = containers.find(parameter(request, 'name'))
   if (local !== undefined) return id
   const message =
-    `container ${name} runs a task of the service ${task.serviceName}, which decides about it: ` +
+    `container ${name} is managed by the service ${task.serviceName}: ` +
     'use `service update --force`, `service scale` or `service rm`'
   throw new SwarmError('FAILED_PRECONDITION', message)
 }
 
-/** Ends the container of a task; whether it ran. Undefined: it is no task's. */
+/**
+ * Stops a task's container and reports whether it was running. Returns undefined if the container
+ * does not belong to a task.
+ */
 async function stopTask(
   { containers, stopTask: stop }: ApiComponents,
   request: ApiRequest,
@@ -85,21 +90,21 @@ async function stopTask(
   const container = containers.find(parameter(request, 'name'))
   if (container.local !== undefined || stop === undefined) return undefined
   if (!isUp(container)) return false
-  await stop(container.task.id, stopWish(request))
+  await stop(container.task.id, parseStopOptions(request))
   return true
 }
 
 /** @throws INVALID_ARGUMENT */
-function stopWish({ query }: ApiRequest): StopOptions {
+function parseStopOptions({ query }: ApiRequest): StopOptions {
   const text = query.get('t') ?? ''
   const seconds = Number(text)
   if (Number.isNaN(seconds)) {
     throw new SwarmError('INVALID_ARGUMENT', `invalid number of seconds: ${JSON.stringify(text)}`)
   }
-  const patience = seconds < 0 ? Infinity : seconds * 1000
+  const graceMs = seconds < 0 ? Infinity : seconds * 1000
   return {
     signalName: query.get('signal') || undefined,
-    graceMs: text === '' ? undefined : patience,
+    graceMs: text === '' ? undefined : graceMs,
   }
 }
 
@@ -122,22 +127,23 @@ async function prune(
   request: ApiRequest,
 ): Promise<Reply> {
   const filters = Filters.parse(request.query, PRUNE_FILTERS)
-  const isChosen = pruneChoice(filters, clock.wallMs())
-  const isOver = (container: NodeContainer): boolean => {
+  const isSelected = pruneChoice(filters, clock.wallMs())
+  const isPrunable = (container: NodeContainer): boolean => {
     const { local, task } = container
     if (local === undefined || isUp(container)) return false
     const { Labels: labels = {} } = task.spec.ContainerSpec
-    return isChosen({ labels, createdAt: task.meta.createdAt })
+    return isSelected({ labels, createdAt: task.meta.createdAt })
   }
   const removed: string[] = []
-  for (const { id } of containers.list().filter(isOver)) {
+  for (const { id } of containers.list().filter(isPrunable)) {
     try {
       await lives.remove(id, { isForced: false, withVolumes: false })
       removed.push(id)
     } catch (error) {
-      // Somebody started or removed it meanwhile.
-      const isFine = isSwarmError(error, 'FAILED_PRECONDITION') || isSwarmError(error, 'NOT_FOUND')
-      if (!isFine) throw error
+      // The container was started or removed in the meantime.
+      const isExpected =
+        isSwarmError(error, 'FAILED_PRECONDITION') || isSwarmError(error, 'NOT_FOUND')
+      if (!isExpected) throw error
     }
   }
   return json({ ContainersDeleted: removed, SpaceReclaimed: 0 })

@@ -5,7 +5,7 @@ import { delay, wallTimeText } from '../../base/clock.ts'
 import type { Clock } from '../../base/clock.ts'
 import { isSwarmError } from '../../base/errors.ts'
 import { isUp } from './container-filters.ts'
-import type { ContainerWork, NodeContainer } from './container-ports.ts'
+import type { ContainerOperations, NodeContainer } from './container-ports.ts'
 import { usageJson } from './stats-json.ts'
 import type { UsageSample } from './stats-json.ts'
 import type { ApiComponents } from '../ports.ts'
@@ -17,13 +17,12 @@ import type { ApiRequest } from '../http/request.ts'
 import { route } from '../http/router.ts'
 import type { Route } from '../http/router.ts'
 
-/** Milliseconds between two lines of `stats`: Docker's. */
+/** Interval between two lines of `stats`, the same as Docker's. */
 const SAMPLE_MS = 1_000
 
 const KINDS = { modified: 0, added: 1, deleted: 2 } as const
 
-/** Their routes. */
-export function containerWorkRoutes(components: ApiComponents): readonly Route[] {
+export function containerOperationRoutes(components: ApiComponents): readonly Route[] {
   const { work, containers, clock } = components
   if (work === undefined) return []
   const find = (request: ApiRequest): NodeContainer => containers.find(parameter(request, 'name'))
@@ -58,7 +57,7 @@ function notRunning({ id }: NodeContainer): Reply {
 }
 
 async function top(
-  work: ContainerWork,
+  work: ContainerOperations,
   container: NodeContainer,
   { query }: ApiRequest,
 ): Promise<Reply> {
@@ -68,7 +67,7 @@ async function top(
 }
 
 async function kill(
-  work: ContainerWork,
+  work: ContainerOperations,
   container: NodeContainer,
   { query }: ApiRequest,
 ): Promise<Reply> {
@@ -78,46 +77,49 @@ async function kill(
 }
 
 async function freeze(
-  work: ContainerWork,
+  work: ContainerOperations,
   container: NodeContainer,
-  isWanted: boolean,
+  isPausing: boolean,
 ): Promise<Reply> {
   if (!isUp(container)) return notRunning(container)
-  if (await work.freeze(container, isWanted)) return empty(204)
-  return refusal(409, `Container ${container.id} is ${isWanted ? 'already' : 'not'} paused`)
+  if (await work.freeze(container, isPausing)) return empty(204)
+  return refusal(409, `Container ${container.id} is ${isPausing ? 'already' : 'not'} paused`)
 }
 
-type Parts = Pick<ApiComponents, 'clock'> & { readonly work: ContainerWork }
+type StatsComponents = Pick<ApiComponents, 'clock'> & { readonly work: ContainerOperations }
 
-/** A line a second, or one; each has the sample before it, since clients show differences. */
-function stats(parts: Parts, container: NodeContainer, request: ApiRequest): Reply {
+/**
+ * Sends one line per second, or a single line. Each includes the previous sample, because clients
+ * display differences.
+ */
+function stats(components: StatsComponents, container: NodeContainer, request: ApiRequest): Reply {
   const isStream = !request.query.has('stream') || flag(request, 'stream')
-  const isAtOnce = flag(request, 'one-shot')
+  const isOneShot = flag(request, 'one-shot')
   const lines = async function* (): AsyncGenerator<string> {
-    let before = isStream || isAtOnce ? undefined : await sample(parts, container)
+    let previous = isStream || isOneShot ? undefined : await sample(components, container)
     for (;;) {
-      if (before !== undefined) await delay(parts.clock, SAMPLE_MS, request.signal)
-      const now = await sample(parts, container)
-      yield `${JSON.stringify(usageJson(container, now, before))}\n`
+      if (previous !== undefined) await delay(components.clock, SAMPLE_MS, request.signal)
+      const current = await sample(components, container)
+      yield `${JSON.stringify(usageJson(container, current, previous))}\n`
       if (!isStream) return
-      before = now
+      previous = current
     }
   }
   return { type: 'stream', status: 200, contentType: 'application/json', chunks: lines() }
 }
 
 async function sample(
-  { work, clock }: { readonly work: ContainerWork; readonly clock: Clock },
+  { work, clock }: { readonly work: ContainerOperations; readonly clock: Clock },
   container: NodeContainer,
 ): Promise<UsageSample> {
-  const [usage, hostCpuNs] = await Promise.all([usageOf(work, container), readHostCpuNs()])
+  const [usage, hostCpuNs] = await Promise.all([readUsage(work, container), readHostCpuNs()])
   const at = wallTimeText(clock.wallMs())
   return { at, usage, hostCpuNs, processors: cpus().length }
 }
 
-/** Undefined: it does not run, which Docker tells by zeros. */
-async function usageOf(
-  work: ContainerWork,
+/** Returns undefined if the container is not running, which Docker reports as zeros. */
+async function readUsage(
+  work: ContainerOperations,
   container: NodeContainer,
 ): Promise<UsageSample['usage']> {
   try {
@@ -128,7 +130,7 @@ async function usageOf(
   }
 }
 
-/** Of all processors together; `USER_HZ` is 100. */
+/** Returns the total CPU time of all processors. `USER_HZ` is 100. */
 async function readHostCpuNs(): Promise<number> {
   const [, ...fields] =
     (await readFile('/proc/stat', 'latin1')).split('\n', 1)[0]?.split(/ +/) ?? []

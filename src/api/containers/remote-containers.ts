@@ -1,12 +1,12 @@
-/** Containers of other nodes of the swarm. Implemented by `containers/container-relay.ts`. */
+/** Access to containers on other swarm nodes. Implemented by `containers/container-relay.ts`. */
 import type { Readable } from 'node:stream'
 import type { Caller } from '../access/callers.ts'
 import type { Reply } from '../http/reply.ts'
 
-/** A request as it came, for the node that is to answer it. */
-export interface FarRequest {
+/** A client request to forward unchanged to the node that can handle it. */
+export interface RemoteRequest {
   readonly method: string
-  /** With its query. */
+  /** The path, including the query string. */
   readonly path: string
   readonly headers: Readonly<Record<string, string | string[] | undefined>>
   readonly body: Readable
@@ -14,12 +14,11 @@ export interface FarRequest {
   readonly signal: AbortSignal
 }
 
-/** See the module. */
-export interface FarContainers {
-  /** The other node on which a program beside a container was described. */
-  nodeOfProgram(id: string): string | undefined
-  /** The container that is meant, on any node. @throws INVALID_ARGUMENT it may be several */
+export interface RemoteContainers {
+  /** Returns the node on which an exec session was created, if that is another node. */
+  nodeOfExec(id: string): string | undefined
+  /** Finds a container on any node. @throws INVALID_ARGUMENT if the reference is ambiguous */
   find(reference: string): { readonly id: string; readonly nodeId: string } | undefined
-  /** @throws FAILED_PRECONDITION this node is a worker; UNAVAILABLE */
-  ask(nodeId: string, request: FarRequest): Promise<Reply>
+  /** @throws FAILED_PRECONDITION if this node is a worker, UNAVAILABLE */
+  forward(nodeId: string, request: RemoteRequest): Promise<Reply>
 }

@@ -3,7 +3,7 @@ import { once } from 'node:events'
 import { text as wholeText } from 'node:stream/consumers'
 import test from 'ava'
 import { startFixture } from '../testing/fixture.ts'
-import { detachSequence, withoutDetachKeys } from '../containers/detach-keys.ts'
+import { parseDetachKeys, withoutDetachKeys } from '../containers/detach-keys.ts'
 import type { LogRecord } from '../services/log-ports.ts'
 import { open, send } from '../testing/client.ts'
 import { manager, createService, within } from '../testing/manager-steps.ts'
@@ -146,12 +146,12 @@ const EMPTY_RECORD: LogRecord = {
 
 test('the keys that detach are found wherever they are cut, and others pass', async (t) => {
   let count = 0
-  const typed = withoutDetachKeys(detachSequence(''), () => (count += 1))
+  const typed = withoutDetachKeys(parseDetachKeys(''), () => (count += 1))
   const passed = wholeText(typed)
   for (const keys of ['a\u0010b\u0010', '\u0011c']) typed.write(keys)
   typed.end()
   t.is(await passed, 'a\u0010b')
   t.is(count, 1)
-  t.deepEqual([...detachSequence('ctrl-a,x')], [1, 120])
-  t.throws(() => detachSequence('ctrl-alt'), { code: 'INVALID_ARGUMENT' })
+  t.deepEqual([...parseDetachKeys('ctrl-a,x')], [1, 120])
+  t.throws(() => parseDetachKeys('ctrl-alt'), { code: 'INVALID_ARGUMENT' })
 })

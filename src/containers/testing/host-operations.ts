@@ -1,6 +1,6 @@
 /** For tests of the container API: runs exec and attach sessions as processes of this host. */
 import { startExecProcess } from '../../runtime/operations/exec-process.ts'
-import type { ContainerWork } from '../../api/containers/container-ports.ts'
+import type { ContainerOperations } from '../../api/containers/container-ports.ts'
 import { systemClock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
 import type { ExecProcess, ExecProcessRequest } from '../../runtime/operations/process-session.ts'
@@ -8,12 +8,12 @@ import type { ExecProcess, ExecProcessRequest } from '../../runtime/operations/p
 /** Runs programs and records them. Other operations are refused unless a test supplies them. */
 export class HostWork implements Disposable {
   readonly requests: ExecProcessRequest[] = []
-  readonly work: ContainerWork
+  readonly work: ContainerOperations
   /** Number of sessions that were hung up. */
   hangUps = 0
   readonly #running = new Set<ExecProcess>()
 
-  constructor(overrides: Partial<ContainerWork> = {}) {
+  constructor(overrides: Partial<ContainerOperations> = {}) {
     this.work = {
       run: (_container, request) => this.run(request),
       attach: () => this.run({ ...PLAIN, argv: ['sh', '-c', 'echo up; exec sleep 300'] }),

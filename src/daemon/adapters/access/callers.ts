@@ -7,7 +7,7 @@ import { readFileSync, statSync } from 'node:fs'
 import { chmod } from 'node:fs/promises'
 import type { Socket } from 'node:net'
 import { dirname } from 'node:path'
-import { CHANGE_GROUP, LOOK_GROUP } from '../../../api/access/callers.ts'
+import { CHANGE_GROUP, READER_GROUP } from '../../../api/access/callers.ts'
 import type { Caller, Callers } from '../../../api/access/callers.ts'
 import { descriptorOf } from '../../../host/socket-descriptor.ts'
 import { parseGroups, parsePasswd } from '../../../formats/user-database.ts'
@@ -47,7 +47,7 @@ export async function openToGroups(
   socketPath: string,
   files: UserFiles = HOST_FILES,
 ): Promise<void> {
-  const hasGroups = [CHANGE_GROUP, LOOK_GROUP].some((name) => gidOf(name, files) !== undefined)
+  const hasGroups = [CHANGE_GROUP, READER_GROUP].some((name) => gidOf(name, files) !== undefined)
   const isShared = hasGroups && process.getuid?.() === 0
   await chmod(socketPath, isShared ? 0o666 : 0o660)
   // Runtimes make it for root alone; it holds their state, too, which stays theirs.
@@ -88,7 +88,7 @@ export class CallerRights {
       )
     )
       return 'change'
-    const readers = gidOf(LOOK_GROUP, this.#files)
+    const readers = gidOf(READER_GROUP, this.#files)
     return readers !== undefined && gids.includes(readers) ? 'look' : 'none'
   }
 
