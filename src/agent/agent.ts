@@ -44,11 +44,11 @@ import type { TaskRecord } from '../runtime/task-directory.ts'
 import { TaskFiles } from '../runtime/shared/task-files.ts'
 import { readTaskLog } from '../runtime/output/task-log.ts'
 import type { LogLine, LogQuery } from '../runtime/output/task-log.ts'
-import { filesOf, makePlan, taskNetworking } from './task-plan.ts'
-import type { TaskSurroundings } from './task-plan.ts'
+import { buildTaskFiles, buildPlan, taskNetworking } from './task-plan.ts'
+import type { TaskContext } from './task-plan.ts'
 import { stopOptions } from './task-watch.ts'
 import { TaskRunner } from './task-runner.ts'
-import type { RunnerParts, TaskVolumes } from './task-runner.ts'
+import type { RunnerComponents, TaskVolumes } from './task-runner.ts'
 
 /** Number of tasks that are prepared or started concurrently. More do not help on two cores. */
 export const START_CONCURRENCY_DEFAULT = 4
@@ -66,7 +66,7 @@ interface AgentComponents {
   readonly log: Logger
   /** Reads a task's open ports. Defaults to reading them from /proc. */
   readonly openPorts?: OpenPortReader | undefined
-  readonly checkHostPorts?: RunnerParts['checkHostPorts']
+  readonly checkHostPorts?: RunnerComponents['checkHostPorts']
   /**
    * Decrypts a task's environment. By default the spec's environment is used as it is.
    * @throws UNAVAILABLE if it cannot be decrypted yet
@@ -107,7 +107,7 @@ export class Agent {
   readonly #directories: TaskDirectories
   readonly #reporter: StatusReporter
   readonly #restarts: RestartReporter
-  readonly #runnerComponents: RunnerParts
+  readonly #runnerComponents: RunnerComponents
   readonly #stopping = new AbortController()
   /** A runner for every task directory. Finished tasks stay until the store deletes them. */
   readonly #runners = new Map<string, TrackedRunner>()
@@ -147,7 +147,7 @@ export class Agent {
       checkHostPorts: components.checkHostPorts,
       signal: this.#stopping.signal,
       plan: (record, signal) => this.#plan(record, signal),
-      files: (task) => filesOf(this.#taskContext(task)),
+      files: (task) => buildTaskFiles(this.#taskContext(task)),
       predecessorReleased: (task, signal) => this.#predecessorReleased(task, signal),
       onUnwanted: () => this.#notify(),
       onStatus: (runner) => this.#onStatus(runner),
@@ -425,7 +425,7 @@ export class Agent {
     const networking = executor.hasNetwork ? attachment : undefined
     const directory = this.#directories.path(task.id)
     const context = this.#taskContext(task)
-    return makePlan({
+    return buildPlan({
       ...context,
       task: this.#withVolumeOptions(task),
       image,
@@ -444,7 +444,7 @@ export class Agent {
     return { ...task, spec: { ...task.spec, ContainerSpec } }
   }
 
-  #taskContext(task: Task): TaskSurroundings {
+  #taskContext(task: Task): TaskContext {
     const { store, environmentOf, secretOf = () => new Uint8Array() } = this.#components
     const env = environmentOf?.(task) ?? task.spec.ContainerSpec.Env ?? []
     return {

@@ -28,7 +28,7 @@ import type { Node } from '../store/tables/nodes.ts'
 import type { Task } from '../store/tables/tasks.ts'
 import { nodeDraft, taskDraft } from '../store/testing/fixtures.ts'
 
-test('Command replaces the entry point and its arguments; Args only those', (t) => {
+test('Command replaces the entry point and its arguments; Args replaces only the arguments', (t) => {
   const { config } = buildTestImage('/', { entrypoint: ['entry'], command: ['default'] })
   t.deepEqual(commandLine(config, { Image: '' }), ['entry', 'default'])
   t.deepEqual(commandLine(config, { Image: '', Args: ['a'] }), ['entry', 'a'])
@@ -38,11 +38,11 @@ test('Command replaces the entry point and its arguments; Args only those', (t) 
   t.throws(() => commandLine(nothing, { Image: '' }), { code: 'INVALID_ARGUMENT' })
 })
 
-test('a task is on its node’s bridge, with a device more for networks that give addresses', (t) => {
+test('a task is on its node’s bridge, with an extra interface per macvlan or ipvlan network', (t) => {
   const meta = { version: 1, createdVersion: 1, createdAt: '', updatedAt: '' }
   const network = (spec: Partial<Network['spec']>, subnet?: string): Network => {
-    const place = subnet === undefined ? {} : { subnet }
-    return { id: 'any', meta, spec: { Name: 'any', ...spec }, ...place }
+    const fields = subnet === undefined ? {} : { subnet }
+    return { id: 'any', meta, spec: { Name: 'any', ...spec }, ...fields }
   }
   const mtu = { 'com.docker.network.driver.mtu': '1300' }
   const networks = new Map<string, Network>([
@@ -56,7 +56,7 @@ test('a task is on its node’s bridge, with a device more for networks that giv
     ],
   ])
   const node: Node = { ...nodeDraft('0123456789', { subnet: '10.32.1.0/24' }), meta }
-  const place = (on: readonly NetworkAttachment[]): ReturnType<typeof taskNetworking> => {
+  const networking = (on: readonly NetworkAttachment[]): ReturnType<typeof taskNetworking> => {
     const task: Task = { ...taskDraft('task', { address: '10.32.1.2', networks: on }), meta }
     const networkOf = (id: string): Network | undefined => networks.get(id)
     return taskNetworking(task, node, { nameservers: ['10.32.1.1'], networkOf })
@@ -70,9 +70,9 @@ test('a task is on its node’s bridge, with a device more for networks that giv
     bridge: 'sk23456789',
     nameservers: ['10.32.1.1'],
   }
-  t.deepEqual(place([]), simple)
-  t.deepEqual(place([on('odd'), on('unknown')]), simple)
-  t.deepEqual(place([on('front'), on('wire', '192.168.7.20'), on('vlan', '10.9.1.1')]), {
+  t.deepEqual(networking([]), simple)
+  t.deepEqual(networking([on('odd'), on('unknown')]), simple)
+  t.deepEqual(networking([on('front'), on('wire', '192.168.7.20'), on('vlan', '10.9.1.1')]), {
     ...simple,
     mtu: 1300,
     extras: [
@@ -80,15 +80,15 @@ test('a task is on its node’s bridge, with a device more for networks that giv
       { kind: 'ipvlan', parent: 'eth1', cidr: '10.9.1.1/16', mode: 'l3' },
     ],
   })
-  t.deepEqual(place([on('six'), on('odd')]), { ...simple, hasIpv6: true })
-  t.is(place([on('none')]), undefined)
+  t.deepEqual(networking([on('six'), on('odd')]), { ...simple, hasIpv6: true })
+  t.is(networking([on('none')]), undefined)
 })
 
-test('environments merge by name, later ones win, and a bare name removes', (t) => {
+test('environments are merged by name: later entries win and a bare name unsets', (t) => {
   t.deepEqual(mergeEnvironment(['A=1', 'B=2'], ['A=3=4', 'B', 'C=']), ['A=3=4', 'C='])
 })
 
-test('templates name services, nodes, tasks and labels, and refuse anything else', (t) => {
+test('templates can refer to the service, node, task and labels, and to nothing else', (t) => {
   const values = {
     service: { id: 's', name: 'web', labels: { tier: 'front' } },
     node: { id: 'n', hostname: 'host', os: 'linux', architecture: 'x86_64' },
@@ -119,7 +119,7 @@ test('a mount may have templates in its paths, and in a volume’s labels and op
   t.deepEqual(expandMount({ Type: 'tmpfs', Target: '/t' }, values), { Type: 'tmpfs', Target: '/t' })
 })
 
-test('signals are understood as Docker writes them', (t) => {
+test('signals are parsed in Docker’s notation', (t) => {
   const names = ['SIGTERM', 'term', '15', 'SIGRTMIN+3', 'SIGRTMAX-1']
   t.deepEqual(names.map(signalNumber), [15, 15, 15, 37, 63])
   t.throws(() => signalNumber('SIGNONE'), { code: 'INVALID_ARGUMENT' })
@@ -127,45 +127,45 @@ test('signals are understood as Docker writes them', (t) => {
   t.throws(() => signalNumber('65'), { code: 'INVALID_ARGUMENT' })
 })
 
-test('containers are told the host’s name servers, but not those on loopback', (t) => {
+test('containers get the host’s name servers, except those on loopback', (t) => {
   const text =
     'nameserver 127.0.0.53\n# nameserver 9.9.9.9\n nameserver 192.0.2.1\nnameserver ::1\n'
   t.deepEqual(parseNameservers(text), ['192.0.2.1'])
 })
 
-test('subnets and gateways are computed from CIDR texts', (t) => {
+test('subnets and gateways are computed from CIDR notation', (t) => {
   t.is(subnetOf('10.1.2.3/24'), '10.1.2.0/24')
   t.is(subnetOf('192.168.255.77/20'), '192.168.240.0/20')
   t.is(gatewayOf('10.1.2.0/24'), '10.1.2.1')
 })
 
-test('why a trial failed is one line without the trial’s own names', (t) => {
+test('a probe error is formatted as one line without the probe’s ID', (t) => {
   const id = 'c2sdean20yahd3i8cbmusfghz'
   const error = new Error(`process ${id}: unshare: refused\nCommand failed -:1\n`)
   t.is(formatProbeError(error), 'unshare: refused; Command failed -:1')
 })
 
-test('a process is ours only when its start time and boot agree', (t) => {
-  const mark = identifyProcess(process.pid)
-  t.truthy(mark)
-  if (mark === undefined) return
-  t.true(isAlive(mark))
-  t.false(isAlive({ ...mark, startTime: '1' }))
-  t.false(isAlive({ ...mark, bootId: 'another boot' }))
+test('a process identity matches only if its start time and boot ID agree', (t) => {
+  const identity = identifyProcess(process.pid)
+  t.truthy(identity)
+  if (identity === undefined) return
+  t.true(isAlive(identity))
+  t.false(isAlive({ ...identity, startTime: '1' }))
+  t.false(isAlive({ ...identity, bootId: 'another boot' }))
   t.is(identifyProcess(2 ** 22 + 1), undefined)
-  t.false(predatesNodeRestart(mark))
-  t.true(predatesNodeRestart({ ...mark, startTime: '-1' }), 'older than the first process')
-  t.true(predatesNodeRestart({ ...mark, bootId: 'another boot' }))
+  t.false(predatesNodeRestart(identity))
+  t.true(predatesNodeRestart({ ...identity, startTime: '-1' }), 'the process is older than PID 1')
+  t.true(predatesNodeRestart({ ...identity, bootId: 'another boot' }))
 })
 
-test('no mark names several processes, as 0, 1 and -1 do for a kill', (t) => {
-  const mark = { pid: process.pid, startTime: '1', bootId: 'boot' }
-  t.deepEqual(decodeProcessIdentity(mark), mark)
+test('a process identity rejects PIDs such as 0, 1 and -1, which kill treats specially', (t) => {
+  const identity = { pid: process.pid, startTime: '1', bootId: 'boot' }
+  t.deepEqual(decodeProcessIdentity(identity), identity)
   for (const pid of [0, 1, -1, -7, 1.5, '7'])
-    t.is(decodeProcessIdentity({ ...mark, pid }), undefined)
+    t.is(decodeProcessIdentity({ ...identity, pid }), undefined)
 })
 
-test('a semaphore admits in order, and a withdrawn caller leaves the queue', async (t) => {
+test('a semaphore admits callers in order, and a cancelled caller leaves the queue', async (t) => {
   const slots = new Semaphore(1)
   const order: string[] = []
   const open = Promise.withResolvers<void>()
@@ -174,10 +174,10 @@ test('a semaphore admits in order, and a withdrawn caller leaves the queue', asy
     await open.promise
     order.push('first')
   })
-  const withdrawn = new AbortController()
-  const second = slots.run(withdrawn.signal, () => Promise.resolve(order.push('second')))
+  const cancelled = new AbortController()
+  const second = slots.run(cancelled.signal, () => Promise.resolve(order.push('second')))
   const third = slots.run(never, () => Promise.resolve(order.push('third')))
-  withdrawn.abort(new Error('changed my mind'))
+  cancelled.abort(new Error('changed my mind'))
   await t.throwsAsync(second, { message: 'changed my mind' })
   open.resolve()
   await Promise.all([first, third])
@@ -234,7 +234,7 @@ test('"since" compares times of any precision and zone', async (t) => {
   })
 })
 
-test('a follower sees appended lines, survives a cut or replaced file, ends with the task', async (t) => {
+test('a follower sees new lines, survives truncation and rotation, and ends with the task', async (t) => {
   await withLog(async (files, read) => {
     await writeFile(files.log, LOG)
     let finished = false
@@ -277,7 +277,7 @@ test('raw logs of the sh monitor are read by stream', async (t) => {
   })
 })
 
-test('a container’s policy starts it later each time, until it has run for a while', (t) => {
+test('a container’s restart delay grows until it has run for a while', (t) => {
   const always = { name: 'always', attemptsMax: 0 } as const
   const ended = { exitCode: 0, ranMs: 5, restartCount: 0, delayMs: 0 }
   t.is(delayToRestart(always, ended), 100)

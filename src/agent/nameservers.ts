@@ -4,7 +4,7 @@
  */
 import { readTextFile } from '../base/json-file.ts'
 
-/** Most name servers that a resolver looks at (`MAXNS` of resolv.conf(5)). */
+/** Maximum number of name servers that a resolver uses (`MAXNS` in resolv.conf(5)). */
 const NAMESERVERS_MAX = 3
 
 /** Reads the host's resolver configuration. */
@@ -12,7 +12,7 @@ export async function hostNameservers(path = '/etc/resolv.conf'): Promise<readon
   return parseNameservers((await readTextFile(path)) ?? '')
 }
 
-/** The usable servers in the text of a resolv.conf. */
+/** Extracts the usable servers from the contents of a resolv.conf. */
 export function parseNameservers(text: string): readonly string[] {
   const servers = [...text.matchAll(/^\s*nameserver\s+(\S+)/gm)].map((match) => match[1] ?? '')
   return servers.filter((server) => !isLoopback(server)).slice(0, NAMESERVERS_MAX)

@@ -1,4 +1,4 @@
-/** Statuses as this node observes them, in SwarmKit's words. */
+/** Builds the task statuses that this node observes, using SwarmKit's messages. */
 import { wallTimeText } from '../base/clock.ts'
 import type { Clock } from '../base/clock.ts'
 import { withoutUndefined } from '../base/without-undefined.ts'
@@ -6,7 +6,7 @@ import { reportText } from '../store/report-limits.ts'
 import type { TaskState, TaskStatus } from '../store/tables/tasks.ts'
 import type { TaskExit } from '../runtime/executor.ts'
 
-/** What happened, for people, by state. */
+/** The human-readable message for each state. */
 const MESSAGES: Readonly<Partial<Record<TaskState, string>>> = {
   accepted: 'accepted',
   preparing: 'preparing',
@@ -19,10 +19,10 @@ const MESSAGES: Readonly<Partial<Record<TaskState, string>>> = {
   rejected: 'preparing',
 }
 
-/** Why a task ended that was to run on. */
-const NODES_END = 'task: its node was restarted or switched off'
+/** The error of a task that was interrupted because its node went down. */
+const NODE_DOWN_ERROR = 'task: its node was restarted or switched off'
 
-/** Makes a status with the current time. */
+/** Builds a status with the current time. */
 export function observe(
   clock: Clock,
   state: TaskState,
@@ -36,26 +36,27 @@ export function observe(
   }
 }
 
-/** The last status of a task that ended by itself, or was stopped because it was unhealthy. */
+/** Builds the final status of a task that exited by itself or was stopped for being unhealthy. */
 export function observeExit(clock: Clock, exit: TaskExit, last: TaskStatus): TaskStatus {
-  const illness = last.health === 'unhealthy' ? (last.err ?? 'unhealthy') : undefined
+  const healthError = last.health === 'unhealthy' ? (last.err ?? 'unhealthy') : undefined
   const exitCode = withoutUndefined({ exitCode: exit.exitCode })
   const container =
     last.container === undefined ? {} : { container: { ...last.container, ...exitCode } }
-  if (exit.isNodesEnd === true) return observe(clock, 'shutdown', { ...container, err: NODES_END })
-  if (exit.exitCode === 0 && illness === undefined) return observe(clock, 'complete', container)
-  return observe(clock, 'failed', { ...container, err: exitText(exit, illness) })
+  if (exit.isNodesEnd === true)
+    return observe(clock, 'shutdown', { ...container, err: NODE_DOWN_ERROR })
+  if (exit.exitCode === 0 && healthError === undefined) return observe(clock, 'complete', container)
+  return observe(clock, 'failed', { ...container, err: exitText(exit, healthError) })
 }
 
-function exitText(exit: TaskExit, illness: string | undefined): string {
+function exitText(exit: TaskExit, healthError: string | undefined): string {
   if (exit.exitCode === undefined) return 'task: ended unobserved (exit code unknown)'
-  if (exit.exitCode === 0) return `task: ${illness}`
-  const causes = [illness, exit.outOfMemory ? 'out of memory' : undefined]
-  const because = causes.filter((cause) => cause !== undefined).map((cause) => `: ${cause}`)
-  return `task: non-zero exit (${exit.exitCode})${because.join('')}`
+  if (exit.exitCode === 0) return `task: ${healthError}`
+  const causes = [healthError, exit.outOfMemory ? 'out of memory' : undefined]
+  const suffix = causes.filter((cause) => cause !== undefined).map((cause) => `: ${cause}`)
+  return `task: non-zero exit (${exit.exitCode})${suffix.join('')}`
 }
 
-/** `status` as the cluster is told it: runtimes may say more than it takes. */
+/** Truncates a status for reporting. A runtime's message may exceed what the cluster accepts. */
 export function reportable(status: TaskStatus): TaskStatus {
   const { message, err } = status
   return {

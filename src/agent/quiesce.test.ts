@@ -1,4 +1,4 @@
-/** Whom a task that is to stop waits for, and from which entry of the store on. */
+/** Tests which balancers a stopping task waits for, and for which store index. */
 import { setImmediate } from 'node:timers/promises'
 import test from 'ava'
 import { ManualClock } from '../control/testing/manual-clock.ts'
@@ -15,12 +15,12 @@ const PORT = { protocol: 'tcp', targetPort: 80, publishedPort: 8080 } as const
 const INGRESS: AllocatedPort = { ...PORT, publishMode: 'ingress' }
 const HOST: AllocatedPort = { ...PORT, publishMode: 'host' }
 
-/** A store with a service of this endpoint, and a record of one of its tasks. */
-async function scene(endpoint?: Partial<Service['endpoint']>, fields: Partial<Task> = {}) {
+/** Creates a store with a service that has this endpoint, and a record of one of its tasks. */
+async function createFixture(endpoint?: Partial<Service['endpoint']>, fields: Partial<Task> = {}) {
   const cluster = new TestCluster()
   await cluster.begin('here', '10.0.0.0/24')
-  const whole = { ports: [], allocatedFor: 0, ...endpoint }
-  const object = { ...serviceDraft('web', serviceSpec('of-test')), endpoint: whole }
+  const fullEndpoint = { ports: [], allocatedFor: 0, ...endpoint }
+  const object = { ...serviceDraft('web', serviceSpec('of-test')), endpoint: fullEndpoint }
   if (endpoint !== undefined) await cluster.propose([{ type: 'create', table: 'services', object }])
   const meta = { version: 1, createdVersion: 1, createdAt: FIXTURE_TIME, updatedAt: FIXTURE_TIME }
   const task = { ...taskDraft('t', { serviceId: 'web', ...fields }), meta }
@@ -29,10 +29,10 @@ async function scene(endpoint?: Partial<Service['endpoint']>, fields: Partial<Ta
   return { cluster, store: cluster.store, record }
 }
 
-test('whom a task waits for follows from where connections to it are led', async (t) => {
+test('a task waits for the balancers that route connections to it', async (t) => {
   const virtualAddresses = [{ networkId: 'net', address: '10.96.0.2' }]
   const reaches = async (endpoint?: Partial<Service['endpoint']>): Promise<string> => {
-    const { record, store } = await scene(endpoint)
+    const { record, store } = await createFixture(endpoint)
     return reachOf(record, store)
   }
   t.is(await reaches({ ports: [INGRESS] }), 'swarm')
@@ -44,8 +44,8 @@ test('whom a task waits for follows from where connections to it are led', async
   t.is(await reaches(), 'nobody', 'the service is gone')
 })
 
-test('where the replica is older than the record, the task’s own ports say it', async (t) => {
-  const { record, store } = await scene(undefined, { ports: [INGRESS] })
+test('if the replica is older than the record, the task’s own ports decide', async (t) => {
+  const { record, store } = await createFixture(undefined, { ports: [INGRESS] })
   const newer = { ...record, seenIndex: store.index + 5 }
   t.is(reachOf(newer, store), 'swarm')
   t.is(reachOf({ ...newer, task: { ...newer.task, ports: [] } }, store), 'nobody')
@@ -56,10 +56,10 @@ interface Wait {
   readonly reach: string
 }
 
-/** Balancers that pass at once. */
-function balancersOf(links: { areThere: boolean }, waits: Wait[]): Balancers {
+/** Creates balancers that record each wait and resolve immediately. */
+function createBalancers(links: { areUp: boolean }, waits: Wait[]): Balancers {
   return {
-    hasPeers: () => links.areThere,
+    hasPeers: () => links.areUp,
     passed(index, { reach }) {
       waits.push({ index, reach })
       return Promise.resolve()
@@ -67,33 +67,33 @@ function balancersOf(links: { areThere: boolean }, waits: Wait[]): Balancers {
   }
 }
 
-test('others are asked for the entry that told them, once a task that is unhealthy is known', async (t) => {
-  const { store, record } = await scene({ ports: [INGRESS] })
+test('an unhealthy task waits for the store entry that reports it, up to a limit', async (t) => {
+  const { store, record } = await createFixture({ ports: [INGRESS] })
   const clock = new ManualClock()
   const waits: Wait[] = []
-  const links = { areThere: true }
+  const links = { areUp: true }
   const status: TaskStatus = { ...record.status, state: 'running', health: 'unhealthy' }
   const task = { ...record.task, desiredState: 'running' } as const
-  let now: TaskRecord = { ...record, task, status }
-  const parts = { clock, store, balancers: balancersOf(links, waits), signal: never }
-  const told = quiesce(parts, () => now)
+  let current: TaskRecord = { ...record, task, status }
+  const components = { clock, store, balancers: createBalancers(links, waits), signal: never }
+  const reported = quiesce(components, () => current)
   await clock.advance(500)
   t.deepEqual(waits, [])
-  now = { ...now, task: { ...task, status }, seenIndex: 42 }
+  current = { ...current, task: { ...task, status }, seenIndex: 42 }
   await clock.advance(20)
-  await told
+  await reported
   t.deepEqual(waits.splice(0), [{ index: 42, reach: 'swarm' }])
 
-  now = { ...record, task, status }
-  const untold = quiesce(parts, () => now)
+  current = { ...record, task, status }
+  const unreported = quiesce(components, () => current)
   await clock.advance(1_999)
   t.deepEqual(waits, [])
   await clock.advance(20)
-  await untold
-  t.is(waits.splice(0).length, 1, 'a cluster that does not listen keeps no sick task alive')
+  await unreported
+  t.is(waits.splice(0).length, 1, 'an unresponsive cluster does not keep an unhealthy task alive')
 
-  links.areThere = false
-  const alone = quiesce(parts, () => now)
+  links.areUp = false
+  const alone = quiesce(components, () => current)
   await setImmediate()
   await alone
   t.is(waits.length, 1)

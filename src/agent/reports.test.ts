@@ -33,99 +33,101 @@ function taskWith(policy: RestartPolicy, fields: Partial<Task> = {}): Task {
   }
 }
 
-/** A proposer whose answers the test gives, and what it was asked. */
-class Answers {
-  readonly asked: { readonly actions: readonly Action[]; readonly requestId: string }[] = []
-  /** Errors for the next proposals; then success. */
+/** A proposer that records proposals and fails them as the test specifies. */
+class FakeProposer {
+  readonly proposals: { readonly actions: readonly Action[]; readonly requestId: string }[] = []
+  /** Errors to return for the next proposals. Later proposals succeed. */
   failures: Error[] = []
-  #heard = Promise.withResolvers<void>()
+  #proposed = Promise.withResolvers<void>()
 
   propose(actions: readonly Action[], options: ProposeOptions = {}): Promise<{ index: number }> {
-    this.asked.push({ actions, requestId: options.requestId ?? '' })
-    this.#heard.resolve()
-    this.#heard = Promise.withResolvers<void>()
+    this.proposals.push({ actions, requestId: options.requestId ?? '' })
+    this.#proposed.resolve()
+    this.#proposed = Promise.withResolvers<void>()
     const failure = this.failures.shift()
     return failure === undefined ? Promise.resolve({ index: 1 }) : Promise.reject(failure)
   }
 
-  async untilAsked(times: number): Promise<void> {
-    while (this.asked.length < times) await this.#heard.promise
+  async untilProposed(times: number): Promise<void> {
+    while (this.proposals.length < times) await this.#proposed.promise
   }
 }
 
-function parts(proposer: Answers): ConstructorParameters<typeof StatusReporter>[0] {
+function components(proposer: FakeProposer): ConstructorParameters<typeof StatusReporter>[0] {
   return { proposer, clock: systemClock, random: seededRandom(1), log: silentLogger }
 }
 
-test('reports of many tasks are one proposal, with the newest status of each', async (t) => {
-  const answers = new Answers()
-  const reporter = new StatusReporter(parts(answers), { nodeId: 'node' })
+test('reports of many tasks are batched into one proposal with each task’s newest status', async (t) => {
+  const proposer = new FakeProposer()
+  const reporter = new StatusReporter(components(proposer), { nodeId: 'node' })
   const stop = new AbortController()
   const loop = reporter.run(stop.signal)
   reporter.observe('a', status('preparing'))
   reporter.observe('b', status('running'))
   reporter.observe('a', status('starting'))
-  await answers.untilAsked(1)
+  await proposer.untilProposed(1)
   stop.abort()
   await loop
-  t.deepEqual(answers.asked[0]?.actions, [
+  t.deepEqual(proposer.proposals[0]?.actions, [
     { type: 'observeTask', id: 'a', nodeId: 'node', status: status('starting') },
     { type: 'observeTask', id: 'b', nodeId: 'node', status: status('running') },
   ])
 })
 
-test('a report that failed is repeated with the same request id', async (t) => {
-  const answers = new Answers()
-  answers.failures = [new SwarmError('NO_LEADER', 'none'), new SwarmError('TIMED_OUT', 'late')]
-  const reporter = new StatusReporter(parts(answers), { nodeId: 'node' })
+test('a failed report is retried with the same request ID', async (t) => {
+  const proposer = new FakeProposer()
+  proposer.failures = [new SwarmError('NO_LEADER', 'none'), new SwarmError('TIMED_OUT', 'late')]
+  const reporter = new StatusReporter(components(proposer), { nodeId: 'node' })
   const stop = new AbortController()
   const loop = reporter.run(stop.signal)
   reporter.observe('a', status('running'))
-  await answers.untilAsked(3)
+  await proposer.untilProposed(3)
   stop.abort()
   await loop
-  t.is(new Set(answers.asked.map(({ requestId }) => requestId)).size, 1)
+  t.is(new Set(proposer.proposals.map(({ requestId }) => requestId)).size, 1)
 })
 
-test('news during an outage replaces what was waiting, under a new request id', async (t) => {
-  const answers = new Answers()
-  answers.failures = [new SwarmError('NO_LEADER', 'none')]
-  const reporter = new StatusReporter(parts(answers), { nodeId: 'node' })
+test('newer statuses during an outage replace pending ones, under a new request ID', async (t) => {
+  const proposer = new FakeProposer()
+  proposer.failures = [new SwarmError('NO_LEADER', 'none')]
+  const reporter = new StatusReporter(components(proposer), { nodeId: 'node' })
   const stop = new AbortController()
   const loop = reporter.run(stop.signal)
   reporter.observe('a', status('running'))
-  await answers.untilAsked(1)
+  await proposer.untilProposed(1)
   reporter.observe('a', status('failed'))
   reporter.observe('b', status('running'))
-  await answers.untilAsked(2)
+  await proposer.untilProposed(2)
   stop.abort()
   await loop
-  t.not(answers.asked[0]?.requestId, answers.asked[1]?.requestId)
-  const states = answers.asked[1]?.actions.map((action) =>
+  t.not(proposer.proposals[0]?.requestId, proposer.proposals[1]?.requestId)
+  const states = proposer.proposals[1]?.actions.map((action) =>
     action.type === 'observeTask' ? `${action.id} ${action.status.state}` : '',
   )
   t.deepEqual(states?.toSorted(), ['a failed', 'b running'])
 })
 
-test('what is refused does not take other reports with it, and long texts are cut', async (t) => {
-  const answers = new Answers()
-  const refused = new SwarmError('INVALID_ARGUMENT', 'too large')
-  answers.failures = [refused, refused]
-  const reporter = new StatusReporter(parts(answers), { nodeId: 'node' })
+test('a rejected report does not block the others, and long messages are truncated', async (t) => {
+  const proposer = new FakeProposer()
+  const rejection = new SwarmError('INVALID_ARGUMENT', 'too large')
+  proposer.failures = [rejection, rejection]
+  const reporter = new StatusReporter(components(proposer), { nodeId: 'node' })
   const stop = new AbortController()
   const loop = reporter.run(stop.signal)
   for (const id of ['a', 'b', 'c']) {
     reporter.observe(id, { ...status('failed'), err: 'x'.repeat(1_000_000) })
   }
-  await answers.untilAsked(3)
+  await proposer.untilProposed(3)
   stop.abort()
   await loop
-  const told = answers.asked.map(({ actions }) => actions.map((one) => 'id' in one && one.id))
-  t.deepEqual(told, [['a', 'b', 'c'], ['a'], ['b', 'c']])
-  t.true(JSON.stringify(answers.asked[2]).length < 6_000)
+  const reported = proposer.proposals.map(({ actions }) =>
+    actions.map((action) => 'id' in action && action.id),
+  )
+  t.deepEqual(reported, [['a', 'b', 'c'], ['a'], ['b', 'c']])
+  t.true(JSON.stringify(proposer.proposals[2]).length < 6_000)
 })
 
-test('only a wanted task that ended by itself is restarted by its node', (t) => {
+test('a node restarts a task only if it should be running and exited by itself', (t) => {
   const decide = (state: TaskState, fields: Partial<Task>, policy: RestartPolicy = {}): boolean =>
     restartsLocally({ task: taskWith(policy, fields), status: status(state), ranMs: undefined })
   t.true(decide('failed', {}))
@@ -133,23 +135,23 @@ test('only a wanted task that ended by itself is restarted by its node', (t) => 
   t.false(decide('rejected', {}), 'the leader may find a better node')
   t.true(
     decide('shutdown', { attempt: 2 }, { Condition: 'none', MaxAttempts: 2 }),
-    'its node did it',
+    'a task that its node interrupted is always restarted',
   )
   t.false(decide('failed', { desiredState: 'shutdown' }))
   t.false(decide('failed', { desiredState: 'ready' }))
-  t.false(decide('failed', { status: status('orphaned') }), 'the leader gave it up')
+  t.false(decide('failed', { status: status('orphaned') }), 'the leader has given up on the task')
   t.false(decide('failed', {}, { Condition: 'none' }))
   t.false(decide('complete', {}, { Condition: 'on-failure' }))
   t.false(decide('failed', { attempt: 2 }, { MaxAttempts: 2 }))
   t.true(decide('failed', { attempt: 2, interruptions: 1 }, { MaxAttempts: 2 }))
 })
 
-test('with a window only the restarts in it count as attempts', (t) => {
+test('with a window, only restarts inside it count as attempts', (t) => {
   const policy = { MaxAttempts: 2, Window: 60e9, Delay: 0 }
   const at = (second: number): TaskStatus => {
     return { ...status('failed'), timestamp: new Date(second * 1_000).toISOString() }
   }
-  /** How many of the tasks are followed by another one, when each ends at such a second. */
+  /** Counts how many tasks get a successor when they exit at the given times. */
   const followed = (task: Task, ...seconds: readonly number[]): number => {
     let last = task
     for (const [count, second] of seconds.entries()) {
@@ -193,13 +195,16 @@ test('a crash loop is slowed down, a single crash is not', (t) => {
   t.is(successorOf({ attempt: RAPID_FREE_ATTEMPTS }, undefined).delayNs, 0)
   t.is(successorOf({ attempt: RAPID_FREE_ATTEMPTS }, 10).delayNs, RAPID_RESTART_NS)
   t.false(successorOf({}, 10).isDelayedFirst)
-  t.true(successorOf({}, 0).isDelayedFirst, 'what never ran is not even prepared at once')
+  t.true(
+    successorOf({}, 0).isDelayedFirst,
+    'after a task that never ran, the delay comes before preparing',
+  )
 })
 
-test('one refused restart in a batch does not take the others with it', async (t) => {
-  const answers = new Answers()
-  const refused = new SwarmError('FAILED_PRECONDITION', 'not wanted')
-  answers.failures = [refused, refused]
+test('one rejected restart in a batch does not affect the others', async (t) => {
+  const proposer = new FakeProposer()
+  const rejection = new SwarmError('FAILED_PRECONDITION', 'not wanted')
+  proposer.failures = [rejection, rejection]
   const records = new Map<string, TaskRecord>()
   for (const letter of ['a', 'b']) {
     const task = taskWith({ Delay: 0 }, { id: letter.repeat(25) })
@@ -214,17 +219,21 @@ test('one refused restart in a batch does not take the others with it', async (t
   }
   const gone: string[] = []
   const reporter = new RestartReporter(
-    { ...parts(answers), pending: (id) => records.get(id), onRejected: (id) => gone.push(id) },
+    {
+      ...components(proposer),
+      pending: (id) => records.get(id),
+      onRejected: (id) => gone.push(id),
+    },
     { nodeId: 'node' },
   )
   for (const id of records.keys()) reporter.enqueue(id)
   const stop = new AbortController()
   const loop = reporter.run(stop.signal)
-  await answers.untilAsked(3)
+  await proposer.untilProposed(3)
   stop.abort()
   await loop
   t.deepEqual(
-    answers.asked.map(({ actions }) => actions.length),
+    proposer.proposals.map(({ actions }) => actions.length),
     [2, 1, 1],
   )
   t.deepEqual(gone, [successorTaskId('a'.repeat(25))])

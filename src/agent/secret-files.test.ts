@@ -3,7 +3,7 @@ import type { ContainerSpec, SecretSpec } from '../store/specs/spec.ts'
 import { Store } from '../store/store.ts'
 import { FIXTURE_TIME, taskDraft, transactionOf } from '../store/testing/fixtures.ts'
 import type { Action } from '../store/transactions/transaction.ts'
-import { givenFiles } from './secret-files.ts'
+import { buildInjectedFiles } from './secret-files.ts'
 import type { InjectedFile } from '../runtime/executor.ts'
 
 const bytes = (text: string): Uint8Array => new TextEncoder().encode(text)
@@ -31,7 +31,7 @@ const created = store.applyTransaction(
   2,
 )
 
-function filesOf(container: Partial<ContainerSpec>): readonly InjectedFile[] {
+function buildFiles(container: Partial<ContainerSpec>): readonly InjectedFile[] {
   const meta = { version: 1, createdVersion: 1, createdAt: FIXTURE_TIME, updatedAt: FIXTURE_TIME }
   const spec = { ContainerSpec: { Image: 'web:1', ...container } }
   const values = {
@@ -39,7 +39,7 @@ function filesOf(container: Partial<ContainerSpec>): readonly InjectedFile[] {
     node: { id: 'n', hostname: 'host', os: 'linux', architecture: 'x86_64' },
     task: { id: 't', name: 'web.2.t', slot: '2' },
   }
-  return givenFiles(
+  return buildInjectedFiles(
     { ...taskDraft('task', { spec }), meta },
     { store, secretOf: (_, secret) => secret.box },
     { values, environment: ['HOST=a=b'] },
@@ -53,30 +53,33 @@ const config = (name: string, File = { Name: name }) => {
   return { ConfigID: name, ConfigName: name, File }
 }
 
-test('secrets are below /run/secrets, configs below /, where the target is relative', (t) => {
+test('relative targets are under /run/secrets for secrets and under / for configs', (t) => {
   t.true(created.ok)
-  const places = (container: Partial<ContainerSpec>): readonly string[] => {
-    return filesOf(container).map(({ path, uid, gid, mode }) => `${path} ${uid} ${gid} ${mode}`)
+  const summaries = (container: Partial<ContainerSpec>): readonly string[] => {
+    return buildFiles(container).map(({ path, uid, gid, mode }) => `${path} ${uid} ${gid} ${mode}`)
   }
   const owned = { Name: '/etc/./db', UID: '5', GID: '6', Mode: 0o1_000_600 }
   t.deepEqual(
-    places({ Secrets: [secret('db'), secret('db', owned)], Configs: [config('plain')] }),
+    summaries({ Secrets: [secret('db'), secret('db', owned)], Configs: [config('plain')] }),
     ['/run/secrets/db 0 0 292', '/etc/db 5 6 384', '/plain 0 0 292'],
   )
-  t.deepEqual(places({ Secrets: [{ SecretID: 'db', SecretName: 'db' }] }), [
+  t.deepEqual(summaries({ Secrets: [{ SecretID: 'db', SecretName: 'db' }] }), [
     '/run/secrets/db 0 0 292',
   ])
   for (const File of [{ Name: '' }, { Name: '/' }, { Name: 'a/' }, { Name: 'a', UID: 'web' }]) {
     const message = /^secret "db": (target|owner) /
-    t.throws(() => filesOf({ Secrets: [secret('db', File)] }), { message })
+    t.throws(() => buildFiles({ Secrets: [secret('db', File)] }), { message })
   }
 })
 
-test('templates know the task, its environment and its other files; a secret stays one', (t) => {
+test('templates can use the task, its environment and its files; secrets stay secret', (t) => {
   const Secrets = [secret('db'), secret('url')]
   const Configs = [config('plain', { Name: '/etc/plain' }), config('app'), config('open')]
   t.deepEqual(
-    filesOf({ Secrets, Configs }).map((one) => [Buffer.from(one.content).toString(), one.isSecret]),
+    buildFiles({ Secrets, Configs }).map((file) => [
+      Buffer.from(file.content).toString(),
+      file.isSecret,
+    ]),
     [
       ['hunter2', true],
       ['db://hunter2@a=b', true],
@@ -87,15 +90,18 @@ test('templates know the task, its environment and its other files; a secret sta
   )
 })
 
-test('what is wrong with a template is told without what is secret', (t) => {
-  const refused: readonly (readonly [Partial<ContainerSpec>, string])[] = [
+test('template errors do not reveal secret contents', (t) => {
+  const cases: readonly (readonly [Partial<ContainerSpec>, string])[] = [
     [{ Secrets: [secret('bad')] }, 'secret "bad": expanding template, line 2: unknown function'],
     [
       { Configs: [config('lost')] },
       'config "lost": expanding template {{secret "plain"}}: the task has no secret with this target',
     ],
-    [{ Configs: [config('odd')] }, 'config "odd": "jinja" is no template language; use "golang"'],
-    [{ Configs: [config('gone')] }, 'config "gone": is not there any more'],
+    [
+      { Configs: [config('odd')] },
+      'config "odd": "jinja" is not a template language; use "golang"',
+    ],
+    [{ Configs: [config('gone')] }, 'config "gone": no longer exists'],
   ]
-  for (const [container, message] of refused) t.throws(() => filesOf(container), { message })
+  for (const [container, message] of cases) t.throws(() => buildFiles(container), { message })
 })

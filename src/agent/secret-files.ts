@@ -1,7 +1,7 @@
 /**
- * The secrets and configs of a task as the files that its container gets: where they appear there,
- * whose they are, and their content with templates filled in.
- * Source: swarmkit `template/getter.go`, moby `daemon/container_operations_unix.go`, in behaviour.
+ * Converts a task's secrets and configs to the files that its container gets, with their paths,
+ * owners and template-expanded contents. Follows the behaviour of swarmkit's `template/getter.go`
+ * and moby's `daemon/container_operations_unix.go`.
  */
 import { SwarmError, errorText } from '../base/errors.ts'
 import { TemplateError } from '../formats/go-template/value.ts'
@@ -16,25 +16,28 @@ import type { InjectedFile } from '../runtime/executor.ts'
 import { expandContent } from '../store/specs/task-templates.ts'
 import type { TemplateValues } from '../store/specs/task-templates.ts'
 
-/** Everybody in the container may read, nobody may write. */
+/** Readable by everyone in the container, and not writable. */
 const MODE_DEFAULT = 0o444
 const MODE_BITS = 0o7777
 
-/** Where the contents are. */
+/** The sources of secret and config contents. */
 export interface ContentSources {
   readonly store: Pick<StoreView, 'get'>
-  /** Opens a secret for a task of this node. @throws UNAVAILABLE its key is not here yet */
+  /**
+   * Decrypts a secret for one of this node's tasks.
+   * @throws UNAVAILABLE if the key has not arrived yet
+   */
   readonly secretOf: (task: Task, secret: Secret) => Uint8Array
 }
 
-/** What a template in a content can name. */
+/** The values that a secret or config template can refer to. */
 interface ContentValues {
   readonly values: TemplateValues
-  /** The task's, with templates filled in. */
+  /** The task's environment, with templates expanded. */
   readonly environment: readonly string[]
 }
 
-/** What older releases took without a target has its own name. */
+/** Older releases accepted references without a target. Their target defaults to their name. */
 type Reference = FileReference & { readonly target: FileTarget }
 
 interface Content {
@@ -43,35 +46,39 @@ interface Content {
 }
 
 /**
- * The files of a task.
- * @throws UNAVAILABLE a content is not here (yet); INVALID_ARGUMENT a template or target is wrong
+ * Builds a task's secret and config files.
+ * @throws UNAVAILABLE if a secret or config is not available, or not yet
+ * @throws INVALID_ARGUMENT if a template or target is invalid
  */
-export function givenFiles(
+export function buildInjectedFiles(
   task: Task,
   sources: ContentSources,
-  known: ContentValues,
+  context: ContentValues,
 ): readonly InjectedFile[] {
   const references = referencesOf(task)
   return references.map((reference) => {
     const { kind, name, target } = reference
-    const { bytes, templating } = contentOf(task, sources, reference)
+    const { bytes, templating } = readContent(task, sources, reference)
     let isSecret = kind === 'secret'
-    const byTarget = (wanted: Reference['kind'], path: string): Uint8Array => {
-      const other = references.find((one) => one.kind === wanted && one.target.Name === path)
-      if (other === undefined) throw new TemplateError(`the task has no ${wanted} with this target`)
-      isSecret ||= wanted === 'secret'
-      return contentOf(task, sources, other).bytes
+    const byTarget = (otherKind: Reference['kind'], path: string): Uint8Array => {
+      const other = references.find(
+        (entry) => entry.kind === otherKind && entry.target.Name === path,
+      )
+      if (other === undefined)
+        throw new TemplateError(`the task has no ${otherKind} with this target`)
+      isSecret ||= otherKind === 'secret'
+      return readContent(task, sources, other).bytes
     }
     try {
       const content = isTemplate(templating)
-        ? expandContent(bytes, known.values, {
+        ? expandContent(bytes, context.values, {
             isSecret,
-            environment: known.environment,
+            environment: context.environment,
             secret: (path) => byTarget('secret', path),
             config: (path) => byTarget('config', path),
           })
         : bytes
-      return { ...placeOf(kind, target), content, isSecret }
+      return { ...resolveTarget(kind, target), content, isSecret }
     } catch (error) {
       if (!(error instanceof SwarmError) || error.code !== 'INVALID_ARGUMENT') throw error
       throw new SwarmError(error.code, `${kind} "${name}": ${errorText(error)}`, { cause: error })
@@ -80,40 +87,40 @@ export function givenFiles(
 }
 
 function referencesOf({ spec }: Task): readonly Reference[] {
-  return fileReferences(spec.ContainerSpec).map((one) => {
-    return { ...one, target: one.target ?? { Name: one.name } }
+  return fileReferences(spec.ContainerSpec).map((entry) => {
+    return { ...entry, target: entry.target ?? { Name: entry.name } }
   })
 }
 
-function contentOf(
+function readContent(
   task: Task,
   { store, secretOf }: ContentSources,
   { kind, id, name }: Reference,
 ): Content {
   if (kind === 'secret') {
     const secret = store.get('secrets', id)
-    if (secret === undefined) throw missing(kind, name)
+    if (secret === undefined) throw missingError(kind, name)
     return { bytes: secretOf(task, secret), templating: secret.spec.Templating }
   }
   const config = store.get('configs', id)
-  if (config === undefined) throw missing(kind, name)
+  if (config === undefined) throw missingError(kind, name)
   return { bytes: config.data, templating: config.spec.Templating }
 }
 
-/** A replica that is behind gets it soon; else it was removed. */
-function missing(kind: Reference['kind'], name: string): SwarmError {
-  return new SwarmError('UNAVAILABLE', `${kind} "${name}": is not there any more`)
+/** Either the replica is behind and will have the object soon, or the object was removed. */
+function missingError(kind: Reference['kind'], name: string): SwarmError {
+  return new SwarmError('UNAVAILABLE', `${kind} "${name}": no longer exists`)
 }
 
 /** @throws INVALID_ARGUMENT */
 function isTemplate(templating: TemplatingSpec | undefined): boolean {
   const { Name: language = '' } = templating ?? {}
   if (language === '' || language === 'golang') return language !== ''
-  throw new SwarmError('INVALID_ARGUMENT', `"${language}" is no template language; use "golang"`)
+  throw new SwarmError('INVALID_ARGUMENT', `"${language}" is not a template language; use "golang"`)
 }
 
 /** @throws INVALID_ARGUMENT */
-function placeOf(
+function resolveTarget(
   kind: Reference['kind'],
   { Name: target, UID, GID, Mode = MODE_DEFAULT }: FileTarget,
 ): Omit<InjectedFile, 'content' | 'isSecret'> {
@@ -121,10 +128,10 @@ function placeOf(
   if (path === undefined) {
     throw new SwarmError('INVALID_ARGUMENT', `target "${target}" is not the path of a file`)
   }
-  return { path, uid: idOf(UID), gid: idOf(GID), mode: Mode & MODE_BITS }
+  return { path, uid: parseOwnerId(UID), gid: parseOwnerId(GID), mode: Mode & MODE_BITS }
 }
 
-function idOf(text = ''): number {
+function parseOwnerId(text = ''): number {
   const id = text === '' ? 0 : parseId(text)
   if (id !== undefined) return id
   throw new SwarmError(

@@ -1,9 +1,8 @@
 /**
- * Reports this node's observations to the cluster. Reports are collected for `COALESCE_MS`, so that
- * the steps of many tasks become one proposal, and the newest status of a task replaces older ones
- * that are still waiting. A proposal that fails (no leader, partition) is retried indefinitely,
- * with the same request id as long as its content is the same, since the first attempt may still
- * take effect.
+ * Reports this node's task statuses to the cluster. Reports are collected for `COALESCE_MS`, so
+ * that the changes of many tasks become one proposal, and a task's newest status replaces any that
+ * is still pending. A failed proposal (no leader, partition) is retried indefinitely. It keeps its
+ * request ID while its content is unchanged, because the first attempt may still take effect.
  */
 import { backoffMs } from '../base/backoff.ts'
 import { delay } from '../base/clock.ts'
@@ -17,13 +16,12 @@ import { TRANSACTION_ACTIONS_MAX } from '../store/transactions/transaction.ts'
 import type { ObserveTaskAction, Proposer } from '../store/transactions/transaction.ts'
 import { reportable } from './observations.ts'
 
-/** Milliseconds that reports wait for others. */
+/** How long a report waits for others to batch with. */
 const COALESCE_MS = 10
 
 /** Delay after a failed proposal. */
 const RETRY_BACKOFF = { minMs: 100, maxMs: 5_000 }
 
-/** What the reporter needs. */
 interface ReporterComponents {
   readonly proposer: Proposer
   readonly clock: Clock
@@ -31,45 +29,44 @@ interface ReporterComponents {
   readonly log: Logger
 }
 
-/** Reports statuses of tasks of one node. */
 export class StatusReporter {
-  readonly #parts: ReporterComponents
+  readonly #components: ReporterComponents
   readonly #nodeId: string
-  /** The newest status of each task that is to be reported; at most one per task of this node. */
+  /** The newest unreported status of each task. Bounded by the number of tasks on this node. */
   readonly #waiting = new Map<string, TaskStatus>()
   #wake: (() => void) | undefined
   #isReporting = false
-  /** Of {@link settled}. */
+  /** Backs {@link settled}. */
   #settled = Promise.withResolvers<void>()
 
   constructor(components: ReporterComponents, options: { readonly nodeId: string }) {
-    this.#parts = components
+    this.#components = components
     this.#nodeId = options.nodeId
   }
 
-  /** Reports `status` soon; forgets older ones of the same task. */
+  /** Queues `status` for reporting, replacing any pending status of the same task. */
   observe(taskId: string, status: TaskStatus): void {
     this.#waiting.set(taskId, status)
     this.#wake?.()
   }
 
-  /** Drops what is still to be reported about a task. */
+  /** Drops a task's pending report. */
   forget(taskId: string): void {
     this.#waiting.delete(taskId)
   }
 
-  /** Resolves when everything that was observed is reported. */
+  /** Resolves when every observed status has been reported. */
   settled(): Promise<void> {
     const isDone = this.#waiting.size === 0 && !this.#isReporting
     return isDone ? Promise.resolve() : this.#settled.promise
   }
 
-  /** The reporter's one loop; ends when `signal` aborts. */
+  /** Runs the reporting loop until `signal` aborts. Call it only once. */
   async run(signal: AbortSignal): Promise<void> {
     while (!signal.aborted) {
-      await this.#untilSome(signal)
+      await this.#untilQueued(signal)
       this.#isReporting = true
-      if (!(await pause(this.#parts.clock, COALESCE_MS, signal))) return
+      if (!(await pause(this.#components.clock, COALESCE_MS, signal))) return
       await this.#report(signal)
       this.#isReporting = false
       if (this.#waiting.size > 0) continue
@@ -79,38 +76,39 @@ export class StatusReporter {
   }
 
   async #report(signal: AbortSignal): Promise<void> {
-    let requestId = newIdentifier(this.#parts.random)
+    let requestId = newIdentifier(this.#components.random)
     let batch = this.#takeBatch()
     for (let failures = 0; batch.size > 0; failures += 1) {
       try {
-        await this.#parts.proposer.propose(this.#actions(batch), { requestId, signal })
+        await this.#components.proposer.propose(this.#actions(batch), { requestId, signal })
         return
       } catch (error) {
         if (signal.aborted) return
         this.#onFailure(error, failures)
         if (isSwarmError(error, 'INVALID_ARGUMENT')) {
           if (batch.size === 1) return
-          // Too large together, or one is at fault: the others must not be lost with it.
+          // The batch is too large or has one invalid report. Send them singly, so the rest
+          // succeed.
           this.#putBack(batch)
           batch = this.#takeBatch(1)
-          requestId = newIdentifier(this.#parts.random)
+          requestId = newIdentifier(this.#components.random)
           continue
         }
       }
-      const waitMs = retryDelayMs(failures, this.#parts.random)
-      if (!(await pause(this.#parts.clock, waitMs, signal))) return
+      const waitMs = retryDelayMs(failures, this.#components.random)
+      if (!(await pause(this.#components.clock, waitMs, signal))) return
       if (this.#waiting.size > 0) {
         this.#putBack(batch)
         batch = this.#takeBatch()
-        requestId = newIdentifier(this.#parts.random)
+        requestId = newIdentifier(this.#components.random)
       }
     }
   }
 
   #onFailure(error: unknown, failures: number): void {
     const fields = { err: error, failures }
-    if (failures === 0) this.#parts.log.warn(fields, 'cannot report task states now')
-    else this.#parts.log.debug(fields, 'still cannot report task states')
+    if (failures === 0) this.#components.log.warn(fields, 'cannot report task states; retrying')
+    else this.#components.log.debug(fields, 'still cannot report task states')
   }
 
   #actions(batch: ReadonlyMap<string, TaskStatus>): ObserveTaskAction[] {
@@ -122,8 +120,8 @@ export class StatusReporter {
     }))
   }
 
-  #takeBatch(most = TRANSACTION_ACTIONS_MAX): Map<string, TaskStatus> {
-    const batch = new Map([...this.#waiting].slice(0, most))
+  #takeBatch(limit = TRANSACTION_ACTIONS_MAX): Map<string, TaskStatus> {
+    const batch = new Map([...this.#waiting].slice(0, limit))
     for (const id of batch.keys()) this.#waiting.delete(id)
     return batch
   }
@@ -132,7 +130,7 @@ export class StatusReporter {
     for (const [id, status] of batch) if (!this.#waiting.has(id)) this.#waiting.set(id, status)
   }
 
-  #untilSome(signal: AbortSignal): Promise<void> {
+  #untilQueued(signal: AbortSignal): Promise<void> {
     if (this.#waiting.size > 0 || signal.aborted) return Promise.resolve()
     return new Promise((resolve) => {
       const finish = (): void => {
@@ -146,7 +144,7 @@ export class StatusReporter {
   }
 }
 
-/** Waits; false when `signal` aborted. */
+/** Waits for `delayMs`. Returns false if `signal` aborted. */
 export async function pause(clock: Clock, delayMs: number, signal: AbortSignal): Promise<boolean> {
   try {
     await delay(clock, delayMs, signal)

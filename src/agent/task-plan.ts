@@ -1,4 +1,4 @@
-/** From a task and its image to everything that an executor needs. */
+/** Builds an executor's plan from a task and its image. */
 import { hostname } from 'node:os'
 import { gatewayOf } from '../base/ipv4.ts'
 import { MTU_OPTION } from '../store/specs/network-options.ts'
@@ -12,7 +12,7 @@ import type { Service } from '../store/tables/services.ts'
 import { isOnHostNetwork } from '../store/tables/tasks.ts'
 import type { Task } from '../store/tables/tasks.ts'
 import { readinessCondition } from '../runtime/health/readiness.ts'
-import { givenFiles } from './secret-files.ts'
+import { buildInjectedFiles } from './secret-files.ts'
 import type { ContentSources } from './secret-files.ts'
 import { bridgeName } from '../runtime/bridge-task-networks.ts'
 import type { ExtraInterface, InjectedFile, TaskNetworking, TaskPlan } from '../runtime/executor.ts'
@@ -23,32 +23,30 @@ import {
   templateValues,
 } from '../store/specs/task-templates.ts'
 
-/** Digits of a task id that make the default host name: Docker shows as many of a container's. */
-const HOSTNAME_DIGITS = 12
+/** The default host name is this many characters of the task ID, like Docker's short IDs. */
+const HOSTNAME_LENGTH = 12
 
-/** What is known around a task; node and service may be missing in a replica that is behind. */
-export interface TaskSurroundings {
+/** A task with its related objects. A stale replica may not have the node or the service yet. */
+export interface TaskContext {
   readonly task: Task
   readonly node: Node | undefined
   readonly service: Service | undefined
-  /** As its service gives it, before templates are expanded. */
+  /** The environment from the service's spec, before templates are expanded. */
   readonly environment: readonly string[]
-  /** Absent: it has no secrets and configs. */
+  /** May be omitted if the task has no secrets or configs. */
   readonly contents?: ContentSources
 }
 
-/** What a plan is made from. */
-interface PlanInputs extends TaskSurroundings {
+interface PlanInputs extends TaskContext {
   readonly image: ReadyImage
   readonly directory: string
   readonly networking: TaskNetworking | undefined
 }
 
 /**
- * Makes the plan.
- * @throws INVALID_ARGUMENT for a bad template; UNAVAILABLE a secret or config is not here
+ * @throws INVALID_ARGUMENT for an invalid template, UNAVAILABLE if a secret or config is missing
  */
-export function makePlan(inputs: PlanInputs): TaskPlan {
+export function buildPlan(inputs: PlanInputs): TaskPlan {
   const { task, image, directory, networking } = inputs
   const values = templateValues(inputs)
   const container = task.spec.ContainerSpec
@@ -58,40 +56,40 @@ export function makePlan(inputs: PlanInputs): TaskPlan {
     ...withoutUndefined({ LogDriver: logDriverOf(task) }),
     ContainerSpec: mounts === undefined ? container : { ...container, Mounts: mounts },
   }
-  const wanted = container.Hostname ?? ''
-  const usual = isOnHostNetwork(task) ? hostname() : task.id.slice(0, HOSTNAME_DIGITS)
+  const requested = container.Hostname ?? ''
+  const defaultHostname = isOnHostNetwork(task) ? hostname() : task.id.slice(0, HOSTNAME_LENGTH)
   return {
     task: { ...task, spec },
     image,
     directory,
-    hostname: wanted === '' ? usual : expandTemplate(wanted, values),
-    env: inputs.environment.map((one) => expandVariable(one, values)),
-    files: filesOf(inputs),
+    hostname: requested === '' ? defaultHostname : expandTemplate(requested, values),
+    env: inputs.environment.map((entry) => expandVariable(entry, values)),
+    files: buildTaskFiles(inputs),
     networking,
     readiness: readinessCondition(task, image.config),
   }
 }
 
-/** The files of a task. @throws as {@link makePlan} */
-export function filesOf(surroundings: TaskSurroundings): readonly InjectedFile[] {
-  const { task, contents, environment } = surroundings
+/** Builds a task's secret and config files. Throws the same errors as {@link buildPlan}. */
+export function buildTaskFiles(context: TaskContext): readonly InjectedFile[] {
+  const { task, contents, environment } = context
   if (contents === undefined) return []
-  const values = templateValues(surroundings)
-  const expanded = environment.map((one) => expandVariable(one, values))
-  return givenFiles(task, contents, { values, environment: expanded })
+  const values = templateValues(context)
+  const expanded = environment.map((entry) => expandVariable(entry, values))
+  return buildInjectedFiles(task, contents, { values, environment: expanded })
 }
 
 /**
- * Where a task is on its node's bridge; undefined while it or its node has no address, and on the
- * network `none`.
+ * Returns a task's attachment to its node's bridge. Returns undefined if the task or its node has
+ * no address yet, or if the task is on the `none` network.
  */
 export function taskNetworking(
   task: Pick<Task, 'address' | 'networks' | 'ports'>,
   node: Node | undefined,
-  about: {
+  context: {
     readonly nameservers: readonly string[]
     readonly networkOf: (id: string) => Network | undefined
-    /** The network of published ports, if a user made it. */
+    /** The ingress network, if a user has created one. */
     readonly ingress?: Network | undefined
   },
 ): TaskNetworking | undefined {
@@ -99,13 +97,13 @@ export function taskNetworking(
   const attachments = task.networks ?? []
   if (attachments.some(({ networkId }) => networkId === NO_NETWORK)) return undefined
   const networks = attachments.flatMap(({ networkId, address }) => {
-    const network = about.networkOf(networkId)
+    const network = context.networkOf(networkId)
     return network === undefined ? [] : [{ network, address }]
   })
   const isPublished = task.ports.some(({ publishMode }) => publishMode === 'ingress')
   const mtus = [
     ...networks.flatMap(({ network }) => (isExtra(network) ? [] : mtuOf(network))),
-    ...(isPublished && about.ingress !== undefined ? mtuOf(about.ingress) : []),
+    ...(isPublished && context.ingress !== undefined ? mtuOf(context.ingress) : []),
   ]
   const extras = networks.flatMap(({ network, address }) => extraInterface(network, address))
   const prefix = node.subnet.split('/')[1] ?? '32'
@@ -113,7 +111,7 @@ export function taskNetworking(
     cidr: `${task.address}/${prefix}`,
     gateway: gatewayOf(node.subnet),
     bridge: bridgeName(node.id),
-    nameservers: about.nameservers,
+    nameservers: context.nameservers,
     ...(mtus.length === 0 ? {} : { mtu: Math.min(...mtus) }),
     ...(networks.some(({ network }) => isIpv6Overlay(network)) ? { hasIpv6: true } : {}),
     ...(networks.some(({ network }) => isEncrypted(network)) ? { isEncrypted: true } : {}),
@@ -123,7 +121,7 @@ export function taskNetworking(
 
 const NO_NETWORK = 'none'
 
-/** Least that IPv4 works with (RFC 791). */
+/** The minimum MTU for IPv4 (RFC 791). */
 const MTU_MIN = 68
 
 function isIpv6Overlay({ spec }: Network): boolean {
@@ -147,7 +145,7 @@ function extraInterface(network: Network, address: string | undefined): ExtraInt
   return [{ kind, parent, cidr, ...withoutUndefined({ mode, mtu }) }]
 }
 
-/** Whether the network is a device of its own, with its own MTU. */
+/** Whether the network gets its own interface, with its own MTU. */
 function isExtra({ spec }: Network): boolean {
   return spec.Driver === 'macvlan' || spec.Driver === 'ipvlan'
 }

@@ -1,20 +1,22 @@
 /**
- * One task's life on this node, from ACCEPTED to its end and removal.
+ * Drives one task through its lifecycle on this node, from ACCEPTED until it is removed.
  *
  * ```
- *             image, prepare          desired RUNNING, delay over
- *  ACCEPTED ──► PREPARING ──► READY ──► STARTING ──► RUNNING ──► COMPLETE | FAILED
- *      │            │           │           │           │
- *      │            └► REJECTED | FAILED    └► FAILED   │
- *      └────────────┴───────────┴───── desired beyond RUNNING ──► SHUTDOWN
+ *              image, prepare          desired RUNNING, delay over
+ *   ACCEPTED ──► PREPARING ──► READY ──► STARTING ──► RUNNING ──► COMPLETE | FAILED
+ *       │            │           │           │           │
+ *       │            └► REJECTED | FAILED    └► FAILED   │
+ *       └────────────┴───────────┴───── desired beyond RUNNING ──► SHUTDOWN
  * ```
- * A task with a health check is RUNNING when a check has passed, one that serves ports when it
- * listens on them (`health/readiness.ts`): what follows from RUNNING, as an update that goes on and
- * balancers that send connections, may rely on it. Observed states only grow. One loop walks this;
- * `update` and `remove` only change what is wanted and wake it. The loop begins with what is on
- * disk and in the kernel, so it is the same after a crash: a container that runs is adopted
- * untouched.
- * Source: swarmkit `agent/exec/controller.go`, `design/task_model.md`.
+ *
+ * A task with a health check becomes RUNNING once a check has passed, and a task that serves ports
+ * once it listens on them (`runtime/health/readiness.ts`). Rolling updates and load balancers can
+ * therefore rely on RUNNING. Observed states only advance.
+ *
+ * A single loop performs all transitions; `update` and `remove` only change the desired state and
+ * wake it. The loop starts from what is on disk and in the kernel, so it works the same way after a
+ * crash: a running container is adopted untouched. Source: swarmkit `agent/exec/controller.go`,
+ * `design/task_model.md`.
  */
 import { delay } from '../base/clock.ts'
 import { within } from '../base/deadline.ts'
@@ -32,71 +34,71 @@ import type { TaskExit, TaskPlan } from '../runtime/executor.ts'
 import type { TaskDirectories, TaskRecord } from '../runtime/task-directory.ts'
 import { TaskFiles } from '../runtime/shared/task-files.ts'
 import { watchTask } from './task-watch.ts'
-import type { TaskProcess, WatchParts } from './task-watch.ts'
+import type { TaskProcess, WatchComponents } from './task-watch.ts'
 
-/** Pause before an image that no reachable peer has is asked for again, milliseconds. */
+/** Delay before retrying an image that no reachable peer has. */
 const IMAGE_RETRY_MS = 2_000
 
 /**
- * Attempts to get an image that is only unreachable; then the task is rejected and may go
- * elsewhere.
+ * Attempts to fetch an unavailable image. After that, the task is rejected and can be rescheduled.
  */
 const IMAGE_ATTEMPTS_MAX = 5
 
 const NANOSECONDS_PER_MS = 1e6
 
-/** What a runner needs of the agent. */
-export interface RunnerParts extends WatchParts {
+/** The agent's dependencies and callbacks for a runner. */
+export interface RunnerComponents extends WatchComponents {
   readonly directories: Pick<TaskDirectories, 'path' | 'write' | 'delete'>
   readonly slots: Semaphore
-  /** Absent: tasks have none that must be made ready. */
+  /** Omit this if tasks have no volumes that need preparing. */
   readonly volumes?: TaskVolumes | undefined
-  /** Rejects with the reason when a task cannot have its ports in host mode. Absent: it can. */
+  /** Rejects if a task's host-mode ports are unavailable. If omitted, they are not checked. */
   readonly checkHostPorts?: ((task: Task) => Promise<void>) | undefined
-  /** Gets the image and fills in the templates. */
+  /** Fetches the image and expands the templates. */
   plan(record: TaskRecord, signal: AbortSignal): Promise<TaskPlan>
-  /** Resolves when the task before this one has freed its address. */
+  /** Resolves when the task's predecessor has freed its address. */
   predecessorReleased(task: Task, signal: AbortSignal): Promise<void>
-  /** The task is no longer wanted. */
+  /** Called when the task should no longer be running. */
   onUnwanted(): void
-  /** Something new was observed. */
+  /** Called when the task's status changes. */
   onStatus(runner: TaskRunner): void
   /**
-   * It ended by itself; the restart policy's turn. Resolves when the decision is on disk, or with
-   * what the task is to begin anew as: then its end is forgotten.
+   * Called when the task has exited by itself, to apply the restart policy. Resolves once the
+   * decision is on disk. If it returns a fresh start, this run is discarded and the task runs
+   * again.
    */
   onEnded(runner: TaskRunner): Promise<FreshStart | undefined>
 }
 
-/** What is to be done for a task's volumes before and after it. `volumes/volume-store.ts` */
+/** Prepares and releases a task's volumes. Implemented by `volumes/volume-store.ts`. */
 export interface TaskVolumes {
   /** May wait for a server. @throws INVALID_ARGUMENT, RUNTIME_FAILED */
   prepare(plan: TaskPlan): Promise<void>
   release(taskId: string): Promise<void>
 }
 
-/** How a task begins that has another attempt behind it. */
+/** The state with which a task starts again under the same ID. */
 type FreshStart = Pick<TaskRecord, 'task' | 'status' | 'delayNs' | 'isDelayedFirst'>
 
 /** Runs one task. */
 export class TaskRunner {
-  readonly #parts: RunnerParts
+  readonly #components: RunnerComponents
   #record: TaskRecord
-  /** Aborts when the task is no longer wanted running. */
+  /** Aborts when the task should no longer be running. */
   readonly #stopping = new AbortController()
   #released = Promise.withResolvers<void>()
   #removed = false
   #startedMs: number | undefined
-  /** It failed before there was anything to start. */
+  /** Whether the task failed before it could be started. */
   #isUnprepared = false
-  /** Its status is still the one that was read from disk. */
+  /** Whether the status is still the one that was read from disk. */
   #isUnobserved = true
   #wake: (() => void) | undefined
 
-  constructor(record: TaskRecord, parts: RunnerParts) {
+  constructor(record: TaskRecord, components: RunnerComponents) {
     this.#record = record
-    this.#parts = parts
-    if (isUnwanted(record.task)) this.#stopping.abort()
+    this.#components = components
+    if (shouldStop(record.task)) this.#stopping.abort()
   }
 
   get id(): string {
@@ -112,8 +114,9 @@ export class TaskRunner {
   }
 
   /**
-   * The status for balancers and names. RUNNING is saved only for tasks that had to become ready,
-   * so any other that was started counts as running until a restarted agent has looked at it.
+   * The status that balancers and DNS use. RUNNING is saved only for tasks with a readiness
+   * condition, so any other started task counts as running until a restarted agent has inspected
+   * it.
    */
   get presumedStatus(): TaskStatus {
     const { status, readiness } = this.#record
@@ -125,12 +128,15 @@ export class TaskRunner {
     return this.#record
   }
 
-  /** Whether it is to go on; false from the moment it is to stop. */
+  /** Whether the task should keep running. Becomes false as soon as it is asked to stop. */
   get isWanted(): boolean {
     return !this.#stopping.signal.aborted
   }
 
-  /** Resolves when the task has ended and its address is free. @throws the signal's reason */
+  /**
+   * Resolves when the task has ended and its address is free.
+   * @throws the signal's reason
+   */
   async untilReleased(signal: AbortSignal): Promise<void> {
     signal.throwIfAborted()
     const aborted = Promise.withResolvers<never>()
@@ -144,27 +150,27 @@ export class TaskRunner {
   }
 
   /**
-   * Milliseconds that its process ran; 0 when it never started, undefined when it was not observed.
+   * How long the process has run: 0 if it never started, undefined if its start was not observed.
    */
   ranMs(): number | undefined {
     if (this.#isUnprepared) return 0
-    if (this.#startedMs !== undefined) return this.#parts.clock.monotonicMs() - this.#startedMs
+    if (this.#startedMs !== undefined) return this.#components.clock.monotonicMs() - this.#startedMs
     return this.#wasStarted() ? undefined : 0
   }
 
-  /** The store has a new version of the task. */
+  /** Applies a new version of the task from the store. */
   update(task: Task): void {
-    const { predecessorStatus: _told, ...kept } = this.#record
-    this.#record = { ...kept, task, origin: 'store', seenIndex: this.#parts.store.index }
-    if (isUnwanted(task) || isTerminal(task.status.state)) this.#stop()
+    const { predecessorStatus: _reported, ...kept } = this.#record
+    this.#record = { ...kept, task, origin: 'store', seenIndex: this.#components.store.index }
+    if (shouldStop(task) || isTerminal(task.status.state)) this.#stop()
     this.#wake?.()
   }
 
-  /** The task is gone from the store: stop what runs, delete its directory. */
+  /** Stops the task and deletes its directory, because it has been removed from the store. */
   remove(): void {
     this.#removed = true
-    // What other nodes' balancers must have seen.
-    this.#record = { ...this.#record, seenIndex: this.#parts.store.index }
+    // Other nodes' balancers must reach this index before the task is stopped.
+    this.#record = { ...this.#record, seenIndex: this.#components.store.index }
     this.#stop()
     this.#wake?.()
   }
@@ -172,45 +178,52 @@ export class TaskRunner {
   #stop(): void {
     if (!this.isWanted) return
     this.#stopping.abort()
-    this.#parts.onUnwanted()
+    this.#components.onUnwanted()
   }
 
-  /** The runner's one loop. Resolves when the directory is deleted, or when the agent stops. */
+  /** Runs the task's loop. Resolves when its directory has been deleted or the agent stops. */
   async run(): Promise<void> {
-    const { signal, executor, directories, log } = this.#parts
+    const { signal, executor, directories, log } = this.#components
     try {
-      for (let next = await this.#live(); next !== undefined; next = await this.#live()) {
-        await this.#beginAnew(next)
+      for (
+        let next = await this.#runAttempt();
+        next !== undefined;
+        next = await this.#runAttempt()
+      ) {
+        await this.#restart(next)
       }
       await this.#until(() => this.#removed)
       await executor.remove(directories.path(this.id))
       await directories.delete(this.id)
     } catch (error) {
       if (signal.aborted) return
-      log.error({ err: error, task: this.id }, 'a task cannot be handled')
+      log.error({ err: error, task: this.id }, 'a task runner failed')
       throw error
     }
   }
 
-  /** For who keeps the directory: resolves when the task has ended. @throws the agent's end */
+  /**
+   * Runs the task until it ends, but leaves its directory to the caller.
+   * @throws if the agent stops
+   */
   async runOnce(): Promise<void> {
-    await this.#live()
+    await this.#runAttempt()
   }
 
-  async #live(): Promise<FreshStart | undefined> {
-    if (isTerminal(this.status.state)) return this.#releaseAndTell()
+  async #runAttempt(): Promise<FreshStart | undefined> {
+    if (isTerminal(this.status.state)) return this.#releaseAndReport()
     let last: TaskStatus
     try {
-      last = await this.#liveToEnd()
+      last = await this.#runToExit()
     } catch (error) {
-      this.#parts.signal.throwIfAborted()
+      this.#components.signal.throwIfAborted()
       last = await this.#failureStatus(error)
     }
     return this.#end(last)
   }
 
-  async #beginAnew(next: FreshStart): Promise<void> {
-    await this.#parts.executor.remove(this.#parts.directories.path(this.id))
+  async #restart(next: FreshStart): Promise<void> {
+    await this.#components.executor.remove(this.#components.directories.path(this.id))
     const { status, delayNs = 0, isDelayedFirst = false } = next
     const { restarts } = next.task
     const task = { ...this.task, ...withoutUndefined({ restarts }) }
@@ -220,9 +233,9 @@ export class TaskRunner {
     this.#released = Promise.withResolvers()
   }
 
-  /** Walks the states; returns the last one. */
-  async #liveToEnd(): Promise<TaskStatus> {
-    const { executor, directories, signal } = this.#parts
+  /** Advances through the states and returns the final status. */
+  async #runToExit(): Promise<TaskStatus> {
+    const { executor, directories, signal } = this.#components
     const directory = directories.path(this.id)
     const presence = await executor.inspect(directory)
     signal.throwIfAborted()
@@ -234,7 +247,7 @@ export class TaskRunner {
       case 'running':
         return this.#logRotation().during(() => this.#watch(presence))
       case 'created':
-        // It never ran, whatever our record planned; it is prepared anew.
+        // The process never ran, whatever our record says, so prepare the task again.
         return this.#stopping.signal.aborted ? this.#observe('shutdown') : this.#prepareAndRun()
       case 'absent':
         if (this.#stopping.signal.aborted) return this.#observe('shutdown')
@@ -246,17 +259,17 @@ export class TaskRunner {
 
   async #prepareAndRun(): Promise<TaskStatus> {
     const stopping = this.#stopping.signal
-    const either = AbortSignal.any([this.#parts.signal, stopping])
+    const either = AbortSignal.any([this.#components.signal, stopping])
     await this.#enter('accepted')
-    await this.#parts.predecessorReleased(this.task, either)
+    await this.#components.predecessorReleased(this.task, either)
     const { delayNs = 0, isDelayedFirst = false } = this.#record
     const delayMs = delayNs / NANOSECONDS_PER_MS
-    // What cannot be prepared would else be tried again at once, for ever.
+    // Otherwise a task that cannot be prepared would be retried in a tight loop.
     if (isDelayedFirst) await this.#wait(delayMs, either)
     await this.#enter('preparing')
-    const plan = await this.#planWithPatience(either)
-    this.#remember(plan)
-    const { executor, slots, volumes } = this.#parts
+    const plan = await this.#planWithRetries(either)
+    this.#recordPlan(plan)
+    const { executor, slots, volumes } = this.#components
     if (volumes !== undefined) await within(either, volumes.prepare(plan))
     await slots.run(either, () => executor.prepare(plan, { signal: either }))
     await this.#enter('ready')
@@ -269,18 +282,18 @@ export class TaskRunner {
   }
 
   #logRotation(): LogRotation {
-    const { clock, log, executor, directories } = this.#parts
-    const parts = { clock, log, readers: executor.operations.logReaders }
+    const { clock, log, executor, directories } = this.#components
+    const components = { clock, log, readers: executor.operations.logReaders }
     const files = new TaskFiles(directories.path(this.id))
-    return new LogRotation(parts, files, logLimits(logDriverOf(this.task)))
+    return new LogRotation(components, files, logLimits(logDriverOf(this.task)))
   }
 
   async #wait(delayMs: number, signal: AbortSignal): Promise<void> {
-    if (delayMs > 0) await delay(this.#parts.clock, delayMs, signal)
+    if (delayMs > 0) await delay(this.#components.clock, delayMs, signal)
   }
 
-  /** What a restarted agent needs although the image or the store may not answer then. */
-  #remember(plan: TaskPlan): void {
+  /** Records what a restarted agent needs in case the image or the store is unavailable. */
+  #recordPlan(plan: TaskPlan): void {
     const { networking, readiness } = plan
     const { stopSignal: imageStopSignal } = plan.image.config
     this.#record = {
@@ -289,24 +302,24 @@ export class TaskRunner {
     }
   }
 
-  /** A peer that has the image may be away for a moment: worth some attempts before giving up. */
-  async #planWithPatience(signal: AbortSignal): Promise<TaskPlan> {
+  /** Retries a few times, because the peer that has the image may be briefly offline. */
+  async #planWithRetries(signal: AbortSignal): Promise<TaskPlan> {
     for (let attempt = 1; ; attempt += 1) {
       try {
-        return await this.#parts.plan(this.#record, signal)
+        return await this.#components.plan(this.#record, signal)
       } catch (error) {
         if (!isSwarmError(error, 'UNAVAILABLE') || attempt >= IMAGE_ATTEMPTS_MAX) throw error
         await this.#enter('preparing', { err: errorText(error) })
       }
-      await delay(this.#parts.clock, IMAGE_RETRY_MS, signal)
+      await delay(this.#components.clock, IMAGE_RETRY_MS, signal)
     }
   }
 
   async #start(plan: TaskPlan): Promise<TaskProcess> {
-    await this.#parts.checkHostPorts?.(this.task)
+    await this.#components.checkHostPorts?.(this.task)
     await this.#enter('starting')
-    const process = await this.#parts.executor.start(plan)
-    this.#startedMs = this.#parts.clock.monotonicMs()
+    const process = await this.#components.executor.start(plan)
+    this.#startedMs = this.#components.clock.monotonicMs()
     return process
   }
 
@@ -315,10 +328,10 @@ export class TaskRunner {
     // Recorded here, and reported together with the next change.
     const status = { ...this.status, container: { id: this.id, pid } }
     this.#record = { ...this.#record, status: ports === undefined ? status : { ...status, ports } }
-    const exit = await watchTask(this.#parts, {
-      directory: this.#parts.directories.path(this.id),
+    const exit = await watchTask(this.#components, {
+      directory: this.#components.directories.path(this.id),
       process,
-      startedMs: this.#startedMs ?? this.#parts.clock.monotonicMs(),
+      startedMs: this.#startedMs ?? this.#components.clock.monotonicMs(),
       stopping: this.#stopping.signal,
       record: () => this.#record,
       enter: (state, details) => this.#enter(state, details),
@@ -329,20 +342,20 @@ export class TaskRunner {
     return this.#exitStatus(exit)
   }
 
-  /** What an exit means depends on whether it was wanted. */
+  /** An exit that we requested counts as a shutdown, whatever its code. */
   #exitStatus(exit: TaskExit): TaskStatus {
-    const ended = observeExit(this.#parts.clock, exit, this.status)
+    const ended = observeExit(this.#components.clock, exit, this.status)
     if (!this.#stopping.signal.aborted) return ended
     return this.#observe('shutdown', withoutUndefined({ container: ended.container }))
   }
 
   async #failureStatus(error: unknown): Promise<TaskStatus> {
     this.#isUnprepared = !this.#wasStarted()
-    const directory = this.#parts.directories.path(this.id)
-    await this.#parts.executor.stop(directory, { signalName: 'SIGKILL', graceMs: 0 })
+    const directory = this.#components.directories.path(this.id)
+    await this.#components.executor.stop(directory, { signalName: 'SIGKILL', graceMs: 0 })
     if (this.#stopping.signal.aborted) return this.#observe('shutdown')
     const err = errorText(error)
-    this.#parts.log.warn({ err: error, task: this.id }, 'a task could not be started')
+    this.#components.log.warn({ err: error, task: this.id }, 'a task could not be started')
     if (isSwarmError(error, 'RUNTIME_FAILED') || this.status.state === 'starting') {
       const details = { message: 'starting', err: `starting container failed: ${err}` }
       return this.#observe('failed', details)
@@ -351,64 +364,72 @@ export class TaskRunner {
   }
 
   /**
-   * The address must be free before a successor starts, and the end on disk after its successor.
+   * Frees the address before a successor starts, and saves the final status after the successor.
    */
   async #end(status: TaskStatus): Promise<FreshStart | undefined> {
     this.#record = { ...this.#record, status }
-    const next = await this.#releaseAndTell()
+    const next = await this.#releaseAndReport()
     await this.#save()
     return next
   }
 
-  /** Also runs after a restart of the agent, which may have died before it reported the end. */
-  async #releaseAndTell(): Promise<FreshStart | undefined> {
+  /**
+   * Also runs after a restart, because the previous agent may have died before reporting the exit.
+   */
+  async #releaseAndReport(): Promise<FreshStart | undefined> {
     const byItself = !this.#stopping.signal.aborted
     await this.#release()
-    // An agent that stops knows only some of its tasks; the next one decides.
-    this.#parts.signal.throwIfAborted()
-    if (byItself) return this.#parts.onEnded(this)
-    this.#parts.onStatus(this)
+    // A stopping agent tracks only some of its tasks, so leave the decision to the next one.
+    this.#components.signal.throwIfAborted()
+    if (byItself) return this.#components.onEnded(this)
+    this.#components.onStatus(this)
     return undefined
   }
 
-  /** A node that cannot clean up one task must still go on with the others, and say so. */
+  /** A cleanup failure is only logged, so that it does not affect the other tasks. */
   async #release(): Promise<void> {
     await this.#logRotation().finish()
     try {
-      await this.#parts.executor.release(this.#parts.directories.path(this.id))
-      await this.#parts.volumes?.release(this.id)
+      await this.#components.executor.release(this.#components.directories.path(this.id))
+      await this.#components.volumes?.release(this.id)
     } catch (error) {
-      this.#parts.log.error({ err: error, task: this.id }, 'an ended task could not be cleaned up')
+      this.#components.log.error(
+        { err: error, task: this.id },
+        'could not clean up a finished task',
+      )
     }
     this.#released.resolve()
   }
 
   async #enter(state: TaskState, details: Partial<TaskStatus> = {}): Promise<void> {
     this.#isUnobserved = false
-    // What became of its configs stays true.
+    // Carry over the result of the last config reload.
     const { reload = this.status.reload ?? this.task.status.reload } = details
     const kept = withoutUndefined({ reload, err: reload?.err })
     this.#record = { ...this.#record, status: this.#observe(state, { ...kept, ...details }) }
-    // Only these steps change what a restarted agent would do; others save the flash.
+    // Only these states matter to a restarted agent. Skipping the others reduces flash wear.
     if (state === 'accepted' || state === 'starting') await this.#save()
-    this.#parts.onStatus(this)
+    this.#components.onStatus(this)
     if (state === 'running' && this.#record.readiness !== undefined) await this.#saveReadiness()
   }
 
-  /** A full disk must not end what runs: a restarted agent then finds out again. */
+  /** A full disk must not stop a running task. A restarted agent simply checks readiness again. */
   async #saveReadiness(): Promise<void> {
     try {
       await this.#save()
     } catch (error) {
-      this.#parts.log.warn({ err: error, task: this.id }, 'a task’s readiness could not be saved')
+      this.#components.log.warn(
+        { err: error, task: this.id },
+        'a task’s readiness could not be saved',
+      )
     }
   }
 
   #observe(state: TaskState, details: Partial<TaskStatus> = {}): TaskStatus {
-    return observe(this.#parts.clock, state, details)
+    return observe(this.#components.clock, state, details)
   }
 
-  /** Whether its process may have run, by this node's record or by what it once reported. */
+  /** Whether the process may have run, according to this node's record or the reported status. */
   #wasStarted(): boolean {
     const { status, task } = this.#record
     return (
@@ -419,10 +440,10 @@ export class TaskRunner {
 
   async #save(): Promise<void> {
     if (this.#removed) return
-    await this.#parts.directories.write(this.#record)
+    await this.#components.directories.write(this.#record)
   }
 
-  #until(condition: () => boolean, signal = this.#parts.signal): Promise<void> {
+  #until(condition: () => boolean, signal = this.#components.signal): Promise<void> {
     return new Promise((resolve, reject) => {
       const check = (): void => {
         if (!signal.aborted && !condition()) return
@@ -438,9 +459,9 @@ export class TaskRunner {
   }
 }
 
-/** The node has nothing of it any more. */
+/** The exit of a started task of which the node has no trace left. */
 const LOST: TaskExit = { exitCode: undefined, outOfMemory: false, isNodesEnd: true }
 
-function isUnwanted(task: Task): boolean {
+function shouldStop(task: Task): boolean {
   return compareTaskStates(task.desiredState, 'running') > 0
 }

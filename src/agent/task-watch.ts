@@ -1,82 +1,87 @@
 /**
- * The time of a task in which its process lives: it is attended until it is ready and as long as it
- * has a health check, and it ends by itself, because it is to stop, or because it is unhealthy.
+ * Watches a task while its process is alive. The task is monitored until it is ready, and for its
+ * whole life if it has a health check. It ends when it exits, is asked to stop or becomes
+ * unhealthy.
  *
- * An unhealthy one goes the way of one that is to stop: out of all balancers first (`quiesce.ts`),
- * then its stop signal, the grace period, SIGKILL. Nothing here depends on who watched before:
- * after a crash the same begins again, with what the record says of the task's health.
- * Source: moby `daemon/cluster/executor/container/controller.go`, in its behaviour.
+ * An unhealthy task is stopped like any other: it is first removed from all balancers
+ * (`quiesce.ts`), then gets its stop signal, the grace period and SIGKILL. No state is carried over
+ * from an earlier watcher: after a crash, watching starts again from the health in the task's
+ * record. Follows the behaviour of moby's `daemon/cluster/executor/container/controller.go`.
  */
 import { STOP_SIGNAL_DEFAULT } from '../formats/signals.ts'
 import { withoutUndefined } from '../base/without-undefined.ts'
 import type { TaskState, TaskStatus } from '../store/tables/tasks.ts'
-import { attend } from './health/health-monitor.ts'
-import type { AttendantParts } from './health/health-monitor.ts'
+import { monitorTask } from './health/health-monitor.ts'
+import type { MonitorComponents } from './health/health-monitor.ts'
 import { watchConfigReloads } from './config-reload.ts'
 import type { ReloadComponents, ReloadedTask } from './config-reload.ts'
 import type { Executor, TaskExit } from '../runtime/executor.ts'
 import { quiesce } from './quiesce.ts'
-import type { QuiesceParts } from './quiesce.ts'
+import type { QuiesceComponents } from './quiesce.ts'
 import { stopGraceMs } from '../runtime/shared/stop-process.ts'
 import type { TaskRecord } from '../runtime/task-directory.ts'
 
-/** What watching needs of the agent. */
-export interface WatchParts
-  extends Omit<AttendantParts, 'executor'>, QuiesceParts, ReloadComponents {
+export interface WatchComponents
+  extends Omit<MonitorComponents, 'executor'>, QuiesceComponents, ReloadComponents {
   readonly executor: Executor
-  /** Aborts when the agent stops; containers go on. */
+  /** Aborts when the agent stops. Containers keep running. */
   readonly signal: AbortSignal
-  /** Whether tasks go on when they are unhealthy. */
-  readonly keepsIll?: boolean
+  /** Whether unhealthy tasks keep running. */
+  readonly keepsUnhealthy?: boolean
 }
 
-/** A process as its executor has started or found it. */
+/** A process that an executor has started or adopted. */
 export interface TaskProcess {
   readonly pid: number
   readonly ports?: TaskStatus['ports']
 }
 
-/** The task that is watched. */
 interface WatchedTask extends ReloadedTask {
   readonly process: TaskProcess
-  /** Aborts when the task is no longer wanted running. */
+  /** Aborts when the task should no longer be running. */
   readonly stopping: AbortSignal
 }
 
-/** Waits for the end of a task, or brings it about. @throws the reason of `parts.signal` */
-export async function watchTask(parts: WatchParts, task: WatchedTask): Promise<TaskExit> {
-  const { executor, signal } = parts
-  const over = new AbortController()
-  const unwell = new AbortController()
-  const attending = attendTask(parts, task, over.signal)
-  const attended = attending.then(
-    (isWell) => (isWell ? undefined : unwell.abort()),
-    () => unwell.abort(),
+/**
+ * Waits for a task to exit, stopping it if necessary.
+ * @throws the reason of `components.signal`
+ */
+export async function watchTask(components: WatchComponents, task: WatchedTask): Promise<TaskExit> {
+  const { executor, signal } = components
+  const done = new AbortController()
+  const unhealthy = new AbortController()
+  const monitoring = monitorHealth(components, task, done.signal)
+  const monitored = monitoring.then(
+    (isHealthy) => (isHealthy ? undefined : unhealthy.abort()),
+    () => unhealthy.abort(),
   )
-  const reloaded = watchConfigReloads(parts, task, over.signal).catch((error: unknown) => {
-    if (over.signal.aborted) return
-    parts.log.error({ err: error, task: task.record().task.id }, 'a task gets no new configs')
+  const reloaded = watchConfigReloads(components, task, done.signal).catch((error: unknown) => {
+    if (done.signal.aborted) return
+    components.log.error(
+      { err: error, task: task.record().task.id },
+      'stopped reloading the configs of a task',
+    )
   })
-  const ends = AbortSignal.any([signal, task.stopping, unwell.signal])
+  const ends = AbortSignal.any([signal, task.stopping, unhealthy.signal])
   try {
     return await executor.wait(task.directory, { signal: ends })
   } catch (error) {
     signal.throwIfAborted()
     if (!ends.aborted) throw error
   } finally {
-    over.abort()
-    await Promise.all([attended, reloaded])
+    done.abort()
+    await Promise.all([monitored, reloaded])
   }
-  // What kept it from being attended, if anything did.
-  await attending
-  await quiesce(parts, () => task.record())
+  // Rethrow the error if monitoring failed.
+  await monitoring
+  await quiesce(components, () => task.record())
   await executor.stop(task.directory, stopOptions(task.record()))
   return executor.wait(task.directory, { signal })
 }
 
-/** Gives false when the task is unhealthy, and why in its record. */
-async function attendTask(
-  parts: WatchParts,
+/** Returns false if the task is unhealthy, after recording the reason in its status. */
+async function monitorHealth(
+  components: WatchComponents,
   task: WatchedTask,
   signal: AbortSignal,
 ): Promise<boolean> {
@@ -90,13 +95,14 @@ async function attendTask(
     return true
   }
   const wasReady = isRunning(record.status) || isRunning(record.task.status)
-  const { keepsIll = false } = parts
+  const { keepsUnhealthy = false } = components
   const wasUnhealthy =
-    !keepsIll && [record.status, record.task.status].some((one) => one.health === 'unhealthy')
+    !keepsUnhealthy &&
+    [record.status, record.task.status].some((status) => status.health === 'unhealthy')
   const enter = (state: TaskState) => (details: Partial<TaskStatus>) => {
     return task.enter(state, { ...found, ...details })
   }
-  const attended = {
+  const target = {
     id,
     directory: task.directory,
     startedMs: task.startedMs,
@@ -104,15 +110,19 @@ async function attendTask(
     ports,
     readiness,
     wasReady,
-    lastIllness: record.status.health === 'unhealthy' ? record.status.err : undefined,
+    lastHealthError: record.status.health === 'unhealthy' ? record.status.err : undefined,
     onWaiting: enter('starting'),
     onReady: enter('running'),
-    onIll: keepsIll ? (err: string) => enter('running')({ health: 'unhealthy', err }) : undefined,
+    onUnhealthy: keepsUnhealthy
+      ? (err: string) => enter('running')({ health: 'unhealthy', err })
+      : undefined,
   }
-  const illness = wasUnhealthy ? 'unhealthy container' : await attend(parts, attended, signal)
-  if (illness === undefined) return true
+  const healthError = wasUnhealthy
+    ? 'unhealthy container'
+    : await monitorTask(components, target, signal)
+  if (healthError === undefined) return true
   const state = wasReady || isRunning(task.record().status) ? 'running' : 'starting'
-  await enter(state)({ health: 'unhealthy', err: illness })
+  await enter(state)({ health: 'unhealthy', err: healthError })
   return false
 }
 
@@ -120,7 +130,7 @@ function isRunning(status: TaskStatus): boolean {
   return status.state === 'running'
 }
 
-/** How a task is stopped when nobody says otherwise. */
+/** Returns a task's default stop signal and grace period. */
 export function stopOptions(record: TaskRecord): {
   readonly signalName: string
   readonly graceMs: number

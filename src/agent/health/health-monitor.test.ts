@@ -18,7 +18,7 @@ import type { Agent } from '../agent.ts'
 import type { CheckResult, Executor } from '../../runtime/executor.ts'
 import { AgentGround, NEVER } from '../testing/agent-world.ts'
 import { TestCluster } from '../testing/test-cluster.ts'
-import { LISTEN_REST_MS_MAX, LISTEN_WAIT_MS_MAX, attend } from './health-monitor.ts'
+import { LISTEN_REST_MS_MAX, LISTEN_WAIT_MS_MAX, monitorTask } from './health-monitor.ts'
 import { HEALTH_DEFAULTS } from '../../runtime/health/health-check.ts'
 import type { Readiness } from '../../runtime/health/readiness.ts'
 
@@ -60,7 +60,7 @@ function attendance(
   const about = { id: 'x', directory: ground.base, pid: process.pid, ports, wasReady: false }
   const startedMs = fastClock.monotonicMs()
   const parts = { executor: { check }, clock: fastClock, log: silentLogger }
-  const ended = attend(
+  const ended = monitorTask(
     { ...parts, checkSlots: new Semaphore(1) },
     { ...about, readiness, startedMs, onWaiting: tell('waiting'), onReady: tell('ready') },
     over.signal,

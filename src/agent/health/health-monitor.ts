@@ -1,10 +1,10 @@
 /**
- * Attends one running task: says when it is ready, and, where it has a health check, when it is no
- * longer well. Runs beside the wait for the task's end, in no start slot, so that neither a slow
- * program nor a slow check holds up another task.
+ * Monitors one running task. It reports when the task is ready and, if the task has a health check,
+ * when it becomes unhealthy. It runs concurrently with the wait for the task's exit and holds no
+ * start slot, so neither a slow program nor a slow check delays other tasks.
  *
- * Checks of one task never overlap, also when one cannot be killed; checks of all tasks share
- * `CHECKS_AT_ONCE_MAX` slots, and waiting for one does not count against their timeout.
+ * A task's checks never overlap, even if one cannot be killed. All tasks share `CHECKS_AT_ONCE_MAX`
+ * slots, and waiting for a slot does not count against a check's timeout.
  */
 import type { Clock } from '../../base/clock.ts'
 import type { Logger } from '../../base/log.ts'
@@ -19,135 +19,134 @@ import type { OpenPortReader } from './listening.ts'
 import { formatListenCondition } from '../../runtime/health/readiness.ts'
 import type { ListenCondition, Readiness, ServedPort } from '../../runtime/health/readiness.ts'
 
-/** Health checks that run at the same time on a node; each is a process or two. */
+/** Maximum number of concurrent health checks on a node. Each uses one or two processes. */
 export const CHECKS_AT_ONCE_MAX = 16
 
-/** Milliseconds that a task may take until it listens; after that it counts as running anyway. */
+/** How long a task may take to start listening. After that, it counts as running anyway. */
 export const LISTEN_WAIT_MS_MAX = 15_000
 
-/** Milliseconds that the other ports may take once one is listened on: not every one must be. */
+/** How long to wait for the remaining ports once one is open. A task need not use them all. */
 export const LISTEN_REST_MS_MAX = 5_000
 
 /**
- * Milliseconds between looks whether a program listens: the first, growing to the last. By files
- * a look makes the kernel walk its table of connections: 5 to 12 ms of processor time.
+ * The interval for polling a task's ports grows from the minimum to the maximum. A poll through
+ * /proc makes the kernel walk its connection table, which takes 5 to 12 ms of CPU time.
  */
-const LOOK_MS_MIN = 20
-const LOOK_MS_MAX = 500
-const LOOK_GROWTH = 2
+const POLL_MS_MIN = 20
+const POLL_MS_MAX = 500
+const POLL_GROWTH = 2
 
-/**
- * Milliseconds between later looks at a program that still does not listen on its assigned port.
- */
-const LATE_LOOK_MS = 5_000
+/** Poll interval for a program that has missed the deadline to listen on its assigned port. */
+const LATE_POLL_MS = 5_000
 
-/** Milliseconds between looks whether a paused container goes on. */
-const HELD_LOOK_MS = 1_000
+/** How often to check whether a paused container has been resumed. */
+const PAUSED_POLL_MS = 1_000
 
-/** Characters of a check's output that its task's error shows. */
+/** Number of characters of a check's output that appear in the task's error. */
 const EXCERPT_LENGTH_MAX = 200
 
-/** What an attendant works with. */
-export interface AttendantParts {
+export interface MonitorComponents {
   readonly executor: Pick<Executor, 'check'> & {
-    /** Absent: none is ever held. */
-    readonly work?: Pick<Executor['operations'], 'isFrozen'>
+    /** If omitted, tasks are never considered paused. */
+    readonly operations?: Pick<Executor['operations'], 'isFrozen'>
   }
   readonly clock: Clock
   readonly log: Logger
-  /** `CHECKS_AT_ONCE_MAX` of them, of all tasks. */
+  /** `CHECKS_AT_ONCE_MAX` slots, shared by all tasks. */
   readonly checkSlots: Semaphore
-  /** Absent: the kernel's files are read. */
+  /** Reads a task's open ports. Defaults to reading them from /proc. */
   readonly openPorts?: OpenPortReader | undefined
 }
 
-/** The task and what is known of it. */
-interface Attended {
+/** The task to monitor, with its last known health and the callbacks for changes. */
+interface MonitoredTask {
   readonly id: string
   readonly directory: string
   readonly pid: number
   readonly ports: TaskStatus['ports']
   readonly readiness: Readiness
-  /** When its process started, by the monotonic clock. */
+  /** Monotonic time at which the process started. */
   readonly startedMs: number
-  /** Whether it was ready before this daemon began to attend it. */
+  /** Whether the task was ready before this daemon started monitoring it. */
   readonly wasReady: boolean
-  /** Why it was unhealthy then; of one with `onIll`. */
-  readonly lastIllness?: string | undefined
-  /** Not ready yet; called at most once, before `onReady`. */
+  /** The reason if the task was unhealthy at that point. Used only with `onUnhealthy`. */
+  readonly lastHealthError?: string | undefined
+  /** Reports that the task is not ready yet. Called at most once, before `onReady`. */
   onWaiting(details: Partial<TaskStatus>): Promise<void>
-  /** Ready from now on. */
+  /** Reports that the task is ready. */
   onReady(details: Partial<TaskStatus>): Promise<void>
-  /** It goes on, and may become healthy again. Absent: it is to be stopped. */
-  readonly onIll?: ((illness: string) => Promise<void>) | undefined
+  /** If set, an unhealthy task keeps running and may recover. Otherwise it must be stopped. */
+  readonly onUnhealthy?: ((reason: string) => Promise<void>) | undefined
 }
 
-/** Attends until `signal` aborts. Resolves with the reason when the task is unhealthy. */
-export async function attend(
-  parts: AttendantParts,
-  task: Attended,
+/** Monitors a task until `signal` aborts. Resolves with the reason if it becomes unhealthy. */
+export async function monitorTask(
+  components: MonitorComponents,
+  task: MonitoredTask,
   signal: AbortSignal,
 ): Promise<string | undefined> {
   const { readiness } = task
-  if (readiness.type === 'check') return attendHealth(parts, task, readiness.check, signal)
-  const details = task.wasReady ? {} : await untilListening(parts, task, readiness.wish, signal)
+  if (readiness.type === 'check') return runHealthChecks(components, task, readiness.check, signal)
+  const details = task.wasReady
+    ? {}
+    : await untilListening(components, task, readiness.wish, signal)
   if (!signal.aborted) await task.onReady(details)
-  if (details.err !== undefined) await untilHeard(parts, task, readiness.wish, signal)
+  if (details.err !== undefined) await untilListeningLate(components, task, readiness.wish, signal)
   return undefined
 }
 
-/** Withdraws the error of a program that listens late after all. */
-async function untilHeard(
-  { clock, openPorts }: AttendantParts,
-  task: Attended,
-  wish: ListenCondition,
+/** Clears the task's error if its program starts listening after the deadline. */
+async function untilListeningLate(
+  { clock, openPorts }: MonitorComponents,
+  task: MonitoredTask,
+  condition: ListenCondition,
   signal: AbortSignal,
 ): Promise<void> {
-  const query = { pid: task.pid, wish: mappedWish(wish, task.ports), byLoopback: true }
-  while (await pause(clock, LATE_LOOK_MS, signal)) {
+  const query = { pid: task.pid, wish: toHostPorts(condition, task.ports), byLoopback: true }
+  while (await pause(clock, LATE_POLL_MS, signal)) {
     if (!isServed(query.wish, await missingPorts(query, openPorts))) continue
     await task.onReady({})
     return
   }
 }
 
-async function attendHealth(
-  parts: AttendantParts,
-  task: Attended,
+async function runHealthChecks(
+  components: MonitorComponents,
+  task: MonitoredTask,
   check: HealthCheck,
   signal: AbortSignal,
 ): Promise<string | undefined> {
-  const { clock } = parts
-  const { wasReady, lastIllness, onIll, startedMs } = task
-  const isIll = lastIllness !== undefined && onIll !== undefined
+  const { clock } = components
+  const { wasReady, lastHealthError, onUnhealthy, startedMs } = task
+  const isUnhealthy = lastHealthError !== undefined && onUnhealthy !== undefined
   const known = wasReady ? 'healthy' : 'starting'
-  const state = new HealthState(check, { startedMs, known: isIll ? 'unhealthy' : known })
-  if (isIll) await onIll(lastIllness)
+  const state = new HealthState(check, { startedMs, known: isUnhealthy ? 'unhealthy' : known })
+  if (isUnhealthy) await onUnhealthy(lastHealthError)
   else await (wasReady ? task.onReady({ health: known }) : task.onWaiting({ health: known }))
   let last: CheckResult | undefined
   for (;;) {
     if (!(await pause(clock, state.delayMs(clock.monotonicMs()), signal))) return undefined
-    await untilNotHeld(parts, task, signal)
+    await untilResumed(components, task, signal)
     const before = state.status
-    const round = await nextCheck(parts, { task, check, last }, signal)
+    const round = await nextCheck(components, { task, check, last }, signal)
     if (signal.aborted || round === undefined) return undefined
     last = round.result
     const status = state.onResult(last.exitCode === 0, round.begunMs)
     if (status === before) continue
     if (status !== 'unhealthy') await task.onReady({ health: status })
-    else if (task.onIll === undefined) return onUnhealthy(parts, task, last)
-    else await task.onIll(onUnhealthy(parts, task, last))
+    else if (task.onUnhealthy === undefined) return describeFailure(components, task, last)
+    else await task.onUnhealthy(describeFailure(components, task, last))
   }
 }
 
-/** What somebody holds answers no check, and is not ill. */
-async function untilNotHeld(
-  { executor, clock }: AttendantParts,
-  { directory }: Attended,
+/** A paused container cannot answer a check, which must not make it unhealthy. */
+async function untilResumed(
+  { executor, clock }: MonitorComponents,
+  { directory }: MonitoredTask,
   signal: AbortSignal,
 ): Promise<void> {
-  while (!signal.aborted && (await executor.work?.isFrozen(directory)) === true) {
-    await pause(clock, HELD_LOOK_MS, signal)
+  while (!signal.aborted && (await executor.operations?.isFrozen(directory)) === true) {
+    await pause(clock, PAUSED_POLL_MS, signal)
   }
 }
 
@@ -156,17 +155,17 @@ interface Round {
   readonly result: CheckResult
 }
 
-/** Undefined when it was withdrawn before it began. */
+/** Returns undefined if the check was cancelled before it started. */
 async function nextCheck(
-  { executor, clock, checkSlots }: AttendantParts,
-  about: {
-    readonly task: Attended
+  { executor, clock, checkSlots }: MonitorComponents,
+  request: {
+    readonly task: MonitoredTask
     readonly check: HealthCheck
     readonly last: CheckResult | undefined
   },
   signal: AbortSignal,
 ): Promise<Round | undefined> {
-  const { task, check, last } = about
+  const { task, check, last } = request
   if (last !== undefined && !last.isGone()) {
     const result = { ...last, exitCode: undefined, output: 'the last check could not be killed' }
     return { begunMs: clock.monotonicMs(), result }
@@ -183,7 +182,11 @@ async function nextCheck(
   }
 }
 
-function onUnhealthy({ log }: AttendantParts, task: Attended, result: CheckResult): string {
+function describeFailure(
+  { log }: MonitorComponents,
+  task: MonitoredTask,
+  result: CheckResult,
+): string {
   const { exitCode, output } = result
   log.info({ task: task.id, exitCode, output }, 'a task is unhealthy')
   const excerpt = output.replaceAll(/\s+/g, ' ').slice(0, EXCERPT_LENGTH_MAX)
@@ -191,16 +194,20 @@ function onUnhealthy({ log }: AttendantParts, task: Attended, result: CheckResul
 }
 
 async function untilListening(
-  { clock, log, openPorts }: AttendantParts,
-  task: Attended,
-  wish: ListenCondition,
+  { clock, log, openPorts }: MonitorComponents,
+  task: MonitoredTask,
+  condition: ListenCondition,
   signal: AbortSignal,
 ): Promise<Partial<TaskStatus>> {
-  const query = { pid: task.pid, wish: mappedWish(wish, task.ports), byLoopback: isMapped(task) }
+  const query = {
+    pid: task.pid,
+    wish: toHostPorts(condition, task.ports),
+    byLoopback: isMapped(task),
+  }
   let deadlineMs = clock.monotonicMs() + LISTEN_WAIT_MS_MAX
-  let lookMs = LOOK_MS_MIN
+  let pollMs = POLL_MS_MIN
   let missing: readonly ServedPort[] = query.wish.ports
-  for (let looks = 0; ; looks += 1) {
+  for (let polls = 0; ; polls += 1) {
     const before = missing.length
     missing = await missingPorts(query, openPorts)
     if (isServed(query.wish, missing)) return {}
@@ -209,19 +216,19 @@ async function untilListening(
       deadlineMs = Math.min(deadlineMs, nowMs + LISTEN_REST_MS_MAX)
     }
     if (nowMs >= deadlineMs) break
-    const text = formatListenCondition({ ...wish, ports: missing })
-    if (looks === 0)
+    const text = formatListenCondition({ ...condition, ports: missing })
+    if (polls === 0)
       await task.onWaiting({ message: `started, waiting for it to listen on ${text}` })
-    if (!(await pause(clock, Math.min(lookMs, deadlineMs - nowMs), signal))) return {}
-    lookMs = Math.min(lookMs * LOOK_GROWTH, LOOK_MS_MAX)
+    if (!(await pause(clock, Math.min(pollMs, deadlineMs - nowMs), signal))) return {}
+    pollMs = Math.min(pollMs * POLL_GROWTH, POLL_MS_MAX)
   }
-  const text = formatListenCondition({ ...wish, ports: missing })
+  const text = formatListenCondition({ ...condition, ports: missing })
   log.warn({ task: task.id, ports: text }, 'a task does not listen on its ports')
   const message = `started, does not listen on ${text}`
   return isMapped(task) ? { message, err: portError(task.ports, missing) } : { message }
 }
 
-/** A program that ignores its assigned port is unreachable, and only its user can change that. */
+/** A program that ignores its assigned port is unreachable, and only the user can fix that. */
 function portError(ports: TaskStatus['ports'], missing: readonly ServedPort[]): string {
   const names = missing.map(({ port }) => {
     const target = ports?.find(({ hostPort }) => hostPort === port)?.targetPort
@@ -230,18 +237,18 @@ function portError(ports: TaskStatus['ports'], missing: readonly ServedPort[]): 
   return `nothing listens on ${names.join(', ')}: tasks of this node share its network`
 }
 
-/** Processes without a network of their own are reached by loopback. */
-function isMapped({ ports }: Attended): boolean {
+/** Processes without their own network are reached through mapped loopback ports. */
+function isMapped({ ports }: MonitoredTask): boolean {
   return ports !== undefined
 }
 
-/** The wish in ports of the host, where the task's own are mapped to those. */
-function mappedWish(wish: ListenCondition, ports: TaskStatus['ports']): ListenCondition {
-  if (ports === undefined) return wish
-  const mapped = wish.ports.flatMap(({ protocol, port }) => {
+/** Translates the condition's ports to host ports if the task's ports are mapped. */
+function toHostPorts(condition: ListenCondition, ports: TaskStatus['ports']): ListenCondition {
+  if (ports === undefined) return condition
+  const mapped = condition.ports.flatMap(({ protocol, port }) => {
     const found =
       protocol === 'tcp' ? ports.find(({ targetPort }) => targetPort === port) : undefined
     return found === undefined ? [] : [{ protocol, port: found.hostPort }]
   })
-  return { ...wish, ports: mapped }
+  return { ...condition, ports: mapped }
 }

@@ -29,7 +29,7 @@ import { bootId } from '../../host/process-identity.ts'
 import type { TaskRecord } from '../../runtime/task-directory.ts'
 import { TaskFiles } from '../../runtime/shared/task-files.ts'
 import { TaskRunner } from '../../agent/task-runner.ts'
-import type { RunnerParts } from '../../agent/task-runner.ts'
+import type { RunnerComponents } from '../../agent/task-runner.ts'
 import type {
   ContainerDefinition,
   ContainerDirectories,
@@ -65,7 +65,10 @@ export interface ContainerParts {
   /** Aborts when the daemon ends; containers go on. */
   readonly signal: AbortSignal
   /** What all of them share. */
-  readonly runner: Omit<RunnerParts, 'directories' | 'plan' | 'onUnwanted' | 'onStatus' | 'onEnded'>
+  readonly runner: Omit<
+    RunnerComponents,
+    'directories' | 'plan' | 'onUnwanted' | 'onStatus' | 'onEnded'
+  >
   plan(definition: ContainerDefinition, record: TaskRecord, signal: AbortSignal): Promise<TaskPlan>
   /** Something of it has changed. */
   onChange(id: string): void
@@ -367,7 +370,7 @@ export class LocalContainer {
     return { task, origin: 'store', seenIndex: 0, status, isDelayedFirst: true }
   }
 
-  #runnerParts(): RunnerParts {
+  #runnerParts(): RunnerComponents {
     const { directories, runner } = this.#parts
     return {
       ...runner,

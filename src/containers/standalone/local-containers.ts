@@ -115,7 +115,7 @@ export class LocalContainers implements ContainerLifecycle, AsyncDisposable {
         openPorts,
         volumes,
         signal,
-        keepsIll: true,
+        keepsUnhealthy: true,
         // No service sends connections here, and no task comes before it.
         store: { index: 0, get: () => undefined },
         slots: new Semaphore(START_CONCURRENCY_DEFAULT),

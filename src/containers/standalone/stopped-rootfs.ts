@@ -8,14 +8,14 @@ import { SwarmError } from '../../base/errors.ts'
 import type { ReadyImage } from '../../image/ports.ts'
 import type { TaskPlan } from '../../runtime/executor.ts'
 import { TaskFiles } from '../../runtime/shared/task-files.ts'
-import type { RunnerParts } from '../../agent/task-runner.ts'
+import type { RunnerComponents } from '../../agent/task-runner.ts'
 import { containerTask } from './container-plan.ts'
 import type { ContainerDefinition } from './container-record.ts'
 
 /** Runtimes refuse a container whose program is missing. This one is always there. */
 const NEVER_STARTED = '/proc/self/exe'
 
-type Parts = Pick<RunnerParts, 'executor' | 'volumes' | 'signal'>
+type Parts = Pick<RunnerComponents, 'executor' | 'volumes' | 'signal'>
 
 /** A container's root directory, until it is disposed of. */
 export interface OpenRoot extends AsyncDisposable {

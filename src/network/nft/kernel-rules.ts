@@ -40,7 +40,7 @@ export class KernelRules {
   }
 
   /** Whether the kernel has these very rules. @throws NetlinkError */
-  async areThere(): Promise<boolean> {
+  async areUp(): Promise<boolean> {
     const { table, versionSet, ruleCount } = this.#rules
     const { socket } = this.#place
     try {

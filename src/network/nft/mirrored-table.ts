@@ -88,7 +88,7 @@ export class MirroredTable<Name extends string> {
   /** Compares with the kernel, and repairs what differs; how many requests. @throws as above */
   async check(): Promise<number> {
     this.#isSo = false
-    if (await this.#kernel.areThere()) return this.#write(await this.#compared())
+    if (await this.#kernel.areUp()) return this.#write(await this.#compared())
     const script = this.#rules.script((set) => [...this.#elementsOf(set).keys()].join(', '))
     await this.#kernel.load(script)
     this.#isSo = true

@@ -57,7 +57,7 @@ export class KernelTable {
 
   /** Makes the rules, without elements, unless they are there; whether it did. */
   async ensureRules(): Promise<boolean> {
-    if (await this.#kernel.areThere()) return false
+    if (await this.#kernel.areUp()) return false
     await this.#kernel.load(this.#rules.script)
     return true
   }

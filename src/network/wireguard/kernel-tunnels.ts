@@ -81,7 +81,7 @@ export class KernelTunnels {
     const { native, nft, route } = this.#place
     const rules = wireguardRules(wanted)
     const table = new KernelRules(nft, rules)
-    if (!(await table.areThere())) await table.load(rules.script)
+    if (!(await table.areUp())) await table.load(rules.script)
     await using socket = await NetlinkSocket.open(native, { protocol: 'generic', netns: nft.netns })
     const ref = { family: (await resolveFamily(socket, WIREGUARD_FAMILY)).id, link: outer.index }
     const device = await keyedDevice(socket, ref, portOf(wanted))
