@@ -210,8 +210,8 @@ function unknownCommand(path: string, parent: string, suggestion: string): Comma
 async function withSuggestion(error: unknown, client: ApiClient): Promise<unknown> {
   const isNotFound = error instanceof ApiError && error.status === 404
   if (!isNotFound && !(error instanceof CommandError)) return error
-  const { meantObject: suggestObject } = await import('./parser/object-names.ts')
-  const suggestion = await meantObject(client, error.message)
+  const { suggestObject } = await import('./parser/object-names.ts')
+  const suggestion = await suggestObject(client, error.message)
   if (suggestion === '') return error
   if (error instanceof ApiError) return new ApiError(error.status, error.message + suggestion)
   return new CommandError(error.message + suggestion, error)

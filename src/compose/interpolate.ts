@@ -23,7 +23,7 @@ interface Substitution {
 }
 
 /** Options for interpolating a whole tree. */
-interface Interpolation extends Omit<Substitution, 'refusesAmbiguity'> {
+interface Interpolation extends Omit<Substitution, 'rejectsAmbiguity'> {
   readonly file: string
 }
 
