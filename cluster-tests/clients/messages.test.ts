@@ -16,7 +16,7 @@ test.serial('ps, logs and status say what runs, what does not, and what to do', 
   await until('both replicas', async () => {
     return (await skeinOk(manager, ...names)).split('\n').length === 2
   })
-  t.regex(await skeinOk(manager, 'status'), /Nodes: +2\/2 ready\nServices: 1\/1 as wanted/)
+  t.regex(await skeinOk(manager, 'status'), /Nodes: +2\/2 ready\nServices: 1\/1 converged/)
   t.regex(await skeinOk(worker, 'status'), /n2 is a worker/)
   await until('the worker to list its container', async () => {
     return /\bclock\.\d\S* +hello:1 +n2 +Up /.test(await skeinOk(worker, 'ps'))

@@ -81,7 +81,7 @@ hostTest('IPv6 alone is enough, also that of the link, and for some of the nodes
 
   const { stderr } = await skein(first, 'node', 'reach', 'n2', `[${third}]:2377`)
   t.regex(stderr, /the peer there is node/)
-  t.regex(await skeinOk(first, 'node', 'reach', 'n2', `[${six}]`), /^Node n2 answers at/)
+  t.regex(await skeinOk(first, 'node', 'reach', 'n2', `[${six}]`), /^Node n2 is reachable at/)
   for (const daemon of swarm.daemons) await daemon.kill('SIGTERM')
   for (const index of [0, 1, 2]) renumber(hosts, index, undefined)
   await swarm.start()
@@ -110,7 +110,7 @@ hostTest('without calls on the link, people and seeds say where a node is', asyn
     await swarm.start()
   }
   await restart('10.79.2')
-  t.regex(await skeinOk(second, 'node', 'reach', 'n1', '10.79.2.1'), /^Node n1 answers at/)
+  t.regex(await skeinOk(second, 'node', 'reach', 'n1', '10.79.2.1'), /^Node n1 is reachable at/)
   await untilTold(swarm, first, ['10.79.2.1', '10.79.2.2'])
 
   for (const env of [firstEnv, secondEnv]) env['SKEIN_SEED'] = '192.0.2.9:1,10.79.3.1'

@@ -66,7 +66,7 @@ for (const release of ['0.1.0', '0.2.0'] as const) {
     await third.kill('SIGKILL')
     t.regex((await skein(own, 'node', 'revoke', 'n1')).stderr, /managers are down: n3\..*--force/)
     const said = await skeinOk(own, 'node', 'revoke', '--force', 'n1')
-    t.regex(said, release === '0.1.0' ? /the node still has the root key/ : /New are the root key/)
+    t.regex(said, release === '0.1.0' ? /the node still has the root key/ : /Replaced the root key/)
     t.not(await token(), before)
     await skeinOk(own, 'node', 'update', '--label-add', 'seen=alone', 'n2')
     await third.start()

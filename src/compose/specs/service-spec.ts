@@ -18,7 +18,7 @@ import { withoutEmpty } from './without-empty.ts'
 
 type Deploy = NonNullable<Service['deploy']>
 
-/** Built-in node networks, on which a service gets no alias. */
+/** Built-in node networks, which do not support service aliases. */
 const NODE_NETWORKS: ReadonlySet<string> = new Set(['host', 'bridge', 'none', 'default'])
 
 /**
