@@ -57,8 +57,8 @@ export const create: Command = {
       help: 'Reserve an address in the subnet so that it is not assigned to a container',
     },
   ],
-  async run(context, given) {
-    const spec = buildNetworkSpec(given)
+  async run(context, args) {
+    const spec = buildNetworkSpec(args)
     const { Id: id } = await new SwarmApi(context.client).createNetwork(spec)
     context.console.write(`${id}\n`)
     return 0
@@ -72,8 +72,8 @@ export const list: Command = {
   maximum: 0,
   // IDs are never truncated, so `--no-trunc` has no effect.
   flags: [FILTER_FLAG, FORMAT_FLAG, NO_TRUNC_FLAG, QUIET_FLAG],
-  async run(context, given) {
-    const found = await new SwarmApi(context.client).networks(filterQuery(parseFilters(given)))
+  async run(context, args) {
+    const found = await new SwarmApi(context.client).networks(filterQuery(parseFilters(args)))
     const networks = found.toSorted((a, b) => byName(a.Name, b.Name))
     const rows = networks.map(({ Id: ID, Name, Driver, Scope, Internal, IPAM }) => {
       const Subnet = IPAM.Config?.map((range) => range.Subnet).join(', ') ?? ''
@@ -84,7 +84,7 @@ export const list: Command = {
       return { CreatedAt: Created, IPv4: 'true', IPv6, Labels: labelsText(Labels) }
     })
     await printRows(context, rows, {
-      given,
+      args,
       more,
       identifier: 'ID',
       columns: [
@@ -112,10 +112,10 @@ export const inspect: Command = {
       help: 'Show the services on the network, with their addresses and tasks',
     },
   ],
-  async run(context, given) {
+  async run(context, args) {
     const api = new SwarmApi(context.client)
-    const query = given.flag('verbose') ? { verbose: 'true' } : {}
-    return inspectAll(context, given, { load: (reference) => api.network(reference, query) })
+    const query = args.flag('verbose') ? { verbose: 'true' } : {}
+    return inspectAll(context, args, { load: (reference) => api.network(reference, query) })
   },
 }
 
@@ -125,8 +125,8 @@ export const prune: Command = {
   minimum: 0,
   maximum: 0,
   flags: PRUNE_FLAGS,
-  async run(context, given) {
-    const query = filterQuery(parseFilters(given))
+  async run(context, args) {
+    const query = filterQuery(parseFilters(args))
     const removed = await new SwarmApi(context.client).pruneNetworks(query)
     for (const name of removed) context.console.write(`${name}\n`)
     return 0
@@ -138,21 +138,21 @@ export const remove: Command = {
   short: 'Remove one or more networks',
   minimum: 1,
   flags: [],
-  run: (context, given) =>
-    forEach(context, given.positionals, async (reference) => {
+  run: (context, args) =>
+    forEach(context, args.positionals, async (reference) => {
       await context.client.call('DELETE', `/networks/${encodeURIComponent(reference)}`)
       return reference
     }),
 }
 
 /** @throws CommandError */
-function buildNetworkSpec(given: Arguments): NetworkSpec {
-  const [name = ''] = given.positionals
-  const driver = given.text('driver') ?? 'overlay'
-  const subnet = given.text('subnet')
-  const gateway = given.text('gateway')
-  const ipRange = given.text('ip-range')
-  const reserved = parseAuxAddresses(given.list('aux-address'))
+function buildNetworkSpec(args: Arguments): NetworkSpec {
+  const [name = ''] = args.positionals
+  const driver = args.text('driver') ?? 'overlay'
+  const subnet = args.text('subnet')
+  const gateway = args.text('gateway')
+  const ipRange = args.text('ip-range')
+  const reserved = parseAuxAddresses(args.list('aux-address'))
   const parts = [gateway, ipRange, Object.keys(reserved)[0]]
   if (subnet === undefined && parts.some((value) => value !== undefined)) {
     throw new CommandError('--gateway, --ip-range and --aux-address require --subnet')
@@ -166,12 +166,12 @@ function buildNetworkSpec(given: Arguments): NetworkSpec {
     Driver: driver,
     // A bridge network would otherwise be node-local, and services cannot use those.
     ...(driver === 'bridge' ? { Scope: 'swarm' } : {}),
-    Internal: given.flag('internal'),
-    ...(given.flag('ingress') ? { Ingress: true } : {}),
-    Attachable: given.flag('attachable'),
-    EnableIPv6: given.flag('ipv6'),
-    Labels: parseKeyValues(given.list('label')),
-    Options: parseKeyValues(given.list('opt')),
+    Internal: args.flag('internal'),
+    ...(args.flag('ingress') ? { Ingress: true } : {}),
+    Attachable: args.flag('attachable'),
+    EnableIPv6: args.flag('ipv6'),
+    Labels: parseKeyValues(args.list('label')),
+    Options: parseKeyValues(args.list('opt')),
     IPAM: { Driver: 'default', Config: subnet === undefined ? [] : [range] },
   }
 }

@@ -48,15 +48,15 @@ function createCommand(kind: Kind): Command {
         help: 'Template driver that expands the content for each task ("golang")',
       },
     ],
-    async run({ client, console }, given) {
-      const [Name = '', path] = given.positionals
+    async run({ client, console }, args) {
+      const [Name = '', path] = args.positionals
       if (path === undefined) {
         throw new CommandError(`specify a file that contains the ${kind}, or - for STDIN`)
       }
-      const driver = given.text('template-driver')
+      const driver = args.text('template-driver')
       const { ID: id } = await new SwarmApi(client).createFile(`${kind}s`, {
         Name,
-        Labels: parsePairs(given.list('label')),
+        Labels: parsePairs(args.list('label')),
         Data: (await readContent(path)).toString('base64'),
         ...(driver === undefined ? {} : { Templating: { Name: driver } }),
       })
@@ -73,8 +73,8 @@ function listCommand(kind: Kind): Command {
     minimum: 0,
     maximum: 0,
     flags: [FILTER_FLAG, FORMAT_FLAG, QUIET_FLAG],
-    async run(context, given) {
-      const query = filterQuery(parseFilters(given))
+    async run(context, args) {
+      const query = filterQuery(parseFilters(args))
       const files = await new SwarmApi(context.client).files(`${kind}s`, query)
       const nowMs = context.now()
       const rows = files
@@ -87,7 +87,7 @@ function listCommand(kind: Kind): Command {
           Labels: labelsText(Spec.Labels),
         }))
       await printRows(context, rows, {
-        given,
+        args,
         identifier: 'ID',
         columns: [
           ['ID', 'ID'],
@@ -111,10 +111,10 @@ function inspectCommand(kind: Kind): Command {
       ...INSPECT_FLAGS,
       { name: 'pretty', kind: 'boolean', help: 'Print the information in a human friendly format' },
     ],
-    run(context, given) {
+    run(context, args) {
       const api = new SwarmApi(context.client)
       const load = (reference: string): Promise<FileJson> => api.file(`${kind}s`, reference)
-      return inspectAll(context, given, { load, text: fileText })
+      return inspectAll(context, args, { load, text: fileText })
     },
   }
 }
@@ -126,8 +126,8 @@ function removeCommand(kind: Kind): Command {
     short: `Remove one or more ${kind}s`,
     minimum: 1,
     flags: [],
-    run: (context, given) =>
-      forEach(context, given.positionals, async (reference) => {
+    run: (context, args) =>
+      forEach(context, args.positionals, async (reference) => {
         await context.client.call('DELETE', `/${kind}s/${encodeURIComponent(reference)}`)
         return reference
       }),

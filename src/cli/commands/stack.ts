@@ -50,8 +50,8 @@ export const config: Command = {
       help: 'Skip interpolation and output only the merged file',
     },
   ],
-  async run(context, given) {
-    const { stack } = load(context, given)
+  async run(context, args) {
+    const { stack } = load(context, args)
     context.console.write(stackText(stack))
     return Promise.resolve(0)
   },
@@ -84,20 +84,20 @@ export const deploy: Command = {
       help: "Send registry credentials (from docker login) to the swarm's nodes",
     },
   ],
-  async run(context, given) {
-    const options = deployOptions(given)
-    const ids = await new Deployment(context, load(context, given), options).run()
+  async run(context, args) {
+    const options = deployOptions(args)
+    const ids = await new Deployment(context, load(context, args), options).run()
     if (options.detach || ids.length === 0) return 0
     return waitForServices(context, options.name, ids, {
-      quiet: given.flag('quiet'),
-      timeoutMs: progressTimeoutMs(given),
+      quiet: args.flag('quiet'),
+      timeoutMs: progressTimeoutMs(args),
     })
   },
 }
 
 /** @throws CommandError */
-function deployOptions(given: Arguments): DeployOptions {
-  const text = given.text('resolve-image') ?? 'always'
+function deployOptions(args: Arguments): DeployOptions {
+  const text = args.text('resolve-image') ?? 'always'
   const resolveImage = RESOLVE_CHOICES.find((choice) => choice === text)
   if (resolveImage === undefined) {
     const message = `must be one of ${RESOLVE_CHOICES.join(', ')}`
@@ -107,11 +107,11 @@ function deployOptions(given: Arguments): DeployOptions {
     })
   }
   return {
-    name: checkStackName(given.positionals[0] ?? ''),
-    prune: given.flag('prune'),
+    name: checkStackName(args.positionals[0] ?? ''),
+    prune: args.flag('prune'),
     resolveImage,
-    withRegistryAuth: given.flag('with-registry-auth'),
-    detach: given.flag('detach'),
+    withRegistryAuth: args.flag('with-registry-auth'),
+    detach: args.flag('detach'),
   }
 }
 
@@ -119,10 +119,10 @@ function deployOptions(given: Arguments): DeployOptions {
  * Loads the stack files and prints a notice for each ignored setting.
  * @throws CommandError, INVALID_ARGUMENT
  */
-function load({ console, environment }: CommandContext, given: Arguments): LoadedStack {
-  const files = given.list('compose-file').flatMap((text) => text.split(','))
+function load({ console, environment }: CommandContext, args: Arguments): LoadedStack {
+  const files = args.list('compose-file').flatMap((text) => text.split(','))
   if (files.length === 0) throw new CommandError('Specify a Compose file (with --compose-file)')
-  const skipInterpolation = given.flag('skip-interpolation')
+  const skipInterpolation = args.flag('skip-interpolation')
   const loaded = loadStack(files, { environment, skipInterpolation })
   for (const notice of loaded.notices) console.writeError(`${notice}\n`)
   return loaded
@@ -134,7 +134,7 @@ export const list: Command = {
   minimum: 0,
   maximum: 0,
   flags: [FORMAT_FLAG],
-  async run(context, given) {
+  async run(context, args) {
     const query = filterQuery({ label: [NAMESPACE_LABEL] })
     const services = await new SwarmApi(context.client).services(query)
     const stacks = Map.groupBy(services, ({ Spec }) => Spec.Labels?.[NAMESPACE_LABEL] ?? '')
@@ -145,7 +145,7 @@ export const list: Command = {
       ['NAME', 'Name'],
       ['SERVICES', 'Services'],
     ] as const
-    await printRows(context, rows, { given, identifier: 'Name', columns })
+    await printRows(context, rows, { args, identifier: 'Name', columns })
     return 0
   },
 }
@@ -156,11 +156,11 @@ export const tasks: Command = {
   minimum: 1,
   maximum: 1,
   flags: TASK_FLAGS,
-  async run(context, given) {
-    const [stack = ''] = given.positionals
-    const filters = stackFilters(stack, parseFilters(given))
+  async run(context, args) {
+    const [stack = ''] = args.positionals
+    const filters = stackFilters(stack, parseFilters(args))
     const services = await new SwarmApi(context.client).services()
-    const count = await printTasks(context, given, { filters, services, fullIds: false })
+    const count = await printTasks(context, args, { filters, services, fullIds: false })
     if (count === 0) throw new CommandError(`nothing found in stack: ${stack}`)
     return 0
   },
@@ -172,9 +172,9 @@ export const services: Command = {
   minimum: 1,
   maximum: 1,
   flags: [FILTER_FLAG, FORMAT_FLAG, NO_TRUNC_FLAG, QUIET_FLAG],
-  async run(context, given) {
-    const [stack = ''] = given.positionals
-    const count = await printServices(context, given, stackFilters(stack, parseFilters(given)))
+  async run(context, args) {
+    const [stack = ''] = args.positionals
+    const count = await printServices(context, args, stackFilters(stack, parseFilters(args)))
     if (count === 0) context.console.writeError(`Nothing found in stack: ${stack}\n`)
     return 0
   },
@@ -192,10 +192,10 @@ export const remove: Command = {
       help: "Do not wait for the stack's tasks to stop",
     },
   ],
-  async run(context, given) {
+  async run(context, args) {
     const failed: string[] = []
-    for (const stack of given.positionals) {
-      const isRemoved = await removeStack(context, stack, { detach: given.flag('detach') })
+    for (const stack of args.positionals) {
+      const isRemoved = await removeStack(context, stack, { detach: args.flag('detach') })
       if (!isRemoved) failed.push(stack)
     }
     if (failed.length === 0) return 0

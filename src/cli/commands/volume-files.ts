@@ -20,10 +20,10 @@ export const backup: Command = {
       help: 'Do not pause containers during the backup (the files may be inconsistent)',
     },
   ],
-  async run({ client, console }, given) {
-    const query = given.flag('no-pause') ? {} : { pause: '1' }
-    const files = client.download(filesPath(given.positionals[0]), query)
-    await saveArchive(console, given.text('output'), files)
+  async run({ client, console }, args) {
+    const query = args.flag('no-pause') ? {} : { pause: '1' }
+    const files = client.download(filesPath(args.positionals[0]), query)
+    await saveArchive(console, args.text('output'), files)
     return 0
   },
 }
@@ -36,9 +36,9 @@ export const restore: Command = {
   flags: [
     { name: 'input', short: 'i', kind: 'string', help: 'Read from a file, instead of STDIN' },
   ],
-  async run({ client, console }, given) {
-    const [name = ''] = given.positionals
-    const source = await openInput('restore', given.text('input'))
+  async run({ client, console }, args) {
+    const [name = ''] = args.positionals
+    const source = await openInput('restore', args.text('input'))
     // The response has no body.
     await client.upload(filesPath(name), source).next()
     console.write(`${name}\n`)

@@ -25,13 +25,13 @@ export const create: Command = {
       help: 'Set driver specific options (e.g. type=nfs, device=:/share, o=addr=HOST,rw)',
     },
   ],
-  async run({ client, console }, given) {
-    const [Name] = given.positionals
+  async run({ client, console }, args) {
+    const [Name] = args.positionals
     const { Name: name } = await new SwarmApi(client).createVolume({
       ...(Name === undefined ? {} : { Name }),
-      Driver: given.text('driver') ?? 'local',
-      DriverOpts: parsePairs(given.list('opt')),
-      Labels: parsePairs(given.list('label')),
+      Driver: args.text('driver') ?? 'local',
+      DriverOpts: parsePairs(args.list('opt')),
+      Labels: parsePairs(args.list('label')),
     })
     console.write(`${name}\n`)
     return 0
@@ -43,9 +43,9 @@ export const inspect: Command = {
   short: 'Display detailed information on one or more volumes',
   minimum: 1,
   flags: INSPECT_FLAGS,
-  run: (context, given) => {
+  run: (context, args) => {
     const api = new SwarmApi(context.client)
-    return inspectAll(context, given, { load: (name) => api.volume(name) })
+    return inspectAll(context, args, { load: (name) => api.volume(name) })
   },
 }
 
@@ -55,8 +55,8 @@ export const list: Command = {
   minimum: 0,
   maximum: 0,
   flags: [FILTER_FLAG, FORMAT_FLAG, { ...QUIET_FLAG, help: 'Only display volume names' }],
-  async run(context, given) {
-    const volumes = await new SwarmApi(context.client).volumes(filterQuery(parseFilters(given)))
+  async run(context, args) {
+    const volumes = await new SwarmApi(context.client).volumes(filterQuery(parseFilters(args)))
     const rows = volumes
       .toSorted((a, b) => byName(a.Name, b.Name))
       .map(({ Name, Driver, Scope, Mountpoint, Labels }) => {
@@ -64,7 +64,7 @@ export const list: Command = {
       })
     const none = { Links: 'N/A', Size: 'N/A', Status: 'N/A', Availability: 'N/A', Group: 'N/A' }
     await printRows(context, rows, {
-      given,
+      args,
       more: rows.map(() => none),
       identifier: 'Name',
       columns: [
@@ -90,8 +90,8 @@ export const prune: Command = {
     },
     ...PRUNE_FLAGS,
   ],
-  async run({ client, console }, given) {
-    const filters = { ...parseFilters(given), ...(given.flag('all') ? { all: ['true'] } : {}) }
+  async run({ client, console }, args) {
+    const filters = { ...parseFilters(args), ...(args.flag('all') ? { all: ['true'] } : {}) }
     const { removed, freedBytes } = await new SwarmApi(client).pruneVolumes(filterQuery(filters))
     if (removed.length > 0) console.write(`Deleted Volumes:\n${removed.join('\n')}\n\n`)
     console.write(`Total reclaimed space: ${sizeText(freedBytes)}\n`)
@@ -111,9 +111,9 @@ export const remove: Command = {
       help: 'Do not report an error if a volume does not exist',
     },
   ],
-  run: (context, given) => {
-    const query = given.flag('force') ? { force: '1' } : {}
-    return forEach(context, given.positionals, async (name) => {
+  run: (context, args) => {
+    const query = args.flag('force') ? { force: '1' } : {}
+    return forEach(context, args.positionals, async (name) => {
       await context.client.call('DELETE', `/volumes/${encodeURIComponent(name)}`, { query })
       return name
     })

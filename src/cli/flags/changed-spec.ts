@@ -48,32 +48,32 @@ interface UpdateInputs {
 
 /** @throws CommandError */
 export function changedSpec(
-  given: Arguments,
+  args: Arguments,
   spec: ServiceSpec,
   { environment, networkNames, files }: UpdateInputs,
 ): ServiceSpec {
   const { TaskTemplate: template } = spec
   return {
     ...spec,
-    ...labelsMember(given, 'label', spec.Labels),
+    ...labelsMember(args, 'label', spec.Labels),
     TaskTemplate: {
       ...template,
       ContainerSpec: {
-        ...changedContainer(given, template.ContainerSpec, environment),
-        ...changedFiles(given, template.ContainerSpec, files),
+        ...changedContainer(args, template.ContainerSpec, environment),
+        ...changedFiles(args, template.ContainerSpec, files),
       },
-      ...resourcesMember(given, template),
-      ...restartMember(given, template),
-      ...placementMember(given, template.Placement),
-      ...networksMember(given, template, networkNames),
-      ...logDriver(given, template.LogDriver),
-      ForceUpdate: nextForceUpdate(template.ForceUpdate ?? 0, given.flag('force')),
+      ...resourcesMember(args, template),
+      ...restartMember(args, template),
+      ...placementMember(args, template.Placement),
+      ...networksMember(args, template, networkNames),
+      ...logDriver(args, template.LogDriver),
+      ForceUpdate: nextForceUpdate(template.ForceUpdate ?? 0, args.flag('force')),
     },
-    ...modeMember(given, spec),
-    ...endpointMember(given, spec),
+    ...modeMember(args, spec),
+    ...endpointMember(args, spec),
     ...withoutUndefined({
-      UpdateConfig: changedUpdateConfig(given, 'update', spec.UpdateConfig),
-      RollbackConfig: changedUpdateConfig(given, 'rollback', spec.RollbackConfig),
+      UpdateConfig: changedUpdateConfig(args, 'update', spec.UpdateConfig),
+      RollbackConfig: changedUpdateConfig(args, 'rollback', spec.RollbackConfig),
     }),
   }
 }
@@ -86,56 +86,59 @@ function nextForceUpdate(count: number | string, isForced: boolean): number | st
 
 /** Returns undefined if no flag affects this configuration. */
 function changedUpdateConfig(
-  given: Arguments,
+  args: Arguments,
   kind: 'update' | 'rollback',
   before: UpdateConfig | undefined,
 ): UpdateConfig | undefined {
-  const requested = parseUpdateConfig(given, kind)
+  const requested = parseUpdateConfig(args, kind)
   if (requested === undefined || before === undefined) return requested
   const { Parallelism: parallelism, ...change } = requested
-  const isExplicit = given.has(`${kind}-parallelism`) && parallelism !== undefined
+  const isExplicit = args.has(`${kind}-parallelism`) && parallelism !== undefined
   return { ...before, ...change, ...(isExplicit ? { Parallelism: parallelism } : {}) }
 }
 
 function changedContainer(
-  given: Arguments,
+  args: Arguments,
   container: ContainerSpec,
   environment: Environment,
 ): ContainerSpec {
-  const args = given.text('args')?.split(/\s+/)
+  const containerArgs = args.text('args')?.split(/\s+/)
   const { Healthcheck: before, ...rest } = container
   return {
     ...rest,
-    ...withoutUndefined({ Image: given.text('image'), Args: args?.filter((word) => word !== '') }),
-    ...containerSettings(given),
-    ...containerExtras(given, container),
-    ...labelsMember(given, 'container-label', container.Labels),
-    ...envMember(given, container.Env ?? [], environment),
-    ...mountsMember(given, container.Mounts ?? []),
-    ...capabilitiesMember(given, container),
-    ...withoutUndefined({ Healthcheck: changedHealthcheck(given, before) }),
+    ...withoutUndefined({
+      Image: args.text('image'),
+      Args: containerArgs?.filter((word) => word !== ''),
+    }),
+    ...containerSettings(args),
+    ...containerExtras(args, container),
+    ...labelsMember(args, 'container-label', container.Labels),
+    ...envMember(args, container.Env ?? [], environment),
+    ...mountsMember(args, container.Mounts ?? []),
+    ...capabilitiesMember(args, container),
+    ...withoutUndefined({ Healthcheck: changedHealthcheck(args, before) }),
   }
 }
 
 function labelsMember(
-  given: Arguments,
+  args: Arguments,
   flag: 'label' | 'container-label',
   before: Labels | undefined,
 ): { readonly Labels?: Labels } {
-  const added = parsePairs(given.list(`${flag}-add`))
-  const removals = new Set(given.list(`${flag}-rm`))
+  const added = parsePairs(args.list(`${flag}-add`))
+  const removals = new Set(args.list(`${flag}-rm`))
   if (removals.size === 0 && Object.keys(added).length === 0) return {}
   const kept = Object.entries(before ?? {}).filter(([key]) => !removals.has(key))
   return { Labels: { ...Object.fromEntries(kept), ...added } }
 }
 
 function envMember(
-  given: Arguments,
+  args: Arguments,
   before: readonly string[],
   environment: Environment,
 ): Pick<ContainerSpec, 'Env'> {
-  const added = given.list('env-add').flatMap((text) => environmentEntry(text, environment))
-  const removals = new Set([...given.list('env-rm'), ...added.map(nameOf)])
+  const added = args.list('env-add').flatMap((text) => environmentEntry(text, environment))
+  const removals = new Set([...args.list('env-rm'), ...added.map(nameOf)])
   if (removals.size === 0) return {}
   return { Env: [...before.filter((entry) => !removals.has(nameOf(entry))), ...added] }
 }
@@ -146,25 +149,22 @@ function nameOf(entry: string): string {
 
 /** An added mount replaces an existing one with the same target. */
 function mountsMember(
-  given: Arguments,
+  args: Arguments,
   before: NonNullable<ContainerSpec['Mounts']>,
 ): Pick<ContainerSpec, 'Mounts'> {
-  const added = given.list('mount-add').map(parseMount)
-  const removals = new Set([
-    ...given.list('mount-rm'),
-    ...added.map(({ Target: target }) => target),
-  ])
+  const added = args.list('mount-add').map(parseMount)
+  const removals = new Set([...args.list('mount-rm'), ...added.map(({ Target: target }) => target)])
   if (removals.size === 0) return {}
   return { Mounts: [...before.filter(({ Target: target }) => !removals.has(target)), ...added] }
 }
 
 /** A capability that is added is no longer dropped, and vice versa. */
 function capabilitiesMember(
-  given: Arguments,
+  args: Arguments,
   container: ContainerSpec,
 ): Pick<ContainerSpec, 'CapabilityAdd' | 'CapabilityDrop'> {
-  const added = given.list('cap-add')
-  const dropped = given.list('cap-drop')
+  const added = args.list('cap-add')
+  const dropped = args.list('cap-drop')
   if (added.length + dropped.length === 0) return {}
   const { CapabilityAdd: addedBefore = [], CapabilityDrop: droppedBefore = [] } = container
   return {
@@ -181,11 +181,11 @@ function merged(
   return [...new Set([...before, ...additions])].filter((name) => !removals.includes(name))
 }
 
-function resourcesMember(given: Arguments, template: TaskSpec): Pick<TaskSpec, 'Resources'> {
-  const limits = resources(given, 'limit')
+function resourcesMember(args: Arguments, template: TaskSpec): Pick<TaskSpec, 'Resources'> {
+  const limits = resources(args, 'limit')
   const reservations = {
-    ...resources(given, 'reserve'),
-    ...genericMember(given, template.Resources?.Reservations),
+    ...resources(args, 'reserve'),
+    ...genericMember(args, template.Resources?.Reservations),
   }
   if (Object.keys({ ...limits, ...reservations }).length === 0) return {}
   const { Resources: before } = template
@@ -200,11 +200,11 @@ function resourcesMember(given: Arguments, template: TaskSpec): Pick<TaskSpec, '
 
 /** An added reservation replaces an existing one of the same kind. */
 function genericMember(
-  given: Arguments,
+  args: Arguments,
   { GenericResources: before = [] }: ResourceSpec = {},
 ): Pick<ResourceSpec, 'GenericResources'> {
-  const added = given.list('generic-resource-add').map(parseGenericResource)
-  const removals = new Set([...given.list('generic-resource-rm'), ...added.map(kindOf)])
+  const added = args.list('generic-resource-add').map(parseGenericResource)
+  const removals = new Set([...args.list('generic-resource-rm'), ...added.map(kindOf)])
   if (removals.size === 0) return {}
   return { GenericResources: [...before.filter((item) => !removals.has(kindOf(item))), ...added] }
 }
@@ -213,22 +213,22 @@ function kindOf({ DiscreteResourceSpec, NamedResourceSpec }: GenericResourceSpec
   return DiscreteResourceSpec?.Kind ?? NamedResourceSpec?.Kind ?? ''
 }
 
-function restartMember(given: Arguments, template: TaskSpec): Pick<TaskSpec, 'RestartPolicy'> {
-  const change = restartPolicy(given)
+function restartMember(args: Arguments, template: TaskSpec): Pick<TaskSpec, 'RestartPolicy'> {
+  const change = restartPolicy(args)
   if (Object.keys(change).length === 0) return {}
   return { RestartPolicy: { ...template.RestartPolicy, ...change } }
 }
 
-function placementMember(given: Arguments, before: Placement = {}): Pick<TaskSpec, 'Placement'> {
+function placementMember(args: Arguments, before: Placement = {}): Pick<TaskSpec, 'Placement'> {
   const constraints = changedList(before.Constraints ?? [], {
-    added: given.list('constraint-add'),
-    removals: given.list('constraint-rm'),
+    added: args.list('constraint-add'),
+    removals: args.list('constraint-rm'),
   })
   const preferences = changedList(before.Preferences ?? [], {
-    added: given.list('placement-pref-add').map(parsePreference),
-    removals: given.list('placement-pref-rm').map(parsePreference),
+    added: args.list('placement-pref-add').map(parsePreference),
+    removals: args.list('placement-pref-rm').map(parsePreference),
   })
-  const maxPerNode = given.number('replicas-max-per-node', 'uint')
+  const maxPerNode = args.number('replicas-max-per-node', 'uint')
   if (constraints === undefined && preferences === undefined && maxPerNode === undefined) return {}
   const change = { Constraints: constraints, Preferences: preferences, MaxReplicas: maxPerNode }
   return { Placement: { ...before, ...withoutUndefined(change) } }
@@ -247,12 +247,12 @@ function changedList<T>(
 
 /** A spec may refer to a network by name or by ID. */
 function networksMember(
-  given: Arguments,
+  args: Arguments,
   template: TaskSpec,
   networkNames: UpdateInputs['networkNames'],
 ): Pick<TaskSpec, 'Networks'> {
-  const added = given.list('network-add').map(parseNetworkAttachment)
-  const removed = given.list('network-rm')
+  const added = args.list('network-add').map(parseNetworkAttachment)
+  const removed = args.list('network-rm')
   if (added.length + removed.length === 0) return {}
   const excluded = new Set(
     [...removed, ...added.map(({ Target: target }) => target)].flatMap((name) => [
@@ -264,10 +264,10 @@ function networksMember(
   return { Networks: [...before.filter(({ Target: target }) => !excluded.has(target)), ...added] }
 }
 
-function endpointMember(given: Arguments, spec: ServiceSpec): Pick<ServiceSpec, 'EndpointSpec'> {
-  const mode = endpointMode(given)
-  const added = given.list('publish-add').flatMap(parsePublish)
-  const removed = given.list('publish-rm').flatMap(parsePublish)
+function endpointMember(args: Arguments, spec: ServiceSpec): Pick<ServiceSpec, 'EndpointSpec'> {
+  const mode = endpointMode(args)
+  const added = args.list('publish-add').flatMap(parsePublish)
+  const removed = args.list('publish-rm').flatMap(parsePublish)
   if (mode === undefined && added.length + removed.length === 0) return {}
   const before = spec.EndpointSpec?.Ports ?? []
   const kept = before.filter(
@@ -303,8 +303,8 @@ function protocolOf({ Protocol: protocol = 'tcp' }: PortConfig): string {
 }
 
 /** @throws CommandError if the service is not replicated */
-function modeMember(given: Arguments, spec: ServiceSpec): Pick<ServiceSpec, 'Mode'> {
-  const replicas = given.number('replicas', 'uint')
+function modeMember(args: Arguments, spec: ServiceSpec): Pick<ServiceSpec, 'Mode'> {
+  const replicas = args.number('replicas', 'uint')
   if (replicas === undefined) return {}
   const { ReplicatedJob: job } = spec.Mode ?? {}
   if (job !== undefined) return { Mode: { ReplicatedJob: { ...job, TotalCompletions: replicas } } }

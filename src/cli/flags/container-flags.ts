@@ -45,9 +45,9 @@ export const CONTAINER_FLAGS: readonly Flag[] = [
  * Returns the fields of `before` that the flags change, with the changes applied.
  * @throws CommandError
  */
-export function containerExtras(given: Arguments, before: ContainerSpec): Partial<ContainerSpec> {
+export function containerExtras(args: Arguments, before: ContainerSpec): Partial<ContainerSpec> {
   const list = (name: string, old: readonly string[] | undefined, key = identity): OptionalList => {
-    return changedList(given, { name, key, before: old ?? [] })
+    return changedList(args, { name, key, before: old ?? [] })
   }
   const { DNSConfig: dns, Sysctls: sysctls } = before
   const names = {
@@ -60,11 +60,11 @@ export function containerExtras(given: Arguments, before: ContainerSpec): Partia
   const sysctl = list('sysctl', lines, nameOf)
   return withoutUndefined({
     Groups: list('group', before.Groups),
-    Hosts: changedHosts(given, before.Hosts)?.map(hostLine),
+    Hosts: changedHosts(args, before.Hosts)?.map(hostLine),
     DNSConfig: hasDnsChange ? { ...dns, ...withoutUndefined(names) } : undefined,
     Sysctls: sysctl === undefined ? undefined : Object.fromEntries(sysctl.map(splitPair)),
     Ulimits: list('ulimit', before.Ulimits?.map(ulimitText), nameOf)?.map(parseUlimit),
-    OomScoreAdj: oomScore(given.text('oom-score-adj')),
+    OomScoreAdj: oomScore(args.text('oom-score-adj')),
   })
 }
 
@@ -72,13 +72,13 @@ export function containerExtras(given: Arguments, before: ContainerSpec): Partia
  * Applies `--log-driver` and `--log-opt`. Changing the driver discards the old driver's options.
  */
 export function logDriver(
-  given: Arguments,
+  args: Arguments,
   before: TaskSpec['LogDriver'],
 ): Pick<TaskSpec, 'LogDriver'> {
-  const driver = given.text('log-driver')
-  if (driver === undefined && !given.has('log-opt')) return {}
+  const driver = args.text('log-driver')
+  if (driver === undefined && !args.has('log-opt')) return {}
   const kept = driver === undefined || driver === before?.Name ? before?.Options : {}
-  const Options = { ...kept, ...Object.fromEntries(given.list('log-opt').map(splitPair)) }
+  const Options = { ...kept, ...Object.fromEntries(args.list('log-opt').map(splitPair)) }
   return { LogDriver: { ...withoutUndefined({ Name: driver ?? before?.Name }), Options } }
 }
 
@@ -87,16 +87,16 @@ export function logDriver(
  * variables that `--env` also sets are omitted.
  */
 export function fileEnvironment(
-  given: Arguments,
+  args: Arguments,
   environment: Readonly<Record<string, string | undefined>>,
 ): readonly string[] {
   const variables = new Map<string, string | undefined>()
-  for (const path of given.list('env-file')) {
+  for (const path of args.list('env-file')) {
     for (const [name, value] of Object.entries(readEnvFile(path))) {
       variables.set(name, value === null ? environment[name] : unquoted(value))
     }
   }
-  for (const entry of given.list('env')) variables.delete(nameOf(entry))
+  for (const entry of args.list('env')) variables.delete(nameOf(entry))
   return [...variables].flatMap(([name, value]) => (value === undefined ? [] : `${name}=${value}`))
 }
 
@@ -113,7 +113,7 @@ type OptionalList = readonly string[] | undefined
  * the same key.
  */
 function changedList(
-  given: Arguments,
+  args: Arguments,
   list: {
     readonly name: string
     readonly before: readonly string[]
@@ -121,8 +121,8 @@ function changedList(
   },
 ): OptionalList {
   const { name, before, key } = list
-  const added = [...given.list(name), ...given.list(`${name}-add`)]
-  const removed = given.list(`${name}-rm`)
+  const added = [...args.list(name), ...args.list(`${name}-add`)]
+  const removed = args.list(`${name}-rm`)
   if (added.length + removed.length === 0) return undefined
   const excluded = new Set([...added.map(key), ...removed, ...removed.map(key)])
   return [...before.filter((item) => !excluded.has(key(item))), ...added]
@@ -145,10 +145,10 @@ function splitPair(entry: string): readonly [string, string] {
  * A host may have several addresses. `--host-rm host` removes all of them, and `--host-rm host:ip`
  * only one.
  */
-function changedHosts(given: Arguments, before: readonly string[] = []): OptionalList {
-  const removed = given.list('host-rm')
+function changedHosts(args: Arguments, before: readonly string[] = []): OptionalList {
+  const removed = args.list('host-rm')
   const kept = before.map(hostText).filter((text) => !removed.includes(text.split(':', 1)[0] ?? ''))
-  return changedList(given, { name: 'host', before: kept, key: identity })
+  return changedList(args, { name: 'host', before: kept, key: identity })
 }
 
 /**

@@ -6,9 +6,9 @@ import { CommandError, EXIT_INVALID_FLAG } from '../parser/command.ts'
  * Returns the filter values, grouped by key.
  * @throws CommandError with Docker's message
  */
-export function parseFilters(given: Arguments): Record<string, string[]> {
+export function parseFilters(args: Arguments): Record<string, string[]> {
   const filters: Record<string, string[]> = {}
-  for (const text of given.list('filter')) {
+  for (const text of args.list('filter')) {
     const separator = text.indexOf('=')
     if (separator < 1) {
       throw new CommandError(

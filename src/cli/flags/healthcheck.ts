@@ -8,9 +8,9 @@ import type { Arguments } from '../parser/arguments.ts'
 import { CommandError } from '../parser/command.ts'
 
 /** Returns an empty object if no flag is set, so that the image's own health check applies. */
-export function healthcheckMember(given: Arguments): Pick<ContainerSpec, 'Healthcheck'> {
-  const spec = healthcheck(given)
-  if (!given.flag('no-healthcheck')) {
+export function healthcheckMember(args: Arguments): Pick<ContainerSpec, 'Healthcheck'> {
+  const spec = healthcheck(args)
+  if (!args.flag('no-healthcheck')) {
     return Object.keys(spec).length === 0 ? {} : { Healthcheck: spec }
   }
   if (Object.keys(spec).length > 0) {
@@ -24,25 +24,25 @@ export function healthcheckMember(given: Arguments): Pick<ContainerSpec, 'Health
  * of its own.
  */
 export function changedHealthcheck(
-  given: Arguments,
+  args: Arguments,
   before: HealthcheckSpec | undefined,
 ): HealthcheckSpec | undefined {
-  const { Healthcheck: change } = healthcheckMember(given)
-  if (change === undefined || given.flag('no-healthcheck')) return change ?? before
+  const { Healthcheck: change } = healthcheckMember(args)
+  if (change === undefined || args.flag('no-healthcheck')) return change ?? before
   const { Test: test, ...kept } = before ?? {}
   // Setting any health check option re-enables a disabled check.
   const isKept = test !== undefined && test[0] !== 'NONE'
   return { ...kept, ...(isKept ? { Test: test } : {}), ...change }
 }
 
-function healthcheck(given: Arguments): HealthcheckSpec {
-  const line = given.text('health-cmd') ?? ''
+function healthcheck(args: Arguments): HealthcheckSpec {
+  const line = args.text('health-cmd') ?? ''
   return withoutUndefined({
     Test: line === '' ? undefined : ['CMD-SHELL', line],
-    Interval: given.number('health-interval', 'duration'),
-    Timeout: given.number('health-timeout', 'duration'),
-    StartPeriod: given.number('health-start-period', 'duration'),
-    StartInterval: given.number('health-start-interval', 'duration'),
-    Retries: given.number('health-retries', 'uint'),
+    Interval: args.number('health-interval', 'duration'),
+    Timeout: args.number('health-timeout', 'duration'),
+    StartPeriod: args.number('health-start-period', 'duration'),
+    StartInterval: args.number('health-start-interval', 'duration'),
+    Retries: args.number('health-retries', 'uint'),
   })
 }

@@ -87,11 +87,11 @@ function invalidFlag(text: string, kind: Kind, reason: string): CommandError {
  */
 export async function findFiles(
   api: SwarmApi,
-  given: Arguments,
+  args: Arguments,
   suffix: '' | '-add' = '',
 ): Promise<FileReferences> {
   const requested = (kind: Kind): readonly FileRequest[] => {
-    return given.list(`${kind}${suffix}`).map((text) => parseFile(text, kind))
+    return args.list(`${kind}${suffix}`).map((text) => parseFile(text, kind))
   }
   const [secrets, configs] = [requested('secret'), requested('config')]
   const secretIds = await lookUpIds(api, 'secret', secrets)
@@ -137,11 +137,11 @@ export function filesMember({ secrets, configs }: FileReferences): Partial<Conta
  * same target.
  */
 export function changedFiles(
-  given: Arguments,
+  args: Arguments,
   { Secrets, Configs }: ContainerSpec,
   { secrets, configs }: FileReferences,
 ): Partial<ContainerSpec> {
-  const [removedSecrets, removedConfigs] = [given.list('secret-rm'), given.list('config-rm')]
+  const [removedSecrets, removedConfigs] = [args.list('secret-rm'), args.list('config-rm')]
   return {
     ...(removedSecrets.length + secrets.length === 0
       ? {}

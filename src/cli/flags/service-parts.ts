@@ -18,17 +18,16 @@ import { CommandError, EXIT_INVALID_FLAG } from '../parser/command.ts'
 export type Environment = Readonly<Record<string, string | undefined>>
 
 /** Returns the container settings that single-valued flags specify, omitting the rest. */
-export function containerSettings(given: Arguments): Partial<ContainerSpec> {
-  const entrypoint = given.text('entrypoint')
-  const flag = (name: string): boolean | undefined =>
-    given.has(name) ? given.flag(name) : undefined
+export function containerSettings(args: Arguments): Partial<ContainerSpec> {
+  const entrypoint = args.text('entrypoint')
+  const flag = (name: string): boolean | undefined => (args.has(name) ? args.flag(name) : undefined)
   return withoutUndefined({
-    Hostname: given.text('hostname'),
-    User: given.text('user'),
-    Dir: given.text('workdir'),
-    StopSignal: given.text('stop-signal'),
+    Hostname: args.text('hostname'),
+    User: args.text('user'),
+    Dir: args.text('workdir'),
+    StopSignal: args.text('stop-signal'),
     Command: entrypoint === undefined ? undefined : parseEntrypoint(entrypoint),
-    StopGracePeriod: given.number('stop-grace-period', 'duration'),
+    StopGracePeriod: args.number('stop-grace-period', 'duration'),
     Init: flag('init'),
     ReadOnly: flag('read-only'),
     TTY: flag('tty'),
@@ -36,8 +35,8 @@ export function containerSettings(given: Arguments): Partial<ContainerSpec> {
 }
 
 /** @throws CommandError */
-export function endpointMode(given: Arguments): 'vip' | 'dnsrr' | undefined {
-  const mode = given.text('endpoint-mode')
+export function endpointMode(args: Arguments): 'vip' | 'dnsrr' | undefined {
+  const mode = args.text('endpoint-mode')
   if (mode === undefined || mode === 'vip' || mode === 'dnsrr') return mode
   throw new CommandError(
     `invalid argument "${mode}" for "--endpoint-mode" flag: must be vip or dnsrr`,
@@ -46,11 +45,11 @@ export function endpointMode(given: Arguments): 'vip' | 'dnsrr' | undefined {
 }
 
 /** Reads the `--limit-…` or `--reserve-…` flags. */
-export function resources(given: Arguments, kind: 'limit' | 'reserve'): ResourceSpec {
+export function resources(args: Arguments, kind: 'limit' | 'reserve'): ResourceSpec {
   return withoutUndefined({
-    NanoCPUs: given.number(`${kind}-cpu`, 'decimal'),
-    MemoryBytes: given.number(`${kind}-memory`, 'bytes'),
-    Pids: kind === 'limit' ? given.number('limit-pids', 'uint') : undefined,
+    NanoCPUs: args.number(`${kind}-cpu`, 'decimal'),
+    MemoryBytes: args.number(`${kind}-memory`, 'bytes'),
+    Pids: kind === 'limit' ? args.number('limit-pids', 'uint') : undefined,
   })
 }
 
@@ -75,12 +74,12 @@ export function parseGenericResource(text: string): GenericResourceSpec {
  * Reads the `--restart-…` flags.
  * @throws CommandError
  */
-export function restartPolicy(given: Arguments): RestartPolicy {
+export function restartPolicy(args: Arguments): RestartPolicy {
   return withoutUndefined({
-    Condition: restartCondition(given.text('restart-condition')),
-    Delay: given.number('restart-delay', 'duration'),
-    MaxAttempts: given.number('restart-max-attempts', 'uint'),
-    Window: given.number('restart-window', 'duration'),
+    Condition: restartCondition(args.text('restart-condition')),
+    Delay: args.number('restart-delay', 'duration'),
+    MaxAttempts: args.number('restart-max-attempts', 'uint'),
+    Window: args.number('restart-window', 'duration'),
   })
 }
 

@@ -29,76 +29,76 @@ import { parseUpdateConfig } from './update-config.ts'
 
 /** @throws CommandError */
 export function buildServiceSpec(
-  given: Arguments,
+  args: Arguments,
   environment: Environment,
   files: FileReferences,
 ): ServiceSpec {
-  const ports = given.list('publish').flatMap(parsePublish)
+  const ports = args.list('publish').flatMap(parsePublish)
   return {
-    Name: given.text('name') ?? '',
-    Labels: parsePairs(given.list('label')),
-    TaskTemplate: taskTemplate(given, environment, files),
-    Mode: buildMode(given),
+    Name: args.text('name') ?? '',
+    Labels: parsePairs(args.list('label')),
+    TaskTemplate: taskTemplate(args, environment, files),
+    Mode: buildMode(args),
     ...withoutUndefined({
-      UpdateConfig: parseUpdateConfig(given, 'update'),
-      RollbackConfig: parseUpdateConfig(given, 'rollback'),
+      UpdateConfig: parseUpdateConfig(args, 'update'),
+      RollbackConfig: parseUpdateConfig(args, 'rollback'),
     }),
     EndpointSpec: {
-      Mode: endpointMode(given) ?? 'vip',
+      Mode: endpointMode(args) ?? 'vip',
       ...(ports.length === 0 ? {} : { Ports: ports }),
     },
   }
 }
 
-function taskTemplate(given: Arguments, environment: Environment, files: FileReferences): TaskSpec {
-  const restart = restartPolicy(given)
-  const generic = given.list('generic-resource').map(parseGenericResource)
+function taskTemplate(args: Arguments, environment: Environment, files: FileReferences): TaskSpec {
+  const restart = restartPolicy(args)
+  const generic = args.list('generic-resource').map(parseGenericResource)
   return {
-    ContainerSpec: { ...containerSpec(given, environment), ...filesMember(files) },
+    ContainerSpec: { ...containerSpec(args, environment), ...filesMember(files) },
     Resources: {
-      Limits: resources(given, 'limit'),
+      Limits: resources(args, 'limit'),
       Reservations: {
-        ...resources(given, 'reserve'),
+        ...resources(args, 'reserve'),
         ...(generic.length === 0 ? {} : { GenericResources: generic }),
       },
     },
     ...(Object.keys(restart).length === 0 ? {} : { RestartPolicy: restart }),
-    Placement: placement(given),
-    ...networksMember(given),
-    ...logDriver(given, undefined),
+    Placement: placement(args),
+    ...networksMember(args),
+    ...logDriver(args, undefined),
     ForceUpdate: 0,
     Runtime: 'container',
   }
 }
 
-function containerSpec(given: Arguments, environment: Environment): ContainerSpec {
-  const [image = '', ...args] = given.positionals
-  const flagEnv = given.list('env').flatMap((text) => environmentEntry(text, environment))
-  const env = [...fileEnvironment(given, environment), ...flagEnv]
-  const mounts = given.list('mount').map(parseMount)
+function containerSpec(args: Arguments, environment: Environment): ContainerSpec {
+  const [image = '', ...containerArgs] = args.positionals
+  const flagEnv = args.list('env').flatMap((text) => environmentEntry(text, environment))
+  const env = [...fileEnvironment(args, environment), ...flagEnv]
+  const mounts = args.list('mount').map(parseMount)
   return {
     Image: image,
-    ...(args.length === 0 ? {} : { Args: args }),
+    ...(containerArgs.length === 0 ? {} : { Args: containerArgs }),
     ...listMember('Env', env),
     ...(mounts.length === 0 ? {} : { Mounts: mounts }),
-    ...(given.has('container-label') ? { Labels: parsePairs(given.list('container-label')) } : {}),
-    ...containerSettings(given),
-    ...containerExtras(given, { Image: image }),
-    ...healthcheckMember(given),
-    ...listMember('CapabilityAdd', given.list('cap-add')),
-    ...listMember('CapabilityDrop', given.list('cap-drop')),
+    ...(args.has('container-label') ? { Labels: parsePairs(args.list('container-label')) } : {}),
+    ...containerSettings(args),
+    ...containerExtras(args, { Image: image }),
+    ...healthcheckMember(args),
+    ...listMember('CapabilityAdd', args.list('cap-add')),
+    ...listMember('CapabilityDrop', args.list('cap-drop')),
   }
 }
 
-function networksMember(given: Arguments): Pick<TaskSpec, 'Networks'> {
-  const networks = given.list('network').map(parseNetworkAttachment)
+function networksMember(args: Arguments): Pick<TaskSpec, 'Networks'> {
+  const networks = args.list('network').map(parseNetworkAttachment)
   return networks.length === 0 ? {} : { Networks: networks }
 }
 
 /** @throws CommandError if the mode is unknown, or if `--replicas` is set for a global service */
-function buildMode(given: Arguments): NonNullable<ServiceSpec['Mode']> {
-  const replicas = given.number('replicas', 'uint')
-  const mode = given.text('mode') ?? 'replicated'
+function buildMode(args: Arguments): NonNullable<ServiceSpec['Mode']> {
+  const replicas = args.number('replicas', 'uint')
+  const mode = args.text('mode') ?? 'replicated'
   switch (mode) {
     case 'replicated':
       return { Replicated: { Replicas: replicas ?? 1 } }
@@ -110,7 +110,7 @@ function buildMode(given: Arguments): NonNullable<ServiceSpec['Mode']> {
     case 'replicated-job':
       return {
         ReplicatedJob: {
-          MaxConcurrent: given.number('max-concurrent', 'uint') ?? replicas ?? 1,
+          MaxConcurrent: args.number('max-concurrent', 'uint') ?? replicas ?? 1,
           TotalCompletions: replicas ?? 1,
         },
       }
@@ -123,12 +123,12 @@ function buildMode(given: Arguments): NonNullable<ServiceSpec['Mode']> {
   }
 }
 
-function placement(given: Arguments): Placement {
-  const constraints = given.list('constraint')
-  const preferences = given.list('placement-pref').map(parsePreference)
+function placement(args: Arguments): Placement {
+  const constraints = args.list('constraint')
+  const preferences = args.list('placement-pref').map(parsePreference)
   return {
     ...(constraints.length === 0 ? {} : { Constraints: constraints }),
     ...(preferences.length === 0 ? {} : { Preferences: preferences }),
-    ...withoutUndefined({ MaxReplicas: given.number('replicas-max-per-node', 'uint') }),
+    ...withoutUndefined({ MaxReplicas: args.number('replicas-max-per-node', 'uint') }),
   }
 }

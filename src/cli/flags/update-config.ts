@@ -14,16 +14,16 @@ const ORDERS = ['start-first', 'stop-first'] as const
  * @throws CommandError
  */
 export function parseUpdateConfig(
-  given: Arguments,
+  args: Arguments,
   kind: 'update' | 'rollback',
 ): UpdateConfig | undefined {
   const config: UpdateConfig = withoutUndefined({
-    Parallelism: given.number(`${kind}-parallelism`, 'uint'),
-    Delay: given.number(`${kind}-delay`, 'duration'),
-    Monitor: given.number(`${kind}-monitor`, 'duration'),
-    FailureAction: parseChoice(given, `${kind}-failure-action`, ACTIONS),
-    Order: parseChoice(given, `${kind}-order`, ORDERS),
-    MaxFailureRatio: parseRatio(given, `${kind}-max-failure-ratio`),
+    Parallelism: args.number(`${kind}-parallelism`, 'uint'),
+    Delay: args.number(`${kind}-delay`, 'duration'),
+    Monitor: args.number(`${kind}-monitor`, 'duration'),
+    FailureAction: parseChoice(args, `${kind}-failure-action`, ACTIONS),
+    Order: parseChoice(args, `${kind}-order`, ORDERS),
+    MaxFailureRatio: parseRatio(args, `${kind}-max-failure-ratio`),
   })
   if (Object.keys(config).length === 0) return undefined
   // Docker treats a missing parallelism as 0 (all at once), so its CLI always sends the default.
@@ -31,19 +31,19 @@ export function parseUpdateConfig(
 }
 
 function parseChoice<T extends string>(
-  given: Arguments,
+  args: Arguments,
   name: string,
   choices: readonly T[],
 ): T | undefined {
-  const text = given.text(name)
+  const text = args.text(name)
   if (text === undefined) return undefined
   const found = choices.find((value) => value === text)
   if (found === undefined) throw invalidFlag(name, text, `must be one of ${choices.join(', ')}`)
   return found
 }
 
-function parseRatio(given: Arguments, name: string): number | undefined {
-  const text = given.text(name)
+function parseRatio(args: Arguments, name: string): number | undefined {
+  const text = args.text(name)
   if (text === undefined) return undefined
   const ratio = /^\d*\.?\d+$/.test(text) ? Number(text) : NaN
   if (ratio >= 0 && ratio <= 1) return ratio

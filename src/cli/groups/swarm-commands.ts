@@ -80,7 +80,7 @@ export const node: Group = {
       load: async () => (await import('../commands/node/node-change.ts')).reach,
     },
     revoke: {
-      short: 'Remove stolen or given-away nodes, and rotate keys and join tokens',
+      short: 'Remove stolen or decommissioned nodes, and rotate keys and join tokens',
       load: async () => (await import('../commands/node/node-change.ts')).revoke,
     },
     rm: {

@@ -24,13 +24,13 @@ export type Row = Readonly<Record<string, string | boolean>>
 type Column = readonly [head: string, field: string | ((row: Row) => string), kind?: 'state']
 
 /** Returns whether `--format` selects a table, with either default or custom columns. */
-export function isTable(given: Arguments): boolean {
-  return /^\s*(?:$|table\b)/.test(given.text('format') ?? '')
+export function isTable(args: Arguments): boolean {
+  return /^\s*(?:$|table\b)/.test(args.text('format') ?? '')
 }
 
 interface Listing {
   readonly columns: readonly Column[]
-  readonly given: Arguments
+  readonly args: Arguments
   /** The field that `--quiet` prints. */
   readonly identifier: string
   /** Additional fields for each row that only templates can use. */
@@ -43,8 +43,8 @@ export async function printRows(
   rows: readonly Row[],
   listing: Listing,
 ): Promise<void> {
-  const { columns, given, identifier, more = [] } = listing
-  const format = given.text('format')?.trim() ?? ''
+  const { columns, args, identifier, more = [] } = listing
+  const format = args.text('format')?.trim() ?? ''
   if (format.includes('{{')) {
     const full = rows.map((row, index) => ({ ...row, ...more[index] }))
     writeTemplateResult(console, format, await templateText(format, full, columns))
@@ -52,7 +52,7 @@ export async function printRows(
     throw new CommandError(
       `unknown format "${format}": use json, table, or a template such as '{{.${identifier}}}'`,
     )
-  } else if (given.flag('quiet')) {
+  } else if (args.flag('quiet')) {
     for (const row of rows) console.write(`${cellText(row, identifier)}\n`)
   } else if (format === 'json') {
     for (const row of rows) console.write(`${JSON.stringify(row)}\n`)

@@ -70,7 +70,7 @@ export interface Command {
    * Resolves to the exit code.
    * @throws CommandError, ApiError
    */
-  run(context: CommandContext, given: Arguments): Promise<number>
+  run(context: CommandContext, args: Arguments): Promise<number>
 }
 
 /**

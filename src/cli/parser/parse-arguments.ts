@@ -63,8 +63,8 @@ function withJson(
 }
 
 /** @throws CommandError if there are too few or too many positional arguments */
-export function checkCount(command: Command, path: string, given: Arguments): void {
-  const count = given.positionals.length
+export function checkCount(command: Command, path: string, args: Arguments): void {
+  const count = args.positionals.length
   const { minimum, maximum } = command
   if (count >= minimum && (maximum === undefined || count <= maximum)) return
   const problem =

@@ -24,17 +24,17 @@ export const attach: Command = {
     },
     { name: 'no-stdin', kind: 'boolean', help: 'Do not attach STDIN' },
   ],
-  async run({ client }, given) {
-    const name = encodeURIComponent(given.positionals[0] ?? '')
+  async run({ client }, args) {
+    const name = encodeURIComponent(args.positionals[0] ?? '')
     const { Config: config } = (await client.get(`/containers/${name}/json`)) as ContainerJson
-    const hasInput = config.OpenStdin && !given.flag('no-stdin')
+    const hasInput = config.OpenStdin && !args.flag('no-stdin')
     if (config.Tty && hasInput) assertTerminal()
     const query = {
       stream: '1',
       stdout: '1',
       stderr: '1',
       stdin: hasInput ? '1' : undefined,
-      detachKeys: given.text('detach-keys'),
+      detachKeys: args.text('detach-keys'),
     }
     const connection = await client.openSession(`/containers/${name}/attach`, { query })
     const stopForwarding = config.Tty ? () => {} : forwardSignals(client, name)

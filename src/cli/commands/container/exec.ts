@@ -27,14 +27,14 @@ export const exec: Command = {
     { name: 'user', short: 'u', kind: 'string', value: 'USER[:GROUP]', help: 'Username or UID' },
     { name: 'workdir', short: 'w', kind: 'string', help: 'Working directory inside the container' },
   ],
-  async run({ client }, given) {
-    const [container = '', ...argv] = given.positionals
-    const hasTerminal = given.flag('tty')
-    const isDetached = given.flag('detach')
-    const hasInput = given.flag('interactive') && !isDetached
+  async run({ client }, args) {
+    const [container = '', ...argv] = args.positionals
+    const hasTerminal = args.flag('tty')
+    const isDetached = args.flag('detach')
+    const hasInput = args.flag('interactive') && !isDetached
     if (hasTerminal && hasInput) assertTerminal()
     const path = `/containers/${encodeURIComponent(container)}/exec`
-    const body = buildExecRequest(given, { argv, hasTerminal, hasInput, isDetached })
+    const body = buildExecRequest(args, { argv, hasTerminal, hasInput, isDetached })
     const { Id: id } = (await client.call('POST', path, { body })) as { readonly Id: string }
     const start = { Detach: isDetached, Tty: hasTerminal }
     if (isDetached) {
@@ -60,7 +60,7 @@ export const exec: Command = {
 }
 
 function buildExecRequest(
-  given: Arguments,
+  args: Arguments,
   options: {
     readonly argv: readonly string[]
     readonly hasTerminal: boolean
@@ -69,7 +69,7 @@ function buildExecRequest(
   },
 ): object {
   const { isTTY, rows, columns } = process.stdout
-  const env = given.list('env').flatMap((entry) => {
+  const env = args.list('env').flatMap((entry) => {
     if (entry.startsWith('=')) throw new CommandError(`invalid environment variable: ${entry}`)
     const value = process.env[entry]
     // A name without a value is taken from the CLI's own environment, if it is set there.
@@ -79,10 +79,10 @@ function buildExecRequest(
   return {
     Cmd: options.argv,
     Env: env,
-    User: given.text('user') ?? '',
-    WorkingDir: given.text('workdir') ?? '',
-    Privileged: given.flag('privileged'),
-    DetachKeys: given.text('detach-keys') ?? '',
+    User: args.text('user') ?? '',
+    WorkingDir: args.text('workdir') ?? '',
+    Privileged: args.flag('privileged'),
+    DetachKeys: args.text('detach-keys') ?? '',
     Tty: options.hasTerminal,
     AttachStdin: options.hasInput,
     AttachStdout: !options.isDetached,

@@ -57,11 +57,11 @@ export const ps: Command = {
     NO_TRUNC_FLAG,
     QUIET_FLAG,
   ],
-  async run(context, given) {
-    const matchesFilters = buildFilter(parseFilters(given))
-    const last = given.number('last', 'uint')
-    const isAll = given.flag('all') || last !== undefined
-    const view = { noTrunc: given.flag('no-trunc'), nowMs: context.now() }
+  async run(context, args) {
+    const matchesFilters = buildFilter(parseFilters(args))
+    const last = args.number('last', 'uint')
+    const isAll = args.flag('all') || last !== undefined
+    const view = { noTrunc: args.flag('no-trunc'), nowMs: context.now() }
     const api = new SwarmApi(context.client)
     const [tasks, containers] = await Promise.all([
       ifManager(taskRows(api, isAll, view)),
@@ -77,7 +77,7 @@ export const ps: Command = {
         last === undefined ? byName(a.Name, b.Name) : b.CreatedAt.localeCompare(a.CreatedAt),
       )
     await printRows(context, rows.slice(0, last), {
-      given,
+      args,
       identifier: 'ID',
       columns: [
         ['ID', 'ID'],

@@ -28,17 +28,17 @@ export const importFiles: Command = {
       help: 'Set the platform of the image, such as linux/arm64',
     },
   ],
-  async run({ client, console }, given) {
-    const [path = '', repo] = given.positionals
+  async run({ client, console }, args) {
+    const [path = '', repo] = args.positionals
     // URLs are passed on to the daemon, which handles them as it does for the Docker CLI.
     const isUrl = /^https?:\/\//i.test(path)
     const source = isUrl ? Readable.from([]) : await openInput('import', path)
     const query = {
       fromSrc: isUrl ? path : '-',
       repo,
-      changes: given.list('change'),
-      message: given.text('message'),
-      platform: given.text('platform'),
+      changes: args.list('change'),
+      message: args.text('message'),
+      platform: args.text('platform'),
     }
     for await (const line of client.upload('/images/create', source, { query })) {
       if (typeof line !== 'object' || line === null) continue

@@ -16,8 +16,8 @@ export const tag: Command = {
   minimum: 2,
   maximum: 2,
   flags: [],
-  async run({ client, console }, given) {
-    const [source = '', target = ''] = given.positionals
+  async run({ client, console }, args) {
+    const [source = '', target = ''] = args.positionals
     const warnings = await new SwarmApi(client).tagImage(source, target)
     for (const warning of warnings) console.writeError(`WARNING: ${indentedMessage(warning)}\n`)
     return 0
@@ -29,9 +29,9 @@ export const inspect: Command = {
   short: 'Display detailed information on one or more images',
   minimum: 1,
   flags: INSPECT_FLAGS,
-  run(context, given) {
+  run(context, args) {
     const api = new SwarmApi(context.client)
-    return inspectAll(context, given, { load: (reference) => api.image(reference) })
+    return inspectAll(context, args, { load: (reference) => api.image(reference) })
   },
 }
 
@@ -41,10 +41,10 @@ export const history: Command = {
   minimum: 1,
   maximum: 1,
   flags: [FORMAT_FLAG, NO_TRUNC_FLAG, { ...QUIET_FLAG, help: 'Only show image IDs' }],
-  async run(context, given) {
-    const [reference = ''] = given.positionals
+  async run(context, args) {
+    const [reference = ''] = args.positionals
     const steps = await new SwarmApi(context.client).imageHistory(reference)
-    const noTrunc = given.flag('no-trunc')
+    const noTrunc = args.flag('no-trunc')
     const nowMs = context.now()
     const rows = steps.map((step) => ({
       ID: noTrunc ? step.Id : shortId(step.Id),
@@ -55,7 +55,7 @@ export const history: Command = {
       Comment: step.Comment,
     }))
     await printRows(context, rows, {
-      given,
+      args,
       identifier: 'ID',
       columns: [
         ['IMAGE', 'ID'],

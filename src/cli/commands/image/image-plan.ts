@@ -21,14 +21,14 @@ export const plan: Command = {
     FORMAT_FLAG,
     { ...QUIET_FLAG, help: 'Only display the IDs of nodes that would download data' },
   ],
-  async run(context, given) {
-    const [reference = ''] = given.positionals
+  async run(context, args) {
+    const [reference = ''] = args.positionals
     const api = new SwarmApi(context.client)
-    const costs = await api.imageCosts(reference, given.list('constraint'))
+    const costs = await api.imageCosts(reference, args.list('constraint'))
     const sorted = costs.toSorted((a, b) => byName(a.Hostname, b.Hostname))
-    const isQuiet = given.flag('quiet')
+    const isQuiet = args.flag('quiet')
     await printRows(context, sorted.filter(({ Bytes }) => !isQuiet || Bytes !== 0).map(toRow), {
-      given,
+      args,
       identifier: 'NodeID',
       columns: [
         ['NODE', 'Hostname'],
@@ -37,7 +37,7 @@ export const plan: Command = {
         ['LINK', 'Link'],
       ],
     })
-    if (!isQuiet && given.text('format') === undefined) {
+    if (!isQuiet && args.text('format') === undefined) {
       const known = sorted.map(({ Bytes }) => Bytes ?? 0)
       const total = known.reduce((sum, bytes) => sum + bytes, 0)
       const count = known.filter((bytes) => bytes > 0).length

@@ -34,11 +34,11 @@ export const prefetch: Command = {
     },
     { ...QUIET_FLAG, help: 'Suppress progress output' },
   ],
-  async run(context, given) {
-    const [reference = ''] = given.positionals
+  async run(context, args) {
+    const [reference = ''] = args.positionals
     const api = new SwarmApi(context.client)
-    if (given.flag('cancel')) {
-      if (given.list('constraint').length > 0) {
+    if (args.flag('cancel')) {
+      if (args.list('constraint').length > 0) {
         throw new CommandError(
           '--cancel applies to all nodes and cannot be combined with --constraint',
         )
@@ -47,12 +47,12 @@ export const prefetch: Command = {
       context.console.write(`${reference}\n`)
       return 0
     }
-    const request = await api.prefetchImage(reference, given.list('constraint'))
-    if (given.flag('detach')) {
+    const request = await api.prefetchImage(reference, args.list('constraint'))
+    if (args.flag('detach')) {
       context.console.write(`${request.Image}\n`)
       return 0
     }
-    return await waitForNodes(context, given, request)
+    return await waitForNodes(context, args, request)
   },
 }
 
@@ -62,13 +62,13 @@ export const prefetch: Command = {
  */
 async function waitForNodes(
   context: CommandContext,
-  given: Arguments,
+  args: Arguments,
   { Image: image, Nodes: ids }: PrefetchJson,
 ): Promise<number> {
   const { client, console } = context
   const api = new SwarmApi(client)
   const signal = context.interruption()
-  const screen = new Screen(console, given.flag('quiet'))
+  const screen = new Screen(console, args.flag('quiet'))
   try {
     for (;;) {
       const nodes = (await api.prefetched(image)).filter((node) => ids.includes(node.NodeID))

@@ -10,9 +10,9 @@ export const save: Command = {
     OUTPUT_FLAG,
     { name: 'platform', kind: 'string', help: 'Save only the given platform, such as linux/arm64' },
   ],
-  async run({ client, console }, given) {
-    const query = { names: given.positionals, platform: given.text('platform') }
-    await saveArchive(console, given.text('output'), client.download('/images/get', query))
+  async run({ client, console }, args) {
+    const query = { names: args.positionals, platform: args.text('platform') }
+    await saveArchive(console, args.text('output'), client.download('/images/get', query))
     return 0
   },
 }

@@ -21,14 +21,14 @@ export const pull: Command = {
     },
     { ...QUIET_FLAG, help: 'Suppress verbose output' },
   ],
-  async run(context, given) {
-    const reference = withTag(context, given)
-    const query = { fromImage: reference, platform: given.text('platform') }
+  async run(context, args) {
+    const reference = withTag(context, args)
+    const query = { fromImage: reference, platform: args.text('platform') }
     await transfer(context, {
       path: '/images/create',
       query,
       reference,
-      quiet: given.flag('quiet'),
+      quiet: args.flag('quiet'),
     })
     context.console.write(`${reference}\n`)
     return 0
@@ -41,11 +41,11 @@ export const push: Command = {
   minimum: 1,
   maximum: 1,
   flags: [{ ...QUIET_FLAG, help: 'Suppress verbose output' }],
-  async run(context, given) {
-    const reference = withTag(context, given)
+  async run(context, args) {
+    const reference = withTag(context, args)
     const path = `/images/${encodeURIComponent(reference)}/push`
-    await transfer(context, { path, query: {}, reference, quiet: given.flag('quiet') })
-    if (given.flag('quiet')) context.console.write(`${reference}\n`)
+    await transfer(context, { path, query: {}, reference, quiet: args.flag('quiet') })
+    if (args.flag('quiet')) context.console.write(`${reference}\n`)
     return 0
   },
 }
@@ -53,10 +53,10 @@ export const push: Command = {
 /**
  * Returns the image reference from the command line. If it has no tag, adds `latest` and says so.
  */
-function withTag({ console }: CommandContext, given: Arguments): string {
-  const [name = ''] = given.positionals
+function withTag({ console }: CommandContext, args: Arguments): string {
+  const [name = ''] = args.positionals
   if (/[:@][^/]*$/.test(name)) return name
-  if (!given.flag('quiet')) console.write('Using default tag: latest\n')
+  if (!args.flag('quiet')) console.write('Using default tag: latest\n')
   return `${name}:latest`
 }
 

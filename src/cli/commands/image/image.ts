@@ -27,8 +27,8 @@ export const load: Command = {
     { name: 'input', short: 'i', kind: 'string', help: 'Read from tar archive file' },
     { name: 'quiet', short: 'q', kind: 'boolean', help: 'Suppress the load output' },
   ],
-  async run({ client, console }, given) {
-    const source = await openInput('load', given.text('input'))
+  async run({ client, console }, args) {
+    const source = await openInput('load', args.text('input'))
     for await (const line of client.upload('/images/load', source, { query: { quiet: '1' } })) {
       if (typeof line !== 'object' || line === null) continue
       if ('error' in line) throw new CommandError(String(line.error))
@@ -50,23 +50,23 @@ export const list: Command = {
     { ...QUIET_FLAG, help: 'Only show image IDs' },
     { name: 'digests', kind: 'boolean', help: 'Show digests' },
   ],
-  async run(context, given) {
-    const filters = { ...parseFilters(given) }
-    const [reference] = given.positionals
+  async run(context, args) {
+    const filters = { ...parseFilters(args) }
+    const [reference] = args.positionals
     if (reference !== undefined) filters['reference'] = [reference]
     const images = await new SwarmApi(context.client).images(filterQuery(filters))
-    const noTrunc = given.flag('no-trunc')
+    const noTrunc = args.flag('no-trunc')
     const nowMs = context.now()
     await printRows(
       context,
       images.flatMap((image) => imageRows(image, { noTrunc, nowMs })),
       {
-        given,
+        args,
         identifier: 'ID',
         columns: [
           ['REPOSITORY', 'Repository'],
           ['TAG', 'Tag'],
-          ...(given.flag('digests') ? ([['DIGEST', 'Digest']] as const) : []),
+          ...(args.flag('digests') ? ([['DIGEST', 'Digest']] as const) : []),
           ['IMAGE ID', 'ID'],
           ['CREATED', 'CreatedSince'],
           ['SIZE', 'Size'],
@@ -83,10 +83,10 @@ export const remove: Command = {
   short: 'Remove one or more images',
   minimum: 1,
   flags: [{ name: 'force', short: 'f', kind: 'boolean', help: 'Force removal of the image' }],
-  run(context, given) {
+  run(context, args) {
     const api = new SwarmApi(context.client)
-    const query = given.flag('force') ? { force: '1' } : {}
-    return forEach(context, given.positionals, async (reference) =>
+    const query = args.flag('force') ? { force: '1' } : {}
+    return forEach(context, args.positionals, async (reference) =>
       (await api.removeImage(reference, query)).map(removalText).join('\n'),
     )
   },
@@ -106,8 +106,8 @@ export const prune: Command = {
     },
     ...PRUNE_FLAGS,
   ],
-  async run({ client, console }, given) {
-    const filters = { dangling: [String(!given.flag('all'))], ...parseFilters(given) }
+  async run({ client, console }, args) {
+    const filters = { dangling: [String(!args.flag('all'))], ...parseFilters(args) }
     const { removed, freedBytes } = await new SwarmApi(client).pruneImages(filterQuery(filters))
     if (removed.length > 0) {
       const lines = removed.map((item) => removalText(item).replace(/^./, (c) => c.toLowerCase()))

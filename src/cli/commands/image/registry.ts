@@ -18,9 +18,9 @@ export const password: Command = {
   flags: [
     { name: 'rotate', kind: 'boolean', help: 'Generate a new password and invalidate the old one' },
   ],
-  async run({ client, console }, given) {
-    const [User] = given.positionals
-    const body = { User, Rotate: given.flag('rotate') }
+  async run({ client, console }, args) {
+    const [User] = args.positionals
+    const body = { User, Rotate: args.flag('rotate') }
     const response = (await client.call('POST', '/skein/registry/password', {
       body,
     })) as PasswordJson

@@ -40,11 +40,11 @@ const CONTAINER_PATHS = {
 } as const
 
 /** Prints the table for `node ls --links`. */
-export async function printLinks(context: CommandContext, given: Arguments): Promise<void> {
+export async function printLinks(context: CommandContext, args: Arguments): Promise<void> {
   const links = (await context.client.call('GET', '/skein/links')) as readonly LinkJson[]
   const rows = links.toSorted((a, b) => byName(a.Hostname, b.Hostname)).map(linkRow)
   await printRows(context, rows, {
-    given,
+    args,
     identifier: 'ID',
     columns: [
       ['HOSTNAME', 'Hostname'],

@@ -10,8 +10,8 @@ export const promote: Command = {
   short: 'Promote one or more nodes to manager in the swarm',
   minimum: 1,
   flags: [],
-  run: (context, given) =>
-    changeRole(context, given.positionals, {
+  run: (context, args) =>
+    changeRole(context, args.positionals, {
       role: 'manager',
       already: (name) => `Node ${name} is already a manager.`,
       done: (name) => `Node ${name} promoted to a manager in the swarm.`,
@@ -23,8 +23,8 @@ export const demote: Command = {
   short: 'Demote one or more nodes from manager in the swarm',
   minimum: 1,
   flags: [],
-  run: (context, given) =>
-    changeRole(context, given.positionals, {
+  run: (context, args) =>
+    changeRole(context, args.positionals, {
       role: 'worker',
       already: (name) => `Node ${name} is already a worker.`,
       done: (name) => `Manager ${name} demoted in the swarm.`,
@@ -46,16 +46,16 @@ export const update: Command = {
     { name: 'label-rm', kind: 'list', help: 'Remove a node label if exists' },
     { name: 'role', kind: 'string', help: 'Role of the node ("worker", "manager")' },
   ],
-  async run(context, given) {
+  async run(context, args) {
     const api = new SwarmApi(context.client)
-    const [reference = ''] = given.positionals
+    const [reference = ''] = args.positionals
     const node = await api.node(await api.nodeReference(reference))
     const labels: Record<string, string> = { ...node.Spec.Labels }
-    for (const text of given.list('label-add')) {
+    for (const text of args.list('label-add')) {
       const [key = '', ...value] = text.split('=')
       labels[key] = value.join('=')
     }
-    for (const key of given.list('label-rm')) {
+    for (const key of args.list('label-rm')) {
       if (labels[key] === undefined) {
         throw new CommandError(`key ${key} doesn't exist in node's labels`)
       }
@@ -65,8 +65,8 @@ export const update: Command = {
       ...node.Spec,
       Labels: labels,
       Availability:
-        parseChoice(given.text('availability'), AVAILABILITIES) ?? node.Spec.Availability,
-      Role: parseChoice(given.text('role'), ROLES) ?? node.Spec.Role,
+        parseChoice(args.text('availability'), AVAILABILITIES) ?? node.Spec.Availability,
+      Role: parseChoice(args.text('role'), ROLES) ?? node.Spec.Role,
     })
     context.console.write(`${reference}\n`)
     return 0
@@ -85,9 +85,9 @@ export const remove: Command = {
       help: 'Force remove a node from the swarm',
     },
   ],
-  run(context, given) {
-    const query = given.flag('force') ? { force: '1' } : {}
-    return forEach(context, given.positionals, async (reference) => {
+  run(context, args) {
+    const query = args.flag('force') ? { force: '1' } : {}
+    return forEach(context, args.positionals, async (reference) => {
       await context.client.call('DELETE', `/nodes/${encodeURIComponent(reference)}`, { query })
       return reference
     })
@@ -100,8 +100,8 @@ export const reach: Command = {
   minimum: 2,
   maximum: 2,
   flags: [],
-  async run({ client, console }, given) {
-    const [reference = '', Address = ''] = given.positionals
+  async run({ client, console }, args) {
+    const [reference = '', Address = ''] = args.positionals
     const path = `/skein/nodes/${encodeURIComponent(reference)}/reach`
     const response = await client.call('POST', path, { body: { Address } })
     const { Answers: isReachable } = response as { readonly Answers: boolean }
@@ -116,7 +116,7 @@ export const reach: Command = {
 
 export const revoke: Command = {
   usage: '[OPTIONS] NODE [NODE...]',
-  short: 'Remove stolen or given-away nodes, and rotate keys and join tokens',
+  short: 'Remove stolen or decommissioned nodes, and rotate keys and join tokens',
   minimum: 1,
   flags: [
     {
@@ -126,10 +126,10 @@ export const revoke: Command = {
       help: 'Revoke a manager even if the quorum depends on it',
     },
   ],
-  run: (context, given) =>
-    forEach(context, given.positionals, async (reference) => {
+  run: (context, args) =>
+    forEach(context, args.positionals, async (reference) => {
       const path = `/skein/nodes/${encodeURIComponent(reference)}/revoke`
-      const query = given.flag('force') ? { force: '1' } : {}
+      const query = args.flag('force') ? { force: '1' } : {}
       return revocationText((await context.client.call('POST', path, { query })) as RevocationJson)
     }),
 }

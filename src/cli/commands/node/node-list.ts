@@ -27,24 +27,24 @@ export const list: Command = {
     },
     QUIET_FLAG,
   ],
-  async run(context, given) {
-    if (given.flag('links')) {
-      if (given.list('filter').length > 0)
+  async run(context, args) {
+    if (args.flag('links')) {
+      if (args.list('filter').length > 0)
         throw new CommandError('--links cannot be used with --filter')
-      await printLinks(context, given)
+      await printLinks(context, args)
       return 0
     }
     const api = new SwarmApi(context.client)
     const [nodes, info] = await Promise.all([
-      api.nodes(filterQuery(parseFilters(given))),
-      given.flag('quiet') ? undefined : api.info(),
+      api.nodes(filterQuery(parseFilters(args))),
+      args.flag('quiet') ? undefined : api.info(),
     ])
     const sorted = nodes.toSorted((a, b) => byName(a.Description.Hostname, b.Description.Hostname))
     await printRows(
       context,
       sorted.map((node) => nodeRow(node, info)),
       {
-        given,
+        args,
         identifier: 'ID',
         columns: [
           ['ID', (row) => `${row['ID']}${row['Self'] === true ? ' *' : ''}`],
@@ -56,7 +56,7 @@ export const list: Command = {
         ],
       },
     )
-    if (!given.flag('quiet') && given.text('format') === undefined) {
+    if (!args.flag('quiet') && args.text('format') === undefined) {
       for (const { Description, Status } of sorted) {
         if (Status.Refuses === undefined) continue
         const warning = printableLine(`${Description.Hostname} ${Status.Refuses}`)
@@ -79,9 +79,9 @@ export const inspect: Command = {
       help: 'Print the information in a human friendly format',
     },
   ],
-  async run(context, given) {
+  async run(context, args) {
     const api = new SwarmApi(context.client)
-    return inspectAll<NodeJson>(context, given, {
+    return inspectAll<NodeJson>(context, args, {
       load: async (reference) => api.node(await api.nodeReference(reference)),
       text: nodeText,
     })

@@ -14,8 +14,8 @@ export const remove: Command = {
   short: 'Remove one or more services',
   minimum: 1,
   flags: [],
-  run: (context, given) =>
-    forEach(context, given.positionals, async (reference) => {
+  run: (context, args) =>
+    forEach(context, args.positionals, async (reference) => {
       await context.client.call('DELETE', `/services/${encodeURIComponent(reference)}`)
       return reference
     }),
@@ -26,8 +26,8 @@ export const acceptVolumes: Command = {
   short: 'Dismiss the notice that tasks started on different volumes',
   minimum: 1,
   flags: [],
-  run: (context, given) =>
-    forEach(context, given.positionals, async (reference) => {
+  run: (context, args) =>
+    forEach(context, args.positionals, async (reference) => {
       const path = `/skein/services/${encodeURIComponent(reference)}/accept-volumes`
       await context.client.call('POST', path)
       return reference
@@ -47,8 +47,8 @@ export const scale: Command = {
     },
     TIMEOUT_FLAG,
   ],
-  async run(context, given) {
-    const targets = given.positionals.map(parseScaleSpecifier)
+  async run(context, args) {
+    const targets = args.positionals.map(parseScaleSpecifier)
     const ids: string[] = []
     let exitCode = 0
     for (const { name, replicas } of targets) {
@@ -63,8 +63,8 @@ export const scale: Command = {
         exitCode = 1
       }
     }
-    if (given.flag('detach')) return exitCode
-    for (const id of ids) exitCode = Math.max(exitCode, await waitForService(context, id, given))
+    if (args.flag('detach')) return exitCode
+    for (const id of ids) exitCode = Math.max(exitCode, await waitForService(context, id, args))
     return exitCode
   },
 }

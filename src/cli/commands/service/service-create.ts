@@ -14,17 +14,17 @@ export const create: Command = {
   minimum: 1,
   flagsFirst: true,
   flags: SERVICE_FLAGS,
-  async run(context, given) {
+  async run(context, args) {
     const api = new SwarmApi(context.client)
-    const files = await findFiles(api, given)
-    const spec = buildServiceSpec(given, context.environment, files)
+    const files = await findFiles(api, args)
+    const spec = buildServiceSpec(args, context.environment, files)
     const { ContainerSpec: container } = spec.TaskTemplate
-    const headers = serviceAuthHeader(given, container, context.environment)
+    const headers = serviceAuthHeader(args, container, context.environment)
     const created = await api.createService(spec, headers)
     for (const warning of created.Warnings ?? [])
       context.console.writeError(`${indentedMessage(warning)}\n`)
     context.console.write(`${created.ID}\n`)
-    if (given.flag('detach')) return 0
-    return waitForService(context, created.ID, given)
+    if (args.flag('detach')) return 0
+    return waitForService(context, created.ID, args)
   },
 }

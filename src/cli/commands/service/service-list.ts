@@ -17,8 +17,8 @@ export const list: Command = {
   minimum: 0,
   maximum: 0,
   flags: [FILTER_FLAG, FORMAT_FLAG, NO_TRUNC_FLAG, QUIET_FLAG],
-  async run(context, given) {
-    await printServices(context, given, parseFilters(given))
+  async run(context, args) {
+    await printServices(context, args, parseFilters(args))
     return 0
   },
 }
@@ -26,16 +26,16 @@ export const list: Command = {
 /** Prints the services that match the filters and resolves to their number. */
 export async function printServices(
   context: CommandContext,
-  given: Arguments,
+  args: Arguments,
   filters: Readonly<Record<string, readonly string[]>>,
 ): Promise<number> {
   const query = { ...filterQuery(filters), status: 'true' }
   const services = await new SwarmApi(context.client).services(query)
   const sorted = services.toSorted((a, b) => byName(a.Spec.Name, b.Spec.Name))
-  const full = given.flag('no-trunc')
+  const full = args.flag('no-trunc')
   const rows = sorted.map((service) => serviceRow(service, { full }))
   await printRows(context, rows, {
-    given,
+    args,
     identifier: 'ID',
     columns: [
       ['ID', 'ID'],
@@ -54,9 +54,9 @@ export const inspect: Command = {
   short: 'Display detailed information on one or more services',
   minimum: 1,
   flags: INSPECT_FLAGS,
-  run(context, given) {
+  run(context, args) {
     const api = new SwarmApi(context.client)
-    return inspectAll(context, given, {
+    return inspectAll(context, args, {
       load: (reference) => api.service(reference, { insertDefaults: 'true' }),
       missing: (reference) => `Error: no such service: ${reference}`,
     })

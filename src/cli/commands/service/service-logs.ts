@@ -39,35 +39,35 @@ export const logs: Command = {
     },
     { name: 'timestamps', short: 't', kind: 'boolean', help: 'Show timestamps' },
   ],
-  run: (context, given) => printLogs(context, given, findTarget),
+  run: (context, args) => printLogs(context, args, findTarget),
 }
 
 export const anyLogs: Command = {
   ...logs,
   usage: '[OPTIONS] SERVICE|TASK|CONTAINER',
   short: 'Fetch the logs of a service, task (such as web.1) or container',
-  run: (context, given) => printLogs(context, given, findAnything),
+  run: (context, args) => printLogs(context, args, findAnything),
 }
 
 async function printLogs(
   context: CommandContext,
-  given: Arguments,
+  args: Arguments,
   find: (api: SwarmApi, reference: string) => Promise<Target>,
 ): Promise<number> {
   const api = new SwarmApi(context.client)
-  const target = await find(api, given.positionals[0] ?? '')
-  const raw = given.flag('raw')
+  const target = await find(api, args.positionals[0] ?? '')
+  const raw = args.flag('raw')
   if (target.terminal && !raw && !target.isContainer) {
     throw new CommandError('tty service logs only supported with --raw')
   }
-  const query = logQuery(given, context.now())
+  const query = logQuery(args, context.now())
   const details = target.isContainer === true ? undefined : query['details']
   const chunks = context.client.download(target.path, { ...query, details })
   if (target.terminal) return copy(context, chunks)
-  const names = new TaskNames(api, given, target.slotWidth)
+  const names = new TaskNames(api, args, target.slotWidth)
   for await (const { stream, text } of readRecords(chunks)) {
     const line =
-      details === undefined ? text : await withTaskName(text, names, given.flag('timestamps'))
+      details === undefined ? text : await withTaskName(text, names, args.flag('timestamps'))
     if (stream === 'stderr') context.console.writeError(line, 'verbatim')
     else context.console.write(line, 'verbatim')
   }
@@ -141,19 +141,19 @@ async function ifFound<T>(response: Promise<T>): Promise<T | undefined> {
   }
 }
 
-function logQuery(given: Arguments, nowMs: number): Record<string, string | undefined> {
-  const tail = given.text('tail') ?? 'all'
+function logQuery(args: Arguments, nowMs: number): Record<string, string | undefined> {
+  const tail = args.text('tail') ?? 'all'
   if (tail !== 'all' && !/^\d+$/.test(tail)) {
     throw new CommandError(`invalid value for "tail": ${tail}`)
   }
-  const since = given.text('since')
+  const since = args.text('since')
   return {
     stdout: '1',
     stderr: '1',
     tail,
-    follow: given.flag('follow') ? '1' : undefined,
-    timestamps: given.flag('timestamps') ? '1' : undefined,
-    details: given.flag('raw') ? undefined : '1',
+    follow: args.flag('follow') ? '1' : undefined,
+    timestamps: args.flag('timestamps') ? '1' : undefined,
+    details: args.flag('raw') ? undefined : '1',
     since: since === undefined ? undefined : toUnixSeconds('since', since, nowMs),
   }
 }
@@ -175,13 +175,13 @@ async function withTaskName(text: string, names: TaskNames, hasTime: boolean): P
 /** Builds and caches the task names that prefix log lines. */
 class TaskNames {
   readonly #api: SwarmApi
-  readonly #given: Arguments
+  readonly #args: Arguments
   readonly #slotWidth: number
   readonly #byDetails = new Map<string, string>()
 
-  constructor(api: SwarmApi, given: Arguments, slotWidth: number) {
+  constructor(api: SwarmApi, args: Arguments, slotWidth: number) {
     this.#api = api
-    this.#given = given
+    this.#args = args
     this.#slotWidth = slotWidth
   }
 
@@ -197,7 +197,7 @@ class TaskNames {
     const taskId = origin.get('com.docker.swarm.task.id') ?? ''
     const nodeId = origin.get('com.docker.swarm.node.id') ?? ''
     const serviceId = origin.get('com.docker.swarm.service.id') ?? ''
-    const resolve = !this.#given.flag('no-resolve')
+    const resolve = !this.#args.flag('no-resolve')
     // An object that has since been removed is shown by its ID.
     const [task, node, service] = await Promise.all([
       ifFound<TaskJson>(this.#api.task(taskId)),
@@ -205,8 +205,8 @@ class TaskNames {
       resolve ? ifFound(this.#api.service(serviceId)) : undefined,
     ])
     const slot = String(task?.Slot ?? 0)
-    const idText = this.#given.flag('no-trunc') ? taskId : shortId(taskId)
-    const suffix = this.#given.flag('no-task-ids') ? '' : `.${idText}`
+    const idText = this.#args.flag('no-trunc') ? taskId : shortId(taskId)
+    const suffix = this.#args.flag('no-task-ids') ? '' : `.${idText}`
     const padding = ' '.repeat(Math.max(0, this.#slotWidth - slot.length))
     const host = node?.Description.Hostname ?? nodeId
     return `${service?.Spec.Name ?? serviceId}.${slot}${suffix}@${host}${padding}`

@@ -28,14 +28,14 @@ export const update: Command = {
   minimum: 1,
   maximum: 1,
   flags: SERVICE_UPDATE_FLAGS,
-  async run(context, given) {
+  async run(context, args) {
     const api = new SwarmApi(context.client)
-    const isRollback = given.flag('rollback')
-    if (isRollback) rejectSpecFlags(given)
-    const service = await api.service(given.positionals[0] ?? '')
+    const isRollback = args.flag('rollback')
+    if (isRollback) rejectSpecFlags(args)
+    const service = await api.service(args.positionals[0] ?? '')
     if (isRollback) await api.rollBackService(service)
-    else await applyUpdate(context, { api, given, service })
-    return finish(context, given, service)
+    else await applyUpdate(context, { api, args, service })
+    return finish(context, args, service)
   },
 }
 
@@ -45,11 +45,11 @@ export const rollback: Command = {
   minimum: 1,
   maximum: 1,
   flags: SERVICE_UPDATE_FLAGS.filter(({ name }) => WAIT_FLAGS.has(name)),
-  async run(context, given) {
+  async run(context, args) {
     const api = new SwarmApi(context.client)
-    const service = await api.service(given.positionals[0] ?? '')
+    const service = await api.service(args.positionals[0] ?? '')
     await api.rollBackService(service)
-    return finish(context, given, service)
+    return finish(context, args, service)
   },
 }
 
@@ -57,21 +57,21 @@ export const rollback: Command = {
  * @throws CommandError if a flag would change the spec, because a rollback restores the previous
  * spec unchanged
  */
-function rejectSpecFlags(given: Arguments): void {
-  const other = SERVICE_UPDATE_FLAGS.find(({ name }) => !COMMAND_FLAGS.has(name) && given.has(name))
+function rejectSpecFlags(args: Arguments): void {
+  const other = SERVICE_UPDATE_FLAGS.find(({ name }) => !COMMAND_FLAGS.has(name) && args.has(name))
   if (other === undefined) return
   throw new CommandError(`other flags may not be combined with --rollback: --${other.name}`)
 }
 
 async function applyUpdate(
   { environment, console }: CommandContext,
-  options: { readonly api: SwarmApi; readonly given: Arguments; readonly service: ServiceJson },
+  options: { readonly api: SwarmApi; readonly args: Arguments; readonly service: ServiceJson },
 ): Promise<void> {
-  const { api, given, service } = options
-  const networkNames = await resolveNetworks(api, given)
-  const files = await findFiles(api, given, '-add')
-  const spec = changedSpec(given, service.Spec, { environment, networkNames, files })
-  const headers = serviceAuthHeader(given, spec.TaskTemplate.ContainerSpec, environment)
+  const { api, args, service } = options
+  const networkNames = await resolveNetworks(api, args)
+  const files = await findFiles(api, args, '-add')
+  const spec = changedSpec(args, service.Spec, { environment, networkNames, files })
+  const headers = serviceAuthHeader(args, spec.TaskTemplate.ContainerSpec, environment)
   const { Warnings } = await api.updateService(service, spec, headers)
   for (const warning of Warnings ?? []) console.writeError(`${indentedMessage(warning)}\n`)
 }
@@ -82,11 +82,11 @@ async function applyUpdate(
  */
 async function resolveNetworks(
   api: SwarmApi,
-  given: Arguments,
+  args: Arguments,
 ): Promise<ReadonlyMap<string, readonly string[]>> {
-  const added = given.list('network-add').map((text) => parseNetworkAttachment(text).Target)
+  const added = args.list('network-add').map((text) => parseNetworkAttachment(text).Target)
   const names = new Map<string, readonly string[]>()
-  for (const name of [...added, ...given.list('network-rm')]) {
+  for (const name of [...added, ...args.list('network-rm')]) {
     const network = await api.network(name)
     names.set(name, [network.Name, network.Id])
   }
@@ -95,10 +95,10 @@ async function resolveNetworks(
 
 async function finish(
   context: CommandContext,
-  given: Arguments,
+  args: Arguments,
   service: ServiceJson,
 ): Promise<number> {
-  context.console.write(`${given.positionals[0]}\n`)
-  if (given.flag('detach')) return 0
-  return waitForService(context, service.ID, given)
+  context.console.write(`${args.positionals[0]}\n`)
+  if (args.flag('detach')) return 0
+  return waitForService(context, service.ID, args)
 }

@@ -37,19 +37,19 @@ export const serviceTasks: Command = {
   short: 'List the tasks of one or more services',
   minimum: 1,
   flags: TASK_FLAGS,
-  async run(context, given) {
+  async run(context, args) {
     const api = new SwarmApi(context.client)
     const services = await api.services()
     const selected: ServiceJson[] = []
     const missing: string[] = []
-    for (const reference of given.positionals) {
+    for (const reference of args.positionals) {
       const service = findService(services, reference)
       if (service === undefined) missing.push(`no such service: ${reference}`)
       else selected.push(service)
     }
     if (selected.length > 0) {
-      const filters = { ...parseFilters(given), service: selected.map((service) => service.ID) }
-      await printTasks(context, given, { filters, services, fullIds: true })
+      const filters = { ...parseFilters(args), service: selected.map((service) => service.ID) }
+      await printTasks(context, args, { filters, services, fullIds: true })
     }
     if (missing.length > 0) throw new CommandError(missing.join('\n'))
     return 0
@@ -61,16 +61,16 @@ export const nodeTasks: Command = {
   short: 'List tasks running on one or more nodes, defaults to current node',
   minimum: 0,
   flags: TASK_FLAGS,
-  async run(context, given) {
+  async run(context, args) {
     const api = new SwarmApi(context.client)
-    const references = given.positionals.length === 0 ? ['self'] : given.positionals
+    const references = args.positionals.length === 0 ? ['self'] : args.positionals
     const ids: string[] = []
     for (const reference of references) {
       ids.push((await api.node(await api.nodeReference(reference))).ID)
     }
-    const filters = { ...parseFilters(given), node: ids }
+    const filters = { ...parseFilters(args), node: ids }
     const services = await api.services()
-    await printTasks(context, given, { filters, services, fullIds: false })
+    await printTasks(context, args, { filters, services, fullIds: false })
     return 0
   },
 }
@@ -94,20 +94,20 @@ interface TaskQuery {
 /** Prints the tasks that match the filters and resolves to their number. */
 export async function printTasks(
   context: CommandContext,
-  given: Arguments,
+  args: Arguments,
   { filters, services, fullIds }: TaskQuery,
 ): Promise<number> {
   const api = new SwarmApi(context.client)
   const [tasks, nodes] = await Promise.all([api.tasks(filterQuery(filters)), api.nodes()])
-  const namer = given.flag('no-resolve') ? plainNames : resolvedNames(services, nodes)
+  const namer = args.flag('no-resolve') ? plainNames : resolvedNames(services, nodes)
   const named = tasks
     .map((task) => ({ task, names: namer(task) }))
     .toSorted(
       (a, b) =>
         byName(a.names.task, b.names.task) || b.task.CreatedAt.localeCompare(a.task.CreatedAt),
     )
-  const whole = given.flag('no-trunc') || (given.flag('quiet') && fullIds)
-  const isIndented = !given.flag('quiet') && isTable(given)
+  const whole = args.flag('no-trunc') || (args.flag('quiet') && fullIds)
+  const isIndented = !args.flag('quiet') && isTable(args)
   const rows = named.map(({ task, names }, index) =>
     taskRow(task, names, {
       older: named[index - 1]?.names.task === names.task && isIndented,
@@ -115,7 +115,7 @@ export async function printTasks(
       nowMs: context.now(),
     }),
   )
-  await printRows(context, rows, { given, identifier: 'ID', columns: COLUMNS })
+  await printRows(context, rows, { args, identifier: 'ID', columns: COLUMNS })
   // The table truncates a volume notice before the node's name, so print it again in full.
   for (const { task, names } of isIndented && !whole ? named : []) {
     if (task.SkeinVolumeMove === undefined) continue

@@ -47,20 +47,20 @@ export const audit: Command = {
       help: 'Number of changes to show from the end of the log',
     },
   ],
-  async run(context, given) {
+  async run(context, args) {
     const { client, console } = context
     const nowMs = context.now()
     const timestampFlag = (name: string): string | undefined => {
-      const text = given.text(name)
+      const text = args.text(name)
       return text === undefined ? undefined : toUnixSeconds(name, text, nowMs)
     }
     const events = (await client.get('/skein/audit', {
-      ...filterQuery(parseFilters(given)),
+      ...filterQuery(parseFilters(args)),
       since: timestampFlag('since'),
       until: timestampFlag('until'),
-      tail: given.number('tail', 'uint')?.toString(),
+      tail: args.number('tail', 'uint')?.toString(),
     })) as readonly AuditEventJson[]
-    if (given.text('format') === 'json') {
+    if (args.text('format') === 'json') {
       for (const event of events) console.write(`${JSON.stringify(event)}\n`)
       return 0
     }
@@ -73,7 +73,7 @@ export const audit: Command = {
     }))
     const columns = ['Time', 'User', 'Node', 'Command', 'Change'] as const
     await printRows(context, rows, {
-      given,
+      args,
       identifier: 'Time',
       columns: columns.map((name) => [name.toUpperCase(), name]),
     })

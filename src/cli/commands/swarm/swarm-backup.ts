@@ -30,15 +30,15 @@ export const backup: Command = {
   minimum: 1,
   maximum: 1,
   flags: [{ name: 'quiet', short: 'q', kind: 'boolean', help: 'Only display the key' }],
-  async run({ client, console }, given) {
-    const [path = ''] = given.positionals
+  async run({ client, console }, args) {
+    const [path = ''] = args.positionals
     const { Key: key, Data: data } = (await client.get('/skein/backup')) as BackupJson
     await writeAtomically(path, Readable.from([Buffer.from(data, 'base64')]))
     const text =
       `Saved to ${path}.\n\nTo restore it, run \`skein swarm restore ${path}\` on a manager and ` +
       `provide the following key:\n\n    ${key}\n\n` +
       'Store the key separately from the file. The backup cannot be read without it.\n'
-    console.write(given.flag('quiet') ? `${key}\n` : text)
+    console.write(args.flag('quiet') ? `${key}\n` : text)
     return 0
   },
 }
@@ -49,9 +49,9 @@ export const restore: Command = {
   minimum: 1,
   maximum: 1,
   flags: [],
-  async run(context, given) {
+  async run(context, args) {
     const { client, console } = context
-    const [path = ''] = given.positionals
+    const [path = ''] = args.positionals
     const data = await readFile(path).catch((error: Error) => {
       throw new CommandError(openError(path, error))
     })
@@ -91,10 +91,10 @@ export const resume: Command = {
     },
     TIMEOUT_FLAG,
   ],
-  async run(context, given) {
-    const body = buildResumeRequest(given.list('node'))
+  async run(context, args) {
+    const body = buildResumeRequest(args.list('node'))
     const starting: string[] = []
-    let exitCode = await forEach(context, given.positionals, async (reference) => {
+    let exitCode = await forEach(context, args.positionals, async (reference) => {
       const {
         ID: id,
         Spec: { Mode: mode },
@@ -104,9 +104,9 @@ export const resume: Command = {
       if ((mode?.ReplicatedJob ?? mode?.GlobalJob) === undefined) starting.push(id)
       return reference
     })
-    if (given.flag('detach')) return exitCode
+    if (args.flag('detach')) return exitCode
     for (const id of starting)
-      exitCode = Math.max(exitCode, await waitForService(context, id, given))
+      exitCode = Math.max(exitCode, await waitForService(context, id, args))
     return exitCode
   },
 }

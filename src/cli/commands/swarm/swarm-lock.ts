@@ -21,12 +21,12 @@ export const update: Command = {
     },
     ...SETTING_FLAGS,
   ],
-  async run(context, given) {
-    const autolock = given.has('autolock') ? given.flag('autolock') : undefined
+  async run(context, args) {
+    const autolock = args.has('autolock') ? args.flag('autolock') : undefined
     const api = new SwarmApi(context.client)
     const { Spec: spec, Version: version } = await api.swarm()
     const changes: Partial<ClusterSpec> = {
-      ...changedSettings(given, spec),
+      ...changedSettings(args, spec),
       ...(autolock === undefined ? {} : { EncryptionConfig: { AutoLockManagers: autolock } }),
     }
     if (Object.keys(changes).length === 0)
@@ -63,18 +63,18 @@ export const unlockKey: Command = {
     { name: 'quiet', short: 'q', kind: 'boolean', help: 'Only display the key' },
     { name: 'rotate', kind: 'boolean', help: 'Rotate the unlock key' },
   ],
-  async run(context, given) {
+  async run(context, args) {
     const { client, console } = context
-    if (given.flag('rotate')) {
+    if (args.flag('rotate')) {
       const { Spec: spec, Version: version } = await new SwarmApi(client).swarm()
       if (spec.EncryptionConfig?.AutoLockManagers !== true) throw autolockDisabled()
       const query = { version: String(version.Index), rotateManagerUnlockKey: 'true' }
       await client.call('POST', '/swarm/update', { query, body: spec })
-      if (!given.flag('quiet')) console.write('Successfully rotated manager unlock key.\n\n')
+      if (!args.flag('quiet')) console.write('Successfully rotated manager unlock key.\n\n')
     }
     const key = await fetchUnlockKey(context)
     if (key === '') throw autolockDisabled()
-    console.write(given.flag('quiet') ? `${key}\n` : unlockKeyText(key))
+    console.write(args.flag('quiet') ? `${key}\n` : unlockKeyText(key))
     return 0
   },
 }

@@ -44,16 +44,16 @@ export const SETTING_FLAGS: readonly Flag[] = [
  * @throws CommandError
  */
 export function changedSettings(
-  given: Arguments,
+  args: Arguments,
   before: Partial<ClusterSpec>,
 ): Partial<ClusterSpec> {
-  if (given.has('external-ca')) {
+  if (args.has('external-ca')) {
     throw new CommandError(
       "--external-ca is not supported: only the swarm's own root key signs certificates",
     )
   }
   const number = (name: string, kind: 'uint' | 'duration'): number | undefined =>
-    given.number(name, kind)
+    args.number(name, kind)
   return withoutUndefined({
     Orchestration: mergeSection(before.Orchestration, {
       TaskHistoryRetentionLimit: number('task-history-limit', 'uint'),

@@ -71,17 +71,17 @@ export const init: Command = {
     },
     ...SETTING_FLAGS,
   ],
-  async run(context, given) {
+  async run(context, args) {
     const { client, console } = context
     const nodeId = await client.call('POST', '/swarm/init', {
       body: {
-        ...addresses(given),
-        AutoLockManagers: given.flag('autolock'),
-        ForceNewCluster: given.flag('force-new-cluster'),
-        DefaultAddrPool: given.list('default-addr-pool'),
-        SubnetSize: given.number('default-addr-pool-mask-length', 'uint') ?? 0,
-        DataPathPort: given.number('data-path-port', 'uint') ?? 0,
-        Spec: changedSettings(given, {}),
+        ...addresses(args),
+        AutoLockManagers: args.flag('autolock'),
+        ForceNewCluster: args.flag('force-new-cluster'),
+        DefaultAddrPool: args.list('default-addr-pool'),
+        SubnetSize: args.number('default-addr-pool-mask-length', 'uint') ?? 0,
+        DataPathPort: args.number('data-path-port', 'uint') ?? 0,
+        Spec: changedSettings(args, {}),
       },
     })
     const api = new SwarmApi(client)
@@ -93,7 +93,7 @@ export const init: Command = {
         "To add a manager to this swarm, run 'skein swarm join-token manager' " +
         'and follow the instructions.\n\n',
     )
-    if (given.flag('autolock')) console.write(unlockKeyText(await fetchUnlockKey(context)))
+    if (args.flag('autolock')) console.write(unlockKeyText(await fetchUnlockKey(context)))
     return 0
   },
 }
@@ -113,12 +113,12 @@ export const join: Command = {
         'discovered automatically',
     },
   ],
-  async run(context, given) {
+  async run(context, args) {
     const { client, console } = context
-    const token = given.text('token') ?? ''
+    const token = args.text('token') ?? ''
     if (token === '') throw new CommandError('a join token is required: --token SWMTKN-1-…')
     const joined = client.call('POST', '/swarm/join', {
-      body: { ...addresses(given), RemoteAddrs: given.positionals, JoinToken: token },
+      body: { ...addresses(args), RemoteAddrs: args.positionals, JoinToken: token },
     })
     await awaitWithProgress(context, joined)
     const { Swarm: swarm } = await new SwarmApi(client).info()
@@ -167,8 +167,8 @@ export const leave: Command = {
       help: 'Force this node to leave the swarm, ignoring warnings',
     },
   ],
-  async run({ client, console }, given) {
-    const query = given.flag('force') ? { force: '1' } : {}
+  async run({ client, console }, args) {
+    const query = args.flag('force') ? { force: '1' } : {}
     await client.call('POST', '/swarm/leave', { query })
     console.write('Node left the swarm.\n')
     return 0
@@ -185,25 +185,25 @@ export const joinToken: Command = {
     { name: 'rotate', kind: 'boolean', help: 'Rotate join token' },
     { name: 'once', kind: 'boolean', help: 'Generate a single-use token' },
   ],
-  async run(context, given) {
-    const [role] = given.positionals
+  async run(context, args) {
+    const [role] = args.positionals
     if (role !== 'worker' && role !== 'manager')
       throw new CommandError(`unknown role ${role ?? ''}`)
     const api = new SwarmApi(context.client)
-    if (given.flag('once') && given.flag('rotate')) {
+    if (args.flag('once') && args.flag('rotate')) {
       throw new CommandError('--once and --rotate cannot be used together')
     }
-    if (given.flag('rotate')) await rotate(context, api, { role, quiet: given.flag('quiet') })
-    const token = given.flag('once')
+    if (args.flag('rotate')) await rotate(context, api, { role, quiet: args.flag('quiet') })
+    const token = args.flag('once')
       ? await createSingleUseToken(context, role)
       : await roleToken(api, role)
-    if (given.flag('quiet')) {
+    if (args.flag('quiet')) {
       context.console.write(`${token}\n`)
       return 0
     }
     const node = await api.node(await api.nodeReference('self'))
     context.console.write(joinText(role, token, node.ManagerStatus?.Addr ?? node.Status.Addr))
-    if (given.flag('once')) context.console.write('This token can be used by only one node.\n\n')
+    if (args.flag('once')) context.console.write('This token can be used by only one node.\n\n')
     return 0
   },
 }
@@ -223,8 +223,8 @@ export const upgrade: Command = {
         'those nodes are excluded until they are upgraded',
     },
   ],
-  async run({ client, console }, given) {
-    const query = given.flag('force') ? { force: '1' } : {}
+  async run({ client, console }, args) {
+    const query = args.flag('force') ? { force: '1' } : {}
     const response = await client.call('POST', '/skein/swarm/upgrade', { query })
     const { Release: release, Without: excluded } = response as {
       readonly Release: string
@@ -254,16 +254,16 @@ export const authority: Command = {
     { name: 'detach', short: 'd', kind: 'boolean', help: 'Ignored, for Docker compatibility' },
     { name: 'quiet', short: 'q', kind: 'boolean', help: 'Suppress output when rotating' },
   ],
-  async run({ client, console }, given) {
+  async run({ client, console }, args) {
     const api = new SwarmApi(client)
-    if (given.flag('rotate')) {
+    if (args.flag('rotate')) {
       const { Spec: spec, Version: version } = await api.swarm()
       const ForceRotate = (spec.CAConfig?.ForceRotate ?? 0) + 1
       await client.call('POST', '/swarm/update', {
         query: { version: String(version.Index) },
         body: { ...spec, CAConfig: { ...spec.CAConfig, ForceRotate } },
       })
-      if (given.flag('quiet')) return 0
+      if (args.flag('quiet')) return 0
     }
     console.write((await api.swarm()).TLSInfo.TrustRoot)
     return 0
@@ -299,12 +299,12 @@ async function rotate(
   if (!quiet) console.write(`Successfully rotated ${role} join token.\n\n`)
 }
 
-function addresses(given: Arguments): object {
+function addresses(args: Arguments): object {
   return {
-    ListenAddr: given.text('listen-addr') ?? '',
-    AdvertiseAddr: given.text('advertise-addr') ?? '',
-    DataPathAddr: given.text('data-path-addr') ?? '',
-    Availability: given.text('availability') ?? 'active',
+    ListenAddr: args.text('listen-addr') ?? '',
+    AdvertiseAddr: args.text('advertise-addr') ?? '',
+    DataPathAddr: args.text('data-path-addr') ?? '',
+    Availability: args.text('availability') ?? 'active',
   }
 }
 

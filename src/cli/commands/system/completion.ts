@@ -13,8 +13,8 @@ export const completion: Command = {
   minimum: 1,
   maximum: 1,
   flags: [],
-  run({ console }, given) {
-    const shell = SHELLS.find((name) => name === given.positionals[0])
+  run({ console }, args) {
+    const shell = SHELLS.find((name) => name === args.positionals[0])
     if (shell === undefined)
       throw new CommandError(`unsupported shell: must be one of ${SHELLS.join(', ')}`)
     console.write(completionScript(shell))

@@ -25,12 +25,12 @@ export const create: Command = {
     },
     { name: 'description', kind: 'string', help: 'Description of the context' },
   ],
-  run({ environment, console }, given) {
-    const [name = ''] = given.positionals
+  run({ environment, console }, args) {
+    const [name = ''] = args.positionals
     if (!NAME.test(name)) {
       throw new CommandError(`context name "${name}" is invalid: use letters, digits and _.+-`)
     }
-    const address = given.text('host') ?? /^host=(.+)$/.exec(given.text('docker') ?? '')?.[1]
+    const address = args.text('host') ?? /^host=(.+)$/.exec(args.text('docker') ?? '')?.[1]
     if (address === undefined) {
       throw new CommandError('a daemon address is required, for example --host ssh://root@ship')
     }
@@ -38,7 +38,7 @@ export const create: Command = {
     if (name === DEFAULT_CONTEXT || Object.hasOwn(stored.contexts, name)) {
       throw new CommandError(`context "${name}" already exists`)
     }
-    const added = { host: parseHost(address), description: given.text('description') ?? '' }
+    const added = { host: parseHost(address), description: args.text('description') ?? '' }
     writeContexts(environment, { ...stored, contexts: { ...stored.contexts, [name]: added } })
     console.write(`${name}\n`)
     return Promise.resolve(0)
@@ -52,7 +52,7 @@ export const list: Command = {
   minimum: 0,
   maximum: 0,
   flags: [FORMAT_FLAG, { ...QUIET_FLAG, help: 'Only show context names' }],
-  async run(context, given) {
+  async run(context, args) {
     const { environment } = context
     const { current, contexts } = readContexts(environment)
     const rows = [DEFAULT_CONTEXT, ...Object.keys(contexts).toSorted(byName)].map((Name) => ({
@@ -62,7 +62,7 @@ export const list: Command = {
       Current: Name === current,
     }))
     await printRows(context, rows, {
-      given,
+      args,
       identifier: 'Name',
       columns: [
         ['NAME', (row) => `${row['Name']}${row['Current'] === true ? ' *' : ''}`],
@@ -70,7 +70,7 @@ export const list: Command = {
         ['ENDPOINT', 'DockerEndpoint'],
       ],
     })
-    if (isTable(given) && !given.flag('quiet')) warnIfOverridden(context)
+    if (isTable(args) && !args.flag('quiet')) warnIfOverridden(context)
     return 0
   },
 }
@@ -82,8 +82,8 @@ export const use: Command = {
   minimum: 1,
   maximum: 1,
   flags: [],
-  run({ environment, console }, given) {
-    const [current = ''] = given.positionals
+  run({ environment, console }, args) {
+    const [current = ''] = args.positionals
     contextHost(environment, current)
     writeContexts(environment, { ...readContexts(environment), current })
     console.write(`${current}\n`)
@@ -125,12 +125,12 @@ export const remove: Command = {
   flags: [
     { name: 'force', short: 'f', kind: 'boolean', help: 'Force the removal of a context in use' },
   ],
-  run({ environment, console }, given) {
-    for (const name of given.positionals) {
+  run({ environment, console }, args) {
+    for (const name of args.positionals) {
       if (name === DEFAULT_CONTEXT) throw new CommandError(`context "${name}" cannot be removed`)
       contextHost(environment, name)
       const { current, contexts } = readContexts(environment)
-      if (name === current && !given.flag('force')) {
+      if (name === current && !args.flag('force')) {
         throw new CommandError(
           `context "${name}" is in use: switch to another one first, or use --force`,
         )
@@ -150,10 +150,10 @@ export const inspect: Command = {
   needsNoDaemon: true,
   minimum: 0,
   flags: [OBJECT_FORMAT_FLAG],
-  run(context, given) {
+  run(context, args) {
     const { current } = readContexts(context.environment)
-    const names = given.positionals.length === 0 ? [current] : given.positionals
-    return inspectAll(context, given, {
+    const names = args.positionals.length === 0 ? [current] : args.positionals
+    return inspectAll(context, args, {
       names,
       load: (name) => Promise.resolve(contextJson(context, name)),
     })

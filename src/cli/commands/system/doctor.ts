@@ -25,31 +25,31 @@ export const doctor: Command = {
       help: 'Address that the daemon will listen on for other nodes',
     },
   ],
-  async run(context, given) {
+  async run(context, args) {
     const { environment } = context
-    const [node] = given.positionals
+    const [node] = args.positionals
     if (node !== undefined) {
-      return print(context, given, await examineLink(context, node))
+      return print(context, args, await examineLink(context, node))
     }
-    const options = daemonOptions(given, environment, {
+    const options = daemonOptions(args, environment, {
       isRoot: process.getuid?.() === 0,
       isTerminal: false,
       dataDirectory: defaultDataDirectory(environment),
     })
     const { examine } = await import('../../../daemon/doctor/doctor.ts')
-    return print(context, given, await examine(options))
+    return print(context, args, await examine(options))
   },
 }
 
 async function print(
   context: CommandContext,
-  given: Arguments,
+  args: Arguments,
   findings: readonly Finding[],
 ): Promise<number> {
   const { worstLevel } = await import('../../../daemon/doctor/doctor.ts')
   const level = worstLevel(findings)
   const exitCode = level === 'fail' ? 1 : 0
-  if (await printObject(context, given, { level, findings })) return exitCode
+  if (await printObject(context, args, { level, findings })) return exitCode
   for (const { check, level: found, message, advice } of printableData(findings)) {
     context.console.write(`${MARKS[found]}  ${check}: ${message}\n`)
     if (advice !== undefined) context.console.write(`      ${advice}\n`)

@@ -14,10 +14,10 @@ export const info: Command = {
   minimum: 0,
   maximum: 0,
   flags: [OBJECT_FORMAT_FLAG],
-  async run(context, given) {
+  async run(context, args) {
     const { client, console } = context
     const details = await new SwarmApi(client).info()
-    if (await printObject(context, given, details)) return 0
+    if (await printObject(context, args, details)) return 0
     console.write(`${infoLines(printableData(details)).join('\n')}\n`)
     for (const warning of details.Warnings ?? [])
       console.writeError(`${indentedMessage(warning)}\n`)

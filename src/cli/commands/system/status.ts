@@ -41,7 +41,7 @@ export const status: Command = {
   minimum: 0,
   maximum: 0,
   flags: [OBJECT_FORMAT_FLAG],
-  async run(context, given) {
+  async run(context, args) {
     const { client, console } = context
     const api = new SwarmApi(client)
     const info = await api.info()
@@ -49,7 +49,7 @@ export const status: Command = {
       Promise.all([api.nodes(), api.services({ status: 'true' }), api.tasks()]),
     )
     const report = swarmState === undefined ? localReport(info) : swarmReport(info, ...swarmState)
-    if (await printObject(context, given, report)) return 0
+    if (await printObject(context, args, report)) return 0
     const paint = console.hasColours === true ? coloured : (text: string): string => text
     console.write(reportText(printableData(report), paint), 'verbatim')
     return 0

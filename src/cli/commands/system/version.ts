@@ -13,13 +13,13 @@ export const version: Command = {
   minimum: 0,
   maximum: 0,
   flags: [OBJECT_FORMAT_FLAG],
-  async run(context, given) {
+  async run(context, args) {
     const { client, console } = context
     const local = clientVersion()
     // Print the client section first, so that it appears even if no daemon is running.
-    if (!given.has('format')) console.write(`Client:\n${lines(clientFacts(local), 1)}`)
+    if (!args.has('format')) console.write(`Client:\n${lines(clientFacts(local), 1)}`)
     const server = withSkeinVersion((await client.get('/version')) as VersionJson)
-    if (await printObject(context, given, { Client: local, Server: server })) return 0
+    if (await printObject(context, args, { Client: local, Server: server })) return 0
     const { Platform, Components } = printableData(server)
     console.write(`\nServer: ${Platform.Name}\n${Components.map(section).join('')}`)
     return 0
