@@ -16,202 +16,205 @@ import { identifyProcess } from '../host/process-identity.ts'
 import { TaskFiles } from '../runtime/shared/task-files.ts'
 import type { DaemonArguments } from './testing/agent-daemon.ts'
 import { TestCluster } from './testing/test-cluster.ts'
-import { AgentGround, AT_ONCE, NEVER, collect } from './testing/agent-world.ts'
+import { AgentSuite, AT_ONCE, NEVER, collect } from './testing/agent-fixture.ts'
 
-const ground = await AgentGround.prepare('adoption', '10.213.44')
-const real = ground.test
+const suite = await AgentSuite.prepare('adoption', '10.213.44')
+const taskTest = suite.test
 
-real('a restarted agent adopts running tasks without disturbing them', async (t) => {
-  const world = await ground.world(t)
-  const id = await world.run({ script: 'sleep 600' })
-  const { status } = await world.cluster.untilState(id, 'running')
+taskTest('a restarted agent adopts running tasks without disturbing them', async (t) => {
+  const fixture = await suite.createFixture(t)
+  const id = await fixture.run({ script: 'sleep 600' })
+  const { status } = await fixture.cluster.untilState(id, 'running')
   const identity = identifyProcess(status.container?.pid ?? 0)
-  await world.restart()
+  await fixture.restart()
   t.is(
-    world.agent.tasks()[0]?.status.state,
+    fixture.agent.tasks()[0]?.status.state,
     'running',
     'balancers never see the task as starting again',
   )
-  await until(() => world.agent.containerCounts().running === 1, 'adoption')
+  await until(() => fixture.agent.containerCounts().running === 1, 'adoption')
   t.deepEqual(identifyProcess(status.container?.pid ?? 0), identity)
-  t.deepEqual(world.cluster.task(id).status, status)
+  t.deepEqual(fixture.cluster.task(id).status, status)
 })
 
-real('an exit while the agent was down is reported with its code', async (t) => {
-  const world = await ground.world(t)
+taskTest('an exit while the agent was down is reported with its code', async (t) => {
+  const fixture = await suite.createFixture(t)
   const script = 'echo up; while [ ! -e /tmp/go ]; do sleep 0.05; done; exit 23'
-  const id = await world.run({ script, RestartPolicy: NEVER })
-  const { status } = await world.cluster.untilState(id, 'running')
-  await world.agent.stop()
+  const id = await fixture.run({ script, RestartPolicy: NEVER })
+  const { status } = await fixture.cluster.untilState(id, 'running')
+  await fixture.agent.stop()
   const pid = status.container?.pid ?? 0
   await writeFile(`/proc/${pid}/root/tmp/go`, '')
   await until(() => identifyProcess(pid) === undefined, 'the task to exit')
-  await world.restart()
-  const failed = await world.cluster.untilState(id, 'failed')
+  await fixture.restart()
+  const failed = await fixture.cluster.untilState(id, 'failed')
   t.is(failed.status.err, 'task: non-zero exit (23)')
 })
 
-real('after a reboot, an unobserved exit 0 completes a job but interrupts a service', async (t) => {
-  const world = await ground.world(t)
-  const Command = ['sh', '-c', 'while [ ! -e /tmp/go ]; do sleep 0.05; done']
-  const spec = { ContainerSpec: { Image: 'busybox:1', Command }, RestartPolicy: NEVER }
-  const assign = (fields: { jobIteration?: number }): Promise<string> =>
-    world.cluster.assign(ground.nodeId, spec, { address: ground.nextAddress(), ...fields })
-  const [job, service] = [await assign({ jobIteration: 0 }), await assign({})]
-  for (const id of [job, service]) await world.cluster.untilState(id, 'running')
-  await world.agent.stop()
-  for (const id of [job, service]) {
-    const files = new TaskFiles(join(world.dataDirectory, 'tasks', id))
-    const identity = await files.readProcess()
-    assert(identity !== undefined, 'a running task has a process')
-    await writeFile(`/proc/${identity.pid}/root/tmp/go`, '')
-    await until(async () => (await files.readExit()) !== undefined, 'the task to exit')
-    await files.writeProcess({ ...identity, bootId: 'the last one' })
-  }
-  await world.restart()
-  await until(() => isTerminal(world.cluster.task(job).status.state), 'the job to finish')
-  t.is(world.cluster.task(job).status.state, 'complete')
-  t.is(world.cluster.store.get('tasks', successorTaskId(job)), undefined)
-  await world.cluster.untilState(service, 'shutdown')
-})
+taskTest(
+  'after a reboot, an unobserved exit 0 completes a job but interrupts a service',
+  async (t) => {
+    const fixture = await suite.createFixture(t)
+    const Command = ['sh', '-c', 'while [ ! -e /tmp/go ]; do sleep 0.05; done']
+    const spec = { ContainerSpec: { Image: 'busybox:1', Command }, RestartPolicy: NEVER }
+    const assign = (fields: { jobIteration?: number }): Promise<string> =>
+      fixture.cluster.assign(suite.nodeId, spec, { address: suite.nextAddress(), ...fields })
+    const [job, service] = [await assign({ jobIteration: 0 }), await assign({})]
+    for (const id of [job, service]) await fixture.cluster.untilState(id, 'running')
+    await fixture.agent.stop()
+    for (const id of [job, service]) {
+      const files = new TaskFiles(join(fixture.dataDirectory, 'tasks', id))
+      const identity = await files.readProcess()
+      assert(identity !== undefined, 'a running task has a process')
+      await writeFile(`/proc/${identity.pid}/root/tmp/go`, '')
+      await until(async () => (await files.readExit()) !== undefined, 'the task to exit')
+      await files.writeProcess({ ...identity, bootId: 'the last one' })
+    }
+    await fixture.restart()
+    await until(() => isTerminal(fixture.cluster.task(job).status.state), 'the job to finish')
+    t.is(fixture.cluster.task(job).status.state, 'complete')
+    t.is(fixture.cluster.store.get('tasks', successorTaskId(job)), undefined)
+    await fixture.cluster.untilState(service, 'shutdown')
+  },
+)
 
-ground.containerTest(
+suite.containerTest(
   'a container that was lost with its monitor is failed and restarted, as after a reboot',
   async (t) => {
-    const world = await ground.world(t)
-    const id = await world.run({ script: 'sleep 600', RestartPolicy: AT_ONCE })
-    const { status } = await world.cluster.untilState(id, 'running')
-    await world.agent.stop()
-    const directory = join(world.dataDirectory, 'tasks', id)
+    const fixture = await suite.createFixture(t)
+    const id = await fixture.run({ script: 'sleep 600', RestartPolicy: AT_ONCE })
+    const { status } = await fixture.cluster.untilState(id, 'running')
+    await fixture.agent.stop()
+    const directory = join(fixture.dataDirectory, 'tasks', id)
     const monitor = Number(readFileSync(join(directory, 'monitor.pid'), 'utf8'))
     process.kill(monitor, 'SIGKILL')
     process.kill(status.container?.pid ?? 0, 'SIGKILL')
     await until(() => identifyProcess(status.container?.pid ?? 0) === undefined, 'the task to exit')
-    await world.restart()
-    const failed = await world.cluster.untilState(id, 'failed')
+    await fixture.restart()
+    const failed = await fixture.cluster.untilState(id, 'failed')
     t.regex(failed.status.err ?? '', /exit code unknown/)
-    await world.cluster.untilState(successorTaskId(id), 'running')
+    await fixture.cluster.untilState(successorTaskId(id), 'running')
   },
 )
 
-real('chained restarts happen without a leader and are later reported in order', async (t) => {
-  const world = await ground.world(t)
-  const id = await world.run({ script: 'sleep 600', RestartPolicy: AT_ONCE })
-  await world.cluster.untilState(id, 'running')
-  world.cluster.partitioned = true
+taskTest('chained restarts happen without a leader and are later reported in order', async (t) => {
+  const fixture = await suite.createFixture(t)
+  const id = await fixture.run({ script: 'sleep 600', RestartPolicy: AT_ONCE })
+  await fixture.cluster.untilState(id, 'running')
+  fixture.cluster.partitioned = true
   let current = id
   for (let round = 0; round < 3; round += 1) {
-    const directory = join(world.dataDirectory, 'tasks', current)
+    const directory = join(fixture.dataDirectory, 'tasks', current)
     await until(() => existsSync(join(directory, 'started')), `round ${round} started`)
-    await until(() => world.agent.containerCounts().running === 1, `round ${round} running`)
+    await until(() => fixture.agent.containerCounts().running === 1, `round ${round} running`)
     process.kill(Number(readFileSync(join(directory, 'pid'), 'utf8')), 'SIGKILL')
     current = successorTaskId(current)
   }
-  const last = join(world.dataDirectory, 'tasks', current, 'started')
+  const last = join(fixture.dataDirectory, 'tasks', current, 'started')
   await until(() => existsSync(last), 'the last successor')
-  t.is(world.cluster.store.list('tasks').length, 1)
-  world.cluster.partitioned = false
-  await until(() => world.cluster.store.get('tasks', current) !== undefined, 'the chain')
-  const task = await world.cluster.untilState(current, 'running')
+  t.is(fixture.cluster.store.list('tasks').length, 1)
+  fixture.cluster.partitioned = false
+  await until(() => fixture.cluster.store.get('tasks', current) !== undefined, 'the chain')
+  const task = await fixture.cluster.untilState(current, 'running')
   t.is(task.attempt, 3)
-  const states = world.cluster.store.list('tasks').map((entry) => entry.status.state)
+  const states = fixture.cluster.store.list('tasks').map((entry) => entry.status.state)
   t.deepEqual(states.toSorted(), ['failed', 'failed', 'failed', 'running'])
 })
 
-ground.containerTest(
+suite.containerTest(
   'a crash loop during a partition keeps only a few attempts on disk',
   async (t) => {
-    const world = await ground.world(t)
+    const fixture = await suite.createFixture(t)
     const script = `cd /shared; echo x >> attempts
     [ -e well ] && echo up > recovered && exec sleep 600; exit 1`
-    const Mounts = [{ Type: 'bind', Source: world.dataDirectory, Target: '/shared' }] as const
+    const Mounts = [{ Type: 'bind', Source: fixture.dataDirectory, Target: '/shared' }] as const
     const ContainerSpec = { Image: 'busybox:1', Command: ['sh', '-c', script], Mounts }
     const attempts = (): number =>
-      readFileSync(join(world.dataDirectory, 'attempts'), 'utf8').split('\n').length - 1
-    const directories = (): string[] => readdirSync(join(world.dataDirectory, 'tasks'))
-    const id = await world.run({ script, ContainerSpec, RestartPolicy: AT_ONCE })
-    world.cluster.partitioned = true
+      readFileSync(join(fixture.dataDirectory, 'attempts'), 'utf8').split('\n').length - 1
+    const directories = (): string[] => readdirSync(join(fixture.dataDirectory, 'tasks'))
+    const id = await fixture.run({ script, ContainerSpec, RestartPolicy: AT_ONCE })
+    fixture.cluster.partitioned = true
     const chain = chainOf(id, UNREPORTED_RESTARTS_MAX)
     await until(() => directories().length === chain.length && attempts() >= 7, 'seven attempts')
-    await world.restart()
+    await fixture.restart()
     await until(() => attempts() >= 9, 'nine attempts')
     t.deepEqual(directories().toSorted(), chain.toSorted())
-    await writeFile(join(world.dataDirectory, 'well'), '')
-    await until(() => existsSync(join(world.dataDirectory, 'recovered')), 'the task to recover')
-    world.cluster.partitioned = false
-    await world.cluster.untilState(chain.at(-1) ?? '', 'running')
+    await writeFile(join(fixture.dataDirectory, 'well'), '')
+    await until(() => existsSync(join(fixture.dataDirectory, 'recovered')), 'the task to recover')
+    fixture.cluster.partitioned = false
+    await fixture.cluster.untilState(chain.at(-1) ?? '', 'running')
     t.deepEqual(
-      chain.map((taskId) => world.cluster.task(taskId).status.state),
+      chain.map((taskId) => fixture.cluster.task(taskId).status.state),
       ['failed', 'failed', 'failed', 'failed', 'failed', 'running'],
     )
   },
 )
 
-ground.containerTest(
+suite.containerTest(
   'a task that cannot be prepared is retried only after the restart delay',
   async (t) => {
-    const world = await ground.world(t)
+    const fixture = await suite.createFixture(t)
     // A directory cannot be created below a file.
     const Mounts = [{ Type: 'tmpfs', Target: '/bin/busybox/x' }] as const
     const ContainerSpec = { Image: 'busybox:1', Command: ['true'], Mounts }
     const RestartPolicy = { Delay: 1_500_000_000, MaxAttempts: 1 }
-    const id = await world.run({ script: '', ContainerSpec, RestartPolicy })
-    await world.cluster.untilState(successorTaskId(id), 'failed')
-    const record = join(world.dataDirectory, 'tasks', successorTaskId(id), 'task.json')
+    const id = await fixture.run({ script: '', ContainerSpec, RestartPolicy })
+    await fixture.cluster.untilState(successorTaskId(id), 'failed')
+    const record = join(fixture.dataDirectory, 'tasks', successorTaskId(id), 'task.json')
     t.like(JSON.parse(readFileSync(record, 'utf8')), { isDelayedFirst: true })
   },
 )
 
-real('a local successor survives a restart of the agent in a partition', async (t) => {
-  const world = await ground.world(t)
-  const id = await world.run({ script: 'sleep 600', RestartPolicy: AT_ONCE })
-  const { status } = await world.cluster.untilState(id, 'running')
-  world.cluster.partitioned = true
+taskTest('a local successor survives a restart of the agent in a partition', async (t) => {
+  const fixture = await suite.createFixture(t)
+  const id = await fixture.run({ script: 'sleep 600', RestartPolicy: AT_ONCE })
+  const { status } = await fixture.cluster.untilState(id, 'running')
+  fixture.cluster.partitioned = true
   process.kill(status.container?.pid ?? 0, 'SIGKILL')
-  const directory = join(world.dataDirectory, 'tasks', successorTaskId(id))
+  const directory = join(fixture.dataDirectory, 'tasks', successorTaskId(id))
   await until(() => existsSync(join(directory, 'started')), 'successor')
-  await until(() => world.agent.containerCounts().running === 1, 'successor runs')
+  await until(() => fixture.agent.containerCounts().running === 1, 'successor runs')
   const identity = identifyProcess(Number(readFileSync(join(directory, 'pid'), 'utf8')))
-  await world.restart()
-  await until(() => world.agent.containerCounts().running === 1, 'adopted')
-  world.cluster.partitioned = false
-  await until(() => world.cluster.store.get('tasks', successorTaskId(id)) !== undefined, 'told')
-  const task = await world.cluster.untilState(successorTaskId(id), 'running')
+  await fixture.restart()
+  await until(() => fixture.agent.containerCounts().running === 1, 'adopted')
+  fixture.cluster.partitioned = false
+  await until(() => fixture.cluster.store.get('tasks', successorTaskId(id)) !== undefined, 'told')
+  const task = await fixture.cluster.untilState(successorTaskId(id), 'running')
   t.is(task.status.container?.pid, identity?.pid)
   t.deepEqual(identifyProcess(identity?.pid ?? 0), identity)
 })
 
-real('a stale replica does not cause a task to be removed', async (t) => {
-  const world = await ground.world(t)
-  const id = await world.run({ script: 'sleep 600' })
-  const { status } = await world.cluster.untilState(id, 'running')
-  await world.agent.stop()
+taskTest('a stale replica does not cause a task to be removed', async (t) => {
+  const fixture = await suite.createFixture(t)
+  const id = await fixture.run({ script: 'sleep 600' })
+  const { status } = await fixture.cluster.untilState(id, 'running')
+  await fixture.agent.stop()
   const identity = identifyProcess(status.container?.pid ?? 0)
   const behind = new TestCluster()
-  await behind.begin(ground.nodeId, ground.subnet)
-  const later = await ground.world(t, behind, world.dataDirectory)
+  await behind.begin(suite.nodeId, suite.subnet)
+  const later = await suite.createFixture(t, behind, fixture.dataDirectory)
   await until(() => later.agent.containerCounts().running === 1, 'adoption')
   t.deepEqual(identifyProcess(status.container?.pid ?? 0), identity)
   // Once the replica is as new as the record and still lacks the task, the task is removed.
-  while (behind.store.index < world.cluster.store.index) behind.store.skip(behind.store.index + 1)
+  while (behind.store.index < fixture.cluster.store.index) behind.store.skip(behind.store.index + 1)
   behind.store.load(behind.store.image())
-  await until(() => !existsSync(join(world.dataDirectory, 'tasks', id)), 'cleaned up')
+  await until(() => !existsSync(join(fixture.dataDirectory, 'tasks', id)), 'cleaned up')
 })
 
 for (const wanted of ['auto', 'process'] as const) {
-  real(`a task survives SIGKILL of the daemon and is adopted (${wanted})`, async (t) => {
-    const dataDirectory = await mkdtemp(join(ground.base, 'killed-'))
+  taskTest(`a task survives SIGKILL of the daemon and is adopted (${wanted})`, async (t) => {
+    const dataDirectory = await mkdtemp(join(suite.base, 'killed-'))
     const script = 'while [ ! -e /tmp/go ]; do sleep 0.05; done; exit 31'
     const spec: TaskSpec = {
       ContainerSpec: { Image: 'busybox:1', Command: ['sh', '-c', script] },
       RestartPolicy: NEVER,
     }
-    const address = ground.nextAddress()
+    const address = suite.nextAddress()
     const args: DaemonArguments = {
-      nodeId: ground.nodeId,
+      nodeId: suite.nodeId,
       dataDirectory,
-      rootfs: ground.rootfs,
-      subnet: ground.subnet,
+      rootfs: suite.rootfs,
+      subnet: suite.subnet,
       address,
       wanted,
       spec,
@@ -232,9 +235,9 @@ for (const wanted of ['auto', 'process'] as const) {
     await dead
 
     const cluster = new TestCluster()
-    await cluster.begin(ground.nodeId, ground.subnet)
-    const again = await ground.chooseExecutor(dataDirectory, wanted)
-    const agent = await ground.start(cluster, dataDirectory, again)
+    await cluster.begin(suite.nodeId, suite.subnet)
+    const again = await suite.chooseExecutor(dataDirectory, wanted)
+    const agent = await suite.start(cluster, dataDirectory, again)
     t.teardown(() => agent.removeAll())
     await until(() => agent.containerCounts().running === 1, 'adoption')
     t.deepEqual(identifyProcess(pid), identity)
@@ -251,13 +254,13 @@ needing('root', 'busybox', 'nobody').serial(
   async (t) => {
     const home = await mkdtemp(join(tmpdir(), 'skein-agent-user-'))
     await chown(home, NOBODY, NOBODY)
-    await chmod(ground.base, 0o755)
+    await chmod(suite.base, 0o755)
     const args: DaemonArguments = {
-      nodeId: ground.nodeId,
+      nodeId: suite.nodeId,
       dataDirectory: home,
-      rootfs: ground.rootfs,
-      subnet: ground.subnet,
-      address: ground.nextAddress(),
+      rootfs: suite.rootfs,
+      subnet: suite.subnet,
+      address: suite.nextAddress(),
       wanted: 'auto',
       spec: { ContainerSpec: { Image: 'busybox:1', Command: ['sleep', '600'] } },
     }

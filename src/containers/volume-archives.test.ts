@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { buffer, text } from 'node:stream/consumers'
 import type { ExecutionContext } from 'ava'
 import type { LocalContainers } from './standalone/local-containers.ts'
-import { AgentGround, NEVER } from '../agent/testing/agent-world.ts'
+import { AgentSuite, NEVER } from '../agent/testing/agent-fixture.ts'
 import { COMPONENTS } from '../runtime/testing/executors.ts'
 import { buildTestImage, oneImage } from '../runtime/testing/rootfs.ts'
 import { TestCluster } from '../agent/testing/test-cluster.ts'
@@ -18,7 +18,7 @@ import { ContainerPauses } from './pauses.ts'
 import { NodeVolumeFiles } from './volume-archives.ts'
 import { createOptionsCipher } from '../volumes/option-encryption.ts'
 
-const ground = await AgentGround.prepare('backup', '10.231.72')
+const ground = await AgentSuite.prepare('backup', '10.231.72')
 const test = ground.executors[0]?.name.endsWith('without cgroups')
   ? testUnless({ need: 'cgroups', reason: 'containers have none here' }).serial
   : ground.containerTest
@@ -26,7 +26,7 @@ const test = ground.executors[0]?.name.endsWith('without cgroups')
 /** A running task with the volume `db`. */
 async function scene(t: ExecutionContext) {
   const directory = ground.base
-  const world = await ground.world(t, new TestCluster(), directory)
+  const world = await ground.createFixture(t, new TestCluster(), directory)
   const Mounts = [{ Type: 'volume' as const, Source: 'db', Target: '/data' }]
   const ContainerSpec = { Image: 'busybox:1', Mounts, StopGracePeriod: 0 }
   const id = await world.run({ script: 'sleep 600', ContainerSpec, RestartPolicy: NEVER })

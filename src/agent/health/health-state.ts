@@ -1,21 +1,21 @@
 /**
- * What a series of checks says of a container. Pure; times are milliseconds of a monotonic clock.
+ * Derives a container's health from a series of check results. This module is pure, and all times
+ * are milliseconds on a monotonic clock.
  *
  * ```
- *            a check passed
- *  starting ───────────────► healthy
- *      │  `retries` failures    │  `retries` failures in a row
- *      │  after the start       ▼
- *      └──── period ──────► unhealthy
+ *             a check passed
+ *   starting ───────────────► healthy
+ *       │  `retries` failures    │  `retries` failures in a row
+ *       │  after the start       ▼
+ *       └──── period ──────► unhealthy
  * ```
- * A task that is unhealthy is stopped; a container of its node alone may become healthy again.
- * Source: moby `daemon/health.go`
- * (`handleProbeResult`, `monitor`), in its behaviour.
+ *
+ * An unhealthy task is stopped, but a standalone container may become healthy again. Follows the
+ * behaviour of moby's `daemon/health.go` (`handleProbeResult`, `monitor`).
  */
 import { assert } from '../../base/assert.ts'
 import type { HealthCheck } from '../../runtime/health/health-check.ts'
 
-/** See the module. */
 type HealthStatus = 'starting' | 'healthy' | 'unhealthy'
 
 const TRANSITIONS: Readonly<Record<HealthStatus, readonly HealthStatus[]>> = {
@@ -29,10 +29,10 @@ export class HealthState {
   readonly #check: HealthCheck
   readonly #startedMs: number
   #status: HealthStatus
-  /** Failures since the last check that passed, but for those of the start period. */
+  /** Failures since the last successful check, excluding those in the start period. */
   #failures = 0
 
-  /** `known`: what an earlier daemon had found. */
+  /** `known` is the initial status, which may have been recorded by an earlier daemon. */
   constructor(
     check: HealthCheck,
     begin: { readonly startedMs: number; readonly known: HealthStatus },
@@ -46,13 +46,13 @@ export class HealthState {
     return this.#status
   }
 
-  /** Milliseconds from now, the end of the last check, to the next one. */
+  /** Returns the delay before the next check, given that the last one ended at `nowMs`. */
   delayMs(nowMs: number): number {
     const { intervalMs, startIntervalMs } = this.#check
     return this.#isStartPeriod(nowMs) ? startIntervalMs : intervalMs
   }
 
-  /** A check that began at `begunMs` has passed or failed. Returns the status after it. */
+  /** Records the result of a check that started at `begunMs`, and returns the new status. */
   onResult(passed: boolean, begunMs: number): HealthStatus {
     if (passed) {
       this.#failures = 0

@@ -20,7 +20,7 @@ function image(config: Partial<ReadyImage['config']>): ReadyImage['config'] {
   return buildTestImage('/none', config).config
 }
 
-test('a check without details has Docker’s defaults; its line is run by a shell', (t) => {
+test('a check uses Docker’s defaults, and CMD-SHELL runs in a shell', (t) => {
   const check = effectiveCheck({ Test: ['CMD-SHELL', 'curl -f localhost || exit 1'] }, image({}))
   t.deepEqual(check, {
     argv: ['/bin/sh', '-c', 'curl -f localhost || exit 1'],
@@ -31,11 +31,11 @@ test('a check without details has Docker’s defaults; its line is run by a shel
     retries: 3,
   })
   const shell = ['/bin/bash', '-ec']
-  const own = effectiveCheck({ Test: ['CMD-SHELL', 'x'] }, image({ shell }))
-  t.deepEqual(own?.argv, ['/bin/bash', '-ec', 'x'])
+  const custom = effectiveCheck({ Test: ['CMD-SHELL', 'x'] }, image({ shell }))
+  t.deepEqual(custom?.argv, ['/bin/bash', '-ec', 'x'])
 })
 
-test('what a service leaves open is as its image says, one by one', (t) => {
+test('each setting that a service omits is inherited from its image', (t) => {
   const healthcheck = { Test: ['CMD', 'well', '-q'], Interval: 2 * SECOND, Retries: 7 }
   t.deepEqual(effectiveCheck(undefined, image({ healthcheck })), {
     ...CHECK,
@@ -43,8 +43,8 @@ test('what a service leaves open is as its image says, one by one', (t) => {
     intervalMs: 2_000,
     retries: 7,
   })
-  const given = { Interval: 5 * SECOND, Timeout: SECOND / 2, StartPeriod: SECOND, Test: [] }
-  t.deepEqual(effectiveCheck(given, image({ healthcheck })), {
+  const spec = { Interval: 5 * SECOND, Timeout: SECOND / 2, StartPeriod: SECOND, Test: [] }
+  t.deepEqual(effectiveCheck(spec, image({ healthcheck })), {
     ...CHECK,
     argv: ['well', '-q'],
     intervalMs: 5_000,
@@ -54,7 +54,7 @@ test('what a service leaves open is as its image says, one by one', (t) => {
   })
 })
 
-test('NONE and tests that say nothing are no check, whatever the image has', (t) => {
+test('NONE and empty tests disable the check, even if the image has one', (t) => {
   const healthcheck = { Test: ['CMD', 'well'] }
   for (const Test of [['NONE'], ['CMD'], ['CMD-SHELL', ''], ['SOMETHING', 'x']]) {
     t.is(effectiveCheck({ Test }, image({ healthcheck })), undefined, Test.join(' '))
@@ -63,33 +63,39 @@ test('NONE and tests that say nothing are no check, whatever the image has', (t)
   const odd = { Test: ['CMD', 'x'], Interval: -5, Timeout: 1e30, Retries: -1 }
   const check = effectiveCheck(undefined, image({ healthcheck: odd }))
   t.is(check?.intervalMs, HEALTH_DEFAULTS.intervalMs)
-  t.is(check?.timeoutMs, 2 ** 31 - 1, 'what a timer can count')
+  t.is(check?.timeoutMs, 2 ** 31 - 1, 'the timeout is clamped to the timer maximum')
   t.is(check?.retries, HEALTH_DEFAULTS.retries)
 })
 
-/** Passes (`+`) and failures (`-`), a second apart from second 1 on; the statuses after them. */
-function statuses(results: string, wishes: Partial<HealthCheck>, known?: 'healthy'): string[] {
-  const check = { ...CHECK, ...wishes }
+/** Returns the status after each pass (`+`) or failure (`-`), one per second from second 1. */
+function statuses(results: string, overrides: Partial<HealthCheck>, known?: 'healthy'): string[] {
+  const check = { ...CHECK, ...overrides }
   const state = new HealthState(check, { startedMs: 0, known: known ?? 'starting' })
-  return results.split('').map((one, index) => state.onResult(one === '+', (index + 1) * 1_000))
+  return results
+    .split('')
+    .map((result, index) => state.onResult(result === '+', (index + 1) * 1_000))
 }
 
-test('the first check that passes makes healthy, failures in a row unhealthy', (t) => {
+test('one pass makes a task healthy, and consecutive failures make it unhealthy', (t) => {
   t.deepEqual(statuses('-+', {}), ['starting', 'healthy'])
   t.deepEqual(statuses('---', {}), ['starting', 'starting', 'unhealthy'])
-  t.deepEqual(statuses('+--+--', {}), Array(6).fill('healthy'), 'not in a row')
+  t.deepEqual(statuses('+--+--', {}), Array(6).fill('healthy'), 'the failures are not consecutive')
   t.deepEqual(statuses('+---', {}).at(-1), 'unhealthy')
   t.deepEqual(statuses('-', { retries: 1 }, 'healthy'), ['unhealthy'])
 })
 
-test('failures in the start period do not count, but for a task that was healthy', (t) => {
-  const patient = { startPeriodMs: 3_500, retries: 2 }
-  t.deepEqual(statuses('----', patient), Array(4).fill('starting'), 'the fourth is the first')
-  t.is(statuses('-----', patient).at(-1), 'unhealthy')
-  t.is(statuses('+--', patient).at(-1), 'unhealthy', 'healthy ends the start period')
+test('failures in the start period do not count unless the task has been healthy', (t) => {
+  const withStartPeriod = { startPeriodMs: 3_500, retries: 2 }
+  t.deepEqual(
+    statuses('----', withStartPeriod),
+    Array(4).fill('starting'),
+    'only the fourth failure counts',
+  )
+  t.is(statuses('-----', withStartPeriod).at(-1), 'unhealthy')
+  t.is(statuses('+--', withStartPeriod).at(-1), 'unhealthy', 'a pass ends the start period')
 })
 
-test('checks come at the start interval until healthy or the start period is over', (t) => {
+test('the start interval applies until the task is healthy or the start period ends', (t) => {
   const check = { ...CHECK, startPeriodMs: 60_000, startIntervalMs: 100 }
   const begin = { startedMs: 1_000, known: 'starting' } as const
   const state = new HealthState(check, begin)
@@ -98,7 +104,11 @@ test('checks come at the start interval until healthy or the start period is ove
   t.is(state.delayMs(61_000), 30_000)
   state.onResult(true, 2_000)
   t.is(state.delayMs(2_000), 30_000)
-  t.is(new HealthState(CHECK, begin).delayMs(1_000), 30_000, 'no start period: as Docker')
+  t.is(
+    new HealthState(CHECK, begin).delayMs(1_000),
+    30_000,
+    'as in Docker, it needs a start period',
+  )
 })
 
 function port(targetPort: number, protocol: AllocatedPort['protocol'] = 'tcp'): AllocatedPort {
@@ -106,23 +116,23 @@ function port(targetPort: number, protocol: AllocatedPort['protocol'] = 'tcp'): 
 }
 
 function readiness(
-  about: {
+  options: {
     readonly ports?: readonly AllocatedPort[]
     readonly networks?: readonly string[]
     readonly container?: Partial<ContainerSpec>
   },
   config: Partial<ReadyImage['config']> = {},
 ): Readiness | undefined {
-  const networks = about.networks?.map((networkId) => ({ networkId, aliases: [] }))
+  const networks = options.networks?.map((networkId) => ({ networkId, aliases: [] }))
   const task = {
-    spec: { ContainerSpec: { Image: 'x', ...about.container } },
-    ports: about.ports ?? [],
+    spec: { ContainerSpec: { Image: 'x', ...options.container } },
+    ports: options.ports ?? [],
     ...(networks === undefined ? {} : { networks }),
   }
   return readinessCondition(task, image(config))
 }
 
-test('a task is ready by its check, else by its published, else by its exposed ports', (t) => {
+test('readiness uses the health check, then published ports, then exposed ports', (t) => {
   const exposed = { exposedPorts: ['80/tcp', '53/udp', '9/sctp', '7000-7010', '8080'] }
   const container = { Healthcheck: { Test: ['CMD', 'x'] } }
   t.is(readiness({ ports: [port(80)], container }, exposed)?.type, 'check')
@@ -136,26 +146,26 @@ test('a task is ready by its check, else by its published, else by its exposed p
       ],
     },
   })
-  t.is(readiness({}, exposed), undefined, 'nobody can reach it')
+  t.is(readiness({}, exposed), undefined, 'a task without networks is unreachable')
   const member = readiness({ networks: ['front'] }, exposed)
   t.is(
     member?.type === 'listen' ? formatListenCondition(member.wish) : '',
     '80/tcp or 53/udp or 8080/tcp',
   )
-  t.is(readiness({ networks: ['front'] }), undefined, 'it does not say what it serves')
+  t.is(readiness({ networks: ['front'] }), undefined, 'the image exposes no ports')
 })
 
-test('all published ports must be there, of exposed ones one is enough', (t) => {
+test('all published ports must be open, but one exposed port is enough', (t) => {
   const ports = [80, 81].map((number) => ({ protocol: 'tcp' as const, port: number }))
   const [first, second] = ports
-  if (first === undefined || second === undefined) throw new Error('two ports')
+  if (first === undefined || second === undefined) throw new Error('expected two ports')
   t.false(isServed({ ports, enough: 'all' }, [second]))
   t.true(isServed({ ports, enough: 'all' }, []))
   t.true(isServed({ ports, enough: 'any' }, [second]))
   t.false(isServed({ ports, enough: 'any' }, ports))
 })
 
-test('the kernel’s tables are read as they are', (t) => {
+test('the kernel’s socket tables are parsed', (t) => {
   const tcp = `  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid
    0: 0100007F:1F90 00000000:0000 0A 00000000:00000000 00:00000000 00000000     0        0 1 1 0
    1: 00000000:0050 00000000:0000 0A 00000000:00000000 00:00000000 00000000     0        0 2 1 0
@@ -166,15 +176,15 @@ test('the kernel’s tables are read as they are', (t) => {
    1: 0000000000000000FFFF00000100007F:1F92 0:0 0A
    2: 00000000000000000000000000000000:01BB 0:0 0A
 `
-  const about = { protocol: 'tcp', byLoopback: false } as const
-  t.deepEqual([...openPorts(tcp, about)], [80], 'not a connection, not loopback')
-  t.deepEqual([...openPorts(tcp, { ...about, byLoopback: true })], [8080, 80])
-  t.deepEqual([...openPorts(tcp6, about)], [443])
-  t.deepEqual([...openPorts(tcp6, { ...about, byLoopback: true })], [8081, 8082, 443])
-  t.deepEqual([...openPorts('', about)], [])
+  const options = { protocol: 'tcp', byLoopback: false } as const
+  t.deepEqual([...openPorts(tcp, options)], [80], 'connections and loopback sockets are ignored')
+  t.deepEqual([...openPorts(tcp, { ...options, byLoopback: true })], [8080, 80])
+  t.deepEqual([...openPorts(tcp6, options)], [443])
+  t.deepEqual([...openPorts(tcp6, { ...options, byLoopback: true })], [8081, 8082, 443])
+  t.deepEqual([...openPorts('', options)], [])
 })
 
-test('a program is seen to listen from the moment it does, and no longer', async (t) => {
+test('a port is reported as open exactly while a program listens on it', async (t) => {
   const server = createServer()
   await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', () => resolve()))
   const { port: tcp } = server.address() as AddressInfo

@@ -1,10 +1,10 @@
 /**
- * Which ports have a program behind them in the network namespace of a process, from the kernel's
- * own tables. Looking costs no connection, so the program notices nothing. Where the kernel can be
- * asked for open ports alone, it is; else its files are read, which list every connection.
+ * Finds the open ports in a process's network namespace from the kernel's socket tables. No
+ * connection is made, so the program notices nothing. If possible, the kernel is queried for open
+ * ports only; otherwise its /proc files, which list every connection, are read.
  *
- * A TCP port counts when a socket listens there, a UDP port when one is bound and not connected. A
- * socket on a loopback address counts only where clients come by loopback.
+ * A TCP port is open if a socket listens on it, and a UDP port if a socket is bound but not
+ * connected. A socket on a loopback address counts only if clients connect through loopback.
  * Source: proc_net(5), Linux `net/ipv4/tcp_ipv4.c` (`get_openreq4`), `net/ipv4/udp.c`.
  */
 import { readTextFile } from '../../base/json-file.ts'
@@ -12,88 +12,88 @@ import type { ListenCondition, ServedPort } from '../../runtime/health/readiness
 
 /** Column of the local address, `<hexadecimal address>:<hexadecimal port>`. */
 const LOCAL_COLUMN = 1
-/** Column of the state. */
 const STATE_COLUMN = 3
 
-/** States that accept: TCP_LISTEN, and TCP_CLOSE for UDP, which has no listening. */
+/** The state of an open socket: TCP_LISTEN, or TCP_CLOSE for UDP, which has no listening state. */
 const OPEN_STATES: Readonly<Record<ServedPort['protocol'], string>> = { tcp: '0A', udp: '07' }
 
-/** Where and what to look for. */
 interface ListenQuery {
   readonly pid: number
   readonly wish: ListenCondition
-  /** Whether clients come by loopback. */
+  /** Whether clients connect through loopback. */
   readonly byLoopback: boolean
 }
 
-/** A port with a socket that takes clients. */
+/** A port with a socket that accepts clients. */
 export interface OpenPort {
   readonly port: number
-  /** Whether clients must come by loopback. */
+  /** Whether the socket is bound to a loopback address. */
   readonly isLoopback: boolean
 }
 
 /**
- * Open ports in the network namespace of a process; none when the process is gone. Undefined: the
- * kernel cannot be asked so.
+ * Lists the open ports in a process's network namespace. The list is empty if the process is gone,
+ * and undefined if the kernel does not support the query.
  */
 export type OpenPortReader = (
   pid: number,
   protocol: ServedPort['protocol'],
 ) => Promise<readonly OpenPort[] | undefined>
 
-/** Ports of the wish that nothing listens on yet. All of them when the process is gone. */
+/** Returns the required ports that are not open yet, or all of them if the process is gone. */
 export async function missingPorts(
   query: ListenQuery,
   reader?: OpenPortReader,
 ): Promise<ServedPort[]> {
   const open = new Map<ServedPort['protocol'], ReadonlySet<number>>()
-  for (const protocol of new Set(query.wish.ports.map((one) => one.protocol))) {
-    const told = await reader?.(query.pid, protocol)
-    const usable = told?.filter(({ isLoopback: only }) => query.byLoopback || !only)
+  for (const protocol of new Set(query.wish.ports.map((entry) => entry.protocol))) {
+    const reported = await reader?.(query.pid, protocol)
+    const usable = reported?.filter(({ isLoopback: only }) => query.byLoopback || !only)
     const ports = usable && new Set(usable.map(({ port }) => port))
-    open.set(protocol, ports ?? (await portsOfFiles(query, protocol)))
+    open.set(protocol, ports ?? (await readProcPorts(query, protocol)))
   }
   return query.wish.ports.filter(({ protocol, port }) => open.get(protocol)?.has(port) !== true)
 }
 
-/** Open ports by the kernel's files; not all of them when the wanted ones are there. */
-async function portsOfFiles(
-  { pid, wish, byLoopback }: ListenQuery,
+/** Reads open ports from /proc. Skips the IPv6 table if all required ports have been found. */
+async function readProcPorts(
+  { pid, wish: condition, byLoopback }: ListenQuery,
   protocol: ServedPort['protocol'],
 ): Promise<ReadonlySet<number>> {
-  const wanted = wish.ports.filter((one) => one.protocol === protocol)
+  const required = condition.ports.filter((entry) => entry.protocol === protocol)
   const open = new Set<number>()
   for (const table of [protocol, `${protocol}6`]) {
     const text = (await readTextFile(`/proc/${pid}/net/${table}`)) ?? ''
     for (const port of openPorts(text, { protocol, byLoopback })) open.add(port)
-    if (wanted.every(({ port }) => open.has(port))) break
+    if (required.every(({ port }) => open.has(port))) break
   }
   return open
 }
 
-/** Whether nothing more of the wish is to be waited for. */
-export function isServed(wish: ListenCondition, missing: readonly ServedPort[]): boolean {
-  return missing.length === 0 || (wish.enough === 'any' && missing.length < wish.ports.length)
+/** Whether the condition is met, given the ports that are still missing. */
+export function isServed(condition: ListenCondition, missing: readonly ServedPort[]): boolean {
+  return (
+    missing.length === 0 || (condition.enough === 'any' && missing.length < condition.ports.length)
+  )
 }
 
-/** Open ports of one of the kernel's tables. */
+/** Parses the open ports from one of the kernel's socket tables. */
 export function openPorts(
   table: string,
-  about: { readonly protocol: ServedPort['protocol']; readonly byLoopback: boolean },
+  options: { readonly protocol: ServedPort['protocol']; readonly byLoopback: boolean },
 ): Set<number> {
   const ports = new Set<number>()
   for (const line of table.split('\n').slice(1)) {
     const columns = line.trim().split(/\s+/)
-    if (columns[STATE_COLUMN] !== OPEN_STATES[about.protocol]) continue
+    if (columns[STATE_COLUMN] !== OPEN_STATES[options.protocol]) continue
     const [address = '', port = ''] = (columns[LOCAL_COLUMN] ?? '').split(':')
-    if (!about.byLoopback && isLoopback(address)) continue
+    if (!options.byLoopback && isLoopback(address)) continue
     ports.add(Number.parseInt(port, 16))
   }
   return ports
 }
 
-/** 127.0.0.0/8, ::1 and ::ffff:127.0.0.0/104, in 32-bit words of the machine's byte order. */
+/** Matches 127.0.0.0/8, ::1 and ::ffff:127.0.0.0/104, as 32-bit words in native byte order. */
 function isLoopback(address: string): boolean {
   if (address.length === 8) return firstByte(address) === '7F'
   if (/^0{24}(?:01000000|00000001)$/.test(address)) return true

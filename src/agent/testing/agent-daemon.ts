@@ -1,7 +1,6 @@
 /**
- * A process that runs an agent and nothing else, to be killed with SIGKILL by a test. Its cluster
- * is a store of its own with one task, given by the arguments; when the task runs, it prints one
- * JSON line.
+ * A program that runs only an agent, for tests that kill it with SIGKILL. It has its own store with
+ * one task, which its argument describes, and prints one JSON line once the task is running.
  */
 import { systemClock } from '../../base/clock.ts'
 import { silentLogger } from '../../base/log.ts'
@@ -13,7 +12,7 @@ import { chooseExecutor } from '../../runtime/choose-executor.ts'
 import { buildTestImage, oneImage } from '../../runtime/testing/rootfs.ts'
 import { TestCluster } from './test-cluster.ts'
 
-/** What the test gives as the one argument, in JSON. */
+/** The program's only argument, as JSON. */
 export interface DaemonArguments {
   readonly nodeId: string
   readonly dataDirectory: string
@@ -24,15 +23,15 @@ export interface DaemonArguments {
   readonly spec: TaskSpec
 }
 
-const given = JSON.parse(process.argv[2] ?? '{}') as DaemonArguments
+const args = JSON.parse(process.argv[2] ?? '{}') as DaemonArguments
 const components = { clock: systemClock, random: systemRandom, log: silentLogger, copyLayers }
 const cluster = new TestCluster()
-await cluster.begin(given.nodeId, given.subnet)
+await cluster.begin(args.nodeId, args.subnet)
 const executor = await chooseExecutor(components, {
-  dataDirectory: given.dataDirectory,
-  wanted: given.wanted,
+  dataDirectory: args.dataDirectory,
+  wanted: args.wanted,
   isolation: 'copy',
-  swarm: { nodeId: () => given.nodeId, addressPools: () => [] },
+  swarm: { nodeId: () => args.nodeId, addressPools: () => [] },
 })
 const agent = new Agent(
   {
@@ -40,13 +39,13 @@ const agent = new Agent(
     store: cluster.store,
     proposer: cluster,
     executor,
-    images: oneImage(buildTestImage(given.rootfs)),
+    images: oneImage(buildTestImage(args.rootfs)),
   },
-  given,
+  args,
 )
 await agent.start()
-const id = await cluster.assign(given.nodeId, given.spec, { address: given.address })
+const id = await cluster.assign(args.nodeId, args.spec, { address: args.address })
 const task = await cluster.untilState(id, 'running')
 process.stdout.write(`${JSON.stringify({ id, pid: task.status.container?.pid })}\n`)
-// Stays until it is killed; the agent's watches alone do not keep a process alive.
+// Keep running until killed. The agent's watchers alone do not keep a process alive.
 setInterval(() => {}, 1_000_000)

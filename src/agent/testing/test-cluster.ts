@@ -1,6 +1,6 @@
 /**
- * A cluster of one store for tests of the agent: a real `Store`, and a proposer that applies to it
- * at once and can be cut off, as a partition would.
+ * A single-store cluster for agent tests: a real `Store`, and a proposer that applies proposals
+ * immediately and can simulate a partition.
  */
 import { SwarmError } from '../../base/errors.ts'
 import { newIdentifier } from '../../base/identifiers.ts'
@@ -23,7 +23,6 @@ import type {
   ProposeOptions,
 } from '../../store/transactions/transaction.ts'
 
-/** Store and proposer. */
 export class TestCluster implements Proposer {
   readonly store = new Store()
   /** Set to make every proposal fail. */
@@ -46,7 +45,7 @@ export class TestCluster implements Proposer {
     return Promise.reject(new SwarmError(result.code, result.message))
   }
 
-  /** The node `id` with a subnet, and the service that tasks belong to. */
+  /** Creates node `id` with a subnet, and the service that the tasks belong to. */
   async begin(id: string, subnet: string): Promise<void> {
     await this.propose([
       { type: 'create', table: 'nodes', object: nodeDraft(id, { subnet }) },
@@ -54,7 +53,7 @@ export class TestCluster implements Proposer {
     ])
   }
 
-  /** Creates a task as the scheduler would have: assigned to `nodeId`. Returns its id. */
+  /** Creates a task that is assigned to `nodeId`, as the scheduler would, and returns its ID. */
   async assign(nodeId: string, spec: TaskSpec, fields: Partial<Draft<Task>> = {}): Promise<string> {
     const id = newIdentifier(systemRandom)
     const status = { state: 'assigned', timestamp: FIXTURE_TIME, message: 'assigned' } as const
@@ -77,37 +76,37 @@ export class TestCluster implements Proposer {
     ])
   }
 
-  /** A task that must exist. */
+  /** Returns a task, or throws if it does not exist. */
   task(id: string): Task {
     const task = this.store.get('tasks', id)
-    if (task === undefined) throw new SwarmError('NOT_FOUND', `task ${id}: gone`)
+    if (task === undefined) throw new SwarmError('NOT_FOUND', `task ${id}: not found`)
     return task
   }
 
-  /** Resolves when `condition` holds of the store; rejects after `timeoutMs`. */
-  until(condition: () => boolean, what: string, timeoutMs = WAIT_TIMEOUT_MS): Promise<void> {
+  /** Resolves when a commit makes `condition` true. Rejects after `timeoutMs`. */
+  until(condition: () => boolean, description: string, timeoutMs = WAIT_TIMEOUT_MS): Promise<void> {
     if (condition()) return Promise.resolve()
     return new Promise((resolve, reject) => {
-      const undo = this.store.onCommit(() => {
+      const unsubscribe = this.store.onCommit(() => {
         if (!condition()) return
         clearTimeout(timer)
-        undo()
+        unsubscribe()
         resolve()
       })
       const timer = setTimeout(() => {
-        undo()
+        unsubscribe()
         const tasks = this.store
           .list('tasks')
           .map((task) => [task.id, task.desiredState, task.status])
-        reject(new SwarmError('TIMED_OUT', `${what}: not in time; ${JSON.stringify(tasks)}`))
+        reject(new SwarmError('TIMED_OUT', `${description}: timed out; ${JSON.stringify(tasks)}`))
       }, timeoutMs)
     })
   }
 
-  /** Resolves when the task, which may not exist yet, was observed in `state`. */
+  /** Resolves when the task, which may not exist yet, is in `state`. */
   async untilState(id: string, state: Task['status']['state']): Promise<Task> {
-    const isThere = (): boolean => this.store.get('tasks', id)?.status.state === state
-    await this.until(isThere, `task ${id} ${state}`)
+    const hasState = (): boolean => this.store.get('tasks', id)?.status.state === state
+    await this.until(hasState, `task ${id} ${state}`)
     return this.task(id)
   }
 }

@@ -11,13 +11,13 @@ import type { Images, ImageSummary } from '../../image/ports.ts'
 import { createOptionsCipher } from '../../volumes/option-encryption.ts'
 import type { StandaloneContainerState } from '../../runtime/standalone-container.ts'
 import { cleanUpAttempt } from '../../runtime/shared/kept-files.ts'
-import { AgentGround } from '../../agent/testing/agent-world.ts'
+import { AgentSuite } from '../../agent/testing/agent-fixture.ts'
 import { COMPONENTS } from '../../runtime/testing/executors.ts'
 import { buildTestImage, oneImage } from '../../runtime/testing/rootfs.ts'
 import { VolumeStore } from '../../volumes/volume-store.ts'
 import { LocalContainers } from './local-containers.ts'
 
-const ground = await AgentGround.prepare('local', '10.231.71')
+const ground = await AgentSuite.prepare('local', '10.231.71')
 const test = ground.containerTest
 
 const FORCED = { isForced: true, withVolumes: true }

@@ -1,6 +1,6 @@
 /**
- * Where the agents of one test file run real tasks: a folder, an image, an identity, a subnet and
- * the executor of this machine. Files run at the same time, so each has a subnet of its own.
+ * Fixtures for agent tests that run real tasks. Each test file gets a directory, an image, a node
+ * ID and this machine's executor. It also gets its own subnet, because files run concurrently.
  */
 import { mkdir, mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
@@ -25,19 +25,19 @@ import { TestCluster } from './test-cluster.ts'
 export const NEVER: RestartPolicy = { Condition: 'none' }
 export const AT_ONCE: RestartPolicy = { Condition: 'any', Delay: 0 }
 
-/** As `daemon --executor` takes it. */
+/** The values of `daemon --executor`. */
 type ExecutorKind = 'auto' | 'process'
 
-/** What all tests of a file share. */
-export class AgentGround {
+/** The resources that all tests in a file share. */
+export class AgentSuite {
   readonly nodeId = newIdentifier(systemRandom)
   readonly base: string
   readonly rootfs: string
-  /** The first three numbers of every address. */
+  /** The first three octets of every address. */
   readonly #prefix: string
-  /** Of the kinds that were wanted, in that order, each once; none where tasks cannot run. */
+  /** The distinct executors of the requested kinds, in order. Empty if tasks cannot run here. */
   readonly executors: Executor[] = []
-  readonly #lack: MissingPrerequisite | undefined = firstMissing('busybox')
+  readonly #missing: MissingPrerequisite | undefined = firstMissing('busybox')
   #nextHost = 10
 
   private constructor(base: string, prefix: string) {
@@ -46,42 +46,44 @@ export class AgentGround {
     this.#prefix = prefix
   }
 
-  /** Makes the image and chooses executors, if tasks can run here; removes all at the end. */
+  /**
+   * Creates the image and chooses executors if tasks can run here. Cleans up after the last test.
+   */
   static async prepare(
     name: string,
     prefix: string,
     kinds: readonly ExecutorKind[] = ['auto'],
-  ): Promise<AgentGround> {
+  ): Promise<AgentSuite> {
     const base = await mkdtemp(join(tmpdir(), `skein-agent-${name}-`))
-    const ground = new AgentGround(base, prefix)
-    if (ground.#lack === undefined) {
-      await mkdir(ground.rootfs)
-      await makeRootfs(ground.rootfs)
-      for (const kind of kinds) await ground.#add(kind)
+    const suite = new AgentSuite(base, prefix)
+    if (suite.#missing === undefined) {
+      await mkdir(suite.rootfs)
+      await makeRootfs(suite.rootfs)
+      for (const kind of kinds) await suite.#add(kind)
     }
     test.after.always(async () => {
-      for (const executor of ground.executors) await executor.dispose()
+      for (const executor of suite.executors) await executor.dispose()
       await rm(base, { recursive: true, force: true })
     })
-    return ground
+    return suite
   }
 
   async #add(kind: ExecutorKind): Promise<void> {
     const executor = await this.chooseExecutor(this.base, kind)
-    // Where there are no containers, both kinds are processes.
+    // On a host without containers, both kinds yield the process executor.
     if (this.executors.some(({ name }) => name === executor.name)) await executor.dispose()
     else this.executors.push(executor)
   }
 
-  /** Declares a test of real tasks. */
+  /** Declares a test that runs real tasks. */
   get test(): ConditionalTest['serial'] {
-    return testUnless(this.#lack).serial
+    return testUnless(this.#missing).serial
   }
 
-  /** Declares a test of what only containers have: mounts and a network of their own. */
+  /** Declares a test that needs container features: mounts or a separate network. */
   get containerTest(): ConditionalTest['serial'] {
     const [best] = this.executors
-    return testUnless(this.#lack ?? (best && missingContainerSupport(best))).serial
+    return testUnless(this.#missing ?? (best && missingContainerSupport(best))).serial
   }
 
   get subnet(): string {
@@ -93,12 +95,12 @@ export class AgentGround {
     return `${this.#prefix}.${this.#nextHost}`
   }
 
-  /** An executor over this directory, as a daemon chooses it. */
+  /** Chooses an executor for this directory the way a daemon does. */
   chooseExecutor(dataDirectory: string, wanted: ExecutorKind = 'auto'): Promise<Executor> {
     return chooseTestExecutor({ dataDirectory, wanted }, this.nodeId)
   }
 
-  /** An agent that runs, by the shared executor if no other is given. */
+  /** Starts an agent. It uses the shared executor by default. */
   async start(
     cluster: TestCluster,
     dataDirectory: string,
@@ -106,63 +108,68 @@ export class AgentGround {
   ): Promise<Agent> {
     if (executor === undefined) throw new Error('no executor')
     const images = oneImage(buildTestImage(this.rootfs))
-    const parts = { ...COMPONENTS, store: cluster.store, proposer: cluster, images, executor }
-    const agent = new Agent(parts, { nodeId: this.nodeId, dataDirectory })
+    const components = { ...COMPONENTS, store: cluster.store, proposer: cluster, images, executor }
+    const agent = new Agent(components, { nodeId: this.nodeId, dataDirectory })
     await agent.start()
     return agent
   }
 
-  /** A cluster and an agent in it, for one test. */
-  async world(
+  /** Creates a cluster with a running agent, for one test. */
+  async createFixture(
     t: ExecutionContext,
     cluster = new TestCluster(),
     directory?: string,
-  ): Promise<World> {
+  ): Promise<AgentFixture> {
     const dataDirectory = directory ?? (await mkdtemp(join(this.base, 'data-')))
     if (cluster.store.index === 0) await cluster.begin(this.nodeId, this.subnet)
-    const world = new World(this, cluster, dataDirectory, await this.start(cluster, dataDirectory))
-    t.teardown(() => world.agent.removeAll())
-    return world
+    const fixture = new AgentFixture(
+      this,
+      cluster,
+      dataDirectory,
+      await this.start(cluster, dataDirectory),
+    )
+    t.teardown(() => fixture.agent.removeAll())
+    return fixture
   }
 }
 
-/** A cluster with one node, and the agent that runs on it now. */
-export class World {
+/** A single-node cluster and its current agent. */
+export class AgentFixture {
   readonly cluster: TestCluster
   readonly dataDirectory: string
   agent: Agent
-  readonly #ground: AgentGround
+  readonly #suite: AgentSuite
 
-  constructor(ground: AgentGround, cluster: TestCluster, dataDirectory: string, agent: Agent) {
-    this.#ground = ground
+  constructor(suite: AgentSuite, cluster: TestCluster, dataDirectory: string, agent: Agent) {
+    this.#suite = suite
     this.cluster = cluster
     this.dataDirectory = dataDirectory
     this.agent = agent
   }
 
-  /** Stops the agent and starts another one over the same directory, as a restart of the daemon. */
+  /** Simulates a daemon restart by replacing the agent with a new one on the same directory. */
   async restart(): Promise<void> {
     await this.agent.stop()
-    this.agent = await this.#ground.start(this.cluster, this.dataDirectory)
+    this.agent = await this.#suite.start(this.cluster, this.dataDirectory)
   }
 
-  /** Assigns a task that runs the script; its id. */
+  /** Assigns a task that runs the script, and returns its ID. */
   run({ script, ...spec }: Partial<TaskSpec> & { readonly script: string }): Promise<string> {
     const container = { Image: 'busybox:1', Command: ['sh', '-c', script], StopGracePeriod: 3e8 }
     const ContainerSpec = { ...container, ...spec.ContainerSpec }
-    const address = this.#ground.nextAddress()
-    return this.cluster.assign(this.#ground.nodeId, { ...spec, ContainerSpec }, { address })
+    const address = this.#suite.nextAddress()
+    return this.cluster.assign(this.#suite.nodeId, { ...spec, ContainerSpec }, { address })
   }
 }
 
-/** All values of a stream that ends. */
+/** Collects all values of a finite stream. */
 export async function collect<T>(values: AsyncIterable<T>): Promise<T[]> {
   const list: T[] = []
   for await (const value of values) list.push(value)
   return list
 }
 
-/** The lines that a task has written. */
-export async function logOf(world: World, taskId: string): Promise<string[]> {
-  return (await collect(world.agent.readLogs(taskId))).map(({ line }) => line)
+/** Returns the lines that a task has written. */
+export async function readLogLines(fixture: AgentFixture, taskId: string): Promise<string[]> {
+  return (await collect(fixture.agent.readLogs(taskId))).map(({ line }) => line)
 }
