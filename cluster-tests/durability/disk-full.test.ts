@@ -111,7 +111,7 @@ diskTest('a node whose disk stays full can leave, and its daemon ends', async (t
   disk.fill()
   await writeUntilRefused(daemon)
   await until('an attempt to fail', async () =>
-    (await skeinOk(daemon, 'info')).includes('could not be taken up again'),
+    (await skeinOk(daemon, 'info')).includes('could not resume the swarm membership'),
   )
   t.regex((await skein(daemon, 'swarm', 'leave')).stderr, /--force/)
   await skeinOk(daemon, 'swarm', 'leave', '--force')
@@ -147,7 +147,7 @@ test.serial(
     await limitFiles(daemon, 300_000)
     t.regex((await write('e')).stderr, /File too large/)
     const isInVain = async (): Promise<boolean> => {
-      return (await skeinOk(daemon, 'info')).includes('could not be taken up again')
+      return (await skeinOk(daemon, 'info')).includes('could not resume the swarm membership')
     }
     await until('an attempt to fail', isInVain)
     await limitFiles(daemon, 'unlimited')

@@ -27,7 +27,7 @@ async function killedManager(swarm: TestSwarm, port: number): Promise<Daemon> {
 }
 
 async function assertRefused(t: { regex(text: string, pattern: RegExp): void }, victim: Daemon) {
-  t.regex(victim.log(), /could not be taken up again/)
+  t.regex(victim.log(), /could not resume the swarm membership/)
   const info = await skeinOk(victim, 'info')
   t.regex(info, /Swarm: error/)
   t.regex(info, /Error: .*damaged; follow docs\/recovery\.md/)

@@ -92,7 +92,7 @@ needing('namespaces').serial(
     const { code, stderr } = await run(SKEIN, command, { timeoutMs: 200_000 })
     t.log(stderr, `${hosts.bytes(1, 'rx')} bytes`)
     t.is(code, 0)
-    t.regex(stderr, /joining: admitted, and fetches what the swarm knows \(\d+ kB so far\)/)
+    t.regex(stderr, /joining: admitted, fetching the swarm's state \(\d+ kB so far\)/)
     await swarm.untilReady(first, 2)
     t.is(losses(first) + losses(second), 0)
   },

@@ -32,13 +32,13 @@ export class Management implements SwarmManagement {
     which: { readonly worker: boolean; readonly manager: boolean },
     requester?: Requester,
   ): Promise<void> {
-    await this.#change(requester, (keys, store) => [keys.rotation(store, which)])
+    await this.#change(requester, (keys, store) => [keys.rotateTokens(store, which)])
   }
 
   async onceToken(role: 'worker' | 'manager', requester?: Requester): Promise<string> {
     const member = this.#manager()
     const { secret, token } = member.keys.newOnceToken(member.store)
-    await this.#change(requester, (keys, store) => [keys.onceMade(store, { role, secret })])
+    await this.#change(requester, (keys, store) => [keys.addOnceToken(store, { role, secret })])
     return token
   }
 
@@ -58,7 +58,7 @@ export class Management implements SwarmManagement {
   }
 
   async rotateRoot(requester?: Requester): Promise<void> {
-    await this.#change(requester, (keys, store) => keys.rekeyed(store, { root: true }))
+    await this.#change(requester, (keys, store) => keys.rotateDataKey(store, { root: true }))
   }
 
   revoke(

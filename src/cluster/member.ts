@@ -54,14 +54,14 @@ import { MemberFormats } from './upgrade/member-formats.ts'
 import { MemberLinks } from './links/member-links.ts'
 import type { MembershipRecord } from './membership-file.ts'
 import type { SwarmRaft } from './swarm-raft.ts'
-import { OpenedStore } from './keys/decrypted-store.ts'
+import { DecryptedStore } from './keys/decrypted-store.ts'
 import { OutageNotices } from './links/outage-notices.ts'
 import { RaftProposer } from './raft-proposer.ts'
 import { RaftSettings } from './raft-settings.ts'
 import { reachabilityOf } from './links/reachability.ts'
 import { RemovalWatch } from './join/removal.ts'
 import { outage } from './resumption.ts'
-import { TwinNotices } from './links/duplicate-notices.ts'
+import { DuplicateNotices } from './links/duplicate-notices.ts'
 import { serveUpgrades } from './upgrade/upgrade.ts'
 import { assertLogExists, assertUndamaged, raftStores, recordDamage } from './swarm-directory.ts'
 
@@ -108,7 +108,7 @@ export class SwarmMember {
   readonly keys: ClusterKeys
   readonly formats: MemberFormats
   readonly sealedSpecs: SealedSpecs
-  readonly duplicates: TwinNotices
+  readonly duplicates: DuplicateNotices
   readonly #context: SwarmContext
   readonly #leadership: Leadership
   readonly #notices: OutageNotices
@@ -147,11 +147,11 @@ export class SwarmMember {
     this.proposer = new RaftProposer({ raft, mesh, store, formats, sealed, clock, random }, nodeId)
     const { proposer } = this
     const { sealedSpecs } = this
-    const decrypted = new OpenedStore(store, sealedSpecs)
+    const decrypted = new DecryptedStore(store, sealedSpecs)
     this.#context = { nodeId, store: decrypted, proposer: this.proposer }
     const shared = { raft, mesh, store, keys, formats, clock, random, log, proposer, sealedSpecs }
     this.#notices = new OutageNotices({ mesh, store })
-    this.duplicates = new TwinNotices(shared)
+    this.duplicates = new DuplicateNotices(shared)
     const reachability = reachabilityOf({ ...shared, histories, notices: this.#notices }, nodeId)
     this.#leadership = new Leadership({ ...shared, reachability }, nodeId)
     const reachedAt = (node: Node) =>

@@ -17,7 +17,7 @@ import { pack } from '../store/transactions/codec.ts'
 import { FORMAT_NEWEST } from '../store/format.ts'
 import { nodeDraft } from '../store/testing/fixtures.ts'
 import { Swarm } from './swarm.ts'
-import type { Attachment } from './swarm.ts'
+import type { AttachedServices } from './swarm.ts'
 
 const INIT = {
   listenAddress: '',
@@ -65,9 +65,9 @@ class Fixture {
     return join(this.directory, 'swarm', name)
   }
 
-  open(): Promise<Swarm<Attachment>> {
+  open(): Promise<Swarm<AttachedServices>> {
     const { description } = nodeDraft('self')
-    return Swarm.open<Attachment>(
+    return Swarm.open<AttachedServices>(
       {
         clock: systemClock,
         random: systemRandom,
@@ -117,7 +117,7 @@ function newerFormatEntry(): Uint8Array {
   return Uint8Array.of(format, ...pack({ requestId: 'r', at: '', actions: [raise] }))
 }
 
-function untilActive(swarm: Swarm<Attachment>): Promise<void> {
+function untilActive(swarm: Swarm<AttachedServices>): Promise<void> {
   return until(() => swarm.status().state === 'active')
 }
 

@@ -53,7 +53,13 @@ import {
   wrongUnlockKey,
 } from './membership-errors.ts'
 import { prepareLeave, remoteManagers, retire } from './join/retire.ts'
-import { addressesFor, addressesOf, continued, openMember, openStart } from './join/start.ts'
+import {
+  addressesFor,
+  parseAddresses,
+  applyDaemonOptions,
+  openMember,
+  openStart,
+} from './join/start.ts'
 import type { Start, StartComponents, StartOptions } from './join/start.ts'
 import {
   clearAttempt,
@@ -64,12 +70,12 @@ import {
 } from './swarm-directory.ts'
 
 /** The services that `daemon/` runs on a member, such as the agent and the network. */
-export interface Attachment {
+export interface AttachedServices {
   /** `purge` is set when the node leaves: tasks are stopped and their data is removed. */
   stop(options: { readonly purge: boolean }): Promise<void>
 }
 
-interface SwarmComponents<A extends Attachment> extends StartComponents {
+interface SwarmComponents<A extends AttachedServices> extends StartComponents {
   readonly attach: (member: SwarmMember, addresses: NodeAddresses) => Promise<A>
   /** Removes all tasks of a membership that could not be resumed and is being abandoned. */
   readonly abandonTasks: (nodeId: string) => Promise<void>
@@ -88,21 +94,21 @@ interface SwarmOptions {
   readonly unlockKeyFile?: string | undefined
 }
 
-interface Active<A extends Attachment> {
+interface Active<A extends AttachedServices> {
   readonly member: SwarmMember
   readonly attachment: A
   readonly addresses: NodeAddresses
 }
 
 /** The state of a node that is a member but is not participating. */
-interface Outage<A extends Attachment> {
+interface Outage<A extends AttachedServices> {
   readonly nodeId: string
   readonly failure: SwarmError
   /** The failed member. It keeps running, cut off from the swarm, until it is replaced. */
   readonly stalled: Active<A> | undefined
 }
 
-type State<A extends Attachment> =
+type State<A extends AttachedServices> =
   /** `reason` is set if the swarm removed this node. */
   | { readonly type: 'inactive'; readonly reason?: string | undefined }
   | { readonly type: 'pending' }
@@ -114,7 +120,7 @@ interface LeaveOptions {
 }
 
 /** This node's membership. */
-export class Swarm<A extends Attachment> implements SwarmControl {
+export class Swarm<A extends AttachedServices> implements SwarmControl {
   readonly #components: SwarmComponents<A>
   readonly #options: SwarmOptions
   readonly #resumption: Resumption
@@ -143,7 +149,7 @@ export class Swarm<A extends Attachment> implements SwarmControl {
   }
 
   /** Resumes the membership in the data directory, if there is one. */
-  static async open<A extends Attachment>(
+  static async open<A extends AttachedServices>(
     components: SwarmComponents<A>,
     options: SwarmOptions,
   ): Promise<Swarm<A>> {
@@ -246,7 +252,7 @@ export class Swarm<A extends Attachment> implements SwarmControl {
 
   linkState(nodeId: string): PeerState | undefined {
     const peer = this.member?.mesh.peers().find((candidate) => candidate.nodeId === nodeId)
-    return peer && { ...peer, twins: peer.twins ?? this.member?.duplicates.placesOf(nodeId) }
+    return peer && { ...peer, twins: peer.twins ?? this.member?.duplicates.locationsOf(nodeId) }
   }
 
   /** Stops everything except the containers, for daemon shutdown. */
@@ -329,7 +335,7 @@ export class Swarm<A extends Attachment> implements SwarmControl {
     this.#state = { type: 'pending' }
     const signal = AbortSignal.timeout(LEAVE_NOTICE_TIMEOUT_MS)
     const { clock } = this.#components
-    await retire(member, { signal, asker: requester, clock }).catch((error: unknown) => {
+    await retire(member, { signal, requester, clock }).catch((error: unknown) => {
       this.#components.log.warn(
         { err: errorText(error) },
         'left the swarm without notifying the other nodes',
@@ -475,7 +481,7 @@ export class Swarm<A extends Attachment> implements SwarmControl {
       }
       if (stored === undefined) throw membershipMissing(this.#directory)
       nodeId = stored.nodeId
-      const record = continued(stored, this.#options)
+      const record = applyDaemonOptions(stored, this.#options)
       await this.#components.assertSpace()
       // Release the old member's files and port.
       await this.member?.close({ transfer: false })
@@ -483,7 +489,7 @@ export class Swarm<A extends Attachment> implements SwarmControl {
         this.member?.unlockKey ??
         (await readUnlockKey(this.#options.unlockKeyFile)) ??
         this.#unlockKey
-      const options = { addresses: addressesOf(record), unlockKey: this.#unlockKey }
+      const options = { addresses: parseAddresses(record), unlockKey: this.#unlockKey }
       if (!isDeepStrictEqual(record, stored)) await writeMembership(this.#directory, record)
       const start = await this.#open(options, log)
       await this.#activate(start, () => openMember(start, record, { bootstrap: false }))

@@ -16,7 +16,7 @@ import { freeBytes } from '../host/disk-space.ts'
 import { isIpv6Host } from '../host/host-addresses.ts'
 import type { NodeAddresses } from '../cluster/discovery/advertise.ts'
 import type { SwarmMember } from '../cluster/member.ts'
-import type { Attachment } from '../cluster/swarm.ts'
+import type { AttachedServices } from '../cluster/swarm.ts'
 import type { Images } from '../image/ports.ts'
 import { PACKETS_METHOD } from '../network/carrier/packet-carrier.ts'
 import { DrainBarrier } from '../network/drain/drain-barrier.ts'
@@ -68,7 +68,7 @@ export interface MemberServicesComponents {
 }
 
 /** Agent, network, logs and image exchange of one membership. */
-export class MemberServices implements Attachment {
+export class MemberServices implements AttachedServices {
   readonly agent: Agent
   readonly logs: SwarmLogReader
   readonly #logServer: LogServer

@@ -118,7 +118,7 @@ function recordActions({ store, keys }: Components, joiner: Joiner): readonly Ac
   const existing = store.get('nodes', joiner.nodeId)
   if (existing === undefined) {
     const object = buildNode(joiner, details)
-    const keyed = joiner.role === 'manager' ? keys.keyed(store, object) : []
+    const keyed = joiner.role === 'manager' ? keys.grantDataKey(store, object) : []
     return [{ type: 'create', table: 'nodes', object }, ...keyed]
   }
   if (existing.spec.Role !== joiner.role) {
@@ -138,7 +138,7 @@ function tokenUseActions({ store, keys }: Components, joiner: Joiner): readonly 
   if (once === undefined) return []
   const isMember = store.get('nodes', nodeId) !== undefined
   if (isMember && isUsedBy(keys.secrets(store).once, once, peerId)) return []
-  return [keys.onceUsed(store, once, peerId)]
+  return [keys.useOnceToken(store, once, peerId)]
 }
 
 /**

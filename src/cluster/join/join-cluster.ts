@@ -92,7 +92,7 @@ export async function untilCaughtUp(member: SwarmMember, clock: Clock): Promise<
       { cause },
     )
   } finally {
-    for (const one of unsubscribers) one()
+    for (const unsubscribe of unsubscribers) unsubscribe()
   }
 }
 

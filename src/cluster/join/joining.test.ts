@@ -81,7 +81,7 @@ class TestCluster implements Proposer {
 
   onceSecret(role: JoinRole): string {
     const { secret } = this.keys.newOnceToken(this.store)
-    this.apply([this.keys.onceMade(this.store, { role, secret })])
+    this.apply([this.keys.addOnceToken(this.store, { role, secret })])
     return secret
   }
 
@@ -120,7 +120,7 @@ test('a new cluster has two tokens with its root digest, and a certified first m
   const { peerId } = nodeKey(systemRandom.bytes(32))
   cluster.apply([{ type: 'create', table: 'nodes', object: nodeDraft('x', { peerId }) }])
   const node = store.get('nodes', 'x')
-  if (node !== undefined) cluster.apply(keys.certified(store, node))
+  if (node !== undefined) cluster.apply(keys.certify(store, node))
   const later = store.get('nodes', 'x')?.certificate ?? new Uint8Array()
   t.like(verifyCertificate(rootPublicKey, later), { peerId, serial: 2 })
 })
@@ -156,7 +156,7 @@ test('rotation changes one role’s token, keeps the root, and revokes its one-t
   const [worker, manager] = [cluster.onceSecret('worker'), cluster.onceSecret('manager')]
   const used = cluster.onceSecret('worker')
   await cluster.admit(joiner('worker', used))
-  cluster.apply([keys.rotation(store, { worker: true, manager: false })])
+  cluster.apply([keys.rotateTokens(store, { worker: true, manager: false })])
   const after = keys.tokens(store)
   t.not(after.worker, before.worker)
   t.is(after.manager, before.manager)
@@ -233,7 +233,7 @@ test('a rotation between proof and admission revokes the token', async (t) => {
   const secret = cluster.onceSecret('worker')
   cluster.beforePropose = () => {
     cluster.beforePropose = () => {}
-    cluster.apply([cluster.keys.rotation(cluster.store, { worker: true, manager: false })])
+    cluster.apply([cluster.keys.rotateTokens(cluster.store, { worker: true, manager: false })])
   }
   await t.throwsAsync(cluster.admit(joiner('worker', secret)), { code: 'UNAUTHENTICATED' })
   t.is(cluster.store.list('nodes').length, 1)

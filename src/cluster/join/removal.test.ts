@@ -1,4 +1,4 @@
-/* How a node learns that it was removed, and whom it does not believe. */
+/* Tests how a node learns that it was removed, and which replies it ignores. */
 import test from 'ava'
 import { SwarmError } from '../../base/errors.ts'
 import { silentLogger } from '../../base/log.ts'
@@ -17,15 +17,15 @@ import { RemovalWatch } from './removal.ts'
 
 const ROOT = signingKey(new Uint8Array(32).fill(3))
 
-/** Nodes whose links are all down, and that can ask each other. */
-class World {
+/** A set of nodes that have no links but can query each other. */
+class TestNetwork {
   readonly clock = new SimulatedClock()
   readonly handlers = new Map<string, InquiryHandler>()
   readonly removed: string[] = []
   readonly listeners = new Set<(peer: PeerState) => void>()
   reachable = false
 
-  /** The replica of a swarm with the manager `m` and the workers `w` and `x`. */
+  /** Returns the replica of a swarm with the manager `m` and the workers `w` and `x`. */
   replica(): Store {
     const store = new Store()
     const identity = { peerId: 'peer-m', role: 'manager', serial: 0 } as const
@@ -62,11 +62,11 @@ class World {
     }
     const shared = { mesh, store, clock: this.clock, log: silentLogger }
     const rootPublicKey = Buffer.from(ROOT.publicKey).toString('base64')
-    const known = { version: 2, nodeId: id, rootPublicKey, members: [] }
-    const proofs = new ManagerProofs(shared, known)
+    const record = { version: 2, nodeId: id, rootPublicKey, members: [] }
+    const proofs = new ManagerProofs(shared, record)
     proofs.setServers([{ id: 'm', address: '', suffrage: 'voter' }])
-    const parts = { ...shared, proofs, raft: { read }, random: seededRandom(1) }
-    const watch = new RemovalWatch(parts, id, (manager) => this.removed.push(manager))
+    const components = { ...shared, proofs, raft: { read }, random: seededRandom(1) }
+    const watch = new RemovalWatch(components, id, (manager) => this.removed.push(manager))
     watch.start()
     return watch
   }
@@ -78,51 +78,53 @@ function remove(store: Store): void {
   writeTo(store, { type: 'remove', table: 'nodes', id: 'w', version })
 }
 
-test('a node that no manager can be reached from asks whether it was removed', async (t) => {
-  const world = new World()
-  const swarm = world.replica()
-  const watches = [world.watch('m', swarm), world.watch('w', world.replica())]
-  await world.clock.advance(200_000)
-  t.deepEqual(world.removed, [], 'a member goes on')
+test('a node that cannot reach any manager checks whether it was removed', async (t) => {
+  const network = new TestNetwork()
+  const swarm = network.replica()
+  const watches = [network.watch('m', swarm), network.watch('w', network.replica())]
+  await network.clock.advance(200_000)
+  t.deepEqual(network.removed, [], 'a member is not removed')
   remove(swarm)
-  await world.clock.advance(70_000)
-  t.is(world.removed[0], 'host-m')
+  await network.clock.advance(70_000)
+  t.is(network.removed[0], 'host-m')
   for (const watch of watches) await watch.stop()
-  t.is(world.clock.pendingTimers, 0)
+  t.is(network.clock.pendingTimers, 0)
 })
 
-test('neither a manager without a leader nor a worker removes anybody', async (t) => {
-  const world = new World()
-  const swarm = world.replica()
+test('removal claims from a worker or from a manager without a leader are ignored', async (t) => {
+  const network = new TestNetwork()
+  const swarm = network.replica()
   remove(swarm)
-  world.watch('m', swarm, false)
-  world.watch('x', swarm)
-  // A worker that claims what a manager would say.
-  world.handlers.set('x', () => Promise.resolve({ isMember: false, certificate, continues: true }))
+  network.watch('m', swarm, false)
+  network.watch('x', swarm)
+  // A worker that replies as if it were a manager.
+  network.handlers.set('x', () =>
+    Promise.resolve({ isMember: false, certificate, continues: true }),
+  )
   const certificate = swarm.get('nodes', 'm')?.certificate
-  world.watch('w', world.replica())
-  await world.clock.advance(200_000)
-  t.deepEqual(world.removed, [])
+  network.watch('w', network.replica())
+  await network.clock.advance(200_000)
+  t.deepEqual(network.removed, [])
 })
 
-test('a node whose past the manager does not know keeps all, and says so until it is linked', async (t) => {
-  const world = new World()
-  const swarm = world.replica()
-  const own = world.replica()
+test('a node whose history the manager lacks keeps its data and warns until it reconnects', async (t) => {
+  const network = new TestNetwork()
+  const swarm = network.replica()
+  const own = network.replica()
   remove(swarm)
-  // What the swarm did after the backup that it was restored from, in a place that is taken now.
+  // An entry that was committed after the backup. The restored swarm has reused its index.
   own.applyTransaction(transactionOf('lost', [create.service('a', 'a')]), own.index + 1)
-  world.watch('m', swarm)
-  const watch = world.watch('w', own)
-  await world.clock.advance(70_000)
+  network.watch('m', swarm)
+  const watch = network.watch('w', own)
+  await network.clock.advance(70_000)
   t.regex(watch.notice ?? '', /^manager host-m does not know this node/)
-  t.deepEqual(world.removed, [])
-  world.reachable = true
-  for (const listener of world.listeners) listener({ nodeId: 'm', reachable: true, sinceMs: 0 })
+  t.deepEqual(network.removed, [])
+  network.reachable = true
+  for (const listener of network.listeners) listener({ nodeId: 'm', reachable: true, sinceMs: 0 })
   t.is(watch.notice, undefined)
 })
 
-test('a past that is too long ago to be remembered counts as the same', (t) => {
+test('a history mark that is too old to be remembered is assumed to match', (t) => {
   const store = new Store()
   for (let index = 1; index <= REQUEST_HISTORY_MAX + 2; index += 1) {
     store.applyTransaction(transactionOf(`r${index}`, []), index)

@@ -1,12 +1,12 @@
 /**
- * How a node learns that it was removed. The others drop their links to it, which looks like a
- * partition from there. So a node that reaches no manager asks those that it knows, and believes
- * one that proves to be a manager (`manager-proofs.ts`) and has made sure that its own replica is
- * current.
+ * Detects that this node was removed. The other nodes drop their links to a removed node, which
+ * looks like a partition from its side. A node that cannot reach any manager therefore queries the
+ * nodes that it knows. It only trusts a reply from a node that proves it is a manager
+ * (`manager-proofs.ts`) and has confirmed that its replica is current.
  *
- *   no manager reachable ──► ask ──► a member, or no answer: ask again later
- *                             ├────► removed
- *                             └────► no member, of a swarm with another past: it was restored
+ *   no manager reachable ──► query ──► still a member, or no reply: retry later
+ *                              ├──────► removed
+ *                              └──────► not a member, and the histories differ: a restored swarm
  */
 import type { Clock } from '../../base/clock.ts'
 import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
@@ -23,8 +23,8 @@ import type { SwarmRaft } from '../swarm-raft.ts'
 
 const TIMERS = { backoffMinMs: REMOVAL_CHECK_MIN_MS, backoffMaxMs: REMOVAL_CHECK_MAX_MS }
 
-/** Nodes asked besides the managers of this replica: one may have been promoted since. */
-const OTHERS_ASKED = 2
+/** Number of workers to query in addition to the known managers, in case one has been promoted. */
+const WORKERS_QUERIED = 2
 
 interface Components {
   readonly mesh: Pick<MeshHost, 'inquire' | 'serveInquiries' | 'peers' | 'onPeer'>
@@ -36,26 +36,26 @@ interface Components {
   readonly log: Logger
 }
 
-/** What a manager found of this node. */
-interface Finding {
-  /** `restored`: no member either, but the manager's history does not continue this node's. */
+/** A manager's verdict on this node. */
+interface Verdict {
+  /** `restored`: not a member either, but the manager's history does not continue this node's. */
   readonly type: 'removed' | 'restored'
   /** The manager's host name. */
   readonly manager: string
 }
 
-/** Asks for this node, and answers others. */
+/** Checks this node's membership when it is cut off, and answers the same query from others. */
 export class RemovalWatch {
   readonly #components: Components
   readonly #nodeId: string
   readonly #onRemoved: (manager: string) => void
   readonly #loop: RetryLoop
   readonly #stop = new AbortController()
-  readonly #undo: () => void
-  /** The manager that was restored, until one can be reached. */
+  readonly #unsubscribe: () => void
+  /** Host name of a manager with a restored history. It is cleared once a manager is reachable. */
   #restored: string | undefined
 
-  /** `onRemoved` gets the name of the manager that said so. */
+  /** `onRemoved` receives the host name of the manager that reported the removal. */
   constructor(components: Components, nodeId: string, onRemoved: (manager: string) => void) {
     this.#components = components
     this.#nodeId = nodeId
@@ -66,29 +66,31 @@ export class RemovalWatch {
     })
     const { mesh } = components
     mesh.serveInquiries((body, from) => this.#answer(body, from))
-    this.#undo = mesh.onPeer(() => {
+    this.#unsubscribe = mesh.onPeer(() => {
       if (!this.#isCutOff()) this.#restored = undefined
       this.#loop.nudge()
     })
   }
 
-  /** Why this node keeps its data though the swarm does not know it; for people. */
+  /**
+   * A user-facing explanation of why this node keeps its data although the swarm does not know it.
+   */
   get notice(): string | undefined {
     if (this.#restored === undefined) return undefined
     return (
-      `manager ${this.#restored} does not know this node, nor what the swarm did last as this node ` +
-      'knows it: was it restored from an older backup, or was a new cluster forced on it? This ' +
-      'node keeps its data and its tasks; skein swarm leave --force gives them up'
+      `manager ${this.#restored} does not know this node or its most recent log entries. ` +
+      'It may have been restored from an older backup, or forced into a new cluster. This ' +
+      'node keeps its data and tasks; run skein swarm leave --force to discard them'
     )
   }
 
-  /** To be called when the mesh knows its members. */
+  /** Call this once the mesh knows its members. */
   start(): void {
     this.#loop.nudge()
   }
 
   async stop(): Promise<void> {
-    this.#undo()
+    this.#unsubscribe()
     this.#stop.abort(new SwarmError('SHUTTING_DOWN', 'node: is stopping'))
     this.#loop.stop()
     await this.#loop.settled()
@@ -110,38 +112,42 @@ export class RemovalWatch {
     const nodes = this.#others()
     const workers = nodes.filter((node) => !isManager(node))
     const first = random.integer(Math.max(1, workers.length))
-    const others = [...workers.slice(first), ...workers.slice(0, first)].slice(0, OTHERS_ASKED)
+    const others = [...workers.slice(first), ...workers.slice(0, first)].slice(0, WORKERS_QUERIED)
     for (const node of [...nodes.filter(isManager), ...others]) {
-      const finding = await this.#ask(node)
+      const verdict = await this.#query(node)
       if (this.#stop.signal.aborted) return
-      if (finding === undefined) continue
-      if (finding.type === 'removed') this.#onRemoved(finding.manager)
-      else this.#onRestored(finding.manager)
+      if (verdict === undefined) continue
+      if (verdict.type === 'removed') this.#onRemoved(verdict.manager)
+      else this.#onRestored(verdict.manager)
       return
     }
   }
 
   #onRestored(manager: string): void {
-    const isNews = this.#restored === undefined
+    const isFirst = this.#restored === undefined
     this.#restored = manager
-    if (isNews) this.#components.log.warn({ err: this.notice }, 'this node is on its own')
+    if (isFirst)
+      this.#components.log.warn({ err: this.notice }, 'this node is isolated from the swarm')
   }
 
-  /** What the node found of this one; undefined: nothing that counts. */
-  async #ask(node: Node): Promise<Finding | undefined> {
+  /**
+   * Asks `node` whether this node is a member. Returns undefined if so, or if there is no
+   * trustworthy reply.
+   */
+  async #query(node: Node): Promise<Verdict | undefined> {
     const { mesh, store, proofs, log } = this.#components
     const { signal } = this.#stop
     const body = store.historyMark
     const { id: nodeId, peerId, addresses } = node
     try {
-      const found = await mesh.inquire({ nodeId, peerId, addresses }, { body, signal })
-      if (!isRecord(found) || found['isMember'] !== false) return undefined
-      if (!proofs.isProvenBy(nodeId, found['proof'])) return undefined
-      const type = found['continues'] === true ? 'removed' : 'restored'
+      const reply = await mesh.inquire({ nodeId, peerId, addresses }, { body, signal })
+      if (!isRecord(reply) || reply['isMember'] !== false) return undefined
+      if (!proofs.isProvenBy(nodeId, reply['proof'])) return undefined
+      const type = reply['continues'] === true ? 'removed' : 'restored'
       return { type, manager: node.description.hostname }
     } catch (error) {
       if (!isSwarmError(error)) throw error
-      log.debug({ peer: nodeId, err: errorText(error) }, 'peer did not say whether we are a member')
+      log.debug({ peer: nodeId, err: errorText(error) }, 'peer did not answer the membership query')
       return undefined
     }
   }

@@ -1,4 +1,4 @@
-/** What a node tells the swarm when it leaves, and which managers it can name in its place. */
+/** Notifies the swarm that this node is leaving, and lists the managers' addresses. */
 import type { Clock } from '../../base/clock.ts'
 import { isSwarmError } from '../../base/errors.ts'
 import { hostPortOf, hostPortText } from '../../mesh/addresses.ts'
@@ -16,8 +16,8 @@ import type { SwarmRaft } from '../swarm-raft.ts'
 import { votersMissedWithout, votersOf } from '../roles/votes.ts'
 import type { VotingMember } from '../roles/votes.ts'
 
-/** A member, as far as leaving concerns it. */
-interface Leaver {
+/** The parts of a member that are needed to leave. */
+interface LeavingMember {
   readonly nodeId: string
   readonly store: StoreView
   readonly proposer: Proposer
@@ -26,40 +26,41 @@ interface Leaver {
 }
 
 /**
- * Waits for a demotion that is under way, since a voter that leaves can take the quorum with it.
- * @throws FAILED_PRECONDITION without `force`, for a manager and for any other voter
+ * Waits for a demotion in progress, because a voter that leaves can break the quorum.
+ * @throws FAILED_PRECONDITION if this node is a manager or any other voter and `force` is not set
  */
 export async function prepareLeave(
   member: VotingMember,
   { force, clock }: { readonly force: boolean; readonly clock: Clock },
 ): Promise<void> {
   const { store, nodeId } = member
-  const votes = (): boolean => votersOf(member).includes(nodeId)
-  await waitForDemotion({ store, clock }, nodeId, votes)
+  const isVoter = (): boolean => votersOf(member).includes(nodeId)
+  await waitForDemotion({ store, clock }, nodeId, isVoter)
   const isManager = store.get('nodes', nodeId)?.spec.Role === 'manager'
-  if (force || (!isManager && !votes())) return
+  if (force || (!isManager && !isVoter())) return
   const down = await votersMissedWithout(member, nodeId)
   throw isManager ? managerCannotLeave(store, down) : voterCannotLeave(store, down)
 }
 
-interface Retirement {
+interface RetireOptions {
   readonly signal: AbortSignal
-  readonly asker: Requester | undefined
+  readonly requester: Requester | undefined
   readonly clock: Clock
 }
 
 /**
- * Tells the swarm that this node leaves: down at once instead of after the grace period, and a
- * manager no longer a voter, so that the quorum shrinks with it (Swarm leaves a dead voter behind,
- * moby#26491). Best effort: without a leader the node leaves all the same.
+ * Notifies the swarm that this node is leaving. The node is marked down immediately instead of
+ * after the grace period. A manager also gives up its vote, so that the quorum shrinks (Swarm
+ * leaves a dead voter behind, moby#26491). This is best effort: the node leaves even if there is no
+ * leader.
  */
-export async function retire(member: Leaver, retirement: Retirement): Promise<void> {
-  const { signal, asker, clock } = retirement
+export async function retire(member: LeavingMember, options: RetireOptions): Promise<void> {
+  const { signal, requester, clock } = options
   const node = member.store.get('nodes', member.nodeId)
   if (node === undefined) return
-  const managers = member.store.list('nodes').filter((one) => one.spec.Role === 'manager')
-  const last = managers.length === 1 && node.spec.Role === 'manager'
-  if (last) return
+  const managers = member.store.list('nodes').filter((other) => other.spec.Role === 'manager')
+  const isLastManager = managers.length === 1 && node.spec.Role === 'manager'
+  if (isLastManager) return
   const { meta, ...draft } = node
   if (node.spec.Role === 'manager') {
     const actions: Action[] = [
@@ -75,40 +76,43 @@ export async function retire(member: Leaver, retirement: Retirement): Promise<vo
       },
     ]
     try {
-      await onBehalf(member.proposer, asker, node.id).propose(actions, { signal })
+      await onBehalf(member.proposer, requester, node.id).propose(actions, { signal })
     } catch (error) {
       if (!isOutOfSequence(error) && !isSwarmError(error, 'PERMISSION_DENIED')) throw error
       // The record has changed, perhaps by a demotion that this replica has not seen yet.
       await member.raft.read(() => {}, { signal })
-      await retire(member, retirement)
+      await retire(member, options)
     }
     // The leader may need this node's answer to commit the removal of its vote.
     await waitForDemotion({ store: member.store, clock }, node.id)
     return
   }
   const { leader } = member.raft
-  if (leader !== undefined) await member.mesh.request(leader, LEAVE_METHOD, asker, { signal })
+  if (leader !== undefined) await member.mesh.request(leader, LEAVE_METHOD, requester, { signal })
 }
 
-/** A worker may not write its own status; it asks the leader to. */
+/** A worker may not write its own status, so it asks the leader to do that. */
 export const LEAVE_METHOD = 'cluster.leave'
 
-/** Marks `nodeId` as gone, for {@link LEAVE_METHOD}; `asker` is what the node says of who asked. */
+/**
+ * Handles {@link LEAVE_METHOD} by marking `nodeId` as down. `requester` is the node's own claim
+ * about who requested it.
+ */
 export async function onLeave(
-  member: Pick<Leaver, 'store' | 'proposer'>,
+  member: Pick<LeavingMember, 'store' | 'proposer'>,
   nodeId: string,
-  asker: unknown,
+  requester: unknown,
 ): Promise<void> {
   const node = member.store.get('nodes', nodeId)
   if (node === undefined) return
   const { meta, ...draft } = node
   const status = { state: 'down', message: 'left the swarm' } as const
-  await onBehalf(member.proposer, askerIn(asker), nodeId).propose([
+  await onBehalf(member.proposer, askerIn(requester), nodeId).propose([
     { type: 'update', table: 'nodes', object: { ...draft, status }, version: meta.version },
   ])
 }
 
-/** Addresses of all managers, as `info` shows them. */
+/** Returns the addresses of all managers, as `info` shows them. */
 export function remoteManagers(
   store: StoreView,
 ): { readonly nodeId: string; readonly address: string }[] {

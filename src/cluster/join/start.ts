@@ -1,4 +1,7 @@
-/** What every way into a swarm begins with: the key, the mesh, the cluster's keys. */
+/**
+ * The steps that init, join and resume share: loading the node key and the cluster keys, and
+ * starting the mesh.
+ */
 import { join } from 'node:path'
 import { SwarmError } from '../../base/errors.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
@@ -23,10 +26,9 @@ import type { MemberComponents } from '../member.ts'
 import type { AddressOptions, MembershipRecord } from '../membership-file.ts'
 import { NODE_KEY_FILE } from '../swarm-directory.ts'
 
-/** What a start is built from. */
 export type StartComponents = Omit<MemberComponents, 'mesh' | 'keys' | 'keyFile'>
 
-/** Opened and ready to become a member. */
+/** The resources that a node has opened before it becomes a member. */
 export interface Start {
   readonly components: MemberComponents
   readonly key: NodeKey
@@ -39,18 +41,17 @@ export interface Start {
   readonly directory: string
 }
 
-/** What a start is made with. */
 export interface StartOptions {
   readonly addresses: NodeAddresses
   /** See `MembershipRecord`. */
   readonly daemonOptions?: AddressOptions | undefined
-  /** Under which the node's key may lie. */
+  /** Decrypts the node key if it is locked. */
   readonly unlockKey?: Uint8Array | undefined
 }
 
 /**
- * Reads or makes the node's key and listens.
- * @throws UNAVAILABLE when the address is in use, LOCKED when the key lies under another one
+ * Loads or creates the node key, and starts listening.
+ * @throws UNAVAILABLE if the address is in use; LOCKED if the node key needs a different unlock key
  */
 export async function openStart(
   components: StartComponents,
@@ -58,8 +59,8 @@ export async function openStart(
   { addresses, daemonOptions, unlockKey }: StartOptions,
 ): Promise<Start> {
   const { clock, random, log } = components
-  const place = { path: join(directory, NODE_KEY_FILE), unlockKey }
-  const key = await loadOrCreateNodeKey(place, random)
+  const location = { path: join(directory, NODE_KEY_FILE), unlockKey }
+  const key = await loadOrCreateNodeKey(location, random)
   const keys = await ClusterKeys.open(directory, { random, self: key })
   const mesh = await createMesh(
     { clock, random, log },
@@ -70,7 +71,7 @@ export async function openStart(
       format: FORMAT_NEWEST,
     },
   )
-  const keyFile = { ...place, seed: key.seed }
+  const keyFile = { ...location, seed: key.seed }
   return {
     components: { ...components, mesh, keys, keyFile },
     key,
@@ -82,7 +83,7 @@ export async function openStart(
   }
 }
 
-/** The member of `record`. @throws STORAGE_CORRUPT when it is another node's */
+/** Opens the member for `record`. @throws STORAGE_CORRUPT if the record belongs to another node */
 export async function openMember(
   start: Start,
   record: MembershipRecord,
@@ -101,19 +102,21 @@ export async function openMember(
   })
 }
 
-/** The default of docker's CLI, which it sends when the user named nothing. */
+/** The Docker CLI sends this when the user specifies no listen address. */
 const DOCKER_LISTEN_DEFAULT = '0.0.0.0:2377'
 
-/** docker's CLI always names a listen address; its default means the daemon's own. */
+/**
+ * The Docker CLI always sends a listen address, so its default selects the daemon's own setting.
+ */
 export function addressesFor(request: AddressOptions, daemon: AddressOptions): NodeAddresses {
-  const named = request.listenAddress
-  const own = named === '' || named === DOCKER_LISTEN_DEFAULT
-  const listen = parseHostPort(own ? daemon.listenAddress : named)
+  const requested = request.listenAddress
+  const isDefault = requested === '' || requested === DOCKER_LISTEN_DEFAULT
+  const listen = parseHostPort(isDefault ? daemon.listenAddress : requested)
   return nodeAddresses(listen, request.advertiseAddress || daemon.advertiseAddress)
 }
 
-/** Where the node of `record` listens, and what it tells. @throws INVALID_ARGUMENT */
-export function addressesOf(record: MembershipRecord): NodeAddresses {
+/** Returns the listen and advertised addresses in `record`. @throws INVALID_ARGUMENT */
+export function parseAddresses(record: MembershipRecord): NodeAddresses {
   const { listenAddress, advertiseAddress, awaitsAddress = false } = record
   return {
     listen: parseHostPort(listenAddress),
@@ -125,26 +128,30 @@ export function addressesOf(record: MembershipRecord): NodeAddresses {
 }
 
 /**
- * `record` as a daemon with `options` continues it: options that were not there when it was written
- * are new wishes; the others say nothing against what `swarm init` or `swarm join` was told.
+ * Applies the daemon's `options` to `record`. Options that have changed since the record was
+ * written take effect. Unchanged ones do not override the arguments of `swarm init` or `swarm
+ * join`.
  * @throws INVALID_ARGUMENT
  */
-export function continued(record: MembershipRecord, options: AddressOptions): MembershipRecord {
+export function applyDaemonOptions(
+  record: MembershipRecord,
+  options: AddressOptions,
+): MembershipRecord {
   const before = record.daemonOptions ?? { ...options, advertiseAddress: '' }
   const { listenAddress, advertiseAddress } = options
-  const wantsListen = listenAddress !== before.listenAddress
-  const wantsAdvertise = advertiseAddress !== '' && advertiseAddress !== before.advertiseAddress
-  const old = addressesOf(record)
-  if (!wantsListen && !wantsAdvertise) {
-    // 0.1.0 did not write down which interface had the address, or whether any had.
-    const isOpen = isWildcard(old.listen.host)
-    const own = old.interface ?? (isOpen ? interfaceOf(old.advertised.host) : undefined)
+  const listenChanged = listenAddress !== before.listenAddress
+  const advertiseChanged = advertiseAddress !== '' && advertiseAddress !== before.advertiseAddress
+  const old = parseAddresses(record)
+  if (!listenChanged && !advertiseChanged) {
+    // A record without `daemonOptions` does not say which interface had the address, if any.
+    const listensOnAll = isWildcard(old.listen.host)
+    const own = old.interface ?? (listensOnAll ? interfaceOf(old.advertised.host) : undefined)
     const isUnknown = record.daemonOptions === undefined || old.hasUnknownOrigin === true
-    const hasUnknownOrigin = isOpen && own === undefined && isUnknown
+    const hasUnknownOrigin = listensOnAll && own === undefined && isUnknown
     return recordWith(record, { ...old, interface: own, hasUnknownOrigin }, options)
   }
-  const listen = wantsListen ? parseHostPort(listenAddress) : old.listen
-  if (wantsAdvertise) return recordWith(record, nodeAddresses(listen, advertiseAddress), options)
+  const listen = listenChanged ? parseHostPort(listenAddress) : old.listen
+  if (advertiseChanged) return recordWith(record, nodeAddresses(listen, advertiseAddress), options)
   const isSame = hostPortText(old.advertised) === hostPortText(old.listen)
   const hasOwnPort = old.advertised.port !== old.listen.port
   const port = hasOwnPort ? old.advertised.port : listen.port
@@ -177,7 +184,7 @@ function addressFields(
   }
 }
 
-/** What this node says of itself when it becomes a member. */
+/** Returns the details that this node sends about itself when it becomes a member. */
 export function ownDetails(
   start: Start,
   availability: JoinerDetails['availability'],
@@ -190,7 +197,7 @@ export function ownDetails(
   }
 }
 
-/** The record of this node in `cluster`; once it is written, this node is a member. */
+/** Builds this node's membership record. The node is a member once the record is written. */
 export function membershipRecord(
   start: Start,
   cluster: Pick<Admission, 'clusterId' | 'members' | 'rootPublicKey' | 'format' | 'admission'>,

@@ -1,11 +1,11 @@
 /**
- * The cluster's keys as this node may use them. Root key and join secrets stand in the replicated
- * cluster object, sealed under the data key, and so do the keys of sealed values
- * (`tables/keys.ts`). The data key stands in the log for each manager (`tables/manager-keys.ts`),
- * sealed for that node; nobody else can open it. When somebody ceases to be a manager, the others
- * get a new one (`rekeyed`).
+ * This node's access to the cluster's keys. The root key and the join secrets are stored in the
+ * replicated cluster object, sealed under the data key. So are the keys of sealed values
+ * (`tables/keys.ts`). The log holds a copy of the data key for each manager
+ * (`tables/manager-keys.ts`), which only that node can decrypt. When a node stops being a manager,
+ * the others get a new data key (`rotateDataKey`).
  *
- * A manager that has no such record yet falls back on a file (`upgrade/data-key-file.ts`).
+ * A manager that has no such record yet falls back to a file (`upgrade/data-key-file.ts`).
  */
 import { SwarmError } from '../../base/errors.ts'
 import type { Random } from '../../base/random.ts'
@@ -48,7 +48,7 @@ const DATA_KEY_PURPOSE = 'skein data key'
 export interface NewClusterKeys {
   readonly rootPublicKey: Uint8Array
   readonly sealedSecrets: Uint8Array
-  /** Certificate of the first manager, so that it admits joiners from its first moment. */
+  /** The first manager's certificate, so that it can admit nodes immediately. */
   readonly certificate: Uint8Array
   /** The first manager's row of `managerKeys`. */
   readonly dataKey: Uint8Array
@@ -62,24 +62,26 @@ interface Rotation {
 
 const BOTH_ROLES: Rotation = { worker: true, manager: true }
 
-/** What becomes new together with the data key. */
-interface Renewal {
-  /** Nodes that cease to be managers in the same transaction: they must not get it. */
+/** Options for a rotation of the data key. */
+interface DataKeyRotation {
+  /** Nodes that stop being managers in the same transaction. They must not get the new key. */
   readonly without?: readonly string[]
-  /** The root key, and all certificates with it; join tokens name the root, so they change, too. */
+  /**
+   * Also replaces the root key and all certificates. Join tokens change because they name the root.
+   */
   readonly root?: boolean
-  /** The secrets of all join tokens. */
+  /** Also replaces the secrets of all join tokens. */
   readonly tokens?: boolean
 }
 
-/** Reads and changes what is sealed, while this node holds the data key. */
+/** Reads and updates the sealed cluster secrets, provided that this node holds the data key. */
 export class ClusterKeys {
   readonly file: DataKeyFile
   readonly #random: Random
   readonly #self: Pick<NodeKey, 'nodeId' | 'seed'>
-  /** What this node's record had last, and what it is. */
-  #own: { readonly box: Uint8Array; readonly dataKey: Uint8Array } | undefined
-  #opened: { readonly version: number; readonly secrets: ClusterSecrets } | undefined
+  /** Cache of this node's `managerKeys` ciphertext and the data key decrypted from it. */
+  #cachedDataKey: { readonly box: Uint8Array; readonly dataKey: Uint8Array } | undefined
+  #cachedSecrets: { readonly version: number; readonly secrets: ClusterSecrets } | undefined
 
   private constructor(
     file: DataKeyFile,
@@ -88,10 +90,10 @@ export class ClusterKeys {
     this.file = file
     this.#random = components.random
     this.#self = components.self
-    file.onRemove(() => (this.#opened = undefined))
+    file.onRemove(() => (this.#cachedSecrets = undefined))
   }
 
-  /** Those in `directory` of the node with the key `self`. @throws STORAGE_CORRUPT */
+  /** Loads the keys in `directory` for the node `self`. @throws STORAGE_CORRUPT */
   static async open(
     directory: string,
     components: { readonly random: Random; readonly self: Pick<NodeKey, 'nodeId' | 'seed'> },
@@ -99,29 +101,29 @@ export class ClusterKeys {
     return new ClusterKeys(await DataKeyFile.open(directory), components)
   }
 
-  /** The data key in force; undefined on a node that has none. @throws STORAGE_CORRUPT */
+  /** Returns the current data key, or undefined if this node has none. @throws STORAGE_CORRUPT */
   dataKey(store: Pick<StoreView, 'get'>): Uint8Array | undefined {
     const node = store.get('nodes', this.#self.nodeId)
     if (node?.spec.Role === 'worker') return undefined
     const box = store.get('managerKeys', this.#self.nodeId)?.box
     if (box === undefined) return this.file.key
-    if (this.#own?.box !== box) {
-      this.#own = { box, dataKey: unsealForNode(this.#self.seed, DATA_KEY_PURPOSE, box) }
+    if (this.#cachedDataKey?.box !== box) {
+      this.#cachedDataKey = { box, dataKey: unsealForNode(this.#self.seed, DATA_KEY_PURPOSE, box) }
     }
-    return this.#own.dataKey
+    return this.#cachedDataKey.dataKey
   }
 
-  /** What was sealed for this node alone. @throws STORAGE_CORRUPT */
-  openOwn(purpose: string, box: Uint8Array): Uint8Array {
+  /** Decrypts a value that was sealed for this node. @throws STORAGE_CORRUPT */
+  unsealOwn(purpose: string, box: Uint8Array): Uint8Array {
     return unsealForNode(this.#self.seed, purpose, box)
   }
 
-  /** `content` under a new key that people keep. */
+  /** Encrypts `content` with a new key, which the user must keep. */
   sealedBackup(content: Uint8Array): { readonly key: string; readonly box: Uint8Array } {
     return encryptBackup({ random: this.#random }, content)
   }
 
-  /** Makes root key, join secrets and data key of a new cluster, and keeps the data key. */
+  /** Generates the root key, join secrets and data key of a new cluster, and saves the data key. */
   async create(peerId: string): Promise<NewClusterKeys> {
     const seed = this.#random.bytes(32)
     const secrets = {
@@ -143,12 +145,12 @@ export class ClusterKeys {
     }
   }
 
-  /** @throws NOT_MANAGER without the data key, STORAGE_CORRUPT when the box does not open */
+  /** @throws NOT_MANAGER without the data key; STORAGE_CORRUPT if decryption fails */
   secrets(store: StoreView): ClusterSecrets {
     const cluster = currentCluster(store)
-    if (this.#opened?.version === cluster.meta.version) return this.#opened.secrets
+    if (this.#cachedSecrets?.version === cluster.meta.version) return this.#cachedSecrets.secrets
     const secrets = unsealClusterSecrets(this.#expectDataKey(store), cluster.sealedSecrets)
-    this.#opened = { version: cluster.meta.version, secrets }
+    this.#cachedSecrets = { version: cluster.meta.version, secrets }
     return secrets
   }
 
@@ -158,32 +160,39 @@ export class ClusterKeys {
     throw new SwarmError('NOT_MANAGER', 'cluster secrets: this node does not hold the data key')
   }
 
-  /** The action that gives a manager the data key, if the log holds it. @throws NOT_MANAGER */
-  keyed(store: StoreView, node: Pick<Node, 'id' | 'peerId'>): readonly Action[] {
-    return features(store).managerKeys ? [this.#keyed(store, node, this.#expectDataKey(store))] : []
+  /**
+   * Returns the action that gives a manager the data key, or none without the `managerKeys`
+   * feature. @throws NOT_MANAGER
+   */
+  grantDataKey(store: StoreView, node: Pick<Node, 'id' | 'peerId'>): readonly Action[] {
+    return features(store).managerKeys
+      ? [this.#dataKeyAction(store, node, this.#expectDataKey(store))]
+      : []
   }
 
-  #keyed(
+  #dataKeyAction(
     store: StoreView,
     { id, peerId }: Pick<Node, 'id' | 'peerId'>,
     dataKey: Uint8Array,
   ): Action {
     const box = sealForNode({ random: this.#random }, peerId, DATA_KEY_PURPOSE, dataKey)
-    const known = store.get('managerKeys', id)
+    const existing = store.get('managerKeys', id)
     const row = { table: 'managerKeys', object: { id, box } } as const
-    if (known === undefined) return { type: 'create', ...row }
-    return { type: 'update', ...row, version: known.meta.version }
+    if (existing === undefined) return { type: 'create', ...row }
+    return { type: 'update', ...row, version: existing.meta.version }
   }
 
-  /** A key as the table of keys has it. @throws NOT_MANAGER */
+  /** Seals `key` for storage in the `keys` table. @throws NOT_MANAGER */
   sealKey(store: StoreView, purpose: string, key: Uint8Array): Pick<SealedKey, 'box' | 'under'> {
     const dataKey = this.#expectDataKey(store)
     const box = seal({ random: this.#random }, dataKey, purpose, key)
     return { box, under: dataKeyFingerprint(dataKey) }
   }
 
-  /** Reverses `sealKey`; undefined on a node without the data key. @throws STORAGE_CORRUPT */
-  openKey(
+  /**
+   * Reverses `sealKey`. Returns undefined on a node without the data key. @throws STORAGE_CORRUPT
+   */
+  unsealKey(
     store: StoreView,
     purpose: string,
     { box, under }: Pick<SealedKey, 'box' | 'under'>,
@@ -197,24 +206,25 @@ export class ClusterKeys {
     return former === undefined ? undefined : unseal(former, purpose, box)
   }
 
-  /** Whether a key is sealed under the data key in force. */
+  /** Whether a key is sealed under the current data key. */
   isCurrent(store: StoreView, { under }: Pick<SealedKey, 'under'>): boolean {
     return dataKeyFingerprint(this.#expectDataKey(store)) === under
   }
 
   /**
-   * The actions that give all managers a new data key, and what else `renewal` names. What is
-   * sealed under the old data key is sealed anew by and by (`resealing.ts`). @throws NOT_MANAGER
+   * Returns the actions that give all managers a new data key and replace whatever else `options`
+   * selects. Values under the old data key are resealed gradually (`resealing.ts`). @throws
+   * NOT_MANAGER
    */
-  rekeyed(store: StoreView, renewal: Renewal = {}): readonly Action[] {
+  rotateDataKey(store: StoreView, options: DataKeyRotation = {}): readonly Action[] {
     const random = this.#random
     const dataKey = newDataKey(random)
     const secrets = this.secrets(store)
     const formerDataKeys = [this.#expectDataKey(store), ...secrets.formerDataKeys]
-    const root = renewal.root === true ? newClusterRoot(random) : undefined
-    const tokens = renewal.tokens === true ? this.#newTokens(secrets, BOTH_ROLES) : {}
+    const root = options.root === true ? newClusterRoot(random) : undefined
+    const tokens = options.tokens === true ? this.#newTokens(secrets, BOTH_ROLES) : {}
     const rootPrivateKey = root?.seed ?? secrets.rootPrivateKey
-    const { without = [] } = renewal
+    const { without = [] } = options
     const managers = store.list('nodes').filter(({ id, spec }) => {
       return spec.Role === 'manager' && !without.includes(id)
     })
@@ -225,8 +235,8 @@ export class ClusterKeys {
         dataKey,
         ...(root === undefined ? {} : { more: this.#succession(store, root) }),
       }),
-      ...managers.map((node) => this.#keyed(store, node, dataKey)),
-      ...(root === undefined ? [] : managers.map((node) => certifiedBy(store, root, node))),
+      ...managers.map((node) => this.#dataKeyAction(store, node, dataKey)),
+      ...(root === undefined ? [] : managers.map((node) => certificateAction(store, root, node))),
     ]
   }
 
@@ -239,12 +249,12 @@ export class ClusterKeys {
     }
   }
 
-  /** The action that forgets former data keys: nothing is sealed under them. @throws NOT_MANAGER */
-  withoutFormer(store: StoreView): UpdateAction {
+  /** Returns the action that drops former data keys once they are unused. @throws NOT_MANAGER */
+  dropFormerDataKeys(store: StoreView): UpdateAction {
     return this.#change(store, () => ({ formerDataKeys: [] }))
   }
 
-  /** Both join tokens. @throws NOT_MANAGER */
+  /** Returns both join tokens. @throws NOT_MANAGER */
   tokens(store: StoreView): { readonly worker: string; readonly manager: string } {
     const { rootPublicKey } = currentCluster(store)
     const { workerSecret, managerSecret } = this.secrets(store)
@@ -255,36 +265,43 @@ export class ClusterKeys {
   }
 
   /**
-   * The actions that make a node able to act as a manager: a certificate signed by the root key,
-   * and the data key. @throws NOT_MANAGER
+   * Returns the actions that enable a node to act as a manager: they give it a certificate signed
+   * by the root key, and the data key. @throws NOT_MANAGER
    */
-  certified(store: StoreView, node: Node): readonly Action[] {
+  certify(store: StoreView, node: Node): readonly Action[] {
     const root = signingKey(this.secrets(store).rootPrivateKey)
-    return [certifiedBy(store, root, node), ...this.keyed(store, node)]
+    return [certificateAction(store, root, node), ...this.grantDataKey(store, node)]
   }
 
-  /** A one-time token that is good for nothing until {@link onceMade} has taken effect. */
+  /** Generates a one-time token. It is not valid until {@link addOnceToken} has been applied. */
   newOnceToken(store: StoreView): { readonly secret: string; readonly token: string } {
     const secret = newJoinSecret(this.#random)
     return { secret, token: formatJoinToken(currentCluster(store).rootPublicKey, secret) }
   }
 
-  /** The action that adds a one-time secret. @throws NOT_MANAGER, RESOURCE_EXHAUSTED too many */
-  onceMade(store: StoreView, made: Pick<OneTimeSecret, 'role' | 'secret'>): UpdateAction {
-    return this.#change(store, ({ once }) => ({ once: withOneTimeSecret(once, made) }))
+  /**
+   * Returns the action that adds a one-time secret.
+   * @throws NOT_MANAGER; RESOURCE_EXHAUSTED if there are too many
+   */
+  addOnceToken(store: StoreView, added: Pick<OneTimeSecret, 'role' | 'secret'>): UpdateAction {
+    return this.#change(store, ({ once }) => ({ once: withOneTimeSecret(once, added) }))
   }
 
   /**
-   * The action that uses up a one-time secret. @throws NOT_MANAGER, UNAUTHENTICATED used or void
+   * Returns the action that consumes a one-time secret.
+   * @throws NOT_MANAGER; UNAUTHENTICATED if it was already used or was revoked
    */
-  onceUsed(store: StoreView, secret: string, peerId: string): UpdateAction {
+  useOnceToken(store: StoreView, secret: string, peerId: string): UpdateAction {
     return this.#change(store, ({ once }) => ({
       once: withUsedOneTimeSecret(once, secret, peerId),
     }))
   }
 
-  /** The action that replaces join secrets and voids unused one-time ones. @throws NOT_MANAGER */
-  rotation(store: StoreView, which: Rotation): UpdateAction {
+  /**
+   * Returns the action that replaces join secrets and revokes unused one-time secrets. @throws
+   * NOT_MANAGER
+   */
+  rotateTokens(store: StoreView, which: Rotation): UpdateAction {
     return this.#change(store, (secrets) => this.#newTokens(secrets, which))
   }
 
@@ -296,20 +313,23 @@ export class ClusterKeys {
     }
   }
 
-  /** What unlocks managers, for people; empty when nothing does. @throws NOT_MANAGER */
+  /** Returns the unlock key as users see it, or '' if there is none. @throws NOT_MANAGER */
   unlockKey(store: StoreView): string {
     const { unlockKey } = this.secrets(store)
     return unlockKey === undefined ? '' : formatUnlockKey(unlockKey)
   }
 
-  /** The action that makes an unlock key, or forgets it, as the spec wants. @throws NOT_MANAGER */
+  /**
+   * Returns the action that generates an unlock key, or removes it if autolock is off. @throws
+   * NOT_MANAGER
+   */
   newUnlockKey(store: StoreView): UpdateAction {
     const isLocking = currentCluster(store).spec.EncryptionConfig?.AutoLockManagers === true
     const unlockKey = isLocking ? newDataKey(this.#random) : undefined
     return this.#change(store, () => ({ unlockKey }))
   }
 
-  /** Refused with OUT_OF_SEQUENCE when somebody else changed the cluster object before. */
+  /** The action fails with OUT_OF_SEQUENCE if the cluster object changes before it is applied. */
   #change(
     store: StoreView,
     change: (secrets: ClusterSecrets) => Partial<ClusterSecrets>,
@@ -329,14 +349,18 @@ export class ClusterKeys {
   }
 }
 
-/** The action that gives a manager a certificate of the root key. */
-function certifiedBy(store: StoreView, root: SigningKey, { meta, ...node }: Node): UpdateAction {
+/** Returns the action that gives a manager a certificate signed by the root key. */
+function certificateAction(
+  store: StoreView,
+  root: SigningKey,
+  { meta, ...node }: Node,
+): UpdateAction {
   const { peerId } = node
   const certificate = issueCertificate(root, { peerId, role: 'manager', serial: store.index })
   return { type: 'update', table: 'nodes', object: { ...node, certificate }, version: meta.version }
 }
 
-/** The cluster object, which a caught-up member has. @throws UNAVAILABLE */
+/** Returns the cluster object. @throws UNAVAILABLE if this member has not caught up yet */
 export function currentCluster(store: StoreView): Cluster {
   const cluster = store.cluster()
   if (cluster === undefined) {

@@ -1,6 +1,6 @@
 /**
- * The store as users of the API see it: specs in clear text on a manager, and without their secrets
- * where this node may not know them. Commits are passed on as they are.
+ * The store as API users see it. Specs are decrypted on a manager, and have their secret parts
+ * omitted on a node that may not read them. Commits are passed through unchanged.
  */
 import type { AuditNote } from '../../store/audit/audit-event.ts'
 import type { Indexes, TableName, Tables } from '../../store/tables.ts'
@@ -10,8 +10,8 @@ import type { Task } from '../../store/tables/tasks.ts'
 import type { Commit, StoreView } from '../../store/view.ts'
 import type { SealedSpecs } from './sealed-specs.ts'
 
-/** Opens what it gives out. */
-export class OpenedStore implements StoreView {
+/** A store view that decrypts the objects it returns. */
+export class DecryptedStore implements StoreView {
   readonly #store: StoreView
   readonly #sealedSpecs: SealedSpecs
 
@@ -26,11 +26,11 @@ export class OpenedStore implements StoreView {
 
   get<T extends TableName>(table: T, id: string): Tables[T] | undefined {
     const object = this.#store.get(table, id)
-    return object === undefined ? undefined : this.#opened(table, object)
+    return object === undefined ? undefined : this.#decrypt(table, object)
   }
 
   list<T extends TableName>(table: T): Tables[T][] {
-    return this.#all(table, this.#store.list(table))
+    return this.#decryptAll(table, this.#store.list(table))
   }
 
   find<T extends TableName, I extends keyof Indexes[T] & string>(
@@ -38,11 +38,11 @@ export class OpenedStore implements StoreView {
     index: I,
     key: string,
   ): Tables[T][] {
-    return this.#all(table, this.#store.find(table, index, key))
+    return this.#decryptAll(table, this.#store.find(table, index, key))
   }
 
   findByIdPrefix<T extends TableName>(table: T, prefix: string): Tables[T][] {
-    return this.#all(table, this.#store.findByIdPrefix(table, prefix))
+    return this.#decryptAll(table, this.#store.findByIdPrefix(table, prefix))
   }
 
   cluster(): Tables['cluster'] | undefined {
@@ -61,17 +61,17 @@ export class OpenedStore implements StoreView {
     return this.#store.waitForIndex(index, options)
   }
 
-  #all<T extends TableName>(table: T, objects: Tables[T][]): Tables[T][] {
+  #decryptAll<T extends TableName>(table: T, objects: Tables[T][]): Tables[T][] {
     if (table !== 'services' && table !== 'tasks' && table !== 'secrets') return objects
-    return objects.map((object) => this.#opened(table, object))
+    return objects.map((object) => this.#decrypt(table, object))
   }
 
-  /** A table's name says of what type its objects are, which the compiler cannot follow. */
-  #opened<T extends TableName>(table: T, object: Tables[T]): Tables[T] {
+  /** The casts are needed because the compiler cannot narrow the object type from `table`. */
+  #decrypt<T extends TableName>(table: T, object: Tables[T]): Tables[T] {
     const sealedSpecs = this.#sealedSpecs
-    if (table === 'services') return sealedSpecs.openedService(object as Service) as Tables[T]
-    if (table === 'tasks') return sealedSpecs.openedTask(object as Task) as Tables[T]
-    if (table === 'secrets') return sealedSpecs.openedSecret(object as Secret) as Tables[T]
+    if (table === 'services') return sealedSpecs.decryptService(object as Service) as Tables[T]
+    if (table === 'tasks') return sealedSpecs.decryptTask(object as Task) as Tables[T]
+    if (table === 'secrets') return sealedSpecs.decryptSecret(object as Secret) as Tables[T]
     return object
   }
 }

@@ -1,7 +1,8 @@
 /**
- * Locks a manager's disk: while the swarm has `AutoLockManagers`, the node's key lies there sealed
- * under the unlock key, which people hold. Everything else that only managers may read is sealed in
- * the log and opens with the node's key. A worker's key stays open: its machine starts alone.
+ * Implements autolock. While the swarm has `AutoLockManagers` set, a manager's node key is stored
+ * on disk encrypted with the unlock key, which the operator holds. All other manager-only data is
+ * sealed in the log and can only be decrypted with the node key. A worker's key is never locked, so
+ * that it can start unattended.
  */
 import { errorText, isSwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
@@ -19,45 +20,45 @@ interface Components {
   readonly log: Logger
 }
 
-/** The key's file as it is. */
+/** The node key file and its current state. */
 export interface LockedKey {
   readonly path: string
   readonly seed: Uint8Array
-  /** What it is sealed under now. */
+  /** The unlock key that currently encrypts the file. */
   readonly unlockKey: Uint8Array | undefined
 }
 
-/** Follows the swarm's setting, its unlock key and this node's role. */
+/** Rewrites the key file when the autolock setting, the unlock key or this node's role changes. */
 export class KeyLock {
   readonly #components: Components
   readonly #nodeId: string
   readonly #key: LockedKey
-  readonly #undo: () => void
+  readonly #unsubscribe: () => void
   readonly #task: LatestTask<Uint8Array | undefined>
-  #present: Uint8Array | undefined
-  /** Why the last write failed; the next commit tries again. */
+  #current: Uint8Array | undefined
+  /** The error of the last write, if it failed. The next commit retries it. */
   #failure: Error | undefined
 
   constructor(components: Components, key: LockedKey, nodeId: string) {
     this.#components = components
     this.#nodeId = nodeId
     this.#key = key
-    this.#present = key.unlockKey
+    this.#current = key.unlockKey
     this.#task = new LatestTask(
       (unlockKey: Uint8Array | undefined) => this.#store(unlockKey),
       (error) => {
         components.log.error({ err: errorText(error) }, "could not lock or unlock this node's key")
-        this.#present = undefined
+        this.#current = undefined
         this.#failure = asStorageError("this node's key", error)
       },
     )
-    this.#undo = components.store.onCommit(() => this.#follow())
-    this.#follow()
+    this.#unsubscribe = components.store.onCommit(() => this.#reconcile())
+    this.#reconcile()
   }
 
-  /** What the file is sealed under. */
+  /** The unlock key that encrypts the file, if any. */
   get unlockKey(): Uint8Array | undefined {
-    return this.#present
+    return this.#current
   }
 
   /** Waits for the write that the last commit caused. @throws the error of that write */
@@ -67,23 +68,23 @@ export class KeyLock {
   }
 
   async stop(): Promise<void> {
-    this.#undo()
+    this.#unsubscribe()
     await this.#task.settled()
   }
 
-  #follow(): void {
+  #reconcile(): void {
     const { store } = this.#components
     const node = store.get('nodes', this.#nodeId)
     const cluster = store.cluster()
     if (node === undefined || cluster === undefined) return
     const isLocked = cluster.spec.EncryptionConfig?.AutoLockManagers === true
-    const wanted = isLocked && node.spec.Role === 'manager' ? this.#unlockKey() : undefined
-    if (wanted === 'unknown' || isSame(wanted, this.#present)) return
-    this.#present = wanted
-    this.#task.request(wanted)
+    const desired = isLocked && node.spec.Role === 'manager' ? this.#unlockKey() : undefined
+    if (desired === 'unknown' || isSame(desired, this.#current)) return
+    this.#current = desired
+    this.#task.request(desired)
   }
 
-  /** `unknown`: this manager has no data key yet. */
+  /** Returns `unknown` if this manager has no data key yet. */
   #unlockKey(): Uint8Array | 'unknown' | undefined {
     const { keys, store } = this.#components
     try {
@@ -98,14 +99,11 @@ export class KeyLock {
     const { path, seed } = this.#key
     await storeNodeKey(this.#components, { path, unlockKey }, seed)
     this.#failure = undefined
-    this.#components.log.info(
-      { locked: unlockKey !== undefined },
-      "this node's key was stored anew",
-    )
+    this.#components.log.info({ locked: unlockKey !== undefined }, "rewrote this node's key file")
   }
 }
 
-function isSame(one: Uint8Array | undefined, other: Uint8Array | undefined): boolean {
-  if (one === undefined || other === undefined) return one === other
-  return Buffer.compare(one, other) === 0
+function isSame(left: Uint8Array | undefined, right: Uint8Array | undefined): boolean {
+  if (left === undefined || right === undefined) return left === right
+  return Buffer.compare(left, right) === 0
 }

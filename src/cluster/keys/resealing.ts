@@ -1,14 +1,14 @@
 /**
- * Keeps what is sealed under the keys that it should be under; runs on the leader once the swarm
- * has the `managerKeys` feature. Each step is a transaction and follows from the store alone, so
+ * Keeps sealed data under the right keys. It runs on the leader once the swarm has the
+ * `managerKeys` feature. Each step is one transaction and is derived from the store alone, so
  * another leader can continue the work:
  *
- *   a manager without the data key (it was in a file before),
- *   or somebody with it who is no manager any more             ─► a new data key for all managers
- *   an environment in clear text (from before the upgrade)     ─► sealed, task keys included
- *   a key under a former data key                              ─► under the one in force
- *   a key that nothing needs                                   ─► removed
- *   former data keys, and nothing under them                   ─► forgotten
+ *   a manager lacks the data key (it was kept in a file),
+ *   or a former manager still has it                        ─► give all managers a new data key
+ *   an environment is in clear text (from an older format)  ─► seal it and add the task keys
+ *   a key is sealed under a former data key                 ─► reseal it under the current one
+ *   a key is unused                                         ─► remove it
+ *   former data keys are unused                             ─► drop them
  */
 import type { Clock } from '../../base/clock.ts'
 import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
@@ -28,8 +28,8 @@ import { RESEAL_RETRY_MAX_MS, RESEAL_RETRY_MIN_MS } from '../limits.ts'
 
 const TIMERS = { backoffMinMs: RESEAL_RETRY_MIN_MS, backoffMaxMs: RESEAL_RETRY_MAX_MS }
 
-/** Keys that one transaction writes or removes. */
-const KEYS_AT_ONCE = 100
+/** Maximum number of keys that one transaction writes or removes. */
+const KEYS_PER_TRANSACTION = 100
 
 interface Components {
   readonly store: StoreView
@@ -41,13 +41,13 @@ interface Components {
   readonly log: Logger
 }
 
-/** Runs while this node leads. */
+/** Runs only on the leader. */
 export class Resealing {
   readonly #components: Components
   readonly #loop: RetryLoop
   readonly #stop = new AbortController()
-  #undo: () => void = () => {}
-  /** Services whose sealed environment no entry holds. */
+  #unsubscribe: () => void = () => {}
+  /** Services whose sealed environment does not fit in a log entry. */
   readonly #tooLarge = new Set<string>()
 
   constructor(components: Components) {
@@ -61,15 +61,15 @@ export class Resealing {
 
   start(): void {
     const { store } = this.#components
-    this.#undo = store.onCommit((commit) => {
-      if (mayMatter(store, commit)) this.#loop.scheduleWithin(0)
+    this.#unsubscribe = store.onCommit((commit) => {
+      if (isRelevant(store, commit)) this.#loop.scheduleWithin(0)
     })
     this.#loop.scheduleWithin(0)
   }
 
   async stop(): Promise<void> {
-    this.#undo()
-    this.#stop.abort(new SwarmError('NOT_LEADER', 'node: no longer leads'))
+    this.#unsubscribe()
+    this.#stop.abort(new SwarmError('NOT_LEADER', 'node: is no longer the leader'))
     this.#loop.stop()
     await this.#loop.settled()
   }
@@ -80,38 +80,41 @@ export class Resealing {
       for (;;) {
         const step = nextStep(this.#components, this.#tooLarge)
         if (step === undefined) return
-        await this.#take(step)
+        await this.#runStep(step)
       }
     } catch (error) {
       if (!isSwarmError(error)) throw error
       if (this.#stop.signal.aborted) return
-      // Somebody else wrote one of the objects: the next look begins with what is there then.
+      // A concurrent write changed one of the objects. Retry immediately with the new state.
       if (isSwarmError(error, 'OUT_OF_SEQUENCE')) this.#loop.scheduleWithin(0)
-      else log.warn({ err: errorText(error) }, 'could not seal the swarm’s secrets anew yet')
+      else log.warn({ err: errorText(error) }, 'could not reseal the swarm’s secrets yet')
     }
   }
 
-  async #take({ name, service, actions }: ResealingStep): Promise<void> {
+  async #runStep({ name, service, actions }: ResealingStep): Promise<void> {
     const { proposer, log } = this.#components
     try {
       await proposer.propose(actions(), { signal: this.#stop.signal })
-      log.debug({ step: name }, 'sealed anew')
+      log.debug({ step: name }, 'completed a resealing step')
     } catch (error) {
       if (service === undefined || !isSwarmError(error, 'INVALID_ARGUMENT')) throw error
       this.#tooLarge.add(service)
-      log.warn({ service, err: errorText(error) }, 'an environment stays in clear text')
+      log.warn(
+        { service, err: errorText(error) },
+        'could not encrypt a service environment; it remains in clear text',
+      )
     }
   }
 }
 
-/** Tasks change often, and matter only while some have clear text. */
-function mayMatter(store: StoreView, commit: Commit): boolean {
+/** Tasks change often, and are only relevant while some of them contain clear text. */
+function isRelevant(store: StoreView, commit: Commit): boolean {
   if (commit.type === 'restored') return true
   const isMigrating = store.cluster()?.clearUntil === undefined
   return isMigrating || commit.changes.some(({ table }) => table !== 'tasks')
 }
 
-/** The first thing that is to be done. */
+/** Returns the next step, or undefined if there is nothing to do. */
 export function nextStep(
   components: Pick<Components, 'store' | 'keys' | 'sealedSpecs'>,
   tooLarge: ReadonlySet<string> = new Set(),
@@ -120,15 +123,15 @@ export function nextStep(
   const cluster = store.cluster()
   if (cluster === undefined || !features(store).managerKeys) return undefined
   if (keys.dataKey(store) === undefined) return undefined
-  const isUnkeyed = store.list('nodes').some((node) => {
+  const lacksDataKey = store.list('nodes').some((node) => {
     return node.spec.Role === 'manager' && store.get('managerKeys', node.id) === undefined
   })
   const former = store.list('managerKeys').filter(({ id }) => {
     return store.get('nodes', id)?.spec.Role !== 'manager'
   })
-  if (isUnkeyed || former.length > 0) {
+  if (lacksDataKey || former.length > 0) {
     const without = former.map(({ id }) => id)
-    return { name: 'data key', actions: () => keys.rekeyed(store, { without }) }
+    return { name: 'data key', actions: () => keys.rotateDataKey(store, { without }) }
   }
   if (cluster.clearUntil !== undefined) return keyStep(components)
   return clearTextStep(components, cluster, tooLarge) ?? keyStep(components)
@@ -136,27 +139,28 @@ export function nextStep(
 
 function keyStep({ store, keys, sealedSpecs }: Pick<Components, 'store' | 'keys' | 'sealedSpecs'>) {
   const rows = store.list('keys')
-  const outdated = rows.filter((row) => !keys.isCurrent(store, row)).slice(0, KEYS_AT_ONCE)
+  const outdated = rows.filter((row) => !keys.isCurrent(store, row)).slice(0, KEYS_PER_TRANSACTION)
   if (outdated.length > 0) {
-    return { name: 'keys', actions: () => outdated.map((row) => sealedSpecs.resealedKey(row)) }
+    return { name: 'keys', actions: () => outdated.map((row) => sealedSpecs.resealKey(row)) }
   }
-  const unneeded = unneededKeys(store, rows).slice(0, KEYS_AT_ONCE)
-  if (unneeded.length > 0) return { name: 'unneeded keys', actions: () => unneeded.map(removalOf) }
+  const unneeded = unneededKeys(store, rows).slice(0, KEYS_PER_TRANSACTION)
+  if (unneeded.length > 0)
+    return { name: 'unneeded keys', actions: () => unneeded.map(removeAction) }
   if (keys.secrets(store).formerDataKeys.length === 0) return undefined
-  return { name: 'former data keys', actions: () => [keys.withoutFormer(store)] }
+  return { name: 'former data keys', actions: () => [keys.dropFormerDataKeys(store)] }
 }
 
-function removalOf({ id, meta }: SealedKey): Action {
+function removeAction({ id, meta }: SealedKey): Action {
   return { type: 'remove', table: 'keys', id, version: meta.version }
 }
 
-/** Those that no secret, no service and, which is looked at last, no task has a box for. */
+/** Returns the keys that no secret, service or task uses. Tasks are checked last. */
 function unneededKeys(store: StoreView, rows: readonly SealedKey[]): readonly SealedKey[] {
-  const ofSecrets = store.list('secrets').map(({ keyId }) => keyId)
-  const ofServices = store.list('services').flatMap(templatesOf).flatMap(keyIdsOf)
-  const needed = new Set([...ofSecrets, ...ofServices])
+  const usedBySecrets = store.list('secrets').map(({ keyId }) => keyId)
+  const usedByServices = store.list('services').flatMap(templatesOf).flatMap(keyIdsOf)
+  const needed = new Set([...usedBySecrets, ...usedByServices])
   const candidates = rows.filter(({ id }) => !needed.has(id))
   if (candidates.length === 0) return []
-  const ofTasks = new Set(store.list('tasks').flatMap(({ spec }) => keyIdsOf(spec)))
-  return candidates.filter(({ id }) => !ofTasks.has(id))
+  const usedByTasks = new Set(store.list('tasks').flatMap(({ spec }) => keyIdsOf(spec)))
+  return candidates.filter(({ id }) => !usedByTasks.has(id))
 }

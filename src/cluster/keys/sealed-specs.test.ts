@@ -1,4 +1,4 @@
-/* What managers alone may know: environments, their keys, and the data key as managers change. */
+/* Tests for manager-only data: environments, their keys, and data key rotation on role changes. */
 import { mkdir, mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -32,14 +32,14 @@ import { ClusterKeys } from './cluster-keys.ts'
 import { credentialsOf, environmentOf, mountsOf, secretOf } from './task-secrets.ts'
 import { SealedSpecs } from './sealed-specs.ts'
 import { raiseFormat } from '../upgrade/format-switch.ts'
-import { OpenedStore } from './decrypted-store.ts'
+import { DecryptedStore } from './decrypted-store.ts'
 import { nextStep } from './resealing.ts'
 
 const MARK = 'correct horse battery staple'
 const ENV = [`PASSWORD=${MARK}`, 'A=1']
 
-/** One replica, as all nodes have it, and the keys of each node. */
-class Fleet {
+/** One replica that all nodes share, and the keys of each node. */
+class TestCluster {
   readonly machine = new StoreStateMachine()
   readonly #directory: string
   readonly log: Uint8Array[] = []
@@ -49,34 +49,34 @@ class Fleet {
     this.#directory = directory
   }
 
-  /** A swarm of `format` with the managers a and b and the workers c and d. */
-  static async make(t: ExecutionContext, format: number): Promise<Fleet> {
+  /** Creates a swarm of `format` with the managers a and b and the workers c and d. */
+  static async create(t: ExecutionContext, format: number): Promise<TestCluster> {
     const directory = await mkdtemp(join(tmpdir(), 'skein-environments-'))
     t.teardown(() => rm(directory, { recursive: true }))
-    const fleet = new Fleet(directory)
-    const a = await fleet.#node('a')
-    const made = await a.keys.create(a.key.peerId)
-    const { rootPublicKey, sealedSecrets, certificate, dataKey } = made
+    const swarm = new TestCluster(directory)
+    const a = await swarm.#node('a')
+    const created = await a.keys.create(a.key.peerId)
+    const { rootPublicKey, sealedSecrets, certificate, dataKey } = created
     const isNew = format > FORMAT_FIRST
     const cluster = { rootPublicKey, sealedSecrets, ...(isNew ? { clearUntil: 0 } : {}) }
-    fleet.apply([
+    swarm.apply([
       { type: 'create', table: 'cluster', object: clusterDraft(cluster) },
-      { type: 'create', table: 'nodes', object: fleet.record('a', 'manager', { certificate }) },
-      ...(isNew ? [keyOf('a', dataKey), raiseFormat('cluster')] : []),
+      { type: 'create', table: 'nodes', object: swarm.record('a', 'manager', { certificate }) },
+      ...(isNew ? [createManagerKey('a', dataKey), raiseFormat('cluster')] : []),
     ])
     for (const [id, role] of [
       ['b', 'manager'],
       ['c', 'worker'],
       ['d', 'worker'],
     ] as const) {
-      const { keys } = await fleet.#node(id)
-      fleet.apply([{ type: 'create', table: 'nodes', object: fleet.record(id, role, {}) }])
+      const { keys } = await swarm.#node(id)
+      swarm.apply([{ type: 'create', table: 'nodes', object: swarm.record(id, role, {}) }])
       if (role === 'worker') continue
-      const node = fleet.store.get('nodes', id)
-      if (node !== undefined) fleet.apply(a.keys.certified(fleet.store, node))
-      if (!isNew) await keys.file.write(a.keys.dataKey(fleet.store) ?? new Uint8Array())
+      const node = swarm.store.get('nodes', id)
+      if (node !== undefined) swarm.apply(a.keys.certify(swarm.store, node))
+      if (!isNew) await keys.file.write(a.keys.dataKey(swarm.store) ?? new Uint8Array())
     }
-    return fleet
+    return swarm
   }
 
   get store() {
@@ -106,14 +106,14 @@ class Fleet {
     return found.keys
   }
 
-  /** What a manager seals and opens by. */
+  /** Returns the `SealedSpecs` of the given node. */
   sealedSpecs(id = 'a'): SealedSpecs {
     return new SealedSpecs({ store: this.store, keys: this.keysOf(id), random: systemRandom })
   }
 
-  /** The swarm as users see it on a node. */
-  seen(id = 'a'): OpenedStore {
-    return new OpenedStore(this.store, this.sealedSpecs(id))
+  /** Returns the store as API users see it on the given node. */
+  view(id = 'a'): DecryptedStore {
+    return new DecryptedStore(this.store, this.sealedSpecs(id))
   }
 
   apply(actions: readonly Action[]): void {
@@ -131,11 +131,15 @@ class Fleet {
     this.apply(this.sealedSpecs().sealed(actions))
   }
 
-  /** Takes all steps that the leader `a` would take; gives their names. */
+  /** Applies every resealing step that the leader `a` would take, and returns their names. */
   reseal(): string[] {
     const names: string[] = []
-    const parts = { store: this.store, keys: this.keysOf('a'), sealedSpecs: this.sealedSpecs() }
-    for (let step = nextStep(parts); step; step = nextStep(parts)) {
+    const components = {
+      store: this.store,
+      keys: this.keysOf('a'),
+      sealedSpecs: this.sealedSpecs(),
+    }
+    for (let step = nextStep(components); step; step = nextStep(components)) {
       names.push(step.name)
       this.apply(step.actions())
     }
@@ -147,8 +151,8 @@ class Fleet {
   }
 }
 
-function keyOf(id: string, box: Uint8Array): Action {
-  return { type: 'create', table: 'managerKeys', object: { id, box } }
+function createManagerKey(id: string, ciphertext: Uint8Array): Action {
+  return { type: 'create', table: 'managerKeys', object: { id, box: ciphertext } }
 }
 
 function withEnv(Env: readonly string[] | undefined): ServiceSpec {
@@ -160,9 +164,9 @@ function createWeb(Env: readonly string[] | undefined): Action {
   return { type: 'create', table: 'services', object: serviceDraft('web', withEnv(Env)) }
 }
 
-/** The update that a client makes of what it read. */
-function updateWeb(fleet: Fleet, Env: readonly string[] | undefined): Action {
-  const { meta, ...service } = fleet.seen().get('services', 'web') ?? fail()
+/** Builds the update that a client would send after reading the service. */
+function updateWeb(swarm: TestCluster, Env: readonly string[] | undefined): Action {
+  const { meta, ...service } = swarm.view().get('services', 'web') ?? fail()
   return {
     type: 'update',
     table: 'services',
@@ -171,158 +175,166 @@ function updateWeb(fleet: Fleet, Env: readonly string[] | undefined): Action {
   }
 }
 
-const webWith = (account: string, Env: readonly string[] = ENV): ServiceSpec => {
-  const ContainerSpec = { Image: 'web:1', Env, [ACCOUNT]: account }
+const webWith = (credentials: string, Env: readonly string[] = ENV): ServiceSpec => {
+  const ContainerSpec = { Image: 'web:1', Env, [ACCOUNT]: credentials }
   return serviceSpec('web', 1, { TaskTemplate: { ContainerSpec } })
 }
 
 const ANN = Buffer.from(JSON.stringify({ username: 'ann', password: MARK })).toString('base64url')
 
 function fail(): never {
-  throw new Error('not there')
+  throw new Error('expected a value')
 }
 
-/** A task of the service as it is now, on a node. */
-function createTask(fleet: Fleet, id: string, nodeId: string): Action {
-  const { spec, specVersion } = fleet.store.get('services', 'web') ?? fail()
+/** Creates a task on a node from the service's current spec. */
+function createTask(swarm: TestCluster, id: string, nodeId: string): Action {
+  const { spec, specVersion } = swarm.store.get('services', 'web') ?? fail()
   const object = taskDraft(id, { serviceId: 'web', nodeId, spec: spec.TaskTemplate, specVersion })
   return { type: 'create', table: 'tasks', object }
 }
 
-function setRole(fleet: Fleet, id: string, Role: 'manager' | 'worker'): void {
-  const { meta, spec, ...node } = fleet.store.get('nodes', id) ?? fail()
+function setRole(swarm: TestCluster, id: string, Role: 'manager' | 'worker'): void {
+  const { meta, spec, ...node } = swarm.store.get('nodes', id) ?? fail()
   const object = { ...node, spec: { ...spec, Role } }
-  fleet.apply([{ type: 'update', table: 'nodes', object, version: meta.version }])
+  swarm.apply([{ type: 'update', table: 'nodes', object, version: meta.version }])
 }
 
-const envOf = (fleet: Fleet, node = 'a') =>
-  fleet.seen(node).get('services', 'web')?.spec.TaskTemplate.ContainerSpec.Env
+const envOf = (swarm: TestCluster, node = 'a') =>
+  swarm.view(node).get('services', 'web')?.spec.TaskTemplate.ContainerSpec.Env
 
-test('environments are sealed in log and replica; managers and the task’s node read them', async (t) => {
-  const fleet = await Fleet.make(t, 2)
-  fleet.write(createWeb(ENV))
-  fleet.write(createTask(fleet, 'one', 'c'))
-  t.false(await fleet.isInSnapshot(MARK))
-  t.false(fleet.log.some((entry) => Buffer.from(entry).includes(MARK)))
-  t.deepEqual(envOf(fleet), ENV)
-  t.deepEqual(envOf(fleet, 'b'), ENV)
-  t.is(envOf(fleet, 'c'), undefined)
-  t.deepEqual(fleet.seen('b').list('tasks')[0]?.spec.ContainerSpec, { Image: 'web:1', Env: ENV })
-  t.deepEqual(fleet.seen('c').list('tasks')[0]?.spec.ContainerSpec, { Image: 'web:1' })
-  const task = fleet.store.get('tasks', 'one') ?? fail()
-  // As its node's own record has it.
-  const kept = JSON.parse(JSON.stringify(task)) as typeof task
-  t.deepEqual(environmentOf(kept, fleet.keysOf('c')), ENV)
-  t.throws(() => environmentOf(task, fleet.keysOf('d')), { code: 'STORAGE_CORRUPT' })
+test('environments are sealed in log and replica; managers and the task’s node can read them', async (t) => {
+  const swarm = await TestCluster.create(t, 2)
+  swarm.write(createWeb(ENV))
+  swarm.write(createTask(swarm, 'one', 'c'))
+  t.false(await swarm.isInSnapshot(MARK))
+  t.false(swarm.log.some((entry) => Buffer.from(entry).includes(MARK)))
+  t.deepEqual(envOf(swarm), ENV)
+  t.deepEqual(envOf(swarm, 'b'), ENV)
+  t.is(envOf(swarm, 'c'), undefined)
+  t.deepEqual(swarm.view('b').list('tasks')[0]?.spec.ContainerSpec, { Image: 'web:1', Env: ENV })
+  t.deepEqual(swarm.view('c').list('tasks')[0]?.spec.ContainerSpec, { Image: 'web:1' })
+  const task = swarm.store.get('tasks', 'one') ?? fail()
+  // The task as its node reads it back from disk.
+  const reloaded = JSON.parse(JSON.stringify(task)) as typeof task
+  t.deepEqual(environmentOf(reloaded, swarm.keysOf('c')), ENV)
+  t.throws(() => environmentOf(task, swarm.keysOf('d')), { code: 'STORAGE_CORRUPT' })
   const { environmentKey: _key, ...keyless } = task
-  t.throws(() => environmentOf(keyless, fleet.keysOf('c')), { code: 'UNAVAILABLE' })
-  t.deepEqual(fleet.reseal(), [])
+  t.throws(() => environmentOf(keyless, swarm.keysOf('c')), { code: 'UNAVAILABLE' })
+  t.deepEqual(swarm.reseal(), [])
 })
 
-test('an environment that stays the same stays the same box, also after a way back', async (t) => {
-  const fleet = await Fleet.make(t, 2)
-  const box = () => fleet.store.get('services', 'web')?.spec.TaskTemplate.ContainerSpec.SealedEnv
-  fleet.write(createWeb(ENV))
-  const first = box()
-  fleet.write(updateWeb(fleet, ENV))
-  t.is(box(), first)
-  t.is(fleet.store.get('services', 'web')?.previousSpec, undefined)
-  fleet.write(updateWeb(fleet, ['A=2']))
-  t.not(box(), first)
-  fleet.write(updateWeb(fleet, ENV))
-  t.is(box(), first)
-  t.deepEqual(fleet.reseal(), [])
-  fleet.write(updateWeb(fleet, undefined))
-  fleet.write(updateWeb(fleet, []))
-  t.is(box(), undefined)
-  t.deepEqual(fleet.reseal(), ['unneeded keys'])
-  t.deepEqual(fleet.store.list('keys'), [])
+test('an unchanged environment keeps its ciphertext, even when a change is reverted', async (t) => {
+  const swarm = await TestCluster.create(t, 2)
+  const ciphertext = () =>
+    swarm.store.get('services', 'web')?.spec.TaskTemplate.ContainerSpec.SealedEnv
+  swarm.write(createWeb(ENV))
+  const first = ciphertext()
+  swarm.write(updateWeb(swarm, ENV))
+  t.is(ciphertext(), first)
+  t.is(swarm.store.get('services', 'web')?.previousSpec, undefined)
+  swarm.write(updateWeb(swarm, ['A=2']))
+  t.not(ciphertext(), first)
+  swarm.write(updateWeb(swarm, ENV))
+  t.is(ciphertext(), first)
+  t.deepEqual(swarm.reseal(), [])
+  swarm.write(updateWeb(swarm, undefined))
+  swarm.write(updateWeb(swarm, []))
+  t.is(ciphertext(), undefined)
+  t.deepEqual(swarm.reseal(), ['unneeded keys'])
+  t.deepEqual(swarm.store.list('keys'), [])
 })
 
-test('a box that a client sends is no box, and its text stays nowhere', async (t) => {
-  const fleet = await Fleet.make(t, 2)
+test('a ciphertext that a client sends is discarded', async (t) => {
+  const swarm = await TestCluster.create(t, 2)
   const { TaskTemplate, ...spec } = withEnv(undefined)
   const ContainerSpec = { ...TaskTemplate.ContainerSpec, SealedEnv: 'mine' }
   const object = serviceDraft('web', { ...spec, TaskTemplate: { ContainerSpec } })
-  fleet.write({ type: 'create', table: 'services', object })
-  t.deepEqual(fleet.store.get('services', 'web')?.spec, withEnv(undefined))
+  swarm.write({ type: 'create', table: 'services', object })
+  t.deepEqual(swarm.store.get('services', 'web')?.spec, withEnv(undefined))
 })
 
-test('what format 1 stored in clear text is sealed without a new task', async (t) => {
-  const fleet = await Fleet.make(t, 1)
-  fleet.write(createWeb(['OLD=1']))
-  fleet.write(createTask(fleet, 'old', 'd'))
-  fleet.write(updateWeb(fleet, ENV))
-  fleet.write(createTask(fleet, 'one', 'c'), createTask(fleet, 'two', 'd'))
-  t.true(await fleet.isInSnapshot(MARK))
-  t.deepEqual(fleet.reseal(), [])
-  const before = fleet.store.get('services', 'web') ?? fail()
+test('clear text from format 1 is sealed without replacing any task', async (t) => {
+  const swarm = await TestCluster.create(t, 1)
+  swarm.write(createWeb(['OLD=1']))
+  swarm.write(createTask(swarm, 'old', 'd'))
+  swarm.write(updateWeb(swarm, ENV))
+  swarm.write(createTask(swarm, 'one', 'c'), createTask(swarm, 'two', 'd'))
+  t.true(await swarm.isInSnapshot(MARK))
+  t.deepEqual(swarm.reseal(), [])
+  const before = swarm.store.get('services', 'web') ?? fail()
 
-  fleet.apply([raiseFormat('cluster')])
+  swarm.apply([raiseFormat('cluster')])
   const steps = ['data key', 'environment', 'end of clear text', 'former data keys']
-  t.deepEqual(fleet.reseal(), steps)
-  t.false(await fleet.isInSnapshot(MARK))
-  const after = fleet.store.get('services', 'web') ?? fail()
+  t.deepEqual(swarm.reseal(), steps)
+  t.false(await swarm.isInSnapshot(MARK))
+  const after = swarm.store.get('services', 'web') ?? fail()
   t.is(after.specVersion, before.specVersion)
-  t.deepEqual(fleet.seen('b').get('services', 'web')?.spec, before.spec)
-  t.deepEqual(fleet.seen('b').get('services', 'web')?.previousSpec, before.previousSpec)
+  t.deepEqual(swarm.view('b').get('services', 'web')?.spec, before.spec)
+  t.deepEqual(swarm.view('b').get('services', 'web')?.previousSpec, before.previousSpec)
   for (const [id, node, env] of [
     ['old', 'd', ['OLD=1']],
     ['one', 'c', ENV],
     ['two', 'd', ENV],
   ] as const) {
-    t.deepEqual(environmentOf(fleet.store.get('tasks', id) ?? fail(), fleet.keysOf(node)), env)
+    t.deepEqual(environmentOf(swarm.store.get('tasks', id) ?? fail(), swarm.keysOf(node)), env)
   }
-  t.deepEqual(fleet.store.get('tasks', 'one')?.spec, after.spec.TaskTemplate)
-  t.is(fleet.store.cluster()?.clearUntil, fleet.store.index - 2)
+  t.deepEqual(swarm.store.get('tasks', 'one')?.spec, after.spec.TaskTemplate)
+  t.is(swarm.store.cluster()?.clearUntil, swarm.store.index - 2)
 })
 
-test('who ceases to be a manager cannot read what comes later, and the others read all', async (t) => {
-  const fleet = await Fleet.make(t, 2)
-  fleet.write({ type: 'create', table: 'services', object: serviceDraft('web', webWith(ANN)) })
-  const former = fleet.keysOf('b').dataKey(fleet.store) ?? fail()
-  setRole(fleet, 'b', 'worker')
-  const version = (): number => versionOfSpec(fleet.store.cluster() ?? fail())
+test('a demoted manager cannot read later data, and the other managers can read everything', async (t) => {
+  const swarm = await TestCluster.create(t, 2)
+  swarm.write({ type: 'create', table: 'services', object: serviceDraft('web', webWith(ANN)) })
+  const former = swarm.keysOf('b').dataKey(swarm.store) ?? fail()
+  setRole(swarm, 'b', 'worker')
+  const version = (): number => versionOfSpec(swarm.store.cluster() ?? fail())
   const before = version()
-  t.deepEqual(fleet.reseal(), ['data key', 'keys', 'former data keys'])
-  t.is(version(), before, 'users who read the settings can still change them')
-  t.deepEqual(envOf(fleet), ENV)
-  t.is(envOf(fleet, 'b'), undefined)
-  const accounts = ['a', 'b'].map((id) => {
-    return fleet.seen(id).get('services', 'web')?.spec.TaskTemplate.ContainerSpec[ACCOUNT]
+  t.deepEqual(swarm.reseal(), ['data key', 'keys', 'former data keys'])
+  t.is(
+    version(),
+    before,
+    'the spec version is unchanged, so a pending settings update still applies',
+  )
+  t.deepEqual(envOf(swarm), ENV)
+  t.is(envOf(swarm, 'b'), undefined)
+  const credentialsByNode = ['a', 'b'].map((id) => {
+    return swarm.view(id).get('services', 'web')?.spec.TaskTemplate.ContainerSpec[ACCOUNT]
   })
-  t.deepEqual(accounts, [ANN, undefined])
-  // It may have kept a copy.
-  const secrets = fleet.store.cluster()?.sealedSecrets ?? fail()
+  t.deepEqual(credentialsByNode, [ANN, undefined])
+  // The demoted node may have kept a copy of the old key.
+  const secrets = swarm.store.cluster()?.sealedSecrets ?? fail()
   t.throws(() => unsealClusterSecrets(former, secrets), { code: 'STORAGE_CORRUPT' })
-  const [row] = fleet.store.list('keys')
+  const [row] = swarm.store.list('keys')
   t.not(row?.under, dataKeyFingerprint(former))
-  t.truthy(fleet.keysOf('a').tokens(fleet.store).worker)
+  t.truthy(swarm.keysOf('a').tokens(swarm.store).worker)
 })
 
-test('an account at a registry is sealed as the environment is, and apart from it', async (t) => {
-  const fleet = await Fleet.make(t, 2)
-  fleet.write({ type: 'create', table: 'services', object: serviceDraft('web', webWith(ANN)) })
-  fleet.write(createTask(fleet, 'one', 'c'))
-  const container = () => fleet.store.get('services', 'web')?.spec.TaskTemplate.ContainerSpec
+test('registry credentials are sealed like the environment, but separately', async (t) => {
+  const swarm = await TestCluster.create(t, 2)
+  swarm.write({ type: 'create', table: 'services', object: serviceDraft('web', webWith(ANN)) })
+  swarm.write(createTask(swarm, 'one', 'c'))
+  const container = () => swarm.store.get('services', 'web')?.spec.TaskTemplate.ContainerSpec
   const first = container()
   t.deepEqual(Object.keys(first ?? {}).toSorted(), ['Image', 'SealedAccount', 'SealedEnv'])
-  t.false(await fleet.isInSnapshot(ANN))
-  t.false(fleet.log.some((entry) => Buffer.from(entry).includes(ANN)))
+  t.false(await swarm.isInSnapshot(ANN))
+  t.false(swarm.log.some((entry) => Buffer.from(entry).includes(ANN)))
 
-  const seen = fleet.seen('b').get('services', 'web') ?? fail()
-  t.is(seen.spec.TaskTemplate.ContainerSpec[ACCOUNT], ANN)
-  t.false(JSON.stringify(seen).includes('Account'), 'no answer of the API has it')
-  t.is(fleet.seen('c').get('services', 'web')?.spec.TaskTemplate.ContainerSpec[ACCOUNT], undefined)
-  const task = JSON.parse(JSON.stringify(fleet.store.get('tasks', 'one'))) as Task
-  t.is(credentialsOf(task, fleet.keysOf('c')), ANN)
-  t.deepEqual(environmentOf(task, fleet.keysOf('c')), ENV)
-  t.throws(() => credentialsOf(task, fleet.keysOf('d')), { code: 'STORAGE_CORRUPT' })
+  const visible = swarm.view('b').get('services', 'web') ?? fail()
+  t.is(visible.spec.TaskTemplate.ContainerSpec[ACCOUNT], ANN)
+  t.false(
+    JSON.stringify(visible).includes('Account'),
+    'API responses do not contain the credentials',
+  )
+  t.is(swarm.view('c').get('services', 'web')?.spec.TaskTemplate.ContainerSpec[ACCOUNT], undefined)
+  const task = JSON.parse(JSON.stringify(swarm.store.get('tasks', 'one'))) as Task
+  t.is(credentialsOf(task, swarm.keysOf('c')), ANN)
+  t.deepEqual(environmentOf(task, swarm.keysOf('c')), ENV)
+  t.throws(() => credentialsOf(task, swarm.keysOf('d')), { code: 'STORAGE_CORRUPT' })
 
   const update = (spec: ServiceSpec): void => {
-    const { meta, ...service } = fleet.seen().get('services', 'web') ?? fail()
+    const { meta, ...service } = swarm.view().get('services', 'web') ?? fail()
     const object = { ...service, spec }
-    fleet.write({ type: 'update', table: 'services', object, version: meta.version })
+    swarm.write({ type: 'update', table: 'services', object, version: meta.version })
   }
   update(webWith(ANN))
   t.deepEqual(container(), first)
@@ -330,14 +342,14 @@ test('an account at a registry is sealed as the environment is, and apart from i
   t.is(container()?.SealedEnv, first?.SealedEnv)
   t.not(container()?.SealedAccount, first?.SealedAccount)
   // As `service rollback` does.
-  update(fleet.seen().get('services', 'web')?.previousSpec ?? fail())
+  update(swarm.view().get('services', 'web')?.previousSpec ?? fail())
   t.deepEqual(container(), first)
-  fleet.write(
+  swarm.write(
     { type: 'remove', table: 'services', id: 'web' },
     { type: 'remove', table: 'tasks', id: 'one' },
   )
-  t.deepEqual(fleet.reseal(), ['unneeded keys'])
-  t.deepEqual(fleet.store.list('keys'), [])
+  t.deepEqual(swarm.reseal(), ['unneeded keys'])
+  t.deepEqual(swarm.store.list('keys'), [])
 })
 
 function mount(Target: string, Options?: Record<string, string>): MountSpec {
@@ -347,68 +359,68 @@ function mount(Target: string, Options?: Record<string, string>): MountSpec {
 
 const CIFS = { type: 'cifs', device: '//nas/x', o: `username=ann,password=${MARK}` }
 
-test('options of volumes that format 1 stored are sealed beside the environment', async (t) => {
-  const fleet = await Fleet.make(t, 1)
+test('volume options from format 1 are sealed along with the environment', async (t) => {
+  const swarm = await TestCluster.create(t, 1)
   const Mounts = [mount('/a', CIFS)]
   const TaskTemplate = { ContainerSpec: { Image: 'web:1', Env: ENV, Mounts } }
   const web = serviceDraft('web', serviceSpec('web', 1, { TaskTemplate }))
-  fleet.write({ type: 'create', table: 'services', object: web })
-  fleet.write(createTask(fleet, 'one', 'c'))
-  fleet.apply([raiseFormat('cluster')])
-  t.deepEqual(fleet.reseal().slice(0, 4), [
+  swarm.write({ type: 'create', table: 'services', object: web })
+  swarm.write(createTask(swarm, 'one', 'c'))
+  swarm.apply([raiseFormat('cluster')])
+  t.deepEqual(swarm.reseal().slice(0, 4), [
     ...['data key', 'environment', 'environment', 'end of clear text'],
   ])
-  t.false(await fleet.isInSnapshot(MARK))
-  t.deepEqual(fleet.seen('b').get('services', 'web')?.spec, web.spec)
-  const task = fleet.store.get('tasks', 'one') ?? fail()
-  t.deepEqual(mountsOf(task, fleet.keysOf('c')), Mounts)
-  t.deepEqual(environmentOf(task, fleet.keysOf('c')), ENV)
+  t.false(await swarm.isInSnapshot(MARK))
+  t.deepEqual(swarm.view('b').get('services', 'web')?.spec, web.spec)
+  const task = swarm.store.get('tasks', 'one') ?? fail()
+  t.deepEqual(mountsOf(task, swarm.keysOf('c')), Mounts)
+  t.deepEqual(environmentOf(task, swarm.keysOf('c')), ENV)
 })
 
-test('options of volumes are sealed, and whole for users and for the task’s node', async (t) => {
-  const fleet = await Fleet.make(t, 2)
+test('volume options are sealed, and users and the task’s node can read them', async (t) => {
+  const swarm = await TestCluster.create(t, 2)
   const Mounts = [mount('/a'), mount('/b', {}), mount('/c', CIFS)]
   const TaskTemplate = { ContainerSpec: { Image: 'web:1', Mounts } }
   const web = serviceDraft('web', serviceSpec('web', 1, { TaskTemplate }))
-  fleet.write({ type: 'create', table: 'services', object: web })
-  fleet.write(createTask(fleet, 'one', 'c'))
-  t.false(await fleet.isInSnapshot(MARK))
-  t.false(fleet.log.some((entry) => Buffer.from(entry).includes(MARK)))
-  t.deepEqual(fleet.seen('b').get('services', 'web')?.spec, web.spec)
-  const { meta, ...service } = fleet.seen().get('services', 'web') ?? fail()
-  fleet.write({ type: 'update', table: 'services', object: service, version: meta.version })
-  t.is(fleet.store.get('services', 'web')?.previousSpec, undefined, 'no task is replaced')
-  const task = JSON.parse(JSON.stringify(fleet.store.get('tasks', 'one'))) as Task
-  t.deepEqual(mountsOf(task, fleet.keysOf('c')), Mounts)
-  t.throws(() => mountsOf(task, fleet.keysOf('d')), { code: 'STORAGE_CORRUPT' })
-  t.deepEqual(fleet.reseal(), [])
+  swarm.write({ type: 'create', table: 'services', object: web })
+  swarm.write(createTask(swarm, 'one', 'c'))
+  t.false(await swarm.isInSnapshot(MARK))
+  t.false(swarm.log.some((entry) => Buffer.from(entry).includes(MARK)))
+  t.deepEqual(swarm.view('b').get('services', 'web')?.spec, web.spec)
+  const { meta, ...service } = swarm.view().get('services', 'web') ?? fail()
+  swarm.write({ type: 'update', table: 'services', object: service, version: meta.version })
+  t.is(swarm.store.get('services', 'web')?.previousSpec, undefined, 'no task is replaced')
+  const task = JSON.parse(JSON.stringify(swarm.store.get('tasks', 'one'))) as Task
+  t.deepEqual(mountsOf(task, swarm.keysOf('c')), Mounts)
+  t.throws(() => mountsOf(task, swarm.keysOf('d')), { code: 'STORAGE_CORRUPT' })
+  t.deepEqual(swarm.reseal(), [])
 })
 
-test('a secret is sealed, and its key goes to the nodes of tasks that name it', async (t) => {
-  const fleet = await Fleet.make(t, 2)
+test('a secret is sealed, and its key is given to the nodes of tasks that reference it', async (t) => {
+  const swarm = await TestCluster.create(t, 2)
   const content = Buffer.concat([Buffer.from(MARK), Uint8Array.of(0, 255, 10)])
   const object = { id: 'db', spec: { Name: 'db' }, keyId: '', box: new Uint8Array() }
-  t.throws(() => fleet.apply([{ type: 'create', table: 'secrets', object }]), { message: /keyId/ })
-  const whole = { ...object, [CONTENT]: new Uint8Array(content) }
-  fleet.write({ type: 'create', table: 'secrets', object: whole })
-  const secret = () => fleet.store.get('secrets', 'db') ?? fail()
-  const { meta: before, ...seen } = fleet.seen('b').get('secrets', 'db') ?? fail()
-  t.deepEqual(Buffer.from(seen[CONTENT] ?? []), content)
-  t.is(fleet.seen('c').get('secrets', 'db')?.[CONTENT], undefined)
-  fleet.write({ type: 'update', table: 'secrets', object: seen, version: before.version })
-  t.is(fleet.store.list('keys').length, 1, 'a change of labels leaves the box alone')
+  t.throws(() => swarm.apply([{ type: 'create', table: 'secrets', object }]), { message: /keyId/ })
+  const withContent = { ...object, [CONTENT]: new Uint8Array(content) }
+  swarm.write({ type: 'create', table: 'secrets', object: withContent })
+  const secret = () => swarm.store.get('secrets', 'db') ?? fail()
+  const { meta: before, ...visible } = swarm.view('b').get('secrets', 'db') ?? fail()
+  t.deepEqual(Buffer.from(visible[CONTENT] ?? []), content)
+  t.is(swarm.view('c').get('secrets', 'db')?.[CONTENT], undefined)
+  swarm.write({ type: 'update', table: 'secrets', object: visible, version: before.version })
+  t.is(swarm.store.list('keys').length, 1, 'an update without new content keeps the ciphertext')
   const Secrets = [{ SecretID: 'db', SecretName: 'db', File: { Name: 'db' } }]
   const TaskTemplate = { ContainerSpec: { Image: 'web:1', Secrets } }
   const web = serviceDraft('web', serviceSpec('web', 1, { TaskTemplate }))
-  fleet.write({ type: 'create', table: 'services', object: web })
+  swarm.write({ type: 'create', table: 'services', object: web })
   const waiting = { ...taskDraft('one', { serviceId: 'web', spec: TaskTemplate }), nodeId: '' }
-  fleet.write({ type: 'create', table: 'tasks', object: waiting })
-  t.is(fleet.store.get('tasks', 'one')?.secretKeys, undefined)
-  const { meta, ...task } = fleet.store.get('tasks', 'one') ?? fail()
+  swarm.write({ type: 'create', table: 'tasks', object: waiting })
+  t.is(swarm.store.get('tasks', 'one')?.secretKeys, undefined)
+  const { meta, ...task } = swarm.store.get('tasks', 'one') ?? fail()
   const placed = { ...task, nodeId: 'c', desiredState: 'running' } as const
-  fleet.write({ type: 'update', table: 'tasks', object: placed, version: meta.version })
+  swarm.write({ type: 'update', table: 'tasks', object: placed, version: meta.version })
   const now = { timestamp: '', message: '' }
-  fleet.apply([
+  swarm.apply([
     {
       type: 'restartTask',
       predecessor: 'one',
@@ -417,41 +429,41 @@ test('a secret is sealed, and its key goes to the nodes of tasks that name it', 
       successorStatus: { state: 'accepted', ...now },
     },
   ])
-  const tasks = fleet.store.find('tasks', 'nodeId', 'c')
+  const tasks = swarm.store.find('tasks', 'nodeId', 'c')
   t.is(tasks.length, 2)
   for (const own of tasks) {
-    t.deepEqual(Buffer.from(secretOf(own, secret(), fleet.keysOf('c'))), content)
-    t.throws(() => secretOf(own, secret(), fleet.keysOf('d')), { code: 'STORAGE_CORRUPT' })
+    t.deepEqual(Buffer.from(secretOf(own, secret(), swarm.keysOf('c'))), content)
+    t.throws(() => secretOf(own, secret(), swarm.keysOf('d')), { code: 'STORAGE_CORRUPT' })
   }
-  t.throws(() => secretOf(waiting, secret(), fleet.keysOf('c')), { code: 'UNAVAILABLE' })
-  t.false(await fleet.isInSnapshot(MARK))
-  t.false(fleet.log.some((entry) => Buffer.from(entry).includes(MARK)))
-  setRole(fleet, 'b', 'worker')
-  t.deepEqual(fleet.reseal(), ['data key', 'keys', 'former data keys'])
-  fleet.write(createTask(fleet, 'two', 'd'))
-  const later = fleet.store.get('tasks', 'two') ?? fail()
-  t.deepEqual(Buffer.from(secretOf(later, secret(), fleet.keysOf('d'))), content)
-  fleet.write({ type: 'remove', table: 'secrets', id: 'db' })
-  t.deepEqual(fleet.reseal(), ['unneeded keys'])
+  t.throws(() => secretOf(waiting, secret(), swarm.keysOf('c')), { code: 'UNAVAILABLE' })
+  t.false(await swarm.isInSnapshot(MARK))
+  t.false(swarm.log.some((entry) => Buffer.from(entry).includes(MARK)))
+  setRole(swarm, 'b', 'worker')
+  t.deepEqual(swarm.reseal(), ['data key', 'keys', 'former data keys'])
+  swarm.write(createTask(swarm, 'two', 'd'))
+  const later = swarm.store.get('tasks', 'two') ?? fail()
+  t.deepEqual(Buffer.from(secretOf(later, secret(), swarm.keysOf('d'))), content)
+  swarm.write({ type: 'remove', table: 'secrets', id: 'db' })
+  t.deepEqual(swarm.reseal(), ['unneeded keys'])
 })
 
-test('format 1 has no place for an account', async (t) => {
-  const fleet = await Fleet.make(t, 1)
-  fleet.write({ type: 'create', table: 'services', object: serviceDraft('web', webWith(ANN)) })
-  t.false(fleet.log.some((entry) => Buffer.from(entry).includes(ANN)))
-  t.deepEqual(fleet.store.get('services', 'web')?.spec, withEnv(ENV))
+test('format 1 does not store registry credentials', async (t) => {
+  const swarm = await TestCluster.create(t, 1)
+  swarm.write({ type: 'create', table: 'services', object: serviceDraft('web', webWith(ANN)) })
+  t.false(swarm.log.some((entry) => Buffer.from(entry).includes(ANN)))
+  t.deepEqual(swarm.store.get('services', 'web')?.spec, withEnv(ENV))
 })
 
 test('a promoted manager cannot erase an environment that it cannot read yet', async (t) => {
-  const fleet = await Fleet.make(t, 2)
-  fleet.write(createWeb(ENV))
-  setRole(fleet, 'c', 'manager')
+  const swarm = await TestCluster.create(t, 2)
+  swarm.write(createWeb(ENV))
+  setRole(swarm, 'c', 'manager')
   const scale = (): readonly Action[] => {
-    const actions = scaleService(fleet.seen('c'), { id: 'web', replicas: 2, at: '' })
-    return fleet.sealedSpecs('c').sealed(actions)
+    const actions = scaleService(swarm.view('c'), { id: 'web', replicas: 2, at: '' })
+    return swarm.sealedSpecs('c').sealed(actions)
   }
   t.throws(scale, { code: 'UNAVAILABLE', message: /has not received the swarm's data key/ })
-  fleet.reseal()
-  fleet.apply(scale())
-  t.deepEqual(envOf(fleet), ENV)
+  swarm.reseal()
+  swarm.apply(scale())
+  t.deepEqual(envOf(swarm), ENV)
 })

@@ -1,16 +1,17 @@
 /**
- * Specs of services hold passwords, and every node has the whole log. So no environment, no account
- * at a registry and no options of volumes stand there in clear text:
+ * Service specs contain passwords, and every node has the whole log. Environments, registry
+ * credentials and volume options are therefore encrypted before they enter it:
  *
  *   API ──Env──► sealed(actions) ──► log and replicas: ContainerSpec.SealedEnv
  *                                      ├─ its key in the table of keys, for managers
  *                                      └─ its key in each task, for the task's node alone
  *
- * The content of a secret (`tables/secrets.ts`) goes the same way, and its key into each task that
- * names it. The nodes of tasks open all that by `task-secrets.ts`.
+ * The content of a secret (`tables/secrets.ts`) is handled in the same way, and its key is added to
+ * each task that references it. A task's node decrypts these values with `task-secrets.ts`.
  *
- * Sealing is a part of proposing and opening a part of reading, so nothing between knows of it.
- * What stays the same stays the same box: tasks are replaced only when a spec changed.
+ * Sealing happens when proposing and decryption when reading, so the code in between is unaware of
+ * both. An unchanged value keeps its ciphertext, so tasks are only replaced when a spec really
+ * changes.
  */
 import { isDeepStrictEqual } from 'node:util'
 import { deflateRawSync } from 'node:zlib'
@@ -33,40 +34,40 @@ import type { Task } from '../../store/tables/tasks.ts'
 import type { Action, Draft } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
 import type { ClusterKeys } from './cluster-keys.ts'
-import { SECRET_PURPOSE, TASK_PURPOSE, keyIdOf, openBox } from './task-secrets.ts'
+import { SECRET_PURPOSE, TASK_PURPOSE, keyIdOf, decryptPart } from './task-secrets.ts'
 
-/** Keys for nodes that are remembered; then all are forgotten, and made anew when needed. */
+/** Maximum number of cached per-node keys. A full cache is cleared and refilled on demand. */
 const GRANTS_MAX = 10_000
 
 const KEY_PURPOSE = 'skein key'
 
 interface Components {
   readonly store: StoreView
-  readonly keys: Pick<ClusterKeys, 'dataKey' | 'sealKey' | 'openKey'>
+  readonly keys: Pick<ClusterKeys, 'dataKey' | 'sealKey' | 'unsealKey'>
   readonly random: Random
 }
 
-/** A box with its key, before the key is in the store. */
+/** A key that has not been added to the store yet. */
 interface NewKey {
   readonly id: string
   readonly key: Uint8Array
 }
 
-/** The specs of one swarm, as a manager handles them. */
+/** Seals and decrypts a swarm's specs on a manager. */
 export class SealedSpecs {
   readonly #components: Components
-  /** Key id and node id → the key for that node: tasks of a service share one. */
+  /** Maps key ID and node ID to the key sealed for that node. The tasks of a service share it. */
   readonly #grants = new Map<string, string>()
-  /** What was opened of an object of the store; those never change. */
-  readonly #opened = new WeakMap<TaskSpec, TaskSpec>()
+  /** Cache of decrypted templates. It stays valid because objects in the store are immutable. */
+  readonly #decrypted = new WeakMap<TaskSpec, TaskSpec>()
 
   constructor(components: Components) {
     this.#components = components
   }
 
   /**
-   * `actions` as they may stand in the log, with what they need besides.
-   * @throws NOT_MANAGER or UNAVAILABLE when this node does not hold the data key
+   * Returns `actions` with their secret parts sealed, plus the actions that store any new keys.
+   * @throws NOT_MANAGER or UNAVAILABLE if this node does not hold the data key
    */
   sealed(actions: readonly Action[]): readonly Action[] {
     if (!features(this.#components.store).sealedSpecs) return actions
@@ -74,38 +75,38 @@ export class SealedSpecs {
       if (action.type !== 'create' && action.type !== 'update') return [action]
       if (action.table === 'tasks') return [{ ...action, object: this.#withKeys(action.object) }]
       if (action.table === 'secrets') {
-        const { object, added } = this.#sealedSecret(action.object)
+        const { object, added } = this.#sealSecret(action.object)
         return [{ ...action, object }, ...added]
       }
       if (action.table !== 'services') return [action]
-      const { spec, added } = this.#sealedSpec(action.object)
+      const { spec, added } = this.#sealSpec(action.object)
       return [{ ...action, object: { ...action.object, spec } }, ...added]
     })
   }
 
-  /** The service in clear text, as far as this node may know it. */
-  openedService(service: Service): Service {
+  /** Returns the service with every part decrypted that this node may read. */
+  decryptService(service: Service): Service {
     const { spec, previousSpec } = service
-    const opened = this.#openedSpec(spec)
-    const previous = previousSpec === undefined ? undefined : this.#openedSpec(previousSpec)
-    if (opened === spec && previous === previousSpec) return service
+    const decrypted = this.#decryptSpec(spec)
+    const previous = previousSpec === undefined ? undefined : this.#decryptSpec(previousSpec)
+    if (decrypted === spec && previous === previousSpec) return service
     return {
       ...service,
-      spec: opened,
+      spec: decrypted,
       ...(previous === undefined ? {} : { previousSpec: previous }),
     }
   }
 
-  /** As {@link openedService}. */
-  openedTask(task: Task): Task {
-    const spec = this.#openedTemplate(task.spec)
+  /** Like {@link decryptService}, for a task. */
+  decryptTask(task: Task): Task {
+    const spec = this.#decryptTemplate(task.spec)
     return spec === task.spec ? task : { ...task, spec }
   }
 
-  /** With its content, opened when it is read; without one where this node may not know it. */
-  openedSecret(secret: Secret): Secret {
+  /** Returns the secret with content that is decrypted on access, if this node may read it. */
+  decryptSecret(secret: Secret): Secret {
     const content = (): Uint8Array | undefined => {
-      const key = this.#keyOf(secret.keyId)
+      const key = this.#findKey(secret.keyId)
       return key === undefined ? undefined : unseal(key, SECRET_PURPOSE, secret.box)
     }
     return {
@@ -116,44 +117,44 @@ export class SealedSpecs {
     }
   }
 
-  #openedSpec(spec: ServiceSpec): ServiceSpec {
-    const TaskTemplate = this.#openedTemplate(spec.TaskTemplate)
+  #decryptSpec(spec: ServiceSpec): ServiceSpec {
+    const TaskTemplate = this.#decryptTemplate(spec.TaskTemplate)
     return TaskTemplate === spec.TaskTemplate ? spec : { ...spec, TaskTemplate }
   }
 
-  #openedTemplate(template: TaskSpec): TaskSpec {
+  #decryptTemplate(template: TaskSpec): TaskSpec {
     const parts = PARTS.filter(({ sealed }) => template.ContainerSpec[sealed] !== undefined)
     if (parts.length === 0) return template
-    const known = this.#opened.get(template)
+    const known = this.#decrypted.get(template)
     if (known !== undefined) return known
     let ContainerSpec = template.ContainerSpec
-    let isWhole = true
+    let isComplete = true
     for (const part of parts) {
       const { [part.sealed]: box = '', ...rest } = ContainerSpec
-      const secret = this.#open(part, box)
+      const secret = this.#decrypt(part, box)
       ContainerSpec = secret === undefined ? rest : part.with(rest, secret)
-      isWhole &&= secret !== undefined
+      isComplete &&= secret !== undefined
     }
-    const opened = { ...template, ContainerSpec }
-    // A key that is on its way here makes a difference soon.
-    if (isWhole) this.#opened.set(template, opened)
-    return opened
+    const decrypted = { ...template, ContainerSpec }
+    // Do not cache a partial result, because the missing key may arrive soon.
+    if (isComplete) this.#decrypted.set(template, decrypted)
+    return decrypted
   }
 
-  /** Undefined when this node may not know it. */
-  #open(part: Part, sealed: string): Plain | undefined {
-    const key = this.#keyOf(keyIdOf(sealed))
-    return key === undefined ? undefined : openBox(part, sealed, key)
+  /** Returns undefined if this node may not read the value. */
+  #decrypt(part: Part, sealed: string): Plain | undefined {
+    const key = this.#findKey(keyIdOf(sealed))
+    return key === undefined ? undefined : decryptPart(part, sealed, key)
   }
 
-  #keyOf(id: string): Uint8Array | undefined {
+  #findKey(id: string): Uint8Array | undefined {
     const { store, keys } = this.#components
     const row = store.get('keys', id)
-    return row === undefined ? undefined : keys.openKey(store, KEY_PURPOSE, row)
+    return row === undefined ? undefined : keys.unsealKey(store, KEY_PURPOSE, row)
   }
 
-  /** The spec without clear text, and the actions that store new keys. */
-  #sealedSpec(draft: Draft<Service>): {
+  /** Returns the sealed spec and the actions that store its new keys. */
+  #sealSpec(draft: Draft<Service>): {
     readonly spec: ServiceSpec
     readonly added: readonly Action[]
   } {
@@ -165,70 +166,77 @@ export class SealedSpecs {
     let { ContainerSpec } = draft.spec.TaskTemplate
     for (const part of PARTS) {
       const known = before.flatMap((container) => container[part.sealed] ?? [])
-      const { box, key } = this.#boxOf(part, ContainerSpec, known)
-      ContainerSpec = withBox(part, ContainerSpec, box)
-      if (key !== undefined) added.push(this.#stored(key))
+      const { box, key } = this.#sealPart(part, ContainerSpec, known)
+      ContainerSpec = withCiphertext(part, ContainerSpec, box)
+      if (key !== undefined) added.push(this.#storeKeyAction(key))
     }
     const TaskTemplate = { ...draft.spec.TaskTemplate, ContainerSpec }
     return { spec: { ...draft.spec, TaskTemplate }, added }
   }
 
-  /** One that exists keeps its box. */
-  #sealedSecret({ [CONTENT]: content, ...secret }: Draft<Secret>): {
+  /** An existing secret keeps its ciphertext. */
+  #sealSecret({ [CONTENT]: content, ...secret }: Draft<Secret>): {
     readonly object: Draft<Secret>
     readonly added: readonly Action[]
   } {
     if (content === undefined || secret.keyId !== '') return { object: secret, added: [] }
     const key = this.#newKey()
     const box = seal(this.#components, key.key, SECRET_PURPOSE, content)
-    return { object: { ...secret, keyId: key.id, box }, added: [this.#stored(key)] }
+    return { object: { ...secret, keyId: key.id, box }, added: [this.#storeKeyAction(key)] }
   }
 
-  /** The box of a part, if it has one, and its key if that is new. `known` are the service's. */
-  #boxOf(
+  /**
+   * Returns the part's ciphertext, if any, and its key if that is new. `known` lists the
+   * ciphertexts that the service already has.
+   */
+  #sealPart(
     part: Part,
     container: ContainerSpec,
     known: readonly string[],
   ): { readonly box?: string | undefined; readonly key?: NewKey } {
     const { [part.sealed]: given } = container
     const secret = part.read(container) ?? ''
-    if (isNothing(secret)) {
+    if (isEmpty(secret)) {
       const { store, keys } = this.#components
       // Without the key, this node read the spec without that part and would now erase it.
       const mayErase = given === undefined && known.length > 0
       if (mayErase && keys.dataKey(store) === undefined) throw noDataKey()
-      // Only the control plane writes a service with what the store has of it.
+      // Only the control plane passes in a service that still has its stored ciphertext.
       return { box: known.find((box) => box === given) }
     }
-    const same = known.find((box) => isDeepStrictEqual(this.#open(part, box), secret))
+    const same = known.find((box) => isDeepStrictEqual(this.#decrypt(part, box), secret))
     if (same !== undefined) return { box: same }
-    return this.#newBox(part, secret)
+    return this.#sealWithNewKey(part, secret)
   }
 
   /**
-   * The actions that seal a part which a service and its tasks have in clear text; there may be
-   * another one after it. @throws NOT_MANAGER
+   * Returns the actions that seal one part that a service and its tasks have in clear text. Other
+   * parts may need further calls. @throws NOT_MANAGER
    */
-  sealingOf(service: Service): readonly Action[] {
+  sealingActions(service: Service): readonly Action[] {
     const tasks = this.#components.store.find('tasks', 'serviceId', service.id)
-    const places = new Map([
+    const templatesByLocation = new Map([
       ['spec', service.spec.TaskTemplate],
       ['previousSpec', service.previousSpec?.TaskTemplate],
       ...tasks.map(({ id, spec }): [string, TaskSpec] => [id, spec]),
     ])
-    const templates = [...places.values()].filter((one) => one !== undefined)
-    const part = ONCE_CLEAR.find((one) => templates.some((it) => isClear(one, it.ContainerSpec)))
+    const templates = [...templatesByLocation.values()].filter(
+      (candidate) => candidate !== undefined,
+    )
+    const part = ONCE_CLEAR.find((candidate) =>
+      templates.some((template) => isClear(candidate, template.ContainerSpec)),
+    )
     if (part === undefined) return []
     const boxes: { readonly place: string; readonly box: string }[] = []
-    const made = new Map<string, { readonly key: NewKey; readonly box: string }>()
+    const byPlaintext = new Map<string, { readonly key: NewKey; readonly box: string }>()
     const taskKeys: Record<string, string> = {}
-    for (const [place, template] of places) {
+    for (const [place, template] of templatesByLocation) {
       const plain = template && part.read(template.ContainerSpec)
       if (!plain || plain.length === 0) continue
       const text = JSON.stringify(plain)
-      const { key, box } = made.get(text) ?? this.#newBox(part, plain)
-      if (!made.has(text)) boxes.push({ place, box })
-      made.set(text, { key, box })
+      const { key, box } = byPlaintext.get(text) ?? this.#sealWithNewKey(part, plain)
+      if (!byPlaintext.has(text)) boxes.push({ place, box })
+      byPlaintext.set(text, { key, box })
       const nodeId = tasks.find((task) => task.id === place)?.nodeId ?? ''
       const taskKey = nodeId === '' ? undefined : this.#keyForNode(key, nodeId)
       if (taskKey !== undefined) taskKeys[place] = taskKey
@@ -236,34 +244,35 @@ export class SealedSpecs {
     const { id, meta } = service
     const at = { service: id, version: meta.version, part: part.sealed }
     const sealing: Action = { type: 'seal', ...at, boxes, taskKeys }
-    return [...[...made.values()].map(({ key }) => this.#stored(key)), sealing]
+    return [...[...byPlaintext.values()].map(({ key }) => this.#storeKeyAction(key)), sealing]
   }
 
-  /** The action that puts a key under the data key in force. @throws NOT_MANAGER */
-  resealedKey(row: SealedKey): Action {
+  /** Returns the action that reseals a key under the current data key. @throws NOT_MANAGER */
+  resealKey(row: SealedKey): Action {
     const { store, keys } = this.#components
-    const key = keys.openKey(store, KEY_PURPOSE, row)
+    const key = keys.unsealKey(store, KEY_PURPOSE, row)
     if (key === undefined) {
-      throw new SwarmError('STORAGE_CORRUPT', `key ${row.id}: is under an unknown data key`)
+      throw new SwarmError('STORAGE_CORRUPT', `key ${row.id}: is sealed under an unknown data key`)
     }
     const object = { id: row.id, ...keys.sealKey(store, KEY_PURPOSE, key) }
     return { type: 'update', table: 'keys', object, version: row.meta.version }
   }
 
-  #newBox(part: Part, secret: Plain): { readonly key: NewKey; readonly box: string } {
+  #sealWithNewKey(part: Part, secret: Plain): { readonly key: NewKey; readonly box: string } {
     const key = this.#newKey()
     return { key, box: this.#seal(part, key, secret) }
   }
 
-  /** The box of `secret` under a new key. */
+  /** Encrypts `secret` with a new key. */
   #seal({ purpose }: Part, { id, key }: NewKey, secret: Plain): string {
-    // Compressed, since base64 takes a third more: what fitted into an entry of the log still does.
+    // Compress it to offset base64's extra third, so that a spec that fitted in an entry still
+    // does.
     const plain = deflateRawSync(JSON.stringify(secret))
     const box = seal(this.#components, key, purpose, plain)
     return `${id}.${Buffer.from(box).toString('base64')}`
   }
 
-  #stored({ id, key }: NewKey): Action {
+  #storeKeyAction({ id, key }: NewKey): Action {
     const { store, keys } = this.#components
     const object = { id, ...keys.sealKey(store, KEY_PURPOSE, key) }
     return { type: 'create', table: 'keys', object }
@@ -274,7 +283,7 @@ export class SealedSpecs {
     return { id: newIdentifier(random), key: newDataKey(random) }
   }
 
-  /** A task that has a node gets the keys for it. */
+  /** Adds the missing keys to a task that is assigned to a node. */
   #withKeys(task: Draft<Task>): Draft<Task> {
     if (task.nodeId === '') return task
     const grants = PARTS.flatMap(({ sealed, taskKey }) => {
@@ -293,7 +302,7 @@ export class SealedSpecs {
     }
   }
 
-  /** Those of its secrets that a task lacks. */
+  /** Returns the secret keys that a task is missing. */
   #secretKeys(task: Draft<Task>): readonly (readonly [string, string])[] {
     return missingSecrets(task).flatMap((id) => {
       const secret = this.#components.store.get('secrets', id)
@@ -306,7 +315,7 @@ export class SealedSpecs {
     const name = `${keyId} ${nodeId}`
     const known = this.#grants.get(name)
     if (known !== undefined) return known
-    const key = this.#keyOf(keyId)
+    const key = this.#findKey(keyId)
     const grant = key === undefined ? undefined : this.#keyForNode({ id: keyId, key }, nodeId)
     if (grant === undefined) return undefined
     if (this.#grants.size >= GRANTS_MAX) this.#grants.clear()
@@ -322,25 +331,29 @@ export class SealedSpecs {
   }
 }
 
-function isNothing(secret: Plain): boolean {
+function isEmpty(secret: Plain): boolean {
   return secret.length === 0
 }
 
-/** The container's spec with a part sealed; without a box, with what stands there in clear text. */
-function withBox(part: Part, container: ContainerSpec, box: string | undefined): ContainerSpec {
-  const { [part.sealed]: _given, ...open } = container
-  if (box === undefined) return open
-  return { ...part.without(open), [part.sealed]: box }
+/** Replaces a part with its ciphertext. Without a ciphertext, the clear text is kept. */
+function withCiphertext(
+  part: Part,
+  container: ContainerSpec,
+  box: string | undefined,
+): ContainerSpec {
+  const { [part.sealed]: _given, ...rest } = container
+  if (box === undefined) return rest
+  return { ...part.without(rest), [part.sealed]: box }
 }
 
-/** The templates that a service has. */
+/** Returns the service's current and previous task templates. */
 export function templatesOf({ spec, previousSpec }: Service): readonly TaskSpec[] {
   return [spec, ...(previousSpec === undefined ? [] : [previousSpec])].map(
     ({ TaskTemplate }) => TaskTemplate,
   )
 }
 
-/** The ids of the keys that open what is sealed in a template. */
+/** Returns the IDs of the keys that decrypt a template's sealed parts. */
 export function keyIdsOf({ ContainerSpec: container }: TaskSpec): readonly string[] {
   return PARTS.flatMap(({ sealed }) => container[sealed] ?? []).map(keyIdOf)
 }

@@ -1,6 +1,6 @@
 /**
- * What is sealed for tasks, and how a task's own node opens it: by keys that the task carries for
- * this node alone. So a node reads what its tasks need from its replica, without asking anybody.
+ * Decrypts a task's sealed data on the node that runs it. The task carries keys that only this node
+ * can decrypt, so the node reads everything it needs from its replica without contacting a manager.
  */
 import { inflateRawSync } from 'node:zlib'
 import { SwarmError } from '../../base/errors.ts'
@@ -16,11 +16,11 @@ import type { ClusterKeys } from './cluster-keys.ts'
 export const TASK_PURPOSE = 'skein key for a task'
 export const SECRET_PURPOSE = 'skein secret'
 
-type OwnKeys = Pick<ClusterKeys, 'openOwn'>
+type OwnKeys = Pick<ClusterKeys, 'unsealOwn'>
 
 /**
- * The environment of a task on its own node.
- * @throws UNAVAILABLE the node has not been given its key yet; STORAGE_CORRUPT
+ * Returns the decrypted environment of a task on this node.
+ * @throws UNAVAILABLE if the node has not received the key yet; STORAGE_CORRUPT
  */
 export function environmentOf(
   task: Pick<Task, 'id' | 'spec' | 'environmentKey'>,
@@ -28,13 +28,13 @@ export function environmentOf(
 ): readonly string[] {
   const { Env, SealedEnv } = task.spec.ContainerSpec
   if (SealedEnv === undefined) return Env ?? []
-  const key = taskKeyOf(task, task.environmentKey, { of: 'its environment', keys })
-  return openBox(ENVIRONMENT, SealedEnv, key) as readonly string[]
+  const key = unsealTaskKey(task, task.environmentKey, { subject: 'its environment', keys })
+  return decryptPart(ENVIRONMENT, SealedEnv, key) as readonly string[]
 }
 
 /**
- * The mounts of a task on its own node, with the options of volumes.
- * @throws UNAVAILABLE the node has not been given their key yet; STORAGE_CORRUPT
+ * Returns the mounts of a task on this node, with their volume options decrypted.
+ * @throws UNAVAILABLE if the node has not received the key yet; STORAGE_CORRUPT
  */
 export function mountsOf(
   task: Pick<Task, 'id' | 'spec' | 'optionsKey'>,
@@ -43,13 +43,13 @@ export function mountsOf(
   const { ContainerSpec: container } = task.spec
   const { SealedOptions: sealed } = container
   if (sealed === undefined) return container.Mounts ?? []
-  const key = taskKeyOf(task, task.optionsKey, { of: 'the options of its volumes', keys })
-  return VOLUME_OPTIONS.with(container, openBox(VOLUME_OPTIONS, sealed, key)).Mounts ?? []
+  const key = unsealTaskKey(task, task.optionsKey, { subject: 'its volume options', keys })
+  return VOLUME_OPTIONS.with(container, decryptPart(VOLUME_OPTIONS, sealed, key)).Mounts ?? []
 }
 
 /**
- * The account by which a task's own node pulls its image, as `X-Registry-Auth` has it; undefined:
- * it has none, or no key to it yet. @throws STORAGE_CORRUPT
+ * Returns the registry credentials for a task's image in `X-Registry-Auth` format, or undefined if
+ * there are none or the key has not arrived yet. @throws STORAGE_CORRUPT
  */
 export function credentialsOf(
   task: Pick<Task, 'id' | 'spec' | 'accountKey'>,
@@ -57,45 +57,45 @@ export function credentialsOf(
 ): string | undefined {
   const { SealedAccount } = task.spec.ContainerSpec
   if (SealedAccount === undefined || task.accountKey === undefined) return undefined
-  const key = taskKeyOf(task, task.accountKey, { of: 'its account', keys })
-  return openBox(REGISTRY_ACCOUNT, SealedAccount, key) as string
+  const key = unsealTaskKey(task, task.accountKey, { subject: 'its registry credentials', keys })
+  return decryptPart(REGISTRY_ACCOUNT, SealedAccount, key) as string
 }
 
 /**
- * The content of a secret that a task names, on the task's own node.
- * @throws UNAVAILABLE the node has not been given its key yet; STORAGE_CORRUPT
+ * Returns the decrypted content of a secret that a task on this node references.
+ * @throws UNAVAILABLE if the node has not received the key yet; STORAGE_CORRUPT
  */
 export function secretOf(
   task: Pick<Task, 'id' | 'secretKeys'>,
   secret: Pick<Secret, 'id' | 'spec' | 'box'>,
   keys: OwnKeys,
 ): Uint8Array {
-  const of = `secret "${secret.spec.Name}"`
-  const key = taskKeyOf(task, task.secretKeys?.[secret.id], { of, keys })
+  const subject = `secret "${secret.spec.Name}"`
+  const key = unsealTaskKey(task, task.secretKeys?.[secret.id], { subject, keys })
   return unseal(key, SECRET_PURPOSE, secret.box)
 }
 
-/** What `box` of a task holds for this node. */
-function taskKeyOf(
+/** Decrypts a key that a task carries for this node. */
+function unsealTaskKey(
   task: Pick<Task, 'id'>,
-  box: string | undefined,
-  { of, keys }: { readonly of: string; readonly keys: OwnKeys },
+  ciphertext: string | undefined,
+  { subject, keys }: { readonly subject: string; readonly keys: OwnKeys },
 ): Uint8Array {
-  if (box === undefined) {
-    const message = `task ${task.id}: waits for the key of ${of}, which a manager gives`
+  if (ciphertext === undefined) {
+    const message = `task ${task.id}: waiting for a manager to provide the key for ${subject}`
     throw new SwarmError('UNAVAILABLE', message)
   }
-  return keys.openOwn(TASK_PURPOSE, new Uint8Array(Buffer.from(box, 'base64')))
+  return keys.unsealOwn(TASK_PURPOSE, new Uint8Array(Buffer.from(ciphertext, 'base64')))
 }
 
-/** The id of the key that opens a part's box. */
+/** Returns the ID of the key that decrypts a sealed part. */
 export function keyIdOf(sealed: string): string {
   return sealed.slice(0, IDENTIFIER_DIGITS)
 }
 
-/** Reverses what `sealed-specs.ts` does. @throws STORAGE_CORRUPT */
-export function openBox({ purpose }: Part, sealed: string, key: Uint8Array): Plain {
-  const box = new Uint8Array(Buffer.from(sealed.slice(IDENTIFIER_DIGITS + 1), 'base64'))
-  const plain = inflateRawSync(unseal(key, purpose, box))
+/** Decrypts a part that `sealed-specs.ts` sealed. @throws STORAGE_CORRUPT */
+export function decryptPart({ purpose }: Part, sealed: string, key: Uint8Array): Plain {
+  const ciphertext = new Uint8Array(Buffer.from(sealed.slice(IDENTIFIER_DIGITS + 1), 'base64'))
+  const plain = inflateRawSync(unseal(key, purpose, ciphertext))
   return JSON.parse(plain.toString('utf8')) as Plain
 }

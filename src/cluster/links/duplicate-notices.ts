@@ -1,7 +1,8 @@
 /**
- * Lets all nodes name two machines that run as one (`mesh/links/duplicate-identity.ts`). The one
- * that is behind often withdraws before every node has met both, but not before the leader has: so
- * a manager tells the others what it found. Best effort, and a worker's word counts for nothing.
+ * Lets every node report two machines that run with the same identity
+ * (`mesh/links/duplicate-identity.ts`). The stale machine often withdraws before every node has
+ * seen both, but not before the leader has, so managers notify the other nodes. This is best
+ * effort, and notices from workers are rejected.
  */
 import type { Clock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
@@ -11,7 +12,9 @@ import { Row } from '../../raft/runtime/wire/row-reader.ts'
 import type { StoreView } from '../../store/view.ts'
 
 const METHOD = 'cluster.twins'
-/** Pause between two notices about one node, whose machines may take turns many times a second. */
+/**
+ * Minimum interval between notices about one node. Its machines may alternate many times a second.
+ */
 const REPEAT_MS = 60_000
 
 interface Components {
@@ -20,43 +23,49 @@ interface Components {
   readonly clock: Clock
 }
 
-/** What managers have said about such machines, and this node's own notices. */
-export class TwinNotices {
+/** Sends this node's notices about duplicate identities, and stores those from managers. */
+export class DuplicateNotices {
   readonly #components: Components
-  readonly #heard = new Map<string, { readonly places: readonly string[]; readonly atMs: number }>()
-  readonly #toldMs = new Map<string, number>()
+  readonly #received = new Map<
+    string,
+    { readonly locations: readonly string[]; readonly atMs: number }
+  >()
+  readonly #sentAtMs = new Map<string, number>()
 
   constructor(components: Components) {
     this.#components = components
     const { mesh } = components
     mesh.handle(METHOD, (body, from) => Promise.resolve(this.#onNotice(body, from)))
-    mesh.onPeer((peer) => void this.#tell(peer))
+    mesh.onPeer((peer) => void this.#broadcast(peer))
   }
 
-  /** Where a manager has lately seen the two machines of that node; undefined: none has. */
-  placesOf(nodeId: string): readonly string[] | undefined {
-    const { places, atMs = 0 } = this.#heard.get(nodeId) ?? {}
-    return this.#components.clock.monotonicMs() - atMs > TWINS_NAMED_MS ? undefined : places
+  /** Returns where a manager recently saw the node's two machines, or undefined if none did. */
+  locationsOf(nodeId: string): readonly string[] | undefined {
+    const { locations, atMs = 0 } = this.#received.get(nodeId) ?? {}
+    return this.#components.clock.monotonicMs() - atMs > TWINS_NAMED_MS ? undefined : locations
   }
 
   /** Never rejects. */
-  async #tell({ nodeId, twins }: PeerState): Promise<void> {
+  async #broadcast({ nodeId, twins: duplicates }: PeerState): Promise<void> {
     const { mesh, clock } = this.#components
-    if (twins === undefined || !this.#isManager(mesh.self.nodeId)) return
+    if (duplicates === undefined || !this.#isManager(mesh.self.nodeId)) return
     const nowMs = clock.monotonicMs()
-    if (nowMs - (this.#toldMs.get(nodeId) ?? -REPEAT_MS) < REPEAT_MS) return
-    this.#toldMs.set(nodeId, nowMs)
-    const tell = (peer: PeerState) => mesh.request(peer.nodeId, METHOD, [nodeId, ...twins])
-    await Promise.allSettled(mesh.peers().map(tell))
+    if (nowMs - (this.#sentAtMs.get(nodeId) ?? -REPEAT_MS) < REPEAT_MS) return
+    this.#sentAtMs.set(nodeId, nowMs)
+    const notify = (peer: PeerState) => mesh.request(peer.nodeId, METHOD, [nodeId, ...duplicates])
+    await Promise.allSettled(mesh.peers().map(notify))
   }
 
   #onNotice(body: unknown, from: string): void {
     if (!this.#isManager(from)) {
-      throw new SwarmError('PERMISSION_DENIED', `notice of node ${from}: not a manager`)
+      throw new SwarmError(
+        'PERMISSION_DENIED',
+        `notice from node ${from}: the sender is not a manager`,
+      )
     }
     const row = new Row(body)
     const atMs = this.#components.clock.monotonicMs()
-    this.#heard.set(row.text(), { places: [row.text(), row.text()], atMs })
+    this.#received.set(row.text(), { locations: [row.text(), row.text()], atMs })
   }
 
   #isManager(nodeId: string): boolean {

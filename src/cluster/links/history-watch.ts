@@ -1,8 +1,8 @@
 /**
- * Notices members that are connected but do not share this node's history, so that neither side
- * looks healthy. That happens when a cluster was forced on two managers, or on one that the others
- * had demoted (`force-new-cluster.ts`). Nobody yields on the word of a node that it does not know
- * as a manager, so an operator must choose.
+ * Detects members that are connected but do not share this node's history, so that neither side
+ * appears healthy. This happens when a new cluster was forced on two managers, or on one that the
+ * others had demoted (`force-new-cluster.ts`). No node defers to a leader that it does not know as
+ * a manager, so an operator must choose.
  */
 import type { Clock } from '../../base/clock.ts'
 import { historyOf } from '../../raft/index.ts'
@@ -10,47 +10,52 @@ import type { Message } from '../../raft/index.ts'
 import type { StoreView } from '../../store/view.ts'
 import type { MemberFormats } from '../upgrade/member-formats.ts'
 
-/** How long the notice outlasts the last heartbeat of a refused leader. */
+/** How long the notice is shown after the last heartbeat from a rejected leader. */
 const NOTICE_MS = 10_000
 
 interface Components {
   readonly store: StoreView
   readonly formats: Pick<MemberFormats, 'linked'>
   readonly clock: Clock
-  /** Raft's term here. */
+  /** Returns this node's current Raft term. */
   readonly term: () => number
 }
 
-/** Fed by the authority gate. */
+/** Receives its input from the authority gate. */
 export class HistoryWatch {
   readonly #components: Components
-  /** By node id: whether Raft could use the member's last answer. */
-  readonly #answers = new Map<string, boolean>()
-  /** The leader of another forced cluster, and when it was last refused (monotonic). */
+  /** Whether Raft could use each member's last response, by node ID. */
+  readonly #responses = new Map<string, boolean>()
+  /** The leader of another forced cluster, and the monotonic time of its last rejection. */
   #rival: { readonly nodeId: string; readonly atMs: number } | undefined
 
   constructor(components: Components) {
     this.#components = components
   }
 
-  /** Called with each answer of a follower, after Raft has had the chance to adopt its term. */
-  onAnswer(nodeId: string, { term }: Message): void {
-    this.#answers.set(nodeId, term <= this.#components.term())
+  /** Called for each response from a follower, after Raft has had the chance to adopt its term. */
+  onResponse(nodeId: string, { term }: Message): void {
+    this.#responses.set(nodeId, term <= this.#components.term())
   }
 
-  /** Called with each message that was refused because its sender is not a manager. */
-  onRefused(nodeId: string, { type, term }: Message): void {
+  /** Called for each message that was rejected because its sender is not a manager. */
+  onRejected(nodeId: string, { type, term }: Message): void {
     const history = historyOf(term)
     if (type !== 'heartbeat' || history === 0 || history === this.#history) return
     this.#rival = { nodeId, atMs: this.#components.clock.monotonicMs() }
   }
 
-  /** Whether a member accepts this node as leader. In a forced cluster it must have shown that. */
+  /**
+   * Whether a member accepts this node as leader. In a forced cluster, it must have responded
+   * first.
+   */
   follows(nodeId: string): boolean {
-    return this.#answers.get(nodeId) ?? this.#history === 0
+    return this.#responses.get(nodeId) ?? this.#history === 0
   }
 
-  /** Why a connected member is down; undefined when it follows or is not connected. */
+  /**
+   * Explains why a connected member is down. Returns undefined if it follows or is not connected.
+   */
   reasonOf(nodeId: string): string | undefined {
     if (this.follows(nodeId) || this.#components.formats.linked(nodeId) === undefined)
       return undefined
@@ -60,7 +65,7 @@ export class HistoryWatch {
     )
   }
 
-  /** What to tell this node's operator while it refuses the leader of another forced cluster. */
+  /** A notice for the operator while this node rejects the leader of another forced cluster. */
   get notice(): string | undefined {
     const { store, clock } = this.#components
     const rival = this.#rival

@@ -44,7 +44,7 @@ interface Components {
     'isRequired' | 'isManager' | 'isRemovedVoter' | 'prove' | 'setServers'
   >
   readonly formats: Pick<MemberFormats, 'linked'>
-  readonly histories: Pick<HistoryWatch, 'onAnswer' | 'onRefused'>
+  readonly histories: Pick<HistoryWatch, 'onResponse' | 'onRejected'>
   /** Raft's term here. */
   readonly term: () => number
   readonly clock: Clock
@@ -74,7 +74,7 @@ export class AuthorityGate implements Transport {
         if (this.#isTrusted(from, message)) handler.onMessage(from, message)
         else if (!isAnswer) void this.#whenProven(from, message, handler)
         else if (this.#mayPass(from, message)) handler.onMessage(from, message)
-        if (isAnswer) histories.onAnswer(from, message)
+        if (isAnswer) histories.onResponse(from, message)
       },
       onSnapshot: async (from, transfer) => {
         const mayLead = this.#isTrusted(from, transfer.message) || (await proofs.prove(from))
@@ -160,7 +160,7 @@ export class AuthorityGate implements Transport {
   /** Workers without a leader ask for votes, so that voters learn what they know: no news. */
   #tell(peer: string, message: Message): void {
     const { type } = message
-    this.#components.histories.onRefused(peer, message)
+    this.#components.histories.onRejected(peer, message)
     if (type === 'preVote' || this.#told.has(peer)) return
     this.#told.add(peer)
     this.#components.log.warn({ peer, type }, 'refused a peer that leads without being a manager')

@@ -23,7 +23,7 @@ import { votersOf } from './votes.ts'
 
 /** A manager, as far as revoking concerns it. */
 interface Revoker extends VoteRemover {
-  readonly keys: Pick<ClusterKeys, 'rekeyed' | 'rotation'>
+  readonly keys: Pick<ClusterKeys, 'rotateDataKey' | 'rotateTokens'>
   /** Specs are in clear text there. */
   readonly context: { readonly store: StoreView }
 }
@@ -82,13 +82,15 @@ export async function expel(
     const renewal = { without: [id], tokens: true }
     const derive = (): readonly Action[] => [
       ...(store.get('nodes', id) === undefined ? [] : [removal]),
-      ...keys.rekeyed(store, renewal),
+      ...keys.rotateDataKey(store, renewal),
     ]
     await proposeContended(proposer, derive, isKeyContention)
   } else {
     // The node may have the data key, which cannot be replaced, so it must not get the new tokens.
     await proposer.propose([removal])
-    await proposeContended(proposer, () => [keys.rotation(store, { worker: true, manager: true })])
+    await proposeContended(proposer, () => [
+      keys.rotateTokens(store, { worker: true, manager: true }),
+    ])
   }
   // Only when it can give no more.
   while (imageNamesOf(store, id).length > 0) {

@@ -40,7 +40,7 @@ interface Components {
   readonly proposer: Proposer
   /** Whether a member has no link or cannot read the log: then it cannot help to commit. */
   readonly isBehind: (nodeId: string) => boolean
-  readonly keys: Pick<ClusterKeys, 'certified'>
+  readonly keys: Pick<ClusterKeys, 'certify'>
   readonly clock: Clock
   readonly log: Logger
 }
@@ -58,7 +58,7 @@ export class RoleReconciler {
   readonly #components: Components
   readonly #self: string
   readonly #stop = new AbortController()
-  /** Of steps that are still wanted, by {@link keyOf}. */
+  /** Of steps that are still wanted, by {@link findKey}. */
   readonly #held = new Map<string, Hold>()
   readonly #turns = new SerialQueue()
   #running: Promise<void> | undefined
@@ -186,7 +186,7 @@ export class RoleReconciler {
     const options = { signal, timeoutMs: ROLE_CHANGE_TIMEOUT_MS }
     switch (step.type) {
       case 'certify':
-        await proposer.propose(keys.certified(store, step.node), { signal })
+        await proposer.propose(keys.certify(store, step.node), { signal })
         return
       case 'uncertify':
         await proposer.propose([withoutCertificate(step.node)], { signal })

@@ -176,7 +176,7 @@ function reconciling(members: string, nodes: readonly Draft<Node>[]) {
     return { type: 'update', table: 'nodes', object, version: meta.version }
   }
   const keys = {
-    certified: (_store: unknown, one: Node) => [update({ ...one, certificate: CERTIFICATE })],
+    certify: (_store: unknown, one: Node) => [update({ ...one, certificate: CERTIFICATE })],
   }
   const behind = new Set<string>()
   const isBehind = (id: string): boolean => behind.has(id)

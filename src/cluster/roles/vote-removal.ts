@@ -26,7 +26,7 @@ import type { VotingMember } from './votes.ts'
 /** A manager, as far as removing another one's vote concerns it. */
 export interface VoteRemover extends VotingMember {
   readonly raft: Pick<SwarmRaft, 'configuration' | 'read'>
-  readonly keys: Pick<ClusterKeys, 'rekeyed'>
+  readonly keys: Pick<ClusterKeys, 'rotateDataKey'>
   readonly proposer: Proposer
 }
 
@@ -112,7 +112,7 @@ function demote(
   const derive = (): readonly Action[] => [
     ...ids.flatMap((id) => store.get('nodes', id) ?? []).map((node) => withRole(node, 'worker')),
     ...(features(store).managerKeys
-      ? keys.rekeyed(store, { without: ids, root: true, tokens: true })
+      ? keys.rotateDataKey(store, { without: ids, root: true, tokens: true })
       : []),
   ]
   return proposeContended(onBehalf(proposer, asker, nodeId), derive, isKeyContention)

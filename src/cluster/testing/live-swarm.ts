@@ -15,7 +15,7 @@ import { nodeDraft } from '../../store/testing/fixtures.ts'
 import { currentCluster } from '../keys/cluster-keys.ts'
 import type { SwarmMember } from '../member.ts'
 import { Swarm } from '../swarm.ts'
-import type { Attachment } from '../swarm.ts'
+import type { AttachedServices } from '../swarm.ts'
 import { votersOf } from '../roles/votes.ts'
 
 const ENTRY = { listenAddress: '', advertiseAddress: '', availability: 'active' } as const
@@ -26,7 +26,7 @@ export class LiveNode {
   readonly name: string
   readonly address: string
   readonly #directory: string
-  #swarm: Swarm<Attachment> | undefined
+  #swarm: Swarm<AttachedServices> | undefined
   id = ''
 
   constructor(name: string, place: { readonly address: string; readonly directory: string }) {
@@ -35,7 +35,7 @@ export class LiveNode {
     this.#directory = place.directory
   }
 
-  get swarm(): Swarm<Attachment> {
+  get swarm(): Swarm<AttachedServices> {
     return defined(this.#swarm, `running node ${this.name}`)
   }
 
@@ -53,7 +53,7 @@ export class LiveNode {
     // Seeded, so that two forced clusters never draw the same history.
     const seeded = seededRandom(this.name.charCodeAt(0))
     const integer = (bound: number): number => seeded.integer(bound)
-    this.#swarm = await Swarm.open<Attachment>(
+    this.#swarm = await Swarm.open<AttachedServices>(
       {
         clock: systemClock,
         random: { integer, bytes: (length) => systemRandom.bytes(length) },

@@ -27,7 +27,7 @@ export function clearTextStep(
   const clear = store.list('services').filter((one) => hasClearText(store, one))
   const service = clear.find(({ id }) => !tooLarge.has(id))
   if (service !== undefined) {
-    const actions = () => sealedSpecs.sealingOf(service)
+    const actions = () => sealedSpecs.sealingActions(service)
     return { name: 'environment', service: service.id, actions }
   }
   // Tasks of services that are gone go soon.

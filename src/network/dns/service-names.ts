@@ -33,7 +33,7 @@ export interface NameEntry {
   readonly kind: 'service' | 'task'
 }
 
-/** What a service brings; keys are made by {@link keyOf}. */
+/** What a service brings; keys are made by {@link findKey}. */
 export interface ServiceNames {
   readonly named: ReadonlyMap<string, NameEntry>
   /** Names by address. */
