@@ -1,8 +1,8 @@
 /**
- * Turns a client's request into the actions of one transaction. Only what is special to the API is
- * here (ids that derive from the request id, names and images as texts); the rest is in
- * `control/commands/commands.ts`. What may change in the meantime (names, versions) is checked
- * again when the transaction is applied.
+ * Converts a client request into the actions of one transaction. Only API-specific logic lives
+ * here: deriving IDs from the request ID, and validating names and image references. The rest is in
+ * `control/commands/commands.ts`. Anything that may change in the meantime (names, versions) is
+ * checked again when the transaction is applied.
  */
 import { SwarmError } from '../base/errors.ts'
 import { identifierFrom } from '../base/identifiers.ts'
@@ -15,12 +15,13 @@ import type { StoreView } from '../store/view.ts'
 /** Docker's rule for service names: a DNS name component. */
 const SERVICE_NAME = /^[a-zA-Z0-9](?:[\w-]*[A-Za-z0-9])?$/
 
-/** Longest service name: a DNS label. */
+/** Maximum length of a service name, which must fit in a DNS label. */
 const SERVICE_NAME_MAX = 63
 
 /**
- * The service that `requestId` creates. The same request again means the same service: it is
- * proposed again under its request id and has its first result.
+ * Returns the ID of the service that `requestId` creates, and the actions that create it. A retried
+ * request yields the same service: it is proposed again under the same request ID and gets the
+ * result of the first attempt.
  * @throws INVALID_ARGUMENT, ALREADY_EXISTS, UNIMPLEMENTED
  */
 export function createServiceActions(
@@ -28,7 +29,7 @@ export function createServiceActions(
   { spec, requestId }: { readonly spec: ServiceSpec; readonly requestId: string },
 ): { readonly id: string; readonly actions: readonly Action[] } {
   const id = identifierFrom('service', requestId)
-  assertSpecTexts(spec)
+  assertValidSpecStrings(spec)
   if (store.get('services', id) !== undefined) {
     return {
       id,
@@ -39,10 +40,10 @@ export function createServiceActions(
 }
 
 /**
- * `before` is the spec that an update replaces.
- * @throws INVALID_ARGUMENT for a bad name, image, hostname, extra host or DNS setting
+ * Validates the string fields of a spec. `before` is the spec that an update replaces.
+ * @throws INVALID_ARGUMENT for an invalid name, image, hostname, extra host or DNS setting
  */
-export function assertSpecTexts(spec: ServiceSpec, before?: ServiceSpec): void {
+export function assertValidSpecStrings(spec: ServiceSpec, before?: ServiceSpec): void {
   if (spec.Name.length > SERVICE_NAME_MAX) {
     throw new SwarmError('INVALID_ARGUMENT', `name must be ${SERVICE_NAME_MAX} characters or fewer`)
   }

@@ -1,4 +1,4 @@
-/** The unmodified docker CLI against this server. */
+/** Runs the unmodified docker CLI against this server. */
 import { execFile } from 'node:child_process'
 import { readFile, writeFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
@@ -15,10 +15,10 @@ import type { ApiFixture } from './testing/fixture.ts'
 
 const withDocker = needing('docker')
 
-/** What a command says that has nothing to say. */
-const silence = { exitCode: 0, out: '', err: '' }
+/** The outcome of a command that succeeds without output. */
+const silentSuccess = { exitCode: 0, out: '', err: '' }
 
-const words = (line: string): string => line.trim().replaceAll(/ +/g, ' ')
+const collapseSpaces = (line: string): string => line.trim().replaceAll(/ +/g, ' ')
 
 interface Outcome {
   readonly exitCode: number
@@ -44,7 +44,7 @@ async function manager(): Promise<ApiFixture> {
   return fixture
 }
 
-withDocker('docker version and info know the daemon, in a swarm or not', async (t) => {
+withDocker('docker version and info describe the daemon, in and outside a swarm', async (t) => {
   const fixture = await startFixture()
   t.teardown(() => fixture.close())
   const version = await docker(fixture, 'version')
@@ -172,7 +172,7 @@ withDocker('docker service create, ls, ps, inspect, scale, update, rollback and 
 })
 
 withDocker(
-  'docker sets, changes and removes a health check, and is told what is wrong',
+  'docker sets, changes and removes a health check, and an invalid one is rejected',
   async (t) => {
     const fixture = await manager()
     t.teardown(() => fixture.close())
@@ -239,58 +239,62 @@ withDocker('docker service create waits until the service has converged', async 
   t.regex(create.out, /converged/)
 })
 
-withDocker('docker makes, shows and removes networks; a service names one', async (t) => {
-  const fixture = await manager()
-  t.teardown(() => fixture.close())
-  const network = (...args: string[]) => docker(fixture, 'network', ...args)
-  const subnet = ['--subnet', '172.30.1.0/24', '--gateway', '172.30.1.254', '--internal']
-  const front = ['create', '-d', 'overlay', '--attachable', '--label', 'a=b', 'front']
-  const created = await network(...front)
-  t.regex(created.out, /^[a-z0-9]{25}\n$/, created.err)
-  t.is((await network('create', '-d', 'overlay', ...subnet, 'back')).exitCode, 0)
-  t.regex((await network('ls')).out, /front +overlay +swarm/)
-  const custom = await network('ls', '-q', '--no-trunc', '--filter', 'type=custom')
-  t.is(custom.out.trim().split('\n').length, 3, 'and the ingress')
-  t.regex((await network('inspect', 'back')).out, /"Internal": true/)
-  t.regex((await network('create', '-d', 'overlay', 'front')).err, /front already exists/)
-  t.regex((await network('rm', 'host')).err, /pre-defined network and cannot be removed/)
-  const web = ['service', 'create', '-d', '--name', 'web', '--network', 'front', 'web:1']
-  t.is((await docker(fixture, ...web)).exitCode, 0)
-  const [service] = fixture.swarm.store.find('services', 'name', 'web')
-  const [target] = service?.spec.TaskTemplate.Networks ?? []
-  t.is(target?.Target, created.out.trim())
-  const host = ['service', 'create', '-d', '--name', 'h', '--network', 'host', 'web:1']
-  t.is((await docker(fixture, ...host)).exitCode, 0)
-  t.regex((await network('rm', 'front')).err, /in use by service web/)
-  t.is((await network('rm', 'back')).out, 'back\n')
-  t.is((await network('create', '-d', 'bridge', '--label', 'keep', 'near')).exitCode, 0)
-  t.is((await network('create', '-d', 'overlay', 'idle')).exitCode, 0)
-  t.is(
-    (await network('ls', '-q', '--filter', 'driver=bridge', '--filter', 'dangling=true')).exitCode,
-    0,
-  )
-  t.regex(
-    (await network('prune', '-f', '--filter', 'label!=keep')).out,
-    /Deleted Networks:\nidle\n/,
-  )
-  t.is((await network('prune', '-f', '--filter', 'until=24h')).out.trim(), '')
-  t.regex((await network('prune', '-f')).out, /near\n/)
-  const safe = ['create', '--opt', 'encrypted', '-d', 'overlay', 'safe']
-  t.is((await network(...safe)).exitCode, 0)
-  t.regex((await network('inspect', 'safe')).out, /"encrypted": ""/)
-  const range = [
-    '--subnet',
-    '172.29.0.0/24',
-    '--ip-range',
-    '172.29.0.128/25',
-    '--aux-address',
-    'a=172.29.0.130',
-  ]
-  t.is((await network('create', '-d', 'overlay', ...range, 'part')).exitCode, 0)
-  t.regex((await network('inspect', 'part')).out, /"IPRange": "172.29.0.128\/25"/)
-  t.regex((await network('connect', 'part', 'web')).err, /network part not manually attachable/)
-  t.regex((await network('inspect', 'back')).err, /network back not found/)
-})
+withDocker(
+  'docker creates, inspects and removes networks, and attaches a service to one',
+  async (t) => {
+    const fixture = await manager()
+    t.teardown(() => fixture.close())
+    const network = (...args: string[]) => docker(fixture, 'network', ...args)
+    const subnet = ['--subnet', '172.30.1.0/24', '--gateway', '172.30.1.254', '--internal']
+    const front = ['create', '-d', 'overlay', '--attachable', '--label', 'a=b', 'front']
+    const created = await network(...front)
+    t.regex(created.out, /^[a-z0-9]{25}\n$/, created.err)
+    t.is((await network('create', '-d', 'overlay', ...subnet, 'back')).exitCode, 0)
+    t.regex((await network('ls')).out, /front +overlay +swarm/)
+    const custom = await network('ls', '-q', '--no-trunc', '--filter', 'type=custom')
+    t.is(custom.out.trim().split('\n').length, 3, 'the list includes the ingress network')
+    t.regex((await network('inspect', 'back')).out, /"Internal": true/)
+    t.regex((await network('create', '-d', 'overlay', 'front')).err, /front already exists/)
+    t.regex((await network('rm', 'host')).err, /pre-defined network and cannot be removed/)
+    const web = ['service', 'create', '-d', '--name', 'web', '--network', 'front', 'web:1']
+    t.is((await docker(fixture, ...web)).exitCode, 0)
+    const [service] = fixture.swarm.store.find('services', 'name', 'web')
+    const [target] = service?.spec.TaskTemplate.Networks ?? []
+    t.is(target?.Target, created.out.trim())
+    const host = ['service', 'create', '-d', '--name', 'h', '--network', 'host', 'web:1']
+    t.is((await docker(fixture, ...host)).exitCode, 0)
+    t.regex((await network('rm', 'front')).err, /in use by service web/)
+    t.is((await network('rm', 'back')).out, 'back\n')
+    t.is((await network('create', '-d', 'bridge', '--label', 'keep', 'near')).exitCode, 0)
+    t.is((await network('create', '-d', 'overlay', 'idle')).exitCode, 0)
+    t.is(
+      (await network('ls', '-q', '--filter', 'driver=bridge', '--filter', 'dangling=true'))
+        .exitCode,
+      0,
+    )
+    t.regex(
+      (await network('prune', '-f', '--filter', 'label!=keep')).out,
+      /Deleted Networks:\nidle\n/,
+    )
+    t.is((await network('prune', '-f', '--filter', 'until=24h')).out.trim(), '')
+    t.regex((await network('prune', '-f')).out, /near\n/)
+    const safe = ['create', '--opt', 'encrypted', '-d', 'overlay', 'safe']
+    t.is((await network(...safe)).exitCode, 0)
+    t.regex((await network('inspect', 'safe')).out, /"encrypted": ""/)
+    const range = [
+      '--subnet',
+      '172.29.0.0/24',
+      '--ip-range',
+      '172.29.0.128/25',
+      '--aux-address',
+      'a=172.29.0.130',
+    ]
+    t.is((await network('create', '-d', 'overlay', ...range, 'part')).exitCode, 0)
+    t.regex((await network('inspect', 'part')).out, /"IPRange": "172.29.0.128\/25"/)
+    t.regex((await network('connect', 'part', 'web')).err, /network part not manually attachable/)
+    t.regex((await network('inspect', 'back')).err, /network back not found/)
+  },
+)
 
 withDocker('docker images, load and rmi', async (t) => {
   const fixture = await manager()
@@ -304,7 +308,7 @@ withDocker('docker images, load and rmi', async (t) => {
   t.regex((await docker(fixture, 'rmi', 'app:7')).err, /No such image: app:7/)
 })
 
-withDocker('docker tag, image inspect and history, over images as they are stored', async (t) => {
+withDocker('docker tag, image inspect and history work on a real image store', async (t) => {
   await using directory = await temporaryDirectory()
   await using store = await open(directory.path)
   const fixture = await startFixture({ images: store, imageCommands: store.commands })
@@ -320,8 +324,8 @@ withDocker('docker tag, image inspect and history, over images as they are store
   const loaded = await docker(fixture, 'load', '-i', archive)
   const id = /Loaded image ID: (sha256:\w+)/.exec(loaded.out)?.[1] ?? loaded.err
   const tag = (...args: string[]) => docker(fixture, 'tag', ...args)
-  t.deepEqual(await tag(id.slice(7, 19), 'localhost:5000/shop/web:1'), silence)
-  t.deepEqual(await tag('localhost:5000/shop/web:1', 'web'), silence)
+  t.deepEqual(await tag(id.slice(7, 19), 'localhost:5000/shop/web:1'), silentSuccess)
+  t.deepEqual(await tag('localhost:5000/shop/web:1', 'web'), silentSuccess)
   t.regex((await tag('nothing', 'web')).err, /No such image: nothing/)
   const inspected = await docker(fixture, 'image', 'inspect', 'web')
   const [image] = JSON.parse(inspected.out) as [Record<string, Record<string, unknown>>]
@@ -333,14 +337,14 @@ withDocker('docker tag, image inspect and history, over images as they are store
   t.regex(lines[1] ?? '', new RegExp(`^${id.slice(7, 19)} .* COPY x{39}… +3B`))
   t.regex(lines[2] ?? '', /^<missing> .* ENV A=b +0B/)
   t.regex(lines[3] ?? '', /^<missing> .* ADD base +8B +first/)
-  const skeins = (await skein(fixture, 'image', 'history', 'web')).out.trim().split('\n')
-  t.deepEqual(skeins.map(words), lines.map(words))
+  const skeinLines = (await skein(fixture, 'image', 'history', 'web')).out.trim().split('\n')
+  t.deepEqual(skeinLines.map(collapseSpaces), lines.map(collapseSpaces))
   t.is((await skein(fixture, 'image', 'inspect', 'web')).out, inspected.out)
-  t.deepEqual(await skein(fixture, 'image', 'tag', 'web', 'shop:2'), silence)
+  t.deepEqual(await skein(fixture, 'image', 'tag', 'web', 'shop:2'), silentSuccess)
   t.is((await store.find('shop:2'))?.id, id)
 })
 
-withDocker('docker save and skein save write what both load', async (t) => {
+withDocker('docker save and skein save write the same loadable archive', async (t) => {
   await using directory = await temporaryDirectory()
   await using store = await open(directory.path)
   const fixture = await startFixture({ images: store, imageCommands: store.commands })
@@ -348,8 +352,8 @@ withDocker('docker save and skein save write what both load', async (t) => {
   const [first, second] = [join(directory.path, '1.tar'), join(directory.path, '2.tar')]
   await writeFile(first, dockerArchive(['web:1', 'web:2'], [baseLayer, appLayer]))
   await docker(fixture, 'load', '-i', first)
-  t.deepEqual(await docker(fixture, 'save', '-o', first, 'web:1', 'web:2'), silence)
-  t.deepEqual(await skein(fixture, 'image', 'save', '-o', second, 'web:1', 'web:2'), silence)
+  t.deepEqual(await docker(fixture, 'save', '-o', first, 'web:1', 'web:2'), silentSuccess)
+  t.deepEqual(await skein(fixture, 'image', 'save', '-o', second, 'web:1', 'web:2'), silentSuccess)
   t.deepEqual(await readFile(first), await readFile(second))
   t.is((await skein(fixture, 'save', 'web:1', 'web:2')).out, await readFile(first, 'utf8'))
   const platform = ['save', '--platform', 'linux/riscv64', '-o', first, 'web:1']
@@ -364,7 +368,7 @@ withDocker('docker save and skein save write what both load', async (t) => {
   t.regex((await skein(fixture, 'save', '-o', '/no/1', 'web')).err, /open \/no\/1: no such file/)
 })
 
-withDocker('docker import and skein import make the same image of a tar', async (t) => {
+withDocker('docker import and skein import create the same image from a tar file', async (t) => {
   await using directory = await temporaryDirectory()
   await using store = await open(directory.path)
   const fixture = await startFixture({ images: store, imageCommands: store.commands })
@@ -376,12 +380,15 @@ withDocker('docker import and skein import make the same image of a tar', async 
   t.regex(first.out, /^sha256:\w{64}\n$/, first.err)
   const second = await skein(fixture, 'image', 'import', ...options, file, 'web:2')
   t.regex(second.out, /^sha256:\w{64}\n$/, second.err)
-  const [one, two] = [await store.commands.inspect('web:1'), await store.commands.inspect('web:2')]
-  t.like(one, { comment: 'by hand', config: { Cmd: ['/app', 'a b'], Env: ['A=1', 'B=2'] } })
-  t.deepEqual(two?.config, one?.config)
-  t.deepEqual(two?.layers, one?.layers)
-  const notThere = await skein(fixture, 'import', '/no/1')
-  t.regex(notThere.err, /open \/no\/1: no such file/)
+  const [firstImage, secondImage] = [
+    await store.commands.inspect('web:1'),
+    await store.commands.inspect('web:2'),
+  ]
+  t.like(firstImage, { comment: 'by hand', config: { Cmd: ['/app', 'a b'], Env: ['A=1', 'B=2'] } })
+  t.deepEqual(secondImage?.config, firstImage?.config)
+  t.deepEqual(secondImage?.layers, firstImage?.layers)
+  const missing = await skein(fixture, 'import', '/no/1')
+  t.regex(missing.err, /open \/no\/1: no such file/)
   for (const run of [docker, skein]) {
     t.regex((await run(fixture, 'import', '-c', 'RUN make', file)).err, /RUN: is none of CMD/)
     const address = await run(fixture, 'import', 'http://127.0.0.1:1/files.tar')
@@ -390,7 +397,7 @@ withDocker('docker import and skein import make the same image of a tar', async 
 })
 
 withDocker(
-  'docker image prune removes what no service needs, and says what it freed',
+  'docker image prune removes images that no service needs and reports the space freed',
   async (t) => {
     await using directory = await temporaryDirectory()
     let needed: ReadonlySet<string> | undefined
@@ -420,7 +427,7 @@ withDocker(
 )
 
 withDocker(
-  'docker inspect without a type, ps, network ls and events work as far as they go',
+  'docker inspect without a type, ps, network ls and events work on a minimal server',
   async (t) => {
     const fixture = await manager()
     t.teardown(() => fixture.close())
@@ -433,69 +440,82 @@ withDocker(
   },
 )
 
-withDocker('docker shows both ranges of a network with IPv6, and both addresses', async (t) => {
+withDocker('docker shows both subnets and both addresses on a dual-stack network', async (t) => {
   const fixture = await manager()
   t.teardown(() => fixture.close())
   await makeDualStack(fixture.swarm)
   const prefix = ipv6PrefixOf(fixture.swarm.store.cluster()?.id ?? '')
-  const shown = async (format: string, ...args: string[]): Promise<string> => {
+  const formatted = async (format: string, ...args: string[]): Promise<string> => {
     const { out, err } = await docker(fixture, ...args, '--format', format)
     return `${out}${err}`.trim()
   }
   const ranges = '{{.EnableIPv6}}{{range .IPAM.Config}} {{.Subnet}}{{end}}'
-  t.is(await shown(ranges, 'network', 'inspect', 'six'), `true 10.96.1.0/24 ${prefix}a60:100/120`)
   t.is(
-    await shown('{{range .Endpoint.VirtualIPs}}{{.Addr}} {{end}}', 'service', 'inspect', 'web'),
+    await formatted(ranges, 'network', 'inspect', 'six'),
+    `true 10.96.1.0/24 ${prefix}a60:100/120`,
+  )
+  t.is(
+    await formatted('{{range .Endpoint.VirtualIPs}}{{.Addr}} {{end}}', 'service', 'inspect', 'web'),
     `10.96.1.2/24 10.96.2.2/24 ${prefix}a60:102/120`,
   )
   t.is(
-    await shown('{{(index .NetworksAttachments 0).Addresses}}', 'inspect', 'dual-task'),
+    await formatted('{{(index .NetworksAttachments 0).Addresses}}', 'inspect', 'dual-task'),
     `[10.32.3.7/32 ${prefix}a20:307/128]`,
   )
-  const names = (await shown('{{.Networks}}', 'ps')).split(',')
+  const names = (await formatted('{{.Networks}}', 'ps')).split(',')
   t.deepEqual(names.toSorted(), ['four', 'six'])
 })
 
-withDocker('docker and skein volume create, ls, inspect, rm and prune, in no swarm', async (t) => {
-  const fixture = await startFixture()
-  t.teardown(() => fixture.close())
-  const on = (...args: readonly string[]): Promise<Outcome> => docker(fixture, 'volume', ...args)
-  const said = (out: string): Outcome => ({ exitCode: 0, out, err: '' })
-  t.deepEqual(
-    await on('create', '--label', 'x=y', '-o', 'type=tmpfs', '-o', 'device=tmpfs', 'v2'),
-    said('v2\n'),
-  )
-  t.deepEqual(await skein(fixture, 'volume', 'create', 'vol1'), said('vol1\n'))
-  const unnamed = (await on('create')).out.trim()
-  const [inspected] = JSON.parse((await on('inspect', 'v2')).out) as Record<string, unknown>[]
-  t.deepEqual(inspected, {
-    CreatedAt: inspected?.['CreatedAt'],
-    Driver: 'local',
-    Labels: { x: 'y' },
-    Mountpoint: join(dirname(fixture.socketPath), 'volumes/v2'),
-    Name: 'v2',
-    Options: { device: 'tmpfs', type: 'tmpfs' },
-    Scope: 'local',
-  })
-  t.regex(String(inspected?.['CreatedAt']), /^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ$/)
-  const listed = await on('ls', '--filter', 'name=v')
-  t.is(listed.out, 'DRIVER    VOLUME NAME\nlocal     v2\nlocal     vol1\n')
-  const own = await skein(fixture, 'volume', 'ls', '--filter', 'name=v')
-  t.is(words(own.out), words(listed.out))
-  t.is((await on('ls', '-q', '--filter', 'label=x=y', '--filter', 'dangling=true')).out, 'v2\n')
-  t.regex(
-    (await on('create', '--driver', 'rexray', 'x')).err,
-    /create x: .*plugin "rexray" not found/,
-  )
-  await writeFile(join(dirname(fixture.socketPath), 'volumes/vol1/file'), 'x'.repeat(10_000))
-  t.regex((await on('prune', '--force')).out, new RegExp(`^Deleted Volumes:\n${unnamed}\n\nTotal`))
-  const pruned = await skein(fixture, 'volume', 'prune', '--all')
-  t.regex(pruned.out, /^Deleted Volumes:\nvol1\n\nTotal reclaimed space: \d+(\.\d+)?kB\n$/)
-  t.deepEqual(await on('rm', 'v2', 'nosuch'), {
-    exitCode: 1,
-    out: 'v2\n',
-    err: 'Error response from daemon: get nosuch: no such volume\n',
-  })
-  t.is((await on('rm', '--force', 'nosuch')).exitCode, 0)
-  t.deepEqual(await volumesUsage(fixture.components.volumes), [])
-})
+withDocker(
+  'docker and skein volume create, ls, inspect, rm and prune work outside a swarm',
+  async (t) => {
+    const fixture = await startFixture()
+    t.teardown(() => fixture.close())
+    const volume = (...args: readonly string[]): Promise<Outcome> =>
+      docker(fixture, 'volume', ...args)
+    const success = (out: string): Outcome => ({ exitCode: 0, out, err: '' })
+    t.deepEqual(
+      await volume('create', '--label', 'x=y', '-o', 'type=tmpfs', '-o', 'device=tmpfs', 'v2'),
+      success('v2\n'),
+    )
+    t.deepEqual(await skein(fixture, 'volume', 'create', 'vol1'), success('vol1\n'))
+    const unnamed = (await volume('create')).out.trim()
+    const [inspected] = JSON.parse((await volume('inspect', 'v2')).out) as Record<string, unknown>[]
+    t.deepEqual(inspected, {
+      CreatedAt: inspected?.['CreatedAt'],
+      Driver: 'local',
+      Labels: { x: 'y' },
+      Mountpoint: join(dirname(fixture.socketPath), 'volumes/v2'),
+      Name: 'v2',
+      Options: { device: 'tmpfs', type: 'tmpfs' },
+      Scope: 'local',
+    })
+    t.regex(String(inspected?.['CreatedAt']), /^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ$/)
+    const listed = await volume('ls', '--filter', 'name=v')
+    t.is(listed.out, 'DRIVER    VOLUME NAME\nlocal     v2\nlocal     vol1\n')
+    const skeinListed = await skein(fixture, 'volume', 'ls', '--filter', 'name=v')
+    t.is(collapseSpaces(skeinListed.out), collapseSpaces(listed.out))
+    t.is(
+      (await volume('ls', '-q', '--filter', 'label=x=y', '--filter', 'dangling=true')).out,
+      'v2\n',
+    )
+    t.regex(
+      (await volume('create', '--driver', 'rexray', 'x')).err,
+      /create x: .*plugin "rexray" not found/,
+    )
+    await writeFile(join(dirname(fixture.socketPath), 'volumes/vol1/file'), 'x'.repeat(10_000))
+    t.regex(
+      (await volume('prune', '--force')).out,
+      new RegExp(`^Deleted Volumes:\n${unnamed}\n\nTotal`),
+    )
+    const pruned = await skein(fixture, 'volume', 'prune', '--all')
+    t.regex(pruned.out, /^Deleted Volumes:\nvol1\n\nTotal reclaimed space: \d+(\.\d+)?kB\n$/)
+    t.deepEqual(await volume('rm', 'v2', 'nosuch'), {
+      exitCode: 1,
+      out: 'v2\n',
+      err: 'Error response from daemon: get nosuch: no such volume\n',
+    })
+    t.is((await volume('rm', '--force', 'nosuch')).exitCode, 0)
+    t.deepEqual(await volumesUsage(fixture.components.volumes), [])
+  },
+)

@@ -1,7 +1,7 @@
 /**
- * Nothing is accepted and forgotten: each member of the bodies of Docker's API is read by the code,
- * answered with a warning, refused, or listed in `docs/reference/docker-compatibility.md` as one
- * that changes nothing. Who adds a member to the list says here which.
+ * No field is silently ignored. Every field of a Docker API request body is either read by the
+ * code, answered with a warning, rejected, or listed in `docs/reference/docker-compatibility.md` as
+ * having no effect. When you add a field to the list, classify it here.
  */
 import { readFileSync } from 'node:fs'
 import test from 'ava'
@@ -35,21 +35,21 @@ const TASK = 'service.TaskTemplate'
 const CONTAINER = `${TASK}.ContainerSpec`
 const MOUNT = `${CONTAINER}.Mounts[]`
 
-/** Members of the body that makes a container of one node. */
-function ofContainer(names: string): readonly string[] {
+/** Builds the paths of fields in the body of a container create request. */
+function containerFields(names: string): readonly string[] {
   return names.split(' ').map((name) => `container.${name}`)
 }
 
-function ofHost(names: string): readonly string[] {
+function hostConfigFields(names: string): readonly string[] {
   return names.split(' ').map((name) => `container.HostConfig.${name}`)
 }
 
-/** Members that act, by the file below `src/` that reads them. */
+/** Fields that have an effect, grouped by the file under `src/` that reads them. */
 const READ_BY: Readonly<Record<string, readonly string[]>> = {
   'control/commands/commands.ts': [
     ...['service.Name', 'node.Name', 'node.Role', 'service.EndpointSpec.Mode'],
     ...['TargetPort', 'PublishedPort', 'PublishMode'].map(
-      (it) => `service.EndpointSpec.Ports[].${it}`,
+      (field) => `service.EndpointSpec.Ports[].${field}`,
     ),
   ],
   'control/allocator/published-ports.ts': ['service.EndpointSpec.Ports[].Protocol'],
@@ -57,10 +57,10 @@ const READ_BY: Readonly<Record<string, readonly string[]>> = {
   'store/tables/networks.ts': ['network.Attachable'],
   'control/orchestrator/jobs.ts': ['service.Mode.ReplicatedJob'],
   'control/orchestrator/service-mode.ts': [
-    ...['Replicated.Replicas', 'Global', 'GlobalJob'].map((it) => `service.Mode.${it}`),
+    ...['Replicated.Replicas', 'Global', 'GlobalJob'].map((field) => `service.Mode.${field}`),
   ],
   'control/orchestrator/rolling-update.ts': ['UpdateConfig', 'RollbackConfig'].map(
-    (it) => `service.${it}`,
+    (field) => `service.${field}`,
   ),
   'control/scheduler/filters.ts': [
     `${TASK}.Placement.MaxReplicas`,
@@ -73,9 +73,9 @@ const READ_BY: Readonly<Record<string, readonly string[]>> = {
   'control/scheduler/scheduler.ts': [`${TASK}.Placement.Preferences[].Spread.SpreadDescriptor`],
   'control/orchestrator/task-template.ts': [`${TASK}.ForceUpdate`],
   'control/allocator/networks.ts': [
-    ...[`${TASK}.Networks[]`, 'service.Networks[]'].flatMap((it) => [
-      `${it}.Target`,
-      `${it}.Aliases`,
+    ...[`${TASK}.Networks[]`, 'service.Networks[]'].flatMap((field) => [
+      `${field}.Target`,
+      `${field}.Aliases`,
     ]),
     'network.IPAM.Config',
     'network.Driver',
@@ -87,11 +87,11 @@ const READ_BY: Readonly<Record<string, readonly string[]>> = {
   'api/nodes/node-json.ts': ['node.Labels'],
   'api/containers/container-routes.ts': [`${CONTAINER}.Labels`],
   'api/containers/schemas/container-create.ts': [
-    ...ofContainer(
+    ...containerFields(
       'Hostname Domainname User Image WorkingDir StopSignal Tty OpenStdin StdinOnce Env Cmd Entrypoint ' +
         'Labels StopTimeout Healthcheck',
     ),
-    ...ofHost(
+    ...hostConfigFields(
       'CpusetCpus CpusetMems CpuShares Memory BlkioWeight CpuPeriod CpuQuota MemoryReservation MemorySwap ' +
         'MemorySwappiness NanoCpus PidsLimit OomScoreAdj ShmSize Init AutoRemove Privileged ReadonlyRootfs ' +
         'DeviceCgroupRules VolumesFrom CapAdd CapDrop Dns DnsOptions DnsSearch ExtraHosts GroupAdd ' +
@@ -99,28 +99,28 @@ const READ_BY: Readonly<Record<string, readonly string[]>> = {
     ),
   ],
   'api/containers/schemas/container-mounts.ts': [
-    ...ofContainer('Volumes'),
-    ...ofHost('Binds Tmpfs Mounts'),
+    ...containerFields('Volumes'),
+    ...hostConfigFields('Binds Tmpfs Mounts'),
   ],
   'api/containers/schemas/container-network.ts': [
-    ...ofContainer('NetworkDisabled NetworkingConfig'),
-    ...ofHost('NetworkMode PublishAllPorts PortBindings'),
+    ...containerFields('NetworkDisabled NetworkingConfig'),
+    ...hostConfigFields('NetworkMode PublishAllPorts PortBindings'),
   ],
-  // What it does not refuse is the only thing that there is.
+  // The only values that this file accepts are those that Skein implements.
   'api/containers/schemas/container-validation.ts': [
-    ...ofContainer('MacAddress'),
-    ...ofHost(
+    ...containerFields('MacAddress'),
+    ...hostConfigFields(
       'CgroupParent VolumeDriver CgroupnsMode IpcMode Cgroup PidMode UTSMode UsernsMode Runtime Isolation ' +
         'CpuRealtimePeriod CpuRealtimeRuntime KernelMemoryTCP OomKillDisable Links SecurityOpt StorageOpt ' +
         'BlkioWeightDevice BlkioDeviceReadBps BlkioDeviceWriteBps BlkioDeviceReadIOps ' +
         'BlkioDeviceWriteIOps DeviceRequests RestartPolicy',
     ),
   ],
-  // Ports that are only exposed are shown.
-  'api/containers/standalone-json.ts': ofContainer('ExposedPorts'),
+  // Ports that are exposed but not published are only displayed.
+  'api/containers/standalone-json.ts': containerFields('ExposedPorts'),
   'api/volumes/volume-schema.ts': ['volume.Name', 'volume.DriverOpts', 'volume.Labels'],
-  'api/secrets/secret-schema.ts': ['secret', 'config'].flatMap((it) => [
-    ...['Name', 'Labels', 'Data'].map((name) => `${it}.${name}`),
+  'api/secrets/secret-schema.ts': ['secret', 'config'].flatMap((field) => [
+    ...['Name', 'Labels', 'Data'].map((name) => `${field}.${name}`),
   ]),
   'api/swarm/swarm-routes.ts': [
     ...['init', 'join', 'swarm.CAConfig.ForceRotate', 'swarm.EncryptionConfig'],
@@ -140,24 +140,28 @@ const READ_BY: Readonly<Record<string, readonly string[]>> = {
   'agent/task-watch.ts': [`${CONTAINER}.StopSignal`],
   'runtime/shared/stop-process.ts': [`${CONTAINER}.StopGracePeriod`],
   'runtime/health/health-check.ts': [`${CONTAINER}.Healthcheck`],
-  'agent/secret-files.ts': ['Secrets', 'Configs'].map((it) => `${CONTAINER}.${it}[].File`),
+  'agent/secret-files.ts': ['Secrets', 'Configs'].map((field) => `${CONTAINER}.${field}[].File`),
   'store/specs/file-references.ts': [
     ...['Secrets[].SecretID', 'Secrets[].SecretName', 'Configs[].ConfigID', 'Configs[].ConfigName'],
-  ].map((it) => `${CONTAINER}.${it}`),
+  ].map((field) => `${CONTAINER}.${field}`),
   'runtime/oci/container-files.ts': [`${CONTAINER}.Hosts`, `${CONTAINER}.DNSConfig`],
   'runtime/oci/host-limits.ts': [`${CONTAINER}.Ulimits`],
   'runtime/shared/mounts.ts': [
     ...['Target', 'Source', 'Type', 'ReadOnly', 'BindOptions', 'TmpfsOptions'].map(
-      (it) => `${MOUNT}.${it}`,
+      (field) => `${MOUNT}.${field}`,
     ),
   ],
-  'runtime/shared/volumes.ts': ['NoCopy', 'Subpath'].map((it) => `${MOUNT}.VolumeOptions.${it}`),
+  'runtime/shared/volumes.ts': ['NoCopy', 'Subpath'].map(
+    (field) => `${MOUNT}.VolumeOptions.${field}`,
+  ),
   'volumes/volume-store.ts': ['Labels', 'DriverConfig.Options'].map(
-    (it) => `${MOUNT}.VolumeOptions.${it}`,
+    (field) => `${MOUNT}.VolumeOptions.${field}`,
   ),
   'control/commands/mounts.ts': [`${MOUNT}.VolumeOptions.DriverConfig.Name`],
   'runtime/oci/oci-executor.ts': [
-    ...['Dir', 'Init', 'TTY', 'OpenStdin', 'User', 'Groups'].map((it) => `${CONTAINER}.${it}`),
+    ...['Dir', 'Init', 'TTY', 'OpenStdin', 'User', 'Groups'].map(
+      (field) => `${CONTAINER}.${field}`,
+    ),
     `${TASK}.LogDriver.Name`,
   ],
   'runtime/oci/resources.ts': [`${TASK}.Resources.Limits`],
@@ -165,13 +169,13 @@ const READ_BY: Readonly<Record<string, readonly string[]>> = {
   'runtime/oci/spec.ts': [
     ...['ReadOnly', 'CapabilityAdd', 'CapabilityDrop', 'OomScoreAdj', 'Sysctls'],
     ...['Privileges.Seccomp', 'Privileges.AppArmor', 'Privileges.NoNewPrivileges'],
-  ].map((it) => `${CONTAINER}.${it}`),
+  ].map((field) => `${CONTAINER}.${field}`),
   'api/services/image-pin.ts': [`${CONTAINER}.Image`],
   'cluster/keys/sealed-specs.ts': [`${CONTAINER}.Env`],
 }
 
-/** Members that are refused or warned of, with a value that is. */
-const SAID: Readonly<Record<string, unknown>> = {
+/** Fields that cause an error or a warning, each with a value that triggers it. */
+const REPORTED: Readonly<Record<string, unknown>> = {
   [`${TASK}.PluginSpec`]: { Name: 'web' },
   [`${TASK}.NetworkAttachmentSpec`]: { ContainerID: 'web' },
   [`${TASK}.Runtime`]: 'plugin',
@@ -197,99 +201,106 @@ const SAID: Readonly<Record<string, unknown>> = {
   'swarm.CAConfig.SigningCAKey': 'a',
 }
 
-/** What `info` says of settings that have no effect. */
-const SAID_OF: Readonly<Record<string, RegExp>> = {
+/** The warnings that `info` shows for settings that have no effect. */
+const EXPECTED_WARNINGS: Readonly<Record<string, RegExp>> = {
   KeepOldSnapshots: /--max-snapshots 3 has no effect/,
   ElectionTick: /ElectionTick and HeartbeatTick have no effect/,
   HeartbeatTick: /ElectionTick and HeartbeatTick have no effect/,
   NodeCertExpiry: /--cert-expiry has no effect/,
 }
 
-/** Members that change nothing; `docs/reference/docker-compatibility.md` says why. */
+/** Fields that have no effect. `docs/reference/docker-compatibility.md` explains why. */
 const HARMLESS: readonly string[] = [
   `${CONTAINER}.Isolation`,
   `${CONTAINER}.Privileges.CredentialSpec`,
   `${CONTAINER}.Configs[].Runtime`,
   `${MOUNT}.Consistency`,
-  ...ofContainer('AttachStdin AttachStdout AttachStderr ArgsEscaped OnBuild Shell'),
-  ...ofHost('ContainerIDFile ConsoleSize CpuCount CpuPercent IOMaximumIOps IOMaximumBandwidth'),
+  ...containerFields('AttachStdin AttachStdout AttachStderr ArgsEscaped OnBuild Shell'),
+  ...hostConfigFields(
+    'ContainerIDFile ConsoleSize CpuCount CpuPercent IOMaximumIOps IOMaximumBandwidth',
+  ),
   'service.EndpointSpec.Ports[].Name',
   'network.Scope',
 ]
 
-const PLACES = Object.entries(DOCKER_MEMBERS).flatMap(([what, members]) => [
-  ...placesIn(members, what),
+const FIELD_PATHS = Object.entries(DOCKER_MEMBERS).flatMap(([kind, members]) => [
+  ...fieldPaths(members, kind),
 ])
 
-function* placesIn(members: Members, at: string): Generator<string> {
+function* fieldPaths(members: Members, parent: string): Generator<string> {
   for (const [name, member] of Object.entries(members)) {
-    const place = name === '[]' ? `${at}[]` : `${at}.${name}`
-    if (typeof member === 'string') yield place
-    else yield* placesIn(member, place)
+    const fieldPath = name === '[]' ? `${parent}[]` : `${parent}.${name}`
+    if (typeof member === 'string') yield fieldPath
+    else yield* fieldPaths(member, fieldPath)
   }
 }
 
-/** The member at `place`, and all below it. */
-function membersAt(place: string): readonly string[] {
-  return PLACES.filter(
-    (one) => one === place || one.startsWith(`${place}.`) || one.startsWith(`${place}[`),
+/** Returns the field at `path` and all fields nested under it. */
+function fieldsAt(fieldPath: string): readonly string[] {
+  return FIELD_PATHS.filter(
+    (entry) =>
+      entry === fieldPath || entry.startsWith(`${fieldPath}.`) || entry.startsWith(`${fieldPath}[`),
   )
 }
 
-/** `{ TaskTemplate: { Runtime: 'plugin' } }` for the place `service.TaskTemplate.Runtime`. */
-function bodyWith(place: string, value: unknown): object {
-  const [, ...names] = place.split('.')
+/** Builds `{ TaskTemplate: { Runtime: 'plugin' } }` for the path `service.TaskTemplate.Runtime`. */
+function bodyWith(fieldPath: string, value: unknown): object {
+  const [, ...names] = fieldPath.split('.')
   return names.reduceRight<unknown>((inner, name) => {
     return name.endsWith('[]') ? { [name.slice(0, -2)]: [inner] } : { [name]: inner }
   }, value) as object
 }
 
-test('each member of Docker’s API is read, answered or listed as harmless', (t) => {
+test('every Docker API field is read, reported or documented as harmless', (t) => {
   const docs = readFileSync(
     new URL('../../docs/reference/docker-compatibility.md', import.meta.url),
     'utf8',
   )
   const known = new Map<string, string>()
-  const claim = (place: string, by: string): readonly string[] => {
-    const members = membersAt(place)
-    t.true(members.length > 0, `${place} is no member of Docker’s API`)
+  const claim = (fieldPath: string, by: string): readonly string[] => {
+    const members = fieldsAt(fieldPath)
+    t.true(members.length > 0, `${fieldPath} must be a Docker API field`)
     for (const member of members) {
-      t.is(known.get(member), undefined, `${member} stands here twice`)
+      t.is(known.get(member), undefined, `${member} must be listed only once`)
       known.set(member, by)
     }
     return members
   }
-  for (const [file, places] of Object.entries(READ_BY)) {
+  for (const [file, fields] of Object.entries(READ_BY)) {
     const text = readFileSync(new URL(`../${file}`, import.meta.url), 'utf8')
-    for (const member of places.flatMap((place) => claim(place, file))) {
+    for (const member of fields.flatMap((fieldPath) => claim(fieldPath, file))) {
       const name = /\w+$/.exec(member)?.[0] ?? ''
       t.true(new RegExp(`\\b${name}\\b`).test(text), `${file} does not read ${member}`)
     }
   }
-  for (const place of Object.keys(SAID)) claim(place, 'answer')
-  for (const place of HARMLESS) {
-    claim(place, 'docs')
-    const name = place.split('.').at(-1) ?? ''
+  for (const fieldPath of Object.keys(REPORTED)) claim(fieldPath, 'answer')
+  for (const fieldPath of HARMLESS) {
+    claim(fieldPath, 'docs')
+    const name = fieldPath.split('.').at(-1) ?? ''
     t.true(
       docs.includes(`\`${name.replace('[]', '')}\``),
-      `docs/reference/docker-compatibility.md does not say why ${place} is harmless`,
+      `docs/reference/docker-compatibility.md does not say why ${fieldPath} is harmless`,
     )
   }
-  const forgotten = PLACES.filter((place) => !known.has(place))
-  t.deepEqual(forgotten, [], 'say of each member what becomes of it')
+  const forgotten = FIELD_PATHS.filter((fieldPath) => !known.has(fieldPath))
+  t.deepEqual(forgotten, [], 'every field must be classified')
 })
 
-test('members have the names and the place that Docker’s API gives them', (t) => {
-  for (const place of PLACES) {
-    const [what = ''] = place.split('.')
-    const schema = SCHEMAS[what]
-    if (schema === undefined) throw new Error(`no schema for ${what}`)
-    const written = bodyWith(place.toLowerCase(), 'x')
-    t.deepEqual(readAsGo(schema, written), bodyWith(place, 'x'), `${place} is not in the schema`)
+test('fields have the same names and nesting as in Docker’s API', (t) => {
+  for (const fieldPath of FIELD_PATHS) {
+    const [kind = ''] = fieldPath.split('.')
+    const schema = SCHEMAS[kind]
+    if (schema === undefined) throw new Error(`no schema for ${kind}`)
+    const written = bodyWith(fieldPath.toLowerCase(), 'x')
+    t.deepEqual(
+      readAsGo(schema, written),
+      bodyWith(fieldPath, 'x'),
+      `${fieldPath} is not in the schema`,
+    )
   }
 })
 
-test('what is not done is refused, or a warning says so', async (t) => {
+test('unsupported fields cause an error or a warning', async (t) => {
   const fixture = await manager()
   t.teardown(() => fixture.close())
   fixture.images.add('web:1')
@@ -298,38 +309,42 @@ test('what is not done is refused, or a warning says so', async (t) => {
     secret: { Data: '' },
     config: { Data: '' },
   }
-  const saidOfSwarm = async (settings: object): Promise<string> => {
+  const swarmResponse = async (settings: object): Promise<string> => {
     const swarm = await send(fixture.socketPath, { method: 'GET', path: '/swarm' })
     const { Version } = swarm.json() as { readonly Version: { readonly Index: number } }
     const path = `/swarm/update?version=${Version.Index}`
-    const answer = await send(fixture.socketPath, { method: 'POST', path, body: settings })
-    if (answer.status >= 400) return answer.text
+    const response = await send(fixture.socketPath, { method: 'POST', path, body: settings })
+    if (response.status >= 400) return response.text
     const info = await send(fixture.socketPath, { method: 'GET', path: '/info' })
     return info.text
   }
-  for (const [index, [place, value]] of Object.entries(SAID).entries()) {
-    const [what = '', , member = ''] = place.split('.')
-    if (what === 'swarm') {
-      t.regex(await saidOfSwarm(bodyWith(place, value)), SAID_OF[member] ?? /not supported/, place)
+  for (const [index, [fieldPath, value]] of Object.entries(REPORTED).entries()) {
+    const [kind = '', , member = ''] = fieldPath.split('.')
+    if (kind === 'swarm') {
+      t.regex(
+        await swarmResponse(bodyWith(fieldPath, value)),
+        EXPECTED_WARNINGS[member] ?? /not supported/,
+        fieldPath,
+      )
       continue
     }
-    const body = { Name: `one${index}`, ...merged(bodies[what] ?? {}, bodyWith(place, value)) }
-    const answer = await send(fixture.socketPath, {
+    const body = { Name: `one${index}`, ...merged(bodies[kind] ?? {}, bodyWith(fieldPath, value)) }
+    const response = await send(fixture.socketPath, {
       method: 'POST',
-      path: `/${what}s/create`,
+      path: `/${kind}s/create`,
       body,
     })
-    const { Warnings: warnings = [] } = answer.json() as { readonly Warnings?: readonly string[] }
-    t.true(answer.status >= 400 || warnings.length > 0, `${place}: ${answer.text}`)
+    const { Warnings: warnings = [] } = response.json() as { readonly Warnings?: readonly string[] }
+    t.true(response.status >= 400 || warnings.length > 0, `${fieldPath}: ${response.text}`)
   }
 })
 
-/** Members of both, those of the second first. */
-function merged(one: object, other: object): object {
+/** Deep-merges two objects. Values from the second take precedence. */
+function merged(entry: object, other: object): object {
   const both = Object.entries(other).map(([name, value]: [string, unknown]) => {
-    const before = (one as Readonly<Record<string, unknown>>)[name]
-    const isBoth = typeof before === 'object' && before !== null && !Array.isArray(value)
-    return [name, isBoth ? merged(before, value as object) : value]
+    const before = (entry as Readonly<Record<string, unknown>>)[name]
+    const shouldMerge = typeof before === 'object' && before !== null && !Array.isArray(value)
+    return [name, shouldMerge ? merged(before, value as object) : value]
   })
-  return { ...one, ...Object.fromEntries(both) }
+  return { ...entry, ...Object.fromEntries(both) }
 }

@@ -1,6 +1,6 @@
 /**
- * Finds objects by what people type: the whole id, then the name, then a unique beginning of the
- * id, in Docker's order and with Docker's refusals (`npm run compare`: 240, 272).
+ * Resolves a user-supplied reference to an object: first by full ID, then by name, then by unique
+ * ID prefix. The order and the error messages match Docker's (`npm run compare`: 240, 272).
  */
 import { at } from '../base/assert.ts'
 import { SwarmError } from '../base/errors.ts'
@@ -19,7 +19,11 @@ export function findNode(store: StoreView, reference: string): Node {
   const named = store
     .list('nodes')
     .filter((node) => node.spec.Name === reference || node.description.hostname === reference)
-  return only('node', reference, named.length > 0 ? named : byPrefix(store, 'nodes', reference))
+  return singleMatch(
+    'node',
+    reference,
+    named.length > 0 ? named : byPrefix(store, 'nodes', reference),
+  )
 }
 
 /** @throws NOT_FOUND, INVALID_ARGUMENT when ambiguous */
@@ -27,7 +31,7 @@ export function findService(store: StoreView, reference: string): Service {
   const exact = store.get('services', reference)
   if (exact !== undefined) return exact
   const named = store.find('services', 'name', reference)
-  return only(
+  return singleMatch(
     'service',
     reference,
     named.length > 0 ? named : byPrefix(store, 'services', reference),
@@ -39,10 +43,14 @@ export function findTask(store: StoreView, reference: string): Task {
   const exact = store.get('tasks', reference)
   if (exact !== undefined) return exact
   const named = store.list('tasks').filter((task) => taskName(task) === reference)
-  return only('task', reference, named.length > 0 ? named : byPrefix(store, 'tasks', reference))
+  return singleMatch(
+    'task',
+    reference,
+    named.length > 0 ? named : byPrefix(store, 'tasks', reference),
+  )
 }
 
-/** A secret or config. @throws NOT_FOUND, INVALID_ARGUMENT when ambiguous */
+/** Finds a secret or config. @throws NOT_FOUND, INVALID_ARGUMENT when ambiguous */
 export function findFile<T extends FileTable>(
   store: StoreView,
   table: T,
@@ -51,14 +59,14 @@ export function findFile<T extends FileTable>(
   const exact = store.get(table, reference)
   if (exact !== undefined) return exact
   const named = store.list(table).filter(({ spec }) => spec.Name === reference)
-  return only(
+  return singleMatch(
     nounOf(table),
     reference,
     named.length > 0 ? named : byPrefix(store, table, reference),
   )
 }
 
-/** Docker's name of a task: `web.1.<id>`; of a task without a slot `web.<node id>.<id>`. */
+/** Returns Docker's name for a task: `web.1.<id>`, or `web.<node id>.<id>` if it has no slot. */
 export function taskName(task: Task): string {
   return `${task.serviceName}.${task.slot > 0 ? task.slot : task.nodeId}.${task.id}`
 }
@@ -67,7 +75,7 @@ function byPrefix<T extends TableName>(store: StoreView, table: T, prefix: strin
   return prefix === '' ? [] : store.findByIdPrefix(table, prefix)
 }
 
-function only<T>(kind: string, reference: string, matches: readonly T[]): T {
+function singleMatch<T>(kind: string, reference: string, matches: readonly T[]): T {
   if (matches.length === 0) throw new SwarmError('NOT_FOUND', `${kind} ${reference} not found`)
   if (matches.length > 1) {
     throw new SwarmError(

@@ -1,6 +1,6 @@
 /**
- * What the API needs of the node beyond store and images: swarm membership, and facts about the
- * node. Implemented by `cluster/` and `daemon/`.
+ * The interfaces that the API needs from the node besides the store and images: swarm membership
+ * and information about the node. Implemented by `cluster/` and `daemon/`.
  */
 import type { Clock } from '../base/clock.ts'
 import type { SwarmError } from '../base/errors.ts'
@@ -20,19 +20,20 @@ import type { RemoteContainers } from './containers/remote-containers.ts'
 import type { LogOptions, LogRecord } from './services/log-ports.ts'
 import type { ContainerOperations, NodeContainers } from './containers/container-ports.ts'
 
-/** Whether and how this node is in a swarm. */
+/** This node's swarm membership. */
 export interface SwarmStatus {
   readonly state: 'inactive' | 'pending' | 'active' | 'error' | 'locked'
   /** Empty when inactive. */
   readonly nodeId: string
   /** Host part of this node's advertised address; empty when inactive. */
   readonly nodeAddress: string
-  /** This node is a manager. */
+  /** True if this node is a manager. */
   readonly controlAvailable: boolean
-  /** For people; also of a node that was removed, or that a restored swarm does not know. */
+  /** A human-readable error. Also set if the node was removed or is unknown to a restored swarm. */
   readonly error: string
   /**
-   * State `error`: why this node does not take part. Its replica is stale and must not be shown.
+   * In state `error`, the reason why this node is not participating. Its replica is stale and must
+   * not be shown.
    */
   readonly failure?: SwarmError | undefined
   readonly remoteManagers: readonly { readonly nodeId: string; readonly address: string }[]
@@ -40,16 +41,16 @@ export interface SwarmStatus {
 
 /** Docker's `POST /swarm/init`. */
 export interface InitRequest {
-  /** `host:port`; empty = the daemon's `--listen-addr`. */
+  /** `host:port`. If empty, the daemon's `--listen-addr` is used. */
   readonly listenAddress: string
-  /** `host[:port]`; empty = derived from the listen address. */
+  /** `host[:port]`. If empty, it is derived from the listen address. */
   readonly advertiseAddress: string
   readonly forceNewCluster: boolean
   readonly availability: 'active' | 'pause' | 'drain'
   readonly spec?: ClusterSpec
   readonly addressPools: readonly string[]
   readonly subnetSize: number
-  /** UDP port of the tunnels between nodes; absent: 4789. */
+  /** UDP port of the tunnels between nodes. Defaults to 4789. */
   readonly dataPathPort?: number | undefined
 }
 
@@ -57,21 +58,21 @@ export interface InitRequest {
 export interface JoinRequest {
   readonly listenAddress: string
   readonly advertiseAddress: string
-  /** Empty: a manager on the same link is looked for. */
+  /** If empty, the node discovers a manager on the local network. */
   readonly remoteAddresses: readonly string[]
   readonly token: string
   readonly availability: 'active' | 'pause' | 'drain'
 }
 
-/** What the whole swarm can do, after `skein swarm upgrade`. */
+/** The result of `skein swarm upgrade`. */
 export interface SwarmUpgrade {
-  /** All that this release has. */
+  /** The release whose features the whole swarm can use. */
   readonly release: string
-  /** Nodes that take no part until they are upgraded, each with the reason, for people. */
+  /** Nodes that cannot participate until they are upgraded, each with a human-readable reason. */
   readonly without: readonly string[]
 }
 
-/** What a revoked node knew. */
+/** The sensitive data that a revoked node had access to. */
 export interface NodeRevocation {
   readonly name: string
   readonly wasManager: boolean
@@ -79,36 +80,35 @@ export interface NodeRevocation {
   readonly keepsKeys?: boolean
   /** Names of the secrets that it could read. */
   readonly secrets: readonly string[]
-  /** Whose secrets it could read. */
+  /** The services whose sensitive settings it could read. */
   readonly services: readonly {
     readonly name: string
     readonly variables: readonly string[]
-    /** Where the service has an account. */
+    /** Registries for which the service has credentials. */
     readonly registries: readonly string[]
-    /** Volumes with a password among their options. */
+    /** Volumes whose options include a password. */
     readonly volumes: readonly string[]
   }[]
 }
 
 /**
- * What managers decide about the swarm itself; who asks is noted with it. All of it throws
- * NOT_MANAGER elsewhere.
+ * Operations on the swarm itself. The requester is recorded in the audit log. Every method throws
+ * NOT_MANAGER on a node that is not a manager.
  */
 export interface SwarmManagement {
-  /** Of each role. */
   joinTokens(): Promise<{ readonly worker: string; readonly manager: string }>
   /**
-   * A new token that admits one node.
-   * @throws RESOURCE_EXHAUSTED too many of them are unused
+   * Creates a one-time token that admits a single node.
+   * @throws RESOURCE_EXHAUSTED if there are too many unused tokens
    */
-  onceToken(role: 'worker' | 'manager', asker?: Requester): Promise<string>
+  onceToken(role: 'worker' | 'manager', requester?: Requester): Promise<string>
   /**
-   * Replaces secrets; the old tokens are refused from then on, and unused one-time tokens of the
-   * same role.
+   * Replaces the join secrets. The old tokens are rejected from then on, as are unused one-time
+   * tokens for the same role.
    */
   rotateJoinTokens(
     which: { readonly worker: boolean; readonly manager: boolean },
-    asker?: Requester,
+    requester?: Requester,
   ): Promise<void>
   /**
    * Changes the swarm's settings; `version` is that of the spec that the caller read.
@@ -116,14 +116,14 @@ export interface SwarmManagement {
    */
   update(
     request: { readonly version: number; readonly spec: ClusterSpec },
-    asker?: Requester,
+    requester?: Requester,
   ): Promise<void>
-  /** What unlocks managers; empty while the swarm is not to be locked. */
+  /** Returns the key that unlocks managers, or an empty string if autolock is off. */
   unlockKey(): Promise<string>
-  /** Makes another unlock key, under which all managers lock themselves. */
-  newUnlockKey(asker?: Requester): Promise<void>
-  /** Replaces the root key, and with it certificates and join tokens. */
-  rotateRoot(asker?: Requester): Promise<void>
+  /** Generates a new unlock key, which all managers then use to lock themselves. */
+  newUnlockKey(requester?: Requester): Promise<void>
+  /** Replaces the root key, together with all certificates and join tokens. */
+  rotateRoot(requester?: Requester): Promise<void>
   /**
    * Removes a node that can no longer be trusted, and replaces keys and tokens. A manager on
    * which the quorum depends requires `force`. @throws NOT_FOUND, FAILED_PRECONDITION, UNAVAILABLE
@@ -131,28 +131,31 @@ export interface SwarmManagement {
   revoke(
     nodeId: string,
     options: { readonly force: boolean },
-    asker?: Requester,
+    requester?: Requester,
   ): Promise<NodeRevocation>
-  /** Seals what the swarm defines under a new key. */
+  /** Encrypts a backup of the swarm's definitions with a new key. */
   sealBackup(content: Uint8Array): Promise<{ readonly key: string; readonly box: Uint8Array }>
   /** @throws INVALID_ARGUMENT */
   openBackup(key: string, box: Uint8Array): Promise<Uint8Array>
   /**
-   * Lets the swarm use what only newer releases know. @throws
-   * FAILED_PRECONDITION when nodes lack the release, unless `force` goes on without them, for which
-   * a majority of the managers must have it
+   * Enables the features that only newer releases support.
+   * @throws FAILED_PRECONDITION if some nodes run an older release. With `force` the upgrade
+   * proceeds without them, provided that a majority of the managers run the new release.
    */
-  upgrade(options: { readonly force: boolean }, asker?: Requester): Promise<SwarmUpgrade>
+  upgrade(options: { readonly force: boolean }, requester?: Requester): Promise<SwarmUpgrade>
 }
 
-/** How containers of two nodes reach each other. */
-interface ContainerWay {
+/** The path that traffic takes between containers on two nodes. */
+interface OverlayPathReport {
   /**
-   * `tunnel`: by the overlay's packets. `mesh`: the daemons carry them. `wireguard`: the kernels
-   * do. `host`: both nodes are on one host. `none`: published ports alone.
+   * - `tunnel`: overlay packets are sent directly.
+   * - `mesh`: the daemons carry the traffic.
+   * - `wireguard`: the kernels carry it.
+   * - `host`: both nodes are on the same host.
+   * - `none`: only published ports are reachable.
    */
   readonly way: 'tunnel' | 'mesh' | 'wireguard' | 'host' | 'none'
-  /** Why not by a tunnel; for one empty, or what encrypted networks take. */
+  /** Why no tunnel is used. For a tunnel, this is empty or names the path of encrypted networks. */
   readonly why: string
 }
 
@@ -160,14 +163,14 @@ interface ContainerWay {
 export interface LinkReport {
   readonly nodeId: string
   readonly way: 'direct' | 'relayed' | 'none'
-  /** The node through which it is reached. */
+  /** The node that relays the link. */
   readonly via?: string
   readonly address?: string
-  /** There and back. */
+  /** Round-trip time. */
   readonly delayMs?: number
-  /** Largest packet that arrives, with its headers; absent: unknown. */
+  /** Size of the largest packet that gets through, including headers, if known. */
   readonly packetBytes?: number
-  /** As the kernel counts it on the connection that is open now; of direct links. */
+  /** Kernel counters for the current connection. Only direct links have them. */
   readonly line?: {
     readonly packetBytes: number
     readonly sentPackets: number
@@ -177,122 +180,129 @@ export interface LinkReport {
   }
 }
 
-/** Why a node that lives has no link, or none that lasts. */
+/** Explains why a live node has no link, or no stable one. */
 export interface LinkState {
-  /** The version of the mesh's protocol that it speaks, when this node cannot. */
+  /** The node's mesh protocol version, if this node does not support it. */
   readonly foreignVersion?: number | undefined
-  /** Addresses of two machines that run as that node, one with a copy of the other's disk. */
+  /**
+   * Addresses of two machines that share the node's identity because one has a copy of the other's
+   * disk.
+   */
   readonly twins?: readonly string[] | undefined
 }
 
-/** Membership of this node. Who asks for a change is noted with it. */
+/** Controls this node's membership. The requester of a change is recorded in the audit log. */
 export interface SwarmControl {
   status(): SwarmStatus
-  /** @returns this node's id. @throws ALREADY_SWARM_MEMBER, INVALID_ARGUMENT */
-  init(request: InitRequest, asker?: Requester): Promise<string>
+  /** @returns this node's ID. @throws ALREADY_SWARM_MEMBER, INVALID_ARGUMENT */
+  init(request: InitRequest, requester?: Requester): Promise<string>
   /**
-   * Resolves when this node is a member and its replica has its own record. @throws
-   * UNAUTHENTICATED, UNAVAILABLE …
+   * Resolves once this node is a member and its replica contains its own node record.
+   * @throws UNAUTHENTICATED, UNAVAILABLE …
    */
   join(request: JoinRequest): Promise<void>
   /** @throws FAILED_PRECONDITION for a manager without `force`, NOT_SWARM_MEMBER */
-  leave(options: { readonly force: boolean }, asker?: Requester): Promise<void>
-  /** Takes up a membership that is locked. @throws FAILED_PRECONDITION, INVALID_ARGUMENT */
+  leave(options: { readonly force: boolean }, requester?: Requester): Promise<void>
+  /** Unlocks a locked membership and resumes it. @throws FAILED_PRECONDITION, INVALID_ARGUMENT */
   unlock(text: string): Promise<void>
   readonly management: SwarmManagement
   /**
-   * Tells this node where another one is, `host[:port]`; false when it does not answer there yet.
-   * @throws INVALID_ARGUMENT when another node does
+   * Gives this node the address (`host[:port]`) of another node. Resolves to false if that node
+   * does not answer there yet.
+   * @throws INVALID_ARGUMENT if a different node answers at the address
    */
   reach(nodeId: string, address: string): Promise<boolean>
-  /** The leader that this node knows, if any. */
+  /** Returns the current leader, if this node knows of one. */
   leaderId(): string | undefined
-  /** Whether this node has a link to that manager now. */
+  /** Reports whether this node currently has a link to the given manager. */
   reachability(nodeId: string): 'reachable' | 'unreachable' | 'unknown'
-  /** What is odd about the link to a node that lives. Absent: nothing is known. */
+  /** Returns any known problem with the link to a live node. */
   linkState?(nodeId: string): LinkState | undefined
-  /** Measures the links to all nodes, or to one. Absent: nothing is known. */
+  /** Measures the links to all nodes, or only to the given node. */
   links?(nodeId?: string): Promise<readonly LinkReport[]>
 }
 
-/** The replica and the way to write to it; absent when this node is in no swarm. */
+/** The replica, and the proposer that writes to it. A node outside a swarm has no context. */
 export interface SwarmContext {
   readonly nodeId: string
   readonly store: StoreView
   readonly proposer: Proposer
 }
 
-/** Which logs to read: of all tasks of a service, or of one task. */
+/** Selects the logs to read: those of all tasks of a service, or those of one task. */
 export type LogTarget = { readonly serviceId: string } | { readonly taskId: string }
 
-/** Reads logs wherever in the swarm they are. */
+/** Reads logs from any node in the swarm. */
 export interface LogReader {
   read(target: LogTarget, options: LogOptions): AsyncIterable<LogRecord>
 }
 
-/** This node as a registry for other engines. Implemented by `registry/registry-server.ts`. */
+/**
+ * The registry that this node serves to other engines. Implemented by
+ * `registry/registry-server.ts`.
+ */
 export interface RegistryEndpoint {
-  /** `127.0.0.1:5000` */
+  /** For example `127.0.0.1:5000`. */
   readonly address: string
-  /** Why it does not listen there, and what to do. */
+  /** If the registry is not listening, explains why and what to do. */
   readonly fault?: string | undefined
   /**
-   * The password with which `user` pushes; `isNew` replaces it.
+   * Returns the push password of `user`. With `isNew`, replaces it first.
    * @throws INVALID_ARGUMENT, RESOURCE_EXHAUSTED, STORAGE_FULL
    */
   password(user: string, options: { readonly isNew: boolean }): Promise<string>
 }
 
-/** Everything the API server is built from. */
+/** Dependencies of the API server. */
 export interface ApiComponents {
   readonly swarm: SwarmControl
   context(): SwarmContext | undefined
   /**
-   * Calls `listener` after each commit of the replica that this node has then, also when it joins a
-   * swarm later; returns the undo.
+   * Calls `listener` after each commit to this node's replica, even if the node joins a swarm only
+   * later. Returns a function that unsubscribes.
    */
   onCommit(listener: (commit: Commit) => void): () => void
   readonly images: Images
   readonly volumes: NodeVolumes
-  /** Absent: volumes cannot be saved. */
+  /** Without it, volumes cannot be backed up. */
   readonly volumeFiles?: VolumeFiles
-  /** Absent: `tag`, `inspect`, `history`, `save` and `prune` answer 501. */
+  /** Without it, `tag`, `inspect`, `history`, `save` and `prune` return 501. */
   readonly imageCommands?: ImageCommands
-  /** Absent: `pull` answers 501. */
+  /** Without it, `pull` returns 501. */
   readonly registries?: RegistryImages
-  /** Absent: it is off. */
+  /** Undefined if the registry endpoint is disabled. */
   readonly registryEndpoint?: RegistryEndpoint | undefined
-  /** Absent: the logs endpoints answer 501. */
+  /** Without it, the log endpoints return 501. */
   readonly logs?: LogReader
-  /** Facts about this node, also outside a swarm. */
+  /** Describes this node. Works outside a swarm too. */
   describe(): NodeDescription
   readonly containers: NodeContainers
-  /** Absent: this node runs none but those of services. */
-  readonly lives?: ContainerLifecycle
-  /** Networks of this node alone. Absent: there are only the swarm's. */
+  /** Without it, this node runs only service containers. */
+  readonly lifecycle?: ContainerLifecycle
+  /** Node-local networks. Without them, only swarm networks exist. */
   readonly localNetworks?: LocalNetworks | undefined
-  /** Absent: `exec`, `attach`, `stats` and the like answer 501. */
+  /** Without it, `exec`, `attach`, `stats` and similar endpoints return 501. */
   readonly work?: ContainerOperations
-  /** Absent: only containers of this node are reached. */
-  readonly farContainers?: RemoteContainers
+  /** Without it, only containers on this node are accessible. */
+  readonly remoteContainers?: RemoteContainers
   /**
-   * Ends the container of a task of this node; its service decides what follows. Absent: tasks are
-   * stopped by their services alone.
+   * Stops the container of a task on this node; the task's service decides what happens next.
+   * Without it, tasks can be stopped only through their services.
    */
-  readonly stopTask?: (taskId: string, wish: StopOptions) => Promise<void>
-  /** Containers of this node's tasks that run, and all that exist. */
+  readonly stopTask?: (taskId: string, options: StopOptions) => Promise<void>
+  /** Counts the running and total task containers on this node. */
   containerCounts(): { readonly running: number; readonly total: number }
-  /** What of the network does not work on this node, for people. Absent: nothing is known. */
+  /** Returns human-readable descriptions of this node's network problems. */
   networkFaults?(): readonly string[]
-  /** How containers here reach those of another node, and why so. Absent: nothing is known. */
-  overlayWayTo?(nodeId: string): ContainerWay | undefined
-  /** What goes on while the daemon is away, and why not more. Absent: nothing is known. */
+  /** Returns the path from containers on this node to those on another, with the reason for it. */
+  overlayPathTo?(nodeId: string): OverlayPathReport | undefined
+  /** What keeps working while the daemon is down, and the reason for any limitation. */
   readonly keeper?: { readonly state: string; readonly reason?: string }
-  /** Limits for the traffic of images, as the operator gave them. */
+  /** Bandwidth limits for image transfers, as the operator specified them. */
   readonly imageRates?: readonly string[]
-  /** URLs of registries that are asked before Docker Hub. */
+  /** URLs of the registry mirrors to try before Docker Hub. */
   readonly registryMirrors?: readonly string[]
-  /** Absent: whoever can connect may do everything. */
+  /** Without it, anyone who can connect has full access. */
   readonly callers?: Callers | undefined
   readonly dataDirectory: string
   readonly clock: Clock

@@ -1,6 +1,7 @@
 /**
- * Bodies that Docker's SDK for Python 5.0.3 sent (`call` says for what), and the specs that Docker
- * stores for them: in the names of the API, whatever the SDK called the members.
+ * Request bodies recorded from Docker's SDK for Python 5.0.3 (`call` names the SDK call), and the
+ * specs that Docker stores for them. The specs use the API's field names, regardless of how the SDK
+ * spelled them.
  */
 import { readFileSync } from 'node:fs'
 import test from 'ava'
@@ -25,33 +26,40 @@ const calls = readFileSync(new URL('testdata/python-sdk.jsonl', import.meta.url)
   .split('\n')
   .map((line) => JSON.parse(line) as Call)
 
-test('what Docker’s SDK for Python asks for is what is stored and shown', async (t) => {
+test('requests from Docker’s SDK for Python are stored and returned as Docker would', async (t) => {
   const fixture = await manager()
   t.teardown(() => fixture.close())
   for (const { call, path, body, spec } of calls) {
     const query = path.endsWith('/update') ? `?version=${versionOf(fixture, body.Name)}` : ''
-    const answer = await send(fixture.socketPath, { method: 'POST', path: path + query, body })
-    t.true(answer.status < 300, `${call}: ${answer.text}`)
+    const response = await send(fixture.socketPath, { method: 'POST', path: path + query, body })
+    t.true(response.status < 300, `${call}: ${response.text}`)
     if (path === '/networks/create') {
       t.deepEqual(fixture.swarm.store.find('networks', 'name', body.Name)[0]?.spec, spec, call)
     } else {
-      const shown = await send(fixture.socketPath, { path: `/services/${body.Name}` })
-      t.deepEqual((shown.json() as { Spec: object }).Spec, asShown(fixture, spec), call)
+      const inspected = await send(fixture.socketPath, { path: `/services/${body.Name}` })
+      t.deepEqual(
+        (inspected.json() as { Spec: object }).Spec,
+        withDockerDefaults(fixture, spec),
+        call,
+      )
     }
   }
 })
 
-/** Docker adds defaults to every service, and names networks by their ids. */
-function asShown(fixture: ApiFixture, spec: Call['spec']): object {
+/** Docker adds defaults to every service and refers to networks by ID. */
+function withDockerDefaults(fixture: ApiFixture, spec: Call['spec']): object {
   const { ContainerSpec, Networks, ...template } = spec.TaskTemplate ?? {}
-  const known = Networks?.map((one) => {
-    return { ...one, Target: fixture.swarm.store.find('networks', 'name', one.Target)[0]?.id }
+  const resolved = Networks?.map((network) => {
+    return {
+      ...network,
+      Target: fixture.swarm.store.find('networks', 'name', network.Target)[0]?.id,
+    }
   })
   const TaskTemplate = {
     ForceUpdate: 0,
     Runtime: 'container',
     ...template,
-    ...(known && { Networks: known }),
+    ...(resolved && { Networks: resolved }),
     ContainerSpec: { Isolation: 'default', ...ContainerSpec },
   }
   return { Labels: {}, ...spec, TaskTemplate }

@@ -1,4 +1,4 @@
-/** What clients send is what they read back, and what Docker makes of it. */
+/** Clients read back what they sent, normalised in the same way as by Docker. */
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -18,7 +18,7 @@ interface ServiceJson {
   readonly Spec: object
 }
 
-test('a service is shown as it was asked for, and only users change its version', async (t) => {
+test('a service is returned as it was submitted, and only user updates change its version', async (t) => {
   const fixture = await manager()
   t.teardown(() => fixture.close())
   fixture.images.add('busybox')
@@ -26,7 +26,7 @@ test('a service is shown as it was asked for, and only users change its version'
   await proposer.propose(createNetwork(store, { id: 'net-id', spec: { Name: 'front' } }))
   const TaskTemplate = { ContainerSpec: { Image: 'busybox' }, Networks: [{ Target: 'front' }] }
   const Ports = [{ TargetPort: 80, PublishedPort: 8080 }]
-  // As dockerode sends it.
+  // dockerode sends the body in this form.
   await createService(fixture, { Name: 's', TaskTemplate, EndpointSpec: { Ports }, version: 7 })
   const show = async (): Promise<ServiceJson> => {
     return (await send(fixture.socketPath, { path: '/services/s' })).json() as ServiceJson
@@ -56,7 +56,7 @@ test('a service is shown as it was asked for, and only users change its version'
   t.is(await update(created.Version.Index, forced), 409)
 })
 
-test('networks are those of the scope that is asked for, and what is removed is gone', async (t) => {
+test('network requests respect the scope parameter, and removed networks disappear', async (t) => {
   const fixture = await startFixture()
   t.teardown(() => fixture.close())
   const get = async (path: string): Promise<unknown> => {
@@ -81,22 +81,23 @@ test('networks are those of the scope that is asked for, and what is removed is 
   t.is(await status('DELETE', '/networks/host'), 403)
   t.is(await status('DELETE', '/networks/ingress'), 204)
   t.is(await status('GET', '/networks/ingress'), 404)
-  const own = { ...body, Ingress: true }
-  const made = await send(fixture.socketPath, {
+  const ingress = { ...body, Ingress: true }
+  const recreated = await send(fixture.socketPath, {
     method: 'POST',
     path: '/networks/create',
-    body: own,
+    body: ingress,
   })
-  t.is(made.status, 201, made.text)
+  t.is(recreated.status, 201, recreated.text)
   t.like(await get('/networks/front'), { Ingress: true })
 })
 
-test('networks of one node are made beside those of the swarm, as Docker’s clients ask', async (t) => {
+test('node-local networks are created alongside swarm networks, as Docker’s clients expect', async (t) => {
   const directory = mkdtempSync(join(tmpdir(), 'skein-networks-'))
   const native = { type: 'absent', reason: 'a test' } as const
-  const parts = { clock: systemClock, random: seededRandom(1), log: silentLogger, native }
+  const components = { clock: systemClock, random: seededRandom(1), log: silentLogger, native }
   const host = { enableForwarding: () => Promise.resolve(), swarmRanges: () => ['172.17.0.0/16'] }
-  const open = () => NodeLocalNetworks.open({ ...parts, ...host }, { dataDirectory: directory })
+  const open = () =>
+    NodeLocalNetworks.open({ ...components, ...host }, { dataDirectory: directory })
   const localNetworks = await open()
   const fixture = await startFixture({ localNetworks })
   t.teardown(async () => {
@@ -104,8 +105,8 @@ test('networks of one node are made beside those of the swarm, as Docker’s cli
     rmSync(directory, { recursive: true })
   })
   const call = async (method: string, path: string, body?: object): Promise<unknown> => {
-    const answer = await send(fixture.socketPath, { method, path, body })
-    return answer.status < 300 ? answer.text && answer.json() : answer.status
+    const response = await send(fixture.socketPath, { method, path, body })
+    return response.status < 300 ? response.text && response.json() : response.status
   }
   const scopeOf = async (name: string, fields: object): Promise<unknown> => {
     await call('POST', '/networks/create', { Name: name, ...fields })
@@ -145,7 +146,7 @@ test('networks of one node are made beside those of the swarm, as Docker’s cli
   )
   t.is(await call('DELETE', '/networks/bridge'), 403)
   await localNetworks.close()
-  const again = await open()
-  t.deepEqual(again.list(), localNetworks.list())
-  await again.close()
+  const reopened = await open()
+  t.deepEqual(reopened.list(), localNetworks.list())
+  await reopened.close()
 })

@@ -1,4 +1,4 @@
-/** What clients send and read when images come from registries. */
+/** Tests the requests and responses for images that come from registries. */
 import test from 'ava'
 import { SwarmError } from '../base/errors.ts'
 import type { Images, RegistryImages } from '../image/ports.ts'
@@ -10,32 +10,32 @@ import { startFixture } from './testing/fixture.ts'
 
 const header = (value: object): string => Buffer.from(JSON.stringify(value)).toString('base64url')
 
-test('the account of a client is read in each of its forms', (t) => {
-  const nothing = { username: '', password: '', identityToken: '', registryToken: '' }
+test('client credentials are decoded in every supported form', (t) => {
+  const empty = { username: '', password: '', identityToken: '', registryToken: '' }
   t.is(decodeRegistryAuth(''), undefined)
   t.is(decodeRegistryAuth(header({})), undefined)
   t.is(decodeRegistryAuth(header({ serveraddress: 'a.test' })), undefined)
-  const ann = { ...nothing, username: 'ann', password: 'a:b' }
+  const ann = { ...empty, username: 'ann', password: 'a:b' }
   t.deepEqual(decodeRegistryAuth(header({ username: 'ann', password: 'a:b' })), ann)
   t.deepEqual(decodeRegistryAuth(header({ auth: btoa('ann:a:b') })), ann)
   const mixedCase = { Username: 'ann', Password: 'a:b', serverAddress: 'nas' }
   t.deepEqual(decodeRegistryAuth(header(mixedCase)), { ...ann, serverAddress: 'nas' })
   t.is(decodeServerAddress(mixedCase), 'nas', 'otherwise the login would go to Docker Hub')
   t.is(decodeServerAddress({ serveraddress: null }), '')
-  const token = { ...nothing, identityToken: 'x' }
+  const token = { ...empty, identityToken: 'x' }
   t.deepEqual(decodeRegistryAuth(header({ identitytoken: 'x' })), token)
   t.throws(() => decodeRegistryAuth('?'), { message: /X-Registry-Auth: must be JSON/ })
 })
 
 type PullOptions = Parameters<RegistryImages['pull']>[1]
 
-test('pull and push answer with their steps, and with a status of their own when they fail at once', async (t) => {
-  const asked: unknown[] = []
+test('pull and push stream their progress, and return an error status if they fail immediately', async (t) => {
+  const calls: unknown[] = []
   const pull = (
     reference: string,
     { onStep, credentials, platform }: PullOptions,
   ): Promise<string[]> => {
-    asked.push([reference, credentials?.username, platform])
+    calls.push([reference, credentials?.username, platform])
     if (reference === 'none:1') return Promise.reject(new SwarmError('NOT_FOUND', 'none of it'))
     onStep({ status: 'Pulling from library/web', id: '1' })
     onStep({ status: 'Downloading', id: '0123456789ab', progress: { current: 1, total: 2 } })
@@ -54,9 +54,9 @@ test('pull and push answer with their steps, and with a status of their own when
     const headers = { 'X-Registry-Auth': header({ username: 'ann', password: 'x' }) }
     return send(fixture.socketPath, { method: 'POST', path: `/images/create?${query}`, headers })
   }
-  const whole = await create('fromImage=web&tag=1&platform=linux%2Farm64')
+  const complete = await create('fromImage=web&tag=1&platform=linux%2Farm64')
   t.deepEqual(
-    whole.text
+    complete.text
       .trim()
       .split('\n')
       .map((line) => JSON.parse(line) as unknown),
@@ -82,7 +82,7 @@ test('pull and push answer with their steps, and with a status of their own when
   const digest = `sha256:${'a'.repeat(64)}`
   await create(`fromImage=127.0.0.1:5000/web&tag=${digest}`)
   t.is((await create('fromImage=127.0.0.1:5000/web')).status, 501)
-  t.deepEqual(asked, [
+  t.deepEqual(calls, [
     ['web:1', 'ann', 'linux/arm64'],
     ['broken:1', 'ann', undefined],
     ['none:1', 'ann', undefined],
@@ -90,31 +90,31 @@ test('pull and push answer with their steps, and with a status of their own when
   ])
 })
 
-test('a service keeps the account that came with it, until an update brings another', async (t) => {
+test('a service keeps its registry credentials until an update supplies new ones', async (t) => {
   const fixture = await startFixture()
   t.teardown(() => fixture.close())
   fixture.swarm.format = FORMAT_FIRST
   await send(fixture.socketPath, { method: 'POST', path: '/swarm/init', body: {} })
-  const asked: (string | undefined)[] = []
+  const calls: (string | undefined)[] = []
   const resolve: Images['resolve'] = (_, { credentials } = {}) => {
-    asked.push(credentials?.username)
+    calls.push(credentials?.username)
     return Promise.resolve(undefined)
   }
   Object.assign(fixture.images, { resolve })
   const call = async (path: string, Image: string, registryAuth?: object): Promise<unknown> => {
     const body = { Name: 'web', TaskTemplate: { ContainerSpec: { Image } } }
     const headers = registryAuth && { 'X-Registry-Auth': header(registryAuth) }
-    const answer = await send(fixture.socketPath, {
+    const response = await send(fixture.socketPath, {
       ...{ method: 'POST', path, body },
       ...(headers && { headers }),
     })
-    t.true(answer.status < 300, answer.text)
-    return answer.json()
+    t.true(response.status < 300, response.text)
+    return response.json()
   }
   const stored = () => fixture.swarm.store.find('services', 'name', 'web')[0]
   const user = (): unknown => {
-    const account = stored()?.spec.TaskTemplate.ContainerSpec[ACCOUNT] ?? ''
-    return decodeRegistryAuth(account)?.username
+    const credentials = stored()?.spec.TaskTemplate.ContainerSpec[ACCOUNT] ?? ''
+    return decodeRegistryAuth(credentials)?.username
   }
   const update = (Image: string, query = '', registryAuth?: object): Promise<unknown> => {
     const { id = '', specVersion } = stored() ?? {}
@@ -136,9 +136,9 @@ test('a service keeps the account that came with it, until an update brings anot
   await update('', '&rollback=previous')
   t.is(user(), 'bob')
   await update('b.test/web:3')
-  t.is(user(), undefined, 'another registry is not shown it')
+  t.is(user(), undefined, 'the credentials are not sent to another registry')
   await update('', '&rollback=previous')
   await update('a.test/web:4', '', {})
-  t.is(user(), undefined, 'who has no account takes it away')
-  t.deepEqual(asked, ['ann', 'ann', 'ann', undefined, undefined])
+  t.is(user(), undefined, 'empty credentials remove the stored ones')
+  t.deepEqual(calls, ['ann', 'ann', 'ann', undefined, undefined])
 })

@@ -20,7 +20,7 @@ async function table(t: ExecutionContext, access: Caller['access']): Promise<Tab
   const unused = { onEvent: () => () => {} } as never
   const fixture = await startFixture({
     work: unused,
-    lives: unused,
+    lifecycle: unused,
     volumeFiles: unused,
     callers: { identify: () => ({ user: 'ann', access }) },
   })

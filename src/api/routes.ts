@@ -51,7 +51,7 @@ export function allRoutes(components: ApiComponents): readonly Route[] {
     ...volumeRoutes(components),
     ...volumeFileRoutes(components),
     ...containerRoutes(components),
-    ...containerUseRoutes(components),
+    ...singleContainerRoutes(components),
     ...containerLifecycleRoutes(components),
     ...eventRoutes(components),
     ...auditRoutes(components),
@@ -60,8 +60,8 @@ export function allRoutes(components: ApiComponents): readonly Route[] {
   ]
 }
 
-/** What can be done with one container; managers ask other nodes for these. */
-export function containerUseRoutes(components: ApiComponents): readonly Route[] {
+/** Operations on a single container. Managers relay these requests to other nodes. */
+export function singleContainerRoutes(components: ApiComponents): readonly Route[] {
   return [
     ...containerOperationRoutes(components),
     ...containerFileRoutes(components),

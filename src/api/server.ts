@@ -1,9 +1,9 @@
 /**
- * The API server: Docker's Engine API over HTTP/1.1 on a unix socket. This file turns requests into
- * handler calls; the answers come from `handlers/`.
+ * The API server, which serves Docker's Engine API over HTTP/1.1 on a Unix socket. This file
+ * dispatches requests to the handlers listed in `routes.ts`.
  *
- * Invariants: a socket path is taken over only when nobody answers on it; every reply has Docker's
- * headers; the socket's file is left to the keeper, if there is one.
+ * Invariants: a socket path is taken over only if nothing is listening on it; every reply has
+ * Docker's headers; if there is a keeper, it owns the socket file.
  */
 import type { IncomingMessage } from 'node:http'
 import type { Duplex } from 'node:stream'
@@ -25,21 +25,19 @@ import { bodyOf } from './http/request.ts'
 import type { ApiRequest } from './http/request.ts'
 import { Router } from './http/router.ts'
 import type { Match, Route } from './http/router.ts'
-import { allRoutes, containerUseRoutes } from './routes.ts'
+import { allRoutes, singleContainerRoutes } from './routes.ts'
 import { errorAnswer } from './http/status.ts'
 import { openSocket } from './http/socket.ts'
 import type { SocketKeeper } from './http/socket.ts'
 import { auditContainerRequest } from './access/audit-event.ts'
 import { API_VERSION_MAX, readsJsonErrors, splitVersion } from './http/version.ts'
 
-/**
- * Header by which a client names its intent, so that its own retry of a write takes effect once.
- */
+/** Header with a client-chosen request ID, which makes a retried write take effect only once. */
 const REQUEST_ID_HEADER = 'skein-request-id'
 
 const REQUEST_ID = /^[0-9a-z]{25}$/
 
-/** Header by which `skein` names its command; other clients are noted by the route they ask. */
+/** Header in which `skein` sends its command name. For other clients, the route is recorded. */
 const COMMAND_HEADER = 'skein-command'
 
 const COMMAND = /^[a-z][a-z -]{1,40}$/
@@ -47,14 +45,14 @@ const COMMAND = /^[a-z][a-z -]{1,40}$/
 /** A running API server. */
 interface ApiServer {
   readonly socketPath: string
-  /** Ends streams, waits briefly for running requests, frees the socket. Idempotent. */
+  /** Ends streams, waits briefly for requests in flight and releases the socket. Idempotent. */
   close(): Promise<void>
   [Symbol.asyncDispose](): Promise<void>
 }
 
 /**
  * Starts the API on `socketPath`.
- * @throws FAILED_PRECONDITION when another process answers on that socket or the path is no socket
+ * @throws FAILED_PRECONDITION if another process is listening there or the path is not a socket
  */
 export async function createApiServer(
   components: ApiComponents,
@@ -65,7 +63,7 @@ export async function createApiServer(
   return server
 }
 
-/** The containers of this node alone, for managers on connections that the mesh gives. */
+/** Serves only this node's containers, to managers that connect through the mesh. */
 export class ContainerApiServer implements AsyncDisposable {
   readonly #callers = new WeakMap<Duplex, Caller>()
   readonly #server: DockerApiServer
@@ -73,13 +71,13 @@ export class ContainerApiServer implements AsyncDisposable {
   constructor(components: ApiComponents) {
     const identify = (connection: Duplex): Caller =>
       this.#callers.get(connection) ?? { user: '', access: 'none' }
-    const { farContainers: _others, ...own } = components
-    const parts = { ...own, callers: { identify } }
-    const routes = [...containerRoutes(parts), ...containerUseRoutes(parts)]
-    this.#server = new DockerApiServer(parts, routes, '')
+    const { remoteContainers: _remote, ...rest } = components
+    const localComponents = { ...rest, callers: { identify } }
+    const routes = [...containerRoutes(localComponents), ...singleContainerRoutes(localComponents)]
+    this.#server = new DockerApiServer(localComponents, routes, '')
   }
 
-  /** `caller` is who asked the manager. */
+  /** `caller` is the user who sent the request to the manager. */
   accept(connection: Duplex, caller: Caller): void {
     this.#callers.set(connection, caller)
     this.#server.accept(connection)
@@ -102,7 +100,7 @@ class DockerApiServer implements ApiServer {
     this.#router = new Router(routes)
     this.#server = new HttpServer(components, {
       headers: () => this.#headers(),
-      answer: (message, signal) => this.#answer(message, signal),
+      answer: (message, signal) => this.#respond(message, signal),
     })
   }
 
@@ -123,7 +121,7 @@ class DockerApiServer implements ApiServer {
     await this.close()
   }
 
-  async #answer(message: IncomingMessage, signal: AbortSignal): Promise<Reply> {
+  async #respond(message: IncomingMessage, signal: AbortSignal): Promise<Reply> {
     try {
       return await this.#route(message, signal)
     } catch (error) {
@@ -146,28 +144,28 @@ class DockerApiServer implements ApiServer {
     const search = new URLSearchParams(query)
     if (caller !== undefined) authorize(caller, match, search)
     if (match === undefined) throw new SwarmError('NOT_FOUND', 'page not found')
-    const place = this.#placeOf(path, match.parameters)
-    const requester = { user: caller?.user ?? '', command: commandOf(message, path) }
+    const target = this.#resolveTarget(path, match.parameters)
+    const requester = { user: caller?.user ?? '', command: commandName(message, path) }
     auditContainerRequest(this.#components, {
       method,
       path,
-      reference: place.parameters['name'],
+      reference: target.parameters['name'],
       requester,
     })
-    const elsewhere = this.#maybeAskOther(place, {
+    const relayed = this.#maybeRelay(target, {
       method,
-      path: `/v${apiVersion}${place.path}?${query}`,
+      path: `/v${apiVersion}${target.path}?${query}`,
       headers: message.headers,
       body: message,
       caller: caller ?? { user: '', access: 'change' },
       signal,
     })
-    if (elsewhere !== undefined) return elsewhere
+    if (relayed !== undefined) return relayed
     const request: ApiRequest = {
       method,
       path,
       apiVersion,
-      parameters: place.parameters,
+      parameters: target.parameters,
       query: search,
       body: bodyOf(message),
       signal,
@@ -178,36 +176,39 @@ class DockerApiServer implements ApiServer {
     return replyFor(caller, await match.handler(request))
   }
 
-  /** Where what a path is about is, if on another node, and the whole id of a task's container. */
-  #placeOf(path: string, parameters: Match['parameters']): Place {
-    const { farContainers: others, containers } = this.#components
-    const here = { path, parameters, nodeId: undefined }
+  /**
+   * Finds the node that hosts the container or exec session in `path`, and expands a reference to a
+   * task's container to its full ID.
+   */
+  #resolveTarget(path: string, parameters: Match['parameters']): RequestTarget {
+    const { remoteContainers: remote, containers } = this.#components
+    const local = { path, parameters, nodeId: undefined }
     const { name, id } = parameters
-    if (others === undefined) return here
+    if (remote === undefined) return local
     if (id !== undefined && path.startsWith('/exec/')) {
-      return { ...here, nodeId: others.nodeOfExec(id) }
+      return { ...local, nodeId: remote.nodeOfExec(id) }
     }
-    if (name === undefined || !path.startsWith('/containers/')) return here
-    if (isKnown(containers, name)) return here
-    const found = others.find(name)
-    if (found === undefined) return here
-    const isHere = found.nodeId === this.#components.context()?.nodeId
+    if (name === undefined || !path.startsWith('/containers/')) return local
+    if (isKnown(containers, name)) return local
+    const found = remote.find(name)
+    if (found === undefined) return local
+    const isLocal = found.nodeId === this.#components.context()?.nodeId
     return {
       path: path.replace(/^\/containers\/[^/]+/, `/containers/${found.id}`),
       parameters: { ...parameters, name: found.id },
-      nodeId: isHere ? undefined : found.nodeId,
+      nodeId: isLocal ? undefined : found.nodeId,
     }
   }
 
-  #maybeAskOther({ nodeId }: Place, request: RemoteRequest): Promise<Reply> | undefined {
+  #maybeRelay({ nodeId }: RequestTarget, request: RemoteRequest): Promise<Reply> | undefined {
     return nodeId === undefined
       ? undefined
-      : this.#components.farContainers?.forward(nodeId, request)
+      : this.#components.remoteContainers?.forward(nodeId, request)
   }
 
   #requestId(message: IncomingMessage): string {
-    const given = message.headers[REQUEST_ID_HEADER]
-    if (typeof given === 'string' && REQUEST_ID.test(given)) return given
+    const header = message.headers[REQUEST_ID_HEADER]
+    if (typeof header === 'string' && REQUEST_ID.test(header)) return header
     return newIdentifier(this.#components.random)
   }
 
@@ -222,11 +223,11 @@ class DockerApiServer implements ApiServer {
   }
 }
 
-/** Of what a request is about. */
-interface Place {
+/** Where a request must be handled. */
+interface RequestTarget {
   readonly path: string
   readonly parameters: Match['parameters']
-  /** Undefined: this one. */
+  /** Undefined if this node handles the request. */
   readonly nodeId: string | undefined
 }
 
@@ -246,8 +247,8 @@ function isKnown(containers: NodeContainers, reference: string): boolean {
   }
 }
 
-function commandOf({ method = '', headers }: IncomingMessage, path: string): string {
-  const named = headers[COMMAND_HEADER]
-  if (typeof named === 'string' && COMMAND.test(named)) return named
+function commandName({ method = '', headers }: IncomingMessage, path: string): string {
+  const header = headers[COMMAND_HEADER]
+  if (typeof header === 'string' && COMMAND.test(header)) return header
   return `${method} ${path}`.slice(0, ORIGIN_CHARACTERS_MAX)
 }

@@ -37,20 +37,23 @@ test.after.always(async () => {
   await rm(dataDirectory, { recursive: true, force: true })
 })
 
-type Lives = ContainerWorkComponents['lives']
+type Lives = ContainerWorkComponents['lifecycle']
 
-function workWith(list: readonly NodeContainer[], lives: Partial<Lives> = {}): NodeContainerWork {
+function workWith(
+  list: readonly NodeContainer[],
+  lifecycle: Partial<Lives> = {},
+): NodeContainerWork {
   const components = {
     executor,
     pauses,
     clock: systemClock,
     containers: new AllContainers([() => list]),
     images: oneImage(buildTestImage(rootfs)),
-    lives: {
+    lifecycle: {
       openRoot: () => Promise.resolve(undefined),
       onChange: () => () => {},
       onEvent: () => () => {},
-      ...lives,
+      ...lifecycle,
     },
   }
   return new NodeContainerWork(components, dataDirectory)

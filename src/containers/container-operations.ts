@@ -47,7 +47,7 @@ export interface ContainerWorkComponents {
   readonly executor: Executor
   readonly clock: Clock
   readonly containers: NodeContainers
-  readonly lives: Pick<LocalContainers, 'openRoot' | 'onChange' | 'onEvent'>
+  readonly lifecycle: Pick<LocalContainers, 'openRoot' | 'onChange' | 'onEvent'>
   readonly images: Pick<Images, 'ensure'>
   readonly pauses: ContainerPauses
 }
@@ -186,7 +186,7 @@ export class NodeContainerWork implements ContainerOperations {
 
   async #root(container: NodeContainer, withMounts: boolean): Promise<OpenRoot> {
     const resting =
-      container.local && (await this.#components.lives.openRoot(container.id, withMounts))
+      container.local && (await this.#components.lifecycle.openRoot(container.id, withMounts))
     if (resting !== undefined) return resting
     const path = await this.#work.root(this.#directory(container), { withMounts })
     return { path, [Symbol.asyncDispose]: () => Promise.resolve() }
@@ -202,7 +202,7 @@ export class NodeContainerWork implements ContainerOperations {
     condition: 'not-running' | 'next-exit' | 'removed',
     signal: AbortSignal,
   ): Promise<number> {
-    const { containers, lives } = this.#components
+    const { containers, lifecycle } = this.#components
     const { promise, resolve, reject } = Promise.withResolvers<number>()
     let exitCode = exitCodeOf(container) ?? 0
     const look = (): void => {
@@ -210,8 +210,8 @@ export class NodeContainerWork implements ContainerOperations {
       if (now === undefined) resolve(exitCode)
       else if (condition === 'not-running' && !isUp(now)) resolve(exitCodeOf(now) ?? exitCode)
     }
-    const unwatch = lives.onChange((id) => id === container.id && look())
-    const unhear = lives.onEvent(({ id, action, attributes }) => {
+    const unwatch = lifecycle.onChange((id) => id === container.id && look())
+    const unhear = lifecycle.onEvent(({ id, action, attributes }) => {
       if (id !== container.id || action !== 'die') return
       exitCode = Number(attributes['exitCode'])
       if (condition === 'next-exit') resolve(exitCode)

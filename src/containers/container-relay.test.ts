@@ -51,7 +51,7 @@ async function startSite(overrides: Partial<ContainerOperations> = {}) {
     isManager: () => state.isManager,
   })
   const containers = new AllContainers([])
-  const manager = await startFixture({ farContainers: relay, work: host.work, containers })
+  const manager = await startFixture({ remoteContainers: relay, work: host.work, containers })
   owned.defer(() => manager.close())
   const { swarm, socketPath } = manager
   const client = new ApiClient(`unix://${socketPath}`, 'test')

@@ -38,7 +38,7 @@ async function scene(t: ExecutionContext) {
     containers: new AllContainers([taskContainers(() => world.agent.tasks())]),
     images: oneImage(buildTestImage(ground.rootfs)),
     // Only standalone containers need it.
-    lives: {} as LocalContainers,
+    lifecycle: {} as LocalContainers,
     seal: createOptionsCipher(COMPONENTS, directory),
   }
   const restart = (): Promise<ContainerPauses> => ContainerPauses.open(parts, directory)

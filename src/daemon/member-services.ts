@@ -189,7 +189,7 @@ export class MemberServices implements AttachedServices {
   }
 
   /** How this node's containers reach those of another, and why so; undefined: not known. */
-  overlayWayTo(nodeId: string): OverlayWay | undefined {
+  overlayPathTo(nodeId: string): OverlayWay | undefined {
     return this.#network?.wayTo(nodeId)
   }
 

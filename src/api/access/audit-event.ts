@@ -31,11 +31,11 @@ export function auditContainerRequest(
 ): void {
   const isRead = method === 'GET' || method === 'HEAD'
   if (isRead || reference === undefined || !AUDITED_PATHS.test(path)) return
-  const { swarm, farContainers, log } = components
+  const { swarm, remoteContainers, log } = components
   const context = components.context()
   // The server for relayed requests has no `remoteContainers`. The relaying manager has already
   // recorded the event.
-  if (context === undefined || farContainers === undefined) return
+  if (context === undefined || remoteContainers === undefined) return
   if (!swarm.status().controlAvailable) return
   const id = findTaskId(components, reference)
   if (id === undefined) return
@@ -52,14 +52,14 @@ export function auditContainerRequest(
 }
 
 function findTaskId(
-  { containers, farContainers }: ApiComponents,
+  { containers, remoteContainers }: ApiComponents,
   name: string,
 ): string | undefined {
   try {
     const { id, local } = containers.find(name)
     return local === undefined ? id : undefined
   } catch (error) {
-    if (isSwarmError(error, 'NOT_FOUND')) return farContainers?.find(name)?.id
+    if (isSwarmError(error, 'NOT_FOUND')) return remoteContainers?.find(name)?.id
     throw error
   }
 }

@@ -21,42 +21,46 @@ import type { Route } from '../http/router.ts'
 import { decodeContainerChanges, decodeContainerWish } from './schemas/container-create.ts'
 
 export function containerLifecycleRoutes(components: ApiComponents): readonly Route[] {
-  const { lives } = components
-  if (lives === undefined) return []
+  const { lifecycle } = components
+  if (lifecycle === undefined) return []
   const idOf = (request: ApiRequest): string => standaloneId(components, request)
   return [
-    route('POST', '/containers/create', 'change', (request) => create(components, lives, request)),
-    route('POST', '/containers/prune', 'change', (request) => prune(components, lives, request)),
+    route('POST', '/containers/create', 'change', (request) =>
+      create(components, lifecycle, request),
+    ),
+    route('POST', '/containers/prune', 'change', (request) =>
+      prune(components, lifecycle, request),
+    ),
     route('POST', '/containers/{name}/start', 'change', async (request) =>
-      empty((await lives.start(idOf(request))) ? 204 : 304),
+      empty((await lifecycle.start(idOf(request))) ? 204 : 304),
     ),
     route('POST', '/containers/{name}/stop', 'change', async (request) => {
       const wasTaskRunning = await stopTask(components, request)
       if (wasTaskRunning !== undefined) return empty(wasTaskRunning ? 204 : 304)
-      return empty((await lives.stop(idOf(request), parseStopOptions(request))) ? 204 : 304)
+      return empty((await lifecycle.stop(idOf(request), parseStopOptions(request))) ? 204 : 304)
     }),
     route('POST', '/containers/{name}/restart', 'change', async (request) => {
       if ((await stopTask(components, request)) === true) return empty(204)
-      await lives.restart(idOf(request), parseStopOptions(request))
+      await lifecycle.restart(idOf(request), parseStopOptions(request))
       return empty(204)
     }),
     route('POST', '/containers/{name}/rename', 'change', async (request) => {
-      await lives.rename(idOf(request), request.query.get('name') ?? '')
+      await lifecycle.rename(idOf(request), request.query.get('name') ?? '')
       return empty(204)
     }),
     route('POST', '/containers/{name}/update', 'change', async (request) => {
-      await lives.update(idOf(request), decodeContainerChanges(await jsonBody(request)))
+      await lifecycle.update(idOf(request), decodeContainerChanges(await jsonBody(request)))
       return json({ Warnings: [] })
     }),
     route('DELETE', '/containers/{name}', 'change', (request) =>
-      remove(lives, idOf(request), request),
+      remove(lifecycle, idOf(request), request),
     ),
   ]
 }
 
 async function create(
   components: ApiComponents,
-  lives: ContainerLifecycle,
+  lifecycle: ContainerLifecycle,
   request: ApiRequest,
 ): Promise<Reply> {
   const createRequest = decodeContainerWish(
@@ -65,7 +69,7 @@ async function create(
   )
   const endpoints = createRequest.network.type === 'networks' ? createRequest.network.endpoints : []
   for (const { network } of endpoints) await ensureTwin(components, network)
-  const Id = await lives.create(createRequest, { signal: request.signal })
+  const Id = await lifecycle.create(createRequest, { signal: request.signal })
   return json({ Id, Warnings: logWarnings(createRequest.spec.LogDriver) }, 201)
 }
 
@@ -108,12 +112,19 @@ function parseStopOptions({ query }: ApiRequest): StopOptions {
   }
 }
 
-async function remove(lives: ContainerLifecycle, id: string, request: ApiRequest): Promise<Reply> {
+async function remove(
+  lifecycle: ContainerLifecycle,
+  id: string,
+  request: ApiRequest,
+): Promise<Reply> {
   if (flag(request, 'link')) {
     throw new SwarmError('UNIMPLEMENTED', 'links are not supported; use networks')
   }
   try {
-    await lives.remove(id, { isForced: flag(request, 'force'), withVolumes: flag(request, 'v') })
+    await lifecycle.remove(id, {
+      isForced: flag(request, 'force'),
+      withVolumes: flag(request, 'v'),
+    })
   } catch (error) {
     if (isSwarmError(error, 'FAILED_PRECONDITION')) return refusal(409, error.message)
     throw error
@@ -123,7 +134,7 @@ async function remove(lives: ContainerLifecycle, id: string, request: ApiRequest
 
 async function prune(
   { containers, clock }: ApiComponents,
-  lives: ContainerLifecycle,
+  lifecycle: ContainerLifecycle,
   request: ApiRequest,
 ): Promise<Reply> {
   const filters = Filters.parse(request.query, PRUNE_FILTERS)
@@ -137,7 +148,7 @@ async function prune(
   const removed: string[] = []
   for (const { id } of containers.list().filter(isPrunable)) {
     try {
-      await lives.remove(id, { isForced: false, withVolumes: false })
+      await lifecycle.remove(id, { isForced: false, withVolumes: false })
       removed.push(id)
     } catch (error) {
       // The container was started or removed in the meantime.

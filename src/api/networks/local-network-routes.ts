@@ -90,13 +90,13 @@ export async function changePlace(
     await jsonBody(request),
   )
   const { id, name, local } = components.containers.find(reference)
-  const { lives } = components
-  if (lives === undefined || local === undefined) {
+  const { lifecycle } = components
+  if (lifecycle === undefined || local === undefined) {
     const hint = 'change them by service update --network-add and --network-rm'
     const message = `container ${name}: has the networks of its service; ${hint}`
     throw new SwarmError('FAILED_PRECONDITION', message)
   }
-  if (isGoing) await lives.disconnect(id, networkId)
-  else await lives.connect(id, endpointRequest(networkId, settings))
+  if (isGoing) await lifecycle.disconnect(id, networkId)
+  else await lifecycle.connect(id, endpointRequest(networkId, settings))
   return empty(200)
 }

@@ -27,7 +27,7 @@ async function list(components: ApiComponents, { query }: ApiRequest): Promise<R
   return json(
     nodes.map((node) => {
       const link = links.find(({ nodeId }) => nodeId === node.id)
-      const containers = node.id === ownId ? undefined : components.overlayWayTo?.(node.id)
+      const containers = node.id === ownId ? undefined : components.overlayPathTo?.(node.id)
       return {
         ...linkJson(node, node.id === ownId ? 'self' : link, nameOf),
         ...(containers && { Containers: { Way: containers.way, Why: containers.why } }),

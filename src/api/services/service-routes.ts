@@ -12,7 +12,7 @@ import { sctpWarnings } from '../../control/commands/sctp-ports.ts'
 import { taskWarnings } from '../../control/commands/task-warnings.ts'
 import { removeService, serviceCounts, updateService } from '../../control/commands/commands.ts'
 import { serviceMode } from '../../control/orchestrator/service-mode.ts'
-import { assertSpecTexts, createServiceActions } from '../actions.ts'
+import { assertValidSpecStrings, createServiceActions } from '../actions.ts'
 import { asStored } from './service-spec-json.ts'
 import { serviceJson } from './service-json.ts'
 import { Filters } from '../http/filters.ts'
@@ -116,7 +116,7 @@ async function update(components: ApiComponents, request: ApiRequest): Promise<R
     ...warningsOf(store, spec),
     ...droppedOptionWarnings(service.spec, spec),
   ]
-  if (!rollback) assertSpecTexts(spec, service.spec)
+  if (!rollback) assertValidSpecStrings(spec, service.spec)
   const at = wallTimeText(components.clock.wallMs())
   const minimumFormat = formatForLabels(spec.Labels, service.spec.Labels)
   const { change } = requireWriter(components, request, { minimumFormat })

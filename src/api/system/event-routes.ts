@@ -58,7 +58,7 @@ class EventHistory {
       const ofTasks = commit.changes.flatMap((change) => taskEvents(change, nodeId))
       this.#add(ofTasks.map((event) => containerEvent(event, clock.wallMs())))
     })
-    components.lives?.onEvent((event) => this.#add([containerEvent(event, clock.wallMs())]))
+    components.lifecycle?.onEvent((event) => this.#add([containerEvent(event, clock.wallMs())]))
     components.volumes.onEvent((event) => this.#add([volumeEvent(event, clock.wallMs())]))
   }
 

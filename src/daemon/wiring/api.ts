@@ -90,7 +90,7 @@ function buildApiComponents({ options, base }: Startup, node: Node): ApiComponen
         ...host.kernel.faults,
       ]),
     ],
-    overlayWayTo: (nodeId) => swarm.attachment?.overlayWayTo(nodeId),
+    overlayPathTo: (nodeId) => swarm.attachment?.overlayPathTo(nodeId),
     stopTask: async (...request) => await swarm.attachment?.agent.stopContainer(...request),
     containerCounts: () => swarm.attachment?.agent.containerCounts() ?? { running: 0, total: 0 },
   }
@@ -100,20 +100,20 @@ function buildApiComponents({ options, base }: Startup, node: Node): ApiComponen
 function buildContainerComponents(
   { options, base }: Pick<Startup, 'options' | 'base'>,
   { engine, swarm }: Node,
-): Pick<ApiComponents, 'containers' | 'lives' | 'farContainers' | 'work' | 'volumeFiles'> {
+): Pick<ApiComponents, 'containers' | 'lifecycle' | 'remoteContainers' | 'work' | 'volumeFiles'> {
   const { executor, images, volumes, pauses, standaloneContainers } = engine
   const containers = new AllContainers([
     taskContainers(() => swarm.attachment?.agent.tasks() ?? []),
     () => standaloneContainers.list(),
   ])
   const operations = new NodeContainerWork(
-    { clock: base.clock, executor, images, pauses, containers, lives: standaloneContainers },
+    { clock: base.clock, executor, images, pauses, containers, lifecycle: standaloneContainers },
     options.dataDirectory,
   )
   return {
     containers,
-    lives: standaloneContainers,
-    farContainers: new ContainerRelay({
+    lifecycle: standaloneContainers,
+    remoteContainers: new ContainerRelay({
       context: () => swarm.member?.context,
       mesh: () => swarm.member?.mesh,
       isManager: () => swarm.status().controlAvailable,
