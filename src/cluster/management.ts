@@ -11,14 +11,14 @@ import { proposeContended } from '../store/transactions/contended-proposal.ts'
 import type { SwarmMember } from './member.ts'
 import { revokeNode } from './roles/revocation.ts'
 import { upgradeSwarm } from './upgrade/upgrade.ts'
-import type { Managing } from './roles/vote-removal.ts'
+import type { ManagerAccess } from './roles/vote-removal.ts'
 
 /** Each operation calls `swarm.manager()`, which throws if this node is not a manager. */
 export class Management implements SwarmManagement {
-  readonly #swarm: Managing<SwarmMember>
+  readonly #swarm: ManagerAccess<SwarmMember>
   readonly #manager: () => SwarmMember
 
-  constructor(swarm: Managing<SwarmMember>) {
+  constructor(swarm: ManagerAccess<SwarmMember>) {
     this.#swarm = swarm
     this.#manager = swarm.manager
   }
@@ -66,7 +66,7 @@ export class Management implements SwarmManagement {
     options: { readonly force: boolean },
     requester?: Requester,
   ): Promise<NodeRevocation> {
-    return revokeNode(this.#swarm, { id, ...options, asker: requester })
+    return revokeNode(this.#swarm, { id, ...options, requester })
   }
 
   sealBackup(content: Uint8Array): ReturnType<SwarmManagement['sealBackup']> {

@@ -38,7 +38,7 @@ import { Discovery } from './discovery/discovery.ts'
 import type { SearchSettings } from './discovery/discovery.ts'
 import { credentialsOf, environmentOf, mountsOf, secretOf } from './keys/task-secrets.ts'
 import { SealedSpecs } from './keys/sealed-specs.ts'
-import { fedSites } from './links/relayed-sites.ts'
+import { relayedSites } from './links/relayed-sites.ts'
 import { FormatGate } from './upgrade/format-gate.ts'
 import { HistoryWatch } from './links/history-watch.ts'
 import { joinAuthority } from './join/join-authority.ts'
@@ -58,7 +58,7 @@ import { DecryptedStore } from './keys/decrypted-store.ts'
 import { OutageNotices } from './links/outage-notices.ts'
 import { RaftProposer } from './raft-proposer.ts'
 import { RaftSettings } from './raft-settings.ts'
-import { reachabilityOf } from './links/reachability.ts'
+import { buildReachability } from './links/reachability.ts'
 import { RemovalWatch } from './join/removal.ts'
 import { outage } from './resumption.ts'
 import { DuplicateNotices } from './links/duplicate-notices.ts'
@@ -152,7 +152,7 @@ export class SwarmMember {
     const shared = { raft, mesh, store, keys, formats, clock, random, log, proposer, sealedSpecs }
     this.#notices = new OutageNotices({ mesh, store })
     this.duplicates = new DuplicateNotices(shared)
-    const reachability = reachabilityOf({ ...shared, histories, notices: this.#notices }, nodeId)
+    const reachability = buildReachability({ ...shared, histories, notices: this.#notices }, nodeId)
     this.#leadership = new Leadership({ ...shared, reachability }, nodeId)
     const reachedAt = (node: Node) =>
       publishedAddresses(withOrigin(options.addresses, node), node.advertiseHost)
@@ -195,7 +195,7 @@ export class SwarmMember {
     const { store } = stateMachine
     const formats = new MemberFormats({ mesh, store }, nodeId)
     const proofs = new ManagerProofs({ store, mesh, clock, log }, options.record)
-    const siteOf = fedSites({ store, formats }, nodeId)
+    const siteOf = relayedSites({ store, formats }, nodeId)
     const mayLead = (id: string) => !proofs.isRequired || proofs.isManager(id)
     const siteRelay = new SiteFeed({ mesh, clock, log, siteOf, mayLead })
     const term = (): number => raft.term
@@ -252,7 +252,7 @@ export class SwarmMember {
       const message = `${hostPortText(endpoint)}: the peer there ${actual}, not node ${nodeId}`
       throw new SwarmError('INVALID_ARGUMENT', message)
     }
-    this.#connections?.links.keep(nodeId, multiaddrOf(endpoint))
+    this.#connections?.links.saveAddress(nodeId, multiaddrOf(endpoint))
     return found !== undefined
   }
 
@@ -260,7 +260,7 @@ export class SwarmMember {
    * Notifies the managers that the daemon is stopping but its containers are not. Never rejects.
    */
   announceStop(): Promise<void> {
-    return this.#notices.tellStop()
+    return this.#notices.notifyStop()
   }
 
   /** Raises the swarm's format. Leader only. @throws NOT_LEADER, FAILED_PRECONDITION */
@@ -369,7 +369,7 @@ export class SwarmMember {
 
   async #withdraw(cause: SwarmError): Promise<void> {
     await recordDamage(this.#directory, cause, this.#log)
-    await this.#notices.tell(errorText(cause))
+    await this.#notices.notify(errorText(cause))
     try {
       await this.mesh.close()
     } catch (error) {

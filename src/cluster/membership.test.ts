@@ -402,7 +402,7 @@ test('a manager may only name its own users as the origin, and a worker may name
   const store = storeWithNodes()
   const origin = { user: 'ann', nodeId: 'boss', command: 'service rm' }
   t.notThrows(() => authorize(store, 'boss', [], origin))
-  const denied = { code: 'PERMISSION_DENIED', message: /names a wrong origin/ }
+  const denied = { code: 'PERMISSION_DENIED', message: /the change has an invalid origin/ }
   t.throws(() => authorize(store, 'boss', [], { ...origin, nodeId: 'own' }), denied)
   t.throws(() => authorize(store, 'own', [], { ...origin, nodeId: 'own' }), denied)
 })

@@ -122,7 +122,7 @@ test('the origin is recorded once the format allows it, and only its own node ma
     const transaction = { requestId: from, at: FIXTURE_TIME, actions: [create('y')], origin }
     return await node.handler?.(encodeTransaction(transaction, { format: 2 }), from)
   }
-  await t.throwsAsync(forward('x'), { code: 'PERMISSION_DENIED', message: /a wrong origin/ })
+  await t.throwsAsync(forward('x'), { code: 'PERMISSION_DENIED', message: /an invalid origin/ })
   t.like(await forward('m'), { ok: true })
   t.is(node.store.audit().length, 2)
 })

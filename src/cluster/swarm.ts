@@ -139,7 +139,8 @@ export class Swarm<A extends AttachedServices> implements SwarmControl {
     this.#options = options
     this.management = new Management({
       manager: () => this.#manager(),
-      goOnAlone: (requester) => this.#resumption.suspendFor(() => this.#forceNewCluster(requester)),
+      forceNewCluster: (requester) =>
+        this.#resumption.suspendFor(() => this.#forceNewCluster(requester)),
       clock: components.clock,
     })
     this.#resumption = new Resumption(components, {

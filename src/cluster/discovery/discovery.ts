@@ -129,7 +129,7 @@ export class Discovery {
   async #querySeed(seed: string): Promise<void> {
     const { mesh, links, log } = this.#components
     const { signal } = this.#stop
-    if (signal.aborted || links.isReached(this.#seedOwners.get(seed))) return
+    if (signal.aborted || links.hasDirectLink(this.#seedOwners.get(seed))) return
     const address = multiaddrOf(parseHostPort(seed))
     try {
       const nodeId = links.memberWith(await mesh.identify(address, signal))
@@ -138,7 +138,7 @@ export class Discovery {
         return
       }
       this.#seedOwners.set(seed, nodeId)
-      links.hear(nodeId, address)
+      links.addDiscovered(nodeId, address)
     } catch (error) {
       if (!isSwarmError(error)) throw error
       log.debug({ seed, err: errorText(error) }, 'seed is not responding')
@@ -152,10 +152,10 @@ export class Discovery {
     const message = decodeBeacon(bytes, { here: this.#key, seek, answer: undefined })
     if (message === undefined || message.nodeId === this.#options.nodeId) return
     if (message.type === 'seek' && seek !== undefined) this.#answer(message.nonce, seek, from)
-    if (message.type !== 'here' || links.isReached(message.nodeId)) return
+    if (message.type !== 'here' || links.hasDirectLink(message.nodeId)) return
     const address = multiaddrOf({ host: from.address, port: message.port })
-    if (links.isHeard(message.nodeId, address) || !this.#acceptHint(message.nodeId)) return
-    links.hear(message.nodeId, address)
+    if (links.isDiscovered(message.nodeId, address) || !this.#acceptHint(message.nodeId)) return
+    links.addDiscovered(message.nodeId, address)
   }
 
   /**

@@ -13,7 +13,7 @@ import type { Action, Proposer } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
 import { managerCannotLeave, voterCannotLeave } from '../membership-errors.ts'
 import type { SwarmRaft } from '../swarm-raft.ts'
-import { votersMissedWithout, votersOf } from '../roles/votes.ts'
+import { downVotersNeeded, votersOf } from '../roles/votes.ts'
 import type { VotingMember } from '../roles/votes.ts'
 
 /** The parts of a member that are needed to leave. */
@@ -38,7 +38,7 @@ export async function prepareLeave(
   await waitForDemotion({ store, clock }, nodeId, isVoter)
   const isManager = store.get('nodes', nodeId)?.spec.Role === 'manager'
   if (force || (!isManager && !isVoter())) return
-  const down = await votersMissedWithout(member, nodeId)
+  const down = await downVotersNeeded(member, nodeId)
   throw isManager ? managerCannotLeave(store, down) : voterCannotLeave(store, down)
 }
 

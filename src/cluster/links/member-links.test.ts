@@ -10,7 +10,7 @@ import { create } from '../../store/testing/replica.ts'
 import { membersOf } from '../join/join-authority.ts'
 import { MemberLinks } from './member-links.ts'
 
-test('a node that hears its leader while it is behind drops the link to a removed node', async (t) => {
+test('a node that finds its leader while it is behind drops the link to a removed node', async (t) => {
   const directory = await mkdtemp(join(tmpdir(), 'skein-links-'))
   t.teardown(() => rm(directory, { recursive: true, force: true }))
   const store = new Store()
@@ -33,7 +33,7 @@ test('a node that hears its leader while it is behind drops the link to a remove
   const ids = { nodeId: 'self', clusterId: 'c', rootPublicKey: 'AA==' }
   const record = { version: 1, ...ids, ...addresses, members: membersOf(store) }
   const links = new MemberLinks({ store, raft, mesh, log: silentLogger }, { record, directory })
-  // Raft advances its applied index only after the store has told its listeners.
+  // Raft advances its applied index only after the store has notified its listeners.
   writeTo(store, { type: 'remove', table: 'nodes', id: 'revoked' })
   raft.appliedIndex = raft.commitIndex
   applied.resolve()

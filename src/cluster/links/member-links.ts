@@ -1,7 +1,7 @@
 /**
- * Keeps the mesh's members equal to the replicated nodes, with all addresses that are known of
- * them, and the membership file's hints with them, so that a restarted node knows whom to call
- * before it has read its replica. The file also has the swarm's format.
+ * Keeps the mesh's member list in sync with the `nodes` table, including every known address of
+ * each node. It also saves the list in the membership file, so that a restarted node can dial its
+ * peers before it has read its replica. The file records the swarm's format too.
  */
 import { errorText } from '../../base/errors.ts'
 import { isLinkLocal } from '../../host/host-addresses.ts'
@@ -33,12 +33,12 @@ interface Options {
   readonly directory: string
 }
 
-function isNews({ table }: Change): boolean {
+function isRelevant({ table }: Change): boolean {
   return table === 'nodes' || table === 'cluster'
 }
 
-/** What of the file changes. */
-function textOf({
+/** Serialises the fields of the file that can change, for comparison. */
+function serialise({
   version,
   members,
   rootPublicKey,
@@ -47,14 +47,14 @@ function textOf({
   return JSON.stringify([version, members, rootPublicKey, knownAddresses])
 }
 
-/** Follows the nodes table, and the swarm's format. */
+/** Watches the `nodes` table and the swarm's format. */
 export class MemberLinks {
   readonly #components: Components
   readonly #options: Options
-  readonly #undo: () => void
+  readonly #unsubscribe: () => void
   readonly #file: LatestTask<readonly Member[]>
   readonly #known: KnownAddresses
-  /** As they are in force, with the addresses that they told. */
+  /** The current members, with their advertised addresses. */
   #members: readonly Member[] = []
   #written: string
   #settled = false
@@ -66,22 +66,23 @@ export class MemberLinks {
     this.#options = options
     const { record } = options
     this.#known = new KnownAddresses(record.knownAddresses)
-    this.#written = record.hasLog === true ? textOf(record) : ''
+    this.#written = record.hasLog === true ? serialise(record) : ''
     this.#file = new LatestTask(
       (members: readonly Member[]) => this.#write(members),
-      (error) => components.log.error({ err: errorText(error) }, 'membership file was not written'),
+      (error) =>
+        components.log.error({ err: errorText(error) }, 'could not write the membership file'),
     )
-    const undo = [
+    const unsubscribers = [
       components.store.onCommit((commit) => this.#onCommit(commit)),
-      components.raft.onLeadership(() => this.#follow()),
+      components.raft.onLeadership(() => this.#sync()),
       components.mesh.onPeer((peer) => this.#onPeer(peer)),
     ]
-    this.#undo = () => undo.forEach((one) => one())
-    this.#follow()
+    this.#unsubscribe = () => unsubscribers.forEach((unsubscribe) => unsubscribe())
+    this.#sync()
   }
 
   async stop(): Promise<void> {
-    this.#undo()
+    this.#unsubscribe()
     this.#stop.abort()
     await this.#file.settled()
   }
@@ -90,66 +91,69 @@ export class MemberLinks {
     return this.#members.some((member) => member.nodeId === nodeId)
   }
 
-  /** Whether there is a link to the member that needs no other one. */
-  isReached(nodeId: string | undefined): boolean {
+  /** Whether there is a direct link to the member. */
+  hasDirectLink(nodeId: string | undefined): boolean {
     const { mesh } = this.#components
     return mesh.peers().some((peer) => peer.nodeId === nodeId && peer.reachable && !peer.via)
   }
 
-  /** Whether `hear` would say nothing new. */
-  isHeard(nodeId: string, address: string): boolean {
+  /** Whether `address` has already been discovered for the member. */
+  isDiscovered(nodeId: string, address: string): boolean {
     return this.#known.isDiscovered(nodeId, address)
   }
 
-  /** The id of the member with this key. */
+  /** Returns the node ID of the member with this peer ID. */
   memberWith(peerId: string): string | undefined {
     return this.#members.find((member) => member.peerId === peerId)?.nodeId
   }
 
-  /** A member may be at `address`: it is dialled there at once if it is missing. */
-  hear(nodeId: string, address: string): void {
+  /**
+   * Adds a possible address of a member. It is dialled immediately if the member is unreachable.
+   */
+  addDiscovered(nodeId: string, address: string): void {
     this.#known.addDiscovered(nodeId, address)
     this.#dial()
   }
 
-  /** As `hear`, and again after each restart. */
-  keep(nodeId: string, address: string): void {
+  /** Like `addDiscovered`, but the address is also saved across restarts. */
+  saveAddress(nodeId: string, address: string): void {
     const isNew = this.#known.save(nodeId, address)
-    this.hear(nodeId, address)
-    if (isNew) this.#store()
+    this.addDiscovered(nodeId, address)
+    if (isNew) this.#save()
   }
 
-  /** Where a member answered is worth a try when it does not where it says. */
+  /** Saves the address at which a member was reached, as a fallback for its advertised ones. */
   #onPeer({ nodeId, reachable, via, dialled, address }: PeerState): void {
     if (!reachable || via !== undefined) return
     this.#known.reached(nodeId)
-    const told = this.#members.find((member) => member.nodeId === nodeId)?.addresses ?? []
-    const [first] = told
-    const isPlace = address !== undefined && first !== undefined && !isLinkLocal(address)
-    const seen = isPlace ? multiaddrOf({ host: address, port: hostPortOf(first).port }) : undefined
-    const place = dialled ?? seen
-    if (place === undefined || told.includes(place)) return
-    if (this.#known.save(nodeId, place)) this.#store()
+    const advertised = this.#members.find((member) => member.nodeId === nodeId)?.addresses ?? []
+    const [first] = advertised
+    const isUsable = address !== undefined && first !== undefined && !isLinkLocal(address)
+    const seen = isUsable ? multiaddrOf({ host: address, port: hostPortOf(first).port }) : undefined
+    const reachedAt = dialled ?? seen
+    if (reachedAt === undefined || advertised.includes(reachedAt)) return
+    if (this.#known.save(nodeId, reachedAt)) this.#save()
   }
 
   #dial(): void {
     const complete = this.#members.map((member) => this.#known.complete(member))
-    this.#components.mesh.setMembers(this.#withPrices(complete))
+    this.#components.mesh.setMembers(this.#withMetering(complete))
   }
 
-  #store(): void {
+  #save(): void {
     this.#file.request(this.#settled ? this.#members : this.#options.record.members)
   }
 
   #onCommit(commit: Commit): void {
-    if (commit.type === 'restored' || commit.changes.some(isNews)) this.#follow()
+    if (commit.type === 'restored' || commit.changes.some(isRelevant)) this.#sync()
   }
 
   /**
-   * A replica that still reads its own log shows who was a member once: until this node has heard a
-   * leader and applied what it knows to be committed, the hints of the last run stay in force too.
+   * A replica that is still replaying its log shows past members. The member list from the last run
+   * therefore also stays in effect until this node has heard from a leader and has applied
+   * everything that it knows to be committed.
    */
-  #follow(): void {
+  #sync(): void {
     const { store, raft } = this.#components
     const members = membersOf(store)
     this.#settled ||= raft.leader !== undefined && raft.appliedIndex >= raft.commitIndex
@@ -164,12 +168,12 @@ export class MemberLinks {
     if (members.length === 0) return
     this.#members = members
     this.#dial()
-    this.#store()
+    this.#save()
   }
 
   /**
-   * The store reports a commit before Raft counts it as applied, so `#follow` alone would never see
-   * the end of catching up, and the hints would keep removed nodes connected.
+   * The store reports a commit before Raft counts it as applied, so `#sync` alone would never see
+   * the end of catching up, and the saved member list would keep removed nodes connected.
    */
   async #settleWhenApplied(): Promise<void> {
     const { raft, log } = this.#components
@@ -183,10 +187,10 @@ export class MemberLinks {
     }
     if (signal.aborted) return
     this.#settled = true
-    this.#follow()
+    this.#sync()
   }
 
-  #withPrices(members: readonly Member[]): readonly Member[] {
+  #withMetering(members: readonly Member[]): readonly Member[] {
     const { store } = this.#components
     const metered = new Set(
       store
@@ -198,9 +202,9 @@ export class MemberLinks {
     return members.map((member) => ({ ...member, isMetered: metered.has(member.nodeId) }))
   }
 
-  /** Addresses change rarely; observed states, which change often, are not in the file. */
+  /** Writes are rare: addresses seldom change, and the file omits observed states. */
   async #write(members: readonly Member[]): Promise<void> {
-    // A replica that is still catching up has the format of then.
+    // A replica that is still catching up may report an older format.
     const { store } = this.#components
     const before = this.#options.record
     const version = Math.max(before.version, formatOf(store))
@@ -209,7 +213,7 @@ export class MemberLinks {
       root === undefined ? before.rootPublicKey : Buffer.from(root).toString('base64')
     const knownAddresses = this.#known.savedFor(members)
     const changed = { version, members, rootPublicKey, knownAddresses }
-    const text = textOf(changed)
+    const text = serialise(changed)
     if (text === this.#written) return
     const record = { ...before, ...changed, hasLog: true }
     await writeMembership(this.#options.directory, record)

@@ -1,4 +1,4 @@
-/** What managers know of a node that hung up: between real meshes. */
+/** Tests outage notices between real meshes. */
 import test from 'ava'
 import { until } from '../../base/testing/until.ts'
 import { connectAll, connected, loopbackMesh } from '../../mesh/testing/swarm.ts'
@@ -6,7 +6,7 @@ import { Store } from '../../store/store.ts'
 import { nodeDraft, transactionOf } from '../../store/testing/fixtures.ts'
 import { OutageNotices } from './outage-notices.ts'
 
-test('managers keep the reason of a node that hangs up until it is back', async (t) => {
+test('managers keep a disconnected node’s reason until it reconnects', async (t) => {
   const store = new Store()
   const meshes = [await loopbackMesh(), await loopbackMesh(), await loopbackMesh()] as const
   t.teardown(() => Promise.all(meshes.map((mesh) => mesh.close())))
@@ -21,18 +21,18 @@ test('managers keep the reason of a node that hangs up until it is back', async 
     OutageNotices,
     ...OutageNotices[],
   ]
-  const reasons = () => notices.map((one) => one.reasonOf(failing ?? ''))
+  const reasons = () => notices.map((each) => each.reasonOf(failing ?? ''))
   connectAll(meshes)
   await connected(meshes)
 
-  await notices[2]?.tell(`the disk is full:\n  ${'0 bytes '.repeat(100)}`)
+  await notices[2]?.notify(`the disk is full:\n  ${'0 bytes '.repeat(100)}`)
   const [known = '', ...others] = reasons()
   t.regex(known, /^the disk is full: 0 bytes 0/)
   t.is(known.length, 256)
-  t.deepEqual(others, [undefined, undefined], 'who will never lead need not know')
+  t.deepEqual(others, [undefined, undefined], 'workers are not notified')
 
   t.false(notices[0].isStopped(failing ?? ''))
-  await notices[2]?.tellStop()
+  await notices[2]?.notifyStop()
   t.deepEqual(reasons(), ['its daemon was stopped', undefined, undefined])
   t.true(notices[0].isStopped(failing ?? ''))
 
@@ -42,12 +42,12 @@ test('managers keep the reason of a node that hangs up until it is back', async 
   await until(() => reasons()[0] === undefined)
 })
 
-test('a notice ends soon without anybody to hear it', async (t) => {
+test('a notice times out quickly when no manager is reachable', async (t) => {
   const store = new Store()
   const object = nodeDraft('far', { spec: { Role: 'manager', Availability: 'active' } })
   store.applyTransaction(transactionOf('r', [{ type: 'create', table: 'nodes', object }]), 1)
   const mesh = await loopbackMesh()
-  await new OutageNotices({ mesh, store }).tell('the disk is full')
+  await new OutageNotices({ mesh, store }).notify('the disk is full')
   await mesh.close()
   t.pass()
 })

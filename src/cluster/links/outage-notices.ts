@@ -1,8 +1,8 @@
 /**
- * Why a node disconnects, in its own words. It tells the managers first, so that the leader can
- * write the reason into the node's record once it counts as down: users look there, from another
- * machine. One whose daemon stops in order is given more time before that. Best effort: without a
- * notice the node is down all the same.
+ * Lets a node report why it is disconnecting. It notifies the managers first, so that the leader
+ * can write the reason into the node's record once it is marked down, where users on other machines
+ * can see it. A node whose daemon shuts down cleanly gets a longer grace period. This is best
+ * effort: a node is marked down even without a notice.
  */
 import { SwarmError } from '../../base/errors.ts'
 import type { Mesh } from '../../mesh/ports.ts'
@@ -10,11 +10,11 @@ import type { StoreView } from '../../store/view.ts'
 import { OUTAGE_NOTICE_TIMEOUT_MS, STOP_NOTICE_TIMEOUT_MS } from '../limits.ts'
 
 const METHOD = 'cluster.outage'
-/** Its body is a reason, too. Release 0.1.0 does not know it and treats the node as silent. */
+/** The body is also a reason. An older manager that lacks this method treats the node as silent. */
 const STOP_METHOD = 'cluster.stop'
 const STOP_REASON = 'its daemon was stopped'
 
-/** Longest reason that is kept, characters. */
+/** Maximum length of a stored reason, in characters. */
 const REASON_LENGTH_MAX = 256
 
 interface Components {
@@ -24,14 +24,14 @@ interface Components {
 
 interface Notice {
   readonly reason: string
-  /** Whether its daemon was stopped in order, so that its containers run on. */
+  /** Whether the daemon shut down cleanly, so that its containers are still running. */
   readonly isStop: boolean
 }
 
-/** What other nodes said before they disconnected, and this node's own notices. */
+/** Sends this node's outage notices and stores those of other nodes. */
 export class OutageNotices {
   readonly #components: Components
-  /** Of nodes that have not come back; at most one a member. */
+  /** The latest notice of each member that has not reconnected. */
   readonly #reasons = new Map<string, Notice>()
 
   constructor(components: Components) {
@@ -46,32 +46,32 @@ export class OutageNotices {
     })
   }
 
-  /** What that node said; undefined when it said nothing, or has come back since. */
+  /** Returns the reason that the node gave, or undefined if it gave none or has reconnected. */
   reasonOf(nodeId: string): string | undefined {
     return this.#reasons.get(nodeId)?.reason
   }
 
-  /** Whether that node's daemon was stopped in order and has not come back. */
+  /** Whether the node's daemon shut down cleanly and has not reconnected. */
   isStopped(nodeId: string): boolean {
     return this.#reasons.get(nodeId)?.isStop === true
   }
 
-  /** Tells all managers that can be reached. Resolves soon, even when none answers. */
-  tell(reason: string): Promise<void> {
-    return this.#tell(METHOD, reason, OUTAGE_NOTICE_TIMEOUT_MS)
+  /** Notifies all reachable managers. Resolves after a short timeout even if none replies. */
+  notify(reason: string): Promise<void> {
+    return this.#send(METHOD, reason, OUTAGE_NOTICE_TIMEOUT_MS)
   }
 
-  /** The same of a daemon that stops in order and leaves its containers running. */
-  tellStop(): Promise<void> {
-    return this.#tell(STOP_METHOD, STOP_REASON, STOP_NOTICE_TIMEOUT_MS)
+  /** Like `notify`, for a daemon that shuts down cleanly and leaves its containers running. */
+  notifyStop(): Promise<void> {
+    return this.#send(STOP_METHOD, STOP_REASON, STOP_NOTICE_TIMEOUT_MS)
   }
 
-  async #tell(method: string, reason: string, timeoutMs: number): Promise<void> {
+  async #send(method: string, reason: string, timeoutMs: number): Promise<void> {
     const { mesh, store } = this.#components
     const managers = store.list('nodes').filter((node) => node.spec.Role === 'manager')
-    const tell = ({ id }: { readonly id: string }) =>
+    const sendTo = ({ id }: { readonly id: string }) =>
       mesh.request(id, method, reason, { timeoutMs })
-    await Promise.allSettled(managers.map(tell))
+    await Promise.allSettled(managers.map(sendTo))
   }
 
   #onNotice(body: unknown, from: string, isStop: boolean): void {

@@ -1,4 +1,4 @@
-/** What the leader's node monitor is told about each member: whether it takes part, and why not. */
+/** Tells the leader's node monitor whether each member is participating, and if not, why. */
 import type { Clock } from '../../base/clock.ts'
 import type { Reachability } from '../../control/node-planner.ts'
 import type { Mesh } from '../../mesh/ports.ts'
@@ -14,8 +14,8 @@ interface Components {
   readonly clock: Clock
 }
 
-/** A member that has a link but cannot or does not follow the log counts as unreachable. */
-export function reachabilityOf(
+/** A connected member counts as unreachable if it cannot or does not follow the log. */
+export function buildReachability(
   { mesh, formats, histories, notices, clock }: Components,
   self: string,
 ): Reachability {

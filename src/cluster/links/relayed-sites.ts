@@ -1,4 +1,4 @@
-/** Which workers share one copy of the log's entries (`mesh/raft/site-relay.ts`). */
+/** Determines which workers share one copy of the log entries (`mesh/raft/site-relay.ts`). */
 import { featuresAt } from '../../store/features.ts'
 import { isMetered, SITE_LABEL } from '../../store/specs/node-labels.ts'
 import type { StoreView } from '../../store/view.ts'
@@ -10,10 +10,11 @@ interface Components {
 }
 
 /**
- * Tells the node `self` the site of a metered worker that it has a link to. Managers have none,
- * since no commit may wait for a worker; nor do nodes without `siteRelay` or at the site of `self`.
+ * Returns a function that gives the site of a metered worker that `self` has a link to. It returns
+ * undefined for managers, because a commit must never wait for a worker. It also does so for nodes
+ * without `siteRelay` and for nodes at the same site as `self`.
  */
-export function fedSites(
+export function relayedSites(
   { store, formats }: Components,
   self: string,
 ): (nodeId: string) => string | undefined {

@@ -1,11 +1,11 @@
 /**
- * Lets only managers lead. Raft obeys every member whose term is higher than its own, and believes
- * what it says of votes and commits: a captured worker could take the swarm over. So of a member
- * that is not known as a manager (`manager-proofs.ts`) only the answers of a follower come through,
- * and none with a term above our own, since a leader steps down for those.
+ * Ensures that only managers can lead. Raft obeys any member with a higher term and trusts its
+ * claims about votes and commits, so a compromised worker could take over the swarm. If a member is
+ * not known to be a manager (`manager-proofs.ts`), only its follower responses pass. Even those are
+ * dropped if their term is above this node's, because they would make a leader step down.
  *
- * Swarms without `managerProofs` trust every member, except with the terms of a later history
- * (`force-new-cluster.ts`): otherwise two managers that were both forced would depose each other.
+ * Swarms without `managerProofs` trust every member, except for terms from a later history
+ * (`force-new-cluster.ts`). Otherwise two managers that were both forced would depose each other.
  */
 import type { Clock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
@@ -19,22 +19,23 @@ import type { ManagerProofs } from './manager-proofs.ts'
 import type { MemberFormats } from '../upgrade/member-formats.ts'
 
 /**
- * What a leader needs of its workers: how far they are, and their reads. Answers to votes are not
- * among it, since they may say what is committed, nor those to reads, which say where to read.
+ * The messages that a leader needs from workers: their progress and their read requests. Vote
+ * responses are excluded because they can carry a commit index, and read responses because they set
+ * the read index.
  */
-const OF_FOLLOWERS: ReadonlySet<Message['type']> = new Set([
+const FOLLOWER_MESSAGES: ReadonlySet<Message['type']> = new Set([
   'appResp',
   'heartbeatResp',
   'readIndex',
 ] as const)
 
 /**
- * Pause between two reads of a worker that are passed on: each costs a round of heartbeats among
- * the managers. Raft puts the reads of one moment together, and repeats those without an answer.
+ * Minimum interval between a worker's reads, since each costs a round of heartbeats among the
+ * managers. Raft batches concurrent reads and retries unanswered ones.
  */
 export const WORKER_READ_PAUSE_MS = 100
 
-/** Messages of one member that wait for its certificate; Raft repeats those beyond. */
+/** Maximum messages per member that wait for its certificate. Raft resends any that are dropped. */
 const WAITING_MAX = 16
 
 interface Components {
@@ -45,41 +46,44 @@ interface Components {
   >
   readonly formats: Pick<MemberFormats, 'linked'>
   readonly histories: Pick<HistoryWatch, 'onResponse' | 'onRejected'>
-  /** Raft's term here. */
+  /** Returns this node's current Raft term. */
   readonly term: () => number
   readonly clock: Clock
   readonly log: Logger
 }
 
-/** A transport with a gate behind each member. */
+/** Wraps a transport and filters each member's messages. */
 export class AuthorityGate implements Transport {
   readonly #components: Components
   readonly #waiting = new Map<string, number>()
-  /** When each worker may read again, monotonic milliseconds. */
+  /** When each worker may read again, in monotonic milliseconds. */
   readonly #readsAtMs = new Map<string, number>()
-  /** Members whose attempt to lead was logged. */
-  readonly #told = new Set<string>()
+  /** Members whose attempt to lead has been logged. */
+  readonly #logged = new Set<string>()
 
   constructor(components: Components) {
     this.#components = components
   }
 
-  /** Takes no commands that members forward: `raft-proposer.ts` checks who may propose what. */
+  /** Forwarded commands are not accepted here: `raft-proposer.ts` handles and authorises them. */
   start(handler: TransportHandler): void {
     const { transport, proofs, histories } = this.#components
     transport.start({
       onMessage: (from, message) => {
         if (this.#isBarredCampaign(message, from)) return
-        const isAnswer = OF_FOLLOWERS.has(message.type)
+        const isResponse = FOLLOWER_MESSAGES.has(message.type)
         if (this.#isTrusted(from, message)) handler.onMessage(from, message)
-        else if (!isAnswer) void this.#whenProven(from, message, handler)
+        else if (!isResponse) void this.#deliverWhenProven(from, message, handler)
         else if (this.#mayPass(from, message)) handler.onMessage(from, message)
-        if (isAnswer) histories.onResponse(from, message)
+        if (isResponse) histories.onResponse(from, message)
       },
       onSnapshot: async (from, transfer) => {
         const mayLead = this.#isTrusted(from, transfer.message) || (await proofs.prove(from))
         if (!mayLead) {
-          throw new SwarmError('PERMISSION_DENIED', `snapshot of node ${from}: not a manager`)
+          throw new SwarmError(
+            'PERMISSION_DENIED',
+            `snapshot from node ${from}: the sender is not a manager`,
+          )
         }
         await handler.onSnapshot(from, transfer)
       },
@@ -117,16 +121,17 @@ export class AuthorityGate implements Transport {
     if (proofs.isManager(from)) return true
     if (proofs.isRequired) return false
     if (historyOf(term) <= historyOf(this.#components.term())) return true
-    if (OF_FOLLOWERS.has(type)) return false
+    if (FOLLOWER_MESSAGES.has(type)) return false
     // A peer that is too old to show a certificate cannot force a new cluster either.
     const format = formats.linked(from)
     return format !== undefined && !featuresAt(format).managerProofs
   }
 
   /**
-   * Whether `message` requests a vote for a node that must not lead; `candidate` defaults to this
-   * one. That is a removed node, or one that has the term of a forced cluster but not yet its data:
-   * it would continue the old history under a term that the forced cluster cannot beat.
+   * Whether `message` requests a vote for a node that must not lead (`candidate` defaults to this
+   * node). That applies to a removed node, and to one that has the term of a forced cluster but not
+   * yet its data. The latter would continue the old history under a term that the forced cluster
+   * cannot beat.
    */
   #isBarredCampaign(message: Message, candidate?: string): boolean {
     if (message.type !== 'vote' && message.type !== 'preVote') return false
@@ -134,7 +139,7 @@ export class AuthorityGate implements Transport {
     return this.#components.proofs.isRemovedVoter(candidate)
   }
 
-  /** Of what workers may send: not what would depose a leader or keep it busy. */
+  /** Filters worker messages that would depose the leader or keep it busy. */
   #mayPass(from: string, { type, term }: Message): boolean {
     if (term > this.#components.term()) return false
     if (type !== 'readIndex') return true
@@ -144,25 +149,32 @@ export class AuthorityGate implements Transport {
     return true
   }
 
-  /** Delivers what a new manager sent before it was known as one. */
-  async #whenProven(from: string, message: Message, handler: TransportHandler): Promise<void> {
+  /** Holds a message until its sender has proved to be a manager, as a newly promoted one can. */
+  async #deliverWhenProven(
+    from: string,
+    message: Message,
+    handler: TransportHandler,
+  ): Promise<void> {
     const waiting = this.#waiting.get(from) ?? 0
     if (waiting >= WAITING_MAX) return
     this.#waiting.set(from, waiting + 1)
     const isManager = await this.#components.proofs.prove(from)
-    const left = (this.#waiting.get(from) ?? 1) - 1
-    if (left > 0) this.#waiting.set(from, left)
+    const remaining = (this.#waiting.get(from) ?? 1) - 1
+    if (remaining > 0) this.#waiting.set(from, remaining)
     else this.#waiting.delete(from)
     if (isManager) handler.onMessage(from, message)
-    else this.#tell(from, message)
+    else this.#onRejected(from, message)
   }
 
-  /** Workers without a leader ask for votes, so that voters learn what they know: no news. */
-  #tell(peer: string, message: Message): void {
+  /** A pre-vote is not logged: leaderless workers send them so that voters learn what they know. */
+  #onRejected(peer: string, message: Message): void {
     const { type } = message
     this.#components.histories.onRejected(peer, message)
-    if (type === 'preVote' || this.#told.has(peer)) return
-    this.#told.add(peer)
-    this.#components.log.warn({ peer, type }, 'refused a peer that leads without being a manager')
+    if (type === 'preVote' || this.#logged.has(peer)) return
+    this.#logged.add(peer)
+    this.#components.log.warn(
+      { peer, type },
+      'rejected a peer that acts as the leader but is not a manager',
+    )
   }
 }

@@ -1,4 +1,4 @@
-/* Only managers lead: what a member's word counts for, on a simulated network. */
+/* Tests that only managers can lead, on a simulated network. */
 import test from 'ava'
 import { defined } from '../../base/assert.ts'
 import { silentLogger } from '../../base/log.ts'
@@ -16,11 +16,15 @@ import { WORKER_READ_PAUSE_MS } from './authority-gate.ts'
 import { ManagerProofs } from './manager-proofs.ts'
 import { MixedSwarm, led } from '../testing/mixed-swarm.ts'
 
-/** Of a term far above all others. */
+/** A term far above all others. */
 const TERM = 1_000
 
-/** All that one member can tell another in Raft, as a member would that wants to lead. */
-function usurpations(from: string, to: string, last: { index: number; term: number }): Message[] {
+/** Returns one of every Raft message, as a member that tries to take over would send them. */
+function takeoverMessages(
+  from: string,
+  to: string,
+  last: { index: number; term: number },
+): Message[] {
   const head = { from: memberNumber(from), to: memberNumber(to), term: TERM }
   const position = { index: last.index, logTerm: last.term }
   const entry = {
@@ -49,7 +53,7 @@ function usurpations(from: string, to: string, last: { index: number; term: numb
   ]
 }
 
-async function upgraded(voters: number, learners: number): Promise<MixedSwarm> {
+async function startUpgraded(voters: number, learners: number): Promise<MixedSwarm> {
   const formats = Array.from({ length: voters + learners }, () => FORMAT_NEWEST)
   const swarm = await MixedSwarm.start(voters, learners, formats)
   const isUpgraded = (): boolean =>
@@ -58,7 +62,7 @@ async function upgraded(voters: number, learners: number): Promise<MixedSwarm> {
   return swarm
 }
 
-/** Whatever `from` says to the others changes neither leader nor term. */
+/** Whether the leader and the term survive every message that `from` can send. */
 async function isHarmless(swarm: MixedSwarm, from: string): Promise<boolean> {
   const { network, places, leader } = swarm
   const raft = defined(leader?.raft, 'leader')
@@ -66,7 +70,7 @@ async function isHarmless(swarm: MixedSwarm, from: string): Promise<boolean> {
   for (const { id, raft: other } of places) {
     if (id === from || other === undefined) continue
     const last = { index: other.lastIndex, term: before.term }
-    for (const message of usurpations(from, id, last)) {
+    for (const message of takeoverMessages(from, id, last)) {
       network.deliver(from, id, [message])
       await swarm.clock.advance(20)
     }
@@ -76,8 +80,8 @@ async function isHarmless(swarm: MixedSwarm, from: string): Promise<boolean> {
   return swarm.leader?.id === before.id && terms.every((term) => term === before.term)
 }
 
-test("a worker's votes and appends are refused, and its high terms change nothing", async (t) => {
-  const swarm = await upgraded(3, 2)
+test("a worker's votes and appends are rejected, and its high terms have no effect", async (t) => {
+  const swarm = await startUpgraded(3, 2)
   t.true(await isHarmless(swarm, 'n5'))
   const target = defined(swarm.network.reach('n5', 'n1'), 'n1')
   const offered = target.onSnapshot('n5', sampleTransfer([]))
@@ -85,15 +89,15 @@ test("a worker's votes and appends are refused, and its high terms change nothin
   await swarm.end()
 })
 
-test("a worker's reads are answered, and do not keep the managers busy", async (t) => {
-  const swarm = await upgraded(3, 1)
+test("a worker's reads are answered but rate-limited", async (t) => {
+  const swarm = await startUpgraded(3, 1)
   const { id, raft } = defined(swarm.leader, 'leader')
   const worker = defined(swarm.place('n4').raft, 'n4')
   t.is(await swarm.settled(worker.readIndex()), raft?.commitIndex ?? 0)
   await swarm.clock.advance(WORKER_READ_PAUSE_MS)
-  let answers = 0
+  let responses = 0
   swarm.network.drop((_from, to, { type }) => {
-    if (to === 'n4' && type === 'readIndexResp') answers += 1
+    if (to === 'n4' && type === 'readIndexResp') responses += 1
     return false
   })
   const head = {
@@ -106,19 +110,19 @@ test("a worker's reads are answered, and do not keep the managers busy", async (
     swarm.network.deliver('n4', id, [{ ...head, context }])
   }
   await swarm.clock.advance(1_000)
-  t.is(answers, 1)
+  t.is(responses, 1)
   await swarm.end()
 })
 
-test('nodes that slept through a promotion follow the new manager', async (t) => {
-  const swarm = await upgraded(3, 2)
+test('nodes that were down during a promotion follow the new manager', async (t) => {
+  const swarm = await startUpgraded(3, 2)
   for (const id of ['n3', 'n5']) await swarm.down(id)
   await swarm.promote('n4')
   await led(swarm, 'n4')
   for (const id of ['n3', 'n5']) await swarm.up(id, FORMAT_NEWEST)
   const follow = (id: string): boolean => swarm.place(id).raft?.leader === 'n4'
   await swarm.until(() => follow('n3') && follow('n5'), 'both to follow')
-  // Long enough for a snapshot.
+  // Write enough entries to require a snapshot.
   await swarm.down('n5')
   for (let name = 0; name < 40; name += 1) await swarm.write(create.service(`s${name}`, `s${name}`))
   await swarm.up('n5', FORMAT_NEWEST)
@@ -127,19 +131,21 @@ test('nodes that slept through a promotion follow the new manager', async (t) =>
   await swarm.end()
 })
 
-test('a demoted manager is refused with the certificate that it kept', async (t) => {
-  const swarm = await upgraded(3, 1)
+test('a demoted manager is rejected even if it presents its old certificate', async (t) => {
+  const swarm = await startUpgraded(3, 1)
   const place = swarm.place('n3')
-  const kept = place.machine.store.get('nodes', 'n3')?.certificate
+  const oldCertificate = place.machine.store.get('nodes', 'n3')?.certificate
   await led(swarm, 'n1')
   await swarm.demote('n3')
   await swarm.clock.advance(1_000)
-  place.handlers.set('cluster.certificate', () => Promise.resolve({ certificate: kept, roots: [] }))
+  place.handlers.set('cluster.certificate', () =>
+    Promise.resolve({ certificate: oldCertificate, roots: [] }),
+  )
   t.true(await isHarmless(swarm, 'n3'))
   await swarm.end()
 })
 
-test('a certificate counts no longer than the root key that signed it', async (t) => {
+test('a certificate becomes invalid when the root key that signed it is replaced', async (t) => {
   const [root, next] = [1, 2].map((seed) => signingKey(new Uint8Array(32).fill(seed)))
   const store = new Store()
   const replaced = (key?: SigningKey) =>
@@ -147,8 +153,8 @@ test('a certificate counts no longer than the root key that signed it', async (t
   const node = create.node(nodeDraft('a'))
   writeTo(store, { type: 'create', table: 'cluster', object: replaced(root) }, node)
   const identity = { peerId: 'peer-a', role: 'manager', serial: 1_000 } as const
-  const shown = { certificate: issueCertificate(defined(root, 'root'), identity) }
-  const mesh = { handle: () => {}, request: () => Promise.resolve(shown) }
+  const presented = { certificate: issueCertificate(defined(root, 'root'), identity) }
+  const mesh = { handle: () => {}, request: () => Promise.resolve(presented) }
   const proofs = new ManagerProofs(
     { store, mesh, clock: new SimulatedClock(), log: silentLogger },
     { version: 2, nodeId: 'self', rootPublicKey: '', members: [] },
@@ -159,15 +165,15 @@ test('a certificate counts no longer than the root key that signed it', async (t
   t.false(proofs.isManager('a'))
 })
 
-test('a node that joins goes by its admission until it has caught up', async (t) => {
+test('a joining node relies on its admission record until it has caught up', async (t) => {
   const root = signingKey(new Uint8Array(32).fill(7))
   const store = new Store()
-  const shown = new Map([
+  const presented = new Map([
     ['old', 3],
     ['new', 20],
   ])
   const certificate = (id: string): Uint8Array => {
-    const serial = shown.get(id) ?? 0
+    const serial = presented.get(id) ?? 0
     return issueCertificate(root, { peerId: `peer-${id}`, role: 'manager', serial })
   }
   const mesh = {
@@ -185,14 +191,14 @@ test('a node that joins goes by its admission until it has caught up', async (t)
       admission: { index: 4, managers: ['first'] },
     },
   )
-  t.true(proofs.isRequired, 'with an empty replica, too')
+  t.true(proofs.isRequired, 'proofs are required even with an empty replica')
   t.true(proofs.isManager('first'))
   const provable = async (): Promise<string[]> => {
     for (const id of ids) await proofs.prove(id)
     return ids.filter((id) => proofs.isManager(id))
   }
   t.deepEqual(await provable(), ['first', 'new'])
-  // The swarm's past: `old` was a voter then.
+  // Replay an earlier state of the swarm, in which `old` was a voter.
   const object = clusterDraft({ rootPublicKey: root.publicKey })
   writeTo(store, { type: 'create', table: 'cluster', object }, create.node(nodeDraft('old')))
   proofs.setServers([{ id: 'old', address: '', suffrage: 'voter' }])

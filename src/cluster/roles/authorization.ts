@@ -1,9 +1,9 @@
 /**
- * Who may propose what. A manager may propose anything: it could write the log anyway. A worker may
- * report on itself, its tasks and its containers, nothing else, so a captured one cannot grant
- * itself work, roles or secrets. Its reports are bounded in size (`store/report-limits.ts`) and
- * rate (`report-rate.ts`). Checked by the leader before the proposal enters the log; the caller's
- * node id is proven by the mesh.
+ * Authorises proposals. A manager may propose anything, since it could write to the log anyway. A
+ * worker may only report on itself, its tasks and its containers, so a compromised worker cannot
+ * grant itself tasks, roles or secrets. Its reports are limited in size (`store/report-limits.ts`)
+ * and rate (`report-rate.ts`). The leader checks this before a proposal enters the log, and the
+ * mesh authenticates the caller's node ID.
  */
 import { SwarmError } from '../../base/errors.ts'
 import type { Origin } from '../../store/audit/audit-event.ts'
@@ -19,10 +19,10 @@ import type { Action } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
 
 /**
- * The leader alone raises the format, when enough nodes can follow (`format-switch.ts`). Nobody
- * speaks for users of another node, and users change the swarm through managers only.
- * @throws PERMISSION_DENIED when the node `nodeId` may not propose the transaction;
- * INVALID_ARGUMENT when a worker reports too much at once
+ * Only the leader may raise the format, once enough nodes support it (`format-switch.ts`). A node
+ * may not act for another node's users, and users can only change the swarm through managers.
+ * @throws PERMISSION_DENIED if `nodeId` may not propose the transaction; INVALID_ARGUMENT if a
+ * worker's report is too large
  */
 export function authorize(
   store: StoreView,
@@ -35,27 +35,27 @@ export function authorize(
     throw new SwarmError('PERMISSION_DENIED', `node ${nodeId}: not a member of this swarm`)
   }
   if (actions.some((action) => action.type === 'raiseFormat')) {
-    throw new SwarmError('PERMISSION_DENIED', "only the leader raises the swarm's format")
+    throw new SwarmError('PERMISSION_DENIED', "only the leader may raise the swarm's format")
   }
   if (origin !== undefined && (origin.nodeId !== nodeId || node.spec.Role !== 'manager')) {
-    throw new SwarmError('PERMISSION_DENIED', `node ${nodeId}: names a wrong origin of a change`)
+    throw new SwarmError('PERMISSION_DENIED', `node ${nodeId}: the change has an invalid origin`)
   }
   if (node.spec.Role === 'manager') return
   for (const action of actions) {
-    if (!ownReport(store, nodeId, action)) {
-      const what = `node ${nodeId}: a worker may not propose ${action.type}`
-      throw new SwarmError('PERMISSION_DENIED', `${what} for other nodes`)
+    if (!isOwnReport(store, nodeId, action)) {
+      const problem = `node ${nodeId}: a worker may not propose ${action.type}`
+      throw new SwarmError('PERMISSION_DENIED', `${problem} for other nodes`)
     }
     if (isBounded(store, nodeId)) assertSize(store, action)
   }
 }
 
-/** Whether the limits on reports apply to a node. */
+/** Whether the report limits apply to a node. */
 export function isBounded(store: StoreView, nodeId: string): boolean {
   return features(store).reportLimits && store.get('nodes', nodeId)?.spec.Role !== 'manager'
 }
 
-/** @throws INVALID_ARGUMENT for a report that no node sends by itself */
+/** @throws INVALID_ARGUMENT if a report is larger than any that a well-behaved node sends */
 function assertSize(store: StoreView, action: Action): void {
   if (action.type === 'observeNode') {
     assertBytes(`node ${action.id}: its description`, action, NODE_REPORT_BYTES_MAX)
@@ -81,11 +81,11 @@ function assertStatus(store: StoreView, taskId: string, status: TaskStatus): voi
 function assertBytes(subject: string, value: unknown, bytesMax: number): void {
   const bytes = packedLength(value)
   if (bytes <= bytesMax) return
-  const message = `${subject} has ${bytes} bytes; a worker may report ${bytesMax}`
+  const message = `${subject} has ${bytes} bytes; a worker may report at most ${bytesMax}`
   throw new SwarmError('INVALID_ARGUMENT', message)
 }
 
-function ownReport(store: StoreView, nodeId: string, action: Action): boolean {
+function isOwnReport(store: StoreView, nodeId: string, action: Action): boolean {
   switch (action.type) {
     case 'observeNode':
       return action.id === nodeId
@@ -98,12 +98,12 @@ function ownReport(store: StoreView, nodeId: string, action: Action): boolean {
     case 'attachContainer':
       return action.nodeId === nodeId
     default:
-      // Whatever else there is, and will be, decides about others.
+      // All other actions, including future ones, are assumed to affect other nodes.
       return false
   }
 }
 
-/** What is gone counts as own: the state machine drops the report anyway. */
+/** A missing object counts as the node's own, because the state machine drops the report anyway. */
 function isOwn(object: { readonly nodeId: string } | undefined, nodeId: string): boolean {
   return object === undefined || object.nodeId === nodeId
 }

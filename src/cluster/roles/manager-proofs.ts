@@ -1,11 +1,11 @@
 /**
- * Which members may lead, as far as this node can tell: the voters of Raft's configuration here,
- * and whoever shows a manager's certificate that is newer than what this replica knows of it. So a
- * node that slept through a promotion follows the new manager, and a demoted one is refused with
- * the certificate that it kept.
+ * Decides which members may lead: the voters in this node's Raft configuration, and any member that
+ * presents a manager certificate newer than its record in this replica. A node that was down during
+ * a promotion therefore follows the new manager, and a demoted manager is rejected even if it
+ * presents its old certificate.
  *
- * The replica of a node that joins begins with the swarm's past. Until it has caught up with the
- * day of its admission, the node goes by what the manager that admitted it said.
+ * A joining node's replica starts with the swarm's past. Until it reaches the index of its
+ * admission, the node relies on the list of managers that it received when it was admitted.
  */
 import type { Clock } from '../../base/clock.ts'
 import { errorText, isSwarmError } from '../../base/errors.ts'
@@ -21,11 +21,11 @@ import type { StoreView } from '../../store/view.ts'
 import { CERTIFICATE_TIMEOUT_MS } from '../limits.ts'
 import type { MembershipRecord } from '../membership-file.ts'
 
-/** Name of the request for the certificate of the node that answers. */
+/** The mesh method that requests a node's certificate. */
 export const CERTIFICATE_METHOD = 'cluster.certificate'
 
-/** Nodes that were asked and are remembered; all are forgotten at once when there are more. */
-const ASKED_MAX = 4_096
+/** Maximum number of nodes whose replies are cached. The whole cache is cleared when it is full. */
+const CACHED_NODES_MAX = 4_096
 
 interface Components {
   readonly store: StoreView
@@ -34,77 +34,77 @@ interface Components {
   readonly log: Logger
 }
 
-/** What this node knows besides its replica. */
-type Known = Pick<
+/** The data that this node has apart from its replica. */
+type LocalRecord = Pick<
   MembershipRecord,
   'version' | 'nodeId' | 'rootPublicKey' | 'members' | 'admission'
 >
 
-interface Question {
-  readonly askedAtMs: number
-  readonly answer: Promise<boolean>
+interface CertificateRequest {
+  readonly sentAtMs: number
+  readonly result: Promise<boolean>
 }
 
-/** What a manager shows. */
+/** The proof that a manager presents. */
 interface ManagerProof {
   readonly certificate: Uint8Array
-  /** For those who know a former root key only. */
+  /** For nodes that only know a former root key. */
   readonly roots: readonly RootSuccession[]
 }
 
-/** A certificate that was found valid. */
-interface Shown {
+/** A verified certificate. */
+interface VerifiedCertificate {
   readonly serial: number
-  /** The root key that this node knew then, and the one that signed. */
+  /** The root key that this node knew at the time, and the one that signed the certificate. */
   readonly roots: readonly Uint8Array[]
 }
 
-/** Tells managers from other members. */
+/** Distinguishes managers from other members. */
 export class ManagerProofs {
   readonly #components: Components
-  readonly #known: Known
+  readonly #record: LocalRecord
   #voters: ReadonlySet<string> = new Set()
-  /** The last one that each node was asked. */
-  readonly #questions = new Map<string, Question>()
-  /** By node id. */
-  readonly #shown = new Map<string, Shown>()
+  /** The most recent certificate request to each node. */
+  readonly #requests = new Map<string, CertificateRequest>()
+  /** Verified certificates by node ID. */
+  readonly #verified = new Map<string, VerifiedCertificate>()
   #isRequired = false
 
-  constructor(components: Components, known: Known) {
+  constructor(components: Components, record: LocalRecord) {
     this.#components = components
-    this.#known = known
+    this.#record = record
     const { mesh } = components
     mesh.handle(CERTIFICATE_METHOD, () => Promise.resolve(this.own()))
   }
 
-  /** What shows others that this node is a manager; undefined when it is none. */
+  /** Returns this node's own proof, or undefined if it is not a manager. */
   own(): ManagerProof | undefined {
     const { store } = this.#components
-    const certificate = store.get('nodes', this.#known.nodeId)?.certificate
+    const certificate = store.get('nodes', this.#record.nodeId)?.certificate
     if (certificate === undefined) return undefined
     return { certificate, roots: store.cluster()?.rootSuccessions ?? [] }
   }
 
   /**
-   * Whether only managers may lead: true once the swarm has `managerProofs`. It then stays true, so
-   * that nobody gains by posing as an older release.
+   * Whether only managers may lead, which is the case once the swarm has `managerProofs`. It then
+   * stays true, so that posing as an older release gains nothing.
    */
   get isRequired(): boolean {
-    const { version } = this.#known
+    const { version } = this.#record
     this.#isRequired ||=
       featuresAt(version).managerProofs || features(this.#components.store).managerProofs
     return this.#isRequired
   }
 
-  /** Raft's configuration in force here. */
+  /** Records this node's current Raft configuration. */
   setServers(servers: readonly Server[]): void {
     const voters = servers.filter(({ suffrage }) => suffrage === 'voter')
     this.#voters = new Set(voters.map(({ id }) => id))
   }
 
   isManager(nodeId: string): boolean {
-    const { admission } = this.#known
-    const serial = this.#shownSerial(nodeId)
+    const { admission } = this.#record
+    const serial = this.#verifiedSerial(nodeId)
     if (admission !== undefined && this.#components.store.index < admission.index) {
       return admission.managers.includes(nodeId) || serial >= admission.index
     }
@@ -112,46 +112,48 @@ export class ManagerProofs {
   }
 
   /** Whether a node, by default this one, was removed from the swarm but is still a voter. */
-  isRemovedVoter(nodeId = this.#known.nodeId): boolean {
+  isRemovedVoter(nodeId = this.#record.nodeId): boolean {
     const { store } = this.#components
     const isGone = store.cluster() !== undefined && store.get('nodes', nodeId) === undefined
     return isGone && this.#voters.has(nodeId)
   }
 
-  /** What was signed by a root key that has been replaced since proves nothing any more. */
-  #shownSerial(nodeId: string): number {
-    const shown = this.#shown.get(nodeId)
-    const isValid = shown?.roots.some((root) => Buffer.compare(root, this.#root) === 0) === true
-    return isValid ? shown.serial : Number.NEGATIVE_INFINITY
+  /** A certificate is no longer valid once the root key that signed it has been replaced. */
+  #verifiedSerial(nodeId: string): number {
+    const proof = this.#verified.get(nodeId)
+    const isValid = proof?.roots.some((root) => Buffer.compare(root, this.#root) === 0) === true
+    return isValid ? proof.serial : Number.NEGATIVE_INFINITY
   }
 
   get #root(): Uint8Array {
-    const { rootPublicKey } = this.#known
+    const { rootPublicKey } = this.#record
     return this.#components.store.cluster()?.rootPublicKey ?? Buffer.from(rootPublicKey, 'base64')
   }
 
-  /** As `isManager`, once the node was asked for its certificate: one question at a time. */
+  /**
+   * Like `isManager`, but first requests the node's certificate. Concurrent calls share a request.
+   */
   prove(nodeId: string): Promise<boolean> {
-    const askedAtMs = this.#components.clock.monotonicMs()
-    const last = this.#questions.get(nodeId)
-    if (last !== undefined && askedAtMs - last.askedAtMs < CERTIFICATE_TIMEOUT_MS) {
-      return last.answer
+    const sentAtMs = this.#components.clock.monotonicMs()
+    const last = this.#requests.get(nodeId)
+    if (last !== undefined && sentAtMs - last.sentAtMs < CERTIFICATE_TIMEOUT_MS) {
+      return last.result
     }
-    if (this.#questions.size >= ASKED_MAX) {
-      this.#questions.clear()
-      this.#shown.clear()
+    if (this.#requests.size >= CACHED_NODES_MAX) {
+      this.#requests.clear()
+      this.#verified.clear()
     }
-    const answer = this.#ask(nodeId)
-    this.#questions.set(nodeId, { askedAtMs, answer })
-    return answer
+    const result = this.#requestProof(nodeId)
+    this.#requests.set(nodeId, { sentAtMs, result })
+    return result
   }
 
-  /** Whether the node is a manager, by the proof that it has shown elsewhere. */
-  isProvenBy(nodeId: string, shown: unknown): boolean {
-    if (!isRecord(shown) || !(shown['certificate'] instanceof Uint8Array)) return false
+  /** Whether the node is a manager, given a proof that it presented in another exchange. */
+  isProvenBy(nodeId: string, proof: unknown): boolean {
+    if (!isRecord(proof) || !(proof['certificate'] instanceof Uint8Array)) return false
     try {
-      const roots = decodeSuccessions(shown['roots'])
-      this.#note(nodeId, { certificate: shown['certificate'], roots })
+      const roots = decodeSuccessions(proof['roots'])
+      this.#verify(nodeId, { certificate: proof['certificate'], roots })
     } catch (error) {
       if (isSwarmError(error, 'UNAUTHENTICATED')) return false
       throw error
@@ -160,8 +162,9 @@ export class ManagerProofs {
   }
 
   /**
-   * A certificate's serial is the index of the replica that issued it, and a record's version that
-   * of its last change: the certificate of a node that was demoted or removed is older than that.
+   * A certificate's serial is the issuing replica's index, and a record's version is the index of
+   * its last change. The certificate of a demoted or removed node is therefore older than that
+   * change.
    */
   #oldestSerial(nodeId: string): number {
     const { store } = this.#components
@@ -171,27 +174,27 @@ export class ManagerProofs {
     return isCertified ? 0 : node.meta.version
   }
 
-  async #ask(nodeId: string): Promise<boolean> {
+  async #requestProof(nodeId: string): Promise<boolean> {
     const { mesh, log } = this.#components
     const options = { timeoutMs: CERTIFICATE_TIMEOUT_MS }
     try {
-      const shown = await mesh.request(nodeId, CERTIFICATE_METHOD, undefined, options)
-      return this.isProvenBy(nodeId, shown)
+      const proof = await mesh.request(nodeId, CERTIFICATE_METHOD, undefined, options)
+      return this.isProvenBy(nodeId, proof)
     } catch (error) {
       if (!isSwarmError(error)) throw error
-      log.debug({ peer: nodeId, err: errorText(error) }, 'peer did not prove to be a manager')
+      log.debug({ peer: nodeId, err: errorText(error) }, 'peer did not prove that it is a manager')
       return false
     }
   }
 
   /** @throws UNAUTHENTICATED */
-  #note(nodeId: string, { certificate, roots }: ManagerProof): void {
+  #verify(nodeId: string, { certificate, roots }: ManagerProof): void {
     const { store } = this.#components
-    const { members } = this.#known
+    const { members } = this.#record
     const root = this.#root
     const signer = newestRoot(root, roots)
     const { peerId, serial } = verifyCertificate(signer, certificate)
-    const known = store.get('nodes', nodeId) ?? members.find((member) => member.nodeId === nodeId)
-    if (known?.peerId === peerId) this.#shown.set(nodeId, { serial, roots: [root, signer] })
+    const record = store.get('nodes', nodeId) ?? members.find((member) => member.nodeId === nodeId)
+    if (record?.peerId === peerId) this.#verified.set(nodeId, { serial, roots: [root, signer] })
   }
 }

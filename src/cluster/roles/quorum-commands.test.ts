@@ -1,4 +1,4 @@
-/** Commands that take managers away or force a cluster, on real members with real links. */
+/** Tests commands that remove managers or force a new cluster, on real members with real links. */
 import test from 'ava'
 import { errorAnswer } from '../../api/http/status.ts'
 import { until } from '../../base/testing/until.ts'
@@ -10,27 +10,27 @@ function revoke(by: LiveNode, node: LiveNode, options = { force: false }) {
   return by.swarm.management.revoke(node.id, options)
 }
 
-async function untilHave(label: string, nodes: readonly LiveNode[]): Promise<void> {
+async function untilReplicated(label: string, nodes: readonly LiveNode[]): Promise<void> {
   await until(() => nodes.every((node) => node.labels.includes(label)), label)
 }
 
-test('nodes that return to a forced cluster with a longer log take its history', async (t) => {
+test('nodes that rejoin a forced cluster with a longer log adopt its history', async (t) => {
   await using swarm = await liveSwarm(3, 1)
   const { a, b, c, d } = swarm
   await b.write('shared')
   await b.stop()
   for (let count = 0; count < 12; count += 1) await a.write(`lost${count}`)
-  await untilHave('lost11', [c, d])
+  await untilReplicated('lost11', [c, d])
   await Promise.all([a, c, d].map((node) => node.stop()))
   await b.start()
   await b.force()
   await b.write('forced')
   await d.start()
-  await untilHave('forced', [d])
+  await untilReplicated('forced', [d])
   await b.force()
   await Promise.all([a.start(), c.start()])
   await b.write('twice')
-  await untilHave('twice', [a, c, d])
+  await untilReplicated('twice', [a, c, d])
   for (const node of [a, c, d]) {
     t.deepEqual([node.labels, node.member.role], [['shared', 'forced', 'twice'], 'worker'])
     await until(() => b.recordOf(node)?.status.state === 'ready')
@@ -63,13 +63,14 @@ for (const target of ['leader', 'follower']) {
   test(`one of two managers continues alone after it revokes the ${target}`, async (t) => {
     await using swarm = await liveSwarm(2)
     const { a, b } = swarm
-    const [stays, goes] = (a.swarm.leaderId() === a.id) === (target === 'leader') ? [b, a] : [a, b]
-    const root = stays.member.store.cluster()?.rootPublicKey
-    await t.throwsAsync(revoke(stays, stays), { message: /is this node itself/ })
-    t.true((await revoke(stays, goes)).wasManager)
-    t.deepEqual([votersOf(stays.member), stays.recordOf(goes)], [[stays.id], undefined])
-    t.notDeepEqual(stays.member.store.cluster()?.rootPublicKey, root)
-    await stays.write('alone')
+    const [survivor, revoked] =
+      (a.swarm.leaderId() === a.id) === (target === 'leader') ? [b, a] : [a, b]
+    const root = survivor.member.store.cluster()?.rootPublicKey
+    await t.throwsAsync(revoke(survivor, survivor), { message: /is this node itself/ })
+    t.true((await revoke(survivor, revoked)).wasManager)
+    t.deepEqual([votersOf(survivor.member), survivor.recordOf(revoked)], [[survivor.id], undefined])
+    t.notDeepEqual(survivor.member.store.cluster()?.rootPublicKey, root)
+    await survivor.write('alone')
   })
 }
 
@@ -103,7 +104,7 @@ test('revoking the only other manager while it is down requires force', async (t
   t.is(a.recordOf(b), undefined)
 })
 
-test('a manager without a quorum does not force a cluster of three by revoking', async (t) => {
+test('revoking does not force a new cluster when two of three managers are down', async (t) => {
   await using swarm = await liveSwarm(3)
   const { a, b, c } = swarm
   await b.stop()
@@ -126,7 +127,7 @@ test('managers that leave give up their votes first', async (t) => {
   t.deepEqual(votersOf(b.member), [b.id])
 })
 
-test('a manager that leaves before it has heard of its demotion gives up its vote', async (t) => {
+test('a manager that leaves before it learns of its demotion gives up its vote', async (t) => {
   await using swarm = await liveSwarm(2)
   const { a, b } = swarm
   const [leader, leaver] = a.swarm.leaderId() === a.id ? [a, b] : [b, a]
@@ -136,7 +137,7 @@ test('a manager that leaves before it has heard of its demotion gives up its vot
   t.is(leader.recordOf(leaver)?.status.message, 'left the swarm')
 })
 
-test('a manager that leaves right after its demotion does not take the quorum along', async (t) => {
+test('a manager that leaves right after its demotion does not break the quorum', async (t) => {
   await using swarm = await liveSwarm(2)
   const { a, b } = swarm
   await a.demote(a)

@@ -1,7 +1,8 @@
 /**
- * What follows when a node can no longer be trusted: it was stolen, or is given away. A manager
- * first loses its vote (`vote-removal.ts`). Then the node is removed, and everything that it knew
- * and others rely on is replaced. Without the `managerKeys` feature, only the join tokens are.
+ * Revokes a node that can no longer be trusted, for example because it was stolen or given away. A
+ * manager first loses its vote (`vote-removal.ts`). Then the node is removed, and every key and
+ * token that it knew and that others rely on is replaced. Without the `managerKeys` feature, only
+ * the join tokens are replaced.
  */
 import type { NodeRevocation } from '../../api/ports.ts'
 import { SwarmError } from '../../base/errors.ts'
@@ -18,38 +19,38 @@ import type { ClusterKeys } from '../keys/cluster-keys.ts'
 import { proposeContended } from '../../store/transactions/contended-proposal.ts'
 import type { StoreView } from '../../store/view.ts'
 import { isKeyContention, removeVote } from './vote-removal.ts'
-import type { Managing, RevokeRequest, VoteRemover } from './vote-removal.ts'
+import type { ManagerAccess, RevokeRequest, VoteRemover } from './vote-removal.ts'
 import { votersOf } from './votes.ts'
 
-/** A manager, as far as revoking concerns it. */
+/** The parts of a manager that are needed to revoke a node. */
 interface Revoker extends VoteRemover {
   readonly keys: Pick<ClusterKeys, 'rotateDataKey' | 'rotateTokens'>
-  /** Specs are in clear text there. */
+  /** Its store returns decrypted specs. */
   readonly context: { readonly store: StoreView }
 }
 
 /**
- * Removes a node for good, whatever its role.
- * @throws NOT_FOUND; FAILED_PRECONDITION for this node itself; as {@link removeVote}
+ * Permanently removes a node, whatever its role.
+ * @throws NOT_FOUND; FAILED_PRECONDITION for this node itself; the errors of {@link removeVote}
  */
 export async function revokeNode(
-  swarm: Managing<Revoker>,
+  swarm: ManagerAccess<Revoker>,
   request: RevokeRequest,
 ): Promise<NodeRevocation> {
-  const { id, asker } = request
+  const { id, requester } = request
   const member = swarm.manager()
   if (id === member.nodeId) {
-    const message = `node ${id}: is this node itself; revoke it on another manager`
+    const message = `node ${id}: is this node itself; revoke it from another manager`
     throw new SwarmError('FAILED_PRECONDITION', message)
   }
-  const revocation = exposureOf(member, id)
+  const revocation = assessExposure(member, id)
   if (revocation.wasManager) await removeVote(swarm, request)
-  await expel(swarm.manager(), id, asker)
+  await expel(swarm.manager(), id, requester)
   return revocation
 }
 
-/** What the node could read. @throws NOT_FOUND */
-function exposureOf(member: Revoker, id: string): NodeRevocation {
+/** Lists the secret data that the node could read. @throws NOT_FOUND */
+function assessExposure(member: Revoker, id: string): NodeRevocation {
   const { store, context } = member
   const node = store.get('nodes', id)
   if (node === undefined) throw new SwarmError('NOT_FOUND', `node ${id} not found`)
@@ -62,64 +63,67 @@ function exposureOf(member: Revoker, id: string): NodeRevocation {
   const keepsKeys = !features(store).managerKeys
   const services = context.store.list('services').filter(({ id: serviceId }) => {
     if (wasManager || keepsKeys) return true
-    return store.find('tasks', 'serviceId', serviceId).some((one) => one.nodeId === id)
+    return store.find('tasks', 'serviceId', serviceId).some((each) => each.nodeId === id)
   })
   const secrets = secretsOf(store, id, wasManager)
   const { hostname: name } = node.description
-  return { name, wasManager, keepsKeys, secrets, services: services.flatMap(seenOf) }
+  return { name, wasManager, keepsKeys, secrets, services: services.flatMap(exposedParts) }
 }
 
 /** Removes a node that the quorum does not need, and replaces the data key and the join tokens. */
 export async function expel(
   member: Pick<Revoker, 'nodeId' | 'store' | 'keys' | 'proposer'>,
   id: string,
-  asker: Requester | undefined,
+  requester: Requester | undefined,
 ): Promise<void> {
   const { store, keys, nodeId } = member
-  const proposer = onBehalf(member.proposer, asker, nodeId)
+  const proposer = onBehalf(member.proposer, requester, nodeId)
   const removal: Action = { type: 'remove', table: 'nodes', id }
   if (features(store).managerKeys) {
-    const renewal = { without: [id], tokens: true }
+    const rotation = { without: [id], tokens: true }
     const derive = (): readonly Action[] => [
       ...(store.get('nodes', id) === undefined ? [] : [removal]),
-      ...keys.rotateDataKey(store, renewal),
+      ...keys.rotateDataKey(store, rotation),
     ]
     await proposeContended(proposer, derive, isKeyContention)
   } else {
-    // The node may have the data key, which cannot be replaced, so it must not get the new tokens.
+    // The node may have the data key, which cannot be replaced, so remove it before rotating the
+    // tokens.
     await proposer.propose([removal])
     await proposeContended(proposer, () => [
       keys.rotateTokens(store, { worker: true, manager: true }),
     ])
   }
-  // Only when it can give no more.
-  while (imageNamesOf(store, id).length > 0) {
-    await proposeContended(proposer, () => imageNamesOf(store, id))
+  // Do this last, when the node can no longer define new image names.
+  while (imageNameRemovals(store, id).length > 0) {
+    await proposeContended(proposer, () => imageNameRemovals(store, id))
   }
 }
 
-/** Removes what image names mean by the word of the node; a part at a time. */
-function imageNamesOf(store: StoreView, node: string): readonly Action[] {
+/** Returns the actions that remove the image names that the node defined, one batch at a time. */
+function imageNameRemovals(store: StoreView, node: string): readonly Action[] {
   const found = store.find('imageNames', 'nodeId', node).slice(0, TRANSACTION_ACTIONS_MAX)
   return found.map(({ id }) => ({ type: 'remove', table: 'imageNames', id }))
 }
 
-/** Names of the secrets that a node has keys for. */
+/** Returns the names of the secrets that a node has keys for. */
 function secretsOf(store: StoreView, nodeId: string, isManager: boolean): readonly string[] {
   const tasks = store.find('tasks', 'nodeId', nodeId)
-  const given = new Set(tasks.flatMap(({ secretKeys = {} }) => Object.keys(secretKeys)))
-  const known = store.list('secrets').filter(({ id }) => isManager || given.has(id))
+  const granted = new Set(tasks.flatMap(({ secretKeys = {} }) => Object.keys(secretKeys)))
+  const known = store.list('secrets').filter(({ id }) => isManager || granted.has(id))
   return known.map(({ spec }) => spec.Name).toSorted()
 }
 
-/** What of a service is secret, now and before its last change. */
-function seenOf({ spec, previousSpec }: Service): NodeRevocation['services'] {
-  const both = [spec, previousSpec].flatMap((one) => one?.TaskTemplate.ContainerSpec ?? [])
-  const texts = both.flatMap(({ Env }) => Env ?? [])
-  const variables = [...new Set(texts.map((text) => text.split('=')[0] ?? ''))]
-  const withAccount = both.filter((container) => container[ACCOUNT] !== undefined)
-  const registries = [...new Set(withAccount.map((one) => registryHost(one.Image) ?? 'docker.io'))]
-  const mounts = both.flatMap(({ Mounts }) => Mounts ?? []).filter(hasPassword)
+/** Lists the secret parts of a service's current and previous specs. */
+function exposedParts({ spec, previousSpec }: Service): NodeRevocation['services'] {
+  const containers = [spec, previousSpec].flatMap((each) => each?.TaskTemplate.ContainerSpec ?? [])
+  const entries = containers.flatMap(({ Env }) => Env ?? [])
+  const variables = [...new Set(entries.map((text) => text.split('=')[0] ?? ''))]
+  const withCredentials = containers.filter((container) => container[ACCOUNT] !== undefined)
+  const registries = [
+    ...new Set(withCredentials.map((each) => registryHost(each.Image) ?? 'docker.io')),
+  ]
+  const mounts = containers.flatMap(({ Mounts }) => Mounts ?? []).filter(hasPassword)
   const volumes = [...new Set(mounts.map(({ Source, Target }) => Source || Target))]
   if (variables.length + registries.length + volumes.length === 0) return []
   return [{ name: spec.Name, variables, registries, volumes }]

@@ -1,12 +1,12 @@
 /**
- * Makes Raft's membership follow the nodes' desired roles; runs on the leader. One step at a time,
- * each through the log; which ones, in which order, and which have to wait is `role-steps.ts`. A
- * step that fails is held back for a while, so that a node in trouble does not keep the others
- * waiting.
+ * Reconciles Raft's membership with the nodes' desired roles, on the leader. It takes one step at a
+ * time, each through the log. `role-steps.ts` decides which steps are needed, their order, and
+ * which must wait. A step that fails is held back for a while, so that one troubled node does not
+ * block the others.
  *
- *   nodes changed ──► take what may be taken ──► nothing wanted: wait for the next change
- *        ▲                                 └──► some wait or are held: look again soon ─┐
- *        └──────────────────────────────────────────────────────────────────────────────┘
+ *   nodes changed ──► run the allowed steps ──► none are left: wait for the next change
+ *        ▲                                 └──► some wait or are held: check again soon ─┐
+ *        └───────────────────────────────────────────────────────────────────────────────┘
  */
 import { backoffMs } from '../../base/backoff.ts'
 import type { Clock } from '../../base/clock.ts'
@@ -22,7 +22,7 @@ import type { SwarmRaft } from '../swarm-raft.ts'
 import { nextRoleStep, roleSteps, subjectOf } from './role-steps.ts'
 import type { Group, RoleStep } from './role-steps.ts'
 
-/** What of Raft changes membership. */
+/** The subset of Raft that changes membership. */
 export type RoleRaft = Pick<
   SwarmRaft,
   | 'configuration'
@@ -38,7 +38,7 @@ interface Components {
   readonly raft: RoleRaft
   readonly store: StoreView
   readonly proposer: Proposer
-  /** Whether a member has no link or cannot read the log: then it cannot help to commit. */
+  /** Whether a member is disconnected or cannot read the log, and so cannot help to commit. */
   readonly isBehind: (nodeId: string) => boolean
   readonly keys: Pick<ClusterKeys, 'certify'>
   readonly clock: Clock
@@ -47,23 +47,23 @@ interface Components {
 
 /** A step that failed. */
 interface Hold {
-  /** Monotonic milliseconds; not tried before. */
+  /** The step is not retried before this time, in monotonic milliseconds. */
   readonly untilMs: number
-  /** Why, so that the same failure is logged once. */
+  /** The error text, kept so that the same failure is logged only once. */
   readonly reason: string
 }
 
-/** Runs while this node leads. */
+/** Runs only on the leader. */
 export class RoleReconciler {
   readonly #components: Components
   readonly #self: string
   readonly #stop = new AbortController()
-  /** Of steps that are still wanted, by {@link findKey}. */
+  /** Holds on steps that are still needed, by {@link keyOf}. */
   readonly #held = new Map<string, Hold>()
-  readonly #turns = new SerialQueue()
+  readonly #queue = new SerialQueue()
   #running: Promise<void> | undefined
   #wake: (() => void) | undefined
-  /** The nodes changed since they were looked at. */
+  /** Whether the nodes have changed since the last check. */
   #dirty = true
   /** Consecutive waits that timed out without a change; each one doubles the next wait. */
   #idleWaits = 0
@@ -84,30 +84,30 @@ export class RoleReconciler {
   }
 
   async #run(): Promise<void> {
-    const undo = this.#components.store.onCommit((commit) => {
+    const unsubscribe = this.#components.store.onCommit((commit) => {
       if (commit.type === 'restored' || commit.changes.some((change) => change.table === 'nodes')) {
-        this.#mark()
+        this.#markDirty()
       }
     })
     try {
       while (!this.#stopped()) {
         this.#dirty = false
-        const isPending = await this.#turns.run(() => this.#next())
-        if (isPending !== undefined) await this.#rest(isPending)
+        const isPending = await this.#queue.run(() => this.#next())
+        if (isPending !== undefined) await this.#wait(isPending)
       }
     } finally {
-      undo()
+      unsubscribe()
     }
   }
 
-  /** Runs `work` between two steps, so that the membership stays as it is meanwhile. */
+  /** Runs `work` between two steps, so that the membership does not change while it runs. */
   exclusive<T>(work: () => Promise<T>): Promise<T> {
-    return this.#turns.run(work)
+    return this.#queue.run(work)
   }
 
-  /** Takes a step; if none may be taken, says whether there are others that wait or are held. */
+  /** Runs one step. If none is allowed, it returns whether any are waiting or held. */
   async #next(): Promise<boolean | undefined> {
-    const { step, isPending } = this.#look()
+    const { step, isPending } = this.#plan()
     if (step === undefined) return isPending
     await this.#attempt(step)
     return undefined
@@ -117,14 +117,14 @@ export class RoleReconciler {
     return this.#stop.signal.aborted
   }
 
-  #mark(): void {
+  #markDirty(): void {
     this.#dirty = true
     this.#idleWaits = 0
     this.#wake?.()
   }
 
-  /** The step to take, and whether there are others that wait or are held. */
-  #look(): { readonly step: RoleStep | undefined; readonly isPending: boolean } {
+  /** Returns the step to run, and whether any steps are pending. */
+  #plan(): { readonly step: RoleStep | undefined; readonly isPending: boolean } {
     const { raft, store, clock, isBehind } = this.#components
     const nodes = store.list('nodes')
     const group: Group = {
@@ -132,26 +132,26 @@ export class RoleReconciler {
       self: this.#self,
       progressOf: (id) => (isBehind(id) ? undefined : raft.progressOf(id)),
     }
-    const wanted = new Set(roleSteps(nodes, group).map(keyOf))
-    for (const key of this.#held.keys()) if (!wanted.has(key)) this.#held.delete(key)
+    const pending = new Set(roleSteps(nodes, group).map(keyOf))
+    for (const key of this.#held.keys()) if (!pending.has(key)) this.#held.delete(key)
     const nowMs = clock.monotonicMs()
-    const step = nextRoleStep(nodes, group, (one) => {
-      return (this.#held.get(keyOf(one))?.untilMs ?? nowMs) > nowMs
+    const step = nextRoleStep(nodes, group, (candidate) => {
+      return (this.#held.get(keyOf(candidate))?.untilMs ?? nowMs) > nowMs
     })
-    return { step, isPending: wanted.size > 0 }
+    return { step, isPending: pending.size > 0 }
   }
 
-  /** Until the nodes change; if something is pending, only for a while. */
-  async #rest(isPending: boolean): Promise<void> {
+  /** Waits until the nodes change. If steps are pending, it only waits for a backoff interval. */
+  async #wait(isPending: boolean): Promise<void> {
     if (this.#dirty || this.#stopped()) return
     const woken = Promise.withResolvers<void>()
     this.#wake = woken.resolve
-    const lookAgain = (): void => {
+    const onTimeout = (): void => {
       this.#idleWaits += 1
       woken.resolve()
     }
     const pauseMs = backoffMs(this.#idleWaits, { minMs: ROLE_RETRY_MIN_MS, maxMs: ROLE_RETRY_MS })
-    const timer = isPending ? this.#components.clock.after(pauseMs, lookAgain) : undefined
+    const timer = isPending ? this.#components.clock.after(pauseMs, onTimeout) : undefined
     await woken.promise
     timer?.cancel()
     this.#wake = undefined
@@ -159,13 +159,13 @@ export class RoleReconciler {
 
   async #attempt(step: RoleStep): Promise<void> {
     try {
-      await this.#take(step)
+      await this.#runStep(step)
       this.#held.delete(keyOf(step))
       this.#idleWaits = 0
     } catch (error) {
       if (this.#stopped()) return
       if (!isSwarmError(error)) throw error
-      // Somebody else wrote the node's record: its next version is here already.
+      // A concurrent write changed the node's record, and the new version is already here.
       if (!isSwarmError(error, 'OUT_OF_SEQUENCE')) this.#hold(step, errorText(error))
     }
   }
@@ -180,7 +180,7 @@ export class RoleReconciler {
     this.#held.set(key, { untilMs: clock.monotonicMs() + ROLE_RETRY_MS, reason })
   }
 
-  async #take(step: RoleStep): Promise<void> {
+  async #runStep(step: RoleStep): Promise<void> {
     const { raft, store, keys, proposer, log } = this.#components
     const { signal } = this.#stop
     const options = { signal, timeoutMs: ROLE_CHANGE_TIMEOUT_MS }
@@ -213,7 +213,7 @@ export class RoleReconciler {
   }
 }
 
-/** The data key goes by itself (`resealing.ts`). */
+/** The node's data key is removed separately (`resealing.ts`). */
 function withoutCertificate({ meta, certificate: _old, ...object }: Node): UpdateAction {
   return { type: 'update', table: 'nodes', object, version: meta.version }
 }

@@ -1,4 +1,6 @@
-/* Raft's membership follows the nodes' roles: which step, in which order, and what has to wait. */
+/*
+ * Tests which steps reconcile Raft's membership with node roles, their order, and which must wait.
+ */
 import test from 'ava'
 import { SwarmError } from '../../base/errors.ts'
 import { silentLogger } from '../../base/log.ts'
@@ -49,7 +51,7 @@ function next(nodes: readonly Node[], members: Group): string {
   return stepText(nextRoleStep(nodes, members))
 }
 
-test('a new node becomes a learner, a manager with a certificate then a voter', (t) => {
+test('a new node becomes a learner, and a certified manager then becomes a voter', (t) => {
   const leader = node('a', 'manager')
   t.is(next([leader, node('b', 'worker')], group('a!')), 'addLearner b')
   t.is(next([leader, node('b', 'worker')], group('a! b.')), 'none')
@@ -64,12 +66,12 @@ test('a demoted voter becomes a learner and loses its certificate', (t) => {
   t.is(next(nodes, group('a! b.')), 'uncertify b')
 })
 
-test('a server without a node is removed, be it voter or learner', (t) => {
+test('a voter or learner without a node record is removed', (t) => {
   t.is(next([node('a', 'manager')], group('a! b')), 'removeServer b')
   t.is(next([node('a', 'manager')], group('a! b.')), 'removeServer b')
 })
 
-test('a leader that is demoted or removed hands over, after everything else', (t) => {
+test('a demoted or removed leader transfers leadership after all other steps', (t) => {
   const successor = node('b', 'manager')
   t.is(next([node('a', 'worker'), successor], group('a! b')), 'transfer')
   t.is(next([successor], group('a! b')), 'transfer')
@@ -79,11 +81,11 @@ test('a leader that is demoted or removed hands over, after everything else', (t
   t.deepEqual(order, ['addLearner d', 'addVoter c', 'removeServer e', 'transfer'])
 })
 
-test('a swarm that is being founded has no steps', (t) => {
+test('a swarm that is being initialised has no steps', (t) => {
   t.is(next([], group('a!')), 'none')
 })
 
-test('nobody is promoted who does not answer, lags behind, or was never heard from', (t) => {
+test('a learner is not promoted if it is unresponsive, lagging or has never replied', (t) => {
   const nodes = [node('a', 'manager'), node('b', 'manager'), node('c', 'manager')]
   const waiting: readonly MemberProgress[] = [
     DEAD,
@@ -99,7 +101,7 @@ test('nobody is promoted who does not answer, lags behind, or was never heard fr
   t.is(next(nodes, group('a! b. c.', { b: { ...CAUGHT_UP, behind: 3 } })), 'addVoter b')
 })
 
-test('no voter goes while those that stay would be without a quorum', (t) => {
+test('a voter is not removed if the remaining voters would have no quorum', (t) => {
   const nodes = [node('a', 'manager'), node('b', 'manager'), node('c', 'worker', false)]
   t.is(next(nodes, group('a! b c', { b: DEAD })), 'none')
   t.is(next(nodes, group('a! b c', { c: DEAD })), 'demoteVoter c')
@@ -107,7 +109,7 @@ test('no voter goes while those that stay would be without a quorum', (t) => {
   t.is(next(nodes.slice(0, 2), group('a! b c.', { b: DEAD, c: DEAD })), 'removeServer c')
 })
 
-/** Raft as far as roles need it: changes are in force at once, unless `refuse` names them. */
+/** A fake Raft whose membership changes take effect immediately, unless `refuse` lists them. */
 class FakeRaft implements RoleRaft {
   readonly calls: string[] = []
   readonly progress = new Map<string, MemberProgress>()
@@ -157,7 +159,7 @@ class FakeRaft implements RoleRaft {
   }
 }
 
-function reconciling(members: string, nodes: readonly Draft<Node>[]) {
+function createFixture(members: string, nodes: readonly Draft<Node>[]) {
   const store = new Store()
   const raft = new FakeRaft(members)
   const clock = new SimulatedClock()
@@ -176,7 +178,7 @@ function reconciling(members: string, nodes: readonly Draft<Node>[]) {
     return { type: 'update', table: 'nodes', object, version: meta.version }
   }
   const keys = {
-    certify: (_store: unknown, one: Node) => [update({ ...one, certificate: CERTIFICATE })],
+    certify: (_store: unknown, target: Node) => [update({ ...target, certificate: CERTIFICATE })],
   }
   const behind = new Set<string>()
   const isBehind = (id: string): boolean => behind.has(id)
@@ -194,8 +196,10 @@ function reconciling(members: string, nodes: readonly Draft<Node>[]) {
   }
 }
 
-test('a manager that comes is certified, added, and promoted when it has caught up', async (t) => {
-  const { store, raft, clock, reconciler, put, ready } = reconciling('a!', [draft('a', 'manager')])
+test('a new manager is certified, added, and promoted once it has caught up', async (t) => {
+  const { store, raft, clock, reconciler, put, ready } = createFixture('a!', [
+    draft('a', 'manager'),
+  ])
   await ready
   reconciler.start()
   await put(draft('b', 'manager', false))
@@ -209,8 +213,8 @@ test('a manager that comes is certified, added, and promoted when it has caught 
   await reconciler.stop()
 })
 
-test('a node that waits for its promotion keeps nobody waiting', async (t) => {
-  const { raft, clock, reconciler, put, ready } = reconciling('a! b.', [
+test('a node that is waiting for promotion does not block other nodes', async (t) => {
+  const { raft, clock, reconciler, put, ready } = createFixture('a! b.', [
     draft('a', 'manager'),
     draft('b', 'manager'),
   ])
@@ -226,8 +230,8 @@ test('a node that waits for its promotion keeps nobody waiting', async (t) => {
   t.is(clock.pendingTimers, 0)
 })
 
-test('a node that cannot read the log is not promoted, and frees nobody', async (t) => {
-  const { raft, clock, reconciler, behind, ready } = reconciling('a! b c.', [
+test('a node that cannot read the log is not promoted until it can', async (t) => {
+  const { raft, clock, reconciler, behind, ready } = createFixture('a! b c.', [
     draft('a', 'manager'),
     draft('b', 'manager'),
     draft('c', 'manager'),
@@ -245,7 +249,7 @@ test('a node that cannot read the log is not promoted, and frees nobody', async 
 })
 
 test('nothing changes the membership while exclusive work runs', async (t) => {
-  const { raft, clock, reconciler, put, ready } = reconciling('a!', [draft('a', 'manager')])
+  const { raft, clock, reconciler, put, ready } = createFixture('a!', [draft('a', 'manager')])
   await ready
   reconciler.start()
   await clock.advance(1)
@@ -261,8 +265,8 @@ test('nothing changes the membership while exclusive work runs', async (t) => {
   await reconciler.stop()
 })
 
-test('a step that fails is tried again later, logged once, and holds up no other', async (t) => {
-  const { raft, clock, reconciler, warnings, ready } = reconciling('a!', [
+test('a failed step is retried later, is logged once, and does not block other steps', async (t) => {
+  const { raft, clock, reconciler, warnings, ready } = createFixture('a!', [
     draft('a', 'manager'),
     draft('b', 'worker'),
     draft('c', 'worker'),
@@ -283,8 +287,8 @@ test('a step that fails is tried again later, logged once, and holds up no other
   await reconciler.stop()
 })
 
-test('a demoted node’s certificate is taken off its record', async (t) => {
-  const { store, raft, clock, reconciler, ready } = reconciling('a! b', [
+test('a demoted node’s certificate is removed from its record', async (t) => {
+  const { store, raft, clock, reconciler, ready } = createFixture('a! b', [
     draft('a', 'manager'),
     draft('b', 'worker', true),
   ])
@@ -297,8 +301,8 @@ test('a demoted node’s certificate is taken off its record', async (t) => {
   await reconciler.stop()
 })
 
-test('a removed leader goes on asking for a successor, and stops when told to', async (t) => {
-  const { raft, clock, reconciler, ready } = reconciling('a! b', [draft('b', 'manager')])
+test('a removed leader keeps trying to transfer leadership until it is stopped', async (t) => {
+  const { raft, clock, reconciler, ready } = createFixture('a! b', [draft('b', 'manager')])
   await ready
   reconciler.start()
   await clock.advance(3 * ROLE_RETRY_MS)

@@ -3,11 +3,12 @@
  * vote before that, while it can still help to commit the change. It is demoted through the store,
  * which a leader of any release understands.
  *
- *   the other voters have a majority that is up ─► demote it
- *   they do not                                 ─► --force: first demote those that are down, and
- *                                                  promote them again, which waits for their return
- *   no quorum, and it is the only other voter   ─► --force: force a new cluster here
- *   no quorum otherwise                         ─► refuse, since the others may have one elsewhere
+ *   a majority of the other voters is up       ─► demote it
+ *   no such majority is up                     ─► --force: also demote the voters that are down,
+ *   then
+ *                                                 promote them again, which waits for their return
+ *   no quorum, and it is the only other voter  ─► --force: force a new cluster here
+ *   no quorum otherwise                        ─► fail, since the others may have one elsewhere
  */
 import type { Requester } from '../../identity/requester.ts'
 import type { Clock } from '../../base/clock.ts'
@@ -20,22 +21,22 @@ import type { Action, Proposer } from '../../store/transactions/transaction.ts'
 import type { ClusterKeys } from '../keys/cluster-keys.ts'
 import { PROPOSE_TIMEOUT_MS } from '../limits.ts'
 import type { SwarmRaft } from '../swarm-raft.ts'
-import { isMajorityUp, namesOf, votersMissedWithout, votersOf } from './votes.ts'
+import { isMajorityUp, namesOf, downVotersNeeded, votersOf } from './votes.ts'
 import type { VotingMember } from './votes.ts'
 
-/** A manager, as far as removing another one's vote concerns it. */
+/** The parts of a manager that are needed to remove another manager's vote. */
 export interface VoteRemover extends VotingMember {
   readonly raft: Pick<SwarmRaft, 'configuration' | 'read'>
   readonly keys: Pick<ClusterKeys, 'rotateDataKey'>
   readonly proposer: Proposer
 }
 
-/** This node's membership. */
-export interface Managing<M> {
-  /** The running member, which is a new one after `forceNewCluster`. @throws NOT_MANAGER */
+/** Access to this node's membership for manager operations. */
+export interface ManagerAccess<M> {
+  /** Returns the running member, which is a new one after `forceNewCluster`. @throws NOT_MANAGER */
   readonly manager: () => M
   /** Forces a new cluster on this node. */
-  readonly goOnAlone: (asker: Requester | undefined) => Promise<unknown>
+  readonly forceNewCluster: (requester: Requester | undefined) => Promise<unknown>
   readonly clock: Clock
 }
 
@@ -43,33 +44,33 @@ export interface Managing<M> {
 export interface RevokeRequest {
   readonly id: string
   readonly force: boolean
-  readonly asker: Requester | undefined
+  readonly requester: Requester | undefined
 }
 
 /**
- * Demotes a manager and replaces the root key. Resolves when the swarm no longer needs the node.
- * @throws FAILED_PRECONDITION without `force` where it is needed, UNAVAILABLE, TIMED_OUT
+ * Demotes a manager and replaces the root key. Resolves once the swarm no longer needs the node.
+ * @throws FAILED_PRECONDITION if `force` is required but not set; UNAVAILABLE, TIMED_OUT
  */
 export async function removeVote(
-  swarm: Managing<VoteRemover>,
+  swarm: ManagerAccess<VoteRemover>,
   request: RevokeRequest,
 ): Promise<void> {
-  const { id, force, asker } = request
+  const { id, force, requester } = request
   if (!(await hasQuorum(swarm.manager()))) {
-    assertMayGoOnAlone(swarm.manager(), request)
-    await swarm.goOnAlone(asker)
+    assertMayForceCluster(swarm.manager(), request)
+    await swarm.forceNewCluster(requester)
   }
   const member = swarm.manager()
   const { store } = member
-  const votes = (): boolean => votersOf(member).includes(id)
-  const down = votes() ? await votersMissedWithout(member, id) : []
-  if (down.length > 0 && !force) throw quorumAtStake(member, id, down)
-  const suspended = down.filter((one) => store.get('nodes', one)?.spec.Role === 'manager')
-  await demote(member, [id, ...suspended], asker)
-  await waitForDemotion({ store, clock: swarm.clock }, id, votes)
-  if (suspended.length > 0) await promoteAgain(member, suspended, asker)
-  if (!votes()) return
-  if (!force || !(await isMajorityUp(member, id))) throw stillVotes(member, request)
+  const isVoter = (): boolean => votersOf(member).includes(id)
+  const down = isVoter() ? await downVotersNeeded(member, id) : []
+  if (down.length > 0 && !force) throw quorumLossError(member, id, down)
+  const suspended = down.filter((voter) => store.get('nodes', voter)?.spec.Role === 'manager')
+  await demote(member, [id, ...suspended], requester)
+  await waitForDemotion({ store, clock: swarm.clock }, id, isVoter)
+  if (suspended.length > 0) await promoteAgain(member, suspended, requester)
+  if (!isVoter()) return
+  if (!force || !(await isMajorityUp(member, id))) throw stillVoterError(member, request)
 }
 
 async function hasQuorum(member: VoteRemover): Promise<boolean> {
@@ -83,7 +84,7 @@ async function hasQuorum(member: VoteRemover): Promise<boolean> {
 }
 
 /** With two voters this one has every committed entry, so forcing a cluster loses nothing. */
-function assertMayGoOnAlone(member: VoteRemover, { id, force }: RevokeRequest): void {
+function assertMayForceCluster(member: VoteRemover, { id, force }: RevokeRequest): void {
   const voters = votersOf(member)
   const name = namesOf(member.store, [id])
   if (voters.length !== 2 || !voters.includes(id) || !voters.includes(member.nodeId)) {
@@ -103,11 +104,11 @@ function assertMayGoOnAlone(member: VoteRemover, { id, force }: RevokeRequest): 
   )
 }
 
-/** The root key is replaced here, because a repeated command would take the node for a worker. */
+/** The root key is replaced here, because a retried command would see the node as a worker. */
 function demote(
   { store, keys, proposer, nodeId }: VoteRemover,
   ids: readonly string[],
-  asker: Requester | undefined,
+  requester: Requester | undefined,
 ): Promise<void> {
   const derive = (): readonly Action[] => [
     ...ids.flatMap((id) => store.get('nodes', id) ?? []).map((node) => withRole(node, 'worker')),
@@ -115,7 +116,7 @@ function demote(
       ? keys.rotateDataKey(store, { without: ids, root: true, tokens: true })
       : []),
   ]
-  return proposeContended(onBehalf(proposer, asker, nodeId), derive, isKeyContention)
+  return proposeContended(onBehalf(proposer, requester, nodeId), derive, isKeyContention)
 }
 
 /** While managers change, the leader also creates and removes their copies of the data key. */
@@ -127,20 +128,20 @@ export function isKeyContention(error: unknown): boolean {
   )
 }
 
-/** Without their certificates, which the old root key signed: the leader issues new ones. */
+/** Drops their certificates, which the old root key signed. The leader issues new ones. */
 function promoteAgain(
   { store, proposer, nodeId }: VoteRemover,
   ids: readonly string[],
-  asker: Requester | undefined,
+  requester: Requester | undefined,
 ): Promise<void> {
-  return proposeContended(onBehalf(proposer, asker, nodeId), () =>
+  return proposeContended(onBehalf(proposer, requester, nodeId), () =>
     ids
       .flatMap((id) => store.get('nodes', id) ?? [])
       .map(({ certificate: _old, ...node }) => withRole(node, 'manager')),
   )
 }
 
-function quorumAtStake({ store }: VoteRemover, id: string, down: readonly string[]): SwarmError {
+function quorumLossError({ store }: VoteRemover, id: string, down: readonly string[]): SwarmError {
   return new SwarmError(
     'FAILED_PRECONDITION',
     `node ${namesOf(store, [id])}: removing its vote would leave the swarm without a quorum, ` +
@@ -150,7 +151,7 @@ function quorumAtStake({ store }: VoteRemover, id: string, down: readonly string
   )
 }
 
-function stillVotes({ store }: VoteRemover, { id, force }: RevokeRequest): SwarmError {
+function stillVoterError({ store }: VoteRemover, { id, force }: RevokeRequest): SwarmError {
   const advice = force
     ? 'The swarm would have no quorum without it; bring the other managers back and try again'
     : 'Try again, or use --force to cut it off while it still has its vote'

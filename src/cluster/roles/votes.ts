@@ -1,4 +1,4 @@
-/** Raft's voters, as the commands that take a manager away need to see them. */
+/** Queries about Raft's voters, for the commands that remove a manager. */
 import { isSwarmError } from '../../base/errors.ts'
 import type { Mesh } from '../../mesh/ports.ts'
 import type { StoreView } from '../../store/view.ts'
@@ -6,7 +6,7 @@ import { CERTIFICATE_METHOD } from './manager-proofs.ts'
 import type { MemberFormats } from '../upgrade/member-formats.ts'
 import type { SwarmRaft } from '../swarm-raft.ts'
 
-/** A member, as far as votes concern it. */
+/** The parts of a member that these queries need. */
 export interface VotingMember {
   readonly nodeId: string
   readonly store: StoreView
@@ -15,13 +15,16 @@ export interface VotingMember {
   readonly formats: Pick<MemberFormats, 'isBehind'>
 }
 
-/** Ids of the voters in the configuration that is in force on this member. */
+/** Returns the IDs of the voters in this member's current configuration. */
 export function votersOf({ raft }: Pick<VotingMember, 'raft'>): readonly string[] {
   return raft.configuration.servers.flatMap(({ id, suffrage }) => (suffrage === 'voter' ? id : []))
 }
 
-/** The voters that are down, if the others are not a majority without `leaving`; else none. */
-export async function votersMissedWithout(
+/**
+ * Returns the voters that are down if the swarm would have no quorum without `leaving`. Otherwise
+ * it returns an empty list.
+ */
+export async function downVotersNeeded(
   member: VotingMember,
   leaving: string,
 ): Promise<readonly string[]> {
@@ -37,7 +40,7 @@ export async function isMajorityUp(member: VotingMember, silent?: string): Promi
   return (others.length - (await downAmong(member, others)).length) * 2 > voters.length
 }
 
-/** Host names for a message. */
+/** Formats the nodes' host names for a message. */
 export function namesOf(store: StoreView, ids: readonly string[]): string {
   const names = ids.map((id) => store.get('nodes', id)?.description.hostname ?? id)
   return names.toSorted().join(', ')
@@ -57,7 +60,7 @@ async function isUp({ nodeId, mesh, formats }: VotingMember, id: string): Promis
     return true
   } catch (error) {
     if (!isSwarmError(error)) throw error
-    // Release 0.1.0 does not know the method, but it has answered.
+    // An older node may not know the method, but it has still replied.
     return error.code === 'UNIMPLEMENTED'
   }
 }
