@@ -100,7 +100,7 @@ class DockerApiServer implements ApiServer {
     this.#router = new Router(routes)
     this.#server = new HttpServer(components, {
       headers: () => this.#headers(),
-      answer: (message, signal) => this.#respond(message, signal),
+      handle: (message, signal) => this.#respond(message, signal),
     })
   }
 
@@ -171,7 +171,7 @@ class DockerApiServer implements ApiServer {
       signal,
       requestId: this.#requestId(message),
       registryAuth: String(message.headers['x-registry-auth'] ?? ''),
-      asker: requester,
+      requester,
     }
     return replyFor(caller, await match.handler(request))
   }

@@ -10,7 +10,7 @@ import { SwarmError } from '../../base/errors.ts'
 export const CHANGE_GROUP = 'skein'
 export const READER_GROUP = 'skein-readers'
 
-/** What readers see in place of a secret. */
+/** The mask that read-only users see in place of a secret. */
 export const HIDDEN = '******'
 
 /**

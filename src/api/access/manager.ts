@@ -42,7 +42,7 @@ export function requireWriter(
   options: Pick<ProposeOptions, 'minimumFormat'> = {},
 ): Writer {
   const { store, nodeId, proposer } = managerContext(components)
-  const { requestId, signal, asker: requester } = request
+  const { requestId, signal, requester } = request
   const origin = { ...requester, nodeId }
   const propose = async (actions: readonly Action[], part = 0): ReturnType<Proposer['propose']> => {
     const id = part === 0 ? requestId : identifierFrom('part', `${requestId} ${part}`)

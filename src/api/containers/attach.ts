@@ -4,12 +4,12 @@
  */
 import { SwarmError } from '../../base/errors.ts'
 import { AttachedClients } from './attached-clients.ts'
-import { carrySession } from './stream-proxy.ts'
+import { proxySession } from './stream-proxy.ts'
 import { isUp } from './container-filters.ts'
 import type { ContainerOperations, NodeContainer } from './container-ports.ts'
 import { parseDetachKeys } from './detach-keys.ts'
 import type { ApiComponents } from '../ports.ts'
-import { empty, refusal } from '../http/reply.ts'
+import { empty, errorJson } from '../http/reply.ts'
 import type { Reply } from '../http/reply.ts'
 import { flag, parameter } from '../http/request.ts'
 import type { ApiRequest } from '../http/request.ts'
@@ -52,10 +52,10 @@ async function attach(
   const { query, signal } = request
   const { task, local } = container
   if (local === undefined && !isUp(container)) {
-    return refusal(409, 'You cannot attach to a stopped container, start it first')
+    return errorJson(409, 'You cannot attach to a stopped container, start it first')
   }
   if (await work.isFrozen(container)) {
-    return refusal(409, 'You cannot attach to a paused container, unpause it first')
+    return errorJson(409, 'You cannot attach to a paused container, unpause it first')
   }
   const { TTY: hasTerminal = false } = task.spec.ContainerSpec
   const detachKeys = hasTerminal ? parseDetachKeys(query.get('detachKeys') ?? '') : undefined
@@ -67,7 +67,7 @@ async function attach(
     type: 'session',
     contentType: streamType(request, hasTerminal),
     carry: async (connection) => {
-      const proxied = carrySession(connection, await attached, {
+      const proxied = proxySession(connection, await attached, {
         hasInput: flag(request, 'stdin'),
         hasOutput: flag(request, 'stdout'),
         hasErrors: flag(request, 'stderr'),

@@ -8,7 +8,7 @@ import type { StoreView } from '../../store/view.ts'
 import type { NodeContainer } from './container-ports.ts'
 import { containerLabels } from './container-filters.ts'
 import { environmentJson, mountsJson } from './standalone-json.ts'
-import { commandOf, portMap, portsOf, programOf } from './task-container-json.ts'
+import { commandOf, portMap, portsOf, entrypointAndCmd } from './task-container-json.ts'
 import { containerNetworks } from '../services/task-json.ts'
 
 /** Go's zero time, which stands for an unknown time. */
@@ -59,7 +59,7 @@ function configJson(task: Task, image: ImageDetails | undefined): object {
     Tty: container.TTY === true,
     OpenStdin: container.OpenStdin === true,
     Env: environmentJson(container.Env ?? [], defaults.Env ?? []),
-    ...programOf(task, image),
+    ...entrypointAndCmd(task, image),
     Image: container.Image,
     WorkingDir: container.Dir || defaults.WorkingDir || '',
     Labels: containerLabels(task),

@@ -14,7 +14,12 @@ import {
 } from './container-filters.ts'
 import { elapsedText } from '../system/elapsed.ts'
 import { containerInspectJson } from './container-json.ts'
-import { isLocal, localInspectJson, localListJson, mountJson } from './standalone-json.ts'
+import {
+  isStandalone,
+  standaloneInspectJson,
+  standaloneListJson,
+  mountJson,
+} from './standalone-json.ts'
 import { commandOf, portsOf } from './task-container-json.ts'
 import { containerNetworks } from '../services/task-json.ts'
 import { Filters } from '../http/filters.ts'
@@ -56,8 +61,8 @@ async function inspect(components: ApiComponents, request: ApiRequest): Promise<
   const store = components.context()?.store
   const volumesDirectory = join(components.dataDirectory, 'volumes')
   const isPaused = await components.work?.isFrozen(container)
-  const body = isLocal(container)
-    ? localInspectJson(container, volumesDirectory)
+  const body = isStandalone(container)
+    ? standaloneInspectJson(container, volumesDirectory)
     : containerInspectJson(container, {
         store,
         image: await inspectImage(components, container.task.spec.ContainerSpec.Image),
@@ -108,7 +113,7 @@ export async function listContainers(
     .toSorted((a, b) => b.task.meta.createdAt.localeCompare(a.task.meta.createdAt))
   const images = new Map<string, Promise<ImageDetails | undefined>>()
   const toJson = async (container: NodeContainer): Promise<ContainerJson> => {
-    if (isLocal(container)) return localListJson(container, nowMs)
+    if (isStandalone(container)) return standaloneListJson(container, nowMs)
     const { Image: reference } = container.task.spec.ContainerSpec
     if (!images.has(reference)) images.set(reference, inspectImage(components, reference))
     const Networks = networksOf(container.task, store)

@@ -12,17 +12,17 @@ import type {
 } from '../../runtime/operations/process-session.ts'
 import { isUp } from './container-filters.ts'
 import type { ContainerOperations, NodeContainer } from './container-ports.ts'
-import { carrySession } from './stream-proxy.ts'
+import { proxySession } from './stream-proxy.ts'
 import { parseDetachKeys } from './detach-keys.ts'
 import type { ApiComponents } from '../ports.ts'
-import { empty, json, refusal } from '../http/reply.ts'
+import { empty, json, errorJson } from '../http/reply.ts'
 import type { Reply } from '../http/reply.ts'
 import { jsonBody, parameter } from '../http/request.ts'
 import type { ApiRequest } from '../http/request.ts'
 import { route } from '../http/router.ts'
 import type { Route } from '../http/router.ts'
 import { decode } from '../http/decode.ts'
-import { integer, texts } from '../http/schema-fields.ts'
+import { integer, stringList } from '../http/schema-fields.ts'
 import { streamType } from '../http/stream-frames.ts'
 
 /** Maximum number of sessions kept. Beyond that, the oldest one that is not running is dropped. */
@@ -45,9 +45,9 @@ const createBody = z
     AttachStdout: z.boolean(),
     AttachStderr: z.boolean(),
     DetachKeys: z.string(),
-    Env: texts,
+    Env: stringList,
     WorkingDir: z.string(),
-    Cmd: texts,
+    Cmd: stringList,
   })
   .exactPartial()
 
@@ -66,7 +66,7 @@ interface ExecSession {
   isStarted: boolean
   exitCode?: number
   /** True if the session broke off before all output was delivered. */
-  isCut?: boolean
+  isInterrupted?: boolean
 }
 
 export function execRoutes(components: ApiComponents): readonly Route[] {
@@ -100,10 +100,10 @@ class ExecSessions {
       throw new SwarmError('INVALID_ARGUMENT', `workdir ${cwd}: must be an absolute path`)
     }
     parseDetachKeys(config.DetachKeys ?? '')
-    if (!isUp(container)) return refusal(409, `container ${container.id} is not running`)
+    if (!isUp(container)) return errorJson(409, `container ${container.id} is not running`)
     if (await this.#work.isFrozen(container)) {
       const message = `container ${container.id} is paused, unpause the container before exec`
-      return refusal(409, message)
+      return errorJson(409, message)
     }
     // The ID starts with the node ID, so that any manager can locate the session.
     const { nodeId } = this.#components.swarm.status()
@@ -121,11 +121,11 @@ class ExecSessions {
       startBody,
       await jsonBody(request),
     )
-    if (session.isStarted) return refusal(409, `exec ${session.id} has been started already`)
+    if (session.isStarted) return errorJson(409, `exec ${session.id} has been started already`)
     session.isStarted = true
     const { AttachStdin: hasInput = false, Tty: hasTerminal = false } = config
     const exec = await this.#run(session, buildExecRequest(config, { size, isDetached }))
-    const { user, command } = request.asker
+    const { user, command } = request.requester
     const { log } = this.#components
     log.info({ container: container.name, program: config.Cmd?.[0], user, command }, 'exec')
     if (isDetached) return empty()
@@ -134,7 +134,7 @@ class ExecSessions {
       type: 'session',
       contentType: streamType(request, hasTerminal),
       carry: async (connection) => {
-        const proxied = carrySession(connection, exec, {
+        const proxied = proxySession(connection, exec, {
           hasInput,
           hasOutput: config.AttachStdout ?? false,
           hasErrors: config.AttachStderr ?? false,
@@ -142,13 +142,13 @@ class ExecSessions {
           signal: request.signal,
         })
         await proxied.catch((error: unknown) => {
-          session.isCut = true
+          session.isInterrupted = true
           throw error
         })
         // Only the exit code can tell a client that got no error frame: a terminal has none, and a
         // relaying manager that is killed sends none.
         const isRelayLost = isSwarmError(connection.errored, 'UNAVAILABLE')
-        if (request.signal.aborted && (hasTerminal || isRelayLost)) session.isCut = true
+        if (request.signal.aborted && (hasTerminal || isRelayLost)) session.isInterrupted = true
         // Clients query the exit code as soon as the connection closes.
         if (exec.output.readableEnded) await exec.exitCode
       },
@@ -243,7 +243,7 @@ function buildExecRequest(
 }
 
 /** Clients treat both 0 and null as success, so an interrupted session must report neither. */
-function reportedExitCode({ exitCode, isCut: isInterrupted = false }: ExecSession): number | null {
+function reportedExitCode({ exitCode, isInterrupted = false }: ExecSession): number | null {
   return isInterrupted ? exitCode || EXIT_CODE_UNKNOWN : (exitCode ?? null)
 }
 

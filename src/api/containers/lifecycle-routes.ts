@@ -11,14 +11,14 @@ import type { NodeContainer } from './container-ports.ts'
 import { Filters } from '../http/filters.ts'
 import { ensureTwin } from '../networks/unscoped-networks.ts'
 import type { ApiComponents } from '../ports.ts'
-import { PRUNE_FILTERS, pruneChoice } from '../http/prune-filters.ts'
-import { empty, json, refusal } from '../http/reply.ts'
+import { PRUNE_FILTERS, prunePredicate } from '../http/prune-filters.ts'
+import { empty, json, errorJson } from '../http/reply.ts'
 import type { Reply } from '../http/reply.ts'
 import { flag, jsonBody, parameter } from '../http/request.ts'
 import type { ApiRequest } from '../http/request.ts'
 import { route } from '../http/router.ts'
 import type { Route } from '../http/router.ts'
-import { decodeContainerChanges, decodeContainerWish } from './schemas/container-create.ts'
+import { decodeContainerChanges, decodeContainerCreate } from './schemas/container-create.ts'
 
 export function containerLifecycleRoutes(components: ApiComponents): readonly Route[] {
   const { lifecycle } = components
@@ -63,7 +63,7 @@ async function create(
   lifecycle: ContainerLifecycle,
   request: ApiRequest,
 ): Promise<Reply> {
-  const createRequest = decodeContainerWish(
+  const createRequest = decodeContainerCreate(
     await jsonBody(request),
     request.query.get('name') ?? '',
   )
@@ -126,7 +126,7 @@ async function remove(
       withVolumes: flag(request, 'v'),
     })
   } catch (error) {
-    if (isSwarmError(error, 'FAILED_PRECONDITION')) return refusal(409, error.message)
+    if (isSwarmError(error, 'FAILED_PRECONDITION')) return errorJson(409, error.message)
     throw error
   }
   return empty(204)
@@ -138,7 +138,7 @@ async function prune(
   request: ApiRequest,
 ): Promise<Reply> {
   const filters = Filters.parse(request.query, PRUNE_FILTERS)
-  const isSelected = pruneChoice(filters, clock.wallMs())
+  const isSelected = prunePredicate(filters, clock.wallMs())
   const isPrunable = (container: NodeContainer): boolean => {
     const { local, task } = container
     if (local === undefined || isUp(container)) return false

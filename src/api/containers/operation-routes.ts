@@ -10,7 +10,7 @@ import { usageJson } from './stats-json.ts'
 import type { UsageSample } from './stats-json.ts'
 import type { ApiComponents } from '../ports.ts'
 import { assertSafePsArguments } from '../access/reader-view.ts'
-import { empty, json, refusal } from '../http/reply.ts'
+import { empty, json, errorJson } from '../http/reply.ts'
 import type { Reply } from '../http/reply.ts'
 import { flag, parameter } from '../http/request.ts'
 import type { ApiRequest } from '../http/request.ts'
@@ -53,7 +53,7 @@ export function containerOperationRoutes(components: ApiComponents): readonly Ro
 }
 
 function notRunning({ id }: NodeContainer): Reply {
-  return refusal(409, `container ${id} is not running`)
+  return errorJson(409, `container ${id} is not running`)
 }
 
 async function top(
@@ -83,7 +83,7 @@ async function freeze(
 ): Promise<Reply> {
   if (!isUp(container)) return notRunning(container)
   if (await work.freeze(container, isPausing)) return empty(204)
-  return refusal(409, `Container ${container.id} is ${isPausing ? 'already' : 'not'} paused`)
+  return errorJson(409, `Container ${container.id} is ${isPausing ? 'already' : 'not'} paused`)
 }
 
 type StatsComponents = Pick<ApiComponents, 'clock'> & { readonly work: ContainerOperations }

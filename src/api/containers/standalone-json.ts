@@ -1,4 +1,4 @@
-/** Containers of this node alone as Docker's API shows them. Source: docker-traffic 053, 054. */
+/** Converts standalone containers to Docker's API format. Source: docker-traffic 053, 054. */
 import { join } from 'node:path'
 import type { Endpoint, HostPortRequest } from '../../network/local/local-network.ts'
 import type { StandaloneContainerState } from '../../runtime/standalone-container.ts'
@@ -7,27 +7,25 @@ import type { NodeContainer } from './container-ports.ts'
 import { elapsedText } from '../system/elapsed.ts'
 import { withExposed } from './task-container-json.ts'
 
-/** What Go has where a time is not known. */
+/** Go's zero time, which stands for an unknown time. */
 const NO_TIME = '0001-01-01T00:00:00Z'
 
-/** Bytes of /dev/shm that a container has unless it asks. */
+/** Default size of a container's /dev/shm. */
 const SHM_BYTES_DEFAULT = 64 * 1024 * 1024
 
-/** A container with its facts. */
-type LocalContainer = NodeContainer & { readonly local: StandaloneContainerState }
+type StandaloneContainer = NodeContainer & { readonly local: StandaloneContainerState }
 
-/** Whether it is this node's alone. */
-export function isLocal(container: NodeContainer): container is LocalContainer {
+export function isStandalone(container: NodeContainer): container is StandaloneContainer {
   return container.local !== undefined
 }
 
-/** One element of `GET /containers/json`. */
-export function localListJson(
-  container: LocalContainer,
+/** Builds one entry of `GET /containers/json`. */
+export function standaloneListJson(
+  container: StandaloneContainer,
   nowMs: number,
 ): {
   readonly Image: string
-  readonly [member: string]: unknown
+  readonly [field: string]: unknown
 } {
   const { id, name, task, local } = container
   const { Labels, Mounts = [], Image } = task.spec.ContainerSpec
@@ -36,7 +34,7 @@ export function localListJson(
     Names: [`/${name}`],
     Image,
     ImageID: local.imageId,
-    Command: local.command.map(quoted).join(' '),
+    Command: local.command.map(shellQuote).join(' '),
     Created: Math.floor(Date.parse(task.meta.createdAt) / 1000) || 0,
     Ports: portList(local),
     Labels: Labels ?? {},
@@ -48,13 +46,13 @@ export function localListJson(
   }
 }
 
-/** As a shell would want it. */
-function quoted(word: string): string {
+/** Quotes a word for the shell, if necessary. */
+function shellQuote(word: string): string {
   return /[^\w@%+=:,./-]/.test(word) ? `'${word.replaceAll("'", `'"'"'`)}'` : word
 }
 
-/** `Up 3 minutes (healthy)`, `Exited (0) 2 hours ago`. */
-function statusText({ local, task }: LocalContainer, nowMs: number): string {
+/** Formats a status such as `Up 3 minutes (healthy)` or `Exited (0) 2 hours ago`. */
+function statusText({ local, task }: StandaloneContainer, nowMs: number): string {
   const { startedAt = '', finishedAt = '', exitCode, status } = local
   switch (status) {
     case 'created':
@@ -101,8 +99,11 @@ function networkMode({ asked }: StandaloneContainerState): unknown {
   return asked.hostConfig['NetworkMode'] || 'default'
 }
 
-/** `GET /containers/{id}/json`. */
-export function localInspectJson(container: LocalContainer, volumesDirectory: string): object {
+/** Builds the response of `GET /containers/{id}/json`. */
+export function standaloneInspectJson(
+  container: StandaloneContainer,
+  volumesDirectory: string,
+): object {
   const { id, name, task, local } = container
   const [path = '', ...args] = local.command
   const { Mounts = [] } = task.spec.ContainerSpec
@@ -124,13 +125,13 @@ export function localInspectJson(container: LocalContainer, volumesDirectory: st
   }
 }
 
-function stateJson({ local, task }: LocalContainer): object {
+function stateJson({ local, task }: StandaloneContainer): object {
   const { status, isOutOfMemory, exitCode, startedAt = NO_TIME, finishedAt = NO_TIME } = local
   const { health, container, err = '' } = task.status
   const isRunning = status === 'running'
   return {
     Status: status,
-    // Docker's clients take one that waits for its next start for running, too.
+    // Docker's clients also count a container that is waiting to restart as running.
     Running: isRunning || status === 'restarting',
     Paused: false,
     Restarting: status === 'restarting',
@@ -145,7 +146,7 @@ function stateJson({ local, task }: LocalContainer): object {
   }
 }
 
-/** As it was asked for, with what holds where nothing was said. */
+/** Returns the host config as it was requested, with defaults for the omitted fields. */
 function hostConfigJson({ asked, restart, network }: StandaloneContainerState): object {
   const { hostConfig: host } = asked
   const ports = network.type === 'networks' ? network.ports : []
@@ -197,7 +198,7 @@ function hostConfigJson({ asked, restart, network }: StandaloneContainerState): 
     ShmSize: host['ShmSize'] || SHM_BYTES_DEFAULT,
     NetworkMode: host['NetworkMode'] || 'default',
     LogConfig: logConfig(host['LogConfig']),
-    PortBindings: bindingsOf(ports, ({ hostPort, hostPortLast: last }) => {
+    PortBindings: groupBindings(ports, ({ hostPort, hostPortLast: last }) => {
       if (hostPort === 0) return ''
       return last === undefined ? String(hostPort) : `${hostPort}-${last}`
     }),
@@ -210,11 +211,17 @@ function logConfig(asked: unknown): object {
   return { Type: type || 'json-file', Config: config ?? {} }
 }
 
-function configJson({ id, task, local }: LocalContainer): object {
+function configJson({ id, task, local }: StandaloneContainer): object {
   const { asked, image } = local
   const { config } = asked
   const { ContainerSpec: spec } = task.spec
-  const { Env: own = [], Hostname: hostname, User: user, Dir: directory, Labels: labels } = spec
+  const {
+    Env: containerEnv = [],
+    Hostname: hostname,
+    User: user,
+    Dir: directory,
+    Labels: labels,
+  } = spec
   const hasEntrypoint = (spec.Command ?? []).length > 0
   const ports = exposedPorts(local)
   return {
@@ -230,7 +237,7 @@ function configJson({ id, task, local }: LocalContainer): object {
     ...config,
     Hostname: hostname ?? id.slice(0, 12),
     User: user ?? image.user,
-    Env: environmentJson(own, image.env),
+    Env: environmentJson(containerEnv, image.env),
     Cmd: spec.Args ?? (hasEntrypoint ? null : image.command),
     Entrypoint: spec.Command ?? (image.entrypoint.length > 0 ? image.entrypoint : null),
     WorkingDir: directory ?? image.workingDirectory,
@@ -241,10 +248,13 @@ function configJson({ id, task, local }: LocalContainer): object {
   }
 }
 
-/** A container's own variables, and those of its image that it does not set. */
-export function environmentJson(own: readonly string[], ofImage: readonly string[]): string[] {
-  const given = new Set(own.map((entry) => entry.split('=')[0]))
-  return [...own, ...ofImage.filter((entry) => !given.has(entry.split('=')[0]))]
+/** Returns the container's environment, followed by the image's variables that it does not set. */
+export function environmentJson(
+  containerEnv: readonly string[],
+  imageEnv: readonly string[],
+): string[] {
+  const overridden = new Set(containerEnv.map((entry) => entry.split('=')[0]))
+  return [...containerEnv, ...imageEnv.filter((entry) => !overridden.has(entry.split('=')[0]))]
 }
 
 function portKey(port: string): string {
@@ -254,7 +264,7 @@ function portKey(port: string): string {
 function networkSettingsJson(local: StandaloneContainerState): object {
   const { place } = local
   const [first] = place?.endpoints ?? []
-  const closed = Object.fromEntries(exposedPorts(local).map((port) => [portKey(port), null]))
+  const unpublished = Object.fromEntries(exposedPorts(local).map((port) => [portKey(port), null]))
   return {
     Bridge: '',
     SandboxID: '',
@@ -262,7 +272,7 @@ function networkSettingsJson(local: StandaloneContainerState): object {
     Ports:
       place === undefined
         ? {}
-        : { ...closed, ...bindingsOf(place.ports, ({ hostPort }) => String(hostPort)) },
+        : { ...unpublished, ...groupBindings(place.ports, ({ hostPort }) => String(hostPort)) },
     Gateway: first?.gateway ?? '',
     IPAddress: first?.address ?? '',
     IPPrefixLen: first?.prefixLength ?? 0,
@@ -271,14 +281,14 @@ function networkSettingsJson(local: StandaloneContainerState): object {
   }
 }
 
-/** Ports of the host by the container's. */
-function bindingsOf(
+/** Groups host port bindings by container port. */
+function groupBindings(
   ports: readonly HostPortRequest[],
-  textOf: (port: HostPortRequest) => string,
+  formatHostPort: (port: HostPortRequest) => string,
 ): Readonly<Record<string, readonly object[]>> {
   const bindings: Record<string, object[]> = {}
   for (const port of ports) {
-    const HostPort = textOf(port)
+    const HostPort = formatHostPort(port)
     const found = addressesOf(port).map((HostIp) => ({ HostIp, HostPort }))
     const key = `${port.containerPort}/${port.protocol}`
     bindings[key] = [...(bindings[key] ?? []), ...found]
@@ -286,19 +296,19 @@ function bindingsOf(
   return bindings
 }
 
-/** The networks that it is on, or will be on when it starts, by their names. */
+/** Returns the networks that the container is on, or will join when it starts, keyed by name. */
 function networksJson({ network, place, networkNames }: StandaloneContainerState): object {
   if (network.type === 'none' || network.type === 'host') return { [network.type]: endpointJson() }
   if (network.type === 'container') return {}
   return Object.fromEntries(
-    network.endpoints.map((wish) => {
-      const found = place?.endpoints.find((endpoint) => endpoint.network === wish.network)
+    network.endpoints.map((requested) => {
+      const found = place?.endpoints.find((endpoint) => endpoint.network === requested.network)
       const json = {
         ...endpointJson(found),
-        NetworkID: wish.network,
-        Aliases: wish.aliases ?? null,
+        NetworkID: requested.network,
+        Aliases: requested.aliases ?? null,
       }
-      return [networkNames[wish.network] ?? wish.network, json]
+      return [networkNames[requested.network] ?? requested.network, json]
     }),
   )
 }
@@ -321,7 +331,7 @@ function endpointJson(endpoint?: Endpoint): object {
   }
 }
 
-/** Mounts as `inspect` has them: a named volume with its directory. */
+/** Formats mounts for `inspect`, where the source of a named volume is its directory. */
 export function mountsJson(mounts: readonly MountSpec[], volumesDirectory: string): object[] {
   return mounts.map((mount) => {
     if (mount.Type !== 'volume' || !mount.Source) return mountJson(mount)
@@ -329,7 +339,7 @@ export function mountsJson(mounts: readonly MountSpec[], volumesDirectory: strin
   })
 }
 
-/** A mount as lists have it. */
+/** Formats a mount for the container list. */
 export function mountJson(mount: MountSpec): object {
   const { Type, Source = '', Target, ReadOnly, BindOptions: bind } = mount
   return {

@@ -1,37 +1,36 @@
-/** What a container takes, as `GET /containers/{id}/stats` says it. */
+/** Converts a container's resource usage to the format of `GET /containers/{id}/stats`. */
 import { totalmem } from 'node:os'
 import type { ContainerUsage, TrafficCount } from '../../runtime/operations/process-session.ts'
 import type { NodeContainer } from './container-ports.ts'
 
-/** Two of them make a percentage. */
+/** One measurement. Clients compute percentages from two consecutive samples. */
 export interface UsageSample {
-  /** RFC 3339 */
+  /** An RFC 3339 timestamp. */
   readonly at: string
-  /** Undefined: the container does not run. */
+  /** Undefined if the container is not running. */
   readonly usage: ContainerUsage | undefined
-  /** What all processors of the host have worked and rested. */
+  /** Total CPU time of all the host's processors, including idle time. */
   readonly hostCpuNs: number
   readonly processors: number
 }
 
 const NO_TIME = '0001-01-01T00:00:00Z'
 
-/** `before` is the sample before `now`. */
 export function usageJson(
   { id, name }: NodeContainer,
-  now: UsageSample,
-  before: UsageSample | undefined,
+  current: UsageSample,
+  previous: UsageSample | undefined,
 ): object {
-  const { at, usage } = now
+  const { at, usage } = current
   const common = {
     id,
     name: `/${name}`,
     read: usage === undefined ? NO_TIME : at,
-    preread: before?.at ?? NO_TIME,
+    preread: previous?.at ?? NO_TIME,
     num_procs: 0,
     storage_stats: {},
-    cpu_stats: cpuJson(now),
-    precpu_stats: cpuJson(before),
+    cpu_stats: cpuJson(current),
+    precpu_stats: cpuJson(previous),
   }
   if (usage === undefined) {
     return { ...common, pids_stats: {}, blkio_stats: {}, memory_stats: {} }
@@ -48,7 +47,7 @@ export function usageJson(
     },
     memory_stats: {
       usage: memoryBytes,
-      // Clients subtract one of these, by the version of cgroups that they take it for.
+      // Clients subtract one of these, depending on which cgroup version they assume.
       stats: { inactive_file: memoryCacheBytes, total_inactive_file: memoryCacheBytes },
       limit: memoryLimitBytes ?? totalmem(),
     },
@@ -73,11 +72,14 @@ function cpuJson(sample: UsageSample | undefined): object {
   }
 }
 
-function countJson(way: 'rx' | 'tx', { bytes, packets, errors, dropped }: TrafficCount): object {
+function countJson(
+  direction: 'rx' | 'tx',
+  { bytes, packets, errors, dropped }: TrafficCount,
+): object {
   return {
-    [`${way}_bytes`]: bytes,
-    [`${way}_packets`]: packets,
-    [`${way}_errors`]: errors,
-    [`${way}_dropped`]: dropped,
+    [`${direction}_bytes`]: bytes,
+    [`${direction}_packets`]: packets,
+    [`${direction}_errors`]: errors,
+    [`${direction}_dropped`]: dropped,
   }
 }

@@ -1,21 +1,21 @@
 /**
- * Ties a client's connection to the streams of a program in a container. The client's end of stream
- * is the program's; the program's ends the connection. Who detaches by keys leaves a program that
- * goes on; whoever just goes hangs up.
+ * Connects a client to the streams of a process in a container. When the client closes its input,
+ * the process gets EOF; when the process's output ends, the connection is closed. Detach keys leave
+ * the process running, whereas a plain disconnect hangs it up.
  */
 import type { Duplex, Readable } from 'node:stream'
 import type { ProcessSession } from '../../runtime/operations/process-session.ts'
 import { withoutDetachKeys } from './detach-keys.ts'
 import { FRAME_STREAMS, frame } from '../http/stream-frames.ts'
 
-/** What the client wants of the program. */
-interface CarryOptions {
+/** Selects the streams to connect. */
+interface ProxyOptions {
   readonly hasInput: boolean
   readonly hasOutput: boolean
   readonly hasErrors: boolean
-  /** Absent: no keys detach. */
+  /** If undefined, the client cannot detach with keys. */
   readonly detachKeys?: Uint8Array | undefined
-  /** Aborts when the client is gone or the server closes. */
+  /** Aborts when the client disconnects or the server closes. */
   readonly signal: AbortSignal
 }
 
@@ -23,10 +23,10 @@ interface CarryOptions {
  * Resolves when all output has been written to the connection, or the client has left.
  * @throws the error of an output stream that is incomplete
  */
-export async function carrySession(
+export async function proxySession(
   connection: Duplex,
   session: ProcessSession,
-  options: CarryOptions,
+  options: ProxyOptions,
 ): Promise<void> {
   const { signal, detachKeys } = options
   const detached = new AbortController()
@@ -34,22 +34,24 @@ export async function carrySession(
     // Unread input would block the client and hide its disconnect. Output may still follow.
     const discardInput = (): void => void connection.unpipe().resume()
     session.input.on('error', discardInput).on('close', discardInput)
-    const typed =
+    const input =
       detachKeys === undefined
         ? connection
         : connection.pipe(withoutDetachKeys(detachKeys, () => detached.abort()))
-    typed.pipe(session.input)
+    input.pipe(session.input)
   } else connection.resume()
   const target = { connection, ends: AbortSignal.any([signal, detached.signal]) }
   const { output, errors } = session
-  // With a terminal there is one stream, and nothing to tell apart.
+  // A terminal has only one output stream, so it needs no framing.
   const framed = (stream: number) => (chunk: Uint8Array) =>
     errors === undefined ? chunk : frame(stream, chunk)
   try {
     await Promise.all([
-      options.hasOutput ? carry(output, target, framed(FRAME_STREAMS.stdout)) : output.resume(),
+      options.hasOutput
+        ? copyStream(output, target, framed(FRAME_STREAMS.stdout))
+        : output.resume(),
       options.hasErrors && errors !== undefined
-        ? carry(errors, target, framed(FRAME_STREAMS.stderr))
+        ? copyStream(errors, target, framed(FRAME_STREAMS.stderr))
         : errors?.resume(),
     ])
     await flushed(target)
@@ -59,7 +61,7 @@ export async function carrySession(
   } finally {
     if (signal.aborted) session.hangUp()
     else if (detached.signal.aborted) {
-      // It must not wait for a reader.
+      // Discard further output so that the process does not block on it.
       output.resume()
       errors?.resume()
     }
@@ -84,8 +86,8 @@ function flushed({ connection, ends }: Target): Promise<void> {
   })
 }
 
-/** To the stream's end, or until `ends` aborts. */
-function carry(
+/** Copies `from` to the connection until the stream ends or `ends` aborts. */
+function copyStream(
   from: Readable,
   { connection, ends }: Target,
   encode: (chunk: Uint8Array) => Uint8Array,

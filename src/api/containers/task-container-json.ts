@@ -1,8 +1,8 @@
-/** What a task's container has from its image and its service together: program and ports. */
+/** Derives the command and ports of a task's container from its image and its service. */
 import type { ImageDetails } from '../../image/ports.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 
-/** A port as `GET /containers/json` has it; the address and the public port if it is published. */
+/** A port in `GET /containers/json`. Only published ports have an address and a public port. */
 interface PortJson {
   readonly IP?: string
   readonly PrivatePort: number
@@ -10,8 +10,8 @@ interface PortJson {
   readonly Type: string
 }
 
-/** Entry point and arguments; a service's own entry point drops the image's arguments. */
-export function programOf(
+/** Returns the entrypoint and arguments. Overriding the entrypoint drops the image's arguments. */
+export function entrypointAndCmd(
   task: Task,
   image: ImageDetails | undefined,
 ): { readonly Entrypoint: readonly string[] | null; readonly Cmd: readonly string[] | null } {
@@ -21,13 +21,15 @@ export function programOf(
   return { Entrypoint, Cmd: args.length > 0 ? args : Cmd }
 }
 
-/** The program with its arguments. */
+/** Returns the full command line. */
 export function commandOf(task: Task, image: ImageDetails | undefined): readonly string[] {
-  const { Entrypoint: entrypoint, Cmd: args } = programOf(task, image)
+  const { Entrypoint: entrypoint, Cmd: args } = entrypointAndCmd(task, image)
   return [...(entrypoint ?? []), ...(args ?? [])]
 }
 
-/** Ports published in mode `host`, and exposed ones. Those of the ingress are the service's. */
+/**
+ * Returns exposed ports and those published in `host` mode. Ingress ports belong to the service.
+ */
 export function portsOf(task: Task, image: ImageDetails | undefined): readonly PortJson[] {
   const published = task.ports
     .filter(({ publishMode }) => publishMode === 'host')
@@ -37,7 +39,7 @@ export function portsOf(task: Task, image: ImageDetails | undefined): readonly P
   return withExposed(published, Object.keys(image?.config.ExposedPorts ?? {}))
 }
 
-/** Adds the `exposed` ports (`80`, `53/udp`) that are not published; proxies look for these. */
+/** Adds the `exposed` ports (`80`, `53/udp`) that are not published. Reverse proxies use them. */
 export function withExposed(
   published: readonly PortJson[],
   exposed: readonly string[],
@@ -46,12 +48,14 @@ export function withExposed(
   for (const text of exposed) {
     const [number = '', Type = 'tcp'] = text.split('/')
     const port = { PrivatePort: Number.parseInt(number, 10), Type }
-    if (!ports.some((one) => keyOf(one) === keyOf(port))) ports.push(port)
+    if (!ports.some((other) => keyOf(other) === keyOf(port))) ports.push(port)
   }
   return ports
 }
 
-/** `NetworkSettings.Ports`: the host's ports by the container's, null where there are none. */
+/**
+ * Builds `NetworkSettings.Ports`: the host bindings of each container port, or null if it has none.
+ */
 export function portMap(ports: readonly PortJson[]): Readonly<Record<string, object[] | null>> {
   const map: Record<string, object[] | null> = {}
   for (const port of ports) {

@@ -1,13 +1,11 @@
-/**
- * Decoding of request bodies: zod checks types at the border, unknown members pass through.
- */
+/** Decodes request bodies. zod checks the types where requests enter the daemon. */
 import type { ZodType, output } from 'zod'
 import { SwarmError } from '../../base/errors.ts'
 import { readAsGo } from './go-json.ts'
 
 /**
- * The value of parsed JSON, checked, with members under the schema's names for them.
- * @throws INVALID_ARGUMENT naming the member and what is wrong with it
+ * Validates parsed JSON and normalises its field names to the schema's spelling.
+ * @throws INVALID_ARGUMENT with the name of the field and the problem
  */
 export function decode<S extends ZodType>(schema: S, value: unknown): output<S> {
   const result = schema.safeParse(readAsGo(schema, value))

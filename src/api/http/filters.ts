@@ -1,13 +1,13 @@
 /**
- * Docker's `filters` query parameter in both encodings: `{"role":{"manager":true}}` and the older
- * `{"role":["manager"]}`. Values of one key are alternatives; keys are conditions that all must
- * hold. Source: Docker Engine API, `filters`; `npm run compare`: 230, 613, 614.
+ * Parses Docker's `filters` query parameter in both encodings: `{"role":{"manager":true}}` and the
+ * older `{"role":["manager"]}`. The values of one key are alternatives, and every key must match.
+ * Source: Docker Engine API, `filters`; `npm run compare`: 230, 613, 614.
  */
 import { z } from 'zod'
 import { SwarmError } from '../../base/errors.ts'
 import { readAsGo } from './go-json.ts'
 
-/** Most characters of the parameter; more is INVALID_ARGUMENT. */
+/** Maximum length of the parameter. A longer one is rejected with INVALID_ARGUMENT. */
 const FILTERS_CHARACTERS_MAX = 64 * 1024
 
 /** The parsed parameter: values by key. */
@@ -18,9 +18,7 @@ export class Filters {
     this.#values = values
   }
 
-  /**
-   * @throws INVALID_ARGUMENT for malformed JSON and for a key outside `accepted`, in Docker's words
-   */
+  /** @throws INVALID_ARGUMENT for malformed JSON or, with Docker's message, for an unknown key */
   static parse(query: URLSearchParams, accepted: readonly string[]): Filters {
     const text = query.get('filters') ?? ''
     const values = text === '' ? new Map<string, string[]>() : parseText(text)
@@ -40,27 +38,27 @@ export class Filters {
     return this.#values.get(key) ?? []
   }
 
-  /** Whether any value satisfies `test`; true without such a filter. */
+  /** Reports whether any value satisfies `test`. Returns true if the filter is not set. */
   some(key: string, test: (value: string) => boolean): boolean {
     const values = this.values(key)
     return values.length === 0 || values.some(test)
   }
 
-  /** Whether any of `actual` begins with one of the values (Docker's id and name filters). */
+  /** Reports whether any of `actual` starts with a filter value (Docker's ID and name filters). */
   prefix(key: string, ...actual: readonly string[]): boolean {
     return this.some(key, (value) => actual.some((text) => text.startsWith(value)))
   }
 
-  /** Whether `labels` has all of the wanted `key` or `key=value`. */
+  /** Reports whether `labels` matches every `key` or `key=value` of the filter. */
   labels(key: string, labels: Readonly<Record<string, string>> | undefined): boolean {
-    return this.values(key).every((wanted) => {
-      const separator = wanted.indexOf('=')
-      if (separator < 0) return labels?.[wanted] !== undefined
-      return labels?.[wanted.slice(0, separator)] === wanted.slice(separator + 1)
+    return this.values(key).every((filter) => {
+      const separator = filter.indexOf('=')
+      if (separator < 0) return labels?.[filter] !== undefined
+      return labels?.[filter.slice(0, separator)] === filter.slice(separator + 1)
     })
   }
 
-  /** @throws INVALID_ARGUMENT when a value of `key` is none of `accepted` */
+  /** @throws INVALID_ARGUMENT if a value of `key` is not in `accepted` */
   requireOneOf(key: string, accepted: readonly string[]): void {
     for (const value of this.values(key)) {
       if (accepted.includes(value)) continue
@@ -69,7 +67,7 @@ export class Filters {
   }
 }
 
-/** The two forms, as Go's clients and servers have them: whole maps, so that their keys stay. */
+/** The two encodings. As in Go, they are maps rather than structs, so the keys keep their case. */
 const setsByKey = z.record(z.string(), z.record(z.string(), z.boolean()))
 const listsByKey = z.record(z.string(), z.array(z.string()))
 

@@ -1,4 +1,4 @@
-/** Bodies as clients of Docker write them, against the rules of Go's `encoding/json`. */
+/** Checks that bodies from Docker clients are read by the rules of Go's `encoding/json`. */
 import { globSync } from 'node:fs'
 import test from 'ava'
 import * as fc from 'fast-check'
@@ -9,13 +9,13 @@ import { parseJson, readAsGo } from './go-json.ts'
 import { decodeNetworkSpec } from '../networks/network-schema.ts'
 import { decodeServiceSpec } from '../services/service-schema.ts'
 
-/** A value as the schema spells it, and the same with its members' names in any letter case. */
+/** A value as the schema spells it, and the same value with its field names in arbitrary case. */
 interface Spelling {
   readonly plain: unknown
   readonly written: unknown
 }
 
-test('names of members may be in any letter case, in every schema; keys of maps stay', async (t) => {
+test('field names are case-insensitive in every schema, and map keys are preserved', async (t) => {
   const files = globSync(['*/*-schema.ts', 'containers/schemas/*.ts'], {
     cwd: new URL('..', import.meta.url),
     exclude: ['**/*.test.ts'],
@@ -23,7 +23,9 @@ test('names of members may be in any letter case, in every schema; keys of maps 
   const modules = await Promise.all(
     files.map(async (file) => (await import(`../${file}`)) as Record<string, unknown>),
   )
-  const schemas = modules.flatMap(Object.values).filter((one) => one instanceof z.ZodObject)
+  const schemas = modules
+    .flatMap(Object.values)
+    .filter((exported) => exported instanceof z.ZodObject)
   t.true(schemas.length >= 8)
   for (const schema of schemas) {
     fc.assert(
@@ -45,15 +47,15 @@ function spellings(schema: z.core.$ZodType): fc.Arbitrary<Spelling> {
   if (def.type === 'enum') return leaf(fc.constantFrom(...choices(def.entries)))
   if (def.type === 'array') return fc.array(spellings(def.element), { maxLength: 2 }).map(joined)
   if (def.type === 'record') return mapsOf(spellings(def.valueType))
-  if (def.type === 'object') return members(def.shape)
+  if (def.type === 'object') return objectSpellings(def.shape)
   if (def.type === 'union') return spellings(at(def.options, 0))
   if (def.type === 'boolean') return leaf(fc.boolean())
   return def.type === 'number' ? leaf(fc.constantFrom(0, 1)) : leaf(fc.string())
 }
 
-function members(shape: Readonly<Record<string, z.core.$ZodType>>): fc.Arbitrary<Spelling> {
-  const all = Object.entries(shape).map(([name, member]) =>
-    fc.tuple(fc.constant(name), inAnyCase(name), spellings(member)),
+function objectSpellings(shape: Readonly<Record<string, z.core.$ZodType>>): fc.Arbitrary<Spelling> {
+  const all = Object.entries(shape).map(([name, field]) =>
+    fc.tuple(fc.constant(name), inAnyCase(name), spellings(field)),
   )
   return fc.tuple(...all).map((entries) => ({
     plain: Object.fromEntries(entries.map(([name, , { plain }]) => [name, plain])),
@@ -75,7 +77,7 @@ function inAnyCase(name: string): fc.Arbitrary<string> {
   return fc.tuple(...letters).map((chosen) => chosen.join(''))
 }
 
-/** Keys that look like members of requests. */
+/** Map keys that look like request fields. */
 const anyName = fc.constantFrom('Name', 'name', 'MODE', 'labels', 'Options', 'image', 'com.X')
 
 function choices(entries: Readonly<Record<string, string | number>>): (string | number)[] {
@@ -94,7 +96,7 @@ function joined(items: readonly Spelling[]): Spelling {
   return { plain: items.map(({ plain }) => plain), written: items.map(({ written }) => written) }
 }
 
-test('letters are equal as in Unicode’s simple folding: long s and the sign for Kelvin too', (t) => {
+test('case folding follows Unicode’s simple folding, including the long s and the Kelvin sign', (t) => {
   const letters = 'abcdefghijklmnopqrstuvwxyz'.split('')
   const schema = z.looseObject(Object.fromEntries(letters.map((letter) => [letter, z.number()])))
   const equal = new Map<string, string>()
@@ -102,7 +104,7 @@ test('letters are equal as in Unicode’s simple folding: long s and the sign fo
     const character = String.fromCharCode(code)
     const [name = ''] = Object.keys(readAsGo(schema, { [character]: 1 }) as object)
     if (/^[a-z]$/iu.test(character)) equal.set(character, name)
-    else if (name !== '') t.fail(`${code.toString(16)} was taken for ${name}`)
+    else if (name !== '') t.fail(`${code.toString(16)} must not match ${name}`)
   }
   t.is(equal.size, 54)
   t.is(equal.get('\u017F'), 's')
@@ -110,7 +112,7 @@ test('letters are equal as in Unicode’s simple folding: long s and the sign fo
   t.is(equal.get('Q'), 'q')
 })
 
-test('of two spellings of one name the later wins, and objects are merged', (t) => {
+test('when a field is spelled in two ways, the later value wins and objects are merged', (t) => {
   const spec = decodeServiceSpec(
     JSON.parse(`{
       "Name": "a", "name": "b", "NAME": null,
@@ -128,7 +130,7 @@ test('of two spellings of one name the later wins, and objects are merged', (t) 
   })
 })
 
-test('a null is no member, but an empty element of a list or map; nor is an empty choice', (t) => {
+test('a null field or empty enum value is unset, and a null element is a zero value', (t) => {
   const template = {
     ContainerSpec: { Image: 'web:1', Args: null, Env: ['A=1', null], Labels: { a: null } },
     RestartPolicy: { Condition: '', Delay: null },
@@ -146,7 +148,7 @@ test('a null is no member, but an empty element of a list or map; nor is an empt
   t.deepEqual(readAsGo(z.looseObject({ Name: z.string() }), null), {})
 })
 
-test('members that Docker does not have are dropped, wherever they are', (t) => {
+test('fields unknown to Docker are dropped at every level', (t) => {
   const deep = JSON.parse(`${'['.repeat(50_000)}${']'.repeat(50_000)}`) as unknown
   t.deepEqual(decodeNetworkSpec({ name: 'n', version: 7, deep }), { Name: 'n' })
   const TaskTemplate = { ContainerSpec: { Image: 'a', version: 7, Labels: { version: '7' } } }
@@ -155,28 +157,28 @@ test('members that Docker does not have are dropped, wherever they are', (t) => 
   })
 })
 
-test('a counter of updates keeps all its digits, and is no other text', (t) => {
+test('ForceUpdate keeps all its digits, and rejects values that are not counters', (t) => {
   const read = (value: string): unknown => {
     const body = parseJson(`{"TaskTemplate": {"ForceUpdate": ${value}}}`)
     return decodeServiceSpec(body).TaskTemplate.ForceUpdate
   }
   t.deepEqual(['0', '17', '17345678901234567'].map(read), [0, 17, '17345678901234567'])
-  for (const wrong of ['"1x"', '-1', '1.5', '123456789012345678901']) {
-    t.throws(() => read(wrong), { code: 'INVALID_ARGUMENT' }, wrong)
+  for (const invalid of ['"1x"', '-1', '1.5', '123456789012345678901']) {
+    t.throws(() => read(invalid), { code: 'INVALID_ARGUMENT' }, invalid)
   }
 })
 
-test('some choices may be in any letter case, as in Docker, and are stored in small letters', (t) => {
+test('some enum values are case-insensitive, as in Docker, and are stored in lower case', (t) => {
   const port = { TargetPort: 80, Protocol: 'TCP', PublishMode: 'Host' }
   const mount = { Type: 'Bind', Source: '/a', Target: '/a' }
   const TaskTemplate = { ContainerSpec: { Image: 'a', Mounts: [mount] } }
   const spec = decodeServiceSpec({ EndpointSpec: { Ports: [port] }, TaskTemplate })
   t.like(spec.EndpointSpec?.Ports?.[0], { Protocol: 'tcp', PublishMode: 'host' })
   t.is(spec.TaskTemplate.ContainerSpec.Mounts?.[0]?.Type, 'bind')
-  const wrong = [
+  const invalid = [
     { TaskTemplate: { RestartPolicy: { Condition: 'Any' } } },
     { EndpointSpec: { Mode: 'VIP' } },
     { EndpointSpec: { Ports: [{ Protocol: 'icmp' }] } },
   ]
-  for (const body of wrong) t.throws(() => decodeServiceSpec(body), { code: 'INVALID_ARGUMENT' })
+  for (const body of invalid) t.throws(() => decodeServiceSpec(body), { code: 'INVALID_ARGUMENT' })
 })

@@ -1,10 +1,11 @@
 /**
- * JSON as Go's `encoding/json` reads it: Docker's clients rely on its rules. A member's name is
- * matched without regard to letter case (Docker's SDK for Python sends `{"Mode":{"global":{}}}`),
- * and `null` is a member that is not given. Which names there are, the zod schema of the request
- * says; others are dropped, as by Docker: kept, they would come back to clients that refuse them.
- * What the schema calls a record is a map of the user's, whose keys stay as written. Source:
- * `encoding/json/decode.go`, `fold.go`.
+ * Reads JSON by the rules of Go's `encoding/json`, on which Docker's clients rely. Field names are
+ * matched case-insensitively (Docker's SDK for Python sends `{"Mode":{"global":{}}}`), and `null`
+ * means that a field is not set. The request's zod schema defines the known fields. Like Docker,
+ * Skein drops all others: if they were kept, they would be returned to clients that reject them. A
+ * record in the schema is a user-defined map, whose keys are preserved exactly.
+ *
+ * Source: `encoding/json/decode.go`, `fold.go`.
  */
 import type { z } from 'zod'
 import { isRecord } from '../../store/plain-value.ts'
@@ -14,7 +15,7 @@ type Schema = z.core.$ZodType
 type Definition = z.core.$ZodTypes['_zod']['def']
 type Shape = Readonly<Record<string, Schema>>
 
-/** What a `null` among the elements of a list or map is, by the type of the elements. */
+/** The zero value that replaces a `null` element of a list or map, by element type. */
 const ZERO: Partial<Record<Definition['type'], unknown>> = {
   string: '',
   number: 0,
@@ -25,32 +26,32 @@ const ZERO: Partial<Record<Definition['type'], unknown>> = {
 }
 
 /**
- * The value with its members under the names that the schema has for them. Whether their types are
- * right is left to the schema.
+ * Returns the value with its field names spelled as in the schema. Type checking is left to the
+ * schema.
  */
 export function readAsGo(schema: Schema, value: unknown): unknown {
   return value === null ? ZERO[definitionOf(schema).type] : read(schema, value, undefined)
 }
 
-/** `ForceUpdate` with more digits than a number has: some clients take a time for the counter. */
+/** Matches a `ForceUpdate` too long for a JavaScript number. Some clients use a timestamp there. */
 const LONG_COUNTER = /"ForceUpdate"\s*:\s*\d{16}/i
 
 /**
- * The value in a text, with all digits of such a counter, as a text: clients add 1 to what they are
- * shown. @throws SyntaxError
+ * Parses JSON, but keeps such a counter as a string so that no digits are lost: clients add 1 to
+ * the value that they read. @throws SyntaxError
  */
 export function parseJson(text: string): unknown {
   if (!LONG_COUNTER.test(text)) return JSON.parse(text) as unknown
   return JSON.parse(text, revive) as unknown
 }
 
-/** Its type does not know the third argument of revivers yet. */
+/** TypeScript's type for `JSON.parse` does not include the reviver's third argument yet. */
 function revive(name: string, value: unknown, context?: { readonly source?: string }): unknown {
   const isLong = typeof value === 'number' && !Number.isSafeInteger(value)
   return isLong && /^forceupdate$/i.test(name) ? (context?.source ?? value) : value
 }
 
-/** `before` is what the text gave under another spelling of the same name: Go merges the two. */
+/** `before` is the value read under another spelling of the same field name. Go merges the two. */
 function read(schema: Schema, value: unknown, before: unknown): unknown {
   const definition = definitionOf(schema)
   if (definition.type === 'array' && Array.isArray(value)) {
@@ -58,7 +59,7 @@ function read(schema: Schema, value: unknown, before: unknown): unknown {
   }
   if (!isRecord(value)) return value
   const earlier = isRecord(before) ? before : {}
-  if (definition.type === 'object') return readMembers(definition.shape, value, earlier)
+  if (definition.type === 'object') return readFields(definition.shape, value, earlier)
   if (definition.type !== 'record') return value
   const entries = Object.entries(value).map(
     ([key, element]) => [key, readAsGo(definition.valueType, element)] as const,
@@ -66,46 +67,46 @@ function read(schema: Schema, value: unknown, before: unknown): unknown {
   return { ...earlier, ...Object.fromEntries(entries) }
 }
 
-function readMembers(shape: Shape, value: PlainRecord, earlier: PlainRecord): PlainRecord {
-  const members = new Map(Object.entries(earlier))
-  for (const [written, member] of Object.entries(value)) {
-    const name = nameIn(shape, written)
+function readFields(shape: Shape, value: PlainRecord, earlier: PlainRecord): PlainRecord {
+  const fields = new Map(Object.entries(earlier))
+  for (const [written, fieldValue] of Object.entries(value)) {
+    const name = findFieldName(shape, written)
     const schema = name === undefined ? undefined : shape[name]
     if (name === undefined || schema === undefined) continue
-    if (member === null) {
-      // It empties a list, a map or a pointer, and leaves anything else as it is.
-      if (typeof members.get(name) === 'object') members.delete(name)
-    } else if (member === '' && isChoice(schema)) {
-      members.delete(name)
+    if (fieldValue === null) {
+      // `null` clears a list, a map or a pointer, and leaves any other value unchanged.
+      if (typeof fields.get(name) === 'object') fields.delete(name)
+    } else if (fieldValue === '' && isEnumWithoutEmpty(schema)) {
+      fields.delete(name)
     } else {
-      members.set(name, read(schema, member, members.get(name)))
+      fields.set(name, read(schema, fieldValue, fields.get(name)))
     }
   }
-  return Object.fromEntries(members)
+  return Object.fromEntries(fields)
 }
 
-/** The schema's name for a member; names that are exactly alike come first. */
-function nameIn(shape: Shape, written: string): string | undefined {
+/** Returns the schema's spelling of a field name. An exact match takes precedence. */
+function findFieldName(shape: Shape, written: string): string | undefined {
   if (Object.hasOwn(shape, written)) return written
   const folded = fold(written)
   return Object.keys(shape).find((name) => name.length === written.length && fold(name) === folded)
 }
 
 /**
- * The same for texts that Go holds to be equal, where one is in ASCII. Beside the two cases of a
- * letter these are the long s (U+017F) and the sign for Kelvin (U+212A).
+ * Folds case as Go does when one of the two strings is ASCII. Besides upper and lower case, this
+ * covers the long s (U+017F) and the Kelvin sign (U+212A).
  */
 function fold(name: string): string {
   return name.toLowerCase().replaceAll('\u017F', 's')
 }
 
-/** Go has no optional texts: for one of a few words, the empty one means "not chosen". */
-function isChoice(schema: Schema): boolean {
+/** Go has no optional strings, so for an enum field the empty string means "not set". */
+function isEnumWithoutEmpty(schema: Schema): boolean {
   const definition = definitionOf(schema)
   return definition.type === 'enum' && !Object.values(definition.entries).includes('')
 }
 
-/** What a schema is beneath "optional", "default" and the like. */
+/** Unwraps "optional", "default" and similar wrappers to get a schema's underlying definition. */
 function definitionOf(schema: Schema): Definition {
   const {
     _zod: { def },

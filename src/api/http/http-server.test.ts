@@ -8,14 +8,18 @@ import { systemClock } from '../../base/clock.ts'
 import { silentLogger } from '../../base/log.ts'
 import { HttpServer } from './http-server.ts'
 
-test('what a client sends before it is told that it may is not lost', async (t) => {
+test('bytes that a client sends before the upgrade is confirmed are not lost', async (t) => {
   await using server = new HttpServer(
     { clock: systemClock, log: silentLogger },
     {
       headers: () => ({}),
-      answer: async (message) => {
+      handle: async (message) => {
         t.is(await text(message), 'body')
-        return { type: 'session', contentType: 'x', carry: (both) => pipeline(both, both) }
+        return {
+          type: 'session',
+          contentType: 'x',
+          carry: (connection) => pipeline(connection, connection),
+        }
       },
     },
   )

@@ -1,9 +1,9 @@
 /**
- * An HTTP server: it owns connections, and turns replies into bytes. Its user says where it listens
- * and what the answers are.
+ * An HTTP server that owns the connections and serialises replies. The caller decides where it
+ * listens and supplies the replies.
  *
- * Invariants: a client that goes away aborts its request; `close` ends open streams, lets running
- * requests finish for `CLOSE_GRACE_MS`, and leaves no handle.
+ * Invariants: a client that disconnects aborts its request; `close` ends open streams, gives
+ * requests in flight `CLOSE_GRACE_MS` to finish, and leaves no open handles.
  */
 import type { IncomingMessage, Server, ServerResponse as Response } from 'node:http'
 import type { Socket } from 'node:net'
@@ -16,58 +16,61 @@ import { carryReply, writeReply } from './write-reply.ts'
 import type { ReplyTarget } from './write-reply.ts'
 
 /**
- * Not imported: an `import` evaluates every export of the module, and `node:http` has some that
- * load a whole WebSocket client, 17 MB that nothing here uses.
+ * Loaded without `import`, which would evaluate every export of the module. Some exports of
+ * `node:http` load an entire WebSocket client, 17 MB that Skein never uses.
  */
 const { createServer, ServerResponse } = process.getBuiltinModule('node:http')
 
-/** How long `close` waits for running requests, in milliseconds; then their connections are cut. */
+/** How long `close` waits for requests in flight before it closes their connections. */
 const CLOSE_GRACE_MS = 3000
 
 /**
- * An upload may take as long as it takes; clients keep connections between their polls; filters
- * that name many objects make long paths (the limit is in bytes).
+ * Uploads have no time limit. Clients keep connections open between polls. Filters that list many
+ * objects produce long URLs, hence the large header limit (in bytes).
  */
 const HTTP_OPTIONS = {
   requestTimeout: 0,
   keepAliveTimeout: 60_000,
   maxHeaderSize: 256 * 1024,
-  // Docker's word for a connection that carries a program's streams; other protocols are not here.
+  // Docker upgrades to `tcp` to carry a process's streams. No other protocol is supported.
   shouldUpgradeCallback: ({ headers }: IncomingMessage) => headers.upgrade === 'tcp',
 } as const
 
-/** What a server says. */
-interface HttpAnswers {
-  /** Those of every reply. */
+/** Supplies the server's replies. */
+interface HttpHandler {
+  /** Returns the headers that every reply includes. */
   headers(): Readonly<Record<string, string>>
-  /** Handles operating errors itself. The signal aborts when the client or the server goes. */
-  answer(message: IncomingMessage, signal: AbortSignal): Promise<Reply>
+  /**
+   * Must handle operating errors itself. The signal aborts when the client disconnects or the
+   * server closes.
+   */
+  handle(message: IncomingMessage, signal: AbortSignal): Promise<Reply>
 }
 
-/** Serves HTTP on whatever its {@link listener} is told to listen. */
+/** Serves HTTP on whichever address its {@link listener} is bound to. */
 export class HttpServer implements AsyncDisposable {
   readonly listener: Server
   readonly #components: { readonly clock: Clock; readonly log: Logger }
-  readonly #answers: HttpAnswers
+  readonly #handler: HttpHandler
   readonly #closing = new AbortController()
-  /** Connections that carry a session: the listener does not end these. */
+  /** Upgraded connections, which the listener does not close by itself. */
   readonly #upgraded = new Set<Duplex>()
   #closed: Promise<void> | undefined
 
-  constructor(components: { readonly clock: Clock; readonly log: Logger }, answers: HttpAnswers) {
+  constructor(components: { readonly clock: Clock; readonly log: Logger }, handler: HttpHandler) {
     this.#components = components
-    this.#answers = answers
+    this.#handler = handler
     this.listener = createServer(HTTP_OPTIONS, (request, response) => {
       void this.#serve(request, response)
     })
     this.listener.on('upgrade', (request, connection, head) => {
-      // What the client sent behind its request, without waiting for the answer.
+      // Keep any bytes that the client sent after its request without waiting for the reply.
       if (head.length > 0) connection.unshift(head)
       void this.#upgrade(request, connection)
     })
   }
 
-  /** Ends streams, waits briefly for running requests. Idempotent. */
+  /** Ends streams and waits briefly for requests in flight. Idempotent. */
   close(): Promise<void> {
     this.#closed ??= this.#close()
     return this.#closed
@@ -98,10 +101,10 @@ export class HttpServer implements AsyncDisposable {
         gone.abort(new SwarmError('ABORTED', 'api: the client disconnected'))
     })
     const signal = AbortSignal.any([gone.signal, this.#closing.signal])
-    for (const [name, value] of Object.entries(this.#answers.headers())) {
+    for (const [name, value] of Object.entries(this.#handler.headers())) {
       response.setHeader(name, value)
     }
-    const reply = await this.#answers.answer(message, signal)
+    const reply = await this.#handler.handle(message, signal)
     if (this.#closing.signal.aborted) response.setHeader('Connection', 'close')
     await writeReply(reply, { message, response, ...this.#replyContext(gone) })
   }
@@ -113,11 +116,11 @@ export class HttpServer implements AsyncDisposable {
       this.#upgraded.delete(connection)
       gone.abort(new SwarmError('ABORTED', 'api: the client disconnected'))
     })
-    // `close` follows.
+    // A `close` event always follows an error.
     connection.on('error', () => {})
     const signal = AbortSignal.any([gone.signal, this.#closing.signal])
-    const headers = this.#answers.headers()
-    const reply = await this.#answers.answer(message, signal)
+    const headers = this.#handler.headers()
+    const reply = await this.#handler.handle(message, signal)
     if (reply.type === 'session') {
       connection.write(upgradedHead({ ...headers, 'Content-Type': reply.contentType }))
       await carryReply(reply, connection, this.#replyContext(gone))
@@ -125,7 +128,7 @@ export class HttpServer implements AsyncDisposable {
       return
     }
     const response = new ServerResponse(message)
-    // It uses no more of it than any stream has.
+    // `ServerResponse` uses only the methods that every duplex stream has.
     response.assignSocket(connection as Socket)
     response.once('finish', () => connection.end())
     for (const [name, value] of Object.entries(headers)) response.setHeader(name, value)

@@ -1,44 +1,51 @@
 /**
- * Docker's streams of JSON lines for work that takes long. The first step is awaited before the
- * status is sent, so that what fails at once has a status of its own; later failures are a line.
+ * Docker's JSON-lines progress streams for long operations. The status is sent only after the first
+ * step, so an immediate failure gets its own HTTP status. Later failures are reported as a line.
  */
 import { PassThrough } from 'node:stream'
 import { errorText } from '../../base/errors.ts'
 import type { OnStep, TransferStep } from '../../image/ports.ts'
 import type { Reply } from './reply.ts'
 
-/** One line of a stream. */
 export function jsonLine(value: object): string {
   return `${JSON.stringify(value)}\n`
 }
 
-/** The last line of a stream whose work failed. */
+/** Formats the last line of a stream whose operation failed. */
 export function errorLine(error: unknown): string {
   const message = errorText(error)
   return jsonLine({ errorDetail: { message }, error: message })
 }
 
-/** Runs `work`, and answers with its steps as they come. @throws what ends it before the first */
-export async function stepStream(work: (onStep: OnStep) => Promise<void>): Promise<Reply> {
+/** Runs `operation` and streams its steps. @throws any error that occurs before the first step */
+export async function stepStream(operation: (onStep: OnStep) => Promise<void>): Promise<Reply> {
   const lines = new PassThrough()
   const started = Promise.withResolvers<void>()
   const onStep: OnStep = (step) => {
     started.resolve()
-    // Counts are for those who look: who does not read them now gets the next ones.
-    const isSpare = step.progress !== undefined && lines.writableNeedDrain
-    if (!isSpare && !lines.destroyed) lines.write(jsonLine(stepJson(step)))
+    // Progress counts are only for display, so a slow client can skip some and get later ones.
+    const isDroppable = step.progress !== undefined && lines.writableNeedDrain
+    if (!isDroppable && !lines.destroyed) lines.write(jsonLine(stepJson(step)))
   }
-  const done = work(onStep)
+  const done = operation(onStep)
     .catch((error: unknown) => {
       started.reject(error)
       if (!lines.destroyed) lines.write(errorLine(error))
     })
     .finally(() => lines.end())
   await Promise.race([started.promise, done])
-  return { type: 'stream', status: 200, contentType: 'application/json', chunks: all(lines, done) }
+  return {
+    type: 'stream',
+    status: 200,
+    contentType: 'application/json',
+    chunks: linesUntilDone(lines, done),
+  }
 }
 
-async function* all(lines: PassThrough, done: Promise<void>): AsyncGenerator<Uint8Array> {
+async function* linesUntilDone(
+  lines: PassThrough,
+  done: Promise<void>,
+): AsyncGenerator<Uint8Array> {
   for await (const line of lines) yield line as Uint8Array
   await done
 }
@@ -52,7 +59,7 @@ function stepJson({ status, id, progress, pushed }: TransferStep): object {
   return { status, ...(isLayer(id) && { progressDetail: progress ?? {} }), id }
 }
 
-/** The first line of a pull has the tag as its id. */
+/** Distinguishes layer IDs from the tag, which is the ID on the first line of a pull. */
 function isLayer(id: string): boolean {
   return /^[0-9a-f]{12}$/.test(id)
 }

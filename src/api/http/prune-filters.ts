@@ -1,20 +1,19 @@
-/** Docker's filters of `prune`, which are the same for all kinds of objects. */
+/** Docker's `prune` filters, which are the same for every kind of object. */
 import { SwarmError } from '../../base/errors.ts'
 import { parseTimestamp } from '../../formats/quantity.ts'
 import type { Filters } from './filters.ts'
 
-/** Their keys. */
 export const PRUNE_FILTERS = ['label', 'label!', 'until'] as const
 
-/** What the filters look at. */
+/** The properties of an object that the filters examine. */
 export interface Prunable {
   readonly labels: Readonly<Record<string, string>>
   readonly createdAt: string
 }
 
-/** Whether the filters let an object go. @throws INVALID_ARGUMENT for a time that is none */
-export function pruneChoice(filters: Filters, nowMs: number): (object: Prunable) => boolean {
-  const until = filters.values('until').map((text) => momentOf(text, nowMs))
+/** Builds a predicate for the objects to prune. @throws INVALID_ARGUMENT for an invalid time */
+export function prunePredicate(filters: Filters, nowMs: number): (object: Prunable) => boolean {
+  const until = filters.values('until').map((text) => parseUntil(text, nowMs))
   return ({ labels, createdAt }) => {
     const isExcluded = filters.has('label!') && filters.labels('label!', labels)
     const isOld = until.every((ms) => Date.parse(createdAt) < ms)
@@ -23,8 +22,8 @@ export function pruneChoice(filters: Filters, nowMs: number): (object: Prunable)
 }
 
 /** @throws INVALID_ARGUMENT */
-function momentOf(text: string, nowMs: number): number {
-  const moment = parseTimestamp(text, nowMs)
-  if (!Number.isNaN(moment)) return moment
+function parseUntil(text: string, nowMs: number): number {
+  const timeMs = parseTimestamp(text, nowMs)
+  if (!Number.isNaN(timeMs)) return timeMs
   throw new SwarmError('INVALID_ARGUMENT', `Invalid filter 'until=${text}'`)
 }

@@ -1,11 +1,11 @@
 /**
- * What a handler answers, as a value; `server.ts` alone writes to the socket. The docker CLI
- * compares the content type of an error with exactly `application/json`, so nothing is added to it.
+ * Handlers return their replies as values; only `write-reply.ts` writes to the socket. The docker
+ * CLI requires the content type of an error to be exactly `application/json`, so it has no
+ * parameters.
  */
 import type { Duplex } from 'node:stream'
 import { errorAnswer } from './status.ts'
 
-/** An answer to one request. */
 export type Reply =
   | { readonly type: 'json'; readonly status: number; readonly body: unknown }
   | { readonly type: 'empty'; readonly status: number }
@@ -17,7 +17,8 @@ export type Reply =
     }
   | {
       /**
-       * Headers go at once, chunks as they come; ends when the client goes or the iterable ends.
+       * Sends the headers immediately and each chunk as it arrives, until the iterable ends or the
+       * client disconnects.
        */
       readonly type: 'stream'
       readonly status: number
@@ -25,41 +26,42 @@ export type Reply =
       readonly chunks: AsyncIterable<string | Uint8Array>
     }
   | {
-      /** Bytes of a known length, which the headers say. */
+      /** A body whose length is known and given in the headers. */
       readonly type: 'bytes'
       readonly status: number
       readonly headers: Readonly<Record<string, string | number>>
-      /** Absent: none are sent, as to HEAD. */
+      /** If undefined, no body is sent, as for HEAD. */
       readonly chunks?: AsyncIterable<Uint8Array> | readonly Uint8Array[] | undefined
     }
   | {
       /**
-       * From here on the connection carries bytes both ways, after `101 UPGRADED` for a client that
-       * asked for that. Another one gets them as the body of its answer, and goes on with its own.
+       * Turns the connection into a bidirectional stream. A client that requested an upgrade first
+       * gets `101 UPGRADED`. Any other client gets the output as the response body, and sends its
+       * input after its request.
        */
       readonly type: 'session'
       readonly contentType: string
-      /** Resolves when nothing more will be written. The connection is closed then. */
+      /** Resolves when all output has been written. The connection is then closed. */
       readonly carry: (connection: Duplex) => Promise<void>
     }
 
-/** 200 (or `status`) with a JSON body. */
+/** Builds a reply with a JSON body. */
 export function json(body: unknown, status = 200): Reply {
   return { type: 'json', status, body }
 }
 
-/** A status without a body. */
+/** Builds a reply without a body. */
 export function empty(status = 200): Reply {
   return { type: 'empty', status }
 }
 
-/** Docker's error body for any thrown value. */
+/** Converts any thrown value to Docker's error body. */
 export function errorReply(error: unknown): Reply {
   const { status, message } = errorAnswer(error)
-  return refusal(status, message)
+  return errorJson(status, message)
 }
 
-/** Docker's error body with a status that the code table does not give. */
-export function refusal(status: number, message: string): Reply {
+/** Builds Docker's error body with an explicit status instead of one derived from an error code. */
+export function errorJson(status: number, message: string): Reply {
   return json({ message }, status)
 }

@@ -1,6 +1,6 @@
 /**
- * One request as handlers see it: path parameters, query, body and a signal that aborts when the
- * client goes away or the server closes. Bodies are bounded.
+ * A request as handlers see it: path parameters, query, body, and a signal that aborts when the
+ * client disconnects or the server closes. Body sizes are limited.
  */
 import type { Readable } from 'node:stream'
 import { SwarmError } from '../../base/errors.ts'
@@ -8,45 +8,44 @@ import type { Requester } from '../../identity/requester.ts'
 import { parseJson } from './go-json.ts'
 
 /**
- * Most bytes of a JSON body: 4 MiB; more is INVALID_ARGUMENT. A transaction takes 1.5 MiB at most.
+ * Maximum size of a JSON body; a larger one is INVALID_ARGUMENT. A transaction is at most 1.5 MiB.
  */
 const JSON_BODY_BYTES_MAX = 4 * 1024 * 1024
 
 /**
- * Most values in a JSON body: names, texts, numbers, lists. They cost time, as bytes cost memory;
- * large stacks have some hundreds a service. More is INVALID_ARGUMENT.
+ * Maximum number of values in a JSON body; more is INVALID_ARGUMENT. This bounds CPU time, as the
+ * size limit bounds memory. Large stacks have a few hundred values per service.
  */
 const JSON_VALUES_MAX = 20_000
 
-/** What a handler is given. */
 export interface ApiRequest {
   readonly method: string
-  /** Without version prefix. */
+  /** The path without its version prefix. */
   readonly path: string
-  /** Of Docker's API, as the client names it; else the newest. */
+  /** The Docker API version that the client requested, or else the newest. */
   readonly apiVersion: string
   readonly parameters: Readonly<Record<string, string>>
   readonly query: URLSearchParams
   readonly body: AsyncIterable<Uint8Array>
-  /** Aborts when the client is gone or the server closes. */
+  /** Aborts when the client disconnects or the server closes. */
   readonly signal: AbortSignal
-  /** Identifies the intent of this call: the client's `Skein-Request-Id`, or a new one. */
+  /** The idempotency key of this call: the client's `Skein-Request-Id`, or a generated ID. */
   readonly requestId: string
-  /** `X-Registry-Auth`: the account at a registry that the client sends; empty: none. */
+  /** The registry credentials from `X-Registry-Auth`, or an empty string. */
   readonly registryAuth: string
-  /** Who makes it, for the notes of changes. */
-  readonly asker: Requester
+  /** The user who made the request, for the audit log. */
+  readonly requester: Requester
 }
 
 /**
- * The body of a message for a handler, which may stop reading halfway. The rest can still be
- * discarded: a client that sends everything before it reads would otherwise get no answer.
+ * Wraps a message body so that a handler can stop reading halfway and the rest can still be
+ * discarded. Otherwise a client that sends everything before it reads would never get the reply.
  */
 export function bodyOf(message: Readable): AsyncIterable<Uint8Array> {
   return { [Symbol.asyncIterator]: () => message.iterator({ destroyOnReturn: false }) }
 }
 
-/** The named path parameter, which the route's pattern has. */
+/** Returns a path parameter, which the route's pattern must declare. */
 export function parameter(request: ApiRequest, name: string): string {
   return request.parameters[name] ?? ''
 }
@@ -58,8 +57,8 @@ export function flag(request: ApiRequest, name: string): boolean {
 }
 
 /**
- * The `version` query parameter of an optimistic write.
- * @throws INVALID_ARGUMENT when it is absent or no number, in Docker's words
+ * Parses the `version` query parameter of an optimistic write.
+ * @throws INVALID_ARGUMENT with Docker's message if it is missing or not a number
  */
 export function versionParameter(request: ApiRequest, subject: string): number {
   const text = request.query.get('version') ?? ''
@@ -73,10 +72,10 @@ export function versionParameter(request: ApiRequest, subject: string): number {
 }
 
 /**
- * A time that a query parameter names: seconds since 1970, with a fraction, or RFC 3339. Undefined
- * without one. @throws INVALID_ARGUMENT
+ * Parses a query parameter as fractional Unix seconds or RFC 3339, and returns milliseconds.
+ * Returns undefined if the parameter is not set. @throws INVALID_ARGUMENT
  */
-export function momentParameter(request: ApiRequest, name: string): number | undefined {
+export function timeParameter(request: ApiRequest, name: string): number | undefined {
   const text = request.query.get(name) ?? ''
   if (text === '') return undefined
   const ms = /^\d+(\.\d+)?$/.test(text) ? Number(text) * 1000 : Date.parse(text)
@@ -84,16 +83,16 @@ export function momentParameter(request: ApiRequest, name: string): number | und
   throw new SwarmError('INVALID_ARGUMENT', `${name}: "${text}" is not a valid time`)
 }
 
-/** The body as JSON. @throws INVALID_ARGUMENT */
+/** Reads the body and parses it as JSON. @throws INVALID_ARGUMENT */
 export async function jsonBody(request: ApiRequest): Promise<unknown> {
   const text = await bodyText(request)
   if (text === '') return {}
-  const body = parsed(text)
+  const body = parseBody(text)
   if (countValues(body, JSON_VALUES_MAX) <= JSON_VALUES_MAX) return body
   throw new SwarmError('INVALID_ARGUMENT', `request body: more than ${JSON_VALUES_MAX} values`)
 }
 
-function parsed(text: string): unknown {
+function parseBody(text: string): unknown {
   try {
     return parseJson(text)
   } catch (cause) {
@@ -101,25 +100,25 @@ function parsed(text: string): unknown {
   }
 }
 
-/** How many values there are in `root`; counts no further than a little beyond `most`. */
-function countValues(root: unknown, most: number): number {
+/** Counts the values in `root`, and stops once the count exceeds `limit`. */
+function countValues(root: unknown, limit: number): number {
   const rest: unknown[] = [root]
   let count = 0
-  while (rest.length > 0 && count <= most) {
+  while (rest.length > 0 && count <= limit) {
     const value = rest.pop()
     count += 1
     if (typeof value !== 'object' || value === null) continue
-    for (const member of Object.values(value)) rest.push(member)
+    for (const child of Object.values(value)) rest.push(child)
   }
   return count
 }
 
 async function bodyText(request: ApiRequest): Promise<string> {
-  return Buffer.from(await wholeBody(request.body)).toString('utf8')
+  return Buffer.from(await readBody(request.body)).toString('utf8')
 }
 
-/** All bytes of a body that memory has room for. @throws INVALID_ARGUMENT when it is larger */
-export async function wholeBody(
+/** Reads a whole body into memory. @throws INVALID_ARGUMENT if it is larger than `bytesMax` */
+export async function readBody(
   body: AsyncIterable<Uint8Array>,
   bytesMax = JSON_BODY_BYTES_MAX,
 ): Promise<Uint8Array> {

@@ -1,19 +1,19 @@
 /**
- * A small router: literal segments, `{name}` for one segment, `{name*}` for the rest up to the next
- * literal (image names contain slashes). The first route that matches wins, so a table reads from
- * special to general.
+ * A small router. Patterns consist of literal segments, `{name}` for one segment, and `{name*}` for
+ * everything up to the next literal (image names contain slashes). The first match wins, so tables
+ * list specific routes before general ones.
  */
 import type { Access } from '../access/callers.ts'
 import type { Reply } from './reply.ts'
 import type { ApiRequest } from './request.ts'
 
-/** Answers one request. @throws SwarmError, which becomes Docker's error body */
+/** Handles one request. @throws SwarmError, which becomes Docker's error body */
 type Handler = (request: ApiRequest) => Reply | Promise<Reply>
 
-/** One line of an endpoint table. */
+/** One entry of a route table. */
 export interface Route<H = Handler> {
   readonly method: string
-  /** `/services/{id}/update` */
+  /** For example `/services/{id}/update`. */
   readonly pattern: string
   readonly handler: H
   readonly access: Access
@@ -29,7 +29,7 @@ export interface Match<H = Handler> extends Route<H> {
   readonly parameters: Readonly<Record<string, string>>
 }
 
-/** Builds a line of the table. There is no default for `access`: every route must state it. */
+/** Builds a route. There is no default for `access`: every route must state it. */
 export function route<H = Handler>(
   method: string,
   pattern: string,
@@ -39,7 +39,7 @@ export function route<H = Handler>(
   return { method, pattern, access, handler }
 }
 
-/** Finds handlers; built once from the whole table. */
+/** Matches requests against a route table, which it compiles once. */
 export class Router<H = Handler> {
   readonly #routes: readonly (readonly [Route<H>, RegExp])[]
 
@@ -47,11 +47,11 @@ export class Router<H = Handler> {
     this.#routes = routes.map((entry) => [entry, compile(entry.pattern)])
   }
 
-  /** The handler for this request. HEAD is answered by GET's. */
+  /** Finds the route for a request. HEAD requests use the GET route. */
   match(method: string, path: string): Match<H> | undefined {
-    const wanted = method === 'HEAD' ? 'GET' : method
+    const routeMethod = method === 'HEAD' ? 'GET' : method
     for (const [candidate, expression] of this.#routes) {
-      if (candidate.method !== wanted) continue
+      if (candidate.method !== routeMethod) continue
       const found = expression.exec(path)
       if (found !== null) return { ...candidate, parameters: decodeAll(found.groups ?? {}) }
     }
@@ -75,7 +75,7 @@ function decode(text: string): string {
   try {
     return decodeURIComponent(text)
   } catch {
-    // Not a valid escape: the client meant the characters themselves, as Go's router takes it.
+    // Like Go's router, treat an invalid escape as literal characters.
     return text
   }
 }

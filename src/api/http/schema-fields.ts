@@ -1,28 +1,29 @@
-/** Types that members of several requests have. */
+/** Field schemas that several request bodies share. */
 import { z } from 'zod'
 
-/** A map of the user's: `string` to `string`. */
+/** A user-defined map from strings to strings. */
 export const labels = z.record(z.string(), z.string())
 
-/** A list of texts. */
-export const texts = z.array(z.string())
+export const stringList = z.array(z.string())
 
-/** A count, or an amount that cannot be negative. */
-export const whole = z.int().nonnegative()
+export const nonNegativeInt = z.int().nonnegative()
 
-/** Any number without a fraction; above 2^53 the last digits are lost. */
+/** Any integer. Above 2^53 the last digits are lost. */
 export const integer = z.number().refine(Number.isInteger, 'must be a whole number')
 
-/** A count whose digits matter, as `parseJson` reads it. */
-export const counter = z.union([whole, z.string().regex(/^\d{1,20}$/, 'must be a whole number')])
+/** A counter that must keep all its digits, in the form that `parseJson` returns. */
+export const counter = z.union([
+  nonNegativeInt,
+  z.string().regex(/^\d{1,20}$/, 'must be a whole number'),
+])
 
-/** A driver of logs or volumes with its settings. */
+/** A log or volume driver with its options. */
 export const driver = z.looseObject({ Name: z.string(), Options: labels }).exactPartial()
 
-/** One of a few words, in any letter case. */
+/** A case-insensitive enum. */
 type AnyCase<W extends string> = z.ZodPipe<z.ZodString, z.ZodEnum<{ [word in W]: word }>>
 
-/** One of `words` in any letter case, as Docker takes it in some places and not in others. */
+/** Builds a case-insensitive enum. Docker ignores case for some fields but not for others. */
 export function anyCase<const W extends string>(words: readonly W[], error?: string): AnyCase<W> {
   return z.string({ error }).toLowerCase().pipe(z.enum(words, { error }))
 }

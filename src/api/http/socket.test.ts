@@ -1,4 +1,4 @@
-/** The socket that the API answers on: who may use it, what was there before, what it holds up. */
+/** Tests the API socket: its permissions, existing files at its path, and shutdown. */
 import { chmod, mkdtemp, rm, stat, writeFile } from 'node:fs/promises'
 import { createServer } from 'node:net'
 import { once } from 'node:events'
@@ -18,7 +18,7 @@ test('the socket has mode 0660', async (t) => {
   t.is((await stat(fixture.socketPath)).mode & 0o777, 0o660)
 })
 
-test('a second server on the same socket is refused, and the first goes on', async (t) => {
+test('a second server on the same socket is refused, and the first keeps running', async (t) => {
   const fixture = await startFixture()
   t.teardown(() => fixture.close())
   const second = createApiServer(fixture.components, { socketPath: fixture.socketPath })
@@ -27,7 +27,7 @@ test('a second server on the same socket is refused, and the first goes on', asy
   t.is((await send(fixture.socketPath, { path: '/_ping' })).status, 200)
 })
 
-test('a socket that nobody answers on is replaced, a file is not', async (t) => {
+test('a stale socket is replaced, but a regular file is not', async (t) => {
   const fixture = await startFixture()
   const directory = await mkdtemp(join(tmpdir(), 'skein-socket-'))
   t.teardown(async () => {
@@ -47,7 +47,7 @@ test('a socket that nobody answers on is replaced, a file is not', async (t) => 
   })
 })
 
-/** A process that is killed cannot remove its socket. */
+/** Leaves a socket file behind by killing the process that listens on it. */
 async function leaveStaleSocket(path: string): Promise<void> {
   const script = `require('net').createServer().listen(${JSON.stringify(path)}, () => console.log('up'))`
   const child = spawn(process.execPath, ['-e', script], { stdio: ['ignore', 'pipe', 'inherit'] })
@@ -67,7 +67,7 @@ test('closing ends open streams and frees the socket', async (t) => {
   await t.throwsAsync(send(fixture.socketPath, { path: '/_ping' }))
 })
 
-test('a socket path that Linux cannot take is refused', async (t) => {
+test('a socket path that is too long for Linux is refused', async (t) => {
   const fixture = await startFixture()
   t.teardown(() => fixture.close())
   const socketPath = `/tmp/${'x'.repeat(120)}`

@@ -1,5 +1,6 @@
 /**
- * The unix socket: mode 0660 from its first moment, and never stolen from a living daemon.
+ * Opens the API's Unix socket. It has mode 0660 from the moment it is created, and is never taken
+ * over from a running daemon.
  */
 import { lstat, mkdir, unlink } from 'node:fs/promises'
 import type { Server } from 'node:http'
@@ -10,13 +11,13 @@ import { SwarmError } from '../../base/errors.ts'
 /** Owner and group may connect. */
 const SOCKET_UMASK = 0o117
 
-/** Longest socket path that Linux takes (`sun_path`, without the final zero byte). */
+/** Maximum socket path length on Linux (`sun_path`, without the terminating NUL). */
 const SOCKET_PATH_BYTES_MAX = 107
 
 /**
- * Makes the path free to listen on: creates its folder and removes a socket that no process answers
- * on. @throws FAILED_PRECONDITION when a process answers or the path is something else;
- * INVALID_ARGUMENT when the path is too long
+ * Prepares the path for listening: creates its directory and removes a stale socket.
+ * @throws FAILED_PRECONDITION if a process is listening there or the path is not a socket;
+ * INVALID_ARGUMENT if the path is too long
  */
 async function claimSocketPath(path: string): Promise<void> {
   if (Buffer.byteLength(path) > SOCKET_PATH_BYTES_MAX) {
@@ -26,12 +27,12 @@ async function claimSocketPath(path: string): Promise<void> {
     )
   }
   await mkdir(dirname(path), { recursive: true })
-  const found = await existing(path)
+  const found = await lstatIfExists(path)
   if (found === undefined) return
   if (!found.isSocket()) {
     throw new SwarmError('FAILED_PRECONDITION', `socket ${path}: the path is not a socket`)
   }
-  if (await answers(path)) {
+  if (await isListening(path)) {
     throw new SwarmError('FAILED_PRECONDITION', `socket ${path}: another daemon answers on it`)
   }
   await unlink(path)
@@ -39,43 +40,47 @@ async function claimSocketPath(path: string): Promise<void> {
 
 /** Holds sockets that outlive this process. */
 export interface SocketKeeper {
-  /** Its listening socket for `unix /run/skein.sock`, say, opened if need be. @throws */
-  listen(what: string): Promise<number>
+  /**
+   * Returns the keeper's listening socket for an address such as `unix /run/skein.sock`, and opens
+   * it first if necessary. Rejects if it cannot be opened.
+   */
+  listen(address: string): Promise<number>
 }
 
 /**
- * Listens on the path: on the keeper's socket, which keeps its inode when the daemon is replaced,
- * so that containers that have mounted it reach the next one. @throws as {@link claimSocketPath}
+ * Listens on the path, using the keeper's socket if possible. That socket keeps its inode when the
+ * daemon restarts, so containers that have mounted it can reach the new daemon.
+ * @throws as {@link claimSocketPath}
  */
 export async function openSocket(
   server: Server,
   path: string,
   keeper: SocketKeeper | undefined,
 ): Promise<void> {
-  const what = `unix ${resolve(path)}`
-  const ask = async (): Promise<number | undefined> => {
+  const address = `unix ${resolve(path)}`
+  const requestFromKeeper = async (): Promise<number | undefined> => {
     try {
-      return await keeper?.listen(what)
+      return await keeper?.listen(address)
     } catch {
-      // Something is in the way, which is looked at next, or there is no keeper any more.
+      // Either the path is occupied, which the next step checks, or the keeper has exited.
       return undefined
     }
   }
-  let fd = await ask()
+  let fd = await requestFromKeeper()
   if (fd === undefined) {
     await claimSocketPath(path)
-    fd = await ask()
+    fd = await requestFromKeeper()
   }
   await listenOnSocket(server, fd === undefined ? path : { fd })
 }
 
-/** Listens with mode 0660. The umask is changed only while the kernel makes the file. */
-function listenOnSocket(server: Server, place: string | { readonly fd: number }): Promise<void> {
+/** Listens with mode 0660. The umask is changed only while the kernel creates the file. */
+function listenOnSocket(server: Server, target: string | { readonly fd: number }): Promise<void> {
   return new Promise((done, reject) => {
     server.once('error', reject)
     const before = process.umask(SOCKET_UMASK)
     try {
-      server.listen(place, () => {
+      server.listen(target, () => {
         server.off('error', reject)
         done()
       })
@@ -85,7 +90,7 @@ function listenOnSocket(server: Server, place: string | { readonly fd: number })
   })
 }
 
-async function existing(path: string): Promise<Awaited<ReturnType<typeof lstat>> | undefined> {
+async function lstatIfExists(path: string): Promise<Awaited<ReturnType<typeof lstat>> | undefined> {
   try {
     return await lstat(path)
   } catch (error) {
@@ -94,7 +99,7 @@ async function existing(path: string): Promise<Awaited<ReturnType<typeof lstat>>
   }
 }
 
-function answers(path: string): Promise<boolean> {
+function isListening(path: string): Promise<boolean> {
   return new Promise((done, reject) => {
     const probe = connect(path)
     probe.once('connect', () => {

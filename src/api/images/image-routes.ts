@@ -11,8 +11,8 @@ import { Filters } from '../http/filters.ts'
 import { askForImage, isUnknown } from '../services/image-pin.ts'
 import { imagePlaces } from './image-locations.ts'
 import type { ApiComponents } from '../ports.ts'
-import { empty, json, refusal } from '../http/reply.ts'
-import { PRUNE_FILTERS, pruneChoice } from '../http/prune-filters.ts'
+import { empty, json, errorJson } from '../http/reply.ts'
+import { PRUNE_FILTERS, prunePredicate } from '../http/prune-filters.ts'
 import { decodeRegistryAuth } from './registry-auth.ts'
 import type { Reply } from '../http/reply.ts'
 import { flag, parameter } from '../http/request.ts'
@@ -96,7 +96,7 @@ async function load(components: ApiComponents, request: ApiRequest): Promise<Rep
   const tar = request.body
   const lines = components.images.load(tar, {
     signal: request.signal,
-    asker: request.asker,
+    asker: request.requester,
   })
   const iterator = lines[Symbol.asyncIterator]()
   const first = await iterator.next()
@@ -161,7 +161,7 @@ async function knownImage(components: ApiComponents, request: ApiRequest): Promi
 async function tagImage(components: ApiComponents, request: ApiRequest): Promise<Reply> {
   const name = nameToGive(request)
   const source = await knownImage(components, request)
-  const warnings = await commandsOf(components).tag(source, name, request.asker)
+  const warnings = await commandsOf(components).tag(source, name, request.requester)
   return warnings.length === 0 ? empty(201) : json({ Warnings: warnings }, 201)
 }
 
@@ -175,7 +175,7 @@ function nameToGive({ query }: ApiRequest): string {
 
 /** `POST /images/create?fromSrc=-`: the body is a tar with the files of an image. */
 export async function importImage(components: ApiComponents, request: ApiRequest): Promise<Reply> {
-  const { query, signal, asker } = request
+  const { query, signal, requester } = request
   const source = query.get('fromSrc') ?? ''
   if (source !== '-') {
     const advice = `curl -L ${JSON.stringify(source)} | skein image import - NAME`
@@ -189,7 +189,7 @@ export async function importImage(components: ApiComponents, request: ApiRequest
       changes: query.getAll('changes'),
       platform: platformText(query.get('platform') ?? ''),
       signal,
-      asker,
+      asker: requester,
     })
     for (const status of [...notes, id]) onStep({ status })
   })
@@ -204,7 +204,7 @@ async function remove(components: ApiComponents, request: ApiRequest): Promise<R
   const name = parameter(request, 'name')
   const removed = await removeImage(components, name, {
     force: flag(request, 'force'),
-    asker: request.asker,
+    asker: request.requester,
   })
   if ('type' in removed) return removed
   return json(removalJson(removed))
@@ -217,9 +217,9 @@ async function prune(components: ApiComponents, request: ApiRequest): Promise<Re
   const { untagged, deleted, freedBytes } = await commandsOf(components).prune({
     isAll:
       filters.has('dangling') && filters.some('dangling', (value) => /^(?:false|0)$/.test(value)),
-    isChosen: pruneChoice(filters, components.clock.wallMs()),
+    isChosen: prunePredicate(filters, components.clock.wallMs()),
     inUse: imagesInUse(components),
-    asker: request.asker,
+    asker: request.requester,
   })
   const lines = removalJson({ untagged, deleted })
   return json({ ImagesDeleted: lines.length === 0 ? null : lines, SpaceReclaimed: freedBytes })
@@ -241,7 +241,7 @@ async function removeImage(
   try {
     return await components.images.remove(name, { ...options, inUse: imagesInUse(components) })
   } catch (error) {
-    if (isSwarmError(error, 'FAILED_PRECONDITION')) return refusal(409, error.message)
+    if (isSwarmError(error, 'FAILED_PRECONDITION')) return errorJson(409, error.message)
     throw error
   }
 }

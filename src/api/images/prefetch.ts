@@ -23,9 +23,12 @@ import type { ApiRequest } from '../http/request.ts'
 import { route } from '../http/router.ts'
 import type { Route } from '../http/router.ts'
 import { decode } from '../http/decode.ts'
-import { texts } from '../http/schema-fields.ts'
+import { stringList } from '../http/schema-fields.ts'
 
-const prefetchBody = z.looseObject({ Image: z.string().min(1), Constraints: texts.default([]) })
+const prefetchBody = z.looseObject({
+  Image: z.string().min(1),
+  Constraints: stringList.default([]),
+})
 
 /** How often the leader or a node may write the same copies in between. */
 const CONTENDED_MAX = 20

@@ -24,7 +24,7 @@ export function registryRoutes(components: ApiComponents): readonly Route[] {
 }
 
 async function pull(components: ApiComponents, request: ApiRequest): Promise<Reply> {
-  const { query, signal, asker } = request
+  const { query, signal, requester } = request
   const from = query.get('fromImage') ?? ''
   if (from === '') throw new SwarmError('INVALID_ARGUMENT', 'images: name one to pull or import')
   const reference = withTag(from, query.get('tag') ?? '')
@@ -32,7 +32,7 @@ async function pull(components: ApiComponents, request: ApiRequest): Promise<Rep
   const platform = query.get('platform') || undefined
   const registries = registriesOf(components)
   return await stepStream(async (onStep) => {
-    const options = { onStep, signal, asker, credentials, platform }
+    const options = { onStep, signal, asker: requester, credentials, platform }
     for (const status of await registries.pull(reference, options)) onStep({ status })
   })
 }
@@ -47,12 +47,12 @@ async function login(components: ApiComponents, request: ApiRequest): Promise<Re
 }
 
 async function push(components: ApiComponents, request: ApiRequest): Promise<Reply> {
-  const { query, signal, asker } = request
+  const { query, signal, requester } = request
   const reference = withTag(parameter(request, 'name'), query.get('tag') ?? '')
   const credentials = decodeRegistryAuth(request.registryAuth)
   const registries = registriesOf(components)
   return await stepStream((onStep) =>
-    registries.push(reference, { onStep, signal, asker, credentials }),
+    registries.push(reference, { onStep, signal, asker: requester, credentials }),
   )
 }
 

@@ -21,7 +21,7 @@ import type { NetworkJson } from './network-json.ts'
 import { Filters } from '../http/filters.ts'
 import { taskName } from '../lookup.ts'
 import { requireWriter } from '../access/manager.ts'
-import { PRUNE_FILTERS, pruneChoice } from '../http/prune-filters.ts'
+import { PRUNE_FILTERS, prunePredicate } from '../http/prune-filters.ts'
 import type { ApiComponents, SwarmContext } from '../ports.ts'
 import { empty, json } from '../http/reply.ts'
 import type { Reply } from '../http/reply.ts'
@@ -208,7 +208,7 @@ async function remove(components: ApiComponents, request: ApiRequest): Promise<R
 async function prune(components: ApiComponents, request: ApiRequest): Promise<Reply> {
   const { localNetworks, swarm } = components
   const filters = Filters.parse(request.query, PRUNE_FILTERS)
-  const isChosen = pruneChoice(filters, components.clock.wallMs())
+  const isChosen = prunePredicate(filters, components.clock.wallMs())
   const own = localNetworks === undefined ? [] : await pruneLocal(localNetworks, isChosen)
   const isManager = swarm.status().controlAvailable
   const ofSwarm =
@@ -220,7 +220,7 @@ async function prune(components: ApiComponents, request: ApiRequest): Promise<Re
 async function pruneSwarm(
   components: ApiComponents,
   request: ApiRequest,
-  isChosen: ReturnType<typeof pruneChoice>,
+  isChosen: ReturnType<typeof prunePredicate>,
 ): Promise<readonly string[]> {
   const { store, change } = requireWriter(components, request)
   let names: readonly string[] = []

@@ -113,7 +113,11 @@ async function revoke(components: ApiComponents, request: ApiRequest): Promise<R
   const { store } = requireManager(components)
   const { id } = findNode(store, parameter(request, 'id'))
   const { management } = components.swarm
-  const revocation = await management.revoke(id, { force: flag(request, 'force') }, request.asker)
+  const revocation = await management.revoke(
+    id,
+    { force: flag(request, 'force') },
+    request.requester,
+  )
   const { name, wasManager, keepsKeys = false, secrets, services } = revocation
   return json({
     ID: id,

@@ -3,7 +3,7 @@ import { errorText, isSwarmError } from '../../base/errors.ts'
 import { shortName } from '../images/image-json.ts'
 import { imagesInUse } from '../images/image-routes.ts'
 import type { Reply } from '../http/reply.ts'
-import { wholeBody } from '../http/request.ts'
+import { readBody } from '../http/request.ts'
 import { route } from '../http/router.ts'
 import type { Route } from '../http/router.ts'
 import { repositoryOf } from './ports.ts'
@@ -49,7 +49,7 @@ async function read({ endpoint }: RegistryComponents, request: RegistryRequest):
 async function accept({ endpoint }: RegistryComponents, request: RegistryRequest): Promise<Reply> {
   const { asker, parameters, body } = request
   const reference = referenceOf(request)
-  const bytes = await wholeBody(body)
+  const bytes = await readBody(body)
   const { digest, notes } = await endpoint.accept({ bytes, reference, asker })
   return done(201, {
     Location: `/v2/${parameters['name'] ?? ''}/manifests/${digest}`,

@@ -32,7 +32,7 @@ async function show({ registryEndpoint }: ApiComponents, request: ApiRequest): P
   }
   const { User, Rotate: isNew } = found.data
   // `ann as root` is ann; a daemon that does not know who calls has one user.
-  const user = User || request.asker.user.replace(/ as .*/, '') || 'skein'
+  const user = User || request.requester.user.replace(/ as .*/, '') || 'skein'
   const { address, fault } = registryEndpoint
   const Password = await registryEndpoint.password(user, { isNew })
   return json({ User: user, Password, Address: address, Warning: fault ?? '' })

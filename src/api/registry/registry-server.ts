@@ -115,7 +115,7 @@ export class RegistryServer implements RegistryEndpoint, AsyncDisposable {
     if (this.#server !== undefined) return
     const server = new HttpServer(this.#components, {
       headers: () => ({ 'Docker-Distribution-Api-Version': 'registry/2.0' }),
-      answer: (message, signal) => this.#answer(message, signal),
+      handle: (message, signal) => this.#answer(message, signal),
     })
     try {
       await listen(server, this.#place)

@@ -3,7 +3,14 @@
  * their names and types. Source: Docker Engine API 1.50, `ContainerSpec`.
  */
 import { z } from 'zod'
-import { anyCase, driver, integer, labels, texts, whole } from '../http/schema-fields.ts'
+import {
+  anyCase,
+  driver,
+  integer,
+  labels,
+  stringList,
+  nonNegativeInt,
+} from '../http/schema-fields.ts'
 
 const text = z.string()
 const flag = z.boolean()
@@ -32,7 +39,7 @@ export const mount = z.looseObject({
   BindOptions: bindOptions.exactOptional(),
   VolumeOptions: volumeOptions.exactOptional(),
   TmpfsOptions: z
-    .looseObject({ SizeBytes: integer, Mode: whole, Options: z.array(texts) })
+    .looseObject({ SizeBytes: integer, Mode: nonNegativeInt, Options: z.array(stringList) })
     .exactPartial()
     .exactOptional(),
   ImageOptions: z.looseObject({ Subpath: text }).exactPartial().exactOptional(),
@@ -42,7 +49,7 @@ export const mount = z.looseObject({
 /** How a container is checked. */
 export const healthcheck = z
   .looseObject({
-    Test: texts,
+    Test: stringList,
     Interval: z.int(),
     Timeout: z.int(),
     Retries: z.int(),
@@ -64,7 +71,7 @@ const privileges = z
   .exactPartial()
 
 const file = z
-  .looseObject({ UID: text, GID: text, Mode: whole })
+  .looseObject({ UID: text, GID: text, Mode: nonNegativeInt })
   .exactPartial()
   .extend({ Name: text.default('') })
 
@@ -93,13 +100,13 @@ export const containerSpec = z
   .looseObject({
     Image: text,
     Labels: labels,
-    Command: texts,
-    Args: texts,
+    Command: stringList,
+    Args: stringList,
     Hostname: text,
-    Env: texts,
+    Env: stringList,
     Dir: text,
     User: text,
-    Groups: texts,
+    Groups: stringList,
     Privileges: privileges,
     Init: flag,
     StopSignal: text,
@@ -107,16 +114,18 @@ export const containerSpec = z
     OpenStdin: flag,
     ReadOnly: flag,
     Mounts: z.array(mount),
-    StopGracePeriod: whole,
+    StopGracePeriod: nonNegativeInt,
     Healthcheck: healthcheck,
-    Hosts: texts,
-    DNSConfig: z.looseObject({ Nameservers: texts, Search: texts, Options: texts }).exactPartial(),
+    Hosts: stringList,
+    DNSConfig: z
+      .looseObject({ Nameservers: stringList, Search: stringList, Options: stringList })
+      .exactPartial(),
     Secrets: z.array(secret),
     Configs: z.array(config),
     Isolation: text,
     Sysctls: labels,
-    CapabilityAdd: texts,
-    CapabilityDrop: texts,
+    CapabilityAdd: stringList,
+    CapabilityDrop: stringList,
     Ulimits: z.array(ulimit),
     OomScoreAdj: integer,
   })

@@ -10,7 +10,7 @@ import { requireManager } from '../access/manager.ts'
 import type { LogOptions, LogRecord } from './log-ports.ts'
 import type { ApiComponents, LogTarget } from '../ports.ts'
 import type { Reply } from '../http/reply.ts'
-import { flag, momentParameter, parameter } from '../http/request.ts'
+import { flag, timeParameter, parameter } from '../http/request.ts'
 import type { ApiRequest } from '../http/request.ts'
 import { route } from '../http/router.ts'
 import type { Route } from '../http/router.ts'
@@ -45,7 +45,7 @@ export function containerLogRoutes(components: ApiComponents): readonly Route[] 
 function containerLogs({ containers, work }: ApiComponents, request: ApiRequest): Reply {
   const container = containers.find(parameter(request, 'name'))
   if (work === undefined) throw new SwarmError('UNIMPLEMENTED', 'logs: not available on this node')
-  const untilMs = momentParameter(request, 'until') ?? 0
+  const untilMs = timeParameter(request, 'until') ?? 0
   const records = work.logs(container, logOptions(request))
   const wanted = untilMs === 0 ? records : recordsUntil(records, untilMs)
   const { TTY: isTerminal = false } = container.task.spec.ContainerSpec
@@ -108,7 +108,7 @@ function logOptions(request: ApiRequest): LogOptions {
     throw new SwarmError('INVALID_ARGUMENT', 'Bad parameters: you must choose at least one stream')
   }
   const tail = request.query.get('tail') ?? ''
-  const sinceMs = momentParameter(request, 'since') ?? 0
+  const sinceMs = timeParameter(request, 'since') ?? 0
   return {
     stdout,
     stderr,

@@ -1,7 +1,7 @@
 /** Values that would break a line of /etc/hosts, /etc/hostname or resolv.conf are refused. */
 import test from 'ava'
 import { serviceDraft, serviceSpec } from '../../store/testing/fixtures.ts'
-import { decodeContainerWish } from '../containers/schemas/container-create.ts'
+import { decodeContainerCreate } from '../containers/schemas/container-create.ts'
 import { send } from '../testing/client.ts'
 import { createService, manager } from '../testing/manager-steps.ts'
 
@@ -61,7 +61,7 @@ test('a standalone container is refused for the same values', (t) => {
     { HostConfig: { ExtraHosts: ['a\nb:10.0.0.1'] } },
     { HostConfig: { ExtraHosts: ['db:nowhere'] } },
   ]) {
-    const create = (): unknown => decodeContainerWish({ Image: 'web:1', ...body }, 'web')
+    const create = (): unknown => decodeContainerCreate({ Image: 'web:1', ...body }, 'web')
     t.throws(create, { code: 'INVALID_ARGUMENT' }, JSON.stringify(body))
   }
 })

@@ -8,7 +8,15 @@ import { SwarmError } from '../../base/errors.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import { containerSpec } from './container-spec-schema.ts'
 import { decode } from '../http/decode.ts'
-import { anyCase, counter, driver, integer, labels, texts, whole } from '../http/schema-fields.ts'
+import {
+  anyCase,
+  counter,
+  driver,
+  integer,
+  labels,
+  stringList,
+  nonNegativeInt,
+} from '../http/schema-fields.ts'
 
 const text = z.string()
 const port = z.int().min(0).max(65_535)
@@ -16,7 +24,7 @@ const port = z.int().min(0).max(65_535)
 const networks = z.array(
   z.looseObject({
     Target: text,
-    Aliases: texts.exactOptional(),
+    Aliases: stringList.exactOptional(),
     DriverOpts: labels.exactOptional(),
   }),
 )
@@ -31,11 +39,13 @@ const genericResource = z
 
 const resources = z
   .looseObject({
-    Limits: z.looseObject({ NanoCPUs: whole, MemoryBytes: whole, Pids: z.int() }).exactPartial(),
+    Limits: z
+      .looseObject({ NanoCPUs: nonNegativeInt, MemoryBytes: nonNegativeInt, Pids: z.int() })
+      .exactPartial(),
     Reservations: z
       .looseObject({
-        NanoCPUs: whole,
-        MemoryBytes: whole,
+        NanoCPUs: nonNegativeInt,
+        MemoryBytes: nonNegativeInt,
         GenericResources: z.array(genericResource),
       })
       .exactPartial(),
@@ -45,19 +55,19 @@ const resources = z
 const restartPolicy = z
   .looseObject({
     Condition: z.enum(['none', 'on-failure', 'any']),
-    Delay: whole,
-    MaxAttempts: whole,
-    Window: whole,
+    Delay: nonNegativeInt,
+    MaxAttempts: nonNegativeInt,
+    Window: nonNegativeInt,
   })
   .exactPartial()
 
 const placement = z
   .looseObject({
-    Constraints: texts,
+    Constraints: stringList,
     Preferences: z.array(
       z.looseObject({ Spread: z.looseObject({ SpreadDescriptor: text }) }).exactPartial(),
     ),
-    MaxReplicas: whole,
+    MaxReplicas: nonNegativeInt,
     Platforms: z.array(z.looseObject({ Architecture: text, OS: text }).exactPartial()),
   })
   .exactPartial()
@@ -68,10 +78,10 @@ const pluginSpec = z
     name: text,
     remote: text,
     privileges: z.array(
-      z.looseObject({ name: text, description: text, value: texts }).exactPartial(),
+      z.looseObject({ name: text, description: text, value: stringList }).exactPartial(),
     ),
     disabled: z.boolean(),
-    env: texts,
+    env: stringList,
   })
   .exactPartial()
 
@@ -93,10 +103,10 @@ const taskTemplate = z
 
 const updateConfig = z
   .looseObject({
-    Parallelism: whole,
-    Delay: whole,
+    Parallelism: nonNegativeInt,
+    Delay: nonNegativeInt,
     FailureAction: z.enum(['pause', 'continue', 'rollback']),
-    Monitor: whole,
+    Monitor: nonNegativeInt,
     MaxFailureRatio: z.number().min(0).max(1),
     Order: z.enum(['stop-first', 'start-first']),
   })
@@ -104,9 +114,11 @@ const updateConfig = z
 
 const mode = z
   .looseObject({
-    Replicated: z.looseObject({ Replicas: whole }).exactPartial(),
+    Replicated: z.looseObject({ Replicas: nonNegativeInt }).exactPartial(),
     Global: z.looseObject({}),
-    ReplicatedJob: z.looseObject({ MaxConcurrent: whole, TotalCompletions: whole }).exactPartial(),
+    ReplicatedJob: z
+      .looseObject({ MaxConcurrent: nonNegativeInt, TotalCompletions: nonNegativeInt })
+      .exactPartial(),
     GlobalJob: z.looseObject({}),
   })
   .exactPartial()

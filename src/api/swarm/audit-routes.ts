@@ -6,7 +6,7 @@ import { requireManager } from '../access/manager.ts'
 import type { ApiComponents } from '../ports.ts'
 import { json } from '../http/reply.ts'
 import type { Reply } from '../http/reply.ts'
-import { momentParameter } from '../http/request.ts'
+import { timeParameter } from '../http/request.ts'
 import type { ApiRequest } from '../http/request.ts'
 import { route } from '../http/router.ts'
 import type { Route } from '../http/router.ts'
@@ -31,8 +31,8 @@ export function auditRoutes(components: ApiComponents): readonly Route[] {
 function list(components: ApiComponents, request: ApiRequest): Reply {
   const { store } = requireManager(components)
   const filters = Filters.parse(request.query, AUDIT_FILTERS)
-  const since = momentParameter(request, 'since') ?? 0
-  const until = momentParameter(request, 'until') ?? Number.POSITIVE_INFINITY
+  const since = timeParameter(request, 'since') ?? 0
+  const until = timeParameter(request, 'until') ?? Number.POSITIVE_INFINITY
   const tail = request.query.get('tail') ?? ''
   const found = store.audit().filter((note) => {
     const ms = Date.parse(note.at)

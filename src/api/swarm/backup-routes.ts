@@ -16,7 +16,7 @@ import { requireManager, requireWriter } from '../access/manager.ts'
 import type { ApiComponents } from '../ports.ts'
 import { empty, json } from '../http/reply.ts'
 import type { Reply } from '../http/reply.ts'
-import { jsonBody, parameter, wholeBody } from '../http/request.ts'
+import { jsonBody, parameter, readBody } from '../http/request.ts'
 import type { ApiRequest } from '../http/request.ts'
 import { route } from '../http/router.ts'
 import type { Route } from '../http/router.ts'
@@ -66,7 +66,7 @@ async function save(components: ApiComponents): Promise<Reply> {
 /** The body is the key, a line feed, and the sealed definitions. */
 async function restore(components: ApiComponents, request: ApiRequest): Promise<Reply> {
   const { store } = requireManager(components)
-  const body = Buffer.from(await wholeBody(request.body, BACKUP_BYTES_MAX))
+  const body = Buffer.from(await readBody(request.body, BACKUP_BYTES_MAX))
   const end = body.indexOf('\n')
   const key = body.subarray(0, end).toString()
   const { management } = components.swarm

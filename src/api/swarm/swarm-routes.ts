@@ -6,7 +6,7 @@ import { assertPools } from '../../control/allocator/network-range.ts'
 import { DATA_PATH_PORT, swarmJson, withDefaults } from './swarm-json.ts'
 import { requireManager } from '../access/manager.ts'
 import type { ApiComponents, InitRequest } from '../ports.ts'
-import { empty, json, refusal } from '../http/reply.ts'
+import { empty, json, errorJson } from '../http/reply.ts'
 import type { Reply } from '../http/reply.ts'
 import { flag, jsonBody, versionParameter } from '../http/request.ts'
 import type { ApiRequest } from '../http/request.ts'
@@ -54,7 +54,7 @@ export function swarmRoutes(components: ApiComponents): readonly Route[] {
       } catch (error) {
         const isWrong = isSwarmError(error) && error.code === 'INVALID_ARGUMENT'
         // Docker's status for a wrong key.
-        if (isWrong) return refusal(401, error.message)
+        if (isWrong) return errorJson(401, error.message)
         throw error
       }
       return empty()
@@ -77,8 +77,8 @@ async function init(components: ApiComponents, request: ApiRequest): Promise<Rep
   const asked = initRequest(body)
   assertPools(asked.addressPools, asked.subnetSize)
   assertSpecSize('swarm', body.Spec ?? {})
-  const nodeId = await components.swarm.init(asked, request.asker)
-  if (isLocking(asked.spec)) await components.swarm.management.newUnlockKey(request.asker)
+  const nodeId = await components.swarm.init(asked, request.requester)
+  if (isLocking(asked.spec)) await components.swarm.management.newUnlockKey(request.requester)
   return json(nodeId)
 }
 
@@ -140,9 +140,9 @@ function listenAddress(given: string): string {
 /** Docker answers 503, not 400, to a manager that leaves without force. */
 async function leave(components: ApiComponents, request: ApiRequest): Promise<Reply> {
   try {
-    await components.swarm.leave({ force: flag(request, 'force') }, request.asker)
+    await components.swarm.leave({ force: flag(request, 'force') }, request.requester)
   } catch (error) {
-    if (isSwarmError(error, 'FAILED_PRECONDITION')) return refusal(503, error.message)
+    if (isSwarmError(error, 'FAILED_PRECONDITION')) return errorJson(503, error.message)
     throw error
   }
   return empty()
@@ -157,19 +157,19 @@ async function update(components: ApiComponents, request: ApiRequest): Promise<R
     throw new SwarmError('NO_LEADER', 'cluster: this manager is still catching up; try again')
   assertSpecSize('swarm', spec, cluster.spec)
   assertAuthority(spec, cluster.spec)
-  await components.swarm.management.update({ spec, version }, request.asker)
+  await components.swarm.management.update({ spec, version }, request.requester)
   if (forcedRotations(spec) > forcedRotations(cluster.spec)) {
-    await components.swarm.management.rotateRoot(request.asker)
+    await components.swarm.management.rotateRoot(request.requester)
   }
   if (isLocking(spec) !== isLocking(cluster.spec) || flag(request, 'rotateManagerUnlockKey')) {
-    await components.swarm.management.newUnlockKey(request.asker)
+    await components.swarm.management.newUnlockKey(request.requester)
   }
   const rotate = {
     worker: flag(request, 'rotateWorkerToken'),
     manager: flag(request, 'rotateManagerToken'),
   }
   if (rotate.worker || rotate.manager)
-    await components.swarm.management.rotateJoinTokens(rotate, request.asker)
+    await components.swarm.management.rotateJoinTokens(rotate, request.requester)
   return empty()
 }
 
@@ -205,7 +205,7 @@ function forcedRotations({ CAConfig }: ClusterSpec): number {
 async function onceToken(components: ApiComponents, request: ApiRequest): Promise<Reply> {
   requireManager(components)
   const { Role: role } = decodeJoinTokenRequest(await jsonBody(request))
-  return json({ Token: await components.swarm.management.onceToken(role, request.asker) }, 201)
+  return json({ Token: await components.swarm.management.onceToken(role, request.requester) }, 201)
 }
 
 /** Not Docker's: the swarm uses all that this release has. */
@@ -213,7 +213,7 @@ async function upgrade(components: ApiComponents, request: ApiRequest): Promise<
   requireManager(components)
   const { release, without } = await components.swarm.management.upgrade(
     { force: flag(request, 'force') },
-    request.asker,
+    request.requester,
   )
   return json({ Release: release, Without: without })
 }

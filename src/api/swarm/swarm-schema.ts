@@ -5,18 +5,25 @@
 import { z } from 'zod'
 import type { ClusterSpec, NodeSpec } from '../../store/specs/spec.ts'
 import { decode } from '../http/decode.ts'
-import { anyCase, driver, integer, labels, texts, whole } from '../http/schema-fields.ts'
+import {
+  anyCase,
+  driver,
+  integer,
+  labels,
+  stringList,
+  nonNegativeInt,
+} from '../http/schema-fields.ts'
 
 const text = z.string()
 const availability = anyCase(['', 'active', 'pause', 'drain']).default('')
 
 const raft = z
   .looseObject({
-    SnapshotInterval: whole,
-    KeepOldSnapshots: whole,
-    LogEntriesForSlowFollowers: whole,
-    ElectionTick: whole,
-    HeartbeatTick: whole,
+    SnapshotInterval: nonNegativeInt,
+    KeepOldSnapshots: nonNegativeInt,
+    LogEntriesForSlowFollowers: nonNegativeInt,
+    ElectionTick: nonNegativeInt,
+    HeartbeatTick: nonNegativeInt,
   })
   .exactPartial()
 
@@ -30,7 +37,7 @@ const authority = z
     ExternalCAs: z.array(externalAuthority),
     SigningCACert: text,
     SigningCAKey: text,
-    ForceRotate: whole,
+    ForceRotate: nonNegativeInt,
   })
   .exactPartial()
 
@@ -41,7 +48,7 @@ export const clusterSpec = z
     Labels: labels,
     Orchestration: z.looseObject({ TaskHistoryRetentionLimit: z.int() }).exactPartial(),
     Raft: raft,
-    Dispatcher: z.looseObject({ HeartbeatPeriod: whole }).exactPartial(),
+    Dispatcher: z.looseObject({ HeartbeatPeriod: nonNegativeInt }).exactPartial(),
     CAConfig: authority,
     TaskDefaults: z.looseObject({ LogDriver: driver }).exactPartial(),
     EncryptionConfig: z.looseObject({ AutoLockManagers: z.boolean() }).exactPartial(),
@@ -56,9 +63,9 @@ export const initBody = z.looseObject({
   Availability: availability,
   AutoLockManagers: z.boolean().default(false),
   DataPathAddr: text.default(''),
-  DataPathPort: whole.default(0),
-  DefaultAddrPool: texts.default([]),
-  SubnetSize: whole.default(0),
+  DataPathPort: nonNegativeInt.default(0),
+  DefaultAddrPool: stringList.default([]),
+  SubnetSize: nonNegativeInt.default(0),
   Spec: clusterSpec.exactOptional(),
 })
 
@@ -67,7 +74,7 @@ export const joinBody = z.looseObject({
   ListenAddr: text.default(''),
   AdvertiseAddr: text.default(''),
   DataPathAddr: text.default(''),
-  RemoteAddrs: texts.default([]),
+  RemoteAddrs: stringList.default([]),
   JoinToken: text.default(''),
   Availability: availability,
 })

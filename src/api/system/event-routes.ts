@@ -10,7 +10,7 @@ import { taskEvents } from './task-events.ts'
 import { Filters } from '../http/filters.ts'
 import type { ApiComponents } from '../ports.ts'
 import type { Reply } from '../http/reply.ts'
-import { momentParameter } from '../http/request.ts'
+import { timeParameter } from '../http/request.ts'
 import type { ApiRequest } from '../http/request.ts'
 import { route } from '../http/router.ts'
 import type { Route } from '../http/router.ts'
@@ -89,8 +89,8 @@ function stream(components: ApiComponents, history: EventHistory, request: ApiRe
     contentType: 'application/json',
     chunks: events(components, history, {
       filters,
-      since: momentParameter(request, 'since'),
-      until: momentParameter(request, 'until'),
+      since: timeParameter(request, 'since'),
+      until: timeParameter(request, 'until'),
       signal: request.signal,
     }),
   }

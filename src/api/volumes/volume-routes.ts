@@ -7,8 +7,8 @@ import type { UnfinishedUpdate } from '../../control/orchestrator/update-needs.t
 import { hasOwnFiles, volumeJson } from './volume-json.ts'
 import { Filters } from '../http/filters.ts'
 import type { ApiComponents } from '../ports.ts'
-import { pruneChoice } from '../http/prune-filters.ts'
-import { empty, json, refusal } from '../http/reply.ts'
+import { prunePredicate } from '../http/prune-filters.ts'
+import { empty, json, errorJson } from '../http/reply.ts'
 import type { Reply } from '../http/reply.ts'
 import { flag, jsonBody, parameter } from '../http/request.ts'
 import type { ApiRequest } from '../http/request.ts'
@@ -71,12 +71,12 @@ async function remove(components: ApiComponents, request: ApiRequest): Promise<R
   const name = parameter(request, 'name')
   const update = neededByUpdates(components).get(name)
   if (update !== undefined && (await volumes.find(name)) !== undefined) {
-    return refusal(409, `remove ${name}: volume is in use by ${updateText(update)}`)
+    return errorJson(409, `remove ${name}: volume is in use by ${updateText(update)}`)
   }
   try {
     await volumes.remove(name)
   } catch (error) {
-    if (isSwarmError(error, 'FAILED_PRECONDITION')) return refusal(409, error.message)
+    if (isSwarmError(error, 'FAILED_PRECONDITION')) return errorJson(409, error.message)
     if (!isSwarmError(error, 'NOT_FOUND') || !flag(request, 'force')) throw error
   }
   return empty(204)
@@ -88,7 +88,7 @@ async function prune(components: ApiComponents, request: ApiRequest): Promise<Re
   const takesAll =
     compareVersions(request.apiVersion, PRUNES_ANONYMOUS_SINCE) < 0 ||
     truthOf(filters, 'all') === true
-  const isChosen = pruneChoice(filters, 0)
+  const isChosen = prunePredicate(filters, 0)
   const users = await volumes.users()
   const needed = neededByUpdates(components)
   const chosen = (await volumes.list()).filter((volume) => {

@@ -3,7 +3,7 @@ import { existsSync, readFileSync } from 'node:fs'
 import { mkdtemp, rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { ExecutionContext } from 'ava'
-import { decodeContainerWish } from '../../api/containers/schemas/container-create.ts'
+import { decodeContainerCreate } from '../../api/containers/schemas/container-create.ts'
 import { at } from '../../base/assert.ts'
 import type { LocalNetworks } from '../../network/local/local-network.ts'
 import { until } from '../../base/testing/until.ts'
@@ -56,7 +56,7 @@ async function scene(t: ExecutionContext) {
       const HostConfig = { NetworkMode: 'none', ...host }
       const body = { Image: 'busybox:1', Cmd: ['sh', '-c', script], HostConfig }
       const { signal } = new AbortController()
-      return node.containers.create(decodeContainerWish(body, name), { signal })
+      return node.containers.create(decodeContainerCreate(body, name), { signal })
     },
     names: (): readonly string[] => node.containers.list().map(({ name }) => name),
     facts: (): StandaloneContainerState => at(node.containers.list(), 0).local,
@@ -197,7 +197,7 @@ test('a container that cannot start says why, and is not retried', async (t) => 
     HostConfig: { NetworkMode: 'none', RestartPolicy: { Name: 'always' } },
   }
   const { signal } = new AbortController()
-  const id = await node.containers.create(decodeContainerWish(body, 'app'), { signal })
+  const id = await node.containers.create(decodeContainerCreate(body, 'app'), { signal })
   await t.throwsAsync(node.containers.start(id), { message: /executable file not found/ })
   await until(() => node.facts().exitCode === 127, 'its exit code')
   t.is(node.facts().restartCount, 0)

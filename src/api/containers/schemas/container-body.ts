@@ -1,25 +1,27 @@
 /**
- * The body of `POST /containers/create`, and what container it asks for. Each member is obeyed,
- * refused with a reason (`container-validation.ts`), or one of those that change nothing:
- * - `AttachStdin`, `AttachStdout`, `AttachStderr`, `ContainerIDFile`, `ConsoleSize`: the client's
- *   own business;
- * - `ArgsEscaped`, `CpuCount`, `CpuPercent`, `IOMaximumIOps`, `IOMaximumBandwidth`: of Windows;
- * - `OnBuild`, `Shell`: of images.
+ * The schema of the `POST /containers/create` body. Each field is either honoured, rejected with a
+ * reason (`container-validation.ts`), or one of the following, which have no effect:
+ * - `AttachStdin`, `AttachStdout`, `AttachStderr`, `ContainerIDFile` and `ConsoleSize` concern only
+ *   the client.
+ * - `ArgsEscaped`, `CpuCount`, `CpuPercent`, `IOMaximumIOps` and `IOMaximumBandwidth` apply only to
+ *   Windows.
+ * - `OnBuild` and `Shell` apply only to images.
+ *
  * Source: Docker Engine API 1.50, `ContainerConfig`, `HostConfig`, `NetworkingConfig`.
  */
 import { z } from 'zod'
 import { healthcheck, mount, ulimit } from '../../services/container-spec-schema.ts'
-import { integer, labels, texts } from '../../http/schema-fields.ts'
+import { integer, labels, stringList } from '../../http/schema-fields.ts'
 
 const text = z.string()
 const flag = z.boolean()
-/** A list whose only element may stand alone. */
-const words = z.union([text, texts])
+/** A list of strings, or a single string. */
+const stringOrList = z.union([text, stringList])
 const devices = z.array(
   z.looseObject({ Path: text, Rate: integer, Weight: integer }).exactPartial(),
 )
 
-/** Also what `POST /containers/{id}/update` takes. */
+/** `POST /containers/{id}/update` accepts these fields too. */
 const resources = {
   CpuShares: integer,
   Memory: integer,
@@ -42,7 +44,7 @@ const resources = {
       .looseObject({ PathOnHost: text, PathInContainer: text, CgroupPermissions: text })
       .exactPartial(),
   ),
-  DeviceCgroupRules: texts,
+  DeviceCgroupRules: stringList,
   DeviceRequests: z.array(z.looseObject({ Driver: text }).exactPartial()),
   KernelMemory: integer,
   KernelMemoryTCP: integer,
@@ -63,7 +65,7 @@ const restartPolicy = z.looseObject({ Name: text, MaximumRetryCount: integer }).
 const hostConfig = z
   .looseObject({
     ...resources,
-    Binds: texts,
+    Binds: stringList,
     ContainerIDFile: text,
     NetworkMode: text,
     AutoRemove: flag,
@@ -74,25 +76,25 @@ const hostConfig = z
     ),
     RestartPolicy: restartPolicy,
     VolumeDriver: text,
-    VolumesFrom: texts,
+    VolumesFrom: stringList,
     ConsoleSize: z.array(integer),
-    CapAdd: words,
-    CapDrop: words,
+    CapAdd: stringOrList,
+    CapDrop: stringOrList,
     CgroupnsMode: text,
-    Dns: texts,
-    DnsOptions: texts,
-    DnsSearch: texts,
-    ExtraHosts: texts,
-    GroupAdd: texts,
+    Dns: stringList,
+    DnsOptions: stringList,
+    DnsSearch: stringList,
+    ExtraHosts: stringList,
+    GroupAdd: stringList,
     IpcMode: text,
     Cgroup: text,
-    Links: texts,
+    Links: stringList,
     OomScoreAdj: integer,
     PidMode: text,
     Privileged: flag,
     PublishAllPorts: flag,
     ReadonlyRootfs: flag,
-    SecurityOpt: texts,
+    SecurityOpt: stringList,
     StorageOpt: labels,
     Tmpfs: labels,
     UTSMode: text,
@@ -101,29 +103,29 @@ const hostConfig = z
     Sysctls: labels,
     Runtime: text,
     Isolation: text,
-    MaskedPaths: texts,
-    ReadonlyPaths: texts,
+    MaskedPaths: stringList,
+    ReadonlyPaths: stringList,
     Init: flag,
     Annotations: labels,
     Mounts: z.array(mount),
   })
   .exactPartial()
 
-/** A place on a network. */
+/** A container's settings for one network. */
 export const endpointSettings = z
   .looseObject({
     IPAMConfig: z
-      .looseObject({ IPv4Address: text, IPv6Address: text, LinkLocalIPs: texts })
+      .looseObject({ IPv4Address: text, IPv6Address: text, LinkLocalIPs: stringList })
       .exactPartial(),
-    Links: texts,
-    Aliases: texts,
+    Links: stringList,
+    Aliases: stringList,
     MacAddress: text,
     DriverOpts: labels,
     GwPriority: integer,
   })
   .exactPartial()
 
-const anything = z.record(text, z.looseObject({}))
+const stringSet = z.record(text, z.looseObject({}))
 
 /** `POST /containers/create`. */
 export const containerBody = z
@@ -134,25 +136,25 @@ export const containerBody = z
     AttachStdin: flag,
     AttachStdout: flag,
     AttachStderr: flag,
-    ExposedPorts: anything,
+    ExposedPorts: stringSet,
     Tty: flag,
     OpenStdin: flag,
     StdinOnce: flag,
-    Env: texts,
-    Cmd: words,
+    Env: stringList,
+    Cmd: stringOrList,
     Healthcheck: healthcheck,
     ArgsEscaped: flag,
     Image: text,
-    Volumes: anything,
+    Volumes: stringSet,
     WorkingDir: text,
-    Entrypoint: words,
+    Entrypoint: stringOrList,
     NetworkDisabled: flag,
     MacAddress: text,
-    OnBuild: texts,
+    OnBuild: stringList,
     Labels: labels,
     StopSignal: text,
     StopTimeout: integer,
-    Shell: texts,
+    Shell: stringList,
     HostConfig: hostConfig,
     NetworkingConfig: z
       .looseObject({ EndpointsConfig: z.record(text, endpointSettings) })
@@ -160,9 +162,9 @@ export const containerBody = z
   })
   .exactPartial()
 
-/** What a client gives; absent members are as Docker has them. */
+/** The body as the client sent it. Omitted fields take Docker's defaults. */
 export type ContainerBody = z.output<typeof containerBody>
-/** How it is to run on this node. */
+/** The host-specific settings of a container. */
 export type HostConfig = z.output<typeof hostConfig>
 
 /** `POST /containers/{id}/update`. */

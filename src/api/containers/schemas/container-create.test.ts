@@ -1,8 +1,8 @@
 import test from 'ava'
-import { decodeContainerWish } from './container-create.ts'
+import { decodeContainerCreate } from './container-create.ts'
 
-test('what docker run asks for becomes a task’s words, or is refused with a reason', (t) => {
-  const wish = decodeContainerWish(
+test('docker run options are converted to a task spec, or rejected with a reason', (t) => {
+  const request = decodeContainerCreate(
     {
       Image: 'hello:1',
       Cmd: 'serve',
@@ -24,7 +24,7 @@ test('what docker run asks for becomes a task’s words, or is refused with a re
     },
     'c1',
   )
-  const { ContainerSpec: container, Resources: resources } = wish.spec
+  const { ContainerSpec: container, Resources: resources } = request.spec
   t.deepEqual([container.Command, container.Args], [['serve'], []])
   t.is(container.StopGracePeriod, 3e9)
   t.deepEqual(container.Hosts, ['10.0.0.5\tdb', 'fd00::1\tsix'])
@@ -49,9 +49,9 @@ test('what docker run asks for becomes a task’s words, or is refused with a re
     { Type: 'volume', Target: '/cache' },
   ])
   t.deepEqual(resources, { Limits: { MemoryBytes: 64e6 }, Reservations: {} })
-  t.deepEqual(wish.restart, { name: 'on-failure', attemptsMax: 2 })
+  t.deepEqual(request.restart, { name: 'on-failure', attemptsMax: 2 })
   const port = { containerPort: 80, protocol: 'tcp', hostAddress: '', hostPort: 8000 }
-  t.deepEqual(wish.network, {
+  t.deepEqual(request.network, {
     type: 'networks',
     endpoints: [{ network: 'bridge', aliases: ['web'] }],
     ports: [
@@ -61,14 +61,14 @@ test('what docker run asks for becomes a task’s words, or is refused with a re
     publishesAll: false,
   })
 
-  const refusalOf = (HostConfig: object): string =>
-    t.throws(() => decodeContainerWish({ Image: 'hello:1', HostConfig }, '')).message
-  t.regex(refusalOf({ DeviceRequests: [{ Driver: 'nvidia' }] }), /--device/)
-  t.regex(refusalOf({ PidMode: 'other' }), /PidMode: "other" is not supported/)
-  t.regex(refusalOf({ Binds: ['x:y'] }), /invalid volume specification/)
-  t.regex(refusalOf({ Binds: ['a:/x'], Tmpfs: { '/x/': '' } }), /Duplicate mount point/)
+  const errorMessage = (HostConfig: object): string =>
+    t.throws(() => decodeContainerCreate({ Image: 'hello:1', HostConfig }, '')).message
+  t.regex(errorMessage({ DeviceRequests: [{ Driver: 'nvidia' }] }), /--device/)
+  t.regex(errorMessage({ PidMode: 'other' }), /PidMode: "other" is not supported/)
+  t.regex(errorMessage({ Binds: ['x:y'] }), /invalid volume specification/)
+  t.regex(errorMessage({ Binds: ['a:/x'], Tmpfs: { '/x/': '' } }), /Duplicate mount point/)
   t.regex(
-    refusalOf({ AutoRemove: true, RestartPolicy: { Name: 'always' } }),
+    errorMessage({ AutoRemove: true, RestartPolicy: { Name: 'always' } }),
     /can't create 'AutoRemove' container with restart policy/,
   )
 })

@@ -1,4 +1,4 @@
-/** The container that the body of `POST /containers/create` asks for, in the node's own words. */
+/** Converts the body of `POST /containers/create` to a `ContainerCreateRequest`. */
 import { withoutUndefined } from '../../../base/without-undefined.ts'
 import type {
   ContainerChanges,
@@ -11,13 +11,18 @@ import { assertNameSettings } from '../../../store/specs/name-settings.ts'
 import type { ContainerSpec, TaskSpec } from '../../../store/specs/spec.ts'
 import { containerBody, updateBody } from './container-body.ts'
 import type { ContainerBody, HostConfig } from './container-body.ts'
-import { wantedMounts } from './container-mounts.ts'
-import { wantedNetwork } from './container-network.ts'
-import { assertSupported, isEmpty, privilegesOf, restartWish } from './container-validation.ts'
+import { parseMounts } from './container-mounts.ts'
+import { parseNetworkMode } from './container-network.ts'
+import {
+  assertSupported,
+  isEmpty,
+  parseSecurityOptions,
+  parseRestartPolicy,
+} from './container-validation.ts'
 import { decode } from '../../http/decode.ts'
 
-/** What container is asked for. @throws INVALID_ARGUMENT, UNIMPLEMENTED for what Skein has not */
-export function decodeContainerWish(value: unknown, name: string): ContainerCreateRequest {
+/** @throws INVALID_ARGUMENT, or UNIMPLEMENTED for features that Skein does not support */
+export function decodeContainerCreate(value: unknown, name: string): ContainerCreateRequest {
   const body = decode(containerBody, value)
   const { HostConfig: host = {}, NetworkingConfig: _networking, ...config } = body
   assertSupported(body, host)
@@ -27,46 +32,49 @@ export function decodeContainerWish(value: unknown, name: string): ContainerCrea
     name,
     spec: {
       ContainerSpec: container,
-      Resources: resourcesOf(host),
+      Resources: toResources(host),
       ...logDriver(host),
     },
     local: { ...localSettings(host), ...(body.StdinOnce === true && { endsInput: true }) },
-    network: wantedNetwork(body, host),
-    restart: restartWish(host),
+    network: parseNetworkMode(body, host),
+    restart: parseRestartPolicy(host),
     isBrief: host.AutoRemove === true,
     volumesFrom: host.VolumesFrom ?? [],
     asked: { config, hostConfig: host },
   }
 }
 
-/** What `update` changes; absent members stay. @throws INVALID_ARGUMENT, UNIMPLEMENTED */
+/**
+ * Decodes the body of `update`. Omitted fields keep their values.
+ * @throws INVALID_ARGUMENT, UNIMPLEMENTED
+ */
 export function decodeContainerChanges(value: unknown): ContainerChanges {
   const host = decode(updateBody, value)
   assertSupported({}, host)
-  // The docker CLI sends all members, empty or 0 where nothing was said.
-  const restart = (host.RestartPolicy?.Name ?? '') === '' ? undefined : restartWish(host)
-  const asked = Object.fromEntries(Object.entries(host).filter(([, one]) => !isEmpty(one)))
-  return { restart, resources: resourcesOf(host), limits: kernelLimits(host), asked }
+  // The docker CLI sends every field, and uses empty or 0 for those that the user did not set.
+  const restart = (host.RestartPolicy?.Name ?? '') === '' ? undefined : parseRestartPolicy(host)
+  const asked = Object.fromEntries(Object.entries(host).filter(([, field]) => !isEmpty(field)))
+  return { restart, resources: toResources(host), limits: kernelLimits(host), asked }
 }
 
 function containerSpec(body: ContainerBody, host: HostConfig): ContainerSpec {
   const { StopTimeout: stopSeconds, Domainname: domain = '', Image = '' } = body
   const sysctls = { ...host.Sysctls, ...(domain === '' ? {} : { 'kernel.domainname': domain }) }
-  const members = {
-    ...commandOf(body),
+  const fields = {
+    ...toCommandSpec(body),
     Labels: body.Labels,
     Hostname: body.Hostname || undefined,
     Env: body.Env,
     Dir: body.WorkingDir || undefined,
     User: body.User || undefined,
     Groups: host.GroupAdd,
-    Privileges: privilegesOf(host),
+    Privileges: parseSecurityOptions(host),
     Init: host.Init,
     StopSignal: body.StopSignal || undefined,
     TTY: body.Tty,
     OpenStdin: body.OpenStdin,
     ReadOnly: host.ReadonlyRootfs,
-    Mounts: wantedMounts(body, host),
+    Mounts: parseMounts(body, host),
     StopGracePeriod: stopSeconds === undefined ? undefined : stopSeconds * 1e9,
     Healthcheck: body.Healthcheck,
     DNSConfig: {
@@ -75,21 +83,24 @@ function containerSpec(body: ContainerBody, host: HostConfig): ContainerSpec {
     },
     Hosts: host.ExtraHosts?.map(hostsLine),
     Sysctls: sysctls,
-    CapabilityAdd: host.CapAdd === undefined ? undefined : listOf(host.CapAdd),
-    CapabilityDrop: host.CapDrop === undefined ? undefined : listOf(host.CapDrop),
+    CapabilityAdd: host.CapAdd === undefined ? undefined : toList(host.CapAdd),
+    CapabilityDrop: host.CapDrop === undefined ? undefined : toList(host.CapDrop),
     Ulimits: host.Ulimits,
     OomScoreAdj: host.OomScoreAdj || undefined,
   }
-  return { Image, ...withoutUndefined(members) }
+  return { Image, ...withoutUndefined(fields) }
 }
 
 /**
- * In a service's words. An entry point that is an empty text takes the image's away, and with it
- * the image's arguments.
+ * Converts the entrypoint and command to service spec fields. An empty string as the entrypoint
+ * clears the image's entrypoint, and its arguments with it.
  */
-function commandOf({ Entrypoint, Cmd }: ContainerBody): Pick<ContainerSpec, 'Command' | 'Args'> {
-  const args = listOf(Cmd ?? [])
-  const command = listOf(Entrypoint ?? [])
+function toCommandSpec({
+  Entrypoint,
+  Cmd,
+}: ContainerBody): Pick<ContainerSpec, 'Command' | 'Args'> {
+  const args = toList(Cmd ?? [])
+  const command = toList(Entrypoint ?? [])
   const isReset = command.length === 1 && command[0] === ''
   if (isReset) return { Command: args.slice(0, 1), Args: args.slice(1) }
   return withoutUndefined({
@@ -98,14 +109,14 @@ function commandOf({ Entrypoint, Cmd }: ContainerBody): Pick<ContainerSpec, 'Com
   })
 }
 
-/** `db:10.0.0.5` as a line of /etc/hosts. */
+/** Converts `db:10.0.0.5` to a line of /etc/hosts. */
 function hostsLine(entry: string): string {
   const [, name = '', address = ''] = /^([^:=]+)[:=](.+)$/.exec(entry) ?? []
   return `${address.replaceAll(/[[\]]/g, '')}\t${name}`
 }
 
-/** In a service's words. */
-function resourcesOf(host: HostConfig): NonNullable<TaskSpec['Resources']> {
+/** Converts the resource limits to service spec fields. */
+function toResources(host: HostConfig): NonNullable<TaskSpec['Resources']> {
   const { Memory: MemoryBytes, NanoCpus: NanoCPUs, PidsLimit: pids = 0 } = host
   const { MemoryReservation: reserved } = host
   const Pids = pids > 0 ? pids : undefined
@@ -127,8 +138,8 @@ function logDriver({ LogConfig: log }: HostConfig): Pick<TaskSpec, 'LogDriver'> 
 function localSettings(host: HostConfig): StandaloneSettings {
   const settings = {
     isPrivileged: host.Privileged,
-    devices: host.Devices?.map(({ PathOnHost: source = '', PathInContainer: target, ...more }) => {
-      return { source, target: target || source, access: more.CgroupPermissions || 'rwm' }
+    devices: host.Devices?.map(({ PathOnHost: source = '', PathInContainer: target, ...rest }) => {
+      return { source, target: target || source, access: rest.CgroupPermissions || 'rwm' }
     }),
     deviceRules: host.DeviceCgroupRules,
     shmBytes: host.ShmSize || undefined,
@@ -158,12 +169,12 @@ function kernelLimits(host: HostConfig): KernelLimits {
   })
 }
 
-/** Others than these are one of its own; `assertSupported` has looked at them. */
+/** Any other mode means a private namespace; `assertSupported` has already validated it. */
 function sharedNamespace(mode = ''): SharedNamespace | undefined {
   if (mode === 'host') return 'host'
   return mode.startsWith('container:') ? { container: mode.slice('container:'.length) } : undefined
 }
 
-function listOf(value: string | readonly string[]): readonly string[] {
+function toList(value: string | readonly string[]): readonly string[] {
   return typeof value === 'string' ? [value] : value
 }

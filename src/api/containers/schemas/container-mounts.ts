@@ -1,4 +1,4 @@
-/** What a container mounts: `-v`, `--mount`, `--tmpfs` and the volumes of its own, as one list. */
+/** Combines `-v`, `--mount`, `--tmpfs` and anonymous volumes into one list of mounts. */
 import { isAbsolute, resolve } from 'node:path'
 import { SwarmError } from '../../../base/errors.ts'
 import { parseBytes } from '../../../formats/quantity.ts'
@@ -7,32 +7,35 @@ import type { MountSpec } from '../../../store/specs/spec.ts'
 import type { ContainerBody, HostConfig } from './container-body.ts'
 
 const PROPAGATION = /^r?(?:private|shared|slave)$/
-/** For files shared with a virtual machine, and labels that all mounts get where there are any. */
+/**
+ * Modes with no effect here: the default `rw`, modes for files shared with a virtual machine, and
+ * SELinux relabelling, which every mount gets where labels are in use.
+ */
 const HARMLESS = /^(?:rw|consistent|cached|delegated|[zZ])$/
 
 /** @throws INVALID_ARGUMENT */
-export function wantedMounts(
+export function parseMounts(
   { Volumes: volumes = {} }: ContainerBody,
   host: HostConfig,
 ): readonly MountSpec[] {
-  const { Binds: binds = [], Mounts: mounts = [], Tmpfs: memory = {} } = host
-  const given = [
+  const { Binds: binds = [], Mounts: mounts = [], Tmpfs: tmpfs = {} } = host
+  const explicit = [
     ...binds.map(bindMount),
     ...mounts,
-    ...Object.entries(memory).map(([target, options]) => tmpfsMount(target, options)),
+    ...Object.entries(tmpfs).map(([target, options]) => tmpfsMount(target, options)),
   ]
-  const places = given.map(({ Target: target }) => resolve('/', target))
-  const twice = places.find((place, at) => places.indexOf(place) !== at)
-  if (twice !== undefined) throw invalid(`Duplicate mount point: ${twice}`)
-  const own = Object.keys(volumes).flatMap((spec): MountSpec[] => {
-    // Old clients have `-v` here, too.
+  const targets = explicit.map(({ Target: target }) => resolve('/', target))
+  const duplicate = targets.find((path, index) => targets.indexOf(path) !== index)
+  if (duplicate !== undefined) throw invalid(`Duplicate mount point: ${duplicate}`)
+  const anonymous = Object.keys(volumes).flatMap((spec): MountSpec[] => {
+    // Old clients also put `-v` specifications here.
     const mount: MountSpec = spec.includes(':') ? bindMount(spec) : { Type: 'volume', Target: spec }
-    return places.includes(resolve('/', mount.Target)) ? [] : [mount]
+    return targets.includes(resolve('/', mount.Target)) ? [] : [mount]
   })
-  return [...given, ...own]
+  return [...explicit, ...anonymous]
 }
 
-/** `/host/path:/place:ro`, `name:/place`, `/place`. */
+/** Parses `/host/path:/target:ro`, `name:/target` or `/target`. */
 function bindMount(spec: string): MountSpec {
   const parts = spec.split(':')
   const [first = '', second, modes = ''] = parts
@@ -41,12 +44,12 @@ function bindMount(spec: string): MountSpec {
   if (parts.length > 3 || !isAbsolute(target) || (second !== undefined && source === '')) {
     throw invalid(`invalid volume specification: '${spec}'`)
   }
-  const words = modes.split(',').filter((word) => word !== '')
-  const propagation = words.find((word) => PROPAGATION.test(word))
-  const others = words.filter((word) => word !== propagation && !HARMLESS.test(word))
+  const optionList = modes.split(',').filter((option) => option !== '')
+  const propagation = optionList.find((option) => PROPAGATION.test(option))
+  const others = optionList.filter((option) => option !== propagation && !HARMLESS.test(option))
   const isReadOnly = others.includes('ro')
   const isNoCopy = others.includes('nocopy')
-  if (others.some((word) => word !== 'ro' && word !== 'nocopy')) {
+  if (others.some((option) => option !== 'ro' && option !== 'nocopy')) {
     throw invalid(`invalid mode: ${modes}`)
   }
   const common = { Target: target, Source: source, ...(isReadOnly ? { ReadOnly: true } : {}) }
@@ -58,26 +61,26 @@ function bindMount(spec: string): MountSpec {
   return { ...common, Type: 'bind', BindOptions }
 }
 
-/** `rw,noexec,size=64m,mode=1777`, as mount(8) has them. */
+/** Parses options in the syntax of mount(8), such as `rw,noexec,size=64m,mode=1777`. */
 function tmpfsMount(target: string, options: string): MountSpec {
-  const words = options.split(',').filter((word) => word !== '')
-  const valueOf = (name: string): string | undefined =>
-    words.findLast((word) => word.startsWith(`${name}=`))?.slice(name.length + 1)
-  const size = valueOf('size')
-  const mode = valueOf('mode')
+  const optionList = options.split(',').filter((option) => option !== '')
+  const optionValue = (name: string): string | undefined =>
+    optionList.findLast((option) => option.startsWith(`${name}=`))?.slice(name.length + 1)
+  const size = optionValue('size')
+  const mode = optionValue('mode')
   const SizeBytes = size === undefined ? undefined : parseBytes(size)
   const Mode = mode === undefined ? undefined : Number.parseInt(mode, 8)
-  const executes = words.findLast((word) => word === 'exec' || word === 'noexec')
+  const execOption = optionList.findLast((option) => option === 'exec' || option === 'noexec')
   const known = /^(?:rw|ro|nosuid|nodev|exec|noexec|size=.*|mode=.*)$/
-  const unknown = words.find((word) => !known.test(word))
+  const unknown = optionList.find((option) => !known.test(option))
   if (unknown !== undefined || Number.isNaN(SizeBytes) || Number.isNaN(Mode)) {
     throw invalid(`invalid tmpfs option ${JSON.stringify(unknown ?? options)}`)
   }
-  const Options = executes === undefined ? undefined : [[executes]]
+  const Options = execOption === undefined ? undefined : [[execOption]]
   return {
     Type: 'tmpfs',
     Target: target,
-    ...(words.includes('ro') ? { ReadOnly: true } : {}),
+    ...(optionList.includes('ro') ? { ReadOnly: true } : {}),
     TmpfsOptions: withoutUndefined({ SizeBytes, Mode, Options }),
   }
 }

@@ -1,4 +1,4 @@
-/** How a container is to be connected: `--network`, `-p`, and what clients say of each network. */
+/** Decodes a container's network settings: `--network`, `-p` and the per-network options. */
 import type { z } from 'zod'
 import { SwarmError } from '../../../base/errors.ts'
 import type { EndpointRequest, HostPortRequest } from '../../../network/local/local-network.ts'
@@ -6,11 +6,11 @@ import { withoutUndefined } from '../../../base/without-undefined.ts'
 import type { ContainerNetworkMode } from '../../../runtime/standalone-container.ts'
 import type { ContainerBody, HostConfig, endpointSettings } from './container-body.ts'
 
-/** The network that containers are on unless they say otherwise. */
+/** The network that containers join by default. */
 const DEFAULT_NETWORK = 'bridge'
 
 /** @throws INVALID_ARGUMENT, UNIMPLEMENTED */
-export function wantedNetwork(body: ContainerBody, host: HostConfig): ContainerNetworkMode {
+export function parseNetworkMode(body: ContainerBody, host: HostConfig): ContainerNetworkMode {
   const mode = networkName(host.NetworkMode ?? '')
   if (body.NetworkDisabled === true || mode === 'none') return { type: 'none' }
   if (mode === 'host') return { type: 'host' }
@@ -46,33 +46,33 @@ export function endpointRequest(
     const [name, alias = name] = link.split(':')
     return alias === name
   })
-  const refused = [
-    ['addresses of IPv6', (addresses.IPv6Address ?? '') !== ''],
+  const unsupported = [
+    ['IPv6 addresses', (addresses.IPv6Address ?? '') !== ''],
     ['link-local addresses', (addresses.LinkLocalIPs ?? []).length > 0],
-    ['hardware addresses of one’s own', (settings.MacAddress ?? '') !== ''],
-    ['options of drivers', Object.keys(options).length > 0],
-    ['links with another name (use a network alias)', !isPlainLink],
+    ['custom MAC addresses', (settings.MacAddress ?? '') !== ''],
+    ['driver options', Object.keys(options).length > 0],
+    ['links with an alias (use a network alias)', !isPlainLink],
   ] as const
-  const [fault] = refused.find(([, isAsked]) => isAsked) ?? []
-  if (fault !== undefined) {
-    throw new SwarmError('UNIMPLEMENTED', `network ${network}: ${fault} are not supported`)
+  const [feature] = unsupported.find(([, isRequested]) => isRequested) ?? []
+  if (feature !== undefined) {
+    throw new SwarmError('UNIMPLEMENTED', `network ${network}: ${feature} are not supported`)
   }
   const address = addresses.IPv4Address || undefined
   return { network, ...withoutUndefined({ address, aliases: settings.Aliases }) }
 }
 
-/** `80/tcp` and where it is to answer. @throws INVALID_ARGUMENT */
+/** Parses a container port such as `80/tcp` and its host binding. @throws INVALID_ARGUMENT */
 function hostPort(
   port: string,
-  { HostIp: hostAddress = '', HostPort: wanted = '' }: { HostIp?: string; HostPort?: string },
+  { HostIp: hostAddress = '', HostPort: hostPortText = '' }: { HostIp?: string; HostPort?: string },
 ): HostPortRequest {
   const [, digits = '', protocol = 'tcp'] = /^(\d{1,5})(?:\/(tcp|udp|sctp))?$/i.exec(port) ?? []
-  const [, first = '', last] = /^(\d{0,5})(?:-(\d{1,5}))?$/.exec(wanted) ?? []
+  const [, first = '', last] = /^(\d{0,5})(?:-(\d{1,5}))?$/.exec(hostPortText) ?? []
   const containerPort = Number(digits)
   const numbers = [containerPort, Number(first), Number(last ?? first)]
-  const isValid = digits !== '' && (first !== '' || wanted === '')
+  const isValid = digits !== '' && (first !== '' || hostPortText === '')
   if (!isValid || numbers.some((number) => number > 65_535)) {
-    const message = `invalid port specification: "${wanted}:${port}"`
+    const message = `invalid port specification: "${hostPortText}:${port}"`
     throw new SwarmError('INVALID_ARGUMENT', message)
   }
   return {

@@ -1,31 +1,33 @@
-/** What a client may ask of a container and Skein does not do, each with the reason. */
+/** Rejects container options that Skein does not support, each with a reason. */
 import { SwarmError } from '../../../base/errors.ts'
 import { assertHealthcheck } from '../../../control/commands/healthcheck.ts'
 import type { ContainerRestartPolicy } from '../../../runtime/standalone-container.ts'
 import type { ContainerSpec } from '../../../store/specs/spec.ts'
 import type { ContainerBody, HostConfig } from './container-body.ts'
 
-/** Members of the host's part that must be absent, empty or 0, and what to do instead. */
-const REFUSED: Readonly<Partial<Record<keyof HostConfig, string>>> = {
-  BlkioDeviceReadBps: 'limits of single disks are not supported; use --blkio-weight',
-  BlkioDeviceReadIOps: 'limits of single disks are not supported; use --blkio-weight',
-  BlkioDeviceWriteBps: 'limits of single disks are not supported; use --blkio-weight',
-  BlkioDeviceWriteIOps: 'limits of single disks are not supported; use --blkio-weight',
-  BlkioWeightDevice: 'limits of single disks are not supported; use --blkio-weight',
+/** `HostConfig` fields that must be absent, empty or 0, with the error message for each. */
+const UNSUPPORTED_FIELDS: Readonly<Partial<Record<keyof HostConfig, string>>> = {
+  BlkioDeviceReadBps: 'per-device limits are not supported; use --blkio-weight',
+  BlkioDeviceReadIOps: 'per-device limits are not supported; use --blkio-weight',
+  BlkioDeviceWriteBps: 'per-device limits are not supported; use --blkio-weight',
+  BlkioDeviceWriteIOps: 'per-device limits are not supported; use --blkio-weight',
+  BlkioWeightDevice: 'per-device limits are not supported; use --blkio-weight',
   Cgroup: 'joining the cgroup of another container is not supported',
-  CgroupParent: 'Skein chooses the parents of cgroups',
+  CgroupParent: 'a custom parent cgroup is not supported',
   CpuRealtimePeriod: 'realtime scheduling is not supported; use --cpus or --cpu-shares',
   CpuRealtimeRuntime: 'realtime scheduling is not supported; use --cpus or --cpu-shares',
-  DeviceRequests: 'device drivers (--gpus) are not supported; name the devices with --device',
-  KernelMemory: 'limits of kernel memory are not supported, as by current kernels; use --memory',
-  KernelMemoryTCP: 'limits of kernel memory are not supported, as by current kernels; use --memory',
-  Links: 'links are not supported; put both containers on one network, where names are known',
-  OomKillDisable: 'containers without a memory limit of last resort are not supported',
-  StorageOpt: 'quotas of a container’s files are not supported',
+  DeviceRequests: 'device drivers (--gpus) are not supported; add the devices with --device',
+  KernelMemory:
+    'kernel memory limits are not supported, as current kernels lack them; use --memory',
+  KernelMemoryTCP:
+    'kernel memory limits are not supported, as current kernels lack them; use --memory',
+  Links: 'links are not supported; put both containers on one network, where names resolve',
+  OomKillDisable: 'disabling the OOM killer is not supported',
+  StorageOpt: 'storage quotas for containers are not supported',
 }
 
-/** Members with words of which some are supported. */
-const WORDS: readonly (readonly [keyof HostConfig, RegExp])[] = [
+/** Fields for which only some values are supported. */
+const SUPPORTED_VALUES: readonly (readonly [keyof HostConfig, RegExp])[] = [
   ['CgroupnsMode', /^(?:private|host)?$/],
   ['IpcMode', /^(?:private|shareable|none|host|container:.+)?$/],
   ['Isolation', /^(?:default)?$/],
@@ -38,17 +40,17 @@ const WORDS: readonly (readonly [keyof HostConfig, RegExp])[] = [
 
 /** @throws INVALID_ARGUMENT, UNIMPLEMENTED */
 export function assertSupported(body: ContainerBody, host: HostConfig): void {
-  for (const [name, reason] of Object.entries(REFUSED)) {
+  for (const [name, reason] of Object.entries(UNSUPPORTED_FIELDS)) {
     if (!isEmpty(host[name])) throw new SwarmError('UNIMPLEMENTED', `${name}: ${reason}`)
   }
-  for (const [name, known] of WORDS) {
+  for (const [name, known] of SUPPORTED_VALUES) {
     const value = host[name]
     if (typeof value === 'string' && !known.test(value)) {
       throw new SwarmError('INVALID_ARGUMENT', `${name}: "${value}" is not supported`)
     }
   }
   if ((body.MacAddress ?? '') !== '') {
-    throw new SwarmError('UNIMPLEMENTED', 'MacAddress: Skein chooses the addresses of devices')
+    throw new SwarmError('UNIMPLEMENTED', 'MacAddress: custom MAC addresses are not supported')
   }
   for (const entry of host.ExtraHosts ?? []) {
     if (/^[^:=]+[:=].+$/.test(entry)) continue
@@ -57,16 +59,16 @@ export function assertSupported(body: ContainerBody, host: HostConfig): void {
   assertHealthcheck(body.Healthcheck)
 }
 
-/** Whether a member says nothing. */
+/** Reports whether a field is unset: missing, false, 0 or empty. */
 export function isEmpty(value: unknown): boolean {
   if (typeof value !== 'object' || value === null) return !value
   return Object.keys(value).length === 0
 }
 
-/** @throws INVALID_ARGUMENT in Docker's words */
-export function restartWish({
+/** @throws INVALID_ARGUMENT with Docker's message */
+export function parseRestartPolicy({
   RestartPolicy: policy,
-  AutoRemove: isBrief,
+  AutoRemove: isAutoRemove,
 }: HostConfig): ContainerRestartPolicy {
   const { Name: name = '', MaximumRetryCount: attemptsMax = 0 } = policy ?? {}
   const isKnown = ['', 'no', 'always', 'unless-stopped', 'on-failure'].includes(name)
@@ -75,7 +77,7 @@ export function restartWish({
     const rule = 'maximum retry count can only be used with restart policy on-failure'
     throw new SwarmError('INVALID_ARGUMENT', `invalid restart policy: ${rule}`)
   }
-  if (isBrief === true && name !== '' && name !== 'no') {
+  if (isAutoRemove === true && name !== '' && name !== 'no') {
     const message = `can't create 'AutoRemove' container with restart policy`
     throw new SwarmError('INVALID_ARGUMENT', message)
   }
@@ -84,28 +86,30 @@ export function restartWish({
 
 type Privileges = NonNullable<ContainerSpec['Privileges']>
 
-/** `--security-opt`. @throws INVALID_ARGUMENT */
-export function privilegesOf({ SecurityOpt: options = [] }: HostConfig): Privileges | undefined {
-  const privileges = Object.assign({}, ...options.map(privilegeOf)) as Privileges
+/** Parses `--security-opt`. @throws INVALID_ARGUMENT */
+export function parseSecurityOptions({
+  SecurityOpt: options = [],
+}: HostConfig): Privileges | undefined {
+  const privileges = Object.assign({}, ...options.map(parseSecurityOption)) as Privileges
   return options.length === 0 ? undefined : privileges
 }
 
-function privilegeOf(option: string): Privileges {
+function parseSecurityOption(option: string): Privileges {
   const [, key = option, value = ''] = /^([a-z-]+)[=:]([\s\S]*)$/.exec(option) ?? []
   if (key === 'no-new-privileges') return { NoNewPrivileges: value !== 'false' }
   if (key === 'apparmor' && value === 'unconfined') return { AppArmor: { Mode: 'disabled' } }
   if (key === 'label' && value === 'disable') return { SELinuxContext: { Disable: true } }
   const [, kind, name = ''] = /^(user|role|type|level):(.+)$/.exec(value) ?? []
   if (key === 'label' && kind !== undefined) {
-    const member = kind.replace(/^./, (first) => first.toUpperCase())
-    return { SELinuxContext: { [member]: name } }
+    const field = kind.replace(/^./, (first) => first.toUpperCase())
+    return { SELinuxContext: { [field]: name } }
   }
-  if (key === 'seccomp') return { Seccomp: seccompOf(value) }
+  if (key === 'seccomp') return { Seccomp: parseSeccomp(value) }
   throw new SwarmError('INVALID_ARGUMENT', `invalid --security-opt: ${JSON.stringify(option)}`)
 }
 
-/** `value`: a word, or the profile itself, which clients read from a file. */
-function seccompOf(value: string): NonNullable<Privileges['Seccomp']> {
+/** `value` is a keyword or the profile itself, which the client has read from a file. */
+function parseSeccomp(value: string): NonNullable<Privileges['Seccomp']> {
   if (value === 'unconfined') return { Mode: 'unconfined' }
   if (value === 'builtin') return { Mode: 'default' }
   return { Mode: 'custom', Profile: Buffer.from(value).toString('base64') }

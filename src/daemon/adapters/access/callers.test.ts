@@ -102,10 +102,7 @@ rootTest('members of skein-readers look, and see neither secrets nor variables',
   t.false(/SWMTKN/.test(swarm))
   t.regex(await as([READERS], 'GET', '/images/get?names=web:1'), /^403 /, 'files may be secrets')
   const refused = await as([READERS], 'POST', '/networks/create', network)
-  t.regex(
-    refused,
-    /^403 .*ann may look but not change anything: that takes root or the group skein /,
-  )
+  t.regex(refused, /^403 .*ann has read-only access: changes require root or the group skein /)
   t.regex(refused, /usermod --append --groups skein ann/)
 })
 
@@ -122,7 +119,7 @@ rootTest('members of skein change, and so does the group that the socket belongs
 rootTest('strangers are told which group it takes, whatever they ask', async (t) => {
   const { as } = await scene(t)
   const message =
-    /^403 .*user ann may not use this node: changing takes the group skein, looking skein-readers/
+    /^403 .*user ann may not use this node: changes require the group skein, reading requires skein-readers/
   for (const path of ['/info', '/_ping', '/events', '/nonsense']) {
     t.regex(await as([], 'GET', path), message)
   }
