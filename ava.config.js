@@ -9,6 +9,7 @@ export default {
     'scripts/**/*.test.ts',
     // This one replays Docker's recorded responses in process and needs no daemon.
     'cluster-tests/docker-answers/recorded.test.ts',
+    'docs.test.ts',
     'tidy.test.ts',
   ],
   require: ['./src/base/testing/seed-properties.ts'],
