@@ -1,7 +1,7 @@
 /**
  * Which tasks and services have IPv6 addresses. None is allocated: the IPv6 address is the
  * cluster's prefix followed by the IPv4 address, so every node computes the same one, and none is
- * stored (`docs/internals/decisions/0006-data-plane.md`).
+ * stored (see `docs/internals/network.md`).
  */
 import { createHash } from 'node:crypto'
 import ipaddr from 'ipaddr.js'

@@ -1,5 +1,5 @@
 /**
- * How long a node keeps images (`docs/internals/architecture.md`, How long images stay).
+ * How long a node keeps images (see "Garbage collection" in `docs/reference/images.md`).
  *
  * Every node keeps what the swarm refers to, so that none deletes the last copy. Any other image
  * stays as long as two of three things hold: it was loaded here and its name was not given to

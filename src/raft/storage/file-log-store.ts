@@ -6,8 +6,8 @@
  * - one write is in flight, and it is durable before the next begins;
  * - a segment begins with a record of the log's whole state, so compaction only deletes files;
  * - after a failed write the store refuses everything: never guess (`failed-write`).
- * Why: 3 to 6 times the writes of LevelDB and a thirtieth of its p99 (`docs/internals/raft.md`, "On
- * disk"). Only one process may have the log open, and only one can: `directory-lock.ts`.
+ * Why: 3 to 6 times the writes of LevelDB and a thirtieth of its p99 (see "Storage" in
+ * `docs/internals/raft.md`). Only one process can open the log (`directory-lock.ts`).
  */
 import { mkdir } from 'node:fs/promises'
 import { join } from 'node:path'
