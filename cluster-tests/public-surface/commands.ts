@@ -6,7 +6,7 @@ const ALIASES = ['list', 'remove', 'up', 'down']
 
 const FLAG_LINE = /^(?: {2}(-\w), | {6})(--[\w-]+)( \S)?/gm
 
-/** Lists entries such as `skein service ls`, `skein service ls --filter VALUE` and `… -f = --filter`. */
+/** Lists entries such as `skein ps`, `skein ps --filter VALUE` and `skein ps -f = --filter`. */
 export async function listCommands(cli: CliSession): Promise<string[]> {
   const pages = await cli.helpPages()
   const names = [...pages.keys()].map((command) => command.split(' '))

@@ -126,7 +126,7 @@ function firstContainer(get: (path: string) => Promise<unknown>): Promise<string
   })
 }
 
-/** Lists each field's path, and its path with its type unless the value is null. */
+// Lists each field's path, and its path with its type unless the value is null.
 function* listFields(path: string, value: unknown): Generator<string> {
   if (VARIABLE_FIELDS.test(path)) return
   if (value !== null) yield `${path}: ${Array.isArray(value) ? 'array' : typeof value}`

@@ -98,11 +98,14 @@ class TypeWalker {
     }
   }
 
-  /** Names a type that is exported or built in, and expands any other. */
+  // Names a type that is exported or built in, and expands any other.
   *#describe(path: string, type: Type | undefined): Generator<string> {
     if (type === undefined || this.#open.has(type.id)) return
     const name = this.#publicName(type)
-    if (name === undefined) return yield* this.#expand(path, type)
+    if (name === undefined) {
+      yield* this.#expand(path, type)
+      return
+    }
     yield `${path}: ${name}`
     const typeArguments = type.isTypeReference() ? this.#checker.getTypeArguments(type) : []
     for (const [index, argument] of typeArguments.entries()) {

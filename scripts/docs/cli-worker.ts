@@ -17,8 +17,9 @@ for (const name of ['stdout', 'stderr'] as const) {
 async function run(args: readonly string[]): Promise<void> {
   output = { stdout: '', stderr: '' }
   process.argv = [node, main, ...args]
+  runs += 1
   // The query makes Node evaluate the entry module again. The modules it imports stay loaded.
-  await import(`${pathToFileURL(main).href}?run=${runs++}`)
+  await import(`${pathToFileURL(main).href}?run=${runs}`)
   process.send?.({ code: process.exitCode, ...output })
 }
 
