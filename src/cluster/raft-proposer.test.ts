@@ -61,7 +61,7 @@ class TestNode {
       },
     }
     const { raft, store, clock } = this
-    const formats = { lacking: () => ['n2 (runs Skein 0.1.0)', 'n3 (is away)'] }
+    const formats = { lacking: () => ['n2 (runs Skein 0.1.0)', 'n3 (is offline)'] }
     const components = { raft, mesh, store, formats, tables, clock, random: seededRandom(1) }
     this.proposer = new RaftProposer(components, 'a')
   }
@@ -93,7 +93,7 @@ test('a newer feature is rejected until the format is raised, naming the blockin
   await t.throwsAsync(node.proposer.propose([lamp]), {
     code: 'FAILED_PRECONDITION',
     message:
-      'this needs Skein 0.2.0 or later on every node: n2 (runs Skein 0.1.0), n3 (is away); upgrade them, ' +
+      'this needs Skein 0.2.0 or later on every node: n2 (runs Skein 0.1.0), n3 (is offline); upgrade them, ' +
       'or continue without them: skein swarm upgrade --force',
   })
   await t.throwsAsync(node.proposer.propose([], { minimumFormat: 2 }), {

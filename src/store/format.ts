@@ -1,25 +1,26 @@
 /**
- * Formats of what is replicated: log entries and snapshots. A format is how its bytes are read and
- * what an entry does when it is applied, so that all replicas come to the same state; a change of
- * either is a new format. Entries carry their number and keep its rules for ever, in replays too.
+ * Formats of the replicated data: log entries and snapshots. A format defines both how the bytes
+ * are decoded and what an entry does when it is applied, so that all replicas reach the same state.
+ * Changing either requires a new format. Each entry carries its format number and is always applied
+ * by that format's rules, including in replays.
  *
- * A swarm begins with the newest format of the release that founds it, and raises it by an entry of
- * its own (`raiseFormat`); `cluster/upgrade/format-switch.ts` says when. That entry, and the header
- * of a snapshot, name the oldest release that can read what follows: a release that cannot stops
- * and says so. `features.ts` lists what each format adds.
+ * A swarm starts with the newest format of the release that creates it, and raises it with a
+ * dedicated entry (`raiseFormat`). `cluster/upgrade/format-switch.ts` decides when. That entry and
+ * the header of a snapshot name the oldest release that can read what follows, so an older release
+ * can stop with a clear error. `features.ts` lists what each format adds.
  */
 import { SwarmError } from '../base/errors.ts'
 
-/** The oldest release that reads each format; the first is 1. */
+/** The oldest release that reads each format, starting at format 1. */
 const RELEASES = ['0.1.0', '0.2.0', '0.3.0'] as const
 
-/** The format of swarms that have raised none. */
+/** The format of a swarm that has never raised it. */
 export const FORMAT_FIRST = 1
 
 /** The newest format that this release reads and writes. */
 export const FORMAT_NEWEST = RELEASES.length
 
-/** The oldest release that reads `format`, which this one does. */
+/** Returns the oldest release that reads `format`, or '' if this release does not know it. */
 export function releaseOf(format: number): string {
   return RELEASES[format - 1] ?? ''
 }
@@ -29,13 +30,14 @@ export interface FormatSource {
   cluster(): { readonly format?: number } | undefined
 }
 
-/** The format that a store's swarm writes now. */
+/** Returns the format that the swarm currently writes. */
 export function formatOf(store: FormatSource): number {
   return store.cluster()?.format ?? FORMAT_FIRST
 }
 
-/** What a node says of something that only `release` and later ones can read. */
+/** Builds the error for data that only `release` and later releases can read. */
 export function newerFormat(subject: string, release: unknown): SwarmError {
-  const needed = typeof release === 'string' ? `Skein ${release} or later` : 'a newer Skein'
-  return new SwarmError('NEWER_FORMAT', `${subject}: reading it takes ${needed}`)
+  const needed =
+    typeof release === 'string' ? `Skein ${release} or later` : 'a newer version of Skein'
+  return new SwarmError('NEWER_FORMAT', `${subject}: requires ${needed}`)
 }

@@ -1,4 +1,4 @@
-/** Formats are promises: what a release stored opens, and does in later code what it did there. */
+/** Tests that data written by earlier releases still opens and has the same effect. */
 import { readFileSync } from 'node:fs'
 import test from 'ava'
 import { packageVersion } from '../host/program-files.ts'
@@ -17,7 +17,7 @@ import { Replica, bytesOf, chunked, refusal } from './testing/replica.ts'
 import { sampleLog } from './testing/sample-log.ts'
 import type { Action, TransactionResult } from './transactions/transaction.ts'
 
-/** A result without its text, which is for people. */
+/** Returns a result without its human-readable message. */
 function outline(result: TransactionResult | undefined): unknown {
   return result?.ok === false ? { index: result.index, code: result.code } : result
 }
@@ -48,7 +48,7 @@ for (const format of [1, 2]) {
       const [result] = machine.apply([{ index: position + 1, term: 1, data }])
       t.deepEqual(outline(result), outline(recorded), `entry ${position + 1}`)
     }
-    // It also holds the texts of refusals, which repeated requests get again.
+    // The snapshot also holds the error messages, which are returned again for repeated requests.
     t.true(snapshot.equals(await bytesOf(machine)))
   })
 
@@ -71,13 +71,13 @@ function raise(format: number, release = releaseOf(format)): Action {
   return { type: 'raiseFormat', cluster: 'cluster', format, release }
 }
 
-/** An entry as a later release writes it, whose rules this one does not know. */
+/** Builds an entry in a newer format that this release does not know. */
 function newer(format: number, actions: readonly unknown[]): Uint8Array {
   const body = pack({ requestId: 'r', at: '', actions, unheardOf: [] })
   return Uint8Array.of(format, ...body)
 }
 
-test('each entry is applied by the rules of its own format, in replays too', async (t) => {
+test('each entry is applied by the rules of its own format, including in replays', async (t) => {
   const lamps: TableDefinition<StoredObject> = {
     since: 2,
     indexes: {},
@@ -86,7 +86,7 @@ test('each entry is applied by the rules of its own format, in replays too', asy
   const tables = { ...TABLES, lamps }
   const create = (id: string): Action =>
     ({ type: 'create', table: 'lamps', object: { id } }) as unknown as Action
-  // What format 1 does not know is written by force, as damage would be.
+  // Overwrite the format byte to get entries that are invalid in format 1, as corruption could.
   const entryOf = (format: number, id: string, ...actions: readonly Action[]): Uint8Array => {
     const data = encodeTransaction(transactionOf(id, actions), { format: 2, tables })
     return Uint8Array.of(format, ...data.subarray(1))
@@ -120,7 +120,7 @@ test('each entry is applied by the rules of its own format, in replays too', asy
   }
 })
 
-test('nobody lowers a format by writing the cluster anew', (t) => {
+test('updating the cluster object does not lower the format', (t) => {
   const replica = new Replica()
   replica.apply([CLUSTER])
   replica.feed(encodeTransaction(transactionOf('raise', [raise(2)]), { format: 2 }))
@@ -129,7 +129,7 @@ test('nobody lowers a format by writing the cluster anew', (t) => {
   t.is(formatOf(replica.store), 2)
 })
 
-test('what a later release wrote stops a replica, which names that release', async (t) => {
+test('data from a newer release stops a replica with an error that names the release', async (t) => {
   const replica = new Replica()
   const format = FORMAT_NEWEST + 1
   const needed = { code: 'NEWER_FORMAT', message: /Skein 7\.8\.9 or later/ }
@@ -144,7 +144,7 @@ test('what a later release wrote stops a replica, which names that release', asy
   await t.throwsAsync(replica.machine.restore(chunked(bytes, 100), 4), needed)
 })
 
-test('damage that looks like a later format is skipped', (t) => {
+test('a corrupt entry that looks like a newer format is skipped', (t) => {
   const replica = new Replica()
   const format = FORMAT_NEWEST + 1
   for (const actions of [[], 'none', [raise(FORMAT_NEWEST)], [null], { type: 'raiseFormat' }]) {
@@ -153,7 +153,7 @@ test('damage that looks like a later format is skipped', (t) => {
   t.is(replica.store.index, 5)
 })
 
-test('this release is one that reads the newest format', (t) => {
+test('the package version is at least the release of the newest format', (t) => {
   const [major = 0, minor = 0] = packageVersion().split('.').map(Number)
   const [neededMajor = 0, neededMinor = 0] = releaseOf(FORMAT_NEWEST).split('.').map(Number)
   t.true(major > neededMajor || (major === neededMajor && minor >= neededMinor))

@@ -1,4 +1,4 @@
-/** Where the swarm's images are, as far as the replicated store tells. */
+/** Derives from the replicated store which nodes have which images. */
 import { imageKey } from './tables/image-copies.ts'
 import type { CopyState } from './tables/image-copies.ts'
 import { compareTaskStates } from './tables/tasks.ts'
@@ -6,25 +6,25 @@ import type { Task, TaskState } from './tables/tasks.ts'
 import type { StoreView } from './view.ts'
 
 /**
- * What a node has of an image, the surest last: it had it, it gets it, it could not take it, it has
- * it.
+ * A node's relation to an image, in ascending order of certainty: it had the image, is fetching it,
+ * could not store it, or has it.
  */
 const HOLDINGS = ['former', 'coming', 'refused', 'present'] as const
 
 /** See {@link HOLDINGS}. */
 export type Holding = (typeof HOLDINGS)[number]
 
-/** Nodes by their ids, of each image by its {@link imageKey}. */
+/** Maps each image's {@link imageKey} to its holdings by node ID. */
 export type ImageHolders = ReadonlyMap<string, ReadonlyMap<string, Holding>>
 
-const OF_COPY: Readonly<Record<CopyState, Holding>> = {
+const BY_COPY_STATE: Readonly<Record<CopyState, Holding>> = {
   wanted: 'coming',
   present: 'present',
   full: 'refused',
 }
 
-/** A task is ready when its node has the image. */
-const OF_TASK: Readonly<Partial<Record<TaskState, Holding>>> = {
+/** A task only becomes ready once its node has the image. */
+const BY_TASK_STATE: Readonly<Partial<Record<TaskState, Holding>>> = {
   assigned: 'coming',
   accepted: 'coming',
   preparing: 'coming',
@@ -37,10 +37,10 @@ const OF_TASK: Readonly<Partial<Record<TaskState, Holding>>> = {
   rejected: 'refused',
 }
 
-/** Reads all that is known: what managers loaded, what tasks run, and what copies there are. */
+/** Combines all sources: images that managers loaded, the images of tasks, and image copies. */
 export function imageHolders(store: Pick<StoreView, 'get' | 'list'>): ImageHolders {
   const holders = new Map<string, Map<string, Holding>>()
-  /** The same by references, which thousands of tasks share. */
+  /** The same maps by image reference, as a cache, because thousands of tasks share a reference. */
   const byReference = new Map<string, Map<string, Holding>>()
   const nodesOf = (reference: string): Map<string, Holding> => {
     const key = imageKey(reference)
@@ -49,27 +49,27 @@ export function imageHolders(store: Pick<StoreView, 'get' | 'list'>): ImageHolde
     byReference.set(reference, nodes)
     return nodes
   }
-  const note = (reference: string, nodeId: string, holding: Holding): void => {
+  const record = (reference: string, nodeId: string, holding: Holding): void => {
     if (store.get('nodes', nodeId) === undefined) return
     const nodes = byReference.get(reference) ?? nodesOf(reference)
     const known = nodes.get(nodeId)
-    const isSurer = known === undefined || HOLDINGS.indexOf(holding) > HOLDINGS.indexOf(known)
-    if (isSurer) nodes.set(nodeId, holding)
+    const isMoreCertain = known === undefined || HOLDINGS.indexOf(holding) > HOLDINGS.indexOf(known)
+    if (isMoreCertain) nodes.set(nodeId, holding)
   }
-  for (const { digest, nodeId } of store.list('imageNames')) note(digest, nodeId, 'present')
+  for (const { digest, nodeId } of store.list('imageNames')) record(digest, nodeId, 'present')
   for (const { image, nodeId, state } of store.list('imageCopies')) {
-    note(image, nodeId, OF_COPY[state])
+    record(image, nodeId, BY_COPY_STATE[state])
   }
   for (const task of store.list('tasks')) {
     const holding = holdingOf(task)
-    if (holding !== undefined) note(task.spec.ContainerSpec.Image, task.nodeId, holding)
+    if (holding !== undefined) record(task.spec.ContainerSpec.Image, task.nodeId, holding)
   }
   return holders
 }
 
-/** What a task tells of its node. */
+/** Returns what a task's state implies about the image on its node. */
 function holdingOf({ status, desiredState }: Task): Holding | undefined {
-  const holding = OF_TASK[status.state]
-  const isGivenUp = holding === 'coming' && compareTaskStates(desiredState, 'running') > 0
-  return isGivenUp ? undefined : holding
+  const holding = BY_TASK_STATE[status.state]
+  const isAbandoned = holding === 'coming' && compareTaskStates(desiredState, 'running') > 0
+  return isAbandoned ? undefined : holding
 }

@@ -1,21 +1,21 @@
 /**
- * How large the reports of a worker may be. Nodes cut their texts, so that no honest report is
- * larger, whatever a runtime or a host says; the leader refuses what is.
+ * Size limits for worker reports. Nodes truncate their messages, so a legitimate report stays
+ * within the limits whatever a runtime or host outputs. The leader rejects larger reports.
  */
 
-/** Longest text in a report, in characters; the rest is in the node's log. */
+/** Maximum length of a message in a report, in characters. The node's log has the full text. */
 const REPORT_TEXT_MAX = 2_000
 
-/** A node's description with its addresses: room for a thousand of them. */
+/** Limit for a node's description and addresses. It is enough for a thousand addresses. */
 export const NODE_REPORT_BYTES_MAX = 64 * 1024
 
-/** A task's status without its ports: two long texts in any script. */
+/** Limit for a task's status without its ports. It fits two full messages in any script. */
 export const STATUS_BYTES_MAX = 16 * 1024
 
-/** Each port of the task in its status. */
+/** Additional allowance for each port in a task's status. */
 export const STATUS_PORT_BYTES_MAX = 64
 
-/** `text` as it may stand in a report. */
+/** Truncates `text` to the length that a report allows. */
 export function reportText(text: string): string {
   return text.length <= REPORT_TEXT_MAX ? text : `${text.slice(0, REPORT_TEXT_MAX - 1)}…`
 }

@@ -1,8 +1,8 @@
 /**
- * The bytes of a snapshot: frames of a 4-byte big-endian length and MessagePack. The first frame is
- * the header, then lists of objects or requests, then an end mark, so that a cut file is noticed.
- * Objects stand in order of id: equal stores have equal bytes. Readers accept any cutting into
- * chunks.
+ * The snapshot encoding: a sequence of frames, each with a 4-byte big-endian length and a
+ * MessagePack body. The first frame is the header. Lists of objects or requests follow, and an end
+ * marker reveals truncation. Objects are sorted by ID, so equal stores produce identical bytes. The
+ * reader accepts arbitrary chunk boundaries.
  */
 import { SwarmError } from '../base/errors.ts'
 import { auditNote } from './audit/audit-event.ts'
@@ -16,20 +16,20 @@ import type { AnyObject, TableDefinitions, TableName } from './tables.ts'
 import type { Cluster } from './tables/cluster.ts'
 import type { TransactionResult } from './transactions/transaction.ts'
 
-/** Objects or requests in one frame; writing yields between frames. */
+/** Number of objects or requests per frame. The writer yields between frames. */
 const SNAPSHOT_FRAME_ITEMS = 100
 
-/** Most bytes of one frame; a longer one is damage. Above 100 objects of the largest size. */
+/** Maximum frame size. It exceeds 100 of the largest objects, so a longer frame is corrupt. */
 const SNAPSHOT_FRAME_BYTES_MAX = 256 * 1024 * 1024
 
 const LENGTH_BYTES = 4
 
 /**
- * The bytes of `image`.
+ * Encodes `image` as a snapshot.
  * @yields frames
  */
 export async function* writeSnapshot(image: StoreImage): AsyncGenerator<Uint8Array> {
-  yield frame(headerOf(image))
+  yield frame(buildHeader(image))
   for (const [table, objects] of image.tables) {
     for (const items of slices<unknown>(objects)) yield frame({ type: table, items })
   }
@@ -38,15 +38,15 @@ export async function* writeSnapshot(image: StoreImage): AsyncGenerator<Uint8Arr
   yield frame({ type: 'end' })
 }
 
-/** From the second format on, the header names the release that reads it. */
-function headerOf({ index, tables }: StoreImage): object {
+/** From format 2 on, the header names the oldest release that can read the snapshot. */
+function buildHeader({ index, tables }: StoreImage): object {
   const cluster = tables.get('cluster')?.[0] as Cluster | undefined
   const format = formatOf({ cluster: () => cluster })
   const release = format === FORMAT_FIRST ? {} : { release: releaseOf(format) }
   return { type: 'skein store', format, ...release, index }
 }
 
-/** The image in `source`, of a store with `tables`. @throws STORAGE_CORRUPT, NEWER_FORMAT */
+/** Decodes a snapshot of a store with `tables`. @throws STORAGE_CORRUPT, NEWER_FORMAT */
 export async function readSnapshot(
   source: AsyncIterable<Uint8Array>,
   tables: TableDefinitions = TABLES,
@@ -56,7 +56,7 @@ export async function readSnapshot(
   return reader.finish()
 }
 
-/** Collects frames; knows what may come next. */
+/** Collects frames and checks their order. */
 class ImageReader {
   #status: 'header' | 'body' | 'end' = 'header'
   #index = 0
@@ -71,14 +71,14 @@ class ImageReader {
   }
 
   onFrame(value: Readonly<Record<string, unknown>>): void {
-    if (this.#status === 'end') throw corrupt('there is more after the end mark')
+    if (this.#status === 'end') throw corrupt('there is data after the end marker')
     if (this.#status === 'header') this.#onHeader(value)
     else if (value['type'] === 'end') this.#status = 'end'
     else this.#onItems(value)
   }
 
   finish(): StoreImage {
-    if (this.#status !== 'end') throw corrupt('the end is missing')
+    if (this.#status !== 'end') throw corrupt('the end marker is missing')
     const [index, tables, requests, audit] = [this.#index, this.#lists, this.#requests, this.#audit]
     return { index, tables, requests, audit }
   }
@@ -109,15 +109,15 @@ class ImageReader {
       return
     }
     if (type === 'audit') {
-      const wrong = auditNote(item)
-      if (wrong !== undefined) throw corrupt(`a note ${wrong}`)
+      const violation = auditNote(item)
+      if (violation !== undefined) throw corrupt(`an audit event ${violation}`)
       this.#audit.push(item as AuditNote)
       return
     }
     const table = tableNames(this.#tables).find((name) => name === type)
     if (table === undefined) throw corrupt(`unknown table ${String(type)}`)
-    const fault = definitionOf(this.#tables, table).shape(item)
-    if (fault !== undefined) throw corrupt(`an object of ${table} ${fault}`)
+    const problem = definitionOf(this.#tables, table).shape(item)
+    if (problem !== undefined) throw corrupt(`an object of ${table} ${problem}`)
     this.#lists.get(table)?.push(item as AnyObject)
   }
 }
@@ -150,13 +150,13 @@ function decodeFrame(body: Uint8Array): Readonly<Record<string, unknown>> {
   } catch (error) {
     throw new SwarmError('STORAGE_CORRUPT', 'store snapshot: a frame is damaged', { cause: error })
   }
-  if (!isRecord(value)) throw corrupt('a frame is no record')
+  if (!isRecord(value)) throw corrupt('a frame is not a record')
   return value
 }
 
 /**
- * Cuts a byte stream of any chunking into frame bodies.
- * @yields bodies, without their length
+ * Splits an arbitrarily chunked byte stream into frame bodies.
+ * @yields bodies, without the length prefix
  */
 async function* frames(source: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
   let pending: Uint8Array[] = []
@@ -176,14 +176,17 @@ async function* frames(source: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8A
     pending = [rest]
     available = rest.length
   }
-  if (available > 0) throw corrupt('the last frame is cut')
+  if (available > 0) throw corrupt('the last frame is truncated')
 }
 
-/** Bytes of the frame that begins `buffer`, its length included; as far as it is known. */
+/**
+ * Returns the size of the first frame in `buffer`, including its length prefix. If the prefix is
+ * incomplete, it returns the size of the prefix.
+ */
 function frameBytes(buffer: Buffer): number {
   if (buffer.length < LENGTH_BYTES) return LENGTH_BYTES
   const length = buffer.readUInt32BE(0)
-  if (length > SNAPSHOT_FRAME_BYTES_MAX) throw corrupt('a frame is longer than its limit')
+  if (length > SNAPSHOT_FRAME_BYTES_MAX) throw corrupt('a frame exceeds the size limit')
   return LENGTH_BYTES + length
 }
 

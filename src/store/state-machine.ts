@@ -1,8 +1,8 @@
 /**
- * The store as Raft's state machine: decodes committed entries, applies them, writes and reads
- * snapshots. A damaged entry has an error as its result on every replica and changes nothing. What
- * begins a format that this release does not know stops the node's Raft: going on would make its
- * replica differ.
+ * The store as Raft's state machine. It decodes and applies committed entries, and writes and reads
+ * snapshots. A corrupt entry changes nothing and has the same error result on every replica. An
+ * entry that raises the format beyond what this release knows stops the node's Raft, because
+ * continuing would make its replica diverge.
  */
 import { SwarmError, isSwarmError } from '../base/errors.ts'
 import type { Index } from '../raft/core/log/entry.ts'
@@ -25,12 +25,12 @@ export class StoreStateMachine implements StateMachine<TransactionResult> {
     return entries.map((entry) => this.#applyOne(entry))
   }
 
-  /** Captured when called; later entries do not show in it. */
+  /** Captures the state at the time of the call. Later entries do not affect the snapshot. */
   snapshot(): AsyncIterable<Uint8Array> {
     return writeSnapshot(this.store.image())
   }
 
-  /** @throws STORAGE_CORRUPT, NEWER_FORMAT; the store is then as it was */
+  /** @throws STORAGE_CORRUPT, NEWER_FORMAT; the store is then unchanged */
   async restore(source: AsyncIterable<Uint8Array>, index: Index): Promise<void> {
     const image = await readSnapshot(source, this.store.tables)
     this.store.load({ ...image, index: Math.max(image.index, index) })
@@ -51,7 +51,9 @@ export class StoreStateMachine implements StateMachine<TransactionResult> {
   }
 }
 
-/** Releases that know only older formats skip the entry; so does everybody, until it is raised. */
+/**
+ * Older releases skip an entry in a newer format, so all replicas must until the format is raised.
+ */
 function assertInForce(store: Store, { actions }: Transaction, format: number): void {
   if (format <= formatOf(store) || actions.some((action) => action.type === 'raiseFormat')) return
   throw new SwarmError('INVALID_ARGUMENT', `transaction: format ${format} is not in force`)

@@ -1,4 +1,4 @@
-/** Properties of the store against a naive oracle. */
+/** Property tests that compare the store with a naive oracle. */
 import test from 'ava'
 import * as fc from 'fast-check'
 import { encodeTransaction } from './transactions/codec.ts'
@@ -8,7 +8,7 @@ import { StoreStateMachine } from './state-machine.ts'
 import { type Action } from './transactions/transaction.ts'
 import { Replica, create, status, observe, bytesOf, chunked } from './testing/replica.ts'
 
-/** Random actions over a few ids, so that they meet. */
+/** Generates random actions over a few IDs, so that they conflict. */
 function arbitraryActions(): fc.Arbitrary<Action[]> {
   const id = fc.constantFrom('a', 'b', 'c')
   const version = fc.integer({ min: 1, max: 12 })
@@ -47,13 +47,13 @@ function arbitraryActions(): fc.Arbitrary<Action[]> {
   )
 }
 
-/** Names and versions as the simplest program would keep them. */
+/** The simplest possible model of names and versions. */
 class Oracle {
   services = new Map<string, { name: string; version: number }>()
   tasks = new Set<string>()
 
   /**
-   * Whether the transaction is allowed; then it has taken effect. Covers services and creations.
+   * Applies the transaction and returns whether it was allowed. Only models services and creations.
    */
   apply(actions: readonly Action[], index: number): boolean {
     const services = new Map(this.services)
@@ -109,7 +109,7 @@ test('transactions agree with a naive oracle', (t) => {
   )
 })
 
-test('the same log gives the same bytes, straight or through a snapshot', async (t) => {
+test('the same log produces the same bytes, with or without a snapshot in between', async (t) => {
   await fc.assert(
     fc.asyncProperty(
       fc.array(arbitraryActions(), { minLength: 1, maxLength: 12 }),

@@ -19,7 +19,7 @@ function firstFormatSwarm(): Promise<MixedSwarm> {
 /** Forces a new cluster on a running node. */
 async function force(swarm: MixedSwarm, id: string): Promise<void> {
   await swarm.down(id)
-  const { logStore, snapshotStore, format } = swarm.place(id)
+  const { logStore, snapshotStore, format } = swarm.node(id)
   const random = seededRandom(Number(id.slice(1)))
   const components = { stores: { logStore, snapshotStore }, clock: swarm.clock, random }
   await swarm.settled(forceNewCluster(components, id, undefined))
@@ -27,17 +27,17 @@ async function force(swarm: MixedSwarm, id: string): Promise<void> {
 }
 
 function has(swarm: MixedSwarm, id: string, record: string): boolean {
-  return swarm.place(id).machine.store.get('nodes', record) !== undefined
+  return swarm.node(id).machine.store.get('nodes', record) !== undefined
 }
 
 function leaders(swarm: MixedSwarm): readonly string[] {
-  return swarm.places.flatMap(({ id, raft }) => (raft?.role === 'leader' ? id : []))
+  return swarm.nodes.flatMap(({ id, raft }) => (raft?.role === 'leader' ? id : []))
 }
 
 /** Partitions `n1` while the others commit the record `lost`, then forces a new cluster on it. */
 async function forceDuringPartition(): Promise<MixedSwarm> {
   const swarm = await firstFormatSwarm()
-  await swarm.until(() => swarm.places.every(({ id }) => has(swarm, id, 'n4')), 'all records')
+  await swarm.until(() => swarm.nodes.every(({ id }) => has(swarm, id, 'n4')), 'all records')
   swarm.network.cut(['n1'], ['n2', 'n3', 'n4'])
   await swarm.until(() => leaders(swarm).length === 1 && swarm.leader?.id !== 'n1', 'a new leader')
   await swarm.write(create.node(nodeDraft('lost')))
@@ -50,13 +50,10 @@ test('in format 1 an old majority and a worker of 0.1.0 adopt the forced history
   const swarm = await forceDuringPartition()
   await swarm.until(() => leaders(swarm).length === 2, 'both sides to have a leader')
   swarm.heal()
-  await swarm.until(
-    () => swarm.places.every(({ id }) => !has(swarm, id, 'lost')),
-    'the new history',
-  )
+  await swarm.until(() => swarm.nodes.every(({ id }) => !has(swarm, id, 'lost')), 'the new history')
   await swarm.write(create.node(nodeDraft('new')))
-  await swarm.until(() => swarm.places.every(({ id }) => has(swarm, id, 'new')), 'a new entry')
-  t.deepEqual([leaders(swarm), formatOf(swarm.place('n1').machine.store)], [['n1'], 1])
+  await swarm.until(() => swarm.nodes.every(({ id }) => has(swarm, id, 'new')), 'a new entry')
+  t.deepEqual([leaders(swarm), formatOf(swarm.node('n1').machine.store)], [['n1'], 1])
   t.deepEqual(await swarm.end(), [])
 })
 
@@ -70,10 +67,7 @@ test('managers that learn of a forced cluster stop serving the old one', async (
   await swarm.clock.advance(20_000)
   t.deepEqual([leaders(swarm), has(swarm, 'n2', 'lost')], [['n1'], true])
   swarm.heal()
-  await swarm.until(
-    () => swarm.places.every(({ id }) => !has(swarm, id, 'lost')),
-    'the new history',
-  )
+  await swarm.until(() => swarm.nodes.every(({ id }) => !has(swarm, id, 'lost')), 'the new history')
   await swarm.end()
 })
 
@@ -81,25 +75,25 @@ test('in format 1 two forced survivors do not depose each other', async (t) => {
   const swarm = await forceDuringPartition()
   await force(swarm, 'n2')
   await swarm.clock.advance(5_000)
-  const terms = () => ['n1', 'n2'].map((id) => swarm.place(id).raft?.term)
+  const terms = () => ['n1', 'n2'].map((id) => swarm.node(id).raft?.term)
   const before = terms()
   swarm.heal()
   await swarm.clock.advance(20_000)
   t.deepEqual([leaders(swarm), terms()], [['n1', 'n2'], before])
-  t.false(swarm.place('n1').histories?.follows('n2'))
-  t.false(swarm.place('n2').histories?.follows('n1'))
+  t.false(swarm.node('n1').histories?.follows('n2'))
+  t.false(swarm.node('n2').histories?.follows('n1'))
   await swarm.end()
 })
 
 test('a cluster can be forced on a manager whose log ends with its own demotion', async (t) => {
   const swarm = await firstFormatSwarm()
   const { id, raft, machine } = defined(swarm.leader, 'leader')
-  for (const other of swarm.places) if (other.id !== id) await swarm.down(other.id)
+  for (const other of swarm.nodes) if (other.id !== id) await swarm.down(other.id)
   const demotion = withRole(defined(machine.store.get('nodes', id), id), 'worker')
   const data = encodeTransaction(transactionOf('demotion', [demotion]), { format: 1 })
   await t.throwsAsync(swarm.settled(defined(raft, id).apply(data)))
   await force(swarm, id)
-  t.is(swarm.place(id).machine.store.get('nodes', id)?.spec.Role, 'manager')
+  t.is(swarm.node(id).machine.store.get('nodes', id)?.spec.Role, 'manager')
   await swarm.end()
 })
 

@@ -14,7 +14,7 @@ import { clusterDraft, nodeDraft, writeTo } from '../../store/testing/fixtures.t
 import { create } from '../../store/testing/replica.ts'
 import { WORKER_READ_PAUSE_MS } from './authority-gate.ts'
 import { ManagerProofs } from './manager-proofs.ts'
-import { MixedSwarm, led } from '../testing/mixed-swarm.ts'
+import { MixedSwarm, makeLeader } from '../testing/mixed-swarm.ts'
 
 /** A term far above all others. */
 const TERM = 1_000
@@ -57,17 +57,17 @@ async function startUpgraded(voters: number, learners: number): Promise<MixedSwa
   const formats = Array.from({ length: voters + learners }, () => FORMAT_NEWEST)
   const swarm = await MixedSwarm.start(voters, learners, formats)
   const isUpgraded = (): boolean =>
-    swarm.places.every(({ machine }) => machine.store.cluster()?.format === FORMAT_NEWEST)
+    swarm.nodes.every(({ machine }) => machine.store.cluster()?.format === FORMAT_NEWEST)
   await swarm.until(isUpgraded, 'the newest format')
   return swarm
 }
 
 /** Whether the leader and the term survive every message that `from` can send. */
 async function isHarmless(swarm: MixedSwarm, from: string): Promise<boolean> {
-  const { network, places, leader } = swarm
+  const { network, nodes, leader } = swarm
   const raft = defined(leader?.raft, 'leader')
   const before = { id: raft.id, term: raft.term }
-  for (const { id, raft: other } of places) {
+  for (const { id, raft: other } of nodes) {
     if (id === from || other === undefined) continue
     const last = { index: other.lastIndex, term: before.term }
     for (const message of takeoverMessages(from, id, last)) {
@@ -76,7 +76,7 @@ async function isHarmless(swarm: MixedSwarm, from: string): Promise<boolean> {
     }
   }
   await swarm.clock.advance(5_000)
-  const terms = places.map((place) => place.raft?.term)
+  const terms = nodes.map((place) => place.raft?.term)
   return swarm.leader?.id === before.id && terms.every((term) => term === before.term)
 }
 
@@ -92,7 +92,7 @@ test("a worker's votes and appends are rejected, and its high terms have no effe
 test("a worker's reads are answered but rate-limited", async (t) => {
   const swarm = await startUpgraded(3, 1)
   const { id, raft } = defined(swarm.leader, 'leader')
-  const worker = defined(swarm.place('n4').raft, 'n4')
+  const worker = defined(swarm.node('n4').raft, 'n4')
   t.is(await swarm.settled(worker.readIndex()), raft?.commitIndex ?? 0)
   await swarm.clock.advance(WORKER_READ_PAUSE_MS)
   let responses = 0
@@ -118,24 +118,24 @@ test('nodes that were down during a promotion follow the new manager', async (t)
   const swarm = await startUpgraded(3, 2)
   for (const id of ['n3', 'n5']) await swarm.down(id)
   await swarm.promote('n4')
-  await led(swarm, 'n4')
+  await makeLeader(swarm, 'n4')
   for (const id of ['n3', 'n5']) await swarm.up(id, FORMAT_NEWEST)
-  const follow = (id: string): boolean => swarm.place(id).raft?.leader === 'n4'
+  const follow = (id: string): boolean => swarm.node(id).raft?.leader === 'n4'
   await swarm.until(() => follow('n3') && follow('n5'), 'both to follow')
   // Write enough entries to require a snapshot.
   await swarm.down('n5')
   for (let name = 0; name < 40; name += 1) await swarm.write(create.service(`s${name}`, `s${name}`))
   await swarm.up('n5', FORMAT_NEWEST)
-  await swarm.until(() => swarm.place('n5').machine.store.list('services').length === 40, 'all')
+  await swarm.until(() => swarm.node('n5').machine.store.list('services').length === 40, 'all')
   t.is(swarm.leader?.id, 'n4')
   await swarm.end()
 })
 
 test('a demoted manager is rejected even if it presents its old certificate', async (t) => {
   const swarm = await startUpgraded(3, 1)
-  const place = swarm.place('n3')
+  const place = swarm.node('n3')
   const oldCertificate = place.machine.store.get('nodes', 'n3')?.certificate
-  await led(swarm, 'n1')
+  await makeLeader(swarm, 'n1')
   await swarm.demote('n3')
   await swarm.clock.advance(1_000)
   place.handlers.set('cluster.certificate', () =>

@@ -1,4 +1,7 @@
-/** Members of one swarm in this process, with real files and loopback ports but no containers. */
+/**
+ * Runs the members of one swarm in this process, with real files and loopback ports but no
+ * containers.
+ */
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -29,10 +32,10 @@ export class LiveNode {
   #swarm: Swarm<AttachedServices> | undefined
   id = ''
 
-  constructor(name: string, place: { readonly address: string; readonly directory: string }) {
+  constructor(name: string, location: { readonly address: string; readonly directory: string }) {
     this.name = name
-    this.address = place.address
-    this.#directory = place.directory
+    this.address = location.address
+    this.#directory = location.directory
   }
 
   get swarm(): Swarm<AttachedServices> {
@@ -50,7 +53,7 @@ export class LiveNode {
 
   async start(): Promise<void> {
     const description = { ...nodeDraft('').description, hostname: this.name }
-    // Seeded, so that two forced clusters never draw the same history.
+    // Seeded, so that two forced clusters never pick the same history.
     const seeded = seededRandom(this.name.charCodeAt(0))
     const integer = (bound: number): number => seeded.integer(bound)
     this.#swarm = await Swarm.open<AttachedServices>(
@@ -82,7 +85,7 @@ export class LiveNode {
     return this.member.store.get('nodes', id)
   }
 
-  /** Adds a label to the swarm, which takes a quorum. It also marks nodes down after 2 s. */
+  /** Adds a label to the swarm, which requires a quorum. It also makes nodes go down after 2 s. */
   write(label: string): Promise<void> {
     const { store, proposer } = this.member
     return proposeContended(proposer, () => {
@@ -102,29 +105,36 @@ export class LiveNode {
 
 type LiveSwarm = Readonly<Record<'a' | 'b' | 'c' | 'd', LiveNode>> & AsyncDisposable
 
-/** Nodes `a` to `d`; `a` founds the swarm, and only those with a role are started. */
+/**
+ * Creates the nodes `a` to `d`. `a` initialises the swarm, and only nodes with a role are started.
+ */
 export async function liveSwarm(managers: number, workers = 0): Promise<LiveSwarm> {
   const directory = await mkdtemp(join(tmpdir(), 'skein-live-'))
-  const make = async (name: string): Promise<LiveNode> => {
+  const createNode = async (name: string): Promise<LiveNode> => {
     const address = `127.0.0.1:${await freePort()}`
     return new LiveNode(name, { address, directory: join(directory, name) })
   }
-  const nodes = { a: await make('a'), b: await make('b'), c: await make('c'), d: await make('d') }
+  const nodes = {
+    a: await createNode('a'),
+    b: await createNode('b'),
+    c: await createNode('c'),
+    d: await createNode('d'),
+  }
   const { a, b, c, d } = nodes
   await a.start()
   a.id = await a.swarm.init(INIT)
   const tokens = await a.swarm.management.joinTokens()
-  const joiners = [b, c, d].slice(0, managers + workers - 1)
-  for (const [position, node] of joiners.entries()) {
+  const others = [b, c, d].slice(0, managers + workers - 1)
+  for (const [position, node] of others.entries()) {
     const token = position + 1 < managers ? tokens.manager : tokens.worker
     await node.start()
     await node.swarm.join({ ...ENTRY, remoteAddresses: [a.address], token })
     node.id = node.member.nodeId
   }
-  const all = [a, ...joiners]
+  const all = [a, ...others]
   const isFormed = ({ member }: LiveNode): boolean =>
     votersOf(member).length === managers &&
-    member.mesh.peers().filter(({ reachable }) => reachable).length === joiners.length
+    member.mesh.peers().filter(({ reachable }) => reachable).length === others.length
   await until(() => all.every(isFormed))
   return {
     ...nodes,

@@ -1,6 +1,7 @@
 /**
- * Swarms of several releases for tests: real Raft, stores and gates on a simulated network. A node
- * of the first release reads format 1 only, and has no gates. Only the newest raises the format.
+ * A test swarm of mixed releases, with real Raft, stores and gates on a simulated network. A node
+ * of the first release only reads format 1 and has no gates. Only the newest release raises the
+ * format.
  */
 import { defined } from '../../base/assert.ts'
 import { SwarmError } from '../../base/errors.ts'
@@ -35,17 +36,17 @@ import { HistoryWatch } from '../links/history-watch.ts'
 import { ManagerProofs } from '../roles/manager-proofs.ts'
 import { MemberFormats } from '../upgrade/member-formats.ts'
 
-/** How long `until` waits at most, simulated milliseconds. */
-const LIMIT_MS = 120_000
+/** Timeout of `until`, in simulated milliseconds. */
+const TIMEOUT_MS = 120_000
 
-/** A replica of the first release: it must never meet anything that it would skip. */
+/** A replica of the first release. It must never receive an entry that it would skip. */
 class OldMachine implements StateMachine<TransactionResult> {
   readonly inner = new StoreStateMachine()
-  readonly met: number[] = []
+  readonly unreadable: number[] = []
 
   apply(entries: readonly CommittedEntry[]): readonly TransactionResult[] {
     for (const { data } of entries)
-      if (formatIn(data) !== FORMAT_FIRST) this.met.push(formatIn(data))
+      if (formatIn(data) !== FORMAT_FIRST) this.unreadable.push(formatIn(data))
     return this.inner.apply(entries)
   }
 
@@ -55,14 +56,15 @@ class OldMachine implements StateMachine<TransactionResult> {
 
   async restore(source: AsyncIterable<Uint8Array>, index: number): Promise<void> {
     await this.inner.restore(source, index)
-    if (formatOf(this.inner.store) !== FORMAT_FIRST) this.met.push(formatOf(this.inner.store))
+    if (formatOf(this.inner.store) !== FORMAT_FIRST)
+      this.unreadable.push(formatOf(this.inner.store))
   }
 }
 
 type Handler = (body: unknown, nodeId: string) => Promise<unknown>
 
-/** One node: its disks, and what runs on them. */
-export class Place {
+/** One node: its storage and the components that run on it. */
+export class MixedNode {
   readonly id: string
   readonly logStore = new MemoryLogStore()
   readonly snapshotStore = new MemorySnapshotStore()
@@ -72,7 +74,7 @@ export class Place {
   machine = this.old.inner
   switch: FormatSwitch | undefined
   histories: HistoryWatch | undefined
-  /** What it answers to requests. */
+  /** Its request handlers, by method. */
   handlers = new Map<string, Handler>()
 
   constructor(id: string) {
@@ -80,30 +82,30 @@ export class Place {
   }
 }
 
-/** `n1`, `n2`, … of which the first are voters. */
+/** The nodes `n1`, `n2`, …, with the voters first. */
 export class MixedSwarm {
   readonly clock = new SimulatedClock()
   readonly network = new MemoryNetwork(this.clock)
-  readonly places: readonly Place[]
+  readonly nodes: readonly MixedNode[]
   readonly #root = signingKey(seededRandom(1).bytes(32))
   readonly #listeners = new Set<() => void>()
   #requests = 0
 
   private constructor(size: number) {
-    this.places = Array.from({ length: size }, (_, index) => new Place(`n${index + 1}`))
+    this.nodes = Array.from({ length: size }, (_, index) => new MixedNode(`n${index + 1}`))
     this.heal()
   }
 
-  /** All links work; what old members are sent is looked at. */
+  /** Restores all links, and records any entry that is sent to a member too old to read it. */
   heal(): void {
     this.network.heal()
     this.network.drop((_from, to, message) => {
       const entries = message.type === 'app' ? message.entries : []
-      const { format, old } = this.place(to)
+      const { format, old } = this.node(to)
       const formats = entries
         .filter(({ type }) => type === 'normal')
         .map(({ data }) => formatIn(data))
-      old.met.push(...formats.filter((one) => one > format))
+      old.unreadable.push(...formats.filter((entryFormat) => entryFormat > format))
       return false
     })
   }
@@ -114,15 +116,15 @@ export class MixedSwarm {
     formats: readonly number[],
   ): Promise<MixedSwarm> {
     const swarm = new MixedSwarm(voters + learners)
-    const servers = swarm.places.map(({ id }, index): Server => {
+    const servers = swarm.nodes.map(({ id }, index): Server => {
       return { id, address: id, suffrage: index < voters ? 'voter' : 'learner' }
     })
-    for (const [index, place] of swarm.places.entries()) {
-      const { logStore, snapshotStore } = place
+    for (const [index, node] of swarm.nodes.entries()) {
+      const { logStore, snapshotStore } = node
       await swarm.settled(Raft.bootstrap({ logStore, snapshotStore }, servers))
-      await swarm.up(place.id, formats[index] ?? FORMAT_FIRST)
+      await swarm.up(node.id, formats[index] ?? FORMAT_FIRST)
     }
-    const actions = swarm.places.map(({ id }, index) =>
+    const actions = swarm.nodes.map(({ id }, index) =>
       create.node(nodeDraft(id, index < voters ? swarm.#asManager(id, 0) : {})),
     )
     const object = clusterDraft({ rootPublicKey: swarm.#root.publicKey })
@@ -130,110 +132,110 @@ export class MixedSwarm {
     return swarm
   }
 
-  place(id: string): Place {
+  node(id: string): MixedNode {
     return defined(
-      this.places.find((place) => place.id === id),
+      this.nodes.find((node) => node.id === id),
       id,
     )
   }
 
   /** Starts a node with a release that reads `format`. */
   async up(id: string, format: number): Promise<void> {
-    const place = this.place(id)
-    place.format = format
-    place.old = new OldMachine()
-    place.machine = format === FORMAT_FIRST ? place.old.inner : new StoreStateMachine()
-    const stateMachine = format === FORMAT_FIRST ? place.old : place.machine
-    const formats = this.#formatsOf(place)
+    const node = this.node(id)
+    node.format = format
+    node.old = new OldMachine()
+    node.machine = format === FORMAT_FIRST ? node.old.inner : new StoreStateMachine()
+    const stateMachine = format === FORMAT_FIRST ? node.old : node.machine
+    const formats = this.#buildFormats(node)
     const wire = this.network.transport(id)
     const { clock } = this
     const gates = (): Transport => {
-      const proofs = this.#proofsOf(place)
-      const term = (): number => place.raft?.term ?? 0
+      const proofs = this.#buildProofs(node)
+      const term = (): number => node.raft?.term ?? 0
       const inner = new FormatGate(wire, formats)
-      const histories = new HistoryWatch({ store: place.machine.store, formats, clock, term })
-      place.histories = histories
-      const parts = { proofs, formats, histories, term, clock, log: silentLogger }
-      return new AuthorityGate({ transport: inner, ...parts })
+      const histories = new HistoryWatch({ store: node.machine.store, formats, clock, term })
+      node.histories = histories
+      const components = { proofs, formats, histories, term, clock, log: silentLogger }
+      return new AuthorityGate({ transport: inner, ...components })
     }
     const transport = format === FORMAT_FIRST ? wire : gates()
-    const { logStore, snapshotStore } = place
-    const parts = {
+    const { logStore, snapshotStore } = node
+    const components = {
       clock,
       random: seededRandom(Number(id.slice(1)) + clock.monotonicMs()),
       log: silentLogger,
     }
     const raft = await Raft.open(
-      { ...parts, logStore, snapshotStore, transport, stateMachine },
+      { ...components, logStore, snapshotStore, transport, stateMachine },
       { id, address: id, snapshotThreshold: 15, trailingEntries: 5 },
     )
-    place.raft = raft
-    if (format === FORMAT_NEWEST) raft.onLeadership(() => this.#follow(place, formats))
+    node.raft = raft
+    if (format === FORMAT_NEWEST) raft.onLeadership(() => this.#onLeadership(node, formats))
     for (const listener of this.#listeners) listener()
   }
 
   async down(id: string): Promise<void> {
-    const place = this.place(id)
-    const { raft } = place
-    if (place.switch !== undefined) await this.settled(place.switch.stop())
-    place.raft = undefined
-    place.switch = undefined
+    const node = this.node(id)
+    const { raft } = node
+    if (node.switch !== undefined) await this.settled(node.switch.stop())
+    node.raft = undefined
+    node.switch = undefined
     this.network.crash(id)
     if (raft !== undefined) await this.settled(raft.shutdown())
   }
 
-  get leader(): Place | undefined {
-    return this.places.find(({ raft }) => raft?.role === 'leader')
+  get leader(): MixedNode | undefined {
+    return this.nodes.find(({ raft }) => raft?.role === 'leader')
   }
 
   /** Makes a learner a manager, and a voter. */
   async promote(id: string): Promise<void> {
-    const leader = await this.#led()
+    const leader = await this.#awaitLeader()
     await this.#setRole(id, this.#asManager(id, leader.machine.store.index))
     await this.settled(defined(leader.raft, id).addVoter(id, id, { force: true }))
   }
 
   /** Makes a manager a worker, and a learner. */
   async demote(id: string): Promise<void> {
-    const leader = await this.#led()
+    const leader = await this.#awaitLeader()
     await this.#setRole(id, { spec: { Role: 'worker', Availability: 'active' } })
     await this.settled(defined(leader.raft, id).demoteVoter(id))
   }
 
-  /** Proposes at the leader, if there is one, in the format that is in force there. */
+  /** Proposes on the leader, in the leader's current format. */
   async write(...actions: readonly Action[]): Promise<void> {
-    const place = await this.#led()
+    const node = await this.#awaitLeader()
     this.#requests += 1
-    const format = formatOf(place.machine.store)
+    const format = formatOf(node.machine.store)
     const data = encodeTransaction(transactionOf(`w${this.#requests}`, actions), { format })
-    await this.settled(Promise.allSettled([place.raft?.apply(data, { timeoutMs: 3_000 })]))
+    await this.settled(Promise.allSettled([node.raft?.apply(data, { timeoutMs: 3_000 })]))
   }
 
-  /** As `write`, unless there is no leader just now. */
+  /** Like `write`, but does nothing if there is no leader. */
   async maybeWrite(...actions: readonly Action[]): Promise<void> {
     if (this.leader !== undefined) await this.write(...actions)
   }
 
   async until(condition: () => boolean, what: string): Promise<void> {
-    const holds = await this.clock.advanceUntil(condition, LIMIT_MS)
-    if (!holds) throw new Error(`waited in vain for ${what}`)
+    const holds = await this.clock.advanceUntil(condition, TIMEOUT_MS)
+    if (!holds) throw new Error(`timed out waiting for ${what}`)
   }
 
   async settled<T>(work: Promise<T>): Promise<T> {
-    let isOver = false
-    const watched = work.finally(() => (isOver = true))
+    let isSettled = false
+    const watched = work.finally(() => (isSettled = true))
     watched.catch(() => {})
-    await this.until(() => isOver, 'an outcome')
+    await this.until(() => isSettled, 'an outcome')
     return watched
   }
 
-  /** Ends all; gives what old replicas met that they must not. */
+  /** Stops all nodes. Returns the formats that old replicas received but could not read. */
   async end(): Promise<readonly number[]> {
-    for (const { id, raft } of this.places) if (raft !== undefined) await this.down(id)
-    return this.places.flatMap(({ old }) => old.met)
+    for (const { id, raft } of this.nodes) if (raft !== undefined) await this.down(id)
+    return this.nodes.flatMap(({ old }) => old.unreadable)
   }
 
-  async #led(): Promise<Place> {
+  async #awaitLeader(): Promise<MixedNode> {
     await this.until(() => this.leader !== undefined, 'a leader')
     return defined(this.leader, 'leader')
   }
@@ -248,26 +250,26 @@ export class MixedSwarm {
   }
 
   async #setRole(id: string, fields: Partial<Draft<Node>>): Promise<void> {
-    const { machine } = await this.#led()
+    const { machine } = await this.#awaitLeader()
     const { version } = defined(machine.store.get('nodes', id), id).meta
     await this.write({ type: 'update', table: 'nodes', object: nodeDraft(id, fields), version })
   }
 
-  /** Requests take a moment, and reach whom the network reaches. */
-  #proofsOf(self: Place): ManagerProofs {
+  /** Requests have a small delay and are subject to the network's partitions. */
+  #buildProofs(self: MixedNode): ManagerProofs {
     self.handlers = new Map()
     const { clock, network } = this
     const mesh = {
       handle: (method: string, handler: Handler) => void self.handlers.set(method, handler),
       request: async (to: string, method: string, body: unknown) => {
         await network.carry()
-        const { raft, handlers } = this.place(to)
+        const { raft, handlers } = this.node(to)
         const handler = raft && !network.isCut(self.id, to) ? handlers.get(method) : undefined
         if (handler === undefined) throw new SwarmError('UNAVAILABLE', `node ${to}: no answer`)
         return handler(body, self.id)
       },
     }
-    const members = this.places.map(({ id }) => ({
+    const members = this.nodes.map(({ id }) => ({
       nodeId: id,
       peerId: `peer-${id}`,
       addresses: [],
@@ -279,14 +281,14 @@ export class MixedSwarm {
     )
   }
 
-  /** Links are as the network is, and each end says what it reads. */
-  #formatsOf(self: Place): MemberFormats {
+  /** Links follow the simulated network, and each node reports the format that it reads. */
+  #buildFormats(self: MixedNode): MemberFormats {
     const linked = (id: string): number | undefined => {
-      const isLinked = this.place(id).raft !== undefined && !this.network.isCut(self.id, id)
-      return isLinked ? this.place(id).format : undefined
+      const isLinked = this.node(id).raft !== undefined && !this.network.isCut(self.id, id)
+      return isLinked ? this.node(id).format : undefined
     }
     const peers = () =>
-      this.places.flatMap(({ id, raft, format }) => {
+      this.nodes.flatMap(({ id, raft, format }) => {
         if (id === self.id || raft === undefined) return []
         return { nodeId: id, reachable: true, sinceMs: 0, format }
       })
@@ -295,15 +297,15 @@ export class MixedSwarm {
     return new MemberFormats({ mesh, store }, self.id)
   }
 
-  #follow(place: Place, formats: MemberFormats): void {
-    const { raft } = place
+  #onLeadership(node: MixedNode, formats: MemberFormats): void {
+    const { raft } = node
     if (raft === undefined) return
     if (raft.role !== 'leader') {
-      void place.switch?.stop()
-      place.switch = undefined
+      void node.switch?.stop()
+      node.switch = undefined
       return
     }
-    if (place.switch !== undefined) return
+    if (node.switch !== undefined) return
     const propose: Proposer['propose'] = (actions, options) => {
       this.#requests += 1
       const transaction = transactionOf(`s${this.#requests}`, actions)
@@ -313,8 +315,8 @@ export class MixedSwarm {
         options,
       )
     }
-    place.switch = new FormatSwitch({
-      store: place.machine.store,
+    node.switch = new FormatSwitch({
+      store: node.machine.store,
       mesh: { onPeer: (listener) => this.#onPeer(listener) },
       raft,
       proposer: { propose },
@@ -324,21 +326,21 @@ export class MixedSwarm {
       random: seededRandom(1),
       log: silentLogger,
     })
-    place.switch.start()
+    node.switch.start()
   }
 
   #onPeer(listener: (peer: never) => void): () => void {
-    const tell = (): void => listener(undefined as never)
-    this.#listeners.add(tell)
-    return () => this.#listeners.delete(tell)
+    const notify = (): void => listener(undefined as never)
+    this.#listeners.add(notify)
+    return () => this.#listeners.delete(notify)
   }
 }
 
-/** Makes `id` lead, which has the newest release. */
-export async function led(swarm: MixedSwarm, id: string): Promise<FormatSwitch> {
+/** Transfers leadership to `id`, which must run the newest release. */
+export async function makeLeader(swarm: MixedSwarm, id: string): Promise<FormatSwitch> {
   await swarm.until(() => swarm.leader !== undefined, 'a leader')
   const { leader } = swarm
   if (leader?.id !== id) await swarm.settled(defined(leader?.raft, 'leader').transferLeadership(id))
-  await swarm.until(() => swarm.place(id).switch !== undefined, `${id} to lead`)
-  return defined(swarm.place(id).switch, 'switch')
+  await swarm.until(() => swarm.node(id).switch !== undefined, `${id} to lead`)
+  return defined(swarm.node(id).switch, 'switch')
 }

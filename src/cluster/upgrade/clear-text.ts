@@ -1,8 +1,8 @@
 /**
- * Releases before 0.2.0 wrote environments of services in clear text into every node's log. When
- * the swarm has sealed them (`seal-clear-text.ts`), each node erases the older history from its
- * disk. A marker file records that this is still pending, so that it survives a crash; `skein
- * doctor` reads it.
+ * Releases before 0.2.0 wrote service environments to every node's log in clear text. Once the
+ * swarm has sealed them (`seal-clear-text.ts`), each node erases the older history from its disk. A
+ * marker file records that this is still pending, so that it survives a crash. `skein doctor` reads
+ * the marker.
  */
 import { existsSync } from 'node:fs'
 import { rm } from 'node:fs/promises'
@@ -16,10 +16,10 @@ import type { StoreView } from '../../store/view.ts'
 import { LatestTask } from '../../base/latest-task.ts'
 import type { SwarmRaft } from '../swarm-raft.ts'
 
-/** In the swarm's directory: clear text may be left on this disk. */
+/** A marker in the swarm directory that means clear text may remain on this disk. */
 export const CLEAR_TEXT_FILE = 'clear-text'
 
-/** Pause before history that a transfer needed is erased after all. */
+/** Delay before retrying to erase history that a transfer was still using. */
 const RETRY_MS = 5_000
 
 interface Components {
@@ -29,49 +29,49 @@ interface Components {
   readonly log: Logger
 }
 
-/** Follows the cluster object until nothing is left. */
+/** Watches the cluster object and erases the history once the swarm has sealed everything. */
 export class ClearText {
   readonly #components: Components
   readonly #path: string
   readonly #stop = new AbortController()
-  readonly #undo: () => void
+  readonly #unsubscribe: () => void
   readonly #task: LatestTask<'note' | 'erase'>
-  #wish: 'note' | 'erase' | undefined
-  /** The file is there, or is being written. */
-  #isNoted: boolean
+  #desired: 'note' | 'erase' | undefined
+  /** Whether the marker file exists or is being written. */
+  #isMarked: boolean
 
   constructor(components: Components, directory: string) {
     this.#components = components
     this.#path = join(directory, CLEAR_TEXT_FILE)
-    this.#isNoted = existsSync(this.#path)
+    this.#isMarked = existsSync(this.#path)
     this.#task = new LatestTask(
-      (wish: 'note' | 'erase') => (wish === 'note' ? this.#note() : this.#erase()),
+      (desired: 'note' | 'erase') => (desired === 'note' ? this.#writeMarker() : this.#erase()),
       (error) => {
         if (this.#stop.signal.aborted) return
         components.log.error({ err: errorText(error) }, 'could not erase clear text from the disk')
       },
     )
-    this.#undo = components.store.onCommit(() => this.#follow())
-    this.#follow()
+    this.#unsubscribe = components.store.onCommit(() => this.#reconcile())
+    this.#reconcile()
   }
 
   async stop(): Promise<void> {
-    this.#undo()
+    this.#unsubscribe()
     this.#stop.abort(new SwarmError('SHUTTING_DOWN', 'clear text: node is stopping'))
     await this.#task.settled()
   }
 
-  #follow(): void {
+  #reconcile(): void {
     const cluster = this.#components.store.cluster()
     if (cluster === undefined) return
-    const wish = cluster.clearUntil === undefined ? 'note' : 'erase'
-    if (wish === this.#wish) return
-    this.#wish = wish
-    if (wish === 'note') this.#isNoted = true
-    if (this.#isNoted) this.#task.request(wish)
+    const desired = cluster.clearUntil === undefined ? 'note' : 'erase'
+    if (desired === this.#desired) return
+    this.#desired = desired
+    if (desired === 'note') this.#isMarked = true
+    if (this.#isMarked) this.#task.request(desired)
   }
 
-  async #note(): Promise<void> {
+  async #writeMarker(): Promise<void> {
     await writeFileDurably(this.#path, new Uint8Array())
   }
 
@@ -87,6 +87,6 @@ export class ClearText {
       }
     }
     await rm(this.#path, { force: true })
-    log.info({}, 'environments in clear text are erased from this disk')
+    log.info({}, 'erased clear-text environments from this disk')
   }
 }

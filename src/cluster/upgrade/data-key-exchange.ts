@@ -16,7 +16,7 @@ import { LatestTask } from '../../base/latest-task.ts'
 
 const DATA_KEY_METHOD = 'cluster.dataKey'
 
-/** Pause before managers are asked again. */
+/** Delay before the managers are queried again. */
 const RETRY_MS = 500
 
 interface Components {
@@ -27,85 +27,85 @@ interface Components {
   readonly log: Logger
 }
 
-/** What is to become of this node's file. */
-type Wish = 'fetch' | 'drop' | 'leave'
+/** What to do with this node's key file. */
+type FileAction = 'fetch' | 'drop' | 'leave'
 
 /** The data key to send to a node that joins as a manager; undefined if the log delivers it. */
 export function dataKeyForNewManager(store: StoreView, keys: ClusterKeys): Uint8Array | undefined {
   return features(store).managerKeys ? undefined : keys.dataKey(store)
 }
 
-/** Follows this node's record. */
+/** Fetches or removes the key file when this node's record changes. */
 export class DataKeyExchange {
   readonly #components: Components
   readonly #nodeId: string
-  readonly #undo: () => void
+  readonly #unsubscribe: () => void
   readonly #stop = new AbortController()
-  readonly #task: LatestTask<Wish>
-  #wish: Wish = 'leave'
+  readonly #task: LatestTask<FileAction>
+  #desired: FileAction = 'leave'
 
   constructor(components: Components, nodeId: string) {
     this.#components = components
     this.#nodeId = nodeId
     this.#task = new LatestTask(
-      () => this.#fulfil(),
+      () => this.#run(),
       (error) => {
         if (this.#stop.signal.aborted) return
         components.log.error({ err: errorText(error) }, "could not update the data key's file")
       },
     )
-    components.mesh.handle(DATA_KEY_METHOD, (_body, from) => Promise.resolve(this.#answer(from)))
-    this.#undo = components.store.onCommit(() => this.#follow())
-    this.#follow()
+    components.mesh.handle(DATA_KEY_METHOD, (_body, from) => Promise.resolve(this.#onRequest(from)))
+    this.#unsubscribe = components.store.onCommit(() => this.#reconcile())
+    this.#reconcile()
   }
 
   async stop(): Promise<void> {
-    this.#undo()
+    this.#unsubscribe()
     this.#stop.abort(new SwarmError('SHUTTING_DOWN', 'data key: node is stopping'))
     await this.#task.settled()
   }
 
-  #follow(): void {
-    const wish = this.#look()
-    if (wish === this.#wish) return
-    this.#wish = wish
-    this.#task.request(wish)
+  #reconcile(): void {
+    const desired = this.#plan()
+    if (desired === this.#desired) return
+    this.#desired = desired
+    this.#task.request(desired)
   }
 
-  /** A manager keeps its file until its record has the key. */
-  #look(): Wish {
+  /** A manager keeps its file until the log holds its copy of the key. */
+  #plan(): FileAction {
     const { store, keys } = this.#components
     const node = store.get('nodes', this.#nodeId)
-    if (node === undefined) return this.#wish
+    if (node === undefined) return this.#desired
     const isDone = node.spec.Role === 'worker' || store.get('managerKeys', node.id) !== undefined
     if (keys.file.key !== undefined) return isDone ? 'drop' : 'leave'
     return isDone || features(store).managerKeys ? 'leave' : 'fetch'
   }
 
-  #answer(from: string): Uint8Array {
+  #onRequest(from: string): Uint8Array {
     const { store, keys } = this.#components
     const node = store.get('nodes', from)
     if (node?.spec.Role !== 'manager' || features(store).managerKeys) {
-      throw new SwarmError('PERMISSION_DENIED', `node ${from}: does not get the data key this way`)
+      throw new SwarmError('PERMISSION_DENIED', `node ${from}: may not request the data key`)
     }
     const dataKey = keys.dataKey(store)
     if (dataKey !== undefined) return dataKey
     throw new SwarmError('UNAVAILABLE', `node ${this.#nodeId}: does not hold the data key`)
   }
 
-  async #fulfil(): Promise<void> {
+  async #run(): Promise<void> {
     const { keys, clock, log } = this.#components
-    if (this.#wish === 'drop') await keys.file.remove()
-    while (this.#wish === 'fetch' && keys.file.key === undefined) {
-      const found = await this.#ask()
+    if (this.#desired === 'drop') await keys.file.remove()
+    while (this.#desired === 'fetch' && keys.file.key === undefined) {
+      const found = await this.#requestKey()
       if (found === undefined) await delay(clock, RETRY_MS, this.#stop.signal)
       else await keys.file.write(found)
-      log.debug({ received: found !== undefined }, 'asked for the data key')
+      log.debug({ received: found !== undefined }, 'requested the data key')
     }
-    this.#follow()
+    this.#reconcile()
   }
 
-  async #ask(): Promise<Uint8Array | undefined> {
+  async #requestKey(): Promise<Uint8Array | undefined> {
     const { store, mesh, log } = this.#components
     const managers = store.list('nodes').filter((node) => node.spec.Role === 'manager')
     for (const manager of managers) {
@@ -116,7 +116,10 @@ export class DataKeyExchange {
         if (key instanceof Uint8Array) return key
       } catch (error) {
         this.#stop.signal.throwIfAborted()
-        log.debug({ peer: manager.id, err: errorText(error) }, 'manager gave no data key')
+        log.debug(
+          { peer: manager.id, err: errorText(error) },
+          'manager did not provide the data key',
+        )
       }
     }
     return undefined

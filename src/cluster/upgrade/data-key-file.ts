@@ -1,7 +1,7 @@
 /**
  * The data key in a file on a manager's disk (mode 0600). Without the `managerKeys` feature, this
- * is the only place where a manager keeps the key. The founder of a swarm also uses the file until
- * its record is in the log. `data-key-exchange.ts` fetches the key and removes the file.
+ * is the only place where a manager keeps the key. The first node of a swarm also uses the file
+ * until its record is in the log. `data-key-exchange.ts` fetches the key and removes the file.
  */
 import { rm } from 'node:fs/promises'
 import { join } from 'node:path'

@@ -15,7 +15,7 @@ interface Components {
 }
 
 /**
- * The format in which to propose `actions`: the swarm's own, or the one that they raise it to.
+ * Returns the format for proposing `actions`: the swarm's own, or the one that they raise it to.
  * @throws FAILED_PRECONDITION if the actions or `minimum` need a newer format than the swarm's
  */
 export function proposalFormat(
@@ -23,16 +23,16 @@ export function proposalFormat(
   actions: readonly Action[],
   minimum = 0,
 ): number {
-  const inForce = formatOf(store)
+  const current = formatOf(store)
   const raise = actions.find((action) => action.type === 'raiseFormat')
   if (raise !== undefined) return raise.format
   const needed = Math.max(
-    inForce,
+    current,
     minimum,
     ...actions.map((action) => formatNeeded(action, tables)),
   )
-  if (needed === inForce) return inForce
-  const lacking = formats.lacking(needed).join(', ') || 'the last one was upgraded just now'
+  if (needed === current) return current
+  const lacking = formats.lacking(needed).join(', ') || 'the last node has only just been upgraded'
   throw new SwarmError(
     'FAILED_PRECONDITION',
     `this needs Skein ${releaseOf(needed)} or later on every node: ${lacking}; upgrade them, ` +
@@ -51,10 +51,10 @@ export function assertCanReadLog(
   store: StoreView,
   { format = FORMAT_FIRST, description }: JoiningNode,
 ): void {
-  const inForce = formatOf(store)
-  if (format >= inForce) return
+  const current = formatOf(store)
+  if (format >= current) return
   const { hostname, engineVersion } = description
-  const needed = `this swarm needs Skein ${releaseOf(inForce)} or later`
+  const needed = `this swarm needs Skein ${releaseOf(current)} or later`
   const message = `swarm join: ${needed}, and ${hostname} runs ${engineVersion}; upgrade it first`
   throw new SwarmError('FAILED_PRECONDITION', message)
 }

@@ -1,8 +1,8 @@
 /**
- * Sends no member what it cannot read. The first release skips log entries of formats that it does
- * not know, and its replica would differ silently from then on. So it gets no such entries, and no
- * Raft messages at all once it cannot read the swarm's format, as if it were disconnected. Its
- * tasks run on, and it catches up when it comes back with a newer release.
+ * Never sends a member anything that it cannot read. The first release skips log entries in unknown
+ * formats, and its replica would then diverge silently. Such entries are therefore withheld. Once a
+ * member cannot read the swarm's format, it gets no Raft messages at all, as if it were
+ * disconnected. Its tasks keep running, and it catches up when it returns with a newer release.
  */
 import { SwarmError } from '../../base/errors.ts'
 import type { Line, Message, SnapshotTransfer, Transport } from '../../raft/index.ts'
@@ -11,7 +11,7 @@ import { formatIn } from '../../store/transactions/codec.ts'
 import { FORMAT_NEWEST } from '../../store/format.ts'
 import type { MemberFormats } from './member-formats.ts'
 
-/** A transport with a gate before each member. */
+/** Wraps a transport and filters the messages for each member. */
 export class FormatGate implements Transport {
   readonly #transport: Transport
   readonly #formats: Pick<MemberFormats, 'linked' | 'isBehind'>
@@ -35,7 +35,7 @@ export class FormatGate implements Transport {
     if (this.#formats.isBehind(to)) return
     const format = this.#formats.linked(to) ?? FORMAT_NEWEST
     const readable =
-      format >= FORMAT_NEWEST ? messages : messages.filter((one) => isReadable(one, format))
+      format >= FORMAT_NEWEST ? messages : messages.filter((message) => isReadable(message, format))
     if (readable.length > 0) this.#transport.send(to, readable)
   }
 
@@ -62,7 +62,7 @@ export class FormatGate implements Transport {
   }
 }
 
-/** Configuration changes are Raft's own, and the same in all formats. */
+/** Configuration changes belong to Raft and are the same in all formats. */
 function isReadable(message: Message, format: number): boolean {
   if (message.type !== 'app') return true
   return message.entries.every(({ type, data }) => type !== 'normal' || formatIn(data) <= format)

@@ -1,9 +1,9 @@
 /**
- * Raises the swarm's format (`store/format.ts`); runs on the leader. By itself it raises the format
- * to the newest one that every node is known to read. While some are away or older, an operator
- * may ask for a newer one: those nodes then take no part until they are upgraded. It needs a
- * majority of voters that are up and read the new format, or nothing could be committed afterwards,
- * and it waits while the voters change.
+ * Raises the swarm's format (`store/format.ts`) on the leader. It automatically raises the format
+ * to the newest one that every node is known to read. While some nodes are offline or older, an
+ * operator can force a newer format, and those nodes then cannot participate until they are
+ * upgraded. A majority of voters must be up and read the new format, or nothing could be committed
+ * afterwards. The switch also waits for any change of voters to finish.
  */
 import type { Clock } from '../../base/clock.ts'
 import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
@@ -27,24 +27,24 @@ interface Components {
   readonly raft: Pick<SwarmRaft, 'configuration'>
   readonly proposer: Proposer
   readonly formats: Pick<MemberFormats, 'canCommit' | 'lacking'>
-  /** Runs work while nobody changes Raft's membership. */
+  /** Runs `work` while Raft membership changes are blocked. */
   readonly exclusive: <T>(work: () => Promise<T>) => Promise<T>
   readonly clock: Clock
   readonly random: Random
   readonly log: Logger
 }
 
-/** The action that raises the format of the swarm `cluster`. */
+/** Returns the action that raises the format of the swarm `cluster`. */
 export function raiseFormat(cluster: string, format: number = FORMAT_NEWEST): RaiseFormatAction {
   return { type: 'raiseFormat', cluster, format, release: releaseOf(format) }
 }
 
-/** Runs while this node leads. */
+/** Runs only on the leader. */
 export class FormatSwitch {
   readonly #components: Components
   readonly #loop: RetryLoop
   readonly #stop = new AbortController()
-  #undo: readonly (() => void)[] = []
+  #unsubscribers: readonly (() => void)[] = []
 
   constructor(components: Components) {
     this.#components = components
@@ -56,29 +56,29 @@ export class FormatSwitch {
 
   start(): void {
     const { store, mesh } = this.#components
-    const look = (): void => this.#loop.scheduleWithin(0)
-    this.#undo = [
-      mesh.onPeer(look),
+    const check = (): void => this.#loop.scheduleWithin(0)
+    this.#unsubscribers = [
+      mesh.onPeer(check),
       store.onCommit((commit) => {
         if (commit.type === 'restored' || commit.changes.some(({ table }) => table === 'nodes')) {
-          look()
+          check()
         }
       }),
     ]
-    look()
+    check()
   }
 
   async stop(): Promise<void> {
-    for (const undo of this.#undo) undo()
-    this.#stop.abort(new SwarmError('NOT_LEADER', 'node: no longer leads'))
+    for (const unsubscribe of this.#unsubscribers) unsubscribe()
+    this.#stop.abort(new SwarmError('NOT_LEADER', 'node: is no longer the leader'))
     this.#loop.stop()
     await this.#loop.settled()
   }
 
   /**
-   * Raises the format to `format`, even when some nodes cannot read it. Does nothing when the swarm
+   * Raises the format to `format`, even if some nodes cannot read it. Does nothing if the swarm
    * already uses that format or a newer one.
-   * @throws FAILED_PRECONDITION when too few managers could
+   * @throws FAILED_PRECONDITION if too few managers are up and can read it
    */
   async raise(format: number, origin?: Origin): Promise<void> {
     const { store, proposer, log, exclusive } = this.#components
@@ -90,11 +90,11 @@ export class FormatSwitch {
         signal: this.#stop.signal,
         origin,
       })
-      log.info({ format: formatOf(store) }, 'the swarm has a new format')
+      log.info({ format: formatOf(store) }, 'raised the swarm format')
     })
   }
 
-  /** The newest format that every node reads, if the swarm does not use it yet. */
+  /** Returns the newest format that every node reads, if the swarm does not use it yet. */
   #dueFormat(): number | undefined {
     const { store, formats } = this.#components
     for (let format = FORMAT_NEWEST; format > formatOf(store); format -= 1) {
@@ -111,7 +111,7 @@ export class FormatSwitch {
     } catch (error) {
       if (!isSwarmError(error)) throw error
       if (this.#stop.signal.aborted) return
-      this.#components.log.warn({ err: errorText(error) }, 'the format could not be raised yet')
+      this.#components.log.warn({ err: errorText(error) }, 'could not raise the swarm format yet')
     }
   }
 
@@ -128,8 +128,8 @@ export class FormatSwitch {
     const release = `Skein ${releaseOf(format)} or later`
     throw new SwarmError(
       'FAILED_PRECONDITION',
-      `swarm: ${ready} of ${voters.length} managers are up and run ${release}, and a majority ` +
-        `must; upgrade or start more of them: ${names.toSorted().join(', ')}`,
+      `swarm: ${ready} of ${voters.length} managers are up and run ${release}, but a majority ` +
+        `is required; upgrade or start more of them: ${names.toSorted().join(', ')}`,
     )
   }
 }

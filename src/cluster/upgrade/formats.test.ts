@@ -1,23 +1,23 @@
 /**
- * Swarms of two releases: who can read what, who is given what, and when the format is raised. Real
- * Raft and stores on a simulated network.
+ * Tests swarms of mixed releases: which entries each node receives, and when the format is raised.
+ * They use real Raft and stores on a simulated network.
  */
 import test from 'ava'
 import * as fc from 'fast-check'
 import { defined } from '../../base/assert.ts'
 import { FORMAT_NEWEST as NEW, formatOf, releaseOf } from '../../store/format.ts'
 import { bytesOf, create } from '../../store/testing/replica.ts'
-import { MixedSwarm, led, type Place } from '../testing/mixed-swarm.ts'
+import { MixedSwarm, makeLeader, type MixedNode } from '../testing/mixed-swarm.ts'
 
 function formatsOf(swarm: MixedSwarm): readonly number[] {
-  return swarm.places.map(({ machine }) => formatOf(machine.store))
+  return swarm.nodes.map(({ machine }) => formatOf(machine.store))
 }
 
-test('a mixed swarm stays as it was, and raises its format when all can read it', async (t) => {
+test('a mixed swarm keeps its format until every node can read a newer one', async (t) => {
   const swarm = await MixedSwarm.start(3, 1, [1, NEW, 1, NEW])
   await swarm.write(create.service('a', 'a'))
   await swarm.clock.advance(10_000)
-  const replicas = await Promise.all(swarm.places.map(({ machine }) => bytesOf(machine)))
+  const replicas = await Promise.all(swarm.nodes.map(({ machine }) => bytesOf(machine)))
   for (const bytes of replicas) t.deepEqual(bytes, replicas[0])
   for (const id of ['n1', 'n3']) {
     t.deepEqual(formatsOf(swarm), [1, 1, 1, 1])
@@ -30,7 +30,7 @@ test('a mixed swarm stays as it was, and raises its format when all can read it'
 
 test('a swarm of three releases uses the newest format that all of them read', async (t) => {
   const swarm = await MixedSwarm.start(3, 1, [NEW, 2, NEW, 1])
-  await led(swarm, 'n1')
+  await makeLeader(swarm, 'n1')
   await swarm.down('n4')
   await swarm.up('n4', NEW)
   await swarm.until(() => formatsOf(swarm).every((format) => format === 2), 'format 2')
@@ -42,10 +42,10 @@ test('a swarm of three releases uses the newest format that all of them read', a
   t.deepEqual(await swarm.end(), [])
 })
 
-test('an operator goes on without nodes, which are given nothing until they are upgraded', async (t) => {
+test('a forced upgrade leaves old nodes behind, and they receive nothing until upgraded', async (t) => {
   const swarm = await MixedSwarm.start(3, 1, [NEW, NEW, 1, 1])
   await swarm.down('n4')
-  const format = await led(swarm, 'n1')
+  const format = await makeLeader(swarm, 'n1')
   await swarm.settled(format.raise(NEW))
   await swarm.up('n4', 1)
   for (let name = 0; name < 40; name += 1) {
@@ -54,76 +54,77 @@ test('an operator goes on without nodes, which are given nothing until they are 
   await swarm.clock.advance(10_000)
   t.deepEqual(formatsOf(swarm), [NEW, NEW, 1, 1])
   for (const id of ['n3', 'n4']) {
-    t.is(swarm.place(id).machine.store.list('services').length, 0)
-    t.is(swarm.place(id).raft?.leader, undefined)
+    t.is(swarm.node(id).machine.store.list('services').length, 0)
+    t.is(swarm.node(id).raft?.leader, undefined)
     await swarm.down(id)
     await swarm.up(id, NEW)
   }
-  const isWhole = ({ machine }: Place): boolean => machine.store.list('services').length === 40
-  await swarm.until(() => swarm.places.every(isWhole), 'all services everywhere')
+  const hasAllServices = ({ machine }: MixedNode): boolean =>
+    machine.store.list('services').length === 40
+  await swarm.until(() => swarm.nodes.every(hasAllServices), 'all services everywhere')
   t.deepEqual(await swarm.end(), [])
 })
 
-test('without a majority of managers that can follow, nobody raises the format', async (t) => {
+test('the format is not raised unless a majority of managers can read it', async (t) => {
   const swarm = await MixedSwarm.start(4, 0, [NEW, 1, NEW, 1])
-  const format = await led(swarm, 'n1')
+  const format = await makeLeader(swarm, 'n1')
   await t.throwsAsync(swarm.settled(format.raise(NEW)), {
     code: 'FAILED_PRECONDITION',
     message:
-      `swarm: 2 of 4 managers are up and run Skein ${releaseOf(NEW)} or later, and a majority must; ` +
-      'upgrade or start more of them: host-n2, host-n4',
+      `swarm: 2 of 4 managers are up and run Skein ${releaseOf(NEW)} or later, but a majority ` +
+      'is required; upgrade or start more of them: host-n2, host-n4',
   })
   t.deepEqual(formatsOf(swarm), [1, 1, 1, 1])
   t.deepEqual(await swarm.end(), [])
 })
 
-test('managers that are down do not help to raise the format, and the others go on', async (t) => {
+test('offline managers do not count towards raising the format, and the others continue', async (t) => {
   const swarm = await MixedSwarm.start(5, 0, [NEW, NEW, NEW, 1, 1])
-  const format = await led(swarm, 'n1')
+  const format = await makeLeader(swarm, 'n1')
   await swarm.down('n2')
   await swarm.down('n3')
   await t.throwsAsync(swarm.settled(format.raise(NEW)), {
     message: /^swarm: 1 of 5 managers are up/,
   })
   await swarm.write(create.service('s', 's'))
-  await swarm.until(() => swarm.place('n4').machine.store.list('services').length === 1, 's')
+  await swarm.until(() => swarm.node('n4').machine.store.list('services').length === 1, 's')
   t.deepEqual(await swarm.end(), [])
 })
 
-/** What happens to a swarm that is upgraded while all sorts of things go wrong. */
+/** An event in a randomised upgrade with failures. */
 type Event =
   | { readonly type: 'upgrade' | 'restart' | 'isolate'; readonly node: number }
   | { readonly type: 'write' | 'heal' | 'force' }
 
 function events(nodes: number): fc.Arbitrary<Event[]> {
   const node = fc.nat(nodes - 1)
-  const ofNode = fc.constantFrom('upgrade', 'restart', 'isolate')
-  const ofAll = fc.constantFrom('write', 'write', 'heal', 'force')
+  const nodeEvent = fc.constantFrom('upgrade', 'restart', 'isolate')
+  const swarmEvent = fc.constantFrom('write', 'write', 'heal', 'force')
   return fc.array(
     fc.oneof(
-      fc.record({ type: ofNode, node }) as fc.Arbitrary<Event>,
-      fc.record({ type: ofAll }) as fc.Arbitrary<Event>,
+      fc.record({ type: nodeEvent, node }) as fc.Arbitrary<Event>,
+      fc.record({ type: swarmEvent }) as fc.Arbitrary<Event>,
     ),
     { minLength: 5, maxLength: 25 },
   )
 }
 
-async function happen(swarm: MixedSwarm, event: Event, serial: number): Promise<void> {
-  const { network, places, leader } = swarm
+async function applyEvent(swarm: MixedSwarm, event: Event, serial: number): Promise<void> {
+  const { network, nodes, leader } = swarm
   switch (event.type) {
     case 'upgrade':
     case 'restart': {
-      const { id, format } = defined(places[event.node], 'place')
+      const { id, format } = defined(nodes[event.node], 'place')
       await swarm.down(id)
       await swarm.clock.advance(serial % 2 === 0 ? 50 : 3_000)
       await swarm.up(id, event.type === 'upgrade' ? NEW : format)
       return
     }
     case 'isolate': {
-      const { id } = defined(places[event.node], 'place')
+      const { id } = defined(nodes[event.node], 'place')
       network.cut(
         [id],
-        places.flatMap((place) => (place.id === id ? [] : place.id)),
+        nodes.flatMap((member) => (member.id === id ? [] : member.id)),
       )
       return
     }
@@ -131,7 +132,7 @@ async function happen(swarm: MixedSwarm, event: Event, serial: number): Promise<
       swarm.heal()
       return
     case 'force':
-      // Whether it works does not matter here: only what it does.
+      // Only the effects matter here, not whether it succeeds.
       await swarm.settled(Promise.allSettled([leader?.switch?.raise(NEW)]))
       return
     case 'write':
@@ -142,17 +143,17 @@ async function happen(swarm: MixedSwarm, event: Event, serial: number): Promise<
   }
 }
 
-test('old nodes meet nothing new, whatever happens during an upgrade, and all end alike', async (t) => {
+test('during any upgrade, old nodes never receive a newer format and all replicas converge', async (t) => {
   const formats = fc.array(fc.constantFrom(1, 2, NEW), { minLength: 4, maxLength: 4 })
   await fc.assert(
     fc.asyncProperty(formats, events(4), async (first, scenario) => {
       const swarm = await MixedSwarm.start(3, 1, first)
       for (const [serial, event] of scenario.entries()) {
-        await happen(swarm, event, serial)
+        await applyEvent(swarm, event, serial)
         await swarm.clock.advance(serial * 37)
       }
       swarm.heal()
-      for (const { id, format } of swarm.places) {
+      for (const { id, format } of swarm.nodes) {
         if (format === NEW) continue
         await swarm.down(id)
         await swarm.up(id, NEW)
@@ -161,17 +162,17 @@ test('old nodes meet nothing new, whatever happens during an upgrade, and all en
         () => formatsOf(swarm).every((format) => format === NEW),
         'the newest format',
       )
-      const isThere = ({ machine }: Place): boolean =>
+      const hasLastWrite = ({ machine }: MixedNode): boolean =>
         machine.store.get('services', 'last') !== undefined
-      // A leader that was cut off until just now may not know yet that it is deposed.
-      for (let tries = 0; tries < 3 && !swarm.places.some(isThere); tries += 1) {
+      // A leader that was partitioned until just now may not know yet that it was deposed.
+      for (let tries = 0; tries < 3 && !swarm.nodes.some(hasLastWrite); tries += 1) {
         await swarm.write(create.service('last', 'last'))
       }
-      await swarm.until(() => swarm.places.every(isThere), 'the last write everywhere')
-      const [one, ...others] = await Promise.all(
-        swarm.places.map(({ machine }) => bytesOf(machine)),
+      await swarm.until(() => swarm.nodes.every(hasLastWrite), 'the last write everywhere')
+      const [reference, ...others] = await Promise.all(
+        swarm.nodes.map(({ machine }) => bytesOf(machine)),
       )
-      for (const other of others) t.deepEqual(other, one)
+      for (const other of others) t.deepEqual(other, reference)
       t.deepEqual(await swarm.end(), [])
     }),
     { numRuns: 25 },

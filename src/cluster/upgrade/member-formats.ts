@@ -1,7 +1,7 @@
 /**
- * Which formats of the log (`store/format.ts`) the members read, as each says when a link to it is
- * made. A node that cannot read the swarm's format is *behind*: it takes no part until it is
- * upgraded, and counts as out of reach meanwhile.
+ * Tracks which log formats (`store/format.ts`) the members read. Each member announces its format
+ * when a link is established. A node that cannot read the swarm's format is *behind*: it does not
+ * participate, and counts as unreachable, until it is upgraded.
  */
 import type { RaftLane } from '../../mesh/mesh.ts'
 import type { Mesh } from '../../mesh/ports.ts'
@@ -13,7 +13,6 @@ interface Components {
   readonly store: StoreView
 }
 
-/** What one node knows of the others. */
 export class MemberFormats {
   readonly #components: Components
   readonly #self: string
@@ -23,42 +22,42 @@ export class MemberFormats {
     this.#self = self
   }
 
-  /** The newest format that a member reads; undefined: there is no link to it now. */
+  /** Returns the newest format that a member reads, or undefined if there is no link to it. */
   linked(nodeId: string): number | undefined {
     return this.#components.mesh.raft.formatOf(nodeId)
   }
 
-  /** Whether a member is up and reads `format`, so that it can help to commit what has it. */
+  /** Whether a member is up and reads `format`, so that it can help to commit such entries. */
   canCommit(nodeId: string, format: number): boolean {
     return nodeId === this.#self || (this.linked(nodeId) ?? 0) >= format
   }
 
-  /** Whether a member can be reached, but cannot read the log. */
+  /** Whether a member is reachable but cannot read the log. */
   isBehind(nodeId: string): boolean {
     const format = this.linked(nodeId)
     return format !== undefined && format < formatOf(this.#components.store)
   }
 
-  /** Why a member is behind, for people; undefined: it is not. */
+  /** Returns a user-facing reason why a member is behind, or undefined if it is not. */
   reasonOf(nodeId: string): string | undefined {
     if (!this.isBehind(nodeId)) return undefined
     const needed = releaseOf(formatOf(this.#components.store))
-    return `runs an older release; it takes part again with Skein ${needed} or later`
+    return `runs an older release; upgrade it to Skein ${needed} or later`
   }
 
   /**
-   * The nodes that do not read `format`, or may not, each with the reason, for people. What a node
-   * said counts while it is away, too.
+   * Lists the nodes that do not or might not read `format`, each with a user-facing reason. The
+   * format that a node last announced still counts while it is offline.
    */
   lacking(format: number): readonly string[] {
     const { mesh, store } = this.#components
-    const said = new Map(mesh.peers().map((peer) => [peer.nodeId, peer.format]))
-    said.set(this.#self, FORMAT_NEWEST)
+    const announced = new Map(mesh.peers().map((peer) => [peer.nodeId, peer.format]))
+    announced.set(this.#self, FORMAT_NEWEST)
     const lacking = store.list('nodes').flatMap(({ id, description }) => {
-      const newest = said.get(id)
+      const newest = announced.get(id)
       if (newest !== undefined && newest >= format) return []
       const { hostname, engineVersion } = description
-      return `${hostname} (${newest === undefined ? 'is away' : `runs Skein ${engineVersion}`})`
+      return `${hostname} (${newest === undefined ? 'is offline' : `runs Skein ${engineVersion}`})`
     })
     return lacking.toSorted()
   }

@@ -18,19 +18,19 @@ interface Components {
   readonly sealedSpecs: SealedSpecs
 }
 
-/** The next step, if any. Skips the services in `tooLarge`, which do not fit in a log entry. */
+/** Returns the next step, if any. Skips services in `tooLarge`, which do not fit in a log entry. */
 export function clearTextStep(
   { store, sealedSpecs }: Components,
   { meta, ...cluster }: Cluster,
   tooLarge: ReadonlySet<string>,
 ): ResealingStep | undefined {
-  const clear = store.list('services').filter((one) => hasClearText(store, one))
+  const clear = store.list('services').filter((candidate) => hasClearText(store, candidate))
   const service = clear.find(({ id }) => !tooLarge.has(id))
   if (service !== undefined) {
     const actions = () => sealedSpecs.sealingActions(service)
     return { name: 'environment', service: service.id, actions }
   }
-  // Tasks of services that are gone go soon.
+  // Tasks of removed services will be deleted soon.
   if (clear.length > 0 || store.list('tasks').some(({ spec }) => hasClearPart(spec)))
     return undefined
   const object = { ...cluster, clearUntil: store.index }

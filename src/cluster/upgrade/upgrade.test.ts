@@ -1,4 +1,4 @@
-/** `swarm upgrade` between managers of different releases. */
+/** Tests `swarm upgrade` between managers of different releases. */
 import test from 'ava'
 import { FORMAT_NEWEST } from '../../store/format.ts'
 import { clusterDraft, nodeDraft } from '../../store/testing/fixtures.ts'
@@ -15,32 +15,32 @@ function storeWithManager(): Replica['store'] {
   return replica.store
 }
 
-test('the leader raises the format no further than the asking manager has checked', async (t) => {
+test('the leader only raises the format to the one that the requesting manager checked', async (t) => {
   const raised: number[] = []
   const handlers: ((body: unknown, from: string) => unknown)[] = []
   serveUpgrades(
     { store: storeWithManager(), raiseFormat: async (format) => void raised.push(format) },
     { handle: (_method, handler) => void handlers.push(handler) },
   )
-  const ask = async (body: unknown): Promise<unknown> => handlers[0]?.(body, 'n1')
+  const request = async (body: unknown): Promise<unknown> => handlers[0]?.(body, 'n1')
   // The first two are what release 0.2.0 sends.
-  await ask(undefined)
-  await ask({ user: 'root', command: 'swarm upgrade' })
-  await ask({ format: FORMAT_NEWEST })
+  await request(undefined)
+  await request({ user: 'root', command: 'swarm upgrade' })
+  await request({ format: FORMAT_NEWEST })
   for (const format of [FORMAT_NEWEST + 1, 0, 1.5, '3']) {
-    await t.throwsAsync(ask({ format }), { code: 'INVALID_ARGUMENT' })
+    await t.throwsAsync(request({ format }), { code: 'INVALID_ARGUMENT' })
   }
   t.deepEqual(raised, [2, 2, FORMAT_NEWEST])
 })
 
-test('an upgrade is refused while the leader runs an older release', async (t) => {
+test('an upgrade is rejected while the leader runs an older release', async (t) => {
   const member = {
     nodeId: 'n2',
     store: storeWithManager(),
-    mesh: { request: async () => t.fail('the leader was asked') },
+    mesh: { request: async () => t.fail('the leader must not be contacted') },
     raft: { leader: 'n1' },
     formats: { lacking: () => ['host-n1 (runs Skein 0.2.0)'], linked: () => 2 },
-    raiseFormat: async () => t.fail('a follower raised the format'),
+    raiseFormat: async () => t.fail('a follower must not raise the format'),
   }
   await t.throwsAsync(upgradeSwarm(member, { force: true }), {
     message: 'swarm: its leader, host-n1, runs an older release; upgrade that node first',

@@ -1,6 +1,6 @@
 /**
- * `swarm upgrade`: an operator makes the swarm use its newest format although some nodes cannot
- * read it. The leader decides (`format-switch.ts`); any manager may be asked.
+ * `swarm upgrade`: makes the swarm use the newest format, even if some nodes cannot read it. Any
+ * manager accepts the command, and the leader decides (`format-switch.ts`).
  */
 import type { SwarmUpgrade } from '../../api/ports.ts'
 import { SwarmError } from '../../base/errors.ts'
@@ -13,24 +13,24 @@ import { isRecord } from '../../store/plain-value.ts'
 import type { StoreView } from '../../store/view.ts'
 import type { MemberFormats } from './member-formats.ts'
 
-/** Name of the request to the leader; answered with the index at which it is done. */
+/** The mesh method that asks the leader to raise the format. It returns the resulting index. */
 const RAISE_METHOD = 'cluster.raiseFormat'
 
-/** Release 0.2.0 names no format in that request, and has checked the nodes against its own. */
-const FORMAT_UNNAMED = 2
+/** Release 0.2.0 sends no format in the request, and has checked the nodes against its own. */
+const FORMAT_IMPLIED = 2
 
-/** A member, as far as this concerns it. */
+/** The parts of a member that an upgrade needs. */
 interface Upgrader {
   readonly nodeId: string
   readonly store: StoreView
   readonly mesh: Pick<Mesh, 'request'>
   readonly raft: { readonly leader: string | undefined }
   readonly formats: Pick<MemberFormats, 'lacking' | 'linked'>
-  /** Raises the format on this node, which leads. */
+  /** Raises the format. This node must be the leader. */
   readonly raiseFormat: (format: number, origin?: Origin) => Promise<void>
 }
 
-/** Answers other managers. */
+/** Handles upgrade requests from other managers. */
 export function serveUpgrades(
   { store, raiseFormat }: Pick<Upgrader, 'store' | 'raiseFormat'>,
   mesh: Pick<Mesh, 'handle'>,
@@ -39,25 +39,25 @@ export function serveUpgrades(
     if (store.get('nodes', from)?.spec.Role !== 'manager') {
       throw new SwarmError('PERMISSION_DENIED', `node ${from}: is not a manager`)
     }
-    const asker = askerIn(body)
-    await raiseFormat(requestedFormat(body), asker && { ...asker, nodeId: from })
+    const requester = askerIn(body)
+    await raiseFormat(requestedFormat(body), requester && { ...requester, nodeId: from })
     return store.index
   })
 }
 
 function requestedFormat(body: unknown): number {
-  const format = (isRecord(body) ? body['format'] : undefined) ?? FORMAT_UNNAMED
+  const format = (isRecord(body) ? body['format'] : undefined) ?? FORMAT_IMPLIED
   if (typeof format === 'number' && releaseOf(format) !== '') return format
   throw new SwarmError('INVALID_ARGUMENT', 'swarm: its leader does not know the requested format')
 }
 
 /**
- * Raises the format; without `force` only when every node can follow.
- * @throws FAILED_PRECONDITION, NO_LEADER, or what the leader throws
+ * Raises the format. Without `force`, every node must be able to read it.
+ * @throws FAILED_PRECONDITION, NO_LEADER, or the leader's error
  */
 export async function upgradeSwarm(
   member: Upgrader,
-  { force, asker }: { readonly force: boolean; readonly asker?: Requester | undefined },
+  { force, asker: requester }: { readonly force: boolean; readonly asker?: Requester | undefined },
 ): Promise<SwarmUpgrade> {
   const release = releaseOf(FORMAT_NEWEST)
   const without = member.formats.lacking(FORMAT_NEWEST)
@@ -70,15 +70,16 @@ export async function upgradeSwarm(
   const { leader } = member.raft
   if (leader === undefined) throw new SwarmError('NO_LEADER', 'swarm: has no leader at the moment')
   const { nodeId } = member
-  if (leader === nodeId) await member.raiseFormat(FORMAT_NEWEST, asker && { ...asker, nodeId })
-  else await member.store.waitForIndex(await askLeader(member, leader, asker))
+  if (leader === nodeId)
+    await member.raiseFormat(FORMAT_NEWEST, requester && { ...requester, nodeId })
+  else await member.store.waitForIndex(await forwardToLeader(member, leader, requester))
   return { release, without }
 }
 
-async function askLeader(
+async function forwardToLeader(
   { mesh, store, formats }: Upgrader,
   leader: string,
-  asker: Requester | undefined,
+  requester: Requester | undefined,
 ): Promise<number> {
   // An older leader would report success for its own newest format.
   if ((formats.linked(leader) ?? FORMAT_NEWEST) < FORMAT_NEWEST) {
@@ -86,5 +87,5 @@ async function askLeader(
     const message = `swarm: its leader, ${name}, runs an older release; upgrade that node first`
     throw new SwarmError('FAILED_PRECONDITION', message)
   }
-  return Number(await mesh.request(leader, RAISE_METHOD, { ...asker, format: FORMAT_NEWEST }))
+  return Number(await mesh.request(leader, RAISE_METHOD, { ...requester, format: FORMAT_NEWEST }))
 }
