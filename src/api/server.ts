@@ -26,7 +26,7 @@ import type { ApiRequest } from './http/request.ts'
 import { Router } from './http/router.ts'
 import type { Match, Route } from './http/router.ts'
 import { allRoutes, singleContainerRoutes } from './routes.ts'
-import { errorAnswer } from './http/status.ts'
+import { toHttpError } from './http/status.ts'
 import { openSocket } from './http/socket.ts'
 import type { SocketKeeper } from './http/socket.ts'
 import { auditContainerRequest } from './access/audit-event.ts'
@@ -130,7 +130,7 @@ class DockerApiServer implements ApiServer {
         this.#components.log.error({ err: error, url: message.url }, 'api request failed')
       }
       if (readsJsonErrors(message.url ?? '')) return errorReply(error)
-      const { status, message: text } = errorAnswer(error)
+      const { status, message: text } = toHttpError(error)
       return { type: 'text', status, text: `${text}\n` }
     }
   }

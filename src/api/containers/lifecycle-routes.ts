@@ -9,7 +9,7 @@ import type { ContainerLifecycle, StopOptions } from '../../runtime/standalone-c
 import { isUp } from './container-filters.ts'
 import type { NodeContainer } from './container-ports.ts'
 import { Filters } from '../http/filters.ts'
-import { ensureTwin } from '../networks/unscoped-networks.ts'
+import { ensureLocalCopy } from '../networks/unscoped-networks.ts'
 import type { ApiComponents } from '../ports.ts'
 import { PRUNE_FILTERS, prunePredicate } from '../http/prune-filters.ts'
 import { empty, json, errorJson } from '../http/reply.ts'
@@ -68,7 +68,7 @@ async function create(
     request.query.get('name') ?? '',
   )
   const endpoints = createRequest.network.type === 'networks' ? createRequest.network.endpoints : []
-  for (const { network } of endpoints) await ensureTwin(components, network)
+  for (const { network } of endpoints) await ensureLocalCopy(components, network)
   const Id = await lifecycle.create(createRequest, { signal: request.signal })
   return json({ Id, Warnings: logWarnings(createRequest.spec.LogDriver) }, 201)
 }

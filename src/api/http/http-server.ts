@@ -12,7 +12,7 @@ import type { Clock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import type { Reply } from './reply.ts'
-import { carryReply, writeReply } from './write-reply.ts'
+import { runSession, writeReply } from './write-reply.ts'
 import type { ReplyTarget } from './write-reply.ts'
 
 /**
@@ -123,7 +123,7 @@ export class HttpServer implements AsyncDisposable {
     const reply = await this.#handler.handle(message, signal)
     if (reply.type === 'session') {
       connection.write(upgradedHead({ ...headers, 'Content-Type': reply.contentType }))
-      await carryReply(reply, connection, this.#replyContext(gone))
+      await runSession(reply, connection, this.#replyContext(gone))
       connection.end()
       return
     }

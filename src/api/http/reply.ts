@@ -4,7 +4,7 @@
  * parameters.
  */
 import type { Duplex } from 'node:stream'
-import { errorAnswer } from './status.ts'
+import { toHttpError } from './status.ts'
 
 export type Reply =
   | { readonly type: 'json'; readonly status: number; readonly body: unknown }
@@ -57,7 +57,7 @@ export function empty(status = 200): Reply {
 
 /** Converts any thrown value to Docker's error body. */
 export function errorReply(error: unknown): Reply {
-  const { status, message } = errorAnswer(error)
+  const { status, message } = toHttpError(error)
   return errorJson(status, message)
 }
 

@@ -1,13 +1,13 @@
 /**
- * The one table from error codes to HTTP status. Docker's choices where it has one (its
- * not-a-manager, already-a-member and locked answers are 503), a better one where Docker's is a
- * plain 500: a stale version is 409, a missing leader 503.
+ * The single mapping from error codes to HTTP statuses. It follows Docker where Docker has a
+ * specific status (not a manager, already a member and locked are all 503). Where Docker returns a
+ * plain 500, it is more precise: a stale version is 409 and a missing leader is 503.
+ *
  * Source: moby `daemon/cluster/errors.go`; `npm run compare`: 003, 208, 223, 282, 605-614.
  */
 import { isSwarmError, errorText } from '../../base/errors.ts'
 import type { ErrorCode } from '../../base/errors.ts'
 
-/** HTTP status of each code. */
 export const HTTP_STATUS: Readonly<Record<ErrorCode, number>> = {
   INVALID_ARGUMENT: 400,
   NOT_FOUND: 404,
@@ -35,12 +35,12 @@ export const HTTP_STATUS: Readonly<Record<ErrorCode, number>> = {
   INTERNAL: 500,
 }
 
-/** Docker's words for a manager that waits for the key that its user keeps. */
+/** Docker's error for a manager that is waiting for its unlock key. */
 export const LOCKED_TEXT =
   'Swarm is encrypted and needs to be unlocked before it can be used. Please use "docker swarm ' +
   'unlock" to unlock it.'
 
-/** Docker's words for what clients know by text; other codes keep their own message. */
+/** Docker's messages for errors that clients recognise by text. Other codes keep their own. */
 const DOCKER_TEXT: Partial<Record<ErrorCode, string>> = {
   ALREADY_SWARM_MEMBER:
     'This node is already part of a swarm. Use "docker swarm leave" to leave this swarm and join another one.',
@@ -52,18 +52,18 @@ const DOCKER_TEXT: Partial<Record<ErrorCode, string>> = {
   LOCKED: LOCKED_TEXT,
 }
 
-/** Docker's refusal of a manager's command on a node that is in no swarm. */
+/** Docker's error for a manager command on a node outside a swarm. */
 export const NOT_IN_SWARM_TEXT =
   'This node is not a swarm manager. Use "docker swarm init" or "docker swarm join" to connect ' +
   'this node to swarm and try again.'
 
-/** Docker's refusal of a manager's command on a worker. */
+/** Docker's error for a manager command on a worker. */
 export const WORKER_TEXT =
   "This node is not a swarm manager. Worker nodes can't be used to view or modify cluster state. " +
   'Please run this command on a manager node or promote the current node to a manager.'
 
-/** Status and message of an error, as they go to the client. */
-export function errorAnswer(error: unknown): { readonly status: number; readonly message: string } {
+/** Returns the HTTP status and the message to send to the client for an error. */
+export function toHttpError(error: unknown): { readonly status: number; readonly message: string } {
   if (!isSwarmError(error)) return { status: 500, message: errorText(error) }
   return {
     status: HTTP_STATUS[error.code],

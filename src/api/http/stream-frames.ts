@@ -1,16 +1,16 @@
 /**
- * Docker's framing of a program's streams: before each piece eight bytes, its stream, three zeros
- * and its length. With a terminal there is one stream, and its bytes go as they are. Source: Docker
- * Engine API, "Stream format".
+ * Docker's multiplexed stream format. Each frame starts with an 8-byte header: the stream number,
+ * three zero bytes and the payload length. A terminal has only one stream, which is sent unframed.
+ * Source: Docker Engine API, "Stream format".
  */
 import { SwarmError } from '../../base/errors.ts'
 import type { ApiRequest } from './request.ts'
 import { compareVersions } from './version.ts'
 
-/** Older clients know from the container whether there are frames. */
-const FRAMES_TOLD_SINCE = '1.42'
+/** Older clients ignore the content type and infer the framing from the container's config. */
+const FRAMED_TYPE_SINCE = '1.42'
 
-/** First byte of a frame. What went wrong has its own: the status is sent already. */
+/** The first byte of a frame. Errors have their own stream, as the HTTP status is already sent. */
 export const FRAME_STREAMS = { stdout: 1, stderr: 2, error: 3 } as const
 
 /** Content type of a stream that consists of frames. */
@@ -22,7 +22,7 @@ const HEADER_BYTES = 8
 /** Largest payload that {@link wholeFrames} buffers; a daemon's frames are far smaller. */
 const PAYLOAD_BYTES_MAX = 16 * 1024 * 1024
 
-/** `payload` with its header. */
+/** Prefixes `payload` with a frame header. */
 export function frame(stream: number, payload: Uint8Array): Uint8Array {
   const header = Buffer.alloc(HEADER_BYTES)
   header.writeUInt8(stream, 0)
@@ -30,10 +30,10 @@ export function frame(stream: number, payload: Uint8Array): Uint8Array {
   return Buffer.concat([header, payload])
 }
 
-/** The content type of streams, as the client knows it. */
+/** Returns the content type of a stream for the client's API version. */
 export function streamType({ apiVersion }: ApiRequest, hasTerminal: boolean): string {
-  const isTold = compareVersions(apiVersion, FRAMES_TOLD_SINCE) >= 0
-  return isTold && !hasTerminal ? FRAMED_TYPE : RAW_TYPE
+  const knowsFramedType = compareVersions(apiVersion, FRAMED_TYPE_SINCE) >= 0
+  return knowsFramedType && !hasTerminal ? FRAMED_TYPE : RAW_TYPE
 }
 
 /** The last bytes of a session that failed: an error frame, or a line for the terminal. */

@@ -1,4 +1,4 @@
-/** Events and logs as a client sees them: as they come, framed, until the client goes. */
+/** Tests event and log streams from a client's point of view. */
 import { once } from 'node:events'
 import { text as wholeText } from 'node:stream/consumers'
 import test from 'ava'
@@ -8,14 +8,14 @@ import type { LogRecord } from '../services/log-ports.ts'
 import { open, send } from '../testing/client.ts'
 import { manager, createService, within } from '../testing/manager-steps.ts'
 
-test('events come as they are committed, filtered, until the client goes', async (t) => {
+test('filtered events are streamed as they are committed, until the client disconnects', async (t) => {
   const fixture = await manager()
   t.teardown(() => fixture.close())
-  const going = new AbortController()
+  const disconnect = new AbortController()
   const filters = encodeURIComponent('{"type":["service"]}')
   const stream = await open(fixture.socketPath, {
     path: `/events?filters=${filters}`,
-    signal: going.signal,
+    signal: disconnect.signal,
   })
   t.is(stream.headers['content-type'], 'application/json')
   await fixture.swarm.addNode({ role: 'worker', host: '127.0.0.2' })
@@ -27,18 +27,18 @@ test('events come as they are committed, filtered, until the client goes', async
   t.is(event.Action, 'create')
   t.deepEqual(event.Actor.Attributes, { name: 'watched' })
   stream.on('error', () => {})
-  going.abort()
+  disconnect.abort()
 })
 
 test('events end at `until`', async (t) => {
   const fixture = await manager()
   t.teardown(() => fixture.close())
-  const answer = await send(fixture.socketPath, { path: '/events?until=1' })
-  t.is(answer.status, 200)
-  t.is(answer.text, '')
+  const response = await send(fixture.socketPath, { path: '/events?until=1' })
+  t.is(response.status, 200)
+  t.is(response.text, '')
 })
 
-test('events since a time are told again, networks among them', async (t) => {
+test('past events are replayed from `since`, including network events', async (t) => {
   const fixture = await manager()
   t.teardown(() => fixture.close())
   const body = { Name: 'back', Driver: 'overlay' }
@@ -50,7 +50,7 @@ test('events since a time are told again, networks among them', async (t) => {
   t.is((JSON.parse(text) as { Action: string }).Action, 'create')
 })
 
-test('a container is found by its id and its name, others are unknown', async (t) => {
+test('a container is found by its ID or its name, but not by its service’s name', async (t) => {
   const fixture = await manager()
   t.teardown(() => fixture.close())
   await createService(fixture, { Name: 'web' })
@@ -110,7 +110,7 @@ test('logs without a reader are 501', async (t) => {
   t.is((await send(fixture.socketPath, { path: '/services/s/logs?stdout=1' })).status, 501)
 })
 
-test('a client that goes away aborts its request', async (t) => {
+test('a client that disconnects aborts its request', async (t) => {
   const aborted = Promise.withResolvers<void>()
   const fixture = await startFixture({
     logs: {
@@ -125,12 +125,12 @@ test('a client that goes away aborts its request', async (t) => {
   t.teardown(() => fixture.close())
   await send(fixture.socketPath, { method: 'POST', path: '/swarm/init', body: {} })
   await createService(fixture, { Name: 's' })
-  const going = new AbortController()
+  const disconnect = new AbortController()
   const path = '/services/s/logs?stdout=1&follow=1'
-  const stream = await open(fixture.socketPath, { path, signal: going.signal })
+  const stream = await open(fixture.socketPath, { path, signal: disconnect.signal })
   await once(stream, 'data')
   stream.on('error', () => {})
-  going.abort()
+  disconnect.abort()
   await within(aborted.promise)
   t.pass()
 })
@@ -144,12 +144,12 @@ const EMPTY_RECORD: LogRecord = {
   line: Buffer.from('x\n'),
 }
 
-test('the keys that detach are found wherever they are cut, and others pass', async (t) => {
+test('detach keys are detected across chunk boundaries, and other input passes through', async (t) => {
   let count = 0
-  const typed = withoutDetachKeys(parseDetachKeys(''), () => (count += 1))
-  const passed = wholeText(typed)
-  for (const keys of ['a\u0010b\u0010', '\u0011c']) typed.write(keys)
-  typed.end()
+  const filter = withoutDetachKeys(parseDetachKeys(''), () => (count += 1))
+  const passed = wholeText(filter)
+  for (const keys of ['a\u0010b\u0010', '\u0011c']) filter.write(keys)
+  filter.end()
   t.is(await passed, 'a\u0010b')
   t.is(count, 1)
   t.deepEqual([...parseDetachKeys('ctrl-a,x')], [1, 120])

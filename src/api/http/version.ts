@@ -1,19 +1,19 @@
 /**
- * API versions: Skein speaks Docker's 1.12 to 1.50 under one set of handlers. A path without a
- * version means the newest. Source: Docker Engine API, "Versioning".
+ * Skein serves Docker API versions 1.12 to 1.50 with one set of handlers. A path without a version
+ * gets the newest. Source: Docker Engine API, "Versioning".
  */
 import { SwarmError } from '../../base/errors.ts'
 
-/** Newest version that is spoken; what the docker CLI negotiates down to. */
+/** The newest supported version. The docker CLI negotiates down to it. */
 export const API_VERSION_MAX = '1.50'
 
-/** The release of Docker that speaks it: clients refuse to work with one that looks too old. */
+/** The Docker release with that API version. Clients refuse a daemon that looks too old. */
 export const DOCKER_VERSION = '28.2.2'
 
-/** Oldest version that is spoken. */
+/** The oldest supported version. */
 export const API_VERSION_MIN = '1.12'
 
-/** Older clients show an error as it comes. */
+/** Older clients print an error body verbatim. */
 const JSON_ERRORS_SINCE = '1.23'
 
 const VERSION_PREFIX = /^\/v(\d+\.\d+)(?=\/|$)/
@@ -25,12 +25,12 @@ export function compareVersions(a: string, b: string): number {
   return majorA - majorB || minorA - minorB
 }
 
-/** `members` for a client that speaks an older version than `version`, which ended them. */
-export function membersUntil(version: string, spoken: string, members: object): object {
-  return compareVersions(spoken, version) < 0 ? members : {}
+/** Returns `fields` only if the client's API version predates `version`, which removed them. */
+export function fieldsUntil(version: string, clientVersion: string, fields: object): object {
+  return compareVersions(clientVersion, version) < 0 ? fields : {}
 }
 
-/** Whether whoever asks for `path` reads errors as JSON. */
+/** Reports whether the API version in `path` expects errors as JSON. */
 export function readsJsonErrors(path: string): boolean {
   const [, version = API_VERSION_MAX] = VERSION_PREFIX.exec(path) ?? []
   return compareVersions(version, JSON_ERRORS_SINCE) >= 0
@@ -38,7 +38,7 @@ export function readsJsonErrors(path: string): boolean {
 
 /**
  * Splits `/v1.41/nodes` into version and path.
- * @throws INVALID_ARGUMENT for a version outside the range, in Docker's words
+ * @throws INVALID_ARGUMENT with Docker's message for an unsupported version
  */
 export function splitVersion(path: string): { readonly version: string; readonly path: string } {
   const match = VERSION_PREFIX.exec(path)

@@ -1,6 +1,6 @@
 /**
- * Puts a reply on the wire. A stream's headers are sent before its first chunk (clients wait for
- * them), chunks wait for the client to read, and a client that is gone ends the stream's source.
+ * Writes replies to the connection. A stream's headers are sent before its first chunk, because
+ * clients wait for them. Chunks respect backpressure, and a disconnect ends the stream's source.
  */
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import { Duplex, Readable } from 'node:stream'
@@ -10,21 +10,20 @@ import type { Logger } from '../../base/log.ts'
 import type { Reply } from './reply.ts'
 import { failureNotice } from './stream-frames.ts'
 
-/** Where a reply goes. */
 export interface ReplyTarget {
   readonly message: IncomingMessage
   readonly response: ServerResponse
-  /** Aborts when the client is gone. A closing server ends streams at their source instead. */
+  /** Aborts when the client disconnects. A closing server instead ends streams at their source. */
   readonly gone: AbortSignal
   /** Aborts when the server closes. */
   readonly closing: AbortSignal
   readonly log: Logger
 }
 
-/** Writes the whole reply; resolves when it is handed over or the client is gone. */
+/** Writes the reply. Resolves once it has been handed to the socket or the client disconnects. */
 export async function writeReply(reply: Reply, target: ReplyTarget): Promise<void> {
   const { response } = target
-  // A session has already started its program, which only `carry` releases.
+  // A session has already started its process, which only `carry` releases.
   if (response.destroyed && reply.type !== 'session') return
   switch (reply.type) {
     case 'json':
@@ -48,7 +47,7 @@ export async function writeReply(reply: Reply, target: ReplyTarget): Promise<voi
     case 'session':
       response.writeHead(200, { 'Content-Type': reply.contentType, Connection: 'close' })
       response.flushHeaders()
-      await carryReply(reply, bothWays(target.message, response), target)
+      await runSession(reply, toDuplex(target.message, response), target)
       endReply(target)
       return
     case 'bytes':
@@ -71,8 +70,8 @@ function writeBody(target: ReplyTarget, status: number, text: string, contentTyp
 }
 
 /**
- * Most bytes of a request body that are read to no end, so that its sender, who may read only when
- * it has sent everything, gets the answer: 1 GiB, about a second. Then the connection is cut.
+ * Maximum number of unread request bytes to discard (1 GiB, about a second) before the connection
+ * is closed. Discarding lets a client that sends everything before it reads get the reply.
  */
 const DISCARDED_BYTES_MAX = 2 ** 30
 
@@ -84,10 +83,7 @@ function discard(message: IncomingMessage): void {
   })
 }
 
-/**
- * Ends the reply; a request body that nobody read is discarded, so that the connection stays
- * usable.
- */
+/** Ends the reply, and discards any unread request body so that the connection stays usable. */
 function endReply({ message, response }: ReplyTarget, text?: string): void {
   if (!message.complete) discard(message)
   if (text === undefined) response.end()
@@ -100,10 +96,10 @@ function endReply({ message, response }: ReplyTarget, text?: string): void {
 }
 
 /**
- * Carries a session to its end. Closing the connection looks the same to a client whether or not
- * the program has finished, so a session that is cut short ends with a notice that says why.
+ * Runs a session to its end. A closed connection looks the same to the client whether or not the
+ * process has finished, so an interrupted session ends with a notice that gives the reason.
  */
-export async function carryReply(
+export async function runSession(
   { carry, contentType }: Extract<Reply, { readonly type: 'session' }>,
   connection: Duplex,
   { gone, closing, log }: Pick<ReplyTarget, 'gone' | 'closing' | 'log'>,
@@ -113,15 +109,18 @@ export async function carryReply(
     closing.throwIfAborted()
   } catch (error) {
     if (gone.aborted) return
-    if (!closing.aborted) log.warn({ err: errorText(error) }, 'a session of the api failed')
+    if (!closing.aborted) log.warn({ err: errorText(error) }, 'api session failed')
     connection.write(failureNotice(contentType, errorText(error)))
     // Unread input would keep the connection from closing.
     connection.unpipe().resume()
   }
 }
 
-/** A client that did not ask for an upgrade goes on with the body of its request. */
-function bothWays(message: IncomingMessage, response: ServerResponse): Duplex {
+/**
+ * Builds a duplex stream for a client that did not request an upgrade. Its input is the rest of the
+ * request body.
+ */
+function toDuplex(message: IncomingMessage, response: ServerResponse): Duplex {
   const connection = new Duplex({
     read: () => void message.resume(),
     write: (chunk: Uint8Array, _encoding, done) => void response.write(chunk, done),
@@ -130,7 +129,7 @@ function bothWays(message: IncomingMessage, response: ServerResponse): Duplex {
   message.on('data', (chunk: Uint8Array) => connection.push(chunk) || message.pause())
   message.once('end', () => connection.push(null))
   response.once('close', () => connection.destroy())
-  // `close` follows.
+  // A `close` event always follows an error.
   connection.on('error', () => {})
   return connection
 }
@@ -143,8 +142,8 @@ async function writeStream(
     await pipeline(Readable.from(chunks), response, { signal: gone })
     if (!message.complete) discard(message)
   } catch (error) {
-    // The status is sent: all that is left is to cut the stream, so that the client does not take a
-    // broken answer for a whole one.
+    // The status has already been sent. Destroying the stream is the only way to keep the client
+    // from mistaking a truncated response for a complete one.
     if (!gone.aborted) log.warn({ err: errorText(error) }, 'api stream failed')
     response.destroy()
   }

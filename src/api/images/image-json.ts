@@ -1,24 +1,27 @@
-/** Images as Docker's API shows them. Source: `npm run compare`, 010. */
+/** Converts images to Docker's API format. Source: `npm run compare`, 010. */
 import type { ImageDetails, ImageSummary } from '../../image/ports.ts'
-import { copiesUp } from './image-locations.ts'
-import type { ImagePlace } from './image-locations.ts'
-import { membersUntil } from '../http/version.ts'
+import { countLiveCopies } from './image-locations.ts'
+import type { ImageLocation } from './image-locations.ts'
+import { fieldsUntil } from '../http/version.ts'
 import { goArchitecture } from '../system/version-json.ts'
 
-/** `docker.io/library/web:1`, or without the host, as people write it: `web:1`. */
+/** Shortens `docker.io/library/web:1` to the familiar form `web:1`. */
 export function shortName(name: string): string {
   return name.replace(/^(?:docker\.io\/)?(?:library\/)?/, '')
 }
 
-/** One element of `GET /images/json`. Docker has no `Copies`: nodes that are up and have it. */
+/**
+ * Builds one entry of `GET /images/json`. `Copies` is a Skein extension: the number of live nodes
+ * that have the image.
+ */
 export function imageJson(
   image: ImageSummary,
   apiVersion: string,
-  places?: readonly ImagePlace[],
+  locations?: readonly ImageLocation[],
 ): object {
   return {
     Containers: -1,
-    Copies: places === undefined ? 1 : copiesUp(places),
+    Copies: locations === undefined ? 1 : countLiveCopies(locations),
     Created: Math.floor(Date.parse(image.createdAt) / 1000) || 0,
     Id: image.id,
     Labels: Object.keys(image.labels).length === 0 ? null : image.labels,
@@ -31,13 +34,13 @@ export function imageJson(
   }
 }
 
-/** The same number under the name that older clients read. */
+/** Repeats the size under the name that older clients read. */
 function virtualSize({ sizeBytes }: ImageSummary, apiVersion: string): object {
-  return membersUntil('1.44', apiVersion, { VirtualSize: sizeBytes })
+  return fieldsUntil('1.44', apiVersion, { VirtualSize: sizeBytes })
 }
 
-/** Where an image is: one of `Copies`, which Docker does not have. */
-export function placeJson({ node, state, message }: ImagePlace): object {
+/** Builds one entry of `Copies`, a Skein extension that lists where an image is stored. */
+export function locationJson({ node, state, message }: ImageLocation): object {
   return {
     NodeID: node.id,
     Hostname: node.description.hostname,
@@ -47,11 +50,11 @@ export function placeJson({ node, state, message }: ImagePlace): object {
   }
 }
 
-/** `GET /images/{name}/json`. */
+/** Builds the response of `GET /images/{name}/json`. */
 export function imageInspectJson(
   image: ImageDetails,
   apiVersion: string,
-  places?: readonly ImagePlace[],
+  locations?: readonly ImageLocation[],
 ): object {
   return {
     Id: image.id,
@@ -69,12 +72,12 @@ export function imageInspectJson(
     Config: configJson(image.config),
     RootFS: { Type: 'layers', Layers: image.layers.map(({ diffId }) => diffId) },
     Metadata: { LastTagTime: '0001-01-01T00:00:00Z' },
-    ...(places && { Copies: places.map(placeJson) }),
+    ...(locations && { Copies: locations.map(locationJson) }),
   }
 }
 
-/** What Docker's type for containers has where an image says nothing. */
-const NO_CONFIG = {
+/** The zero values of Docker's container config, used for fields that an image does not set. */
+const EMPTY_CONFIG = {
   Hostname: '',
   Domainname: '',
   User: '',
@@ -95,11 +98,11 @@ const NO_CONFIG = {
 }
 
 function configJson(config: ImageDetails['config']): object {
-  const said = Object.entries(config).filter(([, value]) => value !== null)
-  return { ...NO_CONFIG, ...Object.fromEntries(said) }
+  const defined = Object.entries(config).filter(([, value]) => value !== null)
+  return { ...EMPTY_CONFIG, ...Object.fromEntries(defined) }
 }
 
-/** `GET /images/{name}/history`. Only the newest step has the image's id and names. */
+/** Builds `GET /images/{name}/history`. Only the newest step has the image's ID and tags. */
 export function historyJson({ id, tags, history }: ImageDetails): object[] {
   return history.map((step, index) => ({
     Comment: step.comment,
@@ -111,7 +114,7 @@ export function historyJson({ id, tags, history }: ImageDetails): object[] {
   }))
 }
 
-/** The repository of a reference: without tag and digest. */
+/** Strips the tag and digest from a reference. */
 export function repositoryOf(reference: string): string {
   return reference.replace(/@.*$/, '').replace(/:[^:/]*$/, '')
 }

@@ -1,4 +1,7 @@
-/** `/skein/images/plan`, not Docker's: what nodes would fetch of an image, and over which links. */
+/**
+ * `/skein/images/plan`, a Skein extension: how much of an image each node would fetch, and over
+ * which links.
+ */
 import { SwarmError } from '../../base/errors.ts'
 import { nodesFor } from '../../control/commands/prefetch.ts'
 import type { ImageCost } from '../../image/ports.ts'
@@ -13,7 +16,6 @@ import type { ApiRequest } from '../http/request.ts'
 import { route } from '../http/router.ts'
 import type { Route } from '../http/router.ts'
 
-/** Routes of plans. */
 export function imagePlanRoutes(components: ApiComponents): readonly Route[] {
   return [route('GET', '/skein/images/plan', 'look', (request) => plan(components, request))]
 }
@@ -23,8 +25,8 @@ async function plan(components: ApiComponents, { query, signal }: ApiRequest): P
   const Image = query.get('image') ?? ''
   const found = await askForImage(components, Image, { signal })
   if (found === undefined || (await components.images.find(found.digest)) === undefined) {
-    const advice = 'load or pull it here first, or ask a manager that has it (skein image inspect)'
-    throw new SwarmError('NOT_FOUND', `image ${Image}: is not on this node; ${advice}`)
+    const advice = 'load or pull it here first, or use a manager that has it (skein image inspect)'
+    throw new SwarmError('NOT_FOUND', `image ${Image}: not found on this node; ${advice}`)
   }
   const template = {
     ContainerSpec: { Image },
@@ -36,14 +38,14 @@ async function plan(components: ApiComponents, { query, signal }: ApiRequest): P
   const up = nodes.filter(({ status }) => status.state === 'ready').map(({ id }) => id)
   const options = { nodeIds: up, holders: [...new Set(holders)], signal }
   const costs = (await components.imageCommands?.costs(found.digest, options)) ?? []
-  const nameOf = (id: string | undefined): string =>
+  const hostnameOf = (id: string | undefined): string =>
     (id === undefined ? undefined : store.get('nodes', id)?.description.hostname) ?? ''
   return json(
     nodes.map((node) =>
       costJson(
         node,
         costs.find(({ nodeId }) => nodeId === node.id),
-        nameOf,
+        hostnameOf,
       ),
     ),
   )
@@ -52,15 +54,15 @@ async function plan(components: ApiComponents, { query, signal }: ApiRequest): P
 function costJson(
   node: Node,
   cost: ImageCost | undefined,
-  nameOf: (id: string | undefined) => string,
+  hostnameOf: (id: string | undefined) => string,
 ): object {
   const { bytes, from, link = {}, problem } = cost ?? { problem: 'is down' }
   return {
     NodeID: node.id,
     Hostname: node.description.hostname,
     Bytes: bytes ?? null,
-    From: nameOf(from),
-    Via: nameOf(link.via),
+    From: hostnameOf(from),
+    Via: hostnameOf(link.via),
     RoundTrip: link.rttMs ?? null,
     Message: problem ?? '',
   }

@@ -1,6 +1,4 @@
-/**
- * `/images*` and `/distribution/*`: what this node has, and what the swarm knows of a reference.
- */
+/** `/images*` serves this node's images, and `/distribution/*` resolves references in the swarm. */
 import { z } from 'zod'
 import type { Requester } from '../../identity/requester.ts'
 import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
@@ -9,7 +7,7 @@ import { isTerminal } from '../../store/tables/tasks.ts'
 import { historyJson, imageInspectJson, imageJson, repositoryOf } from './image-json.ts'
 import { Filters } from '../http/filters.ts'
 import { askForImage, isUnknown } from '../services/image-pin.ts'
-import { imagePlaces } from './image-locations.ts'
+import { localImageLocator } from './image-locations.ts'
 import type { ApiComponents } from '../ports.ts'
 import { empty, json, errorJson } from '../http/reply.ts'
 import { PRUNE_FILTERS, prunePredicate } from '../http/prune-filters.ts'
@@ -34,7 +32,6 @@ const platformSchema = z.object({
 
 const MANIFEST_MEDIA_TYPE = 'application/vnd.oci.image.manifest.v1+json'
 
-/** Routes of images. */
 export function imageRoutes(components: ApiComponents): readonly Route[] {
   return [
     route('GET', '/images/json', 'look', (request) => list(components, request)),
@@ -42,11 +39,13 @@ export function imageRoutes(components: ApiComponents): readonly Route[] {
     route('GET', '/images/get', 'change', (request) => save(components, request)),
     route('GET', '/images/{name*}/get', 'change', (request) => save(components, request)),
     route('GET', '/images/{name*}/json', 'look', async (request) => {
-      const image = await detailsOf(components, request)
-      return json(imageInspectJson(image, request.apiVersion, imagePlaces(components)?.(image)))
+      const image = await inspectImage(components, request)
+      return json(
+        imageInspectJson(image, request.apiVersion, localImageLocator(components)?.(image)),
+      )
     }),
     route('GET', '/images/{name*}/history', 'look', async (request) =>
-      json(historyJson(await detailsOf(components, request))),
+      json(historyJson(await inspectImage(components, request))),
     ),
     route('POST', '/images/{name*}/tag', 'change', (request) => tagImage(components, request)),
     route('POST', '/images/prune', 'change', (request) => prune(components, request)),
@@ -65,22 +64,24 @@ async function list(components: ApiComponents, request: ApiRequest): Promise<Rep
   }
   const images = await components.images.list()
   const newestFirst = images.toSorted((a, b) => b.createdAt.localeCompare(a.createdAt))
-  const places = imagePlaces(components)
-  const chosen = newestFirst.filter((image) => matches(image, filters))
-  return json(chosen.map((image) => imageJson(image, request.apiVersion, places?.(image))))
+  const locate = localImageLocator(components)
+  const selected = newestFirst.filter((image) => matches(image, filters))
+  return json(selected.map((image) => imageJson(image, request.apiVersion, locate?.(image))))
 }
 
 function matches(image: ImageSummary, filters: Filters): boolean {
   const dangling = image.tags.length === 0
   return (
-    filters.some('reference', (pattern) => image.tags.some((tag) => likeTag(tag, pattern))) &&
+    filters.some('reference', (pattern) =>
+      image.tags.some((tag) => matchesReference(tag, pattern)),
+    ) &&
     filters.some('dangling', (value) => dangling === ['1', 'true'].includes(value)) &&
     filters.labels('label', image.labels)
   )
 }
 
 /** Docker's `reference` filter: a glob over the name with or without its tag. */
-function likeTag(tag: string, pattern: string): boolean {
+function matchesReference(tag: string, pattern: string): boolean {
   const source = pattern
     .replaceAll(/[.+^$()|[\]{}\\]/g, String.raw`\$&`)
     .replaceAll('*', '[^/]*')
@@ -125,66 +126,72 @@ async function save(components: ApiComponents, request: ApiRequest): Promise<Rep
   const { name } = request.parameters
   const names = name === undefined ? request.query.getAll('names') : [name]
   if (names.length === 0) {
-    throw new SwarmError('INVALID_ARGUMENT', 'images: name at least one image to save')
+    throw new SwarmError('INVALID_ARGUMENT', 'images: specify at least one image to save')
   }
   const platform = platformText(request.query.get('platform') ?? '')
-  const chunks = await commandsOf(components).save(names, { platform })
+  const chunks = await requireImageCommands(components).save(names, { platform })
   return { type: 'stream', status: 200, contentType: 'application/x-tar', chunks }
 }
 
-/** Docker's clients send `{"os":"linux","architecture":"arm64"}`, `skein` linux/arm64. */
-function platformText(given: string): string | undefined {
-  if (!given.startsWith('{')) return given === '' ? undefined : given
+/** Accepts Docker's `{"os":"linux","architecture":"arm64"}` and the `linux/arm64` of `skein`. */
+function platformText(text: string): string | undefined {
+  if (!text.startsWith('{')) return text === '' ? undefined : text
   try {
-    const { os, architecture, variant } = platformSchema.parse(JSON.parse(given))
+    const { os, architecture, variant } = platformSchema.parse(JSON.parse(text))
     return [os, architecture, ...(variant ? [variant] : [])].join('/')
   } catch (cause) {
-    throw new SwarmError('INVALID_ARGUMENT', `invalid platform ${given}`, { cause })
+    throw new SwarmError('INVALID_ARGUMENT', `invalid platform ${text}`, { cause })
   }
 }
 
-async function detailsOf(components: ApiComponents, request: ApiRequest): Promise<ImageDetails> {
-  const name = await knownImage(components, request)
-  const image = await commandsOf(components).inspect(name)
+async function inspectImage(components: ApiComponents, request: ApiRequest): Promise<ImageDetails> {
+  const name = await requireImage(components, request)
+  const image = await requireImageCommands(components).inspect(name)
   if (image !== undefined) return image
-  throw new SwarmError('STORAGE_CORRUPT', `image ${name}: is damaged; load or pull it again`)
+  throw new SwarmError(
+    'STORAGE_CORRUPT',
+    `image ${name}: the stored copy is damaged; load or pull it again`,
+  )
 }
 
-/** The image that the path names. @throws NOT_FOUND in Docker's words */
-async function knownImage(components: ApiComponents, request: ApiRequest): Promise<string> {
+/** Returns the image name from the path. @throws NOT_FOUND with Docker's message */
+async function requireImage(components: ApiComponents, request: ApiRequest): Promise<string> {
   const name = parameter(request, 'name')
   if ((await components.images.find(name)) !== undefined) return name
   throw new SwarmError('NOT_FOUND', `No such image: ${name}`)
 }
 
-/** Docker's clients ignore the body, which says when services do not use the image. */
+/** The body warns if services will not use the image. Docker's clients ignore it. */
 async function tagImage(components: ApiComponents, request: ApiRequest): Promise<Reply> {
-  const name = nameToGive(request)
-  const source = await knownImage(components, request)
-  const warnings = await commandsOf(components).tag(source, name, request.requester)
+  const name = targetName(request)
+  const source = await requireImage(components, request)
+  const warnings = await requireImageCommands(components).tag(source, name, request.requester)
   return warnings.length === 0 ? empty(201) : json({ Warnings: warnings }, 201)
 }
 
-/** Clients send the tag beside the name; it counts more than one in the name. */
-function nameToGive({ query }: ApiRequest): string {
+/** Builds the new name from `repo` and `tag`. The `tag` parameter overrides a tag in `repo`. */
+function targetName({ query }: ApiRequest): string {
   const repository = query.get('repo') ?? ''
   const version = query.get('tag') ?? ''
-  const isWhole = version === '' || repository.includes('@')
-  return isWhole ? repository : `${repositoryOf(repository)}:${version}`
+  const isComplete = version === '' || repository.includes('@')
+  return isComplete ? repository : `${repositoryOf(repository)}:${version}`
 }
 
-/** `POST /images/create?fromSrc=-`: the body is a tar with the files of an image. */
+/** `POST /images/create?fromSrc=-`: the body is a tar archive of the image's file system. */
 export async function importImage(components: ApiComponents, request: ApiRequest): Promise<Reply> {
   const { query, signal, requester } = request
   const source = query.get('fromSrc') ?? ''
   if (source !== '-') {
     const advice = `curl -L ${JSON.stringify(source)} | skein image import - NAME`
-    throw new SwarmError('UNIMPLEMENTED', `image import: the daemon fetches no files: ${advice}`)
+    throw new SwarmError(
+      'UNIMPLEMENTED',
+      `image import: importing from a URL is not supported; use ${advice}`,
+    )
   }
   const tar = request.body
   return await stepStream(async (onStep) => {
-    const { id, notes } = await commandsOf(components).import(tar, {
-      name: nameToGive(request) || undefined,
+    const { id, notes } = await requireImageCommands(components).import(tar, {
+      name: targetName(request) || undefined,
       message: query.get('message') || undefined,
       changes: query.getAll('changes'),
       platform: platformText(query.get('platform') ?? ''),
@@ -195,9 +202,9 @@ export async function importImage(components: ApiComponents, request: ApiRequest
   })
 }
 
-function commandsOf({ imageCommands }: ApiComponents): ImageCommands {
+function requireImageCommands({ imageCommands }: ApiComponents): ImageCommands {
   if (imageCommands !== undefined) return imageCommands
-  throw new SwarmError('UNIMPLEMENTED', 'images: this node has no commands for them')
+  throw new SwarmError('UNIMPLEMENTED', 'images: this node does not support image commands')
 }
 
 async function remove(components: ApiComponents, request: ApiRequest): Promise<Reply> {
@@ -210,11 +217,11 @@ async function remove(components: ApiComponents, request: ApiRequest): Promise<R
   return json(removalJson(removed))
 }
 
-/** Without the filter `dangling=false` only images without a name go. */
+/** Removes only untagged images, unless the filter `dangling=false` is set. */
 async function prune(components: ApiComponents, request: ApiRequest): Promise<Reply> {
   const filters = Filters.parse(request.query, ['dangling', ...PRUNE_FILTERS])
   filters.requireOneOf('dangling', ['true', '1', 'false', '0'])
-  const { untagged, deleted, freedBytes } = await commandsOf(components).prune({
+  const { untagged, deleted, freedBytes } = await requireImageCommands(components).prune({
     isAll:
       filters.has('dangling') && filters.some('dangling', (value) => /^(?:false|0)$/.test(value)),
     isChosen: prunePredicate(filters, components.clock.wallMs()),
@@ -246,20 +253,17 @@ async function removeImage(
   }
 }
 
-/** Images of this node's living tasks and containers, and those that unfinished updates need. */
+/** Returns the images of this node's live tasks and containers, and those of unfinished updates. */
 export function imagesInUse(
   components: Pick<ApiComponents, 'context' | 'containers'>,
 ): ReadonlySet<string> {
   const context = components.context()
   const tasks = context?.store.find('tasks', 'nodeId', context.nodeId) ?? []
-  const living = tasks.filter((task) => !isTerminal(task.status.state))
-  const own = components.containers.list().flatMap(({ local }) => local?.imageId ?? [])
+  const live = tasks.filter((task) => !isTerminal(task.status.state))
+  const standalone = components.containers.list().flatMap(({ local }) => local?.imageId ?? [])
   const updates = context === undefined ? [] : unfinishedUpdates(context.store)
-  const specs = [
-    ...living.map(({ spec }) => spec),
-    ...updates.flatMap(({ templates }) => templates),
-  ]
-  return new Set([...specs.map(({ ContainerSpec }) => ContainerSpec.Image), ...own])
+  const specs = [...live.map(({ spec }) => spec), ...updates.flatMap(({ templates }) => templates)]
+  return new Set([...specs.map(({ ContainerSpec }) => ContainerSpec.Image), ...standalone])
 }
 
 async function distribution(components: ApiComponents, request: ApiRequest): Promise<Reply> {

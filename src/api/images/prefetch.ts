@@ -1,4 +1,6 @@
-/** `/skein/images/prefetch`, not Docker's: brings an image to nodes before a service needs it. */
+/**
+ * `/skein/images/prefetch`, a Skein extension: copies an image to nodes before a service needs it.
+ */
 import { z } from 'zod'
 import { wallTimeText } from '../../base/clock.ts'
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
@@ -11,7 +13,7 @@ import {
 } from '../../control/commands/prefetch.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
-import { placeJson } from './image-json.ts'
+import { locationJson } from './image-json.ts'
 import { askForImage, pinTemplate } from '../services/image-pin.ts'
 import { requireManager, requireWriter } from '../access/manager.ts'
 import type { Writer } from '../access/manager.ts'
@@ -30,21 +32,20 @@ const prefetchBody = z.looseObject({
   Constraints: stringList.default([]),
 })
 
-/** How often the leader or a node may write the same copies in between. */
-const CONTENDED_MAX = 20
+/** Maximum number of retries when the leader or a node concurrently writes the same copies. */
+const CONFLICTS_MAX = 20
 
-/** Routes of prefetched images. */
 export function prefetchRoutes(components: ApiComponents): readonly Route[] {
   const path = '/skein/images/prefetch'
   return [
     route('GET', path, 'look', (request) => {
       const { store } = requireManager(components)
-      return json(copiesJson(store, imageOf(request)))
+      return json(copiesJson(store, imageParameter(request)))
     }),
     route('POST', path, 'change', (request) => prefetch(components, request)),
     route('DELETE', path, 'change', async (request) => {
       const { store, propose } = requireWriter(components, request)
-      const image = imageOf(request)
+      const image = imageParameter(request)
       const copies = copiesJson(store, image)
       await writeAll(propose, () => cancelActions(store, image))
       return json(copies)
@@ -57,7 +58,7 @@ async function prefetch(components: ApiComponents, request: ApiRequest): Promise
   const { Image, Constraints } = decode(prefetchBody, await jsonBody(request))
   const found = await askForImage(components, Image, { signal: request.signal })
   if (found === undefined) {
-    const advice = 'load it on a manager, or pull it there'
+    const advice = 'load or pull it on a manager'
     throw new SwarmError('NOT_FOUND', `image ${Image}: not found on any reachable node; ${advice}`)
   }
   const template = { ContainerSpec: { Image }, Placement: { Constraints } }
@@ -69,36 +70,36 @@ async function prefetch(components: ApiComponents, request: ApiRequest): Promise
   return json({ Image: image, KeptUntil: keptUntil, Nodes: nodes.map(({ id }) => id) })
 }
 
-function imageOf({ query }: ApiRequest): string {
+function imageParameter({ query }: ApiRequest): string {
   return query.get('image') ?? ''
 }
 
 /** @throws NOT_FOUND */
 function copiesJson(store: StoreView, image: string): readonly object[] {
   const copies = prefetchedCopies(store, image)
-  if (copies.length === 0) throw new SwarmError('NOT_FOUND', `image ${image}: is not prefetched`)
+  if (copies.length === 0) throw new SwarmError('NOT_FOUND', `image ${image}: not prefetched`)
   return copies.flatMap(({ nodeId, state, message }) => {
     const node = store.get('nodes', nodeId)
-    return node === undefined ? [] : [placeJson({ node, state, message })]
+    return node === undefined ? [] : [locationJson({ node, state, message })]
   })
 }
 
-/** Proposes what `next` gives until that is nothing. @throws what ends it half-way */
+/** Proposes the actions from `next` until it returns none. An error can end this halfway. */
 async function writeAll(propose: Writer['propose'], next: () => readonly Action[]): Promise<void> {
-  let contended = 0
+  let conflicts = 0
   for (let part = 0; ; part += 1) {
     const actions = next()
     if (actions.length === 0) return
     try {
       await propose(actions, part)
     } catch (error) {
-      contended += 1
-      if (!isContention(error) || contended > CONTENDED_MAX) throw error
+      conflicts += 1
+      if (!isContention(error) || conflicts > CONFLICTS_MAX) throw error
     }
   }
 }
 
-/** Whether somebody made, changed or removed one of the objects meanwhile. */
+/** Reports whether one of the objects was concurrently created, changed or removed. */
 function isContention(error: unknown): boolean {
   return (
     isSwarmError(error, 'OUT_OF_SEQUENCE') ||

@@ -1,8 +1,8 @@
-/** `login`, `pull` and `push`: images on their way between this node and registries. */
+/** Implements `login`, `pull` and `push`, which connect this node to registries. */
 import { SwarmError } from '../../base/errors.ts'
 import type { RegistryImages } from '../../image/ports.ts'
 import type { ApiComponents } from '../ports.ts'
-import { decodeAccount, decodeRegistryAuth, decodeServerAddress } from './registry-auth.ts'
+import { decodeCredentials, decodeRegistryAuth, decodeServerAddress } from './registry-auth.ts'
 import { json } from '../http/reply.ts'
 import type { Reply } from '../http/reply.ts'
 import { jsonBody, parameter } from '../http/request.ts'
@@ -12,7 +12,6 @@ import type { Route } from '../http/router.ts'
 import { stepStream } from '../http/progress-stream.ts'
 import { importImage } from './image-routes.ts'
 
-/** Routes of registries. */
 export function registryRoutes(components: ApiComponents): readonly Route[] {
   return [
     route('POST', '/auth', 'change', (request) => login(components, request)),
@@ -26,23 +25,24 @@ export function registryRoutes(components: ApiComponents): readonly Route[] {
 async function pull(components: ApiComponents, request: ApiRequest): Promise<Reply> {
   const { query, signal, requester } = request
   const from = query.get('fromImage') ?? ''
-  if (from === '') throw new SwarmError('INVALID_ARGUMENT', 'images: name one to pull or import')
+  if (from === '')
+    throw new SwarmError('INVALID_ARGUMENT', 'images: specify an image to pull or import')
   const reference = withTag(from, query.get('tag') ?? '')
   const credentials = decodeRegistryAuth(request.registryAuth)
   const platform = query.get('platform') || undefined
-  const registries = registriesOf(components)
+  const registries = requireRegistries(components)
   return await stepStream(async (onStep) => {
     const options = { onStep, signal, asker: requester, credentials, platform }
     for (const status of await registries.pull(reference, options)) onStep({ status })
   })
 }
 
-/** `docker login`: the client keeps the account, if the registry takes it. */
+/** Checks credentials against the registry for `docker login`. The client stores them. */
 async function login(components: ApiComponents, request: ApiRequest): Promise<Reply> {
   const body = await jsonBody(request)
-  const credentials = decodeAccount(body, 'login: must name a user and a password')
+  const credentials = decodeCredentials(body, 'login: a user name and a password are required')
   const { signal } = request
-  await registriesOf(components).login(decodeServerAddress(body), { signal, credentials })
+  await requireRegistries(components).login(decodeServerAddress(body), { signal, credentials })
   return json({ IdentityToken: '', Status: 'Login Succeeded' })
 }
 
@@ -50,26 +50,26 @@ async function push(components: ApiComponents, request: ApiRequest): Promise<Rep
   const { query, signal, requester } = request
   const reference = withTag(parameter(request, 'name'), query.get('tag') ?? '')
   const credentials = decodeRegistryAuth(request.registryAuth)
-  const registries = registriesOf(components)
+  const registries = requireRegistries(components)
   return await stepStream((onStep) =>
     registries.push(reference, { onStep, signal, asker: requester, credentials }),
   )
 }
 
-/** Clients send the tag or digest beside the name; it counts more than one in the name. */
+/** Applies the separately sent tag or digest, which overrides a tag in the name. */
 function withTag(from: string, tag: string): string {
   if (tag.startsWith('sha256:')) return `${from}@${tag}`
   const hasTag = from.includes('@') || /:[^/]*$/.test(from)
   if (tag !== '') return hasTag ? from.replace(/:[^/:@]*$/, `:${tag}`) : `${from}:${tag}`
   if (hasTag) return from
-  const advice = `name one: ${from}:latest`
+  const advice = `specify one, such as ${from}:latest`
   throw new SwarmError(
     'UNIMPLEMENTED',
     `image "${from}": all tags at once are not supported; ${advice}`,
   )
 }
 
-function registriesOf({ registries }: ApiComponents): RegistryImages {
+function requireRegistries({ registries }: ApiComponents): RegistryImages {
   if (registries !== undefined) return registries
-  throw new SwarmError('UNIMPLEMENTED', 'images: this node asks no registries')
+  throw new SwarmError('UNIMPLEMENTED', 'images: this node does not support registries')
 }

@@ -1,4 +1,4 @@
-/** The header by which the docker CLI sends an account at a registry. */
+/** Decodes `X-Registry-Auth`, the header in which the docker CLI sends registry credentials. */
 import { z } from 'zod'
 import { SwarmError } from '../../base/errors.ts'
 import type { RegistryCredentials } from '../../image/ports.ts'
@@ -14,20 +14,20 @@ const headerSchema = z.object({
   serveraddress: text,
 })
 
-/**
- * Decodes the header by which the docker CLI sends an account; undefined: it has none for this
- * registry. @throws INVALID_ARGUMENT
- */
+/** Returns undefined if the client has no credentials for the registry. @throws INVALID_ARGUMENT */
 export function decodeRegistryAuth(header: string): RegistryCredentials | undefined {
   if (header === '') return undefined
   const json = maybeJson(Buffer.from(header, 'base64url').toString())
-  return decodeAccount(json, 'X-Registry-Auth: must be JSON in base64url')
+  return decodeCredentials(json, 'X-Registry-Auth: must be JSON in base64url')
 }
 
-/** Decodes an account as clients write it. @throws INVALID_ARGUMENT with the text `refusal` */
-export function decodeAccount(json: unknown, refusal: string): RegistryCredentials | undefined {
+/** Decodes credentials from a client's JSON. @throws INVALID_ARGUMENT with `errorMessage` */
+export function decodeCredentials(
+  json: unknown,
+  errorMessage: string,
+): RegistryCredentials | undefined {
   const found = headerSchema.safeParse(withLowerCaseKeys(json))
-  if (!found.success) throw new SwarmError('INVALID_ARGUMENT', refusal)
+  if (!found.success) throw new SwarmError('INVALID_ARGUMENT', errorMessage)
   const { username, password, auth, identitytoken, registrytoken, serveraddress } = found.data
   const [name = '', ...rest] = Buffer.from(auth ?? '', 'base64')
     .toString()
@@ -38,7 +38,7 @@ export function decodeAccount(json: unknown, refusal: string): RegistryCredentia
     identityToken: identitytoken ?? '',
     registryToken: registrytoken ?? '',
   }
-  if (Object.values(credentials).every((one) => one === '')) return undefined
+  if (Object.values(credentials).every((field) => field === '')) return undefined
   return serveraddress ? { ...credentials, serverAddress: serveraddress } : credentials
 }
 
@@ -53,9 +53,9 @@ function withLowerCaseKeys(json: unknown): unknown {
   return Object.fromEntries(Object.entries(json).map(([key, value]) => [key.toLowerCase(), value]))
 }
 
-function maybeJson(given: string): unknown {
+function maybeJson(source: string): unknown {
   try {
-    return JSON.parse(given)
+    return JSON.parse(source)
   } catch {
     return undefined
   }

@@ -1,5 +1,5 @@
 /**
- * Networks of one node as Docker's API shows them, and what they are made from.
+ * Converts node-local networks to and from Docker's API format.
  * Source: Docker Engine API 1.50, `Network`, `EndpointResource`.
  */
 import { createHash } from 'node:crypto'
@@ -14,7 +14,7 @@ import type { NetworkSpec } from '../../store/specs/spec.ts'
 import { commonNetworkJson } from './network-json.ts'
 import type { NetworkJson } from './network-json.ts'
 
-/** A network of this node; its containers are shown by {@link membersJson}. */
+/** Formats a node-local network. {@link membersJson} formats its containers. */
 export function localNetworkJson(network: LocalNetwork): NetworkJson {
   const { id, name, createdAt, subnet, gateway, labels = {}, options = {} } = network
   return {
@@ -23,7 +23,7 @@ export function localNetworkJson(network: LocalNetwork): NetworkJson {
     Id: id,
     Scope: 'local',
     Driver: 'bridge',
-    // As Docker's clients send it; of the predefined network there is none.
+    // Docker's clients send empty options, whereas the predefined network has none.
     IPAM: {
       Driver: 'default',
       Options: isPredefined(name) ? null : {},
@@ -35,35 +35,42 @@ export function localNetworkJson(network: LocalNetwork): NetworkJson {
   }
 }
 
-/** Containers on a network, by their ids. */
+/** Formats the containers on a network, keyed by container ID. */
 export function membersJson(members: ReadonlyMap<string, NetworkMember>): object {
-  const shown = [...members].map(([id, member]) => {
+  const entries = [...members].map(([id, member]) => {
     const { containerName, mac, address, prefixLength, network } = member
-    const place = { MacAddress: mac, IPv4Address: `${address}/${prefixLength}`, IPv6Address: '' }
-    return [id, { Name: containerName, EndpointID: endpointIdOf(id, network), ...place }] as const
+    const addresses = {
+      MacAddress: mac,
+      IPv4Address: `${address}/${prefixLength}`,
+      IPv6Address: '',
+    }
+    return [
+      id,
+      { Name: containerName, EndpointID: endpointIdOf(id, network), ...addresses },
+    ] as const
   })
-  return Object.fromEntries(shown)
+  return Object.fromEntries(entries)
 }
 
-/** Docker's id of a container's place on a network. */
+/** Derives a Docker-style endpoint ID for a container on a network. */
 function endpointIdOf(containerId: string, networkId: string): string {
   return createHash('sha256').update(`${containerId} ${networkId}`).digest('hex')
 }
 
-/** @throws UNIMPLEMENTED for what a network of one node does not have */
+/** @throws UNIMPLEMENTED for options that node-local networks do not support */
 export function localNetworkRequest(spec: NetworkSpec): LocalNetworkRequest {
   const { Name: name, IPAM: ipam = {} } = spec
-  const [range = {}, ...more] = ipam.Config ?? []
-  const wishes = {
-    'more than one subnet': more.length > 0,
+  const [range = {}, ...otherRanges] = ipam.Config ?? []
+  const unsupported = {
+    'more than one subnet': otherRanges.length > 0,
     '--ip-range': (range.IPRange ?? '') !== '',
     '--aux-address': Object.keys(range.AuxiliaryAddresses ?? {}).length > 0,
     '--ipv6': spec.EnableIPv6 === true,
-    [`the address management "${ipam.Driver}"`]: !['', 'default'].includes(ipam.Driver ?? ''),
+    [`the IPAM driver "${ipam.Driver}"`]: !['', 'default'].includes(ipam.Driver ?? ''),
   }
-  for (const [wish, isAsked] of Object.entries(wishes)) {
-    if (!isAsked) continue
-    const message = `network ${name}: networks of one node have not ${wish}; overlays may`
+  for (const [feature, isRequested] of Object.entries(unsupported)) {
+    if (!isRequested) continue
+    const message = `network ${name}: node-local networks do not support ${feature}; try an overlay network`
     throw new SwarmError('UNIMPLEMENTED', message)
   }
   return {

@@ -1,4 +1,6 @@
-/** `/networks*` for networks of this node alone: which requests mean them, and what they do. */
+/**
+ * `/networks*` for node-local networks: decides which requests refer to them, and handles those.
+ */
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import type { LocalNetworks } from '../../network/local/local-network.ts'
 import { MTU_OPTION } from '../../store/specs/network-options.ts'
@@ -13,17 +15,18 @@ import type { ApiRequest } from '../http/request.ts'
 import { decodeConnection } from './network-schema.ts'
 import { endpointRequest } from '../containers/schemas/container-network.ts'
 
-/** Label of what `stack deploy` makes: its services are to be on the network. */
+/** The label that `stack deploy` sets. Its networks are meant for services. */
 const STACK_LABEL = 'com.docker.stack.namespace'
-/** Label of what Compose makes; from version 2 on it sends an empty driver for `bridge`. */
+/** The label that Compose sets. Since version 2, Compose sends an empty driver for `bridge`. */
 const COMPOSE_LABEL = 'com.docker.compose.project'
 const TESTCONTAINERS_LABEL = 'org.testcontainers'
 
 /**
- * Whether a request may mean a network of this node: Docker's `bridge`, which its clients name or
- * leave out as `null`. Without a swarm all that name no driver do; in one they mean an overlay.
+ * Reports whether a request may be for a node-local network, that is, for Docker's `bridge` driver,
+ * which clients either name or send as `null`. A request without a driver means a bridge outside a
+ * swarm, and an overlay inside one.
  */
-export function isLocalWish(
+export function mayBeNodeLocal(
   spec: NetworkSpec,
   { isDriverNull, isInSwarm }: { readonly isDriverNull: boolean; readonly isInSwarm: boolean },
 ): boolean {
@@ -33,20 +36,23 @@ export function isLocalWish(
   return isDriverNull || !isInSwarm || COMPOSE_LABEL in labels
 }
 
-/** Whether such a request may as well be for services (`./unscoped-networks.ts`). */
+/** Reports whether services might use such a network too (see `./unscoped-networks.ts`). */
 export function suitsServices(spec: NetworkSpec): boolean {
   const { Labels: labels = {}, Options: options = {} } = spec
-  // Compose 1 puts no labels on the networks of old files.
-  const isOfCompose = COMPOSE_LABEL in labels || (!spec.Driver && spec.Attachable === true)
+  // Compose 1 does not label the networks of files in old formats.
+  const isFromCompose = COMPOSE_LABEL in labels || (!spec.Driver && spec.Attachable === true)
   return (
-    !isOfCompose &&
+    !isFromCompose &&
     !Object.keys(labels).some((label) => label.startsWith(TESTCONTAINERS_LABEL)) &&
     (spec.IPAM?.Config ?? []).length === 0 &&
     Object.keys(options).every((option) => option === MTU_OPTION)
   )
 }
 
-/** Makes a network; its name must not be one of the swarm's either. @throws as `create` */
+/**
+ * Creates a node-local network. Its name must not clash with a swarm network either.
+ * @throws as `create`
+ */
 export async function createLocal(
   networks: LocalNetworks,
   spec: NetworkSpec,
@@ -60,19 +66,19 @@ export async function createLocal(
   return id
 }
 
-/** Removes those that the filters choose and no container is on; their names. */
+/** Removes the selected networks that have no containers, and returns their names. */
 export async function pruneLocal(
   networks: LocalNetworks,
-  isChosen: (object: Prunable) => boolean,
+  isSelected: (object: Prunable) => boolean,
 ): Promise<readonly string[]> {
   const removed: string[] = []
   for (const { id, name, labels = {}, createdAt } of networks.list()) {
-    if (networks.endpointsOf(id).size > 0 || !isChosen({ labels, createdAt })) continue
+    if (networks.endpointsOf(id).size > 0 || !isSelected({ labels, createdAt })) continue
     try {
       await networks.remove(id)
       removed.push(name)
     } catch (error) {
-      // The predefined one, or somebody was faster.
+      // The network is predefined, or a concurrent request removed it or connected to it.
       const isKept = isSwarmError(error, 'PERMISSION_DENIED') || isSwarmError(error, 'NOT_FOUND')
       if (!isKept && !isSwarmError(error, 'FAILED_PRECONDITION')) throw error
     }
@@ -80,11 +86,13 @@ export async function pruneLocal(
   return removed
 }
 
-/** `POST /networks/{id}/connect` and `disconnect` @throws NOT_FOUND, FAILED_PRECONDITION */
-export async function changePlace(
+/**
+ * Handles `POST /networks/{id}/connect` and `disconnect`. @throws NOT_FOUND, FAILED_PRECONDITION
+ */
+export async function changeConnection(
   components: ApiComponents,
   request: ApiRequest,
-  { networkId, isGoing }: { readonly networkId: string; readonly isGoing: boolean },
+  { networkId, isDisconnect }: { readonly networkId: string; readonly isDisconnect: boolean },
 ): Promise<Reply> {
   const { Container: reference, EndpointConfig: settings = {} } = decodeConnection(
     await jsonBody(request),
@@ -92,11 +100,11 @@ export async function changePlace(
   const { id, name, local } = components.containers.find(reference)
   const { lifecycle } = components
   if (lifecycle === undefined || local === undefined) {
-    const hint = 'change them by service update --network-add and --network-rm'
-    const message = `container ${name}: has the networks of its service; ${hint}`
+    const hint = 'change them with service update --network-add and --network-rm'
+    const message = `container ${name}: its service determines its networks; ${hint}`
     throw new SwarmError('FAILED_PRECONDITION', message)
   }
-  if (isGoing) await lifecycle.disconnect(id, networkId)
+  if (isDisconnect) await lifecycle.disconnect(id, networkId)
   else await lifecycle.connect(id, endpointRequest(networkId, settings))
   return empty(200)
 }

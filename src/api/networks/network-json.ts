@@ -1,9 +1,12 @@
 /**
- * Networks as Docker's API shows them: those that users created, the ingress, and the predefined
- * ones. The latter are there twice, as with Docker: each node has its own, and services name them
- * by those of the swarm, which only who asks for that scope sees. The id of the first ingress is
- * the cluster's, so that it is the same on every node and after every start. A network with IPv6
- * has a second range after the one of IPv4, as Docker shows dual-stack networks.
+ * Converts networks to Docker's API format: user-defined networks, the ingress network and the
+ * predefined networks.
+ *
+ * As in Docker, each predefined network exists twice: every node has its own, and services refer to
+ * a swarm-scoped one that is visible only with `scope=swarm`. The initial ingress network has the
+ * cluster's ID, so its ID is the same on every node and across restarts. A dual-stack network lists
+ * its IPv6 subnet after the IPv4 one, as Docker does.
+ *
  * Source: Docker Engine API 1.50, `Network`.
  */
 import { INGRESS_NETWORK, hasFirstIngress } from '../../control/allocator/ingress.ts'
@@ -18,34 +21,34 @@ import type { Cluster } from '../../store/tables/cluster.ts'
 import type { Network } from '../../store/tables/networks.ts'
 import type { StoreView } from '../../store/view.ts'
 
-/** A network as `GET /networks` has it. */
+/** One entry of `GET /networks`. */
 export interface NetworkJson {
   readonly Name: string
   readonly Id: string
   readonly Scope: 'local' | 'swarm'
   readonly Driver: string
   readonly Labels: Readonly<Record<string, string>> | null
-  readonly [member: string]: unknown
+  readonly [field: string]: unknown
 }
 
 /** Label of the swarm's predefined networks. */
 const PREDEFINED_LABEL = 'com.docker.swarm.predefined'
 
-/** Go's way to say "at no time". */
-const NEVER = '0001-01-01T00:00:00Z'
+/** Go's zero time. */
+const NO_TIME = '0001-01-01T00:00:00Z'
 
 /**
- * What a node lists, in the order of names; `store` is absent outside a swarm. Its `own` networks
- * stand in place of predefined ones that have their names.
+ * Lists the networks that a node shows, sorted by name. `store` is undefined outside a swarm.
+ * Networks in `nodeLocal` replace predefined networks of the same name.
  */
 export function networkList(
   store: StoreView | undefined,
-  own: readonly NetworkJson[] = [],
+  nodeLocal: readonly NetworkJson[] = [],
 ): readonly NetworkJson[] {
   const cluster = store?.cluster()
-  const createdAt = cluster?.meta.createdAt ?? NEVER
-  const others = PREDEFINED_NETWORKS.filter((name) => !own.some(({ Name }) => Name === name))
-  const local = [...own, ...others.map((name) => localJson(name, createdAt))]
+  const createdAt = cluster?.meta.createdAt ?? NO_TIME
+  const others = PREDEFINED_NETWORKS.filter((name) => !nodeLocal.some(({ Name }) => Name === name))
+  const local = [...nodeLocal, ...others.map((name) => localJson(name, createdAt))]
   if (store === undefined || cluster === undefined) return local.toSorted(byName)
   return [
     ...(hasFirstIngress(store) ? [ingressJson(cluster)] : []),
@@ -54,7 +57,7 @@ export function networkList(
   ].toSorted(byName)
 }
 
-/** The predefined networks as services name them. */
+/** Returns the swarm-scoped predefined networks, which services refer to. */
 export function swarmPredefined(store: StoreView | undefined): readonly NetworkJson[] {
   const cluster = store?.cluster()
   if (cluster === undefined) return []
@@ -66,7 +69,7 @@ export function swarmPredefined(store: StoreView | undefined): readonly NetworkJ
   }))
 }
 
-/** Whether it is one that services can be on and that users made. */
+/** Reports whether a network is user-defined, that is, neither predefined nor the ingress. */
 export function isCustom(network: NetworkJson): boolean {
   return network['Ingress'] !== true && !isPredefined(network.Name)
 }
@@ -98,20 +101,20 @@ function networkJson(network: Network, cluster: Cluster): NetworkJson {
   }
 }
 
-/** As allocated; as asked for until then. */
+/** Returns the allocated subnet, or the requested one until it is allocated. */
 function rangesOf({ spec, subnet, gateway }: Network): object[] {
-  const asked = spec.IPAM?.Config?.[0] ?? {}
-  const { IPRange: part = '', AuxiliaryAddresses: reserved } = asked
+  const requested = spec.IPAM?.Config?.[0] ?? {}
+  const { IPRange: ipRange = '', AuxiliaryAddresses: reserved } = requested
   const range = {
-    Subnet: subnet ?? asked.Subnet,
-    IPRange: part === '' ? undefined : part,
-    Gateway: gateway ?? asked.Gateway ?? '',
+    Subnet: subnet ?? requested.Subnet,
+    IPRange: ipRange === '' ? undefined : ipRange,
+    Gateway: gateway ?? requested.Gateway ?? '',
     AuxiliaryAddresses: reserved,
   }
   return range.Subnet === undefined ? [] : [range]
 }
 
-/** The range that follows from the allocated one. */
+/** Derives the IPv6 subnet from the allocated IPv4 subnet. */
 function ipv6RangesOf(network: Network, cluster: Cluster): object[] {
   const { subnet, gateway } = network
   if (subnet === undefined || !isIpv6Network(network)) return []
@@ -149,7 +152,7 @@ function localJson(name: string, createdAt: string): NetworkJson {
   }
 }
 
-/** What all networks have alike. */
+/** Returns the fields and defaults that all networks share. */
 export function commonNetworkJson(createdAt: string): object {
   return {
     Created: createdAt,

@@ -1,4 +1,4 @@
-/** `/networks*` */
+/** The `/networks*` routes. */
 import { createHash } from 'node:crypto'
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import { isOfSwarm } from '../../network/local/local-network.ts'
@@ -14,7 +14,7 @@ import type { NetworkSpec } from '../../store/specs/spec.ts'
 import { assertAttachable } from '../../store/tables/networks.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
-import { adoptable, ensureTwin, originalOf, twinId } from './unscoped-networks.ts'
+import { adoptable, ensureLocalCopy, originalOf, localCopyId } from './unscoped-networks.ts'
 import { localNetworkJson, localNetworkRequest, membersJson } from './local-network-json.ts'
 import { isCustom, networkList, swarmPredefined } from './network-json.ts'
 import type { NetworkJson } from './network-json.ts'
@@ -31,16 +31,15 @@ import { route } from '../http/router.ts'
 import type { Route } from '../http/router.ts'
 import { decodeNetworkSpec } from './network-schema.ts'
 import {
-  changePlace,
+  changeConnection,
   createLocal,
-  isLocalWish,
+  mayBeNodeLocal,
   pruneLocal,
   suitsServices,
 } from './local-network-routes.ts'
 
 const NETWORK_FILTERS = ['id', 'name', 'driver', 'scope', 'type', 'label', 'dangling'] as const
 
-/** Routes of networks. */
 export function networkRoutes(components: ApiComponents): readonly Route[] {
   return [
     route('GET', '/networks', 'look', (request) => list(components, request)),
@@ -49,10 +48,10 @@ export function networkRoutes(components: ApiComponents): readonly Route[] {
     route('GET', '/networks/{id}', 'look', (request) => {
       const store = components.context()?.store
       const name = parameter(request, 'id')
-      const own = adoptable(components, name)
+      const local = adoptable(components, name)
       const found =
         findJson(components, name, request.query.get('scope') ?? '') ??
-        (own && localNetworkJson(own))
+        (local && localNetworkJson(local))
       if (found === undefined) throw notFound(name)
       const verbose = store !== undefined && flag(request, 'verbose') && isCustom(found)
       return json({
@@ -64,14 +63,15 @@ export function networkRoutes(components: ApiComponents): readonly Route[] {
     route('DELETE', '/networks/{id}', 'change', (request) => remove(components, request)),
     ...(['connect', 'disconnect'] as const).map((verb) =>
       route('POST', `/networks/{id}/${verb}`, 'change', async (request) => {
-        const isGoing = verb === 'disconnect'
+        const isDisconnect = verb === 'disconnect'
         const network = parameter(request, 'id')
-        if (!isGoing) await ensureTwin(components, network)
-        // A container still names a network that was removed, or whose swarm this node has left.
+        if (!isDisconnect) await ensureLocalCopy(components, network)
+        // A container can still refer to a network that was removed, or to one of a swarm that this
+        // node has left.
         const isGone =
-          isGoing && isOfSwarm({ network }) && findJson(components, network) === undefined
+          isDisconnect && isOfSwarm({ network }) && findJson(components, network) === undefined
         const networkId = isGone ? network : attachableId(components, network)
-        return changePlace(components, request, { networkId, isGoing })
+        return changeConnection(components, request, { networkId, isDisconnect })
       }),
     ),
   ]
@@ -83,23 +83,23 @@ function list(components: ApiComponents, request: ApiRequest): Reply {
   const store = components.context()?.store
   const services = store?.list('services') ?? []
   const { localNetworks } = components
-  const own = localNetworks?.list() ?? []
+  const local = localNetworks?.list() ?? []
   const used = new Set([
     ...services.flatMap(({ endpoint }) => endpoint?.networks?.map(idOf) ?? []),
     ...(store?.list('attachments') ?? []).flatMap(({ networks }) => networks.map(idOf)),
-    ...own.map(({ id }) => id).filter((id) => localNetworks?.endpointsOf(id).size !== 0),
+    ...local.map(({ id }) => id).filter((id) => localNetworks?.endpointsOf(id).size !== 0),
   ])
-  return json(listed(components).filter((network) => matches(network, filters, used)))
+  return json(visibleNetworks(components).filter((network) => matches(network, filters, used)))
 }
 
-/** All networks that this node shows; a twin stands for the swarm's network. */
-function listed(components: ApiComponents): readonly NetworkJson[] {
-  const own = (components.localNetworks?.list() ?? []).map((network): NetworkJson => {
+/** Lists every network that this node shows. A local copy replaces its swarm network. */
+function visibleNetworks(components: ApiComponents): readonly NetworkJson[] {
+  const local = (components.localNetworks?.list() ?? []).map((network): NetworkJson => {
     const Scope = originalOf(components, network.id) === undefined ? 'local' : 'swarm'
     return { ...localNetworkJson(network), Scope }
   })
-  const hidden = new Set(own.map(({ Id }) => originalOf(components, Id)?.id))
-  return networkList(components.context()?.store, own).filter(({ Id }) => !hidden.has(Id))
+  const hidden = new Set(local.map(({ Id }) => originalOf(components, Id)?.id))
+  return networkList(components.context()?.store, local).filter(({ Id }) => !hidden.has(Id))
 }
 
 function idOf(attachment: { readonly networkId: string }): string {
@@ -124,45 +124,47 @@ async function create(components: ApiComponents, request: ApiRequest): Promise<R
   const spec = decodeNetworkSpec(body)
   const { localNetworks } = components
   const { state, controlAvailable, failure } = components.swarm.status()
-  const how = { isDriverNull: isNull(body), isInSwarm: state !== 'inactive' }
-  const own = isLocalWish(spec, how) ? localNetworks : undefined
-  const isPlain = controlAvailable && failure === undefined && suitsServices(spec)
-  if (own !== undefined && (!isPlain || own.find(spec.Name)?.name === spec.Name)) {
-    return json({ Id: await createLocal(own, spec, components), Warning: '' }, 201)
+  const hints = { isDriverNull: hasNullDriver(body), isInSwarm: state !== 'inactive' }
+  const local = mayBeNodeLocal(spec, hints) ? localNetworks : undefined
+  const isUnscoped = controlAvailable && failure === undefined && suitsServices(spec)
+  if (local !== undefined && (!isUnscoped || local.find(spec.Name)?.name === spec.Name)) {
+    return json({ Id: await createLocal(local, spec, components), Warning: '' }, 201)
   }
   const { store, propose } = requireWriter(components, request)
-  const { id, actions } = creation(store, spec, request.requestId)
+  const { id, actions } = createNetworkActions(store, spec, request.requestId)
   try {
     await propose(actions)
     return json({ Id: id, Warning: '' }, 201)
   } catch (error) {
-    const isAlone = isSwarmError(error, 'NO_LEADER') || isSwarmError(error, 'TIMED_OUT')
-    if (own === undefined || !isAlone) throw error
-    // As a twin, since the proposal may still take effect.
-    const { id: Id } = await own.create({ ...localNetworkRequest(spec), id: twinId(id) })
-    const Warning = `network ${spec.Name}: the swarm has no leader, so only this node has it`
+    const isLeaderless = isSwarmError(error, 'NO_LEADER') || isSwarmError(error, 'TIMED_OUT')
+    if (local === undefined || !isLeaderless) throw error
+    // Create it as a local copy, because the proposal may still take effect.
+    const { id: Id } = await local.create({ ...localNetworkRequest(spec), id: localCopyId(id) })
+    const Warning = `network ${spec.Name}: the swarm has no leader, so the network was created on this node only`
     return json({ Id, Warning }, 201)
   }
 }
 
-/** The id of a network that containers can be put on by hand. @throws NOT_FOUND … */
+/**
+ * Returns the ID of a network to which containers can be connected manually. @throws NOT_FOUND …
+ */
 function attachableId(components: ApiComponents, reference: string): string {
   const { Id: id, Name: name } = findJson(components, reference) ?? {}
   if (id === undefined) throw notFound(reference)
-  const ofSwarm = components.context()?.store.get('networks', id)
-  if (ofSwarm !== undefined) assertAttachable(ofSwarm)
-  if ((ofSwarm ?? components.localNetworks?.find(id)) !== undefined) return id
-  const message = `network ${name}: is predefined; containers cannot be connected to it`
+  const inSwarm = components.context()?.store.get('networks', id)
+  if (inSwarm !== undefined) assertAttachable(inSwarm)
+  if ((inSwarm ?? components.localNetworks?.find(id)) !== undefined) return id
+  const message = `network ${name}: containers cannot be connected to a predefined network`
   throw new SwarmError('FAILED_PRECONDITION', message)
 }
 
-/** Whether a client of Docker's left the driver out. */
-function isNull(body: unknown): boolean {
+/** Reports whether the driver is `null`, which is how Docker's clients omit it. */
+function hasNullDriver(body: unknown): boolean {
   return typeof body === 'object' && body !== null && 'Driver' in body && body.Driver === null
 }
 
-/** The same request again means the same network and has its first result. */
-function creation(
+/** A retried request yields the same network ID and gets the result of the first attempt. */
+function createNetworkActions(
   store: StoreView,
   spec: NetworkSpec,
   requestId: string,
@@ -204,40 +206,42 @@ async function remove(components: ApiComponents, request: ApiRequest): Promise<R
   return empty(204)
 }
 
-/** Removes unused networks: this node's, and on a manager the swarm's. */
+/** Removes unused node-local networks and, on a manager, unused swarm networks. */
 async function prune(components: ApiComponents, request: ApiRequest): Promise<Reply> {
   const { localNetworks, swarm } = components
   const filters = Filters.parse(request.query, PRUNE_FILTERS)
-  const isChosen = prunePredicate(filters, components.clock.wallMs())
-  const own = localNetworks === undefined ? [] : await pruneLocal(localNetworks, isChosen)
+  const isSelected = prunePredicate(filters, components.clock.wallMs())
+  const local = localNetworks === undefined ? [] : await pruneLocal(localNetworks, isSelected)
   const isManager = swarm.status().controlAvailable
-  const ofSwarm =
-    isManager || localNetworks === undefined ? await pruneSwarm(components, request, isChosen) : []
-  const names = [...new Set([...own, ...ofSwarm])]
+  const inSwarm =
+    isManager || localNetworks === undefined
+      ? await pruneSwarm(components, request, isSelected)
+      : []
+  const names = [...new Set([...local, ...inSwarm])]
   return json({ NetworksDeleted: names.length === 0 ? null : names })
 }
 
 async function pruneSwarm(
   components: ApiComponents,
   request: ApiRequest,
-  isChosen: ReturnType<typeof prunePredicate>,
+  isSelected: ReturnType<typeof prunePredicate>,
 ): Promise<readonly string[]> {
   const { store, change } = requireWriter(components, request)
   let names: readonly string[] = []
   await change(() => {
-    const chosen = networksOf(store).filter(({ id, spec, meta }) => {
-      // A twin that is still there has containers.
+    const selected = networksOf(store).filter(({ id, spec, meta }) => {
+      // A local copy that survived the local prune has containers.
       const isOrdinary = spec.Ingress !== true && !components.localNetworks?.find(id)
-      return isOrdinary && isChosen({ labels: spec.Labels ?? {}, createdAt: meta.createdAt })
+      return isOrdinary && isSelected({ labels: spec.Labels ?? {}, createdAt: meta.createdAt })
     })
-    const removed = unusedNetworks(store, chosen)
+    const removed = unusedNetworks(store, selected)
     names = removed.map(({ spec }) => spec.Name).toSorted()
     return removed.flatMap((network) => removeNetwork(store, network))
   })
   return names
 }
 
-/** `scope` is empty or the only one to look in. */
+/** Searches only `scope`, or all scopes if it is empty. */
 function findJson(
   components: ApiComponents,
   reference: string,
@@ -245,7 +249,9 @@ function findJson(
 ): NetworkJson | undefined {
   const store = components.context()?.store
   const known =
-    scope === 'swarm' ? [...networkList(store), ...swarmPredefined(store)] : listed(components)
+    scope === 'swarm'
+      ? [...networkList(store), ...swarmPredefined(store)]
+      : visibleNetworks(components)
   const all = known.filter((network) => scope === '' || network.Scope === scope)
   const exact =
     all.find((network) => network.Id === reference) ??
@@ -262,32 +268,41 @@ function findJson(
 
 /** This node's containers on the network, as Docker shows them. */
 function containersOn(components: ApiComponents, networkId: string): object {
-  const own = membersJson(components.localNetworks?.endpointsOf(networkId) ?? new Map())
+  const local = membersJson(components.localNetworks?.endpointsOf(networkId) ?? new Map())
   const swarm = components.context()
-  return swarm === undefined ? own : { ...own, ...tasksOn(swarm, networkId) }
+  return swarm === undefined ? local : { ...local, ...tasksOn(swarm, networkId) }
 }
 
 function tasksOn({ store, nodeId }: SwarmContext, networkId: string): object {
   const running = store.find('tasks', 'nodeId', nodeId).filter(({ status, networks = [] }) => {
-    return status.state === 'running' && networks.some((one) => one.networkId === networkId)
+    return (
+      status.state === 'running' &&
+      networks.some((attachment) => attachment.networkId === networkId)
+    )
   })
-  const shown = running.map((task) => {
-    const own = task.networks?.find((one) => one.networkId === networkId)?.address ?? task.address
-    const IPv4Address = own === undefined ? '' : `${own}/32`
-    const place = { EndpointID: task.id, MacAddress: '', IPv4Address, IPv6Address: '' }
-    return [task.status.container?.id ?? '', { Name: taskName(task), ...place }] as const
+  const entries = running.map((task) => {
+    const local =
+      task.networks?.find((attachment) => attachment.networkId === networkId)?.address ??
+      task.address
+    const IPv4Address = local === undefined ? '' : `${local}/32`
+    const endpoint = { EndpointID: task.id, MacAddress: '', IPv4Address, IPv6Address: '' }
+    return [task.status.container?.id ?? '', { Name: taskName(task), ...endpoint }] as const
   })
-  return Object.fromEntries(shown)
+  return Object.fromEntries(entries)
 }
 
-/** What `--verbose` shows: the services on the network, their addresses, ports and tasks. */
+/** Builds the `--verbose` section: the network's services with their addresses, ports and tasks. */
 function servicesOn(store: StoreView, networkId: string): object {
-  const shown = store.list('services').flatMap((service) => {
-    const on = service.endpoint?.networks?.some((one) => one.networkId === networkId)
-    if (on !== true) return []
+  const entries = store.list('services').flatMap((service) => {
+    const isAttached = service.endpoint?.networks?.some(
+      (attachment) => attachment.networkId === networkId,
+    )
+    if (isAttached !== true) return []
     const tasks = store.find('tasks', 'serviceId', service.id)
     const running = tasks.filter((task) => task.status.state === 'running')
-    const virtual = service.endpoint?.virtualAddresses?.find((one) => one.networkId === networkId)
+    const virtual = service.endpoint?.virtualAddresses?.find(
+      (attachment) => attachment.networkId === networkId,
+    )
     const ports = (service.endpoint?.ports ?? []).map(
       (port) => `Target: ${port.targetPort}, Publish: ${port.publishedPort}`,
     )
@@ -304,7 +319,7 @@ function servicesOn(store: StoreView, networkId: string): object {
     }
     return [[service.spec.Name, entry] as const]
   })
-  return Object.fromEntries(shown)
+  return Object.fromEntries(entries)
 }
 
 function notFound(name: string): SwarmError {

@@ -1,6 +1,6 @@
 /**
- * The body of `POST /networks/create`. Types only: what a driver or a subnet may be is checked by
- * the command (`control/`). Source: Docker Engine API 1.50, `NetworkCreateRequest`.
+ * The schema of the `POST /networks/create` body. It checks only types; the command in `control/`
+ * validates drivers and subnets. Source: Docker Engine API 1.50, `NetworkCreateRequest`.
  */
 import { z } from 'zod'
 import { SwarmError } from '../../base/errors.ts'
@@ -37,7 +37,7 @@ export const networkBody = z
   .exactPartial()
   .extend({ Name: text })
 
-/** A network's spec. @throws INVALID_ARGUMENT, UNIMPLEMENTED for what Skein has no use for */
+/** @throws INVALID_ARGUMENT, or UNIMPLEMENTED for options that Skein does not support */
 export function decodeNetworkSpec(value: unknown): NetworkSpec {
   const { ConfigOnly: configOnly, ...spec } = decode(networkBody, value)
   if (configOnly === true) {
@@ -63,7 +63,7 @@ export const connectionBody = z
   .exactPartial()
   .extend({ Container: text })
 
-/** Which container, and what it wants there. @throws INVALID_ARGUMENT */
+/** Decodes the container reference and its endpoint settings. @throws INVALID_ARGUMENT */
 export function decodeConnection(value: unknown): z.output<typeof connectionBody> {
   return decode(connectionBody, value)
 }

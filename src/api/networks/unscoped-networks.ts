@@ -1,11 +1,12 @@
 /**
- * A plain `docker network create x` does not say whether services or containers will use it. On a
- * manager it makes a network of the swarm, as in release 0.1.0, and `docker stack deploy` takes no
- * other. A node whose container names it makes a twin: a local network whose id begins with the
- * swarm's. That needs no leader. Conversely, the swarm adopts a local network that a service names.
+ * A plain `docker network create x` does not say whether services or standalone containers will use
+ * the network. On a manager it creates a swarm network, as in release 0.1.0, because `docker stack
+ * deploy` accepts no other kind. When a standalone container refers to such a network, its node
+ * creates a local copy: a node-local network whose ID starts with the swarm network's ID. This
+ * needs no leader. Conversely, the swarm adopts a node-local network when a service refers to it.
  *
- * Tasks and containers would not reach each other there, so whichever kind comes second is refused,
- * as far as this node knows of the first.
+ * Tasks and standalone containers could not reach each other on such a network. Whichever kind
+ * comes second is therefore rejected, provided that this node knows about the first.
  */
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import { IDENTIFIER_DIGITS, identifierFrom } from '../../base/identifiers.ts'
@@ -23,64 +24,76 @@ import type { ApiRequest } from '../http/request.ts'
 
 const LOCAL_ID_DIGITS = 64
 
-/** The id that twins of a network of the swarm have. */
-export function twinId(networkId: string): string {
+/** Returns the ID of a swarm network's local copies. */
+export function localCopyId(networkId: string): string {
   return networkId.padEnd(LOCAL_ID_DIGITS, '0')
 }
 
-/** The network of the swarm that has this id, or whose twin has. */
+/** Finds a swarm network by its own ID or by the ID of its local copy. */
 export function originalOf(components: ApiComponents, id: string): Network | undefined {
   const found = components.context()?.store.get('networks', id.slice(0, IDENTIFIER_DIGITS))
   return found?.isRemoved === true ? undefined : found
 }
 
-/** Makes the twin, if a container names a plain network. @throws FAILED_PRECONDITION, … */
-export async function ensureTwin(components: ApiComponents, reference: string): Promise<void> {
+/** Creates the local copy if `reference` is an unscoped network. @throws FAILED_PRECONDITION, … */
+export async function ensureLocalCopy(components: ApiComponents, reference: string): Promise<void> {
   const { localNetworks } = components
   const store = components.context()?.store
   if (localNetworks === undefined || store === undefined) return
-  const own = findOwn(localNetworks, store, reference)
-  const network = own ? originalOf(components, own.id) : findNetwork(store, reference)
-  if (network === undefined || !isPlain(network) || hasContainers(components, own)) return
-  if (unusedNetworks(store, [network]).length === 0) throw takenBy('services', network)
-  if (own !== undefined) return
+  const nodeLocal = findLocal(localNetworks, store, reference)
+  const network = nodeLocal ? originalOf(components, nodeLocal.id) : findNetwork(store, reference)
+  if (network === undefined || !isUnscoped(network) || hasContainers(components, nodeLocal)) return
+  if (unusedNetworks(store, [network]).length === 0) throw inUseError('services', network)
+  if (nodeLocal !== undefined) return
   try {
-    await localNetworks.create({ ...localNetworkRequest(network.spec), id: twinId(network.id) })
+    await localNetworks.create({
+      ...localNetworkRequest(network.spec),
+      id: localCopyId(network.id),
+    })
   } catch (error) {
-    // Another container was faster.
+    // A concurrent request for another container has created it.
     if (!isSwarmError(error, 'ALREADY_EXISTS') || !localNetworks.find(network.id)) throw error
   }
 }
 
-/** A name in the swarm, such as "db", comes before the beginning of a local id. */
-function findOwn(
-  own: LocalNetworks,
+/** A swarm network's name, such as "db", takes precedence over the prefix of a local ID. */
+function findLocal(
+  nodeLocal: LocalNetworks,
   store: StoreView,
   reference: string,
 ): LocalNetwork | undefined {
-  const found = own.find(reference)
+  const found = nodeLocal.find(reference)
   const isName = store.find('networks', 'name', reference).length > 0
   return isName && found?.name !== reference ? undefined : found
 }
 
-/** A bridge, or an overlay of which nothing was asked, not even the driver. */
-function isPlain({ spec }: Network): boolean {
+/**
+ * A network is unscoped if it is a bridge, or an overlay with no explicit driver or special
+ * options.
+ */
+function isUnscoped({ spec }: Network): boolean {
   const isSpecial = spec.Attachable || spec.Ingress || (spec.IPAM?.Config ?? []).length > 0
   return spec.Driver === 'bridge' || (spec.Driver === undefined && !isSpecial)
 }
 
-/** Stopped ones count. */
-function hasContainers({ containers }: ApiComponents, own: LocalNetwork | undefined): boolean {
-  if (own === undefined) return false
-  return containers.list().some(({ local }) => own.id in (local?.networkNames ?? {}))
+/** Stopped containers count too. */
+function hasContainers(
+  { containers }: ApiComponents,
+  nodeLocal: LocalNetwork | undefined,
+): boolean {
+  if (nodeLocal === undefined) return false
+  return containers.list().some(({ local }) => nodeLocal.id in (local?.networkNames ?? {}))
 }
 
-function takenBy(kind: 'services' | 'containers', { spec }: Network): SwarmError {
+function inUseError(kind: 'services' | 'containers', { spec }: Network): SwarmError {
   const advice = 'services and containers can share only an overlay network that is --attachable'
-  return new SwarmError('FAILED_PRECONDITION', `network ${spec.Name}: ${kind} use it; ${advice}`)
+  return new SwarmError(
+    'FAILED_PRECONDITION',
+    `network ${spec.Name}: already used by ${kind}; ${advice}`,
+  )
 }
 
-/** The network of this node by that name or id, if the swarm could adopt it. */
+/** Returns the node-local network with this name or ID, if the swarm could adopt it. */
 export function adoptable(components: ApiComponents, reference: string): LocalNetwork | undefined {
   const { localNetworks, swarm } = components
   const found = localNetworks?.list().find(({ id, name }) => id === reference || name === reference)
@@ -88,7 +101,10 @@ export function adoptable(components: ApiComponents, reference: string): LocalNe
   return hasContainers(components, found) || !swarm.status().controlAvailable ? undefined : found
 }
 
-/** Adopts what the spec names; the spec with the swarm's networks. @throws as `network create` */
+/**
+ * Adopts the node-local networks that the spec refers to, and returns the spec with swarm networks
+ * in their place. @throws as `network create`
+ */
 export async function withAdoptedNetworks(
   components: ApiComponents,
   request: ApiRequest,
@@ -96,32 +112,35 @@ export async function withAdoptedNetworks(
 ): Promise<ServiceSpec> {
   const adopted = async <T extends Pick<ServiceSpec, 'Networks'>>(part: T): Promise<T> => {
     const Networks: NetworkAttachment[] = []
-    for (const one of part.Networks ?? []) {
-      Networks.push({ ...one, Target: await maybeAdopt(components, request, one.Target) })
+    for (const attachment of part.Networks ?? []) {
+      Networks.push({
+        ...attachment,
+        Target: await maybeAdopt(components, request, attachment.Target),
+      })
     }
     return Networks.length === 0 ? part : { ...part, Networks }
   }
   return { ...(await adopted(spec)), TaskTemplate: await adopted(spec.TaskTemplate) }
 }
 
-/** Gives what the swarm knows the network by. */
+/** Returns the reference by which the swarm knows the network. */
 async function maybeAdopt(
   components: ApiComponents,
   request: ApiRequest,
   reference: string,
 ): Promise<string> {
   const network = adoptable(components, reference)
-  // The beginning of its old id, so that services can still name it by that.
+  // Use a prefix of the local ID, so that services can still refer to the network by that ID.
   const id = (network?.id ?? reference).slice(0, IDENTIFIER_DIGITS)
   const requestId = identifierFrom('adoption', `${request.requestId} ${id}`)
   const { store, change } = requireWriter(components, { ...request, requestId })
   const known =
     originalOf(components, id) ?? store.find('networks', 'name', network?.name ?? reference)[0]
   if (known !== undefined) {
-    const twin = components.localNetworks?.find(known.id)
-    if (hasContainers(components, twin)) {
-      if (unusedNetworks(store, [known]).length > 0) throw takenBy('containers', known)
-    } else if (twin !== undefined) await components.localNetworks?.remove(twin.id)
+    const localCopy = components.localNetworks?.find(known.id)
+    if (hasContainers(components, localCopy)) {
+      if (unusedNetworks(store, [known]).length > 0) throw inUseError('containers', known)
+    } else if (localCopy !== undefined) await components.localNetworks?.remove(localCopy.id)
     return known.id
   }
   if (network === undefined) return reference

@@ -1,4 +1,6 @@
-/** `GET /skein/links`, not Docker's: how this node reaches the others. Workers answer, too. */
+/**
+ * `GET /skein/links`, a Skein extension: how this node reaches the others. Workers serve it too.
+ */
 import { SwarmError } from '../../base/errors.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import { findNode } from '../lookup.ts'
@@ -10,7 +12,6 @@ import { route } from '../http/router.ts'
 import type { Route } from '../http/router.ts'
 import { NOT_IN_SWARM_TEXT } from '../http/status.ts'
 
-/** Routes of links. */
 export function linkRoutes(components: ApiComponents): readonly Route[] {
   return [route('GET', '/skein/links', 'look', (request) => list(components, request))]
 }
@@ -21,15 +22,15 @@ async function list(components: ApiComponents, { query }: ApiRequest): Promise<R
   const { store, nodeId: ownId } = context
   const reference = query.get('node') ?? undefined
   const nodes = reference === undefined ? store.list('nodes') : [findNode(store, reference)]
-  const only = reference === undefined ? undefined : nodes[0]?.id
-  const links = (await components.swarm.links?.(only)) ?? []
-  const nameOf = (id = ''): string => store.get('nodes', id)?.description.hostname ?? id
+  const onlyNodeId = reference === undefined ? undefined : nodes[0]?.id
+  const links = (await components.swarm.links?.(onlyNodeId)) ?? []
+  const hostnameOf = (id = ''): string => store.get('nodes', id)?.description.hostname ?? id
   return json(
     nodes.map((node) => {
       const link = links.find(({ nodeId }) => nodeId === node.id)
       const containers = node.id === ownId ? undefined : components.overlayPathTo?.(node.id)
       return {
-        ...linkJson(node, node.id === ownId ? 'self' : link, nameOf),
+        ...linkJson(node, node.id === ownId ? 'self' : link, hostnameOf),
         ...(containers && { Containers: { Way: containers.way, Why: containers.why } }),
       }
     }),
@@ -39,7 +40,7 @@ async function list(components: ApiComponents, { query }: ApiRequest): Promise<R
 function linkJson(
   { id, description }: Node,
   link: LinkReport | 'self' | undefined,
-  nameOf: (id: string | undefined) => string,
+  hostnameOf: (id: string | undefined) => string,
 ): object {
   const named = { ID: id, Hostname: description.hostname }
   if (link === 'self') return { ...named, Way: 'self' }
@@ -47,7 +48,7 @@ function linkJson(
   return {
     ...named,
     Way: way,
-    ...(via === undefined ? {} : { Via: nameOf(via) }),
+    ...(via === undefined ? {} : { Via: hostnameOf(via) }),
     ...(address === undefined ? {} : { Address: address }),
     ...(delayMs === undefined ? {} : { DelayMs: delayMs }),
     ...(packetBytes === undefined ? {} : { PacketBytes: packetBytes }),

@@ -1,4 +1,7 @@
-/** A node as Docker shows it. Source: swarmkit `api/objects.proto`; `npm run compare`: 210. */
+/**
+ * Converts nodes to Docker's API format. Source: swarmkit `api/objects.proto`; `npm run compare`:
+ * 210.
+ */
 import { createPublicKey } from 'node:crypto'
 import type { GenericResource } from '../../store/specs/generic-resources.ts'
 import type { Cluster } from '../../store/tables/cluster.ts'
@@ -7,72 +10,74 @@ import { versionOfSpec } from '../../store/specs/spec-version.ts'
 import type { LinkState, SwarmControl } from '../ports.ts'
 import { PLUGINS } from '../system/plugins.ts'
 
-/** What the reader of a node must know beyond the object. */
-interface NodeViewer {
+/** The information needed to format a node, besides its record. */
+interface NodeJsonContext {
   readonly swarm: Pick<SwarmControl, 'status' | 'leaderId' | 'reachability' | 'linkState'>
   readonly cluster: Cluster | undefined
 }
 
-/** Port that a manager's address gets when none is known. */
+/** The port shown in a manager's address when the real one is unknown. */
 const SWARM_PORT_DEFAULT = 2377
 
-/** One element of `GET /nodes`. */
-export function nodeJson(node: Node, viewer: NodeViewer): object {
-  const link = viewer.swarm.linkState?.(node.id)
+/** Builds one entry of `GET /nodes`. */
+export function nodeJson(node: Node, context: NodeJsonContext): object {
+  const link = context.swarm.linkState?.(node.id)
   const foreign = link?.foreignVersion
-  const refuses = refusalOf(node.description.executor)
-  const message = linkFault(link) ?? (node.status.message || (refuses ?? ''))
+  const restriction = taskRestriction(node.description.executor)
+  const message = linkProblem(link) ?? (node.status.message || (restriction ?? ''))
   return {
     ID: node.id,
     Version: { Index: versionOfSpec(node) },
     CreatedAt: node.meta.createdAt,
     UpdatedAt: node.meta.updatedAt,
     Spec: { ...node.spec, Labels: node.spec.Labels ?? {} },
-    Description: descriptionJson(node.description, viewer.cluster),
+    Description: descriptionJson(node.description, context.cluster),
     Status: {
       State: node.status.state,
       ...(message === '' ? {} : { Message: message }),
       ...(foreign === undefined ? {} : { ForeignVersion: foreign }),
-      ...(refuses === undefined ? {} : { Refuses: refuses }),
+      ...(restriction === undefined ? {} : { Refuses: restriction }),
       Addr: node.advertiseHost,
     },
-    ...(isStillManager(node) ? { ManagerStatus: managerJson(node, viewer) } : {}),
+    ...(isStillManager(node) ? { ManagerStatus: managerJson(node, context) } : {}),
   }
 }
 
-/** Why a node that lives has no link, or none that lasts, and what to do. */
-export function linkFault({ foreignVersion, twins }: LinkState = {}): string | undefined {
-  return foreignVersion === undefined ? twins && twinsText(twins) : foreignText(foreignVersion)
+/** Explains why a live node has no link, or no stable one, and what to do about it. */
+export function linkProblem({ foreignVersion, twins }: LinkState = {}): string | undefined {
+  return foreignVersion === undefined
+    ? twins && duplicateIdentityText(twins)
+    : protocolMismatchText(foreignVersion)
 }
 
-function twinsText(places: readonly string[]): string {
-  const where = places.join(' and ')
-  const cure = "Run 'skein swarm leave --force' on the copy, and let it join anew"
-  return `is two machines, at ${where}: the disk of one is a copy. ${cure}`
+function duplicateIdentityText(addresses: readonly string[]): string {
+  const where = addresses.join(' and ')
+  const advice = "Run 'skein swarm leave --force' on the copy, then join it again"
+  return `runs on two machines, at ${where}: one has a copy of the other's disk. ${advice}`
 }
 
-function foreignText(version: number): string {
-  return `speaks version ${version} of the mesh's protocol, which this node does not: install one release on both`
+function protocolMismatchText(version: number): string {
+  return `uses mesh protocol version ${version}, which this node does not support: install the same release on both`
 }
 
-/** Which tasks a node does not take, why, and what to do; undefined when it takes all. */
-export function refusalOf({
+/** Explains which tasks a node rejects, why, and what to do. Undefined if it accepts all tasks. */
+export function taskRestriction({
   name,
   needs,
   reason,
 }: NodeDescription['executor']): string | undefined {
   if (needs === undefined) return name === 'none' ? `cannot run tasks: ${reason}` : undefined
-  const takes =
+  const summary =
     name === 'none'
-      ? 'takes no tasks'
-      : 'takes no new services, and runs those of before its upgrade as plain processes'
+      ? 'accepts no tasks'
+      : 'accepts no new services, and runs those from before its upgrade as plain processes'
   return (
-    `${takes}, as containers do not work there. Install crun and conmon and run the daemon as root, ` +
+    `${summary}, because it cannot run containers. Install crun and conmon and run the daemon as root, ` +
     `or allow weaker isolation: skein daemon --isolation ${needs}. Details: ${reason}`
   )
 }
 
-/** `host:port` at which a node's swarm port answers, as far as known. */
+/** Returns the best known `host:port` of a node's swarm port. */
 function swarmAddress(node: Node, swarm: Pick<SwarmControl, 'status'>): string {
   const known = swarm.status().remoteManagers.find((manager) => manager.nodeId === node.id)
   if (known !== undefined && known.address !== '') return known.address
@@ -81,7 +86,9 @@ function swarmAddress(node: Node, swarm: Pick<SwarmControl, 'status'>): string {
   return `${host}:${port ?? SWARM_PORT_DEFAULT}`
 }
 
-/** Docker's `TLSInfo` made of the cluster's root key: the docker CLI compares it between nodes. */
+/**
+ * Builds Docker's `TLSInfo` from the cluster's root key. The docker CLI compares it across nodes.
+ */
 export function tlsInfoJson(cluster: Cluster | undefined): object {
   if (cluster === undefined) return {}
   const key = createPublicKey({
@@ -105,11 +112,11 @@ const CERTIFICATE_ISSUER = Buffer.concat([
   Buffer.from('skein-ca'),
 ])
 
-function managerJson(node: Node, { swarm }: NodeViewer): object {
-  const own = swarm.status().nodeId === node.id
+function managerJson(node: Node, { swarm }: NodeJsonContext): object {
+  const isSelf = swarm.status().nodeId === node.id
   return {
     ...(swarm.leaderId() === node.id ? { Leader: true } : {}),
-    Reachability: own ? 'reachable' : swarm.reachability(node.id),
+    Reachability: isSelf ? 'reachable' : swarm.reachability(node.id),
     Addr: swarmAddress(node, swarm),
   }
 }
@@ -137,7 +144,7 @@ function descriptionJson(description: NodeDescription, cluster: Cluster | undefi
   }
 }
 
-/** Docker shows each piece with a name by itself, and nothing where there is nothing. */
+/** Like Docker, lists each named resource separately and omits the field if there are none. */
 export function genericJson(resources: readonly GenericResource[] = []): {
   readonly GenericResources?: readonly object[]
 } {
@@ -148,7 +155,7 @@ export function genericJson(resources: readonly GenericResource[] = []): {
   return GenericResources.length === 0 ? {} : { GenericResources }
 }
 
-/** How the node runs tasks and balances, where Docker's clients show it: as engine labels. */
+/** Exposes the node's executor and balancer as engine labels, which Docker's clients display. */
 export function driverLabels(description: NodeDescription): Record<string, string> {
   return {
     'skein.executor': description.executor.name,
@@ -159,7 +166,7 @@ export function driverLabels(description: NodeDescription): Record<string, strin
   }
 }
 
-/** A demoted node votes, and must not be switched off, until its certificate is gone. */
+/** A demoted node still votes, and must not be switched off, until its certificate is removed. */
 function isStillManager({ spec, certificate }: Node): boolean {
   return spec.Role === 'manager' || certificate !== undefined
 }

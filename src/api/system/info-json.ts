@@ -9,13 +9,13 @@ import { wallTimeText } from '../../base/clock.ts'
 import type { ClusterSpec } from '../../store/specs/spec.ts'
 import type { NodeDescription } from '../../store/tables/nodes.ts'
 import { logWarnings } from '../../control/commands/task-warnings.ts'
-import { lastCopies } from '../images/image-locations.ts'
+import { lastCopyWarnings } from '../images/image-locations.ts'
 import type { StoreView } from '../../store/view.ts'
 import type { ApiComponents } from '../ports.ts'
 import { CERTIFICATE_EXPIRY_NS, clusterJson } from '../swarm/swarm-json.ts'
-import { driverLabels, linkFault, genericJson, refusalOf } from '../nodes/node-json.ts'
+import { driverLabels, linkProblem, genericJson, taskRestriction } from '../nodes/node-json.ts'
 import { LOCKED_TEXT } from '../http/status.ts'
-import { DOCKER_VERSION, membersUntil } from '../http/version.ts'
+import { DOCKER_VERSION, fieldsUntil } from '../http/version.ts'
 import { PLUGINS } from './plugins.ts'
 
 /** The whole answer. */
@@ -99,9 +99,9 @@ function hostFacts(components: ApiComponents, apiVersion: string): object {
     Debug: false,
     OomKillDisable: hasOldLimits,
     KernelMemoryTCP: hasOldLimits,
-    ...membersUntil('1.42', apiVersion, { KernelMemory: hasOldLimits }),
+    ...fieldsUntil('1.42', apiVersion, { KernelMemory: hasOldLimits }),
     // Clients warn where this is false, though no network here needs it.
-    ...membersUntil('1.50', apiVersion, { BridgeNfIptables: true, BridgeNfIp6tables: true }),
+    ...fieldsUntil('1.50', apiVersion, { BridgeNfIptables: true, BridgeNfIp6tables: true }),
     SystemTime: wallTimeText(components.clock.wallMs()),
     LoggingDriver: 'json-file',
     CgroupDriver: 'cgroupfs',
@@ -143,7 +143,7 @@ function registryConfig({ registryMirrors = [] }: ApiComponents, apiVersion: str
     AllowNondistributableArtifactsHostnames: [],
   }
   return {
-    ...membersUntil('1.49', apiVersion, noForeignLayers),
+    ...fieldsUntil('1.49', apiVersion, noForeignLayers),
     InsecureRegistryCIDRs: ['127.0.0.0/8'],
     IndexConfigs: { 'docker.io': hub },
     Mirrors: registryMirrors,
@@ -210,7 +210,7 @@ function faultyLinks(components: ApiComponents): readonly string[] {
   const { swarm } = components
   const nodes = components.context()?.store.list('nodes') ?? []
   return nodes.flatMap(({ id, description }) => {
-    const fault = linkFault(swarm.linkState?.(id))
+    const fault = linkProblem(swarm.linkState?.(id))
     return fault === undefined ? [] : [`node ${description.hostname} ${fault}`]
   })
 }
@@ -239,13 +239,13 @@ function warnings(components: ApiComponents): string[] | null {
   const { executor } = components.describe()
   const { controlAvailable } = components.swarm.status()
   const store = controlAvailable ? components.context()?.store : undefined
-  const refuses = refusalOf(executor)
+  const refuses = taskRestriction(executor)
   const isWeak = refuses === undefined && executor.name === 'process'
   const found = [
     ...(refuses === undefined ? [] : [`this node ${refuses}`]),
     ...(isWeak ? [`tasks run as plain processes on this host: ${executor.reason}`] : []),
     ...faultyLinks(components),
-    ...(store === undefined ? [] : lastCopies(store)),
+    ...(store === undefined ? [] : lastCopyWarnings(store)),
     ...settingWarnings(store?.cluster()?.spec ?? {}),
     ...(components.networkFaults?.() ?? []).map((fault) => `network: ${fault}`),
   ].map((text) => `WARNING: ${text}`)

@@ -1,6 +1,6 @@
 /** Tests commands that remove managers or force a new cluster, on real members with real links. */
 import test from 'ava'
-import { errorAnswer } from '../../api/http/status.ts'
+import { toHttpError } from '../../api/http/status.ts'
 import { until } from '../../base/testing/until.ts'
 import { liveSwarm } from '../testing/live-swarm.ts'
 import type { LiveNode } from '../testing/live-swarm.ts'
@@ -109,7 +109,7 @@ test('revoking does not force a new cluster when two of three managers are down'
   const { a, b, c } = swarm
   await b.stop()
   await c.stop()
-  const { status, message } = errorAnswer(await t.throwsAsync(revoke(a, b, { force: true })))
+  const { status, message } = toHttpError(await t.throwsAsync(revoke(a, b, { force: true })))
   t.is(status, 503)
   t.regex(message, /cannot be revoked .* --force-new-cluster/)
   t.is(votersOf(a.member).length, 3)
