@@ -64,7 +64,7 @@ upgradeTest('a swarm of the first release is upgraded node by node', async (t) =
   const early = await skein(third, 'swarm', 'upgrade')
   t.regex(early.stderr, /not every node runs Skein 0\.3\.0 or later: n1 \(runs Skein 0\.1\.0\), n2/)
   const forced = await skein(third, 'swarm', 'upgrade', '--force')
-  t.regex(forced.stderr, /runs an older release; upgrade that node first|a majority must/)
+  t.regex(forced.stderr, /runs an older release; upgrade that node first|a majority is required/)
 
   for (const spec of [LARGE, HUGE]) await api(first.socket, 'POST', '/services/create', spec)
   await skeinOk(first, ...create, 'small', IMAGE)
@@ -135,9 +135,9 @@ upgradeTest('a swarm goes on without a node that is away, until that is upgraded
   await second.kill()
   await first.replaceBy()
   const refused = await skein(first, 'swarm', 'upgrade')
-  t.regex(refused.stderr, /not every node runs Skein 0\.3\.0 or later: n2 \(is away\)/)
+  t.regex(refused.stderr, /not every node runs Skein 0\.3\.0 or later: n2 \(is offline\)/)
   const forced = await skeinOk(first, 'swarm', 'upgrade', '--force')
-  t.regex(forced, /These nodes are excluded until they are upgraded: n2 \(is away\)/)
+  t.regex(forced, /These nodes are excluded until they are upgraded: n2 \(is offline\)/)
 
   await second.start()
   await until('the old node to be down for that reason', async () => {

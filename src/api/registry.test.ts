@@ -3,7 +3,7 @@ import test from 'ava'
 import { SwarmError } from '../base/errors.ts'
 import type { Images, RegistryImages } from '../image/ports.ts'
 import { FORMAT_FIRST } from '../store/format.ts'
-import { ACCOUNT } from '../store/specs/spec.ts'
+import { CREDENTIALS } from '../store/specs/spec.ts'
 import { decodeRegistryAuth, decodeServerAddress } from './images/registry-auth.ts'
 import { send } from './testing/client.ts'
 import { startFixture } from './testing/fixture.ts'
@@ -113,7 +113,7 @@ test('a service keeps its registry credentials until an update supplies new ones
   }
   const stored = () => fixture.swarm.store.find('services', 'name', 'web')[0]
   const user = (): unknown => {
-    const credentials = stored()?.spec.TaskTemplate.ContainerSpec[ACCOUNT] ?? ''
+    const credentials = stored()?.spec.TaskTemplate.ContainerSpec[CREDENTIALS] ?? ''
     return decodeRegistryAuth(credentials)?.username
   }
   const update = (Image: string, query = '', registryAuth?: object): Promise<unknown> => {

@@ -5,7 +5,7 @@ import { dirname, join } from 'node:path'
 import test from 'ava'
 import { decodeRegistryAuth } from '../api/images/registry-auth.ts'
 import { startFixture } from '../api/testing/fixture.ts'
-import { ACCOUNT } from '../store/specs/spec.ts'
+import { CREDENTIALS } from '../store/specs/spec.ts'
 import { SKEIN, runSkein, skein, manager } from './testing/skein.ts'
 
 test('when no daemon is running, the error names the socket that was tried', async (t) => {
@@ -137,13 +137,13 @@ test('swarm upgrade --force lists the nodes that it leaves behind', async (t) =>
   await skein(fixture, 'swarm', 'init', '--advertise-addr', '127.0.0.1')
   const done = 'The swarm now uses the features of Skein 7.8.9.\n'
   t.is((await skein(fixture, 'swarm', 'upgrade')).out, done)
-  fixture.swarm.lacking = ['n2 (runs Skein 0.1.0)', 'n3 (is away)']
+  fixture.swarm.lacking = ['n2 (runs Skein 0.1.0)', 'n3 (is offline)']
   const refused = await skein(fixture, 'swarm', 'upgrade')
   t.is(refused.exitCode, 1)
   t.regex(refused.err, /lacks n2/)
   t.is(
     (await skein(fixture, 'swarm', 'upgrade', '--force')).out,
-    `${done}These nodes are excluded until they are upgraded: n2 (runs Skein 0.1.0), n3 (is away)\n`,
+    `${done}These nodes are excluded until they are upgraded: n2 (runs Skein 0.1.0), n3 (is offline)\n`,
   )
 })
 
@@ -331,7 +331,7 @@ test('--with-registry-auth sends the credentials for the image’s registry', as
     const { exitCode, err } = await runSkein({ args, environment })
     t.is(exitCode, 0, err)
     const [service] = fixture.swarm.store.find('services', 'name', 'web')
-    const registryAuth = service?.spec.TaskTemplate.ContainerSpec[ACCOUNT] ?? ''
+    const registryAuth = service?.spec.TaskTemplate.ContainerSpec[CREDENTIALS] ?? ''
     return decodeRegistryAuth(registryAuth)?.username
   }
   t.is(await user('create -d --name web a.test/web:1'), undefined)

@@ -82,7 +82,7 @@ export class Management implements SwarmManagement {
     options: { readonly force: boolean },
     requester?: Requester,
   ): Promise<SwarmUpgrade> {
-    return upgradeSwarm(this.#manager(), { ...options, asker: requester })
+    return upgradeSwarm(this.#manager(), { ...options, requester })
   }
 
   async #change(

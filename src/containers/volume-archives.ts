@@ -15,7 +15,7 @@ import { isUp } from '../api/containers/container-filters.ts'
 import { bytesAboveReserve } from '../host/disk-space.ts'
 import { SwarmError } from '../base/errors.ts'
 import { hasErrno } from '../base/json-file.ts'
-import { isElsewhere } from '../store/specs/local-volume.ts'
+import { isExternalVolume } from '../store/specs/local-volume.ts'
 import type { Volume, VolumeFiles } from '../store/specs/local-volume.ts'
 import { decompress } from '../image/archives/decompression.ts'
 import type { NodeContainerWork } from './container-operations.ts'
@@ -45,7 +45,7 @@ export class NodeVolumeFiles implements VolumeFiles {
   ): Promise<AsyncIterable<Uint8Array>> {
     const volume = await this.#components.volumes.find(name)
     if (volume === undefined) throw new SwarmError('NOT_FOUND', `get ${name}: no such volume`)
-    if (isElsewhere(volume.options)) throw mountedStorageError(name)
+    if (isExternalVolume(volume.options)) throw mountedStorageError(name)
     const users = isPaused ? await this.#runningWith(name) : []
     const files = archiveOf(volume)
     const { work } = this.#components

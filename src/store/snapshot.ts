@@ -5,8 +5,8 @@
  * reader accepts arbitrary chunk boundaries.
  */
 import { SwarmError } from '../base/errors.ts'
-import { auditNote } from './audit/audit-event.ts'
-import type { AuditNote } from './audit/audit-event.ts'
+import { auditEventShape } from './audit/audit-event.ts'
+import type { AuditEvent } from './audit/audit-event.ts'
 import { pack, unpack } from './transactions/codec.ts'
 import { FORMAT_FIRST, FORMAT_NEWEST, formatOf, newerFormat, releaseOf } from './format.ts'
 import { isRecord } from './plain-value.ts'
@@ -63,7 +63,7 @@ class ImageReader {
   readonly #tables: TableDefinitions
   readonly #lists: ReadonlyMap<TableName, AnyObject[]>
   readonly #requests: (readonly [string, TransactionResult])[] = []
-  readonly #audit: AuditNote[] = []
+  readonly #audit: AuditEvent[] = []
 
   constructor(tables: TableDefinitions) {
     this.#tables = tables
@@ -109,9 +109,9 @@ class ImageReader {
       return
     }
     if (type === 'audit') {
-      const violation = auditNote(item)
+      const violation = auditEventShape(item)
       if (violation !== undefined) throw corrupt(`an audit event ${violation}`)
-      this.#audit.push(item as AuditNote)
+      this.#audit.push(item as AuditEvent)
       return
     }
     const table = tableNames(this.#tables).find((name) => name === type)

@@ -10,7 +10,7 @@ import type { CommittedEntry, StateMachine } from '../raft/runtime/ports.ts'
 import { decodeTransaction, formatIn } from './transactions/codec.ts'
 import { formatOf } from './format.ts'
 import { readSnapshot, writeSnapshot } from './snapshot.ts'
-import { Store, refused } from './store.ts'
+import { Store, rejectedResult } from './store.ts'
 import type { Transaction, TransactionResult } from './transactions/transaction.ts'
 
 /** Applies the Raft log to a {@link Store}. */
@@ -45,7 +45,7 @@ export class StoreStateMachine implements StateMachine<TransactionResult> {
     } catch (error) {
       if (!isSwarmError(error) || error.code === 'NEWER_FORMAT') throw error
       this.store.skip(entry.index)
-      return refused(entry.index, error)
+      return rejectedResult(entry.index, error)
     }
     return this.store.applyTransaction(transaction, entry.index, format)
   }

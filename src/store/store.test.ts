@@ -1,4 +1,6 @@
-/** What the store promises its readers: commits, indexes, order, snapshots; and bad entries. */
+/**
+ * Tests the store's guarantees to readers (commits, indexes, order, snapshots) and invalid entries.
+ */
 import test from 'ava'
 import * as fc from 'fast-check'
 import { decodeTransaction, encodeTransaction } from './transactions/codec.ts'
@@ -16,7 +18,7 @@ import {
 import type { Commit } from './view.ts'
 import { AT, Replica, create, bytesOf, collect, chunked, refusal } from './testing/replica.ts'
 
-test('the oldest request ids are forgotten', (t) => {
+test('the oldest request IDs are forgotten', (t) => {
   const store = new Store()
   for (let index = 1; index <= REQUEST_HISTORY_MAX + 1; index += 1) {
     store.applyTransaction(transactionOf(`r${index}`, []), index)
@@ -26,7 +28,7 @@ test('the oldest request ids are forgotten', (t) => {
   t.is(requests[0]?.[0], 'r2')
 })
 
-test('an entry that does not decode is refused and changes nothing', (t) => {
+test('an entry that cannot be decoded is rejected and changes nothing', (t) => {
   const replica = new Replica()
   const bad: Uint8Array[] = [
     new Uint8Array(0),
@@ -51,7 +53,7 @@ test('random bytes never crash the state machine', (t) => {
   t.pass()
 })
 
-test('malformed actions and objects are refused before they are applied', (t) => {
+test('malformed actions and objects are rejected before they are applied', (t) => {
   const encode = (action: unknown) => () =>
     encodeTransaction({ requestId: 'r', at: AT, actions: [action] } as never)
   const bad: unknown[] = [
@@ -67,7 +69,7 @@ test('malformed actions and objects are refused before they are applied', (t) =>
   for (const action of bad) t.throws(encode(action), { code: 'INVALID_ARGUMENT' })
 })
 
-test('a transaction over its limits is refused', (t) => {
+test('a transaction that exceeds the limits is rejected', (t) => {
   const many = Array.from({ length: TRANSACTION_ACTIONS_MAX + 1 }, (_, position) =>
     create.task(taskDraft(`t${position}`)),
   )
@@ -86,14 +88,14 @@ test('a transaction is the same after encoding and decoding', (t) => {
   t.deepEqual(decodeTransaction(encodeTransaction(transaction)), transaction)
 })
 
-test('listeners hear of each commit with the objects before and after', (t) => {
+test('listeners receive each commit with the objects before and after', (t) => {
   const replica = new Replica()
   const commits: Commit[] = []
-  const undo = replica.store.onCommit((commit) => commits.push(commit))
+  const unsubscribe = replica.store.onCommit((commit) => commits.push(commit))
   replica.apply([create.service('s1', 'web'), create.task(taskDraft('t1'))])
   replica.apply([{ type: 'remove', table: 'services', id: 's1' }])
   replica.apply([{ type: 'remove', table: 'services', id: 's1' }])
-  undo()
+  unsubscribe()
   replica.apply([create.service('s1', 'web')])
   t.is(commits.length, 2)
   const [first, second] = commits
@@ -104,7 +106,7 @@ test('listeners hear of each commit with the objects before and after', (t) => {
   t.is(removal?.before?.id, 's1')
 })
 
-test('waiting for an index ends when it is applied, or when it is withdrawn', async (t) => {
+test('waiting for an index ends when it is applied or the wait is aborted', async (t) => {
   const replica = new Replica()
   const waiting = replica.store.waitForIndex(2)
   const controller = new AbortController()
@@ -117,7 +119,7 @@ test('waiting for an index ends when it is applied, or when it is withdrawn', as
   await t.throwsAsync(never, { message: 'withdrawn' })
 })
 
-test('indexes and prefixes find what is there, in order of id', (t) => {
+test('index and prefix lookups return matches sorted by ID', (t) => {
   const replica = new Replica()
   replica.apply([
     create.task(taskDraft('b2', { nodeId: 'n1', slot: 2 })),
@@ -133,37 +135,37 @@ test('indexes and prefixes find what is there, in order of id', (t) => {
   t.deepEqual(ids(replica.store.find('tasks', 'nodeId', 'n1')), ['a1'])
 })
 
-test('a large table stays in order of id, however it is written and read', (t) => {
-  const step = fc.record({ id: fc.nat(400), isGone: fc.boolean(), isRead: fc.boolean() })
+test('a large table stays sorted by ID under any mix of reads and writes', (t) => {
+  const step = fc.record({ id: fc.nat(400), isRemoved: fc.boolean(), isRead: fc.boolean() })
   fc.assert(
     fc.property(fc.array(step, { maxLength: 120 }), (steps) => {
       const table = new Table<Network>({})
-      const networkOf = (id: number, index: number): Network => ({
+      const buildNetwork = (id: number, index: number): Network => ({
         id: `n${id}`,
         spec: { Name: `n${id}` },
         meta: { version: index, createdVersion: 0, createdAt: AT, updatedAt: AT },
       })
-      for (let id = 0; id < 300; id += 1) table.put(networkOf(id, 0))
+      for (let id = 0; id < 300; id += 1) table.put(buildNetwork(id, 0))
       const before = table.all()
       const copy = [...before]
       const model = new Map(before.map((network) => [network.id, network]))
-      for (const [index, { id, isGone, isRead }] of steps.entries()) {
-        const network = networkOf(id, index + 1)
-        if (isGone) table.remove(network.id)
+      for (const [index, { id, isRemoved, isRead }] of steps.entries()) {
+        const network = buildNetwork(id, index + 1)
+        if (isRemoved) table.remove(network.id)
         else table.put(network)
-        if (isGone) model.delete(network.id)
+        if (isRemoved) model.delete(network.id)
         else model.set(network.id, network)
         if (isRead) t.is(table.all().length, model.size)
       }
       const sorted = [...model.values()].toSorted((a, b) => (a.id < b.id ? -1 : 1))
       t.deepEqual(table.all(), sorted)
-      // Who read before keeps what it read.
+      // A list that was returned earlier is unchanged.
       t.deepEqual(before, copy)
     }),
   )
 })
 
-test('a snapshot shows the moment it was taken, not later entries', async (t) => {
+test('a snapshot does not include entries applied after it was taken', async (t) => {
   const replica = new Replica()
   for (let position = 0; position < 250; position += 1) {
     replica.apply([create.task(taskDraft(`t${position}`))])
@@ -174,7 +176,7 @@ test('a snapshot shows the moment it was taken, not later entries', async (t) =>
   t.deepEqual(await collect(source), before)
 })
 
-test('a damaged snapshot is refused and the store stays as it was', async (t) => {
+test('a corrupt snapshot is rejected and leaves the store unchanged', async (t) => {
   const replica = new Replica()
   replica.apply([create.task(taskDraft('t1')), create.service('s1', 'web')])
   const bytes = await bytesOf(replica.machine)

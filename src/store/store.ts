@@ -1,16 +1,16 @@
 /**
- * This node's replica of the swarm's objects. Changes only by `applyTransaction`, in the order of
- * the Raft log: a transaction takes effect wholly or not at all, and the same way on every replica.
- * Objects are frozen, so whoever holds one holds a consistent value for ever.
- * Source: swarmkit `manager/state/store/memory.go` for the role.
+ * This node's replica of the swarm's objects. It only changes through `applyTransaction`, in Raft
+ * log order. A transaction is atomic and has the same effect on every replica. Objects are frozen,
+ * so a reference to one always remains a consistent value. Source for its role: swarmkit
+ * `manager/state/store/memory.go`.
  */
 import { defined } from '../base/assert.ts'
 import { BoundedMap } from '../base/bounded-map.ts'
 import { isSwarmError, type SwarmError } from '../base/errors.ts'
 import { performAction } from './transactions/actions.ts'
-import { AUDIT_NOTES_MAX } from './audit/audit-event.ts'
-import type { AuditNote } from './audit/audit-event.ts'
-import { noteOf } from './audit/audit.ts'
+import { AUDIT_EVENTS_MAX } from './audit/audit-event.ts'
+import type { AuditEvent } from './audit/audit-event.ts'
+import { buildAuditEvent } from './audit/audit.ts'
 import { featuresAt } from './features.ts'
 import { FORMAT_FIRST } from './format.ts'
 import { Staging } from './transactions/staging.ts'
@@ -25,7 +25,7 @@ import {
 } from './transactions/transaction.ts'
 import type { Change, Commit, StoreView } from './view.ts'
 
-/** Everything a snapshot holds, captured at one index. */
+/** Everything that a snapshot holds, captured at one index. */
 export interface StoreImage {
   readonly index: number
   /** In the order of the store's tables. */
@@ -33,10 +33,10 @@ export interface StoreImage {
   /** Oldest first. */
   readonly requests: readonly (readonly [string, TransactionResult])[]
   /** Oldest first. */
-  readonly audit: readonly AuditNote[]
+  readonly audit: readonly AuditEvent[]
 }
 
-/** A transaction that was applied: request ids are unique, so it stands for all before it. */
+/** An applied transaction. Request IDs are unique, so it identifies the whole history up to it. */
 export interface HistoryMark {
   readonly requestId: string
   readonly index: number
@@ -52,10 +52,10 @@ export class Store implements StoreView {
   #index = 0
   readonly tables: TableDefinitions
   readonly #tables: ReadonlyMap<TableName, Table<AnyObject>>
-  /** Request id → result, oldest first, at most REQUEST_HISTORY_MAX. */
+  /** Results by request ID, oldest first. Holds at most REQUEST_HISTORY_MAX. */
   #requests = new BoundedMap<string, TransactionResult>(REQUEST_HISTORY_MAX)
-  /** Oldest first, at most AUDIT_NOTES_MAX. */
-  #audit: AuditNote[] = []
+  /** Oldest first. Holds at most AUDIT_EVENTS_MAX. */
+  #audit: AuditEvent[] = []
   readonly #listeners = new Set<(commit: Commit) => void>()
   readonly #waiters = new Set<Waiter>()
 
@@ -96,12 +96,12 @@ export class Store implements StoreView {
     return this.#table('cluster').all()[0]
   }
 
-  audit(): readonly AuditNote[] {
+  audit(): readonly AuditEvent[] {
     return [...this.#audit]
   }
 
   onCommit(listener: (commit: Commit) => void): () => void {
-    // Each registration is its own, even of one function.
+    // Wrap the listener so that registering one function twice gives two subscriptions.
     const registered = (commit: Commit): void => listener(commit)
     this.#listeners.add(registered)
     return () => {
@@ -131,8 +131,8 @@ export class Store implements StoreView {
   }
 
   /**
-   * Applies the transaction of entry `index`; a request id seen before gives its first result
-   * again. `format` is the entry's.
+   * Applies the transaction in entry `index`, by the rules of the entry's `format`. A repeated
+   * request ID returns its original result.
    */
   applyTransaction(
     transaction: Transaction,
@@ -149,25 +149,27 @@ export class Store implements StoreView {
     for (const change of changes) this.#commit(change)
     if (transaction.origin !== undefined && featuresAt(format).auditEvents) {
       const { at, actions } = transaction
-      this.#note(noteOf(transaction.origin, { index, at, changes, actions }, this))
+      this.#recordAudit(buildAuditEvent(transaction.origin, { index, at, changes, actions }, this))
     }
     this.#advance(index)
     if (changes.length > 0) this.#notify({ type: 'changes', index, changes })
     return result
   }
 
-  /** Passes over entry `index`, which changes nothing. */
+  /** Advances past entry `index` without changing anything. */
   skip(index: number): void {
     this.#advance(index)
   }
 
-  /** The last transaction; undefined before the first. */
+  /** The last transaction, or undefined if there has been none. */
   get historyMark(): HistoryMark | undefined {
     const last = [...this.#requests].at(-1)
     return last && { requestId: last[0], index: last[1].index }
   }
 
-  /** Whether this replica went through `mark`, too; also when that is too long ago to tell. */
+  /**
+   * Whether this replica's history includes the mark. Also true if the mark is too old to check.
+   */
   continues({ requestId, index }: HistoryMark): boolean {
     const known = this.#requests.get(requestId)
     if (known !== undefined) return known.index === index
@@ -176,7 +178,7 @@ export class Store implements StoreView {
     return hasForgotten && oldest !== undefined && oldest.index > index
   }
 
-  /** All there is, now. The lists are never changed later. */
+  /** Captures the current state. The returned lists never change. */
   image(): StoreImage {
     return {
       index: this.#index,
@@ -186,7 +188,7 @@ export class Store implements StoreView {
     }
   }
 
-  /** Replaces everything. */
+  /** Replaces the whole state with `image`. */
   load(image: StoreImage): void {
     for (const [name, table] of this.#tables) {
       table.clear()
@@ -220,7 +222,7 @@ export class Store implements StoreView {
       return { result: Object.freeze({ ok: true, index: stamp.index }), changes: staging.finish() }
     } catch (error) {
       if (!isSwarmError(error)) throw error
-      return { result: refused(stamp.index, error), changes: [] }
+      return { result: rejectedResult(stamp.index, error), changes: [] }
     }
   }
 
@@ -229,10 +231,10 @@ export class Store implements StoreView {
     else this.#table<TableName>(table).put(after)
   }
 
-  #note(note: AuditNote | undefined): void {
-    if (note === undefined) return
-    this.#audit.push(note)
-    if (this.#audit.length > AUDIT_NOTES_MAX) this.#audit.shift()
+  #recordAudit(event: AuditEvent | undefined): void {
+    if (event === undefined) return
+    this.#audit.push(event)
+    if (this.#audit.length > AUDIT_EVENTS_MAX) this.#audit.shift()
   }
 
   #advance(index: number): void {
@@ -254,7 +256,7 @@ export class Store implements StoreView {
   }
 }
 
-/** The result of a transaction that broke a rule. */
-export function refused(index: number, error: SwarmError): TransactionResult {
+/** Builds the result of a rejected transaction. */
+export function rejectedResult(index: number, error: SwarmError): TransactionResult {
   return Object.freeze({ ok: false, index, code: error.code, message: error.message })
 }

@@ -1,54 +1,54 @@
 /**
- * What a table of the store is made of: its objects' least shape, its indexes, and the rules that
- * every replica holds its writes to. `tables.ts` lists the tables; all else follows from there.
+ * The definition of a store table: the minimum shape of its objects, its indexes, and the rules
+ * that every replica enforces on writes. `tables.ts` lists the tables, and everything else is
+ * derived from that list.
  */
 import type { Rule } from './transactions/shape.ts'
 
-/** Kept by the state machine, never set by a caller. */
+/** Maintained by the state machine. Callers never set it. */
 export interface Meta {
-  /** Raft index of the entry that wrote the object last; the `version` of optimistic writes. */
+  /** Raft index of the entry that last wrote the object. Optimistic writes pass it as `version`. */
   readonly version: number
   /** Raft index of the entry that created the object. */
   readonly createdVersion: number
-  /** RFC 3339, the proposer's wall clock; for display only. */
+  /** RFC 3339 time from the proposer's wall clock. For display only. */
   readonly createdAt: string
   readonly updatedAt: string
 }
 
-/** What every stored object has. */
 export interface StoredObject {
   /** 25 base-36 digits. */
   readonly id: string
   readonly meta: Meta
 }
 
-/** Finds an object's key in one index. */
+/** Returns an object's key in one index. */
 export type KeyOf<T> = (object: T) => string
 
-/** The written side of a table in one transaction, and what is stored below it. */
+/** One transaction's writes to a table, and access to the committed objects. */
 export interface TableWrites<T> {
-  /** By id, in order of writing; undefined: removed. */
+  /** Written objects by ID, in write order. An undefined value is a removal. */
   readonly written: ReadonlyMap<string, T | undefined>
-  /** The object as it was before the transaction. */
+  /** Returns the object as it was before the transaction. */
   readonly stored: (id: string) => T | undefined
   readonly allStored: () => readonly T[]
 }
 
 /** A table of objects `T` with the secondary indexes `I`. */
 export interface TableDefinition<T, I extends string = string> {
-  /** The first format that has the table; absent: 1. */
+  /** The first format that has the table. Defaults to 1. */
   readonly since?: number
   readonly indexes: Readonly<Record<I, KeyOf<T>>>
-  /** The index in which no two objects share a key, and how a refusal names a taken one. */
-  readonly unique?: { readonly index: I; readonly refusal: (object: T) => string }
-  /** The least that an object must have for every replica's code to be safe on it. */
+  /** A unique index, and the error message for a duplicate key. */
+  readonly unique?: { readonly index: I; readonly conflictMessage: (object: T) => string }
+  /** The minimum shape that an object needs for every replica to handle it safely. */
   readonly shape: Rule
   /**
-   * The object as an entry of `format` stores it, with what the state machine adds; `before` is
-   * what it replaces.
-   * @throws SwarmError when it may not replace that
+   * Returns the object as an entry of `format` stores it, with the fields that the state machine
+   * adds. `before` is the object that it replaces.
+   * @throws SwarmError if the replacement is not allowed
    */
   readonly complete?: (object: T, before: T | undefined, format: number) => StoredObject
-  /** Refuses what only the whole transaction shows to be wrong. @throws SwarmError */
+  /** Checks the rules that depend on the whole transaction. @throws SwarmError */
   readonly check?: (writes: TableWrites<T>) => void
 }

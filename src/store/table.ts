@@ -1,24 +1,25 @@
 /**
- * One table of the store: frozen objects by id, with secondary indexes. Lists come in order of id
- * on every replica, whatever the order of writing was.
+ * One table of the store: frozen objects by ID, with secondary indexes. Lists are sorted by ID on
+ * every replica, regardless of write order.
  */
 import type { KeyOf, StoredObject } from './table-definition.ts'
 
 /**
- * A list of which less than this part changed is patched: that costs a copy, not a comparison of
- * all, so that reading after each write of a large table is not slow.
+ * The sorted list is patched if at most this fraction of it has changed. Patching costs a copy
+ * instead of a full sort, so reading a large table after each write stays fast.
  */
-const PATCHED_PART_MAX = 1 / 32
+const PATCHED_FRACTION_MAX = 1 / 32
 
-/** Objects of one type. */
 export class Table<T extends StoredObject> {
   #objects = new Map<string, T>()
   readonly #keys: Readonly<Record<string, KeyOf<T>>>
-  /** Index name → key → ids. */
+  /** Index name → key → IDs. */
   readonly #indexes = new Map<string, Map<string, Set<string>>>()
-  /** `#objects` in order of id, but for those in `#stale`; undefined when it must be made anew. */
+  /** `#objects` sorted by ID, apart from those in `#stale`. Undefined if it must be rebuilt. */
   #sorted: readonly T[] | undefined
-  /** Ids that changed since `#sorted` was made; at most {@link PATCHED_PART_MAX} of it. */
+  /**
+   * IDs that changed since `#sorted` was built, up to {@link PATCHED_FRACTION_MAX} of its length.
+   */
   readonly #stale = new Set<string>()
 
   constructor(keys: Readonly<Record<string, KeyOf<T>>>) {
@@ -30,7 +31,7 @@ export class Table<T extends StoredObject> {
     return this.#objects.get(id)
   }
 
-  /** All objects in order of id; the list is shared and must not be changed. */
+  /** Returns all objects sorted by ID. The list is shared and must not be modified. */
   all(): readonly T[] {
     this.#sorted ??= [...this.#objects.values()].toSorted(byId)
     if (this.#stale.size > 0) this.#sorted = this.#patched(this.#sorted)
@@ -38,7 +39,7 @@ export class Table<T extends StoredObject> {
     return this.#sorted
   }
 
-  /** Objects whose key in `index` is `key`, in order of id. */
+  /** Returns the objects whose key in `index` is `key`, sorted by ID. */
   find(index: string, key: string): T[] {
     const ids = this.#indexes.get(index)?.get(key)
     if (ids === undefined) return []
@@ -61,7 +62,7 @@ export class Table<T extends StoredObject> {
       if (ids === undefined) index?.set(key, new Set([object.id]))
       else ids.add(object.id)
     }
-    this.#note(object.id)
+    this.#markStale(object.id)
   }
 
   remove(id: string): void {
@@ -69,7 +70,7 @@ export class Table<T extends StoredObject> {
     if (before === undefined) return
     this.#unindex(before)
     this.#objects.delete(id)
-    this.#note(id)
+    this.#markStale(id)
   }
 
   clear(): void {
@@ -79,23 +80,22 @@ export class Table<T extends StoredObject> {
     this.#stale.clear()
   }
 
-  /** Remembers that an object changed. */
-  #note(id: string): void {
+  #markStale(id: string): void {
     if (this.#sorted === undefined) return
     this.#stale.add(id)
-    if (this.#stale.size <= this.#sorted.length * PATCHED_PART_MAX) return
+    if (this.#stale.size <= this.#sorted.length * PATCHED_FRACTION_MAX) return
     this.#sorted = undefined
     this.#stale.clear()
   }
 
-  /** A new list: readers of the old one keep it. */
+  /** Returns a new list, because readers may still hold the old one. */
   #patched(sorted: readonly T[]): readonly T[] {
     const list = [...sorted]
     for (const id of this.#stale) {
-      const place = placeOf(list, id)
-      const isThere = list[place]?.id === id
+      const position = findPosition(list, id)
+      const exists = list[position]?.id === id
       const object = this.#objects.get(id)
-      list.splice(place, isThere ? 1 : 0, ...(object === undefined ? [] : [object]))
+      list.splice(position, exists ? 1 : 0, ...(object === undefined ? [] : [object]))
     }
     return list
   }
@@ -111,8 +111,8 @@ export class Table<T extends StoredObject> {
   }
 }
 
-/** Where `id` is in a list in order of ids, or would be. */
-function placeOf(list: readonly StoredObject[], id: string): number {
+/** Returns the position of `id` in a sorted list, or where it would be inserted. */
+function findPosition(list: readonly StoredObject[], id: string): number {
   let [low, high] = [0, list.length]
   while (low < high) {
     const middle = (low + high) >>> 1
@@ -122,7 +122,7 @@ function placeOf(list: readonly StoredObject[], id: string): number {
   return low
 }
 
-/** Order of ids by code unit, the same on every machine (no locale). */
+/** Compares IDs by code unit, which is the same on every machine because it ignores the locale. */
 function byId(a: { readonly id: string }, b: { readonly id: string }): number {
   if (a.id === b.id) return 0
   return a.id < b.id ? -1 : 1

@@ -1,4 +1,4 @@
-/** A table needs no more than its definition and a line in the list. */
+/** Tests that a new table only needs a definition and an entry in the table list. */
 import test from 'ava'
 import { encodeTransaction } from './transactions/codec.ts'
 import { fields, identifier, text } from './transactions/shape.ts'
@@ -19,18 +19,18 @@ interface Lamp extends StoredObject {
 
 const lamps: TableDefinition<Lamp, 'label' | 'colour'> = {
   indexes: { label: (lamp) => lamp.label, colour: (lamp) => lamp.colour },
-  unique: { index: 'label', refusal: (lamp) => `lamp "${lamp.label}": label is taken` },
+  unique: { index: 'label', conflictMessage: (lamp) => `lamp "${lamp.label}": label is taken` },
   shape: fields({ id: identifier, label: text, colour: text }),
 }
 const tables = { ...TABLES, lamps }
-/** The list's own type has no lamps. */
+/** A cast is needed because `TableName` only covers the real tables. */
 const LAMPS = 'lamps' as TableName
 
 function machineWithLamps(): StoreStateMachine {
   return new StoreStateMachine(new Store(tables))
 }
 
-test('a new table goes through transaction, watch, snapshot and restore', async (t) => {
+test('a new table works with transactions, watches, snapshots and restores', async (t) => {
   const machine = machineWithLamps()
   const { store } = machine
   const commits: Commit[] = []

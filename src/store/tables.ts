@@ -1,15 +1,15 @@
 /**
- * The tables of the replicated store, and the only list of them: transactions, snapshots, restores,
- * indexes and watching follow from it. Every node holds all objects; they change only through
- * committed transactions (`transaction.ts`). A new table is one file in `tables/` and one line at
- * the end of {@link TABLES}, whose order is that of snapshots, commits and checks.
+ * The only list of the replicated store's tables. Transactions, snapshots, restores, indexes and
+ * watches are all derived from it. Every node holds all objects, and they only change through
+ * committed transactions (`transaction.ts`). To add a table, create a file in `tables/` and append
+ * a line to {@link TABLES}. Snapshots, commits and checks use that order.
  *
- * Who may write what: users write `spec`s (through `api/`); the leader's `control/` writes
- * services' endpoints, creates tasks, sets `desiredState`, `nodeId`, `address`, and observed states
- * up to ASSIGNED; the node that holds a task writes its observed `status` from ACCEPTED on, and
- * nobody else does, but for two cases that its node cannot report: REJECTED by a constraint,
- * ORPHANED when the node is gone for good. Observed and desired states only grow.
- * Source: swarmkit `api/objects.proto`, `api/types.proto`.
+ * Ownership of fields: users write `spec`s (through `api/`). The leader's `control/` writes service
+ * endpoints, creates tasks, and sets `desiredState`, `nodeId`, `address` and observed states up to
+ * ASSIGNED. From ACCEPTED on, only the task's node writes its observed `status`, except in two
+ * cases that the node cannot report: REJECTED by a constraint, and ORPHANED when the node is
+ * permanently gone. Observed and desired states only move forward. Sources: swarmkit
+ * `api/objects.proto`, `api/types.proto`.
  */
 import type { TableDefinition } from './table-definition.ts'
 import { attachments } from './tables/attachments.ts'
@@ -26,7 +26,6 @@ import { services } from './tables/services.ts'
 import { slotVolumes } from './tables/slot-volumes.ts'
 import { tasks } from './tables/tasks.ts'
 
-/** Every table by its name. */
 export const TABLES = {
   cluster,
   nodes,
@@ -43,12 +42,11 @@ export const TABLES = {
   slotVolumes,
 }
 
-/** The name of a table. */
 export type TableName = keyof typeof TABLES
 
 type ObjectOf<D> = D extends TableDefinition<infer T> ? T : never
 
-/** What is in each table. */
+/** The object type of each table. */
 export type Tables = { readonly [T in TableName]: ObjectOf<(typeof TABLES)[T]> }
 
 /** An object of any table. */
@@ -57,15 +55,14 @@ export type AnyObject = Tables[TableName]
 /** The secondary indexes of each table. */
 export type Indexes = { readonly [T in TableName]: (typeof TABLES)[T]['indexes'] }
 
-/** Tables by name, for code that serves any list of them. */
+/** Tables by name, for code that works with any set of tables. */
 export type TableDefinitions = Readonly<Record<string, TableDefinition<never>>>
 
-/** The names in `tables`, in their order. */
+/** Returns the names in `tables`, in order. */
 export function tableNames(tables: TableDefinitions): readonly TableName[] {
   return Object.keys(tables) as TableName[]
 }
 
-/** The definition of one table in `tables`. */
 export function definitionOf<T extends TableName>(
   tables: TableDefinitions,
   name: T,

@@ -1,8 +1,8 @@
 /**
- * How components see the store: synchronous reads of the local replica and a stream of commits.
- * The replica may be behind the leader; what decides (control) runs on the leader only.
+ * The read interface of the store: synchronous reads of the local replica and a stream of commits.
+ * A replica may lag behind the leader, so the control plane only makes decisions on the leader.
  */
-import type { AuditNote } from './audit/audit-event.ts'
+import type { AuditEvent } from './audit/audit-event.ts'
 import type { Indexes, TableName, Tables } from './tables.ts'
 
 /** One object before and after a transaction: created, updated or removed. */
@@ -18,34 +18,36 @@ export type Change = {
 }[TableName]
 
 /**
- * The changes of one applied transaction, or `restored`: everything may be different, read anew.
+ * The changes of one applied transaction. After `restored`, anything may have changed and must be
+ * read again.
  */
 export type Commit =
   | { readonly type: 'changes'; readonly index: number; readonly changes: readonly Change[] }
   | { readonly type: 'restored'; readonly index: number }
 
-/** Read access. Objects are frozen; lists are in order of id and are the caller's own. */
+/** Read access. Objects are frozen. Lists are sorted by ID, and the caller may modify them. */
 export interface StoreView {
   /** Index of the last applied entry. */
   readonly index: number
   get<T extends TableName>(table: T, id: string): Tables[T] | undefined
   list<T extends TableName>(table: T): Tables[T][]
-  /** All objects whose index key equals `key`. */
+  /** Returns all objects whose index key equals `key`. */
   find<T extends TableName, I extends keyof Indexes[T] & string>(
     table: T,
     index: I,
     key: string,
   ): Tables[T][]
-  /** All objects whose id begins with `prefix`. */
+  /** Returns all objects whose ID starts with `prefix`. */
   findByIdPrefix<T extends TableName>(table: T, prefix: string): Tables[T][]
-  /** The cluster object, when this node is in a swarm and has caught up so far. */
+  /** Returns the cluster object, or undefined until the replica has caught up to its creation. */
   cluster(): Tables['cluster'] | undefined
-  /** What users changed lately, oldest first. */
-  audit(): readonly AuditNote[]
+  /** Returns the most recent audit events, oldest first. */
+  audit(): readonly AuditEvent[]
   /**
-   * Calls `listener` synchronously after each transaction that changed something; returns the undo.
+   * Calls `listener` synchronously after each transaction that changed something. Returns a
+   * function that unsubscribes it.
    */
   onCommit(listener: (commit: Commit) => void): () => void
-  /** Resolves when entry `index` is applied here. @throws the signal's reason */
+  /** Resolves once this replica has applied entry `index`. @throws the signal's reason */
   waitForIndex(index: number, options?: { readonly signal?: AbortSignal }): Promise<void>
 }

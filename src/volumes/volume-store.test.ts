@@ -7,7 +7,7 @@ import { join } from 'node:path'
 import test from 'ava'
 import type { ExecutionContext } from 'ava'
 import { systemClock } from '../base/clock.ts'
-import { volumeOptionFault, withoutPasswords } from '../store/specs/local-volume.ts'
+import { volumeOptionProblem, withoutPasswords } from '../store/specs/local-volume.ts'
 import type { VolumeEvent } from '../store/specs/local-volume.ts'
 import { silentLogger } from '../base/log.ts'
 import { systemRandom } from '../base/random.ts'
@@ -186,7 +186,7 @@ test('options are validated with dockerd’s messages', (t) => {
       "port not allowed in CIFS device URL, include 'port' in 'o='",
     ],
   ]
-  for (const [options, problem] of cases) t.is(volumeOptionFault(options), problem)
+  for (const [options, problem] of cases) t.is(volumeOptionProblem(options), problem)
   t.is(withoutPasswords('username=a,password=b,rw'), 'username=a,password=********,rw')
 })
 

@@ -36,8 +36,8 @@ import {
   ANONYMOUS_LABEL,
   LOCAL_DRIVER,
   VOLUME_NAME,
-  isElsewhere,
-  volumeOptionFault,
+  isExternalVolume,
+  volumeOptionProblem,
 } from '../store/specs/local-volume.ts'
 import type {
   NodeVolumes,
@@ -156,7 +156,7 @@ export class VolumeStore implements NodeVolumes {
         const message = `remove ${name}: volume is in use - [${users.join(', ')}]`
         throw new SwarmError('FAILED_PRECONDITION', message)
       }
-      if (isElsewhere(volume.options)) await this.#mounter.unmount(volume)
+      if (isExternalVolume(volume.options)) await this.#mounter.unmount(volume)
       await this.#delete(volume)
     })
     this.#emitAction('destroy', name)
@@ -205,7 +205,7 @@ export class VolumeStore implements NodeVolumes {
   }
 
   async #assertReplaceable({ name, options }: Volume): Promise<void> {
-    if (isElsewhere(options)) throw mountedStorageError(name)
+    if (isExternalVolume(options)) throw mountedStorageError(name)
     if (!(await this.#users.opened()).has(name)) return
     const users = (await this.#users.all())(name).join(', ')
     const message = `volume ${name}: is in use - [${users}]; stop its containers first`
@@ -237,7 +237,7 @@ export class VolumeStore implements NodeVolumes {
     for (const { Source: name = '', VolumeOptions: volumeOptions = {} } of mounts) {
       await this.#queues.run(name, async () => {
         const volume = await this.#findOrCreateForTask(name, volumeOptions)
-        if (!isElsewhere(volume.options)) return
+        if (!isExternalVolume(volume.options)) return
         await this.#mounter.mount(volume, join(this.#root, '.records', `.${name}.mount`))
       })
       this.#emitAction('mount', name, { container: task.id })
@@ -294,7 +294,7 @@ export class VolumeStore implements NodeVolumes {
     for (const name of names) {
       await this.#queues.run(name, async () => {
         const volume = await this.#read(name)
-        if (!isElsewhere(volume?.options) || volume === undefined) return
+        if (!isExternalVolume(volume?.options) || volume === undefined) return
         if ((await this.#users.opened()).has(name)) return
         try {
           await this.#mounter.unmount(volume)
@@ -312,7 +312,7 @@ export class VolumeStore implements NodeVolumes {
     { labels, options = {} }: Pick<VolumeRequest, 'labels' | 'options'>,
   ): Promise<Volume> {
     assertName(name)
-    const problem = volumeOptionFault(options)
+    const problem = volumeOptionProblem(options)
     if (problem !== undefined)
       throw new SwarmError('INVALID_ARGUMENT', `create ${name}: ${problem}`)
     const known = await this.find(name)

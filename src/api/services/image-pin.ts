@@ -10,7 +10,7 @@ import type { SwarmError } from '../../base/errors.ts'
 import { registryHost } from '../../formats/image-registry.ts'
 import type { RegistryOptions, ResolvedImage } from '../../image/ports.ts'
 import { features } from '../../store/features.ts'
-import { ACCOUNT } from '../../store/specs/spec.ts'
+import { CREDENTIALS } from '../../store/specs/spec.ts'
 import type { ServiceSpec, TaskSpec } from '../../store/specs/spec.ts'
 import type { ApiComponents } from '../ports.ts'
 import { decodeRegistryAuth } from '../images/registry-auth.ts'
@@ -41,7 +41,7 @@ export async function pinImage(
 ): Promise<PinnedSpec> {
   const template = spec.TaskTemplate
   const image = template.ContainerSpec.Image
-  const credentials = decodeRegistryAuth(template.ContainerSpec[ACCOUNT] ?? '')
+  const credentials = decodeRegistryAuth(template.ContainerSpec[CREDENTIALS] ?? '')
   const asked = { signal, credentials }
   const [, name, digest] = PINNED_NAME.exec(image) ?? []
   if (name !== undefined) {

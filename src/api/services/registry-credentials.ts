@@ -5,7 +5,7 @@
 import { SwarmError } from '../../base/errors.ts'
 import { registryHost } from '../../formats/image-registry.ts'
 import { features, releaseWithout } from '../../store/features.ts'
-import { ACCOUNT } from '../../store/specs/spec.ts'
+import { CREDENTIALS } from '../../store/specs/spec.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { StoreView } from '../../store/view.ts'
@@ -29,7 +29,7 @@ export function withAccountOf(
 ): ServiceSpec {
   if (request.registryAuth !== '') return withSentAccount(spec, request)
   const from = namedSpec(service, request.query.get('registryAuthFrom') ?? '')
-  const { Image: image, [ACCOUNT]: account } = from.TaskTemplate.ContainerSpec
+  const { Image: image, [CREDENTIALS]: account } = from.TaskTemplate.ContainerSpec
   // No registry is shown the account of another.
   const isSame = registryHost(image) === registryHost(spec.TaskTemplate.ContainerSpec.Image)
   return withAccount(spec, isSame ? account : undefined)
@@ -37,7 +37,7 @@ export function withAccountOf(
 
 /** What to say when the account that came with a service is not kept. */
 export function accountWarnings(store: StoreView, spec: ServiceSpec): readonly string[] {
-  const { Image: image, [ACCOUNT]: account } = spec.TaskTemplate.ContainerSpec
+  const { Image: image, [CREDENTIALS]: account } = spec.TaskTemplate.ContainerSpec
   if (account === undefined || features(store).sealedSpecs) return []
   const release = releaseWithout('sealedSpecs')
   return [
@@ -48,7 +48,7 @@ export function accountWarnings(store: StoreView, spec: ServiceSpec): readonly s
 
 function withAccount(spec: ServiceSpec, account: string | undefined): ServiceSpec {
   if (account === undefined) return spec
-  const ContainerSpec = { ...spec.TaskTemplate.ContainerSpec, [ACCOUNT]: account }
+  const ContainerSpec = { ...spec.TaskTemplate.ContainerSpec, [CREDENTIALS]: account }
   return { ...spec, TaskTemplate: { ...spec.TaskTemplate, ContainerSpec } }
 }
 

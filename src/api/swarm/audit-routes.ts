@@ -1,5 +1,5 @@
 /** `GET /skein/audit`, not Docker's: who changed what, oldest first. */
-import type { AuditNote, NotedChange } from '../../store/audit/audit-event.ts'
+import type { AuditEvent, AuditedChange } from '../../store/audit/audit-event.ts'
 import { shortName } from '../images/image-json.ts'
 import { Filters } from '../http/filters.ts'
 import { requireManager } from '../access/manager.ts'
@@ -43,7 +43,7 @@ function list(components: ApiComponents, request: ApiRequest): Reply {
 }
 
 /** `ann as root` is found by either name. */
-function matches(note: AuditNote, filters: Filters): boolean {
+function matches(note: AuditEvent, filters: Filters): boolean {
   return (
     filters.some('user', (user) => note.user.split(' as ').includes(user)) &&
     filters.prefix('node', note.nodeId, note.nodeName) &&
@@ -64,7 +64,7 @@ function noteJson({
   command,
   changes,
   more,
-}: AuditNote): object {
+}: AuditEvent): object {
   return {
     Index: index,
     Time: at,
@@ -84,12 +84,12 @@ function noteJson({
 }
 
 /** Images as users call them: `web:1`. */
-function nameOf({ table, name }: NotedChange): string {
+function nameOf({ table, name }: AuditedChange): string {
   if (table === 'imageCopies') return name.replace(/@.*$/, '')
   return table === 'imageNames' ? shortName(name) : name
 }
 
 /** `service` for the table of services. */
-function typeOf({ table }: NotedChange): string {
+function typeOf({ table }: AuditedChange): string {
   return WORDS[table] ?? table.replace(/s$/, '')
 }

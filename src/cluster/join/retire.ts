@@ -4,7 +4,7 @@ import { isSwarmError } from '../../base/errors.ts'
 import { hostPortOf, hostPortText } from '../../mesh/addresses.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import type { Mesh } from '../../mesh/ports.ts'
-import { askerIn } from '../../store/audit/audit-event.ts'
+import { parseRequester } from '../../store/audit/audit-event.ts'
 import type { Requester } from '../../identity/requester.ts'
 import { isOutOfSequence } from '../../store/transactions/contended-proposal.ts'
 import { waitForDemotion } from '../../store/demotion.ts'
@@ -107,7 +107,7 @@ export async function onLeave(
   if (node === undefined) return
   const { meta, ...draft } = node
   const status = { state: 'down', message: 'left the swarm' } as const
-  await onBehalf(member.proposer, askerIn(requester), nodeId).propose([
+  await onBehalf(member.proposer, parseRequester(requester), nodeId).propose([
     { type: 'update', table: 'nodes', object: { ...draft, status }, version: meta.version },
   ])
 }

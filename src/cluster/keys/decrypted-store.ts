@@ -2,7 +2,7 @@
  * The store as API users see it. Specs are decrypted on a manager, and have their secret parts
  * omitted on a node that may not read them. Commits are passed through unchanged.
  */
-import type { AuditNote } from '../../store/audit/audit-event.ts'
+import type { AuditEvent } from '../../store/audit/audit-event.ts'
 import type { Indexes, TableName, Tables } from '../../store/tables.ts'
 import type { Secret } from '../../store/tables/secrets.ts'
 import type { Service } from '../../store/tables/services.ts'
@@ -49,7 +49,7 @@ export class DecryptedStore implements StoreView {
     return this.#store.cluster()
   }
 
-  audit(): readonly AuditNote[] {
+  audit(): readonly AuditEvent[] {
     return this.#store.audit()
   }
 

@@ -12,7 +12,7 @@ import type { NodeKey } from '../../identity/node-key.ts'
 import { dataKeyFingerprint, unsealClusterSecrets } from '../../identity/sealing.ts'
 import { encodeTransaction } from '../../store/transactions/codec.ts'
 import { FORMAT_FIRST, formatOf } from '../../store/format.ts'
-import { ACCOUNT } from '../../store/specs/spec.ts'
+import { CREDENTIALS } from '../../store/specs/spec.ts'
 import type { MountSpec, ServiceSpec } from '../../store/specs/spec.ts'
 import { StoreStateMachine } from '../../store/state-machine.ts'
 import {
@@ -176,7 +176,7 @@ function updateWeb(swarm: TestCluster, Env: readonly string[] | undefined): Acti
 }
 
 const webWith = (credentials: string, Env: readonly string[] = ENV): ServiceSpec => {
-  const ContainerSpec = { Image: 'web:1', Env, [ACCOUNT]: credentials }
+  const ContainerSpec = { Image: 'web:1', Env, [CREDENTIALS]: credentials }
   return serviceSpec('web', 1, { TaskTemplate: { ContainerSpec } })
 }
 
@@ -298,7 +298,7 @@ test('a demoted manager cannot read later data, and the other managers can read 
   t.deepEqual(envOf(swarm), ENV)
   t.is(envOf(swarm, 'b'), undefined)
   const credentialsByNode = ['a', 'b'].map((id) => {
-    return swarm.view(id).get('services', 'web')?.spec.TaskTemplate.ContainerSpec[ACCOUNT]
+    return swarm.view(id).get('services', 'web')?.spec.TaskTemplate.ContainerSpec[CREDENTIALS]
   })
   t.deepEqual(credentialsByNode, [ANN, undefined])
   // The demoted node may have kept a copy of the old key.
@@ -320,12 +320,15 @@ test('registry credentials are sealed like the environment, but separately', asy
   t.false(swarm.log.some((entry) => Buffer.from(entry).includes(ANN)))
 
   const visible = swarm.view('b').get('services', 'web') ?? fail()
-  t.is(visible.spec.TaskTemplate.ContainerSpec[ACCOUNT], ANN)
+  t.is(visible.spec.TaskTemplate.ContainerSpec[CREDENTIALS], ANN)
   t.false(
     JSON.stringify(visible).includes('Account'),
     'API responses do not contain the credentials',
   )
-  t.is(swarm.view('c').get('services', 'web')?.spec.TaskTemplate.ContainerSpec[ACCOUNT], undefined)
+  t.is(
+    swarm.view('c').get('services', 'web')?.spec.TaskTemplate.ContainerSpec[CREDENTIALS],
+    undefined,
+  )
   const task = JSON.parse(JSON.stringify(swarm.store.get('tasks', 'one'))) as Task
   t.is(credentialsOf(task, swarm.keysOf('c')), ANN)
   t.deepEqual(environmentOf(task, swarm.keysOf('c')), ENV)

@@ -21,7 +21,7 @@ import type { Random } from '../../base/random.ts'
 import { sealForNode } from '../../identity/node-encryption.ts'
 import { newDataKey, unseal, seal } from '../../identity/sealing.ts'
 import { features } from '../../store/features.ts'
-import { ONCE_CLEAR, PARTS, isClear } from '../../store/specs/sealed-parts.ts'
+import { FORMERLY_CLEAR, PARTS, isClear } from '../../store/specs/sealed-parts.ts'
 import type { Part, Plain } from '../../store/specs/sealed-parts.ts'
 import type { ContainerSpec, ServiceSpec, TaskSpec } from '../../store/specs/spec.ts'
 import type { SealedKey } from '../../store/tables/keys.ts'
@@ -223,7 +223,7 @@ export class SealedSpecs {
     const templates = [...templatesByLocation.values()].filter(
       (candidate) => candidate !== undefined,
     )
-    const part = ONCE_CLEAR.find((candidate) =>
+    const part = FORMERLY_CLEAR.find((candidate) =>
       templates.some((template) => isClear(candidate, template.ContainerSpec)),
     )
     if (part === undefined) return []

@@ -6,7 +6,11 @@ import { inflateRawSync } from 'node:zlib'
 import { SwarmError } from '../../base/errors.ts'
 import { IDENTIFIER_DIGITS } from '../../base/identifiers.ts'
 import { unseal } from '../../identity/sealing.ts'
-import { ENVIRONMENT, REGISTRY_ACCOUNT, VOLUME_OPTIONS } from '../../store/specs/sealed-parts.ts'
+import {
+  ENVIRONMENT,
+  REGISTRY_CREDENTIALS,
+  VOLUME_OPTIONS,
+} from '../../store/specs/sealed-parts.ts'
 import type { Part, Plain } from '../../store/specs/sealed-parts.ts'
 import type { MountSpec } from '../../store/specs/spec.ts'
 import type { Secret } from '../../store/tables/secrets.ts'
@@ -58,7 +62,7 @@ export function credentialsOf(
   const { SealedAccount } = task.spec.ContainerSpec
   if (SealedAccount === undefined || task.accountKey === undefined) return undefined
   const key = unsealTaskKey(task, task.accountKey, { subject: 'its registry credentials', keys })
-  return decryptPart(REGISTRY_ACCOUNT, SealedAccount, key) as string
+  return decryptPart(REGISTRY_CREDENTIALS, SealedAccount, key) as string
 }
 
 /**

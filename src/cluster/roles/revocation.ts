@@ -10,7 +10,7 @@ import { features } from '../../store/features.ts'
 import { withoutPasswords } from '../../store/specs/local-volume.ts'
 import { registryHost } from '../../formats/image-registry.ts'
 import type { Requester } from '../../identity/requester.ts'
-import { ACCOUNT } from '../../store/specs/spec.ts'
+import { CREDENTIALS } from '../../store/specs/spec.ts'
 import type { MountSpec } from '../../store/specs/spec.ts'
 import type { Service } from '../../store/tables/services.ts'
 import { TRANSACTION_ACTIONS_MAX, onBehalf } from '../../store/transactions/transaction.ts'
@@ -119,7 +119,7 @@ function exposedParts({ spec, previousSpec }: Service): NodeRevocation['services
   const containers = [spec, previousSpec].flatMap((each) => each?.TaskTemplate.ContainerSpec ?? [])
   const entries = containers.flatMap(({ Env }) => Env ?? [])
   const variables = [...new Set(entries.map((text) => text.split('=')[0] ?? ''))]
-  const withCredentials = containers.filter((container) => container[ACCOUNT] !== undefined)
+  const withCredentials = containers.filter((container) => container[CREDENTIALS] !== undefined)
   const registries = [
     ...new Set(withCredentials.map((each) => registryHost(each.Image) ?? 'docker.io')),
   ]

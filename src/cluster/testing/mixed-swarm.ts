@@ -74,7 +74,7 @@ export class MixedNode {
   machine = this.old.inner
   switch: FormatSwitch | undefined
   histories: HistoryWatch | undefined
-  /** Its request handlers, by method. */
+  /** The node's request handlers, by method. */
   handlers = new Map<string, Handler>()
 
   constructor(id: string) {

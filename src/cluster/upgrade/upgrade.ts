@@ -5,7 +5,7 @@
 import type { SwarmUpgrade } from '../../api/ports.ts'
 import { SwarmError } from '../../base/errors.ts'
 import type { Mesh } from '../../mesh/ports.ts'
-import { askerIn } from '../../store/audit/audit-event.ts'
+import { parseRequester } from '../../store/audit/audit-event.ts'
 import type { Requester } from '../../identity/requester.ts'
 import type { Origin } from '../../store/audit/audit-event.ts'
 import { FORMAT_NEWEST, formatOf, releaseOf } from '../../store/format.ts'
@@ -39,7 +39,7 @@ export function serveUpgrades(
     if (store.get('nodes', from)?.spec.Role !== 'manager') {
       throw new SwarmError('PERMISSION_DENIED', `node ${from}: is not a manager`)
     }
-    const requester = askerIn(body)
+    const requester = parseRequester(body)
     await raiseFormat(requestedFormat(body), requester && { ...requester, nodeId: from })
     return store.index
   })
@@ -57,7 +57,7 @@ function requestedFormat(body: unknown): number {
  */
 export async function upgradeSwarm(
   member: Upgrader,
-  { force, asker: requester }: { readonly force: boolean; readonly asker?: Requester | undefined },
+  { force, requester }: { readonly force: boolean; readonly requester?: Requester | undefined },
 ): Promise<SwarmUpgrade> {
   const release = releaseOf(FORMAT_NEWEST)
   const without = member.formats.lacking(FORMAT_NEWEST)

@@ -10,7 +10,7 @@ import { SwarmError } from '../../base/errors.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import { pack, unpack } from '../../store/transactions/codec.ts'
 import { isRecord } from '../../store/plain-value.ts'
-import { REGISTRY_ACCOUNT } from '../../store/specs/sealed-parts.ts'
+import { REGISTRY_CREDENTIALS } from '../../store/specs/sealed-parts.ts'
 import type { NetworkSpec, ServiceSpec } from '../../store/specs/spec.ts'
 import { CONTENT } from '../../store/tables/secrets.ts'
 import type { SavedVolumes, Service } from '../../store/tables/services.ts'
@@ -71,7 +71,7 @@ function saveService(store: StoreView, service: Service): object {
         lastExecution: jobStatus?.lastExecution ?? meta.createdAt,
       }
     : undefined
-  const account = REGISTRY_ACCOUNT.read(spec.TaskTemplate.ContainerSpec)
+  const account = REGISTRY_CREDENTIALS.read(spec.TaskTemplate.ContainerSpec)
   const volumes = saveVolumes(store, service)
   return { table: 'services', id, spec, volumes, ...withoutUndefined({ account, job }) }
 }
@@ -155,7 +155,8 @@ function withIds(
     ...withoutUndefined({ Networks: placed(Networks) }),
     TaskTemplate: {
       ...template,
-      ContainerSpec: account === undefined ? container : REGISTRY_ACCOUNT.with(container, account),
+      ContainerSpec:
+        account === undefined ? container : REGISTRY_CREDENTIALS.with(container, account),
       ...withoutUndefined({ Networks: placed(template.Networks) }),
     },
   }

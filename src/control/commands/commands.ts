@@ -10,8 +10,8 @@ import { features, requiredRelease } from '../../store/features.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
-import { nodeLabelFault } from '../../store/specs/node-labels.ts'
-import { labelFault } from '../../store/specs/service-labels.ts'
+import { nodeLabelProblem } from '../../store/specs/node-labels.ts'
+import { labelProblem } from '../../store/specs/service-labels.ts'
 import type { ClusterSpec, NodeSpec, ServiceSpec } from '../../store/specs/spec.ts'
 import type { Action, Draft } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
@@ -150,7 +150,7 @@ export function updateNode(
   const node = expectNode(store, request.id)
   assertVersion(node, request.version)
   assertSpecSize(`node ${node.id}`, request.spec, node.spec)
-  const fault = nodeLabelFault(request.spec.Labels, node.spec.Labels)
+  const fault = nodeLabelProblem(request.spec.Labels, node.spec.Labels)
   if (fault !== undefined) throw new SwarmError('INVALID_ARGUMENT', `node ${node.id}: ${fault}`)
   const demotes = node.spec.Role === 'manager' && request.spec.Role === 'worker'
   if (demotes && managersOf(store).length === 1) {
@@ -302,7 +302,7 @@ function assertJob(store: StoreView, spec: ServiceSpec): void {
 
 /** A wrong value would silently be another balancing, or protocol, than was asked for. */
 function assertLabels(spec: ServiceSpec): void {
-  const fault = labelFault(spec.Labels ?? {})
+  const fault = labelProblem(spec.Labels ?? {})
   if (fault === undefined) return
   throw new SwarmError('INVALID_ARGUMENT', `service "${spec.Name}": ${fault}`)
 }

@@ -4,7 +4,7 @@
  */
 import { isDeepStrictEqual } from 'node:util'
 import { SwarmError } from '../../base/errors.ts'
-import { LOCAL_DRIVER, volumeOptionFault } from '../../store/specs/local-volume.ts'
+import { LOCAL_DRIVER, volumeOptionProblem } from '../../store/specs/local-volume.ts'
 import { features } from '../../store/features.ts'
 import type { MountSpec, ServiceSpec } from '../../store/specs/spec.ts'
 import type { Service } from '../../store/tables/services.ts'
@@ -118,6 +118,6 @@ function faultOf(store: Pick<StoreView, 'cluster'>, mount: MountSpec): string | 
   }
   if (Object.keys(options).length === 0) return undefined
   return features(store).volumeOptions
-    ? volumeOptionFault(options)
+    ? volumeOptionProblem(options)
     : 'options of volumes: not every node can do that yet; see `skein swarm upgrade`'
 }

@@ -4,7 +4,7 @@
  * behaviour.
  */
 import { SwarmError } from '../../base/errors.ts'
-import { MTU_OPTION, assertNetworkName, mtuOf } from '../../store/specs/network-options.ts'
+import { MTU_OPTION, assertNetworkName, parseMtu } from '../../store/specs/network-options.ts'
 import { features, releaseWithout } from '../../store/features.ts'
 import { ENCRYPTED_OPTION, isEncrypted } from '../../store/tables/networks.ts'
 import type { Network } from '../../store/tables/networks.ts'
@@ -42,7 +42,7 @@ export function createNetwork(
   assertDriver(spec)
   assertOptions(spec)
   assertEncryption(store, spec)
-  mtuOf(spec.Name, spec.Options)
+  parseMtu(spec.Name, spec.Options)
   assertRange(store, spec)
   assertIngress(store, spec)
   if (store.find('networks', 'name', spec.Name).length > 0) {

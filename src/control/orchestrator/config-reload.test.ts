@@ -1,6 +1,6 @@
 /** Updates that give running containers other configs. */
 import test from 'ava'
-import { CONFIG_UPDATE_LABEL, labelFault } from '../../store/specs/service-labels.ts'
+import { CONFIG_UPDATE_LABEL, labelProblem } from '../../store/specs/service-labels.ts'
 import type { ServiceSpec, UpdateConfig } from '../../store/specs/spec.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { nodeDraft, serviceSpec } from '../../store/testing/fixtures.ts'
@@ -142,7 +142,7 @@ test('what a node was away for, it does when it is back', async (t) => {
 })
 
 test('the label takes every signal, and nothing else', (t) => {
-  const faultOf = (value: string) => labelFault({ [CONFIG_UPDATE_LABEL]: value })
+  const faultOf = (value: string) => labelProblem({ [CONFIG_UPDATE_LABEL]: value })
   for (const name of ['HUP', 'SIGHUP', 'usr1', 'SIGRTMIN+3', '1']) {
     t.is(faultOf(`signal:${name}`), undefined)
   }

@@ -7,7 +7,7 @@ import { localBridgeName } from '../../host/kernel-names.ts'
 import type { LocalKernelNames } from '../../host/kernel-names.ts'
 import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
 import type { LocalNetwork } from './local-network.ts'
-import { BRIDGE_OPTION, mtuOf } from '../../store/specs/network-options.ts'
+import { BRIDGE_OPTION, parseMtu } from '../../store/specs/network-options.ts'
 import type { Logger } from '../../base/log.ts'
 import { runNft } from '../../host/run-nft.ts'
 import type { Native } from '../../host/addon.ts'
@@ -104,7 +104,7 @@ export class LocalKernel {
       await this.links.ensureBridge({
         name: this.bridgeOf(network),
         cidr: `${network.gateway}/${network.subnet.split('/')[1]}`,
-        mtu: mtuOf(network.name, network.options),
+        mtu: parseMtu(network.name, network.options),
       })
     } catch (error) {
       throw refusal(error) ?? error

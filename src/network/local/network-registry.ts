@@ -11,7 +11,7 @@ import {
   BRIDGE_OPTION,
   MTU_OPTION,
   assertNetworkName,
-  mtuOf,
+  parseMtu,
 } from '../../store/specs/network-options.ts'
 import type { Random } from '../../base/random.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
@@ -80,7 +80,7 @@ export class NetworkRegistry {
   create(request: LocalNetworkRequest): Promise<LocalNetwork> {
     const { name, options = {} } = request
     assertNetworkName(name)
-    mtuOf(name, options)
+    parseMtu(name, options)
     const unknown = Object.keys(options).find((option) => !OPTIONS.includes(option))
     if (unknown !== undefined) {
       const known = OPTIONS.join(', ')

@@ -1,62 +1,65 @@
-/** What is noted of changes that users ask for; `audit.ts` makes the notes. */
+/** The types of audit events, which record changes that users request. `audit.ts` builds them. */
 import type { Requester } from '../../identity/requester.ts'
 import { fields, identifier, listOf, natural, text } from '../transactions/shape.ts'
 import type { Rule } from '../transactions/shape.ts'
 import type { TableName } from '../tables.ts'
 
-/** Notes that are kept; the oldest is forgotten. About 300 KB on each node. */
-export const AUDIT_NOTES_MAX = 1_000
+/** Number of events that are kept before the oldest is dropped. They take about 300 KB per node. */
+export const AUDIT_EVENTS_MAX = 1_000
 
-/** Longest user or command, in characters. */
+/** Maximum length of a user name or command, in characters. */
 export const ORIGIN_CHARACTERS_MAX = 120
 
-/** Who asked for a transaction, and where. */
+/** Who requested a transaction, and on which node. */
 export interface Origin extends Requester {
-  /** The node that was asked; the leader holds it against the sender. */
+  /** The node that received the request. The leader checks it against the sender. */
   readonly nodeId: string
 }
 
-/** What became of one object. */
-export interface NotedChange {
+/** The change to one object. */
+export interface AuditedChange {
   readonly table: TableName
   readonly id: string
-  /** As users know it; empty: it has none. */
+  /** The name that users know the object by, or '' if it has none. */
   readonly name: string
-  /** `use`: somebody worked in the container of a task. */
+  /** `use` means that a user accessed a task's container. */
   readonly action: 'create' | 'update' | 'remove' | 'use'
-  /** Of an update: the members that differ, as `Image`. */
+  /** For an update, the names of the changed fields, such as `Image`. */
   readonly members: readonly string[]
 }
 
-/** One transaction that somebody asked for. */
-export interface AuditNote extends Origin {
+/** One transaction that a user requested. */
+export interface AuditEvent extends Origin {
   readonly index: number
-  /** RFC 3339, by the clock of the node that was asked. */
+  /** RFC 3339 time from the clock of the node that received the request. */
   readonly at: string
-  /** The host name that the node had then; it may be gone by now. */
+  /** The node's host name at the time. The node may have been removed since. */
   readonly nodeName: string
-  readonly changes: readonly NotedChange[]
-  /** Changes beyond those. */
+  readonly changes: readonly AuditedChange[]
+  /** Number of further changes that are not listed. */
   readonly more: number
 }
 
-const short: Rule = (value) =>
+const shortText: Rule = (value) =>
   text(value) ?? (String(value).length > ORIGIN_CHARACTERS_MAX ? 'is too long' : undefined)
 
-const asker: Rule = fields({ user: short, command: short })
+const requesterShape: Rule = fields({ user: shortText, command: shortText })
 
-/** The least shape of an {@link Origin}. */
-export const origin: Rule = fields({ user: short, nodeId: identifier, command: short })
+/** The minimum shape of an {@link Origin}. */
+export const origin: Rule = fields({ user: shortText, nodeId: identifier, command: shortText })
 
-/** What a node says of who asked it; undefined for older nodes, and for what is malformed. */
-export function askerIn(body: unknown): Requester | undefined {
-  if (asker(body) !== undefined) return undefined
+/**
+ * Parses the requester in a node's message. Returns undefined if it is malformed or missing, as it
+ * is from older nodes.
+ */
+export function parseRequester(body: unknown): Requester | undefined {
+  if (requesterShape(body) !== undefined) return undefined
   const { user, command } = body as Requester
   return { user, command }
 }
 
-/** The least shape of an {@link AuditNote}. */
-export const auditNote: Rule = fields({
+/** The minimum shape of an {@link AuditEvent}. */
+export const auditEventShape: Rule = fields({
   index: natural,
   at: text,
   user: text,

@@ -1,6 +1,6 @@
-/** Notes of who changed what, as every replica makes and keeps them. */
+/** Tests how replicas create and keep audit events. */
 import test from 'ava'
-import { AUDIT_NOTES_MAX } from './audit-event.ts'
+import { AUDIT_EVENTS_MAX } from './audit-event.ts'
 import { encodeTransaction } from '../transactions/codec.ts'
 import { StoreStateMachine } from '../state-machine.ts'
 import {
@@ -15,7 +15,7 @@ import type { Action, TransactionResult } from '../transactions/transaction.ts'
 
 const ANN = { user: 'ann', nodeId: 'n1', command: 'service update' }
 
-class Noting extends Replica {
+class AuditingReplica extends Replica {
   #requests = 0
 
   constructor() {
@@ -24,7 +24,7 @@ class Noting extends Replica {
     this.apply([create.node(nodeDraft('n1'))])
   }
 
-  ask(
+  request(
     actions: readonly Action[],
     { format = 2, requestId = `asked-${(this.#requests += 1)}`, origin = ANN } = {},
   ): TransactionResult {
@@ -32,11 +32,11 @@ class Noting extends Replica {
   }
 
   raise(): void {
-    this.ask([{ type: 'raiseFormat', cluster: 'cluster', format: 2, release: '0.2.0' }])
+    this.request([{ type: 'raiseFormat', cluster: 'cluster', format: 2, release: '0.2.0' }])
   }
 
-  /** What was noted after the format was raised. */
-  get notes(): readonly unknown[] {
+  /** The events recorded after the format was raised. */
+  get events(): readonly unknown[] {
     return this.store.audit().slice(1)
   }
 }
@@ -46,22 +46,22 @@ function update(replica: Replica, spec = serviceSpec('web')): Action {
   return { type: 'update', table: 'services', object: serviceDraft('s1', spec), version }
 }
 
-test('a change is noted with who, where, how and what, but no values', (t) => {
-  const replica = new Noting()
+test('an event records the user, node, command and changed fields, but no values', (t) => {
+  const replica = new AuditingReplica()
   replica.raise()
   t.like(replica.store.audit()[0], { changes: [{ name: 'default', members: ['format'] }] })
-  replica.ask([create.service('s1', 'web')])
+  replica.request([create.service('s1', 'web')])
   const secret = serviceSpec('web', 3)
   const ContainerSpec = { ...secret.TaskTemplate.ContainerSpec, Env: ['PASSWORD=horse'] }
-  replica.ask([update(replica, { ...secret, TaskTemplate: { ContainerSpec } })])
-  replica.ask([{ type: 'remove', table: 'services', id: 's1' }])
+  replica.request([update(replica, { ...secret, TaskTemplate: { ContainerSpec } })])
+  replica.request([{ type: 'remove', table: 'services', id: 's1' }])
   const shared = {
     ...ANN,
     at: AT,
     nodeName: replica.store.get('nodes', 'n1')?.description.hostname,
   }
   const web = { table: 'services', id: 's1', name: 'web' }
-  t.deepEqual(replica.notes, [
+  t.deepEqual(replica.events, [
     { ...shared, index: 4, more: 0, changes: [{ ...web, action: 'create', members: [] }] },
     {
       ...shared,
@@ -71,11 +71,11 @@ test('a change is noted with who, where, how and what, but no values', (t) => {
     },
     { ...shared, index: 6, more: 0, changes: [{ ...web, action: 'remove', members: [] }] },
   ])
-  t.false(JSON.stringify(replica.notes).includes('horse'))
+  t.false(JSON.stringify(replica.events).includes('horse'))
 })
 
-test('an image that many nodes are to have is noted once', (t) => {
-  const replica = new Noting()
+test('an image that is copied to many nodes is listed once', (t) => {
+  const replica = new AuditingReplica()
   replica.raise()
   const copies = ['n1', 'n2'].flatMap((nodeId) =>
     ['web:1', 'db:1'].map((image): Action => {
@@ -89,62 +89,64 @@ test('an image that many nodes are to have is noted once', (t) => {
       return { type: 'create', table: 'imageCopies', object }
     }),
   )
-  t.true(replica.ask(copies).ok)
-  t.like(replica.notes[0], { changes: [{ name: 'web:1' }, { name: 'db:1' }], more: 0 })
+  t.true(replica.request(copies).ok)
+  t.like(replica.events[0], { changes: [{ name: 'web:1' }, { name: 'db:1' }], more: 0 })
 })
 
-test('nothing is noted when nothing changes, twice for one request, or without an asker', (t) => {
-  const replica = new Noting()
+test('no event is recorded for a no-op, a repeated request or a write without an origin', (t) => {
+  const replica = new AuditingReplica()
   replica.raise()
-  replica.ask([create.service('s1', 'web')], { requestId: 'once' })
-  replica.ask([create.service('s1', 'web')], { requestId: 'once' })
-  t.is(replica.notes.length, 1)
-  t.true(replica.ask([update(replica)]).ok)
-  refusal(t, replica.ask([create.service('s2', 'web')]), 'ALREADY_EXISTS')
+  replica.request([create.service('s1', 'web')], { requestId: 'once' })
+  replica.request([create.service('s1', 'web')], { requestId: 'once' })
+  t.is(replica.events.length, 1)
+  t.true(replica.request([update(replica)]).ok)
+  refusal(t, replica.request([create.service('s2', 'web')]), 'ALREADY_EXISTS')
   t.true(replica.apply([update(replica, serviceSpec('web', 9))]).ok)
-  t.is(replica.notes.length, 1)
+  t.is(replica.events.length, 1)
 })
 
-test('the first format has no notes, whatever an entry says', (t) => {
-  const replica = new Noting()
-  t.true(replica.ask([create.service('s1', 'web')], { format: 1 }).ok)
+test('format 1 records no events, even if an entry has an origin', (t) => {
+  const replica = new AuditingReplica()
+  t.true(replica.request([create.service('s1', 'web')], { format: 1 }).ok)
   t.deepEqual(replica.store.audit(), [])
 })
 
-test('an origin that is no text of a line is refused', (t) => {
-  const replica = new Noting()
+test('an origin that is too long is rejected', (t) => {
+  const replica = new AuditingReplica()
   replica.raise()
   const origin = { ...ANN, user: 'a'.repeat(121) }
-  t.throws(() => replica.ask([create.service('s1', 'web')], { origin }), { message: /too long/ })
+  t.throws(() => replica.request([create.service('s1', 'web')], { origin }), {
+    message: /too long/,
+  })
 })
 
-test('the last notes are kept, and a snapshot has them', async (t) => {
-  const replica = new Noting()
+test('the most recent events are kept and are included in snapshots', async (t) => {
+  const replica = new AuditingReplica()
   replica.raise()
-  replica.ask([create.service('s1', 'web')])
-  for (let count = 0; count < AUDIT_NOTES_MAX; count += 1) {
-    replica.ask([update(replica, serviceSpec('web', count))])
+  replica.request([create.service('s1', 'web')])
+  for (let count = 0; count < AUDIT_EVENTS_MAX; count += 1) {
+    replica.request([update(replica, serviceSpec('web', count))])
   }
-  const notes = replica.store.audit()
-  t.is(notes.length, AUDIT_NOTES_MAX)
-  t.is(notes.at(-1)?.index, replica.store.index)
+  const events = replica.store.audit()
+  t.is(events.length, AUDIT_EVENTS_MAX)
+  t.is(events.at(-1)?.index, replica.store.index)
   const restored = new StoreStateMachine()
   const bytes = await bytesOf(replica.machine)
   await restored.restore(chunked(bytes, 10_000), replica.store.index)
-  t.deepEqual(restored.store.audit(), notes)
+  t.deepEqual(restored.store.audit(), events)
   t.true(bytes.equals(await bytesOf(restored)))
-  t.log(`${JSON.stringify(notes).length} characters`)
+  t.log(`${JSON.stringify(events).length} characters`)
 })
 
-test('who works in the container of a task is noted, and nothing changes', (t) => {
-  const replica = new Noting()
+test('access to a task’s container is recorded without changing the task', (t) => {
+  const replica = new AuditingReplica()
   replica.raise()
   replica.apply([create.task(taskDraft('t1'))])
   const before = replica.store.get('tasks', 't1')
-  replica.ask([{ type: 'useTask', id: 't1' }], { origin: { ...ANN, command: 'exec' } })
-  replica.ask([{ type: 'useTask', id: 'gone' }])
+  replica.request([{ type: 'useTask', id: 't1' }], { origin: { ...ANN, command: 'exec' } })
+  replica.request([{ type: 'useTask', id: 'gone' }])
   t.is(replica.store.get('tasks', 't1'), before)
   const name = `${before?.serviceName}.${before?.slot}`
   const changes = [{ table: 'tasks', id: 't1', name, action: 'use', members: [] }]
-  t.like(replica.notes, { length: 1, 0: { user: 'ann', command: 'exec', changes } })
+  t.like(replica.events, { length: 1, 0: { user: 'ann', command: 'exec', changes } })
 })

@@ -1,23 +1,25 @@
 /**
- * Who changed what: the state machine notes each transaction that somebody asked for and that
- * changed something, and keeps the last of them, in snapshots too. What the control plane and the
- * agents write by themselves has no origin and is not noted.
+ * The audit log. The state machine records an event for each user-requested transaction that
+ * changed something, and keeps the most recent events, including in snapshots. Writes that the
+ * control plane and the agents initiate have no origin and are not recorded.
  *
- * Notes name objects and the members that changed, never values: those may be secrets.
+ * Events name the objects and fields that changed, but never their values, which may be secret.
  */
 import { isDeepStrictEqual } from 'node:util'
-import type { AuditNote, NotedChange, Origin } from './audit-event.ts'
+import type { AuditEvent, AuditedChange, Origin } from './audit-event.ts'
 import { isRecord } from '../plain-value.ts'
 import type { Action } from '../transactions/transaction.ts'
 import type { Change, StoreView } from '../view.ts'
 
-/** Objects named in one note, and members named of each; more are counted, or left out. */
+/**
+ * Maximum objects per event (the rest are counted) and fields per object (the rest are omitted).
+ */
 const OBJECTS_MAX = 10
-const MEMBERS_MAX = 8
+const FIELDS_MAX = 8
 
-/** The note of a transaction; undefined when nothing changed that users decide on. */
-export function noteOf(
-  asked: Origin,
+/** Builds a transaction's event. Returns undefined if nothing that users control has changed. */
+export function buildAuditEvent(
+  origin: Origin,
   entry: {
     readonly index: number
     readonly at: string
@@ -25,63 +27,66 @@ export function noteOf(
     readonly actions: readonly Action[]
   },
   store: Pick<StoreView, 'get'>,
-): AuditNote | undefined {
-  // Attachments go with their node.
-  const decided = entry.changes.filter(({ table }) => table !== 'attachments')
+): AuditEvent | undefined {
+  // Attachments are removed together with their node.
+  const relevant = entry.changes.filter(({ table }) => table !== 'attachments')
   const changes = [
-    ...onceAnImage(decided.flatMap((change) => noted(change) ?? [])),
+    ...deduplicateImages(relevant.flatMap((change) => describeChange(change) ?? [])),
     ...entry.actions.flatMap((action) => usedTask(action, store) ?? []),
   ]
   if (changes.length === 0) return undefined
-  const { user, nodeId, command } = asked
+  const { user, nodeId, command } = origin
   const { index, at } = entry
   const nodeName = store.get('nodes', nodeId)?.description.hostname ?? ''
   const more = Math.max(0, changes.length - OBJECTS_MAX)
-  const kept = changes.slice(0, OBJECTS_MAX)
-  return Object.freeze({ index, at, user, nodeId, nodeName, command, changes: kept, more })
+  const listed = changes.slice(0, OBJECTS_MAX)
+  return Object.freeze({ index, at, user, nodeId, nodeName, command, changes: listed, more })
 }
 
-function usedTask(action: Action, store: Pick<StoreView, 'get'>): NotedChange | undefined {
+function usedTask(action: Action, store: Pick<StoreView, 'get'>): AuditedChange | undefined {
   const task = action.type === 'useTask' ? store.get('tasks', action.id) : undefined
   if (task === undefined) return undefined
   const name = `${task.serviceName}.${task.slot > 0 ? task.slot : task.nodeId}`
   return { table: 'tasks', id: task.id, name, action: 'use', members: [] }
 }
 
-/** An image that was brought to many nodes is noted once. */
-function onceAnImage(changes: readonly NotedChange[]): readonly NotedChange[] {
-  const known = new Set<string>()
+/** Lists an image only once, even if it is copied to many nodes. */
+function deduplicateImages(changes: readonly AuditedChange[]): readonly AuditedChange[] {
+  const seen = new Set<string>()
   return changes.filter(({ table, name, action }) => {
     const key = `${action} ${name}`
     if (table !== 'imageCopies') return true
-    return !known.has(key) && known.add(key)
+    return !seen.has(key) && seen.add(key)
   })
 }
 
-function noted({ table, id, before, after }: Change): NotedChange | undefined {
-  // Tasks and keys follow from services.
+function describeChange({ table, id, before, after }: Change): AuditedChange | undefined {
+  // Tasks and keys are derived from services.
   if (table === 'tasks' || table === 'keys' || table === 'managerKeys') return undefined
   const name = nameOf(after ?? before)
   if (before === undefined) return { table, id, name, action: 'create', members: [] }
   if (after === undefined) return { table, id, name, action: 'remove', members: [] }
-  const members = [...new Set(differences(before, after))].slice(0, MEMBERS_MAX)
+  const members = [...new Set(differences(before, after))].slice(0, FIELDS_MAX)
   return members.length === 0 ? undefined : { table, id, name, action: 'update', members }
 }
 
-/** What follows from other members, or is written by machines. */
+/** Fields that are derived from others or written automatically. */
 const DERIVED: ReadonlySet<string> = new Set(
   'meta specVersion previousSpec previousSpecVersion updateStatus raisedVersion generation '
     .concat('updatedFrom description addresses advertiseHost message certificate rootSuccessions')
     .split(' '),
 )
 
-/** What users call what stands sealed. */
+/** The user-facing names of sealed fields. */
 const SEALED = new Map([
   ['SealedEnv', 'Env'],
   ['SealedAccount', 'RegistryAuth'],
 ])
 
-/** Names of the innermost records' members that differ; those of labels are the users' own. */
+/**
+ * Returns the names of the innermost fields that differ. Label keys are user data and are not
+ * listed.
+ */
 function differences(before: object, after: object): string[] {
   const [old, next] = [new Map(Object.entries(before)), new Map(Object.entries(after))]
   return [...new Set([...old.keys(), ...next.keys()])].flatMap((name) => {

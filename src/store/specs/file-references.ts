@@ -1,22 +1,22 @@
-/** The secrets and configs that a container gets as files, and where each appears in it. */
+/** The secrets and configs that a container receives as files, and their paths in it. */
 import { posix } from 'node:path'
 import type { ContainerSpec, FileTarget } from './spec.ts'
 
-/** Where relative targets begin. */
+/** Base directories for relative targets. */
 const DIRECTORIES = { secret: '/run/secrets', config: '/' } as const
 
-/** A secret or config as a container's spec names it. */
+/** A reference to a secret or config in a container's spec. */
 export interface FileReference {
   readonly kind: 'secret' | 'config'
   readonly id: string
   readonly name: string
-  /** Absent: only older releases took that. */
+  /** Undefined only in specs that an older release accepted. */
   readonly target: FileTarget | undefined
 }
 
-/** Those of a container, secrets first. */
+/** Returns a container's file references, secrets first. */
 export function fileReferences({ Secrets, Configs }: ContainerSpec): readonly FileReference[] {
-  // Go's clients write null where they mean nothing.
+  // Go clients send null for an empty list.
   const secrets = (Secrets ?? []).map(({ SecretID: id, SecretName: name, File: target }) => {
     return { kind: 'secret', id, name, target } as const
   })
@@ -27,7 +27,7 @@ export function fileReferences({ Secrets, Configs }: ContainerSpec): readonly Fi
   return [...secrets, ...configs]
 }
 
-/** The path of a target in the container; undefined when a file cannot have it. */
+/** Returns the target's path in the container, or undefined if it is not a valid file path. */
 export function filePath(kind: FileReference['kind'], target: string): string | undefined {
   if (target === '' || target.endsWith('/')) return undefined
   const path = posix.resolve(DIRECTORIES[kind], target)

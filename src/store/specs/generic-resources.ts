@@ -1,30 +1,30 @@
 /**
- * Generic resources: what a node has besides processors and memory, as its operator says: graphics
- * cards, radios. A kind is counted, or consists of pieces with names. A service reserves a number
- * of a kind; its tasks get so many, and are told the names.
- * Source: swarmkit `api/genericresource`, in its behaviour.
+ * Generic resources are those that an operator declares for a node in addition to CPU and memory,
+ * such as GPUs or radios. A kind is either a count or a set of named units. A service reserves a
+ * number of a kind, and each task is granted that many and receives their names. Source: the
+ * behaviour of swarmkit `api/genericresource`.
  */
 
-/** So many of a kind. */
+/** An amount of one kind of resource. */
 export interface GenericResource {
   readonly kind: string
   readonly count: number
-  /** Of pieces with names: as many as `count`. */
+  /** For named resources, one name for each of the `count` units. */
   readonly names?: readonly string[]
 }
 
 const VARIABLE_PREFIX = 'DOCKER_RESOURCE_'
 
 /**
- * What an operator says that a node has: `radio=2`, or `gpu=UUID1` and `gpu=UUID2`. Undefined when
- * a text is nothing like that, or a kind has both a number and names.
+ * Parses a node's declared resources: `radio=2`, or `gpu=UUID1` and `gpu=UUID2`. Returns undefined
+ * if an entry is malformed, or if a kind has both a count and names.
  */
 export function parseNodeResources(
-  texts: readonly string[],
+  declarations: readonly string[],
 ): readonly GenericResource[] | undefined {
   const kinds = new Map<string, string[]>()
-  for (const one of texts) {
-    const [, kind, value] = /^\s*([^=\s]+)\s*=\s*([^=\s]+)\s*$/.exec(one) ?? []
+  for (const entry of declarations) {
+    const [, kind, value] = /^\s*([^=\s]+)\s*=\s*([^=\s]+)\s*$/.exec(entry) ?? []
     if (kind === undefined || value === undefined) return undefined
     kinds.set(kind, [...(kinds.get(kind) ?? []), value])
   }
@@ -35,54 +35,59 @@ export function parseNodeResources(
     const names = [...new Set(values)]
     return { kind, count: names.length, names }
   })
-  return found.includes(undefined) ? undefined : found.filter((one) => one !== undefined)
+  return found.includes(undefined) ? undefined : found.filter((entry) => entry !== undefined)
 }
 
 function isCount(value: string): boolean {
   return /^\d+$/.test(value) && Number.isSafeInteger(Number(value))
 }
 
-/** How a container learns what it has. */
+/** Returns the environment variables that tell a container which resources it was granted. */
 export function resourceVariables(resources: readonly GenericResource[] = []): readonly string[] {
   return resources.map(({ kind, count, names }) => {
     return `${VARIABLE_PREFIX}${kind.toUpperCase()}=${names?.join(',') ?? count}`
   })
 }
 
-/** What is free on a node. */
+/** Tracks the unreserved generic resources of a node. */
 export class FreeResources {
   readonly #free: Map<string, GenericResource>
 
   constructor(all: readonly GenericResource[] = []) {
-    this.#free = new Map(all.map((one) => [one.kind, one]))
+    this.#free = new Map(all.map((entry) => [entry.kind, entry]))
   }
 
-  /** What a task gets that is to have `wanted`; undefined: there is too little. */
-  grant(wanted: readonly GenericResource[]): readonly GenericResource[] | undefined {
-    const granted = wanted.flatMap(({ kind, count }): readonly GenericResource[] => {
+  /** Picks the resources that would satisfy `requested`. Returns undefined if there are too few. */
+  grant(requested: readonly GenericResource[]): readonly GenericResource[] | undefined {
+    const granted = requested.flatMap(({ kind, count }): readonly GenericResource[] => {
       const { count: free = 0, names } = this.#free.get(kind) ?? {}
       if (count > free) return []
       return [names === undefined ? { kind, count } : { kind, count, names: names.slice(0, count) }]
     })
-    return granted.length === wanted.length ? granted : undefined
+    return granted.length === requested.length ? granted : undefined
   }
 
-  /** Whether all of `given` is free. */
-  has(given: readonly GenericResource[]): boolean {
-    return given.every(({ kind, count, names = [] }) => {
+  /** Whether all of `resources` are free. */
+  has(resources: readonly GenericResource[]): boolean {
+    return resources.every(({ kind, count, names = [] }) => {
       const free = this.#free.get(kind)
       return count <= (free?.count ?? 0) && names.every((name) => free?.names?.includes(name))
     })
   }
 
-  /** A task holds them. */
-  take(given: readonly GenericResource[]): void {
-    for (const { kind, count, names = [] } of given) {
+  /** Marks `resources` as held by a task. */
+  take(resources: readonly GenericResource[]): void {
+    for (const { kind, count, names = [] } of resources) {
       const free = this.#free.get(kind)
       if (free === undefined) continue
-      const left = free.names?.filter((name) => !names.includes(name))
-      const rest = left === undefined ? { count: free.count - count } : { count: left.length }
-      this.#free.set(kind, { kind, ...rest, ...(left === undefined ? {} : { names: left }) })
+      const remaining = free.names?.filter((name) => !names.includes(name))
+      const rest =
+        remaining === undefined ? { count: free.count - count } : { count: remaining.length }
+      this.#free.set(kind, {
+        kind,
+        ...rest,
+        ...(remaining === undefined ? {} : { names: remaining }),
+      })
     }
   }
 }

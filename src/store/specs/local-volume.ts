@@ -1,93 +1,90 @@
 /**
- * Volumes of a node, as those who create, list and use them see them, and what Docker's driver
- * `local` takes as options: `type`, `device` and `o` of a mount. The same rules hold for
- * `volume create` and for the mounts of a service.
- * Source: moby `volume/local/local_unix.go`, in its behaviour.
+ * The interface to node-local volumes, and the options of Docker's `local` driver: the `type`,
+ * `device` and `o` of a mount. The same rules apply to `volume create` and to a service's mounts.
+ * Source: the behaviour of moby `volume/local/local_unix.go`.
  */
 import { parseBytes } from '../../formats/quantity.ts'
 
-type Texts = Readonly<Record<string, string>>
+type StringMap = Readonly<Record<string, string>>
 
-/** The one driver there is. */
+/** The only supported driver. */
 export const LOCAL_DRIVER = 'local'
 
-/** Label of a volume that was created without a name: `prune` takes it without being asked. */
+/** Marks a volume that was created without a name. `prune` removes such volumes by default. */
 export const ANONYMOUS_LABEL = 'com.docker.volume.anonymous'
 
-/** Names of volumes, which are names of directories. */
+/** Valid volume names. They are used as directory names. */
 export const VOLUME_NAME = /^[a-zA-Z0-9][a-zA-Z0-9_.-]{0,254}$/
 
-/** What a volume is made from. */
 export interface VolumeRequest {
-  /** Empty: one is invented. */
+  /** If empty, a name is generated. */
   readonly name: string
-  /** Empty: `local`. */
+  /** Defaults to `local`. */
   readonly driver?: string | undefined
-  readonly labels?: Texts | undefined
-  readonly options?: Texts | undefined
+  readonly labels?: StringMap | undefined
+  readonly options?: StringMap | undefined
 }
 
-/** A volume. */
 export interface Volume {
   readonly name: string
   /** RFC 3339 */
   readonly createdAt: string
-  readonly labels?: Texts | undefined
-  /** Not empty: its files are elsewhere, and are mounted while a container needs them. */
-  readonly options?: Texts | undefined
-  /** Where its files are on this node. */
+  readonly labels?: StringMap | undefined
+  /** If not empty, the files are stored externally and are mounted while a container needs them. */
+  readonly options?: StringMap | undefined
+  /** The path of the volume's files on this node. */
   readonly mountpoint: string
 }
 
-/** What happened to a volume, in Docker's words. */
+/** A volume event, with Docker's action names. */
 export interface VolumeEvent {
   readonly action: 'create' | 'mount' | 'unmount' | 'destroy' | 'prune'
   /** Empty for `prune`. */
   readonly name: string
-  readonly attributes: Texts
+  readonly attributes: StringMap
 }
 
-/** The volumes of this node, in a swarm or not. Implemented by `volumes/`. */
+/** This node's volumes, whether or not it is in a swarm. Implemented by `volumes/`. */
 export interface NodeVolumes {
-  /** In the order of their names. */
+  /** Returns the volumes sorted by name. */
   list(): Promise<readonly Volume[]>
   find(name: string): Promise<Volume | undefined>
   /**
-   * Makes a volume, or gives the one that is there under this name.
-   * @throws INVALID_ARGUMENT, NOT_FOUND no such driver, ALREADY_EXISTS with other options
+   * Creates a volume, or returns the existing one with that name.
+   * @throws INVALID_ARGUMENT; NOT_FOUND for an unknown driver; ALREADY_EXISTS if its options differ
    */
   create(request: VolumeRequest): Promise<Volume>
-  /** Deletes it with all its files. @throws NOT_FOUND, FAILED_PRECONDITION it is in use */
+  /** Deletes a volume and all its files. @throws NOT_FOUND; FAILED_PRECONDITION if it is in use */
   remove(name: string): Promise<void>
-  /** Ids of the containers of each volume, also of containers that have ended. */
+  /** Returns a lookup of the IDs of the containers that use a volume, including exited ones. */
   users(): Promise<(name: string) => readonly string[]>
-  /** Bytes on disk; -1: unknown. */
+  /** Returns the size on disk in bytes, or -1 if it is unknown. */
   sizeOf(volume: Volume): Promise<number>
-  /** Tells of an event that its caller knows more of than this. */
+  /** Publishes an event whose details only the caller knows. */
   emit(event: VolumeEvent): void
-  /** Calls `listener` with each event; returns the undo. */
+  /** Calls `listener` for each event. Returns a function that unsubscribes it. */
   onEvent(listener: (event: VolumeEvent) => void): () => void
 }
 
 /** The files of volumes as tar archives. Implemented by `containers/volume-archives.ts`. */
 export interface VolumeFiles {
   /**
-   * All files of a volume. `isPaused`: as they are at one moment, for which the containers that use
-   * the volume stand still.
-   * @throws NOT_FOUND, FAILED_PRECONDITION its files are elsewhere, STORAGE_FULL
+   * Streams all files of a volume. With `isPaused`, the containers that use it are paused so that
+   * the archive is consistent.
+   * @throws NOT_FOUND; FAILED_PRECONDITION if the files are stored externally; STORAGE_FULL
    */
   read(
     name: string,
     options: { readonly isPaused: boolean; readonly signal: AbortSignal },
   ): Promise<AsyncIterable<Uint8Array>>
   /**
-   * Gives a volume these files in place of its own, all or none; makes it when it is not there.
-   * @throws FAILED_PRECONDITION a container runs with it, or its files are elsewhere
+   * Atomically replaces a volume's files, creating the volume if necessary.
+   * @throws FAILED_PRECONDITION if a running container uses it, or its files are stored externally
    */
   replace(name: string, tar: AsyncIterable<Uint8Array>): Promise<void>
 }
 
-/** Each option, and those that it needs. */
+/** Each option, with the other options that it requires. */
 const OPTIONS: Readonly<Record<string, readonly string[]>> = {
   type: ['device'],
   device: ['type'],
@@ -95,8 +92,10 @@ const OPTIONS: Readonly<Record<string, readonly string[]>> = {
   size: [],
 }
 
-/** What is wrong with the options of a volume, in dockerd's words; undefined: nothing. */
-export function volumeOptionFault(options: Texts = {}): string | undefined {
+/**
+ * Validates a volume's options. Returns dockerd's error message, or undefined if they are valid.
+ */
+export function volumeOptionProblem(options: StringMap = {}): string | undefined {
   const names = Object.keys(options)
   const unknown = names.find((name) => !Object.hasOwn(OPTIONS, name))
   if (unknown !== undefined) return `invalid option: ${JSON.stringify(unknown)}`
@@ -113,24 +112,24 @@ export function volumeOptionFault(options: Texts = {}): string | undefined {
   return missing === undefined ? undefined : `missing required option: ${JSON.stringify(missing)}`
 }
 
-/** Whether a volume with these options has its files elsewhere. */
-export function isElsewhere({ type = '', device = '' }: Texts = {}): boolean {
+/** Whether a volume with these options stores its files externally. */
+export function isExternalVolume({ type = '', device = '' }: StringMap = {}): boolean {
   return type !== '' || device !== ''
 }
 
-/** What precedes a password in mount options: `password=`, Ceph's `secret=`, `username=ann%`. */
+/** The text before a password in mount options: `password=`, Ceph's `secret=`, `username=ann%`. */
 const PASSWORD_PREFIX =
   /(?:pass(?:wd|word|phrase)?2?|secret|token|key)=|user(?:name)?=[^,%]{0,256}%/
 
 /**
- * A password may contain spaces, quoted commas and, for CIFS, doubled commas. So it is taken to end
- * only at a comma that is clearly followed by another option.
+ * A password may contain spaces, quoted commas and, for CIFS, doubled commas. It is therefore
+ * assumed to end only at a comma that is clearly followed by another option.
  */
 const PASSWORD_VALUE = /(?:"[^"]*"|,,|[^,]|,(?!(?:ro|rw)(?:,|$)|[a-z_]+\d?=))*/
 
 const PASSWORD_OPTION = new RegExp(`(${PASSWORD_PREFIX.source})${PASSWORD_VALUE.source}`, 'gi')
 
-/** Mount options or a device (`//ann:password@nas/share`), with passwords masked. */
+/** Masks the passwords in mount options or in a device (`//ann:password@nas/share`). */
 export function withoutPasswords(text: string): string {
   return text
     .replaceAll(PASSWORD_OPTION, '$1********')

@@ -1,11 +1,11 @@
-/** What a service asks of its logs, which lie on the nodes of its tasks. */
+/** A service's log settings. The logs are stored on the nodes that run its tasks. */
 import { parseBytes, parseUint } from '../../formats/quantity.ts'
 import type { TaskSpec } from './spec.ts'
 import type { Task } from '../tables/tasks.ts'
 
 type LogDriver = TaskSpec['LogDriver']
 
-/** What holds for the logs of a task: its service's word, else what the swarm's was. */
+/** Returns a task's log driver: its service's, or else the swarm default recorded in the task. */
 export function logDriverOf({ spec, logDriver }: Pick<Task, 'spec' | 'logDriver'>): LogDriver {
   return spec.LogDriver ?? logDriver
 }

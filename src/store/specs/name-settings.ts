@@ -1,7 +1,7 @@
 /**
- * Rules for the settings of a container that end up in line-oriented files: /etc/hostname,
- * /etc/hosts and /etc/resolv.conf. The API refuses values that break them. The writers of those
- * files check again, because earlier releases stored any string.
+ * Rules for the container settings that end up in line-oriented files: /etc/hostname, /etc/hosts
+ * and /etc/resolv.conf. The API rejects invalid values. The writers of those files check again,
+ * because earlier releases stored any string.
  */
 import { isIP } from 'node:net'
 import { SwarmError } from '../../base/errors.ts'
@@ -26,17 +26,17 @@ export function safeHostname(hostname: string): string {
 }
 
 /**
- * `before` is the spec that an update replaces. Its values may stay, so that a service which an
+ * `before` is the spec that an update replaces. Its values are exempt, so that a service that an
  * earlier release accepted can still be scaled and updated.
  * @throws INVALID_ARGUMENT naming the first bad value
  */
 export function assertNameSettings(spec: ContainerSpec, before?: ContainerSpec): void {
-  const known = new Set(before === undefined ? [] : faultsOf(before))
-  const fault = faultsOf(spec).find((one) => !known.has(one))
-  if (fault !== undefined) throw new SwarmError('INVALID_ARGUMENT', fault)
+  const known = new Set(before === undefined ? [] : findProblems(before))
+  const problem = findProblems(spec).find((candidate) => !known.has(candidate))
+  if (problem !== undefined) throw new SwarmError('INVALID_ARGUMENT', problem)
 }
 
-function faultsOf({ Hostname, Hosts, DNSConfig: dns }: ContainerSpec): string[] {
+function findProblems({ Hostname, Hosts, DNSConfig: dns }: ContainerSpec): string[] {
   const oneLine = 'must not contain line breaks or control characters'
   const rules = [
     ['hostname', [Hostname ?? ''], isHostname, 'must not contain spaces or control characters'],

@@ -1,28 +1,28 @@
-/** Rules that hold for networks of the swarm and of one node alike. */
+/** Rules that apply to both swarm networks and node-local networks. */
 import { SwarmError } from '../../base/errors.ts'
 
 /** Option that sets the MTU of containers on the network. */
 export const MTU_OPTION = 'com.docker.network.driver.mtu'
 
-/** Option that names the bridge of a network of one node. */
+/** Option that names the bridge of a node-local network. */
 export const BRIDGE_OPTION = 'com.docker.network.bridge.name'
 
-/** Docker's rule for names of objects. */
+/** Docker's rule for object names. */
 const NAME = /^[a-zA-Z0-9][a-zA-Z0-9_.-]*$/
 
-/** Smallest MTU that IPv4 must carry, and the largest that a device has. */
+/** The smallest MTU that IPv4 requires, and the largest that a device supports. */
 const MTU_MIN = 576
 const MTU_MAX = 65_535
 
-/** A name is also the end of its members' names. @throws INVALID_ARGUMENT */
+/** The name is also the DNS suffix of the network's members. @throws INVALID_ARGUMENT */
 export function assertNetworkName(name: string): void {
   if (NAME.test(name)) return
   const rule = 'use letters, digits, "_", "." and "-", and begin with a letter or digit'
   throw new SwarmError('INVALID_ARGUMENT', `network: invalid name "${name}": ${rule}`)
 }
 
-/** The MTU among a network's options, if there is one. @throws INVALID_ARGUMENT */
-export function mtuOf(
+/** Returns the MTU in a network's options, if there is one. @throws INVALID_ARGUMENT */
+export function parseMtu(
   name: string,
   options: Readonly<Record<string, string>> | undefined,
 ): number | undefined {

@@ -1,21 +1,23 @@
-/** Labels of nodes that Skein itself obeys. */
+/** The node labels that Skein itself interprets. */
 import type { Node } from '../tables/nodes.ts'
 
-/** `metered`: each byte to or from this node costs, so an idle swarm says little there. */
+/** `metered` means that traffic to and from the node costs money, so idle traffic is reduced. */
 const LINK_LABEL = 'skein.link'
 const METERED = 'metered'
-/** Any name: metered workers with the same one are behind the same line. */
+/** An arbitrary name. Metered workers with the same site share one link. */
 export const SITE_LABEL = 'skein.site'
 
-/** Whether each byte to or from `node` costs. */
+/** Whether traffic to and from `node` costs money. */
 export function isMetered({ spec }: Pick<Node, 'spec'>): boolean {
   return spec.Labels?.[LINK_LABEL] === METERED
 }
 
 type NodeLabels = Readonly<Record<string, string>>
 
-/** Why new labels cannot be obeyed; undefined: they can, or the node had them `before`. */
-export function nodeLabelFault(
+/**
+ * Returns the problem with new labels, or undefined if they are valid or unchanged from `before`.
+ */
+export function nodeLabelProblem(
   labels: NodeLabels = {},
   before: NodeLabels = {},
 ): string | undefined {

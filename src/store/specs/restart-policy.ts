@@ -1,10 +1,11 @@
 /**
- * The restart policy as pure functions, shared by the node that holds a task (which restarts it at
- * once, without the leader) and the leader (which replaces tasks that their node cannot restart).
- * Both derive the successor's id from the predecessor's, so deciding apart they mean the same task.
- * What a node did to its task (it was switched off, rebooted, lost its disk) is neither the task's
- * failure nor its end: it is followed by another one whatever the policy says, and no attempt.
- * Source: swarmkit `manager/orchestrator/restart/restart.go` for the conditions.
+ * The restart policy as pure functions. They are shared by a task's node, which restarts it
+ * immediately without the leader, and by the leader, which replaces tasks that their node cannot
+ * restart. Both derive the successor's ID from the predecessor's, so independent decisions refer to
+ * the same task. If the node caused a task to end (it was shut down, rebooted or lost its disk),
+ * the task neither failed nor completed. It is replaced whatever the policy says, and this does not
+ * count as an attempt. Source for the conditions: swarmkit
+ * `manager/orchestrator/restart/restart.go`.
  */
 import { identifierFrom } from '../../base/identifiers.ts'
 import type { RestartPolicy } from './spec.ts'
@@ -12,24 +13,24 @@ import type { Task, TaskStatus } from '../tables/tasks.ts'
 import type { Draft } from '../transactions/transaction.ts'
 import type { Features } from '../features.ts'
 
-/** Delay before a replacement runs when the policy names none: 5 s, in nanoseconds. */
+/** Default delay before a replacement task runs: 5 s, in nanoseconds. */
 export const RESTART_DELAY_DEFAULT_NS = 5_000_000_000
 
 const NANOSECONDS_PER_MS = 1_000_000
 
-/** The id of the one task that may succeed `taskId` in its slot by restart. */
+/** Returns the ID of the only task that may replace `taskId` in its slot through a restart. */
 export function successorTaskId(taskId: string): string {
   return identifierFrom('restart', taskId)
 }
 
-/** Whether its node ended it: SHUTDOWN is how a task ends that did not end by itself. */
+/** Whether the node ended the task. A task that did not exit by itself ends in SHUTDOWN. */
 export function isInterrupted({ status }: Pick<Task, 'status'>): boolean {
   return status.state === 'shutdown'
 }
 
 /**
- * The task that succeeds `task` by restart: same slot, node, spec and address. The state machine
- * writes it for a node's report, so that every member of it is part of the log's format.
+ * Builds the task that replaces `task` on restart, with the same slot, node, spec and address. The
+ * state machine creates it from a node's report, so every field is part of the log format.
  */
 export function successorOf(task: Task, status: TaskStatus, available: Features): Draft<Task> {
   const { meta: _meta, ...inherited } = task
@@ -48,12 +49,12 @@ export function successorOf(task: Task, status: TaskStatus, available: Features)
   }
 }
 
-/** Most attempts that a window can have: their times stand in each task. */
+/** Maximum attempts in a restart window. Each task stores their timestamps. */
 export const WINDOW_ATTEMPTS_MAX = 100
-/** Digits that a time has at most; it is a node's text. */
-const TIME_DIGITS_MAX = 35
+/** Maximum length of a stored timestamp, which is arbitrary text from a node. */
+const TIMESTAMP_LENGTH_MAX = 35
 
-/** `Task.restarts` of a slot's first task: attempts count within the policy's window, if any. */
+/** Returns `Task.restarts` for a slot's first task. It is only set if the policy has a window. */
 export function firstRestarts(
   policy: RestartPolicy | undefined,
   available: Features,
@@ -63,32 +64,32 @@ export function firstRestarts(
   return isCounted && available.restartWindow ? [] : undefined
 }
 
-/** `Task.restarts` of the task that follows `task`, which ended. */
+/** Returns `Task.restarts` for the successor of `task`, which has ended. */
 export function restartsWith(
   task: Pick<Task, 'restarts' | 'status' | 'spec'>,
 ): readonly string[] | undefined {
   const { restarts, status, spec } = task
   if (isInterrupted(task)) return restarts
-  const time = status.timestamp.slice(0, TIME_DIGITS_MAX)
+  const time = status.timestamp.slice(0, TIMESTAMP_LENGTH_MAX)
   return restarts && [...restarts, time].slice(-(spec.RestartPolicy?.MaxAttempts ?? 1))
 }
 
-/** Nanoseconds that the policy asks to wait before the replacement runs. */
+/** Returns the delay before the replacement runs, in nanoseconds. */
 export function restartDelayNs(policy: RestartPolicy | undefined): number {
   return policy?.Delay ?? RESTART_DELAY_DEFAULT_NS
 }
 
-/** An ended task, as far as the policy asks about it. */
-type Ended = Pick<
+/** The fields of an ended task that the policy needs. */
+type EndedTask = Pick<
   Task,
   'spec' | 'status' | 'attempt' | 'interruptions' | 'restarts' | 'jobIteration'
 >
 
 /**
- * Whether the policy wants a successor for `task`, which ended: its condition and attempts. A job's
- * task that completed has done its work.
+ * Whether the policy's condition and attempt limit allow a successor for the ended `task`. A job's
+ * task is not restarted after it completes.
  */
-export function wantsRestart(task: Ended): boolean {
+export function wantsRestart(task: EndedTask): boolean {
   if (isInterrupted(task)) return true
   if (task.jobIteration !== undefined && task.status.state === 'complete') return false
   const policy = task.spec.RestartPolicy
@@ -98,15 +99,15 @@ export function wantsRestart(task: Ended): boolean {
 }
 
 /**
- * Without a window all attempts count, else those whose restart lies in it, by the clock of who saw
- * the tasks end: when that clock is set, a task may get some attempts more.
+ * Without a window all attempts count, and with one only those within it. The times come from the
+ * node that saw the tasks end, so a task may get a few extra attempts if that clock is changed.
  */
-function isOutOfAttempts(task: Ended): boolean {
+function isOutOfAttempts(task: EndedTask): boolean {
   const { spec, status, attempt, interruptions = 0, restarts } = task
-  const { MaxAttempts: most = 0, Window: windowNs = 0 } = spec.RestartPolicy ?? {}
-  if (most === 0) return false
-  if (restarts === undefined) return attempt - interruptions >= most
-  if (restarts.length < most) return false
-  const sinceMs = Date.parse(status.timestamp) - Date.parse(restarts.at(-most) ?? '')
+  const { MaxAttempts: maxAttempts = 0, Window: windowNs = 0 } = spec.RestartPolicy ?? {}
+  if (maxAttempts === 0) return false
+  if (restarts === undefined) return attempt - interruptions >= maxAttempts
+  if (restarts.length < maxAttempts) return false
+  const sinceMs = Date.parse(status.timestamp) - Date.parse(restarts.at(-maxAttempts) ?? '')
   return sinceMs >= 0 && sinceMs < windowNs / NANOSECONDS_PER_MS
 }

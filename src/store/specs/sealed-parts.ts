@@ -1,18 +1,18 @@
 /**
- * What may be secret in a container's spec, so that it stands sealed in the swarm's log from format
- * 2 on (`cluster/keys/sealed-specs.ts`).
+ * The parts of a container spec that may be secret. With the `sealedSpecs` feature they are
+ * encrypted in the swarm's log (`cluster/keys/sealed-specs.ts`).
  */
-import { ACCOUNT } from './spec.ts'
+import { CREDENTIALS } from './spec.ts'
 import type { ContainerSpec, Labels, MountSpec } from './spec.ts'
 
-/** What is sealed of a container's spec. */
+/** One sealed part of a container spec. */
 export interface Part {
-  /** Where it stands sealed. */
+  /** The spec field that holds the ciphertext. */
   readonly sealed: 'SealedEnv' | 'SealedAccount' | 'SealedOptions'
-  /** Its key in a task. */
+  /** The task field that holds the key. */
   readonly taskKey: 'environmentKey' | 'accountKey' | 'optionsKey'
   readonly purpose: string
-  /** Undefined or empty: the container has none. */
+  /** Returns undefined or an empty value if the container does not have this part. */
   readonly read: (container: ContainerSpec) => Plain | undefined
   readonly without: (container: ContainerSpec) => ContainerSpec
   readonly with: (container: ContainerSpec, plain: Plain) => ContainerSpec
@@ -30,16 +30,16 @@ export const ENVIRONMENT: Part = {
   with: (container, plain) => ({ ...container, Env: plain as readonly string[] }),
 }
 
-export const REGISTRY_ACCOUNT: Part = {
+export const REGISTRY_CREDENTIALS: Part = {
   sealed: 'SealedAccount',
   taskKey: 'accountKey',
   purpose: 'skein registry account',
-  read: (container) => container[ACCOUNT],
-  without: ({ [ACCOUNT]: _account, ...rest }) => rest,
-  with: (container, plain) => ({ ...container, [ACCOUNT]: plain as string }),
+  read: (container) => container[CREDENTIALS],
+  without: ({ [CREDENTIALS]: _credentials, ...rest }) => rest,
+  with: (container, plain) => ({ ...container, [CREDENTIALS]: plain as string }),
 }
 
-/** Those of volumes, for each mount, in their order; empty ones stay in their places meanwhile. */
+/** The volume options of each mount, in order. A sealed spec keeps empty objects in their place. */
 export const VOLUME_OPTIONS: Part = {
   sealed: 'SealedOptions',
   taskKey: 'optionsKey',
@@ -50,32 +50,35 @@ export const VOLUME_OPTIONS: Part = {
   },
   without: (container) => withOptions(container, () => ({})),
   with: (container, plain) =>
-    withOptions(container, (at) => (plain as readonly Labels[])[at] ?? {}),
+    withOptions(container, (index) => (plain as readonly Labels[])[index] ?? {}),
 }
 
-export const PARTS: readonly Part[] = [ENVIRONMENT, REGISTRY_ACCOUNT, VOLUME_OPTIONS]
+export const PARTS: readonly Part[] = [ENVIRONMENT, REGISTRY_CREDENTIALS, VOLUME_OPTIONS]
 
 function optionsOf({ VolumeOptions }: MountSpec): Labels {
   return VolumeOptions?.DriverConfig?.Options ?? {}
 }
 
-/** With other options where there are some, or the place of some. */
-function withOptions(container: ContainerSpec, optionsAt: (at: number) => Labels): ContainerSpec {
+/** Replaces the options of each mount that has options or their placeholder. */
+function withOptions(
+  container: ContainerSpec,
+  optionsAt: (index: number) => Labels,
+): ContainerSpec {
   if (!container.Mounts) return container
-  const Mounts = container.Mounts.map((mount, at): MountSpec => {
+  const Mounts = container.Mounts.map((mount, index): MountSpec => {
     const { VolumeOptions } = mount
     if (!VolumeOptions?.DriverConfig?.Options) return mount
-    const DriverConfig = { ...VolumeOptions.DriverConfig, Options: optionsAt(at) }
+    const DriverConfig = { ...VolumeOptions.DriverConfig, Options: optionsAt(index) }
     return { ...mount, VolumeOptions: { ...VolumeOptions, DriverConfig } }
   })
   return { ...container, Mounts }
 }
 
-/** Those that the first release stored in clear text. */
-export const ONCE_CLEAR: readonly Part[] = [ENVIRONMENT, VOLUME_OPTIONS]
+/** The parts that were stored in clear text before `sealedSpecs`. */
+export const FORMERLY_CLEAR: readonly Part[] = [ENVIRONMENT, VOLUME_OPTIONS]
 
-/** Whether a part stands there as it was typed. */
+/** Whether the container has this part in clear text. */
 export function isClear(part: Part, container: ContainerSpec): boolean {
-  // Go's clients write null where they mean nothing.
+  // Go clients send null for an empty list.
   return (part.read(container) ?? []).length > 0
 }

@@ -4,18 +4,18 @@ import { requiredFormat } from '../features.ts'
 import { FORMAT_FIRST } from '../format.ts'
 import type { Labels, ServiceSpec } from './spec.ts'
 
-/** `client-ip` sends a client to the same replica, whichever node it asks. */
+/** `client-ip` sends a client to the same replica, whichever node it connects to. */
 export const AFFINITY_LABEL = 'skein.affinity'
 
 /** How the kernel picks a replica, one of {@link SCHEDULERS}. */
 export const SCHEDULER_LABEL = 'skein.scheduler'
 
-/** `v2` has published TCP ports begin each connection with a PROXY header. */
+/** `v2` makes published TCP ports start each connection with a PROXY protocol header. */
 export const PROXY_PROTOCOL_LABEL = 'skein.proxy-protocol'
 
 /**
- * `signal:HUP` has an update that changes nothing but the sources of configs keep the containers:
- * they get the new contents, and their process the signal.
+ * With `signal:HUP`, an update that only changes the sources of configs keeps the containers. They
+ * receive the new contents, and their main process receives the signal.
  */
 export const CONFIG_UPDATE_LABEL = 'skein.config-update'
 
@@ -23,7 +23,7 @@ export const CONFIG_UPDATE_LABEL = 'skein.config-update'
 export const VOLUMES_LABEL = 'skein.volumes'
 export const PIN = 'pin'
 
-/** How a kernel driver picks a backend; IPVS' names. Others take `wrr` for all but `mh`. */
+/** Backend selection algorithms, by their IPVS names. Other drivers use `wrr` for all but `mh`. */
 export const SCHEDULERS = [
   'rr',
   'wrr',
@@ -42,9 +42,9 @@ export const SCHEDULERS = [
 
 interface LabelRule {
   readonly accepts: (value: string) => boolean
-  /** The accepted values, for a refusal. */
+  /** Describes the accepted values, for error messages. */
   readonly expected: string
-  /** The first format in which every node obeys the label; absent: any. */
+  /** The first format in which every node supports the label. By default, all formats do. */
   readonly since?: number
 }
 
@@ -54,14 +54,14 @@ function oneOf(values: readonly string[]): LabelRule {
   return { accepts: (value) => values.includes(value), expected }
 }
 
-/** Every label that Skein obeys. */
+/** Every service label that Skein interprets. */
 export const SERVICE_LABELS: ReadonlyMap<string, LabelRule> = new Map([
   [AFFINITY_LABEL, oneOf(['client-ip'])],
   [
     CONFIG_UPDATE_LABEL,
     {
       accepts: (value) => configSignal({ [CONFIG_UPDATE_LABEL]: value }) !== undefined,
-      expected: '"signal:" and the name of a signal, as "signal:HUP"',
+      expected: '"signal:" followed by a signal name, such as "signal:HUP"',
     },
   ],
   [PROXY_PROTOCOL_LABEL, oneOf(['v2'])],
@@ -69,8 +69,8 @@ export const SERVICE_LABELS: ReadonlyMap<string, LabelRule> = new Map([
   [VOLUMES_LABEL, { ...oneOf([PIN]), since: requiredFormat('slotVolumes') }],
 ])
 
-/** Why a service's labels cannot be obeyed; undefined: they can. */
-export function labelFault(labels: Labels): string | undefined {
+/** Returns the problem with a service's labels, or undefined if they are valid. */
+export function labelProblem(labels: Labels): string | undefined {
   for (const [label, { accepts, expected }] of SERVICE_LABELS) {
     const value = labels[label]
     if (value === undefined || accepts(value)) continue
@@ -79,7 +79,7 @@ export function labelFault(labels: Labels): string | undefined {
   return undefined
 }
 
-/** The format that a swarm needs for the labels that `labels` adds to `before`. */
+/** Returns the format that a swarm needs for the labels that `labels` adds to `before`. */
 export function formatForLabels(labels: Labels = {}, before: Labels = {}): number {
   const added = Object.keys(labels).filter((label) => before[label] === undefined)
   const formats = added.map((label) => SERVICE_LABELS.get(label)?.since ?? FORMAT_FIRST)
@@ -110,7 +110,7 @@ export function isPinned(labels: Labels | undefined): boolean {
   return labels?.[VOLUMES_LABEL] === PIN
 }
 
-/** The signal that processes get when their configs have changed; undefined: they are replaced. */
+/** Returns the signal to send after a config change, or undefined if tasks are replaced instead. */
 export function configSignal(labels: Readonly<Record<string, string>> = {}): string | undefined {
   const name = /^signal:(\S+)$/.exec(labels[CONFIG_UPDATE_LABEL] ?? '')?.[1]
   return name !== undefined && isSignal(name) ? name : undefined

@@ -1,20 +1,20 @@
 /**
- * The version of an object that users know. It moves when the object's spec changes, and not when
- * the swarm writes beside it what it derives or observes: who read an object can update it for as
- * long as no other user did.
+ * The object version that users see. It changes with the object's spec, but not when the swarm
+ * writes derived or observed fields. A user who has read an object can therefore update it unless
+ * another user did so first.
  */
 import { isDeepStrictEqual } from 'node:util'
 import type { StoredObject } from '../table-definition.ts'
 import { featuresAt } from '../features.ts'
 
-/** An object whose user owns a part of it. */
+/** An object with a user-owned spec. */
 interface WithSpec extends StoredObject {
   readonly spec: unknown
-  /** Index at which `spec` changed last; absent if last written without `specVersions`. */
+  /** Index of the last change to `spec`. Absent if it was last written without `specVersions`. */
   readonly specVersion?: number
 }
 
-/** The version that users see and name in their updates. */
+/** Returns the version that users see and pass with their updates. */
 export function versionOfSpec({
   specVersion,
   meta,
@@ -22,7 +22,7 @@ export function versionOfSpec({
   return specVersion ?? meta.version
 }
 
-/** `object` with its version, as an entry of `format` stores it. */
+/** Returns `object` with its spec version, as an entry of `format` stores it. */
 export function withSpecVersion<T extends WithSpec>(
   object: T,
   before: T | undefined,

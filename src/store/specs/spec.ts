@@ -1,20 +1,19 @@
 /**
- * Specs: what the user wants, in exactly the shape and spelling of the Docker Engine API (durations
- * in nanoseconds, CPUs in billionths). The user owns a spec: it is stored and given back as it
- * came, so `service update` (read, change one field, write back) loses nothing, known to us or not.
- * What Skein itself decides or observes stands beside the spec, in our own words (`tables/`).
+ * Specs describe the user's desired state in exactly the shape and spelling of the Docker Engine
+ * API (durations in nanoseconds, CPUs in billionths). The user owns a spec. It is stored and
+ * returned as received, so `service update` (read, change one field, write back) loses nothing, not
+ * even unknown fields. The state that Skein decides or observes is stored next to the spec, under
+ * Skein's own field names (`tables/`).
  *
- * Validated at the border (`src/api/schemas/`); fields that Skein does not act on yet pass through.
- * Source: Docker Engine API 1.50; swarmkit `api/specs.proto`.
+ * Specs are validated at the API boundary (`src/api/schemas/`). Fields that Skein does not act on
+ * yet pass through. Sources: Docker Engine API 1.50; swarmkit `api/specs.proto`.
  */
 
 /**
- * Labels: free text by key. Docker has no field for some of what Skein can do; it rides on
- * `skein.*`.
+ * Free text by key. Skein features that have no Docker field are configured with `skein.*` labels.
  */
 export type Labels = Readonly<Record<string, string>>
 
-/** What the user wants of a node. */
 export interface NodeSpec {
   readonly Name?: string
   readonly Labels?: Labels
@@ -38,7 +37,7 @@ export interface MountSpec {
   readonly VolumeOptions?: {
     readonly NoCopy?: boolean
     readonly Subpath?: string
-    /** Of a volume that the mount makes. */
+    /** Labels for the volume, if the mount creates it. */
     readonly Labels?: Labels
     readonly DriverConfig?: { readonly Name?: string; readonly Options?: Labels }
   }
@@ -51,29 +50,29 @@ export interface MountSpec {
 }
 
 /**
- * A command that says by its exit code whether a container is well. What is absent, empty or 0 is
- * as the image says, else Docker's default. Durations in nanoseconds.
+ * A command whose exit code shows whether a container is healthy. A field that is absent, empty or
+ * 0 takes the image's value, or else Docker's default. Durations are in nanoseconds.
  */
 export interface HealthcheckSpec {
   /** `['NONE']`, `['CMD', program, …arguments]` or `['CMD-SHELL', line]`. */
   readonly Test?: readonly string[]
-  /** Between the end of a check and the next; default 30 s. */
+  /** Time from the end of one check to the next. Default 30 s. */
   readonly Interval?: number
-  /** A check that takes longer is killed and has failed; default 30 s. */
+  /** A check that takes longer is killed and counts as failed. Default 30 s. */
   readonly Timeout?: number
-  /** So many failures in a row make the container unhealthy; default 3. */
+  /** Number of consecutive failures that make the container unhealthy. Default 3. */
   readonly Retries?: number
-  /** Failures in this time after the start do not count; default 0. */
+  /** Failures during this period after the start do not count. Default 0. */
   readonly StartPeriod?: number
-  /** Instead of `Interval` in the start period, until a check passed; default 5 s. */
+  /** Replaces `Interval` during the start period, until a check passes. Default 5 s. */
   readonly StartInterval?: number
 }
 
 /** How a container resolves names that the swarm does not know. */
 export interface DnsConfig {
-  /** Servers in place of its node's. */
+  /** Servers to use instead of the node's. */
   readonly Nameservers?: readonly string[]
-  /** Domains that are tried behind names without a dot. */
+  /** Search domains for names without a dot. */
   readonly Search?: readonly string[]
   /** `options` of resolv.conf(5). */
   readonly Options?: readonly string[]
@@ -81,45 +80,43 @@ export interface DnsConfig {
 
 /** Where a secret or config appears in the container. */
 export interface FileTarget {
-  /** An absolute path, or one below `/run/secrets` for secrets and `/` for configs. */
+  /** An absolute path, or a path relative to `/run/secrets` for secrets and `/` for configs. */
   readonly Name: string
-  /** Numbers; default 0. */
+  /** Numeric IDs. Default 0. */
   readonly UID?: string
   readonly GID?: string
   /** Permissions as a number; 0o444 is 292. */
   readonly Mode?: number
 }
 
-/** A secret that a container gets. */
 export interface SecretReference {
   readonly SecretID: string
   readonly SecretName: string
   readonly File?: FileTarget
 }
 
-/** A config that a container gets. */
 export interface ConfigReference {
   readonly ConfigID: string
   readonly ConfigName: string
   readonly File?: FileTarget
-  /** Of Windows: for the container's runtime, not a file in it. */
+  /** Windows only: the config is for the container's runtime and is not a file in it. */
   readonly Runtime?: object
 }
 
-/** How a secret or config is filled in for each task: `golang` are the templates of Go. */
+/** How a secret or config is rendered for each task. `golang` selects Go templates. */
 export interface TemplatingSpec {
   readonly Name: string
   readonly Options?: Labels
 }
 
-/** What the user wants of a secret; its content stands beside it. */
+/** A secret's settings. Its content is stored outside the spec. */
 export interface SecretSpec {
   readonly Name: string
   readonly Labels?: Labels
   readonly Templating?: TemplatingSpec
 }
 
-/** What the user wants of a config; its content stands beside it. */
+/** A config's settings. Its content is stored outside the spec. */
 export interface ConfigSpec {
   readonly Name: string
   readonly Labels?: Labels
@@ -127,33 +124,33 @@ export interface ConfigSpec {
 }
 
 /**
- * Where an account at a registry stands in clear text. No encoder writes what stands under a
- * symbol, so it appears neither in answers of the API, nor in logs, nor in the swarm's log.
+ * The key for clear-text registry credentials. Encoders skip symbol keys, so the credentials never
+ * appear in API responses, daemon logs or the Raft log.
  */
-export const ACCOUNT = Symbol('registry account')
+export const CREDENTIALS = Symbol('registry account')
 
-/** What runs in the container. `Command` replaces the image's entry point, `Args` its arguments. */
+/** The container to run. `Command` replaces the image's entry point, and `Args` its arguments. */
 export interface ContainerSpec {
-  /** Reference, after create normally with a digest: `web:1@sha256:…`. */
+  /** Image reference. After creation it normally includes a digest: `web:1@sha256:…`. */
   readonly Image: string
   readonly Labels?: Labels
   readonly Command?: readonly string[]
   readonly Args?: readonly string[]
   readonly Hostname?: string
-  /** `default`; other words are Windows'. */
+  /** `default`. The other values are for Windows. */
   readonly Isolation?: string
   readonly Env?: readonly string[]
   /**
-   * `Env` as the swarm's log has it with `sealedSpecs` (`cluster/keys/sealed-specs.ts`): the id of
-   * its key (`tables/keys.ts`), a dot, and its box in base64. Users neither write nor see it.
+   * `Env` as the log stores it with `sealedSpecs` (`cluster/keys/sealed-specs.ts`): the ID of its
+   * key (`tables/keys.ts`), a dot, and the ciphertext in base64. Users neither write nor see it.
    */
   readonly SealedEnv?: string
-  /** By which nodes pull the image, as `X-Registry-Auth` has it. */
-  readonly [ACCOUNT]?: string
-  /** The same as the swarm's log has it, like `SealedEnv`. */
+  /** The credentials that nodes pull the image with, in `X-Registry-Auth` format. */
+  readonly [CREDENTIALS]?: string
+  /** The registry credentials as the log stores them, encoded like `SealedEnv`. */
   readonly SealedAccount?: string
   /**
-   * What `Mounts` have as options of volumes, which may be passwords of servers; like `SealedEnv`.
+   * The volume options of `Mounts`, which may contain server passwords, encoded like `SealedEnv`.
    */
   readonly SealedOptions?: string
   readonly Dir?: string
@@ -161,10 +158,10 @@ export interface ContainerSpec {
   readonly Groups?: readonly string[]
   readonly Privileges?: {
     readonly NoNewPrivileges?: boolean
-    /** `Profile`: for mode `custom`, in base64. */
+    /** `Profile` is the base64-encoded profile for the mode `custom`. */
     readonly Seccomp?: { readonly Mode?: string; readonly Profile?: string }
     readonly AppArmor?: { readonly Mode?: string }
-    /** `Disable`: the container's processes have no label of their own. */
+    /** `Disable` means that the container's processes get no label of their own. */
     readonly SELinuxContext?: {
       readonly Disable?: boolean
       readonly User?: string
@@ -194,13 +191,12 @@ export interface ContainerSpec {
     readonly Soft: number
     readonly Hard: number
   }[]
-  /** −1000 to 1000; how early the kernel ends it when memory runs out. */
+  /** From −1000 to 1000. The higher it is, the sooner the OOM killer picks the container. */
   readonly OomScoreAdj?: number
 }
 
 /**
- * So many of what nodes have (`store/specs/generic-resources.ts`). Services cannot ask for one by
- * its name.
+ * An amount of a generic resource (`generic-resources.ts`). Services cannot request one by name.
  */
 export interface GenericResourceSpec {
   readonly DiscreteResourceSpec?: { readonly Kind?: string; readonly Value?: number }
@@ -212,13 +208,13 @@ export interface ResourceSpec {
   /** Billionths of a CPU. */
   readonly NanoCPUs?: number
   readonly MemoryBytes?: number
-  /** Most processes; limits only. */
+  /** Maximum number of processes. Only valid in limits. */
   readonly Pids?: number
-  /** Reservations only. */
+  /** Only valid in reservations. */
   readonly GenericResources?: readonly GenericResourceSpec[]
 }
 
-/** When and how often a task that ended is replaced. */
+/** Controls when and how often an ended task is replaced. */
 export interface RestartPolicy {
   /** Default `any`. */
   readonly Condition?: 'none' | 'on-failure' | 'any'
@@ -226,7 +222,7 @@ export interface RestartPolicy {
   readonly Delay?: number
   /** 0 = no limit. */
   readonly MaxAttempts?: number
-  /** Nanoseconds in which attempts count; 0 = always. */
+  /** The window in which attempts are counted, in nanoseconds. 0 = unbounded. */
   readonly Window?: number
 }
 
@@ -240,10 +236,10 @@ export interface Placement {
   readonly Platforms?: readonly { readonly Architecture?: string; readonly OS?: string }[]
 }
 
-/** A network that tasks are on. */
+/** A network that tasks attach to. */
 export interface NetworkAttachment {
   readonly Target: string
-  /** More names that the service has there. */
+  /** Additional names for the service on this network. */
   readonly Aliases?: readonly string[]
   readonly DriverOpts?: Labels
 }
@@ -256,14 +252,14 @@ export interface TaskSpec {
   readonly Placement?: Placement
   readonly Networks?: readonly NetworkAttachment[]
   readonly LogDriver?: { readonly Name?: string; readonly Options?: Labels }
-  /** A counter; changing it replaces all tasks. A text where a number would lose digits. */
+  /** A counter. Changing it replaces all tasks. It is a string if a number would lose precision. */
   readonly ForceUpdate?: number | string
   /**
-   * On what the image runs, where `Placement` does not say it (needs `imagePlatforms`). Users
-   * neither write nor see it.
+   * The platforms that the image supports, if `Placement` lists none (needs `imagePlatforms`).
+   * Users neither write nor see it.
    */
   readonly ImagePlatforms?: Placement['Platforms']
-  /** Tasks are containers, whatever these say. */
+  /** These fields are ignored, because tasks are always containers. */
   readonly Runtime?: string
   readonly PluginSpec?: object
   readonly NetworkAttachmentSpec?: object
@@ -274,7 +270,7 @@ export interface PortConfig {
   readonly Name?: string
   readonly Protocol?: 'tcp' | 'udp' | 'sctp'
   readonly TargetPort: number
-  /** 0 or absent: the allocator chooses from 30000–32767. */
+  /** If it is 0 or absent, the allocator chooses a port from 30000–32767. */
   readonly PublishedPort?: number
   /** Default `ingress`. */
   readonly PublishMode?: 'ingress' | 'host'
@@ -290,7 +286,7 @@ export interface UpdateConfig {
   readonly Order?: 'stop-first' | 'start-first'
 }
 
-/** What the user wants of a service. Exactly one member of `Mode` is set. */
+/** A service's desired state. Exactly one field of `Mode` is set. */
 export interface ServiceSpec {
   readonly Name: string
   readonly Labels?: Labels
@@ -310,7 +306,7 @@ export interface ServiceSpec {
   }
 }
 
-/** One range of a network: what the user gave. */
+/** One address range of a network, as the user specified it. */
 export interface IpamConfig {
   readonly Subnet?: string
   readonly IPRange?: string
@@ -318,16 +314,16 @@ export interface IpamConfig {
   readonly AuxiliaryAddresses?: Labels
 }
 
-/** What the user wants of a network. `Driver` defaults to `overlay`. */
+/** A network's settings. `Driver` defaults to `overlay`. */
 export interface NetworkSpec {
   readonly Name: string
   readonly Labels?: Labels
   readonly Driver?: string
-  /** Driver's settings; `com.docker.network.driver.mtu`, `parent` of a macvlan … */
+  /** Driver options, such as `com.docker.network.driver.mtu` or a macvlan's `parent`. */
   readonly Options?: Labels
   readonly Internal?: boolean
   readonly Attachable?: boolean
-  /** Whether ports are published on it; the swarm has one such network at most. */
+  /** Whether ports are published on this network. A swarm has at most one such network. */
   readonly Ingress?: boolean
   readonly EnableIPv4?: boolean
   readonly EnableIPv6?: boolean
@@ -357,7 +353,7 @@ export interface ClusterSpec {
     readonly ExternalCAs?: readonly object[]
     readonly SigningCACert?: string
     readonly SigningCAKey?: string
-    /** A counter; who raises it wants a new root key. */
+    /** A counter. Incrementing it requests a new root key. */
     readonly ForceRotate?: number
   }
   readonly TaskDefaults?: { readonly LogDriver?: TaskSpec['LogDriver'] }

@@ -47,7 +47,7 @@ export const PLACE_FIELDS = {
 export const attachments: TableDefinition<ContainerAttachment, 'nodeId' | 'address'> = {
   since: requiredFormat('attachableNetworks'),
   indexes: { nodeId: (one) => one.nodeId, address: (one) => one.address },
-  unique: { index: 'address', refusal: ({ address }) => `address ${address}: is taken` },
+  unique: { index: 'address', conflictMessage: ({ address }) => `address ${address}: is taken` },
   shape: fields({ id: identifier, ...PLACE_FIELDS }),
 }
 

@@ -15,7 +15,7 @@ export const configs: TableDefinition<Config, 'name'> = {
   indexes: { name: (config) => config.spec.Name },
   unique: {
     index: 'name',
-    refusal: (config) => `config ${config.spec.Name} already exists`,
+    conflictMessage: (config) => `config ${config.spec.Name} already exists`,
   },
   shape: fields({ id: identifier, spec: fields({ Name: text }), data: byteArray }),
 }

@@ -71,7 +71,7 @@ export const networks: TableDefinition<Network, 'name'> = {
   indexes: { name: ({ id, spec, isRemoved }) => (isRemoved === true ? ` ${id}` : spec.Name) },
   unique: {
     index: 'name',
-    refusal: (network) => `network with name ${network.spec.Name} already exists`,
+    conflictMessage: (network) => `network with name ${network.spec.Name} already exists`,
   },
   shape: fields({
     id: identifier,

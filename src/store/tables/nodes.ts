@@ -94,7 +94,7 @@ export const nodes: TableDefinition<Node, 'name' | 'peerId'> = {
   },
   unique: {
     index: 'peerId',
-    refusal: (node) => `node ${node.id}: peer id ${node.peerId} is taken`,
+    conflictMessage: (node) => `node ${node.id}: peer id ${node.peerId} is taken`,
   },
   shape: fields({
     id: identifier,

@@ -29,7 +29,7 @@ export const secrets: TableDefinition<Secret, 'name'> = {
   indexes: { name: (secret) => secret.spec.Name },
   unique: {
     index: 'name',
-    refusal: (secret) => `secret ${secret.spec.Name} already exists`,
+    conflictMessage: (secret) => `secret ${secret.spec.Name} already exists`,
   },
   shape: fields({
     id: identifier,

@@ -101,7 +101,7 @@ export const services: TableDefinition<Service, 'name'> = {
   indexes: { name: (service) => service.spec.Name },
   unique: {
     index: 'name',
-    refusal: (service) => `service "${service.spec.Name}": name is taken`,
+    conflictMessage: (service) => `service "${service.spec.Name}": name is taken`,
   },
   shape: fields({
     id: identifier,

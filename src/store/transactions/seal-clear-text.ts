@@ -1,6 +1,6 @@
 /** What the action `seal` does: see `SealAction` in `transaction.ts`. */
 import { isDeepStrictEqual } from 'node:util'
-import { ONCE_CLEAR } from '../specs/sealed-parts.ts'
+import { FORMERLY_CLEAR } from '../specs/sealed-parts.ts'
 import type { Part, Plain } from '../specs/sealed-parts.ts'
 import type { Staging } from './staging.ts'
 import type { TaskSpec } from '../specs/spec.ts'
@@ -16,7 +16,7 @@ interface Box {
 
 /** @throws NOT_FOUND, OUT_OF_SEQUENCE */
 export function sealClearText(staging: Staging, action: SealAction): void {
-  const part = ONCE_CLEAR.find(({ sealed }) => sealed === action.part)
+  const part = FORMERLY_CLEAR.find(({ sealed }) => sealed === action.part)
   if (part === undefined) return
   const service = staging.expect('services', action.service, action.version)
   const tasks = staging.stored('tasks', 'serviceId', service.id)

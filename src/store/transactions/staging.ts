@@ -153,7 +153,7 @@ export class Staging {
       const stored = this.#source.find(table, unique.index, key)[0]?.id
       const rival = holders.get(key) ?? (stored !== undefined && staged.has(stored) ? id : stored)
       if (rival !== undefined && rival !== id) {
-        throw new SwarmError('ALREADY_EXISTS', unique.refusal(object))
+        throw new SwarmError('ALREADY_EXISTS', unique.conflictMessage(object))
       }
       holders.set(key, id)
     }
