@@ -1,7 +1,8 @@
-/** The same work for many things, some at once. */
+/** Runs an asynchronous operation over a list with bounded concurrency. */
 
 /**
- * Runs `work` for all items, at most `limit` at once; waits for all, then throws the first error.
+ * Runs `work` for every item, at most `limit` at a time. After a failure it starts no further
+ * items, waits for the running ones and throws the first error.
  */
 export async function eachOf<T>(
   items: readonly T[],

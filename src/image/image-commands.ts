@@ -1,6 +1,6 @@
 /**
- * What people do with the images of a node beside loading and pulling them. Each command
- * works on what is here; the store that makes this object says how names are given and told.
+ * Image commands other than load and pull. Each one operates on this node's images; the image store
+ * supplies the callbacks that assign and publish names.
  */
 import type { Requester } from '../identity/requester.ts'
 import type { Clock } from '../base/clock.ts'
@@ -26,7 +26,7 @@ import type { PeerSide } from './peers/peer-side.ts'
 import { canonicalTag, familiar, maybeReference, parseReference } from './oci/reference.ts'
 import type { Retention } from './gc/retention.ts'
 
-/** What the commands need of the store. */
+/** The parts of the image store that the commands depend on. */
 export interface CommandParts {
   readonly clock: Clock
   readonly log: Logger
@@ -36,20 +36,22 @@ export interface CommandParts {
   readonly parts: ImageParts
   readonly local: LocalImages
   readonly lock: CollectionLock
-  /** What giving names takes. @throws SHUTTING_DOWN */
+  /**
+   * Returns the hooks for assigning names.
+   * @throws SHUTTING_DOWN
+   */
   readonly naming: () => LoadOptions
-  /** Tells the swarm of names that were given; resolves to what the user should know. */
+  /** Publishes newly assigned names to the swarm and returns warnings for the user. */
   readonly publish: (
     named: ReadonlyMap<string, Digest>,
     asker: Requester | undefined,
   ) => Promise<readonly string[]>
-  /** Asks other nodes what layers cost them; absent: there are none. */
+  /** Queries other nodes for the cost of transferring layers; undefined without peers. */
   readonly costs: PeerSide['costs'] | undefined
-  /** Deletes what no image needs any more; resolves to the bytes that this freed. */
+  /** Deletes unreferenced content and returns the number of bytes freed. */
   readonly collect: () => Promise<number>
 }
 
-/** Implements {@link ImageCommands}. */
 export class LocalImageCommands implements ImageCommands {
   readonly #store: CommandParts
 
@@ -68,18 +70,18 @@ export class LocalImageCommands implements ImageCommands {
     { platform }: { readonly platform?: string | undefined } = {},
   ): Promise<AsyncIterable<Uint8Array>> {
     const { parts, local, retention } = this.#store
-    const wanted = platform === undefined ? undefined : parsePlatform(platform)
+    const requested = platform === undefined ? undefined : parsePlatform(platform)
     const images: SavedImage[] = []
-    for (const [digest, names] of await this.#named(references)) {
+    for (const [digest, names] of await this.#resolveNames(references)) {
       retention.onUse(digest)
       const tree = await local.tree(digest)
-      const isWanted = ({ isComplete, platform: its }: PlatformImage): boolean =>
-        isComplete && wanted !== undefined && platformText(its) === platformText(wanted)
-      const image = wanted === undefined ? local.shown(tree) : tree.images.find(isWanted)
+      const isRequested = ({ isComplete, platform: candidate }: PlatformImage): boolean =>
+        isComplete && requested !== undefined && platformText(candidate) === platformText(requested)
+      const image = requested === undefined ? local.shown(tree) : tree.images.find(isRequested)
       const subject = `image ${names[0] ?? digest}`
-      if (image === undefined) throw noPlatform(subject, wanted ?? parts.host)
-      const whole = wanted === undefined ? tree : await local.tree(image.digest)
-      images.push({ tree: whole, image, names })
+      if (image === undefined) throw noPlatform(subject, requested ?? parts.host)
+      const savedTree = requested === undefined ? tree : await local.tree(image.digest)
+      images.push({ tree: savedTree, image, names })
     }
     return writeArchive(parts.content, images)
   }
@@ -96,9 +98,9 @@ export class LocalImageCommands implements ImageCommands {
     }: Parameters<ImageCommands['import']>[1],
   ): Promise<{ readonly id: string; readonly notes: readonly string[] }> {
     const { clock, log, parts, local, lock, naming, publish, collect } = this.#store
-    const how = {
+    const namingOptions = {
       ...naming(),
-      name: name === undefined ? undefined : nameToGive(name),
+      name: name === undefined ? undefined : parseNewName(name),
       changes,
       comment: message ?? '',
       platform: platform === undefined ? parts.host : parsePlatform(platform),
@@ -106,8 +108,8 @@ export class LocalImageCommands implements ImageCommands {
       ...(signal && { signal }),
     }
     try {
-      const { id, named } = await lock.shared(() => importFiles(parts, local, tar, how))
-      log.info({ id, name: how.name }, 'image imported')
+      const { id, named } = await lock.shared(() => importFiles(parts, local, tar, namingOptions))
+      log.info({ id, name: namingOptions.name }, 'image imported')
       return { id, notes: await publish(named, asker) }
     } catch (error) {
       await collect()
@@ -117,21 +119,21 @@ export class LocalImageCommands implements ImageCommands {
 
   async tag(reference: string, name: string, asker?: Requester): Promise<readonly string[]> {
     const { parts, local, lock, naming, publish } = this.#store
-    const tag = nameToGive(name)
-    const how = naming()
+    const tag = parseNewName(name)
+    const namingOptions = naming()
     const { named } = await lock.shared(async () => {
       const found = await local.lookup(reference)
       if (found === undefined) throw noSuchImage(reference)
-      how.onUse(found.digest)
+      namingOptions.onUse(found.digest)
       const image = { tree: await local.tree(found.digest), tags: [tag] }
-      return await nameImages(parts, local, [image], how)
+      return await nameImages(parts, local, [image], namingOptions)
     })
     return await publish(named, asker)
   }
 
   async costs(
     reference: string,
-    asked: Parameters<ImageCommands['costs']>[1],
+    options: Parameters<ImageCommands['costs']>[1],
   ): Promise<readonly ImageCost[]> {
     const { parts, local, costs } = this.#store
     const found = await local.lookup(reference)
@@ -139,38 +141,41 @@ export class LocalImageCommands implements ImageCommands {
     if (image === undefined) throw noSuchImage(reference)
     const missing = image.config.rootfs.diff_ids.find((diffId) => !parts.layers.isWhole(diffId))
     if (missing !== undefined || costs === undefined) {
-      const why = `layer ${missing ?? ''} is here in a form that is fetched whole`
-      throw new SwarmError('FAILED_PRECONDITION', `image "${reference}": ${why}`)
+      const reason = `layer ${missing ?? ''} is stored in a form that can only be transferred whole`
+      throw new SwarmError('FAILED_PRECONDITION', `image "${reference}": ${reason}`)
     }
-    return await costs(new Set(image.config.rootfs.diff_ids), asked)
+    return await costs(new Set(image.config.rootfs.diff_ids), options)
   }
 
   async prune(options: Parameters<ImageCommands['prune']>[0]): Promise<PrunedImages> {
     const { parts, local, lookup, retention, collect } = this.#store
     const needed = await retention.needed()
     if (needed === undefined) {
-      const why = 'this node is in no swarm, or its swarm has no leader now'
-      throw new SwarmError('UNAVAILABLE', `images: which ones services need is unknown: ${why}`)
+      const reason = 'this node is not in a swarm, or the swarm has no leader'
+      throw new SwarmError(
+        'UNAVAILABLE',
+        `images: cannot determine which images services need: ${reason}`,
+      )
     }
     const inUse = await local.meant(lookup.withDigests(options.inUse))
-    const gone = new Map<Digest, ImageSummary>()
+    const pruned = new Map<Digest, ImageSummary>()
     for (const digest of parts.tags.images()) {
       const image = await local.summary(digest)
       if (image === undefined || needed.has(digest) || inUse.has(digest)) continue
       if ((options.isAll || image.tags.length === 0) && options.isChosen(image)) {
-        gone.set(digest, image)
+        pruned.set(digest, image)
       }
     }
-    if (gone.size === 0) return { untagged: [], deleted: [], freedBytes: 0 }
-    const digests = [...gone.keys()]
+    if (pruned.size === 0) return { untagged: [], deleted: [], freedBytes: 0 }
+    const digests = [...pruned.keys()]
     const names = digests.flatMap((digest) => parts.tags.namesOf(digest))
     await parts.tags.write(() => ({ removeTags: names, removeImages: digests }))
     for (const digest of digests) retention.onRemoval(await local.tree(digest))
     const freedBytes = await collect()
-    await this.#withdraw(names, options.asker)
+    await this.#unpublish(names, options.asker)
     return {
       untagged: names.map(familiar),
-      deleted: [...gone.values()].map(({ id }) => id),
+      deleted: [...pruned.values()].map(({ id }) => id),
       freedBytes,
     }
   }
@@ -181,7 +186,7 @@ export class LocalImageCommands implements ImageCommands {
   ): Promise<{ readonly untagged: readonly string[]; readonly deleted: readonly string[] }> {
     const { parts, local, lookup, retention, collect } = this.#store
     const found = await local.lookup(reference)
-    if (found === undefined) return await this.#removeElsewhere(reference, options.asker)
+    if (found === undefined) return await this.#removeStaleName(reference, options.asker)
     const tree = (await local.maybeTree(found.digest)) ?? unreadableTree(found.digest)
     const { force = false, inUse = [] } = options
     const isInUse = (await local.meant(lookup.withDigests(inUse))).has(found.digest)
@@ -195,7 +200,7 @@ export class LocalImageCommands implements ImageCommands {
       retention.onRemoval(tree)
       await collect()
     }
-    await this.#withdraw(plan.names, options.asker)
+    await this.#unpublish(plan.names, options.asker)
     return {
       untagged: plan.names.map(familiar),
       deleted: deleted.filter((id) => id !== undefined),
@@ -203,10 +208,13 @@ export class LocalImageCommands implements ImageCommands {
   }
 
   /**
-   * Images with the names that these references give them. A name without a tag stands for all its
-   * tags, an id or a digest for none. @throws NOT_FOUND
+   * Resolves references to images and their names. A name without a tag selects all its tags; an ID
+   * or a digest selects the image without any name.
+   * @throws NOT_FOUND
    */
-  async #named(references: readonly string[]): Promise<ReadonlyMap<Digest, readonly string[]>> {
+  async #resolveNames(
+    references: readonly string[],
+  ): Promise<ReadonlyMap<Digest, readonly string[]>> {
     const { parts, local } = this.#store
     const images = new Map<Digest, string[]>()
     const add = (digest: Digest, name?: string): void => {
@@ -228,8 +236,11 @@ export class LocalImageCommands implements ImageCommands {
     return images
   }
 
-  /** A name that only managers of former times have. @throws NOT_FOUND */
-  async #removeElsewhere(
+  /**
+   * Removes a name that only former managers hold.
+   * @throws NOT_FOUND
+   */
+  async #removeStaleName(
     reference: string,
     asker: Requester | undefined,
   ): Promise<{ readonly untagged: readonly string[]; readonly deleted: readonly string[] }> {
@@ -241,23 +252,29 @@ export class LocalImageCommands implements ImageCommands {
     throw noSuchImage(reference)
   }
 
-  /** Tells the swarm of names that were taken away here. */
-  async #withdraw(names: readonly string[], asker: Requester | undefined): Promise<void> {
+  /** Notifies the swarm that names were removed on this node. */
+  async #unpublish(names: readonly string[], asker: Requester | undefined): Promise<void> {
     try {
       await this.#store.names.publish(asker)
       await this.#store.names.clear(names, asker)
     } catch (error) {
       if (!isSwarmError(error)) throw error
-      this.#store.log.warn({ names, err: errorText(error) }, 'names of removed images may be left')
+      this.#store.log.warn(
+        { names, err: errorText(error) },
+        'failed to unpublish the names of removed images',
+      )
     }
   }
 }
 
-/** In full. @throws INVALID_ARGUMENT */
-function nameToGive(name: string): string {
+/**
+ * Returns the canonical form of a name that is about to be assigned.
+ * @throws INVALID_ARGUMENT
+ */
+function parseNewName(name: string): string {
   const parsed = parseReference(name)
   if (parsed.digest === undefined) return canonicalTag(parsed)
-  throw new SwarmError('INVALID_ARGUMENT', `image "${name}": a name cannot have a digest`)
+  throw new SwarmError('INVALID_ARGUMENT', `image "${name}": a tag must not include a digest`)
 }
 
 function noSuchImage(reference: string): SwarmError {

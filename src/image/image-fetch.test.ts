@@ -1,4 +1,4 @@
-/** Images that come from other nodes: who has them, what lies, what breaks off. */
+/** Tests fetching images from peers, including peers that send bad data or disconnect. */
 import { execFileSync } from 'node:child_process'
 import { existsSync, readFileSync, writeFileSync } from 'node:fs'
 import { gzipSync } from 'node:zlib'
@@ -23,7 +23,7 @@ interface Cluster extends AsyncDisposable {
   store(name: string): Promise<ImageStore>
 }
 
-async function cluster(): Promise<Cluster> {
+async function createCluster(): Promise<Cluster> {
   const directory = await temporaryDirectory()
   const network = new PeerNetwork()
   const stores: ImageStore[] = []
@@ -42,8 +42,8 @@ async function cluster(): Promise<Cluster> {
   }
 }
 
-test('a node fetches an image from the node that has it, and serves it on', async (t) => {
-  await using world = await cluster()
+test('a node fetches an image from a peer and then serves it to others', async (t) => {
+  await using world = await createCluster()
   const a = await world.store('a')
   const b = await world.store('b')
   await load(a, dockerArchive(['web:1'], [baseLayer, bigLayer]))
@@ -63,8 +63,8 @@ test('a node fetches an image from the node that has it, and serves it on', asyn
   t.is((await c.ensure('web:1')).layerDirectories.length, 2)
 })
 
-test('an image that nobody has is NOT_FOUND; with silent nodes it is UNAVAILABLE', async (t) => {
-  await using world = await cluster()
+test('a missing image is NOT_FOUND, or UNAVAILABLE if peers do not respond', async (t) => {
+  await using world = await createCluster()
   await world.store('a')
   const b = await world.store('b')
   t.is((await refusal(b.ensure('web:1'))).code, 'NOT_FOUND')
@@ -75,26 +75,26 @@ test('an image that nobody has is NOT_FOUND; with silent nodes it is UNAVAILABLE
   t.is((await refusal(b.ensure(`web@${sha256(baseLayer)}`))).code, 'UNAVAILABLE')
 })
 
-test('a question that takes too long ends with the reason of its caller', async (t) => {
-  await using world = await cluster()
+test('an aborted lookup fails with the abort reason of its caller', async (t) => {
+  await using world = await createCluster()
   await world.store('a')
   const b = await world.store('b')
   world.network.hang('a')
-  const limit = new AbortController()
-  const work = refusal(b.resolve('web:1', { signal: limit.signal }))
-  limit.abort(new SwarmError('TIMED_OUT', 'image web:1: no answer'))
-  t.is((await work).code, 'TIMED_OUT')
+  const controller = new AbortController()
+  const pending = refusal(b.resolve('web:1', { signal: controller.signal }))
+  controller.abort(new SwarmError('TIMED_OUT', 'image web:1: no answer'))
+  t.is((await pending).code, 'TIMED_OUT')
 })
 
-/** But for the piece and the chunk in which each connection broke. */
+/** Whether the layer was sent once, allowing for the piece and chunk lost at each disconnect. */
 function isSentOnce({ downloads, totalBytes }: PeerNetwork): boolean {
   const breaks = downloads.filter(({ isCut }) => isCut).length
   const lostBytes = breaks * (CHUNK_BYTES.max + 16_384)
   return totalBytes < 1.02 * bigLayer.length + lostBytes
 }
 
-test('a download goes on where a failed peer stopped', async (t) => {
-  await using world = await cluster()
+test('a download resumes where a failed peer stopped', async (t) => {
+  await using world = await createCluster()
   const tar = dockerArchive(['web:1'], [bigLayer])
   for (const name of ['a', 'b', 'c']) await load(await world.store(name), tar)
   const target = await world.store('d')
@@ -104,8 +104,8 @@ test('a download goes on where a failed peer stopped', async (t) => {
   t.true(isSentOnce(world.network))
 })
 
-test('one node whose connection breaks again and again is enough', async (t) => {
-  await using world = await cluster()
+test('a download completes from a single peer that disconnects repeatedly', async (t) => {
+  await using world = await createCluster()
   await load(await world.store('a'), dockerArchive(['web:1'], [bigLayer]))
   const target = await world.store('b')
   world.network.cutAfter('a', 150_000)
@@ -113,8 +113,8 @@ test('one node whose connection breaks again and again is enough', async (t) => 
   t.true(isSentOnce(world.network))
 })
 
-test('a node that is away for a moment sends the rest when it is back', async (t) => {
-  await using world = await cluster()
+test('a peer that is briefly offline sends the rest when it returns', async (t) => {
+  await using world = await createCluster()
   await load(await world.store('a'), dockerArchive(['web:1'], [bigLayer]))
   const target = await world.store('b')
   world.network.cutAfter('a', 150_000)
@@ -127,17 +127,17 @@ test('a node that is away for a moment sends the rest when it is back', async (t
   t.true(isSentOnce(world.network))
 })
 
-/** So much sooner a silent peer is given up; one that is busy must not seem silent. */
-const FASTER = 6
+/** Speeds up the stall timeout, but not so much that a busy peer appears to have stalled. */
+const SPEEDUP = 6
 
-test('a peer that stalls is left for another', async (t) => {
-  await using world = await cluster()
+test('a download switches to another peer when one stalls', async (t) => {
+  await using world = await createCluster()
   const tar = dockerArchive(['web:1'], [bigLayer])
   await load(await world.store('a'), tar)
   await load(await world.store('b'), tar)
   const fast: Clock = {
     ...systemClock,
-    after: (delayMs, callback) => systemClock.after(delayMs / FASTER, callback),
+    after: (delayMs, callback) => systemClock.after(delayMs / SPEEDUP, callback),
   }
   world.network.stall('a')
   const peers = world.network.node('c')
@@ -147,8 +147,8 @@ test('a peer that stalls is left for another', async (t) => {
   t.is((await target.ensure(`web@${digest}`)).layerDirectories.length, 1)
 })
 
-test('a corrupted blob is refused and another node is used', async (t) => {
-  await using world = await cluster()
+test('a corrupted blob is rejected and fetched from another node', async (t) => {
+  await using world = await createCluster()
   const tar = dockerArchive(['web:1'], [bigLayer])
   for (const name of ['a', 'b']) await load(await world.store(name), tar)
   const target = await world.store('c')
@@ -157,8 +157,8 @@ test('a corrupted blob is refused and another node is used', async (t) => {
   t.is(readFileSync(`${ready.layerDirectories[0] ?? ''}/big`).length, 400_000)
 })
 
-test('when a corrupted piece and a good one were joined, each peer is tried alone', async (t) => {
-  await using world = await cluster()
+test('after corrupted and good pieces are combined, each peer is tried on its own', async (t) => {
+  await using world = await createCluster()
   const tar = dockerArchive(['web:1'], [bigLayer])
   for (const name of ['a', 'b']) await load(await world.store(name), tar)
   const target = await world.store('c')
@@ -167,8 +167,8 @@ test('when a corrupted piece and a good one were joined, each peer is tried alon
   t.is((await target.ensure('web:1')).layerDirectories.length, 1)
 })
 
-test('a damaged document hides no other image, heals from peers, can be removed', async (t) => {
-  await using world = await cluster()
+test('a damaged document does not hide other images and can be refetched or removed', async (t) => {
+  await using world = await createCluster()
   const a = await world.store('a')
   await load(a, dockerArchive(['web:1'], [appLayer]))
   const { digest = '' } = (await a.find('web:1')) ?? {}
@@ -199,8 +199,8 @@ test('a damaged document hides no other image, heals from peers, can be removed'
   t.is((await again.list()).length, 1)
 })
 
-test('when every peer lies, nothing is stored', async (t) => {
-  await using world = await cluster()
+test('nothing is stored when every peer sends bad data', async (t) => {
+  await using world = await createCluster()
   await load(await world.store('a'), dockerArchive(['web:1'], [bigLayer]))
   const target = await world.store('b')
   world.network.corrupt('a')
@@ -210,8 +210,8 @@ test('when every peer lies, nothing is stored', async (t) => {
   t.false(existsSync(`${world.path}/b/blobs/sha256/${digestHex(sha256(bigLayer))}`))
 })
 
-test('a caller that withdraws leaves the work to the others', async (t) => {
-  await using world = await cluster()
+test('a fetch continues for the other callers when one cancels', async (t) => {
+  await using world = await createCluster()
   await load(await world.store('a'), dockerArchive(['web:1'], [bigLayer]))
   const target = await world.store('b')
   const { digest = '' } = (await target.resolve('web:1')) ?? {}
@@ -223,8 +223,8 @@ test('a caller that withdraws leaves the work to the others', async (t) => {
   t.is((await second).layerDirectories.length, 1)
 })
 
-test('the latest load of a name wins everywhere, whoever is asked', async (t) => {
-  await using world = await cluster()
+test('the latest load of a name wins on every node', async (t) => {
+  await using world = await createCluster()
   const a = await world.store('a')
   const b = await world.store('b')
   const c = await world.store('c')
@@ -238,8 +238,8 @@ test('the latest load of a name wins everywhere, whoever is asked', async (t) =>
   t.truthy(await c.resolve('web:1'))
 })
 
-test('a layer blob that has rotted on disk is fetched again', async (t) => {
-  await using world = await cluster()
+test('a layer blob that is corrupted on disk is fetched again', async (t) => {
+  await using world = await createCluster()
   const tar = dockerArchive(['web:1'], [gzipSync(bigLayer)], { diffIds: [sha256(bigLayer)] })
   await load(await world.store('a'), tar)
   const path = `${world.path}/b`
@@ -259,21 +259,21 @@ test('a layer blob that has rotted on disk is fetched again', async (t) => {
   t.is((await b.ensure('web:1')).layerDirectories.length, 1)
 })
 
-test('closing ends a running fetch with SHUTTING_DOWN', async (t) => {
-  await using world = await cluster()
+test('closing the store aborts a running fetch with SHUTTING_DOWN', async (t) => {
+  await using world = await createCluster()
   await load(await world.store('a'), dockerArchive(['web:1'], [bigLayer]))
   const b = await world.store('b')
   const { digest = '' } = (await b.resolve('web:1')) ?? {}
   world.network.stall('a')
-  const work = refusal(b.ensure(`web@${digest}`))
+  const pending = refusal(b.ensure(`web@${digest}`))
   while (world.network.downloads.length === 0) await new Promise((done) => setImmediate(done))
   await b.close()
-  t.is((await work).code, 'SHUTTING_DOWN')
+  t.is((await pending).code, 'SHUTTING_DOWN')
   t.is((await refusal(b.ensure('web:1'))).code, 'SHUTTING_DOWN')
 })
 
-test('a peer that asks for a path, a negative offset or nonsense gets a refusal', async (t) => {
-  await using world = await cluster()
+test('a peer request with a path, a negative offset or a malformed body is rejected', async (t) => {
+  await using world = await createCluster()
   await load(await world.store('a'), dockerArchive(['web:1'], [appLayer]))
   const peers = world.network.node('evil')
   const { signal } = new AbortController()

@@ -1,6 +1,6 @@
 /**
- * Fetches one image for one host from wherever it is: documents from the root down, only the branch
- * that this host runs, then the layers.
+ * Fetches an image from any source: first the documents from the root down, following only the
+ * branch for this host's platform, then the layers.
  */
 import { SwarmError, isSwarmError } from '../base/errors.ts'
 import { MAX_DOCUMENT_BYTES, documentTooLarge } from './storage/content-store.ts'
@@ -13,42 +13,44 @@ import type { Descriptor } from './oci/oci-document.ts'
 import { choosePlatform, isImagePlatform } from './oci/platform.ts'
 import type { Platform } from './oci/platform.ts'
 
-/** Indexes inside indexes. */
+/** Maximum nesting depth of indexes. */
 const MAX_DEPTH = 4
-/** Entries of an index without a platform that are looked into. */
+/** Maximum number of index entries without a platform that are examined. */
 const MAX_UNTYPED = 16
-/** Layers that are fetched at once. */
-const DOWNLOADS_AT_ONCE = 2
+const MAX_CONCURRENT_DOWNLOADS = 2
 
 /** An index, a manifest or a config. */
-export interface WantedDocument {
+export interface DocumentRequest {
   readonly type: 'manifest' | 'config'
   readonly digest: Digest
-  /** Bytes, where a descriptor says it: not of the root. */
+  /** Size in bytes according to the descriptor. The root document has no descriptor. */
   readonly size?: number
 }
 
-/** Where content comes from: other nodes, or a registry. What it brings has its digest and size. */
+/**
+ * A source of content: other nodes or a registry. It verifies the digest and size of everything
+ * that it fetches.
+ */
 export interface ImageSource {
   /**
    * Fetches an index, manifest or config of the image `subject` into the store.
-   * @returns false when the source has nothing of it
+   * @returns false if the source does not have the document
    * @throws UNAVAILABLE, STORAGE_FULL, ABORTED
    */
   fetchDocument(
-    wanted: WantedDocument,
+    request: DocumentRequest,
     options: { readonly subject: string; readonly signal: AbortSignal },
   ): Promise<boolean>
   /** Fetches a blob into the store. @throws UNAVAILABLE, STORAGE_FULL, ABORTED */
   fetchBlob(digest: Digest, sizeBytes: number, signal: AbortSignal): Promise<void>
   /**
-   * Makes this node have a layer in another way than by its blob; false: the source cannot.
+   * Fetches a layer without downloading its blob. Returns false if the source cannot do that.
    * @throws UNAVAILABLE, STORAGE_FULL, ABORTED
    */
   fetchLayer?(diffId: Digest, signal: AbortSignal): Promise<boolean>
 }
 
-/** One image that is to be fetched. */
+/** The context for fetching one image. */
 export interface Fetch {
   readonly source: ImageSource
   readonly content: ContentStore
@@ -58,7 +60,7 @@ export interface Fetch {
 }
 
 /**
- * Brings everything that `fetch.host` needs of the image `digest` into the store.
+ * Fetches the parts of the image `digest` that `fetch.host` needs into the store.
  * @throws NOT_FOUND, UNAVAILABLE, STORAGE_FULL, INVALID_ARGUMENT, ABORTED
  */
 export async function fetchImage(fetch: Fetch, digest: Digest): Promise<void> {
@@ -66,16 +68,24 @@ export async function fetchImage(fetch: Fetch, digest: Digest): Promise<void> {
   const image = imageOf(await readImageTree(fetch.content, digest), fetch.host)
   if (image === undefined) throw noPlatform(fetch.subject, fetch.host)
   const { source, content, signal } = fetch
-  await eachOf(layersOf(image), DOWNLOADS_AT_ONCE, async ({ digest: blob, diffId, size }) => {
-    if (content.has(blob) || content.has(diffId)) return
-    if ((await source.fetchLayer?.(diffId, signal)) === true) return
-    await source.fetchBlob(blob, size, signal)
-  })
+  await eachOf(
+    layersOf(image),
+    MAX_CONCURRENT_DOWNLOADS,
+    async ({ digest: blob, diffId, size }) => {
+      if (content.has(blob) || content.has(diffId)) return
+      if ((await source.fetchLayer?.(diffId, signal)) === true) return
+      await source.fetchBlob(blob, size, signal)
+    },
+  )
 }
 
-async function fetchDocuments(fetch: Fetch, wanted: WantedDocument, depth: number): Promise<void> {
-  const { digest } = wanted
-  await fetchDocument(fetch, wanted)
+async function fetchDocuments(
+  fetch: Fetch,
+  request: DocumentRequest,
+  depth: number,
+): Promise<void> {
+  const { digest } = request
+  await fetchDocument(fetch, request)
   const bytes = await fetch.content.document(digest)
   const document = decodeImageDocument(bytes, `manifest ${digest}`)
   if (document.type === 'manifest') {
@@ -86,14 +96,14 @@ async function fetchDocuments(fetch: Fetch, wanted: WantedDocument, depth: numbe
   if (depth >= MAX_DEPTH) {
     throw new SwarmError('INVALID_ARGUMENT', `${fetch.subject}: indexes are nested too deeply`)
   }
-  for (const child of branches(document.index.manifests, fetch)) {
-    const { digest: below, size } = child
-    await fetchDocuments(fetch, { type: 'manifest', digest: below, size }, depth + 1)
+  for (const child of selectBranches(document.index.manifests, fetch)) {
+    const { digest: childDigest, size } = child
+    await fetchDocuments(fetch, { type: 'manifest', digest: childDigest, size }, depth + 1)
   }
 }
 
-/** The entry for this host, or the entries that do not name a platform. */
-function branches(entries: readonly Descriptor[], fetch: Fetch): readonly Descriptor[] {
+/** Returns the entry for this host or, failing that, the entries without a platform. */
+function selectBranches(entries: readonly Descriptor[], fetch: Fetch): readonly Descriptor[] {
   const images = entries.filter(leadsToImage)
   const typed = images.flatMap((entry) =>
     entry.platform && isImagePlatform(entry.platform) ? [{ entry, platform: entry.platform }] : [],
@@ -105,15 +115,15 @@ function branches(entries: readonly Descriptor[], fetch: Fetch): readonly Descri
   return untyped
 }
 
-async function fetchDocument(fetch: Fetch, wanted: WantedDocument): Promise<void> {
-  const { digest, size = 0 } = wanted
+async function fetchDocument(fetch: Fetch, request: DocumentRequest): Promise<void> {
+  const { digest, size = 0 } = request
   if (size > MAX_DOCUMENT_BYTES) {
     throw documentTooLarge(`${fetch.subject}: ${digest}`)
   }
   if (fetch.content.has(digest) && !(await isIntact(fetch.content, digest))) {
     await fetch.content.delete(digest)
   }
-  if (await fetch.source.fetchDocument(wanted, fetch)) return
+  if (await fetch.source.fetchDocument(request, fetch)) return
   throw notFound(fetch.subject)
 }
 
@@ -129,6 +139,6 @@ async function isIntact(content: ContentStore, digest: Digest): Promise<boolean>
 
 /** The error for an image that no reachable node has. */
 export function notFound(subject: string): SwarmError {
-  const advice = 'load it on a manager, or pull it there'
+  const advice = 'load or pull it on a manager'
   return new SwarmError('NOT_FOUND', `${subject}: not found on any reachable node; ${advice}`)
 }

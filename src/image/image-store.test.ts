@@ -1,4 +1,4 @@
-/** What the store keeps: names, references, removal, restarts, crashes, full disks. */
+/** Tests names, references, removal, restarts, crashes and full disks. */
 import { execFileSync, spawnSync } from 'node:child_process'
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { fileURLToPath } from 'node:url'
@@ -13,7 +13,7 @@ import {
 } from './testing/image-fixtures.ts'
 import { baseLayer, appLayer, open, load, refusal, contents } from './testing/store-steps.ts'
 
-test('a reference may be a name, a digest, an id or a unique prefix of one', async (t) => {
+test('a reference may be a name, a digest, an ID or a unique ID prefix', async (t) => {
   await using directory = await temporaryDirectory()
   await using store = await open(directory.path)
   await load(store, dockerArchive(['web:latest'], [appLayer]))
@@ -29,7 +29,7 @@ test('a reference may be a name, a digest, an id or a unique prefix of one', asy
   t.is((await refusal(store.ensure('nothing'))).code, 'NOT_FOUND')
 })
 
-test('the prefix of several ids is refused, and as a name in use it stands for all of them', async (t) => {
+test('an ambiguous ID prefix is rejected, and marks every matching image as in use', async (t) => {
   await using directory = await temporaryDirectory()
   await using store = await open(directory.path)
   const images = new Map<string, string>()
@@ -50,7 +50,7 @@ test('the prefix of several ids is refused, and as a name in use it stands for a
   }
 })
 
-test('removing takes names first, the image with its last one, and then content', async (t) => {
+test('remove untags an image and deletes it and its content with the last tag', async (t) => {
   await using directory = await temporaryDirectory()
   await using store = await open(directory.path)
   await load(store, dockerArchive(['other:1'], [baseLayer]))
@@ -69,7 +69,7 @@ test('removing takes names first, the image with its last one, and then content'
   t.truthy(await store.ensure('other:1'))
 })
 
-test('a name that running tasks use can be taken away by force, the content stays', async (t) => {
+test('a tag that running tasks use can be force-removed, and the content is kept', async (t) => {
   await using directory = await temporaryDirectory()
   await using store = await open(directory.path)
   await load(store, dockerArchive(['web:1'], [appLayer]))
@@ -79,7 +79,7 @@ test('a name that running tasks use can be taken away by force, the content stay
   t.truthy(await store.ensure(id))
 })
 
-test('everything is there again after a restart; what a crash left is deleted', async (t) => {
+test('images survive a restart, and files left by a crash are deleted', async (t) => {
   await using directory = await temporaryDirectory()
   const { path } = directory
   {
@@ -97,7 +97,7 @@ test('everything is there again after a restart; what a crash left is deleted', 
   t.is((await store.ensure('web:1')).layerDirectories.length, 1)
 })
 
-test('a process that is killed while it loads leaves nothing visible', async (t) => {
+test('a process that is killed during a load leaves nothing visible', async (t) => {
   await using directory = await temporaryDirectory()
   const { path } = directory
   const large = tarOf([{ path: 'large', content: Buffer.alloc(8 << 20, 1) }, { path: 'z' }])
@@ -113,7 +113,7 @@ test('a process that is killed while it loads leaves nothing visible', async (t)
 })
 
 needing('root', 'mounts')(
-  'a full disk is STORAGE_FULL, leaves nothing behind, and room is used again',
+  'a full disk fails with STORAGE_FULL, and the space is reclaimed',
   async (t) => {
     await using directory = await temporaryDirectory()
     const path = `${directory.path}/disk`
@@ -128,7 +128,7 @@ needing('root', 'mounts')(
     const tooLarge = tarOf([{ path: 'f', content: Buffer.alloc(8 << 20, 1) }])
     t.is((await refusal(load(store, dockerArchive(['web:1'], [tooLarge])))).code, 'STORAGE_FULL')
     t.deepEqual(contents(path), before)
-    // The blob fits, the unpacked layer beside it does not: the child meets the full disk.
+    // The blob fits but the unpacked layer does not, so the child process hits the full disk.
     const inChild = tarOf([{ path: 'f', content: Buffer.alloc(4 << 20, 1) }])
     t.is((await refusal(load(store, dockerArchive(['web:1'], [inChild])))).code, 'STORAGE_FULL')
     t.deepEqual(contents(path), before)
@@ -137,13 +137,13 @@ needing('root', 'mounts')(
   },
 )
 
-test('an index of names that is damaged stops the start with a clear error', async (t) => {
+test('a damaged images.json makes opening the store fail with STORAGE_CORRUPT', async (t) => {
   await using directory = await temporaryDirectory()
   writeFileSync(`${directory.path}/images.json`, '{"version":1')
   t.is((await refusal(open(directory.path))).code, 'STORAGE_CORRUPT')
 })
 
-test('withdrawing a load leaves nothing', async (t) => {
+test('a cancelled load leaves nothing behind', async (t) => {
   await using directory = await temporaryDirectory()
   await using store = await open(directory.path)
   const controller = new AbortController()
@@ -157,23 +157,20 @@ test('withdrawing a load leaves nothing', async (t) => {
   t.deepEqual(contents(directory.path), [])
 })
 
-needing('root', 'overlays')(
-  'the kernel stacks the layers and hides what a whiteout names',
-  async (t) => {
-    await using directory = await temporaryDirectory()
-    const { path } = directory
-    await using store = await open(`${path}/store`)
-    const opaque = tarOf([{ path: 'd/.wh..wh..opq' }, { path: 'd/new', content: 'x' }])
-    const lower = tarOf([{ path: 'd/old', content: 'x' }])
-    await load(store, dockerArchive(['web:1'], [baseLayer, lower, appLayer, opaque, appLayer]))
-    const { layerDirectories } = await store.ensure('web:1')
-    t.is(layerDirectories.length, 4)
-    for (const name of ['up', 'work', 'root']) mkdirSync(`${path}/${name}`)
-    const lowers = layerDirectories.toReversed().join(':')
-    const options = `lowerdir=${lowers},upperdir=${path}/up,workdir=${path}/work`
-    const mount = `mount -t overlay overlay -o ${options} ${path}/root`
-    const script = `${mount} && cd ${path}/root && find . | sort`
-    const seen = execFileSync('unshare', ['-m', 'sh', '-c', script]).toString().trim().split('\n')
-    t.deepEqual(seen, ['.', './app', './d', './d/new', './etc', './etc/name'])
-  },
-)
+needing('root', 'overlays')('overlayfs stacks the layers and hides whited-out files', async (t) => {
+  await using directory = await temporaryDirectory()
+  const { path } = directory
+  await using store = await open(`${path}/store`)
+  const opaque = tarOf([{ path: 'd/.wh..wh..opq' }, { path: 'd/new', content: 'x' }])
+  const lower = tarOf([{ path: 'd/old', content: 'x' }])
+  await load(store, dockerArchive(['web:1'], [baseLayer, lower, appLayer, opaque, appLayer]))
+  const { layerDirectories } = await store.ensure('web:1')
+  t.is(layerDirectories.length, 4)
+  for (const name of ['up', 'work', 'root']) mkdirSync(`${path}/${name}`)
+  const lowers = layerDirectories.toReversed().join(':')
+  const options = `lowerdir=${lowers},upperdir=${path}/up,workdir=${path}/work`
+  const mount = `mount -t overlay overlay -o ${options} ${path}/root`
+  const script = `${mount} && cd ${path}/root && find . | sort`
+  const seen = execFileSync('unshare', ['-m', 'sh', '-c', script]).toString().trim().split('\n')
+  t.deepEqual(seen, ['.', './app', './d', './d/new', './etc', './etc/name'])
+})

@@ -1,15 +1,16 @@
 /**
- * The images of one node: loaded here or fetched from peers, unpacked, listed, removed.
+ * The image store of one node. It loads images or fetches them from peers, and unpacks, lists and
+ * removes them.
  *
  * ```
  *  load ──► archive ──► content store ──► layers (unpacked) ──► tag table
  *  ensure ─► peers ───────┘                                  └─► ReadyImage
  * ```
  *
- * Invariants: every name in the table leads to content on this node; content that no image reaches
- * is collected, but never while something is being brought in (`CollectionLock`); bytes from peers
- * are trusted only as far as their digest matches. Where bytes come from (`peer-fetcher.ts`) and
- * how they are stored (`content-store.ts`) can change without touching this file.
+ * Invariants: every name in the table points to content on this node; unreferenced content is
+ * collected, but never while content is being added (`CollectionLock`); data from peers is trusted
+ * only if it matches its digest. How content is fetched (`peer-fetcher.ts`) and stored
+ * (`content-store.ts`) can change without touching this file.
  */
 import { mkdir } from 'node:fs/promises'
 import type { Requester } from '../identity/requester.ts'
@@ -52,7 +53,7 @@ import { ServiceImages } from './registry/service-images.ts'
 import type { ServiceFetch } from './registry/service-images.ts'
 import { Retention } from './gc/retention.ts'
 import type { WantedImages } from './gc/retention.ts'
-import { SharedWork } from './single-flight.ts'
+import { SingleFlight } from './single-flight.ts'
 import { NO_SWARM_NAMES, OPEN_ACCESS } from './swarm-ports.ts'
 import type { ImageAccess, SwarmNames } from './swarm-ports.ts'
 import { TagTable } from './storage/tag-table.ts'
@@ -61,40 +62,38 @@ import { DEFAULT_UNPACK_LIMITS } from './unpack/layer-unpacker.ts'
 import type { UnpackLimits } from './unpack/layer-unpacker.ts'
 import { UnfinishedImages } from './storage/unfinished-images.ts'
 
-/** What the store is built from. Without `peers` it only knows images that were loaded here. */
+/** Dependencies of the store. Without `peers`, it only knows images loaded on this node. */
 export interface ImageComponents {
   readonly clock: Clock
   readonly log: Logger
   readonly random: Random
   readonly peers?: ImagePeers | undefined
-  /** Default: unknown, so nothing is deleted for being unwanted. */
+  /** By default the required images are unknown, so no image is deleted for being unused. */
   readonly wanted?: WantedImages
-  /** Default: names mean what they mean here and on peers. */
+  /** By default names are resolved from this node and its peers. */
   readonly names?: SwarmNames
-  /** Default: other nodes may fetch everything. */
+  /** By default other nodes may fetch everything. */
   readonly access?: ImageAccess
-  /** Asks registries. Default: Node's. */
+  /** HTTP client for registries. Defaults to Node's `fetch`. */
   readonly fetch?: Fetcher
 }
 
-/** Plain options. */
 interface ImageOptions {
-  /** Holds `blobs/`, `layers/`, `ingest/`, `images.json`; made if missing. */
+  /** Holds `blobs/`, `layers/`, `ingest/` and `images.json`. It is created if missing. */
   readonly directory: string
-  /** This machine's platform unless given. */
+  /** Defaults to this machine's platform. */
   readonly platform?: Platform
   readonly limits?: UnpackLimits
-  /** Absent: no registry is ever asked. */
+  /** If undefined, the store never contacts a registry. */
   readonly registries?: RegistrySettings | undefined
 }
 
-/** For whom an image is fetched, and for how long. */
-type ImageAsker = Pick<ServiceFetch, 'signal' | 'credentials'>
+/** The abort signal and registry credentials for a fetch. */
+type FetchOptions = Pick<ServiceFetch, 'signal' | 'credentials'>
 
-/** Implements {@link Images}. */
 export class ImageStore implements Images, RegistryImages, AsyncDisposable {
   readonly commands: LocalImageCommands
-  /** This node as a registry. */
+  /** Serves this node's images as a registry. */
   readonly endpoint: ImageEndpoint
   readonly #log: Logger
   readonly #clock: Clock
@@ -106,8 +105,8 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
   readonly #registries: Registries | undefined
   readonly #services: ServiceImages
   readonly #lock = new CollectionLock()
-  readonly #work = new SharedWork<ReadyImage>()
-  /** Images that are ready; emptied by every collection. */
+  readonly #preparations = new SingleFlight<ReadyImage>()
+  /** Cache of ready images. Every garbage collection clears it. */
   readonly #ready = new Map<Digest, ReadyImage>()
   readonly #closing = new AbortController()
   readonly #retention: Retention
@@ -140,12 +139,12 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
       lookup: this.#lookup,
       registries: this.#registries,
     })
-    const wanted = async (): ReturnType<WantedImages> => {
+    const required = async (): ReturnType<WantedImages> => {
       const references = await components.wanted?.()
       return references && this.#lookup.withDigests(references)
     }
     const { tags } = parts
-    this.#retention = new Retention({ clock, log, tags, local, wanted, directory })
+    this.#retention = new Retention({ clock, log, tags, local, wanted: required, directory })
     const common = { clock, log, parts, local, lock: this.#lock, retention: this.#retention }
     this.#collector = new ImageCollector({
       ...common,
@@ -159,8 +158,8 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
       names,
       lookup: this.#lookup,
       naming: () => this.#naming(),
-      publish: (named, asker) => publishNames(names, named, asker),
-      costs: side && ((...asked) => side.costs(...asked)),
+      publish: (named, fetchOptions) => publishNames(names, named, fetchOptions),
+      costs: side && ((...args) => side.costs(...args)),
       collect: () => this.#collector.collect(),
     }
     this.commands = new LocalImageCommands(shared)
@@ -170,13 +169,13 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
       random: components.random,
       images: this,
       closing: this.#closing.signal,
-      withRoom: (work) => this.#withRoom(work),
+      withRoom: (work) => this.#retryIfDiskFull(work),
     })
     side?.serve({ local, lookup: this.#lookup }, (digest) => this.#retention.onQuestion(digest))
   }
 
   /**
-   * Opens the store, deletes what a crash left behind, and answers peers from then on.
+   * Opens the store, cleans up after any crash and starts serving peers.
    * @throws STORAGE_CORRUPT, STORAGE_FULL
    */
   static async open(components: ImageComponents, options: ImageOptions): Promise<ImageStore> {
@@ -197,7 +196,7 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
     await store.#collector.collect()
     store.#collecting = store.#collector.nowAndThen(store.#closing.signal, async () => {
       await store.endpoint.uploads.expire()
-      // What was given up for want of room is no manager's any more.
+      // Unpublish the names of images that were evicted to free disk space.
       await store.#names.publish()
     })
     return store
@@ -212,12 +211,15 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
     if (ready !== undefined) return ready
     const prepare = (signal: AbortSignal): Promise<ReadyImage> =>
       this.#lock.shared(() => this.#prepare(reference, target, { signal, credentials }))
-    const run = (): Promise<ReadyImage> => this.#once(target.digest, prepare, options)
-    return await this.#withRoom(run)
+    const run = (): Promise<ReadyImage> => this.#prepareOnce(target.digest, prepare, options)
+    return await this.#retryIfDiskFull(run)
   }
 
-  /** Does work for all who ask; who has an account tries it where another's was refused. */
-  async #once(
+  /**
+   * Shares one preparation among concurrent callers. If the registry rejects the caller that
+   * started it, a caller with credentials retries with its own.
+   */
+  async #prepareOnce(
     digest: Digest,
     prepare: (signal: AbortSignal) => Promise<ReadyImage>,
     { signal, credentials }: RegistryOptions,
@@ -229,7 +231,7 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
         return prepare(shared)
       }
       try {
-        return await this.#work.run(`image ${digest}`, work, signal)
+        return await this.#preparations.run(`image ${digest}`, work, signal)
       } catch (error) {
         if (isOwn || !isSwarmError(error, 'PERMISSION_DENIED')) throw error
       }
@@ -246,12 +248,12 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
     options: RegistryOptions = {},
   ): Promise<ResolvedImage | undefined> {
     this.#checkOpen()
-    const meaning = await this.#services.meaning(reference, options)
-    if (meaning === undefined) return undefined
-    const { digest, origin, manifest } = meaning
+    const resolution = await this.#services.meaning(reference, options)
+    if (resolution === undefined) return undefined
+    const { digest, origin, manifest } = resolution
     this.#retention.onUse(digest)
     const platforms =
-      meaning.platforms ?? availablePlatforms(await this.#local.tree(meaning.digest))
+      resolution.platforms ?? availablePlatforms(await this.#local.tree(resolution.digest))
     return { digest, platforms, ...(origin && { origin }), ...(manifest && { manifest }) }
   }
 
@@ -268,11 +270,11 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
     tar: AsyncIterable<Uint8Array>,
     options: { readonly signal?: AbortSignal; readonly asker?: Requester } = {},
   ): AsyncGenerator<string, void> {
-    const how = this.#naming()
+    const settings = this.#naming()
     const signal = this.#untilClosed(options.signal)
     try {
       const { lines, named } = await this.#lock.shared(() =>
-        loadArchive(this.#parts, this.#local, tar, { signal, ...how }),
+        loadArchive(this.#parts, this.#local, tar, { signal, ...settings }),
       )
       this.#log.info({ lines }, 'images loaded')
       await this.#collector.shedBlobs()
@@ -293,9 +295,9 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
     const platform = options.platform === undefined ? undefined : parsePlatform(options.platform)
     const found = await registries.find(reference, { ...options, signal })
     const parts = { clock: this.#clock, log: this.#log, parts: this.#parts, local: this.#local }
-    const how = { ...this.#naming(), signal, platform, onStep: options.onStep }
-    const named = await this.#withRoom(() =>
-      this.#lock.shared(() => pullImage(parts, reference, found, how)),
+    const settings = { ...this.#naming(), signal, platform, onStep: options.onStep }
+    const named = await this.#retryIfDiskFull(() =>
+      this.#lock.shared(() => pullImage(parts, reference, found, settings)),
     )
     this.#log.info({ image: reference, digest: found.manifest.digest }, 'image pulled')
     await this.#collector.shedBlobs()
@@ -309,20 +311,20 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
 
   async push(reference: string, options: TransferOptions): Promise<void> {
     const repository = this.#openRegistries().target(reference, options.credentials)
-    const how = { ...options, repository, signal: this.#untilClosed(options.signal) }
+    const settings = { ...options, repository, signal: this.#untilClosed(options.signal) }
     const parts = { clock: this.#clock, parts: this.#parts, local: this.#local }
-    await this.#lock.shared(() => pushImage(parts, reference, how))
+    await this.#lock.shared(() => pushImage(parts, reference, settings))
   }
 
-  async remove(...given: Parameters<Images['remove']>): ReturnType<Images['remove']> {
+  async remove(...args: Parameters<Images['remove']>): ReturnType<Images['remove']> {
     this.#checkOpen()
-    return await this.commands.remove(...given)
+    return await this.commands.remove(...args)
   }
 
-  /** Stops all work; a running load ends at its next bytes. Content stays. */
+  /** Stops all operations and leaves the content on disk. A running load stops at its next read. */
   async close(): Promise<void> {
     this.#closing.abort(new SwarmError('SHUTTING_DOWN', 'images: the store is closed'))
-    await this.#work.close()
+    await this.#preparations.close()
     await this.endpoint.uploads.close()
     await this.#parts.layers.close()
     await this.#collecting
@@ -333,19 +335,19 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
     await this.close()
   }
 
-  /** Images by the names that were given to them here. */
-  given(): ReadonlyMap<string, Tag> {
+  /** Returns the tags that were assigned on this node, excluding those learned by fetching. */
+  assignedTags(): ReadonlyMap<string, Tag> {
     return new Map([...this.#parts.tags.tags()].filter(([, tag]) => !tag.isLearned))
   }
 
-  /** What an image that is here runs on; nothing when it is damaged. */
+  /** Returns the platforms of a local image, or an empty list if the image is damaged. */
   async platformsOf(digest: Digest): Promise<readonly ImagePlatform[]> {
     const tree = await this.#local.maybeTree(digest)
     return tree === undefined ? [] : availablePlatforms(tree)
   }
 
-  /** Names that were given here no longer count as newer than what any manager has. */
-  async giveWay(names: readonly string[]): Promise<void> {
+  /** Resets the generation of local names so that they no longer outrank those of any manager. */
+  async resetGenerations(names: readonly string[]): Promise<void> {
     await this.#parts.tags.write((table) => {
       const tags = names.flatMap((name): [string, Tag][] => {
         const tag = table.tags().get(name)
@@ -355,12 +357,12 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
     })
   }
 
-  /** What giving names takes. */
+  /** Returns the hooks for assigning names. */
   #naming(): Omit<LoadOptions, 'signal'> {
     this.#checkOpen()
     return {
       latestOf: (name) => this.#lookup.latest(name),
-      assertNames: (names) => this.#names.assertRoom(names),
+      assertNames: (names) => this.#names.assertCapacity(names),
       onUse: (digest) => this.#retention.onUse(digest),
     }
   }
@@ -369,8 +371,8 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
     return AbortSignal.any([this.#closing.signal, ...(signal === undefined ? [] : [signal])])
   }
 
-  /** Does it again when the disk was full and something could be deleted. */
-  async #withRoom<T>(work: () => Promise<T>): Promise<T> {
+  /** Runs `work`, and retries it once if the disk was full and garbage collection freed space. */
+  async #retryIfDiskFull<T>(work: () => Promise<T>): Promise<T> {
     try {
       return await work()
     } catch (error) {
@@ -383,15 +385,19 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
   #openRegistries(): Registries {
     this.#checkOpen()
     if (this.#registries !== undefined) return this.#registries
-    throw new SwarmError('UNIMPLEMENTED', 'images: this store asks no registries')
+    throw new SwarmError('UNIMPLEMENTED', 'images: registry access is not enabled for this store')
   }
 
-  async #prepare(reference: string, target: Target, asker: ImageAsker): Promise<ReadyImage> {
+  async #prepare(
+    reference: string,
+    target: Target,
+    fetchOptions: FetchOptions,
+  ): Promise<ReadyImage> {
     const { digest } = target
-    const isFetched = await this.#maybeFetch(reference, digest, asker)
+    const isFetched = await this.#maybeFetch(reference, digest, fetchOptions)
     const image = imageForHost(await this.#local.tree(digest), this.#parts.host)
     if (image === undefined) throw noPlatform(`image "${reference}"`, this.#parts.host)
-    await this.#unpack(reference, image, asker)
+    await this.#unpack(reference, image, fetchOptions)
     if (isFetched) {
       await this.#learn(reference, target)
       await this.#collector.unfinished.end(digest)
@@ -402,51 +408,64 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
     return ready
   }
 
-  /** Fetches what this host needs and does not have. Returns whether anything was missing. */
-  async #maybeFetch(reference: string, digest: Digest, asker: ImageAsker): Promise<boolean> {
+  /** Fetches the content that this host is missing. Returns whether anything was missing. */
+  async #maybeFetch(
+    reference: string,
+    digest: Digest,
+    fetchOptions: FetchOptions,
+  ): Promise<boolean> {
     const subject = `image "${reference}"`
     const { content, host } = this.#parts
     const tree = content.has(digest) ? await this.#local.maybeTree(digest) : undefined
-    const isHere = tree !== undefined && imageForHost(tree, host) !== undefined
+    const isPresent = tree !== undefined && imageForHost(tree, host) !== undefined
     const isKnown = (await this.#local.lookup(digest)) !== undefined
-    if (isHere) return !isKnown
+    if (isPresent) return !isKnown
     if (this.#fetcher === undefined) {
       throw tree === undefined ? notFound(subject) : noPlatform(subject, host)
     }
     await this.#collector.unfinished.begin(digest)
-    await this.#services.fetch(reference, digest, { content, host, subject, ...asker })
+    await this.#services.fetch(reference, digest, { content, host, subject, ...fetchOptions })
     this.#local.forget()
     return true
   }
 
-  /** Unpacks; a blob that has rotted on disk is fetched once more. */
-  async #unpack(reference: string, image: PlatformImage, asker: ImageAsker): Promise<void> {
+  /** Unpacks an image. A blob that is corrupted on disk is fetched again, once. */
+  async #unpack(
+    reference: string,
+    image: PlatformImage,
+    fetchOptions: FetchOptions,
+  ): Promise<void> {
     const { content, host } = this.#parts
     try {
-      await unpackImage(this.#parts, image, { signal: asker.signal })
+      await unpackImage(this.#parts, image, { signal: fetchOptions.signal })
     } catch (error) {
       if (!isSwarmError(error, 'STORAGE_CORRUPT') || this.#fetcher === undefined) throw error
-      this.#log.warn({ image: image.digest, err: error }, 'damaged layer is fetched again')
+      this.#log.warn({ image: image.digest, err: error }, 'refetching damaged layer')
       for (const layer of image.manifest.layers) {
         const diffId = image.config.rootfs.diff_ids[image.manifest.layers.indexOf(layer)]
         if (diffId !== undefined && this.#parts.layers.has(diffId)) continue
         await content.delete(layer.digest)
       }
       const subject = `image "${reference}"`
-      await this.#services.fetch(reference, image.digest, { content, host, subject, ...asker })
-      await unpackImage(this.#parts, image, { signal: asker.signal })
+      await this.#services.fetch(reference, image.digest, {
+        content,
+        host,
+        subject,
+        ...fetchOptions,
+      })
+      await unpackImage(this.#parts, image, { signal: fetchOptions.signal })
     }
   }
 
-  /** Registers a fetched image, and its name unless that was given here to something else. */
+  /** Registers a fetched image, along with its name unless that name was assigned on this node. */
   async #learn(reference: string, { digest, generation }: Target): Promise<void> {
     const parsed = maybeReference(reference)
     const isNamed =
       parsed !== undefined && (parsed.tag !== undefined || parsed.digest === undefined)
     const name = isNamed ? canonicalTag(parsed) : undefined
     await this.#parts.tags.write((table) => {
-      const isGiven = name !== undefined && table.tags().get(name)?.isLearned === false
-      if (name === undefined || isGiven) return { addImages: [digest] }
+      const isAssigned = name !== undefined && table.tags().get(name)?.isLearned === false
+      if (name === undefined || isAssigned) return { addImages: [digest] }
       const tag = { digest, generation, isLearned: true }
       return { addImages: [digest], setTags: new Map([[name, tag]]) }
     })

@@ -1,7 +1,8 @@
 /**
- * What an image's name means. What the swarm's managers have under it decides, on every node. Where
- * they have nothing, it is the latest image that any node was given under it, as far as peers
- * answer; a name that was only learned may be out of date, so it counts when nobody else answers.
+ * Resolves image names. The image that the swarm's managers hold under a name wins on every node.
+ * If they hold none, the name resolves to the latest image that any responding node assigned it to.
+ * A name that a node only learned by fetching may be stale, so it is used only when no other node
+ * responds.
  */
 import { isSwarmError } from '../base/errors.ts'
 import type { Digest } from './oci/digest.ts'
@@ -13,30 +14,28 @@ import type { ManagedImage, SwarmNames } from './swarm-ports.ts'
 import { canonicalTag, maybeReference, parseReference } from './oci/reference.ts'
 import type { Target } from './storage/tag-table.ts'
 
-/** What the lookup asks. */
 interface LookupParts {
   readonly local: LocalImages
   readonly names: SwarmNames
-  /** Absent: there are no peers. */
+  /** Undefined if there are no peers. */
   readonly fetcher: PeerFetcher | undefined
 }
 
-/** What a reference means, for those who want to name it rather than to run it. */
-export interface Meaning {
+/** The result of resolving a reference, for callers that identify an image without running it. */
+export interface Resolution {
   readonly digest: Digest
-  /** Absent: those of this node's copy. */
+  /** If undefined, the platforms are those of this node's copy. */
   readonly platforms?: readonly ImagePlatform[]
-  /** Present when no manager was given the name: whose word this is, as far as that is known. */
+  /** Set if no manager holds the name. Identifies the node that resolved it, if known. */
   readonly origin?: { readonly nodeId?: string }
-  /** No node was given the name: those that know it have fetched the image. */
+  /** True if no node assigned the name, so the nodes that know it learned it by fetching. */
   readonly isLearned?: boolean
-  /** Present when a registry says it. */
+  /** Set if a registry resolved the reference. */
   readonly manifest?: RemoteDescriptor
 }
 
 const NEVER = new AbortController().signal
 
-/** Looks names up. */
 export class NameLookup {
   readonly #parts: LookupParts
 
@@ -44,14 +43,14 @@ export class NameLookup {
     this.#parts = parts
   }
 
-  /** What managers have under the name `reference`, if it is one. */
+  /** Returns the image that managers hold under `reference`, if `reference` is a name. */
   managed(reference: string): ManagedImage | undefined {
     const parsed = maybeReference(reference)
     if (parsed === undefined || parsed.digest !== undefined) return undefined
     return this.#parts.names.get(canonicalTag(parsed))
   }
 
-  /** `references`, and the digests that managers say they mean. */
+  /** Returns `references` plus each one pinned to the digest that managers hold for it. */
   withDigests(references: Iterable<string>): ReadonlySet<string> {
     const all = [...references]
     const digests = all.flatMap((reference) => {
@@ -61,7 +60,10 @@ export class NameLookup {
     return new Set([...all, ...digests])
   }
 
-  /** Which image is to be made ready. @throws NOT_FOUND, UNAVAILABLE, INVALID_ARGUMENT */
+  /**
+   * Resolves the image to prepare.
+   * @throws NOT_FOUND, UNAVAILABLE, INVALID_ARGUMENT
+   */
   async target(reference: string, signal?: AbortSignal): Promise<Target> {
     const pinned = maybeReference(reference)?.digest
     if (pinned !== undefined) return { digest: pinned, generation: 0 }
@@ -70,7 +72,7 @@ export class NameLookup {
     const own = await this.#parts.local.lookup(reference)
     if (own !== undefined && own.tag?.isLearned !== true)
       return { digest: own.digest, generation: 0 }
-    const theirs = await this.#askPeers(reference, own, signal)
+    const theirs = await this.#queryPeers(reference, own, signal)
     if (theirs !== undefined && isNewer(theirs, own)) return theirs
     if (own !== undefined) return { digest: own.digest, generation: own.tag?.generation ?? 0 }
     // A malformed reference is reported as such, not as an image that was not found.
@@ -78,13 +80,16 @@ export class NameLookup {
     throw notFound(`image "${reference}"`)
   }
 
-  /** Undefined: no node that answers knows the reference. @throws UNAVAILABLE */
-  async meaning(reference: string, signal?: AbortSignal): Promise<Meaning | undefined> {
+  /**
+   * Returns undefined if no responding node knows the reference.
+   * @throws UNAVAILABLE
+   */
+  async resolve(reference: string, signal?: AbortSignal): Promise<Resolution | undefined> {
     const managed = this.managed(reference)
     if (managed !== undefined) return managed
     const { local, names } = this.#parts
     const own = await local.lookup(reference)
-    const theirs = await this.#askPeers(reference, own, signal)
+    const theirs = await this.#queryPeers(reference, own, signal)
     if (theirs !== undefined && isNewer(theirs, own)) {
       const { digest, platforms, from, isLearned } = theirs
       return { digest, platforms, isLearned, ...(names.inForce && { origin: { nodeId: from } }) }
@@ -94,25 +99,25 @@ export class NameLookup {
     return { digest: own.digest, isLearned, ...(names.inForce && isLearned && { origin: {} }) }
   }
 
-  /** The image that `name` has meant so far, as far as peers answer. */
+  /** Returns the image that `name` currently refers to, according to the peers that respond. */
   async latest(name: string): Promise<Target | undefined> {
     const managed = this.#parts.names.get(name)
     if (managed !== undefined) return managed
-    return await this.#secondOpinion(name, NEVER)
+    return await this.#tryQueryPeers(name, NEVER)
   }
 
-  /** When this node has an answer itself, the peers' silence is not an error. */
-  async #askPeers(
+  /** Unreachable peers are not an error if this node can resolve the reference itself. */
+  async #queryPeers(
     reference: string,
     own: LocalImage | undefined,
     signal: AbortSignal = NEVER,
   ): Promise<PeerAnswer | undefined> {
     if (own === undefined) return await this.#parts.fetcher?.resolve(reference, signal)
-    // An id or a digest means the same everywhere.
-    return own.tag === undefined ? undefined : await this.#secondOpinion(reference, signal)
+    // An ID or a digest identifies the same image on every node.
+    return own.tag === undefined ? undefined : await this.#tryQueryPeers(reference, signal)
   }
 
-  async #secondOpinion(reference: string, signal: AbortSignal): Promise<PeerAnswer | undefined> {
+  async #tryQueryPeers(reference: string, signal: AbortSignal): Promise<PeerAnswer | undefined> {
     try {
       return await this.#parts.fetcher?.resolve(reference, signal, true)
     } catch (error) {
@@ -122,7 +127,7 @@ export class NameLookup {
   }
 }
 
-/** Whether a peer's answer is to be preferred to this node's own. */
+/** Whether a peer's answer takes precedence over this node's own. */
 function isNewer(theirs: PeerAnswer, own: LocalImage | undefined): boolean {
   if (own?.tag === undefined) return own === undefined
   if (theirs.isLearned !== own.tag.isLearned) return own.tag.isLearned

@@ -1,12 +1,13 @@
 /**
- * What the rest of Skein needs of images. The agent asks for an image to be ready on this node;
- * `image/` decides where its bytes come from (loaded here, or fetched from a peer that has them).
+ * The interfaces through which the rest of Skein uses images. The agent requests that an image be
+ * made ready on this node, and `image/` decides where the content comes from (a local load, or a
+ * peer that has it).
  */
 import type { Requester } from '../identity/requester.ts'
 import type { Digest } from './oci/digest.ts'
 import type { ConfigDocument } from './oci/oci-document.ts'
 
-/** An image's HEALTHCHECK in Docker's shape, as it was written; durations in nanoseconds. */
+/** An image's HEALTHCHECK, unmodified and in Docker's format. Durations are in nanoseconds. */
 interface ImageHealthcheck {
   readonly Test?: readonly string[]
   readonly Interval?: number
@@ -16,24 +17,24 @@ interface ImageHealthcheck {
   readonly StartInterval?: number
 }
 
-/** A directory of an image whose owner and mode are not those of its topmost layer. */
+/** A directory of an image whose owner and mode differ from those in its topmost layer. */
 export interface DirectoryAttributes {
-  /** Without a leading slash; a byte string. */
+  /** A byte string without a leading slash. */
   readonly path: string
   readonly uid: number
   readonly gid: number
   readonly mode: number
 }
 
-/** What a container needs from its image. */
+/** An image that is unpacked and ready to run. */
 export interface ReadyImage {
   /** Digest of the manifest, `sha256:…`. */
   readonly digest: string
-  /** Unpacked layer directories, lowest first; read-only, shared by all containers. */
+  /** Unpacked layer directories, lowest first. They are read-only and shared by all containers. */
   readonly layerDirectories: readonly string[]
-  /** The layers cannot be mounted by overlayfs, only put together by {@link LayerCopier}. */
+  /** True if overlayfs cannot mount the layers, so {@link LayerCopier} must merge them. */
   readonly isCopyOnly?: boolean
-  /** To be set in the container's root. */
+  /** Attributes to apply to directories in the container's root filesystem. */
   readonly directories?: readonly DirectoryAttributes[]
   /** The image's own defaults (OCI image config, `config` member). */
   readonly config: {
@@ -41,21 +42,22 @@ export interface ReadyImage {
     readonly command: readonly string[]
     readonly env: readonly string[]
     readonly workingDirectory: string
-    /** `uid`, `user`, `uid:gid` …; empty = root. */
+    /** For example `uid`, `user` or `uid:gid`. An empty string means root. */
     readonly user: string
     readonly stopSignal?: string
     readonly labels: Readonly<Record<string, string>>
     readonly volumes: readonly string[]
     readonly exposedPorts: readonly string[]
     readonly healthcheck?: ImageHealthcheck
-    /** The image's SHELL, before the line of a health check; absent: `/bin/sh -c`. */
+    /** The image's SHELL, which runs health check commands. Defaults to `/bin/sh -c`. */
     readonly shell?: readonly string[]
   }
 }
 
 /**
- * Copies layers, lowest first, into the empty directory `target`: the files of the image as its
- * container sees them. For places where nothing can be mounted. @throws STORAGE_FULL, ABORTED
+ * Copies layers, lowest first, into the empty directory `target`, producing the filesystem that a
+ * container would see. Used where mounting is not possible.
+ * @throws STORAGE_FULL, ABORTED
  */
 export type LayerCopier = (
   layerDirectories: readonly string[],
@@ -65,9 +67,9 @@ export type LayerCopier = (
 
 /** One image in a listing. */
 export interface ImageSummary {
-  /** Digest of the config: Docker's image id. */
+  /** Digest of the config, which is Docker's image ID. */
   readonly id: string
-  /** Of its index or manifest. */
+  /** Digest of the index or manifest. */
   readonly digest: string
   /** `web:1`, normalised to the short form that Docker prints. */
   readonly tags: readonly string[]
@@ -81,77 +83,77 @@ export interface ImageSummary {
   }
 }
 
-/** What an image runs on, in OCI's words. */
+/** The platform of an image, using OCI names. */
 export interface ImagePlatform {
   readonly os: string
   readonly architecture: string
 }
 
-/** What a registry says of an image's index or manifest. */
+/** A registry's description of an image's index or manifest. */
 export interface RemoteDescriptor {
   readonly mediaType: string
-  /** Bytes. */
+  /** Size in bytes. */
   readonly size: number
 }
 
-/** What a reference means. */
+/** The result of resolving a reference. */
 export interface ResolvedImage {
   readonly digest: string
   readonly platforms: readonly ImagePlatform[]
   /**
-   * Present when the swarm's managers define names and have none like this: then it is what was
-   * loaded on the node `nodeId`, or, without one, what this node fetched under that name before.
+   * Set if the swarm's managers define names but do not hold this one. The image is then the one
+   * loaded on node `nodeId` or, without `nodeId`, the one that this node previously fetched under
+   * the name.
    */
   readonly origin?: { readonly nodeId?: string }
-  /** Present when a registry says it. */
+  /** Set if a registry resolved the reference. */
   readonly manifest?: RemoteDescriptor
 }
 
-/** An account at a registry. */
 export interface RegistryCredentials {
   readonly username: string
   readonly password: string
-  /** In place of a password: what `docker login` got for one. */
+  /** A token that `docker login` received in exchange for a password, used instead of it. */
   readonly identityToken: string
-  /** A token that is valid as it is. */
+  /** A bearer token that is sent to the registry as is. */
   readonly registryToken: string
-  /** The registry they are for, if the client said so: `nas:5000`, `https://nas/v2/`. */
+  /** The registry they belong to, if the client named it: `nas:5000`, `https://nas/v2/`. */
   readonly serverAddress?: string
 }
 
 /**
- * What happens on the way from or to a registry, in Docker's words: of a layer if it has an `id`,
- * else of the image.
+ * A pull or push progress message in Docker's wording. It describes a layer if it has an `id`, and
+ * the whole image otherwise.
  */
 export interface TransferStep {
   readonly status: string
   readonly id?: string
-  /** Bytes. */
+  /** Progress in bytes. */
   readonly progress?: { readonly current: number; readonly total: number }
-  /** The last step of a push: what programs read. */
+  /** The machine-readable result, set on the last step of a push. */
   readonly pushed?: { readonly tag: string; readonly digest: string; readonly size: number }
 }
 
-/** Is told of each step as it happens. */
+/** Receives each progress message. */
 export type OnStep = (step: TransferStep) => void
 
-/** Whose account registries are shown, and for how long they are asked. */
+/** Cancellation and credentials for registry requests. */
 export interface RegistryOptions {
   readonly signal?: AbortSignal
   readonly credentials?: RegistryCredentials | undefined
 }
 
-/** How an image is moved from or to a registry. */
+/** Options for a pull or push. */
 export interface TransferOptions extends RegistryOptions {
   readonly onStep: OnStep
   readonly asker?: Requester
 }
 
-/** What people do with registries. Implemented by `image/image-store.ts`. */
+/** Registry operations. Implemented by `image/image-store.ts`. */
 export interface RegistryImages {
   /**
-   * Brings an image from its registry; on a manager, its name then means this one. Resolves to what
-   * the user should know.
+   * Pulls an image from its registry and returns warnings for the user. On a manager, the name then
+   * refers to this image throughout the swarm.
    * @throws NOT_FOUND, PERMISSION_DENIED, UNAVAILABLE, STORAGE_FULL, INVALID_ARGUMENT, ABORTED
    */
   pull(
@@ -159,36 +161,38 @@ export interface RegistryImages {
     options: TransferOptions & { readonly platform?: string | undefined },
   ): Promise<readonly string[]>
   /**
-   * Sends an image of this node to the registry in its name.
+   * Pushes a local image to the registry in its name.
    * @throws NOT_FOUND, PERMISSION_DENIED, UNAVAILABLE, INVALID_ARGUMENT, ABORTED
    */
   push(reference: string, options: TransferOptions): Promise<void>
-  /** Tries an account at a registry. @throws PERMISSION_DENIED, UNAVAILABLE, INVALID_ARGUMENT */
+  /**
+   * Verifies credentials with a registry.
+   * @throws PERMISSION_DENIED, UNAVAILABLE, INVALID_ARGUMENT
+   */
   login(address: string, options: RegistryOptions): Promise<void>
 }
 
-/** A layer of an image. */
 interface ImageLayer {
-  /** Of its uncompressed content. */
+  /** Digest of the uncompressed tar. */
   readonly diffId: Digest
-  /** Of its files. */
+  /** Total size of the layer's files. */
   readonly sizeBytes: number
 }
 
-/** A step in the making of an image. */
+/** An entry in an image's build history. */
 export interface ImageStep {
   readonly createdAt: string
   readonly createdBy: string
   readonly comment: string
-  /** Of the layer that it added; 0 without one. */
+  /** Size of the layer that the step added, or 0 if it added none. */
   readonly sizeBytes: number
 }
 
-/** An image with all that it says of itself. */
+/** The full metadata of an image. */
 export interface ImageDetails extends ImageSummary {
   readonly author: string
   readonly comment: string
-  /** Defaults for its containers, in Docker's shape. */
+  /** Defaults for the image's containers, in Docker's format. */
   readonly config: NonNullable<ConfigDocument['config']>
   /** Lowest first. */
   readonly layers: readonly ImageLayer[]
@@ -196,22 +200,25 @@ export interface ImageDetails extends ImageSummary {
   readonly history: readonly ImageStep[]
 }
 
-/** What `prune` removed. */
+/** The result of `prune`. */
 export interface PrunedImages {
   readonly untagged: readonly string[]
-  /** Ids. */
+  /** IDs of the deleted images. */
   readonly deleted: readonly string[]
-  /** Bytes on disk. */
+  /** Disk space reclaimed. */
   readonly freedBytes: number
 }
 
-/** What people do with the images of a node. Implemented by `image/image-commands.ts`. */
+/** Operations on a node's images. Implemented by `image/image-commands.ts`. */
 export interface ImageCommands {
-  /** Undefined when this node does not have the image. @throws INVALID_ARGUMENT */
+  /**
+   * Returns undefined if this node does not have the image.
+   * @throws INVALID_ARGUMENT
+   */
   inspect(reference: string): Promise<ImageDetails | undefined>
   /**
-   * An archive of images, that every engine can load. `web` stands for all its tags, an id for the
-   * image without its names. Bytes are read as they are asked for.
+   * Returns an archive that any container engine can load. `web` selects all its tags, and an ID
+   * selects the image without its names. Content is read lazily as the stream is consumed.
    * @throws NOT_FOUND, INVALID_ARGUMENT
    */
   save(
@@ -219,28 +226,28 @@ export interface ImageCommands {
     options?: { readonly platform?: string | undefined },
   ): Promise<AsyncIterable<Uint8Array>>
   /**
-   * Makes an image with one layer of the files in a tar (plain, gzip, zstd, xz or bzip2). Resolves
-   * to its id, and to what the user should know of its name.
+   * Creates a single-layer image from the files in a tar (plain, gzip, zstd, xz or bzip2). Returns
+   * the image ID and warnings about its name.
    * @throws INVALID_ARGUMENT, STORAGE_FULL, ABORTED …
    */
   import(
     tar: AsyncIterable<Uint8Array>,
     options: {
-      /** Absent: the image has none. */
+      /** If undefined, the image is untagged. */
       readonly name?: string | undefined
       readonly message?: string | undefined
-      /** Instructions of a Dockerfile: `CMD ["/bin/app"]`. */
+      /** Dockerfile instructions, such as `CMD ["/bin/app"]`. */
       readonly changes?: readonly string[]
-      /** This machine's unless given. */
+      /** Defaults to this machine's platform. */
       readonly platform?: string | undefined
       readonly signal?: AbortSignal
       readonly asker?: Requester
     },
   ): Promise<{ readonly id: string; readonly notes: readonly string[] }>
   /**
-   * What it costs each of `nodeIds` to get an image of this node, of which `holders` have a copy.
-   * Nothing is fetched but what it takes to compare.
-   * @throws NOT_FOUND when the image is not here
+   * Estimates the cost of transferring a local image to each of `nodeIds`. `holders` are the nodes
+   * that have a copy. Only the data needed for the comparison is fetched.
+   * @throws NOT_FOUND if this node does not have the image
    */
   costs(
     reference: string,
@@ -251,42 +258,43 @@ export interface ImageCommands {
     },
   ): Promise<readonly ImageCost[]>
   /**
-   * Removes images that nothing needs: those without a name, or all of them.
-   * @throws UNAVAILABLE when it cannot be known what services need
+   * Removes unused images: only the untagged ones, or all of them with `isAll`.
+   * @throws UNAVAILABLE if the images that services need cannot be determined
    */
   prune(options: {
     readonly isAll: boolean
     readonly isChosen: (image: ImageSummary) => boolean
-    /** References that are needed beside those of services. */
+    /** References to keep in addition to those that services use. */
     readonly inUse: ReadonlySet<string>
     readonly asker?: Requester
   }): Promise<PrunedImages>
   /**
-   * Gives an image of this node another name; on a manager, the name then means this image in the
-   * whole swarm. Resolves to what the user should know.
+   * Adds a name to a local image and returns warnings for the user. On a manager, the name then
+   * refers to this image throughout the swarm.
    * @throws NOT_FOUND, INVALID_ARGUMENT, RESOURCE_EXHAUSTED
    */
   tag(reference: string, name: string, asker?: Requester): Promise<readonly string[]>
 }
 
-/** What the agent and the API use. Implemented by `image/image-store.ts`. */
+/** The image operations that the agent and the API use. Implemented by `image/image-store.ts`. */
 export interface Images {
   /**
-   * Makes the image ready here: resolves `reference` (`web:1`, `web@sha256:…`, `web:1@sha256:…`, an
-   * id or a unique prefix of one), fetches missing blobs from peers or from a registry, checks
-   * digests, unpacks layers. Concurrent calls for one image share the work. Idempotent.
-   * @throws NOT_FOUND (no node that can be reached has it), PERMISSION_DENIED, UNAVAILABLE,
+   * Makes an image ready on this node. It resolves `reference` (`web:1`, `web@sha256:…`,
+   * `web:1@sha256:…`, an ID or a unique ID prefix), fetches missing blobs from peers or a registry,
+   * verifies digests and unpacks layers. The call is idempotent, and concurrent calls for one image
+   * share the work.
+   * @throws NOT_FOUND (no reachable node has it), PERMISSION_DENIED, UNAVAILABLE,
    *   STORAGE_FULL, INVALID_ARGUMENT
    */
   ensure(reference: string, options?: RegistryOptions): Promise<ReadyImage>
   /** Resolves a reference to a summary if this node has it. */
   find(reference: string): Promise<ImageSummary | undefined>
-  /** Asks peers too, and for what they do not know a registry; the content need not be here. */
+  /** Like `find`, but also queries peers and then a registry. The content need not be local. */
   resolve(reference: string, options?: RegistryOptions): Promise<ResolvedImage | undefined>
   list(): Promise<ImageSummary[]>
   /**
    * Reads a docker-archive or OCI layout tar (plain, gzip, zstd, xz or bzip2). Yields one line per
-   * loaded image, in Docker's words (`Loaded image: web:1`).
+   * loaded image, in Docker's wording (`Loaded image: web:1`).
    */
   load(
     tar: AsyncIterable<Uint8Array>,
@@ -305,49 +313,49 @@ export interface Images {
   ): Promise<{ readonly untagged: readonly string[]; readonly deleted: readonly string[] }>
 }
 
-/** What is known of a link between two nodes. */
+/** Properties of the link between two nodes. */
 export interface ImageLink {
-  /** Round trip, milliseconds. */
+  /** Round-trip time. */
   readonly rttMs?: number | undefined
-  /** The node through which it leads; absent: none. */
+  /** The node that relays the link; undefined for a direct link. */
   readonly via?: string | undefined
 }
 
-/** What it costs a node to get an image. */
+/** The cost of transferring an image to a node. */
 export interface ImageCost {
   readonly nodeId: string
-  /** That cross its link; absent: unknown. */
+  /** Bytes that would cross the node's link; undefined if unknown. */
   readonly bytes?: number
-  /** The node that has the image and the best link to this one. */
+  /** The holder of the image that has the best link to this node. */
   readonly from?: string
   readonly link?: ImageLink
-  /** Why something is unknown. */
+  /** The reason why the estimate is incomplete. */
   readonly problem?: string
 }
 
 /** How `image/` reaches other nodes; `daemon/` builds it from the mesh. */
 export interface ImagePeers {
-  /** Node ids that can be reached now. */
+  /** Returns the IDs of the nodes that are currently reachable. */
   peers(): readonly string[]
-  /** The link to a node; absent: all are alike. */
+  /** Describes the link to a node. Without this method, all links are treated as equal. */
   linkOf?(nodeId: string): ImageLink
-  /** A small question to one peer. */
+  /** Sends a small request to one peer. */
   request(
     nodeId: string,
     method: string,
     body: unknown,
     options: { readonly signal: AbortSignal },
   ): Promise<unknown>
-  /** Bytes from one peer, credit-controlled. */
+  /** Streams bytes from one peer, with credit-based flow control. */
   download(
     nodeId: string,
     method: string,
     body: unknown,
     options: { readonly signal: AbortSignal },
   ): AsyncIterable<Uint8Array>
-  /** Answers what other nodes ask by `request`. */
+  /** Registers the handler for other nodes' `request` calls. */
   handle(method: string, handler: (body: unknown, nodeId: string) => Promise<unknown>): void
-  /** Answers what other nodes ask by `download`. */
+  /** Registers the handler for other nodes' `download` calls. */
   handleDownload(
     method: string,
     handler: (body: unknown, nodeId: string) => AsyncIterable<Uint8Array>,

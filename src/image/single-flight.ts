@@ -1,38 +1,40 @@
 /**
- * Work that several callers may want at once and that must be done once.
+ * Deduplicates concurrent calls for the same operation.
  *
- * Invariant: at most one run per key at any time. When a caller cancels, the others keep the work;
- * when all have cancelled, the work is aborted and a later caller starts it afresh.
+ * Invariant: at most one run per key is active at a time. When one caller cancels, the run
+ * continues for the others. When all have cancelled, it is aborted, and a later caller starts a new
+ * one.
  */
 import { SwarmError, isSwarmError } from '../base/errors.ts'
 
 interface Flight<T> {
   readonly promise: Promise<T>
   readonly controller: AbortController
-  /** Callers that still wait. */
+  /** Number of callers that are still waiting. */
   waiters: number
 }
 
-/** Runs keyed work once for all who ask at the same time. */
-export class SharedWork<T> {
+/** Runs one operation per key and shares its result among concurrent callers. */
+export class SingleFlight<T> {
   readonly #flights = new Map<string, Flight<T>>()
 
   /**
-   * Joins the running work for `key`, or starts `work`. @throws ABORTED, and what the work throws
+   * Joins the running operation for `key`, or starts `work`.
+   * @throws ABORTED, or any error from `work`
    */
   async run(
     key: string,
     work: (signal: AbortSignal) => Promise<T>,
     signal?: AbortSignal,
   ): Promise<T> {
-    if (signal?.aborted === true) throw withdrawn(key, signal)
+    if (signal?.aborted === true) throw abortError(key, signal)
     const flight = this.#flights.get(key) ?? this.#start(key, work)
     flight.waiters++
     if (signal === undefined) return flight.promise
     return this.#wait(key, flight, signal)
   }
 
-  /** Aborts all work and waits until it has ended. */
+  /** Aborts all operations and waits for them to finish. */
   async close(): Promise<void> {
     const flights = [...this.#flights.values()]
     const reason = new SwarmError('SHUTTING_DOWN', 'images: the store is closed')
@@ -57,9 +59,9 @@ export class SharedWork<T> {
         flight.waiters--
         if (flight.waiters === 0) {
           if (this.#flights.get(key) === flight) this.#flights.delete(key)
-          flight.controller.abort(withdrawn(key, signal))
+          flight.controller.abort(abortError(key, signal))
         }
-        reject(withdrawn(key, signal))
+        reject(abortError(key, signal))
       }
       signal.addEventListener('abort', onAbort, { once: true })
       const settle = (): void => signal.removeEventListener('abort', onAbort)
@@ -68,8 +70,8 @@ export class SharedWork<T> {
   }
 }
 
-/** What a cancelled call throws: the caller's own reason if that is an operating error. */
-export function withdrawn(key: string, signal: AbortSignal): SwarmError {
+/** Returns the error for a cancelled call: the abort reason itself if that is a `SwarmError`. */
+export function abortError(key: string, signal: AbortSignal): SwarmError {
   if (isSwarmError(signal.reason)) return signal.reason
   return new SwarmError('ABORTED', `${key}: cancelled by the caller`, { cause: signal.reason })
 }

@@ -1,17 +1,17 @@
-/** Ends a question or a download from which nothing comes any more. */
+/** Aborts a request or download that has stopped making progress. */
 import type { Clock } from '../base/clock.ts'
 import { SwarmError } from '../base/errors.ts'
 
-/** Time without a byte after which a download goes to another source. */
+/** Time without data after which a download switches to another source. */
 const STALL_TIMEOUT_MS = 15_000
 
 /**
- * Time without news after which what is half there is given up for now. Lines pause, and then a new
- * link takes some seconds.
+ * Time without progress after which a partial download is abandoned until the next attempt.
+ * Connections can pause, and establishing a new link then takes a few seconds.
  */
-export const PATIENCE_MS = 15_000
+export const RESUME_TIMEOUT_MS = 15_000
 
-/** Aborts when nothing progresses for a time, or when the outer signal aborts. */
+/** Aborts when there is no progress for `timeoutMs`, or when the outer signal aborts. */
 export class StallWatch implements Disposable {
   readonly #clock: Clock
   readonly #timeoutMs: number

@@ -1,61 +1,60 @@
-/** What `image/` asks of the swarm; `daemon/` builds it from the replicated store. */
+/** The swarm state that `image/` depends on. `daemon/` builds it from the replicated store. */
 import type { Requester } from '../identity/requester.ts'
 import type { Digest } from './oci/digest.ts'
 import type { ImagePlatform } from './ports.ts'
 
-/** An image that a manager has under a name. */
+/** An image that a manager holds under a name. */
 export interface ManagedImage {
   readonly digest: Digest
   readonly platforms: readonly ImagePlatform[]
-  /** Grows when the name is given to another image. */
+  /** Increases whenever the name is assigned to a different image. */
   readonly generation: number
 }
 
-/**
- * What names mean in the whole swarm. Names are in full: `docker.io/library/web:1`.
- * `daemon/` builds it from the replicated store.
- */
+/** Swarm-wide image names, in canonical form: `docker.io/library/web:1`. */
 export interface SwarmNames {
-  /** Whether managers define names: not outside a swarm, nor while an older release is in it. */
+  /** Whether managers define names. False outside a swarm and while it has an older release. */
   readonly inForce: boolean
-  /** The newest image that a manager has under `name`. */
+  /** Returns the newest image that any manager holds under `name`. */
   get(name: string): ManagedImage | undefined
-  /** @throws RESOURCE_EXHAUSTED when these names cannot be given here: the swarm has too many */
-  assertRoom(names: Iterable<string>): void
+  /** @throws RESOURCE_EXHAUSTED if assigning these names would exceed the swarm's limit */
+  assertCapacity(names: Iterable<string>): void
   /**
-   * Tells the swarm which names images have here, if this is a manager. Returns whether it knows;
-   * else it is told when that is possible. `asker` gave or took names.
+   * Publishes this node's image names if it is a manager. Returns false if the swarm could not be
+   * updated, in which case they are published as soon as possible. The argument identifies the user
+   * who added or removed names.
    */
   publish(asker?: Requester): Promise<boolean>
   /**
-   * Ends what nodes that are no managers any more have left under `names`; returns whether there
-   * was something. @throws NO_LEADER, TIMED_OUT
+   * Removes the entries that former managers left under `names`, and returns whether there were
+   * any.
+   * @throws NO_LEADER, TIMED_OUT
    */
   clear(names: readonly string[], asker?: Requester): Promise<boolean>
 }
 
-/** Outside a swarm. */
+/** The implementation for a node outside a swarm. */
 export const NO_SWARM_NAMES: SwarmNames = {
   inForce: false,
   get: () => undefined,
-  assertRoom: () => undefined,
+  assertCapacity: () => undefined,
   publish: () => Promise.resolve(true),
   clear: () => Promise.resolve(false),
 }
 
-/** What other nodes need of this one. `daemon/` builds it from the replicated store. */
+/** Decides which images other nodes may fetch from this one. */
 export interface ImageAccess {
-  /** How far the store is that decides; questions to other nodes carry it. */
+  /** Current index of the replicated store that decides access. Peer requests include it. */
   readonly index: number
-  /** References of the images that `nodeId` may fetch; undefined: it may fetch all there are. */
+  /** Returns the references that `nodeId` may fetch, or undefined if it may fetch every image. */
   neededBy(nodeId: string): ReadonlySet<string> | undefined
-  /** Resolves when the store is as far as `index`, or that takes too long. */
+  /** Resolves when the store has caught up to `index`, or after a timeout. */
   reach(index: number): Promise<void>
   /** Whether some nodes may lack the `layerTransfer` feature and can only request blobs. */
   readonly needsBlobs: boolean
 }
 
-/** Outside a swarm nobody asks. */
+/** The implementation for a node outside a swarm, which receives no peer requests. */
 export const OPEN_ACCESS: ImageAccess = {
   index: 0,
   neededBy: () => undefined,

@@ -1,10 +1,10 @@
 /**
- * What an archive contains: one entry for each image, with its names. Two formats, and archives
- * that are both at once (what Docker ≥ 25 saves): OCI layout (`index.json`) wins, names come from
- * its annotations or from `manifest.json`.
+ * Lists the images in an archive, with their names. An archive is an OCI layout, a docker-archive,
+ * or both at once (as saved by Docker ≥ 25). The OCI layout (`index.json`) takes precedence, and
+ * names come from its annotations or from `manifest.json`.
  *
- * A docker-archive has no manifest of its own; one is made from it, deterministically: the same
- * archive gives the same digest on every node. Sources: OCI image-spec `image-layout.md`; moby
+ * A docker-archive has no image manifest, so one is generated deterministically: the same archive
+ * gives the same digest on every node. Sources: OCI image-spec `image-layout.md`; moby
  * `image/tarexport/load.go`; containerd's `io.containerd.image.name`.
  */
 
@@ -33,7 +33,7 @@ import { MAX_LAYER_BYTES } from '../unpack/layer-unpacker.ts'
 /** One image of an archive, checked to be complete for at least one platform. */
 export interface ArchiveImage {
   readonly tree: ImageTree
-  /** Canonical tags; empty for an image without name. */
+  /** Canonical tags; empty for an untagged image. */
   readonly tags: readonly string[]
   /** The tag of an image without a repository. */
   readonly bareTag?: string | undefined
@@ -42,14 +42,17 @@ export interface ArchiveImage {
 /** Names by config digest, from `manifest.json`. */
 type DockerNames = ReadonlyMap<Digest, readonly string[]>
 
-/** The image's name in full. */
+/** Holds the image's canonical name. */
 export const NAME_ANNOTATION = 'io.containerd.image.name'
-/** The image's own digest, where its layers are in the archive in another form. */
+/** Holds the image's original digest if the archive stores its layers in a different form. */
 export const DIGEST_ANNOTATION = 'skein.image.digest'
-/** Its tag, or what the tool that wrote the archive was given. */
+/** Holds the image's tag, or whatever reference was passed to the tool that wrote the archive. */
 export const REFERENCE_ANNOTATION = 'org.opencontainers.image.ref.name'
 
-/** Reads what `archive` contains. @throws INVALID_ARGUMENT */
+/**
+ * Returns the images in `archive`.
+ * @throws INVALID_ARGUMENT
+ */
 export async function readArchiveImages(archive: Archive): Promise<ArchiveImage[]> {
   const index = await archive.text('index.json')
   const docker = await archive.text('manifest.json')
@@ -59,9 +62,11 @@ export async function readArchiveImages(archive: Archive): Promise<ArchiveImage[
   }
   if (docker !== undefined) return readDockerArchive(archive, decodeDockerArchive(docker))
   if (archive.file('repositories') !== undefined) {
-    throw refused('was saved by Docker before 1.10; save it again with a newer Docker')
+    throw invalidArchive(
+      'saved by a Docker version before 1.10; save it again with a newer version',
+    )
   }
-  throw refused('has neither index.json nor manifest.json')
+  throw invalidArchive('contains neither index.json nor manifest.json')
 }
 
 async function readLayout(
@@ -70,7 +75,7 @@ async function readLayout(
   names: DockerNames,
 ): Promise<ArchiveImage[]> {
   const document = decodeImageDocument(bytes, 'index.json')
-  if (document.type !== 'index') throw refused('index.json is not an index')
+  if (document.type !== 'index') throw invalidArchive('index.json is not an index')
   const images = new Map<Digest, ArchiveImage>()
   for (const descriptor of document.index.manifests) {
     if (!leadsToImage(descriptor)) continue
@@ -78,7 +83,7 @@ async function readLayout(
     const tags = new Set([...(images.get(descriptor.digest)?.tags ?? []), ...image.tags])
     images.set(descriptor.digest, { ...image, tags: [...tags] })
   }
-  if (images.size === 0) throw refused('index.json lists no images')
+  if (images.size === 0) throw invalidArchive('index.json lists no images')
   return [...images.values()]
 }
 
@@ -90,15 +95,15 @@ async function readLayoutImage(
   requireBlob(archive, descriptor)
   const written = await readImageTree(archive, descriptor.digest)
   requireComplete(archive, written)
-  const tree = (await ownTree(archive, descriptor)) ?? written
+  const tree = (await readOriginalTree(archive, descriptor)) ?? written
   const configs = tree.images.map((image) => image.manifest.config.digest)
   const fromDocker = configs.flatMap((config) => names.get(config) ?? [])
   const bareTag = descriptor.annotations?.[REFERENCE_ANNOTATION]
   return { tree, tags: layoutTags(descriptor, fromDocker), bareTag }
 }
 
-/** The image as it was before it was saved, if its documents are in the archive. */
-async function ownTree(
+/** Returns the image as it was before it was saved, if the archive includes those documents. */
+async function readOriginalTree(
   archive: Archive,
   { annotations }: Descriptor,
 ): Promise<ImageTree | undefined> {
@@ -119,8 +124,8 @@ function layoutTags(descriptor: Descriptor, fromDocker: readonly string[]): stri
 }
 
 /**
- * Tools write `web:1`, `web`, or only the tag: `latest`, `v1.2`, `2026-01`. One word is a
- * repository unless it looks like a version or cannot be one.
+ * Tools write `web:1`, `web`, or only the tag (`latest`, `v1.2`, `2026-01`). A single word is
+ * treated as a repository unless it looks like a version or is not a valid repository name.
  */
 function isBareTag(reference: string): boolean {
   if (!/^\w[\w.-]{0,127}$/.test(reference)) return false
@@ -130,19 +135,19 @@ function isBareTag(reference: string): boolean {
 
 function requireBlob(archive: Archive, descriptor: Descriptor): void {
   const size = archive.sizeOf(descriptor.digest)
-  if (size === undefined) throw refused(`blob ${descriptor.digest} is missing or damaged`)
-  if (size !== descriptor.size) throw refused(`blob ${descriptor.digest} has the wrong size`)
+  if (size === undefined) throw invalidArchive(`blob ${descriptor.digest} is missing or damaged`)
+  if (size !== descriptor.size) throw invalidArchive(`blob ${descriptor.digest} has the wrong size`)
 }
 
-/** At least one platform must be whole; says what is missing if none is. */
+/** Throws an error that names the missing content unless at least one platform is complete. */
 function requireComplete(archive: Archive, tree: ImageTree): void {
   if (tree.images.some(({ isComplete }) => isComplete)) return
   const missing = tree.images
     .flatMap(({ manifest }) => manifest.layers)
     .find((layer) => archive.sizeOf(layer.digest) === undefined)
   const digest = missing?.digest ?? tree.absent[0]?.digest
-  if (digest === undefined) throw refused(`index ${tree.digest} lists no images`)
-  throw refused(`content of ${digest} is missing or damaged`)
+  if (digest === undefined) throw invalidArchive(`index ${tree.digest} lists no images`)
+  throw invalidArchive(`content of ${digest} is missing or damaged`)
 }
 
 function dockerNames(archive: Archive, bytes: Uint8Array): DockerNames {
@@ -162,10 +167,10 @@ async function readDockerArchive(
   archive: Archive,
   document: DockerArchiveDocument,
 ): Promise<ArchiveImage[]> {
-  if (document.length === 0) throw refused('manifest.json lists no images')
+  if (document.length === 0) throw invalidArchive('manifest.json lists no images')
   const images: ArchiveImage[] = []
   for (const image of document) {
-    const { digest } = await archive.add(await synthesise(archive, image))
+    const { digest } = await archive.add(await generateManifest(archive, image))
     const tree = await readImageTree(archive, digest)
     requireComplete(archive, tree)
     images.push({ tree, tags: repoTags(image) })
@@ -173,29 +178,29 @@ async function readDockerArchive(
   return images
 }
 
-/** An OCI manifest for an image of a docker-archive; member order is part of its identity. */
-async function synthesise(
+/** Generates an OCI manifest for a docker-archive image. The key order affects its digest. */
+async function generateManifest(
   archive: Archive,
   image: DockerArchiveDocument[number],
 ): Promise<Uint8Array> {
-  const config = required(archive, image.Config)
+  const config = requireFile(archive, image.Config)
   const bytes = await config.document()
   if (bytes === undefined) throw documentTooLarge(`image archive: ${image.Config}`)
   const { rootfs } = decodeConfig(bytes, image.Config)
   if (rootfs.diff_ids.length !== image.Layers.length) {
-    throw refused(`${image.Config} and manifest.json have different numbers of layers`)
+    throw invalidArchive(`${image.Config} and manifest.json have different numbers of layers`)
   }
   const layers = []
   for (const path of image.Layers) {
-    const layer = required(archive, path)
+    const layer = requireFile(archive, path)
     const mediaType = await layerMediaType(layer)
-    const named = mediaType === undefined ? await plainLayer(archive, layer) : layer
-    layers.push(describe(mediaType ?? MEDIA_TYPES.layer, named))
+    const blob = mediaType === undefined ? await plainLayer(archive, layer) : layer
+    layers.push(describe(mediaType ?? MEDIA_TYPES.layer, blob))
   }
   return encodeManifest(describe(MEDIA_TYPES.config, config), layers)
 }
 
-/** Undefined: no manifest may name a layer that is packed so. */
+/** Returns undefined if manifests have no media type for the layer's compression format. */
 async function layerMediaType(layer: StagedBlob): Promise<string | undefined> {
   const format = detectFormat(await layer.head(MAGIC_BYTES))
   if (format === 'xz' || format === 'bzip2') return undefined
@@ -204,19 +209,19 @@ async function layerMediaType(layer: StagedBlob): Promise<string | undefined> {
   ]
 }
 
-/** The tar of a layer, as a blob of its own. */
+/** Decompresses a layer into a separate blob. */
 function plainLayer(archive: Archive, layer: StagedBlob): Promise<StagedBlob> {
   const limits = { subject: `layer ${layer.digest}`, maxOutputBytes: MAX_LAYER_BYTES }
   return archive.addAll(decompress(layer.read(), limits))
 }
 
-function required(archive: Archive, path: string): StagedBlob {
+function requireFile(archive: Archive, path: string): StagedBlob {
   const blob = archive.file(path)
-  if (blob === undefined) throw refused(`${JSON.stringify(path)} is missing`)
+  if (blob === undefined) throw invalidArchive(`${JSON.stringify(path)} is missing`)
 
   return blob
 }
 
-function refused(what: string): SwarmError {
-  return new SwarmError('INVALID_ARGUMENT', `image archive: ${what}`)
+function invalidArchive(reason: string): SwarmError {
+  return new SwarmError('INVALID_ARGUMENT', `image archive: ${reason}`)
 }

@@ -1,12 +1,13 @@
 /**
- * Writes archives that are an OCI layout and a docker-archive at once, so that every engine reads
- * them: images share their blobs, which come straight from the store and are checked on the way.
+ * Writes archives that are both an OCI layout and a docker-archive, so that any container engine
+ * can read them. Images share their blobs, which are streamed from the store and verified as they
+ * are written.
  *
- * Of an image for several platforms, those that are complete here are in the archive; its index
- * stays as it is, so that the image keeps its digest. Layers that are here as plain tars only are
- * saved so, under a manifest of their own. The image's own documents are beside it, and an
- * annotation names them: loaded by Skein, the image has its digest again. Sources: OCI image-spec
- * `image-layout.md`; moby `image/tarexport/save.go`.
+ * For a multi-platform image, the archive contains the platforms that are complete on this node.
+ * The index is unchanged, so the image keeps its digest. Layers that are only stored as plain tars
+ * are saved in that form under a new manifest. The original documents are included too and
+ * referenced by an annotation, so Skein restores the original digest on load. Sources: OCI
+ * image-spec `image-layout.md`; moby `image/tarexport/save.go`.
  */
 import { createHash } from 'node:crypto'
 import { SwarmError } from '../../base/errors.ts'
@@ -23,29 +24,29 @@ import type { Descriptor, ManifestDocument } from '../oci/oci-document.ts'
 import { familiar } from '../oci/reference.ts'
 import { tarEnd, tarHeader, tarMember, tarPadding } from '../../formats/tar/tar-writer.ts'
 
-/** An image on its way into an archive. */
+/** An image to write to an archive. */
 export interface SavedImage {
   readonly tree: ImageTree
-  /** What readers get that know one platform only. */
+  /** The image presented to readers that support only one platform. */
   readonly image: PlatformImage
-  /** Canonical names; without any it is found by its digest. */
+  /** Canonical names. An image without names is identified by its digest. */
   readonly names: readonly string[]
 }
 
-/** An image as the documents of an archive list it. */
+/** An image as listed in an archive's metadata files. */
 interface ListedImage {
-  /** Its index or manifest. */
+  /** The image's index or manifest. */
   readonly root: Descriptor
   readonly manifest: Pick<ManifestDocument, 'config' | 'layers'>
   readonly names: readonly string[]
 }
 
-/** Where an archive has a blob. */
+/** Returns the path of a blob inside an archive. */
 export function blobPath(digest: Digest): string {
   return `blobs/sha256/${digestHex(digest)}`
 }
 
-/** What lists the images of an archive, by its path there. */
+/** Returns the metadata files that list an archive's images, keyed by path. */
 export function archiveDocuments(images: readonly ListedImage[]): ReadonlyMap<string, Uint8Array> {
   const manifests = images.flatMap(({ root, names }) =>
     names.length === 0
@@ -69,9 +70,9 @@ export function archiveDocuments(images: readonly ListedImage[]): ReadonlyMap<st
 }
 
 /**
- * An archive of these images.
- * @yields its bytes
- * @throws NOT_FOUND when an image is removed meanwhile, STORAGE_CORRUPT
+ * Streams an archive of `images`.
+ * @yields the bytes of the archive
+ * @throws NOT_FOUND if an image is removed while it is being written, STORAGE_CORRUPT
  */
 export async function* writeArchive(
   content: ContentStore,
@@ -81,18 +82,23 @@ export async function* writeArchive(
   const blobs = new Map<Digest, BlobSource>()
   for (const image of images) {
     const { names } = image
-    const form = await plain(content, image)
+    const form = await toWritableForm(content, image)
     const root = await describeRoot(form.content, form.tree.digest)
     const annotations = { [DIGEST_ANNOTATION]: image.tree.digest }
-    const isOther = form.tree.digest !== image.tree.digest
+    const isConverted = form.tree.digest !== image.tree.digest
     listed.push({
-      root: isOther ? { ...root, annotations } : root,
+      root: isConverted ? { ...root, annotations } : root,
       manifest: form.image.manifest,
       names,
     })
-    const complete = form.tree.images.filter((one) => one.isComplete)
-    const own = isOther ? image.tree.images.map(({ digest }) => digest) : []
-    const all = [...form.tree.indexes, ...complete.flatMap(blobsOf), ...image.tree.indexes, ...own]
+    const complete = form.tree.images.filter((candidate) => candidate.isComplete)
+    const originals = isConverted ? image.tree.images.map(({ digest }) => digest) : []
+    const all = [
+      ...form.tree.indexes,
+      ...complete.flatMap(blobsOf),
+      ...image.tree.indexes,
+      ...originals,
+    ]
     for (const digest of all) blobs.set(digest, form.content)
   }
   for (const [path, bytes] of archiveDocuments(listed)) yield tarMember({ path }, bytes)
@@ -100,19 +106,20 @@ export async function* writeArchive(
   yield tarEnd()
 }
 
-/** An image as it can be written from what is here. */
-async function plain(
+/** Returns the image in a form that can be written from the content on this node. */
+async function toWritableForm(
   content: ContentStore,
   { tree, image }: SavedImage,
 ): Promise<Pick<SavedImage, 'tree' | 'image'> & { readonly content: BlobSource }> {
   if (hasOriginalBlobs(content, tree)) return { content, tree, image }
-  const formOf = async (layer: Parameters<typeof describeStoredLayer>[1]): Promise<Descriptor> =>
-    Promise.resolve(describeStoredLayer(content, layer))
-  const { root, content: formed } = await convertImage(content, tree, formOf)
-  const plainTree = await readImageTree(formed, root)
+  const convertLayer = async (
+    layer: Parameters<typeof describeStoredLayer>[1],
+  ): Promise<Descriptor> => Promise.resolve(describeStoredLayer(content, layer))
+  const { root, content: converted } = await convertImage(content, tree, convertLayer)
+  const plainTree = await readImageTree(converted, root)
   const { digest: id } = image.manifest.config
-  const same = plainTree.images.find(({ manifest }) => manifest.config.digest === id)
-  return { content: formed, tree: plainTree, image: same ?? image }
+  const matching = plainTree.images.find(({ manifest }) => manifest.config.digest === id)
+  return { content: converted, tree: plainTree, image: matching ?? image }
 }
 
 async function describeRoot(content: BlobSource, digest: Digest): Promise<Descriptor> {

@@ -9,7 +9,7 @@ import type { ContentStore, StagedBlob } from '../storage/content-store.ts'
 import type { Digest } from '../oci/digest.ts'
 import { decompress } from './decompression.ts'
 import type { BlobReader } from '../oci/image-tree.ts'
-import { withdrawn } from '../single-flight.ts'
+import { abortError } from '../single-flight.ts'
 import { TarReader } from '../../formats/tar/tar-reader.ts'
 import type { TarEntry } from '../../formats/tar/tar-header.ts'
 
@@ -126,7 +126,7 @@ export class Archive implements BlobReader {
     const limits = { subject: 'content', maxOutputBytes: MAX_ARCHIVE_BYTES }
     let open: StagedBlob | undefined
     for await (const chunk of decompress(tar, limits)) {
-      if (signal?.aborted === true) throw withdrawn('image archive', signal)
+      if (signal?.aborted === true) throw abortError('image archive', signal)
       for (const event of reader.push(chunk)) {
         if (event.type === 'entry') open = await this.#begin(event.entry)
         else if (event.type === 'data') await open?.append(event.bytes)

@@ -18,7 +18,7 @@ import type { ImageParts, LocalImages } from '../storage/local-images.ts'
 import { MEDIA_TYPES, describe, encodeManifest } from '../oci/oci-document.ts'
 import type { ConfigDocument } from '../oci/oci-document.ts'
 import type { Platform } from '../oci/platform.ts'
-import { withdrawn } from '../single-flight.ts'
+import { abortError } from '../single-flight.ts'
 import { MAX_LAYER_BYTES } from '../unpack/layer-unpacker.ts'
 
 /** Prefix for error messages. */
@@ -80,7 +80,7 @@ async function stageLayer(
   const hash = createHash('sha256')
   const files = async function* (): AsyncGenerator<Uint8Array, void> {
     for await (const chunk of decompress(tar, { subject, maxOutputBytes: MAX_LAYER_BYTES })) {
-      if (signal?.aborted === true) throw withdrawn(subject, signal)
+      if (signal?.aborted === true) throw abortError(subject, signal)
       hash.update(chunk)
       yield chunk
     }

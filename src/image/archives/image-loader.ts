@@ -16,7 +16,7 @@ import { layersOf } from '../oci/image-tree.ts'
 import type { ImageTree, PlatformImage } from '../oci/image-tree.ts'
 import type { ImageParts, LocalImages } from '../storage/local-images.ts'
 import { DEFAULT_TAG, familiar } from '../oci/reference.ts'
-import { withdrawn } from '../single-flight.ts'
+import { abortError } from '../single-flight.ts'
 import type { Tag, Target } from '../storage/tag-table.ts'
 import { verifyLayer } from '../unpack/layer-unpacker.ts'
 import type { LayerSource } from '../unpack/layer-unpacker.ts'
@@ -108,7 +108,7 @@ async function commitLayer(
 ): Promise<void> {
   const { content, layers } = parts
   const { digest, diffId } = layer
-  if (signal?.aborted === true) throw withdrawn(`layer ${diffId}`, signal)
+  if (signal?.aborted === true) throw abortError(`layer ${diffId}`, signal)
   if (!layers.has(diffId)) {
     if (!(await archive.commit(digest))) await archive.commit(diffId)
     await layers.ensure(layerSource(parts, layer), signal)

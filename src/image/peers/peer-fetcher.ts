@@ -20,13 +20,13 @@ import type { ContentStore, StagedBlob } from '../storage/content-store.ts'
 import type { LayerExchange } from '../chunks/transfer/layer-exchange.ts'
 import { sha256 } from '../oci/digest.ts'
 import type { Digest } from '../oci/digest.ts'
-import type { ImageSource, WantedDocument } from '../image-fetch.ts'
+import type { ImageSource, DocumentRequest } from '../image-fetch.ts'
 import { MAX_ANSWER_BYTES, METHODS, decodeBody } from './peer-protocol.ts'
 import type { ResolveAnswer } from './peer-protocol.ts'
 import type { ImagePeers } from '../ports.ts'
 import type { ImageAccess } from '../swarm-ports.ts'
-import { withdrawn } from '../single-flight.ts'
-import { PATIENCE_MS, StallWatch } from '../stall-watch.ts'
+import { abortError } from '../single-flight.ts'
+import { RESUME_TIMEOUT_MS, StallWatch } from '../stall-watch.ts'
 
 /** What fetching needs of its surroundings. */
 interface FetcherComponents {
@@ -127,7 +127,7 @@ export class PeerFetcher implements ImageSource {
   }
 
   async fetchDocument(
-    { digest, size = 0 }: WantedDocument,
+    { digest, size = 0 }: DocumentRequest,
     { subject, signal }: { readonly subject: string; readonly signal: AbortSignal },
   ): Promise<boolean> {
     if (this.#store.has(digest)) return true
@@ -207,7 +207,7 @@ export class PeerFetcher implements ImageSource {
         }
         if (attempt.blob.sizeBytes > before) newsMs = clock.monotonicMs()
         else if (before === 0 || this.#shuffledPeers(attempt.liars).length > 0) break
-        else if (clock.monotonicMs() - newsMs > PATIENCE_MS) break
+        else if (clock.monotonicMs() - newsMs > RESUME_TIMEOUT_MS) break
         await delay(clock, ROUND_PAUSE_MS, signal)
       }
       return { isDone: false, isMixed: false }
@@ -256,7 +256,7 @@ export class PeerFetcher implements ImageSource {
         isWriting = false
       }
     } catch (error) {
-      if (signal.aborted) throw withdrawn(`blob ${digest}`, signal)
+      if (signal.aborted) throw abortError(`blob ${digest}`, signal)
       // This node's disk failed. The blob already counts the lost bytes, so it must not be resumed.
       if (isWriting) throw error
       failures.push(`${peer}: ${errorText(error)}`)
@@ -290,7 +290,7 @@ export class PeerFetcher implements ImageSource {
           return false
         }
       })
-      if (signal.aborted) throw withdrawn('image', signal)
+      if (signal.aborted) throw abortError('image', signal)
       if (isEnough()) break
     }
     return failures

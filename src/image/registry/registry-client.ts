@@ -10,7 +10,7 @@ import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import { MAX_DOCUMENT_BYTES } from '../storage/content-store.ts'
 import { isDigest, sha256 } from '../oci/digest.ts'
 import type { Digest } from '../oci/digest.ts'
-import { withdrawn } from '../single-flight.ts'
+import { abortError } from '../single-flight.ts'
 import { StallWatch } from '../stall-watch.ts'
 import { basicAuthorization, challengeOf, tokenOf, tokenRequest } from './credentials.ts'
 import type { RegistryCredentials } from '../ports.ts'
@@ -263,7 +263,7 @@ export class Repository {
   /** Why nothing came. */
   #failure(error: unknown, signal: AbortSignal | undefined): SwarmError {
     if (isSwarmError(error)) return error
-    if (signal?.aborted === true) return withdrawn(this.place.subject, signal)
+    if (signal?.aborted === true) return abortError(this.place.subject, signal)
     return unreachable(this.#asked, error)
   }
 

@@ -9,8 +9,8 @@ import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import type { ContentStore, StagedBlob } from '../storage/content-store.ts'
 import type { Digest } from '../oci/digest.ts'
-import type { ImageSource, WantedDocument } from '../image-fetch.ts'
-import { withdrawn } from '../single-flight.ts'
+import type { ImageSource, DocumentRequest } from '../image-fetch.ts'
+import { abortError } from '../single-flight.ts'
 import { StallWatch } from '../stall-watch.ts'
 import { LayerSteps } from './progress.ts'
 import type { OnStep } from '../ports.ts'
@@ -48,7 +48,7 @@ export class RegistrySource implements ImageSource {
   }
 
   async fetchDocument(
-    { type, digest }: WantedDocument,
+    { type, digest }: DocumentRequest,
     { signal }: { readonly signal: AbortSignal },
   ): Promise<boolean> {
     const { content, repository } = this.#parts
@@ -127,7 +127,7 @@ export class RegistrySource implements ImageSource {
       }
       return new SwarmError('UNAVAILABLE', `${subject}: ${repository.host} sent only a part`)
     } catch (error) {
-      if (signal.aborted) throw withdrawn(subject, signal)
+      if (signal.aborted) throw abortError(subject, signal)
       if (!isSwarmError(error)) {
         return new SwarmError('UNAVAILABLE', `${subject}: ${errorText(error)}`, { cause: error })
       }

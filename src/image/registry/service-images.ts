@@ -16,7 +16,7 @@ import type { Random } from '../../base/random.ts'
 import type { Digest } from '../oci/digest.ts'
 import { fetchImage, notFound } from '../image-fetch.ts'
 import type { Fetch } from '../image-fetch.ts'
-import type { Meaning, NameLookup } from '../name-lookup.ts'
+import type { Resolution, NameLookup } from '../name-lookup.ts'
 import type { PeerFetcher } from '../peers/peer-fetcher.ts'
 import { METHODS, decodeBody } from '../peers/peer-protocol.ts'
 import type { ImagePeers, RegistryCredentials, RegistryOptions } from '../ports.ts'
@@ -98,10 +98,10 @@ export class ServiceImages {
   async meaning(
     reference: string,
     { signal = NEVER, credentials }: RegistryOptions,
-  ): Promise<Meaning | undefined> {
+  ): Promise<Resolution | undefined> {
     const { lookup, registries, clock, log } = this.#parts
     const isServed = registries?.serves(reference) === true
-    const known = await lookup.meaning(reference, signal).catch((error: unknown) => {
+    const known = await lookup.resolve(reference, signal).catch((error: unknown) => {
       if (isServed && isAbsence(error)) return undefined
       throw error
     })
@@ -192,7 +192,7 @@ export class ServiceImages {
   async #remoteMeaning(
     reference: string,
     options: RegistryOptions & { readonly signal: AbortSignal },
-  ): Promise<Meaning | undefined> {
+  ): Promise<Resolution | undefined> {
     const found = await this.#parts.registries?.findForService(reference, options)
     if (found === undefined) return undefined
     const { digest, mediaType, bytes } = found.manifest

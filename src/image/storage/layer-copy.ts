@@ -13,7 +13,7 @@ import { SwarmError } from '../../base/errors.ts'
 import { runCommand } from '../../host/run-command.ts'
 import { systemCode } from '../../base/storage-error.ts'
 import type { LayerCopier } from '../ports.ts'
-import { withdrawn } from '../single-flight.ts'
+import { abortError } from '../single-flight.ts'
 import { OPAQUE_NAME, WHITEOUT_PREFIX } from '../unpack/whiteout-names.ts'
 
 /** Longest copy of one layer, milliseconds: 16 GiB on a slow board. */
@@ -118,7 +118,7 @@ async function copyTree(layer: string, target: string, signal: AbortSignal): Pro
   const subject = 'copy of an image'
   const { code, stderr } = await runCommand(argv, { signal, timeoutMs: COPY_TIMEOUT_MS }).catch(
     (error: unknown) => {
-      throw signal.aborted ? withdrawn(subject, signal) : error
+      throw signal.aborted ? abortError(subject, signal) : error
     },
   )
   if (code === 0) return

@@ -20,7 +20,7 @@ import type { Digest } from '../oci/digest.ts'
 import { syncPath, writeFileDurably } from '../../base/durable-file.ts'
 import { asStorageError, systemCode } from '../../base/storage-error.ts'
 import { StoredLayer } from '../chunks/stored-layer.ts'
-import { SharedWork } from '../single-flight.ts'
+import { SingleFlight } from '../single-flight.ts'
 import { DESCRIPTION_FILES } from '../unpack/protocol.ts'
 import { unpackLayer, unpackMode } from '../unpack/layer-unpacker.ts'
 import type { LayerSource, UnpackLimits } from '../unpack/layer-unpacker.ts'
@@ -61,7 +61,7 @@ export class LayerStore {
   readonly #components: LayerComponents
   readonly #directory: string
   readonly #limits: UnpackLimits
-  readonly #work = new SharedWork<void>()
+  readonly #work = new SingleFlight<void>()
   /** Complete layers by diff_id. */
   readonly #marks = new Map<Digest, Mark>()
   /**

@@ -21,7 +21,7 @@ import { digestOfHex } from '../oci/digest.ts'
 import type { Digest } from '../oci/digest.ts'
 import { DiskRoom } from '../storage/disk-reserve.ts'
 import { decompress } from '../archives/decompression.ts'
-import { withdrawn } from '../single-flight.ts'
+import { abortError } from '../single-flight.ts'
 import { DESCRIPTION_FILES, UNPACK_COMMAND } from './protocol.ts'
 import type { UnpackOrder, UnpackReport, UnpackSummary } from './protocol.ts'
 
@@ -93,7 +93,7 @@ export async function unpackLayer(
     const isComplete = await feed(child, room.guarded(verified(source, target.limits.maxBytes)))
     return summaryOf(await outcome, source.digest, isComplete)
   } catch (error) {
-    if (signal.aborted) throw withdrawn(`layer ${source.digest}`, signal)
+    if (signal.aborted) throw abortError(`layer ${source.digest}`, signal)
     throw await blame(source, error)
   } finally {
     timer.cancel()

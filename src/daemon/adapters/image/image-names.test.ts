@@ -69,7 +69,7 @@ test('a worker that becomes a manager does not change what names mean', async (t
   const [m1, w1] = [await world.node('m1'), await world.node('w1')]
   for (const content of ['1', '2', '3']) await load(w1, imageOf(content, 'web:1', 'own:1'))
   await load(m1, imageOf('good', 'web:1'))
-  await until(() => w1.given().get('docker.io/library/web:1')?.generation === 0)
+  await until(() => w1.assignedTags().get('docker.io/library/web:1')?.generation === 0)
   world.setRole('w1', 'manager')
   await until(() => world.store.list('imageNames').length === 3)
   t.is(await meaning('web:1', m1, w1), await digestOf(m1, 'web:1'))

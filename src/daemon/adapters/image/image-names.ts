@@ -38,7 +38,7 @@ type NamesMember = Pick<SwarmMember, 'nodeId' | 'store'> & {
 }
 
 /** The part of the image store that holds this node's own image names. */
-export type NamedImages = Pick<ImageStore, 'given' | 'platformsOf' | 'giveWay'>
+export type NamedImages = Pick<ImageStore, 'assignedTags' | 'platformsOf' | 'resetGenerations'>
 
 /** Milliseconds that a user waits for the swarm to know a name; it is told later all the same. */
 const PUBLISH_MS = 5_000
@@ -108,7 +108,7 @@ export class SwarmImageNames implements SwarmNames {
     return { digest, platforms, generation }
   }
 
-  assertRoom(names: Iterable<string>): void {
+  assertCapacity(names: Iterable<string>): void {
     const own = this.#own()
     if (own === undefined) return
     const fresh = [...names].filter((name) => !own.has(name))
@@ -156,7 +156,7 @@ export class SwarmImageNames implements SwarmNames {
     const { signal } = this.#detached
     const asked = this.#asker
     if (this.#isFresh) {
-      await this.#images?.giveWay([...this.#images.given().keys()])
+      await this.#images?.resetGenerations([...this.#images.assignedTags().keys()])
       this.#isFresh = false
     }
     if (this.inForce && this.#own() === undefined) await this.#giveWay()
@@ -185,7 +185,7 @@ export class SwarmImageNames implements SwarmNames {
     const { nodeId, store } = member
     const actions: Action[] = []
     let room = IMAGE_NAMES_MAX - store.list('imageNames').length
-    for (const [name, { digest, generation }] of images.given()) {
+    for (const [name, { digest, generation }] of images.assignedTags()) {
       const before = known.get(name)
       known.delete(name)
       if (before?.digest === digest && before.generation === generation) continue
@@ -204,11 +204,11 @@ export class SwarmImageNames implements SwarmNames {
   }
 
   async #giveWay(): Promise<void> {
-    const given = [...(this.#images?.given() ?? [])]
+    const given = [...(this.#images?.assignedTags() ?? [])]
     const names = given
       .filter(([name, tag]) => tag.generation > 0 && this.get(name) !== undefined)
       .map(([name]) => name)
-    if (names.length > 0) await this.#images?.giveWay(names)
+    if (names.length > 0) await this.#images?.resetGenerations(names)
   }
 }
 

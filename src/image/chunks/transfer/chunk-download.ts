@@ -10,8 +10,8 @@ import type { Digest } from '../../oci/digest.ts'
 import { linkCost } from '../../peers/links.ts'
 import type { ImagePeers } from '../../ports.ts'
 import type { ImageAccess } from '../../swarm-ports.ts'
-import { withdrawn } from '../../single-flight.ts'
-import { PATIENCE_MS, StallWatch } from '../../stall-watch.ts'
+import { abortError } from '../../single-flight.ts'
+import { RESUME_TIMEOUT_MS, StallWatch } from '../../stall-watch.ts'
 import type { ArrivingLayer } from './partial-layer.ts'
 import type { LocalLayers } from '../local-chunks.ts'
 import { bytesOf } from '../chunk-file.ts'
@@ -138,7 +138,7 @@ export class ChunkDownload {
         await this.#askForNews(both)
       }
     } catch (error) {
-      if (signal.aborted) throw withdrawn(`layer ${diffId}`, signal)
+      if (signal.aborted) throw abortError(`layer ${diffId}`, signal)
       throw error
     } finally {
       // All is here, or it is given up: what others still send is not waited for.
@@ -167,7 +167,7 @@ export class ChunkDownload {
     const { clock, peers } = this.#parts
     if (this.#peers.size === 0) return false
     const isReachable = peers.peers().some((nodeId) => this.#peers.has(nodeId))
-    return (isReachable || this.#hasBegun) && clock.monotonicMs() - this.#newsMs < PATIENCE_MS
+    return (isReachable || this.#hasBegun) && clock.monotonicMs() - this.#newsMs < RESUME_TIMEOUT_MS
   }
 
   /** Chunks of a lane's stripes that nobody sends yet; when there are none, all such chunks. */
@@ -278,7 +278,7 @@ export class ChunkDownload {
       if (question.urgency === URGENCY.high) throw new SwarmError('NOT_FOUND', 'chunks: none came')
       await this.#onReferral(peer, signal)
     } catch (error) {
-      if (signal.aborted) throw withdrawn(`layer ${diffId}`, signal)
+      if (signal.aborted) throw abortError(`layer ${diffId}`, signal)
       log.debug({ peer: peer.nodeId, layer: diffId, err: errorText(error) }, 'no chunks')
       this.#onFailure(peer, error)
     } finally {
@@ -370,7 +370,7 @@ export class ChunkDownload {
       if (found?.indexDigest === arriving.indexDigest) this.#learn(peer.nodeId, found)
       else peer.held = new ChunkSet(0)
     } catch (error) {
-      if (signal.aborted) throw withdrawn(`layer ${diffId}`, signal)
+      if (signal.aborted) throw abortError(`layer ${diffId}`, signal)
       log.debug({ peer: peer.nodeId, err: errorText(error) }, 'no answer about a layer')
     }
   }

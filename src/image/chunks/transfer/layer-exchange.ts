@@ -14,7 +14,7 @@ import { systemCode } from '../../../base/storage-error.ts'
 import { digestHex, digestOfHex, sha256 } from '../../oci/digest.ts'
 import type { Digest } from '../../oci/digest.ts'
 import type { DiskRoom } from '../../storage/disk-reserve.ts'
-import { SharedWork, withdrawn } from '../../single-flight.ts'
+import { SingleFlight, abortError } from '../../single-flight.ts'
 import { StallWatch } from '../../stall-watch.ts'
 import type { LayerSource } from '../../unpack/layer-unpacker.ts'
 import { ArrivingLayer } from './partial-layer.ts'
@@ -53,7 +53,7 @@ export class LayerExchange {
   readonly #directory: string
   readonly #packer: FramePacker
   readonly #arriving = new Map<Digest, ArrivingLayer>()
-  readonly #fetches = new SharedWork<boolean>()
+  readonly #fetches = new SingleFlight<boolean>()
 
   /** Layers on their way are kept in `directory`. */
   constructor(
@@ -199,7 +199,7 @@ export class LayerExchange {
         }
       })
       await Promise.all(asked)
-      if (signal.aborted) throw withdrawn(`layer ${diffId}`, signal)
+      if (signal.aborted) throw abortError(`layer ${diffId}`, signal)
     }
     return answers
   }
@@ -235,7 +235,7 @@ export class LayerExchange {
         if (sha256(encoded) === indexDigest && decodeIndex(encoded).sizes.length > 0) return encoded
         log.warn({ peer: nodeId, layer: diffId }, 'peer sent another index')
       } catch (error) {
-        if (signal.aborted) throw withdrawn(`layer ${diffId}`, signal)
+        if (signal.aborted) throw abortError(`layer ${diffId}`, signal)
         log.debug({ peer: nodeId, err: errorText(error) }, 'index of a layer did not come')
       }
     }
