@@ -51,7 +51,7 @@ export class Alignment {
   dictionaryFor({ first, count }: ChunkRun): ChunkRun | undefined {
     const range = streamRange(
       this.#base,
-      first < this.#target.restCount ? 0 : this.#base.sizes.length,
+      first < this.#target.metadataCount ? 0 : this.#base.sizes.length,
     )
     const start = Math.max(range.start, (this.#after[first] ?? 0) - MARGIN)
     const last = this.#before[first + count - 1] ?? 0
@@ -94,11 +94,11 @@ export class Alignment {
 
 /** Returns the range of the stream that contains `chunk`: metadata or content. */
 function streamRange(
-  { sizes, restCount }: LayerIndex,
+  { sizes, metadataCount }: LayerIndex,
   chunk: number,
 ): { readonly start: number; readonly end: number; readonly isMetadata: boolean } {
-  const isMetadata = chunk < restCount
+  const isMetadata = chunk < metadataCount
   return isMetadata
-    ? { start: 0, end: restCount, isMetadata }
-    : { start: restCount, end: sizes.length, isMetadata }
+    ? { start: 0, end: metadataCount, isMetadata }
+    : { start: metadataCount, end: sizes.length, isMetadata }
 }

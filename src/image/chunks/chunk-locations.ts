@@ -7,7 +7,7 @@ import { zstdCompressSync, zstdDecompressSync } from 'node:zlib'
 import { SwarmError } from '../../base/errors.ts'
 import type { LayerIndex } from './layer-index.ts'
 import { lastAtMost, prefixSums } from './offsets.ts'
-import { NaturalReader, encodeNaturals } from './varint.ts'
+import { VarintReader, encodeVarints } from './varint.ts'
 
 /** Maximum decompressed size of the encoded locations: half a million long paths. */
 const LOCATIONS_BYTES_MAX = 2 ** 30
@@ -15,7 +15,7 @@ const LOCATIONS_BYTES_MAX = 2 ** 30
 /** The node-local details that the index, which is identical on every node, leaves out. */
 export interface ChunkLocations {
   /** Compressed size of each metadata chunk, in order. */
-  readonly restBytes: readonly number[]
+  readonly metadataBytes: readonly number[]
   /** Paths of the non-empty files in tar order, as byte strings without a leading slash. */
   readonly paths: readonly string[]
 }
@@ -28,20 +28,20 @@ interface FileRange {
 }
 
 /** Encodes the locations for storage. */
-export function encodeLocations({ restBytes, paths }: ChunkLocations): Uint8Array {
-  const numbers = encodeNaturals([restBytes.length, ...restBytes, paths.length])
+export function encodeLocations({ metadataBytes, paths }: ChunkLocations): Uint8Array {
+  const numbers = encodeVarints([metadataBytes.length, ...metadataBytes, paths.length])
   return zstdCompressSync(Buffer.concat([numbers, Buffer.from(paths.join('\0'), 'latin1')]))
 }
 
 /** @throws INVALID_ARGUMENT */
 export function decodeLocations(bytes: Uint8Array): ChunkLocations {
   const plain = zstdDecompressSync(bytes, { maxOutputLength: LOCATIONS_BYTES_MAX })
-  const reader = new NaturalReader(plain)
-  const restBytes = Array.from({ length: reader.next() }, () => reader.next())
+  const reader = new VarintReader(plain)
+  const metadataBytes = Array.from({ length: reader.next() }, () => reader.next())
   const count = reader.next()
   const text = Buffer.from(reader.rest()).toString('latin1')
   const paths = count === 0 ? [] : text.split('\0')
-  if (paths.length === count) return { restBytes, paths }
+  if (paths.length === count) return { metadataBytes, paths }
   throw new SwarmError('INVALID_ARGUMENT', 'layer: its file list is damaged')
 }
 
@@ -54,15 +54,15 @@ export class ContentMap {
   /** The same offsets for the content chunks. */
   readonly #chunkStarts: Float64Array
 
-  constructor({ runs, sizes, restCount }: LayerIndex, { paths }: ChunkLocations) {
+  constructor({ runs, sizes, metadataCount }: LayerIndex, { paths }: ChunkLocations) {
     this.#paths = paths
-    this.#restCount = restCount
+    this.#restCount = metadataCount
     const lengths = runs.filter((_, run) => run % 2 === 1)
     if (lengths.length !== paths.length) {
       throw new SwarmError('STORAGE_CORRUPT', 'layer: its index does not match its files')
     }
     this.#fileStarts = prefixSums(lengths)
-    this.#chunkStarts = prefixSums(sizes.subarray(restCount))
+    this.#chunkStarts = prefixSums(sizes.subarray(metadataCount))
   }
 
   /**

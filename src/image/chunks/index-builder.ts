@@ -71,10 +71,10 @@ export class IndexBuilder {
     const index = {
       sizes: Uint32Array.from(streams.flatMap(({ sizes }) => sizes)),
       digests: Buffer.concat(streams.flatMap(({ digests }) => digests)),
-      restCount: this.#metadata.sizes.length,
+      metadataCount: this.#metadata.sizes.length,
       runs: this.#runs,
     }
-    return { index, places: { restBytes: this.#metadataBytes, paths: this.#paths } }
+    return { index, places: { metadataBytes: this.#metadataBytes, paths: this.#paths } }
   }
 
   #store(pieces: readonly Uint8Array[]): void {
@@ -93,10 +93,10 @@ export function digestOfUnpacked(
   root: string,
 ): Digest {
   const map = new ContentMap(index, places)
-  const metadataStarts = prefixSums(places.restBytes)
+  const metadataStarts = prefixSums(places.metadataBytes)
   const hash = createHash('sha256')
   const readMetadata = (chunk: number): Uint8Array => {
-    const packed = Buffer.alloc(places.restBytes[chunk] ?? 0)
+    const packed = Buffer.alloc(places.metadataBytes[chunk] ?? 0)
     readSync(metadataFile, packed, 0, packed.length, metadataStarts[chunk] ?? 0)
     return zstdDecompressSync(packed)
   }
@@ -119,7 +119,8 @@ export function digestOfUnpacked(
       hash.update(step.bytes)
       chunkBytes = undefined
     } else {
-      chunkBytes = step.chunk < index.restCount ? readMetadata(step.chunk) : readContent(step.chunk)
+      chunkBytes =
+        step.chunk < index.metadataCount ? readMetadata(step.chunk) : readContent(step.chunk)
     }
   }
   return digestOfHex(hash.digest('hex'))

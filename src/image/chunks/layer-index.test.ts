@@ -30,7 +30,7 @@ function buildLayer(runs: readonly number[], seed: number): Layer {
   const index = {
     sizes: Uint32Array.from(streams.flatMap(({ sizes }) => sizes)),
     digests: Buffer.concat(streams.flatMap(({ digests }) => digests)),
-    restCount: chunks[0].length,
+    metadataCount: chunks[0].length,
     runs,
   }
   return { index, tar: bytes, chunks: chunks.flat() }

@@ -16,7 +16,7 @@
  */
 import { SwarmError } from '../../base/errors.ts'
 import { CHUNK_BYTES } from './chunker.ts'
-import { NaturalReader, encodeNaturals } from './varint.ts'
+import { VarintReader, encodeVarints } from './varint.ts'
 
 /** Must be incremented whenever the same tar would produce a different encoded index. */
 const VERSION = 1
@@ -37,7 +37,7 @@ export interface LayerIndex {
   /** Concatenated chunk digests, {@link CHUNK_DIGEST_BYTES} bytes each. */
   readonly digests: Buffer
   /** Number of metadata chunks. */
-  readonly restCount: number
+  readonly metadataCount: number
   /** Alternating lengths of metadata and content in bytes, in tar order, starting with metadata. */
   readonly runs: readonly number[]
 }
@@ -49,17 +49,17 @@ export function chunkKey({ digests }: Pick<LayerIndex, 'digests'>, chunk: number
 }
 
 /** Encodes an index for storage and transfer. */
-export function encodeIndex({ sizes, digests, restCount, runs }: LayerIndex): Uint8Array {
-  const head = [VERSION, restCount, sizes.length, runs.length]
-  return Buffer.concat([encodeNaturals([...head, ...sizes, ...runs]), digests])
+export function encodeIndex({ sizes, digests, metadataCount, runs }: LayerIndex): Uint8Array {
+  const head = [VERSION, metadataCount, sizes.length, runs.length]
+  return Buffer.concat([encodeVarints([...head, ...sizes, ...runs]), digests])
 }
 
 /** @throws INVALID_ARGUMENT if the bytes are not a valid index */
 export function decodeIndex(bytes: Uint8Array): LayerIndex {
-  const reader = new NaturalReader(bytes)
+  const reader = new VarintReader(bytes)
   if (reader.next() !== VERSION) throw invalidIndex('unsupported version')
-  const [restCount, count, runCount] = [reader.next(), reader.next(), reader.next()]
-  if (restCount > count || count > COUNT_MAX || runCount > COUNT_MAX)
+  const [metadataCount, count, runCount] = [reader.next(), reader.next(), reader.next()]
+  if (metadataCount > count || count > COUNT_MAX || runCount > COUNT_MAX)
     throw invalidIndex('too large')
   const sizes = Uint32Array.from({ length: count }, () => checkChunkSize(reader.next()))
   const runs = Array.from({ length: runCount }, () => reader.next())
@@ -69,8 +69,8 @@ export function decodeIndex(bytes: Uint8Array): LayerIndex {
   const digests = Buffer.alloc(encoded.length)
   digests.set(encoded)
   if (!reader.isAtEnd) throw invalidIndex('unexpected trailing bytes')
-  const index = { sizes, digests, restCount, runs }
-  const isConsistent = [sizes.subarray(0, restCount), sizes.subarray(restCount)].every(
+  const index = { sizes, digests, metadataCount, runs }
+  const isConsistent = [sizes.subarray(0, metadataCount), sizes.subarray(metadataCount)].every(
     (streamSizes, parity) => sum(runs.filter((_, run) => run % 2 === parity)) === sum(streamSizes),
   )
   if (!isConsistent) throw invalidIndex('run lengths do not match chunk sizes')

@@ -33,7 +33,7 @@ interface ChunkQuery {
   readonly keys: Buffer
   readonly keyBytes: number
   /** Number of metadata chunks. If undefined, a chunk may match in either stream. */
-  readonly restCount?: number
+  readonly metadataCount?: number
 }
 
 /** The chunks of a layer that are available locally. */
@@ -49,7 +49,7 @@ const BASES_MAX = 3
 /** Searches all complete local layers for the given chunks. */
 export async function findChunks(
   layers: LocalLayers,
-  { keys, keyBytes, restCount }: ChunkQuery,
+  { keys, keyBytes, metadataCount }: ChunkQuery,
 ): Promise<FoundChunks> {
   const positionsByKey = new Map<string, number[]>()
   for (let chunk = 0; chunk * keyBytes < keys.length; chunk++) {
@@ -71,7 +71,7 @@ export async function findChunks(
       shared.set(diffId, (shared.get(diffId) ?? 0) + size)
       for (const position of positions) {
         const isSameStream =
-          restCount === undefined || position < restCount === chunk < index.restCount
+          metadataCount === undefined || position < metadataCount === chunk < index.metadataCount
         if (isSameStream && !own.has(position)) own.set(position, { diffId, chunk })
       }
     }

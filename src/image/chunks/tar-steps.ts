@@ -1,8 +1,8 @@
-/** Puts the tar of a layer together from its chunks. */
+/** Reassembles a layer's tar from its chunks. */
 import { prefixSums, lastAtMost } from './offsets.ts'
 import type { LayerIndex } from './layer-index.ts'
 
-/** What comes next: bytes of the tar, or the chunk that is needed for them. */
+/** Either the next bytes of the tar, or a request for the chunk that contains them. */
 type TarStep =
   | { readonly type: 'bytes'; readonly bytes: Uint8Array }
   | { readonly type: 'chunk'; readonly chunk: number }
@@ -10,48 +10,48 @@ type TarStep =
 /** Reads the content of a chunk. */
 type ReadChunk = (chunk: number) => Promise<Uint8Array>
 
-/** Small pieces are collected up to this size: each costs whoever reads them a call. */
+/** Small pieces are batched up to this size, because each piece costs the consumer a call. */
 const PIECE_BYTES = 128 << 10
 
-const NOTHING: Uint8Array = new Uint8Array(0)
+const EMPTY: Uint8Array = new Uint8Array(0)
 
-/** A way through the rest or through the content. */
-interface Stream {
-  /** Of its chunks. */
+/** A cursor into the metadata stream or the content stream. */
+interface StreamCursor {
+  /** Offsets of the stream's chunks. */
   readonly starts: Float64Array
   readonly firstChunk: number
   position: number
-  /** What is left of the chunk at `position`, if that was read. */
+  /** The remainder of the chunk at `position`, if that chunk has been read. */
   bytes: Uint8Array
 }
 
 /**
- * Walks through the tar from `offset` on.
- * @yields its steps; the content of the chunk in one is to be given to the next call
+ * Walks the tar, starting at `offset`.
+ * @yields steps; after a `chunk` step, pass that chunk's content to the next call
  */
 export function* tarSteps(
-  { sizes, restCount, runs }: LayerIndex,
+  { sizes, metadataCount, runs }: LayerIndex,
   offset = 0,
 ): Generator<TarStep, void, Uint8Array | undefined> {
-  const streams = [sizes.subarray(0, restCount), sizes.subarray(restCount)].map(
-    (own, side): Stream => ({
-      starts: prefixSums(own),
-      firstChunk: side * restCount,
+  const streams = [sizes.subarray(0, metadataCount), sizes.subarray(metadataCount)].map(
+    (streamSizes, streamIndex): StreamCursor => ({
+      starts: prefixSums(streamSizes),
+      firstChunk: streamIndex * metadataCount,
       position: 0,
-      bytes: NOTHING,
+      bytes: EMPTY,
     }),
   )
-  let skipped = offset
+  let toSkip = offset
   for (const [run, length] of runs.entries()) {
     const stream = streams[run % 2]
     if (stream === undefined) return
-    const passed = Math.min(skipped, length)
+    const passed = Math.min(toSkip, length)
     stream.position += passed
-    skipped -= passed
+    toSkip -= passed
     for (let left = length - passed; left > 0;) {
       if (stream.bytes.length === 0) {
         const chunk = lastAtMost(stream.starts, stream.position)
-        const content = (yield { type: 'chunk', chunk: stream.firstChunk + chunk }) ?? NOTHING
+        const content = (yield { type: 'chunk', chunk: stream.firstChunk + chunk }) ?? EMPTY
         stream.bytes = content.subarray(stream.position - (stream.starts[chunk] ?? 0))
       }
       const bytes = stream.bytes.subarray(0, left)
@@ -64,9 +64,9 @@ export function* tarSteps(
 }
 
 /**
- * The tar of a layer, from `offset` on.
- * @yields its bytes
- * @throws what `read` throws
+ * Streams the tar of a layer, starting at `offset`.
+ * @yields the bytes of the tar
+ * @throws any error from `read`
  */
 export async function* tarOfChunks(
   index: LayerIndex,
@@ -75,13 +75,13 @@ export async function* tarOfChunks(
 ): AsyncGenerator<Uint8Array> {
   let pieces: Uint8Array[] = []
   let length = 0
-  let given: Uint8Array | undefined
+  let chunkBytes: Uint8Array | undefined
   const steps = tarSteps(index, offset)
-  for (let next = steps.next(); next.done !== true; next = steps.next(given)) {
-    given = undefined
+  for (let next = steps.next(); next.done !== true; next = steps.next(chunkBytes)) {
+    chunkBytes = undefined
     const step = next.value
     if (step.type === 'chunk') {
-      given = await read(step.chunk)
+      chunkBytes = await read(step.chunk)
       continue
     }
     pieces.push(step.bytes)

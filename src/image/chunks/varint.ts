@@ -1,12 +1,12 @@
-/** Natural numbers in as few bytes as they need: seven bits a byte, the lowest first. */
+/** Unsigned varints: seven bits per byte, least significant first. */
 import { SwarmError } from '../../base/errors.ts'
 
-/** Bits that a byte carries; the eighth says that another byte follows. */
+/** Payload bits per byte. The eighth bit indicates that another byte follows. */
 const BITS = 7
 const MORE = 1 << BITS
 
-/** The bytes of `numbers`, one after another. */
-export function encodeNaturals(numbers: Iterable<number>): Uint8Array {
+/** Encodes `numbers` as consecutive varints. */
+export function encodeVarints(numbers: Iterable<number>): Uint8Array {
   const bytes: number[] = []
   for (const number of numbers) {
     let rest = number
@@ -16,8 +16,8 @@ export function encodeNaturals(numbers: Iterable<number>): Uint8Array {
   return Uint8Array.from(bytes)
 }
 
-/** Reads what {@link encodeNaturals} wrote, and bytes between. */
-export class NaturalReader {
+/** Reads varints, and raw bytes between them. */
+export class VarintReader {
   readonly #bytes: Uint8Array
   #position = 0
 
@@ -29,32 +29,32 @@ export class NaturalReader {
     return this.#position === this.#bytes.length
   }
 
-  /** @throws INVALID_ARGUMENT when there is none that is safe */
+  /** @throws INVALID_ARGUMENT if the varint is truncated or is not a safe integer */
   next(): number {
     let number = 0
     for (let factor = 1; ; factor *= MORE) {
       const byte = this.#bytes[this.#position++]
-      if (byte === undefined) throw cutShort()
+      if (byte === undefined) throw malformed()
       number += (byte % MORE) * factor
-      if (!Number.isSafeInteger(number)) throw cutShort()
+      if (!Number.isSafeInteger(number)) throw malformed()
       if (byte < MORE) return number
     }
   }
 
-  /** @throws INVALID_ARGUMENT when there are fewer */
+  /** @throws INVALID_ARGUMENT if fewer than `length` bytes remain */
   take(length: number): Uint8Array {
     const taken = this.#bytes.subarray(this.#position, this.#position + length)
-    if (taken.length < length) throw cutShort()
+    if (taken.length < length) throw malformed()
     this.#position += length
     return taken
   }
 
-  /** All that is left. */
+  /** Returns all remaining bytes. */
   rest(): Uint8Array {
     return this.take(this.#bytes.length - this.#position)
   }
 }
 
-function cutShort(): SwarmError {
-  return new SwarmError('INVALID_ARGUMENT', 'numbers are cut short or too large')
+function malformed(): SwarmError {
+  return new SwarmError('INVALID_ARGUMENT', 'varint: truncated or too large')
 }

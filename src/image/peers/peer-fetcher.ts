@@ -61,7 +61,7 @@ interface Wanted {
   readonly digest: Digest
   readonly sizeBytes: number
   /** Peers that are left out. */
-  readonly liars: Set<string>
+  readonly bannedPeers: Set<string>
   /** What went wrong with whom, for the message. */
   readonly failures: string[]
 }
@@ -174,15 +174,18 @@ export class PeerFetcher implements ImageSource {
   async fetchBlob(digest: Digest, sizeBytes: number, signal: AbortSignal): Promise<void> {
     if (this.#store.has(digest)) return
     await this.#store.assertRoomFor(sizeBytes)
-    const liars = new Set<string>()
+    const bannedPeers = new Set<string>()
     const failures: string[] = []
-    const together = await this.#download({ digest, sizeBytes, liars, failures }, signal)
+    const together = await this.#download({ digest, sizeBytes, bannedPeers, failures }, signal)
     if (together.isDone) return
     // Several contributed and the sum is wrong: each alone, from the start.
     if (together.isMixed) {
-      for (const peer of this.#shuffledPeers(liars)) {
+      for (const peer of this.#shuffledPeers(bannedPeers)) {
         const only = new Set(this.#components.peers.peers().filter((other) => other !== peer))
-        const alone = await this.#download({ digest, sizeBytes, liars: only, failures }, signal)
+        const alone = await this.#download(
+          { digest, sizeBytes, bannedPeers: only, failures },
+          signal,
+        )
         if (alone.isDone) return
       }
     }
@@ -206,7 +209,7 @@ export class PeerFetcher implements ImageSource {
           return { isDone: result === 'done', isMixed: result === 'mixed' }
         }
         if (attempt.blob.sizeBytes > before) newsMs = clock.monotonicMs()
-        else if (before === 0 || this.#shuffledPeers(attempt.liars).length > 0) break
+        else if (before === 0 || this.#shuffledPeers(attempt.bannedPeers).length > 0) break
         else if (clock.monotonicMs() - newsMs > RESUME_TIMEOUT_MS) break
         await delay(clock, ROUND_PAUSE_MS, signal)
       }
@@ -218,7 +221,7 @@ export class PeerFetcher implements ImageSource {
 
   /** Goes through all peers once. */
   async #round(attempt: Attempt, signal: AbortSignal): Promise<'done' | 'mixed' | 'incomplete'> {
-    for (const peer of this.#shuffledPeers(attempt.liars)) {
+    for (const peer of this.#shuffledPeers(attempt.bannedPeers)) {
       const before = attempt.blob.sizeBytes
       const ending = await this.#downloadFrom(peer, attempt, signal)
       if (attempt.blob.sizeBytes > before) attempt.contributors.add(peer)
@@ -228,7 +231,7 @@ export class PeerFetcher implements ImageSource {
       }
       if (ending === 'broken') continue
       if (attempt.contributors.size > 1) return 'mixed'
-      attempt.liars.add(peer)
+      attempt.bannedPeers.add(peer)
       attempt.failures.push(`${peer}: corrupted`)
       this.#components.log.warn({ peer, blob: attempt.digest }, 'peer sent a corrupted blob')
       await attempt.blob.discard()

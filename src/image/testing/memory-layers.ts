@@ -52,7 +52,7 @@ function sourceOf(tar: Uint8Array): ChunkSource {
   const index: LayerIndex = {
     sizes: Uint32Array.from(stream.sizes),
     digests: Buffer.concat(stream.digests),
-    restCount: stream.sizes.length,
+    metadataCount: stream.sizes.length,
     runs: [tar.length],
   }
   const encoded = encodeIndex(index)

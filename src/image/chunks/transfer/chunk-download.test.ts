@@ -1,4 +1,4 @@
-/* A download with a peer that announces impossible frames, and with a local disk that fails. */
+/* Tests downloads from a peer that sends invalid frames, and onto a failing local disk. */
 import { open as openFile } from 'node:fs/promises'
 import test from 'ava'
 import { systemClock } from '../../../base/clock.ts'
@@ -21,21 +21,21 @@ const { signal } = new AbortController()
 const LAYER = Buffer.from(seededRandom(1).bytes(200_000))
 const DISK_ERROR = Object.assign(new Error('EIO: i/o error'), { code: 'EIO' })
 
-/** The node `there` has `layer`, and this node fetches it. */
+/** Sets up two nodes: `there` has `layer`, and `here` fetches it. */
 async function twoNodes(layer = LAYER) {
   const directory = await temporaryDirectory()
   const network = new PeerNetwork()
   const warnings: string[] = []
   const log = { ...silentLogger, warn: (_: object, message: string) => void warnings.push(message) }
   const open = (name: string) => {
-    const [layers, room] = [new MemoryLayers(), new DiskRoom(directory.path)]
+    const [layers, reserve] = [new MemoryLayers(), new DiskRoom(directory.path)]
     const access = { index: 0, needsBlobs: false }
     const peers = network.node(name)
     const components = { clock: systemClock, log, random: seededRandom(2), peers, access }
-    const options = { layers, room, directory: `${directory.path}/${name}` }
+    const options = { layers, room: reserve, directory: `${directory.path}/${name}` }
     const exchange = new LayerExchange(components, options)
     exchange.serve(() => Promise.resolve())
-    return { layers, room, exchange, components }
+    return { layers, room: reserve, exchange, components }
   }
   const [here, there] = [open('here'), open('there')]
   const diffId = there.layers.add(layer)
@@ -47,7 +47,7 @@ async function twoNodes(layer = LAYER) {
     warnings,
     directory: directory.path,
     fetch: () => here.exchange.fetch(diffId, signal),
-    /** Makes `there` answer every request for chunks with these bytes. */
+    /** Makes `there` answer every chunk request with these bytes. */
     answerWith(...pieces: readonly Uint8Array[]): void {
       there.components.peers.handleDownload(CHUNK_METHODS.chunks, async function* () {
         yield await Promise.resolve(Buffer.concat(pieces))
@@ -57,7 +57,7 @@ async function twoNodes(layer = LAYER) {
   }
 }
 
-const IMPOSSIBLE: Readonly<Record<string, FrameHeader>> = {
+const INVALID_HEADERS: Readonly<Record<string, FrameHeader>> = {
   'four billion chunks': { first: 0, count: 2 ** 32 - 1 },
   'no chunks': { first: 0, count: 0 },
   'chunks beyond the layer': { first: 5_000, count: 1 },
@@ -68,12 +68,12 @@ const IMPOSSIBLE: Readonly<Record<string, FrameHeader>> = {
   },
 }
 
-for (const [name, header] of Object.entries(IMPOSSIBLE)) {
+for (const [name, header] of Object.entries(INVALID_HEADERS)) {
   test(`a peer that announces ${name} is dropped before any content arrives`, async (t) => {
     await using nodes = await twoNodes()
     nodes.answerWith(encodeHeader({ header, packed: new Uint8Array(100) }))
     await t.throwsAsync(nodes.fetch(), { code: 'UNAVAILABLE', message: /there: chunks: .* not/ })
-    t.deepEqual(nodes.warnings, ['peer sent wrong chunks'])
+    t.deepEqual(nodes.warnings, ['peer sent invalid chunks'])
   })
 }
 
@@ -87,11 +87,11 @@ test('a peer cannot fill the disk by repeating a valid chunk', async (t) => {
 })
 
 test('a dictionary above the limit is never read', async (t) => {
-  const former = Buffer.concat([LAYER, Buffer.alloc(DICTIONARY_BYTES_MAX)])
+  const previous = Buffer.concat([LAYER, Buffer.alloc(DICTIONARY_BYTES_MAX)])
   await using nodes = await twoNodes(Buffer.concat([LAYER, seededRandom(3).bytes(1_000)]))
-  const base = await nodes.here.layers.open(nodes.here.layers.add(former))
+  const base = await nodes.here.layers.open(nodes.here.layers.add(previous))
   let reads = 0
-  base.read = () => Promise.resolve(former.subarray(0, (reads += 1)))
+  base.read = () => Promise.resolve(previous.subarray(0, (reads += 1)))
   const { index } = await nodes.there.layers.open(nodes.diffId)
   const dictionary = { base: 1, first: 0, count: base.index.sizes.length }
   const header = { first: index.sizes.length - 1, count: 1, dictionary }
@@ -101,7 +101,7 @@ test('a dictionary above the limit is never read', async (t) => {
   t.is(reads, 0)
 })
 
-test('a former version that cannot be read is skipped without blaming the peer', async (t) => {
+test('an unreadable previous version is skipped without blaming the peer', async (t) => {
   const layer = Buffer.concat([LAYER, seededRandom(3).bytes(1_000)])
   await using nodes = await twoNodes(layer)
   nodes.there.layers.add(LAYER)
@@ -112,7 +112,7 @@ test('a former version that cannot be read is skipped without blaming the peer',
   base.read = (first, count) =>
     first + count > last ? Promise.reject(DISK_ERROR) : read(first, count)
   t.true(await nodes.fetch())
-  t.deepEqual(nodes.warnings, ['cannot read the former version of a layer'])
+  t.deepEqual(nodes.warnings, ['cannot read the previous version of a layer'])
 })
 
 test('a chunk that cannot be written fails the download with the disk error', async (t) => {
@@ -136,8 +136,8 @@ test('a blob with a failed write is not resumed and stored with a hole', async (
   t.false(content.has(sha256(LAYER)))
 })
 
-/** The same staged file, whose first write fails. */
-async function failingOnce(blob: StagedBlob, room: DiskRoom): Promise<StagedBlob> {
+/** Reopens a staged blob so that its first write fails. */
+async function failingOnce(blob: StagedBlob, reserve: DiskRoom): Promise<StagedBlob> {
   await blob.discard()
   const handle = await openFile(blob.path, 'w+')
   Object.defineProperty(handle, 'write', {
@@ -147,5 +147,5 @@ async function failingOnce(blob: StagedBlob, room: DiskRoom): Promise<StagedBlob
       return Promise.reject(DISK_ERROR)
     },
   })
-  return new StagedBlob(blob.path, handle, room)
+  return new StagedBlob(blob.path, handle, reserve)
 }

@@ -1,4 +1,4 @@
-/** The chunks of one layer, from all nodes that have some (`layer-exchange.ts` finds them). */
+/** Downloads the chunks of one layer from the peers that `layer-exchange.ts` found. */
 import { at } from '../../../base/assert.ts'
 import { backoffMs } from '../../../base/backoff.ts'
 import { delay } from '../../../base/clock.ts'
@@ -12,11 +12,11 @@ import type { ImagePeers } from '../../ports.ts'
 import type { ImageAccess } from '../../swarm-ports.ts'
 import { abortError } from '../../single-flight.ts'
 import { RESUME_TIMEOUT_MS, StallWatch } from '../../stall-watch.ts'
-import type { ArrivingLayer } from './partial-layer.ts'
+import type { PartialLayer } from './partial-layer.ts'
 import type { LocalLayers } from '../local-chunks.ts'
 import { bytesOf } from '../chunk-file.ts'
 import { CHUNK_METHODS, URGENCY, decodeChunkBody } from './chunk-protocol.ts'
-import type { ChunksQuestion, LayerAnswer } from './chunk-protocol.ts'
+import type { ChunksRequest, LayerResponse } from './chunk-protocol.ts'
 import { ChunkSet } from '../chunk-set.ts'
 import { matchesIndex } from '../chunked-stream.ts'
 import { ExpectedFrames, assertDictionary } from './expected-frames.ts'
@@ -24,51 +24,56 @@ import { FRAME_BYTES_MAX, pack, readFrames, unpack } from './frame.ts'
 import type { ChunkRun, Frame, FrameHeader } from './frame.ts'
 import type { LayerIndex } from '../layer-index.ts'
 
-/** Requests of one layer that are on their way at once. */
+/** Number of concurrent requests per layer. */
 const LANES = 2
-/** Most chunks that belong to one lane before the next one's begin: about a frame. */
+/** Maximum number of consecutive chunks assigned to one lane, which is about one frame. */
 const STRIPE_CHUNKS = 256
-/** Content of one request, in bytes: at first and at least. */
+/** Initial and minimum amount of content per request. */
 const REQUEST_BYTES = 256 << 10
 const REQUEST_BYTES_MIN = 64 << 10
-/** A request that takes less is followed by a larger one, one that takes more by a smaller one. */
+/**
+ * The request size grows after a request faster than `SHORT_MS` and shrinks after one slower than
+ * `LONG_MS`.
+ */
 const SHORT_MS = 4_000
 const LONG_MS = 16_000
-/** Bytes a millisecond below which a line is thin, and compressing more pays. */
-const THIN_RATE = 20_000
-/** Pauses of a node that failed or is busy: the first, doubled with each further one. */
-const PAUSE_MS = 100
-const PAUSE_MS_MAX = 5_000
-/** Time between two questions to a node what it has: at first, doubled when nothing is new. */
-const NEWS_MS = 100
-const NEWS_MS_MAX = 2_000
-/** Nodes that are asked that at once. */
-const NEWS_AT_ONCE = 6
-/** Time after which a node that referred to others is asked again. */
+/**
+ * Rate in bytes per millisecond below which a link is slow enough for higher compression to pay
+ * off.
+ */
+const LOW_BANDWIDTH_RATE = 20_000
+/** Initial and maximum backoff for a peer that failed or is busy. It doubles with each failure. */
+const BACKOFF_MS = 100
+const BACKOFF_MS_MAX = 5_000
+/** Initial and maximum interval for polling a peer's chunks. It doubles while nothing changes. */
+const POLL_INTERVAL_MS = 100
+const POLL_INTERVAL_MS_MAX = 2_000
+/** Maximum number of peers polled concurrently. */
+const MAX_CONCURRENT_POLLS = 6
+/** Delay before retrying a peer that referred this node to other peers. */
 const REFERRAL_MS = 2_000
-/** Time for such a question. */
-const QUESTION_MS = 3_000
-/** Of nodes that are equally good any is asked. */
+/** Timeout for polling a peer. */
+const POLL_TIMEOUT_MS = 3_000
+/** Resolution of the random tie-break between equally good peers. */
 const RANKS = 1_000
-/** Failures that an error message tells, the last ones. */
+/** Maximum number of recent failures included in an error message. */
 const REASONS_MAX = 4
 
-/** A node that has some of the layer. */
+/** A node that has all or part of the layer. */
 interface Peer {
   readonly nodeId: string
-  /** Undefined: all. */
+  /** The chunks that the peer has; undefined if it has all of them. */
   held: ChunkSet | undefined
-  askedMs: number
-  newsMs: number
+  polledMs: number
+  pollIntervalMs: number
   requestBytes: number
   isThin: boolean
   failures: number
-  restsUntilMs: number
-  /** It has sent nothing, since others have got what it could send. */
+  retryAtMs: number
+  /** True if the peer sent nothing because it had already sent those chunks to other nodes. */
   hasReferred: boolean
 }
 
-/** What fetching needs of its surroundings. */
 export interface ExchangeComponents {
   readonly clock: Clock
   readonly log: Logger
@@ -77,21 +82,20 @@ export interface ExchangeComponents {
   readonly access: Pick<ImageAccess, 'index'>
 }
 
-/** What a download works with. */
 type DownloadParts = ExchangeComponents & { readonly layers: LocalLayers }
 
-/** What is downloaded, and from whom. */
+/** The layer to download and the peers that have it. */
 export interface DownloadTask {
   readonly diffId: Digest
-  readonly arriving: ArrivingLayer
-  readonly answers: ReadonlyMap<string, NonNullable<LayerAnswer>>
-  /** Who sent wrong content is added. */
-  readonly liars: Set<string>
+  readonly partial: PartialLayer
+  readonly answers: ReadonlyMap<string, NonNullable<LayerResponse>>
+  /** The download adds peers that send bad content to this set. */
+  readonly bannedPeers: Set<string>
 }
 
 interface ActiveRequest {
   readonly nodeId: string
-  /** As far as they are known. */
+  /** The runs announced so far. */
   readonly runs: ChunkRun[]
 }
 
@@ -99,98 +103,110 @@ interface ActiveRequest {
 interface VerifiedRun {
   readonly run: ChunkRun
   readonly bytes: Uint8Array
-  /** The frame as it came, if it can be read alone: complete, and packed without a dictionary. */
+  /**
+   * The frame as received, if it is self-contained: complete and compressed without a dictionary.
+   */
   readonly packed: Uint8Array | undefined
 }
 
-/** Fills an {@link ArrivingLayer}. */
+/** Downloads the missing chunks of a partial layer. */
 export class ChunkDownload {
   readonly #parts: DownloadParts
   readonly #task: DownloadTask
   readonly #peers = new Map<string, Peer>()
   readonly #reasons: string[] = []
-  /** Requests that are on their way, and the runs that come with them. */
+  /** In-flight requests and the runs that they are delivering. */
   readonly #active = new Set<ActiveRequest>()
-  /** When a chunk came, here or to a node that can pass it on. */
-  #newsMs: number
-  /** Some chunk has come: who sent it is waited for when the link to it breaks. */
-  #hasBegun = false
+  /** When a chunk last arrived, either here or at a peer that can forward it. */
+  #progressMs: number
+  /** Set once a chunk has arrived. From then on, the download waits for broken links to recover. */
+  #hasReceived = false
 
   constructor(parts: DownloadParts, task: DownloadTask) {
     this.#parts = parts
     this.#task = task
-    this.#newsMs = parts.clock.monotonicMs()
-    for (const [nodeId, answer] of task.answers) this.#learn(nodeId, answer)
+    this.#progressMs = parts.clock.monotonicMs()
+    for (const [nodeId, answer] of task.answers) this.#updatePeer(nodeId, answer)
   }
 
-  /** Resolves when all is here. @throws UNAVAILABLE, ABORTED, or this node's storage error */
+  /**
+   * Resolves when the layer is complete.
+   * @throws UNAVAILABLE, ABORTED, or a local storage error
+   */
   async run(signal: AbortSignal): Promise<void> {
-    const { diffId, arriving } = this.#task
+    const { diffId, partial } = this.#task
     const stop = new AbortController()
-    const both = AbortSignal.any([signal, stop.signal])
+    const combined = AbortSignal.any([signal, stop.signal])
     const requests = new Map<number, Promise<void>>()
     try {
-      while (!arriving.isComplete) {
-        this.#begin(requests, both)
+      while (!partial.isComplete) {
+        this.#startRequests(requests, combined)
         if (requests.size > 0) await Promise.race(requests.values())
-        else if (this.#hasHope()) await delay(this.#parts.clock, PAUSE_MS, both)
+        else if (this.#shouldWait()) await delay(this.#parts.clock, BACKOFF_MS, combined)
         else break
-        await this.#askForNews(both)
+        await this.#pollPeers(combined)
       }
     } catch (error) {
       if (signal.aborted) throw abortError(`layer ${diffId}`, signal)
       throw error
     } finally {
-      // All is here, or it is given up: what others still send is not waited for.
+      // The download has finished or failed, so cancel the requests that are still running.
       stop.abort()
       await Promise.allSettled(requests.values())
     }
-    if (arriving.isComplete) return
-    const why = this.#reasons.slice(-REASONS_MAX).join('; ') || 'no node that has it answers'
-    throw new SwarmError('UNAVAILABLE', `layer ${diffId}: no node could send it: ${why}`)
+    if (partial.isComplete) return
+    const reasons =
+      this.#reasons.slice(-REASONS_MAX).join('; ') || 'none of the nodes that have it responded'
+    throw new SwarmError('UNAVAILABLE', `layer ${diffId}: no node could send it: ${reasons}`)
   }
 
-  /** Begins as many requests as what is missing is worth. */
-  #begin(requests: Map<number, Promise<void>>, signal: AbortSignal): void {
+  /** Starts requests on idle lanes, as long as enough is missing to justify them. */
+  #startRequests(requests: Map<number, Promise<void>>, signal: AbortSignal): void {
     for (let lane = 0; lane < LANES; lane++) {
       if (requests.has(lane)) continue
-      const { wanted, sizeBytes } = this.#wantedIn(lane)
-      const isWorth = requests.size === 0 || sizeBytes > requests.size * REQUEST_BYTES
-      const peer = wanted.size > 0 && isWorth ? this.#choose(wanted) : undefined
+      const { wanted, sizeBytes } = this.#missingChunks(lane)
+      const isWorthwhile = requests.size === 0 || sizeBytes > requests.size * REQUEST_BYTES
+      const peer = wanted.size > 0 && isWorthwhile ? this.#choose(wanted) : undefined
       if (peer === undefined) return
-      const request = this.#take(peer, wanted, signal).finally(() => requests.delete(lane))
+      const request = this.#download(peer, wanted, signal).finally(() => requests.delete(lane))
       requests.set(lane, request)
     }
   }
 
-  #hasHope(): boolean {
+  #shouldWait(): boolean {
     const { clock, peers } = this.#parts
     if (this.#peers.size === 0) return false
     const isReachable = peers.peers().some((nodeId) => this.#peers.has(nodeId))
-    return (isReachable || this.#hasBegun) && clock.monotonicMs() - this.#newsMs < RESUME_TIMEOUT_MS
+    return (
+      (isReachable || this.#hasReceived) &&
+      clock.monotonicMs() - this.#progressMs < RESUME_TIMEOUT_MS
+    )
   }
 
-  /** Chunks of a lane's stripes that nobody sends yet; when there are none, all such chunks. */
-  #wantedIn(lane: number): { readonly wanted: ChunkSet; readonly sizeBytes: number } {
-    const { index, held } = this.#task.arriving
-    const own = new ChunkSet(index.sizes.length)
+  /**
+   * Returns the missing chunks in a lane's stripes that are not in flight. If there are none, it
+   * returns such chunks from all stripes.
+   */
+  #missingChunks(lane: number): { readonly wanted: ChunkSet; readonly sizeBytes: number } {
+    const { index, held } = this.#task.partial
+    const inLane = new ChunkSet(index.sizes.length)
     const all = new ChunkSet(index.sizes.length)
-    const coming = new ChunkSet(index.sizes.length)
+    const inFlight = new ChunkSet(index.sizes.length)
     for (const { first, count } of [...this.#active].flatMap(({ runs }) => runs)) {
-      for (let chunk = first; chunk < first + count; chunk++) coming.add(chunk)
+      for (let chunk = first; chunk < first + count; chunk++) inFlight.add(chunk)
     }
     const stripe = Math.min(STRIPE_CHUNKS, Math.ceil(index.sizes.length / LANES))
     let sizeBytes = 0
     for (const [chunk, size] of index.sizes.entries()) {
-      if (held.has(chunk) || coming.has(chunk)) continue
+      if (held.has(chunk) || inFlight.has(chunk)) continue
       all.add(chunk)
       sizeBytes += size
-      if (Math.floor(chunk / stripe) % LANES === lane) own.add(chunk)
+      if (Math.floor(chunk / stripe) % LANES === lane) inLane.add(chunk)
     }
-    return { wanted: own.size > 0 ? own : all, sizeBytes }
+    return { wanted: inLane.size > 0 ? inLane : all, sizeBytes }
   }
 
-  /** Who is asked next: over the cheapest link, and of equal ones who has only a part. */
+  /** Picks the peer with the cheapest link, preferring peers with a partial copy on a tie. */
   #choose(wanted: ChunkSet): Peer | undefined {
     const { peers, random } = this.#parts
     const reachable = new Set(peers.peers())
@@ -207,13 +223,18 @@ export class ChunkDownload {
     return linkCost(this.#parts.peers.linkOf?.(nodeId))
   }
 
-  /** Who has sent all that is wanted here is not asked again before that has come. */
-  #isReady({ nodeId, restsUntilMs, hasReferred }: Peer): boolean {
-    if (restsUntilMs > this.#parts.clock.monotonicMs()) return false
+  /**
+   * A peer that has already sent everything we need is not retried while it has a request in
+   * flight.
+   */
+  #isReady({ nodeId, retryAtMs, hasReferred }: Peer): boolean {
+    if (retryAtMs > this.#parts.clock.monotonicMs()) return false
     return !hasReferred || [...this.#active].every((request) => request.nodeId !== nodeId)
   }
 
-  /** Who else could send what `peer` has sent before. */
+  /**
+   * The urgency depends on whether other peers could forward the chunks that `peer` already sent.
+   */
   #urgencyFor(peer: Peer): number {
     if (!peer.hasReferred) return URGENCY.none
     const reachable = new Set(this.#parts.peers.peers())
@@ -224,29 +245,28 @@ export class ChunkDownload {
     return hasOthers ? URGENCY.some : URGENCY.high
   }
 
-  /** Asks for chunks and stores what comes. @throws ABORTED, or this node's storage error */
-  async #take(peer: Peer, wanted: ChunkSet, signal: AbortSignal): Promise<void> {
+  /**
+   * Requests chunks and stores those that arrive.
+   * @throws ABORTED, or a local storage error
+   */
+  async #download(peer: Peer, wanted: ChunkSet, signal: AbortSignal): Promise<void> {
     for await (const { run, bytes, packed } of this.#receive(peer, wanted, signal)) {
-      await this.#task.arriving.add(run, packed ?? (await pack(bytes, 'little')))
+      await this.#task.partial.add(run, packed ?? (await pack(bytes, 'little')))
     }
   }
 
-  /**
-   * Makes one request. A failure in here counts against the peer and ends the request quietly.
-   * @yields the chunks that were verified
-   * @throws ABORTED
-   */
+  /** Makes one request. A failure counts against the peer and ends the request without throwing. */
   async *#receive(peer: Peer, wanted: ChunkSet, signal: AbortSignal): AsyncGenerator<VerifiedRun> {
     const { clock, peers, access, log } = this.#parts
-    const { diffId, arriving } = this.#task
-    const question: ChunksQuestion = {
+    const { diffId, partial } = this.#task
+    const query: ChunksRequest = {
       diffId,
       index: access.index,
-      indexDigest: arriving.indexDigest,
+      indexDigest: partial.indexDigest,
       wanted: wanted.bytes,
       sizeBytes: peer.requestBytes,
       isThin: peer.isThin,
-      bases: [...arriving.bases],
+      bases: [...partial.bases],
       urgency: this.#urgencyFor(peer),
     }
     const startMs = clock.monotonicMs()
@@ -256,74 +276,81 @@ export class ChunkDownload {
     using watch = new StallWatch(clock, signal)
     try {
       const options = { signal: watch.signal }
-      const source = peers.download(peer.nodeId, CHUNK_METHODS.chunks, question, options)
-      const expected = new ExpectedFrames(arriving.index, question)
+      const source = peers.download(peer.nodeId, CHUNK_METHODS.chunks, query, options)
+      const expected = new ExpectedFrames(partial.index, query)
       const onHeader = (header: FrameHeader): void => {
         expected.accept(header)
         request.runs.push(header)
       }
-      for await (const frame of readFrames(progressing(source, watch), onHeader)) {
+      for await (const frame of readFrames(withProgress(source, watch), onHeader)) {
         bytes += frame.packed.length
-        const verified = await this.#verify(frame, question.bases)
+        const verified = await this.#verify(frame, query.bases)
         if (verified !== undefined && verified.run.count > 0) yield verified
         peer.failures = 0
-        this.#hasBegun = true
-        this.#newsMs = clock.monotonicMs()
+        this.#hasReceived = true
+        this.#progressMs = clock.monotonicMs()
       }
       this.#adapt(peer, bytes, clock.monotonicMs() - startMs)
       if (bytes > 0) {
         peer.hasReferred = false
         return
       }
-      if (question.urgency === URGENCY.high) throw new SwarmError('NOT_FOUND', 'chunks: none came')
+      if (query.urgency === URGENCY.high)
+        throw new SwarmError('NOT_FOUND', 'chunks: the peer sent none')
       await this.#onReferral(peer, signal)
     } catch (error) {
       if (signal.aborted) throw abortError(`layer ${diffId}`, signal)
-      log.debug({ peer: peer.nodeId, layer: diffId, err: errorText(error) }, 'no chunks')
+      log.debug({ peer: peer.nodeId, layer: diffId, err: errorText(error) }, 'chunk request failed')
       this.#onFailure(peer, error)
     } finally {
       this.#active.delete(request)
     }
   }
 
-  /** It has sent all there is, to others or here in another lane. */
+  /** Handles a peer that has already sent all its chunks, to other nodes or on another lane. */
   async #onReferral(peer: Peer, signal: AbortSignal): Promise<void> {
-    this.#newsMs = this.#parts.clock.monotonicMs()
-    await this.#ask(peer, signal)
-    const restMs = peer.hasReferred ? REFERRAL_MS : NEWS_MS
+    this.#progressMs = this.#parts.clock.monotonicMs()
+    await this.#poll(peer, signal)
+    const retryDelayMs = peer.hasReferred ? REFERRAL_MS : POLL_INTERVAL_MS
     peer.hasReferred = true
-    const isAlone = this.#urgencyFor(peer) === URGENCY.high
-    peer.restsUntilMs = isAlone ? 0 : this.#newsMs + restMs
+    const isIndependent = this.#urgencyFor(peer) === URGENCY.high
+    peer.retryAtMs = isIndependent ? 0 : this.#progressMs + retryDelayMs
   }
 
-  /** Undefined when its dictionary cannot be read here. @throws INVALID_ARGUMENT, UNAVAILABLE */
+  /**
+   * Returns undefined if the frame's dictionary cannot be read locally.
+   * @throws INVALID_ARGUMENT, UNAVAILABLE
+   */
   async #verify(frame: Frame, bases: readonly Digest[]): Promise<VerifiedRun | undefined> {
-    const { arriving, diffId } = this.#task
+    const { partial, diffId } = this.#task
     const { dictionary } = frame.header
-    if (dictionary === undefined) return verifiedRun(arriving.index, frame)
+    if (dictionary === undefined) return verifyRun(partial.index, frame)
     const base = at(bases, dictionary.base - 1)
     try {
       const layer = await this.#parts.layers.open(base)
       assertDictionary(layer.index, dictionary)
       const bytes = await layer.read(dictionary.first, dictionary.count)
-      return await verifiedRun(arriving.index, frame, bytes)
+      return await verifyRun(partial.index, frame, bytes)
     } catch (error) {
-      // The fault may be this node's, so further requests go without a dictionary.
-      arriving.forgetBases()
+      // The local copy may be the one that is damaged, so stop offering dictionaries.
+      partial.forgetBases()
       if (isSwarmError(error, 'INVALID_ARGUMENT')) {
-        throw new SwarmError('UNAVAILABLE', 'chunks: do not fit the former version that is here')
+        throw new SwarmError(
+          'UNAVAILABLE',
+          'chunks: do not match the previous version on this node',
+        )
       }
       const fields = { layer: diffId, base, err: errorText(error) }
-      this.#parts.log.warn(fields, 'cannot read the former version of a layer')
+      this.#parts.log.warn(fields, 'cannot read the previous version of a layer')
       return undefined
     }
   }
 
-  #adapt(peer: Peer, bytes: number, tookMs: number): void {
+  #adapt(peer: Peer, bytes: number, elapsedMs: number): void {
     if (bytes === 0) return
-    peer.isThin = bytes / Math.max(tookMs, 1) < THIN_RATE
-    if (tookMs < SHORT_MS) peer.requestBytes = Math.min(2 * peer.requestBytes, FRAME_BYTES_MAX)
-    if (tookMs > LONG_MS) peer.requestBytes = Math.max(peer.requestBytes / 2, REQUEST_BYTES_MIN)
+    peer.isThin = bytes / Math.max(elapsedMs, 1) < LOW_BANDWIDTH_RATE
+    if (elapsedMs < SHORT_MS) peer.requestBytes = Math.min(2 * peer.requestBytes, FRAME_BYTES_MAX)
+    if (elapsedMs > LONG_MS) peer.requestBytes = Math.max(peer.requestBytes / 2, REQUEST_BYTES_MIN)
   }
 
   #onFailure(peer: Peer, error: unknown): void {
@@ -331,8 +358,8 @@ export class ChunkDownload {
     const { nodeId } = peer
     this.#reasons.push(`${nodeId}: ${errorText(error)}`)
     if (isSwarmError(error, 'INVALID_ARGUMENT')) {
-      log.warn({ peer: nodeId, err: errorText(error) }, 'peer sent wrong chunks')
-      this.#task.liars.add(nodeId)
+      log.warn({ peer: nodeId, err: errorText(error) }, 'peer sent invalid chunks')
+      this.#task.bannedPeers.add(nodeId)
       this.#peers.delete(nodeId)
       return
     }
@@ -341,89 +368,100 @@ export class ChunkDownload {
       peer.failures++
       peer.requestBytes = Math.max(peer.requestBytes / 4, REQUEST_BYTES_MIN)
     }
-    const pauseMs = backoffMs(peer.failures, { minMs: PAUSE_MS, maxMs: PAUSE_MS_MAX })
-    peer.restsUntilMs = clock.monotonicMs() + pauseMs
+    const delayMs = backoffMs(peer.failures, { minMs: BACKOFF_MS, maxMs: BACKOFF_MS_MAX })
+    peer.retryAtMs = clock.monotonicMs() + delayMs
   }
 
-  /** Asks some nodes that have a part what they have now. */
-  async #askForNews(signal: AbortSignal): Promise<void> {
+  /** Polls some of the peers with partial copies for the chunks that they have. */
+  async #pollPeers(signal: AbortSignal): Promise<void> {
     const { clock, random, peers } = this.#parts
     const reachable = new Set(peers.peers())
     const due = [...this.#peers.values()].filter(
-      ({ nodeId, held, askedMs, newsMs }) =>
-        held !== undefined && reachable.has(nodeId) && clock.monotonicMs() - askedMs >= newsMs,
+      ({ nodeId, held, polledMs, pollIntervalMs }) =>
+        held !== undefined &&
+        reachable.has(nodeId) &&
+        clock.monotonicMs() - polledMs >= pollIntervalMs,
     )
-    while (due.length > NEWS_AT_ONCE) due.splice(random.integer(due.length), 1)
-    await Promise.all(due.map((peer) => this.#ask(peer, signal)))
+    while (due.length > MAX_CONCURRENT_POLLS) due.splice(random.integer(due.length), 1)
+    await Promise.all(due.map((peer) => this.#poll(peer, signal)))
   }
 
-  async #ask(peer: Peer, signal: AbortSignal): Promise<void> {
+  async #poll(peer: Peer, signal: AbortSignal): Promise<void> {
     const { clock, peers, access, log } = this.#parts
-    const { diffId, arriving } = this.#task
-    peer.askedMs = clock.monotonicMs()
-    using watch = new StallWatch(clock, signal, { timeoutMs: QUESTION_MS })
+    const { diffId, partial } = this.#task
+    peer.polledMs = clock.monotonicMs()
+    using watch = new StallWatch(clock, signal, { timeoutMs: POLL_TIMEOUT_MS })
     try {
-      const question = { diffId, index: access.index }
+      const query = { diffId, index: access.index }
       const options = { signal: watch.signal }
-      const answer = await peers.request(peer.nodeId, CHUNK_METHODS.layer, question, options)
+      const answer = await peers.request(peer.nodeId, CHUNK_METHODS.layer, query, options)
       const found = decodeChunkBody('layerAnswer', answer)
-      if (found?.indexDigest === arriving.indexDigest) this.#learn(peer.nodeId, found)
+      if (found?.indexDigest === partial.indexDigest) this.#updatePeer(peer.nodeId, found)
       else peer.held = new ChunkSet(0)
     } catch (error) {
       if (signal.aborted) throw abortError(`layer ${diffId}`, signal)
-      log.debug({ peer: peer.nodeId, err: errorText(error) }, 'no answer about a layer')
+      log.debug({ peer: peer.nodeId, err: errorText(error) }, 'layer query failed')
     }
   }
 
-  #learn(nodeId: string, { held, others }: NonNullable<LayerAnswer>): void {
-    const { index } = this.#task.arriving
-    const peer = this.#peers.get(nodeId) ?? this.#meet(nodeId)
+  #updatePeer(nodeId: string, { held, others }: NonNullable<LayerResponse>): void {
+    const { index } = this.#task.partial
+    const peer = this.#peers.get(nodeId) ?? this.#addPeer(nodeId)
     const before = peer.held?.size ?? index.sizes.length
     peer.held = held && new ChunkSet(index.sizes.length, held)
-    peer.askedMs = this.#parts.clock.monotonicMs()
-    const isNews = (peer.held?.size ?? index.sizes.length) > before
-    if (isNews) this.#newsMs = peer.askedMs
-    peer.newsMs = isNews ? NEWS_MS : backoffMs(1, { minMs: peer.newsMs, maxMs: NEWS_MS_MAX })
-    for (const other of others) if (!this.#peers.has(other)) this.#meet(other)
+    peer.polledMs = this.#parts.clock.monotonicMs()
+    const hasProgressed = (peer.held?.size ?? index.sizes.length) > before
+    if (hasProgressed) this.#progressMs = peer.polledMs
+    peer.pollIntervalMs = hasProgressed
+      ? POLL_INTERVAL_MS
+      : backoffMs(1, { minMs: peer.pollIntervalMs, maxMs: POLL_INTERVAL_MS_MAX })
+    for (const other of others) if (!this.#peers.has(other)) this.#addPeer(other)
   }
 
-  /** A node of which it is not known yet what it has. */
-  #meet(nodeId: string): Peer {
+  /** Adds a peer whose chunks are not known yet. */
+  #addPeer(nodeId: string): Peer {
     const peer: Peer = {
       nodeId,
       held: new ChunkSet(0),
-      askedMs: -Infinity,
-      newsMs: NEWS_MS,
+      polledMs: -Infinity,
+      pollIntervalMs: POLL_INTERVAL_MS,
       requestBytes: REQUEST_BYTES,
       isThin: true,
       failures: 0,
-      restsUntilMs: 0,
+      retryAtMs: 0,
       hasReferred: false,
     }
-    if (!this.#task.liars.has(nodeId)) this.#peers.set(nodeId, peer)
+    if (!this.#task.bannedPeers.has(nodeId)) this.#peers.set(nodeId, peer)
     return peer
   }
 }
 
-/** The complete chunks of a frame. @throws INVALID_ARGUMENT when they do not match the index */
-async function verifiedRun(
+/**
+ * Returns the complete chunks of a frame.
+ * @throws INVALID_ARGUMENT if they do not match the index
+ */
+async function verifyRun(
   index: LayerIndex,
   frame: Frame,
   dictionary?: Uint8Array,
 ): Promise<VerifiedRun> {
   const { header } = frame
   const content = await unpack(frame, bytesOf(index, header), dictionary)
-  const run = { first: header.first, count: wholeChunks(index, header, content.length) }
+  const run = { first: header.first, count: countCompleteChunks(index, header, content.length) }
   const bytes = content.subarray(0, bytesOf(index, run))
   if (!matchesIndex(index, run, bytes)) {
-    throw new SwarmError('INVALID_ARGUMENT', 'chunks: have other content')
+    throw new SwarmError('INVALID_ARGUMENT', 'chunks: content does not match the index')
   }
-  const isAlone = dictionary === undefined && run.count === header.count
-  return { run, bytes, packed: isAlone ? frame.packed : undefined }
+  const isIndependent = dictionary === undefined && run.count === header.count
+  return { run, bytes, packed: isIndependent ? frame.packed : undefined }
 }
 
-/** How many chunks of a run are in its first `bytes`. */
-function wholeChunks({ sizes }: LayerIndex, { first, count }: ChunkRun, bytes: number): number {
+/** Returns how many chunks of a run fit completely in its first `bytes` bytes. */
+function countCompleteChunks(
+  { sizes }: LayerIndex,
+  { first, count }: ChunkRun,
+  bytes: number,
+): number {
   let whole = 0
   for (let left = bytes; whole < count; whole++) {
     left -= sizes[first + whole] ?? 0
@@ -436,7 +474,7 @@ function hasAny(held: ChunkSet | undefined, wanted: ChunkSet): boolean {
   return held === undefined || held.bytes.some((byte, n) => (byte & (wanted.bytes[n] ?? 0)) !== 0)
 }
 
-async function* progressing(
+async function* withProgress(
   source: AsyncIterable<Uint8Array>,
   watch: StallWatch,
 ): AsyncGenerator<Uint8Array, void> {

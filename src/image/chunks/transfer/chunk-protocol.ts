@@ -1,10 +1,12 @@
 /**
- * What nodes ask each other about the chunks of a layer, whose uncompressed tar has the digest
- * `diffId`. Who may have it is decided as for blobs (`fetch-guard.ts`).
+ * The peer protocol for the chunks of a layer, which is identified by `diffId`, the digest of its
+ * uncompressed tar. Access is controlled in the same way as for blobs (`fetch-guard.ts`).
  *
- * - `image.layer` (request): what do you have of it, and who else asked for it lately?
- * - `image.layerIndex` (download): its index, packed.
- * - `image.chunks` (download): frames with some of these chunks. None: others have them.
+ * - `image.layer` (request): returns the peer's chunks and the nodes that recently requested the
+ *   layer.
+ * - `image.layerIndex` (download): returns the compressed index.
+ * - `image.chunks` (download): returns frames with some of the requested chunks. An empty response
+ *   means that other nodes have them.
  */
 import { z } from 'zod'
 import { isDigest } from '../../oci/digest.ts'
@@ -19,20 +21,22 @@ export const CHUNK_METHODS = {
   chunks: 'image.chunks',
 } as const
 
-/** Nodes that are named to whoever asks. */
+/** Maximum number of other nodes listed in a response. */
 export const OTHERS_MAX = 8
-/** Bytes of a set of chunks: a million chunks. */
+/** Maximum size of a chunk bitmap, which is enough for a million chunks. */
 const SET_BYTES_MAX = 1 << 17
-/** Layers that may be offered as dictionaries. */
+/** Maximum number of layers that may be offered as dictionaries. */
 const BASES_MAX = 8
 
-/** How much a node needs what others have got before, and could pass on. */
+/**
+ * How urgently a node needs chunks that the peer has already sent to nodes that could forward them.
+ */
 export const URGENCY = {
-  /** It can wait for them. */
+  /** The requester can wait for those nodes. */
   none: 0,
-  /** They do not have it, or do not pass it on. */
+  /** Those nodes do not have the chunks or are not forwarding them. */
   some: 1,
-  /** It knows nobody else. */
+  /** The requester knows no other source. */
   high: 2,
 } as const
 
@@ -49,7 +53,7 @@ const schemas = {
   layerAnswer: z
     .object({
       indexDigest: digest,
-      /** Absent: all. */
+      /** Omitted if the peer has every chunk. */
       held: set.optional(),
       others: z.array(z.string().max(64)).max(OTHERS_MAX),
     })
@@ -59,23 +63,25 @@ const schemas = {
     ...layer,
     indexDigest: digest,
     wanted: set,
-    /** Content that is sent at most, in bytes. */
+    /** Maximum amount of content to send. */
     sizeBytes: z.int().positive().max(FRAME_BYTES_MAX),
-    /** Over a thin line it pays to compress more. */
+    /** True on a low-bandwidth link, where higher compression pays off. */
     isThin: z.boolean(),
-    /** Whole layers of the asking node that resemble this one. */
+    /** Complete layers on the requesting node that resemble this one. */
     bases: z.array(digest).max(BASES_MAX),
     /** See {@link URGENCY}. */
     urgency: z.int().min(0).max(2),
   }),
 } as const
 
-/** A layer, as questions name it. */
-export type LayerQuestion = z.infer<typeof schemas.layerQuestion>
-/** What a node has of a layer; null: nothing. */
-export type LayerAnswer = z.infer<typeof schemas.layerAnswer>
-/** A wish for chunks. */
-export type ChunksQuestion = z.infer<typeof schemas.chunksQuestion>
+/** Identifies the layer in a request. */
+export type LayerRequest = z.infer<typeof schemas.layerQuestion>
+/** The part of a layer that a node has, or null if it has none of it. */
+export type LayerResponse = z.infer<typeof schemas.layerAnswer>
+export type ChunksRequest = z.infer<typeof schemas.chunksQuestion>
 
-/** Decodes what another node sent. @throws INVALID_ARGUMENT */
+/**
+ * Decodes a message from a peer.
+ * @throws INVALID_ARGUMENT
+ */
 export const decodeChunkBody = bodyDecoder(schemas)

@@ -1,7 +1,7 @@
 /**
- * Sends chunks to other nodes. Of what is wanted it chooses what it has sent least, so that many
- * who fetch a layer at once get different parts, and can get the rest from each other: little more
- * than one copy leaves the node that had it first.
+ * Serves chunks to other nodes. Among the requested chunks it picks those that it has sent least
+ * often. Nodes that fetch a layer at the same time therefore get different parts and can exchange
+ * them, so the original node uploads little more than one copy.
  */
 import { BoundedMap } from '../../../base/bounded-map.ts'
 import type { Clock } from '../../../base/clock.ts'
@@ -14,7 +14,7 @@ import type { ImagePeers } from '../../ports.ts'
 import type { ChunkSource } from '../local-chunks.ts'
 import { bytesOf } from '../chunk-file.ts'
 import { CHUNK_METHODS, OTHERS_MAX, decodeChunkBody } from './chunk-protocol.ts'
-import type { ChunksQuestion, LayerAnswer, LayerQuestion } from './chunk-protocol.ts'
+import type { ChunksRequest, LayerResponse, LayerRequest } from './chunk-protocol.ts'
 import { ChunkSet } from '../chunk-set.ts'
 import { encodeHeader, pack } from './frame.ts'
 import type { Frame } from './frame.ts'
@@ -22,38 +22,43 @@ import type { FramePacker } from './frame-packer.ts'
 import type { LayerIndex } from '../layer-index.ts'
 import { SentChunks } from './sent-chunks.ts'
 
-/** Frames that are packed at once: each takes a processor, and three times its size of memory. */
-const PACKED_AT_ONCE = 2
-/** For so long a node that asked for a layer counts as one that fetches it, milliseconds. */
-const TAKER_MS = 60_000
-/** How exactly it is known what has left when a link breaks. */
+/**
+ * Maximum number of frames compressed concurrently. Each uses a core and three times its size in
+ * memory.
+ */
+const MAX_CONCURRENT_FRAMES = 2
+/** How long after its last query a node is still considered to be fetching the layer. */
+const REQUESTER_TTL_MS = 60_000
+/**
+ * Frames are sent in pieces of this size, which is how precisely progress is known if a link
+ * breaks.
+ */
 const PIECE_BYTES = 16 << 10
-/** Layers that are remembered as being sent. */
-const SENDINGS_REMEMBERED = 16
+/** Maximum number of layers whose upload state is tracked. */
+const TRACKED_UPLOADS_MAX = 16
 
 const NEVER = new AbortController().signal
 
-/** What the server works with. */
 export interface ServerParts {
   readonly clock: Clock
   readonly log: Logger
   readonly random: Random
   readonly peers: ImagePeers
   readonly packer: FramePacker
-  /** What is here of a layer, whole or in part. */
+  /** Returns the complete or partial local copy of a layer. */
   readonly find: (diffId: Digest) => Promise<ChunkSource | undefined>
   /** @throws PERMISSION_DENIED */
-  readonly assertMayFetch: (nodeId: string, question: LayerQuestion) => Promise<void>
+  readonly assertMayFetch: (nodeId: string, request: LayerRequest) => Promise<void>
 }
 
-/** How a layer is being sent. */
-interface Sending {
+/** The upload state of one layer. */
+interface LayerUpload {
   readonly sent: SentChunks
-  /** Who asked, and when; monotonic milliseconds. */
-  readonly takers: Map<string, number>
+  /** The monotonic time of each node's last query. */
+  readonly requesters: Map<string, number>
 }
 
-/** Answers questions for chunks from now on. */
+/** Registers the handlers of the chunk protocol. */
 export function serveChunks(parts: ServerParts): void {
   const server = new ChunkServer(parts)
   const { peers } = parts
@@ -70,21 +75,21 @@ export function serveChunks(parts: ServerParts): void {
 
 class ChunkServer {
   readonly #parts: ServerParts
-  readonly #sendings = new BoundedMap<Digest, Sending>(SENDINGS_REMEMBERED)
-  readonly #packing = new Semaphore(PACKED_AT_ONCE)
+  readonly #uploads = new BoundedMap<Digest, LayerUpload>(TRACKED_UPLOADS_MAX)
+  readonly #packing = new Semaphore(MAX_CONCURRENT_FRAMES)
 
   constructor(parts: ServerParts) {
     this.#parts = parts
   }
 
-  async describe(question: LayerQuestion, nodeId: string): Promise<LayerAnswer> {
-    const source = await this.#parts.find(question.diffId)
+  async describe(request: LayerRequest, nodeId: string): Promise<LayerResponse> {
+    const source = await this.#parts.find(request.diffId)
     if (source === undefined) return null
-    await this.#parts.assertMayFetch(nodeId, question)
-    const { takers } = this.#sendingOf(question.diffId, source.index)
-    const others = this.#living(takers).filter((taker) => taker !== nodeId)
-    takers.delete(nodeId)
-    takers.set(nodeId, this.#parts.clock.monotonicMs())
+    await this.#parts.assertMayFetch(nodeId, request)
+    const { requesters } = this.#uploadFor(request.diffId, source.index)
+    const others = this.#activeRequesters(requesters).filter((requester) => requester !== nodeId)
+    requesters.delete(nodeId)
+    requesters.set(nodeId, this.#parts.clock.monotonicMs())
     return {
       indexDigest: source.indexDigest,
       ...(source.held && { held: source.held.bytes }),
@@ -93,18 +98,18 @@ class ChunkServer {
   }
 
   async *sendIndex(
-    question: LayerQuestion & { readonly indexDigest: Digest },
+    request: LayerRequest & { readonly indexDigest: Digest },
     nodeId: string,
   ): AsyncGenerator<Uint8Array, void> {
-    const source = await this.#sourceFor(question, nodeId)
+    const source = await this.#sourceFor(request, nodeId)
     yield await pack(await source.encodedIndex(), 'much')
   }
 
-  async *sendChunks(question: ChunksQuestion, nodeId: string): AsyncGenerator<Uint8Array, void> {
-    const source = await this.#sourceFor(question, nodeId)
-    const { sizeBytes, urgency } = question
-    const wanted = new ChunkSet(source.index.sizes.length, question.wanted)
-    const { sent } = this.#sendingOf(question.diffId, source.index)
+  async *sendChunks(request: ChunksRequest, nodeId: string): AsyncGenerator<Uint8Array, void> {
+    const source = await this.#sourceFor(request, nodeId)
+    const { sizeBytes, urgency } = request
+    const wanted = new ChunkSet(source.index.sizes.length, request.wanted)
+    const { sent } = this.#uploadFor(request.diffId, source.index)
     for (let left = sizeBytes; left > 0;) {
       const nowMs = this.#parts.clock.monotonicMs()
       const run = sent.next(source, wanted, { sizeBytes: left, urgency, nowMs })
@@ -112,8 +117,8 @@ class ChunkServer {
       left -= bytesOf(source.index, run)
       let sentPart = 0
       try {
-        const make = (): Promise<Frame> => this.#parts.packer.frame(source, run, question)
-        const frame = await this.#packing.run(NEVER, make)
+        const buildFrame = (): Promise<Frame> => this.#parts.packer.frame(source, run, request)
+        const frame = await this.#packing.run(NEVER, buildFrame)
         yield encodeHeader(frame)
         const { packed } = frame
         for (let from = 0; from < packed.length; from += PIECE_BYTES) {
@@ -128,30 +133,33 @@ class ChunkServer {
   }
 
   async #sourceFor(
-    question: LayerQuestion & { readonly indexDigest: Digest },
+    request: LayerRequest & { readonly indexDigest: Digest },
     nodeId: string,
   ): Promise<ChunkSource> {
-    const source = await this.#parts.find(question.diffId)
-    if (source?.indexDigest !== question.indexDigest) {
-      throw new SwarmError('NOT_FOUND', `layer ${question.diffId}: not on this node in this form`)
+    const source = await this.#parts.find(request.diffId)
+    if (source?.indexDigest !== request.indexDigest) {
+      throw new SwarmError(
+        'NOT_FOUND',
+        `layer ${request.diffId}: this node has no copy with that index`,
+      )
     }
-    await this.#parts.assertMayFetch(nodeId, question)
+    await this.#parts.assertMayFetch(nodeId, request)
     return source
   }
 
-  #sendingOf(diffId: Digest, { sizes }: LayerIndex): Sending {
-    const known = this.#sendings.get(diffId) ?? {
+  #uploadFor(diffId: Digest, { sizes }: LayerIndex): LayerUpload {
+    const upload = this.#uploads.get(diffId) ?? {
       sent: new SentChunks(sizes.length, this.#parts.random),
-      takers: new Map<string, number>(),
+      requesters: new Map<string, number>(),
     }
-    this.#sendings.set(diffId, known)
-    return known
+    this.#uploads.set(diffId, upload)
+    return upload
   }
 
-  /** Who asked lately; the last one last. */
-  #living(takers: Map<string, number>): string[] {
-    const since = this.#parts.clock.monotonicMs() - TAKER_MS
-    for (const [taker, atMs] of takers) if (atMs < since) takers.delete(taker)
-    return [...takers.keys()]
+  /** Drops expired requesters and returns the others, oldest first. */
+  #activeRequesters(requesters: Map<string, number>): string[] {
+    const since = this.#parts.clock.monotonicMs() - REQUESTER_TTL_MS
+    for (const [requester, atMs] of requesters) if (atMs < since) requesters.delete(requester)
+    return [...requesters.keys()]
   }
 }

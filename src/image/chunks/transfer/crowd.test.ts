@@ -1,6 +1,7 @@
 /**
- * Many nodes want a layer that one has: at most 1.5 copies leave it, whatever breaks.
- * `SKEIN_NODES` is their number. A seed repeats a run as far as the order of events allows.
+ * Simulates many nodes fetching a layer from one origin, which must upload at most 1.5 copies
+ * despite failures. `SKEIN_NODES` sets the number of nodes. A seed reproduces a run as far as event
+ * ordering allows.
  */
 import { randomBytes } from 'node:crypto'
 import { setImmediate as turn } from 'node:timers/promises'
@@ -21,63 +22,66 @@ import { LayerExchange } from './layer-exchange.ts'
 
 const NODES = Number(process.env['SKEIN_NODES'] ?? 4)
 const LAYER_BYTES = NODES < 10 ? 400_000 : 2_000_000
-/** What a node can send, in bytes a millisecond. */
+/** Upload bandwidth of each node, in bytes per millisecond. */
 const UPLINK_RATE = 25
-/** Part of the transfers that break, and of the nodes that are away for a while. */
+/** Fraction of transfers that break, and fraction of nodes that go offline for a while. */
 const LOSS = 0.2
 const CHURN = 0.2
-const AWAY_MS = 60_000
+const OFFLINE_MS = 60_000
 
 const clock = new ManualClock()
 const job = promisify(randomBytes)
 
-/** Compressions that may follow each other without anything else that can be seen. */
+/** Number of compression jobs that may run back to back with no other observable activity. */
 const COMPRESSIONS = 3
 
-/** Lets time pass whenever all nodes wait for it: what they compute and store takes none. */
-async function until(work: Promise<unknown>): Promise<void> {
-  const over = new AbortController()
-  const end = (): void => over.abort()
+/**
+ * Advances the clock whenever all nodes are idle, so computation and disk I/O take no simulated
+ * time.
+ */
+async function runUntil(work: Promise<unknown>): Promise<void> {
+  const done = new AbortController()
+  const end = (): void => done.abort()
   work.then(end, end)
-  while (!over.signal.aborted) {
+  while (!done.signal.aborted) {
     await turn()
     if (process.getActiveResourcesInfo().includes('FSReqPromise')) continue
-    // Compression cannot be seen, but a pool of one thread does one job after the other.
+    // Compression jobs are not observable, but a single-threaded pool runs its jobs in order.
     for (let left = COMPRESSIONS; left > 0; left--) await job(1)
     await clock.advance(10)
   }
   await work
 }
 
-interface Station {
+interface SimulatedNode {
   readonly handlers: Map<string, (body: unknown, from: string) => unknown>
-  isAway: boolean
-  /** When its uplink is free again. */
+  isOffline: boolean
+  /** When the node's uplink is next idle. */
   freeMs: number
   sentBytes: number
 }
 
-/** Nodes with thin uplinks, over which transfers break. */
-class Crowd {
+/** A simulated network with low-bandwidth uplinks and unreliable transfers. */
+class SimulatedNetwork {
   readonly #random: Random
-  readonly #stations = new Map<string, Station>()
+  readonly #nodes = new Map<string, SimulatedNode>()
 
   constructor(random: Random) {
     this.#random = random
   }
 
-  station(name: string): Station {
-    const known = this.#stations.get(name)
+  node(name: string): SimulatedNode {
+    const known = this.#nodes.get(name)
     if (known !== undefined) return known
-    const made = { handlers: new Map(), isAway: false, freeMs: 0, sentBytes: 0 }
-    this.#stations.set(name, made)
-    return made
+    const created = { handlers: new Map(), isOffline: false, freeMs: 0, sentBytes: 0 }
+    this.#nodes.set(name, created)
+    return created
   }
 
   peersOf(name: string): ImagePeers {
-    const { handlers } = this.station(name)
+    const { handlers } = this.node(name)
     return {
-      peers: () => [...this.#stations.keys()].filter((other) => this.#isLinked(name, other)),
+      peers: () => [...this.#nodes.keys()].filter((other) => this.#isLinked(name, other)),
       request: async (to, method, body) => await this.#reach(name, to).get(method)?.(body, name),
       download: (to, method, body, { signal }) =>
         this.#download({ name, to, signal }, () => this.#reach(name, to).get(method)?.(body, name)),
@@ -94,7 +98,7 @@ class Crowd {
     }: { readonly name: string; readonly to: string; readonly signal: AbortSignal },
     begin: () => unknown,
   ): AsyncGenerator<Uint8Array, void> {
-    const station = this.station(to)
+    const node = this.node(to)
     const breaksAt =
       this.#random.integer(1_000) < LOSS * 1_000 ? this.#random.integer(200_000) : Infinity
     let bytes = 0
@@ -102,37 +106,37 @@ class Crowd {
       for (let offset = 0; offset < chunk.length; offset += 16_384) {
         const piece = chunk.subarray(offset, offset + 16_384)
         const nowMs = clock.monotonicMs()
-        station.freeMs = Math.max(nowMs, station.freeMs) + piece.length / UPLINK_RATE
-        await delay(clock, station.freeMs - nowMs, signal)
+        node.freeMs = Math.max(nowMs, node.freeMs) + piece.length / UPLINK_RATE
+        await delay(clock, node.freeMs - nowMs, signal)
         bytes += piece.length
-        station.sentBytes += piece.length
-        if (bytes > breaksAt || !this.#isLinked(name, to)) throw gone(to)
+        node.sentBytes += piece.length
+        if (bytes > breaksAt || !this.#isLinked(name, to)) throw connectionLost(to)
         yield piece
       }
     }
   }
 
-  #reach(name: string, to: string): Station['handlers'] {
-    if (!this.#isLinked(name, to)) throw gone(to)
-    return this.station(to).handlers
+  #reach(name: string, to: string): SimulatedNode['handlers'] {
+    if (!this.#isLinked(name, to)) throw connectionLost(to)
+    return this.node(to).handlers
   }
 
   #isLinked(name: string, other: string): boolean {
-    return name !== other && !this.station(name).isAway && !this.station(other).isAway
+    return name !== other && !this.node(name).isOffline && !this.node(other).isOffline
   }
 }
 
-function gone(name: string): SwarmError {
+function connectionLost(name: string): SwarmError {
   return new SwarmError('UNAVAILABLE', `${name}: connection lost`)
 }
 
-test(`${NODES} nodes fetch a layer from one`, async (t) => {
+test(`${NODES} nodes fetch a layer from one origin`, async (t) => {
   t.log({ seed: TEST_SEED })
   await using directory = await temporaryDirectory()
-  const crowd = new Crowd(seededRandom(TEST_SEED))
+  const network = new SimulatedNetwork(seededRandom(TEST_SEED))
   const tar = seededRandom(TEST_SEED + 1).bytes(LAYER_BYTES)
   const join = (name: string, layers: MemoryLayers, random: Random): LayerExchange => {
-    const peers = crowd.peersOf(name)
+    const peers = network.peersOf(name)
     const exchange = new LayerExchange(
       { clock, random, peers, log: silentLogger, access: { index: 0 } },
       { layers, room: new DiskRoom(directory.path), directory: `${directory.path}/${name}` },
@@ -144,29 +148,29 @@ test(`${NODES} nodes fetch a layer from one`, async (t) => {
   const diffId = origin.add(tar)
   join('origin', origin, seededRandom(TEST_SEED + 2))
   const { signal } = new AbortController()
-  const beganMs = clock.monotonicMs()
+  const startMs = clock.monotonicMs()
   const fetched = Array.from({ length: NODES }, async (_, index) => {
     const random = seededRandom(TEST_SEED + 3 + index)
     const layers = new MemoryLayers()
     const exchange = join(`n${index}`, layers, random)
-    const station = crowd.station(`n${index}`)
+    const node = network.node(`n${index}`)
     if (random.integer(1_000) < CHURN * 1_000) {
-      clock.after(random.integer(2 * AWAY_MS), () => {
-        station.isAway = true
-        clock.after(AWAY_MS, () => {
-          station.isAway = false
+      clock.after(random.integer(2 * OFFLINE_MS), () => {
+        node.isOffline = true
+        clock.after(OFFLINE_MS, () => {
+          node.isOffline = false
         })
       })
     }
-    // As the agent does it.
+    // Retry, as the agent does.
     while (!layers.has(diffId)) {
       await exchange.fetch(diffId, signal).catch(() => undefined)
       await delay(clock, 1_000)
     }
   })
-  await until(Promise.all(fetched))
-  const copies = crowd.station('origin').sentBytes / LAYER_BYTES
-  t.log({ copies, seconds: Math.round((clock.monotonicMs() - beganMs) / 1_000) })
-  // Of a few nodes each is a large part of the whole.
+  await runUntil(Promise.all(fetched))
+  const copies = network.node('origin').sentBytes / LAYER_BYTES
+  t.log({ copies, seconds: Math.round((clock.monotonicMs() - startMs) / 1_000) })
+  // The bound only holds for large swarms; in a small one, each node is a large share of the total.
   t.true(NODES < 50 || copies <= 1.5, `${copies} copies; seed ${TEST_SEED}`)
 })

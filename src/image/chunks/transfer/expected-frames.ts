@@ -1,19 +1,19 @@
-/** Checks the header of each frame against the request, before its numbers are used. */
+/** Validates each frame header against the request before any of its fields are used. */
 import { SwarmError } from '../../../base/errors.ts'
 import { bytesOf } from '../chunk-file.ts'
-import type { ChunksQuestion } from './chunk-protocol.ts'
+import type { ChunksRequest } from './chunk-protocol.ts'
 import { ChunkSet } from '../chunk-set.ts'
 import { DICTIONARY_BYTES_MAX, FRAME_BYTES_MAX } from './frame.ts'
 import type { ChunkRun, FrameHeader } from './frame.ts'
 import type { LayerIndex } from '../layer-index.ts'
 
-/** The frames that may answer one request: each requested chunk at most once. */
+/** Tracks the frames of one response, which may contain each requested chunk at most once. */
 export class ExpectedFrames {
   readonly #index: LayerIndex
   readonly #pending: ChunkSet
   readonly #baseCount: number
 
-  constructor(index: LayerIndex, { wanted, bases }: Pick<ChunksQuestion, 'wanted' | 'bases'>) {
+  constructor(index: LayerIndex, { wanted, bases }: Pick<ChunksRequest, 'wanted' | 'bases'>) {
     this.#index = index
     this.#pending = new ChunkSet(index.sizes.length, wanted)
     this.#baseCount = bases.length
@@ -22,9 +22,9 @@ export class ExpectedFrames {
   /** @throws INVALID_ARGUMENT */
   accept(header: FrameHeader): void {
     const { first, count, dictionary } = header
-    if (!isRunOf(this.#index, header, FRAME_BYTES_MAX)) throw invalid('are not those of the layer')
+    if (!isRunOf(this.#index, header, FRAME_BYTES_MAX)) throw invalid('do not belong to the layer')
     if (dictionary !== undefined && dictionary.base > this.#baseCount) {
-      throw invalid('are packed with a layer that was not offered')
+      throw invalid('use a base layer that was not offered')
     }
     for (let chunk = first; chunk < first + count; chunk++) {
       if (!this.#pending.has(chunk)) throw invalid('were not requested, or were sent twice')
@@ -33,14 +33,14 @@ export class ExpectedFrames {
   }
 }
 
-/** @throws INVALID_ARGUMENT unless `run` can be a dictionary from the layer with this index */
+/** @throws INVALID_ARGUMENT unless `run` is a valid dictionary in the layer `base` */
 export function assertDictionary(base: LayerIndex, run: ChunkRun): void {
-  if (!isRunOf(base, run, DICTIONARY_BYTES_MAX)) throw invalid('name an impossible dictionary')
+  if (!isRunOf(base, run, DICTIONARY_BYTES_MAX)) throw invalid('reference an invalid dictionary')
 }
 
-/** A run is not empty, and lies entirely in the rest or entirely in the content. */
+/** A valid run is non-empty and lies entirely in the metadata stream or the content stream. */
 function isRunOf(index: LayerIndex, run: ChunkRun, bytesMax: number): boolean {
-  const end = run.first < index.restCount ? index.restCount : index.sizes.length
+  const end = run.first < index.metadataCount ? index.metadataCount : index.sizes.length
   return run.count > 0 && run.first + run.count <= end && bytesOf(index, run) <= bytesMax
 }
 

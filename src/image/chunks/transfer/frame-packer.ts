@@ -1,4 +1,4 @@
-/** Packs runs of chunks for a node, with what that node has already. */
+/** Compresses runs of chunks for a peer, using layers that the peer already has as dictionaries. */
 import { BoundedMap } from '../../../base/bounded-map.ts'
 import { SwarmError } from '../../../base/errors.ts'
 import type { Digest } from '../../oci/digest.ts'
@@ -8,42 +8,41 @@ import { matchesIndex } from '../chunked-stream.ts'
 import { pack } from './frame.ts'
 import type { ChunkRun, Frame, FrameHeader } from './frame.ts'
 
-/** Alignments that are remembered. */
-const ALIGNMENTS_REMEMBERED = 4
+/** Number of alignments to cache. */
+const CACHED_ALIGNMENTS_MAX = 4
 
-/** What is known of the node that gets a frame. */
+/** The node that will receive a frame. */
 interface Receiver {
-  /** Its link is thin: compressing more pays. */
+  /** True on a low-bandwidth link, where higher compression pays off. */
   readonly isThin: boolean
-  /** Whole layers that it has, those first that resemble the layer most. */
+  /** The receiver's complete layers, most similar first. */
   readonly bases: readonly Digest[]
 }
 
 interface Dictionary {
-  readonly place: NonNullable<FrameHeader['dictionary']>
+  readonly range: NonNullable<FrameHeader['dictionary']>
   readonly bytes: Uint8Array
 }
 
-/** Makes frames. */
 export class FramePacker {
   readonly #layers: LocalLayers
-  readonly #alignments = new BoundedMap<string, Alignment>(ALIGNMENTS_REMEMBERED)
+  readonly #alignments = new BoundedMap<string, Alignment>(CACHED_ALIGNMENTS_MAX)
 
   constructor(layers: LocalLayers) {
     this.#layers = layers
   }
 
-  /** @throws STORAGE_CORRUPT when the chunks are damaged here */
+  /** @throws STORAGE_CORRUPT if the local chunks are damaged */
   async frame(source: ChunkSource, run: ChunkRun, { isThin, bases }: Receiver): Promise<Frame> {
     const bytes = await source.read(run.first, run.count)
     if (!matchesIndex(source.index, run, bytes)) {
-      throw new SwarmError('STORAGE_CORRUPT', 'layer: is damaged on the node that has it')
+      throw new SwarmError('STORAGE_CORRUPT', 'layer: the copy on the sending node is damaged')
     }
     const found = await this.#dictionary(source, bases, run)
     return found === undefined
       ? { header: run, packed: await pack(bytes, isThin ? 'much' : 'little') }
       : {
-          header: { ...run, dictionary: found.place },
+          header: { ...run, dictionary: found.range },
           packed: await pack(bytes, 'dictionary', found.bytes),
         }
   }
@@ -58,10 +57,10 @@ export class FramePacker {
     const diffId = bases[base]
     if (diffId === undefined) return undefined
     const layer = await this.#layers.open(diffId)
-    const place = this.#alignment(layer, source).dictionaryFor(run)
-    if (place === undefined) return undefined
-    const bytes = await layer.read(place.first, place.count)
-    return { place: { ...place, base: base + 1 }, bytes }
+    const range = this.#alignment(layer, source).dictionaryFor(run)
+    if (range === undefined) return undefined
+    const bytes = await layer.read(range.first, range.count)
+    return { range: { ...range, base: base + 1 }, bytes }
   }
 
   #alignment(base: ChunkSource, target: ChunkSource): Alignment {

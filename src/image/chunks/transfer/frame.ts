@@ -1,11 +1,11 @@
 /**
- * Chunks on the wire: a run of chunks that stand side by side in a layer, compressed together.
- * Where both nodes have a former version of the layer, the part of it that stands in the run's
- * place is the compressor's dictionary: then a changed program costs little more than its changes.
+ * The wire format for chunks. A frame is a run of consecutive chunks, compressed together. If both
+ * nodes have a previous version of the layer, the corresponding part of it serves as the
+ * compression dictionary, so a modified binary costs little more than its changes.
  *
  * ```
- *  first chunk │ chunks │ dictionary: layer, first chunk, chunks │ packed bytes │ packed …
- *  ─────────────────── each a number of four bytes ─────────────────────────────┘
+ *   first chunk │ chunks │ dictionary: layer, first chunk, chunks │ packed bytes │ packed …
+ *   ──────────────────── each a four-byte integer ───────────────────────────────┘
  * ```
  */
 import { promisify } from 'node:util'
@@ -15,19 +15,18 @@ import { SwarmError } from '../../../base/errors.ts'
 const compress = promisify(zstdCompress)
 const decompress = promisify(zstdDecompress)
 
-/** Largest content of a frame: larger ones pack better, and more is lost with a broken link. */
+/** Maximum content of a frame. Larger frames compress better but lose more when a link breaks. */
 export const FRAME_BYTES_MAX = 4 << 20
-/** Largest dictionary. */
 export const DICTIONARY_BYTES_MAX = 8 << 20
-/** Largest index of a layer. */
+/** Maximum decompressed size of a layer index. */
 const UNPACKED_BYTES_MAX = 256 << 20
-/** log2 of what the compressor looks back over: dictionary and content. */
+/** log2 of the compression window, which must cover the dictionary and the content. */
 const WINDOW_LOG = 24
 
 const HEADER_NUMBERS = 6
 const HEADER_BYTES = HEADER_NUMBERS * 4
 
-/** Chunks in a row. */
+/** A range of consecutive chunks. */
 export interface ChunkRun {
   readonly first: number
   readonly count: number
@@ -35,22 +34,22 @@ export interface ChunkRun {
 
 /** A frame without its content. */
 export interface FrameHeader extends ChunkRun {
-  /** A run of another layer: `base` counts from 1 in what the asking node has offered. */
+  /**
+   * A run of another layer. `base` is a 1-based index into the layers that the requester offered.
+   */
   readonly dictionary?: ChunkRun & { readonly base: number }
 }
 
-/** A frame as it came. */
 export interface Frame {
   readonly header: FrameHeader
   readonly packed: Uint8Array
-  /** The connection broke: only the beginning is there. */
+  /** True if the connection broke and only the start of the frame arrived. */
   readonly isCut?: boolean
 }
 
-/** How much work the compressor does. */
 type Effort = 'little' | 'much' | 'dictionary'
 
-/** zstd's levels; with a dictionary there is little to compress. */
+/** zstd levels. A dictionary leaves little to compress, so it can afford a higher level. */
 const LEVELS: Readonly<Record<Effort, number>> = { little: 3, much: 5, dictionary: 9 }
 
 /** Compresses the content of chunks. */
@@ -66,14 +65,17 @@ export function pack(
   return compress(bytes, { params, ...(dictionary && { dictionary: Buffer.from(dictionary) }) })
 }
 
-/** What was packed, of any size up to {@link UNPACKED_BYTES_MAX}. @throws INVALID_ARGUMENT */
+/**
+ * Decompresses data of unknown size, up to {@link UNPACKED_BYTES_MAX}.
+ * @throws INVALID_ARGUMENT
+ */
 export async function unpackAll(packed: Uint8Array): Promise<Uint8Array> {
-  return await decompress(packed, { maxOutputLength: UNPACKED_BYTES_MAX }).catch(damaged)
+  return await decompress(packed, { maxOutputLength: UNPACKED_BYTES_MAX }).catch(throwDamaged)
 }
 
 /**
- * The content of chunks; of a frame that was cut, its beginning.
- * @throws INVALID_ARGUMENT when it is damaged, or of another size than `sizeBytes`
+ * Decompresses a frame. For a truncated frame it returns as much content as arrived.
+ * @throws INVALID_ARGUMENT if the data is damaged or its size differs from `sizeBytes`
  */
 export async function unpack(
   { packed, isCut = false }: Pick<Frame, 'packed' | 'isCut'>,
@@ -82,33 +84,33 @@ export async function unpack(
 ): Promise<Uint8Array> {
   const params = { [constants.ZSTD_d_windowLogMax]: WINDOW_LOG + 1 }
   const options = { params, maxOutputLength: sizeBytes + 1, finishFlush: constants.ZSTD_e_continue }
-  const given = dictionary && { dictionary: Buffer.from(dictionary) }
-  const bytes = await decompress(packed, { ...options, ...given }).catch(damaged)
+  const dictionaryOption = dictionary && { dictionary: Buffer.from(dictionary) }
+  const bytes = await decompress(packed, { ...options, ...dictionaryOption }).catch(throwDamaged)
   if (bytes.length === sizeBytes || isCut) return bytes
-  throw new SwarmError('INVALID_ARGUMENT', 'chunks: have another size than their index says')
+  throw new SwarmError('INVALID_ARGUMENT', 'chunks: size does not match the index')
 }
 
-function damaged(cause: unknown): never {
-  throw new SwarmError('INVALID_ARGUMENT', 'chunks: are damaged', { cause })
+function throwDamaged(cause: unknown): never {
+  throw new SwarmError('INVALID_ARGUMENT', 'chunks: compressed data is damaged', { cause })
 }
 
-/** What precedes the packed content of a frame. */
+/** Encodes the header that precedes a frame's compressed content. */
 export function encodeHeader({ header, packed }: Frame): Uint8Array {
   const { first, count, dictionary } = header
   const { base = 0, first: from = 0, count: length = 0 } = dictionary ?? {}
   const head = Buffer.alloc(HEADER_BYTES)
-  for (const [place, number] of [first, count, base, from, length, packed.length].entries()) {
-    head.writeUInt32BE(number, place * 4)
+  for (const [field, number] of [first, count, base, from, length, packed.length].entries()) {
+    head.writeUInt32BE(number, field * 4)
   }
   return head
 }
 
 /**
- * Frames from bytes as they come. `onHeader` hears of each before its content is there, and
- * refuses it by throwing.
- * @yields each as soon as it is there, and what there is of the last one when the connection breaks
- * @throws INVALID_ARGUMENT for what is no frame; UNAVAILABLE, or what `source` throws, when one is
- * cut
+ * Parses frames from a byte stream. `onHeader` receives each header before its content arrives, and
+ * can reject the frame by throwing.
+ * @yields each frame as soon as it is complete, and the partial last frame if the connection breaks
+ * @throws INVALID_ARGUMENT for a malformed frame; UNAVAILABLE, or the error from `source`, for a
+ * truncated one
  */
 export async function* readFrames(
   source: AsyncIterable<Uint8Array>,
@@ -121,13 +123,13 @@ export async function* readFrames(
       reader.bytes.push(piece)
       for (let frame = reader.next(); frame !== undefined; frame = reader.next()) yield frame
     }
-    if (reader.isBetween) return
+    if (reader.isAtBoundary) return
     failure = new SwarmError('UNAVAILABLE', 'chunks: the connection was lost')
   } catch (error) {
     failure = error
   }
-  const rest = reader.rest()
-  if (rest !== undefined) yield rest
+  const partial = reader.partialFrame()
+  if (partial !== undefined) yield partial
   throw failure
 }
 
@@ -141,12 +143,15 @@ class FrameReader {
     this.#onHeader = onHeader
   }
 
-  /** Whether one frame has ended and none has begun. */
-  get isBetween(): boolean {
+  /** Whether the reader is at a frame boundary. */
+  get isAtBoundary(): boolean {
     return this.#header === undefined && this.bytes.length === 0
   }
 
-  /** A frame that is there. @throws INVALID_ARGUMENT */
+  /**
+   * Returns the next frame if it is complete.
+   * @throws INVALID_ARGUMENT
+   */
   next(): Frame | undefined {
     if (this.#header === undefined && !this.#readHeader()) return undefined
     if (this.#header === undefined || this.bytes.length < this.#packedBytes) return undefined
@@ -155,8 +160,8 @@ class FrameReader {
     return frame
   }
 
-  /** What there is of a frame. */
-  rest(): Frame | undefined {
+  /** Returns the partial frame that has been received, if any. */
+  partialFrame(): Frame | undefined {
     if (this.#header === undefined || this.bytes.length === 0) return undefined
     return { header: this.#header, packed: this.bytes.take(this.bytes.length), isCut: true }
   }
@@ -175,7 +180,7 @@ class FrameReader {
   }
 }
 
-/** Bytes that come in pieces and go in others. */
+/** A byte buffer that is written and read in pieces of different sizes. */
 class ByteQueue {
   #pieces: Uint8Array[] = []
   #length = 0
@@ -198,8 +203,8 @@ class ByteQueue {
 }
 
 function decodeHeader(bytes: Buffer): FrameHeader {
-  const numbers = Array.from({ length: HEADER_NUMBERS }, (_, place) =>
-    bytes.readUInt32BE(place * 4),
+  const numbers = Array.from({ length: HEADER_NUMBERS }, (_, field) =>
+    bytes.readUInt32BE(field * 4),
   )
   const [first = 0, count = 0, base = 0, from = 0, length = 0] = numbers
   const run = { first, count }

@@ -1,8 +1,8 @@
 /**
- * What it costs to send a layer to a node: this node asks which of the layer's chunks the other one
- * has, and packs some of the rest as if they were sent.
+ * Estimates the cost of sending a layer to a node. This node queries which of the layer's chunks
+ * the other node has, and compresses a sample of the missing ones as it would for a transfer.
  *
- * - `image.lacks` (request): which chunks with these digests, cut short, does that node have?
+ * - `image.lacks` (request): given truncated digests, returns the chunks that the peer has.
  */
 import { z } from 'zod'
 import { SwarmError } from '../../../base/errors.ts'
@@ -21,11 +21,11 @@ import { CHUNK_DIGEST_BYTES } from '../layer-index.ts'
 import type { LayerIndex } from '../layer-index.ts'
 
 const METHOD = 'image.lacks'
-/** Enough of a digest to find a chunk among some millions; what is wrong changes no cost much. */
+/** Long enough to identify a chunk among millions. A rare collision barely affects the estimate. */
 const KEY_BYTES = 6
-/** Bytes of keys in one question: a layer of 4 GB. */
+/** Maximum size of the keys in one request, which is enough for a 4 GB layer. */
 const KEYS_BYTES_MAX = 1_500_000
-/** Content that is packed to learn how small it gets; the rest is taken to be alike. */
+/** Amount of content compressed as a sample. The rest is assumed to compress equally well. */
 const SAMPLE_BYTES = 8 << 20
 
 const digest = z.custom<Digest>(isDigest, 'must be a sha256 digest')
@@ -37,7 +37,7 @@ const costQuestion = z.object({ keys: bytes })
 const costAnswer = z.object({ held: bytes, bases: z.array(digest).max(8) })
 const decode = bodyDecoder({ costQuestion, costAnswer })
 
-/** Answers which chunks are here. `isTrusted` says which nodes may know. */
+/** Registers the handler for cost queries. `isTrusted` decides which nodes may send them. */
 export function serveCosts(
   peers: ImagePeers,
   layers: LocalLayers,
@@ -45,7 +45,10 @@ export function serveCosts(
 ): void {
   peers.handle(METHOD, async (body, nodeId) => {
     if (!isTrusted(nodeId)) {
-      throw new SwarmError('PERMISSION_DENIED', 'only managers ask what a node has of an image')
+      throw new SwarmError(
+        'PERMISSION_DENIED',
+        'only managers may query which parts of an image a node has',
+      )
     }
     const keys = Buffer.from(decode('costQuestion', body).keys)
     const { own, bases } = await findChunks(layers, { keys, keyBytes: KEY_BYTES })
@@ -55,27 +58,27 @@ export function serveCosts(
   })
 }
 
-/** Bytes that cross the link when `nodeId` fetches a layer that is here. */
+/** Estimates the bytes transferred when `nodeId` fetches a local layer. */
 export async function layerCost(
   peers: ImagePeers,
   packer: FramePacker,
-  { source, diffId, nodeId, signal }: CostQuestion,
+  { source, diffId, nodeId, signal }: CostRequest,
 ): Promise<number> {
   const { index } = source
-  const keys = keysOf(index)
+  const keys = buildKeys(index)
   if (keys.length > KEYS_BYTES_MAX) {
-    throw new SwarmError('RESOURCE_EXHAUSTED', `layer ${diffId}: is too large to be compared`)
+    throw new SwarmError('RESOURCE_EXHAUSTED', `layer ${diffId}: too large to compare`)
   }
-  const told = await peers.request(nodeId, METHOD, { keys }, { signal })
-  const { held, bases } = decode('costAnswer', told)
-  const there = new ChunkSet(index.sizes.length, held)
-  if (there.size === index.sizes.length) return 0
-  const runs = runsWithout(index, there)
+  const response = await peers.request(nodeId, METHOD, { keys }, { signal })
+  const { held, bases } = decode('costAnswer', response)
+  const present = new ChunkSet(index.sizes.length, held)
+  if (present.size === index.sizes.length) return 0
+  const runs = missingRuns(index, present)
   const total = runs.reduce((sum, run) => sum + bytesOf(index, run), 0)
-  // Every so many runs, so that all kinds of files are among them.
+  // Sample at regular intervals so that all kinds of files are represented.
   const step = Math.max(1, Math.floor(total / SAMPLE_BYTES))
   let [sampled, packed] = [0, 0]
-  for (const run of runs.filter((_, place) => place % step === 0)) {
+  for (const run of runs.filter((_, position) => position % step === 0)) {
     signal.throwIfAborted()
     const frame = await packer.frame(source, run, { isThin: true, bases })
     sampled += bytesOf(index, run)
@@ -85,15 +88,14 @@ export async function layerCost(
   return Math.round((packed * total) / sampled) + indexBytes
 }
 
-/** Whose cost is asked. */
-interface CostQuestion {
+interface CostRequest {
   readonly source: ChunkSource
   readonly diffId: Digest
   readonly nodeId: string
   readonly signal: AbortSignal
 }
 
-function keysOf({ digests, sizes }: LayerIndex): Uint8Array {
+function buildKeys({ digests, sizes }: LayerIndex): Uint8Array {
   const keys = new Uint8Array(sizes.length * KEY_BYTES)
   for (const chunk of sizes.keys()) {
     const start = chunk * CHUNK_DIGEST_BYTES
@@ -102,14 +104,15 @@ function keysOf({ digests, sizes }: LayerIndex): Uint8Array {
   return keys
 }
 
-/** Runs of chunks that are not in `there`, as they would be sent. */
-function runsWithout({ sizes, restCount }: LayerIndex, there: ChunkSet): ChunkRun[] {
+/** Returns the chunks that are not in `present`, grouped into runs as they would be sent. */
+function missingRuns({ sizes, metadataCount }: LayerIndex, present: ChunkSet): ChunkRun[] {
   const runs: { first: number; count: number }[] = []
   let bytesLeft = 0
   for (const [chunk, size] of sizes.entries()) {
-    if (there.has(chunk)) continue
+    if (present.has(chunk)) continue
     const last = runs.at(-1)
-    const isNext = last !== undefined && last.first + last.count === chunk && chunk !== restCount
+    const isNext =
+      last !== undefined && last.first + last.count === chunk && chunk !== metadataCount
     if (isNext && size <= bytesLeft) last.count++
     else {
       runs.push({ first: chunk, count: 1 })

@@ -17,8 +17,8 @@ import { PeerNetwork } from '../../testing/peer-network.ts'
 
 const system = { clock: systemClock, log: silentLogger, random: systemRandom }
 
-/** Two nodes, and images of many files that the first one loads. */
-class World implements AsyncDisposable {
+/** Two nodes, with a helper that loads multi-file images on the first. */
+class NodePair implements AsyncDisposable {
   readonly network: PeerNetwork
   readonly a: ImageStore
   readonly b: ImageStore
@@ -26,7 +26,7 @@ class World implements AsyncDisposable {
 
   private constructor(
     stack: AsyncDisposableStack,
-    { network, a, b }: Pick<World, 'network' | 'a' | 'b'>,
+    { network, a, b }: Pick<NodePair, 'network' | 'a' | 'b'>,
   ) {
     this.#stack = stack
     this.network = network
@@ -34,7 +34,7 @@ class World implements AsyncDisposable {
     this.b = b
   }
 
-  static async make(): Promise<World> {
+  static async create(): Promise<NodePair> {
     const stack = new AsyncDisposableStack()
     const { path } = stack.use(await temporaryDirectory())
     const network = new PeerNetwork()
@@ -44,7 +44,7 @@ class World implements AsyncDisposable {
         await ImageStore.open({ ...system, peers }, { directory: `${path}/${name}` }),
       )
     }
-    return new World(stack, { network, a: await open('a'), b: await open('b') })
+    return new NodePair(stack, { network, a: await open('a'), b: await open('b') })
   }
 
   async load(tag: string, members: readonly Member[]): Promise<void> {
@@ -61,47 +61,47 @@ const files: readonly Member[] = Array.from({ length: 100 }, (_, n) => ({
   content: randomBytes(1_000 + n * 600),
 }))
 
-/** A file with some bytes that are new. */
+/** Returns one of `files` with part of its content replaced. */
 function changed(index: number): Member {
   const content = Buffer.from(files[index]?.content ?? '')
   randomBytes(5_000).copy(content, 20_000)
   return { path: `usr/file${index}`, content }
 }
 
-test('an update brings only what has changed', async (t) => {
-  await using world = await World.make()
-  await world.load('web:1', files)
-  t.is((await world.b.ensure('web:1')).layerDirectories.length, 1)
-  const whole = world.network.totalBytes
-  await world.load('web:2', files.with(77, changed(77)))
-  await world.b.ensure('web:2')
-  const update = world.network.totalBytes - whole
+test('an update transfers only what has changed', async (t) => {
+  await using nodes = await NodePair.create()
+  await nodes.load('web:1', files)
+  t.is((await nodes.b.ensure('web:1')).layerDirectories.length, 1)
+  const whole = nodes.network.totalBytes
+  await nodes.load('web:2', files.with(77, changed(77)))
+  await nodes.b.ensure('web:2')
+  const update = nodes.network.totalBytes - whole
   t.true(update < 0.01 * whole, `${update} of ${whole} bytes`)
 })
 
-test('a former version that is damaged here does not spoil the new one', async (t) => {
-  await using world = await World.make()
-  await world.load('web:1', files)
-  const [layer = ''] = (await world.b.ensure('web:1')).layerDirectories
+test('a damaged local copy of the previous version does not corrupt the new one', async (t) => {
+  await using nodes = await NodePair.create()
+  await nodes.load('web:1', files)
+  const [layer = ''] = (await nodes.b.ensure('web:1')).layerDirectories
   for (const index of [40, 76, 77, 78]) {
     const path = `${layer}/usr/file${index}`
     writeFileSync(path, randomBytes(statSync(path).size))
   }
   const update = files.with(77, changed(77))
-  await world.load('web:2', update)
-  const [fresh = ''] = (await world.b.ensure('web:2')).layerDirectories
+  await nodes.load('web:2', update)
+  const [fresh = ''] = (await nodes.b.ensure('web:2')).layerDirectories
   for (const { path, content = '' } of update) {
     t.true(readFileSync(`${fresh}/${path}`).equals(Buffer.from(content)), path)
   }
 })
 
 test('two images that share a layer can be fetched at once', async (t) => {
-  await using world = await World.make()
-  const own = (name: string): Buffer => tarOf([{ path: 'name', content: name }])
+  await using nodes = await NodePair.create()
+  const uniqueLayer = (name: string): Buffer => tarOf([{ path: 'name', content: name }])
   for (const name of ['app', 'job']) {
-    await collected(world.a.load(stream(dockerArchive([name], [tarOf(files), own(name)]))))
+    await collected(nodes.a.load(stream(dockerArchive([name], [tarOf(files), uniqueLayer(name)]))))
   }
-  const [app, job] = await Promise.all([world.b.ensure('app'), world.b.ensure('job')])
+  const [app, job] = await Promise.all([nodes.b.ensure('app'), nodes.b.ensure('job')])
   t.is(app.layerDirectories[0], job.layerDirectories[0])
   t.not(app.layerDirectories[1], job.layerDirectories[1])
 })

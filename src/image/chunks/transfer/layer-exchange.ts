@@ -1,12 +1,13 @@
 /**
  * Fetches layers chunk by chunk from all nodes that have some.
  *
- * - A node asks who has the layer, takes over the index that most of them name, and fetches only
- *   what no layer of its own has. Nodes that fetch the layer, too, are asked first, cheap links
- *   before dear ones; who has all of it is asked for what the others lack.
- * - Each chunk is checked as it comes; who sends a wrong one is left out for the rest of the layer.
- *   An index that leads to another layer is dropped with those who gave it.
- * - Frames shrink with slow or broken links, and what has arrived stays over restarts.
+ * - A node queries its peers for the layer, adopts the index that most of them report, and fetches
+ *   only the chunks that none of its own layers contain. It prefers cheap links and peers that are
+ *   also fetching the layer; peers with a complete copy supply whatever the others lack.
+ * - Each chunk is verified on arrival, and a peer that sends a bad one is banned for the rest of
+ *   the layer. An index that produces the wrong layer is discarded along with the peers that
+ *   reported it.
+ * - Frames shrink on slow or unreliable links, and downloaded chunks survive restarts.
  */
 import { readdir, rm } from 'node:fs/promises'
 import { SwarmError, errorText, isSwarmError } from '../../../base/errors.ts'
@@ -17,12 +18,12 @@ import type { DiskRoom } from '../../storage/disk-reserve.ts'
 import { SingleFlight, abortError } from '../../single-flight.ts'
 import { StallWatch } from '../../stall-watch.ts'
 import type { LayerSource } from '../../unpack/layer-unpacker.ts'
-import { ArrivingLayer } from './partial-layer.ts'
+import { PartialLayer } from './partial-layer.ts'
 import type { ChunkSource, LocalLayers } from '../local-chunks.ts'
 import { ChunkDownload } from './chunk-download.ts'
 import type { DownloadTask, ExchangeComponents } from './chunk-download.ts'
 import { CHUNK_METHODS, decodeChunkBody } from './chunk-protocol.ts'
-import type { LayerAnswer } from './chunk-protocol.ts'
+import type { LayerResponse } from './chunk-protocol.ts'
 import { serveChunks } from './chunk-server.ts'
 import type { ServerParts } from './chunk-server.ts'
 import { FramePacker } from './frame-packer.ts'
@@ -30,32 +31,34 @@ import { unpackAll } from './frame.ts'
 import { layerCost, serveCosts } from './layer-costs.ts'
 import { decodeIndex, distinctBytesOf } from '../layer-index.ts'
 
-/** Where layers go. */
+/** The store that receives fetched layers. */
 export interface LayerTarget extends LocalLayers {
   has(diffId: Digest): boolean
-  /** Unpacks. @throws INVALID_ARGUMENT when the content is not what its digests say */
+  /**
+   * Unpacks a layer.
+   * @throws INVALID_ARGUMENT if the content does not match its digests
+   */
   ensure(source: LayerSource, signal?: AbortSignal): Promise<void>
 }
 
-/** Nodes that are asked at once, and how many may have it for the search to end. */
-const ASKED_AT_ONCE = 16
-const HOLDERS_ENOUGH = 8
-/** Time for one question. */
-const QUESTION_MS = 3_000
-/** Largest packed index. */
+/** Number of peers queried concurrently, and the number of holders that ends the search. */
+const MAX_CONCURRENT_QUERIES = 16
+const ENOUGH_HOLDERS = 8
+const QUERY_TIMEOUT_MS = 3_000
+/** Maximum size of a compressed index. */
 const INDEX_BYTES_MAX = 64 << 20
 
-/** Fetches and passes on. */
+/** Fetches layers from peers and serves layers to them. */
 export class LayerExchange {
   readonly #components: ExchangeComponents
   readonly #layers: LayerTarget
-  readonly #room: DiskRoom
+  readonly #reserve: DiskRoom
   readonly #directory: string
   readonly #packer: FramePacker
-  readonly #arriving = new Map<Digest, ArrivingLayer>()
+  readonly #partialLayers = new Map<Digest, PartialLayer>()
   readonly #fetches = new SingleFlight<boolean>()
 
-  /** Layers on their way are kept in `directory`. */
+  /** Partial layers are stored in `directory`. */
   constructor(
     components: ExchangeComponents,
     options: {
@@ -66,12 +69,12 @@ export class LayerExchange {
   ) {
     this.#components = components
     this.#layers = options.layers
-    this.#room = options.room
+    this.#reserve = options.room
     this.#directory = options.directory
     this.#packer = new FramePacker(options.layers)
   }
 
-  /** Answers other nodes from now on. `assertMayFetch` decides who gets what. */
+  /** Starts serving other nodes. `assertMayFetch` controls access. */
   serve(
     assertMayFetch: ServerParts['assertMayFetch'],
     isTrusted: (nodeId: string) => boolean = () => true,
@@ -81,150 +84,163 @@ export class LayerExchange {
     serveCosts(this.#components.peers, this.#layers, isTrusted)
   }
 
-  /** Bytes that cross the link when a node fetches a layer that is here. @throws NOT_FOUND … */
+  /**
+   * Estimates the bytes transferred when a node fetches a local layer.
+   * @throws NOT_FOUND …
+   */
   async costFor(nodeId: string, diffId: Digest, signal: AbortSignal): Promise<number> {
     const source = await this.#layers.open(diffId)
     const { peers } = this.#components
     return await layerCost(peers, this.#packer, { source, diffId, nodeId, signal })
   }
 
-  /** Deletes what was fetched of layers that are not `isWanted`. */
-  async collect(isWanted: (diffId: Digest) => boolean): Promise<void> {
+  /** Deletes the partial layers that are no longer needed. */
+  async collect(isNeeded: (diffId: Digest) => boolean): Promise<void> {
     for (const name of await namesIn(this.#directory)) {
       const diffId = digestOfHex(name)
-      if (this.#arriving.has(diffId) || isWanted(diffId)) continue
+      if (this.#partialLayers.has(diffId) || isNeeded(diffId)) continue
       await rm(`${this.#directory}/${name}`, { recursive: true, force: true })
     }
   }
 
-  /** What is here of a layer, whole or in part. */
+  /** Returns the complete or partial local copy of a layer. */
   async find(diffId: Digest): Promise<ChunkSource | undefined> {
     const isWhole = this.#layers.wholeLayers().includes(diffId)
-    return isWhole ? await this.#layers.open(diffId) : this.#arriving.get(diffId)
+    return isWhole ? await this.#layers.open(diffId) : this.#partialLayers.get(diffId)
   }
 
   /**
-   * Makes this node have a layer, once for all images that want it. False: no node that answers has
+   * Fetches a layer once for all images that need it. Returns false if no responding node can serve
    * it as chunks.
-   * @throws UNAVAILABLE when some do and it did not come, STORAGE_FULL, ABORTED
+   * @throws UNAVAILABLE if nodes have it but the transfer failed, STORAGE_FULL, ABORTED
    */
   fetch(diffId: Digest, signal: AbortSignal): Promise<boolean> {
     return this.#fetches.run(diffId, (shared) => this.#fetch(diffId, shared), signal)
   }
 
   async #fetch(diffId: Digest, signal: AbortSignal): Promise<boolean> {
-    const liars = new Set<string>()
+    const bannedPeers = new Set<string>()
     for (;;) {
-      const answers = await this.#survey(diffId, liars, signal)
-      const indexDigest = commonest(answers.values())
+      const answers = await this.#findHolders(diffId, bannedPeers, signal)
+      const indexDigest = mostCommonIndex(answers.values())
       if (indexDigest === undefined) return false
       const holders = [...answers].filter(([, answer]) => answer.indexDigest === indexDigest)
-      const encoded = await this.#index(diffId, { indexDigest, holders }, signal)
-      const task = { answers: new Map(holders), liars }
+      const encoded = await this.#downloadIndex(diffId, { indexDigest, holders }, signal)
+      const task = { answers: new Map(holders), bannedPeers }
       if (encoded !== undefined && (await this.#complete(diffId, encoded, { task, signal }))) {
         return true
       }
-      for (const [nodeId] of holders) liars.add(nodeId)
+      for (const [nodeId] of holders) bannedPeers.add(nodeId)
     }
   }
 
-  /** Fetches the chunks and unpacks. False: the index is of another layer. */
+  /**
+   * Fetches the chunks and unpacks them. Returns false if the index belongs to a different layer.
+   */
   async #complete(
     diffId: Digest,
     encoded: Uint8Array,
     {
       task,
       signal,
-    }: { readonly task: Pick<DownloadTask, 'answers' | 'liars'>; readonly signal: AbortSignal },
+    }: {
+      readonly task: Pick<DownloadTask, 'answers' | 'bannedPeers'>
+      readonly signal: AbortSignal
+    },
   ): Promise<boolean> {
-    // Said before anything crosses the link, not when the disk is full.
-    await this.#room.assertFor(distinctBytesOf(decodeIndex(encoded)))
-    const place = { directory: `${this.#directory}/${digestHex(diffId)}`, layers: this.#layers }
-    const arriving = await ArrivingLayer.open({ ...place, room: this.#room }, encoded)
-    this.#arriving.set(diffId, arriving)
+    // Fail before transferring anything, instead of when the disk fills up.
+    await this.#reserve.assertFor(distinctBytesOf(decodeIndex(encoded)))
+    const storage = { directory: `${this.#directory}/${digestHex(diffId)}`, layers: this.#layers }
+    const partial = await PartialLayer.open({ ...storage, room: this.#reserve }, encoded)
+    this.#partialLayers.set(diffId, partial)
     const parts = { ...this.#components, layers: this.#layers }
-    const { missingBytes } = arriving
-    this.#components.log.debug({ layer: diffId, missingBytes }, 'layer is fetched in chunks')
-    let isOver = false
+    const { missingBytes } = partial
+    this.#components.log.debug({ layer: diffId, missingBytes }, 'fetching layer in chunks')
+    let isFinished = false
     try {
       for (;;) {
-        await new ChunkDownload(parts, { ...task, diffId, arriving }).run(signal)
-        const isDone = await this.#unpack(diffId, arriving, signal)
-        isOver = isDone || (await arriving.dropDamaged()) === 0
-        if (isOver) return isDone
+        await new ChunkDownload(parts, { ...task, diffId, partial }).run(signal)
+        const isDone = await this.#unpack(diffId, partial, signal)
+        isFinished = isDone || (await partial.dropDamaged()) === 0
+        if (isFinished) return isDone
       }
     } finally {
-      this.#arriving.delete(diffId)
-      await (isOver ? arriving.discard() : arriving.close())
+      this.#partialLayers.delete(diffId)
+      await (isFinished ? partial.discard() : partial.close())
     }
   }
 
-  /** False: what came together is not the layer. */
-  async #unpack(diffId: Digest, arriving: ArrivingLayer, signal: AbortSignal): Promise<boolean> {
+  /** Returns false if the assembled tar is not the expected layer. */
+  async #unpack(diffId: Digest, partial: PartialLayer, signal: AbortSignal): Promise<boolean> {
     try {
-      await this.#layers.ensure({ digest: diffId, diffId, read: () => arriving.tar() }, signal)
+      await this.#layers.ensure({ digest: diffId, diffId, read: () => partial.tar() }, signal)
       return true
     } catch (error) {
-      const isWrong =
+      const isInvalid =
         isSwarmError(error, 'INVALID_ARGUMENT') || isSwarmError(error, 'STORAGE_CORRUPT')
-      if (!isWrong) throw error
-      this.#components.log.warn({ layer: diffId, err: errorText(error) }, 'layer came out wrong')
+      if (!isInvalid) throw error
+      this.#components.log.warn(
+        { layer: diffId, err: errorText(error) },
+        'assembled layer failed verification',
+      )
       return false
     }
   }
 
-  /** Who has something of the layer. */
-  async #survey(
+  /** Finds the peers that have all or part of the layer. */
+  async #findHolders(
     diffId: Digest,
-    without: ReadonlySet<string>,
+    excluded: ReadonlySet<string>,
     signal: AbortSignal,
-  ): Promise<ReadonlyMap<string, NonNullable<LayerAnswer>>> {
+  ): Promise<ReadonlyMap<string, NonNullable<LayerResponse>>> {
     const { peers, access, log } = this.#components
-    const answers = new Map<string, NonNullable<LayerAnswer>>()
-    const question = { diffId, index: access.index }
-    const left = this.#shuffled(peers.peers().filter((nodeId) => !without.has(nodeId)))
-    while (left.length > 0 && answers.size < HOLDERS_ENOUGH) {
-      const asked = left.splice(0, ASKED_AT_ONCE).map(async (nodeId) => {
-        using watch = new StallWatch(this.#components.clock, signal, { timeoutMs: QUESTION_MS })
+    const answers = new Map<string, NonNullable<LayerResponse>>()
+    const request = { diffId, index: access.index }
+    const remaining = this.#shuffled(peers.peers().filter((nodeId) => !excluded.has(nodeId)))
+    while (remaining.length > 0 && answers.size < ENOUGH_HOLDERS) {
+      const queries = remaining.splice(0, MAX_CONCURRENT_QUERIES).map(async (nodeId) => {
+        using watch = new StallWatch(this.#components.clock, signal, {
+          timeoutMs: QUERY_TIMEOUT_MS,
+        })
         try {
-          const { signal: limit } = watch
-          const answer = await peers.request(nodeId, CHUNK_METHODS.layer, question, {
-            signal: limit,
+          const { signal: timeout } = watch
+          const answer = await peers.request(nodeId, CHUNK_METHODS.layer, request, {
+            signal: timeout,
           })
           const found = decodeChunkBody('layerAnswer', answer)
           if (found !== null) answers.set(nodeId, found)
         } catch (error) {
-          // Older releases do not know the question.
-          log.debug({ peer: nodeId, err: errorText(error) }, 'no answer about a layer')
+          // Older releases do not implement this method.
+          log.debug({ peer: nodeId, err: errorText(error) }, 'layer query failed')
         }
       })
-      await Promise.all(asked)
+      await Promise.all(queries)
       if (signal.aborted) throw abortError(`layer ${diffId}`, signal)
     }
     return answers
   }
 
-  /** The index from one of those who have it. */
-  async #index(
+  /** Downloads the index from one of the peers that have it. */
+  async #downloadIndex(
     diffId: Digest,
     {
       indexDigest,
       holders,
     }: {
       readonly indexDigest: Digest
-      readonly holders: readonly (readonly [string, NonNullable<LayerAnswer>])[]
+      readonly holders: readonly (readonly [string, NonNullable<LayerResponse>])[]
     },
     signal: AbortSignal,
   ): Promise<Uint8Array | undefined> {
     const { peers, access, clock, log } = this.#components
-    const question = { diffId, indexDigest, index: access.index }
+    const request = { diffId, indexDigest, index: access.index }
     for (const [nodeId] of holders) {
       using watch = new StallWatch(clock, signal)
       try {
         const pieces: Uint8Array[] = []
         let length = 0
         const options = { signal: watch.signal }
-        for await (const piece of peers.download(nodeId, CHUNK_METHODS.index, question, options)) {
+        for await (const piece of peers.download(nodeId, CHUNK_METHODS.index, request, options)) {
           watch.progress()
           pieces.push(piece)
           length += piece.length
@@ -233,10 +249,10 @@ export class LayerExchange {
         }
         const encoded = await unpackAll(Buffer.concat(pieces))
         if (sha256(encoded) === indexDigest && decodeIndex(encoded).sizes.length > 0) return encoded
-        log.warn({ peer: nodeId, layer: diffId }, 'peer sent another index')
+        log.warn({ peer: nodeId, layer: diffId }, 'peer sent an unexpected index')
       } catch (error) {
         if (signal.aborted) throw abortError(`layer ${diffId}`, signal)
-        log.debug({ peer: nodeId, err: errorText(error) }, 'index of a layer did not come')
+        log.debug({ peer: nodeId, err: errorText(error) }, 'failed to download layer index')
       }
     }
     return undefined
@@ -249,8 +265,8 @@ export class LayerExchange {
   }
 }
 
-/** The index that most name. */
-function commonest(answers: Iterable<NonNullable<LayerAnswer>>): Digest | undefined {
+/** Returns the index digest that the most peers report. */
+function mostCommonIndex(answers: Iterable<NonNullable<LayerResponse>>): Digest | undefined {
   const counts = new Map<Digest, number>()
   for (const { indexDigest } of answers) {
     counts.set(indexDigest, (counts.get(indexDigest) ?? 0) + 1)

@@ -1,6 +1,6 @@
 /**
- * A layer that is on its way here. Chunks that a layer of this node has are taken from there, the
- * others are fetched; whatever is here can be passed on meanwhile.
+ * A layer that is being downloaded. Chunks that exist in other local layers are reused and the
+ * others are fetched. Available chunks can be served to peers during the download.
  */
 import { mkdir, readFile, rm } from 'node:fs/promises'
 import { writeFileDurably } from '../../../base/durable-file.ts'
@@ -16,11 +16,11 @@ import { CHUNK_DIGEST_BYTES, decodeIndex } from '../layer-index.ts'
 import type { LayerIndex } from '../layer-index.ts'
 import { findChunks } from '../local-chunks.ts'
 import type { ChunkSource, FoundChunks, LocalChunk, LocalLayers } from '../local-chunks.ts'
-import { readingAhead } from '../stored-layer.ts'
+import { withReadAhead } from '../stored-layer.ts'
 import { tarOfChunks } from '../tar-steps.ts'
 
 /** Collects the chunks of one layer. */
-export class ArrivingLayer implements ChunkSource {
+export class PartialLayer implements ChunkSource {
   readonly index: LayerIndex
   readonly indexDigest: Digest
   readonly held: ChunkSet
@@ -29,18 +29,18 @@ export class ArrivingLayer implements ChunkSource {
   readonly #directory: string
   readonly #layers: LocalLayers
   readonly #file: ChunkFile
-  readonly #own: Map<number, LocalChunk>
+  readonly #localChunks: Map<number, LocalChunk>
 
   private constructor(
-    place: { readonly directory: string; readonly layers: LocalLayers },
+    storage: { readonly directory: string; readonly layers: LocalLayers },
     found: FoundChunks,
     { index, encoded, file }: IndexedFile,
   ) {
-    this.#directory = place.directory
-    this.#layers = place.layers
+    this.#directory = storage.directory
+    this.#layers = storage.layers
     this.#encoded = encoded
     this.#file = file
-    this.#own = found.own
+    this.#localChunks = found.own
     this.#bases = found.bases
     this.index = index
     this.indexDigest = sha256(encoded)
@@ -49,33 +49,33 @@ export class ArrivingLayer implements ChunkSource {
   }
 
   /**
-   * Takes up what is in `directory` if it belongs to the same index.
-   * @throws INVALID_ARGUMENT for an index that no layer has, STORAGE_FULL
+   * Opens a partial layer, resuming from `directory` if its content belongs to the same index.
+   * @throws INVALID_ARGUMENT for an invalid index, STORAGE_FULL
    */
   static async open(
-    place: { readonly directory: string; readonly layers: LocalLayers; readonly room: DiskRoom },
+    storage: { readonly directory: string; readonly layers: LocalLayers; readonly room: DiskRoom },
     encoded: Uint8Array,
-  ): Promise<ArrivingLayer> {
-    const { directory, layers, room } = place
+  ): Promise<PartialLayer> {
+    const { directory, layers, room: reserve } = storage
     const index = decodeIndex(encoded)
-    const known = await storedIndex(directory)
+    const known = await readStoredIndex(directory)
     if (known === undefined || !Buffer.from(encoded).equals(known)) {
       await rm(directory, { recursive: true, force: true })
       await mkdir(directory, { recursive: true, mode: 0o700 })
       await writeFileDurably(`${directory}/index`, encoded)
     }
-    const { digests: keys, restCount } = index
-    const wanted = { keys, keyBytes: CHUNK_DIGEST_BYTES, restCount }
-    const file = await ChunkFile.open(`${directory}/chunks`, index, room)
-    return new ArrivingLayer(place, await findChunks(layers, wanted), { index, encoded, file })
+    const { digests: keys, metadataCount } = index
+    const query = { keys, keyBytes: CHUNK_DIGEST_BYTES, metadataCount }
+    const file = await ChunkFile.open(`${directory}/chunks`, index, reserve)
+    return new PartialLayer(storage, await findChunks(layers, query), { index, encoded, file })
   }
 
-  /** Layers of this node that have chunks of it, those with most first. */
+  /** The local layers that share chunks with this one, in descending order of shared bytes. */
   get bases(): readonly Digest[] {
     return this.#bases
   }
 
-  /** One of them may be damaged: what was packed with it came out wrong. */
+  /** Stops offering base layers after a frame failed to decode with one, which may be damaged. */
   forgetBases(): void {
     this.#bases = []
   }
@@ -84,14 +84,17 @@ export class ArrivingLayer implements ChunkSource {
     return this.held.size === this.index.sizes.length
   }
 
-  /** Bytes of chunks that are not here. */
+  /** Total size of the missing chunks. */
   get missingBytes(): number {
     let bytes = 0
     for (const [chunk, size] of this.index.sizes.entries()) if (!this.held.has(chunk)) bytes += size
     return bytes
   }
 
-  /** Adds a run that was checked. @throws STORAGE_FULL */
+  /**
+   * Adds a verified run.
+   * @throws STORAGE_FULL
+   */
   async add(run: ChunkRun, packed: Uint8Array): Promise<void> {
     await this.#file.add(run, packed)
     for (let chunk = run.first; chunk < run.first + run.count; chunk++) this.held.add(chunk)
@@ -100,7 +103,7 @@ export class ArrivingLayer implements ChunkSource {
   async read(first: number, count: number): Promise<Uint8Array> {
     const parts: Uint8Array[] = []
     for (let chunk = first; chunk < first + count;) {
-      const run = this.#ownRun(chunk, first + count - chunk)
+      const run = this.#localRun(chunk, first + count - chunk)
       if (run === undefined) {
         parts.push(await this.#file.read(chunk++))
         continue
@@ -117,17 +120,17 @@ export class ArrivingLayer implements ChunkSource {
   }
 
   /**
-   * The layer's tar, once all is here.
-   * @yields its bytes, which are to be checked against the layer's digest
+   * Streams the tar of the complete layer.
+   * @yields bytes that the caller must verify against the layer's digest
    */
   tar(): AsyncGenerator<Uint8Array, void> {
     return tarOfChunks(
       this.index,
-      readingAhead(this.index, (...run) => this.read(...run)),
+      withReadAhead(this.index, (...run) => this.read(...run)),
     )
   }
 
-  /** Looks for damaged chunks, which are missing from then on. Returns how many there were. */
+  /** Marks damaged chunks as missing, and returns how many there were. */
   async dropDamaged(): Promise<number> {
     const before = this.held.size
     for (const chunk of this.index.sizes.keys()) {
@@ -135,30 +138,30 @@ export class ArrivingLayer implements ChunkSource {
       const bytes = await this.read(chunk, 1).catch(() => undefined)
       if (bytes !== undefined && matchesIndex(this.index, { first: chunk, count: 1 }, bytes))
         continue
-      if (!this.#own.delete(chunk)) this.#file.drop(chunk)
+      if (!this.#localChunks.delete(chunk)) this.#file.drop(chunk)
       this.held.delete(chunk)
     }
     return before - this.held.size
   }
 
-  /** Ends the work; what was fetched stays for later. */
+  /** Closes the layer and keeps the downloaded chunks for a later attempt. */
   close(): Promise<void> {
     return this.#file.close()
   }
 
-  /** Ends the work and deletes what was fetched. */
+  /** Closes the layer and deletes the downloaded chunks. */
   async discard(): Promise<void> {
     await this.#file.close()
     await rm(this.#directory, { recursive: true, force: true })
   }
 
-  /** Chunks from `chunk` on that stand in a row in a layer of this node, too. */
-  #ownRun(chunk: number, countMax: number): (ChunkRun & { readonly diffId: Digest }) | undefined {
-    const first = this.#own.get(chunk)
+  /** Returns the longest run from `chunk` that is also consecutive in a local layer. */
+  #localRun(chunk: number, countMax: number): (ChunkRun & { readonly diffId: Digest }) | undefined {
+    const first = this.#localChunks.get(chunk)
     if (first === undefined) return undefined
     let count = 1
     for (; count < countMax; count++) {
-      const next = this.#own.get(chunk + count)
+      const next = this.#localChunks.get(chunk + count)
       if (next?.diffId !== first.diffId || next.chunk !== first.chunk + count) break
     }
     return { diffId: first.diffId, first: first.chunk, count }
@@ -171,7 +174,7 @@ interface IndexedFile {
   readonly file: ChunkFile
 }
 
-async function storedIndex(directory: string): Promise<Uint8Array | undefined> {
+async function readStoredIndex(directory: string): Promise<Uint8Array | undefined> {
   try {
     return await readFile(`${directory}/index`)
   } catch (error) {

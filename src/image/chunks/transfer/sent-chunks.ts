@@ -1,4 +1,4 @@
-/** Which chunks of a layer a node has sent, and which it sends next. */
+/** Tracks which chunks of a layer this node has sent, and picks the next ones to send. */
 import type { Random } from '../../../base/random.ts'
 import type { ChunkSource } from '../local-chunks.ts'
 import { URGENCY } from './chunk-protocol.ts'
@@ -6,45 +6,45 @@ import type { ChunkSet } from '../chunk-set.ts'
 import type { ChunkRun } from './frame.ts'
 import type { LayerIndex } from '../layer-index.ts'
 
-/** Counts end here: who sent a chunk so often has sent enough. */
+/** Send counts saturate at this value. */
 const COUNT_MAX = 255
 
 /**
- * Time for a node to pass on what it has got, and for others to pass it on further: a multiple of
- * what sending it took, and milliseconds. Then it is sent again.
+ * How long to wait for a sent chunk to spread among the receivers before sending it again: a
+ * multiple of the time it took to send, with a minimum.
  */
-const PASSING_TIMES = 16
-const PASSING_MS_MIN = 2_000
+const SPREAD_FACTOR = 16
+const SPREAD_MS_MIN = 2_000
 
-/** What a node would send. */
-interface SendingLimits {
-  /** Bytes of content. */
+/** Constraints on the next run. */
+interface SendLimits {
+  /** Maximum amount of content. */
   readonly sizeBytes: number
-  /** How much what others got already is needed: one of {@link URGENCY}. */
+  /** How urgently the requester needs chunks that others already received; see {@link URGENCY}. */
   readonly urgency: number
-  /** Monotonic. */
+  /** Monotonic time. */
   readonly nowMs: number
 }
 
-/** How a run ended. */
-interface SendingEnd {
-  /** How much of it left before it was over or the link broke, from 0 to 1. */
+/** The outcome of sending a run. */
+interface SendResult {
+  /** Fraction of the run that was sent before it finished or the link broke, from 0 to 1. */
   readonly sentPart: number
-  /** Monotonic, as {@link nowMs}. */
+  /** Monotonic time, like {@link nowMs}. */
   readonly beganMs: number
   readonly nowMs: number
 }
 
-/** The turns of one layer's chunks. */
+/** The send history of one layer's chunks. */
 export class SentChunks {
-  /** How often each was sent. */
+  /** How many times each chunk has been sent. */
   readonly #counts: Uint8Array
-  /** When it may be sent again; infinite while it is being sent. */
+  /** When each chunk may be sent again; infinite while it is being sent. */
   readonly #dueMs: Float64Array
-  /** Where the search begins: behind what was sent last. */
+  /** The next search starts here, just after the last run that was sent. */
   #next: number
 
-  /** Nodes that all have the layer begin at different places. */
+  /** The start is random so that nodes with the same layer begin with different chunks. */
   constructor(count: number, random: Random) {
     this.#counts = new Uint8Array(count)
     this.#dueMs = new Float64Array(count)
@@ -52,27 +52,27 @@ export class SentChunks {
   }
 
   /**
-   * The next run of those that were sent least, which leaves `wanted`; undefined: none is here, or
-   * others can send them.
+   * Picks the next run among the least-sent chunks and removes it from `wanted`. Returns undefined
+   * if no requested chunk is available, or if other nodes can forward them.
    */
   next(
     source: Pick<ChunkSource, 'index' | 'held'>,
     wanted: ChunkSet,
-    { sizeBytes, urgency, nowMs }: SendingLimits,
+    { sizeBytes, urgency, nowMs }: SendLimits,
   ): ChunkRun | undefined {
     const { index, held } = source
     const isDue = (chunk: number): boolean =>
-      this.#timesOf(chunk) === 0 ||
+      this.#sendCount(chunk) === 0 ||
       urgency === URGENCY.high ||
       (urgency === URGENCY.some && nowMs >= (this.#dueMs[chunk] ?? 0))
-    const isPossible = (chunk: number): boolean =>
+    const isEligible = (chunk: number): boolean =>
       wanted.has(chunk) && (held === undefined || held.has(chunk)) && isDue(chunk)
-    const first = this.#leastSent(isPossible)
+    const first = this.#leastSent(isEligible)
     if (first === undefined) return undefined
-    const times = this.#timesOf(first)
-    const end = first < index.restCount ? index.restCount : index.sizes.length
+    const times = this.#sendCount(first)
+    const end = first < index.metadataCount ? index.metadataCount : index.sizes.length
     let last = first
-    for (let bytes = 0; last < end && isPossible(last) && this.#timesOf(last) === times; last++) {
+    for (let bytes = 0; last < end && isEligible(last) && this.#sendCount(last) === times; last++) {
       bytes += index.sizes[last] ?? 0
       if (bytes > sizeBytes && last > first) break
       wanted.delete(last)
@@ -84,37 +84,38 @@ export class SentChunks {
   }
 
   /**
-   * Others are asked first for what has left, but not long; what has not left counts as never sent.
+   * Records the outcome of a run. For a limited time, requests for the sent chunks are referred to
+   * other nodes. Chunks that were not sent do not count.
    */
-  onEnd({ sizes }: LayerIndex, run: ChunkRun, { sentPart, beganMs, nowMs }: SendingEnd): void {
-    const passingMs = Math.max(PASSING_TIMES * (nowMs - beganMs), PASSING_MS_MIN)
+  onEnd({ sizes }: LayerIndex, run: ChunkRun, { sentPart, beganMs, nowMs }: SendResult): void {
+    const spreadMs = Math.max(SPREAD_FACTOR * (nowMs - beganMs), SPREAD_MS_MIN)
     const end = run.first + run.count
     const size = (chunk: number): number => sizes[chunk] ?? 0
-    let leftBytes = 0
-    for (let chunk = run.first; chunk < end; chunk++) leftBytes += size(chunk)
-    leftBytes *= sentPart
+    let sentBytes = 0
+    for (let chunk = run.first; chunk < end; chunk++) sentBytes += size(chunk)
+    sentBytes *= sentPart
     for (let chunk = run.first; chunk < end; chunk++) {
-      leftBytes -= size(chunk)
-      // The parts of a whole need not add up to it exactly.
-      const hasLeft = sentPart === 1 || leftBytes >= 0
-      this.#dueMs[chunk] = hasLeft ? nowMs + passingMs : nowMs
-      if (!hasLeft) this.#counts[chunk] = this.#timesOf(chunk) - 1
+      sentBytes -= size(chunk)
+      // Rounding errors must not make a fully sent run look incomplete.
+      const wasSent = sentPart === 1 || sentBytes >= 0
+      this.#dueMs[chunk] = wasSent ? nowMs + spreadMs : nowMs
+      if (!wasSent) this.#counts[chunk] = this.#sendCount(chunk) - 1
     }
   }
 
-  #leastSent(isPossible: (chunk: number) => boolean): number | undefined {
+  #leastSent(isEligible: (chunk: number) => boolean): number | undefined {
     const count = this.#counts.length
     let best: number | undefined
     for (let step = 0; step < count; step++) {
       const chunk = (this.#next + step) % count
-      if (!isPossible(chunk)) continue
-      if (best === undefined || this.#timesOf(chunk) < this.#timesOf(best)) best = chunk
-      if (this.#timesOf(best) === 0) break
+      if (!isEligible(chunk)) continue
+      if (best === undefined || this.#sendCount(chunk) < this.#sendCount(best)) best = chunk
+      if (this.#sendCount(best) === 0) break
     }
     return best
   }
 
-  #timesOf(chunk: number): number {
+  #sendCount(chunk: number): number {
     return this.#counts[chunk] ?? 0
   }
 }
