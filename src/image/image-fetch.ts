@@ -7,7 +7,7 @@ import { MAX_DOCUMENT_BYTES, documentTooLarge } from './storage/content-store.ts
 import type { ContentStore } from './storage/content-store.ts'
 import type { Digest } from './oci/digest.ts'
 import { eachOf } from './each-of.ts'
-import { imageOf, layersOf, noPlatform, readImageTree } from './oci/image-tree.ts'
+import { selectImage, layersOf, noPlatform, readImageTree } from './oci/image-tree.ts'
 import { decodeImageDocument, leadsToImage } from './oci/oci-document.ts'
 import type { Descriptor } from './oci/oci-document.ts'
 import { choosePlatform, isImagePlatform } from './oci/platform.ts'
@@ -65,7 +65,7 @@ export interface Fetch {
  */
 export async function fetchImage(fetch: Fetch, digest: Digest): Promise<void> {
   await fetchDocuments(fetch, { type: 'manifest', digest }, 0)
-  const image = imageOf(await readImageTree(fetch.content, digest), fetch.host)
+  const image = selectImage(await readImageTree(fetch.content, digest), fetch.host)
   if (image === undefined) throw noPlatform(fetch.subject, fetch.host)
   const { source, content, signal } = fetch
   await eachOf(

@@ -22,7 +22,7 @@ import { CollectionLock } from './gc/collection-lock.ts'
 import { ContentStore } from './storage/content-store.ts'
 import type { Digest } from './oci/digest.ts'
 import { ImageEndpoint } from './endpoint/image-endpoint.ts'
-import { WaitingBlobs } from './endpoint/waiting-blobs.ts'
+import { PendingBlobs } from './endpoint/pending-blobs.ts'
 import { ImageCollector } from './gc/image-collector.ts'
 import { LocalImageCommands } from './image-commands.ts'
 import type { CommandParts } from './image-commands.ts'
@@ -116,7 +116,7 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
   private constructor(
     components: ImageComponents,
     parts: ImageParts,
-    opened: { readonly waiting: WaitingBlobs; readonly unfinished: UnfinishedImages },
+    opened: { readonly waiting: PendingBlobs; readonly unfinished: UnfinishedImages },
     options: ImageOptions,
   ) {
     const { peers, clock, log, names = NO_SWARM_NAMES, access = OPEN_ACCESS } = components
@@ -169,9 +169,9 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
       random: components.random,
       images: this,
       closing: this.#closing.signal,
-      withRoom: (work) => this.#retryIfDiskFull(work),
+      retryIfDiskFull: (work) => this.#retryIfDiskFull(work),
     })
-    side?.serve({ local, lookup: this.#lookup }, (digest) => this.#retention.onQuestion(digest))
+    side?.serve({ local, lookup: this.#lookup }, (digest) => this.#retention.onPeerRequest(digest))
   }
 
   /**
@@ -189,12 +189,12 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
       host: options.platform ?? hostPlatform(),
     }
     const opened = {
-      waiting: await WaitingBlobs.open(parts.content, directory),
+      waiting: await PendingBlobs.open(parts.content, directory),
       unfinished: await UnfinishedImages.open(components.clock, directory),
     }
     const store = new ImageStore(components, parts, opened, options)
     await store.#collector.collect()
-    store.#collecting = store.#collector.nowAndThen(store.#closing.signal, async () => {
+    store.#collecting = store.#collector.runPeriodically(store.#closing.signal, async () => {
       await store.endpoint.uploads.expire()
       // Unpublish the names of images that were evicted to free disk space.
       await store.#names.publish()
@@ -277,7 +277,7 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
         loadArchive(this.#parts, this.#local, tar, { signal, ...settings }),
       )
       this.#log.info({ lines }, 'images loaded')
-      await this.#collector.shedBlobs()
+      await this.#collector.dropRedundantBlobs()
       yield* await publishNames(this.#names, named, options.asker)
       yield* lines
     } catch (error) {
@@ -300,7 +300,7 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
       this.#lock.shared(() => pullImage(parts, reference, found, settings)),
     )
     this.#log.info({ image: reference, digest: found.manifest.digest }, 'image pulled')
-    await this.#collector.shedBlobs()
+    await this.#collector.dropRedundantBlobs()
     return await publishNames(this.#names, named, options.asker)
   }
 
@@ -401,7 +401,7 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
     if (isFetched) {
       await this.#learn(reference, target)
       await this.#collector.unfinished.end(digest)
-      await this.#collector.shedBlobs()
+      await this.#collector.dropRedundantBlobs()
     }
     const ready = this.#local.ready(image)
     this.#ready.set(digest, ready)

@@ -13,7 +13,7 @@ import { createHash } from 'node:crypto'
 import { SwarmError } from '../../base/errors.ts'
 import { DIGEST_ANNOTATION, NAME_ANNOTATION, REFERENCE_ANNOTATION } from './archive-images.ts'
 import type { ContentStore } from '../storage/content-store.ts'
-import { digestHex, digestOfHex } from '../oci/digest.ts'
+import { digestHex, digestFromHex } from '../oci/digest.ts'
 import type { Digest } from '../oci/digest.ts'
 import { hasOriginalBlobs, describeStoredLayer, convertImage } from './image-conversion.ts'
 import type { BlobSource } from './image-conversion.ts'
@@ -137,7 +137,7 @@ async function* blobMember(content: BlobSource, digest: Digest): AsyncGenerator<
     hash.update(bytes)
     yield bytes
   }
-  if (digestOfHex(hash.digest('hex')) !== digest) {
+  if (digestFromHex(hash.digest('hex')) !== digest) {
     throw new SwarmError('STORAGE_CORRUPT', `blob ${digest}: content does not match its digest`)
   }
   yield tarPadding(sizeBytes)

@@ -8,7 +8,7 @@ import { createGzip } from 'node:zlib'
 import { Archive } from './archive.ts'
 import { applyChanges } from './config-changes.ts'
 import type { StagedBlob } from '../storage/content-store.ts'
-import { digestOfHex } from '../oci/digest.ts'
+import { digestFromHex } from '../oci/digest.ts'
 import type { Digest } from '../oci/digest.ts'
 import { decompress } from './decompression.ts'
 import { commitImages } from './image-loader.ts'
@@ -91,7 +91,7 @@ async function stageLayer(
   feeding.catch(() => undefined)
   const layer = await archive.addAll(gzip as AsyncIterable<Uint8Array>)
   await feeding
-  return { layer, diffId: digestOfHex(hash.digest('hex')) }
+  return { layer, diffId: digestFromHex(hash.digest('hex')) }
 }
 
 function buildConfig(

@@ -6,7 +6,7 @@
 import { createHash } from 'node:crypto'
 import { closeSync, openSync, readSync, writeSync } from 'node:fs'
 import { zstdCompressSync, zstdDecompressSync } from 'node:zlib'
-import { digestOfHex } from '../oci/digest.ts'
+import { digestFromHex } from '../oci/digest.ts'
 import type { Digest } from '../oci/digest.ts'
 import { CHUNK_BYTES } from './chunker.ts'
 import { ChunkedStream } from './chunked-stream.ts'
@@ -123,5 +123,5 @@ export function digestOfUnpacked(
         step.chunk < index.metadataCount ? readMetadata(step.chunk) : readContent(step.chunk)
     }
   }
-  return digestOfHex(hash.digest('hex'))
+  return digestFromHex(hash.digest('hex'))
 }

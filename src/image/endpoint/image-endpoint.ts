@@ -1,9 +1,9 @@
 /**
- * The images of this node for other engines, which push and pull them as if it were a registry.
+ * Serves this node's images to other container engines, which push and pull as with a registry.
  *
- * A pushed image becomes one of this node as a loaded one does. The manifests of an image for
- * several platforms come one by one, by their digests, before the index that has the name: until
- * then they are images without a name.
+ * A pushed image is added in the same way as a loaded one. The manifests of a multi-platform image
+ * arrive one by one, by digest, before the index that carries the name. Until then they are
+ * untagged images.
  */
 import type { Random } from '../../base/random.ts'
 import { SwarmError } from '../../base/errors.ts'
@@ -30,23 +30,22 @@ import { canonicalTag, maybeReference, parseReference } from '../oci/reference.t
 import { verifyLayer } from '../unpack/layer-unpacker.ts'
 import type { EndpointImages, PushedManifest, ServedManifest } from './ports.ts'
 import { Uploads } from './uploads.ts'
-import type { WaitingBlobs } from './waiting-blobs.ts'
+import type { PendingBlobs } from './pending-blobs.ts'
 
-/** Images that a node takes by push: those without a name are bounded by nothing else. */
+/** Pushes are rejected once the node has this many images. Nothing else limits untagged ones. */
 const IMAGES_MAX = 10_000
 
-/** What the endpoint needs of the store. */
+/** The parts of the image store that the endpoint depends on. */
 interface EndpointParts extends CommandParts {
   readonly random: Random
   readonly images: Pick<Images, 'ensure' | 'resolve'>
-  readonly waiting: WaitingBlobs
+  readonly waiting: PendingBlobs
   /** Aborts when the store is closed. */
   readonly closing: AbortSignal
-  /** Does it again when the disk was full and something could be deleted. */
-  readonly withRoom: <T>(work: () => Promise<T>) => Promise<T>
+  /** Runs `work`, and retries it once if the disk was full and garbage collection freed space. */
+  readonly retryIfDiskFull: <T>(work: () => Promise<T>) => Promise<T>
 }
 
-/** Implements {@link EndpointImages}. */
 export class ImageEndpoint implements EndpointImages {
   readonly uploads: Uploads
   readonly #store: EndpointParts
@@ -56,7 +55,7 @@ export class ImageEndpoint implements EndpointImages {
     this.uploads = new Uploads({ ...store, content: store.parts.content })
   }
 
-  /** With {@link read} the only place where the bytes of blobs come from. */
+  /** This method and {@link read} are the only source of blob content for clients. */
   sizeOf(digest: string): number | undefined {
     if (!isDigest(digest)) return undefined
     return this.#store.parts.content.sizeOf(digest) ?? this.#store.waiting.sizeOf(digest)
@@ -65,20 +64,20 @@ export class ImageEndpoint implements EndpointImages {
   read(digest: string, offset: number): AsyncIterable<Uint8Array> {
     const { parts, waiting } = this.#store
     if (!isDigest(digest)) throw new SwarmError('NOT_FOUND', `blob ${digest}: not on this node`)
-    const isWaiting = !parts.content.has(digest) && waiting.sizeOf(digest) !== undefined
-    return (isWaiting ? waiting : parts.content).read(digest, offset)
+    const isPending = !parts.content.has(digest) && waiting.sizeOf(digest) !== undefined
+    return (isPending ? waiting : parts.content).read(digest, offset)
   }
 
   async manifest(
     reference: string,
     { signal, isLocal }: Parameters<EndpointImages['manifest']>[1],
   ): Promise<ServedManifest | undefined> {
-    const digest = await this.#meaning(reference, { signal, isLocal })
+    const digest = await this.#resolve(reference, { signal, isLocal })
     if (digest === undefined) return undefined
     const { parts, waiting, images, retention, local } = this.#store
-    // It was pushed, and is no image.
+    // This document was pushed but is not an image.
     if (waiting.sizeOf(digest) !== undefined) return servedManifest(await this.#document(digest))
-    if (!(await this.#isWhole(digest))) {
+    if (!(await this.#isComplete(digest))) {
       if (isLocal) return undefined
       const isPinned = parseReference(reference).digest !== undefined
       await images.ensure(isPinned ? reference : `${reference}@${digest}`, { signal })
@@ -90,18 +89,18 @@ export class ImageEndpoint implements EndpointImages {
       return servedManifest(await parts.content.document(digest))
     }
     if (parseReference(reference).digest === undefined) return await this.#plainManifest(tree)
-    const advice = 'its compressed layers are not kept; pull it by its name'
+    const advice = 'its compressed layers are no longer stored; pull it by tag instead'
     throw new SwarmError('NOT_FOUND', `image ${reference}: ${advice}`)
   }
 
-  /** The image with layers as plain tars, under a digest of its own. */
+  /** Returns a manifest that lists the layers as plain tars. It has a different digest. */
   async #plainManifest(tree: ImageTree): Promise<ServedManifest> {
     const { content } = this.#store.parts
-    const formed = await convertImage(content, tree, (layer) =>
+    const converted = await convertImage(content, tree, (layer) =>
       Promise.resolve(describeStoredLayer(content, layer)),
     )
-    for (const bytes of formed.documents.values()) await this.#keepForNow(bytes)
-    return servedManifest(await formed.content.document(formed.root))
+    for (const bytes of converted.documents.values()) await this.#addPending(bytes)
+    return servedManifest(await converted.content.document(converted.root))
   }
 
   async accept(
@@ -109,16 +108,19 @@ export class ImageEndpoint implements EndpointImages {
   ): Promise<{ readonly digest: string; readonly notes: readonly string[] }> {
     const { lock, collect, publish, log } = this.#store
     const digest = sha256(pushed.bytes)
-    const wanted = parseReference(pushed.reference).digest
-    if (wanted !== undefined && wanted !== digest) {
-      throw new SwarmError('INVALID_ARGUMENT', `manifest: has the digest ${digest}, not ${wanted}`)
+    const expected = parseReference(pushed.reference).digest
+    if (expected !== undefined && expected !== digest) {
+      throw new SwarmError(
+        'INVALID_ARGUMENT',
+        `manifest: digest is ${digest}, expected ${expected}`,
+      )
     }
-    if (wanted !== undefined && isAttestation(pushed.bytes)) {
-      await this.#keepForNow(pushed.bytes)
-      return { digest, notes: ['attestations are not kept'] }
+    if (expected !== undefined && isAttestation(pushed.bytes)) {
+      await this.#addPending(pushed.bytes)
+      return { digest, notes: ['attestations are not stored'] }
     }
     try {
-      const named = await lock.shared(() => this.#bringIn(digest, pushed))
+      const named = await lock.shared(() => this.#commitImage(digest, pushed))
       const notes = await publish(named, pushed.asker)
       log.info({ image: pushed.reference, digest, notes }, 'image pushed by another engine')
       return { digest, notes }
@@ -128,18 +130,21 @@ export class ImageEndpoint implements EndpointImages {
     }
   }
 
-  async #bringIn(digest: Digest, pushed: PushedManifest): Promise<ReadonlyMap<string, Digest>> {
+  async #commitImage(digest: Digest, pushed: PushedManifest): Promise<ReadonlyMap<string, Digest>> {
     const { parts, local, waiting, naming, closing: signal } = this.#store
     const { bytes, reference } = pushed
-    const how = { ...naming(), signal }
+    const namingOptions = { ...naming(), signal }
     const parsed = parseReference(reference)
     const tags = parsed.digest === undefined ? [canonicalTag(parsed)] : []
-    how.assertNames(tags)
+    namingOptions.assertNames(tags)
     if (parts.tags.images().size >= IMAGES_MAX) {
-      const advice = 'remove some: skein image prune'
-      throw new SwarmError('RESOURCE_EXHAUSTED', `images: this node has ${IMAGES_MAX}; ${advice}`)
+      const advice = 'remove some with: skein image prune'
+      throw new SwarmError(
+        'RESOURCE_EXHAUSTED',
+        `images: this node has reached the limit of ${IMAGES_MAX}; ${advice}`,
+      )
     }
-    const tree = await this.#treeOf(digest, bytes)
+    const tree = await this.#readTree(digest, bytes)
     await parts.content.add(bytes)
     const fresh = new Set<Digest>()
     for (const blob of [...tree.indexes, ...tree.images.flatMap(blobsOf)]) {
@@ -152,14 +157,17 @@ export class ImageEndpoint implements EndpointImages {
       }
       await unpackImage(parts, image, { signal })
     }
-    how.onUse(digest)
-    const { named } = await nameImages(parts, local, [{ tree, tags }], how)
-    await parts.tags.write(() => ({ addServed: [digest], removeImages: this.#partsOf(tree) }))
+    namingOptions.onUse(digest)
+    const { named } = await nameImages(parts, local, [{ tree, tags }], namingOptions)
+    await parts.tags.write(() => ({ addServed: [digest], removeImages: this.#pushedParts(tree) }))
     return named
   }
 
-  /** The image that the manifest describes, whose blobs may still wait. @throws NOT_FOUND */
-  async #treeOf(digest: Digest, bytes: Uint8Array): Promise<ImageTree> {
+  /**
+   * Reads the image that a manifest describes. Its blobs may still be pending.
+   * @throws NOT_FOUND
+   */
+  async #readTree(digest: Digest, bytes: Uint8Array): Promise<ImageTree> {
     const document = decodeImageDocument(bytes, `manifest ${digest}`)
     const reader: BlobReader = {
       sizeOf: (blob) => (blob === digest ? bytes.length : this.sizeOf(blob)),
@@ -167,34 +175,36 @@ export class ImageEndpoint implements EndpointImages {
     }
     const tree = await readImageTree(reader, digest)
     if (tree.images.some(({ isComplete }) => isComplete)) return tree
-    const below =
+    const children =
       document.type === 'index'
         ? document.index.manifests.filter(leadsToImage)
         : [document.manifest.config, ...document.manifest.layers]
-    const missing = below.find((one) => reader.sizeOf(one.digest) === undefined)
+    const missing = children.find((child) => reader.sizeOf(child.digest) === undefined)
     if (missing === undefined) {
       throw new SwarmError('INVALID_ARGUMENT', `manifest ${digest}: lists no images`)
     }
-    throw new SwarmError('NOT_FOUND', `blob ${missing.digest}: is missing; push it first`)
+    throw new SwarmError('NOT_FOUND', `blob ${missing.digest}: not found; push it first`)
   }
 
-  /** Checks a blob whose layer is here already, so that nothing will unpack it. */
+  /** Verifies a blob whose layer is already unpacked, since unpacking will not verify it. */
   async #verifyKnown({ digest, diffId }: ImageLayer): Promise<void> {
     const { layers, content } = this.#store.parts
     if (!layers.has(diffId)) return
     await verifyLayer({ digest, diffId, read: () => content.read(digest) })
   }
 
-  /** Images that were pushed as parts of this one: they need no entry of their own any more. */
-  #partsOf(tree: ImageTree): readonly Digest[] {
+  /**
+   * Returns the images that were pushed as parts of this one and no longer need their own entry.
+   */
+  #pushedParts(tree: ImageTree): readonly Digest[] {
     const { tags } = this.#store.parts
-    const below = [...tree.indexes, ...tree.images.map((image) => image.digest)]
-    return below.filter(
-      (one) => one !== tree.digest && tags.isServed(one) && tags.namesOf(one).length === 0,
+    const children = [...tree.indexes, ...tree.images.map((image) => image.digest)]
+    return children.filter(
+      (child) => child !== tree.digest && tags.isServed(child) && tags.namesOf(child).length === 0,
     )
   }
 
-  async #meaning(
+  async #resolve(
     reference: string,
     { signal, isLocal }: { readonly signal: AbortSignal; readonly isLocal: boolean },
   ): Promise<Digest | undefined> {
@@ -208,15 +218,17 @@ export class ImageEndpoint implements EndpointImages {
     return isDigest(found?.digest) ? found.digest : undefined
   }
 
-  /** Whether an image is here for at least one platform. */
-  async #isWhole(digest: Digest): Promise<boolean> {
+  /** Whether the image is complete on this node for at least one platform. */
+  async #isComplete(digest: Digest): Promise<boolean> {
     const { parts, local } = this.#store
     if (!parts.content.has(digest)) return false
     const tree = await local.maybeTree(digest)
     return tree?.images.some(({ isComplete }) => isComplete) === true
   }
 
-  /** Its layers will be asked for by the digests of their compressed blobs. */
+  /**
+   * Marks an image as served, because clients will request its layers by their compressed digests.
+   */
   async #markServed(digest: Digest): Promise<void> {
     const { parts, local } = this.#store
     const root = (await local.lookup(digest))?.digest
@@ -224,7 +236,7 @@ export class ImageEndpoint implements EndpointImages {
     await parts.tags.write((table) => (table.images().has(root) ? { addServed: [root] } : {}))
   }
 
-  async #keepForNow(bytes: Uint8Array): Promise<void> {
+  async #addPending(bytes: Uint8Array): Promise<void> {
     const { parts, waiting } = this.#store
     const staged = await parts.content.stage()
     await staged.append(bytes)

@@ -1,6 +1,6 @@
 /**
- * A node's images as the clients of a registry see them: blobs, manifests, uploads. `api/registry/`
- * speaks HTTP; `image-endpoint.ts` implements this.
+ * A node's images as registry clients see them: blobs, manifests and uploads. `api/registry/`
+ * provides the HTTP layer, and `image-endpoint.ts` implements these interfaces.
  */
 import type { Requester } from '../../identity/requester.ts'
 
@@ -14,38 +14,47 @@ export interface ServedManifest {
 /** An index or a manifest that a client has pushed. */
 export interface PushedManifest {
   readonly bytes: Uint8Array
-  /** `shop/app:1`, or `shop/app@sha256:…` for an image without a name. */
+  /** `shop/app:1`, or `shop/app@sha256:…` for an untagged image. */
   readonly reference: string
   readonly asker: Requester
 }
 
-/** Blobs on their way here. An upload that breaks off can go on where it ended. */
+/** Blob uploads. An interrupted upload can be resumed. */
 export interface EndpointUploads {
-  /** Resolves to the new upload's id. @throws RESOURCE_EXHAUSTED, STORAGE_FULL */
+  /**
+   * Starts an upload and returns its ID.
+   * @throws RESOURCE_EXHAUSTED, STORAGE_FULL
+   */
   begin(): Promise<string>
-  /** Bytes that have arrived; undefined: there is no such upload. */
+  /** Returns the number of bytes received, or undefined if there is no such upload. */
   sizeOf(id: string): number | undefined
   /**
-   * Adds bytes at the end, which is at `offset` unless that is absent; resolves to the size.
-   * @throws NOT_FOUND, OUT_OF_SEQUENCE, STORAGE_FULL, and what `chunks` throws
+   * Appends data and returns the new size. If `offset` is given, it must equal the current size.
+   * @throws NOT_FOUND, OUT_OF_SEQUENCE, STORAGE_FULL, or any error from `chunks`
    */
   append(id: string, chunks: AsyncIterable<Uint8Array>, offset?: number): Promise<number>
-  /** The blob is whole. @throws NOT_FOUND, OUT_OF_SEQUENCE, INVALID_ARGUMENT (another digest) */
+  /**
+   * Completes an upload.
+   * @throws NOT_FOUND, OUT_OF_SEQUENCE, INVALID_ARGUMENT (digest mismatch)
+   */
   finish(id: string, digest: string): Promise<void>
   /** Returns false if there is no such upload. */
   cancel(id: string): Promise<boolean>
 }
 
-/** What a registry's clients do with the images of a node. */
+/** The operations that registry clients perform on a node's images. */
 export interface EndpointImages {
   readonly uploads: EndpointUploads
-  /** Bytes of a blob; undefined: it is not here. */
+  /** Returns a blob's size in bytes, or undefined if this node does not have it. */
   sizeOf(digest: string): number | undefined
-  /** A blob from `offset` on. @throws NOT_FOUND */
+  /**
+   * Streams a blob, starting at `offset`.
+   * @throws NOT_FOUND
+   */
   read(digest: string, offset: number): AsyncIterable<Uint8Array>
   /**
-   * The index or manifest of `shop/app:1` or `shop/app@sha256:…`. An image that is not here is
-   * fetched first, unless `isLocal`. Undefined: there is none.
+   * Returns the index or manifest of `shop/app:1` or `shop/app@sha256:…`, or undefined if there is
+   * none. A missing image is fetched first, unless `isLocal` is set.
    * @throws UNAVAILABLE, PERMISSION_DENIED, STORAGE_FULL …
    */
   manifest(
@@ -53,8 +62,8 @@ export interface EndpointImages {
     options: { readonly signal: AbortSignal; readonly isLocal: boolean },
   ): Promise<ServedManifest | undefined>
   /**
-   * Makes an image of this node of blobs that were pushed before, whether the client waits for it
-   * or not. Resolves to its digest, and to what the user should know.
+   * Creates an image from previously pushed blobs, and finishes even if the client disconnects.
+   * Returns the image's digest and warnings for the user.
    * @throws INVALID_ARGUMENT, NOT_FOUND (a blob is missing), STORAGE_FULL, RESOURCE_EXHAUSTED
    */
   accept(

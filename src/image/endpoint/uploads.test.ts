@@ -1,4 +1,4 @@
-/** Uploads on a disk that is full or beyond a limit, and blobs that rot while they wait. */
+/** Tests uploads on a full disk or over the limit, and pending blobs that become corrupted. */
 import { readdirSync, writeFileSync } from 'node:fs'
 import { PassThrough } from 'node:stream'
 import test from 'ava'
@@ -10,37 +10,37 @@ import { digestHex, sha256 } from '../oci/digest.ts'
 import { stream, temporaryDirectory } from '../testing/image-fixtures.ts'
 import { open, refusal } from '../testing/store-steps.ts'
 import { UPLOADS_MAX, Uploads } from './uploads.ts'
-import { WaitingBlobs } from './waiting-blobs.ts'
+import { PendingBlobs } from './pending-blobs.ts'
 
 test('an upload that does not fit leaves nothing on the disk', async (t) => {
   await using directory = await temporaryDirectory()
   const content = await ContentStore.open({ random: systemRandom }, { directory: directory.path })
-  const waiting = await WaitingBlobs.open(content, directory.path)
-  let room = 2
-  const withRoom = (work: () => Promise<void>): Promise<void> =>
-    room-- > 0 ? work() : Promise.reject(new SwarmError('STORAGE_FULL', 'full'))
+  const waiting = await PendingBlobs.open(content, directory.path)
+  let writesLeft = 2
+  const retryIfDiskFull = (work: () => Promise<void>): Promise<void> =>
+    writesLeft-- > 0 ? work() : Promise.reject(new SwarmError('STORAGE_FULL', 'full'))
   const system = { clock: systemClock, random: systemRandom }
-  const uploads = new Uploads({ ...system, content, waiting, withRoom })
+  const uploads = new Uploads({ ...system, content, waiting, retryIfDiskFull })
   const id = await uploads.begin()
   t.like(await refusal(uploads.append(id, stream(Buffer.alloc(9), 3))), { code: 'STORAGE_FULL' })
   t.is(uploads.sizeOf(id), undefined)
   t.deepEqual(readdirSync(`${directory.path}/ingest`), [])
 })
 
-test('a blob that rotted while it waited is refused, and can be pushed again', async (t) => {
+test('a blob that was corrupted while pending is rejected and can be pushed again', async (t) => {
   await using directory = await temporaryDirectory()
   const content = await ContentStore.open({ random: systemRandom }, { directory: directory.path })
   const bytes = Buffer.from('a layer')
   const digest = sha256(bytes)
-  const push = async (waiting: WaitingBlobs): Promise<void> => {
+  const push = async (waiting: PendingBlobs): Promise<void> => {
     const blob = await content.stage()
     await blob.append(bytes)
     await waiting.add(blob)
   }
-  await push(await WaitingBlobs.open(content, directory.path))
+  await push(await PendingBlobs.open(content, directory.path))
   writeFileSync(`${directory.path}/pushed/${digestHex(digest)}`, 'another')
-  const waiting = await WaitingBlobs.open(content, directory.path)
-  t.regex((await refusal(waiting.release(digest))).message, /is damaged on disk; push it again/)
+  const waiting = await PendingBlobs.open(content, directory.path)
+  t.regex((await refusal(waiting.release(digest))).message, /damaged on disk; push it again/)
   t.is(waiting.sizeOf(digest), undefined)
   await push(waiting)
   t.true(await waiting.release(digest))
@@ -48,14 +48,14 @@ test('a blob that rotted while it waited is refused, and can be pushed again', a
   t.deepEqual(Buffer.from(await content.document(digest)), bytes)
 })
 
-test('one more upload is refused while all others are busy', async (t) => {
+test('a new upload is rejected at the limit if all others are busy', async (t) => {
   await using directory = await temporaryDirectory()
   const store = await open(directory.path)
   const { uploads } = store.endpoint
   const bodies = Array.from({ length: UPLOADS_MAX }, () => new PassThrough())
   const busy: Promise<number>[] = []
   for (const body of bodies) busy.push(uploads.append(await uploads.begin(), body))
-  await t.throwsAsync(uploads.begin(), { message: /100 uploads are under way/ })
+  await t.throwsAsync(uploads.begin(), { message: /100 uploads are in progress/ })
   for (const body of bodies) body.end()
   await Promise.all(busy)
   await t.notThrowsAsync(uploads.begin())

@@ -1,7 +1,7 @@
 /**
- * Uploads of other engines, each a blob that grows. One whose connection breaks keeps what has
- * arrived and can go on; a restart of the daemon ends it. What nobody goes on with, and blobs for
- * which no manifest comes, are deleted after `IDLE_MS` without any upload.
+ * Blob uploads from other engines. An upload whose connection breaks keeps its data and can be
+ * resumed, but it does not survive a daemon restart. Abandoned uploads, and blobs whose manifest
+ * never arrives, are deleted after `IDLE_MS` without any upload activity.
  */
 import type { Clock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
@@ -9,23 +9,28 @@ import { newIdentifier } from '../../base/identifiers.ts'
 import type { Random } from '../../base/random.ts'
 import type { ContentStore, StagedBlob } from '../storage/content-store.ts'
 import type { EndpointUploads } from './ports.ts'
-import type { WaitingBlobs } from './waiting-blobs.ts'
+import type { PendingBlobs } from './pending-blobs.ts'
 
-/** Uploads at once, each an open file. Engines send three to five; the oldest idle one goes. */
+/**
+ * Maximum number of open uploads, each of which holds a file. Engines use three to five. At the
+ * limit, the oldest idle upload is cancelled.
+ */
 export const UPLOADS_MAX = 100
-/** Blobs that wait for a manifest: several images of the most layers that one can have. */
-const WAITING_MAX = 1000
-/** As long as an image stays that nothing uses. */
+/**
+ * Maximum number of blobs awaiting a manifest: enough for several images of the maximum layer
+ * count.
+ */
+const PENDING_MAX = 1000
+/** Matches the time for which an unused image is kept. */
 export const IDLE_MS = 60 * 60_000
 
-/** What uploads need. */
 interface UploadParts {
   readonly clock: Clock
   readonly random: Random
   readonly content: ContentStore
-  readonly waiting: WaitingBlobs
-  /** Does it again when the disk was full and something could be deleted. */
-  readonly withRoom: (work: () => Promise<void>) => Promise<void>
+  readonly waiting: PendingBlobs
+  /** Runs `work`, and retries it once if the disk was full and garbage collection freed space. */
+  readonly retryIfDiskFull: (work: () => Promise<void>) => Promise<void>
 }
 
 interface Upload {
@@ -33,12 +38,11 @@ interface Upload {
   isBusy: boolean
 }
 
-/** Implements {@link EndpointUploads}. */
 export class Uploads implements EndpointUploads {
   readonly #parts: UploadParts
-  /** In the order of their last use. */
+  /** Least recently used first. */
   readonly #open = new Map<string, Upload>()
-  /** When something was uploaded last. */
+  /** Time of the last upload activity. */
   #usedMs: number
 
   constructor(parts: UploadParts) {
@@ -48,10 +52,11 @@ export class Uploads implements EndpointUploads {
 
   async begin(): Promise<string> {
     const { content, random, waiting } = this.#parts
-    if (waiting.count >= WAITING_MAX) throw tooMany(`${WAITING_MAX} blobs wait for a manifest`)
+    if (waiting.count >= PENDING_MAX)
+      throw tooMany(`${PENDING_MAX} blobs are waiting for a manifest`)
     if (this.#open.size >= UPLOADS_MAX) {
       const idle = [...this.#open].find(([, { isBusy }]) => !isBusy)
-      if (idle === undefined) throw tooMany(`${UPLOADS_MAX} uploads are under way`)
+      if (idle === undefined) throw tooMany(`${UPLOADS_MAX} uploads are in progress`)
       await this.cancel(idle[0])
     }
     const id = newIdentifier(random)
@@ -67,13 +72,15 @@ export class Uploads implements EndpointUploads {
   async append(id: string, chunks: AsyncIterable<Uint8Array>, offset?: number): Promise<number> {
     return await this.#use(id, async ({ blob }) => {
       if (offset !== undefined && offset !== blob.sizeBytes) {
-        throw outOfSequence(`it has ${blob.sizeBytes} bytes, and these begin at ${offset}`)
+        throw outOfSequence(
+          `${blob.sizeBytes} bytes have been received, but this chunk starts at ${offset}`,
+        )
       }
       for await (const chunk of chunks) {
         try {
-          await this.#parts.withRoom(() => blob.append(chunk))
+          await this.#parts.retryIfDiskFull(() => blob.append(chunk))
         } catch (error) {
-          // What does not fit must not keep the disk full.
+          // Delete an upload that does not fit, so that it does not keep the disk full.
           await this.cancel(id)
           throw error
         }
@@ -92,8 +99,8 @@ export class Uploads implements EndpointUploads {
         return
       }
       await blob.discard()
-      const what = `what was uploaded has the digest ${blob.digest}, not ${digest}`
-      throw new SwarmError('INVALID_ARGUMENT', `upload: ${what}; upload it again`)
+      const reason = `content has digest ${blob.digest}, expected ${digest}`
+      throw new SwarmError('INVALID_ARGUMENT', `upload: ${reason}; upload it again`)
     })
   }
 
@@ -104,7 +111,7 @@ export class Uploads implements EndpointUploads {
     return upload !== undefined
   }
 
-  /** Deletes what nobody goes on with. */
+  /** Deletes abandoned uploads and pending blobs. */
   async expire(): Promise<void> {
     const isBusy = [...this.#open.values()].some((upload) => upload.isBusy)
     if (isBusy || this.#parts.clock.monotonicMs() - this.#usedMs < IDLE_MS) return
@@ -112,16 +119,16 @@ export class Uploads implements EndpointUploads {
     await this.#parts.waiting.clear()
   }
 
-  /** Ends all uploads. */
+  /** Cancels all uploads. */
   async close(): Promise<void> {
     for (const id of this.#open.keys()) await this.cancel(id)
   }
 
-  /** One request at a time writes to an upload. */
+  /** Runs `work` with exclusive access to an upload. */
   async #use<T>(id: string, work: (upload: Upload) => Promise<T>): Promise<T> {
     const upload = this.#open.get(id)
     if (upload === undefined) {
-      throw new SwarmError('NOT_FOUND', 'upload: is not known any more; begin it again')
+      throw new SwarmError('NOT_FOUND', 'upload: unknown or expired; start it again')
     }
     if (upload.isBusy) throw outOfSequence('another request is writing to it')
     this.#open.delete(id)
@@ -140,10 +147,10 @@ export class Uploads implements EndpointUploads {
   }
 }
 
-function tooMany(what: string): SwarmError {
-  return new SwarmError('RESOURCE_EXHAUSTED', `upload: ${what}; try again later`)
+function tooMany(reason: string): SwarmError {
+  return new SwarmError('RESOURCE_EXHAUSTED', `upload: ${reason}; try again later`)
 }
 
-function outOfSequence(what: string): SwarmError {
-  return new SwarmError('OUT_OF_SEQUENCE', `upload: ${what}`)
+function outOfSequence(reason: string): SwarmError {
+  return new SwarmError('OUT_OF_SEQUENCE', `upload: ${reason}`)
 }

@@ -1,38 +1,38 @@
 /**
- * Keeps garbage collection and work that brings content in apart: blobs that have just arrived are
- * referenced by nothing yet, and must not be collected.
+ * Keeps garbage collection from running while content is being added. Newly added blobs are not
+ * referenced yet and must not be collected.
  *
- * Many callers may bring content in (`shared`). A collection (`exclusive`) waits until none does,
- * and new callers wait for a running collection, but not for a waiting one.
+ * Any number of callers may add content (`shared`). A collection (`exclusive`) waits until they
+ * have all finished. New callers wait for a running collection, but not for a queued one.
  */
 
-/** Readers and one writer; readers have priority. */
+/** A read-write lock that gives readers priority. */
 export class CollectionLock {
-  #sharing = 0
+  #sharedCount = 0
   #isExclusive = false
-  /** Wakes all waiters, which then check again. */
+  /** Every release wakes all waiters, which then recheck their condition. */
   #waiters: (() => void)[] = []
 
-  /** Whether nobody works. */
+  /** Whether the lock is free. */
   get isIdle(): boolean {
-    return !this.#isExclusive && this.#sharing === 0
+    return !this.#isExclusive && this.#sharedCount === 0
   }
 
-  /** Runs `work` while nothing is collected. */
+  /** Runs `work` while no collection is running. */
   async shared<T>(work: () => Promise<T>): Promise<T> {
     while (this.#isExclusive) await this.#changed()
-    this.#sharing++
+    this.#sharedCount++
     try {
       return await work()
     } finally {
-      this.#sharing--
+      this.#sharedCount--
       this.#wake()
     }
   }
 
-  /** Runs `work` while nothing is brought in. */
+  /** Runs `work` while no content is being added. */
   async exclusive<T>(work: () => Promise<T>): Promise<T> {
-    while (this.#isExclusive || this.#sharing > 0) await this.#changed()
+    while (this.#isExclusive || this.#sharedCount > 0) await this.#changed()
     this.#isExclusive = true
     try {
       return await work()

@@ -1,7 +1,7 @@
 /**
- * Garbage collection: deletes what no image of this node reaches, and blobs of layers that can be
- * had from their files again. Mark and sweep from the tag table; the caller makes sure that nothing
- * is being brought in meanwhile (`CollectionLock`).
+ * Mark-and-sweep garbage collection, starting from the tag table. It deletes content that no image
+ * references, and layer blobs that can be reproduced from the unpacked files. The caller must
+ * ensure that no content is added during a collection (`CollectionLock`).
  */
 import { isSwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
@@ -10,45 +10,43 @@ import { layersOf } from '../oci/image-tree.ts'
 import type { ImageTree } from '../oci/image-tree.ts'
 import type { ImageParts, LocalImages } from '../storage/local-images.ts'
 
-/** What a collection deleted. */
-interface Collected {
+/** The number of blobs and layers that a collection deleted. */
+interface CollectionResult {
   readonly blobs: number
   readonly layers: number
-  /** Bytes of both. */
+  /** Their total size. */
   readonly sizeBytes: number
 }
 
-/** Layers of which a part has come (`chunks/transfer/layer-exchange.ts`). */
-export interface ArrivingLayers {
-  /** Deletes all but those that `isWanted` names. */
+/** Partially downloaded layers (`chunks/transfer/layer-exchange.ts`). */
+export interface PartialLayers {
+  /** Deletes the partial layers that are no longer needed. */
   collect(isWanted: (diffId: Digest) => boolean): Promise<void>
 }
 
-/** How a collection is done. */
 interface CollectionOptions {
   readonly log: Logger
-  /** Images of which only some parts may be here. */
+  /** Recently used images, which may be incomplete. */
   readonly recent: readonly Digest[]
-  readonly arriving: ArrivingLayers | undefined
-  /** Whether the layers of an image must stay as blobs, too. */
+  readonly arriving: PartialLayers | undefined
+  /** Whether an image's layer blobs must be kept in addition to the unpacked files. */
   readonly needsBlobs: (image: Digest) => boolean
 }
 
-interface Live {
+interface LiveSet {
   readonly blobs: Set<Digest>
   readonly layers: Set<Digest>
 }
 
 /**
- * Deletes blobs and layers that nothing references, neither an image of this node nor one of
- * `recent`, of which only some may be here.
- * @throws what reading an image throws: when one image cannot be read, nothing is deleted
+ * Deletes the blobs and layers that neither an image of this node nor one in `recent` references.
+ * @throws any error from reading an image, in which case nothing is deleted
  */
 export async function collectGarbage(
   parts: ImageParts,
   local: LocalImages,
   options: CollectionOptions,
-): Promise<Collected> {
+): Promise<CollectionResult> {
   const live = { blobs: new Set<Digest>(), layers: new Set<Digest>() }
   const isNeeded = (root: Digest, diffId: Digest): boolean =>
     !parts.layers.isWhole(diffId) || options.needsBlobs(root)
@@ -73,7 +71,7 @@ export async function collectGarbage(
 }
 
 function mark(
-  { blobs, layers }: Live,
+  { blobs, layers }: LiveSet,
   tree: ImageTree,
   isNeeded: (root: Digest, diffId: Digest) => boolean,
 ): void {
@@ -86,11 +84,11 @@ function mark(
       if (isNeeded(tree.digest, diffId)) blobs.add(digest).add(diffId)
     }
   }
-  // A manifest whose config is not here yet.
+  // Keep manifests whose config has not arrived yet.
   for (const { digest } of tree.absent) blobs.add(digest)
 }
 
-/** Undefined when the digest does not belong to an image: clients may ask for anything. */
+/** Returns undefined if the digest is not an image, since clients may request any digest. */
 async function maybeImage(local: LocalImages, digest: Digest): Promise<ImageTree | undefined> {
   try {
     return await local.tree(digest)

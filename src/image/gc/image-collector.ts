@@ -1,6 +1,6 @@
 /**
- * When garbage of the image store is collected (`garbage.ts`): now and then, when the disk is full,
- * after images were removed, and after layers were unpacked, whose blobs can go then.
+ * Schedules garbage collection (`garbage.ts`). It runs periodically, when the disk is full, after
+ * images are removed, and after layers are unpacked and their blobs become redundant.
  */
 import { delay } from '../../base/clock.ts'
 import type { Clock } from '../../base/clock.ts'
@@ -9,7 +9,7 @@ import type { Logger } from '../../base/log.ts'
 import type { CollectionLock } from './collection-lock.ts'
 import type { Digest } from '../oci/digest.ts'
 import { collectGarbage } from './garbage.ts'
-import type { ArrivingLayers } from './garbage.ts'
+import type { PartialLayers } from './garbage.ts'
 import type { ImageLayer } from '../archives/image-conversion.ts'
 import { layerSource } from '../archives/image-loader.ts'
 import { layersOf } from '../oci/image-tree.ts'
@@ -18,10 +18,9 @@ import type { ImageAccess } from '../swarm-ports.ts'
 import type { Retention } from './retention.ts'
 import type { UnfinishedImages } from '../storage/unfinished-images.ts'
 
-/** Time between two looks for images that can go. */
+/** Interval between periodic collections. */
 export const COLLECTION_INTERVAL_MS = 10 * 60_000
 
-/** What is looked at and cleaned. */
 interface CollectorParts {
   readonly clock: Clock
   readonly log: Logger
@@ -31,30 +30,29 @@ interface CollectorParts {
   readonly retention: Retention
   readonly unfinished: UnfinishedImages
   readonly access: Pick<ImageAccess, 'needsBlobs'>
-  /** Absent: there are no other nodes that layers could come from. */
-  readonly arriving: ArrivingLayers | undefined
+  /** Undefined if there are no peers to fetch layers from. */
+  readonly arriving: PartialLayers | undefined
   /** Called before anything is deleted. */
   readonly onCollection: () => void
 }
 
-/** Collects garbage of one store. */
 export class ImageCollector {
   readonly #store: CollectorParts
-  /** A run that waits for its turn or works. */
-  #shedding: Promise<void> | undefined
+  /** The queued or running `dropRedundantBlobs` pass. */
+  #dropping: Promise<void> | undefined
 
   constructor(store: CollectorParts) {
     this.#store = store
   }
 
-  /** Whose parts are not garbage. */
+  /** Partially fetched images, whose content must not be collected. */
   get unfinished(): UnfinishedImages {
     return this.#store.unfinished
   }
 
-  /** Collects until `signal` aborts; calls `afterwards` each time. */
-  async nowAndThen(signal: AbortSignal, afterwards: () => Promise<unknown>): Promise<void> {
-    await this.describeLayers(signal)
+  /** Collects periodically until `signal` aborts, calling `afterwards` after each collection. */
+  async runPeriodically(signal: AbortSignal, afterwards: () => Promise<unknown>): Promise<void> {
+    await this.indexOldLayers(signal)
     for (;;) {
       await delay(this.#store.clock, COLLECTION_INTERVAL_MS, signal).catch(() => undefined)
       if (signal.aborted) return
@@ -63,45 +61,45 @@ export class ImageCollector {
     }
   }
 
-  /** Deletes what is kept no longer; returns how many bytes that freed. */
+  /** Deletes expired images and unreferenced content. Returns the number of bytes freed. */
   async collect({ isDiskFull } = { isDiskFull: false }): Promise<number> {
     const { lock, local, retention, log } = this.#store
     return lock.exclusive(async () => {
       local.forget()
       try {
-        await retention.giveUp({ isDiskFull })
-        // Pieces of an image that did not fit make room for one that may.
+        await retention.evict({ isDiskFull })
+        // On a full disk, delete partial images too, to make space for one that may fit.
         return await this.#delete(isDiskFull ? [] : await this.#recent())
       } catch (error) {
-        // An image that cannot be read is reported where it is used; here it keeps its garbage.
+        // An unreadable image is reported when it is used. Here it only postpones the collection.
         if (!isSwarmError(error)) throw error
-        log.warn({ err: error }, 'image garbage could not be collected')
+        log.warn({ err: error }, 'image garbage collection failed')
         return 0
       }
     })
   }
 
   /**
-   * Describes layers that an older release unpacked, one after another, so that their blobs can go.
-   * What cannot be described stays as it is.
+   * Indexes the layers that an older release unpacked, one at a time, so that their blobs can be
+   * deleted. Layers that cannot be indexed are left unchanged.
    */
-  async describeLayers(signal: AbortSignal): Promise<void> {
+  async indexOldLayers(signal: AbortSignal): Promise<void> {
     const { parts, lock, log } = this.#store
-    const old = await this.#oldLayers()
-    for (const layer of old) {
+    const unindexed = await this.#unindexedLayers()
+    for (const layer of unindexed) {
       if (signal.aborted) return
       try {
         await lock.shared(() => parts.layers.describe(layerSource(parts, layer), signal))
       } catch (error) {
         if (!isSwarmError(error)) throw error
-        log.debug({ layer: layer.diffId, err: error }, 'layer cannot be described')
+        log.debug({ layer: layer.diffId, err: error }, 'failed to index layer')
       }
     }
-    if (old.length > 0) await this.shedBlobs()
+    if (unindexed.length > 0) await this.dropRedundantBlobs()
   }
 
-  /** Layers whose tars are here as blobs only. */
-  async #oldLayers(): Promise<readonly ImageLayer[]> {
+  /** Returns the layers whose tar can only be read from a blob. */
+  async #unindexedLayers(): Promise<readonly ImageLayer[]> {
     const { parts, local } = this.#store
     const { tags, layers, content } = parts
     const found = new Map<Digest, ImageLayer>()
@@ -115,30 +113,30 @@ export class ImageCollector {
     return [...found.values()]
   }
 
-  /** Deletes blobs of layers that have just been unpacked: at once, or when others are done. */
-  async shedBlobs(): Promise<void> {
+  /** Deletes the blobs of newly unpacked layers, immediately or once the lock is free. */
+  async dropRedundantBlobs(): Promise<void> {
     const { lock, log } = this.#store
-    const isNext = lock.isIdle
-    const shed = async (): Promise<void> => {
+    const isIdle = lock.isIdle
+    const drop = async (): Promise<void> => {
       try {
         await lock.exclusive(async () => this.#delete(await this.#recent()))
       } catch (error) {
         if (!isSwarmError(error)) throw error
-        log.warn({ err: error }, 'blobs of unpacked layers are still here')
+        log.warn({ err: error }, 'failed to delete the blobs of unpacked layers')
       } finally {
-        this.#shedding = undefined
+        this.#dropping = undefined
       }
     }
-    this.#shedding ??= shed()
-    if (isNext) await this.#shedding
+    this.#dropping ??= drop()
+    if (isIdle) await this.#dropping
   }
 
-  /** Resolves when no run is left. */
+  /** Resolves when no background pass is pending. */
   async settled(): Promise<void> {
-    await this.#shedding
+    await this.#dropping
   }
 
-  /** Images of which only parts may be here. */
+  /** Returns the recently used and unfinished images, which may be incomplete. */
   async #recent(): Promise<readonly Digest[]> {
     const { retention, unfinished } = this.#store
     return [...retention.recent(), ...(await unfinished.list())]
@@ -147,9 +145,9 @@ export class ImageCollector {
   async #delete(recent: readonly Digest[]): Promise<number> {
     const { parts, local, log, access, retention, arriving, onCollection } = this.#store
     onCollection()
-    const hasRoom = await retention.hasRoom()
+    const hasSpace = await retention.hasFreeSpace()
     const needsBlobs = (image: Digest): boolean =>
-      access.needsBlobs || (hasRoom && parts.tags.isServed(image))
+      access.needsBlobs || (hasSpace && parts.tags.isServed(image))
     const options = { log, recent, arriving, needsBlobs }
     return (await collectGarbage(parts, local, options)).sizeBytes
   }

@@ -1,9 +1,9 @@
 /**
  * How long a node keeps images (see "Garbage collection" in `docs/reference/images.md`).
  *
- * Every node keeps what the swarm refers to, so that none deletes the last copy. Any other image
- * stays as long as two of three things hold: it was loaded here and its name was not given to
- * another image; it was used within `UNUSED_MS`; the disk has room.
+ * Every node keeps the images that the swarm references, so the last copy is never deleted. Any
+ * other image is kept while at least two of these hold: it was loaded on this node and its name has
+ * not moved to another image; it was used within `UNUSED_MS`; the disk has enough free space.
  */
 import type { Clock } from '../../base/clock.ts'
 import { FREE_BYTES_MIN, freeBytes } from '../../host/disk-space.ts'
@@ -13,30 +13,29 @@ import type { ImageTree } from '../oci/image-tree.ts'
 import type { LocalImages } from '../storage/local-images.ts'
 import type { TagTable } from '../storage/tag-table.ts'
 
-/** An hour: a service that is removed and created again still finds its images. */
+/** One hour, so that a service that is removed and recreated still finds its images. */
 export const UNUSED_MS = 60 * 60_000
 
 /**
- * All references that services and tasks of the swarm name. Undefined: unknown, and then everything
- * counts as used.
+ * Returns all image references in the swarm's services and tasks. Undefined means that they are
+ * unknown, in which case every image counts as used.
  */
 export type WantedImages = () => Promise<ReadonlySet<string> | undefined>
 
-/** What retention needs of its surroundings. */
 interface RetentionComponents {
   readonly clock: Clock
   readonly log: Logger
   readonly tags: TagTable
   readonly local: LocalImages
   readonly wanted: WantedImages
-  /** On the disk whose room counts. */
+  /** A directory on the filesystem whose free space is checked. */
   readonly directory: string
 }
 
 /** Records when images are used, and deletes those that are no longer needed. */
 export class Retention {
   readonly #parts: RetentionComponents
-  /** Until then every image may have been in use. */
+  /** When the store was opened. Any image may have been in use up to that time. */
   readonly #openedMs: number
   /** Last use of each digest that was used within `UNUSED_MS`. */
   readonly #usedMs = new Map<Digest, number>()
@@ -46,58 +45,61 @@ export class Retention {
     this.#openedMs = components.clock.monotonicMs()
   }
 
-  /** Records that an image is needed; it may still be on its way here. */
+  /** Records that an image is needed. It may still be downloading. */
   onUse(digest: Digest): void {
     this.#usedMs.set(digest, this.#parts.clock.monotonicMs())
   }
 
-  /** Records that a peer asked for a document, maybe because it needs the image. */
-  onQuestion(digest: Digest): void {
+  /** Records that a peer requested a document, which suggests that it needs the image. */
+  onPeerRequest(digest: Digest): void {
     if (this.#parts.tags.images().has(digest)) this.onUse(digest)
   }
 
   /** Forgets the last use of an image that a user removes. */
   onRemoval({ digest, indexes, images }: ImageTree): void {
-    for (const gone of [digest, ...indexes, ...images.map((image) => image.digest)]) {
-      this.#usedMs.delete(gone)
+    for (const removed of [digest, ...indexes, ...images.map((image) => image.digest)]) {
+      this.#usedMs.delete(removed)
     }
   }
 
-  /** Digests of images that were used lately, whether they are here or not. */
+  /** Returns the digests of recently used images, whether or not they are on this node. */
   recent(): readonly Digest[] {
     return [...this.#usedMs.keys()]
   }
 
-  /** Whether the disk has room for what nothing needs. */
-  async hasRoom(): Promise<boolean> {
+  /** Whether the disk has enough free space to keep unused images. */
+  async hasFreeSpace(): Promise<boolean> {
     return (await freeBytes(this.#parts.directory)) >= FREE_BYTES_MIN
   }
 
-  /** Images of this node that services and tasks of the swarm name; undefined: unknown. */
+  /**
+   * Returns the local images that the swarm's services and tasks reference, or undefined if
+   * unknown.
+   */
   async needed(): Promise<ReadonlySet<Digest> | undefined> {
     const references = await this.#parts.wanted()
     return references && (await this.#parts.local.meant(references))
   }
 
   /**
-   * Removes images that are no longer kept from the table, together with their names.
-   * @param isDiskFull a write has failed; else the disk is asked
+   * Removes expired images and their names from the table.
+   * @param isDiskFull true if a write has failed; otherwise the free space is checked
    */
-  async giveUp({ isDiskFull }: { readonly isDiskFull: boolean }): Promise<void> {
+  async evict({ isDiskFull }: { readonly isDiskFull: boolean }): Promise<void> {
     const { log, tags } = this.#parts
-    const hasRoom = !isDiskFull && (await this.hasRoom())
+    const hasRoom = !isDiskFull && (await this.hasFreeSpace())
     const used = (await this.needed()) ?? tags.images()
     for (const digest of used) this.onUse(digest)
-    this.#forgetOld()
+    this.#forgetExpired()
     const isKept = (digest: Digest): boolean => {
       const reasons = [tags.isOwn(digest), this.#isRecent(digest), hasRoom]
       return used.has(digest) || reasons.filter(Boolean).length >= 2
     }
-    const unwanted = [...tags.images()].filter((digest) => !isKept(digest))
-    if (unwanted.length === 0) return
-    const names = unwanted.flatMap((digest) => tags.namesOf(digest))
-    await tags.write(() => ({ removeImages: unwanted, removeTags: names }))
-    log.info({ images: unwanted, names, hasRoom }, 'unused images removed')
+    const expired = [...tags.images()].filter((digest) => !isKept(digest))
+    if (expired.length === 0) return
+    const names = expired.flatMap((digest) => tags.namesOf(digest))
+    await tags.write(() => ({ removeImages: expired, removeTags: names }))
+    log.info({ images: expired, names, hasRoom }, 'unused images removed')
   }
 
   #isRecent(digest: Digest): boolean {
@@ -105,7 +107,7 @@ export class Retention {
     return this.#parts.clock.monotonicMs() - usedMs < UNUSED_MS
   }
 
-  #forgetOld(): void {
+  #forgetExpired(): void {
     for (const digest of this.#usedMs.keys()) {
       if (!this.#isRecent(digest)) this.#usedMs.delete(digest)
     }

@@ -1,10 +1,11 @@
 /**
- * From a digest to everything below it: nested indexes, manifests, configs, layers. The same walk
- * serves the loader (over an archive), listings, garbage collection and peers (over the store).
+ * Walks everything that a digest references: nested indexes, manifests, configs and layers. The
+ * loader runs the walk over an archive; listings, garbage collection and peer transfers run it over
+ * the store.
  *
- * Invariants: an image is *complete* when its manifest, its config and all its layers are there,
- * these as the manifest names them or as plain tars; entries of an index whose content is elsewhere
- * stay in the tree as incomplete.
+ * Invariants: an image is *complete* when its manifest, config and all layers are present, each
+ * layer either as the blob in the manifest or as a plain tar. Index entries whose content is
+ * missing stay in the tree as incomplete.
  */
 import { assert } from '../../base/assert.ts'
 import { SwarmError } from '../../base/errors.ts'
@@ -14,11 +15,11 @@ import type { ConfigDocument, Descriptor, ManifestDocument } from './oci-documen
 import { choosePlatform, isImagePlatform, normalisePlatform, platformText } from './platform.ts'
 import type { Platform } from './platform.ts'
 
-/** Where the walk finds blobs. */
+/** The source of blobs for a walk. */
 export interface BlobReader {
-  /** Size in bytes, undefined if the blob is not there. */
+  /** Returns the size in bytes, or undefined if the blob is missing. */
   sizeOf(digest: Digest): number | undefined
-  /** A small blob, verified. */
+  /** Reads and verifies a small blob. */
   document(digest: Digest): Promise<Uint8Array>
 }
 
@@ -28,24 +29,24 @@ export interface PlatformImage {
   readonly platform: Platform
   readonly manifest: ManifestDocument
   readonly config: ConfigDocument
-  /** All its layers are there. */
+  /** Whether all layers are present. */
   readonly isComplete: boolean
 }
 
-/** Everything below one digest. */
+/** Everything that one digest references. */
 export interface ImageTree {
   readonly digest: Digest
   readonly isIndex: boolean
-  /** Digests of the indexes, the root among them if it is one. */
+  /** Digests of the indexes, including the root if it is one. */
   readonly indexes: readonly Digest[]
   readonly images: readonly PlatformImage[]
-  /** Manifests that are named but not there. */
+  /** Manifests that are referenced but missing. */
   readonly absent: readonly Descriptor[]
 }
 
-/** Indexes inside indexes. */
+/** Maximum nesting depth of indexes. */
 const MAX_DEPTH = 4
-/** Manifests below one digest. */
+/** Maximum number of manifests in one tree. */
 const MAX_MANIFESTS = 256
 
 interface Walk {
@@ -70,7 +71,7 @@ export async function readImageTree(reader: BlobReader, digest: Digest): Promise
   }
 }
 
-/** Takes the place of an image whose documents are damaged, so that it can be removed. */
+/** Returns an empty placeholder for an image with damaged documents, so that it can be removed. */
 export function unreadableTree(digest: Digest): ImageTree {
   return { digest, isIndex: false, indexes: [], images: [], absent: [] }
 }
@@ -78,14 +79,14 @@ export function unreadableTree(digest: Digest): ImageTree {
 /** The complete image of `tree` that `host` runs. */
 export function imageForHost(tree: ImageTree, host: Platform): PlatformImage | undefined {
   const images = tree.images.filter(({ isComplete }) => isComplete)
-  return imageOf({ ...tree, images }, host)
+  return selectImage({ ...tree, images }, host)
 }
 
 /**
- * The image of `tree` that `host` runs, whether its layers are here or not. A manifest without an
- * index runs where its user says.
+ * Returns the image of `tree` for `host`, whether or not its layers are present. A manifest without
+ * an index is accepted on any platform.
  */
-export function imageOf(tree: ImageTree, host: Platform): PlatformImage | undefined {
+export function selectImage(tree: ImageTree, host: Platform): PlatformImage | undefined {
   return tree.isIndex ? choosePlatform(tree.images, host) : tree.images[0]
 }
 
@@ -101,7 +102,7 @@ export function layersOf({
 }: Pick<PlatformImage, 'manifest' | 'config'>): (Descriptor & { readonly diffId: Digest })[] {
   return manifest.layers.map((layer, index) => {
     const diffId = config.rootfs.diff_ids[index]
-    assert(diffId !== undefined, 'as many diff_ids as layers')
+    assert(diffId !== undefined, 'the config has a diff_id for every layer')
     return { ...layer, diffId }
   })
 }
@@ -120,7 +121,7 @@ async function visit(
   depth: number,
 ): Promise<void> {
   const subject = `manifest ${entry.digest}`
-  if (depth > MAX_DEPTH) throw refused(subject, `indexes are nested deeper than ${MAX_DEPTH}`)
+  if (depth > MAX_DEPTH) throw invalid(subject, `indexes are nested deeper than ${MAX_DEPTH}`)
   const document = decodeImageDocument(await walk.reader.document(entry.digest), subject)
   if (document.type === 'manifest') {
     await visitManifest(walk, entry, document.manifest)
@@ -131,7 +132,7 @@ async function visit(
     if (!leadsToImage(child)) continue
     if (child.platform && !isImagePlatform(child.platform)) continue
     const known = walk.images.size + walk.absent.size + walk.indexes.size
-    if (known > MAX_MANIFESTS) throw refused(subject, `more than ${MAX_MANIFESTS} manifests`)
+    if (known > MAX_MANIFESTS) throw invalid(subject, `more than ${MAX_MANIFESTS} manifests`)
     if (walk.reader.sizeOf(child.digest) === undefined) walk.absent.set(child.digest, child)
     else if (!walk.indexes.has(child.digest)) await visit(walk, child, depth + 1)
   }
@@ -154,7 +155,7 @@ async function visitManifest(
     })
     return
   }
-  if (configSize !== manifest.config.size) throw refused(subject, 'config has the wrong size')
+  if (configSize !== manifest.config.size) throw invalid(subject, 'config has the wrong size')
   const bytes = await walk.reader.document(manifest.config.digest)
   const config = decodeConfig(bytes, `config ${manifest.config.digest}`)
   checkLayers(walk.reader, manifest, config, subject)
@@ -177,18 +178,18 @@ function checkLayers(
   config: ConfigDocument,
   subject: string,
 ): void {
-  if (config.os === '') throw refused(subject, 'config does not name an operating system')
+  if (config.os === '') throw invalid(subject, 'config does not name an operating system')
   if (config.rootfs.diff_ids.length !== manifest.layers.length) {
-    throw refused(subject, 'manifest and config have different numbers of layers')
+    throw invalid(subject, 'manifest and config have different numbers of layers')
   }
   for (const layer of manifest.layers) {
     const size = reader.sizeOf(layer.digest)
     if (size !== undefined && size !== layer.size) {
-      throw refused(subject, `layer ${layer.digest} has the wrong size`)
+      throw invalid(subject, `layer ${layer.digest} has the wrong size`)
     }
   }
 }
 
-function refused(subject: string, what: string): SwarmError {
-  return new SwarmError('INVALID_ARGUMENT', `${subject}: ${what}`)
+function invalid(subject: string, reason: string): SwarmError {
+  return new SwarmError('INVALID_ARGUMENT', `${subject}: ${reason}`)
 }

@@ -1,9 +1,10 @@
 /**
- * OCI and Docker image documents, decoded at the border: index, manifest, config, `manifest.json`.
+ * Decodes and validates OCI and Docker image documents: index, manifest, config and
+ * `manifest.json`.
  *
- * Refused: schema 1, foreign and non-distributable layers, unknown layer media types, a document
- * that is both an index and a manifest (CVE-2021-41190). Sources: OCI image-spec 1.1 `manifest.md`,
- * `image-index.md`, `config.md`; Docker image manifest v2 schema 2.
+ * It rejects schema 1, foreign and non-distributable layers, unknown layer media types, and
+ * documents that are both an index and a manifest (CVE-2021-41190). Sources: OCI image-spec 1.1
+ * `manifest.md`, `image-index.md`, `config.md`; Docker image manifest v2 schema 2.
  */
 import { z } from 'zod'
 import { SwarmError } from '../../base/errors.ts'
@@ -20,9 +21,8 @@ export const MEDIA_TYPES = {
   zstdLayer: 'application/vnd.oci.image.layer.v1.tar+zstd',
 } as const
 
-/** Layers of one image; overlayfs takes 500, Docker 128. */
+/** Maximum number of layers in an image. overlayfs allows 500 and Docker 128. */
 const MAX_LAYERS = 128
-/** Entries of one index. */
 const MAX_INDEX_ENTRIES = 1024
 
 const INDEX_TYPES: ReadonlySet<string> = new Set([
@@ -77,7 +77,7 @@ const attestation = z.object({
 const text = z.string().nullish()
 const strings = z.array(z.string()).nullish()
 const set = z.record(z.string(), z.unknown()).nullish()
-/** Docker's additions to the OCI config. What cannot be read is as if it were absent. */
+/** A Docker extension to the OCI config. Malformed extensions are treated as absent. */
 const healthcheck = z.object({
   Test: z.array(z.string()).exactOptional(),
   Interval: z.int().exactOptional(),
@@ -86,7 +86,7 @@ const healthcheck = z.object({
   StartPeriod: z.int().exactOptional(),
   StartInterval: z.int().exactOptional(),
 })
-/** How a layer was made, or a step that made none. */
+/** A build step, which may or may not have produced a layer. */
 const historyStep = z.object({
   created: text,
   created_by: text,
@@ -129,48 +129,54 @@ export type Descriptor = z.infer<typeof descriptor>
 type IndexDocument = z.infer<typeof index>
 /** One image for one platform. */
 export type ManifestDocument = z.infer<typeof manifest>
-/** An image's own defaults and its layers' uncompressed digests. */
+/** An image's default settings and the uncompressed digests of its layers. */
 export type ConfigDocument = z.infer<typeof config>
 /** `manifest.json` of a docker-archive. */
 export type DockerArchiveDocument = z.infer<typeof dockerArchive>
 
-/** What a manifest digest may stand for. */
+/** The document that a manifest digest refers to. */
 type ImageDocument =
   | { readonly type: 'index'; readonly index: IndexDocument }
   | { readonly type: 'manifest'; readonly manifest: ManifestDocument }
 
-/** Decodes an index or a manifest. `subject` begins messages. @throws INVALID_ARGUMENT */
+/**
+ * Decodes an index or a manifest. `subject` prefixes error messages.
+ * @throws INVALID_ARGUMENT
+ */
 export function decodeImageDocument(bytes: Uint8Array, subject: string): ImageDocument {
   const json = parseJson(bytes, subject)
-  refuseOldSchema(json, subject)
+  rejectSchema1(json, subject)
   const isIndex = 'manifests' in json
-  if (isIndex === 'layers' in json) throw refused(subject, 'is neither an index nor a manifest')
+  if (isIndex === 'layers' in json) throw invalid(subject, 'neither an index nor a manifest')
   if (isIndex) {
     const decoded = check(index, json, subject)
-    refuseMediaType(decoded.mediaType, INDEX_TYPES, subject)
+    checkMediaType(decoded.mediaType, INDEX_TYPES, subject)
     return { type: 'index', index: decoded }
   }
   const decoded = check(manifest, json, subject)
-  refuseMediaType(decoded.mediaType, MANIFEST_TYPES, subject)
-  refuseMediaType(decoded.config.mediaType, CONFIG_TYPES, `${subject}: config`)
-  for (const layer of decoded.layers) refuseLayer(layer, subject)
+  checkMediaType(decoded.mediaType, MANIFEST_TYPES, subject)
+  checkMediaType(decoded.config.mediaType, CONFIG_TYPES, `${subject}: config`)
+  for (const layer of decoded.layers) checkLayer(layer, subject)
   return { type: 'manifest', manifest: decoded }
 }
 
-/** The media type of an index or a manifest, an image's or not. @throws INVALID_ARGUMENT */
+/**
+ * Returns the media type of an index or manifest, even if it is not an image's.
+ * @throws INVALID_ARGUMENT
+ */
 export function mediaTypeOf(bytes: Uint8Array, subject: string): string {
   const json = parseJson(bytes, subject)
-  const given = 'mediaType' in json ? String(json.mediaType) : ''
-  if (INDEX_TYPES.has(given) || MANIFEST_TYPES.has(given)) return given
+  const declared = 'mediaType' in json ? String(json.mediaType) : ''
+  if (INDEX_TYPES.has(declared) || MANIFEST_TYPES.has(declared)) return declared
   return 'manifests' in json ? MEDIA_TYPES.index : MEDIA_TYPES.manifest
 }
 
-/** Whether these are statements about how an image was built, which builders push beside it. */
+/** Whether a manifest is a build attestation, which builders push alongside an image. */
 export function isAttestation(bytes: Uint8Array): boolean {
   return attestation.safeParse(parseJson(bytes, 'manifest')).success
 }
 
-/** Names a blob in another document. */
+/** Builds the descriptor of a blob. */
 export function describe(
   mediaType: string,
   blob: { readonly digest: Digest; readonly sizeBytes: number },
@@ -178,12 +184,15 @@ export function describe(
   return { mediaType, digest: blob.digest, size: blob.sizeBytes }
 }
 
-/** The manifest of an image that was made here; the same parts give the same bytes. */
-export function encodeManifest(settings: Descriptor, layers: readonly Descriptor[]): Uint8Array {
+/** Encodes the manifest of a locally created image. The output is deterministic. */
+export function encodeManifest(
+  configDescriptor: Descriptor,
+  layers: readonly Descriptor[],
+): Uint8Array {
   const document = {
     schemaVersion: 2,
     mediaType: MEDIA_TYPES.manifest,
-    config: settings,
+    config: configDescriptor,
     layers,
   }
   return Buffer.from(JSON.stringify(document))
@@ -210,40 +219,40 @@ function parseJson(bytes: Uint8Array, subject: string): object {
     const json: unknown = JSON.parse(new TextDecoder('utf-8', { fatal: true }).decode(bytes))
     if (typeof json === 'object' && json !== null) return json
   } catch (error) {
-    throw new SwarmError('INVALID_ARGUMENT', `${subject}: is not JSON`, { cause: error })
+    throw new SwarmError('INVALID_ARGUMENT', `${subject}: not JSON`, { cause: error })
   }
-  throw refused(subject, 'is not a JSON object')
+  throw invalid(subject, 'not a JSON object')
 }
 
 function check<T>(schema: z.ZodType<T>, json: object, subject: string): T {
   const result = schema.safeParse(json)
   if (result.success) return result.data
   const issue = result.error.issues[0]
-  const where = issue?.path.join('.') ?? ''
-  throw refused(subject, `${where === '' ? 'document' : where}: ${issue?.message ?? 'malformed'}`)
+  const field = issue?.path.join('.') ?? ''
+  throw invalid(subject, `${field === '' ? 'document' : field}: ${issue?.message ?? 'malformed'}`)
 }
 
-function refuseOldSchema(json: object, subject: string): void {
+function rejectSchema1(json: object, subject: string): void {
   if (!('schemaVersion' in json) || json.schemaVersion !== 1) return
-  throw refused(subject, 'image manifest schema 1 is not supported')
+  throw invalid(subject, 'image manifest schema 1 is not supported')
 }
 
-function refuseMediaType(
+function checkMediaType(
   mediaType: string | undefined,
   allowed: ReadonlySet<string>,
   subject: string,
 ): void {
   if (mediaType === undefined || allowed.has(mediaType)) return
-  throw refused(subject, `media type ${JSON.stringify(mediaType)} is not supported`)
+  throw invalid(subject, `media type ${JSON.stringify(mediaType)} is not supported`)
 }
 
-function refuseLayer(layer: Descriptor, subject: string): void {
+function checkLayer(layer: Descriptor, subject: string): void {
   if (/foreign|nondistributable/.test(layer.mediaType)) {
-    throw refused(subject, 'foreign (non-distributable) layers are not supported')
+    throw invalid(subject, 'foreign (non-distributable) layers are not supported')
   }
-  refuseMediaType(layer.mediaType, LAYER_TYPES, `${subject}: layer`)
+  checkMediaType(layer.mediaType, LAYER_TYPES, `${subject}: layer`)
 }
 
-function refused(subject: string, what: string): SwarmError {
-  return new SwarmError('INVALID_ARGUMENT', `${subject}: ${what}`)
+function invalid(subject: string, reason: string): SwarmError {
+  return new SwarmError('INVALID_ARGUMENT', `${subject}: ${reason}`)
 }

@@ -1,21 +1,21 @@
 /**
- * Platforms and the choice of one manifest of an index.
+ * Parses platforms and selects the best manifest from an index.
  *
- * Invariants: an empty operating system never matches; `unknown/unknown` (attestations) is no
- * image. Source: containerd/platforms, `database.go` (normalisation) and `compare.go` (what a host
- * can run, best first).
+ * Invariants: an empty operating system never matches, and `unknown/unknown` (used by attestations)
+ * is not an image. Source: containerd/platforms, `database.go` (normalisation) and `compare.go`
+ * (compatible platforms in order of preference).
  */
 import { SwarmError } from '../../base/errors.ts'
 
-/** What an image is built for. */
+/** The platform that an image is built for. */
 export interface Platform {
   readonly os: string
   readonly architecture: string
   readonly variant?: string
 }
 
-/** A platform as documents spell it. */
-export interface WrittenPlatform {
+/** A platform as written in a document, before normalisation. */
+export interface RawPlatform {
   readonly os: string
   readonly architecture: string
   readonly variant?: string | undefined
@@ -35,8 +35,8 @@ const ARCHITECTURES: Readonly<Record<string, string>> = {
   ia32: '386',
 }
 
-/** One spelling for each platform: `x86_64` → `amd64`, `aarch64` → `arm64`, `armhf` → `arm/v7`. */
-export function normalisePlatform(platform: WrittenPlatform): Platform {
+/** Normalises a platform: `x86_64` → `amd64`, `aarch64` → `arm64`, `armhf` → `arm/v7`. */
+export function normalisePlatform(platform: RawPlatform): Platform {
   const name = platform.architecture.toLowerCase()
   const architecture = ARCHITECTURES[name] ?? name
   const variant = normaliseVariant(name, architecture, platform.variant?.toLowerCase() ?? '')
@@ -44,8 +44,8 @@ export function normalisePlatform(platform: WrittenPlatform): Platform {
   return { os, architecture, ...(variant !== '' && { variant }) }
 }
 
-function normaliseVariant(name: string, architecture: string, given: string): string {
-  const variant = /^[0-9]/.test(given) ? `v${given}` : given
+function normaliseVariant(name: string, architecture: string, rawVariant: string): string {
+  const variant = /^[0-9]/.test(rawVariant) ? `v${rawVariant}` : rawVariant
   if (name === 'armel') return variant === '' ? 'v6' : variant
   if (architecture === 'arm') return variant === '' ? 'v7' : variant
   if (architecture === 'arm64') return variant === '' ? 'v8' : variant
@@ -53,19 +53,25 @@ function normaliseVariant(name: string, architecture: string, given: string): st
   return variant
 }
 
-/** `linux/arm64/v8`, as people write it. @throws INVALID_ARGUMENT */
+/**
+ * Parses a platform such as `linux/arm64/v8`.
+ * @throws INVALID_ARGUMENT
+ */
 export function parsePlatform(text: string): Platform {
   const [, os = '', architecture = '', variant] = /^(\w+)\/(\w+)(?:\/(\w+))?$/.exec(text) ?? []
   if (os !== '') return normalisePlatform({ os, architecture, variant })
-  throw new SwarmError('INVALID_ARGUMENT', `platform "${text}": must be like linux/arm64/v8`)
+  throw new SwarmError(
+    'INVALID_ARGUMENT',
+    `platform "${text}": expected a form such as linux/arm64/v8`,
+  )
 }
 
-/** Whether this describes an image at all (an attestation says `unknown/unknown`). */
-export function isImagePlatform(platform: WrittenPlatform): boolean {
+/** Whether the platform belongs to an image. Attestations use `unknown/unknown`. */
+export function isImagePlatform(platform: RawPlatform): boolean {
   return platform.os !== '' && platform.os !== 'unknown' && platform.architecture !== 'unknown'
 }
 
-/** The platform of this machine. `armVersion` is `process.config`'s, for 32-bit ARM. */
+/** Returns this machine's platform. On 32-bit ARM, the variant comes from `process.config`. */
 export function hostPlatform(): Platform {
   const variables: object = process.config.variables
   const version = 'arm_version' in variables ? variables.arm_version : undefined
@@ -73,8 +79,8 @@ export function hostPlatform(): Platform {
   return normalisePlatform({ os: process.platform, architecture: process.arch, variant })
 }
 
-/** What `host` can run, best first. */
-function runnable(host: Platform): readonly Platform[] {
+/** Returns the platforms that `host` can run, in order of preference. */
+function compatiblePlatforms(host: Platform): readonly Platform[] {
   const { os, architecture } = host
   const arm = (newest: number): Platform[] =>
     [7, 6, 5]
@@ -86,17 +92,17 @@ function runnable(host: Platform): readonly Platform[] {
 }
 
 /** The best of `candidates` for `host`, or undefined when it can run none. */
-export function choosePlatform<T extends { readonly platform: WrittenPlatform }>(
+export function choosePlatform<T extends { readonly platform: RawPlatform }>(
   candidates: readonly T[],
   host: Platform,
 ): T | undefined {
-  for (const wanted of runnable(host)) {
+  for (const preferred of compatiblePlatforms(host)) {
     const match = candidates.find(({ platform }) => {
       const offered = normalisePlatform(platform)
       return (
-        offered.os === wanted.os &&
-        offered.architecture === wanted.architecture &&
-        (offered.variant ?? '') === (wanted.variant ?? '')
+        offered.os === preferred.os &&
+        offered.architecture === preferred.architecture &&
+        (offered.variant ?? '') === (preferred.variant ?? '')
       )
     })
     if (match !== undefined) return match
@@ -104,7 +110,7 @@ export function choosePlatform<T extends { readonly platform: WrittenPlatform }>
   return undefined
 }
 
-/** `linux/arm64/v8`, for messages. */
+/** Formats a platform as `linux/arm64/v8`. */
 export function platformText(platform: Platform): string {
   const { os, architecture, variant } = platform
   return variant === undefined ? `${os}/${architecture}` : `${os}/${architecture}/${variant}`

@@ -1,11 +1,11 @@
 import test from 'ava'
 import { choosePlatform, isImagePlatform, normalisePlatform } from './platform.ts'
-import type { WrittenPlatform } from './platform.ts'
+import type { RawPlatform } from './platform.ts'
 import { canonicalTag, familiar, maybeReference, parseReference } from './reference.ts'
 
 const HEX = 'ab'.repeat(32)
 
-test('references get a host, a path and a tag as Docker gives them', (t) => {
+test('references get the same default host, path and tag as in Docker', (t) => {
   const table: [string, string][] = [
     ['web', 'docker.io/library/web:latest'],
     ['web:1', 'docker.io/library/web:1'],
@@ -28,7 +28,7 @@ test('names are printed in their short form', (t) => {
   t.is(familiar('host:5000/web:1'), 'host:5000/web:1')
 })
 
-test('malformed references are refused', (t) => {
+test('malformed references are rejected', (t) => {
   const bad = [
     '',
     'Web',
@@ -47,7 +47,7 @@ test('malformed references are refused', (t) => {
   }
 })
 
-test('platforms have one spelling', (t) => {
+test('platform names are normalised', (t) => {
   const table: [string, string | undefined, string, string | undefined][] = [
     ['x86_64', undefined, 'amd64', undefined],
     ['amd64', 'v1', 'amd64', undefined],
@@ -67,7 +67,7 @@ test('platforms have one spelling', (t) => {
   }
 })
 
-test('a host takes the best manifest that it can run, never an attestation', (t) => {
+test('a host picks the best manifest that it can run, never an attestation', (t) => {
   const arm64 = normalisePlatform({ os: 'linux', architecture: 'arm64' })
   const arm6 = normalisePlatform({ os: 'linux', architecture: 'arm', variant: 'v6' })
   const all = [offer('amd64'), offer('arm', 'v5'), offer('arm', 'v7'), offer('arm64')]
@@ -79,10 +79,6 @@ test('a host takes the best manifest that it can run, never an attestation', (t)
   t.false(isImagePlatform({ os: 'unknown', architecture: 'unknown' }))
 })
 
-function offer(
-  architecture: string,
-  variant?: string,
-  os = 'linux',
-): { platform: WrittenPlatform } {
+function offer(architecture: string, variant?: string, os = 'linux'): { platform: RawPlatform } {
   return { platform: { os, architecture, variant } }
 }

@@ -1,9 +1,10 @@
 /**
- * Decides what other nodes may fetch here: managers everything, a worker what its tasks run. So a
- * captured worker learns nothing of the images, and the variables in them, that run elsewhere.
+ * Controls what other nodes may fetch from this one. Managers may fetch everything, and workers
+ * only the images of their tasks. A compromised worker therefore learns nothing about images that
+ * run elsewhere, or the environment variables in them.
  *
- * A task may be newer than this node's replica. The question says how far the asking node's is, and
- * a refusal waits until this one is as far.
+ * A task may be newer than this node's replica of the store. Each request carries the requester's
+ * store index, and this node catches up to it before denying the request.
  */
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import type { ContentStore } from '../storage/content-store.ts'
@@ -14,7 +15,6 @@ import type { NameLookup } from '../name-lookup.ts'
 import type { ImageAccess } from '../swarm-ports.ts'
 import { maybeReference } from '../oci/reference.ts'
 
-/** What the guard looks at. */
 export interface GuardParts {
   readonly content: ContentStore
   readonly local: LocalImages
@@ -22,57 +22,56 @@ export interface GuardParts {
   readonly access: ImageAccess
 }
 
-/** One question of a peer. */
-interface FetchQuestion {
+interface FetchRequest {
   readonly digest: Digest
-  /** How far the peer's replica is; older releases do not say. */
+  /** The index of the peer's replica. Older releases do not send it. */
   readonly index?: number | undefined
 }
 
-/** What is known to be below an image's digest. */
-interface Below {
+/** The digests that an image is known to reference. */
+interface ImageDigests {
   readonly digests: ReadonlySet<Digest>
-  /** Documents that may come and lead to more. */
+  /** Missing documents, which may add more digests when they arrive. */
   readonly absent: readonly Digest[]
 }
 
-/** Images whose content is remembered; then all are forgotten. */
-const REMEMBERED_MAX = 256
+/** Number of images to cache. The cache is cleared when it is full. */
+const CACHED_IMAGES_MAX = 256
 
-/** Stands before all content of this node. */
+/** Authorises peer requests for this node's content. */
 export class FetchGuard {
   readonly #parts: GuardParts
-  readonly #below = new Map<Digest, Below>()
+  readonly #cache = new Map<Digest, ImageDigests>()
 
   constructor(parts: GuardParts) {
     this.#parts = parts
   }
 
   /** @throws PERMISSION_DENIED when the node `nodeId` has no task that needs the blob */
-  async assertMayFetch(nodeId: string, { digest, index = 0 }: FetchQuestion): Promise<void> {
+  async assertMayFetch(nodeId: string, { digest, index = 0 }: FetchRequest): Promise<void> {
     const { access } = this.#parts
     if (await this.#mayFetch(nodeId, digest)) return
     if (index > access.index) {
       await access.reach(index)
       if (await this.#mayFetch(nodeId, digest)) return
     }
-    const why =
+    const reason =
       index > access.index
-        ? 'the node that has it is cut off from the leader and does not know the task that needs it'
-        : 'a worker gets only images that its tasks run, and none of them runs this one'
-    throw new SwarmError('PERMISSION_DENIED', why)
+        ? 'the node that has the image is cut off from the leader and does not know about the task that needs it'
+        : 'a worker may only fetch the images of its own tasks, and none of them uses this image'
+    throw new SwarmError('PERMISSION_DENIED', reason)
   }
 
   async #mayFetch(nodeId: string, digest: Digest): Promise<boolean> {
     const references = this.#parts.access.neededBy(nodeId)
     if (references === undefined) return true
-    const roots = await this.#rootsOf(references)
+    const roots = await this.#resolveRoots(references)
     if (roots.has(digest)) return true
-    for (const root of roots) if ((await this.#digestsBelow(root)).has(digest)) return true
+    for (const root of roots) if ((await this.#referencedDigests(root)).has(digest)) return true
     return false
   }
 
-  async #rootsOf(references: ReadonlySet<string>): Promise<ReadonlySet<Digest>> {
+  async #resolveRoots(references: ReadonlySet<string>): Promise<ReadonlySet<Digest>> {
     const { lookup, local } = this.#parts
     const all = [...lookup.withDigests(references)]
     const pinned = all.flatMap((reference) => maybeReference(reference)?.digest ?? [])
@@ -80,27 +79,28 @@ export class FetchGuard {
     return new Set([...pinned, ...(await local.meant(others))])
   }
 
-  async #digestsBelow(root: Digest): Promise<ReadonlySet<Digest>> {
+  async #referencedDigests(root: Digest): Promise<ReadonlySet<Digest>> {
     const { content } = this.#parts
-    const known = this.#below.get(root)
-    if (known !== undefined && !known.absent.some((one) => content.has(one))) return known.digests
+    const cached = this.#cache.get(root)
+    if (cached !== undefined && !cached.absent.some((entry) => content.has(entry)))
+      return cached.digests
     const found = await this.#walk(root)
-    if (this.#below.size >= REMEMBERED_MAX) this.#below.clear()
-    this.#below.set(root, found)
+    if (this.#cache.size >= CACHED_IMAGES_MAX) this.#cache.clear()
+    this.#cache.set(root, found)
     return found.digests
   }
 
-  async #walk(root: Digest): Promise<Below> {
+  async #walk(root: Digest): Promise<ImageDigests> {
     const { content } = this.#parts
     if (!content.has(root)) return { digests: new Set(), absent: [root] }
     try {
       const { indexes, images, absent } = await readImageTree(content, root)
-      const missing = absent.map((one) => one.digest)
+      const missing = absent.map((entry) => entry.digest)
       const layers = images.flatMap(({ config }) => config.rootfs.diff_ids)
       const digests = new Set([...indexes, ...images.flatMap(blobsOf), ...layers, ...missing])
       return { digests, absent: missing }
     } catch (error) {
-      // Whoever needs a damaged image gets it from another node.
+      // A peer that needs this damaged image will get it from another node.
       if (!isSwarmError(error)) throw error
       return { digests: new Set(), absent: [root] }
     }

@@ -1,4 +1,4 @@
-/** `image plan`: what each node would fetch of an image, and over which link. */
+/** Implements `image plan`: how much of an image each node would fetch, and over which link. */
 import type { Clock } from '../../base/clock.ts'
 import { errorText, isSwarmError } from '../../base/errors.ts'
 import type { LayerExchange } from '../chunks/transfer/layer-exchange.ts'
@@ -8,19 +8,17 @@ import { nearestHolder } from './links.ts'
 import type { ImageCost, ImagePeers } from '../ports.ts'
 import { StallWatch } from '../stall-watch.ts'
 
-/** Nodes that are asked at once. */
-const NODES_AT_ONCE = 4
-/** Time for one node. */
-const NODE_MS = 30_000
+const MAX_CONCURRENT_NODES = 4
+/** Timeout for the estimate of one node. */
+const NODE_TIMEOUT_MS = 30_000
 
-/** Who is asked, and with what. */
 interface CostParts {
   readonly clock: Clock
   readonly peers: ImagePeers
   readonly exchange: Pick<LayerExchange, 'costFor'>
 }
 
-/** The costs of layers that are all here, in the order of `nodeIds`. */
+/** Estimates each node's cost for `layers`, which must all be local. Results follow `nodeIds`. */
 export async function imageCosts(
   { clock, peers, exchange }: CostParts,
   layers: ReadonlySet<Digest>,
@@ -35,13 +33,13 @@ export async function imageCosts(
   },
 ): Promise<readonly ImageCost[]> {
   const costs = new Map<string, ImageCost>()
-  await eachOf(nodeIds, NODES_AT_ONCE, async (nodeId) => {
-    using watch = new StallWatch(clock, signal, { timeoutMs: NODE_MS, subject: 'node' })
+  await eachOf(nodeIds, MAX_CONCURRENT_NODES, async (nodeId) => {
+    using watch = new StallWatch(clock, signal, { timeoutMs: NODE_TIMEOUT_MS, subject: 'node' })
     try {
       let bytes = 0
       for (const diffId of layers) bytes += await exchange.costFor(nodeId, diffId, watch.signal)
-      const asked = { holders, signal: watch.signal }
-      const nearest = bytes === 0 ? null : await nearestHolder(peers, nodeId, asked)
+      const options = { holders, signal: watch.signal }
+      const nearest = bytes === 0 ? null : await nearestHolder(peers, nodeId, options)
       costs.set(nodeId, { nodeId, bytes, ...nearest })
     } catch (error) {
       if (signal.aborted || !isSwarmError(error)) throw error

@@ -1,18 +1,18 @@
 /**
- * Which link is cheap. Links have no price of their own: one that leads through another node costs
- * two, and a long way is mostly a thin one.
+ * Ranks links by cost. Links carry no explicit cost, so it is inferred: a relayed link uses two
+ * hops, and a high round-trip time usually means low bandwidth.
  *
- * - `image.link` (request): which of these nodes has the best link to that one?
+ * - `image.link` (request): returns the listed node to which the peer has the best link.
  */
 import { z } from 'zod'
 import { bodyDecoder } from './peer-body.ts'
 import type { ImageLink, ImagePeers } from '../ports.ts'
 
 const METHOD = 'image.link'
-/** Nodes that are named in one question. */
+/** Maximum number of nodes in one request. */
 const HOLDERS_MAX = 64
-/** Round trips in milliseconds, each of which makes a link dearer. */
-const STEPS_MS = [10, 60, 250]
+/** Round-trip thresholds. Each one that a link exceeds adds 1 to its cost. */
+const RTT_THRESHOLDS_MS = [10, 60, 250]
 
 const identifier = z.string().max(64)
 const linkQuestion = z.object({ holders: z.array(identifier).max(HOLDERS_MAX) })
@@ -27,12 +27,14 @@ const decode = bodyDecoder({ linkQuestion, linkAnswer })
 /** The nearest node that has an image. */
 type NearestHolder = z.infer<typeof linkAnswer>
 
-/** 0 is the best. */
+/** Lower is better, and 0 is the minimum. */
 export function linkCost({ rttMs = 0, via }: ImageLink = {}): number {
-  return STEPS_MS.filter((step) => rttMs > step).length + (via === undefined ? 0 : 1)
+  return (
+    RTT_THRESHOLDS_MS.filter((threshold) => rttMs > threshold).length + (via === undefined ? 0 : 1)
+  )
 }
 
-/** Answers which node is nearest to this one. */
+/** Registers the handler that reports which holder is nearest to this node. */
 export function serveLinks(peers: ImagePeers): void {
   peers.handle(METHOD, (body) => {
     const { holders } = decode('linkQuestion', body)
@@ -47,7 +49,7 @@ export function serveLinks(peers: ImagePeers): void {
   })
 }
 
-/** Asks a node which of `holders` is nearest to it; null: it reaches none. */
+/** Queries a node for its nearest holder. Returns null if it cannot reach any. */
 export async function nearestHolder(
   peers: ImagePeers,
   nodeId: string,

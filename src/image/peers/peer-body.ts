@@ -1,10 +1,10 @@
-/** Decodes what other nodes send: one way for all their questions and answers about images. */
+/** Validates the requests and responses that peers exchange about images. */
 import type { z } from 'zod'
 import { SwarmError } from '../../base/errors.ts'
 
 type Schemas = Readonly<Record<string, z.ZodType>>
 
-/** A decoder of bodies by their names, which throws INVALID_ARGUMENT for what is none. */
+/** Returns a function that decodes a body with the named schema, or throws INVALID_ARGUMENT. */
 export function bodyDecoder<S extends Schemas>(
   schemas: S,
 ): <Name extends keyof S & string>(name: Name, body: unknown) => z.infer<S[Name]> {

@@ -5,7 +5,7 @@ import type { Digest } from '../oci/digest.ts'
 import { fetchImage } from '../image-fetch.ts'
 import { nameImages, unpackImage } from '../archives/image-loader.ts'
 import type { LoadOptions } from '../archives/image-loader.ts'
-import { imageOf, noPlatform } from '../oci/image-tree.ts'
+import { selectImage, noPlatform } from '../oci/image-tree.ts'
 import type { ImageParts, LocalImages } from '../storage/local-images.ts'
 import type { Platform } from '../oci/platform.ts'
 import { DEFAULT_TAG, canonicalTag, familiar, parseReference } from '../oci/reference.ts'
@@ -62,7 +62,7 @@ export async function pullImage(
   await fetchImage({ source, content, host, subject, signal }, digest)
   local.forget()
   const tree = await local.tree(digest)
-  const image = imageOf(tree, host)
+  const image = selectImage(tree, host)
   if (image === undefined) throw noPlatform(subject, host)
   const onUnpacked = (layer: Digest): void => {
     const steps = new LayerSteps(clock, onStep, layer)

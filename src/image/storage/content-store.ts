@@ -16,7 +16,7 @@ import { setImmediate as turn } from 'node:timers/promises'
 import { SwarmError } from '../../base/errors.ts'
 import type { Random } from '../../base/random.ts'
 import { DiskRoom } from './disk-reserve.ts'
-import { digestHex, digestOfHex, isDigest, sha256 } from '../oci/digest.ts'
+import { digestHex, digestFromHex, isDigest, sha256 } from '../oci/digest.ts'
 import type { Digest } from '../oci/digest.ts'
 import { syncPath } from '../../base/durable-file.ts'
 import { asStorageError, systemCode } from '../../base/storage-error.ts'
@@ -80,7 +80,7 @@ export class ContentStore {
     await mkdir(store.#ingest, { recursive: true, mode: 0o700 })
     await mkdir(store.#blobs, { recursive: true, mode: 0o700 })
     for (const name of await readdir(store.#blobs)) {
-      const digest = digestOfHex(name)
+      const digest = digestFromHex(name)
       if (!isDigest(digest)) continue
       store.#sizes.set(digest, (await stat(store.#path(digest))).size)
     }
@@ -223,7 +223,7 @@ export class StagedBlob {
 
   /** Digest of what was appended; nothing can be appended after this was asked. */
   get digest(): Digest {
-    this.#digest ??= digestOfHex(this.#hash.digest('hex'))
+    this.#digest ??= digestFromHex(this.#hash.digest('hex'))
     return this.#digest
   }
 

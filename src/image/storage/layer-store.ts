@@ -15,7 +15,7 @@ import type { Clock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import type { Random } from '../../base/random.ts'
-import { digestHex, digestOfHex, isDigest } from '../oci/digest.ts'
+import { digestHex, digestFromHex, isDigest } from '../oci/digest.ts'
 import type { Digest } from '../oci/digest.ts'
 import { syncPath, writeFileDurably } from '../../base/durable-file.ts'
 import { asStorageError, systemCode } from '../../base/storage-error.ts'
@@ -224,7 +224,7 @@ export class LayerStore {
   }
 
   async #adopt(name: string): Promise<void> {
-    const diffId = digestOfHex(name)
+    const diffId = digestFromHex(name)
     const mark = isDigest(diffId) ? await this.#readMark(diffId) : undefined
     // A layer that was unpacked without root has other owners and marks than one with root.
     const isOwn = mark?.mode === unpackMode()

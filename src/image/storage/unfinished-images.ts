@@ -6,7 +6,7 @@
  */
 import { mkdir, readdir, rm, writeFile } from 'node:fs/promises'
 import type { Clock } from '../../base/clock.ts'
-import { digestHex, digestOfHex, isDigest } from '../oci/digest.ts'
+import { digestHex, digestFromHex, isDigest } from '../oci/digest.ts'
 import type { Digest } from '../oci/digest.ts'
 import { UNUSED_MS } from '../gc/retention.ts'
 
@@ -26,7 +26,7 @@ export class UnfinishedImages {
   static async open(clock: Clock, parent: string): Promise<UnfinishedImages> {
     const directory = `${parent}/unfinished`
     await mkdir(directory, { recursive: true, mode: 0o700 })
-    const digests = (await readdir(directory)).map(digestOfHex).filter(isDigest)
+    const digests = (await readdir(directory)).map(digestFromHex).filter(isDigest)
     return new UnfinishedImages(clock, directory, digests)
   }
 

@@ -17,7 +17,7 @@ import type { Readable, Writable } from 'node:stream'
 import { fileURLToPath } from 'node:url'
 import type { Clock } from '../../base/clock.ts'
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
-import { digestOfHex } from '../oci/digest.ts'
+import { digestFromHex } from '../oci/digest.ts'
 import type { Digest } from '../oci/digest.ts'
 import { DiskRoom } from '../storage/disk-reserve.ts'
 import { decompress } from '../archives/decompression.ts'
@@ -117,7 +117,7 @@ async function blame(source: LayerSource, error: unknown): Promise<unknown> {
   if (!isSwarmError(error, 'INVALID_ARGUMENT')) return error
   const hash = createHash('sha256')
   for await (const chunk of source.read()) hash.update(chunk)
-  return digestOfHex(hash.digest('hex')) === source.digest ? error : rotten(source, error)
+  return digestFromHex(hash.digest('hex')) === source.digest ? error : rotten(source, error)
 }
 
 function rotten(source: LayerSource, cause?: unknown): SwarmError {
@@ -141,8 +141,8 @@ async function* verified(
     tarHash.update(chunk)
     yield chunk
   }
-  if (digestOfHex(blobHash.digest('hex')) !== source.digest) throw rotten(source)
-  if (digestOfHex(tarHash.digest('hex')) !== source.diffId) {
+  if (digestFromHex(blobHash.digest('hex')) !== source.digest) throw rotten(source)
+  if (digestFromHex(tarHash.digest('hex')) !== source.diffId) {
     throw new SwarmError(
       'INVALID_ARGUMENT',
       `${subject}: uncompressed content does not match its diff_id`,

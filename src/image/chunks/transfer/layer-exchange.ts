@@ -12,7 +12,7 @@
 import { readdir, rm } from 'node:fs/promises'
 import { SwarmError, errorText, isSwarmError } from '../../../base/errors.ts'
 import { systemCode } from '../../../base/storage-error.ts'
-import { digestHex, digestOfHex, sha256 } from '../../oci/digest.ts'
+import { digestHex, digestFromHex, sha256 } from '../../oci/digest.ts'
 import type { Digest } from '../../oci/digest.ts'
 import type { DiskRoom } from '../../storage/disk-reserve.ts'
 import { SingleFlight, abortError } from '../../single-flight.ts'
@@ -97,7 +97,7 @@ export class LayerExchange {
   /** Deletes the partial layers that are no longer needed. */
   async collect(isNeeded: (diffId: Digest) => boolean): Promise<void> {
     for (const name of await namesIn(this.#directory)) {
-      const diffId = digestOfHex(name)
+      const diffId = digestFromHex(name)
       if (this.#partialLayers.has(diffId) || isNeeded(diffId)) continue
       await rm(`${this.#directory}/${name}`, { recursive: true, force: true })
     }

@@ -158,8 +158,8 @@ export class SnapshotKeeper {
   }
 
   /**
-   * Drops log entries that a snapshot covers, `isWhole`: all of them. To be called when a transfer
-   * has ended, too.
+   * Drops log entries that a snapshot covers, `isComplete`: all of them. To be called when a
+   * transfer has ended, too.
    */
   compact({ isWhole = false } = {}): void {
     const newest = this.#newest?.metadata

@@ -1,10 +1,10 @@
 /**
- * Blobs that were pushed and wait for their manifest: `<directory>/pushed/<hex>`. Only then do they
- * belong to an image, and the content store would collect them until that.
+ * Pushed blobs that are waiting for their manifest, stored as `<directory>/pushed/<hex>`. They
+ * belong to no image until the manifest arrives, so the content store would garbage-collect them.
  *
- * Invariants: a file here is complete, was hashed while it came, and outlives a restart. It is a
- * second name of the staged file, so that the content store takes it over without a copy; after a
- * restart there is this name alone, and the blob is copied and hashed again.
+ * Invariants: every file here is complete, was hashed as it arrived and survives a restart. It is a
+ * hard link to the staged file, so the content store can take it over without copying. After a
+ * restart only this link remains, and the blob is copied and hashed again.
  */
 import { createReadStream } from 'node:fs'
 import { link, mkdir, readdir, rm, stat } from 'node:fs/promises'
@@ -15,51 +15,51 @@ import { SerialQueue } from '../../base/serial-queue.ts'
 import { asStorageError } from '../../base/storage-error.ts'
 import { MAX_DOCUMENT_BYTES, documentTooLarge } from '../storage/content-store.ts'
 import type { ContentStore, StagedBlob } from '../storage/content-store.ts'
-import { digestHex, digestOfHex, isDigest } from '../oci/digest.ts'
+import { digestHex, digestFromHex, isDigest } from '../oci/digest.ts'
 import type { Digest } from '../oci/digest.ts'
 
-interface WaitingBlob {
+interface PendingBlob {
   readonly sizeBytes: number
-  /** Absent after a restart. */
+  /** Undefined after a restart. */
   readonly staged?: StagedBlob
 }
 
-/** The pushed blobs of a node that no image has yet. */
-export class WaitingBlobs {
+/** The pushed blobs that are not part of an image yet. */
+export class PendingBlobs {
   readonly #content: ContentStore
   readonly #directory: string
-  readonly #blobs: Map<Digest, WaitingBlob>
+  readonly #blobs: Map<Digest, PendingBlob>
   /** Two clients may push one image at the same time. */
   readonly #queue = new SerialQueue()
 
   private constructor(
     content: ContentStore,
     directory: string,
-    blobs: ReadonlyMap<Digest, WaitingBlob>,
+    blobs: ReadonlyMap<Digest, PendingBlob>,
   ) {
     this.#content = content
     this.#directory = directory
     this.#blobs = new Map(blobs)
   }
 
-  /** Finds what waited when the last process ended. */
-  static async open(content: ContentStore, parent: string): Promise<WaitingBlobs> {
+  /** Loads the blobs that were pending when the previous process exited. */
+  static async open(content: ContentStore, parent: string): Promise<PendingBlobs> {
     const directory = `${parent}/pushed`
     await mkdir(directory, { recursive: true, mode: 0o700 })
-    const blobs = new Map<Digest, WaitingBlob>()
+    const blobs = new Map<Digest, PendingBlob>()
     for (const name of await readdir(directory)) {
-      const digest = digestOfHex(name)
+      const digest = digestFromHex(name)
       if (!isDigest(digest)) continue
       blobs.set(digest, { sizeBytes: (await stat(`${directory}/${name}`)).size })
     }
-    return new WaitingBlobs(content, directory, blobs)
+    return new PendingBlobs(content, directory, blobs)
   }
 
   get count(): number {
     return this.#blobs.size
   }
 
-  /** Size in bytes, undefined if no such blob waits. */
+  /** Returns the size in bytes, or undefined if the blob is not pending. */
   sizeOf(digest: Digest): number | undefined {
     return this.#blobs.get(digest)?.sizeBytes
   }
@@ -78,7 +78,10 @@ export class WaitingBlobs {
     }
   }
 
-  /** A small blob. @throws INVALID_ARGUMENT (too large), INTERNAL */
+  /**
+   * Reads a small blob into memory.
+   * @throws INVALID_ARGUMENT (too large), INTERNAL
+   */
   async document(digest: Digest): Promise<Uint8Array> {
     if ((this.sizeOf(digest) ?? 0) > MAX_DOCUMENT_BYTES) {
       throw documentTooLarge(`blob ${digest}`)
@@ -86,7 +89,10 @@ export class WaitingBlobs {
     return await bytesOf(this.read(digest))
   }
 
-  /** Takes over a blob that is whole, durably. @throws STORAGE_FULL */
+  /**
+   * Takes ownership of a complete blob and stores it durably.
+   * @throws STORAGE_FULL
+   */
   add(staged: StagedBlob): Promise<void> {
     return this.#queue.run(() => this.#add(staged))
   }
@@ -109,14 +115,15 @@ export class WaitingBlobs {
   }
 
   /**
-   * Hands a blob to the content store, in which an image is about to need it. Returns false if it
-   * does not wait here. @throws STORAGE_FULL, STORAGE_CORRUPT
+   * Moves a blob into the content store, where an image is about to reference it. Returns false if
+   * the blob is not pending.
+   * @throws STORAGE_FULL, STORAGE_CORRUPT
    */
   release(digest: Digest): Promise<boolean> {
     return this.#queue.run(() => this.#release(digest))
   }
 
-  /** Deletes all. */
+  /** Deletes all pending blobs. */
   clear(): Promise<void> {
     return this.#queue.run(async () => {
       for (const digest of this.#blobs.keys()) await this.#delete(digest)
@@ -127,7 +134,7 @@ export class WaitingBlobs {
     const blob = this.#blobs.get(digest)
     if (blob === undefined) return false
     if (!this.#content.has(digest)) {
-      // A staged file that cannot be taken over is gone.
+      // Forget the staged file first, because a failed commit deletes it.
       this.#blobs.set(digest, { sizeBytes: blob.sizeBytes })
       await this.#content.commit(blob.staged ?? (await this.#copy(digest)))
     }
@@ -153,7 +160,7 @@ export class WaitingBlobs {
     }
     await copy.discard()
     await this.#delete(digest)
-    throw new SwarmError('STORAGE_CORRUPT', `blob ${digest}: is damaged on disk; push it again`)
+    throw new SwarmError('STORAGE_CORRUPT', `blob ${digest}: damaged on disk; push it again`)
   }
 
   #path(digest: Digest): string {
