@@ -6,7 +6,7 @@ import { api, skein, skeinOk, until } from '../../scripts/daemon-process.ts'
 import { HostSwarm, TestHosts } from '../harness/hosts.ts'
 
 /** A machine that was only met through another node has no address. */
-const NAMED = /is two machines, at (172.31.98.3 and 172.31.98.4|.* and an unknown address)/
+const NAMED = /runs on two machines, at (172.31.98.3 and 172.31.98.4|.* and an unknown address)/
 
 needing('namespaces').serial(
   'a restored disk does not vote and can rejoin; a cloned one is named by managers and workers',

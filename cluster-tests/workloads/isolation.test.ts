@@ -36,7 +36,10 @@ rootTest('a node without containers takes no tasks until its operator allows it'
     return advice.test(await skeinOk(node, 'service', 'ps', '--no-trunc', 'web'))
   })
   const nodes = await skein(node, 'node', 'ls')
-  t.regex(nodes.stderr, /^WARNING: n1 takes no tasks.*skein daemon --isolation chroot.*crun is not/)
+  t.regex(
+    nodes.stderr,
+    /^WARNING: n1 accepts no tasks.*skein daemon --isolation chroot.*crun is not/,
+  )
   t.is((await skein(node, 'node', 'ls', '--quiet')).stderr, '')
 
   await node.replaceBy(allowing)
@@ -58,7 +61,7 @@ upgradeTest(
 
     await node.replaceBy(asInstalled)
     await until('a warning', async () => {
-      return /n1 takes no new services, and runs those of/.test(
+      return /n1 accepts no new services, and runs those from/.test(
         (await skein(node, 'node', 'ls')).stderr,
       )
     })

@@ -392,7 +392,7 @@ withDocker('docker import and skein import create the same image from a tar file
   for (const run of [docker, skein]) {
     t.regex((await run(fixture, 'import', '-c', 'RUN make', file)).err, /RUN: is none of CMD/)
     const address = await run(fixture, 'import', 'http://127.0.0.1:1/files.tar')
-    t.regex(address.err, /the daemon fetches no files: curl -L "http/)
+    t.regex(address.err, /importing from a URL is not supported; use curl -L "http/)
   }
 })
 

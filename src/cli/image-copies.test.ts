@@ -113,7 +113,7 @@ test('image prefetch waits until every node that is up has the image', async (t)
   t.is((await skein(fixture, 'image', 'prefetch', '--cancel', 'web:1')).out, 'web:1\n')
   t.true(copies().every(({ keptUntil }) => keptUntil === undefined))
   const again = await skein(fixture, 'image', 'prefetch', '--cancel', 'web:1')
-  t.regex(again.err, /image web:1: is not prefetched/)
+  t.regex(again.err, /image web:1: not prefetched/)
 })
 
 test('image prefetch reports a missing image or an invalid constraint', async (t) => {
@@ -126,7 +126,7 @@ test('image prefetch reports a missing image or an invalid constraint', async (t
   }
   t.regex(
     await errorOutput('none:1'),
-    /image none:1: not found on any reachable node; load it on a manager/,
+    /image none:1: not found on any reachable node; load or pull it on a manager/,
   )
   t.regex(
     await errorOutput('--constraint', 'node.role=worker', 'web:1'),
@@ -136,7 +136,7 @@ test('image prefetch reports a missing image or an invalid constraint', async (t
     await errorOutput('--constraint', 'node.role==nobody', 'web:1'),
     /no node meets the constraints/,
   )
-  t.regex(await errorOutput('--cancel', 'web:1'), /is not prefetched/)
+  t.regex(await errorOutput('--cancel', 'web:1'), /not prefetched/)
   t.is(fixture.swarm.store.list('imageCopies').length, 0)
 })
 

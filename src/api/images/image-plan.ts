@@ -7,7 +7,7 @@ import { nodesFor } from '../../control/commands/prefetch.ts'
 import type { ImageCost } from '../../image/ports.ts'
 import { imageHolders } from '../../store/image-holders.ts'
 import type { Node } from '../../store/tables/nodes.ts'
-import { askForImage, pinTemplate } from '../services/image-pin.ts'
+import { resolveReference, pinTemplate } from '../services/image-pin.ts'
 import { requireManager } from '../access/manager.ts'
 import type { ApiComponents } from '../ports.ts'
 import { json } from '../http/reply.ts'
@@ -23,7 +23,7 @@ export function imagePlanRoutes(components: ApiComponents): readonly Route[] {
 async function plan(components: ApiComponents, { query, signal }: ApiRequest): Promise<Reply> {
   const { store, nodeId: ownId } = requireManager(components)
   const Image = query.get('image') ?? ''
-  const found = await askForImage(components, Image, { signal })
+  const found = await resolveReference(components, Image, { signal })
   if (found === undefined || (await components.images.find(found.digest)) === undefined) {
     const advice = 'load or pull it here first, or use a manager that has it (skein image inspect)'
     throw new SwarmError('NOT_FOUND', `image ${Image}: not found on this node; ${advice}`)

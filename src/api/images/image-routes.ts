@@ -6,7 +6,7 @@ import { unfinishedUpdates } from '../../control/orchestrator/update-needs.ts'
 import { isTerminal } from '../../store/tables/tasks.ts'
 import { historyJson, imageInspectJson, imageJson, repositoryOf } from './image-json.ts'
 import { Filters } from '../http/filters.ts'
-import { askForImage, isUnknown } from '../services/image-pin.ts'
+import { resolveReference, isUnresolvedError } from '../services/image-pin.ts'
 import { localImageLocator } from './image-locations.ts'
 import type { ApiComponents } from '../ports.ts'
 import { empty, json, errorJson } from '../http/reply.ts'
@@ -270,9 +270,9 @@ async function distribution(components: ApiComponents, request: ApiRequest): Pro
   const name = parameter(request, 'name')
   const credentials = decodeRegistryAuth(request.registryAuth)
   const { signal } = request
-  const resolved = await askForImage(components, name, { signal, credentials }).catch(
+  const resolved = await resolveReference(components, name, { signal, credentials }).catch(
     (error: unknown) => {
-      if (signal.aborted || !isUnknown(error)) throw error
+      if (signal.aborted || !isUnresolvedError(error)) throw error
       throw new SwarmError('NOT_FOUND', errorText(error), { cause: error })
     },
   )

@@ -14,7 +14,7 @@ import {
 import type { Action } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
 import { locationJson } from './image-json.ts'
-import { askForImage, pinTemplate } from '../services/image-pin.ts'
+import { resolveReference, pinTemplate } from '../services/image-pin.ts'
 import { requireManager, requireWriter } from '../access/manager.ts'
 import type { Writer } from '../access/manager.ts'
 import type { ApiComponents } from '../ports.ts'
@@ -56,7 +56,7 @@ export function prefetchRoutes(components: ApiComponents): readonly Route[] {
 async function prefetch(components: ApiComponents, request: ApiRequest): Promise<Reply> {
   const { store, propose } = requireWriter(components, request)
   const { Image, Constraints } = decode(prefetchBody, await jsonBody(request))
-  const found = await askForImage(components, Image, { signal: request.signal })
+  const found = await resolveReference(components, Image, { signal: request.signal })
   if (found === undefined) {
     const advice = 'load or pull it on a manager'
     throw new SwarmError('NOT_FOUND', `image ${Image}: not found on any reachable node; ${advice}`)

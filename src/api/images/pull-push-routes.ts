@@ -65,7 +65,7 @@ function withTag(from: string, tag: string): string {
   const advice = `specify one, such as ${from}:latest`
   throw new SwarmError(
     'UNIMPLEMENTED',
-    `image "${from}": all tags at once are not supported; ${advice}`,
+    `image "${from}": transferring all tags is not supported; ${advice}`,
   )
 }
 

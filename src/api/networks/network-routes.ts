@@ -140,7 +140,7 @@ async function create(components: ApiComponents, request: ApiRequest): Promise<R
     if (local === undefined || !isLeaderless) throw error
     // Create it as a local copy, because the proposal may still take effect.
     const { id: Id } = await local.create({ ...localNetworkRequest(spec), id: localCopyId(id) })
-    const Warning = `network ${spec.Name}: the swarm has no leader, so the network was created on this node only`
+    const Warning = `network ${spec.Name}: the swarm has no leader, so it exists on this node only`
     return json({ Id, Warning }, 201)
   }
 }

@@ -1,4 +1,4 @@
-/** Demotions and removals that would leave the swarm without a manager or a quorum. */
+/** Tests demotions and removals that would leave the swarm without a manager or a quorum. */
 import test from 'ava'
 import type { ExecutionContext } from 'ava'
 import { defined } from '../../base/assert.ts'
@@ -9,8 +9,8 @@ import { versionOfSpec } from '../../store/specs/spec-version.ts'
 import { send } from '../testing/client.ts'
 import { startFixture } from '../testing/fixture.ts'
 
-/** Two managers, `self` and `other`. */
-async function scene(t: ExecutionContext, clock: Clock = systemClock) {
+/** Starts a swarm with two managers, `self` and `other`. */
+async function startTwoManagers(t: ExecutionContext, clock: Clock = systemClock) {
   const fixture = await startFixture({ clock })
   t.teardown(() => fixture.close())
   const { swarm, socketPath } = fixture
@@ -27,7 +27,7 @@ async function scene(t: ExecutionContext, clock: Clock = systemClock) {
 }
 
 test('the only manager that is up cannot be demoted', async (t) => {
-  const { swarm, self, node, demote } = await scene(t)
+  const { swarm, self, node, demote } = await startTwoManagers(t)
   Object.assign(swarm, {
     reachability: (id: string) => (id === self ? 'reachable' : 'unreachable'),
   })
@@ -44,7 +44,7 @@ test('a demoted manager is not removed before it has lost its vote', async (t) =
       return systemClock.after(delayMs, callback)
     },
   }
-  const { swarm, other, node, remove } = await scene(t, clock)
+  const { swarm, other, node, remove } = await startTwoManagers(t, clock)
   const certificate = Uint8Array.of(1)
   await swarm.proposer.propose([withRole({ ...node(other), certificate }, 'worker')])
   onWait = (timeOut) => timeOut()

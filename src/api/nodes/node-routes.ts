@@ -1,5 +1,6 @@
 /**
- * `/nodes*`. Roles and availability are changed by writing the node's spec; `cluster/` acts on it.
+ * The `/nodes*` routes. Role and availability changes only write the node's spec; `cluster/` then
+ * acts on it.
  */
 import { SwarmError } from '../../base/errors.ts'
 import { waitForDemotion } from '../../store/demotion.ts'
@@ -20,9 +21,8 @@ import { decodeNodeSpec, decodeReach } from '../swarm/swarm-schema.ts'
 
 const NODE_FILTERS = ['id', 'name', 'role', 'membership', 'label', 'node.label'] as const
 
-/** Routes of nodes. */
 export function nodeRoutes(components: ApiComponents): readonly Route[] {
-  const show = (node: Node, context: ReturnType<typeof requireManager>): object =>
+  const toJson = (node: Node, context: ReturnType<typeof requireManager>): object =>
     nodeJson(node, { swarm: components.swarm, cluster: context.store.cluster() })
   return [
     route('GET', '/nodes', 'look', (request) => {
@@ -31,11 +31,11 @@ export function nodeRoutes(components: ApiComponents): readonly Route[] {
       filters.requireOneOf('role', ['manager', 'worker'])
       filters.requireOneOf('membership', ['accepted', 'pending'])
       const nodes = context.store.list('nodes').filter((node) => matches(node, filters))
-      return json(nodes.map((node) => show(node, context)))
+      return json(nodes.map((node) => toJson(node, context)))
     }),
     route('GET', '/nodes/{id}', 'look', (request) => {
       const context = requireManager(components)
-      return json(show(findNode(context.store, parameter(request, 'id')), context))
+      return json(toJson(findNode(context.store, parameter(request, 'id')), context))
     }),
     route('POST', '/nodes/{id}/update', 'change', (request) => update(components, request)),
     route('POST', '/skein/nodes/{id}/reach', 'change', (request) => reach(components, request)),
@@ -78,7 +78,7 @@ function assertManagerStays(components: ApiComponents, demoted: Node): void {
   if (isAnotherUp) return
   throw new SwarmError(
     'FAILED_PRECONDITION',
-    `node ${demoted.description.hostname}: is the only manager that is up, so the swarm ` +
+    `node ${demoted.description.hostname} is the only manager that is up, so the swarm ` +
       'could not be managed without it; bring another manager back or promote a worker first',
   )
 }
@@ -99,16 +99,20 @@ async function remove(components: ApiComponents, request: ApiRequest): Promise<R
   return empty()
 }
 
-/** Not Docker's: any node may be told, also while there is no leader. */
+/**
+ * A Skein extension that gives this node another node's address. It works on any node, even without
+ * a leader.
+ */
 async function reach(components: ApiComponents, request: ApiRequest): Promise<Reply> {
   const context = components.context()
-  if (context === undefined) throw new SwarmError('NOT_SWARM_MEMBER', 'this node is in no swarm')
+  if (context === undefined)
+    throw new SwarmError('NOT_SWARM_MEMBER', 'this node is not part of a swarm')
   const { id } = findNode(context.store, parameter(request, 'id'))
   const { Address: address } = decodeReach(await jsonBody(request))
   return json({ Answers: await components.swarm.reach(id, address) })
 }
 
-/** Not Docker's: the node is out, and so is all that it knew. */
+/** A Skein extension that removes an untrusted node and replaces the keys and tokens it knew. */
 async function revoke(components: ApiComponents, request: ApiRequest): Promise<Reply> {
   const { store } = requireManager(components)
   const { id } = findNode(store, parameter(request, 'id'))
@@ -125,11 +129,11 @@ async function revoke(components: ApiComponents, request: ApiRequest): Promise<R
     WasManager: wasManager,
     KeepsKeys: keepsKeys,
     Secrets: secrets,
-    Services: services.map((one) => ({
-      Name: one.name,
-      Variables: one.variables,
-      Registries: one.registries,
-      Volumes: one.volumes,
+    Services: services.map((service) => ({
+      Name: service.name,
+      Variables: service.variables,
+      Registries: service.registries,
+      Volumes: service.volumes,
     })),
   })
 }

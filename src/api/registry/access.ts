@@ -1,11 +1,12 @@
 /**
- * Who may use the registry endpoint. A password may do everything. Without one, who may save images
- * over the API's socket may pull them here: the kernel says who that is.
+ * Access control for the registry endpoint. A password grants full access. Without one, a local
+ * user who may save images over the API socket may also pull them here; the kernel identifies that
+ * user.
  *
- * Engines send an account only after a 401 with a challenge, which containerd cannot take any more
- * when it sends a manifest; and without an account they go on only with a token. So every request
- * needs one, and `GET /token` gives one that says nothing new: the password, or that the kernel is
- * to be asked.
+ * Engines send credentials only after a 401 challenge, which containerd can no longer handle once
+ * it is sending a manifest. An engine without credentials continues only if it gets a token. Every
+ * request therefore needs a token, and `GET /token` returns one that grants nothing extra: either
+ * the password itself, or a marker that means "identify the local user".
  */
 import type { IncomingMessage } from 'node:http'
 import { SwarmError } from '../../base/errors.ts'
@@ -13,82 +14,81 @@ import { CHANGE_GROUP } from '../access/callers.ts'
 import type { LocalCallers } from '../access/callers.ts'
 import type { RegistryPasswords } from './passwords.ts'
 
-/** The token of those who have no password. */
+/** The token for clients without a password. */
 const LOCAL_TOKEN = 'local'
 
-/** Somebody who was let in. */
-interface Visitor {
+/** An authenticated client. */
+interface Principal {
   readonly user: string
-  /** What to send from now on. */
+  /** The token that the client sends with later requests. */
   readonly token: string
 }
 
-/** What decides. */
-interface AccessParts {
+interface AccessComponents {
   readonly passwords: RegistryPasswords
   readonly callers: LocalCallers | undefined
-  /** Where the endpoint listens, for advice. */
+  /** The endpoint's address, for use in error messages. */
   readonly address: string
 }
 
-/** Lets requests in. */
+/** Authenticates and authorises registry requests. */
 export class RegistryAccess {
-  readonly #parts: AccessParts
+  readonly #components: AccessComponents
 
-  constructor(parts: AccessParts) {
-    this.#parts = parts
+  constructor(components: AccessComponents) {
+    this.#components = components
   }
 
-  /** @throws UNAUTHENTICATED; PERMISSION_DENIED when another token would not help */
-  async admit(message: IncomingMessage, wants: 'pull' | 'push'): Promise<Visitor> {
+  /** @throws UNAUTHENTICATED, or PERMISSION_DENIED if another token would not help */
+  async admit(message: IncomingMessage, action: 'pull' | 'push'): Promise<Principal> {
     const { authorization = '' } = message.headers
-    const password = passwordOf(authorization)
+    const password = parsePassword(authorization)
     if (password !== undefined) {
-      const user = this.#parts.passwords.userOf(password)
+      const user = this.#components.passwords.userOf(password)
       if (user !== undefined) return { user, token: password }
-      throw this.#refusal('the password does not count, or not any more')
+      throw this.#authError('the password is wrong or has been replaced')
     }
-    if (wants === 'push') {
+    if (action === 'push') {
       const code = authorization === '' ? 'UNAUTHENTICATED' : 'PERMISSION_DENIED'
-      throw this.#refusal('pushing takes a password', code)
+      throw this.#authError('pushing requires a password', code)
     }
-    const caller = isFromPage(message)
+    const caller = isFromWebPage(message)
       ? undefined
-      : await this.#parts.callers?.identify(message.socket)
+      : await this.#components.callers?.identify(message.socket)
     if (caller?.access === 'change') return { user: caller.user, token: LOCAL_TOKEN }
-    const who = caller === undefined ? 'pulling' : `user ${caller.user}: pulling`
-    throw this.#refusal(`${who} takes root, the group ${CHANGE_GROUP}, or a password`)
+    const subject = caller === undefined ? 'pulling' : `user ${caller.user}: pulling`
+    throw this.#authError(`${subject} requires root, the group ${CHANGE_GROUP}, or a password`)
   }
 
-  /** Whether this daemon sent it. */
+  /** Reports whether this daemon sent the request. */
   async isSelf({ socket }: IncomingMessage): Promise<boolean> {
-    return (await this.#parts.callers?.identify(socket))?.isSelf === true
+    return (await this.#components.callers?.identify(socket))?.isSelf === true
   }
 
-  #refusal(
-    what: string,
+  #authError(
+    reason: string,
     code: 'UNAUTHENTICATED' | 'PERMISSION_DENIED' = 'UNAUTHENTICATED',
   ): SwarmError {
-    const login = `docker login ${this.#parts.address} --username skein --password-stdin`
+    const login = `docker login ${this.#components.address} --username skein --password-stdin`
     const advice = `skein registry password | ${login}`
-    return new SwarmError(code, `${what}; log in: ${advice}`)
+    return new SwarmError(code, `${reason}; log in: ${advice}`)
   }
 }
 
-/** The password in `Basic` (any user's name will do) or `Bearer`; undefined: there is none. */
-function passwordOf(authorization: string): string | undefined {
+/** Extracts the password, if any, from `Basic` (with any user name) or `Bearer` authorisation. */
+function parsePassword(authorization: string): string | undefined {
   const [, scheme = '', text = ''] = /^(basic|bearer) +(\S+)$/i.exec(authorization) ?? []
   if (scheme === '' || text === LOCAL_TOKEN) return undefined
   if (scheme.toLowerCase() === 'bearer') return text
-  const account = Buffer.from(text, 'base64').toString()
-  return account.slice(account.indexOf(':') + 1)
+  const credentials = Buffer.from(text, 'base64').toString()
+  return credentials.slice(credentials.indexOf(':') + 1)
 }
 
 /**
- * Whether a page in a browser may have sent it, on behalf of a user who may pull: by this machine's
- * address, or by a name of its own that leads here.
+ * Reports whether a web page may have sent the request through the browser of a user who may pull.
+ * The page could use this machine's address, or its own host name resolving to this machine.
  */
-function isFromPage({ headers }: IncomingMessage): boolean {
+function isFromWebPage({ headers }: IncomingMessage): boolean {
   const isAddress = /^(?:localhost|127(?:\.\d{1,3}){3}|\[::1\])(?::\d+)?$/.test(headers.host ?? '')
   return !isAddress || headers['sec-fetch-site'] !== undefined
 }

@@ -1,13 +1,12 @@
-/** Blobs of the registry endpoint: read whole or in part, uploaded at once or piece by piece. */
+/** Blob routes of the registry endpoint: full and ranged reads, monolithic and chunked uploads. */
 import { SwarmError } from '../../base/errors.ts'
 import type { EndpointImages } from '../../image/endpoint/ports.ts'
 import type { Reply } from '../http/reply.ts'
 import { route } from '../http/router.ts'
 import type { Route } from '../http/router.ts'
 import type { RegistryHandler, RegistryRequest } from './ports.ts'
-import { done, unknown } from './replies.ts'
+import { emptyReply, notFound } from './replies.ts'
 
-/** Routes of blobs and their uploads. */
 export function blobRoutes({
   endpoint,
 }: {
@@ -19,36 +18,39 @@ export function blobRoutes({
     route('POST', '/v2/{name*}/blobs/uploads', 'change', (request) => begin(endpoint, request)),
     route('GET', upload, 'look', (request) => uploadReply(endpoint, request, 204)),
     route('PATCH', upload, 'change', async (request) => {
-      await uploads.append(idOf(request), request.body, offsetOf(request))
+      await uploads.append(uploadId(request), request.body, parseOffset(request))
       return uploadReply(endpoint, request, 202)
     }),
     route('PUT', upload, 'change', async (request) => {
-      await uploads.append(idOf(request), request.body, offsetOf(request))
-      return await finish(endpoint, request, idOf(request))
+      await uploads.append(uploadId(request), request.body, parseOffset(request))
+      return await finish(endpoint, request, uploadId(request))
     }),
     route('DELETE', upload, 'change', async (request) => {
-      if (await uploads.cancel(idOf(request))) return done(204)
-      throw unknown('upload: is not known')
+      if (await uploads.cancel(uploadId(request))) return emptyReply(204)
+      throw notFound('upload: not found')
     }),
     route('GET', '/v2/{name*}/blobs/{digest}', 'look', (request) => read(endpoint, request)),
     route('DELETE', '/v2/{name*}/blobs/{digest}', 'change', () => {
-      throw new SwarmError('UNIMPLEMENTED', 'blobs go with the images that have them')
+      throw new SwarmError(
+        'UNIMPLEMENTED',
+        'blobs cannot be deleted on their own; remove their images',
+      )
     }),
   ]
 }
 
-/** An upload, or none: the blob is here already, or comes with the request. */
+/** Starts an upload session, unless the blob already exists or is included in this request. */
 async function begin(endpoint: EndpointImages, request: RegistryRequest): Promise<Reply> {
   const { query, body } = request
-  const known = query.get('mount') ?? ''
-  if (endpoint.sizeOf(known) !== undefined) return created(request, known)
+  const mountDigest = query.get('mount') ?? ''
+  if (endpoint.sizeOf(mountDigest) !== undefined) return created(request, mountDigest)
   const id = await endpoint.uploads.begin()
   if (!query.has('digest')) return uploadReply(endpoint, request, 202, id)
   try {
     await endpoint.uploads.append(id, body)
     return await finish(endpoint, request, id)
   } finally {
-    // Nobody knows its id: it cannot go on.
+    // The client never learns the upload's ID, so it cannot resume it.
     await endpoint.uploads.cancel(id)
   }
 }
@@ -65,31 +67,31 @@ async function finish(
 
 function created({ parameters }: RegistryRequest, digest: string): Reply {
   const Location = `/v2/${parameters['name'] ?? ''}/blobs/${digest}`
-  return done(201, { Location, 'Docker-Content-Digest': digest })
+  return emptyReply(201, { Location, 'Docker-Content-Digest': digest })
 }
 
-/** How far an upload is, and where it goes on. */
+/** Reports an upload's progress and the URL at which it continues. */
 function uploadReply(
   { uploads }: EndpointImages,
   request: RegistryRequest,
   status: number,
-  id: string = idOf(request),
+  id: string = uploadId(request),
 ): Reply {
   const size = uploads.sizeOf(id)
-  if (size === undefined) throw unknown('upload: is not known any more; begin it again')
-  return done(status, {
+  if (size === undefined) throw notFound('upload: not found; start it again')
+  return emptyReply(status, {
     Location: `/v2/${request.parameters['name'] ?? ''}/blobs/uploads/${id}`,
     Range: `0-${Math.max(0, size - 1)}`,
     'Docker-Upload-UUID': id,
   })
 }
 
-function idOf({ parameters }: RegistryRequest): string {
+function uploadId({ parameters }: RegistryRequest): string {
   return parameters['id'] ?? ''
 }
 
-/** Where the bytes of a request belong, if it says so: `Content-Range: 100-199`. */
-function offsetOf({ headers }: RegistryRequest): number | undefined {
+/** Returns the start offset from a header such as `Content-Range: 100-199`, if there is one. */
+function parseOffset({ headers }: RegistryRequest): number | undefined {
   const start = /^(?:bytes )?(\d{1,15})-\d/.exec(headers['content-range'] ?? '')?.[1]
   return start === undefined ? undefined : Number(start)
 }
@@ -97,11 +99,11 @@ function offsetOf({ headers }: RegistryRequest): number | undefined {
 function read(endpoint: EndpointImages, { method, parameters, headers }: RegistryRequest): Reply {
   const { digest = '' } = parameters
   const size = endpoint.sizeOf(digest)
-  if (size === undefined) throw unknown(`blob ${digest}: is not on this node`)
-  const range = rangeOf(headers.range, size)
-  if (range === 'none') return done(416, { 'Content-Range': `bytes */${size}` })
+  if (size === undefined) throw notFound(`blob ${digest}: not found on this node`)
+  const range = parseRange(headers.range, size)
+  if (range === 'none') return emptyReply(416, { 'Content-Range': `bytes */${size}` })
   const { start, length } = range ?? { start: 0, length: size }
-  const part = { 'Content-Range': `bytes ${start}-${start + length - 1}/${size}` }
+  const rangeHeader = { 'Content-Range': `bytes ${start}-${start + length - 1}/${size}` }
   return {
     type: 'bytes',
     status: range === undefined ? 200 : 206,
@@ -110,7 +112,7 @@ function read(endpoint: EndpointImages, { method, parameters, headers }: Registr
       'Content-Length': length,
       'Accept-Ranges': 'bytes',
       'Docker-Content-Digest': digest,
-      ...(range && part),
+      ...(range && rangeHeader),
     },
     chunks: method === 'HEAD' ? undefined : firstBytes(endpoint.read(digest, start), length),
   }
@@ -121,8 +123,11 @@ interface ByteRange {
   readonly length: number
 }
 
-/** `bytes=0-99`, `bytes=100-` or `bytes=-100`. What is no such range counts as absent. */
-function rangeOf(header: string | undefined, size: number): ByteRange | 'none' | undefined {
+/**
+ * Parses `bytes=0-99`, `bytes=100-` or `bytes=-100`. A malformed range is ignored, and one that
+ * starts beyond the end yields `none`.
+ */
+function parseRange(header: string | undefined, size: number): ByteRange | 'none' | undefined {
   const [, first = '', last = ''] = /^bytes=(\d{0,15})-(\d{0,15})$/.exec(header ?? '') ?? []
   if (first === '' && last === '') return undefined
   const start = first === '' ? Math.max(0, size - Number(last)) : Number(first)

@@ -1,4 +1,4 @@
-/** Manifests of the registry endpoint, and the lists of repositories and their tags. */
+/** Manifest routes of the registry endpoint, and the lists of repositories and tags. */
 import { errorText, isSwarmError } from '../../base/errors.ts'
 import { shortName } from '../images/image-json.ts'
 import { imagesInUse } from '../images/image-routes.ts'
@@ -8,9 +8,8 @@ import { route } from '../http/router.ts'
 import type { Route } from '../http/router.ts'
 import { repositoryOf } from './ports.ts'
 import type { RegistryComponents, RegistryHandler, RegistryRequest } from './ports.ts'
-import { content, document, done, unknown } from './replies.ts'
+import { bytesReply, jsonReply, emptyReply, notFound } from './replies.ts'
 
-/** Routes of manifests, tags and the catalogue. */
 export function manifestRoutes(components: RegistryComponents): readonly Route<RegistryHandler>[] {
   const manifest = '/v2/{name*}/manifests/{reference}'
   return [
@@ -20,11 +19,16 @@ export function manifestRoutes(components: RegistryComponents): readonly Route<R
     route('GET', '/v2/{name*}/tags/list', 'look', async (request) => {
       const repository = shortName(repositoryOf(request))
       const tags = (await allNames(components)).get(repository)
-      if (tags === undefined) throw unknown(`repository ${repository}: has no images`)
-      return page(request, [...tags], (part) => ({ name: request.parameters['name'], tags: part }))
+      if (tags === undefined) throw notFound(`repository ${repository}: no images found`)
+      return page(request, [...tags], (pageItems) => ({
+        name: request.parameters['name'],
+        tags: pageItems,
+      }))
     }),
     route('GET', '/v2/_catalog', 'look', async (request) =>
-      page(request, [...(await allNames(components)).keys()], (part) => ({ repositories: part })),
+      page(request, [...(await allNames(components)).keys()], (pageItems) => ({
+        repositories: pageItems,
+      })),
     ),
   ]
 }
@@ -35,56 +39,62 @@ async function read({ endpoint }: RegistryComponents, request: RegistryRequest):
   const found = await endpoint
     .manifest(reference, { signal, isLocal: await request.isSelf() })
     .catch((error: unknown) => {
-      // A blob that is no manifest.
+      // The digest belongs to a blob that is not a manifest.
       if (isSwarmError(error, 'INVALID_ARGUMENT')) return undefined
-      // Engines print why, or go on to the next mirror.
-      if (isSwarmError(error, 'UNAVAILABLE')) throw unknown(errorText(error))
+      // On a 404, engines print the reason or try the next mirror.
+      if (isSwarmError(error, 'UNAVAILABLE')) throw notFound(errorText(error))
       throw error
     })
-  if (found === undefined) throw unknown(`image ${reference}: no node that answers has it`)
+  if (found === undefined) throw notFound(`image ${reference}: not found on any reachable node`)
   const { digest, mediaType, bytes } = found
-  return content(bytes, { headers: { 'Content-Type': mediaType, 'Docker-Content-Digest': digest } })
+  return bytesReply(bytes, {
+    headers: { 'Content-Type': mediaType, 'Docker-Content-Digest': digest },
+  })
 }
 
 async function accept({ endpoint }: RegistryComponents, request: RegistryRequest): Promise<Reply> {
-  const { asker, parameters, body } = request
+  const { requester, parameters, body } = request
   const reference = referenceOf(request)
   const bytes = await readBody(body)
-  const { digest, notes } = await endpoint.accept({ bytes, reference, asker })
-  return done(201, {
+  const { digest, notes } = await endpoint.accept({ bytes, reference, asker: requester })
+  return emptyReply(201, {
     Location: `/v2/${parameters['name'] ?? ''}/manifests/${digest}`,
     'Docker-Content-Digest': digest,
     ...(notes.length > 0 && { Warning: `299 - ${JSON.stringify(notes.join('; '))}` }),
   })
 }
 
-/** A tag takes a name away; a digest all names that the image has in this repository. */
+/** Deleting a tag removes that name. Deleting a digest removes all its tags in this repository. */
 async function remove(components: RegistryComponents, request: RegistryRequest): Promise<Reply> {
   const { images } = components
-  const { asker } = request
+  const { requester } = request
   const reference = referenceOf(request)
   const [, digest] = reference.split('@')
   const repository = shortName(repositoryOf(request))
-  const image = (await images.list()).find((one) => one.digest === digest)
+  const image = (await images.list()).find((entry) => entry.digest === digest)
   const named = image?.tags.filter((tag) => splitTag(tag)[0] === repository) ?? []
   const names = image?.tags.length === 0 ? [image.digest] : named
   const all = digest === undefined ? [reference] : names
-  if (all.length === 0) throw unknown(`image ${reference}: is not on this node`)
-  for (const one of all) await images.remove(one, { asker, inUse: imagesInUse(components) })
-  return done(202)
+  if (all.length === 0) throw notFound(`image ${reference}: not found on this node`)
+  for (const entry of all)
+    await images.remove(entry, { asker: requester, inUse: imagesInUse(components) })
+  return emptyReply(202)
 }
 
-/** Repositories with their tags: of this node, and those that managers have. Both in order. */
+/** Returns the repositories and tags on this node and on the managers, both sorted. */
 async function allNames({
   images,
   context,
 }: RegistryComponents): Promise<ReadonlyMap<string, ReadonlySet<string>>> {
-  const own = (await images.list()).flatMap((image) => image.tags)
-  const theirs = context()?.store.list('imageNames') ?? []
+  const localTags = (await images.list()).flatMap((image) => image.tags)
+  const managerNames = context()?.store.list('imageNames') ?? []
   const repositories = new Map<string, Set<string>>()
-  for (const name of [...own, ...theirs.map((one) => shortName(one.name))].toSorted()) {
+  for (const name of [
+    ...localTags,
+    ...managerNames.map((entry) => shortName(entry.name)),
+  ].toSorted()) {
     const [repository, tag] = splitTag(name)
-    // No client can ask for a name with a port in it.
+    // Clients cannot request a name that contains a port.
     if (repository.includes(':')) continue
     repositories.set(repository, (repositories.get(repository) ?? new Set()).add(tag))
   }
@@ -96,26 +106,26 @@ function splitTag(name: string): readonly [string, string] {
   return [name.slice(0, colon), name.slice(colon + 1)]
 }
 
-/** `n` items after `last`, and where the next ones are. */
+/** Returns up to `n` items after `last`, with a link to the next page. */
 function page(
   { query, parameters }: RegistryRequest,
   items: readonly string[],
-  body: (part: readonly string[]) => object,
+  body: (pageItems: readonly string[]) => object,
 ): Reply {
   const last = query.get('last') ?? ''
-  const asked = query.get('n') ?? ''
-  const limit = /^\d{1,9}$/.test(asked) ? Number(asked) : items.length
+  const limitText = query.get('n') ?? ''
+  const limit = /^\d{1,9}$/.test(limitText) ? Number(limitText) : items.length
   const rest = items.toSorted().filter((item) => item > last)
-  const part = rest.slice(0, limit)
-  const end = part.at(-1)
-  if (end === undefined || rest.length === part.length) return document(body(part))
+  const pageItems = rest.slice(0, limit)
+  const end = pageItems.at(-1)
+  if (end === undefined || rest.length === pageItems.length) return jsonReply(body(pageItems))
   const name = parameters['name']
   const path = name === undefined ? '/v2/_catalog' : `/v2/${name}/tags/list`
   const next = new URLSearchParams({ n: String(limit), last: end })
-  return document(body(part), 200, { Link: `<${path}?${next.toString()}>; rel="next"` })
+  return jsonReply(body(pageItems), 200, { Link: `<${path}?${next.toString()}>; rel="next"` })
 }
 
-/** `shop/app:1` or `shop/app@sha256:…`. */
+/** Builds `shop/app:1` or `shop/app@sha256:…` from the request path. */
 function referenceOf(request: RegistryRequest): string {
   const { reference = '' } = request.parameters
   return `${repositoryOf(request)}${reference.includes(':') ? '@' : ':'}${reference}`

@@ -1,6 +1,6 @@
 /**
- * `POST /skein/registry/password`, not Docker's: the password with which a user pushes images to
- * this node's registry.
+ * `POST /skein/registry/password`, a Skein extension: returns the password with which a user pushes
+ * images to this node's registry.
  */
 import { z } from 'zod'
 import { SwarmError } from '../../base/errors.ts'
@@ -14,7 +14,6 @@ import type { Route } from '../http/router.ts'
 
 const bodySchema = z.object({ User: z.string().default(''), Rotate: z.boolean().default(false) })
 
-/** The route of passwords. */
 export function registryPasswordRoutes(components: ApiComponents): readonly Route[] {
   return [
     route('POST', '/skein/registry/password', 'change', (request) => show(components, request)),
@@ -28,12 +27,12 @@ async function show({ registryEndpoint }: ApiComponents, request: ApiRequest): P
   }
   if (registryEndpoint === undefined) {
     const advice = 'start the daemon without --registry-listen off'
-    throw new SwarmError('FAILED_PRECONDITION', `registry: is off on this node; ${advice}`)
+    throw new SwarmError('FAILED_PRECONDITION', `registry: disabled on this node; ${advice}`)
   }
   const { User, Rotate: isNew } = found.data
-  // `ann as root` is ann; a daemon that does not know who calls has one user.
+  // `ann as root` counts as ann. A daemon that cannot identify callers has a single user.
   const user = User || request.requester.user.replace(/ as .*/, '') || 'skein'
-  const { address, fault } = registryEndpoint
+  const { address, fault: problem } = registryEndpoint
   const Password = await registryEndpoint.password(user, { isNew })
-  return json({ User: user, Password, Address: address, Warning: fault ?? '' })
+  return json({ User: user, Password, Address: address, Warning: problem ?? '' })
 }

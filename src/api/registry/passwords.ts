@@ -1,6 +1,7 @@
 /**
- * Passwords for this node's registry: one for each user, the same until it is replaced. They are in
- * clear text in `registry-passwords.json`, which root alone reads, so that they can be shown again.
+ * Passwords for this node's registry. Each user has one, which stays valid until it is replaced.
+ * They are stored in clear text so that they can be shown again, in `registry-passwords.json`,
+ * which only root can read.
  */
 import { createHash } from 'node:crypto'
 import { readFile } from 'node:fs/promises'
@@ -15,23 +16,22 @@ import { asStorageError, systemCode } from '../../base/storage-error.ts'
 
 const FILE_NAME = 'registry-passwords.json'
 const VERSION = 1
-/** Users of one machine; also bounds what a mistake in a script leaves behind. */
+/** Enough for the users of one machine, and a limit on what a faulty script can create. */
 const USERS_MAX = 1000
-const USER_FORM = /^[\w][\w.@-]{0,63}$/
+const USER_PATTERN = /^[\w][\w.@-]{0,63}$/
 
 const fileSchema = z.object({
   version: z.literal(VERSION),
   passwords: z.record(z.string(), z.string()),
 })
 
-/** The passwords of one node. */
 export class RegistryPasswords {
   readonly #random: Random
   readonly #path: string
   readonly #queue = new SerialQueue()
-  /** By user. */
+  /** Passwords by user. */
   #passwords: ReadonlyMap<string, string>
-  /** By the password's hash: how long a comparison takes says nothing of the password. */
+  /** Users by password hash, so that lookup timing reveals nothing about a password. */
   #users: ReadonlyMap<string, string> = new Map()
 
   private constructor(random: Random, path: string, passwords: ReadonlyMap<string, string>) {
@@ -41,7 +41,7 @@ export class RegistryPasswords {
     this.#index()
   }
 
-  /** @throws STORAGE_CORRUPT when the file is not what was written */
+  /** @throws STORAGE_CORRUPT if the file is damaged */
   static async open(random: Random, directory: string): Promise<RegistryPasswords> {
     const path = join(directory, FILE_NAME)
     let text: string
@@ -55,24 +55,28 @@ export class RegistryPasswords {
       const { passwords } = fileSchema.parse(JSON.parse(text))
       return new RegistryPasswords(random, path, new Map(Object.entries(passwords)))
     } catch (cause) {
-      const advice = 'delete it, and log in again'
-      throw new SwarmError('STORAGE_CORRUPT', `${path}: is damaged; ${advice}`, { cause })
+      const advice = 'delete it and log in again'
+      throw new SwarmError('STORAGE_CORRUPT', `${path}: the file is damaged; ${advice}`, { cause })
     }
   }
 
   /**
-   * The password of a user; a new one if there is none, or with `isNew`, which ends the old one.
+   * Returns a user's password. Generates a new one if the user has none, or if `isNew` is set,
+   * which invalidates the old one.
    * @throws INVALID_ARGUMENT, RESOURCE_EXHAUSTED, STORAGE_FULL
    */
-  of(user: string, { isNew }: { readonly isNew: boolean }): Promise<string> {
+  getOrCreate(user: string, { isNew }: { readonly isNew: boolean }): Promise<string> {
     return this.#queue.run(async () => {
       const known = this.#passwords.get(user)
       if (known !== undefined && !isNew) return known
-      if (!USER_FORM.test(user)) {
-        throw new SwarmError('INVALID_ARGUMENT', `user "${user}": must be a user's name`)
+      if (!USER_PATTERN.test(user)) {
+        throw new SwarmError('INVALID_ARGUMENT', `user "${user}": not a valid user name`)
       }
       if (known === undefined && this.#passwords.size >= USERS_MAX) {
-        throw new SwarmError('RESOURCE_EXHAUSTED', `registry: ${USERS_MAX} users have passwords`)
+        throw new SwarmError(
+          'RESOURCE_EXHAUSTED',
+          `registry: at most ${USERS_MAX} users are allowed`,
+        )
       }
       const password = newIdentifier(this.#random)
       const passwords = new Map([...this.#passwords, [user, password]])
@@ -84,7 +88,7 @@ export class RegistryPasswords {
     })
   }
 
-  /** Whose password this is. */
+  /** Returns the user to whom the password belongs. */
   userOf(password: string): string | undefined {
     return this.#users.get(hashOf(password))
   }

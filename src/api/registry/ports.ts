@@ -1,4 +1,4 @@
-/** What the registry endpoint is built from, and how its routes see a request. */
+/** The dependencies of the registry endpoint, and the request type that its routes receive. */
 import type { IncomingHttpHeaders } from 'node:http'
 import type { Requester } from '../../identity/requester.ts'
 import type { EndpointImages } from '../../image/endpoint/ports.ts'
@@ -6,17 +6,16 @@ import type { LocalCallers } from '../access/callers.ts'
 import type { ApiComponents } from '../ports.ts'
 import type { Reply } from '../http/reply.ts'
 
-/** Everything the endpoint needs. */
 export type RegistryComponents = Pick<
   ApiComponents,
   'context' | 'containers' | 'images' | 'onCommit' | 'dataDirectory' | 'clock' | 'random' | 'log'
 > & {
   readonly endpoint: EndpointImages
-  /** Absent: nobody pulls without a password. */
+  /** If undefined, pulling always requires a password. */
   readonly localCallers: LocalCallers | undefined
 }
 
-/** A request of somebody who may make it. */
+/** An authorised request. */
 export interface RegistryRequest {
   readonly method: string
   readonly parameters: Readonly<Record<string, string>>
@@ -24,17 +23,17 @@ export interface RegistryRequest {
   readonly headers: IncomingHttpHeaders
   readonly body: AsyncIterable<Uint8Array>
   readonly signal: AbortSignal
-  readonly asker: Requester
-  /** Whether this daemon asks: it must not be sent to ask itself again. */
+  readonly requester: Requester
+  /** Reports whether this daemon sent the request, in which case it must not query itself again. */
   isSelf(): Promise<boolean>
 }
 
-/** Answers one request. @throws SwarmError, which becomes the registry's error body */
+/** Handles one request. @throws SwarmError, which becomes the registry's error body */
 export type RegistryHandler = (request: RegistryRequest) => Reply | Promise<Reply>
 
 /**
- * The image name that a repository stands for: `shop/app`, `ghcr.io/x/y`. containerd says in `ns`
- * for which registry this one is a mirror.
+ * Returns the image name for a repository: `shop/app`, `ghcr.io/x/y`. When this registry is used as
+ * a mirror, containerd passes the upstream registry in `ns`.
  */
 export function repositoryOf({ parameters, query }: RegistryRequest): string {
   const path = parameters['name'] ?? ''

@@ -1,4 +1,4 @@
-/** The registry endpoint as its clients see it: real HTTP on a loopback address, a real image store. */
+/** Tests the registry endpoint with real HTTP on a loopback address and a real image store. */
 import { connect, createServer } from 'node:net'
 import type { Server } from 'node:net'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -23,19 +23,19 @@ import { startRegistryServer } from './registry-server.ts'
 import type { RegistryServer } from './registry-server.ts'
 
 const PORT = 5000
-/** Every process has an address of its own. */
+/** Each test process uses its own address. */
 const HOST = `127.88.${(process.pid >> 8) & 255}.${process.pid & 255 || 256 - 1}`
 
-interface Question {
+interface RequestOptions {
   readonly headers?: Record<string, string>
   readonly body?: Uint8Array | string
 }
 
-/** A node's endpoint, and who asks without a password. */
-class World implements AsyncDisposable {
+/** A node's registry endpoint. `caller` is the local user behind requests without a password. */
+class TestRegistry implements AsyncDisposable {
   caller: Caller & { readonly isSelf: boolean } = { user: 'ann', access: 'change', isSelf: false }
   readonly path: string
-  readonly #undo = new AsyncDisposableStack()
+  readonly #cleanup = new AsyncDisposableStack()
   #store: ImageStore | undefined
   #server: RegistryServer | undefined
   password = ''
@@ -44,12 +44,12 @@ class World implements AsyncDisposable {
     this.path = path
   }
 
-  static async make(more: Partial<ImageComponents> = {}): Promise<World> {
+  static async create(overrides: Partial<ImageComponents> = {}): Promise<TestRegistry> {
     const directory = await temporaryDirectory()
-    const world = new World(directory.path)
-    world.#undo.use(directory)
-    await world.start(more)
-    return world
+    const registry = new TestRegistry(directory.path)
+    registry.#cleanup.use(directory)
+    await registry.start(overrides)
+    return registry
   }
 
   get store(): ImageStore {
@@ -62,10 +62,10 @@ class World implements AsyncDisposable {
     return this.#server
   }
 
-  async start(more: Partial<ImageComponents> = {}): Promise<void> {
+  async start(overrides: Partial<ImageComponents> = {}): Promise<void> {
     const fixture = await manager()
-    this.#undo.defer(() => fixture.close())
-    this.#store = await open(`${this.path}/images`, undefined, more)
+    this.#cleanup.defer(() => fixture.close())
+    this.#store = await open(`${this.path}/images`, undefined, overrides)
     const components = {
       ...fixture.components,
       images: this.#store,
@@ -86,18 +86,22 @@ class World implements AsyncDisposable {
     await this.#store?.close()
   }
 
-  /** As somebody with the password. */
-  ask(method: string, path: string, { headers, body }: Question = {}): Promise<Response> {
+  /** Sends a request with the password. */
+  request(method: string, path: string, { headers, body }: RequestOptions = {}): Promise<Response> {
     const url = path.startsWith('/') ? path : `/v2/${path}`
-    const own = { Authorization: `Bearer ${this.password}`, ...headers }
-    return fetch(`http://${HOST}:${PORT}${url}`, { method, headers: own, ...(body && { body }) })
+    const allHeaders = { Authorization: `Bearer ${this.password}`, ...headers }
+    return fetch(`http://${HOST}:${PORT}${url}`, {
+      method,
+      headers: allHeaders,
+      ...(body && { body }),
+    })
   }
 
-  /** Uploads blobs at once. */
+  /** Uploads each blob in a single request. */
   async send(repository: string, blobs: Iterable<Uint8Array>): Promise<void> {
     for (const body of blobs) {
       const path = `${repository}/blobs/uploads/?digest=${sha256(body)}`
-      const { status } = await this.ask('POST', path, { body })
+      const { status } = await this.request('POST', path, { body })
       if (status !== 201) throw new Error(`upload: ${status}`)
     }
   }
@@ -109,11 +113,11 @@ class World implements AsyncDisposable {
 
   async [Symbol.asyncDispose](): Promise<void> {
     await this.stop()
-    await this.#undo.disposeAsync()
+    await this.#cleanup.disposeAsync()
   }
 }
 
-/** An image whose blobs are known, manifest last. */
+/** Builds an image layout whose last blob is the manifest. */
 function image(architecture = hostPlatform().architecture): { layout: Layout; manifest: Blob } {
   const layout = new Layout()
   const layers = [baseLayer, appLayer].map((tar) => ({ blob: tar, tar, type: MEDIA_TYPES.layer }))
@@ -121,47 +125,51 @@ function image(architecture = hostPlatform().architecture): { layout: Layout; ma
   return { layout, manifest: layout.image(layers, { platform }) }
 }
 
-async function codeOf(answer: Response): Promise<string> {
-  const { errors } = (await answer.json()) as { errors: { code: string }[] }
-  return `${answer.status} ${errors[0]?.code}`
+async function codeOf(response: Response): Promise<string> {
+  const { errors } = (await response.json()) as { errors: { code: string }[] }
+  return `${response.status} ${errors[0]?.code}`
 }
 
-test.serial('a pushed image becomes one of the node, and is served byte for byte', async (t) => {
-  await using world = await World.make()
+test.serial('a pushed image is stored on the node and served byte for byte', async (t) => {
+  await using registry = await TestRegistry.create()
   const { layout, manifest } = image()
   const bytes = layout.blobs.get(manifest.digest) ?? Buffer.alloc(0)
-  const early = await world.ask('PUT', 'shop/app/manifests/1', { body: bytes })
+  const early = await registry.request('PUT', 'shop/app/manifests/1', { body: bytes })
   t.is(await codeOf(early), '404 MANIFEST_BLOB_UNKNOWN')
   const blobs = [...layout.blobs.values()].filter((blob) => blob !== bytes)
-  await world.send('shop/app', blobs)
-  t.deepEqual(await world.tags(), [])
-  const put = (): Promise<Response> => world.ask('PUT', 'shop/app/manifests/1', { body: bytes })
+  await registry.send('shop/app', blobs)
+  t.deepEqual(await registry.tags(), [])
+  const put = (): Promise<Response> =>
+    registry.request('PUT', 'shop/app/manifests/1', { body: bytes })
   const [pushed, again] = await Promise.all([put(), put()])
   t.is(pushed.status, 201, await pushed.text())
   t.is(again.status, 201, await again.text())
   t.is(pushed.headers.get('docker-content-digest'), manifest.digest)
   t.is(pushed.headers.get('location'), `/v2/shop/app/manifests/${manifest.digest}`)
-  t.deepEqual(await world.tags(), ['shop/app:1'])
-  const { layerDirectories } = await world.store.ensure('shop/app:1')
-  t.is(layerDirectories.length, 2, 'it can run')
+  t.deepEqual(await registry.tags(), ['shop/app:1'])
+  const { layerDirectories } = await registry.store.ensure('shop/app:1')
+  t.is(layerDirectories.length, 2, 'the image can be run')
 
   for (const reference of ['1', manifest.digest]) {
-    const answer = await world.ask('GET', `shop/app/manifests/${reference}`)
-    t.is(answer.headers.get('content-type'), MEDIA_TYPES.manifest)
-    t.deepEqual(Buffer.from(await answer.arrayBuffer()), Buffer.from(bytes))
+    const response = await registry.request('GET', `shop/app/manifests/${reference}`)
+    t.is(response.headers.get('content-type'), MEDIA_TYPES.manifest)
+    t.deepEqual(Buffer.from(await response.arrayBuffer()), Buffer.from(bytes))
   }
   const forged = new Layout()
   forged.image([{ blob: Buffer.from('no tar'), tar: baseLayer, type: MEDIA_TYPES.layer }])
-  await world.send('forged', forged.blobs.values())
+  await registry.send('forged', forged.blobs.values())
   const body = [...forged.blobs.values()].at(-1) ?? ''
-  t.is(await codeOf(await world.ask('PUT', 'forged/manifests/1', { body })), '400 MANIFEST_INVALID')
+  t.is(
+    await codeOf(await registry.request('PUT', 'forged/manifests/1', { body })),
+    '400 MANIFEST_INVALID',
+  )
 
   const path = `other/name/blobs/${sha256(baseLayer)}`
-  const head = await world.ask('HEAD', path)
+  const head = await registry.request('HEAD', path)
   t.is(head.headers.get('content-length'), String(baseLayer.length))
   const part = async (Range: string): Promise<readonly [number, string | null, string]> => {
-    const answer = await world.ask('GET', path, { headers: { Range } })
-    return [answer.status, answer.headers.get('content-range'), await answer.text()]
+    const response = await registry.request('GET', path, { headers: { Range } })
+    return [response.status, response.headers.get('content-range'), await response.text()]
   }
   const size = baseLayer.length
   t.deepEqual(await part('bytes=0-7'), [206, `bytes 0-7/${size}`, 'etc/name'])
@@ -169,117 +177,125 @@ test.serial('a pushed image becomes one of the node, and is served byte for byte
   t.is((await part(`bytes=${size - 3}-`))[1], `bytes ${size - 3}-${size - 1}/${size}`)
   t.is((await part('bytes=-5'))[1], `bytes ${size - 5}-${size - 1}/${size}`)
   t.deepEqual(await part(`bytes=${size}-`), [416, `bytes */${size}`, ''])
-  t.is(await codeOf(await world.ask('GET', 'x/manifests/none')), '404 MANIFEST_UNKNOWN')
+  t.is(await codeOf(await registry.request('GET', 'x/manifests/none')), '404 MANIFEST_UNKNOWN')
   t.is(
-    await codeOf(await world.ask('GET', `x/manifests/${sha256(baseLayer)}`)),
+    await codeOf(await registry.request('GET', `x/manifests/${sha256(baseLayer)}`)),
     '404 MANIFEST_UNKNOWN',
   )
-  t.is(await codeOf(await world.ask('GET', `x/blobs/sha256:0`)), '404 BLOB_UNKNOWN')
-  t.is(await codeOf(await world.ask('DELETE', path)), '405 UNSUPPORTED')
+  t.is(await codeOf(await registry.request('GET', `x/blobs/sha256:0`)), '404 BLOB_UNKNOWN')
+  t.is(await codeOf(await registry.request('DELETE', path)), '405 UNSUPPORTED')
 })
 
-test.serial('an upload that breaks off goes on where it ended, and can be withdrawn', async (t) => {
-  await using world = await World.make()
-  const begun = await world.ask('POST', 'app/blobs/uploads/')
-  t.is(begun.status, 202)
-  const place = begun.headers.get('location') ?? ''
+test.serial('an interrupted upload can be resumed or cancelled', async (t) => {
+  await using registry = await TestRegistry.create()
+  const started = await registry.request('POST', 'app/blobs/uploads/')
+  t.is(started.status, 202)
+  const location = started.headers.get('location') ?? ''
   const client = connect(PORT, HOST)
-  const headers = `Host: ${HOST}\r\nAuthorization: Bearer ${world.password}\r\nContent-Length: 9`
-  client.write(`PATCH ${place} HTTP/1.1\r\n${headers}\r\n\r\n0123`)
+  const headers = `Host: ${HOST}\r\nAuthorization: Bearer ${registry.password}\r\nContent-Length: 9`
+  client.write(`PATCH ${location} HTTP/1.1\r\n${headers}\r\n\r\n0123`)
   const range = async (): Promise<string | null> =>
-    (await world.ask('GET', place)).headers.get('range')
+    (await registry.request('GET', location)).headers.get('range')
   while ((await range()) !== '0-3') await sleep(5)
   client.destroy()
-  const go = async (start: number, body: string): Promise<Response> => {
+  const patch = async (start: number, body: string): Promise<Response> => {
     const end = start + body.length - 1
-    return await world.ask('PATCH', place, {
+    return await registry.request('PATCH', location, {
       body,
       headers: { 'Content-Range': `${start}-${end}` },
     })
   }
-  let next = await go(4, '4567')
-  // The server may not have seen yet that the first client is gone.
-  while (next.status === 416) next = await go(4, '4567')
+  let next = await patch(4, '4567')
+  // The server may not have noticed yet that the first client has disconnected.
+  while (next.status === 416) next = await patch(4, '4567')
   t.is(next.headers.get('range'), '0-7')
-  t.is(await codeOf(await go(3, 'xx')), '416 BLOB_UPLOAD_INVALID')
+  t.is(await codeOf(await patch(3, 'xx')), '416 BLOB_UPLOAD_INVALID')
   const digest = sha256(Buffer.from('0123456789'))
-  const whole = await world.ask('PUT', `${place}?digest=${digest}`, { body: '89' })
-  t.is(whole.status, 201)
-  t.is(await (await world.ask('GET', `app/blobs/${digest}`)).text(), '0123456789')
-  t.is(await codeOf(await world.ask('GET', place)), '404 BLOB_UPLOAD_UNKNOWN')
-  const mounted = await world.ask('POST', `b/blobs/uploads/?mount=${digest}&from=app`)
+  const finished = await registry.request('PUT', `${location}?digest=${digest}`, { body: '89' })
+  t.is(finished.status, 201)
+  t.is(await (await registry.request('GET', `app/blobs/${digest}`)).text(), '0123456789')
+  t.is(await codeOf(await registry.request('GET', location)), '404 BLOB_UPLOAD_UNKNOWN')
+  const mounted = await registry.request('POST', `b/blobs/uploads/?mount=${digest}&from=app`)
   t.is(mounted.headers.get('location'), `/v2/b/blobs/${digest}`)
-  t.is((await world.ask('POST', `b/blobs/uploads/?mount=${sha256(appLayer)}&from=a`)).status, 202)
+  t.is(
+    (await registry.request('POST', `b/blobs/uploads/?mount=${sha256(appLayer)}&from=a`)).status,
+    202,
+  )
 
-  const wrong = await world.ask('POST', `app/blobs/uploads/?digest=${digest}`, { body: 'other' })
+  const wrong = await registry.request('POST', `app/blobs/uploads/?digest=${digest}`, {
+    body: 'other',
+  })
   t.is(await codeOf(wrong), '400 DIGEST_INVALID')
-  const other = (await world.ask('POST', 'app/blobs/uploads/')).headers.get('location') ?? ''
-  t.is((await world.ask('DELETE', other)).status, 204)
-  t.is((await world.ask('DELETE', other)).status, 404)
+  const other = (await registry.request('POST', 'app/blobs/uploads/')).headers.get('location') ?? ''
+  t.is((await registry.request('DELETE', other)).status, 204)
+  t.is((await registry.request('DELETE', other)).status, 404)
 })
 
-test.serial('what was uploaded outlives a restart, and goes when no manifest comes', async (t) => {
-  const clock = new ManualClock()
-  await using world = await World.make({ clock })
-  const { layout, manifest } = image()
-  const bytes = layout.blobs.get(manifest.digest) ?? Buffer.alloc(0)
-  await world.send('app', layout.blobs.values())
-  await world.stop()
-  await world.start({ clock })
-  t.is((await world.ask('HEAD', `app/blobs/${sha256(appLayer)}`)).status, 200)
-  t.is((await world.ask('PUT', 'app/manifests/1', { body: bytes })).status, 201)
+test.serial(
+  'uploaded blobs survive a restart, and are removed if no manifest follows',
+  async (t) => {
+    const clock = new ManualClock()
+    await using registry = await TestRegistry.create({ clock })
+    const { layout, manifest } = image()
+    const bytes = layout.blobs.get(manifest.digest) ?? Buffer.alloc(0)
+    await registry.send('app', layout.blobs.values())
+    await registry.stop()
+    await registry.start({ clock })
+    t.is((await registry.request('HEAD', `app/blobs/${sha256(appLayer)}`)).status, 200)
+    t.is((await registry.request('PUT', 'app/manifests/1', { body: bytes })).status, 201)
 
-  await world.send('app', [Buffer.from('no image')])
-  const path = `app/blobs/${sha256(Buffer.from('no image'))}`
-  await clock.advance(IDLE_MS - COLLECTION_INTERVAL_MS)
-  t.is((await world.ask('HEAD', path)).status, 200)
-  for (
-    let passedMs = 0;
-    passedMs < 2 * COLLECTION_INTERVAL_MS;
-    passedMs += COLLECTION_INTERVAL_MS
-  ) {
-    while (clock.pending === 0) await sleep(1)
-    await clock.advance(COLLECTION_INTERVAL_MS)
-  }
-  while ((await world.ask('HEAD', path)).status === 200) await sleep(5)
-  t.is((await world.ask('HEAD', `app/blobs/${sha256(appLayer)}`)).status, 200)
-})
+    await registry.send('app', [Buffer.from('no image')])
+    const path = `app/blobs/${sha256(Buffer.from('no image'))}`
+    await clock.advance(IDLE_MS - COLLECTION_INTERVAL_MS)
+    t.is((await registry.request('HEAD', path)).status, 200)
+    for (
+      let passedMs = 0;
+      passedMs < 2 * COLLECTION_INTERVAL_MS;
+      passedMs += COLLECTION_INTERVAL_MS
+    ) {
+      while (clock.pending === 0) await sleep(1)
+      await clock.advance(COLLECTION_INTERVAL_MS)
+    }
+    while ((await registry.request('HEAD', path)).status === 200) await sleep(5)
+    t.is((await registry.request('HEAD', `app/blobs/${sha256(appLayer)}`)).status, 200)
+  },
+)
 
-test.serial('a node with 10,000 images takes no more from other engines', async (t) => {
-  await using world = await World.make()
-  await world.stop()
+test.serial('a node with 10,000 images rejects further pushes', async (t) => {
+  await using registry = await TestRegistry.create()
+  await registry.stop()
   const addImages = Array.from({ length: 10_000 }, (_, index) => sha256(json(index)))
-  const table = await TagTable.open(`${world.path}/images`)
+  const table = await TagTable.open(`${registry.path}/images`)
   await table.write(() => ({ addImages, addNameless: addImages }))
-  await world.start()
+  await registry.start()
   const { layout, manifest } = image('amd64')
   const body = layout.blobs.get(manifest.digest) ?? ''
-  const answer = await world.ask('PUT', 'app/manifests/1', { body })
-  t.regex(await answer.text(), /this node has 10000; remove some/)
+  const response = await registry.request('PUT', 'app/manifests/1', { body })
+  t.regex(await response.text(), /this node has 10000; remove some/)
 })
 
-test.serial('uploads that nobody goes on with make way for new ones', async (t) => {
-  await using world = await World.make()
-  const { uploads } = world.store.endpoint
+test.serial('abandoned uploads are evicted for new ones', async (t) => {
+  await using registry = await TestRegistry.create()
+  const { uploads } = registry.store.endpoint
   const first = await uploads.begin()
   const second = await uploads.begin()
   await uploads.append(first, [Buffer.from('x')] as unknown as AsyncIterable<Uint8Array>)
   for (let count = 2; count <= UPLOADS_MAX; count++) await uploads.begin()
   t.is(uploads.sizeOf(second), undefined)
   t.is(uploads.sizeOf(first), 1)
-  t.is((await world.ask('POST', 'app/blobs/uploads/')).status, 202)
+  t.is((await registry.request('POST', 'app/blobs/uploads/')).status, 202)
 })
 
-test.serial('an image for several platforms is one image, whatever order it came in', async (t) => {
-  await using world = await World.make()
+test.serial('a multi-platform image becomes one image, regardless of push order', async (t) => {
+  await using registry = await TestRegistry.create()
   const images = ['amd64', 'arm64', 'riscv64'].map(image)
   for (const { layout, manifest } of images) {
-    await world.send('app', layout.blobs.values())
+    await registry.send('app', layout.blobs.values())
     const body = layout.blobs.get(manifest.digest) ?? ''
-    const { status } = await world.ask('PUT', `app/manifests/${manifest.digest}`, { body })
+    const { status } = await registry.request('PUT', `app/manifests/${manifest.digest}`, { body })
     t.is(status, 201)
   }
-  t.deepEqual(await world.tags(), ['<none>', '<none>', '<none>'])
+  t.deepEqual(await registry.tags(), ['<none>', '<none>', '<none>'])
   const statement = json({
     schemaVersion: 2,
     mediaType: MEDIA_TYPES.manifest,
@@ -288,16 +304,18 @@ test.serial('an image for several platforms is one image, whatever order it came
       { mediaType: 'application/vnd.in-toto+json', digest: sha256(Buffer.from('x')), size: 1 },
     ],
   })
-  const kept = await world.ask('PUT', `app/manifests/${sha256(statement)}`, { body: statement })
+  const kept = await registry.request('PUT', `app/manifests/${sha256(statement)}`, {
+    body: statement,
+  })
   t.is(kept.headers.get('warning'), '299 - "attestations are not kept"')
-  const served = await world.ask('GET', `app/manifests/${sha256(statement)}`)
+  const served = await registry.request('GET', `app/manifests/${sha256(statement)}`)
   t.deepEqual(Buffer.from(await served.arrayBuffer()), statement)
 
   const architectures = ['amd64', 'arm64', 'riscv64']
   const entries = images.map(({ manifest }, index) => {
     return { ...manifest, platform: { os: 'linux', architecture: architectures[index] } }
   })
-  const about = {
+  const attestation = {
     mediaType: MEDIA_TYPES.manifest,
     digest: sha256(statement),
     size: statement.length,
@@ -307,35 +325,35 @@ test.serial('an image for several platforms is one image, whatever order it came
   const index = json({
     schemaVersion: 2,
     mediaType: MEDIA_TYPES.index,
-    manifests: [...entries, about],
+    manifests: [...entries, attestation],
   })
-  t.is((await world.ask('PUT', 'app/manifests/1', { body: index })).status, 201)
-  t.deepEqual(await world.tags(), ['app:1'])
-  t.is((await world.store.resolve('app:1'))?.platforms.length, 3)
+  t.is((await registry.request('PUT', 'app/manifests/1', { body: index })).status, 201)
+  t.deepEqual(await registry.tags(), ['app:1'])
+  t.is((await registry.store.resolve('app:1'))?.platforms.length, 3)
 
-  const wrong = await world.ask('PUT', `app/manifests/${sha256(appLayer)}`, { body: index })
+  const wrong = await registry.request('PUT', `app/manifests/${sha256(appLayer)}`, { body: index })
   t.is(await codeOf(wrong), '400 MANIFEST_INVALID')
   const artifact = json({ schemaVersion: 2, config: { mediaType: 'text/plain' }, layers: [] })
   t.is(
-    await codeOf(await world.ask('PUT', 'app/manifests/2', { body: artifact })),
+    await codeOf(await registry.request('PUT', 'app/manifests/2', { body: artifact })),
     '400 MANIFEST_INVALID',
   )
   t.is(
-    await codeOf(await world.ask('PUT', 'App/manifests/2', { body: index })),
+    await codeOf(await registry.request('PUT', 'App/manifests/2', { body: index })),
     '400 MANIFEST_INVALID',
   )
 })
 
-test.serial('repositories and tags are listed page by page, and images deleted', async (t) => {
-  await using world = await World.make()
+test.serial('repositories and tags are paginated, and images can be deleted', async (t) => {
+  await using registry = await TestRegistry.create()
   const names = ['web:1', 'web:2', 'web:3', 'shop/app:1', 'ghcr.io/x/y:1', 'reg.test:5000/z:1']
-  await load(world.store, dockerArchive(names, [baseLayer]))
+  await load(registry.store, dockerArchive(names, [baseLayer]))
   const pages = async (path: string): Promise<unknown[]> => {
     const found: unknown[] = []
     for (let next = path; next !== '';) {
-      const answer = await world.ask('GET', next)
-      found.push(await answer.json())
-      next = /^<(.*)>; rel="next"$/.exec(answer.headers.get('link') ?? '')?.[1] ?? ''
+      const response = await registry.request('GET', next)
+      found.push(await response.json())
+      next = /^<(.*)>; rel="next"$/.exec(response.headers.get('link') ?? '')?.[1] ?? ''
     }
     return found
   }
@@ -349,75 +367,83 @@ test.serial('repositories and tags are listed page by page, and images deleted',
     { name: 'library/web', tags: ['1', '2'] },
     { name: 'library/web', tags: ['3'] },
   ])
-  t.is(await codeOf(await world.ask('GET', 'none/tags/list')), '404 NAME_UNKNOWN')
+  t.is(await codeOf(await registry.request('GET', 'none/tags/list')), '404 NAME_UNKNOWN')
 
-  const mirrored = await world.ask('HEAD', 'x/y/manifests/1?ns=ghcr.io')
+  const mirrored = await registry.request('HEAD', 'x/y/manifests/1?ns=ghcr.io')
   const digest = mirrored.headers.get('docker-content-digest') ?? ''
-  t.is((await world.store.find('web:1'))?.digest, digest)
-  t.is((await world.ask('HEAD', 'z/manifests/1?ns=reg.test:5000')).status, 200)
-  t.is((await world.ask('DELETE', 'web/manifests/2')).status, 202)
-  t.is((await world.ask('DELETE', 'web/manifests/2')).status, 404)
-  t.is((await world.ask('DELETE', `web/manifests/${digest}`)).status, 202)
-  t.deepEqual(await world.tags(), ['ghcr.io/x/y:1', 'reg.test:5000/z:1', 'shop/app:1'])
-  t.is((await world.ask('DELETE', `web/manifests/${digest}`)).status, 404)
+  t.is((await registry.store.find('web:1'))?.digest, digest)
+  t.is((await registry.request('HEAD', 'z/manifests/1?ns=reg.test:5000')).status, 200)
+  t.is((await registry.request('DELETE', 'web/manifests/2')).status, 202)
+  t.is((await registry.request('DELETE', 'web/manifests/2')).status, 404)
+  t.is((await registry.request('DELETE', `web/manifests/${digest}`)).status, 202)
+  t.deepEqual(await registry.tags(), ['ghcr.io/x/y:1', 'reg.test:5000/z:1', 'shop/app:1'])
+  t.is((await registry.request('DELETE', `web/manifests/${digest}`)).status, 404)
 })
 
-test.serial('pushing takes a password; who may save images pulls without', async (t) => {
-  await using world = await World.make()
-  await load(world.store, dockerArchive(['web:1'], [baseLayer]))
-  const none = await fetch(`http://${HOST}:${PORT}/v2/`)
-  t.is(none.status, 401)
-  const challenge = `Bearer realm="http://${HOST}:${PORT}/token",service="skein"`
-  t.is(none.headers.get('www-authenticate'), challenge)
-  const tokenFor = async (headers: Record<string, string>): Promise<Response> =>
-    await fetch(`http://${HOST}:${PORT}/token?scope=repository:web:pull,push`, { headers })
-  const { token } = (await (await tokenFor({})).json()) as { token: string }
-  const local = { headers: { Authorization: `Bearer ${token}` } }
-  t.is((await world.ask('GET', 'web/manifests/1', local)).status, 200)
-  const refused = await world.ask('POST', 'web/blobs/uploads/', local)
-  t.is(refused.status, 403)
-  t.regex(
-    await refused.text(),
-    /pushing takes a password; log in: skein registry password \| docker login 127/,
-  )
-
-  for (const access of ['look', 'none'] as const) {
-    world.caller = { user: 'bob', access, isSelf: false }
-    t.is((await world.ask('GET', 'web/manifests/1', local)).status, 401)
+test.serial(
+  'pushing requires a password; users who may save images can pull without one',
+  async (t) => {
+    await using registry = await TestRegistry.create()
+    await load(registry.store, dockerArchive(['web:1'], [baseLayer]))
+    const none = await fetch(`http://${HOST}:${PORT}/v2/`)
+    t.is(none.status, 401)
+    const challenge = `Bearer realm="http://${HOST}:${PORT}/token",service="skein"`
+    t.is(none.headers.get('www-authenticate'), challenge)
+    const tokenFor = async (headers: Record<string, string>): Promise<Response> =>
+      await fetch(`http://${HOST}:${PORT}/token?scope=repository:web:pull,push`, { headers })
+    const { token } = (await (await tokenFor({})).json()) as { token: string }
+    const local = { headers: { Authorization: `Bearer ${token}` } }
+    t.is((await registry.request('GET', 'web/manifests/1', local)).status, 200)
+    const refused = await registry.request('POST', 'web/blobs/uploads/', local)
+    t.is(refused.status, 403)
     t.regex(
-      await (await tokenFor({})).text(),
-      /user bob: pulling takes root, the group skein, or a password/,
+      await refused.text(),
+      /pushing requires a password; log in: skein registry password \| docker login 127/,
     )
-  }
-  const basic = (password: string): { Authorization: string } => {
-    return { Authorization: `Basic ${btoa(`any:${password}`)}` }
-  }
-  t.like(await (await tokenFor(basic(world.password))).json(), { token: world.password })
-  t.is((await tokenFor(basic('guess'))).status, 401)
-  t.is(
-    (await world.ask('POST', 'web/blobs/uploads/', { headers: basic(world.password) })).status,
-    202,
-  )
 
-  const { server, password } = world
-  t.is(await server.password('ann', { isNew: false }), password)
-  const other = await server.password('ci', { isNew: false })
-  world.password = await server.password('ann', { isNew: true })
-  t.is((await world.ask('GET', '/v2/')).status, 200)
-  t.is((await world.ask('GET', '/v2/', { headers: basic(other) })).status, 200)
-  t.regex(
-    await (await world.ask('GET', '/v2/', { headers: basic(password) })).text(),
-    /not any more/,
-  )
-  const error = await t.throwsAsync(server.password('a b', { isNew: false }))
-  t.true(isSwarmError(error, 'INVALID_ARGUMENT'))
-  await world.stop()
-  await world.start()
-  t.is((await world.ask('GET', '/v2/', { headers: basic(other) })).status, 200, 'after a restart')
-})
+    for (const access of ['look', 'none'] as const) {
+      registry.caller = { user: 'bob', access, isSelf: false }
+      t.is((await registry.request('GET', 'web/manifests/1', local)).status, 401)
+      t.regex(
+        await (await tokenFor({})).text(),
+        /user bob: pulling requires root, the group skein, or a password/,
+      )
+    }
+    const basic = (password: string): { Authorization: string } => {
+      return { Authorization: `Basic ${btoa(`any:${password}`)}` }
+    }
+    t.like(await (await tokenFor(basic(registry.password))).json(), { token: registry.password })
+    t.is((await tokenFor(basic('guess'))).status, 401)
+    t.is(
+      (await registry.request('POST', 'web/blobs/uploads/', { headers: basic(registry.password) }))
+        .status,
+      202,
+    )
 
-test.serial('a page in a browser does not pull with its user’s rights', async (t) => {
-  await using world = await World.make()
+    const { server, password } = registry
+    t.is(await server.password('ann', { isNew: false }), password)
+    const other = await server.password('ci', { isNew: false })
+    registry.password = await server.password('ann', { isNew: true })
+    t.is((await registry.request('GET', '/v2/')).status, 200)
+    t.is((await registry.request('GET', '/v2/', { headers: basic(other) })).status, 200)
+    t.regex(
+      await (await registry.request('GET', '/v2/', { headers: basic(password) })).text(),
+      /is wrong or has been replaced/,
+    )
+    const error = await t.throwsAsync(server.password('a b', { isNew: false }))
+    t.true(isSwarmError(error, 'INVALID_ARGUMENT'))
+    await registry.stop()
+    await registry.start()
+    t.is(
+      (await registry.request('GET', '/v2/', { headers: basic(other) })).status,
+      200,
+      'after a restart',
+    )
+  },
+)
+
+test.serial('a web page cannot pull with the rights of the browser’s user', async (t) => {
+  await using registry = await TestRegistry.create()
   const local = { Authorization: 'Bearer local' }
   const raw = (header: string): Promise<string> =>
     new Promise((done) => {
@@ -428,7 +454,7 @@ test.serial('a page in a browser does not pull with its user’s rights', async 
       })
       client.write(`GET /v2/ HTTP/1.1\r\nAuthorization: Bearer local\r\n${header}\r\n\r\n`)
     })
-  t.is((await world.ask('GET', '/v2/', { headers: local })).status, 200)
+  t.is((await registry.request('GET', '/v2/', { headers: local })).status, 200)
   t.is(await raw(`Host: ${HOST}:5000`), '200')
   t.is(await raw('Host: evil.test:5000'), '401')
   t.is(await raw(`Host: ${HOST}:5000\r\nSec-Fetch-Site: cross-site`), '401')
@@ -440,24 +466,24 @@ function listening(): Promise<Server> {
 }
 
 test.serial(
-  'the endpoint takes its address when that is free, and leaves it to services',
+  'the endpoint binds its address once it is free, and yields it to services',
   async (t) => {
     const other = await listening()
-    await using world = await World.make()
-    const { server } = world
+    await using registry = await TestRegistry.create()
+    const { server } = registry
     t.regex(
       server.fault ?? '',
-      /:5000: another program listens there; .*--registry-listen 127.0.0.1:5001/,
+      /:5000: the address is in use by another program; .*--registry-listen 127.0.0.1:5001/,
     )
     other.close()
-    const untilFault = async (wanted: boolean): Promise<string> => {
-      while ((server.fault !== undefined) !== wanted) await sleep(20)
+    const untilProblem = async (expected: boolean): Promise<string> => {
+      while ((server.fault !== undefined) !== expected) await sleep(20)
       return server.fault ?? ''
     }
-    await untilFault(false)
-    t.is((await world.ask('GET', '/v2/')).status, 200)
+    await untilProblem(false)
+    t.is((await registry.request('GET', '/v2/')).status, 200)
 
-    const { fixture } = world
+    const { fixture } = registry
     if (fixture === undefined) throw new Error('no fixture')
     const ports = { Ports: [{ Protocol: 'tcp', TargetPort: 80, PublishedPort: PORT }] }
     t.is((await createService(fixture, { Name: 'registry', EndpointSpec: ports })).status, 201)
@@ -473,11 +499,11 @@ test.serial(
     const object = { ...service, endpoint: { mode: 'vip', ports: [port], virtualAddresses: [] } }
     const update = { type: 'update', table: 'services', object, version: meta.version } as const
     await fixture.swarm.proposer.propose([update as never])
-    t.regex(await untilFault(true), /service registry publishes port 5000/)
+    t.regex(await untilProblem(true), /service registry publishes port 5000/)
     ;(await listening()).close()
     const version = fixture.swarm.store.get('services', id)?.meta.version ?? 0
     await fixture.swarm.proposer.propose([{ type: 'remove', table: 'services', id, version }])
-    await untilFault(false)
-    t.is((await world.ask('GET', '/v2/')).status, 200)
+    await untilProblem(false)
+    t.is((await registry.request('GET', '/v2/')).status, 200)
   },
 )

@@ -1,7 +1,7 @@
 /**
- * This node as a registry for other engines (OCI distribution-spec 1.1), by HTTP on a loopback
- * address. A service that publishes the same port has it; so has another program that was first:
- * the node works without, says so, and tries again.
+ * Serves this node's images to other engines as a registry (OCI distribution-spec 1.1), over HTTP
+ * on a loopback address. A service that publishes the same port takes precedence, as does a program
+ * that bound it first. The node then runs without the registry, reports that, and keeps retrying.
  */
 import type { IncomingMessage } from 'node:http'
 import { AssertionError } from '../../base/assert.ts'
@@ -18,9 +18,9 @@ import { blobRoutes } from './blobs.ts'
 import { manifestRoutes } from './manifests.ts'
 import { RegistryPasswords } from './passwords.ts'
 import type { RegistryComponents, RegistryHandler } from './ports.ts'
-import { document, registryRefusal } from './replies.ts'
+import { jsonReply, registryErrorReply } from './replies.ts'
 
-/** Pauses between attempts to listen. */
+/** Backoff between attempts to listen. */
 const TIMERS = { backoffMinMs: 1_000, backoffMaxMs: 30_000 }
 
 /** A loopback address and a port. */
@@ -29,7 +29,7 @@ interface RegistryAddress {
   readonly port: number
 }
 
-/** Starts the endpoint, also when its address is taken for now. @throws STORAGE_CORRUPT */
+/** Starts the endpoint, even if its address is currently in use. @throws STORAGE_CORRUPT */
 export async function startRegistryServer(
   components: RegistryComponents,
   address: RegistryAddress,
@@ -45,15 +45,15 @@ export async function startRegistryServer(
 export class RegistryServer implements RegistryEndpoint, AsyncDisposable {
   readonly address: string
   readonly #components: RegistryComponents
-  readonly #place: RegistryAddress
+  readonly #bindAddress: RegistryAddress
   readonly #passwords: RegistryPasswords
   readonly #access: RegistryAccess
   readonly #router: Router<RegistryHandler>
   readonly #loop: RetryLoop
-  readonly #undo: () => void
-  /** While it listens. */
+  readonly #unsubscribe: () => void
+  /** Set only while the registry is listening. */
   #server: HttpServer | undefined
-  #fault: string | undefined
+  #problem: string | undefined
 
   constructor(
     components: RegistryComponents,
@@ -61,52 +61,52 @@ export class RegistryServer implements RegistryEndpoint, AsyncDisposable {
     { host, port }: RegistryAddress,
   ) {
     this.#components = components
-    this.#place = { host, port }
+    this.#bindAddress = { host, port }
     this.address = host.includes(':') ? `[${host}]:${port}` : `${host}:${port}`
     this.#passwords = passwords
     const callers = components.localCallers
     this.#access = new RegistryAccess({ passwords, callers, address: this.address })
     this.#router = new Router([
-      route('GET', '/v2', 'look', () => document({})),
+      route('GET', '/v2', 'look', () => jsonReply({})),
       ...blobRoutes(components),
       ...manifestRoutes(components),
     ])
     this.#loop = new RetryLoop(components, TIMERS, {
       isNeeded: () => (this.#server === undefined) === (this.#publisher() === undefined),
-      attempt: () => this.#follow(),
+      attempt: () => this.#reconcile(),
     })
-    this.#undo = components.onCommit((commit) => {
-      const concerns = commit.type === 'restored' || commit.changes.some(isOfService)
-      if (concerns) this.#loop.scheduleWithin(0)
+    this.#unsubscribe = components.onCommit((commit) => {
+      const isRelevant = commit.type === 'restored' || commit.changes.some(isServiceChange)
+      if (isRelevant) this.#loop.scheduleWithin(0)
     })
   }
 
   get fault(): string | undefined {
-    return this.#fault
+    return this.#problem
   }
 
   password(user: string, options: { readonly isNew: boolean }): Promise<string> {
-    return this.#passwords.of(user, options)
+    return this.#passwords.getOrCreate(user, options)
   }
 
-  /** The first attempt; others follow by themselves. */
+  /** Makes the first attempt to listen. The retry loop makes any further ones. */
   async start(): Promise<void> {
-    await this.#follow()
+    await this.#reconcile()
     this.#loop.failed()
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
-    this.#undo()
+    this.#unsubscribe()
     this.#loop.stop()
     await this.#loop.settled()
     await this.#server?.close()
   }
 
-  /** Listens, or makes way for a service. */
-  async #follow(): Promise<void> {
+  /** Starts listening, or releases the port if a service publishes it. */
+  async #reconcile(): Promise<void> {
     const publisher = this.#publisher()
     if (publisher !== undefined) {
-      this.#say(`service ${publisher} publishes port ${this.#place.port}`)
+      this.#reportProblem(`service ${publisher} publishes port ${this.#bindAddress.port}`)
       const server = this.#server
       this.#server = undefined
       await server?.close()
@@ -115,38 +115,41 @@ export class RegistryServer implements RegistryEndpoint, AsyncDisposable {
     if (this.#server !== undefined) return
     const server = new HttpServer(this.#components, {
       headers: () => ({ 'Docker-Distribution-Api-Version': 'registry/2.0' }),
-      handle: (message, signal) => this.#answer(message, signal),
+      handle: (message, signal) => this.#respond(message, signal),
     })
     try {
-      await listen(server, this.#place)
+      await listen(server, this.#bindAddress)
       this.#server = server
-      this.#fault = undefined
+      this.#problem = undefined
       this.#components.log.info({ address: this.address }, 'registry is listening')
     } catch (error) {
       await server.close()
       const isTaken = systemCode(error) === 'EADDRINUSE'
-      this.#say(isTaken ? 'another program listens there' : errorText(error))
+      this.#reportProblem(isTaken ? 'the address is in use by another program' : errorText(error))
     }
   }
 
-  /** The service that has the port, if one has. */
+  /** Returns the name of the service that publishes the registry's port, if there is one. */
   #publisher(): string | undefined {
     const services = this.#components.context()?.store.list('services') ?? []
     const isOurs = (port: { readonly protocol: string; readonly publishedPort: number }): boolean =>
-      port.protocol === 'tcp' && port.publishedPort === this.#place.port
+      port.protocol === 'tcp' && port.publishedPort === this.#bindAddress.port
     return services.find((service) => service.endpoint?.ports.some(isOurs))?.spec.Name
   }
 
-  #say(reason: string): void {
-    const other = this.#place.port + 1
-    const advice = `choose another address: skein daemon --registry-listen 127.0.0.1:${other}`
+  #reportProblem(reason: string): void {
+    const nextPort = this.#bindAddress.port + 1
+    const advice = `choose another address: skein daemon --registry-listen 127.0.0.1:${nextPort}`
     const fault = `${this.address}: ${reason}; ${advice}`
-    if (this.#fault === fault) return
-    this.#fault = fault
-    this.#components.log.warn({ reason: fault }, 'other engines cannot push and pull here')
+    if (this.#problem === fault) return
+    this.#problem = fault
+    this.#components.log.warn(
+      { reason: fault },
+      'registry is not listening, so other engines cannot push or pull',
+    )
   }
 
-  async #answer(message: IncomingMessage, signal: AbortSignal): Promise<Reply> {
+  async #respond(message: IncomingMessage, signal: AbortSignal): Promise<Reply> {
     const { method = 'GET', url = '/' } = message
     try {
       return await this.#route(message, signal)
@@ -155,8 +158,12 @@ export class RegistryServer implements RegistryEndpoint, AsyncDisposable {
       if (!isSwarmError(error) && !signal.aborted) {
         this.#components.log.error({ err: error, url }, 'registry request failed')
       }
-      const isStranger = isSwarmError(error, 'UNAUTHENTICATED')
-      return registryRefusal(error, `${method} ${url}`, isStranger ? this.#challenge(message) : {})
+      const isUnauthenticated = isSwarmError(error, 'UNAUTHENTICATED')
+      return registryErrorReply(
+        error,
+        `${method} ${url}`,
+        isUnauthenticated ? this.#challenge(message) : {},
+      )
     }
   }
 
@@ -164,12 +171,12 @@ export class RegistryServer implements RegistryEndpoint, AsyncDisposable {
     const { method = 'GET', url = '/', headers } = message
     const [path = '/', query = ''] = url.split('?', 2)
     const match = this.#router.match(method, path)
-    // Without a route the answer is a token or "not found".
+    // Without a matching route, the reply is either a token or "not found".
     const access = match?.access ?? (method === 'GET' || method === 'HEAD' ? 'look' : 'change')
     const { token, user } = await this.#access.admit(message, access === 'look' ? 'pull' : 'push')
-    if (path === '/token') return document({ token, access_token: token })
+    if (path === '/token') return jsonReply({ token, access_token: token })
     if (headers.authorization === undefined) {
-      throw new SwarmError('UNAUTHENTICATED', 'registry: ask for a token first')
+      throw new SwarmError('UNAUTHENTICATED', 'registry: request a token first')
     }
     if (match === undefined) throw new SwarmError('NOT_FOUND', 'page not found')
     return await match.handler({
@@ -179,19 +186,19 @@ export class RegistryServer implements RegistryEndpoint, AsyncDisposable {
       headers,
       body: bodyOf(message),
       signal,
-      asker: { user, command: 'registry push' },
+      requester: { user, command: 'registry push' },
       isSelf: () => this.#access.isSelf(message),
     })
   }
 
-  /** Where to get a token: at the address by which the client came, which may be a tunnel's. */
+  /** Points the client to the token URL on the host that it used, which may be a tunnel. */
   #challenge({ headers }: IncomingMessage): Readonly<Record<string, string>> {
     const host = /^[\w.:[\]-]+$/.exec(headers.host ?? '')?.[0] ?? this.address
     return { 'WWW-Authenticate': `Bearer realm="http://${host}/token",service="skein"` }
   }
 }
 
-function isOfService({ table }: { readonly table: string }): boolean {
+function isServiceChange({ table }: { readonly table: string }): boolean {
   return table === 'services'
 }
 

@@ -1,6 +1,6 @@
 /**
- * Answers in the words of registries: OCI distribution-spec 1.1, "Error Codes". Clients print the
- * message of a status below 500 only.
+ * Replies in the registry format: OCI distribution-spec 1.1, "Error Codes". Clients print the
+ * message only if the status is below 500.
  */
 import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
 import type { ErrorCode } from '../../base/errors.ts'
@@ -9,8 +9,8 @@ import { HTTP_STATUS } from '../http/status.ts'
 
 type Headers = Readonly<Record<string, string | number>>
 
-/** Status and code of errors that mean the same everywhere. */
-const REFUSALS: Partial<Record<ErrorCode, readonly [number, string]>> = {
+/** Status and registry code for errors that do not depend on the route. */
+const ERROR_CODES: Partial<Record<ErrorCode, readonly [number, string]>> = {
   UNAUTHENTICATED: [401, 'UNAUTHORIZED'],
   PERMISSION_DENIED: [403, 'DENIED'],
   FAILED_PRECONDITION: [409, 'DENIED'],
@@ -20,8 +20,8 @@ const REFUSALS: Partial<Record<ErrorCode, readonly [number, string]>> = {
   UNIMPLEMENTED: [405, 'UNSUPPORTED'],
 }
 
-/** Codes for what is not there and for what is wrong, by path; the first that fits. */
-const SUBJECTS: readonly (readonly [RegExp, string, string])[] = [
+/** Registry codes for "not found" and "invalid", by request line. The first match wins. */
+const CODES_BY_PATH: readonly (readonly [RegExp, string, string])[] = [
   [/\/blobs\/uploads/, 'BLOB_UPLOAD_UNKNOWN', 'DIGEST_INVALID'],
   [/\/blobs\//, 'BLOB_UNKNOWN', 'DIGEST_INVALID'],
   [/^PUT .*\/manifests\//, 'MANIFEST_BLOB_UNKNOWN', 'MANIFEST_INVALID'],
@@ -29,31 +29,38 @@ const SUBJECTS: readonly (readonly [RegExp, string, string])[] = [
   [/./, 'NAME_UNKNOWN', 'NAME_INVALID'],
 ]
 
-/** The error body for any thrown value; `asked` is method and path. */
-export function registryRefusal(error: unknown, asked: string, headers: Headers = {}): Reply {
+/** Converts any thrown value to an error body. `requestLine` is the method and path. */
+export function registryErrorReply(
+  error: unknown,
+  requestLine: string,
+  headers: Headers = {},
+): Reply {
   const code = isSwarmError(error) ? error.code : 'INTERNAL'
-  const [, missing, wrong] = SUBJECTS.find(([form]) => form.test(asked)) ?? [
+  const [, missing, invalid] = CODES_BY_PATH.find(([pattern]) => pattern.test(requestLine)) ?? [
     '',
     'UNKNOWN',
     'UNKNOWN',
   ]
-  const special = { NOT_FOUND: missing, INVALID_ARGUMENT: wrong } as Partial<
+  const special = { NOT_FOUND: missing, INVALID_ARGUMENT: invalid } as Partial<
     Record<ErrorCode, string>
   >
-  const [status, word] = REFUSALS[code] ?? [HTTP_STATUS[code], special[code] ?? 'UNKNOWN']
-  return document({ errors: [{ code: word, message: errorText(error) }] }, status, headers)
+  const [status, registryCode] = ERROR_CODES[code] ?? [
+    HTTP_STATUS[code],
+    special[code] ?? 'UNKNOWN',
+  ]
+  return jsonReply({ errors: [{ code: registryCode, message: errorText(error) }] }, status, headers)
 }
 
-/** A JSON body. */
-export function document(value: object, status = 200, headers: Headers = {}): Reply {
-  return content(Buffer.from(JSON.stringify(value)), {
+/** Builds a reply with a JSON body. */
+export function jsonReply(value: object, status = 200, headers: Headers = {}): Reply {
+  return bytesReply(Buffer.from(JSON.stringify(value)), {
     status,
     headers: { 'Content-Type': 'application/json', ...headers },
   })
 }
 
-/** A body that is in memory. */
-export function content(
+/** Builds a reply from bytes in memory. */
+export function bytesReply(
   bytes: Uint8Array,
   { status = 200, headers }: { readonly status?: number; readonly headers: Headers },
 ): Reply {
@@ -65,13 +72,12 @@ export function content(
   }
 }
 
-/** A status that says all, with its headers. */
-export function done(status: number, headers: Headers = {}): Reply {
+/** Builds a reply with headers but no body. */
+export function emptyReply(status: number, headers: Headers = {}): Reply {
   const length = status === 204 ? {} : { 'Content-Length': 0 }
   return { type: 'bytes', status, headers: { ...length, ...headers } }
 }
 
-/** The error for what is not there. */
-export function unknown(what: string): SwarmError {
-  return new SwarmError('NOT_FOUND', what)
+export function notFound(message: string): SwarmError {
+  return new SwarmError('NOT_FOUND', message)
 }

@@ -1,11 +1,10 @@
 /**
- * Secrets and configs as Docker's API shows them. A secret's content is never given back. Source:
- * exchanges 303 to 314 of those that were recorded with dockerd.
+ * Converts secrets and configs to Docker's API format. A secret's content is never returned.
+ * Source: recorded dockerd exchanges 303 to 314.
  */
 import type { Config } from '../../store/tables/configs.ts'
 import type { Secret } from '../../store/tables/secrets.ts'
 
-/** One secret or config. */
 export function fileJson(file: Secret | Config): object {
   const { Name, Labels = {}, Templating } = file.spec
   return {

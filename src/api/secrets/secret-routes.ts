@@ -1,4 +1,4 @@
-/** `/secrets*` and `/configs*`: the same routes for two kinds of files. */
+/** `/secrets*` and `/configs*`, which share the same handlers. */
 import { identifierFrom } from '../../base/identifiers.ts'
 import {
   createFile,
@@ -22,7 +22,6 @@ import { decodeFile } from './secret-schema.ts'
 
 const FILE_FILTERS = ['id', 'name', 'names', 'label'] as const
 
-/** Routes of secrets and configs. */
 export function fileRoutes(components: ApiComponents): readonly Route[] {
   return (['secrets', 'configs'] as const).flatMap((table) => {
     const files = new FileHandlers(components, table)
@@ -67,7 +66,7 @@ class FileHandlers {
   async create(request: ApiRequest): Promise<Reply> {
     const { store, propose } = requireWriter(this.#components, request)
     const { spec, content = new Uint8Array() } = decodeFile(await jsonBody(request))
-    // The same request again means the same file and has its first result.
+    // A retried request yields the same ID and gets the result of the first attempt.
     const id = identifierFrom(nounOf(this.#table), request.requestId)
     await propose(createFile(store, this.#table, { id, spec, content }))
     return json({ ID: id }, 201)

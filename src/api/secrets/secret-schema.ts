@@ -10,10 +10,9 @@ import { driver, labels } from '../http/schema-fields.ts'
 
 const text = z.string()
 
-/** Base64 of the alphabet with `+` and `/`, as Go's clients write bytes. */
+/** Standard Base64 (with `+` and `/`), in which Go clients encode bytes. */
 const BASE64 = /^(?:[A-Za-z0-9+/]{4})*(?:[A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=)?$/
 
-/** What clients send of a secret or config. */
 export const fileBody = z
   .looseObject({
     Name: text,
@@ -25,17 +24,17 @@ export const fileBody = z
   .exactPartial()
   .extend({ Name: text.default('') })
 
-/** A secret or config as a client wants it; `content` is undefined when the body has none. */
-interface SentFile {
+/** A decoded secret or config. `content` is undefined if the body has no data. */
+interface DecodedFile {
   readonly spec: FileSpec
   readonly content: Uint8Array | undefined
 }
 
-/** @throws INVALID_ARGUMENT; UNIMPLEMENTED for a secret that a plugin would have to keep */
-export function decodeFile(value: unknown): SentFile {
+/** @throws INVALID_ARGUMENT, or UNIMPLEMENTED for a secret that needs a driver plugin */
+export function decodeFile(value: unknown): DecodedFile {
   const { Name, Labels, Data, Driver, Templating } = decode(fileBody, value)
   if (Driver !== undefined) {
-    const message = `secret ${Name}: secret drivers are not supported; give its content instead`
+    const message = `secret ${Name}: secret drivers are not supported; provide the content instead`
     throw new SwarmError('UNIMPLEMENTED', message)
   }
   return {
@@ -44,11 +43,11 @@ export function decodeFile(value: unknown): SentFile {
       ...(Labels === undefined ? {} : { Labels }),
       ...(Templating === undefined ? {} : { Templating: { Name: '', ...Templating } }),
     },
-    content: Data === undefined ? undefined : bytesOf(Data),
+    content: Data === undefined ? undefined : decodeBase64(Data),
   }
 }
 
-function bytesOf(data: string): Uint8Array {
+function decodeBase64(data: string): Uint8Array {
   const encoded = data.replaceAll(/[\r\n]/g, '')
   if (BASE64.test(encoded)) return new Uint8Array(Buffer.from(encoded, 'base64'))
   throw new SwarmError('INVALID_ARGUMENT', 'Data: must be base64')

@@ -1,4 +1,4 @@
-/** Secrets and configs over the API: the answers that dockerd gives, and what services may name. */
+/** Tests that secrets and configs behave as with dockerd, and how services refer to them. */
 import test from 'ava'
 import type { ExecutionContext } from 'ava'
 import { manager } from '../../cli/testing/skein.ts'
@@ -16,45 +16,45 @@ async function swarm(t: ExecutionContext): Promise<{ readonly call: Call; readon
   return { call, path: fixture.socketPath }
 }
 
-async function make(call: Call, kind: string, body: object): Promise<string> {
-  const answer = await call('POST', `/${kind}/create`, body)
-  return (answer.json() as { readonly ID: string }).ID
+async function createFile(call: Call, kind: string, body: object): Promise<string> {
+  const response = await call('POST', `/${kind}/create`, body)
+  return (response.json() as { readonly ID: string }).ID
 }
 
-test('secrets and configs are made, found, labelled and removed as with dockerd', async (t) => {
+test('secrets and configs are created, found, labelled and removed as with dockerd', async (t) => {
   const { call, path } = await swarm(t)
   const events = await open(path, { path: '/events' })
   for (const kind of ['secrets', 'configs']) {
     const noun = kind.slice(0, -1)
     const body = { Name: 'one', Labels: { a: 'b' }, Data: base64('x\0y') }
-    const made = await call('POST', `/${kind}/create`, body)
-    t.is(made.status, 201, made.text)
-    const { ID } = made.json() as { readonly ID: string }
-    await make(call, kind, { Name: 'other', Data: 'eA==', Templating: { Name: 'golang' } })
+    const created = await call('POST', `/${kind}/create`, body)
+    t.is(created.status, 201, created.text)
+    const { ID } = created.json() as { readonly ID: string }
+    await createFile(call, kind, { Name: 'other', Data: 'eA==', Templating: { Name: 'golang' } })
     const again = await call('POST', `/${kind}/create`, body)
     t.is(again.status, 409)
     t.deepEqual(again.json(), { message: `${noun} one already exists` })
 
-    const seen = (await call('GET', `/${kind}/${ID.slice(0, 9)}`)).json() as {
+    const inspected = (await call('GET', `/${kind}/${ID.slice(0, 9)}`)).json() as {
       readonly Version: { readonly Index: number }
       readonly Spec: object
     }
     const Data = kind === 'configs' ? { Data: body.Data } : {}
-    t.deepEqual(seen.Spec, { Name: 'one', Labels: { a: 'b' }, ...Data })
+    t.deepEqual(inspected.Spec, { Name: 'one', Labels: { a: 'b' }, ...Data })
     const list = async (filters: object): Promise<unknown[]> => {
       const query = encodeURIComponent(JSON.stringify(filters))
       return (await call('GET', `/${kind}?filters=${query}`)).json() as unknown[]
     }
     t.is((await list({ name: ['o'] })).length, 2)
     t.is((await list({ names: ['o'] })).length, 0)
-    t.deepEqual(await list({ label: ['a=b'], id: [ID] }), [seen])
+    t.deepEqual(await list({ label: ['a=b'], id: [ID] }), [inspected])
 
-    const version = seen.Version.Index
-    const update = (change: object, at: number): Promise<TestAnswer> =>
-      call('POST', `/${kind}/one/update?version=${at}`, { Name: 'one', ...change })
+    const version = inspected.Version.Index
+    const update = (change: object, atVersion: number): Promise<TestAnswer> =>
+      call('POST', `/${kind}/one/update?version=${atVersion}`, { Name: 'one', ...change })
     for (const change of [{ Data: base64('other') }, { Name: 'two' }]) {
-      const refused = await update(change, version)
-      t.deepEqual(refused.json(), { message: 'only updates to Labels are allowed' })
+      const rejection = await update(change, version)
+      t.deepEqual(rejection.json(), { message: 'only updates to Labels are allowed' })
     }
     t.is((await update({ Labels: { c: 'd' }, Data: body.Data }, version)).status, 200)
     t.is((await update({}, version)).status, 409)
@@ -69,7 +69,7 @@ test('secrets and configs are made, found, labelled and removed as with dockerd'
     text += chunk
     if (text.split('\n').length > 8) break
   }
-  const told = text
+  const reported = text
     .trim()
     .split('\n')
     .map((line) => {
@@ -82,37 +82,37 @@ test('secrets and configs are made, found, labelled and removed as with dockerd'
     })
   const actions = ['create one', 'create other', 'update one', 'remove one']
   t.deepEqual(
-    told,
-    ['secret', 'config'].flatMap((kind) => actions.map((one) => `${kind} ${one}`)),
+    reported,
+    ['secret', 'config'].flatMap((kind) => actions.map((action) => `${kind} ${action}`)),
   )
 })
 
-test('what dockerd refuses of secrets and configs is refused, and what nobody would obey', async (t) => {
+test('invalid secrets and configs are rejected as by dockerd, and so are unsupported drivers', async (t) => {
   const { call } = await swarm(t)
-  const refusal = async (kind: string, body: object): Promise<string> => {
-    const answer = await call('POST', `/${kind}/create`, { Name: 'x', Data: 'eA==', ...body })
-    t.true(answer.status >= 400, answer.text)
-    return (answer.json() as { readonly message: string }).message
+  const errorMessage = async (kind: string, body: object): Promise<string> => {
+    const response = await call('POST', `/${kind}/create`, { Name: 'x', Data: 'eA==', ...body })
+    t.true(response.status >= 400, response.text)
+    return (response.json() as { readonly message: string }).message
   }
   const large = Buffer.alloc(512_000).toString('base64')
   const limit = 'data must be larger than 0 and less than'
-  t.is(await refusal('secrets', { Data: large }), `secret ${limit} 512000 bytes`)
-  t.is(await refusal('configs', { Data: '' }), `config ${limit} 1024000 bytes`)
+  t.is(await errorMessage('secrets', { Data: large }), `secret ${limit} 512000 bytes`)
+  t.is(await errorMessage('configs', { Data: '' }), `config ${limit} 1024000 bytes`)
   t.is((await call('POST', '/configs/create', { Name: 'x', Data: large })).status, 201)
-  t.is(await refusal('secrets', { Data: '!' }), 'Data: must be base64')
-  t.is(await refusal('secrets', { Name: '' }), 'name must be provided')
+  t.is(await errorMessage('secrets', { Data: '!' }), 'Data: must be base64')
+  t.is(await errorMessage('secrets', { Name: '' }), 'name must be provided')
   for (const Name of ['-x', 'x.', 'a b', 'x'.repeat(65)]) {
-    t.regex(await refusal('secrets', { Name }), /^invalid name, only 64 \[a-zA-Z0-9-_\.\]/)
+    t.regex(await errorMessage('secrets', { Name }), /^invalid name, only 64 \[a-zA-Z0-9-_\.\]/)
   }
-  t.regex(await refusal('secrets', { Driver: { Name: 'vault' } }), /drivers are not supported/)
-  t.regex(await refusal('configs', { Templating: { Name: 'jinja' } }), /use "golang"/)
+  t.regex(await errorMessage('secrets', { Driver: { Name: 'vault' } }), /drivers are not supported/)
+  t.regex(await errorMessage('configs', { Templating: { Name: 'jinja' } }), /use "golang"/)
 })
 
-test('a service names secrets and configs that are there, each in a place of its own', async (t) => {
+test('a service must refer to existing secrets and configs, each with a distinct target', async (t) => {
   const { call } = await swarm(t)
   const ids = {
-    db: await make(call, 'secrets', { Name: 'db', Data: 'eA==' }),
-    site: await make(call, 'configs', { Name: 'site', Data: 'eA==' }),
+    db: await createFile(call, 'secrets', { Name: 'db', Data: 'eA==' }),
+    site: await createFile(call, 'configs', { Name: 'site', Data: 'eA==' }),
   }
   const secret = (File?: object, SecretID = ids.db, SecretName = 'db') => {
     return { SecretID, SecretName, ...(File === undefined ? {} : { File }) }
@@ -122,30 +122,30 @@ test('a service names secrets and configs that are there, each in a place of its
     const ContainerSpec = { Image: 'web:1', Secrets, Configs }
     return call('POST', '/services/create', { Name: 'web', TaskTemplate: { ContainerSpec } })
   }
-  const refused = async (...lists: Parameters<typeof create>): Promise<string> => {
-    const answer = await create(...lists)
-    t.is(answer.status, 400)
-    return (answer.json() as { readonly message: string }).message
+  const rejection = async (...lists: Parameters<typeof create>): Promise<string> => {
+    const response = await create(...lists)
+    t.is(response.status, 400)
+    return (response.json() as { readonly message: string }).message
   }
   const file = { Name: 'db' }
-  t.is(await refused([secret(file, 'unknown')]), 'secret not found: db')
+  t.is(await rejection([secret(file, 'unknown')]), 'secret not found: db')
   t.is(
-    await refused([secret(file, ids.db, 'a'), secret({ Name: 'b' }, ids.db, 'b')]),
+    await rejection([secret(file, ids.db, 'a'), secret({ Name: 'b' }, ids.db, 'b')]),
     'secrets not found: a, b',
   )
-  t.is(await refused([secret(file, '')]), 'malformed secret reference')
-  t.is(await refused([secret()]), 'malformed secret reference, no target provided')
+  t.is(await rejection([secret(file, '')]), 'malformed secret reference')
+  t.is(await rejection([secret()]), 'malformed secret reference, no target provided')
   t.is(
-    await refused([secret({})]),
+    await rejection([secret({})]),
     'malformed file secret reference, invalid target file name provided',
   )
   t.is(
-    await refused([secret(file), secret({ Name: '/run/secrets/db' })]),
+    await rejection([secret(file), secret({ Name: '/run/secrets/db' })]),
     "secret references 'db' and 'db' have a conflicting target: '/run/secrets/db'",
   )
-  t.regex(await refused([secret(file)], [config('/run/secrets/db')]), /conflicting target/)
+  t.regex(await rejection([secret(file)], [config('/run/secrets/db')]), /conflicting target/)
   t.is(
-    await refused([secret({ ...file, UID: 'root' })]),
+    await rejection([secret({ ...file, UID: 'root' })]),
     'secret db: owner "root" must be a number between 0 and 2147483647',
   )
 
@@ -154,20 +154,20 @@ test('a service names secrets and configs that are there, each in a place of its
     ['/secrets/db', "secret 'db' is in use by the following service: web"],
     ['/configs/site', "config 'site' is in use by the following service: web"],
   ] as const) {
-    const answer = await call('DELETE', path)
-    t.is(answer.status, 400)
-    t.deepEqual(answer.json(), { message })
+    const response = await call('DELETE', path)
+    t.is(response.status, 400)
+    t.deepEqual(response.json(), { message })
   }
   t.is((await call('DELETE', '/services/web')).status, 200)
   t.is((await call('DELETE', '/secrets/db')).status, 204)
   t.is((await create(null, [{ ConfigID: 'x', ConfigName: 'x', Runtime: {} }])).status, 201)
 })
 
-test('no backup is made that is too large to be restored', async (t) => {
+test('a backup that would be too large to restore is refused', async (t) => {
   const { call } = await swarm(t)
   const Data = base64('x'.repeat(1_020_000))
   for (let index = 0; index < 66; index += 1)
-    await make(call, 'configs', { Name: `c${index}`, Data })
+    await createFile(call, 'configs', { Name: `c${index}`, Data })
   const { text } = await call('GET', '/skein/backup')
   t.regex(text.slice(0, 200), /too large to be restored; the limit is 67108864 bytes/)
 })

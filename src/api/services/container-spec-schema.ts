@@ -1,6 +1,6 @@
 /**
- * The container of a task as clients describe it. Members that Skein does not act on are here for
- * their names and types. Source: Docker Engine API 1.50, `ContainerSpec`.
+ * The schema of a task's container. Fields that Skein does not act on are included so that their
+ * names and types are checked. Source: Docker Engine API 1.50, `ContainerSpec`.
  */
 import { z } from 'zod'
 import {
@@ -46,7 +46,6 @@ export const mount = z.looseObject({
   ClusterOptions: z.looseObject({}).exactOptional(),
 })
 
-/** How a container is checked. */
 export const healthcheck = z
   .looseObject({
     Test: stringList,
@@ -88,14 +87,13 @@ const config = z.looseObject({
   ConfigName: text.default(''),
 })
 
-/** A limit of a process. */
+/** A process resource limit. */
 export const ulimit = z.looseObject({
   Name: text.default(''),
   Soft: integer.default(0),
   Hard: integer.default(0),
 })
 
-/** What runs in the container of a task. */
 export const containerSpec = z
   .looseObject({
     Image: text,

@@ -1,8 +1,9 @@
 /**
- * Pins a service's image to the digest that its tag means now, so that all replicas run the same
- * bytes wherever and whenever they start. The docker CLI does this itself (it asks
- * `/distribution`); what arrives unpinned is pinned here. A service whose image no node has yet is
- * accepted, and its tasks wait for the image. Source: moby `daemon/cluster/services.go`.
+ * Pins a service's image to the current digest of its tag, so that all replicas run the same
+ * content wherever and whenever they start. The docker CLI does this itself through
+ * `/distribution`; images that arrive unpinned are pinned here. A service whose image is not on any
+ * node yet is accepted, and its tasks wait for the image. Source: moby
+ * `daemon/cluster/services.go`.
  */
 import { deadline } from '../../base/deadline.ts'
 import { errorText, isSwarmError } from '../../base/errors.ts'
@@ -15,25 +16,24 @@ import type { ServiceSpec, TaskSpec } from '../../store/specs/spec.ts'
 import type { ApiComponents } from '../ports.ts'
 import { decodeRegistryAuth } from '../images/registry-auth.ts'
 
-/** How long the swarm may be asked for an image, in milliseconds; then it counts as unknown. */
-const IMAGE_RESOLVE_MS_MAX = 5000
+/** Timeout for resolving an image in the swarm. After it, the image counts as unknown. */
+const RESOLVE_TIMEOUT_MS = 5000
 
-/** An image's whole id, which always means the same bytes. */
+/** A full image ID, which always refers to the same content. */
 const IMAGE_ID = /^(sha256:)?[0-9a-f]{64}$/
 
-/** A name's tag; a registry's port has a path behind it. */
+/** Matches a tag but not a registry's port, which is followed by a path. */
 const TAG = /:[^/]+$/
 
-/** A name that stands beside the digest that it means, as the docker CLI sends it. */
+/** A tagged name followed by its digest, as the docker CLI sends it. */
 const PINNED_NAME = /^(.+:[^/:@]+)@(sha256:[0-9a-f]{64})$/
 
-/** The result of `pinImage`. */
 interface PinnedSpec {
   readonly spec: ServiceSpec
   readonly warnings: readonly string[]
 }
 
-/** The spec with its image pinned, if that image is known. @throws ABORTED */
+/** Returns the spec with its image pinned, if the image can be resolved. @throws ABORTED */
 export async function pinImage(
   components: ApiComponents,
   spec: ServiceSpec,
@@ -42,15 +42,15 @@ export async function pinImage(
   const template = spec.TaskTemplate
   const image = template.ContainerSpec.Image
   const credentials = decodeRegistryAuth(template.ContainerSpec[CREDENTIALS] ?? '')
-  const asked = { signal, credentials }
+  const options = { signal, credentials }
   const [, name, digest] = PINNED_NAME.exec(image) ?? []
   if (name !== undefined) {
-    const found = await resolveImage(components, name, asked)
-    const isMeant = found !== undefined && !isSwarmError(found) && found.digest === digest
-    return { spec, warnings: isMeant ? originWarnings(components, name, found) : [] }
+    const found = await tryResolveImage(components, name, options)
+    const isSameDigest = found !== undefined && !isSwarmError(found) && found.digest === digest
+    return { spec, warnings: isSameDigest ? originWarnings(components, name, found) : [] }
   }
   if (image === '' || image.includes('@') || IMAGE_ID.test(image)) return { spec, warnings: [] }
-  const resolved = await resolveImage(components, image, asked)
+  const resolved = await tryResolveImage(components, image, options)
   if (resolved === undefined || isSwarmError(resolved)) {
     return { spec, warnings: [unknownImageWarning(image, resolved)] }
   }
@@ -72,7 +72,7 @@ function withSupportedPlatforms(components: ApiComponents, spec: ServiceSpec): S
   return { ...spec, TaskTemplate: { ...template, Placement } }
 }
 
-/** The template with its image's digest, and the platforms that the image has. */
+/** Returns the template with the image's digest and platforms filled in. */
 export function pinTemplate(template: TaskSpec, { digest, platforms }: ResolvedImage): TaskSpec {
   const { ContainerSpec, Placement = {} } = template
   const image = ContainerSpec.Image
@@ -89,35 +89,35 @@ export function pinTemplate(template: TaskSpec, { digest, platforms }: ResolvedI
   }
 }
 
-/** Asks the swarm for a reference, for a limited time; else resolves to why it is unknown. */
-async function resolveImage(
+/** Resolves a reference in the swarm. If it cannot be resolved, returns the error instead. */
+async function tryResolveImage(
   components: ApiComponents,
   reference: string,
-  options: AskOptions,
+  options: ResolveOptions,
 ): Promise<ResolvedImage | SwarmError | undefined> {
   try {
-    return await askForImage(components, reference, options)
+    return await resolveReference(components, reference, options)
   } catch (error) {
-    if (options.signal.aborted || !isSwarmError(error) || !isUnknown(error)) throw error
+    if (options.signal.aborted || !isSwarmError(error) || !isUnresolvedError(error)) throw error
     components.log.debug({ image: reference, err: errorText(error) }, 'image not resolved')
     return error
   }
 }
 
-type AskOptions = RegistryOptions & { readonly signal: AbortSignal }
+type ResolveOptions = RegistryOptions & { readonly signal: AbortSignal }
 
-/** What a reference means, asked for a limited time. @throws why nobody can say it */
-export async function askForImage(
+/** Resolves a reference, with a timeout. @throws the reason why it cannot be resolved */
+export async function resolveReference(
   { clock, images }: ApiComponents,
   reference: string,
-  { signal, credentials }: AskOptions,
+  { signal, credentials }: ResolveOptions,
 ): Promise<ResolvedImage | undefined> {
-  using limit = deadline(clock, IMAGE_RESOLVE_MS_MAX, `image ${reference}`, signal)
+  using limit = deadline(clock, RESOLVE_TIMEOUT_MS, `image ${reference}`, signal)
   return await images.resolve(reference, { signal: limit.signal, credentials })
 }
 
-/** Whether an error leaves open what a reference means. */
-export function isUnknown(error: unknown): boolean {
+/** Reports whether an error only means that the reference could not be resolved. */
+export function isUnresolvedError(error: unknown): boolean {
   return (
     isSwarmError(error, 'NOT_FOUND') ||
     isSwarmError(error, 'PERMISSION_DENIED') ||
@@ -126,7 +126,7 @@ export function isUnknown(error: unknown): boolean {
   )
 }
 
-/** No manager was given the name, so who has it elsewhere says what runs. */
+/** Warns if no manager has an image by this name, because another node then decides what runs. */
 function originWarnings(
   components: ApiComponents,
   image: string,
@@ -135,11 +135,11 @@ function originWarnings(
   if (origin === undefined) return []
   const { nodeId = '' } = origin
   const hostname = components.context()?.store.get('nodes', nodeId)?.description.hostname
-  const whence =
-    nodeId === '' ? 'was fetched by this node before' : `comes from node ${hostname ?? nodeId}`
+  const source =
+    nodeId === '' ? 'was fetched earlier by this node' : `comes from node ${hostname ?? nodeId}`
   return [
-    `image ${image} ${whence}: no manager has an image under this name. ` +
-      'Load it on a manager to decide for all nodes what the name means.',
+    `image ${image} ${source}: no manager has an image with this name. ` +
+      'Load it on a manager so that all nodes use the same image.',
   ]
 }
 
@@ -147,14 +147,14 @@ function unknownImageWarning(image: string, reason: SwarmError | undefined): str
   if (isSwarmError(reason, 'PERMISSION_DENIED')) return reason.message
   return (
     `image ${image} is on no node that can be reached, so its digest is not recorded. ` +
-    'Its tasks are tried again until a node has it; nodes may then run different versions of it.' +
+    'Its tasks are retried until a node has it; nodes may then run different versions of it.' +
     hubAdvice(image)
   )
 }
 
-/** No node looks for a name without a registry outside the swarm, as Docker does. */
+/** Unlike Docker, nodes never look outside the swarm for a name that has no registry host. */
 function hubAdvice(image: string): string {
   if (registryHost(image) !== undefined) return ''
   const path = image.includes('/') ? image : `library/${image}`
-  return ` To take it from Docker Hub, name it docker.io/${path}.`
+  return ` To pull it from Docker Hub, name it docker.io/${path}.`
 }

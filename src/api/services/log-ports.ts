@@ -1,14 +1,13 @@
-/** Logs as the API reads them, of one container or of the whole swarm. */
+/** Types for reading logs, from one container or from the whole swarm. */
 
-/** What a client asks of logs. */
 export interface LogOptions {
   readonly stdout: boolean
   readonly stderr: boolean
-  /** Go on with what is written from now on, until the signal aborts. */
+  /** Keeps streaming new records until the signal aborts. */
   readonly follow: boolean
-  /** Last records per task; undefined = all. */
+  /** Number of most recent records per task. If undefined, all records are returned. */
   readonly tail?: number
-  /** Wall time in milliseconds; records before it are left out. */
+  /** Omits records older than this wall-clock time. */
   readonly sinceMs?: number
   readonly signal: AbortSignal
 }
@@ -19,8 +18,8 @@ export interface LogRecord {
   readonly nodeId: string
   readonly serviceId: string
   readonly stream: 'stdout' | 'stderr'
-  /** RFC 3339 */
+  /** An RFC 3339 timestamp. */
   readonly timestamp: string
-  /** With its newline, if it had one. */
+  /** Includes the trailing newline, if there was one. */
   readonly line: Uint8Array
 }

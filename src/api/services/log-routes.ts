@@ -1,7 +1,7 @@
 /**
- * Logs of services and tasks in Docker's framing: an 8-byte header (stream, three zeros, length)
- * before each record; with a terminal, the bytes alone. The details stand after the timestamp.
- * Source: Docker Engine API, "Stream format".
+ * Serves logs in Docker's stream format: each record has an 8-byte header (stream, three zeros,
+ * length), except with a terminal. Details follow the timestamp. Source: Docker Engine API, "Stream
+ * format".
  */
 import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
 import type { TaskSpec } from '../../store/specs/spec.ts'
@@ -16,7 +16,6 @@ import { route } from '../http/router.ts'
 import type { Route } from '../http/router.ts'
 import { FRAME_STREAMS, frame, streamType } from '../http/stream-frames.ts'
 
-/** Routes of logs. */
 export function logRoutes(components: ApiComponents): readonly Route[] {
   return [
     route('GET', '/services/{id}/logs', 'look', (request) => {
@@ -33,7 +32,6 @@ export function logRoutes(components: ApiComponents): readonly Route[] {
   ]
 }
 
-/** The route of one container's log. */
 export function containerLogRoutes(components: ApiComponents): readonly Route[] {
   return [
     route('GET', '/containers/{name}/logs', 'look', (request) =>
@@ -47,9 +45,9 @@ function containerLogs({ containers, work }: ApiComponents, request: ApiRequest)
   if (work === undefined) throw new SwarmError('UNIMPLEMENTED', 'logs: not available on this node')
   const untilMs = timeParameter(request, 'until') ?? 0
   const records = work.logs(container, logOptions(request))
-  const wanted = untilMs === 0 ? records : recordsUntil(records, untilMs)
+  const selected = untilMs === 0 ? records : recordsUntil(records, untilMs)
   const { TTY: isTerminal = false } = container.task.spec.ContainerSpec
-  return logReply(request, { records: wanted, isTerminal, hasOrigin: false })
+  return logReply(request, { records: selected, isTerminal, hasOrigin: false })
 }
 
 async function* recordsUntil(
@@ -75,17 +73,17 @@ function taskLogs(
   return logReply(request, { records, isTerminal, hasOrigin: flag(request, 'details') })
 }
 
-/** Lines, and how they are to be shown. */
-interface ShownLogs {
+/** Log records and how to format them. */
+interface LogOutput {
   readonly records: AsyncIterable<LogRecord>
   readonly isTerminal: boolean
-  /** Whether each says of which task it is. */
+  /** Whether each line identifies its task. */
   readonly hasOrigin: boolean
 }
 
 function logReply(
   request: ApiRequest,
-  { records, isTerminal: terminal, hasOrigin: details }: ShownLogs,
+  { records, isTerminal: terminal, hasOrigin: details }: LogOutput,
 ): Reply {
   return {
     type: 'stream',
@@ -100,7 +98,7 @@ function logReply(
   }
 }
 
-/** @throws INVALID_ARGUMENT when neither stream is asked for, in Docker's words */
+/** @throws INVALID_ARGUMENT with Docker's message if neither stream is requested */
 function logOptions(request: ApiRequest): LogOptions {
   const stdout = flag(request, 'stdout')
   const stderr = flag(request, 'stderr')
@@ -135,7 +133,7 @@ async function* encode(
       const payload = Buffer.concat([Buffer.from(prefix(record, options)), record.line])
       yield options.terminal ? payload : frame(FRAME_STREAMS[record.stream], payload)
     }
-    // The records also end when the daemon stops, which a client must not take for the log's end.
+    // The records also end when the daemon stops. A client must not mistake that for the log's end.
     options.signal.throwIfAborted()
   } catch (error) {
     if (!isSwarmError(error)) throw error

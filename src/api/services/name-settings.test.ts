@@ -22,16 +22,16 @@ test('a service is refused with the name of the setting and the bad value', asyn
     [{ Hostname: 'web\n10.0.0.2 bank' }, 'hostname "web\\n'],
     [{ Hostname: '{{ .Node.ID }} bank' }, 'hostname "{{ .Node.ID }} bank"'],
   ] as const) {
-    const answer = await createService(fixture, { Name: 'web', ...template(container) })
-    t.is(answer.status, 400, start)
-    t.true((answer.json() as { message: string }).message.startsWith(start), answer.text)
+    const response = await createService(fixture, { Name: 'web', ...template(container) })
+    t.is(response.status, 400, start)
+    t.true((response.json() as { message: string }).message.startsWith(start), response.text)
   }
-  const fine = template({
+  const valid = template({
     Hostname: '{{ .Service.Name }}-{{ .Task.Slot }}.example',
     Hosts: ['10.0.0.1 db db.example', 'fd00::1\tsix', 'host-gateway host.docker.internal'],
     DNSConfig: { Nameservers: ['10.0.0.1', 'fe80::1%eth0'], Search: ['.'], Options: ['ndots:2'] },
   })
-  t.is((await createService(fixture, { Name: 'web', ...fine })).status, 201)
+  t.is((await createService(fixture, { Name: 'web', ...valid })).status, 201)
 })
 
 test('an update may keep a bad value that an earlier release stored, but not add one', async (t) => {
