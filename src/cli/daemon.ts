@@ -311,11 +311,11 @@ function parseRegistryListen(text = REGISTRY_LISTEN_DEFAULT): DaemonOptions['reg
   throw invalidFlag('registry-listen', text, rule)
 }
 
-function nodeResources(texts: readonly string[]): readonly GenericResource[] {
-  const found = parseNodeResources(texts)
+function nodeResources(values: readonly string[]): readonly GenericResource[] {
+  const found = parseNodeResources(values)
   if (found !== undefined) return found
   const rule = 'must be KIND=NUMBER, or KIND=NAME for each unit; a kind cannot use both forms'
-  throw invalidFlag('node-generic-resource', texts.join(','), rule)
+  throw invalidFlag('node-generic-resource', values.join(','), rule)
 }
 
 /** Parses a limit such as `500k`, `10.0.0.0/8=800kbit` or `registry=unlimited`. */

@@ -244,8 +244,8 @@ test('daemon flags override environment variables, which override the defaults',
 })
 
 test('image rates are in bytes or bits per second, for all links or for one network', (t) => {
-  const rates = (...texts: string[]): unknown[] => {
-    const flags = texts.flatMap((text) => ['--image-rate', text])
+  const rates = (...values: string[]): unknown[] => {
+    const flags = values.flatMap((text) => ['--image-rate', text])
     const { imageRates = [] } = daemonOptions(daemonFlags(...flags), {}, NON_ROOT)
     return imageRates.map(({ network, bytesPerSecond }) => [network, bytesPerSecond])
   }

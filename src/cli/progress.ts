@@ -52,7 +52,7 @@ export async function waitForService(
   const screen = new Screen(context.console, args.flag('quiet'))
   const timeout = new ProgressTimeout(context.now(), progressTimeoutMs(args))
   try {
-    return await watch(context, { id, screen, signal, patience: timeout })
+    return await watch(context, { id, screen, signal, timeout })
   } catch (error) {
     if (!signal.aborted) throw error
     screen.finish()
@@ -70,11 +70,11 @@ async function watch(
     readonly id: string
     readonly screen: Screen
     readonly signal: AbortSignal
-    readonly patience: ProgressTimeout
+    readonly timeout: ProgressTimeout
   },
 ): Promise<number> {
   const api = new SwarmApi(context.client)
-  const { screen, signal, id, patience: timeout } = options
+  const { screen, signal, id, timeout } = options
   let stableSince: number | undefined
   for (;;) {
     signal.throwIfAborted()

@@ -69,12 +69,12 @@ export const size = read((input) => {
   throw new FormError(`must be a size such as 512m, not "${input}"`)
 })
 
-export const texts = z.array(z.string())
+export const stringList = z.array(z.string())
 
 /** A string or a list of strings. */
-export const textOrList = z.preprocess(
+export const stringOrList = z.preprocess(
   (value) => (typeof value === 'string' ? [value] : value),
-  texts,
+  stringList,
 )
 
 /** A command, either as a shell-style string or as a list. */
@@ -85,7 +85,7 @@ export const command = z.preprocess((value, context) => {
     context.addIssue({ code: 'custom', message: 'unterminated quote' })
   }
   return words ?? []
-}, texts)
+}, stringList)
 
 /** `{a: 1}` or `[a=1]`. A name without a value maps to null. */
 export const variables = z.preprocess(

@@ -57,7 +57,7 @@ const fileObject = members({
 /** The `include` list of other stack files. */
 const includes = field.listOf<Include>(
   (path) => [{ path: [path] }],
-  members({ path: field.textOrList, project_directory: text, env_file: field.textOrList }),
+  members({ path: field.stringOrList, project_directory: text, env_file: field.stringOrList }),
 )
 
 /** A group of files that are merged together and have their own project directory. */

@@ -8,7 +8,7 @@ import * as field from './fields.ts'
 import { PROTOCOLS, parseMount, parsePorts } from './short-forms.ts'
 import type { Mount, Port } from './short-forms.ts'
 
-const { count, duration, flag, integer, labels, members, text, texts, textOrList } = field
+const { count, duration, flag, integer, labels, members, text, stringList, stringOrList } = field
 
 /** A service's reference to a secret or config. */
 export interface FileReference {
@@ -57,7 +57,7 @@ const deploy = members({
     window: duration,
   }),
   placement: members({
-    constraints: texts,
+    constraints: stringList,
     preferences: z.array(members({ spread: text })),
     max_replicas_per_node: count,
   }),
@@ -65,7 +65,10 @@ const deploy = members({
 })
 
 const healthcheck = members({
-  test: z.preprocess((value) => (typeof value === 'string' ? ['CMD-SHELL', value] : value), texts),
+  test: z.preprocess(
+    (value) => (typeof value === 'string' ? ['CMD-SHELL', value] : value),
+    stringList,
+  ),
   timeout: duration,
   interval: duration,
   retries: count,
@@ -94,11 +97,11 @@ const networks = z.preprocess(
   z.record(
     z.string(),
     members({
-      aliases: texts,
+      aliases: stringList,
       driver_opts: labels,
       ipv4_address: text,
       ipv6_address: text,
-      link_local_ips: texts,
+      link_local_ips: stringList,
       mac_address: text,
       priority: text,
       gw_priority: text,
@@ -165,8 +168,8 @@ const ignored = z.unknown()
 
 export const service = members({
   build,
-  cap_add: texts,
-  cap_drop: texts,
+  cap_add: stringList,
+  cap_drop: stringList,
   cgroupns_mode: ignored,
   cgroup_parent: ignored,
   command: field.command,
@@ -176,9 +179,9 @@ export const service = members({
   depends_on: dependencies,
   deploy,
   devices: ignored,
-  dns: textOrList,
-  dns_opt: textOrList,
-  dns_search: textOrList,
+  dns: stringOrList,
+  dns_opt: stringOrList,
+  dns_search: stringOrList,
   domainname: ignored,
   entrypoint: field.command,
   environment: field.variables,
@@ -186,7 +189,7 @@ export const service = members({
   expose: ignored,
   external_links: ignored,
   extra_hosts: hosts,
-  group_add: texts,
+  group_add: stringList,
   hostname: text,
   healthcheck,
   image: text,
@@ -203,7 +206,7 @@ export const service = members({
   pid: ignored,
   ports: field.listOf<Port>(parsePorts, port),
   privileged: flag,
-  profiles: texts,
+  profiles: stringList,
   read_only: flag,
   restart: text,
   scale: count,
@@ -214,7 +217,7 @@ export const service = members({
   stop_grace_period: duration,
   stop_signal: text,
   sysctls: labels,
-  tmpfs: textOrList,
+  tmpfs: stringOrList,
   tty: flag,
   ulimits: z.record(z.string(), ulimit),
   user: text,

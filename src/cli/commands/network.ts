@@ -176,9 +176,9 @@ function buildNetworkSpec(args: Arguments): NetworkSpec {
   }
 }
 
-function parseKeyValues(texts: readonly string[]): Record<string, string> {
+function parseKeyValues(values: readonly string[]): Record<string, string> {
   return Object.fromEntries(
-    texts.map((text) => {
+    values.map((text) => {
       const [key = '', ...value] = text.split('=')
       return [key, value.join('=')]
     }),
@@ -186,10 +186,10 @@ function parseKeyValues(texts: readonly string[]): Record<string, string> {
 }
 
 /** @throws CommandError if a value is not of the form `name=address` */
-function parseAuxAddresses(texts: readonly string[]): Record<string, string> {
-  const invalid = texts.find((text) => text.indexOf('=') < 1)
+function parseAuxAddresses(values: readonly string[]): Record<string, string> {
+  const invalid = values.find((text) => text.indexOf('=') < 1)
   if (invalid !== undefined) {
     throw new CommandError(`--aux-address ${invalid}: must have the form name=address`)
   }
-  return parseKeyValues(texts)
+  return parseKeyValues(values)
 }

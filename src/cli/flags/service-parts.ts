@@ -112,9 +112,9 @@ export function environmentEntry(text: string, environment: Environment): string
 }
 
 /** Parses `key=value` strings into a record. */
-export function parsePairs(texts: readonly string[]): Record<string, string> {
+export function parsePairs(values: readonly string[]): Record<string, string> {
   return Object.fromEntries(
-    texts.map((text) => {
+    values.map((text) => {
       const [key = '', ...value] = text.split('=')
       return [key, value.join('=')]
     }),

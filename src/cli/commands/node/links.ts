@@ -92,8 +92,8 @@ function linkRow(link: LinkJson): Row {
 }
 
 function routeText({ Way: route, Via: via = '' }: LinkJson): string {
-  const texts = { self: 'this node', direct: 'direct', relayed: `through ${via}`, none: 'none' }
-  return texts[route]
+  const labels = { self: 'this node', direct: 'direct', relayed: `through ${via}`, none: 'none' }
+  return labels[route]
 }
 
 function routeFinding(link: LinkJson): Finding {

@@ -106,18 +106,18 @@ export async function printTasks(
       (a, b) =>
         byName(a.names.task, b.names.task) || b.task.CreatedAt.localeCompare(a.task.CreatedAt),
     )
-  const whole = args.flag('no-trunc') || (args.flag('quiet') && fullIds)
+  const noTrunc = args.flag('no-trunc') || (args.flag('quiet') && fullIds)
   const isIndented = !args.flag('quiet') && isTable(args)
   const rows = named.map(({ task, names }, index) =>
     taskRow(task, names, {
-      older: named[index - 1]?.names.task === names.task && isIndented,
-      whole,
+      isHistory: named[index - 1]?.names.task === names.task && isIndented,
+      noTrunc,
       nowMs: context.now(),
     }),
   )
   await printRows(context, rows, { args, identifier: 'ID', columns: COLUMNS })
   // The table truncates a volume notice before the node's name, so print it again in full.
-  for (const { task, names } of isIndented && !whole ? named : []) {
+  for (const { task, names } of isIndented && !noTrunc ? named : []) {
     if (task.SkeinVolumeMove === undefined) continue
     context.console.writeError(`${names.task} ${printableLine(task.SkeinVolumeMove.Message)}\n`)
   }
@@ -168,20 +168,20 @@ function slotText(task: TaskJson): string {
 function taskRow(
   task: TaskJson,
   names: Names,
-  view: { readonly older: boolean; readonly whole: boolean; readonly nowMs: number },
+  view: { readonly isHistory: boolean; readonly noTrunc: boolean; readonly nowMs: number },
 ): Row {
   const { Status: status } = task
   const image = task.Spec.ContainerSpec.Image
   const error = status.Err ?? ''
-  const shownError = view.whole ? error : shortened(error, ERROR_LENGTH_MAX)
+  const shownError = view.noTrunc ? error : shortened(error, ERROR_LENGTH_MAX)
   const ago = agoText(status.Timestamp, view.nowMs).toLowerCase()
   return {
     CurrentState: `${capitalized(status.State)} ${ago}`,
     DesiredState: capitalized(task.DesiredState),
     Error: error === '' ? '' : `"${shownError}"`,
-    ID: view.whole ? task.ID : shortId(task.ID),
-    Image: view.whole ? image : imageText(image),
-    Name: view.older ? ` \\_ ${names.task}` : names.task,
+    ID: view.noTrunc ? task.ID : shortId(task.ID),
+    Image: view.noTrunc ? image : imageText(image),
+    Name: view.isHistory ? ` \\_ ${names.task}` : names.task,
     Node: names.node,
     Ports: portsText(status.PortStatus.Ports, 'host', ','),
   }

@@ -83,12 +83,12 @@ export const audit: Command = {
 
 /** Summarises an event's changes: `service web changed (Image, Replicas); 3 more`. */
 function changeText({ Changes: changes, More: more }: AuditEventJson): string {
-  const texts = changes.map(({ Type, ID, Name, Action, Members }) => {
+  const summaries = changes.map(({ Type, ID, Name, Action, Members }) => {
     const verb = Type === 'node' && Action === 'create' ? 'joined' : (PAST_TENSE[Action] ?? Action)
     const summary = `${Type === 'swarm' ? Type : `${Type} ${Name || ID}`} ${verb}`
     return Members.length === 0 ? summary : `${summary} (${Members.join(', ')})`
   })
-  return [...texts, ...(more === 0 ? [] : [`${more} more`])].join('; ')
+  return [...summaries, ...(more === 0 ? [] : [`${more} more`])].join('; ')
 }
 
 /** Formats a time as `2026-01-31 13:05:09` in the local time zone. */
