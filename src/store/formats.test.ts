@@ -13,7 +13,7 @@ import { TABLES } from './tables.ts'
 import type { TableName } from './tables.ts'
 import { clusterDraft, transactionOf } from './testing/fixtures.ts'
 import type { Sample } from './testing/record-sample.ts'
-import { Replica, bytesOf, chunked, refusal } from './testing/replica.ts'
+import { Replica, bytesOf, chunked, assertRejected } from './testing/replica.ts'
 import { sampleLog } from './testing/sample-log.ts'
 import type { Action, TransactionResult } from './transactions/transaction.ts'
 
@@ -148,7 +148,11 @@ test('a corrupt entry that looks like a newer format is skipped', (t) => {
   const replica = new Replica()
   const format = FORMAT_NEWEST + 1
   for (const actions of [[], 'none', [raise(FORMAT_NEWEST)], [null], { type: 'raiseFormat' }]) {
-    refusal(t, replica.feed(newer(format, actions as readonly unknown[])), 'INVALID_ARGUMENT')
+    assertRejected(
+      t,
+      replica.feed(newer(format, actions as readonly unknown[])),
+      'INVALID_ARGUMENT',
+    )
   }
   t.is(replica.store.index, 5)
 })

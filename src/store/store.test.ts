@@ -16,7 +16,15 @@ import {
   TRANSACTION_BYTES_MAX,
 } from './transactions/transaction.ts'
 import type { Commit } from './view.ts'
-import { AT, Replica, create, bytesOf, collect, chunked, refusal } from './testing/replica.ts'
+import {
+  AT,
+  Replica,
+  create,
+  bytesOf,
+  collect,
+  chunked,
+  assertRejected,
+} from './testing/replica.ts'
 
 test('the oldest request IDs are forgotten', (t) => {
   const store = new Store()
@@ -37,7 +45,7 @@ test('an entry that cannot be decoded is rejected and changes nothing', (t) => {
     Uint8Array.of(FORMAT_FIRST, 0x93, 1),
     encodeTransaction(transactionOf('r', [])).subarray(0, 9),
   ]
-  for (const data of bad) refusal(t, replica.feed(data), 'INVALID_ARGUMENT')
+  for (const data of bad) assertRejected(t, replica.feed(data), 'INVALID_ARGUMENT')
   t.is(replica.store.index, bad.length)
 })
 

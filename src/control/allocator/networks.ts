@@ -9,7 +9,7 @@ import { ipv4Text, parseIpv4Range, rangeText } from '../../base/ipv4.ts'
 import type { Ipv4Range } from '../../base/ipv4.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import type { Network, NetworkAttachment } from '../../store/tables/networks.ts'
-import { holdsPlace } from '../../store/tables/tasks.ts'
+import { holdsResources } from '../../store/tables/tasks.ts'
 import type { ServiceSpec, TaskSpec } from '../../store/specs/spec.ts'
 import type { StoreView } from '../../store/view.ts'
 import type { Plan } from '../plan.ts'
@@ -176,7 +176,7 @@ export function freeAddressOn(network: Network, taken: ReadonlySet<string>): str
 function taskAddresses(plan: Plan, network: Network): Set<string> {
   const held = new Set<string>()
   for (const task of plan.list('tasks')) {
-    if (!holdsPlace(task) && !holdsPlace(plan.store.get('tasks', task.id) ?? task)) continue
+    if (!holdsResources(task) && !holdsResources(plan.store.get('tasks', task.id) ?? task)) continue
     for (const { networkId, address } of task.networks ?? []) {
       // What stops on a network that was removed may have an address of its successor's range.
       const isNear = networkId === network.id || plan.get('networks', networkId)?.isRemoved === true

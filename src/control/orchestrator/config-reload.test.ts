@@ -147,6 +147,9 @@ test('the label takes every signal, and nothing else', (t) => {
     t.is(faultOf(`signal:${name}`), undefined)
   }
   for (const value of ['', 'HUP', 'signal:', 'signal:NONE', 'signal:HUP ', 'restart']) {
-    t.regex(faultOf(value) ?? '', /^label skein\.config-update ".*" is not "signal:" and the name/)
+    t.regex(
+      faultOf(value) ?? '',
+      /^label skein\.config-update ".*" is not "signal:" followed by a signal name/,
+    )
   }
 })

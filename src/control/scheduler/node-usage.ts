@@ -5,7 +5,7 @@
  */
 import { FreeResources } from '../../store/specs/generic-resources.ts'
 import type { Node } from '../../store/tables/nodes.ts'
-import { holdsPlace } from '../../store/tables/tasks.ts'
+import { holdsResources } from '../../store/tables/tasks.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { isUnassigned, type Plan } from '../plan.ts'
 import { isWanted } from '../orchestrator/slots.ts'
@@ -41,7 +41,7 @@ export class NodeUsage {
    * of a task that the plan ends is free in the next pass.
    */
   add(task: Task, stored: Task = task): void {
-    const isHolding = holdsPlace(task) || holdsPlace(stored)
+    const isHolding = holdsResources(task) || holdsResources(stored)
     if (task.address !== undefined) {
       if (isHolding) this.hold(task.address)
       else this.#recent.add(task.address)

@@ -5,7 +5,7 @@
  * Workers choose these names, so they must never hide or join a service's. They are kept in an
  * annex of each network, which callers search after all of their networks.
  */
-import type { ContainerPlace } from '../../store/tables/attachments.ts'
+import type { ContainerEndpoint } from '../../store/tables/attachments.ts'
 import type { Network } from '../../store/tables/networks.ts'
 import { HOSTNAME_DIGITS, keyOf } from './service-names.ts'
 import type { NameEntry, ServiceNames } from './service-names.ts'
@@ -26,7 +26,7 @@ export function withAnnexes(networks: readonly Network[]): ReadonlyMap<string, N
 
 /** The names of a container, without those like `tasks.web` and `web.front`. */
 export function containerNames(
-  { containerId, name, address, networks }: ContainerPlace,
+  { containerId, name, address, networks }: ContainerEndpoint,
   all: ReadonlyMap<string, Network>,
 ): ServiceNames {
   const endings = [...all.values()].map(({ spec }) => `.${spec.Name.toLowerCase()}`)

@@ -11,7 +11,7 @@
 import { isTerminal } from '../../store/tables/tasks.ts'
 import { isEncrypted } from '../../store/tables/networks.ts'
 import type { Network } from '../../store/tables/networks.ts'
-import type { ContainerPlace } from '../../store/tables/attachments.ts'
+import type { ContainerEndpoint } from '../../store/tables/attachments.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
@@ -217,7 +217,7 @@ export function networksOf(store: StoreView): Networks {
 export type PlacedTask = Pick<Task, 'id' | 'nodeId' | 'address' | 'networks'>
 
 /** An attached container is a task to the plane; undefined: its networks are gone. */
-export function asPlaced(place: ContainerPlace, known: Networks): PlacedTask | undefined {
+export function asPlaced(place: ContainerEndpoint, known: Networks): PlacedTask | undefined {
   const { containerId: id, nodeId, address } = place
   const networks = place.networks.filter(({ networkId }) => known.has(networkId))
   return networks.length === 0 ? undefined : { id, nodeId, address, networks }

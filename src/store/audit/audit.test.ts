@@ -10,7 +10,7 @@ import {
   serviceSpec,
   taskDraft,
 } from '../testing/fixtures.ts'
-import { AT, Replica, bytesOf, chunked, create, refusal } from '../testing/replica.ts'
+import { AT, Replica, bytesOf, chunked, create, assertRejected } from '../testing/replica.ts'
 import type { Action, TransactionResult } from '../transactions/transaction.ts'
 
 const ANN = { user: 'ann', nodeId: 'n1', command: 'service update' }
@@ -100,7 +100,7 @@ test('no event is recorded for a no-op, a repeated request or a write without an
   replica.request([create.service('s1', 'web')], { requestId: 'once' })
   t.is(replica.events.length, 1)
   t.true(replica.request([update(replica)]).ok)
-  refusal(t, replica.request([create.service('s2', 'web')]), 'ALREADY_EXISTS')
+  assertRejected(t, replica.request([create.service('s2', 'web')]), 'ALREADY_EXISTS')
   t.true(replica.apply([update(replica, serviceSpec('web', 9))]).ok)
   t.is(replica.events.length, 1)
 })

@@ -1,7 +1,7 @@
 /**
- * What Go's templates can name in a task: in its hostname, environment and mounts, and in secrets
- * and configs that say `Templating: golang`.
- * Source: Docker docs, "Create services using templates"; swarmkit `template/context.go`.
+ * Expands Go templates for a task: in its hostname, environment and mounts, and in secrets and
+ * configs with `Templating: golang`. Sources: Docker docs, "Create services using templates";
+ * swarmkit `template/context.go`.
  */
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import type { TemplateFunction } from '../../formats/go-template/evaluator.ts'
@@ -14,7 +14,7 @@ import type { Node } from '../tables/nodes.ts'
 import type { Service } from '../tables/services.ts'
 import type { Task } from '../tables/tasks.ts'
 
-/** What a template can name. */
+/** The values that a template can reference. */
 export interface TemplateValues {
   readonly service: { readonly id: string; readonly name: string; readonly labels: Labels }
   readonly node: {
@@ -26,14 +26,14 @@ export interface TemplateValues {
   readonly task: { readonly id: string; readonly name: string; readonly slot: string }
 }
 
-/** The values of a task's templates. */
+/** Collects the template values of a task. */
 export function templateValues(inputs: {
   readonly task: Pick<Task, 'id' | 'serviceId' | 'serviceName' | 'slot' | 'nodeId'>
   readonly node: Node | undefined
   readonly service: Service | undefined
 }): TemplateValues {
   const { task, node, service } = inputs
-  // As in Docker a task of a global service is known by its node.
+  // As in Docker, a global service's task is identified by its node.
   const slot = task.slot === 0 ? task.nodeId : String(task.slot)
   return {
     service: {
@@ -51,23 +51,23 @@ export function templateValues(inputs: {
   }
 }
 
-/** What swarmkit adds to Go's functions: `join SEPARATOR TEXT…`. */
+/** The function that SwarmKit adds to Go's built-ins: `join SEPARATOR TEXT…`. */
 const FUNCTIONS: ReadonlyMap<string, TemplateFunction> = new Map([
-  ['join', { arity: [1, 1_000], call: (separator, ...texts) => joined(separator, texts) }],
+  ['join', { arity: [1, 1_000], call: (separator, ...items) => joinStrings(separator, items) }],
 ])
 
-/** Fills in a string. With `isSecret`, errors do not quote it. @throws INVALID_ARGUMENT */
+/** Expands a string. With `isSecret`, errors do not quote it. @throws INVALID_ARGUMENT */
 export function expandTemplate(
   text: string,
   values: TemplateValues,
   { isSecret = false } = {},
 ): string {
   if (!text.includes('{{')) return text
-  const world = { data: dataOf(values), functions: FUNCTIONS, isSecret }
-  return fromByteString(expandGoTemplate(toByteString(text), world))
+  const context = { data: toTemplateData(values), functions: FUNCTIONS, isSecret }
+  return fromByteString(expandGoTemplate(toByteString(text), context))
 }
 
-/** Fills in `NAME=value`. Errors name the variable but not its value. @throws INVALID_ARGUMENT */
+/** Expands `NAME=value`. Errors name the variable but not its value. @throws INVALID_ARGUMENT */
 export function expandVariable(entry: string, values: TemplateValues): string {
   try {
     return expandTemplate(entry, values, { isSecret: true })
@@ -77,77 +77,81 @@ export function expandVariable(entry: string, values: TemplateValues): string {
   }
 }
 
-/** Fills in what a mount may have templates in. @throws INVALID_ARGUMENT */
+/** Expands the fields of a mount that may contain templates. @throws INVALID_ARGUMENT */
 export function expandMount(mount: MountSpec, values: TemplateValues): MountSpec {
   const expand = (text: string): string =>
     expandTemplate(text, values, { isSecret: withoutPasswords(text) !== text })
   const { Source, VolumeOptions: options } = mount
   const Target = expand(mount.Target)
-  const place = Source === undefined ? { Target } : { Target, Source: expand(Source) }
-  if (options === undefined) return { ...mount, ...place }
-  const VolumeOptions = expandTexts(options, expand) as MountSpec['VolumeOptions'] & object
-  return { ...mount, ...place, VolumeOptions }
+  const paths = Source === undefined ? { Target } : { Target, Source: expand(Source) }
+  if (options === undefined) return { ...mount, ...paths }
+  const VolumeOptions = expandStrings(options, expand) as MountSpec['VolumeOptions'] & object
+  return { ...mount, ...paths, VolumeOptions }
 }
 
-/** Every text in a plain value, but for the names of its members. */
-function expandTexts(value: unknown, expand: (text: string) => string): unknown {
+/** Expands every string in a plain value, except for object keys. */
+function expandStrings(value: unknown, expand: (text: string) => string): unknown {
   if (typeof value === 'string') return expand(value)
-  if (Array.isArray(value)) return value.map((item) => expandTexts(item, expand))
+  if (Array.isArray(value)) return value.map((item) => expandStrings(item, expand))
   if (typeof value !== 'object' || value === null) return value
-  const members = Object.entries(value).map(([name, item]) => [name, expandTexts(item, expand)])
-  return Object.fromEntries(members) as unknown
+  const entries = Object.entries(value).map(([name, item]) => [name, expandStrings(item, expand)])
+  return Object.fromEntries(entries) as unknown
 }
 
-/** What the content of a secret or config can ask for besides. */
-interface ContentWorld {
-  /** The content is a secret itself: errors do not quote it. */
+/** The additional data that the content of a secret or config can reference. */
+interface ContentContext {
+  /** Whether the content is itself a secret, so that errors must not quote it. */
   readonly isSecret: boolean
-  /** The task's, `NAME=value`. */
+  /** The task's environment, as `NAME=value`. */
   readonly environment: readonly string[]
-  /** By its target, as the service's spec names it. @throws TemplateError */
+  /** Looks up content by its target in the service's spec. @throws TemplateError */
   readonly secret: (target: string) => Uint8Array
   readonly config: (target: string) => Uint8Array
 }
 
-/** Fills in the content of a secret or config. @throws INVALID_ARGUMENT */
+/** Expands the content of a secret or config. @throws INVALID_ARGUMENT */
 export function expandContent(
   content: Uint8Array,
   values: TemplateValues,
-  { isSecret, environment, secret, config }: ContentWorld,
+  { isSecret, environment, secret, config }: ContentContext,
 ): Uint8Array {
   const variable = (name: string): string => {
-    const entry = environment.find((one) => one.startsWith(`${name}=`)) ?? ''
+    const entry = environment.find((candidate) => candidate.startsWith(`${name}=`)) ?? ''
     return toByteString(entry.slice(name.length + 1))
   }
   const functions = new Map([
     ...FUNCTIONS,
-    ['env', asked(variable)],
-    ['secret', asked((target) => latinOf(secret(target)))],
-    ['config', asked((target) => latinOf(config(target)))],
+    ['env', unaryFunction(variable)],
+    ['secret', unaryFunction((target) => toLatin1(secret(target)))],
+    ['config', unaryFunction((target) => toLatin1(config(target)))],
   ])
-  const text = expandGoTemplate(latinOf(content), { data: dataOf(values), functions, isSecret })
+  const text = expandGoTemplate(toLatin1(content), {
+    data: toTemplateData(values),
+    functions,
+    isSecret,
+  })
   return new Uint8Array(Buffer.from(text, 'latin1'))
 }
 
-function joined(separator: Value, texts: readonly Value[]): string {
-  if (isText(separator) && texts.every(isText)) return texts.join(separator)
-  throw new TemplateError('join takes texts')
+function joinStrings(separator: Value, items: readonly Value[]): string {
+  if (isString(separator) && items.every(isString)) return items.join(separator)
+  throw new TemplateError('the arguments of join must be strings')
 }
 
-function isText(value: Value): value is string {
+function isString(value: Value): value is string {
   return typeof value === 'string'
 }
 
-/** A function of one text. */
-function asked(answer: (name: string) => string): TemplateFunction {
-  return { arity: [1, 1], call: (name) => answer(isText(name) ? fromByteString(name) : '') }
+/** Wraps `lookup` as a template function with one string argument. */
+function unaryFunction(lookup: (name: string) => string): TemplateFunction {
+  return { arity: [1, 1], call: (name) => lookup(isString(name) ? fromByteString(name) : '') }
 }
 
-function latinOf(content: Uint8Array): string {
+function toLatin1(content: Uint8Array): string {
   return Buffer.from(content).toString('latin1')
 }
 
-function dataOf({ service, node, task }: TemplateValues): Value {
+function toTemplateData({ service, node, task }: TemplateValues): Value {
   const labels = Object.entries(service.labels).map(([name, value]): [string, string] => {
     return [toByteString(name), toByteString(value)]
   })

@@ -1,7 +1,7 @@
 /**
- * The table of attachments: containers of single nodes (`docker run`) that are on attachable
- * networks of the swarm. Only what other nodes need is here, an address and names, and only while
- * the container lives. Each node writes its own (`attach-container.ts`).
+ * The table of attachments: standalone containers (`docker run`) on the swarm's attachable
+ * networks. It only holds the address and names that other nodes need, and only while the container
+ * exists. Each node writes its own attachments (`attach-container.ts`).
  */
 import { isIP } from 'node:net'
 import { identifierFrom } from '../../base/identifiers.ts'
@@ -11,20 +11,20 @@ import type { StoredObject, TableDefinition } from '../table-definition.ts'
 import type { NetworkAttachment } from './networks.ts'
 import { requiredFormat } from '../features.ts'
 
-/** What a node says of one of its containers. */
-export interface ContainerPlace {
+/** The details that a node reports about one of its containers. */
+export interface ContainerEndpoint {
   readonly nodeId: string
   readonly containerId: string
   readonly name: string
-  /** IPv4 inside its node's subnet, the same on all its networks. */
+  /** IPv4 address in the node's subnet. It is the same on all of the container's networks. */
   readonly address: string
   readonly networks: readonly NetworkAttachment[]
-  /** Servers for names outside the swarm (`--dns`); empty: its node's. */
+  /** DNS servers for names outside the swarm (`--dns`). If empty, the node's are used. */
   readonly nameservers: readonly string[]
 }
 
-/** A container on networks of the swarm. */
-export interface ContainerAttachment extends StoredObject, ContainerPlace {}
+/** A standalone container on swarm networks. */
+export interface ContainerAttachment extends StoredObject, ContainerEndpoint {}
 
 const hostName: Rule = (value) =>
   typeof value === 'string' && /^[!-~]{1,253}$/.test(value)
@@ -34,8 +34,8 @@ const hostName: Rule = (value) =>
 const server: Rule = (value) =>
   typeof value === 'string' && isIP(value) !== 0 ? undefined : 'is not an IP address'
 
-/** The rules for the members of a {@link ContainerPlace}. */
-export const PLACE_FIELDS = {
+/** The rules for the fields of a {@link ContainerEndpoint}. */
+export const ENDPOINT_FIELDS = {
   nodeId: identifier,
   containerId: hostName,
   name: hostName,
@@ -46,12 +46,17 @@ export const PLACE_FIELDS = {
 
 export const attachments: TableDefinition<ContainerAttachment, 'nodeId' | 'address'> = {
   since: requiredFormat('attachableNetworks'),
-  indexes: { nodeId: (one) => one.nodeId, address: (one) => one.address },
+  indexes: {
+    nodeId: (attachment) => attachment.nodeId,
+    address: (attachment) => attachment.address,
+  },
   unique: { index: 'address', conflictMessage: ({ address }) => `address ${address}: is taken` },
-  shape: fields({ id: identifier, ...PLACE_FIELDS }),
+  shape: fields({ id: identifier, ...ENDPOINT_FIELDS }),
 }
 
-/** The id of an attachment: no node can name that of another node's container. */
-export function attachmentId(place: Pick<ContainerPlace, 'nodeId' | 'containerId'>): string {
-  return identifierFrom('attachment', `${place.nodeId} ${place.containerId}`)
+/**
+ * Derives an attachment's ID from its node, so that no node can address another node's container.
+ */
+export function attachmentId(endpoint: Pick<ContainerEndpoint, 'nodeId' | 'containerId'>): string {
+  return identifierFrom('attachment', `${endpoint.nodeId} ${endpoint.containerId}`)
 }

@@ -1,4 +1,4 @@
-/** The table of the cluster itself, which has one object. */
+/** The cluster table, which holds a single object. */
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import {
   byteArray,
@@ -14,41 +14,41 @@ import type { ClusterSpec } from '../specs/spec.ts'
 import { withSpecVersion } from '../specs/spec-version.ts'
 import type { StoredObject, TableDefinition } from '../table-definition.ts'
 
-/** The cluster itself: one object. Secrets in it are sealed under the data key (`identity/`). */
+/** The cluster's settings and keys. Its secrets are sealed under the data key (`identity/`). */
 export interface Cluster extends StoredObject {
   readonly spec: ClusterSpec
   /** Ed25519 public key (32 bytes) whose SHA-256 the join tokens carry. */
   readonly rootPublicKey: Uint8Array
   /**
-   * How the root key came to be the present one (`identity/root-succession.ts`); absent: it was
-   * never replaced.
+   * The chain that leads to the current root key (`identity/root-succession.ts`). Absent if the key
+   * has never been replaced.
    */
   readonly rootSuccessions?: readonly {
     readonly publicKey: Uint8Array
     readonly signature: Uint8Array
   }[]
-  /** Root private key and join secrets under the data key, which only managers hold. */
+  /** The root private key and join secrets, sealed under the data key that only managers hold. */
   readonly sealedSecrets: Uint8Array
-  /** Pools that nodes' container subnets are cut from, and the length of such a subnet's prefix. */
+  /** The pools that nodes' container subnets are allocated from, and the subnets' prefix length. */
   readonly addressPools: readonly string[]
   readonly subnetSize: number
-  /** The format of new log entries (`format.ts`); absent: 1. Changed by `raiseFormat` alone. */
+  /** The format of new log entries (`format.ts`). Defaults to 1. Only `raiseFormat` changes it. */
   readonly format?: number
   /**
-   * Index of the entry that raised the format first. What was created before belongs to a swarm of
-   * the first release; one that a later release founded raises it with its first entry.
+   * Index of the entry that first raised the format. Objects created before it date from format 1.
+   * A swarm created by a later release raises the format in its first entry.
    */
   readonly raisedVersion?: number
-  /** Index at which `spec` changed last; see `spec-version.ts`. */
+  /** Index of the last change to `spec`; see `spec-version.ts`. */
   readonly specVersion?: number
   /**
-   * Entries up to this index may hold environments in clear text, from before `sealedSpecs`. Absent
-   * while the store itself still does.
+   * Entries up to this index may hold clear-text environments from before `sealedSpecs`. Absent
+   * while the store itself still holds some.
    */
   readonly clearUntil?: number
-  /** UDP port of the tunnels between nodes; absent: 4789. From format 2 on. */
+  /** UDP port of the tunnels between nodes. Defaults to 4789. Supported from format 2 on. */
   readonly dataPathPort?: number
-  /** The ingress network that the swarm began with was removed. Absent: it is there. */
+  /** True if the swarm's original ingress network was removed. */
   readonly hasLostIngress?: boolean
 }
 
@@ -72,7 +72,7 @@ function completed(object: Cluster, before: Cluster | undefined): Cluster {
   return withSpecVersion(next, before, next.format ?? FORMAT_FIRST)
 }
 
-/** Whoever writes the object anew cannot lower the format. */
+/** Ensures that an update of the object cannot lower the format. */
 function withFormat(object: Cluster, before: Cluster | undefined): Cluster {
   const { format, raisedVersion } = before ?? {}
   if (format === undefined || format <= (object.format ?? 0)) return object

@@ -1,8 +1,9 @@
 /**
- * The table of image copies: which nodes are to have which images although none of their tasks may
- * run them, and what became of that. The leader decides it for the images of services
- * (`control/image-copies/copy-plan.ts`), users by `image prefetch`. A node only says whether it has
- * what it is to have (`observeCopy`), so that a worker gets no image by its own wish.
+ * The table of image copies: which nodes should hold an image even if none of their tasks runs it,
+ * and the state of each copy. The leader plans copies of service images
+ * (`control/image-copies/copy-plan.ts`), and users request them with `image prefetch`. A node only
+ * reports on the copies assigned to it (`observeCopy`), so a worker cannot obtain an image by
+ * asking for it.
  */
 import { identifierFrom } from '../../base/identifiers.ts'
 import { fields, identifier, maybe, oneOf, text } from '../transactions/shape.ts'
@@ -11,24 +12,27 @@ import { requiredFormat } from '../features.ts'
 
 export const COPY_STATES = ['wanted', 'present', 'full'] as const
 
-/** `full`: the node has no room for it. */
+/** `full` means that the node has no disk space for the image. */
 export type CopyState = (typeof COPY_STATES)[number]
 
-/** An image that a node is to have. */
+/** An image that a node should hold. */
 export interface ImageCopy extends StoredObject {
   readonly nodeId: string
   /** Reference, normally with a digest: `web:1@sha256:…`. */
   readonly image: string
   readonly state: CopyState
-  /** Why the node does not have it, for people; empty: it has, or has not tried yet. */
+  /** A user-facing reason why the node lacks the image. Empty if it has it or has not tried yet. */
   readonly message: string
-  /** Until when it stays though no service needs it, RFC 3339; absent: it goes with the need. */
+  /**
+   * The copy is kept until this time (RFC 3339). Without it, it is only kept while a service needs
+   * it.
+   */
   readonly keptUntil?: string
 }
 
 export const imageCopies: TableDefinition<ImageCopy, 'nodeId' | 'image'> = {
   since: requiredFormat('imageCopies'),
-  indexes: { nodeId: (one) => one.nodeId, image: (one) => imageKey(one.image) },
+  indexes: { nodeId: (copy) => copy.nodeId, image: (copy) => imageKey(copy.image) },
   shape: fields({
     id: identifier,
     nodeId: identifier,
@@ -39,12 +43,14 @@ export const imageCopies: TableDefinition<ImageCopy, 'nodeId' | 'image'> = {
   }),
 }
 
-/** The id of the copy that the node `nodeId` is to have. */
+/** Returns the ID of a node's copy of `image`. */
 export function imageCopyId(nodeId: string, image: string): string {
   return identifierFrom('image copy', `${nodeId} ${imageKey(image)}`)
 }
 
-/** What two references to one image share: its digest. One without a digest stands for itself. */
+/**
+ * Returns the key that all references to one image share: the digest, or else the whole reference.
+ */
 export function imageKey(reference: string): string {
   return reference.slice(reference.indexOf('@') + 1)
 }

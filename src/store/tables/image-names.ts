@@ -1,7 +1,7 @@
 /**
- * The table of image names: which image each manager has under a name that was given to it there.
- * A name means the newest of them on every node, whatever was loaded elsewhere. Each manager writes
- * what is its own, so that managers never write the same object.
+ * The table of image names: the image that each manager has tagged with each name. On every node a
+ * name resolves to the newest of these, whatever was loaded elsewhere. Each manager only writes its
+ * own records, so managers never write the same object.
  */
 import { SwarmError } from '../../base/errors.ts'
 import { identifierFrom } from '../../base/identifiers.ts'
@@ -11,24 +11,24 @@ import { requiredFormat } from '../features.ts'
 
 /** An image that was loaded on a manager under a name. */
 export interface ImageName extends StoredObject {
-  /** In full: `docker.io/library/web:1`. */
+  /** The fully qualified name: `docker.io/library/web:1`. */
   readonly name: string
-  /** The manager. */
+  /** The manager's node ID. */
   readonly nodeId: string
-  /** Of the image's index or manifest: `sha256:…`. */
+  /** Digest of the image's index or manifest: `sha256:…`. */
   readonly digest: string
-  /** What it runs on. */
+  /** The platforms that the image supports. */
   readonly platforms: readonly { readonly os: string; readonly architecture: string }[]
-  /** Grows when the name is given to another image, so that the newest is known without a clock. */
+  /** Increases when the name moves to another image, which orders records without a clock. */
   readonly generation: number
 }
 
-/** Objects of the table: 3 MB on each node. Beyond, no manager can give a new name. */
+/** Maximum number of records, which take 3 MB on each node. No new names are accepted beyond it. */
 export const IMAGE_NAMES_MAX = 5_000
 
 export const imageNames: TableDefinition<ImageName, 'name' | 'nodeId'> = {
   since: requiredFormat('imageNames'),
-  indexes: { name: (one) => one.name, nodeId: (one) => one.nodeId },
+  indexes: { name: (record) => record.name, nodeId: (record) => record.nodeId },
   shape: fields({
     id: identifier,
     name: text,
@@ -37,27 +37,27 @@ export const imageNames: TableDefinition<ImageName, 'name' | 'nodeId'> = {
     platforms: listOf(fields({ os: text, architecture: text })),
     generation: natural,
   }),
-  check: assertRoom,
+  check: assertCapacity,
 }
 
-/** The id of what the manager `nodeId` has under `name`. */
+/** Returns the ID of the manager's record for `name`. */
 export function imageNameId(nodeId: string, name: string): string {
   return identifierFrom('image name', `${nodeId} ${name}`)
 }
 
-/** What a name means, of all that managers have under it; of two equally new, the first written. */
-export function newestImage(found: readonly ImageName[]): ImageName | undefined {
-  const [first, ...others] = found
+/** Picks the newest of the managers' records for a name. On a tie, the one written first wins. */
+export function newestImage(records: readonly ImageName[]): ImageName | undefined {
+  const [first, ...others] = records
   if (first === undefined) return undefined
-  return others.reduce((best, one) => (isNewer(one, best) ? one : best), first)
+  return others.reduce((best, record) => (isNewer(record, best) ? record : best), first)
 }
 
-function isNewer(one: ImageName, other: ImageName): boolean {
-  if (one.generation !== other.generation) return one.generation > other.generation
-  return one.meta.version < other.meta.version
+function isNewer(record: ImageName, other: ImageName): boolean {
+  if (record.generation !== other.generation) return record.generation > other.generation
+  return record.meta.version < other.meta.version
 }
 
-/** How a refusal says that there are {@link IMAGE_NAMES_MAX}. */
+/** The error for exceeding {@link IMAGE_NAMES_MAX}. */
 export function tooManyNames(): SwarmError {
   return new SwarmError(
     'RESOURCE_EXHAUSTED',
@@ -67,9 +67,13 @@ export function tooManyNames(): SwarmError {
 }
 
 /** @throws RESOURCE_EXHAUSTED */
-function assertRoom({ written, stored, allStored }: TableWrites<ImageName>): void {
-  const created = [...written].filter(([id, one]) => one !== undefined && stored(id) === undefined)
-  const removed = [...written].filter(([id, one]) => one === undefined && stored(id) !== undefined)
+function assertCapacity({ written, stored, allStored }: TableWrites<ImageName>): void {
+  const created = [...written].filter(
+    ([id, record]) => record !== undefined && stored(id) === undefined,
+  )
+  const removed = [...written].filter(
+    ([id, record]) => record === undefined && stored(id) !== undefined,
+  )
   const growth = created.length - removed.length
   if (growth > 0 && allStored().length + growth > IMAGE_NAMES_MAX) throw tooManyNames()
 }

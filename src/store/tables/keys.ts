@@ -1,16 +1,16 @@
 /**
- * The table of keys: each encrypts something that stands sealed in another object, such as the
- * environment of a service, and is itself sealed under the data key, which only managers hold. So a
- * new data key changes these rows and nothing that users made.
+ * The table of keys. Each key encrypts a sealed value in another object, such as a service's
+ * environment, and is itself sealed under the data key that only managers hold. Rotating the data
+ * key therefore only changes these rows, not the objects that users created.
  */
 import { byteArray, fields, identifier, text } from '../transactions/shape.ts'
 import type { StoredObject, TableDefinition } from '../table-definition.ts'
 import { requiredFormat } from '../features.ts'
 
-/** A key under the data key. */
+/** A key that is sealed under the data key. */
 export interface SealedKey extends StoredObject {
   readonly box: Uint8Array
-  /** Which data key: `dataKeyFingerprint` of `identity/sealing.ts`. */
+  /** Identifies the data key by its `dataKeyFingerprint` (`identity/sealing.ts`). */
   readonly under: string
 }
 

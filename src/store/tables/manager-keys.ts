@@ -1,14 +1,16 @@
 /**
- * The table of managers' keys: the data key, which opens whatever only managers may read, sealed
- * for each of them. A row's id is that of its node. Apart from the nodes' records, since a new data
- * key changes all rows, and nobody's record.
+ * The table of manager keys. It holds the data key, which decrypts all manager-only data, sealed
+ * separately for each manager. A row has the ID of its node. The rows are kept apart from the node
+ * records so that rotating the data key does not change those.
  */
 import { SwarmError } from '../../base/errors.ts'
 import { byteArray, fields, identifier } from '../transactions/shape.ts'
 import type { StoredObject, TableDefinition } from '../table-definition.ts'
 import { requiredFormat } from '../features.ts'
 
-/** The data key (`identity/sealing.ts`) for one manager alone (`identity/node-encryption.ts`). */
+/**
+ * The data key (`identity/sealing.ts`), encrypted for one manager (`identity/node-encryption.ts`).
+ */
 export interface ManagerKey extends StoredObject {
   readonly box: Uint8Array
 }
@@ -19,7 +21,7 @@ export const managerKeys: TableDefinition<ManagerKey, never> = {
   shape: fields({ id: identifier, box: byteArray }),
 }
 
-/** The refusal of a manager whose key has not arrived. */
+/** The error for a manager that has not received its key yet. */
 export function noDataKey(): SwarmError {
   return new SwarmError(
     'UNAVAILABLE',

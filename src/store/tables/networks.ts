@@ -1,56 +1,57 @@
-/** The table of networks, and how tasks and services are on them. */
+/** The table of networks, and the types that attach tasks and services to them. */
 import { SwarmError } from '../../base/errors.ts'
 import { fields, identifier, listOf, maybe, record, text } from '../transactions/shape.ts'
 import type { NetworkSpec } from '../specs/spec.ts'
 import type { StoredObject, TableDefinition } from '../table-definition.ts'
 
 /**
- * Who may talk to whom: tasks reach each other, and services' virtual addresses, when they share a
- * network. A task has one address whichever networks it is on (its node's subnet); the network's
- * own range is that of its services' virtual addresses.
+ * A network controls connectivity: tasks can reach each other, and services' virtual addresses, if
+ * they share a network. A task has a single address from its node's subnet, whichever networks it
+ * is on. The network's own range is used for its services' virtual addresses.
  */
 export interface Network extends StoredObject {
   readonly spec: NetworkSpec
   /**
-   * Range of virtual addresses (overlay) or of tasks' addresses (macvlan, ipvlan), CIDR; as the
-   * user gave it, or from the cluster's pools. Set by the allocator.
+   * CIDR range for virtual addresses (overlay) or task addresses (macvlan, ipvlan). The allocator
+   * sets it to the user's choice or takes it from the cluster's pools.
    */
   readonly subnet?: string
   /** The range's first address or the user's choice. */
   readonly gateway?: string
   /**
-   * A user removed it while its last tasks stop; it goes with them. Until then they keep their
-   * connections, while its name and range are free. Needs `deferredNetworkRemoval`.
+   * True if a user removed the network while its last tasks were stopping. It is deleted with them.
+   * Until then they keep their connections, but its name and range are free. Needs
+   * `deferredNetworkRemoval`.
    */
   readonly isRemoved?: boolean
 }
 
-/** A network as a task or an endpoint is on it. */
+/** The attachment of a task or an endpoint to a network. */
 export interface NetworkAttachment {
   readonly networkId: string
-  /** More names under which the service is known there. */
+  /** Additional names for the service on this network. */
   readonly aliases: readonly string[]
-  /** Only where the network gives tasks addresses of its own (macvlan, ipvlan). */
+  /** Only set if the network assigns its own addresses to tasks (macvlan, ipvlan). */
   readonly address?: string
 }
 
-/** A service's address on one network: the same on every node, while the service lives. */
+/** A service's address on one network. It is the same on every node for the life of the service. */
 export interface VirtualAddress {
   readonly networkId: string
-  /** IPv4, no prefix. */
+  /** IPv4 address without a prefix length. */
   readonly address: string
 }
 
-/** Docker's option of overlay networks whose packets are encrypted between nodes. */
+/** Docker's overlay network option that encrypts traffic between nodes. */
 export const ENCRYPTED_OPTION = 'encrypted'
 
-/** Whether what the network's tasks send is encrypted between nodes: by any value, as in Docker. */
+/** Whether the network's traffic is encrypted between nodes. As in Docker, any value enables it. */
 export function isEncrypted({ spec }: Pick<Network, 'spec'>): boolean {
   const { Driver: driver = '', Options: options = {} } = spec
   return (driver === '' || driver === 'overlay') && options[ENCRYPTED_OPTION] !== undefined
 }
 
-/** @throws PERMISSION_DENIED unless containers of single nodes may be on the network */
+/** @throws PERMISSION_DENIED unless standalone containers may attach to the network */
 export function assertAttachable({ spec, isRemoved }: Network): void {
   const isOverlay = ['', 'overlay'].includes(spec.Driver ?? '')
   if (isOverlay && spec.Attachable === true && isRemoved !== true) return
@@ -61,13 +62,13 @@ export function assertAttachable({ spec, isRemoved }: Network): void {
   )
 }
 
-/** The least shape of {@link NetworkAttachment}s, which may be absent. */
+/** The minimum shape of an optional list of {@link NetworkAttachment}s. */
 export const networkAttachments = maybe(
   listOf(fields({ networkId: identifier, aliases: listOf(text), address: maybe(text) })),
 )
 
 export const networks: TableDefinition<Network, 'name'> = {
-  // No name has a blank.
+  // Names cannot contain spaces, so the key of a removed network never collides with one.
   indexes: { name: ({ id, spec, isRemoved }) => (isRemoved === true ? ` ${id}` : spec.Name) },
   unique: {
     index: 'name',

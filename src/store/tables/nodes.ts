@@ -16,7 +16,7 @@ import type { NodeSpec } from '../specs/spec.ts'
 import { withSpecVersion } from '../specs/spec-version.ts'
 import type { StoredObject, TableDefinition, TableWrites } from '../table-definition.ts'
 
-/** What a node says of itself; it proposes a new one when it changed. */
+/** A node's description of itself. The node proposes a new one whenever it changes. */
 export interface NodeDescription {
   readonly hostname: string
   /** Docker's names: `linux`, `x86_64`. */
@@ -24,61 +24,68 @@ export interface NodeDescription {
   readonly resources: {
     readonly nanoCpus: number
     readonly memoryBytes: number
-    /** As its operator says; absent: none. */
+    /** The generic resources that the operator declared, if any. */
     readonly generic?: readonly GenericResource[]
   }
   /** Skein's version. */
   readonly engineVersion: string
   readonly engineLabels: Readonly<Record<string, string>>
-  /** How this node runs tasks, and why so: `crun+conmon`, `process` … */
+  /** How this node runs tasks (`crun+conmon`, `process` …), and the reason for that choice. */
   readonly executor: {
     readonly name: string
     readonly isolation: string
     readonly reason: string
     /**
-     * The isolation that its operator would have to allow (`daemon --isolation`) for new services
-     * to run here. Until then it goes on with those that the swarm had before its first upgrade,
-     * if it ran some, and else its `name` is `none`. Absent: whatever can run here may.
+     * The isolation that the operator would have to allow (`daemon --isolation`) for new services
+     * to run here. Until then, a node that already ran tasks only runs the services that predate
+     * the swarm's first upgrade, and any other node has the `name` `none`. Absent if nothing is
+     * restricted.
      */
     readonly needs?: 'chroot' | 'copy' | undefined
-    /** Whether a running task can get other configs. */
+    /** Whether the configs of a running task can be replaced. */
     readonly canReload?: boolean | undefined
   }
-  /** How this node balances: `ipvs`, `nftables`, `userspace`, and why so. */
+  /** The node's load balancer (`ipvs`, `nftables`, `userspace`), and the reason for that choice. */
   readonly balancer: { readonly name: string; readonly reason: string }
   /**
-   * Addresses by which this host speaks to others, of both families, in order; absent: an older
-   * daemon's. What comes from them through another node's published port is masqueraded there.
+   * The host's IPv4 and IPv6 source addresses, in order. Older daemons omit them. Another node
+   * masquerades traffic from these addresses that arrives at its published ports.
    */
   readonly addresses?: readonly string[]
-  /** Whether tasks on encrypted networks can run here; absent: an older daemon, or they cannot. */
+  /**
+   * Whether tasks on encrypted networks can run here. Absent if they cannot, as on older daemons.
+   */
   readonly encrypts?: boolean
 }
 
-/** A member of the swarm. `id` derives from its key and never changes. */
+/** A member of the swarm. Its `id` is derived from its key and never changes. */
 export interface Node extends StoredObject {
   readonly spec: NodeSpec
-  /** libp2p peer id (`12D3Koo…`): the node's public key. */
+  /** libp2p peer ID (`12D3Koo…`), which encodes the node's public key. */
   readonly peerId: string
-  /** Where peers dial it, best first: multiaddrs without the `/p2p/` part. Hints, not identity. */
+  /** Multiaddrs for peers to dial, best first, without `/p2p/`. They are hints, not an identity. */
   readonly addresses: readonly string[]
   /** Host part of the advertised address, as `docker node inspect` shows it. */
   readonly advertiseHost: string
   readonly description: NodeDescription
-  /** `down`: the leader has had no link to it for the grace period. Written on changes only. */
+  /**
+   * `down` means no link to the leader for the grace period. It is only written when it changes.
+   */
   readonly status: { readonly state: 'unknown' | 'ready' | 'down'; readonly message: string }
   /**
-   * Proof that a manager belongs to the cluster: the root key's signature over the manager's peer
-   * id (`identity/certificate.ts`). Absent on workers.
+   * Proves that a manager belongs to the cluster: the root key's signature over the manager's peer
+   * ID (`identity/certificate.ts`). Workers have none.
    */
   readonly certificate?: Uint8Array
-  /** The node's container subnet, CIDR, from the cluster's pool; set by the allocator. */
+  /**
+   * The node's container subnet in CIDR notation. The allocator takes it from the cluster's pool.
+   */
   readonly subnet?: string
-  /** Index at which `spec` changed last; see `spec-version.ts`. */
+  /** Index of the last change to `spec`; see `spec-version.ts`. */
   readonly specVersion?: number
 }
 
-/** The least shape of a {@link NodeDescription}. */
+/** The minimum shape of a {@link NodeDescription}. */
 export const nodeDescription = fields({
   hostname: text,
   platform: fields({ os: text, architecture: text }),
@@ -111,15 +118,15 @@ export const nodes: TableDefinition<Node, 'name' | 'peerId'> = {
     subnet: maybe(text),
   }),
   complete: withSpecVersion,
-  check: assertManagerStays,
+  check: assertManagerRemains,
 }
 
-/** Two managers demoted at the same time, each seeing the other, would leave nobody in charge. */
-function assertManagerStays({ written, stored, allStored }: TableWrites<Node>): void {
+/** Without this check, concurrent demotions of the last two managers could leave none. */
+function assertManagerRemains({ written, stored, allStored }: TableWrites<Node>): void {
   const demotes = [...written].some(([id, node]) => isManager(stored(id)) && !isManager(node))
   if (!demotes) return
-  const kept = allStored().some((node) => isManager(node) && !written.has(node.id))
-  if (kept || [...written.values()].some(isManager)) return
+  const hasOtherManager = allStored().some((node) => isManager(node) && !written.has(node.id))
+  if (hasOtherManager || [...written.values()].some(isManager)) return
   throw new SwarmError('FAILED_PRECONDITION', 'attempting to demote the last manager of the swarm')
 }
 

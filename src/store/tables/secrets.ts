@@ -1,6 +1,7 @@
 /**
- * The table of secrets: small files for tasks that name them in their service's spec. Every node
- * has the box; managers can open it, and nodes that run such a task (`Task.secretKeys`).
+ * The table of secrets: small files for the tasks whose service spec references them. Every node
+ * has the ciphertext. Only managers and the nodes that run such a task (`Task.secretKeys`) can
+ * decrypt it.
  */
 import { byteArray, fields, identifier, text } from '../transactions/shape.ts'
 import type { SecretSpec } from '../specs/spec.ts'
@@ -8,18 +9,17 @@ import type { StoredObject, TableDefinition } from '../table-definition.ts'
 import { requiredFormat } from '../features.ts'
 
 /**
- * Where a secret's content stands in clear text on a manager. Proposing a new one seals it. No
- * encoder writes what stands under a symbol, so it appears neither in answers of the API, nor in
- * logs, nor in the swarm's log.
+ * The key for a secret's clear-text content on a manager. Proposing a new secret seals it. Encoders
+ * skip symbol keys, so the content never appears in API responses, daemon logs or the Raft log.
  */
 export const CONTENT = Symbol('content of a secret')
 
 /** A secret. Only its labels ever change. */
 export interface Secret extends StoredObject {
   readonly spec: SecretSpec
-  /** Which key of the table of keys opens the box. */
+  /** ID of the row in the `keys` table that decrypts `box`. */
   readonly keyId: string
-  /** The content, sealed. */
+  /** The encrypted content. */
   readonly box: Uint8Array
   readonly [CONTENT]?: Uint8Array | undefined
 }

@@ -1,4 +1,4 @@
-/** The table of services: what users want to run. */
+/** The table of services. */
 import { isDeepStrictEqual } from 'node:util'
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import {
@@ -16,7 +16,7 @@ import type { StoredObject, TableDefinition } from '../table-definition.ts'
 import { networkAttachments } from './networks.ts'
 import type { NetworkAttachment, VirtualAddress } from './networks.ts'
 
-/** A port as the allocator fixed it. */
+/** A port as the allocator assigned it. */
 export interface AllocatedPort {
   readonly name?: string
   readonly protocol: 'tcp' | 'udp' | 'sctp'
@@ -28,35 +28,35 @@ export interface AllocatedPort {
 /** Where the node-local volumes of a slot were when a backup was made. */
 export interface SavedVolumes {
   readonly slot: number
-  /** Empty if the backup does not say. */
+  /** Empty if the backup does not record it. */
   readonly hostname: string
   readonly volumes: readonly string[]
 }
 
-/** A service: the spec, what the allocator made of it, and how its update goes. */
+/** A service: its spec, its allocated resources, and the progress of its update. */
 export interface Service extends StoredObject {
   readonly spec: ServiceSpec
-  /** Raft index at which `spec` changed last; tasks carry the one they were made from. */
+  /** Raft index of the last change to `spec`. Tasks record the version they were created from. */
   readonly specVersion: number
   readonly previousSpec?: ServiceSpec
   readonly previousSpecVersion?: number
   /**
-   * The `specVersion` that a user's last update began with. While both are equal, that update has
-   * changed nothing. For display only.
+   * The `specVersion` before the user's last update. If the two are equal, that update changed
+   * nothing. For display only.
    */
   readonly updatedFrom?: number
   /**
-   * Absent until the allocator has seen `spec`. `allocatedFor` is the `specVersion` it stands for.
+   * Absent until the allocator has seen `spec`. `allocatedFor` is the `specVersion` it reflects.
    */
   readonly endpoint?: {
     readonly ports: readonly AllocatedPort[]
     readonly allocatedFor: number
     /** Absent or empty with endpoint mode `dnsrr` or without an overlay network. */
     readonly virtualAddresses?: readonly VirtualAddress[]
-    /** The spec's networks with their ids; absent: none. */
+    /** The spec's networks, resolved to IDs. Absent if there are none. */
     readonly networks?: readonly NetworkAttachment[]
   }
-  /** Of a job: how often it was begun anew, and when last (RFC 3339). Needs `jobs`. */
+  /** A job's iteration count and the start of its last run (RFC 3339). Needs `jobs`. */
   readonly jobStatus?: {
     readonly iteration: number
     readonly lastExecution: string
@@ -81,7 +81,7 @@ export interface Service extends StoredObject {
   }
 }
 
-/** The least shape of {@link AllocatedPort}s. */
+/** The minimum shape of a list of {@link AllocatedPort}s. */
 export const allocatedPorts = listOf(
   fields({
     protocol: oneOf(['tcp', 'udp', 'sctp']),
@@ -91,7 +91,7 @@ export const allocatedPorts = listOf(
   }),
 )
 
-/** The least shape of a task's template. */
+/** The minimum shape of a task template. */
 export const taskTemplate = fields({
   ContainerSpec: fields({ Image: text }),
   Placement: maybe(fields({ Constraints: maybe(listOf(text)) })),
@@ -126,7 +126,7 @@ export const services: TableDefinition<Service, 'name'> = {
   complete: versioned,
 }
 
-/** `service` with the spec version that its spec deserves; a new spec ends the old update. */
+/** Sets the service's spec version and previous spec. A new spec ends the old update. */
 function versioned(service: Service, before: Service | undefined): Service {
   const rest = without(service, ['previousSpec', 'previousSpecVersion', 'updateStatus'])
   const { updateStatus, meta } = service
@@ -148,7 +148,7 @@ function previousOf(service: Service): Pick<Service, 'previousSpec' | 'previousS
   return withoutUndefined({ previousSpec, previousSpecVersion })
 }
 
-/** `object` without the fields in `names`. */
+/** Returns `object` without the fields in `names`. */
 function without<T extends object, K extends keyof T & string>(
   object: T,
   names: readonly K[],

@@ -18,7 +18,7 @@ export interface VolumeLocation {
   readonly volumes: readonly string[]
 }
 
-/** Where the data of one slot is. */
+/** The location of one slot's data. */
 export interface SlotVolumes extends StoredObject {
   /** Empty once the service has been removed. */
   readonly serviceId: string

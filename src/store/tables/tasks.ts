@@ -1,4 +1,4 @@
-/** The table of tasks: attempts to run a service's container. */
+/** The table of tasks. A task is one attempt to run a service's container. */
 import { SwarmError } from '../../base/errors.ts'
 import { genericResources } from '../specs/reserved-resources.ts'
 import type { GenericResource } from '../specs/generic-resources.ts'
@@ -19,7 +19,7 @@ import type { NetworkAttachment } from './networks.ts'
 import { allocatedPorts, taskTemplate } from './services.ts'
 import type { AllocatedPort } from './services.ts'
 
-/** Task states in order; a state never goes back (swarmkit `design/task_model.md`). */
+/** Task states in order. A state never moves backwards (swarmkit `design/task_model.md`). */
 export const TASK_STATES = [
   'new',
   'pending',
@@ -37,14 +37,14 @@ export const TASK_STATES = [
   'orphaned',
 ] as const
 
-/** A state of a task. `remove` is only ever desired, never observed. */
+/** `remove` is only used as a desired state, never as an observed one. */
 export type TaskState = (typeof TASK_STATES)[number]
 
 const TASK_STATE_RANK: ReadonlyMap<TaskState, number> = new Map(
   TASK_STATES.map((state, rank) => [state, rank]),
 )
 
-/** Negative, zero or positive as `a` comes before, equals, or comes after `b`. */
+/** Returns a negative number, zero or a positive number if `a` is before, equal to or after `b`. */
 export function compareTaskStates(a: TaskState, b: TaskState): number {
   return (TASK_STATE_RANK.get(a) ?? 0) - (TASK_STATE_RANK.get(b) ?? 0)
 }
@@ -54,110 +54,108 @@ export function isTerminal(state: TaskState): boolean {
   return compareTaskStates(state, 'running') > 0
 }
 
-/** What the task's node observed. */
+/** The state that the task's node observed. */
 export interface TaskStatus {
   readonly state: TaskState
-  /** RFC 3339, wall clock of the observer; for display only. */
+  /** RFC 3339 time from the observer's wall clock. For display only. */
   readonly timestamp: string
-  /** What happened, for people: `started`, `preparing`. */
+  /** A user-facing message, such as `started` or `preparing`. */
   readonly message: string
-  /** Why it failed or does not proceed: `no suitable node (…)`, `task: non-zero exit (1)`. */
+  /** Why the task failed or is stuck: `no suitable node (…)`, `task: non-zero exit (1)`. */
   readonly err?: string
   readonly container?: { readonly id: string; readonly pid: number; readonly exitCode?: number }
   /**
-   * What its health check says: `starting` until one passed, which makes it RUNNING; `unhealthy`
-   * until it has ended. Absent: it has no check.
+   * The health check's state, if the task has one. It is `starting` until a check passes, which
+   * makes the task RUNNING, and `unhealthy` until the task has ended.
    */
   readonly health?: 'starting' | 'healthy' | 'unhealthy'
   /**
-   * Where the task's ports answer on its node. Absent: at `Task.address` under the target port.
-   * The process executor has no address of its own and reports a loopback port for each.
+   * The node ports on which the task listens. If absent, it listens on `Task.address` at the target
+   * ports. The process executor has no address per task and reports a loopback port for each.
    */
   readonly ports?: readonly { readonly targetPort: number; readonly hostPort: number }[]
-  /** What became of `Task.reload`; absent: nothing yet. */
+  /** The result of `Task.reload`, once there is one. */
   readonly reload?: {
     readonly specVersion: number
-    /** Why the container has the former configs still; absent: it has the new ones. */
+    /** Why the container still has the old configs. Absent if it has the new ones. */
     readonly err?: string
   }
 }
 
-/** Other configs for a task that runs. */
+/** A replacement of a running task's configs. */
 export interface TaskReload {
-  /** The spec that has them. */
+  /** Version of the spec with the new configs. */
   readonly specVersion: number
-  /** What the task's process gets then, as `HUP`. */
+  /** The signal to send to the task's process afterwards, such as `HUP`. */
   readonly signal: string
 }
 
-/**
- * One attempt to run a service's container in one slot on one node. Never restarted, never moved.
- */
+/** One attempt to run a service's container in one slot on one node. It never restarts or moves. */
 export interface Task extends StoredObject {
   readonly serviceId: string
   /** 1…replicas. */
   readonly slot: number
-  /** Empty until the scheduler chose. */
+  /** Empty until the scheduler has chosen a node. */
   readonly nodeId: string
-  /** A copy of the service's template as it was. */
+  /** A copy of the service's template when the task was created. */
   readonly spec: TaskSpec
   readonly specVersion: number
   readonly serviceName: string
   readonly desiredState: TaskState
   readonly status: TaskStatus
-  /** Container address (IPv4, no prefix) inside the node's subnet; allocated with the node. */
+  /** The container's IPv4 address in the node's subnet. It is allocated along with the node. */
   readonly address?: string
-  /** Networks that it is on, from its service's endpoint when it was made; absent: none. */
+  /** The task's networks, if any, copied from its service's endpoint at creation. */
   readonly networks?: readonly NetworkAttachment[]
   readonly ports: readonly AllocatedPort[]
-  /** The task that this one replaces, and which attempt this is; see `restartedTaskId`. */
+  /** The task that this one replaces, and the attempt number; see `successorTaskId`. */
   readonly predecessor?: string
   readonly attempt: number
   /** Earlier attempts that their nodes interrupted; absent if none. Needs `interruptions`. */
   readonly interruptions?: number
   /**
-   * When the last tasks of the slot ended that were restarted (RFC 3339), oldest first; as many as
-   * the policy allows. Absent: attempts count without a window.
+   * End times (RFC 3339) of the slot's most recently restarted tasks, oldest first, up to the
+   * policy's attempt limit. If absent, attempts are counted without a window.
    */
   readonly restarts?: readonly string[]
-  /** The swarm's default when it was made, if its service names none. Needs `defaultLogDriver`. */
+  /** The swarm's default at creation, if the service specifies none. Needs `defaultLogDriver`. */
   readonly logDriver?: NonNullable<TaskSpec['LogDriver']>
-  /** Which of its node's generic resources it holds; absent: none. */
+  /** The generic resources of its node that the task holds, if any. */
   readonly genericResources?: readonly GenericResource[]
   /**
-   * The key of its sealed environment, for its node alone (`identity/node-encryption.ts`), in
-   * base64.
+   * The key of the sealed environment, encrypted for the task's node
+   * (`identity/node-encryption.ts`), in base64.
    */
   readonly environmentKey?: string
-  /** The same of its sealed account. */
+  /** Like `environmentKey`, for the registry credentials. */
   readonly accountKey?: string
-  /** The same of its volumes' options. */
+  /** Like `environmentKey`, for the volume options. */
   readonly optionsKey?: string
-  /** The same of the secrets that its spec names, by their ids. */
+  /** Like `environmentKey`, for each secret that the spec references, by secret ID. */
   readonly secretKeys?: Readonly<Record<string, string>>
-  /** Since when its spec has other configs than those that it was made with; absent: never. */
+  /** The most recent replacement of the task's configs, if there has been one. */
   readonly reload?: TaskReload
-  /** Of a job: the iteration that it belongs to. Needs `jobs`. */
+  /** The job iteration that the task belongs to. Needs `jobs`. */
   readonly jobIteration?: number
   /** Nanoseconds to wait before `ready` may become `running`; set by the restart policy. */
   readonly restartDelay?: number
 }
 
-/** The ids of the secrets that a task names and has no key of yet. */
+/** Returns the IDs of the secrets that a task references but has no key for yet. */
 export function missingSecrets({
   spec,
   secretKeys = {},
 }: Pick<Task, 'spec' | 'secretKeys'>): readonly string[] {
   const { Secrets } = spec.ContainerSpec
-  // Go's clients write null where they mean nothing.
+  // Go clients send null for an empty list.
   return (Secrets ?? []).map(({ SecretID }) => SecretID).filter((id) => !(id in secretKeys))
 }
 
 /**
- * Whether its addresses, ports and reservations are taken: its node may restart an ended task that
- * is still wanted.
+ * Whether the task still holds its addresses, ports and reservations. An ended task does if its
+ * desired state is not terminal, because its node may restart it.
  */
-export function holdsPlace({ status, desiredState }: Task): boolean {
+export function holdsResources({ status, desiredState }: Task): boolean {
   return !isTerminal(status.state) || !isTerminal(desiredState)
 }
 
@@ -166,7 +164,7 @@ export function slotKey(task: Pick<Task, 'serviceId' | 'slot'>): string {
   return `${task.serviceId}/${task.slot}`
 }
 
-/** The least shape of a {@link TaskStatus}. */
+/** The minimum shape of a {@link TaskStatus}. */
 export const taskStatus = fields({
   state: oneOf(TASK_STATES.filter((state) => state !== 'remove')),
   timestamp: text,
@@ -210,7 +208,7 @@ export const tasks: TableDefinition<Task, 'serviceId' | 'nodeId' | 'slot'> = {
   complete: forwardOnly,
 }
 
-/** Observed and desired states never go back. @throws FAILED_PRECONDITION */
+/** Observed and desired states never move backwards. @throws FAILED_PRECONDITION */
 function forwardOnly(task: Task, before: Task | undefined): Task {
   if (before === undefined) return task
   const observed = compareTaskStates(task.status.state, before.status.state)

@@ -1,6 +1,7 @@
 /**
- * Small valid objects for tests of the store and of everything that reads it. Each takes the fields
- * that matter to the test; the rest are the simplest that working nodes would write.
+ * Small valid objects for tests of the store and of the code that reads it. Each function takes the
+ * fields that matter to the test, and gives the rest the simplest values that real nodes would
+ * write.
  */
 import type { Cluster } from '../tables/cluster.ts'
 import type { Node } from '../tables/nodes.ts'
@@ -10,7 +11,7 @@ import type { ServiceSpec, TaskSpec } from '../specs/spec.ts'
 import type { Store } from '../store.ts'
 import type { Action, Draft, Transaction, TransactionResult } from '../transactions/transaction.ts'
 
-/** A wall time for drafts; nothing decides by it. */
+/** A timestamp for drafts. No logic depends on it. */
 export const FIXTURE_TIME = '2026-01-01T00:00:00.000Z'
 
 /** A ready, active worker with 4 CPUs and 4 GiB. */
@@ -54,7 +55,6 @@ export function serviceSpec(
   }
 }
 
-/** A service with that spec. */
 export function serviceDraft(id: string, spec: ServiceSpec): Draft<Service> {
   return { id, spec, specVersion: 0 }
 }
@@ -77,7 +77,7 @@ export function taskDraft(id: string, fields: Partial<Draft<Task>> = {}): Draft<
   }
 }
 
-/** The cluster with a pool for nodes' subnets. */
+/** A cluster with an address pool for node subnets. */
 export function clusterDraft(fields: Partial<Draft<Cluster>> = {}): Draft<Cluster> {
   return {
     id: 'cluster',
@@ -90,17 +90,16 @@ export function clusterDraft(fields: Partial<Draft<Cluster>> = {}): Draft<Cluste
   }
 }
 
-/** A transaction of `actions`. */
 export function transactionOf(requestId: string, actions: readonly Action[]): Transaction {
   return { requestId, at: FIXTURE_TIME, actions }
 }
 
-/** Writes as Raft would, as one entry; whether the rules of the store let it happen. */
+/** Applies `actions` as one log entry. Returns whether the store accepted them. */
 export function maybeWriteTo(store: Store, ...actions: readonly Action[]): boolean {
   return applyNext(store, actions).ok
 }
 
-/** Writes as Raft would, as one entry. Throws where a rule of the store refuses. */
+/** Applies `actions` as one log entry. Throws if the store rejects them. */
 export function writeTo(store: Store, ...actions: readonly Action[]): void {
   const result = applyNext(store, actions)
   if (!result.ok) throw new Error(result.message)
@@ -111,7 +110,7 @@ function applyNext(store: Store, actions: readonly Action[]): TransactionResult 
   return store.applyTransaction(transactionOf(`r${index}`, actions), index)
 }
 
-/** As if all nodes had been upgraded from the first release. */
+/** Raises the format to 2, as if all nodes had been upgraded. */
 export function raiseFormat(store: Store): void {
   const cluster = store.cluster()
   if (cluster === undefined) throw new Error('no swarm')

@@ -1,10 +1,10 @@
 /**
- * Writes a sample of what a release stores: its log entries, what each did, and its snapshot. Run
- * it on a checkout of that release:
+ * Records a sample of the data that a release stores: its log entries, their results and its
+ * snapshot. Run it on a checkout of that release:
  *
  *     node src/store/testing/record-sample.ts CHECKOUT FORMAT >src/store/testing/format-FORMAT.json
  *
- * `formats.test.ts` holds later code to it.
+ * `formats.test.ts` checks the current code against these samples.
  */
 import { join, resolve } from 'node:path'
 import type * as Codec from '../transactions/codec.ts'
@@ -12,18 +12,20 @@ import type * as Machine from '../state-machine.ts'
 import type { TransactionResult } from '../transactions/transaction.ts'
 import { sampleLog } from './sample-log.ts'
 
-/** A recorded sample; bytes in base64. */
+/** A recorded sample. Bytes are encoded in base64. */
 export interface Sample {
   readonly entries: readonly string[]
-  /** One for each entry. */
+  /** One result per entry. */
   readonly results: readonly TransactionResult[]
   readonly snapshot: string
 }
 
 async function record(checkout: string, format: number): Promise<Sample> {
-  const room = join(resolve(checkout), 'src/store')
-  const { encodeTransaction } = (await import(join(room, 'codec.ts'))) as typeof Codec
-  const { StoreStateMachine } = (await import(join(room, 'state-machine.ts'))) as typeof Machine
+  const directory = join(resolve(checkout), 'src/store')
+  const { encodeTransaction } = (await import(join(directory, 'codec.ts'))) as typeof Codec
+  const { StoreStateMachine } = (await import(
+    join(directory, 'state-machine.ts')
+  )) as typeof Machine
   const entries = sampleLog(encodeTransaction, format)
   const machine = new StoreStateMachine()
   const results = machine.apply(

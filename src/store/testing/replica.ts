@@ -1,4 +1,4 @@
-/** What tests of the store write and read: a store that is fed entry by entry, and its actions. */
+/** Helpers for store tests: a replica that is fed entry by entry, and builders for actions. */
 import { setImmediate } from 'node:timers/promises'
 import { type ExecutionContext } from 'ava'
 import { encodeTransaction } from '../transactions/codec.ts'
@@ -9,7 +9,7 @@ import { StoreStateMachine } from '../state-machine.ts'
 import type { Store } from '../store.ts'
 import type { Action, Draft, TransactionResult } from '../transactions/transaction.ts'
 
-/** The time of every action. */
+/** The timestamp of every action. */
 export const AT = '2026-01-01T00:00:00.000Z'
 
 /** A store that is fed through its state machine, entry by entry. */
@@ -49,22 +49,22 @@ export const create = {
   task: (draft: Draft<Task>): Action => ({ type: 'create', table: 'tasks', object: draft }),
 }
 
-/** A task's status at the time of all tests. */
+/** Builds a task status with the fixed test timestamp. */
 export function status(state: TaskState, message = ''): TaskStatus {
   return { state, timestamp: AT, message }
 }
 
-/** A node's report on its task. */
+/** Builds a node's report on its task. */
 export function observe(id: string, nodeId: string, reported: TaskStatus): Action {
   return { type: 'observeTask', id, nodeId, status: reported }
 }
 
-/** A snapshot, whole. */
+/** Returns the machine's snapshot as one buffer. */
 export async function bytesOf(machine: StoreStateMachine): Promise<Buffer> {
   return collect(machine.snapshot())
 }
 
-/** All chunks in one. */
+/** Concatenates all chunks. */
 export async function collect(source: AsyncIterable<Uint8Array>): Promise<Buffer> {
   const chunks: Uint8Array[] = []
   for await (const chunk of source) chunks.push(chunk)
@@ -72,7 +72,7 @@ export async function collect(source: AsyncIterable<Uint8Array>): Promise<Buffer
 }
 
 /**
- * Cuts bytes into chunks that come one by one.
+ * Splits bytes into chunks that arrive asynchronously.
  *
  * @yields chunks of `size` bytes
  */
@@ -83,8 +83,8 @@ export async function* chunked(bytes: Uint8Array, size: number): AsyncGenerator<
   }
 }
 
-/** Asserts that an entry was refused with this code. */
-export function refusal(
+/** Asserts that an entry was rejected with `code`. */
+export function assertRejected(
   t: ExecutionContext,
   result: ReturnType<Replica['apply']>,
   code: string,

@@ -1,6 +1,7 @@
 /**
- * A sample log for each released format: its actions and tables, refusals, repeated requests and
- * damage. Tests compare its effects with those that the release recorded.
+ * A sample log for each released format. It covers the format's actions and tables, rejected
+ * entries, repeated requests and corrupt entries. Tests compare its effects with those that the
+ * release recorded.
  */
 import type { encodeTransaction as Encode } from '../transactions/codec.ts'
 import type { TaskStatus } from '../tables/tasks.ts'
@@ -56,7 +57,7 @@ function newService(id: string, name: string): Action {
   return { type: 'create', table: 'services', object: serviceDraft(id, serviceSpec(name)) }
 }
 
-/** Each list of actions is one transaction; comments say why some are refused. */
+/** Each list of actions is one transaction. The comments explain why some are rejected. */
 const TRANSACTIONS: readonly (readonly Action[])[] = [
   [
     { type: 'create', table: 'cluster', object: clusterDraft() },
@@ -68,19 +69,19 @@ const TRANSACTIONS: readonly (readonly Action[])[] = [
     newService('s1', 'web'),
     newService('s2', 'db'),
   ],
-  // Names and keys that are taken.
+  // Duplicate names and keys.
   [newService('s3', 'web')],
   [newService('s1', 'other')],
   [{ type: 'create', table: 'networks', object: network('net2', 'front') }],
   [{ type: 'create', table: 'nodes', object: nodeDraft('n3', { peerId: 'peer-n1' }) }],
-  // All of it is wrong: which refusal comes first is part of the format.
+  // Every action is invalid. Which error is reported first is part of the format.
   [
     newService('s4', 'web'),
     { type: 'create', table: 'networks', object: network('net3', 'front') },
     { type: 'create', table: 'nodes', object: nodeDraft('n4', { peerId: 'peer-n1' }) },
     put.node(nodeDraft('n1', { spec: WORKER }), 1),
   ],
-  // The last manager stays.
+  // The last manager cannot be demoted or removed.
   [put.node(nodeDraft('n1', { spec: WORKER }), 1)],
   [{ type: 'remove', table: 'nodes', id: 'n1' }],
   // The spec version follows the spec.
@@ -140,7 +141,7 @@ const TRANSACTIONS: readonly (readonly Action[])[] = [
       advertiseHost: '192.0.2.7',
     },
   ],
-  // A name that is given up in the same transaction is free.
+  // A name that is released in the same transaction can be reused.
   [newService('s5', 'db'), { type: 'remove', table: 'services', id: 's2', version: 2 }],
   [{ type: 'remove', table: 'networks', id: 'net9' }],
   [{ type: 'remove', table: 'networks', id: 'net1', version: 9 }],
@@ -155,14 +156,18 @@ function ended(
   return { status: status(state, { err: 'exit (1)', container }), successorStatus: status(next) }
 }
 
-const BOX = Uint8Array.of(1, 2, 3)
+const CIPHERTEXT = Uint8Array.of(1, 2, 3)
 
 /** The actions and tables that format 2 added, applied after {@link TRANSACTIONS}. */
 const SINCE_FORMAT_2: readonly (readonly Action[])[] = [
   [
-    { type: 'create', table: 'managerKeys', object: { id: 'n1', box: BOX } },
-    { type: 'create', table: 'keys', object: { id: 'k1', box: BOX, under: 'mark' } },
-    { type: 'create', table: 'configs', object: { id: 'c1', spec: { Name: 'site' }, data: BOX } },
+    { type: 'create', table: 'managerKeys', object: { id: 'n1', box: CIPHERTEXT } },
+    { type: 'create', table: 'keys', object: { id: 'k1', box: CIPHERTEXT, under: 'mark' } },
+    {
+      type: 'create',
+      table: 'configs',
+      object: { id: 'c1', spec: { Name: 'site' }, data: CIPHERTEXT },
+    },
   ],
   [newSecret('x1')],
   // The name is taken.
@@ -189,7 +194,7 @@ const SINCE_FORMAT_2: readonly (readonly Action[])[] = [
 ]
 
 function newSecret(id: string): Action {
-  const object = { id, spec: { Name: 'password' }, keyId: 'k1', box: BOX }
+  const object = { id, spec: { Name: 'password' }, keyId: 'k1', box: CIPHERTEXT }
   return { type: 'create', table: 'secrets', object }
 }
 
@@ -201,21 +206,21 @@ function attachTo(networkId: string): Action {
 
 function transactionsOf(format: number): readonly (readonly Action[])[] {
   if (format === 1) return TRANSACTIONS
-  const [founding = [], ...rest] = TRANSACTIONS
+  const [initial = [], ...rest] = TRANSACTIONS
   const raise: Action = { type: 'raiseFormat', cluster: 'cluster', format: 2, release: '0.2.0' }
-  return [[...founding, raise], ...rest, ...SINCE_FORMAT_2]
+  return [[...initial, raise], ...rest, ...SINCE_FORMAT_2]
 }
 
-/** The log of `format` as a release with this `encodeTransaction` writes it. */
+/** Returns the sample log of `format`, encoded with a release's own `encodeTransaction`. */
 export function sampleLog(encodeTransaction: typeof Encode, format: number): Uint8Array[] {
   // Release 0.1.0 ignores the second argument.
   const encode = (at: number, actions: readonly Action[]): Uint8Array =>
     encodeTransaction(transactionOf(`request-${at}`, actions), { format })
   const entries = transactionsOf(format).map((actions, at) => encode(at, actions))
   const first = encode(0, [])
-  const refused = encode(2, [])
-  const cut = first.subarray(0, 9)
-  const stranger = Uint8Array.from(first)
-  stranger[0] = 99
-  return [...entries, first, refused, cut, stranger, new Uint8Array(0)]
+  const rejected = encode(2, [])
+  const truncated = first.subarray(0, 9)
+  const unknownFormat = Uint8Array.from(first)
+  unknownFormat[0] = 99
+  return [...entries, first, rejected, truncated, unknownFormat, new Uint8Array(0)]
 }

@@ -1,6 +1,7 @@
 /**
- * What each action of a transaction does. Pure over the staging area: the same actions on the same
- * objects have the same effect on every replica.
+ * The effect of each transaction action. These functions only depend on the staging area, so the
+ * same actions on the same objects have the same effect on every replica. Their error messages are
+ * stored in snapshots, so they are part of the format.
  */
 import { isDeepStrictEqual } from 'node:util'
 import { SwarmError } from '../../base/errors.ts'
@@ -22,7 +23,7 @@ import type {
   RestartTaskAction,
 } from './transaction.ts'
 
-/** Performs `action`. @throws SwarmError when a rule forbids it */
+/** Performs `action`. @throws SwarmError if a rule forbids it */
 export function performAction(staging: Staging, action: Action): void {
   switch (action.type) {
     case 'create':
@@ -94,8 +95,8 @@ function observeTask(staging: Staging, action: ObserveTaskAction): void {
   const task = staging.get('tasks', action.id)
   if (task === undefined) return
   assertHolder(task, action.nodeId)
-  assertNodesState(action.status)
-  if (!isNews(task.status, action.status)) return
+  assertReportableState(action.status)
+  if (!isNewerStatus(task.status, action.status)) return
   staging.write('tasks', { ...task, status: action.status }, task.meta)
 }
 
@@ -128,7 +129,7 @@ function restartTask(staging: Staging, action: RestartTaskAction): void {
     throw new SwarmError('FAILED_PRECONDITION', `task ${action.predecessor}: it is gone`)
   }
   assertHolder(task, action.nodeId)
-  assertNodesState(action.successorStatus)
+  assertReportableState(action.successorStatus)
   if (!isTerminal(action.status.state)) {
     throw new SwarmError('INVALID_ARGUMENT', `task ${task.id}: it has not ended`)
   }
@@ -139,7 +140,7 @@ function restartTask(staging: Staging, action: RestartTaskAction): void {
   if (staging.get('services', task.serviceId) === undefined) {
     throw new SwarmError('FAILED_PRECONDITION', `task ${task.id}: its service is gone`)
   }
-  const status = isNews(task.status, action.status) ? action.status : task.status
+  const status = isNewerStatus(task.status, action.status) ? action.status : task.status
   staging.write('tasks', { ...task, status, desiredState: 'shutdown' }, task.meta)
   const { format } = staging.stamp
   staging.create(
@@ -158,8 +159,8 @@ function raiseFormat(staging: Staging, { cluster: id, format }: RaiseFormatActio
   staging.write('cluster', { ...cluster, format, raisedVersion }, cluster.meta)
 }
 
-/** Whether `next` tells more than `stored`: a later state, or the same with other contents. */
-function isNews(stored: TaskStatus, next: TaskStatus): boolean {
+/** Whether `next` is a later state than `stored`, or the same state with different details. */
+function isNewerStatus(stored: TaskStatus, next: TaskStatus): boolean {
   const order = compareTaskStates(next.state, stored.state)
   if (order !== 0) return order > 0
   return !isDeepStrictEqual({ ...stored, timestamp: '' }, { ...next, timestamp: '' })
@@ -170,8 +171,8 @@ function assertHolder(task: Task, nodeId: string): void {
   throw new SwarmError('PERMISSION_DENIED', `task ${task.id}: node ${nodeId} does not hold it`)
 }
 
-/** A node reports from ACCEPTED on, and never that its own tasks are orphaned. */
-function assertNodesState(status: TaskStatus): void {
+/** A node may only report states from ACCEPTED on, and never that its own tasks are orphaned. */
+function assertReportableState(status: TaskStatus): void {
   if (compareTaskStates(status.state, 'assigned') > 0 && status.state !== 'orphaned') return
   throw new SwarmError('INVALID_ARGUMENT', `task status: a node does not report ${status.state}`)
 }

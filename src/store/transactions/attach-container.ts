@@ -1,85 +1,89 @@
 /**
  * The rules for attachments (`tables/attachments.ts`). Workers write them too, so every replica
- * checks them: attachable networks only, a free address of the node's own subnet, bounded size.
+ * checks that the networks are attachable, that the address is free and in the node's own subnet,
+ * and that the size is within the limit.
  *
- * The leader gives tasks addresses of the same subnet. Whoever comes second is refused with
- * OUT_OF_SEQUENCE and chooses again.
+ * The leader assigns task addresses from the same subnet. The later of two conflicting writes is
+ * rejected with OUT_OF_SEQUENCE, and its writer picks another address.
  */
 import { SwarmError } from '../../base/errors.ts'
 import { ipv4Number, ipv4Range, ipv4Text, isInRange } from '../../base/ipv4.ts'
 import type { Staging } from './staging.ts'
 import { attachmentId } from '../tables/attachments.ts'
-import type { ContainerPlace } from '../tables/attachments.ts'
+import type { ContainerEndpoint } from '../tables/attachments.ts'
 import { assertAttachable } from '../tables/networks.ts'
-import { holdsPlace } from '../tables/tasks.ts'
+import { holdsResources } from '../tables/tasks.ts'
 import type { Task } from '../tables/tasks.ts'
 import type { Draft } from './transaction.ts'
 
-/** A node with this many attachments gets no more, however large its subnet is. */
+/** Maximum number of attachments per node, however large its subnet is. */
 const NODE_ATTACHMENTS_MAX = 256
 
-/** Characters of one attachment as JSON: room for a hundred usual aliases. */
+/** Maximum length of one attachment as JSON. It is enough for a hundred typical aliases. */
 const ATTACHMENT_LENGTH_MAX = 4_096
 
 /** Writes an attachment, or removes one that has no networks. @throws SwarmError */
-export function attachContainer(staging: Staging, place: ContainerPlace): void {
-  const { nodeId, containerId, name, address, nameservers } = place
-  const id = attachmentId(place)
+export function attachContainer(staging: Staging, endpoint: ContainerEndpoint): void {
+  const { nodeId, containerId, name, address, nameservers } = endpoint
+  const id = attachmentId(endpoint)
   const before = staging.get('attachments', id)
-  if (place.networks.length === 0) {
+  if (endpoint.networks.length === 0) {
     if (before !== undefined) staging.remove('attachments', id, undefined)
     return
   }
-  const networks = place.networks.map(({ networkId, aliases }) => ({ networkId, aliases }))
+  const networks = endpoint.networks.map(({ networkId, aliases }) => ({ networkId, aliases }))
   for (const { networkId } of networks) assertAttachable(staging.expect('networks', networkId))
   const draft = { id, nodeId, containerId, name, address, networks, nameservers }
   if (JSON.stringify(draft).length > ATTACHMENT_LENGTH_MAX) {
     const limit = `the limit is ${ATTACHMENT_LENGTH_MAX} characters`
     throw new SwarmError('INVALID_ARGUMENT', `container ${name}: has too many aliases; ${limit}`)
   }
-  if (before?.address !== address) assertFree(staging, place)
+  if (before?.address !== address) assertFree(staging, endpoint)
   if (before !== undefined) {
     staging.write('attachments', draft, before.meta)
     return
   }
   if (staging.stored('attachments', 'nodeId', nodeId).length >= NODE_ATTACHMENTS_MAX) {
-    const what = `already has ${NODE_ATTACHMENTS_MAX} containers on networks of the swarm`
-    throw new SwarmError('RESOURCE_EXHAUSTED', `node ${nodeId}: ${what}; stop some`)
+    const problem = `already has ${NODE_ATTACHMENTS_MAX} containers on networks of the swarm`
+    throw new SwarmError('RESOURCE_EXHAUSTED', `node ${nodeId}: ${problem}; stop some`)
   }
   staging.create('attachments', draft)
 }
 
-/** @throws OUT_OF_SEQUENCE the task is being given the address of an attached container */
+/** @throws OUT_OF_SEQUENCE if the task is being given the address of an attached container */
 export function assertNotAttached(staging: Staging, { id, address }: Draft<Task>): void {
   if (address === undefined || staging.get('tasks', id)?.address === address) return
-  if (staging.stored('attachments', 'address', address).length > 0) throw taken(address)
+  if (staging.stored('attachments', 'address', address).length > 0) throw addressTaken(address)
 }
 
-/** Removes the attachments of a node that is removed. */
+/** Removes the attachments of a node that is being removed. */
 export function detachNode(staging: Staging, nodeId: string): void {
-  for (const one of staging.stored('attachments', 'nodeId', nodeId)) {
-    attachContainer(staging, { ...one, networks: [] })
+  for (const attachment of staging.stored('attachments', 'nodeId', nodeId)) {
+    attachContainer(staging, { ...attachment, networks: [] })
   }
 }
 
-function assertFree(staging: Staging, { nodeId, address }: ContainerPlace): void {
+function assertFree(staging: Staging, { nodeId, address }: ContainerEndpoint): void {
   const { subnet } = staging.expect('nodes', nodeId)
   if (subnet === undefined || !isHostOf(subnet, address)) {
     const message = `address ${address}: is not for containers of node ${nodeId}`
     throw new SwarmError('PERMISSION_DENIED', message)
   }
   const tasks = staging.stored('tasks', 'nodeId', nodeId)
-  if (tasks.some((task) => task.address === address && holdsPlace(task))) throw taken(address)
-  if (staging.stored('attachments', 'address', address).length > 0) throw taken(address)
+  if (tasks.some((task) => task.address === address && holdsResources(task)))
+    throw addressTaken(address)
+  if (staging.stored('attachments', 'address', address).length > 0) throw addressTaken(address)
 }
 
-/** Not the subnet's own address, its gateway or its broadcast; and in the usual spelling. */
+/**
+ * Whether the address is canonical and is not the subnet's network, gateway or broadcast address.
+ */
 function isHostOf(subnet: string, address: string): boolean {
   const { base, size } = ipv4Range(subnet)
   const number = ipv4Number(address)
   return ipv4Text(number) === address && isInRange(number, { base: base + 2, size: size - 3 })
 }
 
-function taken(address: string): SwarmError {
+function addressTaken(address: string): SwarmError {
   return new SwarmError('OUT_OF_SEQUENCE', `address ${address}: was taken meanwhile`)
 }

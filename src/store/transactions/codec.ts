@@ -1,7 +1,7 @@
 /**
- * Bytes of a transaction: one byte of format (`format.ts`), then MessagePack. Both directions
- * refuse what is over the limits, so an entry that was accepted anywhere decodes everywhere; damage
- * is refused the same way on every replica.
+ * The encoding of a transaction: one format byte (`format.ts`), then MessagePack. Encoding and
+ * decoding enforce the same limits, so an entry that one node accepted decodes on all of them.
+ * Every replica rejects a corrupt entry in the same way.
  */
 import { Packr } from 'msgpackr'
 import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
@@ -14,17 +14,17 @@ import { TRANSACTION_BYTES_MAX, type Transaction } from './transaction.ts'
 
 const packr = new Packr({ useRecords: false, mapsAsObjects: true, variableMapSize: true })
 
-/** Any plain value as MessagePack. */
+/** Encodes a plain value as MessagePack. */
 export function pack(value: unknown): Uint8Array {
   return Uint8Array.from(packr.pack(toPlain(value)))
 }
 
-/** Bytes of a plain value as MessagePack, without keeping them. */
+/** Returns the size of a plain value as MessagePack, without keeping the bytes. */
 export function packedLength(value: unknown): number {
   return packr.pack(value).length
 }
 
-/** The plain, frozen value in `bytes`. @throws INVALID_ARGUMENT */
+/** Decodes `bytes` into a frozen plain value. @throws INVALID_ARGUMENT */
 export function unpack(bytes: Uint8Array): unknown {
   let value: unknown
   try {
@@ -36,9 +36,9 @@ export function unpack(bytes: Uint8Array): unknown {
 }
 
 /**
- * The bytes of `transaction` for a Raft entry, by the rules of a format; without: the first.
- * @throws INVALID_ARGUMENT when it is malformed, has more than TRANSACTION_ACTIONS_MAX actions or
- * more than TRANSACTION_BYTES_MAX bytes
+ * Encodes `transaction` as a Raft entry in the given format, which defaults to 1.
+ * @throws INVALID_ARGUMENT if it is malformed, or has more than TRANSACTION_ACTIONS_MAX actions or
+ * TRANSACTION_BYTES_MAX bytes
  */
 export function encodeTransaction(
   transaction: Transaction,
@@ -52,14 +52,14 @@ export function encodeTransaction(
   return bytes
 }
 
-/** The format that an entry says it has; 0 when it is empty. */
+/** Returns an entry's format byte, or 0 if the entry is empty. */
 export function formatIn(bytes: Uint8Array): number {
   return bytes[0] ?? 0
 }
 
 /**
- * The frozen transaction in `bytes`.
- * @throws INVALID_ARGUMENT; NEWER_FORMAT when it begins a format that this release does not know
+ * Decodes `bytes` into a frozen transaction.
+ * @throws INVALID_ARGUMENT; NEWER_FORMAT if it raises the format beyond what this release knows
  */
 export function decodeTransaction(bytes: Uint8Array, tables?: TableDefinitions): Transaction {
   assertSize(bytes)
@@ -68,7 +68,7 @@ export function decodeTransaction(bytes: Uint8Array, tables?: TableDefinitions):
   return asTransaction(unpack(bytes.subarray(1)), { format, tables })
 }
 
-/** What raises the format names the release that it takes; anything else is damage. */
+/** An entry that raises the format names the required release. Any other entry is corrupt. */
 function unknownFormat(bytes: Uint8Array): SwarmError {
   const format = formatIn(bytes)
   const raise = actionsIn(bytes).find((action) => {
@@ -78,7 +78,7 @@ function unknownFormat(bytes: Uint8Array): SwarmError {
   return new SwarmError('INVALID_ARGUMENT', `transaction: unknown format ${format}`)
 }
 
-/** Whatever stands in place of an entry's actions. */
+/** Returns an entry's actions without validating them, or an empty list if there are none. */
 function actionsIn(bytes: Uint8Array): readonly unknown[] {
   try {
     const body = unpack(bytes.subarray(1))

@@ -1,22 +1,23 @@
 /**
- * Proposals that read an object and write it back: when another proposal wrote it in between, the
- * state machine refuses them (OUT_OF_SEQUENCE), and they are derived again from the newer object.
+ * Retries read-modify-write proposals. If another proposal wrote the object in between, the state
+ * machine rejects the write (OUT_OF_SEQUENCE), and the actions are derived again from the newer
+ * object.
  */
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import type { Action, Proposer } from './transaction.ts'
 
 /**
- * Rounds of a proposal that others get ahead of. One of the rivals wins each round: enough for
- * seven managers that each admit as many nodes at once as they take (16), all with one-time tokens.
+ * Maximum attempts for a contended proposal. One competitor wins each round, so this is enough for
+ * seven managers that each admit their maximum of 16 concurrent joins, all with one-time tokens.
  */
 export const CONTENDED_ATTEMPTS_MAX = 128
 
 /**
- * Proposes what `derive` makes of the store as it is, until it takes effect or is refused for
- * another reason than that of `isContention`. A refusal is applied here before it is reported, so
- * each round sees who won the last one.
- * @throws what `derive` or `propose` throws, RESOURCE_EXHAUSTED after `CONTENDED_ATTEMPTS_MAX`
- * rounds
+ * Proposes the actions that `derive` builds from the current store, and retries while the error
+ * satisfies `isContention`. A rejected entry is applied locally before it is reported, so each
+ * attempt sees the write that won the last one.
+ * @throws the errors of `derive` and `propose`; RESOURCE_EXHAUSTED after `CONTENDED_ATTEMPTS_MAX`
+ * attempts
  */
 export async function proposeContended(
   proposer: Proposer,

@@ -1,19 +1,17 @@
-/**
- * Objects written over a store and not yet in it: those of a transaction under way, or of a plan.
- */
+/** Uncommitted writes on top of a store, for a transaction in progress or for a plan. */
 import type { StoredObject } from '../table-definition.ts'
 import type { TableName, Tables } from '../tables.ts'
 
-/** Written objects by table and id. */
+/** Written objects by table and ID. */
 export class Overlay {
   readonly #tables = new Map<TableName, Map<string, StoredObject | undefined>>()
 
-  /** What is written of `table`, in order of writing; undefined stands for a removed object. */
+  /** Returns the writes to `table`, in write order. An undefined value is a removal. */
   of<T extends TableName>(table: T): Map<string, Tables[T] | undefined> {
     const known = this.#tables.get(table)
     const written = known ?? new Map<string, StoredObject | undefined>()
     if (known === undefined) this.#tables.set(table, written)
-    // Only objects of its own table come into a map.
+    // Each map only ever holds objects of its own table.
     return written as Map<string, Tables[T] | undefined>
   }
 }

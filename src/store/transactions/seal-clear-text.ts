@@ -1,4 +1,4 @@
-/** What the action `seal` does: see `SealAction` in `transaction.ts`. */
+/** Implements the `seal` action; see `SealAction` in `transaction.ts`. */
 import { isDeepStrictEqual } from 'node:util'
 import { FORMERLY_CLEAR } from '../specs/sealed-parts.ts'
 import type { Part, Plain } from '../specs/sealed-parts.ts'
@@ -8,8 +8,8 @@ import type { Service } from '../tables/services.ts'
 import type { Task } from '../tables/tasks.ts'
 import type { SealAction } from './transaction.ts'
 
-/** A part in clear text, and its box. */
-interface Box {
+/** A part in clear text, and its ciphertext. */
+interface SealedValue {
   readonly plain: Plain
   readonly box: string
 }
@@ -20,14 +20,14 @@ export function sealClearText(staging: Staging, action: SealAction): void {
   if (part === undefined) return
   const service = staging.expect('services', action.service, action.version)
   const tasks = staging.stored('tasks', 'serviceId', service.id)
-  const boxes = action.boxes.flatMap(({ place, box }): Box[] => {
+  const boxes = action.boxes.flatMap(({ place, box }): SealedValue[] => {
     const container = templateAt(place, service, tasks)?.ContainerSpec
     const plain = container && part.read(container)
     return plain ? [{ plain, box }] : []
   })
   const { spec, previousSpec } = service
-  const sealed = <S extends { readonly TaskTemplate: TaskSpec }>(one: S): S => {
-    return { ...one, TaskTemplate: sealedTemplate(part, one.TaskTemplate, boxes) }
+  const sealed = <S extends { readonly TaskTemplate: TaskSpec }>(item: S): S => {
+    return { ...item, TaskTemplate: sealedTemplate(part, item.TaskTemplate, boxes) }
   }
   const previous = previousSpec === undefined ? {} : { previousSpec: sealed(previousSpec) }
   staging.rewrite('services', { ...service, spec: sealed(spec), ...previous })
@@ -35,8 +35,8 @@ export function sealClearText(staging: Staging, action: SealAction): void {
     const key = action.taskKeys[task.id]
     const template = sealedTemplate(part, task.spec, boxes)
     if (template === task.spec && key === undefined) continue
-    const known = key === undefined ? {} : { [part.taskKey]: key }
-    staging.rewrite('tasks', { ...task, spec: template, ...known })
+    const keyField = key === undefined ? {} : { [part.taskKey]: key }
+    staging.rewrite('tasks', { ...task, spec: template, ...keyField })
   }
 }
 
@@ -46,10 +46,10 @@ function templateAt(place: string, service: Service, tasks: readonly Task[]): Ta
   return tasks.find((task) => task.id === place)?.spec
 }
 
-/** The template itself when there is no box for what it has. */
-function sealedTemplate(part: Part, template: TaskSpec, boxes: readonly Box[]): TaskSpec {
+/** Returns the template unchanged if there is no ciphertext for its value. */
+function sealedTemplate(part: Part, template: TaskSpec, boxes: readonly SealedValue[]): TaskSpec {
   const plain = part.read(template.ContainerSpec)
-  const found = boxes.find((one) => isDeepStrictEqual(one.plain, plain))
+  const found = boxes.find((item) => isDeepStrictEqual(item.plain, plain))
   if (found === undefined) return template
   const ContainerSpec = { ...part.without(template.ContainerSpec), [part.sealed]: found.box }
   return { ...template, ContainerSpec }

@@ -1,14 +1,15 @@
 /**
- * Rules for the least shape that stored objects and actions must have for every replica's code to
- * be safe on them. Not validation of users' input, which is the API's: they refuse what no working
- * node sends, the same way everywhere. Unknown fields pass (a newer node may know them).
+ * Rules for the minimum shape that stored objects and actions need for every replica to handle them
+ * safely. They do not validate user input, which is the API's job. They only reject data that no
+ * working node sends, in the same way everywhere. Unknown fields pass, because a newer node may use
+ * them. The messages can be stored in snapshots, so they are part of the format.
  */
 import { isRecord } from '../plain-value.ts'
 
-/** Longest identifier or request id, in characters. */
+/** Maximum length of an identifier or request ID, in characters. */
 const STORED_ID_LENGTH_MAX = 64
 
-/** Says what is wrong with a value, or nothing. */
+/** Returns the problem with a value, or undefined if it is valid. */
 export type Rule = (value: unknown) => string | undefined
 
 export const text: Rule = (value) => (typeof value === 'string' ? undefined : 'is not a string')
@@ -22,7 +23,7 @@ export const identifier: Rule = (value) =>
     ? undefined
     : 'is not an identifier'
 
-/** One of these strings. */
+/** Accepts one of the given strings. */
 export function oneOf(values: readonly string[]): Rule {
   return (value) =>
     typeof value === 'string' && values.includes(value)
@@ -30,32 +31,32 @@ export function oneOf(values: readonly string[]): Rule {
       : `is not one of ${values.join(', ')}`
 }
 
-/** A list of such items. */
+/** Accepts a list whose items all satisfy `rule`. */
 export function listOf(rule: Rule): Rule {
   return (value) => {
     if (!Array.isArray(value)) return 'is not a list'
     for (const item of value as readonly unknown[]) {
-      const wrong = rule(item)
-      if (wrong !== undefined) return `has an item that ${wrong}`
+      const problem = rule(item)
+      if (problem !== undefined) return `has an item that ${problem}`
     }
     return undefined
   }
 }
 
-/** Such a value, or none. */
+/** Accepts a missing value or one that satisfies `rule`. */
 export function maybe(rule: Rule): Rule {
-  // Go's clients write null where they mean nothing.
+  // Go clients send null for a missing value.
   return (value) => (value === undefined || value === null ? undefined : rule(value))
 }
 
-/** A record with at least these fields. */
+/** Accepts a record with at least these fields. */
 export function fields(rules: Readonly<Record<string, Rule>>): Rule {
   const entries = Object.entries(rules)
   return (value) => {
     if (!isRecord(value)) return 'is not a record'
     for (const [name, rule] of entries) {
-      const wrong = rule(value[name])
-      if (wrong !== undefined) return `field ${name} ${wrong}`
+      const problem = rule(value[name])
+      if (problem !== undefined) return `field ${name} ${problem}`
     }
     return undefined
   }

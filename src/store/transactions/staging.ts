@@ -1,7 +1,7 @@
 /**
- * A transaction under way: reads see its own writes, nothing else sees them until `Store` commits
- * the whole. Throws SwarmError at the first rule that an action breaks; the store is then
- * untouched.
+ * A transaction in progress. Its reads see its own writes, but nothing else does until `Store`
+ * commits them all. It throws a SwarmError at the first rule that an action breaks, and the store
+ * is then unchanged.
  */
 import { SwarmError } from '../../base/errors.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
@@ -12,21 +12,21 @@ import type { TableDefinitions, TableName, Tables } from '../tables.ts'
 import type { Draft } from './transaction.ts'
 import type { Change } from '../view.ts'
 
-/** Where staging reads what it has not written itself. */
+/** The committed state that a transaction reads from. */
 interface StagingSource {
   readonly tables: TableDefinitions
   get<T extends TableName>(table: T, id: string): Tables[T] | undefined
   list<T extends TableName>(table: T): readonly Tables[T][]
-  /** All objects whose key in the index `by` equals `key`. */
+  /** Returns all objects whose key in the index `by` equals `key`. */
   find<T extends TableName>(table: T, by: string, key: string): readonly Tables[T][]
 }
 
-/** The entry that a transaction stands in. */
+/** The log entry that contains a transaction. */
 export interface EntryStamp {
   readonly index: number
-  /** Proposer's wall clock, RFC 3339. */
+  /** RFC 3339 time from the proposer's wall clock. */
   readonly at: string
-  /** The format by whose rules it is applied. */
+  /** The format whose rules apply to the entry. */
   readonly format: number
 }
 
@@ -69,14 +69,14 @@ export class Staging {
     this.#put(table, draft, { ...meta, version: index, updatedAt: at })
   }
 
-  /** Writes `object` as the same in another form: what its table derives from a change stays. */
+  /** Writes an equivalent form of `object`, without updating the fields that its table derives. */
   rewrite<T extends TableName>(table: T, object: Tables[T]): void {
     const meta = Object.freeze({ ...object.meta, version: this.stamp.index })
     const written = Object.freeze({ ...object, meta }) as unknown as Tables[T]
     this.#staged.of(table).set(object.id, written)
   }
 
-  /** All objects whose key in the index `by` is `key`, without what this transaction wrote. */
+  /** Returns the committed objects whose key in the index `by` is `key`, ignoring staged writes. */
   stored<T extends TableName>(table: T, by: string, key: string): readonly Tables[T][] {
     return this.#source.find(table, by, key)
   }
@@ -87,7 +87,7 @@ export class Staging {
     this.#staged.of(table).set(id, undefined)
   }
 
-  /** The object, which must exist and have `version` if one is given. */
+  /** Returns the object, which must exist and must have `version` if one is given. */
   expect<T extends TableName>(table: T, id: string, version?: number): Tables[T] {
     const object = this.get(table, id)
     if (object === undefined) throw new SwarmError('NOT_FOUND', `${table} ${id}: not found`)
@@ -98,8 +98,8 @@ export class Staging {
   }
 
   /**
-   * What changed, in order of tables and writing.
-   * @throws ALREADY_EXISTS for a key taken twice, FAILED_PRECONDITION for the last manager's end
+   * Runs the final checks and returns the changes, by table and then in write order.
+   * @throws ALREADY_EXISTS for a duplicate key; FAILED_PRECONDITION if no manager would remain
    */
   finish(): Change[] {
     const names = tableNames(this.#source.tables)
@@ -151,8 +151,8 @@ export class Staging {
       if (object === undefined) continue
       const key = keyOf(object)
       const stored = this.#source.find(table, unique.index, key)[0]?.id
-      const rival = holders.get(key) ?? (stored !== undefined && staged.has(stored) ? id : stored)
-      if (rival !== undefined && rival !== id) {
+      const holder = holders.get(key) ?? (stored !== undefined && staged.has(stored) ? id : stored)
+      if (holder !== undefined && holder !== id) {
         throw new SwarmError('ALREADY_EXISTS', unique.conflictMessage(object))
       }
       holders.set(key, id)

@@ -1,4 +1,4 @@
-/** The least shape of transactions; what lacks it is refused before anything is applied. */
+/** The minimum shape of a transaction. A malformed one is rejected before anything is applied. */
 import { SwarmError } from '../../base/errors.ts'
 import { origin } from '../audit/audit-event.ts'
 import { featuresAt } from '../features.ts'
@@ -8,7 +8,7 @@ import { fields, identifier, listOf, maybe, natural, oneOf, record, text } from 
 import type { Rule } from './shape.ts'
 import { TABLES, definitionOf, tableNames } from '../tables.ts'
 import type { TableDefinitions } from '../tables.ts'
-import { PLACE_FIELDS } from '../tables/attachments.ts'
+import { ENDPOINT_FIELDS } from '../tables/attachments.ts'
 import { COPY_STATES } from '../tables/image-copies.ts'
 import { nodeDescription } from '../tables/nodes.ts'
 import { TASK_STATES, taskStatus } from '../tables/tasks.ts'
@@ -50,12 +50,12 @@ const ACTIONS: { readonly [T in Action['type']]: Rule } = {
     configs: listOf(record),
     reload: fields({ specVersion: natural, signal: text }),
   }),
-  attachContainer: fields(PLACE_FIELDS),
+  attachContainer: fields(ENDPOINT_FIELDS),
   useTask: fields({ id: identifier }),
   raiseFormat: fields({ cluster: identifier, format: natural, release: text }),
 }
 
-/** The first format that has an action; absent: 1. */
+/** The first format that has each action. Defaults to 1. */
 const ACTION_SINCE: { readonly [T in Action['type']]?: number } = {
   raiseFormat: 2,
   seal: 2,
@@ -69,57 +69,59 @@ const RULES: ReadonlyMap<unknown, Rule> = new Map(Object.entries(ACTIONS))
 
 const header = fields({ requestId: identifier, at: text, actions: listOf(record) })
 
-/** By which rules a transaction is read and written. */
+/** The format and tables with which a transaction is encoded and decoded. */
 export interface TransactionRules {
   readonly format?: number | undefined
   readonly tables?: TableDefinitions | undefined
 }
 
-/** The oldest format that has all that `action` needs. */
+/** Returns the oldest format that supports `action`. */
 export function formatNeeded(action: Action, tables: TableDefinitions = TABLES): number {
   const table = 'table' in action ? definitionOf(tables, action.table).since : undefined
   return Math.max(ACTION_SINCE[action.type] ?? FORMAT_FIRST, table ?? FORMAT_FIRST)
 }
 
 /**
- * `value` as a transaction of that format.
- * @throws INVALID_ARGUMENT naming the first thing that is wrong
+ * Checks that `value` is a valid transaction in the given format.
+ * @throws INVALID_ARGUMENT naming the first problem
  */
 export function asTransaction(
   value: unknown,
   { format = FORMAT_FIRST, tables = TABLES }: TransactionRules = {},
 ): Transaction {
-  const wrong = header(value)
-  if (wrong !== undefined) throw refusal(wrong)
+  const shapeProblem = header(value)
+  if (shapeProblem !== undefined) throw invalidTransaction(shapeProblem)
   const transaction = value as Transaction
-  const stranger = featuresAt(format).auditEvents ? maybe(origin)(transaction.origin) : undefined
-  if (stranger !== undefined) throw refusal(`origin ${stranger}`)
+  const originProblem = featuresAt(format).auditEvents
+    ? maybe(origin)(transaction.origin)
+    : undefined
+  if (originProblem !== undefined) throw invalidTransaction(`origin ${originProblem}`)
   if (transaction.actions.length > TRANSACTION_ACTIONS_MAX) {
-    throw refusal(`more than ${TRANSACTION_ACTIONS_MAX} actions`)
+    throw invalidTransaction(`more than ${TRANSACTION_ACTIONS_MAX} actions`)
   }
   for (const [position, action] of transaction.actions.entries()) {
-    const fault = actionFault(action as unknown as PlainRecord, tables)
-    if (fault !== undefined) throw refusal(`action ${position} ${fault}`)
+    const problem = actionProblem(action as unknown as PlainRecord, tables)
+    if (problem !== undefined) throw invalidTransaction(`action ${position} ${problem}`)
     if (formatNeeded(action, tables) > format) {
-      throw refusal(`action ${position} is unknown to format ${format}`)
+      throw invalidTransaction(`action ${position} is unknown to format ${format}`)
     }
   }
   return transaction
 }
 
-function actionFault(action: PlainRecord, tables: TableDefinitions): string | undefined {
+function actionProblem(action: PlainRecord, tables: TableDefinitions): string | undefined {
   const { type, table, object } = action
   const rule = RULES.get(type)
   if (rule === undefined) return 'has an unknown type'
-  const wrong = rule(action)
-  if (wrong !== undefined) return wrong
+  const shapeProblem = rule(action)
+  if (shapeProblem !== undefined) return shapeProblem
   if (type !== 'create' && type !== 'update' && type !== 'remove') return undefined
   const name = tableNames(tables).find((known) => known === table)
   if (name === undefined) return `has an unknown table "${String(table)}"`
-  const fault = type === 'remove' ? undefined : definitionOf(tables, name).shape(object)
-  return fault === undefined ? undefined : `object ${fault}`
+  const problem = type === 'remove' ? undefined : definitionOf(tables, name).shape(object)
+  return problem === undefined ? undefined : `object ${problem}`
 }
 
-function refusal(reason: string): SwarmError {
+function invalidTransaction(reason: string): SwarmError {
   return new SwarmError('INVALID_ARGUMENT', `transaction: ${reason}`)
 }

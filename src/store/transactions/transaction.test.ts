@@ -15,7 +15,7 @@ import type { TaskState } from '../tables/tasks.ts'
 import { successorTaskId } from '../specs/restart-policy.ts'
 import { Store } from '../store.ts'
 import type { Action } from './transaction.ts'
-import { AT, Replica, create, status, observe, refusal } from '../testing/replica.ts'
+import { AT, Replica, create, status, observe, assertRejected } from '../testing/replica.ts'
 
 test('a created object has the index as version and the proposer’s time', (t) => {
   const replica = new Replica()
@@ -34,7 +34,7 @@ test('a transaction that breaks a rule changes nothing', (t) => {
     { type: 'remove', table: 'nodes', id: 'n1' },
     { type: 'remove', table: 'tasks', id: 'missing' },
   ])
-  refusal(t, result, 'NOT_FOUND')
+  assertRejected(t, result, 'NOT_FOUND')
   t.is(replica.store.get('services', 's1'), undefined)
   t.not(replica.store.get('nodes', 'n1'), undefined)
   t.is(replica.store.index, 2)
@@ -46,8 +46,8 @@ test('an update with an old version is out of sequence', (t) => {
   const object = nodeDraft('n1', { spec: { Role: 'worker', Availability: 'drain' } })
   const update: Action = { type: 'update', table: 'nodes', object, version: 1 }
   t.true(replica.apply([update]).ok)
-  refusal(t, replica.apply([update]), 'OUT_OF_SEQUENCE')
-  refusal(
+  assertRejected(t, replica.apply([update]), 'OUT_OF_SEQUENCE')
+  assertRejected(
     t,
     replica.apply([{ type: 'remove', table: 'nodes', id: 'n1', version: 1 }]),
     'OUT_OF_SEQUENCE',
@@ -58,10 +58,14 @@ test('an update with an old version is out of sequence', (t) => {
 test('names of services and peer ids of nodes are unique', (t) => {
   const replica = new Replica()
   t.true(replica.apply([create.service('s1', 'web'), create.node(nodeDraft('n1'))]).ok)
-  refusal(t, replica.apply([create.service('s2', 'web')]), 'ALREADY_EXISTS')
-  refusal(t, replica.apply([create.service('s1', 'other')]), 'ALREADY_EXISTS')
-  refusal(t, replica.apply([create.node(nodeDraft('n2', { peerId: 'peer-n1' }))]), 'ALREADY_EXISTS')
-  refusal(
+  assertRejected(t, replica.apply([create.service('s2', 'web')]), 'ALREADY_EXISTS')
+  assertRejected(t, replica.apply([create.service('s1', 'other')]), 'ALREADY_EXISTS')
+  assertRejected(
+    t,
+    replica.apply([create.node(nodeDraft('n2', { peerId: 'peer-n1' }))]),
+    'ALREADY_EXISTS',
+  )
+  assertRejected(
     t,
     replica.apply([create.service('s3', 'two'), create.service('s4', 'two')]),
     'ALREADY_EXISTS',
@@ -91,10 +95,14 @@ test('the last manager stays, also when two are demoted at the same time', (t) =
     object: nodeDraft(id, { spec: worker }),
     version: 1,
   })
-  refusal(t, replica.apply([demote('m1'), demote('m2')]), 'FAILED_PRECONDITION')
+  assertRejected(t, replica.apply([demote('m1'), demote('m2')]), 'FAILED_PRECONDITION')
   t.true(replica.apply([demote('m1')]).ok)
-  refusal(t, replica.apply([demote('m2')]), 'FAILED_PRECONDITION')
-  refusal(t, replica.apply([{ type: 'remove', table: 'nodes', id: 'm2' }]), 'FAILED_PRECONDITION')
+  assertRejected(t, replica.apply([demote('m2')]), 'FAILED_PRECONDITION')
+  assertRejected(
+    t,
+    replica.apply([{ type: 'remove', table: 'nodes', id: 'm2' }]),
+    'FAILED_PRECONDITION',
+  )
 })
 
 test('the spec version follows the spec, and the one before is kept', (t) => {
@@ -136,8 +144,8 @@ test('a task’s observed state only goes forward, and only by its node', (t) =>
   t.is(replica.store.get('tasks', 't1')?.meta.version, version, 'no news, no write')
   t.true(replica.apply([observe('t1', 'n1', status('running', 'healthy'))]).ok)
   t.is(replica.store.get('tasks', 't1')?.status.message, 'healthy')
-  refusal(t, replica.apply([observe('t1', 'n2', status('failed'))]), 'PERMISSION_DENIED')
-  refusal(t, replica.apply([observe('t1', 'n1', status('orphaned'))]), 'INVALID_ARGUMENT')
+  assertRejected(t, replica.apply([observe('t1', 'n2', status('failed'))]), 'PERMISSION_DENIED')
+  assertRejected(t, replica.apply([observe('t1', 'n1', status('orphaned'))]), 'INVALID_ARGUMENT')
   t.true(replica.apply([observe('unknown', 'n1', status('failed'))]).ok)
   t.is(state(), 'running')
 })
@@ -223,8 +231,8 @@ test('a node’s local restart makes one successor with the derived id', (t) => 
   t.true(replica.apply([restart]).ok, 'a repeat does nothing')
   t.is(replica.store.get('tasks', id)?.meta.version, version)
   replica.apply([{ type: 'remove', table: 'tasks', id }])
-  refusal(t, replica.apply([restart]), 'FAILED_PRECONDITION')
-  refusal(t, replica.apply([{ ...restart, predecessor: 'gone' }]), 'FAILED_PRECONDITION')
+  assertRejected(t, replica.apply([restart]), 'FAILED_PRECONDITION')
+  assertRejected(t, replica.apply([{ ...restart, predecessor: 'gone' }]), 'FAILED_PRECONDITION')
 })
 
 test('from format 2 on, what nodes end counts as no attempt', (t) => {
@@ -250,8 +258,8 @@ test('a repeated request id gives the first result and acts once', (t) => {
   t.deepEqual(replica.apply([create.service('s1', 'web')], 'same'), { ok: true, index: 1 })
   t.deepEqual(replica.apply([create.service('s2', 'other')], 'same'), { ok: true, index: 1 })
   t.is(replica.store.list('services').length, 1)
-  refusal(t, replica.apply([create.service('s3', 'web')], 'bad'), 'ALREADY_EXISTS')
+  assertRejected(t, replica.apply([create.service('s3', 'web')], 'bad'), 'ALREADY_EXISTS')
   replica.apply([{ type: 'remove', table: 'services', id: 's1' }])
-  refusal(t, replica.apply([create.service('s3', 'web')], 'bad'), 'ALREADY_EXISTS')
+  assertRejected(t, replica.apply([create.service('s3', 'web')], 'bad'), 'ALREADY_EXISTS')
   t.is(replica.store.index, 5)
 })

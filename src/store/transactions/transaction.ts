@@ -13,7 +13,7 @@ import type { Origin } from '../audit/audit-event.ts'
 import type { Part } from '../specs/sealed-parts.ts'
 import type { ConfigReference } from '../specs/spec.ts'
 import type { TableName, Tables } from '../tables.ts'
-import type { ContainerPlace } from '../tables/attachments.ts'
+import type { ContainerEndpoint } from '../tables/attachments.ts'
 import type { CopyState } from '../tables/image-copies.ts'
 import type { NodeDescription } from '../tables/nodes.ts'
 import type { TaskReload, TaskState, TaskStatus } from '../tables/tasks.ts'
@@ -164,7 +164,7 @@ export interface SealAction {
  * The node's report on which networks a container of its own is; none ends the attachment. The
  * rules are in `attach-container.ts`.
  */
-interface AttachContainerAction extends ContainerPlace {
+interface AttachContainerAction extends ContainerEndpoint {
   readonly type: 'attachContainer'
 }
 

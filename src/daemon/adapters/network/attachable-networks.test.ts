@@ -11,7 +11,7 @@ import { removeNetwork } from '../../../control/commands/network-commands.ts'
 import { Names } from '../../../network/dns/names.ts'
 import { TimeSlices } from '../../../network/time-slices.ts'
 import { Store } from '../../../store/store.ts'
-import type { ContainerPlace } from '../../../store/tables/attachments.ts'
+import type { ContainerEndpoint } from '../../../store/tables/attachments.ts'
 import {
   clusterDraft,
   nodeDraft,
@@ -56,7 +56,7 @@ function swarm(format = 2): Store {
   return store
 }
 
-function attach(changes: Partial<ContainerPlace> = {}): Action {
+function attach(changes: Partial<ContainerEndpoint> = {}): Action {
   const box = { nodeId: 'w', containerId: 'c1', name: 'box', address: '10.0.1.3', nameservers: [] }
   return { type: 'attachContainer', ...box, networks: [on('open')], ...changes }
 }

@@ -20,7 +20,7 @@ import { NodeUsage } from '../../../control/scheduler/node-usage.ts'
 import type { PlacedContainer } from '../../../network/local/network-files.ts'
 import { proposeContended } from '../../../store/transactions/contended-proposal.ts'
 import { attachmentId } from '../../../store/tables/attachments.ts'
-import type { ContainerPlace } from '../../../store/tables/attachments.ts'
+import type { ContainerEndpoint } from '../../../store/tables/attachments.ts'
 import type { Action, Proposer } from '../../../store/transactions/transaction.ts'
 import type { StoreView } from '../../../store/view.ts'
 
@@ -78,7 +78,7 @@ export class AttachmentReporter {
   }
 
   /** What the store has of a container. */
-  stored(containerId: string): ContainerPlace | undefined {
+  stored(containerId: string): ContainerEndpoint | undefined {
     const { store, nodeId } = this.#components
     const found = store.get('attachments', attachmentId({ nodeId, containerId }))
     if (found === undefined) return undefined
@@ -124,7 +124,7 @@ export class AttachmentReporter {
     throw new SwarmError('RESOURCE_EXHAUSTED', message)
   }
 
-  #placeOf(container: JoiningContainer, address: string): ContainerPlace {
+  #placeOf(container: JoiningContainer, address: string): ContainerEndpoint {
     const { store, nodeId } = this.#components
     const { id: containerId, name, endpoints, nameservers = [] } = container
     const networks = endpoints
@@ -141,7 +141,7 @@ export class AttachmentReporter {
   }
 
   /** What the store should have of a container; undefined: it has that. */
-  #newsOf(id: string): ContainerPlace | undefined {
+  #newsOf(id: string): ContainerEndpoint | undefined {
     const { placed, held } = this.#components
     const [container, stored] = [placed.get(id), this.stored(id)]
     const gone = stored && { ...stored, networks: [] }
