@@ -1,4 +1,4 @@
-/** What a transaction may write: the rules of the objects, each refusal with its code. */
+/** Tests the rules for what a transaction may write, and the error code of each rejection. */
 import test from 'ava'
 import { encodeTransaction } from './codec.ts'
 import {
@@ -55,7 +55,7 @@ test('an update with an old version is out of sequence', (t) => {
   t.true(replica.apply([{ type: 'remove', table: 'nodes', id: 'n1', version: 2 }]).ok)
 })
 
-test('names of services and peer ids of nodes are unique', (t) => {
+test('service names and node peer IDs are unique', (t) => {
   const replica = new Replica()
   t.true(replica.apply([create.service('s1', 'web'), create.node(nodeDraft('n1'))]).ok)
   assertRejected(t, replica.apply([create.service('s2', 'web')]), 'ALREADY_EXISTS')
@@ -74,14 +74,14 @@ test('names of services and peer ids of nodes are unique', (t) => {
     create.service('s2', 'web'),
     { type: 'remove', table: 'services', id: 's1' },
   ])
-  t.true(swapped.ok, 'a name given up in the same transaction is free')
+  t.true(swapped.ok, 'a name that is released in the same transaction can be reused')
   t.deepEqual(
     replica.store.find('services', 'name', 'web').map((service) => service.id),
     ['s2'],
   )
 })
 
-test('the last manager stays, also when two are demoted at the same time', (t) => {
+test('the last manager cannot be demoted, even when two are demoted together', (t) => {
   const replica = new Replica()
   const manager = { Role: 'manager', Availability: 'active' } as const
   const worker = { Role: 'worker', Availability: 'active' } as const
@@ -105,7 +105,7 @@ test('the last manager stays, also when two are demoted at the same time', (t) =
   )
 })
 
-test('the spec version follows the spec, and the one before is kept', (t) => {
+test('the spec version follows the spec, and the previous spec is kept', (t) => {
   const replica = new Replica()
   replica.apply([create.service('s1', 'web')])
   const first = serviceSpec('web')
@@ -132,7 +132,7 @@ test('the spec version follows the spec, and the one before is kept', (t) => {
   })
 })
 
-test('a task’s observed state only goes forward, and only by its node', (t) => {
+test('a task’s observed state only moves forward, and only its node can change it', (t) => {
   const replica = new Replica()
   replica.apply([create.task(taskDraft('t1', { nodeId: 'n1', status: status('assigned') }))])
   const state = (): string | undefined => replica.store.get('tasks', 't1')?.status.state
@@ -141,7 +141,11 @@ test('a task’s observed state only goes forward, and only by its node', (t) =>
   t.is(state(), 'running')
   const version = replica.store.get('tasks', 't1')?.meta.version
   t.true(replica.apply([observe('t1', 'n1', { ...status('running'), timestamp: 'later' })]).ok)
-  t.is(replica.store.get('tasks', 't1')?.meta.version, version, 'no news, no write')
+  t.is(
+    replica.store.get('tasks', 't1')?.meta.version,
+    version,
+    'an unchanged status is not written',
+  )
   t.true(replica.apply([observe('t1', 'n1', status('running', 'healthy'))]).ok)
   t.is(replica.store.get('tasks', 't1')?.status.message, 'healthy')
   assertRejected(t, replica.apply([observe('t1', 'n2', status('failed'))]), 'PERMISSION_DENIED')
@@ -150,7 +154,7 @@ test('a task’s observed state only goes forward, and only by its node', (t) =>
   t.is(state(), 'running')
 })
 
-test('a wish for a task goes forward without a version', (t) => {
+test('a task’s desired state moves forward without a version check', (t) => {
   const replica = new Replica()
   replica.apply([create.task(taskDraft('t1'))])
   const desire = (desiredState: TaskState): Action => ({
@@ -164,7 +168,7 @@ test('a wish for a task goes forward without a version', (t) => {
   t.true(replica.apply([{ type: 'desireTask', id: 'gone', desiredState: 'remove' }]).ok)
 })
 
-test('a node’s report on itself touches nothing else', (t) => {
+test('a node’s report on itself changes no other fields', (t) => {
   const replica = new Replica()
   replica.apply([create.node(nodeDraft('n1', { subnet: '10.0.1.0/24' }))])
   const { description } = nodeDraft('n1')
@@ -185,7 +189,7 @@ test('a node’s report on itself touches nothing else', (t) => {
   )
 })
 
-test('a node says what became of its copy of an image, and no more', (t) => {
+test('a node can only report on its own image copy', (t) => {
   const store = new Store()
   const copy = { id: 'c1', nodeId: 'n1', image: 'web:1', state: 'wanted', message: '' } as const
   const report = {
@@ -201,10 +205,10 @@ test('a node says what became of its copy of an image, and no more', (t) => {
   t.like(store.get('imageCopies', 'c1'), { ...copy, state: 'present' })
   const { index } = store
   writeTo(store, report, { ...report, id: 'gone' })
-  t.is(store.get('imageCopies', 'c1')?.meta.version, index, 'no news')
+  t.is(store.get('imageCopies', 'c1')?.meta.version, index, 'an unchanged report is not written')
 })
 
-test('a node’s local restart makes one successor with the derived id', (t) => {
+test('a node’s local restart creates one successor with the derived ID', (t) => {
   const replica = new Replica()
   replica.apply([
     create.service('service', 'web'),
@@ -235,7 +239,7 @@ test('a node’s local restart makes one successor with the derived id', (t) => 
   assertRejected(t, replica.apply([{ ...restart, predecessor: 'gone' }]), 'FAILED_PRECONDITION')
 })
 
-test('from format 2 on, what nodes end counts as no attempt', (t) => {
+test('from format 2 on, a task that its node interrupts does not count as an attempt', (t) => {
   for (const format of [1, 2]) {
     const replica = new Replica()
     replica.apply([{ type: 'create', table: 'cluster', object: clusterDraft({ format }) }])
@@ -253,7 +257,7 @@ test('from format 2 on, what nodes end counts as no attempt', (t) => {
   }
 })
 
-test('a repeated request id gives the first result and acts once', (t) => {
+test('a repeated request ID returns the first result and takes effect once', (t) => {
   const replica = new Replica()
   t.deepEqual(replica.apply([create.service('s1', 'web')], 'same'), { ok: true, index: 1 })
   t.deepEqual(replica.apply([create.service('s2', 'other')], 'same'), { ok: true, index: 1 })

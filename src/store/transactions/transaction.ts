@@ -1,11 +1,12 @@
 /**
- * Transactions: the only way to change the store. One raft entry is one transaction; it applies
- * wholly or not at all, and the same way on every replica. A transaction that breaks a rule (stale
- * version, taken name, missing object) is a committed entry with no effect and an error as result.
+ * Transactions are the only way to change the store. Each Raft entry holds one transaction, which
+ * is atomic and has the same effect on every replica. A transaction that breaks a rule (a stale
+ * version, a duplicate name, a missing object) is still committed, but has no effect and an error
+ * as its result.
  *
- * A request id makes a retry after an unknown outcome harmless: the state machine keeps the results
- * of the last `REQUEST_HISTORY_MAX` ids and gives the first result again.
- * Source: swarmkit `design/store.md`; Ongaro §6.3 (exactly-once).
+ * A request ID makes it safe to retry after an unknown outcome: the state machine keeps the results
+ * of the last `REQUEST_HISTORY_MAX` IDs and returns the original result again. Sources: swarmkit
+ * `design/store.md`; Ongaro §6.3 (exactly-once).
  */
 import type { ErrorCode } from '../../base/errors.ts'
 import type { Requester } from '../../identity/requester.ts'
@@ -18,10 +19,10 @@ import type { CopyState } from '../tables/image-copies.ts'
 import type { NodeDescription } from '../tables/nodes.ts'
 import type { TaskReload, TaskState, TaskStatus } from '../tables/tasks.ts'
 
-/** An object as a proposer gives it: the state machine adds `meta`. */
+/** An object as a proposer submits it. The state machine adds `meta`. */
 export type Draft<T> = Omit<T, 'meta'>
 
-/** Insert. Fails with ALREADY_EXISTS when the id or a unique name is taken. */
+/** Inserts an object. Fails with ALREADY_EXISTS if the ID or a unique name is taken. */
 export type CreateAction = {
   readonly [T in TableName]: {
     readonly type: 'create'
@@ -30,7 +31,7 @@ export type CreateAction = {
   }
 }[TableName]
 
-/** Replace. Fails with OUT_OF_SEQUENCE when `version` is not the object's `meta.version`. */
+/** Replaces an object. Fails with OUT_OF_SEQUENCE if `version` is not its `meta.version`. */
 export type UpdateAction = {
   readonly [T in TableName]: {
     readonly type: 'update'
@@ -40,7 +41,7 @@ export type UpdateAction = {
   }
 }[TableName]
 
-/** Delete. With `version`, fails with OUT_OF_SEQUENCE when it is not the object's. */
+/** Deletes an object. Fails with OUT_OF_SEQUENCE if `version` is given and does not match. */
 interface RemoveAction {
   readonly type: 'remove'
   readonly table: TableName
@@ -49,9 +50,8 @@ interface RemoveAction {
 }
 
 /**
- * The node's report on its own task. Touches `status` alone; a report that is not ahead of the
- * stored state (or the same state with news) is dropped without an error, and so is one for an
- * unknown task.
+ * A node's report on one of its tasks. It only changes `status`. A report is silently dropped if
+ * the task is unknown, or if it has neither a later state nor new details for the stored state.
  */
 export interface ObserveTaskAction {
   readonly type: 'observeTask'
@@ -60,7 +60,7 @@ export interface ObserveTaskAction {
   readonly status: TaskStatus
 }
 
-/** The node's report on itself. Touches `description`, `addresses` and `advertiseHost` alone. */
+/** A node's report on itself. It only changes `description`, `addresses` and `advertiseHost`. */
 export interface ObserveNodeAction {
   readonly type: 'observeNode'
   readonly id: string
@@ -70,8 +70,8 @@ export interface ObserveNodeAction {
 }
 
 /**
- * The node's report on an image that it is to have. Touches `state` and `message` alone, and does
- * nothing for a copy that is not wanted any more.
+ * A node's report on an image copy that is assigned to it. It only changes `state` and `message`,
+ * and does nothing if the copy has been removed.
  */
 export interface ObserveCopyAction {
   readonly type: 'observeCopy'
@@ -82,25 +82,27 @@ export interface ObserveCopyAction {
 }
 
 /**
- * The node's local restart: `predecessor` ended with `status`, and the node
- * made its successor, `successorTaskId(predecessor)` of `restart-policy.ts`, from the same spec in
- * the same slot on itself. Sets the predecessor's desired state to `shutdown`. Does nothing when
- * that successor exists; fails with FAILED_PRECONDITION when the predecessor is gone or no longer
- * wanted running: the node then stops the successor.
+ * Records a restart that a node performed locally: `predecessor` ended with `status`, and the node
+ * created its successor from the same spec, in the same slot. The successor's ID is
+ * `successorTaskId(predecessor)` (`restart-policy.ts`). The action sets the predecessor's desired
+ * state to `shutdown`, and does nothing if the successor already exists. It fails with
+ * FAILED_PRECONDITION if the predecessor is gone or should no longer run, and the node then stops
+ * the successor.
  */
 export interface RestartTaskAction {
   readonly type: 'restartTask'
   readonly predecessor: string
   readonly nodeId: string
-  /** The predecessor's last status; terminal. */
+  /** The predecessor's last status, which must be terminal. */
   readonly status: TaskStatus
   /** The successor's first status. */
   readonly successorStatus: TaskStatus
 }
 
 /**
- * The leader's wish for a task. Touches `desiredState` alone, and only forward, so it needs no
- * version and never collides with the node's reports; does nothing for an unknown task.
+ * Sets a task's desired state on behalf of the leader. It only moves `desiredState` forward, so it
+ * needs no version and never conflicts with the node's reports. It does nothing for an unknown
+ * task.
  */
 export interface DesireTaskAction {
   readonly type: 'desireTask'
@@ -109,8 +111,8 @@ export interface DesireTaskAction {
 }
 
 /**
- * The leader's wish that a task goes on with other configs. Touches `specVersion`, `reload` and the
- * configs in `spec` alone, so it needs no version, as {@link DesireTaskAction}; does nothing for an
+ * Asks a running task to switch to new configs. It only changes `specVersion`, `reload` and the
+ * configs in `spec`, so like {@link DesireTaskAction} it needs no version. It does nothing for an
  * unknown task.
  */
 export interface ReloadTaskAction {
@@ -120,49 +122,51 @@ export interface ReloadTaskAction {
   readonly reload: TaskReload
 }
 
-/** Somebody works in a task's container, as by `exec`. Changes nothing, and is noted. */
+/**
+ * Records an audit event for access to a task's container, such as `exec`. It changes no object.
+ */
 interface UseTaskAction {
   readonly type: 'useTask'
   readonly id: string
 }
 
 /**
- * Raises the swarm's format (`format.ts`). No other entry may have a format that is not in force.
+ * Raises the swarm's format (`format.ts`). No other entry may use a format newer than the swarm's.
  */
 export interface RaiseFormatAction {
   readonly type: 'raiseFormat'
-  /** Id of the cluster object. */
+  /** ID of the cluster object. */
   readonly cluster: string
-  /** The entry's own. */
+  /** The new format. It must equal the format of this entry. */
   readonly format: number
-  /** The oldest release that reads it; every release finds this here. */
+  /** The oldest release that reads the format. Every release can find this field. */
   readonly release: string
 }
 
 /**
- * Puts boxes in the place of what older releases stored in clear text of a service, in its specs
- * and in its tasks alike, without making them new: no task is replaced. Fails with OUT_OF_SEQUENCE
- * when `version` is not the service's.
+ * Replaces a part that older releases stored in clear text with its ciphertext, in a service's
+ * specs and in its tasks. The spec versions do not change, so no task is replaced. Fails with
+ * OUT_OF_SEQUENCE if `version` is not the service's.
  */
 export interface SealAction {
   readonly type: 'seal'
   readonly service: string
   readonly version: number
-  /** What is sealed (`sealed-parts.ts`). */
+  /** The part to seal (`sealed-parts.ts`). */
   readonly part: Part['sealed']
-  /** Where each content is found, and the box for it wherever the service has the same. */
+  /** The location and ciphertext of each distinct value. All its occurrences are replaced. */
   readonly boxes: readonly {
-    /** `spec`, `previousSpec` or the id of a task. */
+    /** `spec`, `previousSpec` or a task ID. */
     readonly place: string
     readonly box: string
   }[]
-  /** The keys of tasks for it (`Task.environmentKey` …) by their ids. */
+  /** Each task's key for the part (such as `Task.environmentKey`), by task ID. */
   readonly taskKeys: Readonly<Record<string, string>>
 }
 
 /**
- * The node's report on which networks a container of its own is; none ends the attachment. The
- * rules are in `attach-container.ts`.
+ * A node's report on the networks that one of its standalone containers is on. An empty list
+ * removes the attachment. The rules are in `attach-container.ts`.
  */
 interface AttachContainerAction extends ContainerEndpoint {
   readonly type: 'attachContainer'
@@ -184,18 +188,18 @@ export type Action =
   | UseTaskAction
   | AttachContainerAction
 
-/** What stands in one raft entry. */
+/** The content of one Raft entry. */
 export interface Transaction {
-  /** Unique to the intent, not to the attempt: 25 base-36 digits. */
+  /** Identifies the operation and stays the same across retries. It has 25 base-36 digits. */
   readonly requestId: string
-  /** Proposer's wall clock, RFC 3339; becomes `createdAt` and `updatedAt`. */
+  /** RFC 3339 time from the proposer's wall clock. It becomes `createdAt` and `updatedAt`. */
   readonly at: string
   readonly actions: readonly Action[]
-  /** Who asked for it; from the second format on. Absent: no user did. */
+  /** The user who requested the transaction, if any. Needs `auditEvents`. */
   readonly origin?: Origin | undefined
 }
 
-/** What a transaction did. */
+/** The result of applying a transaction. */
 export type TransactionResult =
   | { readonly ok: true; readonly index: number }
   | {
@@ -205,46 +209,46 @@ export type TransactionResult =
       readonly message: string
     }
 
-/** Most actions in one transaction; a longer list is split by the caller or refused. */
+/** Maximum number of actions in one transaction. The caller must split a longer list. */
 export const TRANSACTION_ACTIONS_MAX = 200
 
-/** Most bytes of one encoded transaction (swarmkit: 1.5 MiB); larger is INVALID_ARGUMENT. */
+/** Maximum size of an encoded transaction, as in SwarmKit. A larger one is INVALID_ARGUMENT. */
 export const TRANSACTION_BYTES_MAX = 1.5 * 1024 * 1024
 
-/** Request ids whose results are remembered; the oldest is forgotten. */
+/** Number of request IDs whose results are remembered before the oldest is dropped. */
 export const REQUEST_HISTORY_MAX = 10_000
 
-/** Options of a proposal. */
 export interface ProposeOptions {
-  /** Given by a caller that may repeat itself; else a new one is made. */
+  /** Set by a caller that may retry. By default a new ID is generated. */
   readonly requestId?: string
   readonly signal?: AbortSignal
-  /** Who asked for it, to be noted; left out while the swarm's format has no place for it. */
+  /** The requester, for the audit log. It is omitted while the swarm lacks `auditEvents`. */
   readonly origin?: Origin | undefined
-  /** Refuses the proposal in an older format, whose releases would store it but not obey it. */
+  /** Rejects the proposal in older formats, whose releases would store it but ignore it. */
   readonly minimumFormat?: number | undefined
 }
 
 /**
- * Proposes transactions, on any node: applies here when this node leads, else forwards to the
- * leader, and retries with the same request id while the outcome is unknown. Resolves when the
- * transaction is applied to *this* node's store, so a caller reads its own write.
+ * Proposes transactions from any node. The leader applies them directly, and other nodes forward
+ * them to it. A proposal is retried with the same request ID while its outcome is unknown. It
+ * resolves once *this* node's store has applied it, so a caller can read its own write.
  */
 export interface Proposer {
   /**
-   * @throws SwarmError with the code of a refused transaction, NO_LEADER, TIMED_OUT (it may still
-   * take effect), PERMISSION_DENIED (a worker wrote what is not its own), SHUTTING_DOWN, ABORTED.
+   * @throws SwarmError with the code of a rejected transaction, or NO_LEADER, TIMED_OUT (it may
+   * still take effect), PERMISSION_DENIED (a worker wrote to another node's object), SHUTTING_DOWN
+   * or ABORTED
    */
   propose(actions: readonly Action[], options?: ProposeOptions): Promise<{ readonly index: number }>
 }
 
-/** The same proposer in the name of who asked the node `nodeId`. */
+/** Wraps `proposer` so that its proposals are attributed to `requester` on the node `nodeId`. */
 export function onBehalf(
   proposer: Proposer,
-  asker: Requester | undefined,
+  requester: Requester | undefined,
   nodeId: string,
 ): Proposer {
-  if (asker === undefined) return proposer
-  const origin = { ...asker, nodeId }
+  if (requester === undefined) return proposer
+  const origin = { ...requester, nodeId }
   return { propose: (actions, options) => proposer.propose(actions, { ...options, origin }) }
 }
