@@ -34,7 +34,7 @@ interface PlanMoment {
 
 /** Decrypts the sealed parts of a task's spec, as far as this node can. */
 export interface TaskOpener {
-  openedTask(task: Task): Task
+  decryptTask(task: Task): Task
 }
 
 /** Creation order of objects that are not yet in the store: after all that are. */
@@ -102,7 +102,7 @@ export class Plan {
   /** The task with the options of its volumes in clear text. Only for reading: never write it. */
   opened(task: Task): Task {
     if (task.spec.ContainerSpec.SealedOptions === undefined) return task
-    return this.#opener?.openedTask(task) ?? task
+    return this.#opener?.decryptTask(task) ?? task
   }
 
   /** Tasks that this plan has written so far. */

@@ -171,7 +171,10 @@ test('what a stolen manager says of names is over when it is revoked', async (t)
   await load(m2, imageOf('bad', 'web:1', ...names))
   t.is(await meaning('web:1', m1), await digestOf(m2, 'web:1'))
   const { store, proposer } = world
-  const keys = { rekeyed: () => [], rotation: () => t.fail('only format 1 rotates tokens alone') }
+  const keys = {
+    rotateDataKey: () => [],
+    rotateTokens: () => t.fail('only format 1 rotates tokens alone'),
+  }
   await expel({ nodeId: 'm1', store, proposer, keys }, 'm2', undefined)
   t.is(await meaning('web:1', m1), await digestOf(m1, 'web:1'))
   t.is(store.list('imageNames').length, 1)
