@@ -178,7 +178,10 @@ taskTest('a local successor survives a restart of the agent in a partition', asy
   await fixture.restart()
   await until(() => fixture.agent.containerCounts().running === 1, 'adopted')
   fixture.cluster.partitioned = false
-  await until(() => fixture.cluster.store.get('tasks', successorTaskId(id)) !== undefined, 'told')
+  await until(
+    () => fixture.cluster.store.get('tasks', successorTaskId(id)) !== undefined,
+    'the report',
+  )
   const task = await fixture.cluster.untilState(successorTaskId(id), 'running')
   t.is(task.status.container?.pid, identity?.pid)
   t.deepEqual(identifyProcess(identity?.pid ?? 0), identity)

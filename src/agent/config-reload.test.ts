@@ -50,7 +50,7 @@ suite.containerTest(
       ...CONTENTS.map((content, index) => config(`c${index}`, content)),
       config('bad', '{{none}}', { Templating: { Name: 'golang' } }),
     ])
-    const script = `trap 'echo "told $(head -c 1 /etc/new/app.conf)"' HUP; echo up
+    const script = `trap 'echo "reloaded $(head -c 1 /etc/new/app.conf)"' HUP; echo up
       while :; do tr -s ab </etc/new/app.conf; done`
     const Command = ['sh', '-c', script]
     const ContainerSpec = { Image: 'busybox:1', Command, Configs: [reference('c0')] }
@@ -63,8 +63,8 @@ suite.containerTest(
       const version = await reload(fixture, id, `c${round % 2}`)
       t.is(await untilReloaded(fixture, id, version), undefined)
     }
-    await untilLogged('told b')
-    await untilLogged('told a')
+    await untilLogged('reloaded b')
+    await untilLogged('reloaded a')
 
     await fixture.agent.stop()
     const late = await reload(fixture, id, 'c1')
@@ -81,6 +81,6 @@ suite.containerTest(
     t.is(now.status.state, 'running')
     t.regex(now.status.err ?? '', /previous configs/)
     const lines = new Set(await readLogLines(fixture, id))
-    t.deepEqual([...lines].toSorted(), ['a', 'b', 'told a', 'told b', 'up'])
+    t.deepEqual([...lines].toSorted(), ['a', 'b', 'reloaded a', 'reloaded b', 'up'])
   },
 )

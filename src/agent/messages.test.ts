@@ -28,7 +28,7 @@ import type { Node } from '../store/tables/nodes.ts'
 import type { Task } from '../store/tables/tasks.ts'
 import { nodeDraft, taskDraft } from '../store/testing/fixtures.ts'
 
-test('Command replaces the entry point and its arguments; Args replaces only the arguments', (t) => {
+test('Command replaces the entry point and arguments; Args only the arguments', (t) => {
   const { config } = buildTestImage('/', { entrypoint: ['entry'], command: ['default'] })
   t.deepEqual(commandLine(config, { Image: '' }), ['entry', 'default'])
   t.deepEqual(commandLine(config, { Image: '', Args: ['a'] }), ['entry', 'a'])
@@ -38,7 +38,7 @@ test('Command replaces the entry point and its arguments; Args replaces only the
   t.throws(() => commandLine(nothing, { Image: '' }), { code: 'INVALID_ARGUMENT' })
 })
 
-test('a task is on its node’s bridge, with an extra interface per macvlan or ipvlan network', (t) => {
+test('a task is on its node’s bridge, plus an interface per macvlan or ipvlan network', (t) => {
   const meta = { version: 1, createdVersion: 1, createdAt: '', updatedAt: '' }
   const network = (spec: Partial<Network['spec']>, subnet?: string): Network => {
     const fields = subnet === undefined ? {} : { subnet }
@@ -204,9 +204,9 @@ async function withLog(
 }
 
 async function collect(lines: AsyncIterable<LogLine>): Promise<string[]> {
-  const texts: string[] = []
-  for await (const { stream, line } of lines) texts.push(`${stream}:${line}`)
-  return texts
+  const result: string[] = []
+  for await (const { stream, line } of lines) result.push(`${stream}:${line}`)
+  return result
 }
 
 const LOG = `2026-01-01T10:00:00.000000001+00:00 stdout F one
@@ -234,7 +234,7 @@ test('"since" compares times of any precision and zone', async (t) => {
   })
 })
 
-test('a follower sees new lines, survives truncation and rotation, and ends with the task', async (t) => {
+test('a follower survives truncation and rotation, and ends with the task', async (t) => {
   await withLog(async (files, read) => {
     await writeFile(files.log, LOG)
     let finished = false

@@ -39,16 +39,16 @@ test('a task waits for the balancers that route connections to it', async (t) =>
   t.is(await reaches({ ports: [HOST, INGRESS] }), 'swarm')
   t.is(await reaches({ virtualAddresses }), 'swarm')
   t.is(await reaches({ ports: [HOST] }), 'node')
-  t.is(await reaches({ networks: [{ networkId: 'net', aliases: [] }] }), 'nobody', 'dnsrr')
-  t.is(await reaches({}), 'nobody')
-  t.is(await reaches(), 'nobody', 'the service is gone')
+  t.is(await reaches({ networks: [{ networkId: 'net', aliases: [] }] }), 'none', 'dnsrr')
+  t.is(await reaches({}), 'none')
+  t.is(await reaches(), 'none', 'the service is gone')
 })
 
 test('if the replica is older than the record, the task’s own ports decide', async (t) => {
   const { record, store } = await createFixture(undefined, { ports: [INGRESS] })
   const newer = { ...record, seenIndex: store.index + 5 }
   t.is(reachOf(newer, store), 'swarm')
-  t.is(reachOf({ ...newer, task: { ...newer.task, ports: [] } }, store), 'nobody')
+  t.is(reachOf({ ...newer, task: { ...newer.task, ports: [] } }, store), 'none')
 })
 
 interface Wait {

@@ -50,7 +50,7 @@ export async function quiesce(
 ): Promise<void> {
   const { clock, store, balancers, signal } = components
   const reach = reachOf(record(), store)
-  if (balancers === undefined || reach === 'nobody') return
+  if (balancers === undefined || reach === 'none') return
   if (reach === 'swarm') {
     const deadlineMs = clock.monotonicMs() + REPORT_WAIT_MS_MAX
     while (isUnreported(record()) && balancers.hasPeers() && clock.monotonicMs() < deadlineMs) {
@@ -67,19 +67,19 @@ export async function quiesce(
 export function reachOf(
   { task, seenIndex }: TaskRecord,
   store: Pick<StoreView, 'index' | 'get'>,
-): 'nobody' | 'node' | 'swarm' {
+): 'none' | 'node' | 'swarm' {
   const service = store.get('services', task.serviceId)
   if (service !== undefined) return reachOfService(service)
   // A replica that is older than the record may not have the service yet.
   const isKnown = store.index >= seenIndex
-  return isKnown || task.ports.length + (task.networks ?? []).length === 0 ? 'nobody' : 'swarm'
+  return isKnown || task.ports.length + (task.networks ?? []).length === 0 ? 'none' : 'swarm'
 }
 
-function reachOfService({ endpoint }: Service): 'nobody' | 'node' | 'swarm' {
+function reachOfService({ endpoint }: Service): 'none' | 'node' | 'swarm' {
   const { ports = [], virtualAddresses = [] } = endpoint ?? {}
   const isEverywhere = ports.some(({ publishMode }) => publishMode === 'ingress')
   if (virtualAddresses.length > 0 || isEverywhere) return 'swarm'
-  return ports.length > 0 ? 'node' : 'nobody'
+  return ports.length > 0 ? 'node' : 'none'
 }
 
 /** Whether the task is unhealthy but this node's replica does not show that yet. */

@@ -57,7 +57,7 @@ function components(proposer: FakeProposer): ConstructorParameters<typeof Status
   return { proposer, clock: systemClock, random: seededRandom(1), log: silentLogger }
 }
 
-test('reports of many tasks are batched into one proposal with each task’s newest status', async (t) => {
+test('reports are batched into one proposal with each task’s newest status', async (t) => {
   const proposer = new FakeProposer()
   const reporter = new StatusReporter(components(proposer), { nodeId: 'node' })
   const stop = new AbortController()

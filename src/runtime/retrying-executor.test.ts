@@ -9,12 +9,12 @@ import type { Executor } from './executor.ts'
 const components = { clock: systemClock, random: systemRandom, log: silentLogger }
 const timers = { backoffMinMs: 5, backoffMaxMs: 10 }
 
-test('a node that can run no tasks tests again until it can, and then no more', async (t) => {
-  let tests = 0
+test('a node that cannot run tasks probes again until it can, and then stops', async (t) => {
+  let probes = 0
   const choose = (): Promise<Executor> => {
-    tests += 1
-    if (tests === 2) throw new Error('the disk is full')
-    const name = tests < 4 ? 'none' : 'crun+conmon'
+    probes += 1
+    if (probes === 2) throw new Error('the disk is full')
+    const name = probes < 4 ? 'none' : 'crun+conmon'
     const remove = (directory: string): Promise<void> =>
       Promise.reject(new Error(`${name}: ${directory}`))
     return Promise.resolve({ name, hasNetwork: name !== 'none', remove } as Executor)
@@ -26,5 +26,5 @@ test('a node that can run no tasks tests again until it can, and then no more', 
   t.true(executor.hasNetwork)
   await t.throwsAsync(executor.remove('a'), { message: 'crun+conmon: a' })
   await sleep(50)
-  t.is(tests, 4)
+  t.is(probes, 4)
 })

@@ -1,7 +1,7 @@
 /**
- * The executor of a node where nothing that may run tasks passed its test. Nobody need be there to
- * restart the daemon: the test is repeated, for it may have failed in the bustle of a boot, and
- * somebody may have installed a runtime. Until then what an earlier daemon started is looked after.
+ * Keeps probing on a node where no executor passed its test, so that the node recovers without a
+ * daemon restart. The probe may have failed under the load of a boot, or a runtime may have been
+ * installed since. Until one succeeds, the node still manages tasks that an earlier daemon started.
  */
 import type { Clock } from '../base/clock.ts'
 import type { Logger } from '../base/log.ts'
@@ -17,10 +17,10 @@ import type {
   TaskPresence,
 } from './executor.ts'
 
-/** Waits between two tests, milliseconds. A test takes about a second of a small processor. */
+/** Backoff between probes. A probe takes about a second on a small CPU. */
 const TIMERS: BackoffTimers = { backoffMinMs: 60_000, backoffMaxMs: 600_000 }
 
-/** Chooses an executor, as at the daemon's start. */
+/** Probes the host and returns the best executor that works. */
 type Choose = () => Promise<Executor>
 
 interface Components {
@@ -29,7 +29,7 @@ interface Components {
   readonly log: Logger
 }
 
-/** What `choose` gives; when that can run no tasks, it is asked again until it gives what can. */
+/** Returns an executor that delegates to `choose`'s result, retrying until that can run tasks. */
 export async function openExecutor(
   components: Components,
   choose: Choose,
@@ -57,10 +57,11 @@ class RetryingExecutor implements Executor, AsyncDisposable {
         try {
           this.#chosen = await choose()
         } catch (error) {
-          components.log.error({ err: error }, 'could not test again how tasks can run here')
+          components.log.error({ err: error }, 'could not probe for an executor')
         }
         const { name, reason } = this.#chosen
-        if (name !== 'none') components.log.info({ executor: name, reason }, 'tasks can run here')
+        if (name !== 'none')
+          components.log.info({ executor: name, reason }, 'executor is available')
       },
     })
     this.#loop.schedule(timers.backoffMinMs)

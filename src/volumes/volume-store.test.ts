@@ -40,7 +40,7 @@ async function createFixture(t: ExecutionContext) {
   return { dataDirectory, volumes, open, at, planOf: createPlan }
 }
 
-test('a directory from release 0.1.0 is a volume, and a new volume keeps labels and options', async (t) => {
+test('volumes from 0.1.0 are listed, and new ones keep labels and options', async (t) => {
   const { volumes, open, at, planOf: createPlan } = await createFixture(t)
   await mkdir(at('old'))
   await writeFile(at('old/file'), 'kept')
@@ -190,7 +190,7 @@ test('options are validated with dockerd’s messages', (t) => {
   t.is(withoutPasswords('username=a,password=b,rw'), 'username=a,password=********,rw')
 })
 
-test('replacing a volume’s files is atomic and is rejected while a container uses it', async (t) => {
+test('replacing a volume’s files is atomic and fails while it is in use', async (t) => {
   const { volumes, open, at, planOf: createPlan } = await createFixture(t)
   await volumes.create({ name: 'data' })
   await writeFile(at('data/old'), '1')

@@ -120,7 +120,7 @@ test('once one port is open, the deadline for the others is shortened', async (t
   t.true(fastClock.monotonicMs() - startedMs >= LISTEN_REST_MS_MAX)
 })
 
-test('a program that is already listening is ready without being reported as waiting', async (t) => {
+test('a program that is already listening is never reported as waiting', async (t) => {
   const server = await listening()
   t.teardown(() => server.close())
   const monitor = monitorPorts(t, [server.port])
@@ -223,7 +223,7 @@ function fileCheck(overrides: HealthcheckSpec = {}): HealthcheckSpec {
   return { Test, Interval: 50 * MS, Timeout: 5_000 * MS, Retries: 2, ...overrides }
 }
 
-/** The same check with a long start period, for tasks that create the file themselves. */
+/** A file check with a long start period, for tasks that create the file themselves. */
 function ownFileCheck(): HealthcheckSpec {
   return fileCheck({ StartPeriod: 60_000 * MS, StartInterval: 50 * MS })
 }

@@ -102,9 +102,9 @@ async function untilListeningLate(
   condition: ListenCondition,
   signal: AbortSignal,
 ): Promise<void> {
-  const query = { pid: task.pid, wish: toHostPorts(condition, task.ports), byLoopback: true }
+  const query = { pid: task.pid, condition: toHostPorts(condition, task.ports), byLoopback: true }
   while (await pause(clock, LATE_POLL_MS, signal)) {
-    if (!isServed(query.wish, await missingPorts(query, openPorts))) continue
+    if (!isServed(query.condition, await missingPorts(query, openPorts))) continue
     await task.onReady({})
     return
   }
@@ -201,18 +201,18 @@ async function untilListening(
 ): Promise<Partial<TaskStatus>> {
   const query = {
     pid: task.pid,
-    wish: toHostPorts(condition, task.ports),
+    condition: toHostPorts(condition, task.ports),
     byLoopback: isMapped(task),
   }
   let deadlineMs = clock.monotonicMs() + LISTEN_WAIT_MS_MAX
   let pollMs = POLL_MS_MIN
-  let missing: readonly ServedPort[] = query.wish.ports
+  let missing: readonly ServedPort[] = query.condition.ports
   for (let polls = 0; ; polls += 1) {
     const before = missing.length
     missing = await missingPorts(query, openPorts)
-    if (isServed(query.wish, missing)) return {}
+    if (isServed(query.condition, missing)) return {}
     const nowMs = clock.monotonicMs()
-    if (before === query.wish.ports.length && missing.length < before) {
+    if (before === query.condition.ports.length && missing.length < before) {
       deadlineMs = Math.min(deadlineMs, nowMs + LISTEN_REST_MS_MAX)
     }
     if (nowMs >= deadlineMs) break

@@ -195,7 +195,7 @@ test('a port is reported as open exactly while a program listens on it', async (
     { protocol: 'tcp' as const, port: tcp },
     { protocol: 'udp' as const, port: udp },
   ]
-  const query = { pid: process.pid, wish: { ports, enough: 'all' as const }, byLoopback: true }
+  const query = { pid: process.pid, condition: { ports, enough: 'all' as const }, byLoopback: true }
   t.deepEqual(await missingPorts(query), [])
   t.deepEqual(await missingPorts({ ...query, byLoopback: false }), ports.slice(0, 1))
   await new Promise((resolve) => server.close(resolve))

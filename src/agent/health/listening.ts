@@ -19,7 +19,7 @@ const OPEN_STATES: Readonly<Record<ServedPort['protocol'], string>> = { tcp: '0A
 
 interface ListenQuery {
   readonly pid: number
-  readonly wish: ListenCondition
+  readonly condition: ListenCondition
   /** Whether clients connect through loopback. */
   readonly byLoopback: boolean
 }
@@ -46,18 +46,20 @@ export async function missingPorts(
   reader?: OpenPortReader,
 ): Promise<ServedPort[]> {
   const open = new Map<ServedPort['protocol'], ReadonlySet<number>>()
-  for (const protocol of new Set(query.wish.ports.map((entry) => entry.protocol))) {
+  for (const protocol of new Set(query.condition.ports.map((entry) => entry.protocol))) {
     const reported = await reader?.(query.pid, protocol)
     const usable = reported?.filter(({ isLoopback: only }) => query.byLoopback || !only)
     const ports = usable && new Set(usable.map(({ port }) => port))
     open.set(protocol, ports ?? (await readProcPorts(query, protocol)))
   }
-  return query.wish.ports.filter(({ protocol, port }) => open.get(protocol)?.has(port) !== true)
+  return query.condition.ports.filter(
+    ({ protocol, port }) => open.get(protocol)?.has(port) !== true,
+  )
 }
 
 /** Reads open ports from /proc. Skips the IPv6 table if all required ports have been found. */
 async function readProcPorts(
-  { pid, wish: condition, byLoopback }: ListenQuery,
+  { pid, condition, byLoopback }: ListenQuery,
   protocol: ServedPort['protocol'],
 ): Promise<ReadonlySet<number>> {
   const required = condition.ports.filter((entry) => entry.protocol === protocol)

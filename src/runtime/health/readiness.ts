@@ -22,7 +22,7 @@ export interface ListenCondition {
   readonly enough: 'all' | 'any'
 }
 
-/** The condition that a task must meet before it counts as running. */
+/** The condition that a task must meet before it counts as running. Stored in `task.json`. */
 export type Readiness =
   | { readonly type: 'check'; readonly check: HealthCheck }
   | { readonly type: 'listen'; readonly wish: ListenCondition }
@@ -46,8 +46,8 @@ export function readinessCondition(
 
 /** Formats a condition, for example as `80/tcp and 53/udp`. */
 export function formatListenCondition({ ports, enough }: ListenCondition): string {
-  const texts = ports.map(({ protocol, port }) => `${port}/${protocol}`)
-  return texts.join(enough === 'all' ? ' and ' : ' or ')
+  const names = ports.map(({ protocol, port }) => `${port}/${protocol}`)
+  return names.join(enough === 'all' ? ' and ' : ' or ')
 }
 
 /** Parses `80` or `80/tcp`. Ranges and other forms are ignored. */

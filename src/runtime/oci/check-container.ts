@@ -70,7 +70,7 @@ export async function checkContainer(
 }
 
 /** Removes the file of a check that outlived its daemon. The container must already be gone. */
-export async function forgetCheck(runtime: OciRuntime, id: string): Promise<void> {
+export async function removeCheckFile(runtime: OciRuntime, id: string): Promise<void> {
   await rm(checkPidFile(runtime, id), { force: true })
 }
 

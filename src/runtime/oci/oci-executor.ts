@@ -34,7 +34,7 @@ import type { ProcessIdentity } from '../../host/process-identity.ts'
 import { stopTask } from '../shared/stop-process.ts'
 import { TaskFiles } from '../shared/task-files.ts'
 import { stopScope, scopeCgroup, buildTaskScope } from '../shared/task-scope.ts'
-import { checkContainer, forgetCheck, writeCheckProcess } from './check-container.ts'
+import { checkContainer, removeCheckFile, writeCheckProcess } from './check-container.ts'
 import { OciOperations } from './oci-operations.ts'
 import { writeContainerFiles } from './container-files.ts'
 import { resolveDevices } from './devices.ts'
@@ -217,7 +217,7 @@ export class OciExecutor implements Executor {
       isStandaloneDirectory(directory) ? undefined : this.#components.network.detach(files.id),
       deleteContainer(this.#components.runtime, files.id),
     ])
-    await forgetCheck(this.#components.runtime, files.id)
+    await removeCheckFile(this.#components.runtime, files.id)
     await this.#components.roots.mounter.unmount(join(directory, 'rootfs'))
     await this.#subpaths.release(files.id)
     await removeMemoryFiles(directory)

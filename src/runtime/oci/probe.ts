@@ -106,18 +106,18 @@ export async function probeRuntimes(
     const rejection = `cannot connect containers to a network: ${formatProbeError(error)}`
     return { executor: undefined, rejections: [rejection] }
   }
-  const shared = await sharedParts(components, options.dataDirectory)
+  const shared = await sharedComponents(components, options.dataDirectory)
   const confinement = await findConfinement(rejections)
   const candidates = options.candidates ?? candidatesFor(shared.cgroups)
   for (const { candidate, isConfined } of attemptOrder(candidates, confinement)) {
     const label = candidateLabel(candidate) + (isConfined ? '' : UNCONFINED)
-    const parts = findParts(candidate, shared)
-    if (typeof parts === 'string') {
-      rejections.push(`${label}: ${parts}`)
+    const found = findComponents(candidate, shared)
+    if (typeof found === 'string') {
+      rejections.push(`${label}: ${found}`)
       continue
     }
-    const confinedParts = { ...parts, confinement: isConfined ? confinement : {} }
-    const executor = new OciExecutor(confinedParts, {
+    const confined = { ...found, confinement: isConfined ? confinement : {} }
+    const executor = new OciExecutor(confined, {
       volumesDirectory: join(options.dataDirectory, 'volumes'),
       apiSocket: options.apiSocket,
       noNewPrivileges: options.noNewPrivileges ?? false,
@@ -166,7 +166,7 @@ function probeId(dataDirectory: string): string {
   return base36(hash.subarray(0, IDENTIFIER_BYTES), IDENTIFIER_DIGITS)
 }
 
-type SharedParts = Omit<OciComponents, 'runtime' | 'monitor' | 'confinement'>
+type SharedComponents = Omit<OciComponents, 'runtime' | 'monitor' | 'confinement'>
 
 function candidatesFor(cgroups: CgroupInfo): readonly RuntimeCandidate[] {
   return cgroups.isReadOnly ? [...RUNTIME_CANDIDATES, ...NESTED_CANDIDATES] : RUNTIME_CANDIDATES
@@ -177,10 +177,10 @@ export function candidateLabel({ runtime, monitor, isNested }: RuntimeCandidate)
   return `${runtime}+${monitor}${isNested === true ? ' without cgroups' : ''}`
 }
 
-async function sharedParts(
+async function sharedComponents(
   { clock, network, copyLayers }: ProbeComponents,
   dataDirectory: string,
-): Promise<SharedParts> {
+): Promise<SharedComponents> {
   const mounter = await openMounter()
   return {
     clock,
@@ -192,9 +192,9 @@ async function sharedParts(
   }
 }
 
-function findParts(
+function findComponents(
   candidate: RuntimeCandidate,
-  shared: SharedParts,
+  shared: SharedComponents,
 ): Omit<OciComponents, 'confinement'> | string {
   const path = findTool(candidate.runtime)
   if (path === undefined) return `${candidate.runtime} is not installed`

@@ -61,9 +61,9 @@ test('capabilities are added and dropped with or without CAP_, and ALL means all
 })
 
 test('capabilities that the agent itself lacks are not requested', (t) => {
-  const own = decodeCapabilityMask('00000000000000ff')
-  t.deepEqual([...own], ALL_CAPABILITIES.slice(0, 8))
-  t.true(containerCapabilities(['SYS_ADMIN'], [], own).every((name) => own.has(name)))
+  const available = decodeCapabilityMask('00000000000000ff')
+  t.deepEqual([...available], ALL_CAPABILITIES.slice(0, 8))
+  t.true(containerCapabilities(['SYS_ADMIN'], [], available).every((name) => available.has(name)))
 })
 
 test('resource limits are clamped to our own hard limits when we cannot raise them', (t) => {
@@ -74,12 +74,12 @@ Max processes             unlimited            unlimited            processes
   const hard = parseLimits(text)
   t.is(hard.get('RLIMIT_NOFILE'), 4096)
   const ulimits = [{ Name: 'nproc', Soft: 10, Hard: 20 }]
-  const own = { ...HOST, hard }
-  t.deepEqual(clampLimits(ulimits, { ...own, capabilities: new Set() }), [
+  const host = { ...HOST, hard }
+  t.deepEqual(clampLimits(ulimits, { ...host, capabilities: new Set() }), [
     { type: 'RLIMIT_NOFILE', soft: 4096, hard: 4096 },
     { type: 'RLIMIT_NPROC', soft: 10, hard: 20 },
   ])
-  t.deepEqual(clampLimits([], own)[0], { type: 'RLIMIT_NOFILE', soft: 1_048_576, hard: 1_048_576 })
+  t.deepEqual(clampLimits([], host)[0], { type: 'RLIMIT_NOFILE', soft: 1_048_576, hard: 1_048_576 })
 })
 
 test('an unlimited resource is written as RLIM_INFINITY, and user strings are unchanged', (t) => {
@@ -188,7 +188,7 @@ test('the namespaces match the cgroup version, and a given network is joined', a
   t.deepEqual(onHost.linux.sysctl, Sysctls, 'the default sysctls are not applied to the host')
 })
 
-test('SELinux: each container has its own categories, unless its service overrides them', async (t) => {
+test('SELinux: each container has its own categories unless overridden', async (t) => {
   const root = await mkdtemp(join(tmpdir(), 'skein-agent-'))
   t.teardown(() => rm(root, { recursive: true }))
   const write = async (path: string, text: string): Promise<void> => {
@@ -251,7 +251,7 @@ bad
   t.throws(() => resolve('0:4294967295'), { message: /ids must be between 0/ })
 })
 
-test('mounts are validated with Docker’s messages, and read-only binds are recursive', async (t) => {
+test('mount errors match Docker’s, and read-only binds are recursive', async (t) => {
   const taskDirectory = await mkdtemp(join(tmpdir(), 'skein-agent-'))
   const queues = new SerialQueues()
   const context = { volumesDirectory: join(taskDirectory, 'named'), taskDirectory, queues }
@@ -339,7 +339,7 @@ test('without CAP_SYS_ADMIN, clone cannot create namespaces and clone3 returns E
   t.true(admin?.names.includes('clone3'))
 })
 
-test('rules of a custom seccomp profile can depend on architecture, capabilities and kernel', (t) => {
+test('custom seccomp rules can depend on architecture, capabilities and kernel', (t) => {
   const rule = (name: string, fields: object = {}): object => ({
     names: [name],
     action: 'SCMP_ACT_ALLOW',

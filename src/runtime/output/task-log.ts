@@ -1,5 +1,5 @@
 /**
- * Reads a task's log as lines, across rotations (`logs/`). A follower polls: a few system calls
+ * Reads a task's log as lines, across rotations. A follower polls: a few system calls
  * every `FOLLOW_POLL_MS` cost less than a wake-up for each line.
  */
 import { delay } from '../../base/clock.ts'

@@ -52,7 +52,7 @@ test('a new volume has the files, owner and mode of the image’s directory', as
   t.truthy(await open({ Source: 'nowhere', Target: '/not/there' }))
 })
 
-test('a named volume is shared and persists; an anonymous volume belongs to its task', async (t) => {
+test('a named volume is shared and persists; an anonymous one is per task', async (t) => {
   const { base, open } = await createFixture(t)
   const [first, second] = await Promise.all([
     open({ Source: 'db' }, 'a'),

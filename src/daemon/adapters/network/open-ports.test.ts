@@ -15,7 +15,7 @@ import { openPortReader } from './open-ports.ts'
 /** No process has it. */
 const NO_PID = 2 ** 22 + 1
 
-function wish(...asked: readonly string[]): ListenCondition {
+function condition(...asked: readonly string[]): ListenCondition {
   const ports = asked.map((text): ServedPort => {
     const [port, protocol] = text.split('/')
     return { protocol: protocol === 'udp' ? 'udp' : 'tcp', port: Number(port) }
@@ -54,12 +54,12 @@ testUnless(addonLack ?? firstMissing('ipv6'))(
     const loopback = await Promise.all(['127.0.0.1', '::1', '::ffff:127.0.0.1'].map(listen))
     const datagrams = await Promise.all([bind('udp4', false), bind('udp6', false)])
     const connected = await Promise.all([bind('udp4', true), bind('udp6', true)])
-    const asked = wish(
+    const asked = condition(
       ...[...all, ...loopback].map((port) => `${port}/tcp`),
       ...[...datagrams, ...connected].map((port) => `${port}/udp`),
     )
     for (const reader of [openPorts, undefined]) {
-      const query = { pid: process.pid, wish: asked, byLoopback: true }
+      const query = { pid: process.pid, condition: asked, byLoopback: true }
       const busy = connected.map((port) => `${port}/udp`)
       t.deepEqual(texts(await missingPorts(query, reader)), busy)
       t.deepEqual(texts(await missingPorts({ ...query, byLoopback: false }, reader)), [
@@ -77,7 +77,7 @@ kernelTest('ports are those of the process’s own namespace', async (t, { nativ
   const words = [`--net=${netns}`, 'busybox', 'httpd', '-f', '-p', '0.0.0.0:8079']
   const child = spawn('nsenter', words, { stdio: 'ignore' })
   t.teardown(() => child.kill('SIGKILL'))
-  const query = { pid: child.pid ?? 0, wish: wish('8079/tcp'), byLoopback: false }
+  const query = { pid: child.pid ?? 0, condition: condition('8079/tcp'), byLoopback: false }
   await until(async () => (await missingPorts(query, openPorts)).length === 0, 'it listens')
   t.deepEqual(await openPorts?.(query.pid, 'tcp'), [{ port: 8_079, isLoopback: false }])
   t.deepEqual(await openPorts?.(query.pid, 'udp'), [])
