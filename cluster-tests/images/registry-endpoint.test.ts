@@ -54,7 +54,7 @@ needing('docker', 'skopeo').serial(
     await skeinOk(first, 'image', 'load', '--input', other)
     await ok(copy(`docker://${SECOND}/alone:1`, `oci:${directory}/layout:1`))
     const denied = await copy(`docker://${WORKER}/alone:1`, `oci:${directory}/layout:2`)
-    t.regex(denied.stderr, /a worker gets only images that its tasks run/)
+    t.regex(denied.stderr, /a worker may only fetch the images of its own tasks/)
 
     // The docker CLI has one node push to another.
     await skeinOk(second, 'service', 'rm', 'web')

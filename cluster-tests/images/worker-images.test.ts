@@ -69,7 +69,7 @@ needing('docker').serial(
     }
 
     await swarm.loadImage(first)
-    t.regex(await loadOther(worker), /^hello:1: a manager has another image under this name/)
+    t.regex(await loadOther(worker), /^hello:1: a manager has a different image with this name/)
     const created = await docker(second, ...CREATE, 'web', IMAGE)
     t.is(created.stderr, '')
     t.is(await imageOf(second, 'web'), `${IMAGE}@${await digestOn(first)}`)
@@ -124,7 +124,7 @@ test.serial('a worker gets the images that its tasks run, and no others', async 
   t.is((await images.ensure(`web@${web}`)).digest, web)
   t.regex(
     (await refusal(images.ensure(`secret@${secret}`))).message,
-    /gets only images that its tasks run/,
+    /may only fetch the images of its own tasks/,
   )
 })
 

@@ -410,7 +410,7 @@ withDocker(
       await load(store, dockerArchive(name === undefined ? null : [name], [layer]))
     }
     const prune = (...args: string[]) => docker(fixture, 'image', 'prune', '-f', ...args)
-    t.regex((await prune()).err, /which ones services need is unknown/)
+    t.regex((await prune()).err, /cannot determine which images services need/)
     needed = new Set(['used:1'])
     t.is((await prune('--filter', 'until=2026-01-01')).out, 'Total reclaimed space: 0B\n')
     t.is((await prune('--filter', 'label!=role')).out, 'Total reclaimed space: 0B\n')

@@ -40,7 +40,7 @@ test('pull and push stream their progress, and return an error status if they fa
     onStep({ status: 'Pulling from library/web', id: '1' })
     onStep({ status: 'Downloading', id: '0123456789ab', progress: { current: 1, total: 2 } })
     if (reference === 'broken:1') return Promise.reject(new SwarmError('UNAVAILABLE', 'gone'))
-    return Promise.resolve(['web:1: a manager has another image'])
+    return Promise.resolve(['web:1: a manager has a different image'])
   }
   const push: RegistryImages['push'] = (reference, { onStep }) => {
     const pushed = { tag: '1', digest: 'sha256:0', size: 7 }
@@ -63,7 +63,7 @@ test('pull and push stream their progress, and return an error status if they fa
     [
       { status: 'Pulling from library/web', id: '1' },
       { status: 'Downloading', progressDetail: { current: 1, total: 2 }, id: '0123456789ab' },
-      { status: 'web:1: a manager has another image' },
+      { status: 'web:1: a manager has a different image' },
     ],
   )
   const broken = await create('fromImage=broken:1')

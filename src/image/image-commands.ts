@@ -22,7 +22,7 @@ import { parsePlatform, platformText } from './oci/platform.ts'
 import type { ImageCommands, ImageDetails, ImageSummary, Images } from './ports.ts'
 import type { ImageCost, PrunedImages } from './ports.ts'
 import type { SwarmNames } from './swarm-ports.ts'
-import type { PeerSide } from './peers/peer-side.ts'
+import type { PeerTransfer } from './peers/peer-transfer.ts'
 import { canonicalTag, familiar, maybeReference, parseReference } from './oci/reference.ts'
 import type { Retention } from './gc/retention.ts'
 
@@ -47,7 +47,7 @@ export interface CommandParts {
     asker: Requester | undefined,
   ) => Promise<readonly string[]>
   /** Queries other nodes for the cost of transferring layers; undefined without peers. */
-  readonly costs: PeerSide['costs'] | undefined
+  readonly costs: PeerTransfer['costs'] | undefined
   /** Deletes unreferenced content and returns the number of bytes freed. */
   readonly collect: () => Promise<number>
 }

@@ -36,7 +36,7 @@ import { LocalImages } from './storage/local-images.ts'
 import type { ImageParts } from './storage/local-images.ts'
 import { NameLookup } from './name-lookup.ts'
 import type { PeerFetcher } from './peers/peer-fetcher.ts'
-import { PeerSide } from './peers/peer-side.ts'
+import { PeerTransfer } from './peers/peer-transfer.ts'
 import { availablePlatforms } from './peers/peer-server.ts'
 import { hostPlatform, parsePlatform } from './oci/platform.ts'
 import type { Platform } from './oci/platform.ts'
@@ -52,7 +52,7 @@ import type { Fetcher } from './registry/registry-client.ts'
 import { ServiceImages } from './registry/service-images.ts'
 import type { ServiceFetch } from './registry/service-images.ts'
 import { Retention } from './gc/retention.ts'
-import type { WantedImages } from './gc/retention.ts'
+import type { RequiredReferences } from './gc/retention.ts'
 import { SingleFlight } from './single-flight.ts'
 import { NO_SWARM_NAMES, OPEN_ACCESS } from './swarm-ports.ts'
 import type { ImageAccess, SwarmNames } from './swarm-ports.ts'
@@ -69,7 +69,7 @@ export interface ImageComponents {
   readonly random: Random
   readonly peers?: ImagePeers | undefined
   /** By default the required images are unknown, so no image is deleted for being unused. */
-  readonly wanted?: WantedImages
+  readonly wanted?: RequiredReferences
   /** By default names are resolved from this node and its peers. */
   readonly names?: SwarmNames
   /** By default other nodes may fetch everything. */
@@ -127,7 +127,7 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
     this.#local = local
     this.#names = names
     const { directory, registries } = options
-    const side = peers && new PeerSide({ ...components, peers, access }, parts, directory)
+    const side = peers && new PeerTransfer({ ...components, peers, access }, parts, directory)
     this.#fetcher = side?.fetcher
     this.#lookup = new NameLookup({ local, names, fetcher: this.#fetcher })
     const { fetch = globalThis.fetch } = components
@@ -139,7 +139,7 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
       lookup: this.#lookup,
       registries: this.#registries,
     })
-    const required = async (): ReturnType<WantedImages> => {
+    const required = async (): ReturnType<RequiredReferences> => {
       const references = await components.wanted?.()
       return references && this.#lookup.withDigests(references)
     }

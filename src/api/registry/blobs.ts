@@ -78,7 +78,7 @@ function uploadReply(
   id: string = uploadId(request),
 ): Reply {
   const size = uploads.sizeOf(id)
-  if (size === undefined) throw notFound('upload: not found; start it again')
+  if (size === undefined) throw notFound('upload: unknown or expired; start it again')
   return emptyReply(status, {
     Location: `/v2/${request.parameters['name'] ?? ''}/blobs/uploads/${id}`,
     Range: `0-${Math.max(0, size - 1)}`,

@@ -307,7 +307,7 @@ test.serial('a multi-platform image becomes one image, regardless of push order'
   const kept = await registry.request('PUT', `app/manifests/${sha256(statement)}`, {
     body: statement,
   })
-  t.is(kept.headers.get('warning'), '299 - "attestations are not kept"')
+  t.is(kept.headers.get('warning'), '299 - "attestations are not stored"')
   const served = await registry.request('GET', `app/manifests/${sha256(statement)}`)
   t.deepEqual(Buffer.from(await served.arrayBuffer()), statement)
 

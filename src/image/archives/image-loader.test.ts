@@ -245,7 +245,7 @@ function invalidArchives(): Record<string, readonly [Uint8Array, RegExp]> {
     'has no manifest': [tarOf([{ path: 'readme', content: 'x' }]), /neither index.json nor/],
     'is from before Docker 1.10': [
       tarOf([{ path: 'repositories', content: '{}' }]),
-      /Docker before 1.10/,
+      /Docker version before 1.10/,
     ],
     'has a manifest that is not JSON': [
       tarOf([{ path: 'manifest.json', content: '[' }]),

@@ -21,7 +21,7 @@ interface CollectionResult {
 /** Partially downloaded layers (`chunks/transfer/layer-exchange.ts`). */
 export interface PartialLayers {
   /** Deletes the partial layers that are no longer needed. */
-  collect(isWanted: (diffId: Digest) => boolean): Promise<void>
+  collect(shouldKeep: (diffId: Digest) => boolean): Promise<void>
 }
 
 interface CollectionOptions {

@@ -20,14 +20,14 @@ export const UNUSED_MS = 60 * 60_000
  * Returns all image references in the swarm's services and tasks. Undefined means that they are
  * unknown, in which case every image counts as used.
  */
-export type WantedImages = () => Promise<ReadonlySet<string> | undefined>
+export type RequiredReferences = () => Promise<ReadonlySet<string> | undefined>
 
 interface RetentionComponents {
   readonly clock: Clock
   readonly log: Logger
   readonly tags: TagTable
   readonly local: LocalImages
-  readonly wanted: WantedImages
+  readonly wanted: RequiredReferences
   /** A directory on the filesystem whose free space is checked. */
   readonly directory: string
 }

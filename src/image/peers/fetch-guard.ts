@@ -57,7 +57,7 @@ export class FetchGuard {
     }
     const reason =
       index > access.index
-        ? 'the node that has the image is cut off from the leader and does not know about the task that needs it'
+        ? 'the node that has it is cut off from the leader and does not know the task that needs it'
         : 'a worker may only fetch the images of its own tasks, and none of them uses this image'
     throw new SwarmError('PERMISSION_DENIED', reason)
   }

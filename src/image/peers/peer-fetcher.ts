@@ -1,15 +1,15 @@
 /**
- * Brings content from other nodes: layers in chunks (`chunks/transfer/layer-exchange.ts`), and
- * blobs as they are, which is how documents travel, and layers of nodes that have no chunks of
- * them.
+ * Fetches content from other nodes. Layers are fetched in chunks
+ * (`chunks/transfer/layer-exchange.ts`). Documents, and layers that a peer cannot serve as chunks,
+ * are fetched as whole blobs.
  *
  * - Peers are tried in random order, which spreads the load over all nodes that have an image.
- * - A blob resumes from another peer at the offset where a failed one stopped. When the result of
- *   two peers is corrupt, either may be at fault, so each is then tried alone from the start.
- * - While a round through all peers brings something, another follows: one peer behind a bad link
- *   is enough in the end. When the link breaks in the middle, it has some time to come back.
- * - A peer that sends too much, stalls, or sends other bytes than the digest says is left out for
- *   the rest of this blob. What is committed always has its digest and size.
+ * - A failed download resumes from another peer at the same offset. If a blob assembled from two
+ *   peers is corrupt, either may be at fault, so each is then tried on its own from the start.
+ * - Rounds through all peers continue while they make progress, so a single peer behind a bad link
+ *   is eventually enough. A link that breaks mid-download is given some time to recover.
+ * - A peer that stalls, or sends too much data or data that does not match the digest, is skipped
+ *   for the rest of the blob. Only blobs with the expected digest and size are committed.
  */
 import { delay } from '../../base/clock.ts'
 import type { Clock } from '../../base/clock.ts'
@@ -28,7 +28,6 @@ import type { ImageAccess } from '../swarm-ports.ts'
 import { abortError } from '../single-flight.ts'
 import { RESUME_TIMEOUT_MS, StallWatch } from '../stall-watch.ts'
 
-/** What fetching needs of its surroundings. */
 interface FetcherComponents {
   readonly clock: Clock
   readonly log: Logger
@@ -37,42 +36,40 @@ interface FetcherComponents {
   readonly access: Pick<ImageAccess, 'index' | 'needsBlobs'>
 }
 
-/** One answer of a peer. */
+/** A peer's resolution of a reference. */
 export type PeerAnswer = NonNullable<ResolveAnswer> & { readonly from: string }
 
-/** Time for one small question. */
 const REQUEST_TIMEOUT_MS = 3000
-/** Time for one small question to which this node has an answer of its own. */
-const SECOND_OPINION_MS = 500
+/** The shorter timeout used when this node can resolve the reference itself. */
+const FALLBACK_TIMEOUT_MS = 500
 /** Pause before the next round through all peers. */
 const ROUND_PAUSE_MS = 500
-/** Peers that are asked when this node has an answer of its own. */
-const MAX_SECOND_OPINIONS = 64
-/** Peers that are asked the same question at once. */
-const PEERS_AT_ONCE = 16
+/** Maximum number of peers queried when this node can resolve the reference itself. */
+const MAX_FALLBACK_QUERIES = 64
+const MAX_CONCURRENT_PEERS = 16
 
-/** Failures that an error message tells, the last ones. */
+/** Maximum number of recent failures included in an error message. */
 const MAX_REASONS = 4
 
 /** How a download from one peer ended. */
-type Ending = 'complete' | 'broken' | 'lied'
+type DownloadOutcome = 'complete' | 'broken' | 'oversized'
 
-interface Wanted {
+interface BlobRequest {
   readonly digest: Digest
   readonly sizeBytes: number
-  /** Peers that are left out. */
+  /** Peers to skip. */
   readonly bannedPeers: Set<string>
-  /** What went wrong with whom, for the message. */
+  /** Per-peer failures, for the error message. */
   readonly failures: string[]
 }
 
-interface Attempt extends Wanted {
+interface Attempt extends BlobRequest {
   blob: StagedBlob
   /** Peers whose bytes are in `blob`. */
   readonly contributors: Set<string>
 }
 
-/** The client side of the exchange. */
+/** The client side of the peer protocol. */
 export class PeerFetcher implements ImageSource {
   readonly #components: FetcherComponents
   readonly #store: ContentStore
@@ -94,32 +91,34 @@ export class PeerFetcher implements ImageSource {
   }
 
   /**
-   * Asks peers what `reference` means. A given name beats a learned one, then the later generation.
-   * @param isSecondOpinion whether there is an answer at hand: then few are asked, for a short time
-   * @returns undefined when every peer said that it has nothing
-   * @throws UNAVAILABLE when no peer had it and some did not answer
+   * Resolves `reference` on peers. An assigned name wins over a learned one, and then the higher
+   * generation wins.
+   * @param hasFallback whether the caller has its own answer; if so, fewer peers are queried, with
+   * a shorter timeout
+   * @returns undefined if every peer responded that it does not have the image
+   * @throws UNAVAILABLE if no peer had it and some did not respond
    */
   async resolve(
     reference: string,
     signal: AbortSignal,
-    isSecondOpinion = false,
+    hasFallback = false,
   ): Promise<PeerAnswer | undefined> {
     let best: PeerAnswer | undefined
-    let asked = 0
-    const timeoutMs = isSecondOpinion ? SECOND_OPINION_MS : REQUEST_TIMEOUT_MS
-    const ask = async (peer: string, askSignal: AbortSignal): Promise<boolean> => {
-      asked++
-      const options = { signal: askSignal, timeoutMs }
+    let queried = 0
+    const timeoutMs = hasFallback ? FALLBACK_TIMEOUT_MS : REQUEST_TIMEOUT_MS
+    const query = async (peer: string, querySignal: AbortSignal): Promise<boolean> => {
+      queried++
+      const options = { signal: querySignal, timeoutMs }
       const answer = await this.#request(peer, METHODS.resolve, { reference }, options)
       const found = decodeBody('resolveAnswer', answer)
       if (found === null) return false
-      const told = { ...found, from: peer }
-      if (best === undefined || isBetter(told, best)) best = told
+      const candidate = { ...found, from: peer }
+      if (best === undefined || isBetter(candidate, best)) best = candidate
       return false
     }
     const isEnough = (): boolean =>
-      best?.isLearned === false || (isSecondOpinion && asked >= MAX_SECOND_OPINIONS)
-    const failures = await this.#askAll(signal, ask, isEnough)
+      best?.isLearned === false || (hasFallback && queried >= MAX_FALLBACK_QUERIES)
+    const failures = await this.#queryAll(signal, query, isEnough)
     if (best === undefined && failures.length > 0) {
       throw unreachable(`image "${reference}"`, failures)
     }
@@ -136,17 +135,17 @@ export class PeerFetcher implements ImageSource {
       return true
     }
     let bytes: Uint8Array | undefined
-    const ask = async (peer: string, askSignal: AbortSignal): Promise<boolean> => {
-      const options = { signal: askSignal, timeoutMs: REQUEST_TIMEOUT_MS }
-      const question = { digest, index: this.#components.access.index }
-      const answer = await this.#request(peer, METHODS.manifest, question, options)
+    const query = async (peer: string, querySignal: AbortSignal): Promise<boolean> => {
+      const options = { signal: querySignal, timeoutMs: REQUEST_TIMEOUT_MS }
+      const request = { digest, index: this.#components.access.index }
+      const answer = await this.#request(peer, METHODS.manifest, request, options)
       const found = decodeBody('manifestAnswer', answer)
       if (found === null) return false
       if (sha256(found.bytes) !== digest) throw corrupted(digest, peer)
       bytes = found.bytes
       return true
     }
-    const failures = await this.#askAll(signal, ask, () => bytes !== undefined)
+    const failures = await this.#queryAll(signal, query, () => bytes !== undefined)
     if (bytes === undefined) {
       if (failures.length > 0) throw unreachable(subject, failures)
       return false
@@ -155,19 +154,19 @@ export class PeerFetcher implements ImageSource {
     return true
   }
 
-  /** Whether a node that answers pulls this image from a registry, or goes first. */
+  /** Whether a responding node is pulling this image from a registry, or has priority to do so. */
   async isPulledElsewhere(
-    question: { readonly digest: Digest; readonly ticket: number },
+    request: { readonly digest: Digest; readonly ticket: number },
     signal: AbortSignal,
   ): Promise<boolean> {
     let isPulled = false
-    const ask = async (peer: string, askSignal: AbortSignal): Promise<boolean> => {
-      const options = { signal: askSignal, timeoutMs: REQUEST_TIMEOUT_MS }
-      const answer = await this.#request(peer, METHODS.pulling, question, options)
+    const query = async (peer: string, querySignal: AbortSignal): Promise<boolean> => {
+      const options = { signal: querySignal, timeoutMs: REQUEST_TIMEOUT_MS }
+      const answer = await this.#request(peer, METHODS.pulling, request, options)
       isPulled ||= decodeBody('pullingAnswer', answer)
       return isPulled
     }
-    await this.#askAll(signal, ask, () => isPulled)
+    await this.#queryAll(signal, query, () => isPulled)
     return isPulled
   }
 
@@ -176,17 +175,17 @@ export class PeerFetcher implements ImageSource {
     await this.#store.assertRoomFor(sizeBytes)
     const bannedPeers = new Set<string>()
     const failures: string[] = []
-    const together = await this.#download({ digest, sizeBytes, bannedPeers, failures }, signal)
-    if (together.isDone) return
-    // Several contributed and the sum is wrong: each alone, from the start.
-    if (together.isMixed) {
+    const combined = await this.#download({ digest, sizeBytes, bannedPeers, failures }, signal)
+    if (combined.isDone) return
+    // A blob assembled from several peers is corrupt, so try each peer on its own from the start.
+    if (combined.isMixed) {
       for (const peer of this.#shuffledPeers(bannedPeers)) {
-        const only = new Set(this.#components.peers.peers().filter((other) => other !== peer))
-        const alone = await this.#download(
-          { digest, sizeBytes, bannedPeers: only, failures },
+        const excluded = new Set(this.#components.peers.peers().filter((other) => other !== peer))
+        const single = await this.#download(
+          { digest, sizeBytes, bannedPeers: excluded, failures },
           signal,
         )
-        if (alone.isDone) return
+        if (single.isDone) return
       }
     }
     const last = failures.slice(-MAX_REASONS)
@@ -195,12 +194,16 @@ export class PeerFetcher implements ImageSource {
   }
 
   async #download(
-    wanted: Wanted,
+    download: BlobRequest,
     signal: AbortSignal,
   ): Promise<{ readonly isDone: boolean; readonly isMixed: boolean }> {
     const { clock } = this.#components
-    const attempt: Attempt = { ...wanted, blob: await this.#store.stage(), contributors: new Set() }
-    let newsMs = clock.monotonicMs()
+    const attempt: Attempt = {
+      ...download,
+      blob: await this.#store.stage(),
+      contributors: new Set(),
+    }
+    let progressMs = clock.monotonicMs()
     try {
       for (;;) {
         const before = attempt.blob.sizeBytes
@@ -208,9 +211,9 @@ export class PeerFetcher implements ImageSource {
         if (result !== 'incomplete') {
           return { isDone: result === 'done', isMixed: result === 'mixed' }
         }
-        if (attempt.blob.sizeBytes > before) newsMs = clock.monotonicMs()
+        if (attempt.blob.sizeBytes > before) progressMs = clock.monotonicMs()
         else if (before === 0 || this.#shuffledPeers(attempt.bannedPeers).length > 0) break
-        else if (clock.monotonicMs() - newsMs > RESUME_TIMEOUT_MS) break
+        else if (clock.monotonicMs() - progressMs > RESUME_TIMEOUT_MS) break
         await delay(clock, ROUND_PAUSE_MS, signal)
       }
       return { isDone: false, isMixed: false }
@@ -219,17 +222,17 @@ export class PeerFetcher implements ImageSource {
     }
   }
 
-  /** Goes through all peers once. */
+  /** Tries each peer once. */
   async #round(attempt: Attempt, signal: AbortSignal): Promise<'done' | 'mixed' | 'incomplete'> {
     for (const peer of this.#shuffledPeers(attempt.bannedPeers)) {
       const before = attempt.blob.sizeBytes
-      const ending = await this.#downloadFrom(peer, attempt, signal)
+      const outcome = await this.#downloadFrom(peer, attempt, signal)
       if (attempt.blob.sizeBytes > before) attempt.contributors.add(peer)
-      if (ending === 'complete' && attempt.blob.digest === attempt.digest) {
+      if (outcome === 'complete' && attempt.blob.digest === attempt.digest) {
         await this.#store.commit(attempt.blob)
         return 'done'
       }
-      if (ending === 'broken') continue
+      if (outcome === 'broken') continue
       if (attempt.contributors.size > 1) return 'mixed'
       attempt.bannedPeers.add(peer)
       attempt.failures.push(`${peer}: corrupted`)
@@ -241,19 +244,23 @@ export class PeerFetcher implements ImageSource {
     return 'incomplete'
   }
 
-  /** Appends what `peer` sends from the blob's end on. */
-  async #downloadFrom(peer: string, wanted: Attempt, signal: AbortSignal): Promise<Ending> {
-    const { digest, blob, sizeBytes, failures } = wanted
+  /** Downloads the rest of the blob from `peer`. */
+  async #downloadFrom(
+    peer: string,
+    download: Attempt,
+    signal: AbortSignal,
+  ): Promise<DownloadOutcome> {
+    const { digest, blob, sizeBytes, failures } = download
     using watch = new StallWatch(this.#components.clock, signal)
     let isWriting = false
     try {
       const { index } = this.#components.access
-      const question = { digest, offset: blob.sizeBytes, index }
+      const request = { digest, offset: blob.sizeBytes, index }
       const options = { signal: watch.signal }
-      const chunks = this.#components.peers.download(peer, METHODS.blob, question, options)
+      const chunks = this.#components.peers.download(peer, METHODS.blob, request, options)
       for await (const chunk of chunks) {
         watch.progress()
-        if (blob.sizeBytes + chunk.length > sizeBytes) return 'lied'
+        if (blob.sizeBytes + chunk.length > sizeBytes) return 'oversized'
         isWriting = true
         await blob.append(chunk)
         isWriting = false
@@ -272,24 +279,24 @@ export class PeerFetcher implements ImageSource {
   }
 
   /**
-   * Asks all peers, some at once. `ask` returns true when the others of its batch need not be
-   * waited for; after each batch `isEnough` decides. Returns why peers gave no answer.
+   * Queries all peers in batches and returns their failures. `query` returns true to end its batch
+   * early, and `isEnough` decides after each batch whether to stop.
    */
-  async #askAll(
+  async #queryAll(
     signal: AbortSignal,
-    ask: (peer: string, signal: AbortSignal) => Promise<boolean>,
+    query: (peer: string, signal: AbortSignal) => Promise<boolean>,
     isEnough: () => boolean,
   ): Promise<readonly unknown[]> {
     const peers = this.#shuffledPeers(new Set())
     const failures: unknown[] = []
-    for (let start = 0; start < peers.length; start += PEERS_AT_ONCE) {
-      const batch = peers.slice(start, start + PEERS_AT_ONCE)
-      await firstSettling(batch, signal, async (peer, askSignal) => {
+    for (let start = 0; start < peers.length; start += MAX_CONCURRENT_PEERS) {
+      const batch = peers.slice(start, start + MAX_CONCURRENT_PEERS)
+      await anySucceeds(batch, signal, async (peer, querySignal) => {
         try {
-          return await ask(peer, askSignal)
+          return await query(peer, querySignal)
         } catch (error) {
-          if (!askSignal.aborted) failures.push(error)
-          this.#components.log.debug({ peer, err: error }, 'image question failed')
+          if (!querySignal.aborted) failures.push(error)
+          this.#components.log.debug({ peer, err: error }, 'image request failed')
           return false
         }
       })
@@ -309,9 +316,9 @@ export class PeerFetcher implements ImageSource {
     return await this.#components.peers.request(peer, method, body, { signal: watch.signal })
   }
 
-  /** Fisher and Yates. */
-  #shuffledPeers(without: ReadonlySet<string>): string[] {
-    const peers = this.#components.peers.peers().filter((peer) => !without.has(peer))
+  /** Fisher-Yates shuffle. */
+  #shuffledPeers(excluded: ReadonlySet<string>): string[] {
+    const peers = this.#components.peers.peers().filter((peer) => !excluded.has(peer))
     for (let last = peers.length - 1; last > 0; last--) {
       const other = this.#components.random.integer(last + 1)
       const [a, b] = [peers[last], peers[other]]
@@ -322,11 +329,13 @@ export class PeerFetcher implements ImageSource {
   }
 }
 
-/** Runs `ask` for all; true as soon as one is true, false when all are false. */
-async function firstSettling(
+/**
+ * Queries all peers concurrently. Returns true as soon as one query does, or false if none does.
+ */
+async function anySucceeds(
   peers: readonly string[],
   signal: AbortSignal,
-  ask: (peer: string, signal: AbortSignal) => Promise<boolean>,
+  query: (peer: string, signal: AbortSignal) => Promise<boolean>,
 ): Promise<boolean> {
   const controller = new AbortController()
   const onAbort = (): void => controller.abort(signal.reason)
@@ -335,7 +344,7 @@ async function firstSettling(
   try {
     return await new Promise<boolean>((resolve, reject) => {
       const all = peers.map(async (peer) => {
-        if (await ask(peer, controller.signal)) resolve(true)
+        if (await query(peer, controller.signal)) resolve(true)
       })
       Promise.all(all).then(() => resolve(false), reject)
     })
@@ -351,12 +360,12 @@ function isBetter(a: PeerAnswer, b: PeerAnswer): boolean {
 }
 
 function unreachable(subject: string, failures: readonly unknown[]): SwarmError {
-  const refusal = failures.find((error) => isSwarmError(error, 'PERMISSION_DENIED'))
-  const why =
-    refusal === undefined
+  const denial = failures.find((error) => isSwarmError(error, 'PERMISSION_DENIED'))
+  const reason =
+    denial === undefined
       ? `not found, and ${failures.length} nodes did not answer`
-      : `refused by another node: ${errorText(refusal)}`
-  return new SwarmError('UNAVAILABLE', `${subject}: ${why}`)
+      : `denied by another node: ${errorText(denial)}`
+  return new SwarmError('UNAVAILABLE', `${subject}: ${reason}`)
 }
 
 function corrupted(digest: Digest, peer: string): SwarmError {

@@ -1,14 +1,14 @@
 /**
- * What nodes ask each other about images: four methods, their bodies decoded at the border.
+ * The peer protocol for images: four methods, whose bodies are validated on receipt.
  *
- * - `image.resolve` (request): which digest does this reference mean on that node?
- * - `image.manifest` (request): one index, manifest or config by digest, as bytes.
- * - `image.blob` (download): the bytes of one blob from an offset on.
- * - `image.pulling` (request): is that node about to pull this image from a registry? Releases that
- *   do not know the question count as a no (`registry/service-images.ts`).
+ * - `image.resolve` (request): returns the digest that a reference resolves to on the peer.
+ * - `image.manifest` (request): returns the bytes of one index, manifest or config by digest.
+ * - `image.blob` (download): streams one blob from an offset.
+ * - `image.pulling` (request): returns whether the peer is about to pull an image from a registry.
+ *   A release that does not implement it counts as false (`registry/service-images.ts`).
  *
- * Nothing here is trusted: the node that asked checks digests. Questions for content say how far
- * the asking node's replica is (`fetch-guard.ts`).
+ * Responses are untrusted, so the requester verifies digests. Requests for content include the
+ * index of the requester's store replica (`fetch-guard.ts`).
  */
 import { z } from 'zod'
 import { isDigest } from '../oci/digest.ts'
@@ -24,16 +24,14 @@ export const METHODS = {
 } as const
 
 /**
- * Largest document in an answer. Answers share a lane with urgent messages and have its size limit.
- * Larger documents, whose size is known from a descriptor, are sent as blobs.
+ * Maximum size of a document in a response. Responses share a lane, and its size limit, with urgent
+ * messages. Larger documents, whose size is known from a descriptor, are sent as blobs.
  */
 export const MAX_ANSWER_BYTES = 256 << 10
 
-/** Longest reference in characters. */
 const MAX_REFERENCE_LENGTH = 512
-/** Above what people reach; so a peer cannot drive the counter out of its range. */
+/** Higher than any real generation, but low enough that a peer cannot overflow the counter. */
 const MAX_GENERATION = 2 ** 32
-/** Platforms in one answer. */
 const MAX_PLATFORMS = 256
 
 const digest = z.custom<Digest>(isDigest, 'must be a sha256 digest')
@@ -60,9 +58,9 @@ const schemas = {
   blobQuestion: z.object({ digest, offset: z.int().nonnegative(), index }),
 } as const
 
-/** `image.resolve`'s answer; null: not here. */
+/** The response to `image.resolve`; null if the peer does not have the image. */
 export type ResolveAnswer = z.infer<typeof schemas.resolveAnswer>
-/** `image.manifest`'s answer; null: not here. */
+/** The response to `image.manifest`; null if the peer does not have the document. */
 export type ManifestAnswer = z.infer<typeof schemas.manifestAnswer>
 
 /** Decodes a body from another node. @throws INVALID_ARGUMENT */

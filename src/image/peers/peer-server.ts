@@ -1,6 +1,7 @@
 /**
- * Answers other nodes' questions about images (`peer-protocol.ts`). Reads only, bounded answers; a
- * digest is checked to be one before it is used, so no path can be asked for.
+ * Serves image requests from other nodes (`peer-protocol.ts`). All handlers are read-only and their
+ * responses are bounded. Digests are validated before use, so a peer cannot request an arbitrary
+ * path.
  */
 import { MAX_ANSWER_BYTES, METHODS, decodeBody } from './peer-protocol.ts'
 import type { ManifestAnswer, ResolveAnswer } from './peer-protocol.ts'
@@ -11,22 +12,21 @@ import type { ImageTree } from '../oci/image-tree.ts'
 import type { LocalImages } from '../storage/local-images.ts'
 import type { ImagePeers } from '../ports.ts'
 
-/** What answers are made from. */
 export interface ServerParts {
   readonly peers: ImagePeers
   readonly content: ContentStore
   readonly local: LocalImages
   readonly guard: Pick<FetchGuard, 'assertMayFetch'>
-  /** A peer may need this image. */
-  readonly onQuestion: (digest: Digest) => void
+  /** Called when a peer requests an image, which suggests that it needs it. */
+  readonly onPeerRequest: (digest: Digest) => void
 }
 
-/** Registers the methods that read. */
-export function serveImages({ peers, content, local, guard, onQuestion }: ServerParts): void {
+/** Registers the read-only methods. */
+export function serveImages({ peers, content, local, guard, onPeerRequest }: ServerParts): void {
   peers.handle(METHODS.resolve, async (body): Promise<ResolveAnswer> => {
     const found = await local.lookup(decodeBody('resolveQuestion', body).reference)
     if (found === undefined) return null
-    onQuestion(found.digest)
+    onPeerRequest(found.digest)
     return {
       digest: found.digest,
       generation: found.tag?.generation ?? 0,
@@ -35,23 +35,23 @@ export function serveImages({ peers, content, local, guard, onQuestion }: Server
     }
   })
   peers.handle(METHODS.manifest, async (body, nodeId): Promise<ManifestAnswer> => {
-    const question = decodeBody('manifestQuestion', body)
-    const { digest } = question
+    const request = decodeBody('manifestQuestion', body)
+    const { digest } = request
     const size = content.sizeOf(digest)
     if (size === undefined || size > MAX_ANSWER_BYTES) return null
-    await guard.assertMayFetch(nodeId, question)
-    onQuestion(digest)
+    await guard.assertMayFetch(nodeId, request)
+    onPeerRequest(digest)
     return { bytes: await content.document(digest) }
   })
   peers.handleDownload(METHODS.blob, async function* (body, nodeId) {
-    const question = decodeBody('blobQuestion', body)
-    const { digest, offset } = question
-    if (content.has(digest)) await guard.assertMayFetch(nodeId, question)
+    const request = decodeBody('blobQuestion', body)
+    const { digest, offset } = request
+    if (content.has(digest)) await guard.assertMayFetch(nodeId, request)
     yield* content.read(digest, offset)
   })
 }
 
-/** Platforms whose content is complete, each once. */
+/** Returns the distinct platforms whose content is complete. */
 export function availablePlatforms(
   tree: ImageTree,
 ): { readonly os: string; readonly architecture: string }[] {

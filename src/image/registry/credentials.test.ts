@@ -29,11 +29,11 @@ function passwordCollectors(): {
   }
 }
 
-test('a login goes to the host that was named, also one without a dot or port', async (t) => {
-  await using world = await registryWorld()
+test('a login goes to the specified host, even one without a dot or port', async (t) => {
+  await using fixture = await registryWorld()
   const { receivers, fetch } = passwordCollectors()
   const registries = { mirrors: ['https://mirror.test'], insecure: [] }
-  const store = await world.store({ fetch, registries })
+  const store = await fixture.store({ fetch, registries })
   const hub = 'https://registry-1.docker.io'
   for (const [address, receiver] of [
     ['nas', 'https://nas'],
@@ -55,11 +55,11 @@ test('a login goes to the host that was named, also one without a dot or port', 
   t.deepEqual(receivers, [])
 })
 
-test('credentials that name a registry are sent to no other, and never to a mirror', async (t) => {
-  await using world = await registryWorld()
+test('credentials for one registry are never sent to another or to a mirror', async (t) => {
+  await using fixture = await registryWorld()
   const { receivers, fetch } = passwordCollectors()
   const registries = { mirrors: ['https://mirror.test'], insecure: [] }
-  const store = await world.store({ fetch, registries })
+  const store = await fixture.store({ fetch, registries })
   for (const [serverAddress, image, expected] of [
     ['nas', 'nas/web:1', []],
     ['a.test', 'b.test/web:1', []],
@@ -76,34 +76,34 @@ test('credentials that name a registry are sent to no other, and never to a mirr
 test('a redirect target that answers 401 cannot name a token server', async (t) => {
   await using registry = await TestRegistry.start()
   await using other = await TestRegistry.start()
-  await using world = await registryWorld()
+  await using fixture = await registryWorld()
   other.account = { type: 'token', user: 'ann:secret' }
   registry.interfere = (_, response) => {
     send(response, 307, '', { location: `http://${other.host}/v2/web/manifests/1` })
     return true
   }
-  const store = await world.store()
-  for (const given of [credentials, { ...credentials, identityToken: 'refresh' }]) {
-    const refused = await refusal(pull(store, `${registry.host}/web:1`, { credentials: given }))
+  const store = await fixture.store()
+  for (const candidate of [credentials, { ...credentials, identityToken: 'refresh' }]) {
+    const error = await refusal(pull(store, `${registry.host}/web:1`, { credentials: candidate }))
     t.deepEqual(other.asked.splice(0), ['GET /v2/web/manifests/1'])
-    t.is(refused.code, 'PERMISSION_DENIED')
-    t.true(refused.message.includes(`refers to ${other.host}, which asks for credentials`))
+    t.is(error.code, 'PERMISSION_DENIED')
+    t.true(error.message.includes(`redirects to ${other.host}, which requires credentials`))
   }
 })
 
 test('an upload location on another host receives no credentials', async (t) => {
   await using registry = await TestRegistry.start()
   await using other = await TestRegistry.start()
-  await using world = await registryWorld()
+  await using fixture = await registryWorld()
   registry.account = { type: 'basic', user: 'ann:secret' }
 
   other.account = { type: 'token', user: 'ann:secret' }
-  registry.interfere = (asked, response) => {
-    if (!asked.startsWith('POST')) return false
+  registry.interfere = (request, response) => {
+    if (!request.startsWith('POST')) return false
     send(response, 202, '', { location: `http://${other.host}/v2/web/blobs/uploads/0` })
     return true
   }
-  const store = await world.store()
+  const store = await fixture.store()
   const name = `${registry.host}/web:1`
   await load(store, dockerArchive([name], [baseLayer]))
   const { code } = await refusal(store.push(name, { credentials, onStep: () => {} }))

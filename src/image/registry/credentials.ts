@@ -1,12 +1,12 @@
 /**
- * What a registry asks of those who come: nothing, a password, or a token that another server gives
- * out. Sources: RFC 7235; distribution `docs/spec/auth/token.md`, `oauth.md`.
+ * Registry authentication: anonymous, by password, or with a token from a token server. Sources:
+ * RFC 7235; distribution `docs/spec/auth/token.md`, `oauth.md`.
  */
 import { z } from 'zod'
 import { SwarmError } from '../../base/errors.ts'
 import type { RegistryCredentials } from '../ports.ts'
 
-/** What a registry wants, from `WWW-Authenticate`. */
+/** A parsed `WWW-Authenticate` challenge. */
 type Challenge =
   | { readonly type: 'basic' }
   | { readonly type: 'bearer'; readonly realm: string; readonly service: string; scope: string }
@@ -14,8 +14,8 @@ type Challenge =
 const text = z.string().nullish()
 const tokenSchema = z.object({ token: text, access_token: text })
 
-/** What `WWW-Authenticate` asks for; a token before a password. Undefined: nothing that we know. */
-export function challengeOf(header: string): Challenge | undefined {
+/** Parses `WWW-Authenticate`, preferring Bearer to Basic. Returns undefined for other schemes. */
+export function parseChallenge(header: string): Challenge | undefined {
   const bearer = /\bbearer\s+(.*)/i.exec(header)?.[1]
   if (bearer !== undefined) {
     const parameters = new Map(
@@ -29,39 +29,42 @@ export function challengeOf(header: string): Challenge | undefined {
   return /\bbasic\b/i.test(header) ? { type: 'basic' } : undefined
 }
 
-/** `Authorization` for a password. */
+/** Returns the `Authorization` header for a username and password. */
 export function basicAuthorization({ username, password }: RegistryCredentials): string {
   return `Basic ${Buffer.from(`${username}:${password}`).toString('base64')}`
 }
 
-/** The request that gets a token. */
+/** Builds the request to the token server. */
 export function tokenRequest(
   { realm, service, scope }: Challenge & { readonly type: 'bearer' },
   credentials: RegistryCredentials | undefined,
 ): { readonly url: URL; readonly init: RequestInit } {
   const url = new URL(realm)
-  const asked = { ...(service !== '' && { service }), ...(scope !== '' && { scope }) }
+  const parameters = { ...(service !== '' && { service }), ...(scope !== '' && { scope }) }
   if (credentials !== undefined && credentials.identityToken !== '') {
     const refresh = { grant_type: 'refresh_token', refresh_token: credentials.identityToken }
-    const body = new URLSearchParams({ ...refresh, ...asked, client_id: 'skein' })
+    const body = new URLSearchParams({ ...refresh, ...parameters, client_id: 'skein' })
     return { url, init: { method: 'POST', body } }
   }
-  for (const [name, value] of Object.entries(asked)) url.searchParams.set(name, value)
+  for (const [name, value] of Object.entries(parameters)) url.searchParams.set(name, value)
   if (credentials === undefined || credentials.username === '') return { url, init: {} }
   return { url, init: { headers: { Authorization: basicAuthorization(credentials) } } }
 }
 
-/** The token in the answer of a token server. @throws UNAVAILABLE */
-export function tokenOf(answer: string, subject: string): string {
-  const found = tokenSchema.safeParse(maybeJson(answer))
+/**
+ * Extracts the token from a token server's response.
+ * @throws UNAVAILABLE
+ */
+export function parseToken(response: string, subject: string): string {
+  const found = tokenSchema.safeParse(maybeJson(response))
   const token = found.data?.token || found.data?.access_token
   if (token) return token
-  throw new SwarmError('UNAVAILABLE', `${subject}: its token server answers without a token`)
+  throw new SwarmError('UNAVAILABLE', `${subject}: the token server's response contains no token`)
 }
 
-function maybeJson(given: string): unknown {
+function maybeJson(body: string): unknown {
   try {
-    return JSON.parse(given)
+    return JSON.parse(body)
   } catch {
     return undefined
   }

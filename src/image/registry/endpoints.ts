@@ -1,35 +1,35 @@
 /**
- * Which registries are asked for a name, and whether they may be asked without encryption.
+ * Decides which registries to contact for a name, and whether plain HTTP is allowed.
  *
- * Plain HTTP is for this machine's own registries and for those that the operator named
- * (`--insecure-registry`, or a mirror with `http://`). Who reads or changes the traffic could
- * otherwise learn passwords, and say what a tag means.
+ * Plain HTTP is allowed only for loopback registries and those that the operator configured
+ * (`--insecure-registry`, or a mirror with `http://`). Otherwise an attacker on the network could
+ * read passwords and control which image a tag resolves to.
  */
 import { registryHost } from '../../formats/image-registry.ts'
 import type { RegistryCredentials } from '../ports.ts'
 import { parseReference } from '../oci/reference.ts'
 
-/** The daemon's options, as dockerd has them. */
+/** The daemon's registry options, which match those of dockerd. */
 export interface RegistrySettings {
-  /** Base URLs that are asked before Docker Hub. */
+  /** Base URLs that are tried before Docker Hub. */
   readonly mirrors: readonly string[]
-  /** `host` (any port) or `host:port` that may be asked by plain HTTP. */
+  /** Registries that may use plain HTTP, as `host` (any port) or `host:port`. */
   readonly insecure: readonly string[]
 }
 
-/** A place to ask. */
+/** A registry or mirror. */
 export interface Endpoint {
   /** `host` or `host:port`, for URLs and messages. */
   readonly host: string
-  /** Where it is known; else HTTPS is tried first. */
+  /** If the protocol is not known, HTTPS is tried first. */
   readonly protocol?: 'http:' | 'https:'
-  /** It has the user's account: mirrors have not. */
+  /** Whether it may receive the user's credentials. Mirrors may not. */
   readonly takesCredentials: boolean
 }
 
-/** Docker Hub, as names spell it. */
+/** Docker Hub's host in image names. */
 const HUB_NAME = 'docker.io'
-/** The registry behind it. */
+/** The host of Docker Hub's registry API. */
 export const HUB_HOST = 'registry-1.docker.io'
 const HUB: Endpoint = { host: HUB_HOST, protocol: 'https:', takesCredentials: true }
 
@@ -39,54 +39,53 @@ const HUB_ALIASES = new Set([HUB_NAME, 'index.docker.io', 'registry.hub.docker.c
 const SERVER_ADDRESS = /^(?:https?:\/\/)?((?:[\w.-]+|\[[\da-f:.]+\])(?::\d+)?)(?:\/.*)?$/i
 
 /**
- * The registry that a client means by a server address (`nas`, `https://nas:5000/v2/`; empty for
- * Docker Hub). Unlike in an image name, a word without a dot is a host.
- * Returns undefined if the address is malformed.
+ * Parses a client's server address (`nas`, `https://nas:5000/v2/`, or empty for Docker Hub). Unlike
+ * in an image name, a word without a dot is a host. Returns undefined if the address is malformed.
  */
-export function endpointAt(address: string): Endpoint | undefined {
+export function parseServerAddress(address: string): Endpoint | undefined {
   const host = address === '' ? HUB_NAME : SERVER_ADDRESS.exec(address)?.[1]?.toLowerCase()
   if (host === undefined || !URL.canParse(`https://${host}`)) return undefined
   return HUB_ALIASES.has(host) ? HUB : { host, takesCredentials: true }
 }
 
-/** Whether `credentials` may be sent to `endpoint`: not to a mirror, nor if they name another. */
+/** Whether `credentials` may be sent to `endpoint`. It must not be a mirror or another registry. */
 export function mayReceive(endpoint: Endpoint, { serverAddress }: RegistryCredentials): boolean {
   if (!endpoint.takesCredentials) return false
   if (serverAddress === undefined) return true
-  const [named, asked] = [serverAddress, endpoint.host].map((address) =>
-    endpointAt(address)?.host.replace(/:443$/, ''),
+  const [named, target] = [serverAddress, endpoint.host].map((address) =>
+    parseServerAddress(address)?.host.replace(/:443$/, ''),
   )
-  return named !== undefined && named === asked
+  return named !== undefined && named === target
 }
 
-/** A repository's registry and its path there: `docker.io`, `library/web`. */
+/** Splits a repository name into host and path: `docker.io` and `library/web`. */
 export function splitName(name: string): { readonly host: string; readonly path: string } {
   const slash = name.indexOf('/')
   return { host: name.slice(0, slash), path: name.slice(slash + 1) }
 }
 
-/** The places for a repository, best first. */
-export function endpointsOf(host: string, { mirrors }: RegistrySettings): readonly Endpoint[] {
+/** Returns the endpoints for a registry host, in order of preference. */
+export function endpointsFor(host: string, { mirrors }: RegistrySettings): readonly Endpoint[] {
   if (host !== HUB_NAME) return [{ host, takesCredentials: true }]
-  return [...mirrors.map(mirrorOf), HUB]
+  return [...mirrors.map(parseMirror), HUB]
 }
 
 /**
- * The places that a node asks by itself, for a service. `web:1` may be the name of an image that
- * somebody is about to load, so a stranger's image of that name on Docker Hub is not run for it:
- * only a name with a host (`docker.io/library/web:1`), or an operator's mirror, leads out of the
- * swarm.
+ * Returns the endpoints that a node contacts on its own for a service's image. `web:1` may name an
+ * image that a user is about to load, so an unrelated Docker Hub image with that name must not run
+ * in its place. The node looks outside the swarm only for a name with a host
+ * (`docker.io/library/web:1`), or on a configured mirror.
  */
 export function endpointsForService(
   reference: string,
   options: RegistrySettings,
 ): readonly Endpoint[] {
-  if (registryHost(reference) === undefined) return options.mirrors.map(mirrorOf)
-  return endpointsOf(splitName(parseReference(reference).name).host, options)
+  if (registryHost(reference) === undefined) return options.mirrors.map(parseMirror)
+  return endpointsFor(splitName(parseReference(reference).name).host, options)
 }
 
-/** Whether `host` (`name`, `name:port`) may be asked by plain HTTP. */
-export function mayBePlain(
+/** Whether `host` (`name` or `name:port`) may be contacted over plain HTTP. */
+export function allowsPlainHttp(
   host: string,
   { insecure }: Pick<RegistrySettings, 'insecure'>,
 ): boolean {
@@ -95,7 +94,7 @@ export function mayBePlain(
   return isLoopback || insecure.includes(host) || insecure.includes(name)
 }
 
-function mirrorOf(url: string): Endpoint {
+function parseMirror(url: string): Endpoint {
   const { host, protocol } = new URL(url)
   return {
     host,

@@ -1,20 +1,20 @@
-/** What happens to the parts of an image on their way, in Docker's words. */
+/** Per-layer progress messages for pulls and pushes, in Docker's wording. */
 import type { Clock } from '../../base/clock.ts'
 import { digestHex } from '../oci/digest.ts'
 import type { Digest } from '../oci/digest.ts'
 import type { OnStep } from '../ports.ts'
 
-/** Milliseconds between two counts of bytes of one layer. */
+/** Minimum interval between byte counts for one layer. */
 const COUNT_INTERVAL_MS = 100
 const ID_DIGITS = 12
 
-/** Tells the steps of one layer. */
-export class LayerSteps {
+/** Reports the progress of one layer. */
+export class LayerProgress {
   readonly #clock: Clock
   readonly #onStep: OnStep
-  /** The first digits of its digest. */
+  /** The first digits of the layer's digest. */
   readonly id: string
-  #toldMs = -Infinity
+  #reportedMs = -Infinity
 
   constructor(clock: Clock, onStep: OnStep, digest: Digest) {
     this.#clock = clock
@@ -22,15 +22,15 @@ export class LayerSteps {
     this.id = digestHex(digest).slice(0, ID_DIGITS)
   }
 
-  say(status: string): void {
+  report(status: string): void {
     this.#onStep({ status, id: this.id })
   }
 
-  /** Left out when the last count is recent. */
-  count(status: string, current: number, total: number): void {
+  /** Reports a byte count. Updates are throttled, except for the final one. */
+  reportBytes(status: string, current: number, total: number): void {
     const nowMs = this.#clock.monotonicMs()
-    if (nowMs - this.#toldMs < COUNT_INTERVAL_MS && current < total) return
-    this.#toldMs = nowMs
+    if (nowMs - this.#reportedMs < COUNT_INTERVAL_MS && current < total) return
+    this.#reportedMs = nowMs
     this.#onStep({ status, id: this.id, progress: { current, total } })
   }
 }

@@ -1,4 +1,4 @@
-/** Images that come from a registry: who is asked, with which account, and what breaks off. */
+/** Tests pulling: the choice of registry, credentials, and interrupted downloads. */
 import { gzipSync } from 'node:zlib'
 import test from 'ava'
 import { SwarmError } from '../../base/errors.ts'
@@ -32,27 +32,27 @@ function image(...layers: readonly Uint8Array[]): { layout: Layout; root: Blob }
   return { layout, root: layout.image(layers.map(gzipped)) }
 }
 
-const account = (username: string, password: string): RegistryCredentials => {
+const credentialsFor = (username: string, password: string): RegistryCredentials => {
   return { username, password, identityToken: '', registryToken: '' }
 }
 
-test('a pulled image is one of this node, and its steps are those of docker', async (t) => {
+test('a pulled image is stored on the node, with the same progress output as Docker', async (t) => {
   await using registry = await TestRegistry.start()
-  await using place = await registryWorld()
+  await using fixture = await registryWorld()
   const built = image(baseLayer, appLayer)
   registry.add('shop/web', '1', built)
-  const store = await place.store()
+  const store = await fixture.store()
   const name = `${registry.host}/shop/web:1`
   const steps = await pull(store, name)
   t.is(steps[0], '1: Pulling from shop/web')
-  const ofLayers = steps.filter((step) => /^[0-9a-f]{12}: /.test(step))
+  const layerSteps = steps.filter((step) => /^[0-9a-f]{12}: /.test(step))
   for (const status of [
     'Pulling fs layer',
     'Verifying Checksum',
     'Download complete',
     'Pull complete',
   ]) {
-    t.is(ofLayers.filter((step) => step.endsWith(status)).length, 2, status)
+    t.is(layerSteps.filter((step) => step.endsWith(status)).length, 2, status)
   }
   const last = [`Digest: ${built.root.digest}`, `Status: Downloaded newer image for ${name}`]
   t.deepEqual(steps.slice(-2), last)
@@ -66,44 +66,49 @@ test('a pulled image is one of this node, and its steps are those of docker', as
   t.is((await pull(store, pinned)).at(-1), `Status: Image is up to date for ${pinned}`)
 })
 
-test('of a manifest list, the image for this host or the named platform is pulled', async (t) => {
+test('a pull from a manifest list selects the host platform or the requested one', async (t) => {
   await using registry = await TestRegistry.start()
-  await using place = await registryWorld()
+  await using fixture = await registryWorld()
   const layout = new Layout()
   const other = { os: 'linux', architecture: 'riscv64' }
   const own = { ...layout.image([gzipped(baseLayer)]), platform: hostPlatform() }
   const foreign = { ...layout.image([gzipped(appLayer)], { platform: other }), platform: other }
   registry.add('web', '1', { layout, root: layout.index([foreign, own]) })
-  const store = await place.store()
+  const store = await fixture.store()
   await pull(store, `${registry.host}/web:1`)
   t.is(registry.count(/manifests\/sha256/), 1)
   t.is((await store.ensure(`${registry.host}/web:1`)).digest, own.digest)
-  const second = await place.store()
+  const second = await fixture.store()
   await pull(second, `${registry.host}/web:1`, { platform: 'linux/riscv64' })
   t.is((await second.find(`${registry.host}/web:1`))?.platform.architecture, 'riscv64')
-  const refused = await refusal(pull(second, `${registry.host}/web:1`, { platform: 'toaster' }))
-  t.deepEqual(refused, {
+  const error = await refusal(pull(second, `${registry.host}/web:1`, { platform: 'toaster' }))
+  t.deepEqual(error, {
     code: 'INVALID_ARGUMENT',
-    message: 'platform "toaster": must be like linux/arm64/v8',
+    message: 'platform "toaster": expected a form such as linux/arm64/v8',
   })
 })
 
 for (const type of ['basic', 'token'] as const) {
-  test(`a registry that wants a ${type} gets the account of the docker CLI`, async (t) => {
+  test(`a registry that requires ${type} authentication receives the credentials`, async (t) => {
     await using registry = await TestRegistry.start()
-    await using place = await registryWorld()
+    await using fixture = await registryWorld()
     registry.add('web', '1', image(baseLayer))
     registry.account = { type, user: 'ann:secret' }
-    const store = await place.store()
+    const store = await fixture.store()
     const name = `${registry.host}/web:1`
-    const without = await refusal(pull(store, name))
-    t.is(without.code, 'PERMISSION_DENIED')
-    t.true(without.message.endsWith(`log in: docker login ${registry.host}`), without.message)
-    const alone = await refusal(store.ensure(name))
-    t.true(alone.message.endsWith(', then create or update the service with --with-registry-auth'))
-    const wrong = account('ann', 'guess')
+    const anonymous = await refusal(pull(store, name))
+    t.is(anonymous.code, 'PERMISSION_DENIED')
+    t.true(
+      anonymous.message.endsWith(`log in with: docker login ${registry.host}`),
+      anonymous.message,
+    )
+    const forService = await refusal(store.ensure(name))
+    t.true(
+      forService.message.endsWith(', then create or update the service with --with-registry-auth'),
+    )
+    const wrong = credentialsFor('ann', 'guess')
     t.is((await refusal(pull(store, name, { credentials: wrong }))).code, 'PERMISSION_DENIED')
-    const credentials = account('ann', 'secret')
+    const credentials = credentialsFor('ann', 'secret')
     t.regex((await pull(store, name, { credentials })).at(-1) ?? '', /^Status: Downloaded/)
     await store.login(registry.host, { credentials })
     t.is(
@@ -113,9 +118,9 @@ for (const type of ['basic', 'token'] as const) {
   })
 }
 
-test('a blob goes on where it broke off, and what is corrupted is not kept', async (t) => {
+test('an interrupted blob download resumes, and a corrupted blob is discarded', async (t) => {
   await using registry = await TestRegistry.start()
-  await using place = await registryWorld()
+  await using fixture = await registryWorld()
   const built = image(bigLayer)
   registry.add('web', '1', built)
   const name = `${registry.host}/web:1`
@@ -128,7 +133,7 @@ test('a blob goes on where it broke off, and what is corrupted is not kept', asy
     response.write(content.subarray(0, 300_000), () => setImmediate(() => response.destroy()))
     return true
   }
-  await pull(await place.store(), name)
+  await pull(await fixture.store(), name)
   const ranges = registry.asked.flatMap((asked) => / bytes=(\d+)-$/.exec(asked)?.[1] ?? [])
   t.is(ranges.length, 1)
   t.true(Number(ranges[0]) > 0 && Number(ranges[0]) <= 300_000)
@@ -138,26 +143,26 @@ test('a blob goes on where it broke off, and what is corrupted is not kept', asy
     send(response, 200, Buffer.alloc(content.length))
     return true
   }
-  const store = await place.store()
-  t.regex((await refusal(pull(store, name))).message, /sent other content for blob sha256:/)
+  const store = await fixture.store()
+  t.regex((await refusal(pull(store, name))).message, /sent the wrong content for blob sha256:/)
   t.deepEqual(await store.list(), [])
 })
 
-test('refusals say what happened and what to do', async (t) => {
+test('registry errors explain what happened and what to do', async (t) => {
   await using registry = await TestRegistry.start()
-  await using place = await registryWorld()
-  const store = await place.store()
+  await using fixture = await registryWorld()
+  const store = await fixture.store()
   const name = `${registry.host}/web:1`
-  const because = `image "${name}": ${registry.host}`
+  const prefix = `image "${name}": ${registry.host}`
   const missing = await refusal(pull(store, name))
   t.deepEqual(missing, {
     code: 'NOT_FOUND',
-    message: `${because} does not have it (manifest unknown); check name and tag`,
+    message: `${prefix} does not have this image (manifest unknown); check the name and tag`,
   })
   const texts = new Map([
-    [429, 'allows no more requests for now (slow down); try again in 30 seconds'],
-    [503, 'is out of order: status 503 (slow down); try again later'],
-    [418, 'answers with status 418 (slow down)'],
+    [429, 'is rate limiting requests (slow down); try again in 30 seconds'],
+    [503, 'is unavailable: status 503 (slow down); try again later'],
+    [418, 'returned status 418 (slow down)'],
   ])
   for (const [status, text] of texts) {
     registry.interfere = (_, response) => {
@@ -166,31 +171,31 @@ test('refusals say what happened and what to do', async (t) => {
     }
     const { code, message } = await refusal(pull(store, name))
     t.is(code, 'UNAVAILABLE')
-    t.true(message.startsWith(`${because} ${text}`), message)
+    t.true(message.startsWith(`${prefix} ${text}`), message)
   }
   await registry[Symbol.asyncDispose]()
   t.regex((await refusal(pull(store, name))).message, /cannot be reached: .*ECONNREFUSED/)
 })
 
-/** A network in which nobody is: notes who would be asked. */
-function nobody(answer: (url: string) => Response | undefined): {
+/** A fake `fetch` that records URLs, and fails unless `respond` returns a response. */
+function recordingFetch(respond: (url: string) => Response | undefined): {
   readonly asked: string[]
   readonly fetch: NonNullable<ImageComponents['fetch']>
 } {
   const asked: string[] = []
   const fetch = (url: string): Promise<Response> => {
     asked.push(url)
-    const found = answer(url)
+    const found = respond(url)
     return found === undefined ? Promise.reject(new Error('nobody there')) : Promise.resolve(found)
   }
   return { asked, fetch }
 }
 
-test('a name without a registry is looked for on mirrors, then on Docker Hub', async (t) => {
-  await using place = await registryWorld()
-  const { asked, fetch } = nobody(() => undefined)
+test('a name without a registry is looked up on mirrors, then on Docker Hub', async (t) => {
+  await using fixture = await registryWorld()
+  const { asked, fetch } = recordingFetch(() => undefined)
   const registries = { mirrors: ['http://mirror.test:5000'], insecure: [] }
-  const store = await place.store({ fetch, registries })
+  const store = await fixture.store({ fetch, registries })
   await refusal(pull(store, 'web:1'))
   t.deepEqual(asked.splice(0), [
     'http://mirror.test:5000/v2/library/web/manifests/1',
@@ -198,47 +203,49 @@ test('a name without a registry is looked for on mirrors, then on Docker Hub', a
   ])
   await refusal(store.ensure('web:1'))
   t.deepEqual(asked, ['http://mirror.test:5000/v2/library/web/manifests/1'])
-  const plain = nobody(() => undefined)
-  const message = (await refusal((await place.store({ fetch: plain.fetch })).ensure('web:1')))
+  const plain = recordingFetch(() => undefined)
+  const message = (await refusal((await fixture.store({ fetch: plain.fetch })).ensure('web:1')))
     .message
   t.regex(message, /not found on any reachable node/)
   t.deepEqual(plain.asked, [])
 })
 
-test('only what the operator named is asked without encryption', async (t) => {
-  await using place = await registryWorld()
-  const { asked, fetch } = nobody(() => undefined)
+test('only registries configured as insecure are contacted over plain HTTP', async (t) => {
+  await using fixture = await registryWorld()
+  const { asked, fetch } = recordingFetch(() => undefined)
   const registries = { mirrors: [], insecure: ['plain.test:5000'] }
-  const store = await place.store({ fetch, registries })
+  const store = await fixture.store({ fetch, registries })
   await refusal(pull(store, 'safe.test:5000/web:1'))
   t.deepEqual(asked.splice(0), ['https://safe.test:5000/v2/web/manifests/1'])
   await refusal(pull(store, 'plain.test:5000/web:1'))
   t.deepEqual(asked, ['https://plain.test:5000/v2/', 'http://plain.test:5000/v2/web/manifests/1'])
 })
 
-test('an encrypted registry cannot lead anybody to plain HTTP', async (t) => {
+test('an HTTPS registry cannot redirect to plain HTTP', async (t) => {
   const redirect = { status: 307, headers: { location: 'http://127.0.0.1:1/secret' } }
   const realm = { 'www-authenticate': 'Bearer realm="http://tokens.test/"' }
   for (const init of [redirect, { status: 401, headers: realm }]) {
-    await using place = await registryWorld()
-    const { asked, fetch } = nobody(() => new Response(null, init))
-    const credentials = account('ann', 'secret')
-    const store = await place.store({ fetch })
-    const refused = await refusal(pull(store, 'safe.test/web:1', { credentials }))
-    t.is(refused.code, 'PERMISSION_DENIED')
-    t.regex(refused.message, /safe\.test leads to http:\/\/.*, which is not encrypted/)
+    await using fixture = await registryWorld()
+    const { asked, fetch } = recordingFetch(() => new Response(null, init))
+    const credentials = credentialsFor('ann', 'secret')
+    const store = await fixture.store({ fetch })
+    const error = await refusal(pull(store, 'safe.test/web:1', { credentials }))
+    t.is(error.code, 'PERMISSION_DENIED')
+    t.regex(error.message, /safe\.test redirects to http:\/\/.*, which is not encrypted/)
     t.deepEqual(asked, ['https://safe.test/v2/web/manifests/1'])
   }
 })
 
 test('an image that no node has is pulled by one node, and fetched by the others', async (t) => {
   await using registry = await TestRegistry.start()
-  await using place = await registryWorld()
+  await using fixture = await registryWorld()
   const built = image(bigLayer)
   registry.add('web', '1', built)
   const network = new PeerNetwork()
   const names = ['a', 'b', 'c']
-  const stores = await Promise.all(names.map((name) => place.store({ peers: network.node(name) })))
+  const stores = await Promise.all(
+    names.map((name) => fixture.store({ peers: network.node(name) })),
+  )
   const name = `${registry.host}/web:1`
   const resolved = await stores[0]?.resolve(name)
   t.is(resolved?.digest, built.root.digest)
@@ -258,52 +265,52 @@ test('an image that no node has is pulled by one node, and fetched by the others
 
 test('an image is not pulled again when a peer finishes its pull between two requests', async (t) => {
   await using registry = await TestRegistry.start()
-  await using place = await registryWorld()
+  await using fixture = await registryWorld()
   const built = image(bigLayer)
   registry.add('web', '1', built)
   const pinned = `${registry.host}/web:1@${built.root.digest}`
   const network = new PeerNetwork()
-  const first = await place.store({ peers: network.node('a') })
+  const first = await fixture.store({ peers: network.node('a') })
   const peers = network.node('b')
   const request = peers.request.bind(peers)
   // The first node pulls the image right after it answered that it does not have it.
-  peers.request = async (...question) => {
+  peers.request = async (...args) => {
     peers.request = request
-    const answer = await request(...question)
+    const respond = await request(...args)
     await first.ensure(pinned)
-    return answer
+    return respond
   }
-  await (await place.store({ peers })).ensure(pinned)
+  await (await fixture.store({ peers })).ensure(pinned)
   t.is(registry.count(/blobs/), 2, 'the config and the layer, once each')
 })
 
-test('a service’s account is shown to the registry, also beside one that has none', async (t) => {
+test('credentials of a service are used even alongside a concurrent pull without them', async (t) => {
   await using registry = await TestRegistry.start()
-  await using place = await registryWorld()
+  await using fixture = await registryWorld()
   const built = image(baseLayer)
   registry.add('web', '1', built)
   registry.account = { type: 'basic', user: 'ann:secret' }
-  const store = await place.store({ peers: new PeerNetwork().node('a') })
+  const store = await fixture.store({ peers: new PeerNetwork().node('a') })
   const name = `${registry.host}/web:1`
   const pinned = `${name}@${built.root.digest}`
-  const credentials = account('ann', 'secret')
-  const [without, wrong, ready] = await Promise.allSettled([
+  const credentials = credentialsFor('ann', 'secret')
+  const [anonymous, wrong, ready] = await Promise.allSettled([
     store.ensure(pinned),
-    store.ensure(pinned, { credentials: account('ann', 'guess') }),
+    store.ensure(pinned, { credentials: credentialsFor('ann', 'guess') }),
     store.ensure(pinned, { credentials }),
   ])
-  t.is(without.status, 'rejected')
+  t.is(anonymous.status, 'rejected')
   t.is(wrong.status, 'rejected')
   t.is(ready.status, 'fulfilled')
-  const other = await place.store({ peers: new PeerNetwork().node('a') })
+  const other = await fixture.store({ peers: new PeerNetwork().node('a') })
   t.is((await other.ensure(name, { credentials })).digest, built.root.digest)
 })
 
-test('a node that was given the name knows better than the registry', async (t) => {
+test('a name assigned on the node takes precedence over the registry', async (t) => {
   await using registry = await TestRegistry.start()
-  await using place = await registryWorld()
+  await using fixture = await registryWorld()
   registry.add('web', '1', image(baseLayer))
-  const store = await place.store()
+  const store = await fixture.store()
   const name = `${registry.host}/web:1`
   await load(store, dockerArchive([name], [appLayer]))
   await store.ensure(name)
@@ -311,7 +318,7 @@ test('a node that was given the name knows better than the registry', async (t) 
   t.deepEqual(registry.asked, [])
 })
 
-test('a node that says for ever that it pulls an image does not keep it from the others', async (t) => {
+test('a node that claims to be pulling forever does not block the others', async (t) => {
   const clock = new SimulatedClock()
   const asked = { atMs: 0 }
   const registries = {

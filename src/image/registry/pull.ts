@@ -1,4 +1,4 @@
-/** `pull`: an image of a registry becomes one of this node, as if it had been loaded here. */
+/** Implements `pull`, which adds a registry image to this node as if it had been loaded here. */
 import type { Clock } from '../../base/clock.ts'
 import type { Logger } from '../../base/log.ts'
 import type { Digest } from '../oci/digest.ts'
@@ -9,13 +9,12 @@ import { selectImage, noPlatform } from '../oci/image-tree.ts'
 import type { ImageParts, LocalImages } from '../storage/local-images.ts'
 import type { Platform } from '../oci/platform.ts'
 import { DEFAULT_TAG, canonicalTag, familiar, parseReference } from '../oci/reference.ts'
-import { LayerSteps } from './progress.ts'
+import { LayerProgress } from './progress.ts'
 import type { OnStep } from '../ports.ts'
 import type { RemoteImage } from './registries.ts'
 import { RegistrySource } from './registry-source.ts'
 import { splitName } from './endpoints.ts'
 
-/** Where a pulled image goes. */
 interface PullParts {
   readonly clock: Clock
   readonly log: Logger
@@ -23,16 +22,15 @@ interface PullParts {
   readonly local: LocalImages
 }
 
-/** How an image is pulled. */
 interface PullImageOptions extends LoadOptions {
   readonly signal: AbortSignal
   readonly onStep: OnStep
-  /** Default: this host's. */
+  /** Defaults to this host's platform. */
   readonly platform?: Platform | undefined
 }
 
 /**
- * Brings an image and gives it its name. Returns the names that it got, none for a digest.
+ * Pulls an image and tags it. Returns the assigned names, which are empty for a pull by digest.
  * @throws NOT_FOUND, PERMISSION_DENIED, UNAVAILABLE, STORAGE_FULL, INVALID_ARGUMENT, ABORTED
  */
 export async function pullImage(
@@ -53,9 +51,9 @@ export async function pullImage(
   onStep({ status: `Pulling from ${path}`, id: parsed.digest ?? parsed.tag ?? DEFAULT_TAG })
 
   if (!content.has(digest)) await content.add(manifest.bytes)
-  const fresh = new Set<string | undefined>()
+  const downloaded = new Set<string | undefined>()
   const onLayerStep: OnStep = (step) => {
-    if (step.status === 'Download complete') fresh.add(step.id)
+    if (step.status === 'Download complete') downloaded.add(step.id)
     onStep(step)
   }
   const source = new RegistrySource({ clock, log, content, repository, onStep: onLayerStep })
@@ -65,17 +63,17 @@ export async function pullImage(
   const image = selectImage(tree, host)
   if (image === undefined) throw noPlatform(subject, host)
   const onUnpacked = (layer: Digest): void => {
-    const steps = new LayerSteps(clock, onStep, layer)
-    if (fresh.has(steps.id)) steps.say('Pull complete')
+    const progress = new LayerProgress(clock, onStep, layer)
+    if (downloaded.has(progress.id)) progress.report('Pull complete')
   }
   await unpackImage(parts, image, { signal, onUnpacked })
   options.onUse(digest)
   await nameImages(parts, local, [{ tree, tags: names }], options)
 
   onStep({ status: `Digest: ${digest}` })
-  const shown = parsed.digest === undefined ? names.map(familiar).join() : reference
-  const isNew = !isKnown || !hasName || fresh.size > 0
-  const what = isNew ? 'Downloaded newer image' : 'Image is up to date'
-  onStep({ status: `Status: ${what} for ${shown}` })
+  const displayName = parsed.digest === undefined ? names.map(familiar).join() : reference
+  const isNew = !isKnown || !hasName || downloaded.size > 0
+  const outcome = isNew ? 'Downloaded newer image' : 'Image is up to date'
+  onStep({ status: `Status: ${outcome} for ${displayName}` })
   return new Map(names.map((name) => [name, digest]))
 }

@@ -1,4 +1,4 @@
-/** Images that go to a registry: what is sent, what is not, and what comes back. */
+/** Tests pushing: what is uploaded, what is skipped, and pulling the result. */
 import test from 'ava'
 import { systemRandom } from '../../base/random.ts'
 import { sha256 } from '../oci/digest.ts'
@@ -16,10 +16,10 @@ async function push(store: ImageStore, name: string): Promise<string[]> {
   return steps
 }
 
-test('what is pushed can be pulled elsewhere, and goes only once', async (t) => {
+test('a pushed image can be pulled elsewhere, and each layer is uploaded once', async (t) => {
   await using registry = await TestRegistry.start()
-  await using world = await registryWorld()
-  const store = await world.store()
+  await using fixture = await registryWorld()
+  const store = await fixture.store()
   const names = ['shop/web:1', 'shop/api:1'].map((name) => `${registry.host}/${name}`)
   const [web = '', api = ''] = names
   await load(store, dockerArchive(names, [baseLayer, appLayer]))
@@ -31,29 +31,30 @@ test('what is pushed can be pulled elsewhere, and goes only once', async (t) => 
 
   const again = await push(store, web)
   t.is(again.filter((step) => step.endsWith(': Layer already exists')).length, 2)
-  registry.interfere = (asked, response) => {
-    if (!asked.startsWith('HEAD')) return false
+  registry.interfere = (request, response) => {
+    if (!request.startsWith('HEAD')) return false
     send(response, 404, '')
     return true
   }
   const mounted = await push(store, api)
   t.is(mounted.filter((step) => step.endsWith(': Mounted from shop/web')).length, 2)
-  const other = await world.store()
+  const other = await fixture.store()
   await pull(other, web)
   t.is((await other.find(web))?.digest, digest)
   t.regex((await refusal(push(store, `${registry.host}/none`))).message, /no image on this node/)
 })
 
-test('a large blob goes in pieces, on from the last that arrived', async (t) => {
+test('a large blob is uploaded in chunks and resumes after a failure', async (t) => {
   await using registry = await TestRegistry.start()
-  await using world = await registryWorld()
-  const store = await world.store()
+  await using fixture = await registryWorld()
+  const store = await fixture.store()
   const layer = tarOf([{ path: 'big', content: Buffer.from(systemRandom.bytes(20 << 20)) }])
   const name = `${registry.host}/big:1`
   await load(store, dockerArchive([name], [layer]))
   let failures = 0
-  registry.interfere = (asked, response) => {
-    if (!asked.startsWith('PATCH') || registry.count(/^PATCH/) !== 2 || failures++ > 0) return false
+  registry.interfere = (request, response) => {
+    if (!request.startsWith('PATCH') || registry.count(/^PATCH/) !== 2 || failures++ > 0)
+      return false
     response.destroy()
     return true
   }
@@ -62,10 +63,10 @@ test('a large blob goes in pieces, on from the last that arrived', async (t) => 
   t.deepEqual(registry.blobs.get(sha256(layer))?.length, layer.length)
 })
 
-test('an image for several platforms is pushed whole when it is here', async (t) => {
+test('a multi-platform image is pushed in full if all its platforms are local', async (t) => {
   await using registry = await TestRegistry.start()
-  await using world = await registryWorld()
-  const store = await world.store()
+  await using fixture = await registryWorld()
+  const store = await fixture.store()
   const other = { os: 'linux', architecture: 'riscv64' }
   const layout = new Layout()
   const plain = (tar: Uint8Array): { blob: Uint8Array; tar: Uint8Array; type: string } => {
@@ -80,7 +81,7 @@ test('an image for several platforms is pushed whole when it is here', async (t)
   await push(store, name)
   t.is(registry.manifests.get('multi:1')?.digest, root.digest)
 
-  const part = await world.store()
+  const part = await fixture.store()
   await pull(part, name)
   await push(part, name)
   t.is(registry.manifests.get('multi:1')?.digest, own.digest)

@@ -1,7 +1,8 @@
 /**
- * `push`: an image of this node goes to a registry. Of an image for several platforms of which some
- * are not here, it is the one for this host. Compressed layers are not kept here (`image-form.ts`):
- * unless the registry has them, they are compressed again, and the image has another digest there.
+ * Implements `push`. If some platforms of a multi-platform image are missing on this node, only the
+ * image for this host is pushed. Compressed layers are not stored (`image-conversion.ts`), so
+ * unless the registry already has them they are recompressed, and the image gets a different digest
+ * in the registry.
  */
 import { Readable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
@@ -23,27 +24,24 @@ import { splitName } from './endpoints.ts'
 import type { Repository } from './registry-client.ts'
 import { hasBlob, uploadBlob } from './upload.ts'
 
-/** Blobs that are sent at once. */
-const UPLOADS_AT_ONCE = 3
+const MAX_CONCURRENT_UPLOADS = 3
 
-/** Where pushed images are. */
 interface PushParts {
   readonly clock: Clock
   readonly parts: ImageParts
   readonly local: LocalImages
 }
 
-/** Where an image goes, and who is told. */
 interface PushOptions {
   readonly repository: Repository
   readonly signal: AbortSignal
   readonly onStep: OnStep
 }
 
-/** What a registry is to have, parts first. */
-interface Shipment {
+/** The documents to push, children before parents. */
+interface PushPlan {
   readonly images: readonly PlatformImage[]
-  /** Below the root. */
+  /** The indexes other than the root. */
   readonly indexes: readonly Digest[]
   readonly root: Digest
 }
@@ -58,34 +56,34 @@ export async function pushImage(
   const name = canonicalTag(parsed)
   const found = parsed.digest === undefined ? await local.lookup(reference) : undefined
   if (found?.name !== name) {
-    const what = 'no image on this node has this name'
-    throw new SwarmError('NOT_FOUND', `image "${reference}": ${what}; see: skein image ls`)
+    const reason = 'no image on this node has this name'
+    throw new SwarmError('NOT_FOUND', `image "${reference}": ${reason}; see: skein image ls`)
   }
   const tag = name.slice(parsed.name.length + 1)
   onStep({ status: `The push refers to repository [${familiar(parsed.name)}]` })
-  const { content, tree } = await sendable(parts, await local.tree(found.digest), {
+  const { content, tree } = await toPushableForm(parts, await local.tree(found.digest), {
     repository,
     signal,
   })
-  const { images, indexes, root } = await shipmentOf(content, local, tree)
+  const { images, indexes, root } = await planPush(content, local, tree)
 
   const blobs = new Map(
     images.flatMap(({ manifest }) =>
       [...manifest.layers, manifest.config].map(({ digest, size }) => [digest, size] as const),
     ),
   )
-  const quiet = new Set(images.map(({ manifest }) => manifest.config.digest))
-  await eachOf([...blobs], UPLOADS_AT_ONCE, async ([digest, size]) => {
-    const elsewhere = await siblingOf({ parts, local }, parsed.name, digest)
-    const tell: OnStep = quiet.has(digest) ? () => undefined : onStep
+  const configs = new Set(images.map(({ manifest }) => manifest.config.digest))
+  await eachOf([...blobs], MAX_CONCURRENT_UPLOADS, async ([digest, size]) => {
+    const elsewhere = await findMountSource({ parts, local }, parsed.name, digest)
+    const report: OnStep = configs.has(digest) ? () => undefined : onStep
     await uploadBlob(
-      { clock, content, repository, onStep: tell },
+      { clock, content, repository, onStep: report },
       { digest, size, elsewhere },
       signal,
     )
   })
-  const below = [...images.map(({ digest }) => digest), ...indexes.toReversed()]
-  for (const digest of below) {
+  const children = [...images.map(({ digest }) => digest), ...indexes.toReversed()]
+  for (const digest of children) {
     if (digest !== root) await putDocument(content, repository, { digest, name: digest, signal })
   }
   const size = await putDocument(content, repository, { digest: root, name: tag, signal })
@@ -93,8 +91,10 @@ export async function pushImage(
   onStep({ status: '', pushed: { tag, digest: root, size } })
 }
 
-/** The image with layers that are here, or that the registry has. */
-async function sendable(
+/**
+ * Converts the image if necessary, so that every layer is either stored here or in the registry.
+ */
+async function toPushableForm(
   { content }: ImageParts,
   tree: ImageTree,
   { repository, signal }: { readonly repository: Repository; readonly signal: AbortSignal },
@@ -103,18 +103,20 @@ async function sendable(
     .filter(({ isComplete }) => isComplete)
     .flatMap(layersOf)
     .filter(({ digest }) => content.sizeOf(digest) === undefined)
-  const isThere = await Promise.all(absent.map(({ digest }) => hasBlob(repository, digest, signal)))
-  if (isThere.every(Boolean)) return { content, tree }
-  const { root, content: formed } = await convertImage(content, tree, async (layer) => {
+  const isInRegistry = await Promise.all(
+    absent.map(({ digest }) => hasBlob(repository, digest, signal)),
+  )
+  if (isInRegistry.every(Boolean)) return { content, tree }
+  const { root, content: converted } = await convertImage(content, tree, async (layer) => {
     const { digest, diffId, mediaType, size } = layer
     if (content.sizeOf(digest) !== undefined) return { mediaType, digest, size }
     const packed = await compressedBlob(content, diffId)
     return { mediaType: MEDIA_TYPES.gzipLayer, digest: packed, size: content.sizeOf(packed) ?? 0 }
   })
-  return { content: formed, tree: await readImageTree(formed, root) }
+  return { content: converted, tree: await readImageTree(converted, root) }
 }
 
-/** Stores a layer's tar as gzip: for as long as nothing is collected. */
+/** Stores a gzipped copy of a layer's tar, which lasts until the next garbage collection. */
 async function compressedBlob(content: ContentStore, diffId: Digest): Promise<Digest> {
   const blob = await content.stage()
   try {
@@ -129,55 +131,58 @@ async function compressedBlob(content: ContentStore, diffId: Digest): Promise<Di
   }
 }
 
-/** The whole tree if all that its indexes name is here, else this host's image. */
-async function shipmentOf(
+/** Plans to push the whole tree if it is complete on this node, and this host's image otherwise. */
+async function planPush(
   content: BlobSource,
   local: LocalImages,
   tree: ImageTree,
-): Promise<Shipment> {
-  const named: Digest[] = []
+): Promise<PushPlan> {
+  const referenced: Digest[] = []
   for (const digest of tree.indexes) {
     const document = decodeImageDocument(await content.document(digest), `manifest ${digest}`)
-    if (document.type === 'index') named.push(...document.index.manifests.map((one) => one.digest))
+    if (document.type === 'index')
+      referenced.push(...document.index.manifests.map((entry) => entry.digest))
   }
   const known = new Set([...tree.indexes, ...tree.images.map(({ digest }) => digest)])
-  const isWhole = named.every((digest) => known.has(digest))
+  const isWhole = referenced.every((digest) => known.has(digest))
   if (isWhole && tree.images.every(({ isComplete }) => isComplete)) {
     const indexes = tree.indexes.filter((digest) => digest !== tree.digest)
     return { images: tree.images, indexes, root: tree.digest }
   }
   const image = local.shown(tree)
   if (image === undefined) {
-    throw new SwarmError('NOT_FOUND', `image ${tree.digest}: is not complete on this node`)
+    throw new SwarmError('NOT_FOUND', `image ${tree.digest}: incomplete on this node`)
   }
   return { images: [image], indexes: [], root: image.digest }
 }
 
-/** Another repository of the same registry after which an image with this blob is named here. */
-async function siblingOf(
+/** Finds another repository in the same registry that has this blob, judging by local tags. */
+async function findMountSource(
   { parts, local }: Pick<PushParts, 'parts' | 'local'>,
-  own: string,
+  targetRepository: string,
   blob: Digest,
 ): Promise<string | undefined> {
-  const { host } = splitName(own)
+  const { host } = splitName(targetRepository)
   for (const [name, { digest }] of parts.tags.tags()) {
     const repository = name.slice(0, name.lastIndexOf(':'))
-    if (repository === own || splitName(repository).host !== host) continue
+    if (repository === targetRepository || splitName(repository).host !== host) continue
     const images = (await local.maybeTree(digest))?.images ?? []
-    const hasIt = images.some(({ manifest }) => manifest.layers.some((one) => one.digest === blob))
-    if (hasIt) return splitName(repository).path
+    const hasLayer = images.some(({ manifest }) =>
+      manifest.layers.some((entry) => entry.digest === blob),
+    )
+    if (hasLayer) return splitName(repository).path
   }
   return undefined
 }
 
 interface Document {
   readonly digest: Digest
-  /** Tag or digest under which the registry is to have it. */
+  /** The tag or digest to store the document under. */
   readonly name: string
   readonly signal: AbortSignal
 }
 
-/** Sends an index or manifest; resolves to its size. */
+/** Uploads an index or manifest and returns its size. */
 async function putDocument(
   content: BlobSource,
   repository: Repository,
@@ -187,12 +192,12 @@ async function putDocument(
   const document = decodeImageDocument(bytes, `manifest ${digest}`)
   const { mediaType = MEDIA_TYPES[document.type] } =
     document.type === 'index' ? document.index : document.manifest
-  const answer = await repository.ask(`manifests/${name}`, {
+  const response = await repository.request(`manifests/${name}`, {
     method: 'PUT',
     headers: { 'Content-Type': mediaType },
     body: () => bytes,
     signal,
   })
-  await answer.body?.cancel()
+  await response.body?.cancel()
   return bytes.length
 }

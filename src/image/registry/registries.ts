@@ -1,4 +1,4 @@
-/** Finds images in registries: by name, through mirrors, with or without an account. */
+/** Finds images in registries and their mirrors, with or without credentials. */
 import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import type { Digest } from '../oci/digest.ts'
@@ -7,7 +7,13 @@ import { isImagePlatform, normalisePlatform } from '../oci/platform.ts'
 import type { Platform } from '../oci/platform.ts'
 import { DEFAULT_TAG, parseReference } from '../oci/reference.ts'
 import type { RegistryCredentials } from '../ports.ts'
-import { endpointAt, endpointsForService, endpointsOf, mayReceive, splitName } from './endpoints.ts'
+import {
+  parseServerAddress,
+  endpointsForService,
+  endpointsFor,
+  mayReceive,
+  splitName,
+} from './endpoints.ts'
 import type { Endpoint, RegistrySettings } from './endpoints.ts'
 import { Repository } from './registry-client.ts'
 import type { ClientComponents, RemoteManifest } from './registry-client.ts'
@@ -15,17 +21,16 @@ import type { ClientComponents, RemoteManifest } from './registry-client.ts'
 /** An image that a registry has. */
 export interface RemoteImage {
   readonly manifest: RemoteManifest
-  /** Where the rest of it is. */
+  /** The repository that holds the image's other content. */
   readonly repository: Repository
 }
 
-/** Who asks, and for how long. */
-interface AskOptions {
+interface RequestOptions {
   readonly signal: AbortSignal
   readonly credentials?: RegistryCredentials | undefined
 }
 
-/** The registries that this node may ask. */
+/** The registries that this node may contact. */
 export class Registries {
   readonly #components: ClientComponents & { readonly log: Logger }
   readonly #options: RegistrySettings
@@ -36,23 +41,27 @@ export class Registries {
   }
 
   /**
-   * What a user asks for by name. @throws NOT_FOUND, PERMISSION_DENIED, UNAVAILABLE,
-   * INVALID_ARGUMENT
+   * Finds an image that a user requested.
+   * @throws NOT_FOUND, PERMISSION_DENIED, UNAVAILABLE, INVALID_ARGUMENT
    */
-  find(reference: string, options: AskOptions): Promise<RemoteImage> {
+  find(reference: string, options: RequestOptions): Promise<RemoteImage> {
     const { host } = splitName(parseReference(reference).name)
-    return this.#ask(endpointsOf(host, this.#options), reference, options)
+    return this.#findFirst(endpointsFor(host, this.#options), reference, options)
   }
 
-  /** Whether this node looks for the image of a service in a registry by itself. */
+  /** Whether this node would pull `reference` from a registry on its own, for a service. */
   serves(reference: string): boolean {
     return endpointsForService(reference, this.#options).length > 0
   }
 
-  /** As {@link find}, where the node asks by itself. */
-  async findForService(reference: string, options: AskOptions): Promise<RemoteImage> {
+  /** Like {@link find}, for a pull that the node starts on behalf of a service. */
+  async findForService(reference: string, options: RequestOptions): Promise<RemoteImage> {
     try {
-      return await this.#ask(endpointsForService(reference, this.#options), reference, options)
+      return await this.#findFirst(
+        endpointsForService(reference, this.#options),
+        reference,
+        options,
+      )
     } catch (error) {
       if (!isSwarmError(error, 'PERMISSION_DENIED')) throw error
       const advice = 'then create or update the service with --with-registry-auth'
@@ -63,42 +72,45 @@ export class Registries {
   /** The repository that an image is pushed to. */
   target(reference: string, credentials: RegistryCredentials | undefined): Repository {
     const { host } = splitName(parseReference(reference).name)
-    const [endpoint] = endpointsOf(host, { ...this.#options, mirrors: [] })
-    if (endpoint === undefined) throw new SwarmError('INTERNAL', `${host}: has no registry`)
+    const [endpoint] = endpointsFor(host, { ...this.#options, mirrors: [] })
+    if (endpoint === undefined) throw new SwarmError('INTERNAL', `${host}: no registry endpoint`)
     return this.#open(endpoint, reference, credentials)
   }
 
   /**
-   * Tries an account. `address` is a host, or what clients call Docker Hub.
+   * Verifies credentials. `address` is a host or one of the names that clients use for Docker Hub.
    * @throws PERMISSION_DENIED, UNAVAILABLE, INVALID_ARGUMENT
    */
-  async login(address: string, { signal, credentials }: AskOptions): Promise<void> {
-    const endpoint = endpointAt(address)
+  async login(address: string, { signal, credentials }: RequestOptions): Promise<void> {
+    const endpoint = parseServerAddress(address)
     if (endpoint === undefined) {
-      const what = `login: ${JSON.stringify(address)} is not a registry address`
-      throw new SwarmError('INVALID_ARGUMENT', `${what}; use HOST or HOST:PORT`)
+      const problem = `login: ${JSON.stringify(address)} is not a registry address`
+      throw new SwarmError('INVALID_ARGUMENT', `${problem}; use HOST or HOST:PORT`)
     }
-    const place = { endpoint, path: '', subject: 'login', credentials, options: this.#options }
-    const repository = new Repository(this.#components, place)
-    const answer = await repository.ask('/v2/', { signal })
-    await answer.body?.cancel()
+    const config = { endpoint, path: '', subject: 'login', credentials, options: this.#options }
+    const repository = new Repository(this.#components, config)
+    const response = await repository.request('/v2/', { signal })
+    await response.body?.cancel()
   }
 
-  /** The first place that has it; else what the last one says. */
-  async #ask(
+  /** Tries each endpoint in turn. If none has the image, throws the last one's error. */
+  async #findFirst(
     endpoints: readonly Endpoint[],
     reference: string,
-    { signal, credentials }: AskOptions,
+    { signal, credentials }: RequestOptions,
   ): Promise<RemoteImage> {
     const { tag = DEFAULT_TAG, digest } = parseReference(reference)
-    let failure = new SwarmError('NOT_FOUND', `image "${reference}": no registry to ask`)
+    let failure = new SwarmError('NOT_FOUND', `image "${reference}": no registry to pull from`)
     for (const endpoint of endpoints) {
       const repository = this.#open(endpoint, reference, credentials)
       try {
         return { manifest: await repository.manifest(digest ?? tag, signal), repository }
       } catch (error) {
         if (signal.aborted || !isSwarmError(error)) throw error
-        this.#components.log.debug({ host: endpoint.host, err: errorText(error) }, 'not pulled')
+        this.#components.log.debug(
+          { host: endpoint.host, err: errorText(error) },
+          'manifest request failed',
+        )
         failure = error
       }
     }
@@ -121,7 +133,10 @@ export class Registries {
   }
 }
 
-/** What an image in a registry runs on. @throws as `Repository` does */
+/**
+ * Returns the platforms of an image in a registry.
+ * @throws the same errors as `Repository`
+ */
 export async function remotePlatforms(
   { manifest, repository }: RemoteImage,
   signal: AbortSignal,

@@ -1,9 +1,9 @@
 /**
- * One repository of a registry, over HTTP (OCI distribution-spec 1.1).
+ * An HTTP client for one repository of a registry (OCI distribution-spec 1.1).
  *
- * Invariants: an account is sent to the registry and to the token server that it names, never to
- * where it redirects; nothing goes by plain HTTP but to hosts that may be asked so
- * (`endpoints.ts`), and never from an encrypted registry on.
+ * Invariants: credentials are sent only to the registry and to the token server that it names,
+ * never to a redirect target. Plain HTTP is used only for hosts that allow it (`endpoints.ts`), and
+ * never when an HTTPS registry redirects to it.
  */
 import type { Clock } from '../../base/clock.ts'
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
@@ -12,53 +12,51 @@ import { isDigest, sha256 } from '../oci/digest.ts'
 import type { Digest } from '../oci/digest.ts'
 import { abortError } from '../single-flight.ts'
 import { StallWatch } from '../stall-watch.ts'
-import { basicAuthorization, challengeOf, tokenOf, tokenRequest } from './credentials.ts'
+import { basicAuthorization, parseChallenge, parseToken, tokenRequest } from './credentials.ts'
 import type { RegistryCredentials } from '../ports.ts'
-import { mayBePlain } from './endpoints.ts'
+import { allowsPlainHttp } from './endpoints.ts'
 import type { Endpoint, RegistrySettings } from './endpoints.ts'
-import { isCertificateError, refusalOf, unreachable } from './registry-errors.ts'
+import { isCertificateError, responseError, unreachable } from './registry-errors.ts'
 
-/** Sends one request; `fetch` itself, or a test's. */
+/** Sends one request. This is `fetch`, or a fake in tests. */
 export type Fetcher = (url: string, init: RequestInit) => Promise<Response>
 
-/** What a client is built from. */
 export interface ClientComponents {
   readonly clock: Clock
   readonly fetch: Fetcher
 }
 
-/** Which repository, and for whom. */
-interface RepositoryPlace {
+/** Identifies a repository and the credentials to use for it. */
+interface RepositoryConfig {
   readonly endpoint: Endpoint
-  /** `library/web` */
+  /** For example `library/web`. */
   readonly path: string
-  /** Begins messages: `image "web:1"`. */
+  /** Prefix for error messages, such as `image "web:1"`. */
   readonly subject: string
   readonly credentials: RegistryCredentials | undefined
   readonly options: RegistrySettings
 }
 
-/** An index or a manifest, as a registry has it. */
+/** An index or manifest as returned by a registry. */
 export interface RemoteManifest {
   readonly digest: Digest
   readonly mediaType: string
   readonly bytes: Uint8Array
 }
 
-/** One request below the repository. */
-interface Question {
+interface RegistryRequest {
   readonly method?: string
   readonly headers?: Readonly<Record<string, string>>
-  /** Made anew for each attempt: an account may be asked for in between. */
+  /** Creates the body for each attempt, since an authentication challenge causes a retry. */
   readonly body?: () => NonNullable<RequestInit['body']>
   readonly signal: AbortSignal
 }
 
 const REDIRECTS_MAX = 5
-/** Of a refusal or a token. */
+/** Maximum size of an error response or token response. */
 const TEXT_BYTES_MAX = 64 << 10
 
-/** Both families, so that no registry converts anything. */
+/** Accept both OCI and Docker types, so that the registry does not convert the manifest. */
 const MANIFEST_TYPES = [
   'application/vnd.oci.image.index.v1+json',
   'application/vnd.oci.image.manifest.v1+json',
@@ -66,104 +64,110 @@ const MANIFEST_TYPES = [
   'application/vnd.docker.distribution.manifest.v2+json',
 ].join(', ')
 
-/** Talks to one repository; keeps what it was told about addresses and tokens. */
+/** A client for one repository. It caches the registry's origin and the authorization header. */
 export class Repository {
-  readonly place: RepositoryPlace
+  readonly config: RepositoryConfig
   readonly #components: ClientComponents
   #origin: Promise<string> | undefined
   #authorization: string | undefined
 
-  constructor(components: ClientComponents, place: RepositoryPlace) {
+  constructor(components: ClientComponents, config: RepositoryConfig) {
     this.#components = components
-    this.place = place
+    this.config = config
   }
 
   get host(): string {
-    return this.place.endpoint.host
+    return this.config.endpoint.host
   }
 
   /**
-   * The index or manifest with this tag or digest.
+   * Fetches the index or manifest with the given tag or digest.
    * @throws NOT_FOUND, PERMISSION_DENIED, UNAVAILABLE, INVALID_ARGUMENT
    */
   async manifest(reference: string, signal: AbortSignal): Promise<RemoteManifest> {
     using watch = this.#watch(signal)
     const headers = { Accept: MANIFEST_TYPES }
-    const answer = await this.ask(`manifests/${reference}`, { headers, signal: watch.signal })
-    const bytes = await this.#bytes(answer, MAX_DOCUMENT_BYTES, signal)
+    const response = await this.request(`manifests/${reference}`, { headers, signal: watch.signal })
+    const bytes = await this.#bytes(response, MAX_DOCUMENT_BYTES, signal)
     const digest = sha256(bytes)
     if (isDigest(reference) && digest !== reference) {
-      throw this.#error(`sent other content for ${reference}`)
+      throw this.#error(`sent the wrong content for ${reference}`)
     }
-    const mediaType = answer.headers.get('content-type')?.replace(/;.*/, '') ?? ''
+    const mediaType = response.headers.get('content-type')?.replace(/;.*/, '') ?? ''
     return { digest, mediaType, bytes }
   }
 
-  /** A small blob, checked. @throws NOT_FOUND, PERMISSION_DENIED, UNAVAILABLE */
+  /**
+   * Fetches and verifies a small blob.
+   * @throws NOT_FOUND, PERMISSION_DENIED, UNAVAILABLE
+   */
   async smallBlob(digest: Digest, signal: AbortSignal): Promise<Uint8Array> {
     using watch = this.#watch(signal)
-    const answer = await this.ask(`blobs/${digest}`, { signal: watch.signal })
-    const bytes = await this.#bytes(answer, MAX_DOCUMENT_BYTES, signal)
-    if (sha256(bytes) !== digest) throw this.#error(`sent other content for ${digest}`)
+    const response = await this.request(`blobs/${digest}`, { signal: watch.signal })
+    const bytes = await this.#bytes(response, MAX_DOCUMENT_BYTES, signal)
+    if (sha256(bytes) !== digest) throw this.#error(`sent the wrong content for ${digest}`)
     return bytes
   }
 
   /**
-   * Asks below `/v2/<path>/`, or at a path of the host or a whole URL that it gave. Resolves to an
-   * answer with status 2xx, whose body must be read or cancelled.
+   * Sends a request. `target` is relative to `/v2/<path>/`, or is an absolute path or a URL that
+   * the registry returned. The result is a 2xx response whose body must be read or cancelled.
    * @throws NOT_FOUND, PERMISSION_DENIED, UNAVAILABLE, ABORTED
    */
-  async ask(target: string, question: Question): Promise<Response> {
-    const origin = await this.#findOrigin(question.signal)
-    const isBelow = !target.startsWith('/') && !URL.canParse(target)
-    const url = new URL(isBelow ? `/v2/${this.place.path}/${target}` : target, origin)
-    let answer = await this.#follow(url, question)
-    if (answer.status === 401) {
-      const wanted = answer.headers.get('www-authenticate') ?? ''
-      if (await this.#authorise(wanted, question.signal)) {
-        await answer.body?.cancel()
-        answer = await this.#follow(url, question)
+  async request(target: string, request: RegistryRequest): Promise<Response> {
+    const origin = await this.#findOrigin(request.signal)
+    const isRelative = !target.startsWith('/') && !URL.canParse(target)
+    const url = new URL(isRelative ? `/v2/${this.config.path}/${target}` : target, origin)
+    let response = await this.#follow(url, request)
+    if (response.status === 401) {
+      const header = response.headers.get('www-authenticate') ?? ''
+      if (await this.#authorise(header, request.signal)) {
+        await response.body?.cancel()
+        response = await this.#follow(url, request)
       }
     }
-    if (answer.ok) return answer
-    throw refusalOf(this.#asked, answer, await this.#text(answer, question.signal))
+    if (response.ok) return response
+    throw responseError(this.#errorContext, response, await this.#text(response, request.signal))
   }
 
-  /** Sends, and goes where the registry keeps its bytes. */
-  async #follow(url: URL, { signal, method = 'GET', headers, body }: Question): Promise<Response> {
+  /** Sends a request and follows redirects. */
+  async #follow(
+    url: URL,
+    { signal, method = 'GET', headers, body }: RegistryRequest,
+  ): Promise<Response> {
     const origin = await this.#findOrigin(signal)
     let next = url
     for (let hops = 0; hops <= REDIRECTS_MAX; hops++) {
       this.#assertSafe(next, origin)
-      const isHome = next.origin === new URL(origin).origin
-      const authorization = isHome && this.#authorization
-      const answer = await this.#send(next, {
+      const isSameOrigin = next.origin === new URL(origin).origin
+      const authorization = isSameOrigin && this.#authorization
+      const response = await this.#send(next, {
         method,
         headers: { ...headers, ...(authorization && { Authorization: authorization }) },
         ...(body && { body: body(), duplex: 'half' }),
         signal,
       })
-      if (!isHome) await this.#assertNoChallenge(answer, next)
-      const location = answer.headers.get('location')
-      const isMoved = answer.status >= 300 && answer.status < 400 && location !== null
-      if (!isMoved || (method !== 'GET' && method !== 'HEAD')) return answer
-      await answer.body?.cancel()
-      if (!URL.canParse(location, next)) throw this.#error('redirects to what is no address')
+      if (!isSameOrigin) await this.#assertNoChallenge(response, next)
+      const location = response.headers.get('location')
+      const isRedirect = response.status >= 300 && response.status < 400 && location !== null
+      if (!isRedirect || (method !== 'GET' && method !== 'HEAD')) return response
+      await response.body?.cancel()
+      if (!URL.canParse(location, next)) throw this.#error('redirects to an invalid URL')
       next = new URL(location, next)
     }
-    throw this.#error('redirects without end')
+    throw this.#error('redirects too many times')
   }
 
   /**
    * Only the registry itself may name a token server.
-   * @throws PERMISSION_DENIED if `answer`, which came from another host, asks for credentials
+   * @throws PERMISSION_DENIED if a response from another host asks for credentials
    */
-  async #assertNoChallenge(answer: Response, { host }: URL): Promise<void> {
-    if (answer.status !== 401) return
-    await answer.body?.cancel()
-    const what = `refers to ${host}, which asks for credentials`
+  async #assertNoChallenge(response: Response, { host }: URL): Promise<void> {
+    if (response.status !== 401) return
+    await response.body?.cancel()
+    const problem = `redirects to ${host}, which requires credentials`
     const rule = `they are sent only to ${this.host} and its token server`
-    throw new SwarmError('PERMISSION_DENIED', `${this.#said(what)}; ${rule}`)
+    throw new SwarmError('PERMISSION_DENIED', `${this.#describe(problem)}; ${rule}`)
   }
 
   async #send(url: URL, init: RequestInit): Promise<Response> {
@@ -174,12 +178,14 @@ export class Repository {
     }
   }
 
-  /** `https://host`, or `http://host` where that is allowed and nobody answers by TLS. */
+  /**
+   * Returns `https://host`, or `http://host` if that is allowed and the host does not speak TLS.
+   */
   #findOrigin(signal: AbortSignal): Promise<string> {
-    const { endpoint, options } = this.place
+    const { endpoint, options } = this.config
     const { host, protocol } = endpoint
     if (protocol !== undefined) return Promise.resolve(`${protocol}//${host}`)
-    if (!mayBePlain(host, options)) return Promise.resolve(`https://${host}`)
+    if (!allowsPlainHttp(host, options)) return Promise.resolve(`https://${host}`)
     this.#origin ??= this.#tryTls(signal)
     return this.#origin
   }
@@ -188,8 +194,8 @@ export class Repository {
     const { host } = this
     try {
       const init: RequestInit = { signal, redirect: 'manual' }
-      const answer = await this.#components.fetch(`https://${host}/v2/`, init)
-      await answer.body?.cancel()
+      const response = await this.#components.fetch(`https://${host}/v2/`, init)
+      await response.body?.cancel()
       return `https://${host}`
     } catch (error) {
       if (signal.aborted || isCertificateError(error)) {
@@ -200,10 +206,10 @@ export class Repository {
     }
   }
 
-  /** Gets what the registry wants to see; false: we have nothing for it. */
-  async #authorise(wanted: string, signal: AbortSignal): Promise<boolean> {
-    const { credentials } = this.place
-    const challenge = challengeOf(wanted)
+  /** Responds to an authentication challenge. Returns false if it cannot be satisfied. */
+  async #authorise(header: string, signal: AbortSignal): Promise<boolean> {
+    const { credentials } = this.config
+    const challenge = parseChallenge(header)
     if (challenge === undefined) return false
     if (credentials !== undefined && credentials.registryToken !== '') {
       this.#authorization = `Bearer ${credentials.registryToken}`
@@ -216,40 +222,40 @@ export class Repository {
     }
     const { url, init } = tokenRequest(challenge, credentials)
     this.#assertSafe(url, await this.#findOrigin(signal))
-    const answer = await this.#send(url, { ...init, signal })
-    const text = await this.#text(answer, signal)
-    if (!answer.ok) throw refusalOf(this.#asked, answer, text)
-    this.#authorization = `Bearer ${tokenOf(text, this.#asked.subject)}`
+    const response = await this.#send(url, { ...init, signal })
+    const text = await this.#text(response, signal)
+    if (!response.ok) throw responseError(this.#errorContext, response, text)
+    this.#authorization = `Bearer ${parseToken(text, this.#errorContext.subject)}`
     return true
   }
 
-  /** @throws PERMISSION_DENIED where the registry leads from encryption to plain HTTP */
+  /** @throws PERMISSION_DENIED if the registry points to a plain HTTP URL that is not allowed */
   #assertSafe({ protocol, host }: URL, origin: string): void {
     if (protocol === 'https:' || (protocol === 'http:' && `http://${host}` === origin)) return
     const isPlain = protocol === 'http:' && origin.startsWith('http:')
-    if (isPlain && mayBePlain(host, this.place.options)) return
-    const what = `leads to ${protocol}//${host}, which is not encrypted`
-    const advice = `if you trust the network: --insecure-registry ${host}`
-    throw new SwarmError('PERMISSION_DENIED', `${this.#said(what)}; ${advice}`)
+    if (isPlain && allowsPlainHttp(host, this.config.options)) return
+    const problem = `redirects to ${protocol}//${host}, which is not encrypted`
+    const advice = `if you trust the network, use --insecure-registry ${host}`
+    throw new SwarmError('PERMISSION_DENIED', `${this.#describe(problem)}; ${advice}`)
   }
 
-  get #asked(): { readonly subject: string; readonly host: string } {
-    return { subject: this.place.subject, host: this.host }
+  get #errorContext(): { readonly subject: string; readonly host: string } {
+    return { subject: this.config.subject, host: this.host }
   }
 
   #watch(signal: AbortSignal): StallWatch {
     return new StallWatch(this.#components.clock, signal, { subject: this.host })
   }
 
-  async #text(answer: Response, signal: AbortSignal): Promise<string> {
-    return Buffer.from(await this.#bytes(answer, TEXT_BYTES_MAX, signal)).toString()
+  async #text(response: Response, signal: AbortSignal): Promise<string> {
+    return Buffer.from(await this.#bytes(response, TEXT_BYTES_MAX, signal)).toString()
   }
 
-  async #bytes(answer: Response, limit: number, signal: AbortSignal): Promise<Uint8Array> {
+  async #bytes(response: Response, limit: number, signal: AbortSignal): Promise<Uint8Array> {
     const parts: Uint8Array[] = []
     let length = 0
     try {
-      for await (const part of answer.body ?? []) {
+      for await (const part of response.body ?? []) {
         parts.push(part)
         length += part.length
         if (length > limit) throw this.#error(`sent more than ${limit} bytes`)
@@ -260,18 +266,18 @@ export class Repository {
     return Buffer.concat(parts)
   }
 
-  /** Why nothing came. */
+  /** Converts a transport error into a `SwarmError`. */
   #failure(error: unknown, signal: AbortSignal | undefined): SwarmError {
     if (isSwarmError(error)) return error
-    if (signal?.aborted === true) return abortError(this.place.subject, signal)
-    return unreachable(this.#asked, error)
+    if (signal?.aborted === true) return abortError(this.config.subject, signal)
+    return unreachable(this.#errorContext, error)
   }
 
-  #said(what: string): string {
-    return `${this.place.subject}: ${this.host} ${what}`
+  #describe(problem: string): string {
+    return `${this.config.subject}: ${this.host} ${problem}`
   }
 
-  #error(what: string): SwarmError {
-    return new SwarmError('UNAVAILABLE', this.#said(what))
+  #error(problem: string): SwarmError {
+    return new SwarmError('UNAVAILABLE', this.#describe(problem))
   }
 }

@@ -1,6 +1,6 @@
 /**
- * Brings the content of an image from a registry. A blob goes on where it broke off, for as long as
- * each attempt brings something; what is committed always has its digest and size.
+ * Fetches an image's content from a registry. An interrupted blob download resumes as long as the
+ * attempts make progress. Only blobs with the expected digest and size are committed.
  */
 import { backoffMs } from '../../base/backoff.ts'
 import { delay } from '../../base/clock.ts'
@@ -12,34 +12,32 @@ import type { Digest } from '../oci/digest.ts'
 import type { ImageSource, DocumentRequest } from '../image-fetch.ts'
 import { abortError } from '../single-flight.ts'
 import { StallWatch } from '../stall-watch.ts'
-import { LayerSteps } from './progress.ts'
+import { LayerProgress } from './progress.ts'
 import type { OnStep } from '../ports.ts'
 import type { Repository } from './registry-client.ts'
 
-/** What the source works with. */
 interface SourceParts {
   readonly clock: Clock
   readonly log: Logger
   readonly content: ContentStore
   readonly repository: Repository
-  /** Absent: nobody watches. */
+  /** Undefined if no progress output is needed. */
   readonly onStep?: OnStep | undefined
 }
 
-/** Attempts in a row that bring nothing, after which a blob is given up. */
+/** Number of consecutive attempts without progress after which a download fails. */
 const IDLE_ATTEMPTS_MAX = 4
 /** Delay between attempts. It needs no cap because the number of attempts is limited. */
 const RETRY_BACKOFF = { minMs: 500, maxMs: Number.POSITIVE_INFINITY }
 
-/** One blob on its way. */
+/** The state of one blob download. */
 interface Transfer {
   readonly digest: Digest
   readonly sizeBytes: number
-  readonly steps: LayerSteps
+  readonly steps: LayerProgress
   blob: StagedBlob
 }
 
-/** A repository as a source of images. */
 export class RegistrySource implements ImageSource {
   readonly #parts: SourceParts
 
@@ -68,13 +66,13 @@ export class RegistrySource implements ImageSource {
 
   async fetchBlob(digest: Digest, sizeBytes: number, signal: AbortSignal): Promise<void> {
     const { clock, content, onStep = () => undefined } = this.#parts
-    const steps = new LayerSteps(clock, onStep, digest)
+    const steps = new LayerProgress(clock, onStep, digest)
     if (content.has(digest)) {
-      steps.say('Already exists')
+      steps.report('Already exists')
       return
     }
     await content.assertRoomFor(sizeBytes)
-    steps.say('Pulling fs layer')
+    steps.report('Pulling fs layer')
     const transfer: Transfer = { digest, sizeBytes, steps, blob: await content.stage() }
     try {
       await this.#download(transfer, signal)
@@ -82,50 +80,59 @@ export class RegistrySource implements ImageSource {
     } finally {
       await transfer.blob.discard()
     }
-    steps.say('Download complete')
+    steps.report('Download complete')
   }
 
-  /** Fills the blob, and checks it. */
+  /** Downloads and verifies the blob. */
   async #download(transfer: Transfer, signal: AbortSignal): Promise<void> {
     const { clock, content, log, repository } = this.#parts
     const { digest, sizeBytes, steps } = transfer
-    for (let idle = 0, isAgain = false; ;) {
+    for (let idle = 0, isRetry = false; ;) {
       const before = transfer.blob.sizeBytes
       const failure = await this.#attempt(transfer, signal)
       if (transfer.blob.sizeBytes === sizeBytes) {
-        steps.say('Verifying Checksum')
+        steps.report('Verifying Checksum')
         if (transfer.blob.digest === digest) return
-        const what = `${repository.host} sent other content for blob ${digest}`
-        if (isAgain) throw new SwarmError('UNAVAILABLE', `${repository.place.subject}: ${what}`)
-        isAgain = true
+        const problem = `${repository.host} sent the wrong content for blob ${digest}`
+        if (isRetry) throw new SwarmError('UNAVAILABLE', `${repository.config.subject}: ${problem}`)
+        isRetry = true
         await transfer.blob.discard()
         transfer.blob = await content.stage()
         continue
       }
       idle = transfer.blob.sizeBytes > before ? 0 : idle + 1
       if (idle >= IDLE_ATTEMPTS_MAX) throw failure
-      log.debug({ blob: digest, err: errorText(failure) }, 'registry download goes on')
+      log.debug({ blob: digest, err: errorText(failure) }, 'resuming registry download')
       await delay(clock, backoffMs(idle, RETRY_BACKOFF), signal)
     }
   }
 
-  /** Appends what comes; returns why it ended. @throws what another attempt cannot mend */
+  /**
+   * Appends data from one request and returns the reason why it ended.
+   * @throws errors that a retry cannot fix
+   */
   async #attempt(transfer: Transfer, signal: AbortSignal): Promise<SwarmError> {
     const { clock, repository } = this.#parts
     const { digest, sizeBytes, steps } = transfer
-    const subject = `${repository.place.subject}: blob ${digest}`
+    const subject = `${repository.config.subject}: blob ${digest}`
     using watch = new StallWatch(clock, signal, { subject: repository.host })
     try {
-      const answer = await this.#ask(transfer, watch.signal)
-      for await (const chunk of answer.body ?? []) {
+      const response = await this.#requestRest(transfer, watch.signal)
+      for await (const chunk of response.body ?? []) {
         watch.progress()
         if (transfer.blob.sizeBytes + chunk.length > sizeBytes) {
-          throw new SwarmError('INVALID_ARGUMENT', `${subject}: is longer than its manifest says`)
+          throw new SwarmError(
+            'INVALID_ARGUMENT',
+            `${subject}: larger than the size in its manifest`,
+          )
         }
         await transfer.blob.append(chunk)
-        steps.count('Downloading', transfer.blob.sizeBytes, sizeBytes)
+        steps.reportBytes('Downloading', transfer.blob.sizeBytes, sizeBytes)
       }
-      return new SwarmError('UNAVAILABLE', `${subject}: ${repository.host} sent only a part`)
+      return new SwarmError(
+        'UNAVAILABLE',
+        `${subject}: ${repository.host} sent an incomplete response`,
+      )
     } catch (error) {
       if (signal.aborted) throw abortError(subject, signal)
       if (!isSwarmError(error)) {
@@ -136,17 +143,17 @@ export class RegistrySource implements ImageSource {
     }
   }
 
-  /** Asks for the rest; a registry that cannot send a part sends the whole. */
-  async #ask(transfer: Transfer, signal: AbortSignal): Promise<Response> {
+  /** Requests the rest of the blob, and starts over if the registry ignores the range. */
+  async #requestRest(transfer: Transfer, signal: AbortSignal): Promise<Response> {
     const { repository, content } = this.#parts
     const offset = transfer.blob.sizeBytes
     const headers = offset === 0 ? {} : { Range: `bytes=${offset}-` }
-    const answer = await repository.ask(`blobs/${transfer.digest}`, { headers, signal })
-    const range = answer.headers.get('content-range') ?? ''
-    if (offset > 0 && !(answer.status === 206 && range.startsWith(`bytes ${offset}-`))) {
+    const response = await repository.request(`blobs/${transfer.digest}`, { headers, signal })
+    const range = response.headers.get('content-range') ?? ''
+    if (offset > 0 && !(response.status === 206 && range.startsWith(`bytes ${offset}-`))) {
       await transfer.blob.discard()
       transfer.blob = await content.stage()
     }
-    return answer
+    return response
   }
 }

@@ -9,7 +9,7 @@ import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import type { Digest } from '../oci/digest.ts'
 import type { BlobSource } from '../archives/image-conversion.ts'
 import type { OnStep } from '../ports.ts'
-import { LayerSteps } from './progress.ts'
+import { LayerProgress } from './progress.ts'
 import type { Repository } from './registry-client.ts'
 
 /** What an upload works with. */
@@ -31,7 +31,7 @@ interface Upload {
 interface Way {
   /** Where the first piece goes. */
   readonly place: string
-  readonly steps: LayerSteps
+  readonly steps: LayerProgress
   readonly signal: AbortSignal
 }
 
@@ -49,18 +49,18 @@ export async function uploadBlob(
   signal: AbortSignal,
 ): Promise<void> {
   const { clock, onStep, repository } = parts
-  const steps = new LayerSteps(clock, onStep, upload.digest)
+  const steps = new LayerProgress(clock, onStep, upload.digest)
   if (await hasBlob(repository, upload.digest, signal)) {
-    steps.say('Layer already exists')
+    steps.report('Layer already exists')
     return
   }
   const { digest, elsewhere } = upload
   const wanted = elsewhere === undefined ? {} : { mount: digest, from: elsewhere }
   const place = `blobs/uploads/?${new URLSearchParams(wanted).toString()}`
-  const started = await repository.ask(place, { method: 'POST', signal })
+  const started = await repository.request(place, { method: 'POST', signal })
   if (started.status === 201) {
     await started.body?.cancel()
-    steps.say(`Mounted from ${elsewhere}`)
+    steps.report(`Mounted from ${elsewhere}`)
     return
   }
   const way = { place: await placeOf(repository, started), steps, signal }
@@ -68,9 +68,9 @@ export async function uploadBlob(
   const end = new URL(rest.place)
   end.searchParams.set('digest', digest)
   const question = { method: 'PUT', headers: BYTES_HEADERS, body: () => rest.piece, signal }
-  const finished = await repository.ask(end.href, question)
+  const finished = await repository.request(end.href, question)
   await finished.body?.cancel()
-  steps.say('Pushed')
+  steps.report('Pushed')
 }
 
 /** Whether a repository has a blob. */
@@ -80,7 +80,7 @@ export async function hasBlob(
   signal: AbortSignal,
 ): Promise<boolean> {
   try {
-    await repository.ask(`blobs/${digest}`, { method: 'HEAD', signal })
+    await repository.request(`blobs/${digest}`, { method: 'HEAD', signal })
     return true
   } catch (error) {
     if (isSwarmError(error, 'NOT_FOUND')) return false
@@ -103,14 +103,14 @@ async function sendPieces(
     const headers = { ...BYTES_HEADERS, 'Content-Range': range }
     const question = { method: 'PATCH', headers, body: () => piece, signal }
     try {
-      next = await placeOf(repository, await repository.ask(next, question))
+      next = await placeOf(repository, await repository.request(next, question))
       offset += piece.length
       failures = 0
-      steps.count('Pushing', offset, size)
+      steps.reportBytes('Pushing', offset, size)
     } catch (error) {
       if (!isSwarmError(error, 'UNAVAILABLE') || ++failures >= FAILURES_MAX) throw error
       await delay(clock, PAUSE_MS * failures, signal)
-      const known = await repository.ask(next, { signal })
+      const known = await repository.request(next, { signal })
       const last = Number(/^0-(\d+)$/.exec(known.headers.get('range') ?? '')?.[1] ?? 0)
       // An upload without a byte is "0-0", too.
       offset = last === 0 ? 0 : last + 1
@@ -142,5 +142,5 @@ async function placeOf(repository: Repository, answer: Response, before?: string
     return new URL(location, answer.url).href
   }
   const what = `${repository.host} does not say where to send a blob`
-  throw new SwarmError('UNAVAILABLE', `${repository.place.subject}: ${what}`)
+  throw new SwarmError('UNAVAILABLE', `${repository.config.subject}: ${what}`)
 }

@@ -41,7 +41,7 @@ test('what a manager loads under a name decides on all nodes, whatever workers h
   t.is(world.store.index, index, 'nothing is written when nothing changes')
 
   const lines = await load(w1, imageOf('worse still', 'web:1'))
-  t.regex(lines[0] ?? '', /^web:1: a manager has another image under this name/)
+  t.regex(lines[0] ?? '', /^web:1: a manager has a different image with this name/)
   t.is(lines.at(-1), 'Loaded image: web:1')
   t.is(await meaning('web:1', m1, m2, w1), good)
 })
@@ -56,12 +56,12 @@ test('`image tag` on a manager names an image for the swarm, on a worker where n
   t.is(await meaning('web:1', m1, m2, w1), good)
   await load(w1, imageOf('other', 'own:1'))
   const [warning] = await w1.commands.tag('own:1', 'web:1')
-  t.regex(warning ?? '', /^web:1: a manager has another image under this name/)
+  t.regex(warning ?? '', /^web:1: a manager has a different image with this name/)
   t.is(await meaning('web:1', m1, m2, w1), good)
   t.deepEqual(await w1.commands.tag('own:1', 'own:2'), [])
   t.is(await meaning('own:2', m1, m2, w1), await digestOf(w1, 'own:1'))
   const pinned = await refusal(m1.commands.tag('web:1', `web@${good}`))
-  t.regex(pinned.message, /cannot have a digest/)
+  t.regex(pinned.message, /must not include a digest/)
 })
 
 test('a worker that becomes a manager does not change what names mean', async (t) => {

@@ -50,7 +50,7 @@ function runs(id: string, nodeId: string, Image: string): Action {
 }
 
 const REFUSED =
-  /^image "[^"]+": refused by another node: a worker gets only images that its tasks run/
+  /^image "[^"]+": denied by another node: a worker may only fetch the images of its own tasks/
 
 test('a worker may fetch what its tasks run, a manager everything', async (t) => {
   await using world = await ImageWorld.make(2)

@@ -13,7 +13,7 @@ import type { SwarmMember } from '../../../cluster/member.ts'
 import type { Clock } from '../../../base/clock.ts'
 import { deadline } from '../../../base/deadline.ts'
 import type { ImageAccess } from '../../../image/swarm-ports.ts'
-import type { WantedImages } from '../../../image/gc/retention.ts'
+import type { RequiredReferences } from '../../../image/gc/retention.ts'
 import { features } from '../../../store/features.ts'
 import { compareTaskStates, isTerminal } from '../../../store/tables/tasks.ts'
 import type { Task } from '../../../store/tables/tasks.ts'
@@ -90,7 +90,7 @@ export class RequiredImages implements ImageAccess {
   }
 
   /** Undefined outside a swarm, and while no leader confirms anything. */
-  readonly read: WantedImages = async () => {
+  readonly read: RequiredReferences = async () => {
     const { member, attachment } = this.#swarm() ?? {}
     if (member?.raft.leader === undefined || attachment === undefined) return undefined
     try {

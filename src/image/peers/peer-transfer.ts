@@ -1,4 +1,4 @@
-/** The other nodes, as the image store deals with them: content is fetched from them and served. */
+/** Connects the image store to other nodes, for both fetching and serving content. */
 import { LayerExchange } from '../chunks/transfer/layer-exchange.ts'
 import type { ExchangeComponents } from '../chunks/transfer/chunk-download.ts'
 import type { Digest } from '../oci/digest.ts'
@@ -13,14 +13,13 @@ import { serveImages } from './peer-server.ts'
 import type { ServerParts } from './peer-server.ts'
 import type { ImageAccess } from '../swarm-ports.ts'
 
-/** Both directions. */
-export class PeerSide {
+export class PeerTransfer {
   readonly exchange: LayerExchange
   readonly fetcher: PeerFetcher
   readonly #components: ExchangeComponents & { readonly access: ImageAccess }
   readonly #parts: ImageParts
 
-  /** Layers on their way are kept below `directory`. */
+  /** Partial layers are stored under `directory`. */
   constructor(
     components: ExchangeComponents & { readonly access: ImageAccess },
     parts: ImageParts,
@@ -29,26 +28,29 @@ export class PeerSide {
     this.#components = components
     this.#parts = parts
     const { content, layers } = parts
-    const place = { room: new DiskRoom(directory), directory: `${directory}/arriving` }
-    this.exchange = new LayerExchange(components, { ...place, layers })
+    const storage = { room: new DiskRoom(directory), directory: `${directory}/arriving` }
+    this.exchange = new LayerExchange(components, { ...storage, layers })
     this.fetcher = new PeerFetcher(components, { content, exchange: this.exchange })
   }
 
   /** See {@link imageCosts}. */
   costs(
     layers: ReadonlySet<Digest>,
-    asked: Parameters<typeof imageCosts>[2],
+    options: Parameters<typeof imageCosts>[2],
   ): ReturnType<typeof imageCosts> {
     const { clock, peers } = this.#components
-    return imageCosts({ clock, peers, exchange: this.exchange }, layers, asked)
+    return imageCosts({ clock, peers, exchange: this.exchange }, layers, options)
   }
 
-  /** Answers questions from now on. */
-  serve(known: Pick<GuardParts, 'local' | 'lookup'>, onQuestion: ServerParts['onQuestion']): void {
+  /** Starts serving peer requests. */
+  serve(
+    lookups: Pick<GuardParts, 'local' | 'lookup'>,
+    onPeerRequest: ServerParts['onPeerRequest'],
+  ): void {
     const { peers, access } = this.#components
     const { content } = this.#parts
-    const guard = new FetchGuard({ content, access, ...known })
-    serveImages({ peers, content, guard, onQuestion, local: known.local })
+    const guard = new FetchGuard({ content, access, ...lookups })
+    serveImages({ peers, content, guard, onPeerRequest, local: lookups.local })
     serveLinks(peers)
     this.exchange.serve(
       (nodeId, { diffId, index }) => guard.assertMayFetch(nodeId, { digest: diffId, index }),
