@@ -38,7 +38,7 @@ needing('docker', 'skopeo').serial(
 
     const archive = `docker-archive:${await demoImage()}`
     const refused = await copy(archive, `docker://${FIRST}/shop/app:1`)
-    t.regex(refused.stderr, /pushing takes a password; log in: skein registry password/)
+    t.regex(refused.stderr, /pushing requires a password; log in: skein registry password/)
     const password = await skeinOk(first, 'registry', 'password')
     await ok(copy(archive, `docker://${FIRST}/shop/app:1`, password))
     const create = ['service', 'create', '--detach', '--mode', 'global', '--name']
@@ -62,7 +62,7 @@ needing('docker', 'skopeo').serial(
       run('docker', ['--config', directory, '--host', `unix://${on.socket}`, ...words])
     const name = `${FIRST}/shop/other:2`
     await ok(docker(second, 'tag', 'shop/app:1', name))
-    t.regex((await docker(second, 'push', name)).stderr, /pushing takes a password/)
+    t.regex((await docker(second, 'push', name)).stderr, /pushing requires a password/)
     await ok(docker(second, 'login', '--username', 'ann', '--password', password, FIRST))
     t.regex(await ok(docker(second, 'push', name)), /2: digest: sha256:\w{64}/)
     await skeinOk(second, ...create, 'other', 'shop/other:2')

@@ -63,7 +63,7 @@ needing('docker').serial(
       t.is(early.code, 0, early.stderr)
       t.regex(
         early.stderr,
-        /image hello:1 comes from node n3: no manager has an image under this name/,
+        /image hello:1 comes from node n3: no manager has an image with this name/,
       )
       t.is(await imageOf(second, name), `${IMAGE}@${await digestOn(worker)}`)
     }

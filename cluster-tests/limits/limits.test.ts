@@ -124,7 +124,7 @@ refuses('the 1,001st blob without a manifest', /1000 blobs wait/, async () => {
 })
 
 // The user of the test before has a password already.
-refuses('the 1,001st user of its registry', /1000 users have passwords/, () =>
+refuses('the 1,001st user of its registry', /at most 1000 users are allowed/, () =>
   oneMore(999, (index) => answerTo(['POST /skein/registry/password', { User: `u${index}` }])),
 )
 

@@ -123,7 +123,7 @@ test('a service keeps its registry credentials until an update supplies new ones
   }
 
   const created = await call('/services/create', 'a.test/web:1', { username: 'ann' })
-  t.regex(JSON.stringify(created), /account for its registry is not kept/)
+  t.regex(JSON.stringify(created), /registry credentials are not stored/)
   t.is(user(), 'ann')
   const shown = await send(fixture.socketPath, { path: '/services/web' })
   t.false(/ccount|Auth/.test(shown.text), shown.text)

@@ -7,7 +7,7 @@ import { containerLifecycleRoutes } from './containers/lifecycle-routes.ts'
 import { containerFileRoutes } from './containers/container-files.ts'
 import { containerOperationRoutes } from './containers/operation-routes.ts'
 import { containerRoutes } from './containers/container-routes.ts'
-import { diskUseRoutes } from './system/disk-usage.ts'
+import { diskUsageRoutes } from './system/disk-usage.ts'
 import { eventRoutes } from './system/event-routes.ts'
 import { execRoutes } from './containers/exec.ts'
 import { fileRoutes } from './secrets/secret-routes.ts'
@@ -34,7 +34,7 @@ import type { Route } from './http/router.ts'
 export function allRoutes(components: ApiComponents): readonly Route[] {
   return [
     ...systemRoutes(components),
-    ...diskUseRoutes(components),
+    ...diskUsageRoutes(components),
     ...swarmRoutes(components),
     ...nodeRoutes(components),
     ...linkRoutes(components),

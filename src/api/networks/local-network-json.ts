@@ -70,7 +70,7 @@ export function localNetworkRequest(spec: NetworkSpec): LocalNetworkRequest {
   }
   for (const [feature, isRequested] of Object.entries(unsupported)) {
     if (!isRequested) continue
-    const message = `network ${name}: ${feature} is not supported on node-local networks; try an overlay`
+    const message = `network ${name}: ${feature} is not supported on node-local networks`
     throw new SwarmError('UNIMPLEMENTED', message)
   }
   return {

@@ -3,11 +3,11 @@ import test from 'ava'
 import type { ExecutionContext } from 'ava'
 import { manager } from '../../cli/testing/skein.ts'
 import { open, send } from '../testing/client.ts'
-import type { TestAnswer } from '../testing/client.ts'
+import type { TestResponse } from '../testing/client.ts'
 
 const base64 = (text: string): string => Buffer.from(text).toString('base64')
 
-type Call = (method: string, path: string, body?: unknown) => Promise<TestAnswer>
+type Call = (method: string, path: string, body?: unknown) => Promise<TestResponse>
 
 async function swarm(t: ExecutionContext): Promise<{ readonly call: Call; readonly path: string }> {
   const fixture = await manager()
@@ -50,7 +50,7 @@ test('secrets and configs are created, found, labelled and removed as with docke
     t.deepEqual(await list({ label: ['a=b'], id: [ID] }), [inspected])
 
     const version = inspected.Version.Index
-    const update = (change: object, atVersion: number): Promise<TestAnswer> =>
+    const update = (change: object, atVersion: number): Promise<TestResponse> =>
       call('POST', `/${kind}/one/update?version=${atVersion}`, { Name: 'one', ...change })
     for (const change of [{ Data: base64('other') }, { Name: 'two' }]) {
       const rejection = await update(change, version)
@@ -118,7 +118,7 @@ test('a service must refer to existing secrets and configs, each with a distinct
     return { SecretID, SecretName, ...(File === undefined ? {} : { File }) }
   }
   const config = (Name: string) => ({ ConfigID: ids.site, ConfigName: 'site', File: { Name } })
-  const create = (Secrets: object[] | null, Configs: object[] = []): Promise<TestAnswer> => {
+  const create = (Secrets: object[] | null, Configs: object[] = []): Promise<TestResponse> => {
     const ContainerSpec = { Image: 'web:1', Secrets, Configs }
     return call('POST', '/services/create', { Name: 'web', TaskTemplate: { ContainerSpec } })
   }

@@ -1,6 +1,6 @@
 /**
- * The account by which the nodes of a service pull its image (`--with-registry-auth`). Clients
- * never read it, so an update goes on with the one that is there unless it brings another.
+ * The registry credentials with which nodes pull a service's image (`--with-registry-auth`).
+ * Clients can never read them back, so an update keeps the stored ones unless it supplies new ones.
  */
 import { SwarmError } from '../../base/errors.ts'
 import { registryHost } from '../../formats/image-registry.ts'
@@ -12,47 +12,50 @@ import type { StoreView } from '../../store/view.ts'
 import { decodeRegistryAuth } from '../images/registry-auth.ts'
 import type { ApiRequest } from '../http/request.ts'
 
-/** `spec` with the account that came with it. @throws INVALID_ARGUMENT */
-export function withSentAccount(spec: ServiceSpec, { registryAuth }: ApiRequest): ServiceSpec {
-  const isAccount = decodeRegistryAuth(registryAuth) !== undefined
-  return withAccount(spec, isAccount ? registryAuth : undefined)
+/** Adds the request's credentials, if any, to `spec`. @throws INVALID_ARGUMENT */
+export function withRequestCredentials(
+  spec: ServiceSpec,
+  { registryAuth }: ApiRequest,
+): ServiceSpec {
+  const hasCredentials = decodeRegistryAuth(registryAuth) !== undefined
+  return withCredentials(spec, hasCredentials ? registryAuth : undefined)
 }
 
 /**
- * `spec` with the account that an update gives `service`: the one that came with it, else the one
- * that the service has or had. @throws INVALID_ARGUMENT, FAILED_PRECONDITION
+ * Adds credentials to the updated `spec` of `service`: those of the request, or else those of the
+ * service's current or previous spec. @throws INVALID_ARGUMENT, FAILED_PRECONDITION
  */
-export function withAccountOf(
+export function withUpdateCredentials(
   service: Service,
   spec: ServiceSpec,
   request: ApiRequest,
 ): ServiceSpec {
-  if (request.registryAuth !== '') return withSentAccount(spec, request)
+  if (request.registryAuth !== '') return withRequestCredentials(spec, request)
   const from = namedSpec(service, request.query.get('registryAuthFrom') ?? '')
-  const { Image: image, [CREDENTIALS]: account } = from.TaskTemplate.ContainerSpec
-  // No registry is shown the account of another.
-  const isSame = registryHost(image) === registryHost(spec.TaskTemplate.ContainerSpec.Image)
-  return withAccount(spec, isSame ? account : undefined)
+  const { Image: image, [CREDENTIALS]: credentials } = from.TaskTemplate.ContainerSpec
+  // Never send one registry's credentials to another.
+  const isSameRegistry = registryHost(image) === registryHost(spec.TaskTemplate.ContainerSpec.Image)
+  return withCredentials(spec, isSameRegistry ? credentials : undefined)
 }
 
-/** What to say when the account that came with a service is not kept. */
-export function accountWarnings(store: StoreView, spec: ServiceSpec): readonly string[] {
-  const { Image: image, [CREDENTIALS]: account } = spec.TaskTemplate.ContainerSpec
-  if (account === undefined || features(store).sealedSpecs) return []
+/** Returns a warning if the swarm cannot store the service's credentials. */
+export function credentialWarnings(store: StoreView, spec: ServiceSpec): readonly string[] {
+  const { Image: image, [CREDENTIALS]: credentials } = spec.TaskTemplate.ContainerSpec
+  if (credentials === undefined || features(store).sealedSpecs) return []
   const release = releaseWithout('sealedSpecs')
   return [
-    `image ${image}: the account for its registry is not kept, because nodes with Skein ${release} ` +
-      'could read it. Pull the image on a manager: other nodes fetch it from there.',
+    `image ${image}: the registry credentials are not stored, because nodes with Skein ${release} ` +
+      'could read them. Pull the image on a manager; other nodes will fetch it from there.',
   ]
 }
 
-function withAccount(spec: ServiceSpec, account: string | undefined): ServiceSpec {
-  if (account === undefined) return spec
-  const ContainerSpec = { ...spec.TaskTemplate.ContainerSpec, [CREDENTIALS]: account }
+function withCredentials(spec: ServiceSpec, credentials: string | undefined): ServiceSpec {
+  if (credentials === undefined) return spec
+  const ContainerSpec = { ...spec.TaskTemplate.ContainerSpec, [CREDENTIALS]: credentials }
   return { ...spec, TaskTemplate: { ...spec.TaskTemplate, ContainerSpec } }
 }
 
-/** @throws INVALID_ARGUMENT, FAILED_PRECONDITION in Docker's words */
+/** @throws INVALID_ARGUMENT or FAILED_PRECONDITION, with Docker's messages */
 function namedSpec({ spec, previousSpec }: Service, name: string): ServiceSpec {
   if (name === '' || name === 'spec') return spec
   if (name !== 'previous-spec') {

@@ -1,6 +1,6 @@
 /**
- * Services and their endpoints as Docker's API shows them. Source: `npm run compare`: 254, 258,
- * 356.
+ * Converts services and their endpoints to Docker's API format.
+ * Source: `npm run compare`: 254, 258, 356.
  */
 import type { ServiceCounts } from '../../control/commands/commands.ts'
 import { ownIngress } from '../../control/allocator/ingress.ts'
@@ -15,11 +15,10 @@ import { versionOfSpec } from '../../store/specs/spec-version.ts'
 import type { StoreView } from '../../store/view.ts'
 import { specJson } from './service-spec-json.ts'
 
-/** Bits of an address. */
 const IPV4_BITS = 32
 const IPV6_BITS = 128
 
-/** One service; `insertDefaults` fills in what the user left to Skein. */
+/** Formats a service. `insertDefaults` fills in the settings that the user omitted. */
 export function serviceJson(
   service: Service,
   store: StoreView,
@@ -28,13 +27,13 @@ export function serviceJson(
   const { spec } = service
   // Updaters such as shepherd compare the two specs to learn whether their update changed anything.
   const previousSpec = service.updatedFrom === service.specVersion ? spec : service.previousSpec
-  const shown = options.insertDefaults === true ? withServiceDefaults(spec) : spec
+  const visibleSpec = options.insertDefaults === true ? withServiceDefaults(spec) : spec
   return {
     ID: service.id,
     Version: { Index: versionOfSpec(service) },
     CreatedAt: service.meta.createdAt,
     UpdatedAt: service.meta.updatedAt,
-    Spec: specJson(shown),
+    Spec: specJson(visibleSpec),
     PreviousSpec: previousSpec && specJson(previousSpec),
     Endpoint: endpointJson(service, store),
     UpdateStatus: updateStatusJson(service.updateStatus),
@@ -44,7 +43,7 @@ export function serviceJson(
   }
 }
 
-/** A port in Docker's spelling. */
+/** Formats a port with Docker's field names. */
 export function portJson(port: AllocatedPort): object {
   return {
     Name: port.name,
@@ -68,8 +67,8 @@ function endpointJson(service: Service, store: StoreView): object {
 }
 
 /**
- * Where published ports answer: on every node. Clients such as Prometheus find them by an address
- * of the ingress network, so one node stands for all.
+ * Returns an address for the service's published ports, which are open on every node. Clients such
+ * as Prometheus look for an address on the ingress network, so one node represents them all.
  */
 function publishedAddresses({ endpoint }: Service, store: StoreView): object[] {
   const isPublished = endpoint?.ports.some(({ publishMode }) => publishMode === 'ingress')
@@ -82,7 +81,7 @@ function publishedAddresses({ endpoint }: Service, store: StoreView): object[] {
   return [{ NetworkID, Addr: `${node.advertiseHost}/${bits}` }]
 }
 
-/** Those of IPv4 first: clients that know one address of a service take the first. */
+/** Lists IPv4 addresses first, because clients that expect one address use the first. */
 function virtualAddresses(service: Service, store: StoreView): object[] {
   const all = service.endpoint?.virtualAddresses ?? []
   const ipv4 = all.map(({ networkId, address }) => ({
@@ -97,12 +96,12 @@ function virtualAddresses(service: Service, store: StoreView): object[] {
   return [...publishedAddresses(service, store), ...ipv4, ...ipv6]
 }
 
-/** `10.0.1.2/24` of an address on a network. */
+/** Appends the network's prefix length to an address: `10.0.1.2/24`. */
 export function withPrefix(address: string, network: Network | undefined): string {
   return `${address}/${network?.subnet?.split('/')[1] ?? IPV4_BITS}`
 }
 
-/** The same of the IPv6 address that belongs to an IPv4 one; none outside a cluster. */
+/** Does the same for the IPv6 address derived from an IPv4 one. Empty outside a cluster. */
 export function ipv6WithPrefix(
   address: string,
   network: Network | undefined,
@@ -135,7 +134,7 @@ function jobStatusJson(service: Service): object | undefined {
   return { JobIteration: iterationJson(iterationOf(service)), LastExecution }
 }
 
-/** Go leaves out a 0. */
+/** Omits a zero, as Go does. */
 export function iterationJson(iteration: number): object {
   return iteration === 0 ? {} : { Index: iteration }
 }
@@ -157,7 +156,7 @@ const UPDATE_DEFAULTS: UpdateConfig = {
   Order: 'stop-first',
 }
 
-/** The spec as it acts (`?insertDefaults=true`). */
+/** Returns the effective spec (`?insertDefaults=true`). */
 function withServiceDefaults(spec: ServiceSpec): ServiceSpec {
   return {
     ...spec,

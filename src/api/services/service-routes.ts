@@ -1,4 +1,4 @@
-/** `/services*` but for logs. */
+/** The `/services*` routes, except for logs. */
 import { features, requiredFormat } from '../../store/features.ts'
 import { formatForLabels } from '../../store/specs/service-labels.ts'
 import type { Service } from '../../store/tables/services.ts'
@@ -28,12 +28,15 @@ import { route } from '../http/router.ts'
 import type { Route } from '../http/router.ts'
 import { decodeServiceSpec } from './service-schema.ts'
 import { withAdoptedNetworks } from '../networks/unscoped-networks.ts'
-import { accountWarnings, withAccountOf, withSentAccount } from './registry-credentials.ts'
-import { inventName } from './service-name.ts'
+import {
+  credentialWarnings,
+  withUpdateCredentials,
+  withRequestCredentials,
+} from './registry-credentials.ts'
+import { generateServiceName } from './service-name.ts'
 
 const SERVICE_FILTERS = ['id', 'name', 'label', 'mode', 'runtime'] as const
 
-/** Routes of services. */
 export function serviceRoutes(components: ApiComponents): readonly Route[] {
   return [
     route('GET', '/services', 'look', (request) => list(components, request)),
@@ -77,9 +80,9 @@ function matches(service: Service, filters: Filters): boolean {
   )
 }
 
-function warningsOf(store: StoreView, spec: ServiceSpec): readonly string[] {
+function specWarnings(store: StoreView, spec: ServiceSpec): readonly string[] {
   return [
-    ...accountWarnings(store, spec),
+    ...credentialWarnings(store, spec),
     ...taskWarnings(spec, features(store)),
     ...sctpWarnings(store, spec),
     ...networkWarnings(store, spec),
@@ -88,12 +91,15 @@ function warningsOf(store: StoreView, spec: ServiceSpec): readonly string[] {
 
 async function create(components: ApiComponents, request: ApiRequest): Promise<Reply> {
   const { store } = requireManager(components)
-  const asked = decodeServiceSpec(await jsonBody(request))
-  const named = asked.Name === '' ? { ...asked, Name: inventName(store, request.requestId) } : asked
-  const whole = withSentAccount(named, request)
-  const pinned = await pinImage(components, whole, request.signal)
+  const requested = decodeServiceSpec(await jsonBody(request))
+  const named =
+    requested.Name === ''
+      ? { ...requested, Name: generateServiceName(store, request.requestId) }
+      : requested
+  const withAuth = withRequestCredentials(named, request)
+  const pinned = await pinImage(components, withAuth, request.signal)
   const spec = await withAdoptedNetworks(components, request, pinned.spec)
-  const warnings = [...pinned.warnings, ...warningsOf(store, spec), ...pinAdvice(store, spec)]
+  const warnings = [...pinned.warnings, ...specWarnings(store, spec), ...pinAdvice(store, spec)]
   const { id, actions } = createServiceActions(store, { spec, requestId: request.requestId })
   const minimumFormat = formatForLabels(spec.Labels)
   await requireWriter(components, request, { minimumFormat }).propose(actions)
@@ -104,16 +110,16 @@ async function update(components: ApiComponents, request: ApiRequest): Promise<R
   const { store } = requireManager(components)
   const service = findService(store, parameter(request, 'id'))
   const version = versionParameter(request, 'service')
-  const given = asStored(decodeServiceSpec(await jsonBody(request)), service.spec)
+  const submitted = asStored(decodeServiceSpec(await jsonBody(request)), service.spec)
   const rollback = request.query.get('rollback') === 'previous'
-  const asked = rollback ? given : withAccountOf(service, given, request)
+  const requested = rollback ? submitted : withUpdateCredentials(service, submitted, request)
   const pinned = rollback
-    ? { spec: asked, warnings: [] }
-    : await pinChangedImage(components, request, { service, asked })
+    ? { spec: requested, warnings: [] }
+    : await pinChangedImage(components, request, { service, requested })
   const spec = await withAdoptedNetworks(components, request, pinned.spec)
   const warnings = [
     ...pinned.warnings,
-    ...warningsOf(store, spec),
+    ...specWarnings(store, spec),
     ...droppedOptionWarnings(service.spec, spec),
   ]
   if (!rollback) assertValidSpecStrings(spec, service.spec)
@@ -124,20 +130,20 @@ async function update(components: ApiComponents, request: ApiRequest): Promise<R
   return json({ Warnings: warnings.length === 0 ? null : warnings })
 }
 
-/** An image that the update leaves alone keeps the digest, or the lack of one, that it has. */
+/** If the update does not change the image, it stays pinned or unpinned as it was. */
 async function pinChangedImage(
   components: ApiComponents,
   request: ApiRequest,
-  { service, asked }: { readonly service: Service; readonly asked: Service['spec'] },
+  { service, requested }: { readonly service: Service; readonly requested: Service['spec'] },
 ): ReturnType<typeof pinImage> {
   const { ContainerSpec: before, ImagePlatforms } = service.spec.TaskTemplate
-  if (asked.TaskTemplate.ContainerSpec.Image === before.Image) {
+  if (requested.TaskTemplate.ContainerSpec.Image === before.Image) {
     const isKept =
-      ImagePlatforms !== undefined && asked.TaskTemplate.Placement?.Platforms === undefined
-    const TaskTemplate = { ...asked.TaskTemplate, ...(isKept ? { ImagePlatforms } : {}) }
-    return { spec: { ...asked, TaskTemplate }, warnings: [] }
+      ImagePlatforms !== undefined && requested.TaskTemplate.Placement?.Platforms === undefined
+    const TaskTemplate = { ...requested.TaskTemplate, ...(isKept ? { ImagePlatforms } : {}) }
+    return { spec: { ...requested, TaskTemplate }, warnings: [] }
   }
-  return await pinImage(components, asked, request.signal)
+  return await pinImage(components, requested, request.signal)
 }
 
 async function remove(components: ApiComponents, request: ApiRequest): Promise<Reply> {
@@ -148,7 +154,7 @@ async function remove(components: ApiComponents, request: ApiRequest): Promise<R
   return empty()
 }
 
-/** Ends the notices that the service's tasks started on different volumes. */
+/** Clears the notices that the service's tasks started on different volumes. */
 async function acceptVolumes(components: ApiComponents, request: ApiRequest): Promise<Reply> {
   const { store, propose } = requireWriter(components, request, {
     minimumFormat: requiredFormat('slotVolumes'),

@@ -1,7 +1,6 @@
 /**
- * The shape of a service spec as clients send it. Types only: what a name, a port or a constraint
- * may be is checked by the command (`control/`). Members that Skein does not know pass through.
- * Source: Docker Engine API 1.50, `ServiceSpec`.
+ * The schema of a service spec as clients send it. It checks only types; the command in `control/`
+ * validates names, ports and constraints. Source: Docker Engine API 1.50, `ServiceSpec`.
  */
 import { z } from 'zod'
 import { SwarmError } from '../../base/errors.ts'
@@ -72,7 +71,7 @@ const placement = z
   })
   .exactPartial()
 
-/** Docker writes these in small letters. */
+/** Docker spells these fields in lower case. */
 const pluginSpec = z
   .looseObject({
     name: text,
@@ -153,7 +152,7 @@ export const serviceSpec = z
   .exactPartial()
   .extend({ Name: text.default(''), TaskTemplate: taskTemplate.prefault({}) })
 
-/** A service spec with its mode made explicit. @throws INVALID_ARGUMENT */
+/** Decodes a service spec and makes its mode explicit. @throws INVALID_ARGUMENT */
 export function decodeServiceSpec(body: unknown): ServiceSpec {
   const spec = decode(serviceSpec, body)
   return { ...spec, Mode: explicitMode(spec.Mode) }
@@ -162,14 +161,14 @@ export function decodeServiceSpec(body: unknown): ServiceSpec {
 const MODES = ['Replicated', 'Global', 'ReplicatedJob', 'GlobalJob'] as const
 
 /**
- * No mode, and no count of replicas, mean one replica: clients refuse to show a spec without it.
- * @throws INVALID_ARGUMENT for two modes, in Docker's words
+ * A missing mode or replica count means one replica. Clients refuse to show a spec without it.
+ * @throws INVALID_ARGUMENT with Docker's message if more than one mode is set
  */
-function explicitMode(given: ServiceSpec['Mode'] = {}): NonNullable<ServiceSpec['Mode']> {
-  const chosen = MODES.filter((name) => given[name] !== undefined)
+function explicitMode(requested: ServiceSpec['Mode'] = {}): NonNullable<ServiceSpec['Mode']> {
+  const chosen = MODES.filter((name) => requested[name] !== undefined)
   if (chosen.length > 1) {
     throw new SwarmError('INVALID_ARGUMENT', 'must specify only one service mode')
   }
-  if (chosen.length === 1 && given.Replicated === undefined) return given
-  return { ...given, Replicated: { Replicas: 1, ...given.Replicated } }
+  if (chosen.length === 1 && requested.Replicated === undefined) return requested
+  return { ...requested, Replicated: { Replicas: 1, ...requested.Replicated } }
 }

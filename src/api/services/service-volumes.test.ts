@@ -1,4 +1,4 @@
-/** Labels, volumes and images of services over the API. */
+/** Tests the labels, volumes and images of services through the API. */
 import { readFileSync } from 'node:fs'
 import test from 'ava'
 import type { ExecutionContext } from 'ava'
@@ -20,16 +20,16 @@ async function start(t: ExecutionContext) {
   const call = (method: string, path: string, body?: unknown) =>
     send(fixture.socketPath, { method, path, body })
   let count = 0
-  /** Resolves to the warnings, or to the refusal. */
+  /** Resolves to the warnings or the error. */
   const create = async (spec: ServiceSpec): Promise<string> => {
-    const answer = await call('POST', '/services/create', { ...spec, Name: `s${count++}` })
-    const { Warnings = [], message } = answer.json() as { Warnings?: string[]; message?: string }
-    return message === undefined ? Warnings.join('\n') : `${answer.status} ${message}`
+    const response = await call('POST', '/services/create', { ...spec, Name: `s${count++}` })
+    const { Warnings = [], message } = response.json() as { Warnings?: string[]; message?: string }
+    return message === undefined ? Warnings.join('\n') : `${response.status} ${message}`
   }
   return { fixture, call, create }
 }
 
-test('only a new single replica with local data in a swarm of several nodes hears of the pin', async (t) => {
+test('the pin label is suggested only for a new single replica with local data in a multi-node swarm', async (t) => {
   const { fixture, create } = await start(t)
   t.is(await create(DATABASE), '')
   await fixture.swarm.addNode({ role: 'worker', host: '127.0.0.2' })
@@ -40,7 +40,7 @@ test('only a new single replica with local data in a swarm of several nodes hear
   t.is(await create(mounting(DATABASE, volume('nas', { type: 'nfs', device: ':/nas' }))), '')
 })
 
-test('a skein label is obeyed, refused or answered with a warning', async (t) => {
+test('a skein label is honoured, rejected or answered with a warning', async (t) => {
   const { call, create } = await start(t)
   const bad = { ...DATABASE, Labels: { 'skein.volumes': 'yes' } }
   t.is(await create(bad), '400 service "s0": label skein.volumes "yes" is not "pin"')
@@ -87,7 +87,7 @@ test('rm and prune leave the volume and the image that a rollback needs', async 
   t.false(imagesInUse(fixture.components).has(oldImage))
 })
 
-test('the reference lists exactly the labels that Skein obeys', (t) => {
+test('the reference lists exactly the labels that Skein supports', (t) => {
   const page = readFileSync(new URL('../../../docs/reference/labels.md', import.meta.url), 'utf8')
   t.deepEqual(page.match(/(?<=^\| `)skein\.[^`]+/gm), [...SERVICE_LABELS.keys()])
 })

@@ -1,4 +1,4 @@
-/** Tasks as Docker's API shows them. Source: `npm run compare`, 256. */
+/** Converts tasks to Docker's API format. Source: `npm run compare`, 256. */
 import type { Task, TaskState } from '../../store/tables/tasks.ts'
 import { INGRESS_NETWORK, ownIngress } from '../../control/allocator/ingress.ts'
 import { driverOf } from '../../control/allocator/networks.ts'
@@ -10,9 +10,9 @@ import { genericJson } from '../nodes/node-json.ts'
 import { templateJson } from './service-spec-json.ts'
 import { ipv6WithPrefix, iterationJson, portJson, withPrefix } from './service-json.ts'
 
-/** One element of `GET /tasks`. */
+/** Builds one entry of `GET /tasks`. */
 export function taskJson(task: Task, store: StoreView): object {
-  const places = placesOf(task, store)
+  const networks = taskNetworks(task, store)
   const move = moveNotice(store, task)
   return {
     ID: task.id,
@@ -28,21 +28,21 @@ export function taskJson(task: Task, store: StoreView): object {
     ...(move === undefined
       ? {}
       : { SkeinVolumeMove: { Message: move.message, NodeID: move.nodeId } }),
-    DesiredState: shownWish(task),
+    DesiredState: reportedDesiredState(task),
     ...genericJson(task.genericResources),
     ...(task.jobIteration === undefined ? {} : { JobIteration: iterationJson(task.jobIteration) }),
-    ...(places.length === 0
+    ...(networks.length === 0
       ? {}
-      : { NetworksAttachments: places.map((place) => attachmentJson(place, store)) }),
+      : { NetworksAttachments: networks.map((taskNetwork) => attachmentJson(taskNetwork, store)) }),
   }
 }
 
-/** The desired state as clients know it: a task of a job is to complete, not only to run. */
-export function shownWish({ desiredState, jobIteration }: Task): TaskState {
+/** Returns the desired state as clients expect it: `complete` instead of `running` for a job. */
+export function reportedDesiredState({ desiredState, jobIteration }: Task): TaskState {
   return jobIteration !== undefined && desiredState === 'running' ? 'complete' : desiredState
 }
 
-/** `Err` is the only text that the docker CLI shows of a running task, so a notice goes there. */
+/** `Err` is the only text that the docker CLI shows for a running task, so notices go there. */
 function statusJson(task: Task, notice: string | undefined): object {
   const { status } = task
   const errors = [status.err, notice].filter((text) => text !== undefined)
@@ -65,48 +65,48 @@ function statusJson(task: Task, notice: string | undefined): object {
   }
 }
 
-/** A network that a task is on. */
-interface Place {
+/** A network to which a task is attached. */
+interface TaskNetwork {
   readonly id: string
   readonly isIngress?: boolean
   readonly name: string
   readonly labels: Readonly<Record<string, string>>
   readonly driver: string
-  /** `10.0.1.5/24`; that of IPv6 behind it. */
+  /** The IPv4 address (`10.0.1.5/24`), followed by the IPv6 address, if any. */
   readonly addresses: readonly string[]
 }
 
 /**
- * The task's networks with its addresses there: the same on all but those with their own, and one
- * of IPv6 where the network has it.
+ * Returns the task's networks and its addresses on them. The task has the same address on every
+ * network unless the attachment has its own, plus an IPv6 address on dual-stack networks.
  */
-function placesOf(task: Task, store: StoreView): Place[] {
+function taskNetworks(task: Task, store: StoreView): TaskNetwork[] {
   const { address } = task
   if (address === undefined) return []
   const ipv6 = hasIpv6(store, task) ? ipv6WithPrefix(address, undefined, store) : []
-  const own = (task.networks ?? []).flatMap((attachment): Place[] => {
+  const own = (task.networks ?? []).flatMap((attachment): TaskNetwork[] => {
     const network = store.get('networks', attachment.networkId)
     if (network === undefined) return []
     const found = attachment.address
-    const shown = found === undefined ? `${address}/32` : withPrefix(found, network)
+    const cidr = found === undefined ? `${address}/32` : withPrefix(found, network)
     const { Name: name, Labels: labels = {} } = network.spec
-    const addresses = isIpv6Network(network) ? [shown, ...ipv6] : [shown]
+    const addresses = isIpv6Network(network) ? [cidr, ...ipv6] : [cidr]
     return [{ id: network.id, name, labels, driver: driverOf(network), addresses }]
   })
   const published = task.ports.some((port) => port.publishMode === 'ingress')
   if (own.length > 0 && !published) return own
-  return [...own, { ...ingressOf(store), addresses: [`${address}/32`, ...ipv6] }]
+  return [...own, { ...ingressNetwork(store), addresses: [`${address}/32`, ...ipv6] }]
 }
 
-function ingressOf(store: StoreView): Omit<Place, 'addresses'> {
+function ingressNetwork(store: StoreView): Omit<TaskNetwork, 'addresses'> {
   const own = ownIngress(store)
   const { Name: name, Labels: labels = {} } = own?.spec ?? { Name: INGRESS_NETWORK }
   const id = own?.id ?? store.cluster()?.id ?? ''
   return { id, name, labels, driver: 'overlay', isIngress: true }
 }
 
-/** Go leaves out what is false. */
-function settingsOf(network: Network): object {
+/** Omits false values, as Go does. */
+function settingsJson(network: Network): object {
   const { Internal: internal, Attachable: attachable } = network.spec
   return {
     DriverConfiguration: { Name: driverOf(network) },
@@ -121,13 +121,13 @@ function addressOptions(network: Network | undefined): object {
   return { Driver, Configs: [{ Subnet: network.subnet, Gateway: network.gateway }] }
 }
 
-/** The network with what swarmkit says of it. */
-function attachmentJson(place: Place, store: StoreView): object {
-  const { id, name, labels, driver, isIngress, addresses } = place
+/** Formats an attachment, including the network object, as SwarmKit does. */
+function attachmentJson(taskNetwork: TaskNetwork, store: StoreView): object {
+  const { id, name, labels, driver, isIngress, addresses } = taskNetwork
   const network = store.get('networks', id)
   const meta = network?.meta ?? store.cluster()?.meta
   const IPAMOptions = addressOptions(network)
-  const own = network === undefined ? { DriverConfiguration: {} } : settingsOf(network)
+  const own = network === undefined ? { DriverConfiguration: {} } : settingsJson(network)
   const Spec = {
     Name: name,
     Labels: labels,
@@ -148,10 +148,10 @@ function attachmentJson(place: Place, store: StoreView): object {
   return { Network, Addresses: addresses }
 }
 
-/** The networks of a task's container by name, as `GET /containers/json` has them. */
+/** Returns the networks of a task's container by name, as in `GET /containers/json`. */
 export function containerNetworks(task: Task, store: StoreView): Readonly<Record<string, object>> {
   return Object.fromEntries(
-    placesOf(task, store).map(({ id, name, addresses }) => {
+    taskNetworks(task, store).map(({ id, name, addresses }) => {
       const [ipv4 = '', ipv4Bits = '0'] = addresses[0]?.split('/') ?? []
       const [ipv6 = '', ipv6Bits = '0'] = addresses[1]?.split('/') ?? []
       const endpoint = {

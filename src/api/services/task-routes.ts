@@ -1,10 +1,10 @@
-/** `/tasks*`. The `_up-to-date` filter is what the docker CLI's progress display asks with. */
+/** The `/tasks*` routes. The docker CLI's progress display uses the `_up-to-date` filter. */
 import { isDirty } from '../../control/orchestrator/rolling-update.ts'
 import { isJob, iterationOf } from '../../control/orchestrator/service-mode.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
-import { shownWish, taskJson } from './task-json.ts'
+import { reportedDesiredState, taskJson } from './task-json.ts'
 import { Filters } from '../http/filters.ts'
 import { findNode, findService, findTask, taskName } from '../lookup.ts'
 import { requireManager } from '../access/manager.ts'
@@ -27,7 +27,7 @@ const TASK_FILTERS = [
   '_up-to-date',
 ] as const
 
-/** Routes of tasks but for their logs. */
+/** Returns the task routes, except for logs. */
 export function taskRoutes(components: ApiComponents): readonly Route[] {
   return [
     route('GET', '/tasks', 'look', (request) => list(components, request)),
@@ -50,18 +50,18 @@ function list(components: ApiComponents, request: ApiRequest): Reply {
       .values('node')
       .map((reference) => (reference === 'self' ? nodeId : findNode(store, reference).id)),
   )
-  const wanted = (task: Task): boolean =>
+  const isSelected = (task: Task): boolean =>
     (services.size === 0 || services.has(task.serviceId)) &&
     (nodes.size === 0 || nodes.has(task.nodeId)) &&
     matches(store, task, filters)
   return json(
     candidates(store, services)
-      .filter(wanted)
+      .filter(isSelected)
       .map((task) => taskJson(task, store)),
   )
 }
 
-/** The tasks of the named services by index, or all. */
+/** Looks up the tasks of the given services in the index, or returns all tasks. */
 function candidates(store: StoreView, services: ReadonlySet<string>): Task[] {
   if (services.size === 0) return store.list('tasks')
   return [...services].flatMap((id) => store.find('tasks', 'serviceId', id))
@@ -72,7 +72,7 @@ function matches(store: StoreView, task: Task, filters: Filters): boolean {
     filters.prefix('id', task.id) &&
     filters.prefix('name', taskName(task)) &&
     filters.labels('label', task.spec.ContainerSpec.Labels) &&
-    filters.some('desired-state', (state) => shownWish(task) === state) &&
+    filters.some('desired-state', (state) => reportedDesiredState(task) === state) &&
     filters.some('runtime', (runtime) => runtime === (task.spec.Runtime ?? 'container')) &&
     filters.some('_up-to-date', (value) => {
       const service = store.get('services', task.serviceId)
@@ -81,7 +81,7 @@ function matches(store: StoreView, task: Task, filters: Filters): boolean {
   )
 }
 
-/** Whether the service leaves the task as it is: scaling alone outdates nothing. */
+/** Reports whether the task matches its service's spec. Scaling alone does not outdate a task. */
 function isUpToDate(store: StoreView, service: Service, task: Task): boolean {
   if (isJob(service.spec)) return task.jobIteration === iterationOf(service)
   return !isDirty(store, service, task)

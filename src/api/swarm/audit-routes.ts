@@ -1,4 +1,4 @@
-/** `GET /skein/audit`, not Docker's: who changed what, oldest first. */
+/** `GET /skein/audit`, a Skein extension: lists who changed what, oldest first. */
 import type { AuditEvent, AuditedChange } from '../../store/audit/audit-event.ts'
 import { shortName } from '../images/image-json.ts'
 import { Filters } from '../http/filters.ts'
@@ -13,8 +13,8 @@ import type { Route } from '../http/router.ts'
 
 const AUDIT_FILTERS = ['user', 'node', 'command', 'type', 'name'] as const
 
-/** Tables and members that users know by another word. */
-const WORDS: Readonly<Record<string, string>> = {
+/** User-facing names of tables and fields. */
+const DISPLAY_NAMES: Readonly<Record<string, string>> = {
   cluster: 'swarm',
   imageNames: 'image',
   imageCopies: 'prefetch',
@@ -23,7 +23,6 @@ const WORDS: Readonly<Record<string, string>> = {
   keptUntil: 'KeptUntil',
 }
 
-/** The route of the notes. */
 export function auditRoutes(components: ApiComponents): readonly Route[] {
   return [route('GET', '/skein/audit', 'look', (request) => list(components, request))]
 }
@@ -34,28 +33,30 @@ function list(components: ApiComponents, request: ApiRequest): Reply {
   const since = timeParameter(request, 'since') ?? 0
   const until = timeParameter(request, 'until') ?? Number.POSITIVE_INFINITY
   const tail = request.query.get('tail') ?? ''
-  const found = store.audit().filter((note) => {
-    const ms = Date.parse(note.at)
-    return ms >= since && ms <= until && matches(note, filters)
+  const found = store.audit().filter((event) => {
+    const ms = Date.parse(event.at)
+    return ms >= since && ms <= until && matches(event, filters)
   })
-  const shown = /^\d+$/.test(tail) ? found.slice(Math.max(0, found.length - Number(tail))) : found
-  return json(shown.map(noteJson))
+  const selected = /^\d+$/.test(tail)
+    ? found.slice(Math.max(0, found.length - Number(tail)))
+    : found
+  return json(selected.map(eventJson))
 }
 
-/** `ann as root` is found by either name. */
-function matches(note: AuditEvent, filters: Filters): boolean {
+/** The user `ann as root` matches either name. */
+function matches(event: AuditEvent, filters: Filters): boolean {
   return (
-    filters.some('user', (user) => note.user.split(' as ').includes(user)) &&
-    filters.prefix('node', note.nodeId, note.nodeName) &&
-    filters.prefix('command', note.command) &&
-    filters.some('type', (type) => note.changes.some((change) => typeOf(change) === type)) &&
+    filters.some('user', (user) => event.user.split(' as ').includes(user)) &&
+    filters.prefix('node', event.nodeId, event.nodeName) &&
+    filters.prefix('command', event.command) &&
+    filters.some('type', (type) => event.changes.some((change) => typeOf(change) === type)) &&
     filters.some('name', (name) =>
-      note.changes.some((change) => nameOf(change) === name || change.id.startsWith(name)),
+      event.changes.some((change) => nameOf(change) === name || change.id.startsWith(name)),
     )
   )
 }
 
-function noteJson({
+function eventJson({
   index,
   at,
   user,
@@ -77,19 +78,19 @@ function noteJson({
       ID: change.id,
       Name: nameOf(change),
       Action: change.action,
-      Members: change.members.map((member) => WORDS[member] ?? member),
+      Members: change.members.map((field) => DISPLAY_NAMES[field] ?? field),
     })),
     More: more,
   }
 }
 
-/** Images as users call them: `web:1`. */
+/** Returns the object's name, shortening images to their familiar form: `web:1`. */
 function nameOf({ table, name }: AuditedChange): string {
   if (table === 'imageCopies') return name.replace(/@.*$/, '')
   return table === 'imageNames' ? shortName(name) : name
 }
 
-/** `service` for the table of services. */
+/** Returns the object type for a table, such as `service` for `services`. */
 function typeOf({ table }: AuditedChange): string {
-  return WORDS[table] ?? table.replace(/s$/, '')
+  return DISPLAY_NAMES[table] ?? table.replace(/s$/, '')
 }

@@ -1,4 +1,7 @@
-/** `/skein/backup`, not Docker's: what a swarm defines, sealed, and back. */
+/**
+ * `/skein/backup`, a Skein extension: saves and restores an encrypted copy of the swarm's
+ * definitions.
+ */
 import { z } from 'zod'
 import { wallTimeText } from '../../base/clock.ts'
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
@@ -22,11 +25,13 @@ import { route } from '../http/router.ts'
 import type { Route } from '../http/router.ts'
 import { decode } from '../http/decode.ts'
 
-/** Most bytes of a backup: some hundred services with their files take a few MB. */
+/**
+ * Maximum size of a backup. A few hundred services with their secrets and configs need a few MB.
+ */
 const BACKUP_BYTES_MAX = 64 * 1024 * 1024
 
-/** Codes that speak of one object: the others can be made all the same. */
-const REFUSALS: readonly ErrorCode[] = [
+/** Errors that affect only one object, so that the others can still be restored. */
+const PER_OBJECT_ERRORS: readonly ErrorCode[] = [
   'ALREADY_EXISTS',
   'FAILED_PRECONDITION',
   'INVALID_ARGUMENT',
@@ -35,14 +40,13 @@ const REFUSALS: readonly ErrorCode[] = [
   'UNIMPLEMENTED',
 ]
 
-type RestoreAnswer = Record<'Restored' | 'Kept' | 'Refused' | 'Notes', string[]>
+type RestoreResult = Record<'Restored' | 'Kept' | 'Refused' | 'Notes', string[]>
 
 /** Nodes that have a service's data, by slot number; `Node` applies to all other slots. */
 const resumeBody = z
   .looseObject({ Node: z.string(), Slots: z.record(z.string().regex(/^\d+$/), z.string()) })
   .exactPartial()
 
-/** Routes of backups. */
 export function backupRoutes(components: ApiComponents): readonly Route[] {
   return [
     route('GET', '/skein/backup', 'change', () => save(components)),
@@ -57,13 +61,16 @@ async function save(components: ApiComponents): Promise<Reply> {
   const { store } = requireManager(components)
   const { key, box } = await components.swarm.management.sealBackup(saveDefinitions(store))
   if (`${key}\n`.length + box.length > BACKUP_BYTES_MAX) {
-    const what = `too large to be restored; the limit is ${BACKUP_BYTES_MAX} bytes`
-    throw new SwarmError('RESOURCE_EXHAUSTED', `backup: ${what}; remove unused configs and secrets`)
+    const problem = `too large to be restored; the limit is ${BACKUP_BYTES_MAX} bytes`
+    throw new SwarmError(
+      'RESOURCE_EXHAUSTED',
+      `backup: ${problem}; remove unused configs and secrets`,
+    )
   }
   return json({ Key: key, Data: Buffer.from(box).toString('base64') })
 }
 
-/** The body is the key, a line feed, and the sealed definitions. */
+/** The body consists of the key, a newline and the encrypted definitions. */
 async function restore(components: ApiComponents, request: ApiRequest): Promise<Reply> {
   const { store } = requireManager(components)
   const body = Buffer.from(await readBody(request.body, BACKUP_BYTES_MAX))
@@ -73,29 +80,31 @@ async function restore(components: ApiComponents, request: ApiRequest): Promise<
   const objects = savedDefinitions(await management.openBackup(key, body.subarray(end + 1)))
   const ids = new Map<string, string>()
   const at = wallTimeText(components.clock.wallMs())
-  const answer: RestoreAnswer = { Restored: [], Kept: [], Refused: [], Notes: [] }
+  const result: RestoreResult = { Restored: [], Kept: [], Refused: [], Notes: [] }
   for (const [part, saved] of objects.entries()) {
     const name = `${saved.table.slice(0, -1)} ${saved.spec.Name}`
     try {
       const restoration = restoreDefinition(store, saved, { ids, at })
       if (restoration === undefined) {
-        answer.Kept.push(name)
+        result.Kept.push(name)
         continue
       }
       const { actions, notes } = restoration
       const options = notes.length > 0 ? { minimumFormat: requiredFormat('restoreHold') } : {}
       await requireWriter(components, request, options).propose(actions, part)
-      answer.Restored.push(name)
-      answer.Notes.push(...notes.map((note) => `${name}: ${note}`))
+      result.Restored.push(name)
+      result.Notes.push(...notes.map((note) => `${name}: ${note}`))
     } catch (error) {
-      if (!isSwarmError(error) || !REFUSALS.includes(error.code)) throw error
-      answer.Refused.push(`${name}: ${error.message}`)
+      if (!isSwarmError(error) || !PER_OBJECT_ERRORS.includes(error.code)) throw error
+      result.Refused.push(`${name}: ${error.message}`)
     }
   }
-  return json(answer)
+  return json(result)
 }
 
-/** Starts a restored service that waits for its volumes. It can be repeated after a failure. */
+/**
+ * Starts a restored service that is waiting for its volumes. It is safe to retry after a failure.
+ */
 async function resume(components: ApiComponents, request: ApiRequest): Promise<Reply> {
   const { store, propose } = requireWriter(components, request)
   const { Node: others, Slots: slots = {} } = decode(resumeBody, await jsonBody(request))
@@ -114,7 +123,7 @@ async function resume(components: ApiComponents, request: ApiRequest): Promise<R
     try {
       await propose(resumeService(store, findService(store, id), chosen), part)
     } catch (error) {
-      // The leader wrote the service meanwhile, as it does when it allocates its ports.
+      // The leader updated the service concurrently, for example to allocate its ports.
       if (!isOutOfSequence(error)) throw error
     }
   }

@@ -1,16 +1,16 @@
-/** The cluster as `GET /swarm` and `GET /info` show it, and Docker's defaults of its spec. */
+/** Formats the cluster for `GET /swarm` and `GET /info`, and applies Docker's spec defaults. */
 import { versionOfSpec } from '../../store/specs/spec-version.ts'
 import type { Cluster } from '../../store/tables/cluster.ts'
 import type { ClusterSpec } from '../../store/specs/spec.ts'
 import { tlsInfoJson } from '../nodes/node-json.ts'
 
-/** Docker's default of the overlay's VXLAN port. */
+/** Docker's default VXLAN port for overlay networks. */
 export const DATA_PATH_PORT = 4789
 
-/** Docker's default of how long a node's certificate is valid: 90 days. */
+/** Docker's default validity period of a node certificate: 90 days. */
 export const CERTIFICATE_EXPIRY_NS = 7_776_000_000_000_000
 
-/** What `info` shows of the cluster; `GET /swarm` adds the tokens. */
+/** Formats the cluster for `info`. `GET /swarm` adds the join tokens. */
 export function clusterJson(cluster: Cluster): object {
   return {
     ID: cluster.id,
@@ -26,7 +26,7 @@ export function clusterJson(cluster: Cluster): object {
   }
 }
 
-/** `GET /swarm`. */
+/** Builds the response of `GET /swarm`. */
 export function swarmJson(
   cluster: Cluster,
   tokens: { readonly worker: string; readonly manager: string },
@@ -37,9 +37,7 @@ export function swarmJson(
   }
 }
 
-/**
- * The spec with what Docker fills in: absent members, and the zeros that its client sends for them.
- */
+/** Applies Docker's defaults to missing fields, and to the zeros that its client sends for them. */
 export function withDefaults(spec: Partial<ClusterSpec>): ClusterSpec {
   return {
     ...spec,

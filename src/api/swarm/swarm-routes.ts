@@ -1,4 +1,6 @@
-/** `/swarm*`: forming, joining and leaving a swarm, its settings and its join tokens. */
+/**
+ * The `/swarm*` routes: creating, joining and leaving a swarm, its settings and its join tokens.
+ */
 import { isDeepStrictEqual } from 'node:util'
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import { assertSpecSize } from '../../control/commands/entry-size.ts'
@@ -23,15 +25,14 @@ import type { InitBody } from './swarm-schema.ts'
 import type { ClusterSpec } from '../../store/specs/spec.ts'
 
 /**
- * What the docker CLI sends when the user named no listen address. It cannot leave the member out,
- * so this text means "the daemon's own".
+ * The docker CLI sends this if the user gives no listen address. It cannot omit the field, so this
+ * value selects the daemon's own listen address.
  */
 const DOCKER_LISTEN_DEFAULT = '0.0.0.0:2377'
 
-/** Docker sends 24 when the user named no subnet size. */
+/** Docker's default subnet size, used when the user does not specify one. */
 const SUBNET_SIZE_DEFAULT = 24
 
-/** Routes of the swarm itself. */
 export function swarmRoutes(components: ApiComponents): readonly Route[] {
   return [
     route('GET', '/swarm', 'look', () => inspect(components)),
@@ -52,9 +53,9 @@ export function swarmRoutes(components: ApiComponents): readonly Route[] {
       try {
         await components.swarm.unlock(text)
       } catch (error) {
-        const isWrong = isSwarmError(error) && error.code === 'INVALID_ARGUMENT'
+        const isWrongKey = isSwarmError(error) && error.code === 'INVALID_ARGUMENT'
         // Docker's status for a wrong key.
-        if (isWrong) return errorJson(401, error.message)
+        if (isWrongKey) return errorJson(401, error.message)
         throw error
       }
       return empty()
@@ -73,20 +74,21 @@ async function inspect(components: ApiComponents): Promise<Reply> {
 async function init(components: ApiComponents, request: ApiRequest): Promise<Reply> {
   const body = decodeInit(await jsonBody(request))
   assertDataPath(body)
-  assertAuthority(body.Spec ?? {}, {})
-  const asked = initRequest(body)
-  assertPools(asked.addressPools, asked.subnetSize)
+  assertBuiltInCa(body.Spec ?? {}, {})
+  const options = initRequest(body)
+  assertPools(options.addressPools, options.subnetSize)
   assertSpecSize('swarm', body.Spec ?? {})
-  const nodeId = await components.swarm.init(asked, request.requester)
-  if (isLocking(asked.spec)) await components.swarm.management.newUnlockKey(request.requester)
+  const nodeId = await components.swarm.init(options, request.requester)
+  if (isAutolockEnabled(options.spec))
+    await components.swarm.management.newUnlockKey(request.requester)
   return json(nodeId)
 }
 
-/** Ports that Docker takes for the tunnels. */
+/** The range of data path ports that Docker accepts. */
 const DATA_PATH_PORT_MIN = 1_024
 const DATA_PATH_PORT_MAX = 49_151
 
-/** Between nodes, containers' traffic goes where the swarm's goes. */
+/** Container traffic between nodes always uses the same addresses as swarm traffic. */
 function assertDataPath(body: {
   readonly AdvertiseAddr: string
   readonly DataPathAddr: string
@@ -94,8 +96,8 @@ function assertDataPath(body: {
 }): void {
   const { DataPathAddr: address, DataPathPort: port = 0, AdvertiseAddr: advertised } = body
   if (address !== '' && address !== advertised.replace(/:\d+$/, '')) {
-    const why = "containers' traffic goes between the addresses that nodes advertise"
-    const message = `--data-path-addr ${address} is not supported: ${why}; use --advertise-addr`
+    const reason = 'container traffic uses the addresses that nodes advertise'
+    const message = `--data-path-addr ${address} is not supported: ${reason}; use --advertise-addr`
     throw new SwarmError('UNIMPLEMENTED', message)
   }
   if (port !== 0 && (port < DATA_PATH_PORT_MIN || port > DATA_PATH_PORT_MAX)) {
@@ -133,8 +135,8 @@ async function join(components: ApiComponents, request: ApiRequest): Promise<Rep
   return empty()
 }
 
-function listenAddress(given: string): string {
-  return given === DOCKER_LISTEN_DEFAULT ? '' : given
+function listenAddress(address: string): string {
+  return address === DOCKER_LISTEN_DEFAULT ? '' : address
 }
 
 /** Docker answers 503, not 400, to a manager that leaves without force. */
@@ -156,12 +158,15 @@ async function update(components: ApiComponents, request: ApiRequest): Promise<R
   if (cluster === undefined)
     throw new SwarmError('NO_LEADER', 'cluster: this manager is still catching up; try again')
   assertSpecSize('swarm', spec, cluster.spec)
-  assertAuthority(spec, cluster.spec)
+  assertBuiltInCa(spec, cluster.spec)
   await components.swarm.management.update({ spec, version }, request.requester)
   if (forcedRotations(spec) > forcedRotations(cluster.spec)) {
     await components.swarm.management.rotateRoot(request.requester)
   }
-  if (isLocking(spec) !== isLocking(cluster.spec) || flag(request, 'rotateManagerUnlockKey')) {
+  if (
+    isAutolockEnabled(spec) !== isAutolockEnabled(cluster.spec) ||
+    flag(request, 'rotateManagerUnlockKey')
+  ) {
     await components.swarm.management.newUnlockKey(request.requester)
   }
   const rotate = {
@@ -174,41 +179,41 @@ async function update(components: ApiComponents, request: ApiRequest): Promise<R
 }
 
 /**
- * Refuses what would leave the swarm's root key where the user does not want it; what an older
- * release took may stay. @throws UNIMPLEMENTED
+ * Rejects a custom or external CA, because the root key would not be where the user expects it.
+ * Values that an older release accepted may stay. @throws UNIMPLEMENTED
  */
-function assertAuthority(spec: Partial<ClusterSpec>, before: Partial<ClusterSpec>): void {
-  for (const [member, what] of FOREIGN_AUTHORITY) {
-    const wanted = spec.CAConfig?.[member] ?? ''
-    if (wanted.length === 0 || isDeepStrictEqual(wanted, before.CAConfig?.[member])) continue
-    const message = `swarm: ${what} is not supported: the swarm's own root key certifies nodes`
+function assertBuiltInCa(spec: Partial<ClusterSpec>, before: Partial<ClusterSpec>): void {
+  for (const [field, feature] of CUSTOM_CA_FIELDS) {
+    const value = spec.CAConfig?.[field] ?? ''
+    if (value.length === 0 || isDeepStrictEqual(value, before.CAConfig?.[field])) continue
+    const message = `swarm: ${feature} is not supported: the swarm's own root key certifies nodes`
     throw new SwarmError('UNIMPLEMENTED', message)
   }
 }
 
-const FOREIGN_AUTHORITY = [
+const CUSTOM_CA_FIELDS = [
   ['ExternalCAs', 'an external CA'],
-  ['SigningCACert', "a CA certificate of one's own"],
-  ['SigningCAKey', "a CA key of one's own"],
+  ['SigningCACert', 'a custom CA certificate'],
+  ['SigningCAKey', 'a custom CA key'],
 ] as const
 
-function isLocking(spec: ClusterSpec | undefined): boolean {
+function isAutolockEnabled(spec: ClusterSpec | undefined): boolean {
   return spec?.EncryptionConfig?.AutoLockManagers === true
 }
 
-/** A counter: whoever raises it wants a new root key. */
+/** Clients increment this counter to request a new root key. */
 function forcedRotations({ CAConfig }: ClusterSpec): number {
   return CAConfig?.ForceRotate ?? 0
 }
 
-/** Not Docker's: a token that admits one node. */
+/** A Skein extension that creates a token which admits a single node. */
 async function onceToken(components: ApiComponents, request: ApiRequest): Promise<Reply> {
   requireManager(components)
   const { Role: role } = decodeJoinTokenRequest(await jsonBody(request))
   return json({ Token: await components.swarm.management.onceToken(role, request.requester) }, 201)
 }
 
-/** Not Docker's: the swarm uses all that this release has. */
+/** A Skein extension that enables all features of this release in the swarm. */
 async function upgrade(components: ApiComponents, request: ApiRequest): Promise<Reply> {
   requireManager(components)
   const { release, without } = await components.swarm.management.upgrade(

@@ -1,6 +1,6 @@
 /**
- * Bodies of `/swarm/*` and `/nodes/{id}/update`, and of Skein's own `/skein/swarm/join-tokens`.
- * Source: Docker Engine API 1.50.
+ * Schemas of the bodies of `/swarm/*`, `/nodes/{id}/update` and Skein's own
+ * `/skein/swarm/join-tokens`. Source: Docker Engine API 1.50.
  */
 import { z } from 'zod'
 import type { ClusterSpec, NodeSpec } from '../../store/specs/spec.ts'

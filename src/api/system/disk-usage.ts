@@ -1,4 +1,4 @@
-/** `GET /system/df`: what images, containers and volumes take of this node's disk. */
+/** `GET /system/df`: the disk usage of this node's images, containers and volumes. */
 import { SwarmError } from '../../base/errors.ts'
 import type { ImageDetails } from '../../image/ports.ts'
 import { imageJson } from '../images/image-json.ts'
@@ -13,33 +13,34 @@ import { listContainers } from '../containers/container-routes.ts'
 
 const KINDS = ['container', 'image', 'volume', 'build-cache'] as const
 
-/** Routes of the disk. */
-export function diskUseRoutes(components: ApiComponents): readonly Route[] {
-  return [route('GET', '/system/df', 'look', (request) => diskUse(components, request))]
+export function diskUsageRoutes(components: ApiComponents): readonly Route[] {
+  return [route('GET', '/system/df', 'look', (request) => diskUsage(components, request))]
 }
 
-async function diskUse(
+async function diskUsage(
   components: ApiComponents,
   { query, apiVersion }: ApiRequest,
 ): Promise<Reply> {
-  const asked = query.getAll('type')
-  const unknown = asked.find((kind) => !KINDS.some((one) => one === kind))
+  const requested = query.getAll('type')
+  const unknown = requested.find((kind) => !KINDS.some((known) => known === kind))
   if (unknown !== undefined) {
     throw new SwarmError('INVALID_ARGUMENT', `unknown object type: ${unknown}`)
   }
-  const wants = (kind: (typeof KINDS)[number]): boolean =>
-    asked.length === 0 || asked.includes(kind)
+  const includes = (kind: (typeof KINDS)[number]): boolean =>
+    requested.length === 0 || requested.includes(kind)
   return json({
-    ...(wants('image') ? await imagesUse(components, apiVersion) : { LayersSize: 0, Images: null }),
-    Containers: wants('container') ? await listContainers(components) : null,
-    Volumes: wants('volume') ? await volumesUsage(components.volumes) : null,
+    ...(includes('image')
+      ? await imagesUsage(components, apiVersion)
+      : { LayersSize: 0, Images: null }),
+    Containers: includes('container') ? await listContainers(components) : null,
+    Volumes: includes('volume') ? await volumesUsage(components.volumes) : null,
     BuildCache: null,
     BuilderSize: 0,
   })
 }
 
-/** Layers are stored once, whatever images have them. */
-async function imagesUse(components: ApiComponents, apiVersion: string): Promise<object> {
+/** Each layer is stored and counted once, however many images share it. */
+async function imagesUsage(components: ApiComponents, apiVersion: string): Promise<object> {
   const images = await allDetails(components)
   const sizes = new Map<string, number>()
   const users = new Map<string, number>()
@@ -58,7 +59,7 @@ async function imagesUse(components: ApiComponents, apiVersion: string): Promise
       return {
         ...imageJson({ ...image, sizeBytes }, apiVersion),
         SharedSize: sum(shared.map(sizeOf)),
-        Containers: containers.filter(({ Image }) => isOf(image, Image)).length,
+        Containers: containers.filter(({ Image }) => matchesImage(image, Image)).length,
       }
     }),
   }
@@ -73,8 +74,8 @@ async function allDetails({ images, imageCommands }: ApiComponents): Promise<Ima
   return details
 }
 
-/** A container names its image as its service does: by name, digest or both. */
-function isOf({ id, digest, tags }: ImageDetails, reference: string): boolean {
+/** A container refers to its image as its service does: by name, digest or both. */
+function matchesImage({ id, digest, tags }: ImageDetails, reference: string): boolean {
   return reference.endsWith(`@${digest}`) || reference === id || tags.includes(reference)
 }
 

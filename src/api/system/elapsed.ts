@@ -1,10 +1,10 @@
-/** Lengths of time as docker prints them. Source: docker/go-units `duration.go`. */
+/** Formats durations as Docker does. Source: docker/go-units `duration.go`. */
 
 const MINUTE = 60
 const HOUR = 60 * MINUTE
 const DAY = 24 * HOUR
 
-/** `Less than a second`, `45 seconds`, `About an hour`, `3 days`. */
+/** For example `Less than a second`, `45 seconds`, `About an hour` or `3 days`. */
 export function elapsedText(ms: number): string {
   const seconds = Math.max(0, Math.floor(ms / 1000))
   if (seconds < 1) return 'Less than a second'

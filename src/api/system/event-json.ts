@@ -1,6 +1,6 @@
 /**
- * Events made of committed changes, as `docker events` shows swarm objects.
- * Source: moby `daemon/cluster/noderunner.go` (`clusterUpdate`).
+ * Converts committed changes to the events that `docker events` shows for swarm objects. Source:
+ * moby `daemon/cluster/noderunner.go` (`clusterUpdate`).
  */
 import type { VolumeEvent } from '../../store/specs/local-volume.ts'
 import type { ContainerEvent } from '../../runtime/standalone-container.ts'
@@ -8,22 +8,22 @@ import type { Node } from '../../store/tables/nodes.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { Change } from '../../store/view.ts'
 
-/** One event in Docker's spelling. */
+/** An event in Docker's format. */
 export interface DockerEvent {
   readonly Type: 'service' | 'node' | 'secret' | 'config' | 'network' | 'volume' | 'container'
-  /** `create`, `update`, `remove` …; of containers and volumes more. */
+  /** `create`, `update` or `remove`. Containers and volumes have further actions. */
   readonly Action: string
   readonly Actor: { readonly ID: string; readonly Attributes: Readonly<Record<string, string>> }
   readonly scope: 'swarm' | 'local'
   readonly time: number
   readonly timeNano: number
-  /** Of containers, for older clients: the action, their id and image. */
+  /** Legacy fields of container events for older clients: the action, container ID and image. */
   readonly status?: string
   readonly id?: string
   readonly from?: string
 }
 
-/** The event of a change, if its table has any. `wallMs` is when it was seen here. */
+/** Returns the event for a change, if its table has events. `wallMs` is when this node saw it. */
 export function changeEvent(change: Change, wallMs: number): DockerEvent | undefined {
   const subject = subjectOf(change)
   if (subject === undefined || isDerived(change)) return undefined
@@ -38,7 +38,7 @@ export function changeEvent(change: Change, wallMs: number): DockerEvent | undef
   }
 }
 
-/** Whether only what the swarm derives of a service is new, such as its addresses. */
+/** Reports whether only derived fields of a service changed, such as its addresses. */
 function isDerived({ table, before, after }: Change): boolean {
   if (table !== 'services' || before === undefined || after === undefined) return false
   const isSameUpdate = before.updateStatus?.state === after.updateStatus?.state
@@ -73,7 +73,7 @@ function nameAttribute(
   return { name: object?.spec.Name ?? '' }
 }
 
-/** The event of a volume of this node. */
+/** Converts an event of a volume on this node. */
 export function volumeEvent(event: VolumeEvent, wallMs: number): DockerEvent {
   const { action, name, attributes } = event
   return {
@@ -86,7 +86,7 @@ export function volumeEvent(event: VolumeEvent, wallMs: number): DockerEvent {
   }
 }
 
-/** The event of a container of this node. */
+/** Converts an event of a container on this node. */
 export function containerEvent(event: ContainerEvent, wallMs: number): DockerEvent {
   const { action: Action, id, attributes } = event
   return {

@@ -1,7 +1,7 @@
 /**
- * `GET /events`: an open stream of what changes in the swarm and on this node, from now on, or with
- * `since` from the last {@link EVENTS_KEPT} on. A reader that is too slow is cut off rather than
- * kept in memory.
+ * `GET /events` streams changes in the swarm and on this node. With `since`, it first replays
+ * matching events from the last {@link EVENTS_KEPT}. A client that reads too slowly is disconnected
+ * rather than buffered for.
  */
 import { SwarmError } from '../../base/errors.ts'
 import { changeEvent, containerEvent, volumeEvent } from './event-json.ts'
@@ -15,16 +15,16 @@ import type { ApiRequest } from '../http/request.ts'
 import { route } from '../http/router.ts'
 import type { Route } from '../http/router.ts'
 
-/** Events that wait for one slow reader; one more ends its stream with an error. */
-const EVENTS_WAITING_MAX = 10_000
+/** Maximum number of events queued for one client. Any more end its stream with an error. */
+const QUEUED_EVENTS_MAX = 10_000
 
-/** As many as dockerd remembers. */
+/** The same history size as dockerd's. */
 const EVENTS_KEPT = 256
 
-/** Filters on kinds of objects that have no events here: nothing matches them. */
+/** Filter keys for object types that have no events in Skein. They never match. */
 const SILENT_KINDS = 'image plugin'.split(' ')
 
-/** Filters on objects of a kind, by id or name. */
+/** Filter keys that select objects of one type by ID or name. */
 const NAMED_KINDS = [
   'service',
   'node',
@@ -37,16 +37,15 @@ const NAMED_KINDS = [
 
 const EVENT_FILTERS = ['type', 'event', 'scope', ...NAMED_KINDS, 'label', 'daemon']
 
-/** The route of events. */
 export function eventRoutes(components: ApiComponents): readonly Route[] {
   const history = new EventHistory(components)
   return [route('GET', '/events', 'look', (request) => stream(components, history, request))]
 }
 
-/** The last events of this daemon, and the news. */
+/** Keeps this daemon's most recent events and notifies listeners of new ones. */
 class EventHistory {
   readonly #kept: DockerEvent[] = []
-  readonly #listeners = new Set<(news: readonly DockerEvent[]) => void>()
+  readonly #listeners = new Set<(batch: readonly DockerEvent[]) => void>()
 
   constructor(components: ApiComponents) {
     const { clock } = components
@@ -55,29 +54,29 @@ class EventHistory {
       const found = commit.changes.map((change) => changeEvent(change, clock.wallMs()))
       this.#add(found.filter((event) => event !== undefined))
       const nodeId = components.context()?.nodeId
-      const ofTasks = commit.changes.flatMap((change) => taskEvents(change, nodeId))
-      this.#add(ofTasks.map((event) => containerEvent(event, clock.wallMs())))
+      const fromTasks = commit.changes.flatMap((change) => taskEvents(change, nodeId))
+      this.#add(fromTasks.map((event) => containerEvent(event, clock.wallMs())))
     })
     components.lifecycle?.onEvent((event) => this.#add([containerEvent(event, clock.wallMs())]))
     components.volumes.onEvent((event) => this.#add([volumeEvent(event, clock.wallMs())]))
   }
 
-  /** What is kept of the time from `sinceMs` on. */
+  /** Returns the retained events from `sinceMs` onwards. */
   since(sinceMs: number): readonly DockerEvent[] {
     return this.#kept.filter(({ timeNano }) => timeNano >= sinceMs * 1e6)
   }
 
-  /** Calls `listener` with what comes; returns the undo. */
-  listen(listener: (news: readonly DockerEvent[]) => void): () => void {
+  /** Calls `listener` with new events. Returns a function that unsubscribes. */
+  listen(listener: (batch: readonly DockerEvent[]) => void): () => void {
     this.#listeners.add(listener)
     return () => this.#listeners.delete(listener)
   }
 
-  #add(news: readonly DockerEvent[]): void {
-    if (news.length === 0) return
-    this.#kept.push(...news)
+  #add(batch: readonly DockerEvent[]): void {
+    if (batch.length === 0) return
+    this.#kept.push(...batch)
     this.#kept.splice(0, this.#kept.length - EVENTS_KEPT)
-    for (const listener of this.#listeners) listener(news)
+    for (const listener of this.#listeners) listener(batch)
   }
 }
 
@@ -108,17 +107,17 @@ async function* events(
   history: EventHistory,
   { filters, since = Infinity, until = Infinity, signal }: EventOptions,
 ): AsyncGenerator<string> {
-  const isWanted = (event: DockerEvent): boolean =>
+  const isSelected = (event: DockerEvent): boolean =>
     matches(event, filters) && event.timeNano <= until * 1e6
-  const waiting = history.since(since).filter(isWanted)
+  const queue = history.since(since).filter(isSelected)
   let wake = Promise.withResolvers<void>()
   const ended = new AbortController()
   const end = (): void => {
     ended.abort()
     wake.resolve()
   }
-  const unwatch = history.listen((news) => {
-    waiting.push(...news.filter(isWanted))
+  const unwatch = history.listen((batch) => {
+    queue.push(...batch.filter(isSelected))
     wake.resolve()
   })
   const timer =
@@ -127,10 +126,10 @@ async function* events(
   if (signal.aborted) end()
   try {
     for (;;) {
-      if (waiting.length > EVENTS_WAITING_MAX) {
+      if (queue.length > QUEUED_EVENTS_MAX) {
         throw new SwarmError('RESOURCE_EXHAUSTED', 'events: the client reads too slowly')
       }
-      for (const event of waiting.splice(0)) yield `${JSON.stringify(event)}\n`
+      for (const event of queue.splice(0)) yield `${JSON.stringify(event)}\n`
       if (ended.signal.aborted) return
       await wake.promise
       wake = Promise.withResolvers<void>()

@@ -1,7 +1,7 @@
 /**
- * `GET /info`. The docker CLI takes from it whether this node is a manager
- * (`Swarm.ControlAvailable`), which node it is (`Swarm.NodeID`), and prints the rest. Source:
- * `npm run compare`: 001, 201.
+ * Builds the response of `GET /info`. The docker CLI uses it to learn whether this node is a
+ * manager (`Swarm.ControlAvailable`) and which node it is (`Swarm.NodeID`), and prints the rest.
+ * Source: `npm run compare`: 001, 201.
  */
 import { existsSync, readFileSync } from 'node:fs'
 import { release } from 'node:os'
@@ -18,10 +18,9 @@ import { LOCKED_TEXT } from '../http/status.ts'
 import { DOCKER_VERSION, fieldsUntil } from '../http/version.ts'
 import { PLUGINS } from './plugins.ts'
 
-/** The whole answer. */
 export function infoJson(
   components: ApiComponents,
-  asked: { readonly imageCount: number; readonly apiVersion: string },
+  options: { readonly imageCount: number; readonly apiVersion: string },
 ): object {
   const description = components.describe()
   const containers = components.containerCounts()
@@ -31,7 +30,7 @@ export function infoJson(
     ContainersRunning: containers.running,
     ContainersPaused: 0,
     ContainersStopped: containers.total - containers.running,
-    Images: asked.imageCount,
+    Images: options.imageCount,
     Driver: 'overlay',
     DriverStatus: [
       ['Executor', executorText(description.executor)],
@@ -41,10 +40,10 @@ export function infoJson(
       ...keeperStatus(components),
       ...registryStatus(components),
       ...imageRates(components),
-      ...(components.callers === undefined ? [['Socket', SOCKET_ALONE]] : []),
+      ...(components.callers === undefined ? [['Socket', NO_ACCESS_CONTROL_TEXT]] : []),
     ],
     Plugins: { ...PLUGINS, Authorization: null },
-    ...hostFacts(components, asked.apiVersion),
+    ...hostFacts(components, options.apiVersion),
     NCPU: Math.round(description.resources.nanoCpus / 1e9),
     MemTotal: description.resources.memoryBytes,
     Name: description.hostname,
@@ -81,9 +80,10 @@ function imageRates({ imageRates: rates = [] }: ApiComponents): readonly string[
   return rates.length === 0 ? [] : [['Image Rate', rates.join(', ')]]
 }
 
-const SOCKET_ALONE = 'whoever can connect may change everything: the netlink addon is not built'
+const NO_ACCESS_CONTROL_TEXT =
+  'anyone who can connect has full access: the netlink addon is not built'
 
-/** Values that are the same for every Skein node, and facts about the host. */
+/** Returns facts about the host, and values that are the same on every Skein node. */
 function hostFacts(components: ApiComponents, apiVersion: string): object {
   const cgroupVersion = existsSync('/sys/fs/cgroup/cgroup.controllers') ? '2' : '1'
   const hasOldLimits = cgroupVersion === '1'
@@ -100,15 +100,15 @@ function hostFacts(components: ApiComponents, apiVersion: string): object {
     OomKillDisable: hasOldLimits,
     KernelMemoryTCP: hasOldLimits,
     ...fieldsUntil('1.42', apiVersion, { KernelMemory: hasOldLimits }),
-    // Clients warn where this is false, though no network here needs it.
+    // Clients print a warning if these are false, although no Skein network needs them.
     ...fieldsUntil('1.50', apiVersion, { BridgeNfIptables: true, BridgeNfIp6tables: true }),
     SystemTime: wallTimeText(components.clock.wallMs()),
     LoggingDriver: 'json-file',
     CgroupDriver: 'cgroupfs',
     CgroupVersion: cgroupVersion,
     KernelVersion: release(),
-    OperatingSystem: releaseFact('PRETTY_NAME') ?? 'Linux',
-    OSVersion: releaseFact('VERSION_ID') ?? '',
+    OperatingSystem: osReleaseField('PRETTY_NAME') ?? 'Linux',
+    OSVersion: osReleaseField('VERSION_ID') ?? '',
     IndexServerAddress: 'https://index.docker.io/v1/',
     RegistryConfig: registryConfig(components, apiVersion),
     GenericResources: null,
@@ -128,14 +128,14 @@ function hostFacts(components: ApiComponents, apiVersion: string): object {
   }
 }
 
-/** What os-release(5) says under this name. */
-function releaseFact(name: string): string | undefined {
+/** Reads a field from os-release(5). */
+function osReleaseField(name: string): string | undefined {
   if (!existsSync('/etc/os-release')) return undefined
   const text = readFileSync('/etc/os-release', 'utf8')
   return new RegExp(`^${name}="?([^"\n]*)"?$`, 'm').exec(text)?.[1]
 }
 
-/** Registries that may be asked without encryption, and those that are asked before Docker Hub. */
+/** Lists the registries that may be used without TLS, and the mirrors of Docker Hub. */
 function registryConfig({ registryMirrors = [] }: ApiComponents, apiVersion: string): object {
   const hub = { Name: 'docker.io', Mirrors: registryMirrors, Secure: true, Official: true }
   const noForeignLayers = {
@@ -152,21 +152,21 @@ function registryConfig({ registryMirrors = [] }: ApiComponents, apiVersion: str
 
 const APPARMOR = '/sys/module/apparmor/parameters/enabled'
 
-/** What holds the programs of containers; the others have nothing of it. */
+/** Lists the security features that confine containers. Other isolation levels have none. */
 function securityOptions({ executor }: NodeDescription): readonly string[] {
   if (executor.isolation !== 'container') return []
   const hasAppArmor = existsSync(APPARMOR) && readFileSync(APPARMOR, 'utf8').startsWith('Y')
   return [...(hasAppArmor ? ['name=apparmor'] : []), 'name=seccomp,profile=default']
 }
 
-/** In dockerd's words. */
+/** The same text as dockerd's. */
 const TWO_MANAGERS = `WARNING: Running Swarm in a two-manager configuration. \
 This configuration provides
          no fault tolerance, and poses a high risk to lose control over the cluster.
          Refer to https://docs.docker.com/engine/swarm/admin_guide/ to configure the
          Swarm for fault-tolerance.`
 
-/** `Swarm`: state, and what only managers show. */
+/** Builds the `Swarm` section: the node's state and, on managers, cluster details. */
 function swarmInfo(components: ApiComponents): object {
   const status = components.swarm.status()
   const managers = status.remoteManagers.map((manager) => ({
@@ -206,16 +206,16 @@ function executorText({ name, isolation }: NodeDescription['executor']): string 
   return name === isolation ? name : `${name} (${isolation})`
 }
 
-function faultyLinks(components: ApiComponents): readonly string[] {
+function linkWarnings(components: ApiComponents): readonly string[] {
   const { swarm } = components
   const nodes = components.context()?.store.list('nodes') ?? []
   return nodes.flatMap(({ id, description }) => {
-    const fault = linkProblem(swarm.linkState?.(id))
-    return fault === undefined ? [] : [`node ${description.hostname} ${fault}`]
+    const problem = linkProblem(swarm.linkState?.(id))
+    return problem === undefined ? [] : [`node ${description.hostname} ${problem}`]
   })
 }
 
-/** Settings of the swarm that are taken, since they harm nobody, and have no effect. */
+/** Warns about swarm settings that are accepted because they are harmless, but have no effect. */
 function settingWarnings({
   CAConfig,
   Raft,
@@ -230,7 +230,7 @@ function settingWarnings({
     ...(kept <= 1 ? [] : [`--max-snapshots ${kept} has no effect: one old snapshot is kept`]),
     ...(ElectionTick === 10 && HeartbeatTick === 1
       ? []
-      : ['ElectionTick and HeartbeatTick have no effect: managers keep their own time']),
+      : ['ElectionTick and HeartbeatTick have no effect: managers use their own timing']),
     ...logWarnings(TaskDefaults?.LogDriver).map((text) => `the swarm's default ${text}`),
   ]
 }
@@ -239,15 +239,15 @@ function warnings(components: ApiComponents): string[] | null {
   const { executor } = components.describe()
   const { controlAvailable } = components.swarm.status()
   const store = controlAvailable ? components.context()?.store : undefined
-  const refuses = taskRestriction(executor)
-  const isWeak = refuses === undefined && executor.name === 'process'
+  const restriction = taskRestriction(executor)
+  const isWeak = restriction === undefined && executor.name === 'process'
   const found = [
-    ...(refuses === undefined ? [] : [`this node ${refuses}`]),
+    ...(restriction === undefined ? [] : [`this node ${restriction}`]),
     ...(isWeak ? [`tasks run as plain processes on this host: ${executor.reason}`] : []),
-    ...faultyLinks(components),
+    ...linkWarnings(components),
     ...(store === undefined ? [] : lastCopyWarnings(store)),
     ...settingWarnings(store?.cluster()?.spec ?? {}),
-    ...(components.networkFaults?.() ?? []).map((fault) => `network: ${fault}`),
+    ...(components.networkFaults?.() ?? []).map((problem) => `network: ${problem}`),
   ].map((text) => `WARNING: ${text}`)
   const all = [
     ...(store !== undefined && countManagers(store) === 2 ? [TWO_MANAGERS] : []),

@@ -1,4 +1,4 @@
-/** Drivers that every node has, as `info` and the description of a node list them. */
+/** The drivers that every node has, as listed by `info` and in the node description. */
 
 export const PLUGINS: Readonly<Record<string, readonly string[]>> = {
   Log: ['json-file', 'local'],

@@ -1,4 +1,4 @@
-/** `_ping`, `version`, `info`: what every client asks first. */
+/** `_ping`, `version` and `info`: the first requests that clients make. */
 import { infoJson } from './info-json.ts'
 import { versionJson } from './version-json.ts'
 import type { ApiComponents } from '../ports.ts'
@@ -7,7 +7,6 @@ import type { Reply } from '../http/reply.ts'
 import { route } from '../http/router.ts'
 import type { Route } from '../http/router.ts'
 
-/** Routes of the daemon itself. */
 export function systemRoutes(components: ApiComponents): readonly Route[] {
   return [
     route('GET', '/_ping', 'look', () => ping(components)),

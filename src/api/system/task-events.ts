@@ -1,4 +1,4 @@
-/** Events of the containers of this node's tasks, made of what the node reported to the swarm. */
+/** Derives events for this node's task containers from the status that it reported to the swarm. */
 import type { ContainerEvent } from '../../runtime/standalone-container.ts'
 import { isTerminal } from '../../store/tables/tasks.ts'
 import type { Task } from '../../store/tables/tasks.ts'
@@ -6,7 +6,7 @@ import type { Change } from '../../store/view.ts'
 import { containerLabels } from '../containers/container-filters.ts'
 import { taskName } from '../lookup.ts'
 
-/** What a change says about a container of the node `nodeId`. */
+/** Returns the container events that a change implies on the node `nodeId`. */
 export function taskEvents(change: Change, nodeId: string | undefined): readonly ContainerEvent[] {
   if (change.table !== 'tasks') return []
   const task = change.after ?? change.before
@@ -15,9 +15,9 @@ export function taskEvents(change: Change, nodeId: string | undefined): readonly
   const { id, exitCode } = container
   const { Image: image } = task.spec.ContainerSpec
   const attributes = { ...containerLabels(task), image, name: taskName(task) }
-  const known = pastOf(change.before)
-  const past = change.after === undefined ? ['die', 'destroy'] : pastOf(task)
-  return past
+  const known = impliedActions(change.before)
+  const actions = change.after === undefined ? ['die', 'destroy'] : impliedActions(task)
+  return actions
     .filter((action) => !known.includes(action))
     .map((action) => {
       const end = action === 'die' && exitCode !== undefined && { exitCode: String(exitCode) }
@@ -25,8 +25,8 @@ export function taskEvents(change: Change, nodeId: string | undefined): readonly
     })
 }
 
-/** What must have happened to a task's container for it to be as it is. */
-function pastOf(task: Task | undefined): readonly string[] {
+/** Returns the actions that must have occurred for a task's container to reach its state. */
+function impliedActions(task: Task | undefined): readonly string[] {
   if (task?.status.container === undefined) return []
   const { state, health = 'starting' } = task.status
   if (isTerminal(state)) return ['create', 'start', 'die']

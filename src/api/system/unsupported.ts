@@ -1,6 +1,6 @@
 /**
- * Parts of Docker's API that Skein does not have: answered with 501 and an explanation, so that
- * they are not taken for a mistyped path (404 `page not found`).
+ * Parts of Docker's API that Skein does not implement. They return 501 with an explanation, so that
+ * they are not mistaken for a mistyped path (404 `page not found`).
  */
 import { SwarmError } from '../../base/errors.ts'
 import { json } from '../http/reply.ts'
@@ -11,32 +11,32 @@ import type { Route } from '../http/router.ts'
 
 const METHODS = ['GET', 'POST', 'PUT', 'DELETE'] as const
 
-/** First segments of Docker's API. */
+/** The first path segments of Docker's API. */
 const AREAS =
   'auth build commit containers distribution exec grpc images networks plugins ' +
   'services session system volumes'
 
 const BUILD_ADVICE =
-  'Skein builds no images: build with Docker, Podman or Buildah elsewhere, then bring the image ' +
+  'Skein does not build images: build with Docker, Podman or Buildah, then bring the image ' +
   'here with "docker save IMAGE | skein image load", or push it to a registry'
 
-/** What to do instead, by path. BuildKit's clients begin with `/session` or `/grpc`. */
+/** Advice by path. BuildKit clients start with `/session` or `/grpc`. */
 const ADVICE: Readonly<Record<string, string>> = {
   '/build': BUILD_ADVICE,
   '/session': BUILD_ADVICE,
   '/grpc': BUILD_ADVICE,
   '/commit':
-    'Skein does not commit containers: to make an image of the files of one, use ' +
+    "Skein does not commit containers: to create an image from a container's files, use " +
     '"docker export CONTAINER | docker import - IMAGE"',
 }
 
-/** Routes that match after all others. */
+/** Fallback routes, which must come after all others. */
 export function unsupportedRoutes(): readonly Route[] {
   return [
     // `docker inspect` without a type tries each kind of object while the answer is "not found".
     route('GET', '/plugins/{name*}/json', 'look', pluginNotFound),
     route('DELETE', '/plugins/{name*}', 'change', pluginNotFound),
-    // A node has no plugins and no build cache; `docker system prune` would fail on a refusal.
+    // A node has no plugins or build cache, but an error would make `docker system prune` fail.
     route('GET', '/plugins', 'look', () => json([])),
     route('POST', '/build/prune', 'change', () => json({ CachesDeleted: null, SpaceReclaimed: 0 })),
     ...unsupportedAreas(),

@@ -1,9 +1,9 @@
-/** `GET /version`. Source: `npm run compare`, 000. */
+/** Builds the response of `GET /version`. Source: `npm run compare`, 000. */
 import { release } from 'node:os'
 import type { NodeDescription } from '../../store/tables/nodes.ts'
 import { API_VERSION_MAX, API_VERSION_MIN, DOCKER_VERSION } from '../http/version.ts'
 
-/** Go's name of an architecture, which images and `docker version` use. */
+/** Returns Go's name for an architecture, which images and `docker version` use. */
 export function goArchitecture(architecture: string): string {
   switch (architecture) {
     case 'x86_64':
@@ -20,7 +20,10 @@ export function goArchitecture(architecture: string): string {
   }
 }
 
-/** Skein has no Go and no build: those members are empty, or name Node's version. */
+/**
+ * Skein has no build step and is not written in Go, so those fields are empty or show Node's
+ * version.
+ */
 export function versionJson(description: NodeDescription): object {
   const common = {
     ApiVersion: API_VERSION_MAX,

@@ -1,8 +1,8 @@
-/** For tests: one HTTP request over a unix socket. */
+/** A minimal HTTP client for tests, over a Unix socket. */
 import { request as httpRequest } from 'node:http'
 import type { IncomingHttpHeaders, IncomingMessage } from 'node:http'
 
-/** A request; a text body goes as it is, anything else as JSON. */
+/** A string body is sent as is; any other body is sent as JSON. */
 interface TestRequest {
   readonly method?: string
   readonly path: string
@@ -11,17 +11,16 @@ interface TestRequest {
   readonly signal?: AbortSignal
 }
 
-/** A whole answer. */
-export interface TestAnswer {
+/** A complete response. */
+export interface TestResponse {
   readonly status: number
   readonly headers: IncomingHttpHeaders
   readonly text: string
-  /** The body as JSON. */
   json(): unknown
 }
 
-/** Sends and reads everything. */
-export async function send(socketPath: string, request: TestRequest): Promise<TestAnswer> {
+/** Sends a request and reads the whole response. */
+export async function send(socketPath: string, request: TestRequest): Promise<TestResponse> {
   const message = await open(socketPath, request)
   let text = ''
   for await (const chunk of message.setEncoding('utf8') as AsyncIterable<string>) text += chunk
@@ -33,7 +32,7 @@ export async function send(socketPath: string, request: TestRequest): Promise<Te
   }
 }
 
-/** Sends and returns the answer as a stream. */
+/** Sends a request and returns the response as a stream. */
 export function open(socketPath: string, request: TestRequest): Promise<IncomingMessage> {
   return new Promise((resolve, reject) => {
     const { body, signal } = request

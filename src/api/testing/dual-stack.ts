@@ -1,8 +1,8 @@
-/** A service on two networks, one of them with IPv6, as the allocator writes it. */
+/** A fixture with a service on two networks, one of them dual-stack, as the allocator writes it. */
 import { serviceDraft, serviceSpec, taskDraft } from '../../store/testing/fixtures.ts'
 import type { LocalSwarm } from './fixture.ts'
 
-/** Makes networks `six` and `four`, service `web` and its task `dual-task`. */
+/** Creates the networks `six` and `four`, the service `web` and its task `dual-task`. */
 export async function makeDualStack(swarm: LocalSwarm): Promise<void> {
   const { proposer } = swarm
   const ids = ['six', 'four'] as const

@@ -3,7 +3,7 @@ import { once } from 'node:events'
 import { startFixture } from './fixture.ts'
 import type { ApiFixture } from './fixture.ts'
 import { send } from './client.ts'
-import type { TestAnswer } from './client.ts'
+import type { TestResponse } from './client.ts'
 
 /** Longest wait for something that should happen at once, in milliseconds. */
 const DEADLINE_MS = 5000
@@ -16,7 +16,7 @@ export async function manager(): Promise<ApiFixture> {
 }
 
 /** Asks for a service of `web:1`. */
-export function createService(fixture: ApiFixture, spec: object): Promise<TestAnswer> {
+export function createService(fixture: ApiFixture, spec: object): Promise<TestResponse> {
   const template = { ContainerSpec: { Image: 'web:1' } }
   const body = { TaskTemplate: template, ...spec }
   return send(fixture.socketPath, { method: 'POST', path: '/services/create', body })
