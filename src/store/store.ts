@@ -28,7 +28,7 @@ import type { Change, Commit, StoreView } from './view.ts'
 /** Everything that a snapshot holds, captured at one index. */
 export interface StoreImage {
   readonly index: number
-  /** In the order of the store's tables. */
+  /** The objects of each table, in the order of the store's tables. */
   readonly tables: ReadonlyMap<TableName, readonly AnyObject[]>
   /** Oldest first. */
   readonly requests: readonly (readonly [string, TransactionResult])[]

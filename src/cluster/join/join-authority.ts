@@ -36,7 +36,7 @@ export interface Admission {
 }
 
 /** The details that a joining node sends about itself. */
-export interface JoinerDetails {
+export interface JoinDetails {
   readonly addresses: readonly string[]
   readonly advertiseHost: string
   readonly availability: 'active' | 'pause' | 'drain'
@@ -73,10 +73,10 @@ export function joinAuthority(components: Components, nodeId: string): JoinAutho
       const { workerSecret, managerSecret, once } = keys.secrets(store)
       return { worker: workerSecret, manager: managerSecret, once }
     },
-    admit: (joiner) =>
+    admit: (joining) =>
       admit(
         { ...components, proposer: onBehalf(components.proposer, JOIN_REQUESTER, nodeId) },
-        joiner,
+        joining,
       ),
   }
 }
@@ -85,56 +85,56 @@ function certifiedNodeIds(store: StoreView): readonly string[] {
   return store.list('nodes').flatMap(({ id, certificate }) => (certificate === undefined ? [] : id))
 }
 
-async function admit(components: Components, joiner: Joiner): Promise<Admission> {
+async function admit(components: Components, joining: Joiner): Promise<Admission> {
   const { store, keys } = components
-  assertCanReadLog(store, joiner.details as JoinerDetails)
-  await recordJoiner(components, joiner)
+  assertCanReadLog(store, joining.details as JoinDetails)
+  await recordJoin(components, joining)
   const { id, rootPublicKey } = currentCluster(store)
   const base = {
     clusterId: id,
     rootPublicKey,
     members: membersOf(store),
-    role: joiner.role,
+    role: joining.role,
     format: formatOf(store),
     admission: { index: store.index, managers: certifiedNodeIds(store) },
   }
-  if (joiner.role === 'worker') return base
+  if (joining.role === 'worker') return base
   const dataKey = dataKeyForNewManager(store, keys)
   return { ...base, ...withoutUndefined({ dataKey }) }
 }
 
 /** Writes the node record and consumes the one-time token in a single transaction. */
-async function recordJoiner(components: Components, joiner: Joiner): Promise<void> {
+async function recordJoin(components: Components, joining: Joiner): Promise<void> {
   const { store, proposer } = components
   await proposeContended(
     proposer,
-    () => [...recordActions(components, joiner), ...tokenUseActions(components, joiner)],
-    (error) => isOutOfSequence(error) || recordChanged(error, store, joiner),
+    () => [...recordActions(components, joining), ...tokenUseActions(components, joining)],
+    (error) => isOutOfSequence(error) || recordChanged(error, store, joining),
   )
 }
 
-function recordActions({ store, keys }: Components, joiner: Joiner): readonly Action[] {
-  const details = joiner.details as JoinerDetails
-  const existing = store.get('nodes', joiner.nodeId)
+function recordActions({ store, keys }: Components, joining: Joiner): readonly Action[] {
+  const details = joining.details as JoinDetails
+  const existing = store.get('nodes', joining.nodeId)
   if (existing === undefined) {
-    const object = buildNode(joiner, details)
-    const keyed = joiner.role === 'manager' ? keys.grantDataKey(store, object) : []
-    return [{ type: 'create', table: 'nodes', object }, ...keyed]
+    const object = buildNode(joining, details)
+    const keyActions = joining.role === 'manager' ? keys.grantDataKey(store, object) : []
+    return [{ type: 'create', table: 'nodes', object }, ...keyActions]
   }
-  if (existing.spec.Role !== joiner.role) {
-    const problem = `node ${joiner.nodeId}: is already a member, as ${existing.spec.Role}`
+  if (existing.spec.Role !== joining.role) {
+    const problem = `node ${joining.nodeId}: is already a member, as ${existing.spec.Role}`
     throw new SwarmError('ALREADY_EXISTS', `${problem}; promote or demote it instead`)
   }
   const { addresses, advertiseHost, description } = details
-  return [{ type: 'observeNode', id: joiner.nodeId, addresses, advertiseHost, description }]
+  return [{ type: 'observeNode', id: joining.nodeId, addresses, advertiseHost, description }]
 }
 
 /**
  * A member may rejoin with the one-time token that it used. A removed node may not, because the
  * token has already admitted it once.
  */
-function tokenUseActions({ store, keys }: Components, joiner: Joiner): readonly Action[] {
-  const { once, nodeId, peerId } = joiner
+function tokenUseActions({ store, keys }: Components, joining: Joiner): readonly Action[] {
+  const { once, nodeId, peerId } = joining
   if (once === undefined) return []
   const isMember = store.get('nodes', nodeId) !== undefined
   if (isMember && isUsedBy(keys.secrets(store).once, once, peerId)) return []
@@ -157,7 +157,7 @@ export function buildNode(
     readonly peerId: string
     readonly role: 'manager' | 'worker'
   },
-  details: JoinerDetails,
+  details: JoinDetails,
 ): Draft<Node> {
   return {
     id: identity.nodeId,

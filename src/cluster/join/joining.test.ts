@@ -86,7 +86,8 @@ class TestCluster implements Proposer {
   }
 
   usedBy(secret: string): string | undefined {
-    return this.keys.secrets(this.store).once.find((each) => each.secret === secret)?.usedBy
+    return this.keys.secrets(this.store).once.find((candidate) => candidate.secret === secret)
+      ?.usedBy
   }
 
   admit(node: Joiner): Promise<Admission> {
@@ -94,7 +95,7 @@ class TestCluster implements Proposer {
   }
 }
 
-function joiner(role: JoinRole, once?: string, addresses = ['/ip4/127.0.0.1/tcp/1']): Joiner {
+function newNode(role: JoinRole, once?: string, addresses = ['/ip4/127.0.0.1/tcp/1']): Joiner {
   const { nodeId, peerId } = nodeKey(systemRandom.bytes(32))
   const { description, advertiseHost } = nodeDraft(nodeId)
   const details = { addresses, advertiseHost, availability: 'active', description }
@@ -155,23 +156,23 @@ test('rotation changes one role’s token, keeps the root, and revokes its one-t
   const before = keys.tokens(store)
   const [worker, manager] = [cluster.onceSecret('worker'), cluster.onceSecret('manager')]
   const used = cluster.onceSecret('worker')
-  await cluster.admit(joiner('worker', used))
+  await cluster.admit(newNode('worker', used))
   cluster.apply([keys.rotateTokens(store, { worker: true, manager: false })])
   const after = keys.tokens(store)
   t.not(after.worker, before.worker)
   t.is(after.manager, before.manager)
   const remaining = keys.secrets(store).once.map(({ secret }) => secret)
   t.deepEqual(remaining, [manager, used])
-  await t.throwsAsync(cluster.admit(joiner('worker', worker)), { message: /was rotated/ })
+  await t.throwsAsync(cluster.admit(newNode('worker', worker)), { message: /was rotated/ })
   t.is(store.list('nodes').length, 2)
 })
 
 test('a worker gets no data key, a manager does', async (t) => {
   const cluster = await TestCluster.create(t.teardown)
-  const worker = await cluster.admit(joiner('worker'))
+  const worker = await cluster.admit(newNode('worker'))
   t.is(worker.dataKey, undefined)
   t.is(worker.members.length, 2)
-  const manager = await cluster.admit(joiner('manager'))
+  const manager = await cluster.admit(newNode('manager'))
   t.deepEqual(manager.dataKey, cluster.keys.dataKey(cluster.store))
   t.is(manager.members.length, 3)
 })
@@ -179,11 +180,11 @@ test('a worker gets no data key, a manager does', async (t) => {
 test('a one-time token admits one node, and a second attempt changes nothing', async (t) => {
   const cluster = await TestCluster.create(t.teardown)
   const secret = cluster.onceSecret('worker')
-  const first = joiner('worker', secret)
+  const first = newNode('worker', secret)
   t.is((await cluster.admit(first)).role, 'worker')
   t.is(cluster.usedBy(secret), first.peerId)
   const { index } = cluster.store
-  await t.throwsAsync(cluster.admit(joiner('worker', secret)), USED)
+  await t.throwsAsync(cluster.admit(newNode('worker', secret)), USED)
   t.is(cluster.store.index, index)
   t.is(cluster.store.list('nodes').length, 2)
 })
@@ -191,7 +192,7 @@ test('a one-time token admits one node, and a second attempt changes nothing', a
 test('a node whose reply was lost is admitted again with its current addresses', async (t) => {
   const cluster = await TestCluster.create(t.teardown)
   const secret = cluster.onceSecret('manager')
-  const first = joiner('manager', secret)
+  const first = newNode('manager', secret)
   const once = await cluster.admit(first)
   const details = { ...(first.details as object), addresses: ['/ip4/127.0.0.2/tcp/2'] }
   const again = await cluster.admit({ ...first, details })
@@ -202,7 +203,7 @@ test('a node whose reply was lost is admitted again with its current addresses',
 
 test('a removed node cannot rejoin with its one-time token', async (t) => {
   const cluster = await TestCluster.create(t.teardown)
-  const first = joiner('worker', cluster.onceSecret('worker'))
+  const first = newNode('worker', cluster.onceSecret('worker'))
   await cluster.admit(first)
   cluster.apply([{ type: 'remove', table: 'nodes', id: first.nodeId }])
   await t.throwsAsync(cluster.admit(first), USED)
@@ -212,9 +213,9 @@ test('a removed node cannot rejoin with its one-time token', async (t) => {
 test('of two nodes that race with one token exactly one is admitted', async (t) => {
   const cluster = await TestCluster.create(t.teardown)
   const secret = cluster.onceSecret('worker')
-  const rivals = Array.from({ length: 5 }, () => joiner('worker', secret))
-  const outcomes = await Promise.allSettled(rivals.map((each) => cluster.admit(each)))
-  const rejected = outcomes.filter((each) => each.status === 'rejected')
+  const rivals = Array.from({ length: 5 }, () => newNode('worker', secret))
+  const outcomes = await Promise.allSettled(rivals.map((candidate) => cluster.admit(candidate)))
+  const rejected = outcomes.filter((candidate) => candidate.status === 'rejected')
   t.is(rejected.length, 4)
   for (const { reason } of rejected) t.is((reason as Error).message, USED.message)
   t.is(cluster.store.list('nodes').length, 2)
@@ -222,10 +223,10 @@ test('of two nodes that race with one token exactly one is admitted', async (t) 
 
 test('concurrent joins with different one-time tokens all succeed', async (t) => {
   const cluster = await TestCluster.create(t.teardown)
-  const joiners = Array.from({ length: 9 }, () => joiner('worker', cluster.onceSecret('worker')))
-  await Promise.all(joiners.map((each) => cluster.admit(each)))
+  const nodes = Array.from({ length: 9 }, () => newNode('worker', cluster.onceSecret('worker')))
+  await Promise.all(nodes.map((candidate) => cluster.admit(candidate)))
   t.is(cluster.store.list('nodes').length, 10)
-  for (const { once = '', peerId } of joiners) t.is(cluster.usedBy(once), peerId)
+  for (const { once = '', peerId } of nodes) t.is(cluster.usedBy(once), peerId)
 })
 
 test('a rotation between proof and admission revokes the token', async (t) => {
@@ -235,13 +236,13 @@ test('a rotation between proof and admission revokes the token', async (t) => {
     cluster.beforePropose = () => {}
     cluster.apply([cluster.keys.rotateTokens(cluster.store, { worker: true, manager: false })])
   }
-  await t.throwsAsync(cluster.admit(joiner('worker', secret)), { code: 'UNAUTHENTICATED' })
+  await t.throwsAsync(cluster.admit(newNode('worker', secret)), { code: 'UNAUTHENTICATED' })
   t.is(cluster.store.list('nodes').length, 1)
 })
 
 test('a member that rejoins with another role is rejected, and the token stays unused', async (t) => {
   const cluster = await TestCluster.create(t.teardown)
-  const first = joiner('worker')
+  const first = newNode('worker')
   await cluster.admit(first)
   const secret = cluster.onceSecret('manager')
   const again = cluster.admit({ ...first, role: 'manager', once: secret })
@@ -251,20 +252,20 @@ test('a member that rejoins with another role is rejected, and the token stays u
 
 test('concurrent joins by the same node create one member', async (t) => {
   const cluster = await TestCluster.create(t.teardown)
-  const each = joiner('worker')
-  await Promise.all([cluster.admit(each), cluster.admit(each)])
+  const candidate = newNode('worker')
+  await Promise.all([cluster.admit(candidate), cluster.admit(candidate)])
   t.is(cluster.store.list('nodes').length, 2)
 })
 
 test('a node that is removed while it rejoins is admitted again', async (t) => {
   const cluster = await TestCluster.create(t.teardown)
-  const each = joiner('worker')
-  await cluster.admit(each)
+  const candidate = newNode('worker')
+  await cluster.admit(candidate)
   cluster.beforePropose = () => {
     cluster.beforePropose = () => {}
-    cluster.apply([{ type: 'remove', table: 'nodes', id: each.nodeId }])
+    cluster.apply([{ type: 'remove', table: 'nodes', id: candidate.nodeId }])
   }
-  await cluster.admit(each)
+  await cluster.admit(candidate)
   t.is(cluster.store.list('nodes').length, 2)
 })
 

@@ -20,7 +20,7 @@ import { interfaceOf, nodeAddresses, publishedAddresses } from '../discovery/adv
 import type { NodeAddresses } from '../discovery/advertise.ts'
 import { FORMAT_FIRST, FORMAT_NEWEST } from '../../store/format.ts'
 import { ClusterKeys } from '../keys/cluster-keys.ts'
-import type { Admission, JoinerDetails } from './join-authority.ts'
+import type { Admission, JoinDetails } from './join-authority.ts'
 import { SwarmMember } from '../member.ts'
 import type { MemberComponents } from '../member.ts'
 import type { AddressOptions, MembershipRecord } from '../membership-file.ts'
@@ -185,10 +185,7 @@ function addressFields(
 }
 
 /** Returns the details that this node sends about itself when it becomes a member. */
-export function ownDetails(
-  start: Start,
-  availability: JoinerDetails['availability'],
-): JoinerDetails {
+export function ownDetails(start: Start, availability: JoinDetails['availability']): JoinDetails {
   return {
     ...publishedAddresses(start.addresses, start.addresses.advertised.host),
     availability,

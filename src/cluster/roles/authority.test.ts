@@ -76,7 +76,7 @@ async function isHarmless(swarm: MixedSwarm, from: string): Promise<boolean> {
     }
   }
   await swarm.clock.advance(5_000)
-  const terms = nodes.map((place) => place.raft?.term)
+  const terms = nodes.map((node) => node.raft?.term)
   return swarm.leader?.id === before.id && terms.every((term) => term === before.term)
 }
 
@@ -133,12 +133,12 @@ test('nodes that were down during a promotion follow the new manager', async (t)
 
 test('a demoted manager is rejected even if it presents its old certificate', async (t) => {
   const swarm = await startUpgraded(3, 1)
-  const place = swarm.node('n3')
-  const oldCertificate = place.machine.store.get('nodes', 'n3')?.certificate
+  const node = swarm.node('n3')
+  const oldCertificate = node.machine.store.get('nodes', 'n3')?.certificate
   await makeLeader(swarm, 'n1')
   await swarm.demote('n3')
   await swarm.clock.advance(1_000)
-  place.handlers.set('cluster.certificate', () =>
+  node.handlers.set('cluster.certificate', () =>
     Promise.resolve({ certificate: oldCertificate, roots: [] }),
   )
   t.true(await isHarmless(swarm, 'n3'))

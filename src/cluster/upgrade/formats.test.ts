@@ -114,14 +114,14 @@ async function applyEvent(swarm: MixedSwarm, event: Event, serial: number): Prom
   switch (event.type) {
     case 'upgrade':
     case 'restart': {
-      const { id, format } = defined(nodes[event.node], 'place')
+      const { id, format } = defined(nodes[event.node], 'node')
       await swarm.down(id)
       await swarm.clock.advance(serial % 2 === 0 ? 50 : 3_000)
       await swarm.up(id, event.type === 'upgrade' ? NEW : format)
       return
     }
     case 'isolate': {
-      const { id } = defined(nodes[event.node], 'place')
+      const { id } = defined(nodes[event.node], 'node')
       network.cut(
         [id],
         nodes.flatMap((member) => (member.id === id ? [] : member.id)),
