@@ -28,12 +28,12 @@ interface Actor {
 }
 
 const ROWS: readonly (readonly [string, (actor: Actor) => Promise<boolean>])[] = [
-  ['names, images, settings and configs of services', (actor) => actor.reads(LABEL)],
-  ['environments and secrets of services that run elsewhere', (actor) => actor.reads(PASSWORD)],
-  ['join tokens', (actor) => actor.joinTokens()],
-  ['change services', (actor) => actor.changesServices()],
-  ["say what an image's name means", (actor) => actor.namesImages()],
-  ['make a node a manager', (actor) => actor.promotes()],
+  ['Read the names, images, settings and configs of services', (actor) => actor.reads(LABEL)],
+  ['Read the environment and secrets of services on other nodes', (actor) => actor.reads(PASSWORD)],
+  ['Read join tokens', (actor) => actor.joinTokens()],
+  ['Change services', (actor) => actor.changesServices()],
+  ['Change which image a tag refers to', (actor) => actor.namesImages()],
+  ['Promote a node to manager', (actor) => actor.promotes()],
 ]
 
 /** Whoever has a node, with its client and its disk. */
@@ -163,7 +163,7 @@ async function asNobody(...words: readonly string[]): Promise<string> {
 /** The documented table: its columns, and each row's cells. */
 function documented(): { readonly columns: string[]; readonly rows: Map<string, string[]> } {
   const text = readFileSync(join(import.meta.dirname, '../../docs/reference/security.md'), 'utf8')
-  const table = text.slice(text.indexOf('| | stranger')).split('\n\n')[0] ?? ''
+  const table = text.slice(text.indexOf('| Action | Non-member')).split('\n\n')[0] ?? ''
   const [head = [], _line, ...rows] = table.split('\n').map((line) => {
     return line
       .split('|')
@@ -207,14 +207,14 @@ needing('root', 'namespaces').serial('who can read and change what is as documen
 
   const { columns, rows } = documented()
   const actors = new Map<string, Actor>([
-    ['stranger', new NodeActor(stranger, swarm)],
-    ['removed node', new NodeActor(removed, swarm)],
-    ['worker', new NodeActor(worker, swarm)],
-    ['demoted manager', new NodeActor(demoted, swarm)],
-    ['other local user', new UserActor(first)],
-    ['container', new ContainerActor(pid, worker)],
+    ['Non-member', new NodeActor(stranger, swarm)],
+    ['Removed node', new NodeActor(removed, swarm)],
+    ['Worker', new NodeActor(worker, swarm)],
+    ['Demoted manager', new NodeActor(demoted, swarm)],
+    ['Other local user', new UserActor(first)],
+    ['Container', new ContainerActor(pid, worker)],
     // Last: it can change what the others are tried on.
-    ['manager', new NodeActor(second, swarm)],
+    ['Manager', new NodeActor(second, swarm)],
   ])
   t.deepEqual(
     [...rows.keys()],
