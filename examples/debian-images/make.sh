@@ -1,6 +1,6 @@
 #!/bin/bash
-# Makes images of PostgreSQL, Redis, nginx and a Java program from Debian's packages. No registry is asked and no Docker
-# is needed. Users, entry points, volumes and stop signals are as in the images that people usually run.
+# Builds PostgreSQL, Redis, nginx and Java images from Debian packages, without Docker or a registry. Their users,
+# entrypoints, volumes and stop signals match those of the commonly used images.
 set -euo pipefail
 
 usage() {
@@ -8,7 +8,7 @@ usage() {
 Usage: examples/debian-images/make.sh FILE
 
 Writes the images postgres:debian, redis:debian, nginx:debian and java:debian to FILE, for `skein image load --input FILE`.
-Needs root, debootstrap and 2 GB of disk beside FILE.
+Requires root, debootstrap and 2 GB of free space in the directory of FILE.
 TEXT
 }
 
@@ -16,7 +16,7 @@ case ${1:-} in
   --help) usage; exit 0 ;;
   '' | -*) usage >&2; exit 2 ;;
 esac
-[ "$(id -u)" -eq 0 ] || { echo 'this needs root, to install packages in a directory' >&2; exit 1; }
+[ "$(id -u)" -eq 0 ] || { echo 'run this script as root: it installs packages into a chroot' >&2; exit 1; }
 command -v debootstrap >/dev/null || { echo 'debootstrap is missing: apt install debootstrap' >&2; exit 1; }
 
 here=$(cd "$(dirname "$0")" && pwd)
@@ -26,17 +26,17 @@ trap 'rm -rf --one-file-system "$work"' EXIT
 root=$work/root
 mkdir "$work/image"
 
-# Runs in namespaces of its own: mounts and whatever a package starts end with it.
+# This runs in its own namespaces, so its mounts and any processes that packages start go away when it exits.
 install_debian() {
   set -eu
-  # The result is saved to a file: nothing is gained by waiting for the disk after each package.
+  # The directory is temporary, so there is no need to sync after each package.
   export DPKG_FORCE=unsafe-io DEBIAN_FRONTEND=noninteractive
   debootstrap --variant=minbase bookworm "$1"
   mount -t proc proc "$1/proc"
   printf '#!/bin/sh\nexit 101\n' >"$1/usr/sbin/policy-rc.d"
   chmod +x "$1/usr/sbin/policy-rc.d"
   printf 'path-exclude /usr/share/%s/*\n' doc info locale man >"$1/etc/dpkg/dpkg.cfg.d/small"
-  # The entry point makes the database, on the container's volume.
+  # The entrypoint creates the database later, on the container's volume.
   mkdir "$1/etc/postgresql-common"
   echo 'create_main_cluster = false' >"$1/etc/postgresql-common/createcluster.conf"
   chroot "$1" apt-get update
@@ -47,7 +47,7 @@ install_debian() {
   ln -sf /dev/stderr "$1/var/log/nginx/error.log"
 }
 
-echo 'installing Debian with the programs'
+echo 'installing Debian and the packages'
 unshare --mount --pid --fork --kill-child bash -c "$(declare -f install_debian); install_debian \"\$1\"" - "$root" \
   >"$work/log" 2>&1 || { tail "$work/log" >&2; exit 1; }
 
@@ -58,8 +58,9 @@ tar -C "$root" --sort=name -cf "$work/image/debian.tar" .
 debian=$(digest "$work/image/debian.tar")
 manifest=''
 
-# image NAME CONFIG [USER VOLUME]: Debian and a layer with this folder's NAME/* in /usr/local/bin, and an empty
-# directory VOLUME that belongs to USER.
+# Usage: image NAME CONFIG [USER VOLUME]
+# Adds an image with two layers. The first is Debian. The second has the files from NAME/ in /usr/local/bin, and an
+# empty directory VOLUME owned by USER.
 image() {
   files=()
   for file in "$here/$1"/*; do

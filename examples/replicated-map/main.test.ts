@@ -1,4 +1,4 @@
-/** The example does what it says, and ends. */
+/** Runs the example and checks its output. */
 import { execFile } from 'node:child_process'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -22,6 +22,6 @@ test('a replicated map survives the death of its leader', async (t) => {
 })
 
 test('the whole example has under 100 lines', (t) => {
-  const texts = ['main.ts', 'member.ts'].map((name) => readFileSync(at(name), 'utf8'))
-  t.true(texts.join('').trimEnd().split('\n').length < 100)
+  const sources = ['main.ts', 'member.ts'].map((name) => readFileSync(at(name), 'utf8'))
+  t.true(sources.join('').trimEnd().split('\n').length < 100)
 })

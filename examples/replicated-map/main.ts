@@ -1,4 +1,4 @@
-/** `node examples/replicated-map/main.ts`: three members, one of which is killed. */
+/** Starts three members of a replicated map, kills the leader and checks that no write is lost. */
 import { fork, type ChildProcess } from 'node:child_process'
 import { once } from 'node:events'
 import { mkdtemp, rm } from 'node:fs/promises'
@@ -7,24 +7,24 @@ import { setTimeout as sleep } from 'node:timers/promises'
 const host = `127.${process.pid >> 16}.${(process.pid >> 8) & 255}.${process.pid & 255}`
 const addresses = [7301, 7302, 7303].map((port) => `${host}:${port}`)
 const directory = await mkdtemp('/tmp/replicated-map-')
-const signal = AbortSignal.timeout(60_000) // Then whatever still waits fails.
+const signal = AbortSignal.timeout(60_000) // Deadline for the whole run.
 const members = new Map<string, ChildProcess>()
-const say = (text: string): void => void process.stdout.write(`${text}\n`)
+const print = (text: string): void => void process.stdout.write(`${text}\n`)
 
 function start(id: string, how: 'first' | 'again'): void {
   members.set(id, fork(`${import.meta.dirname}/member.ts`, [id, directory, how, ...addresses]))
 }
 
-async function ask(member: ChildProcess, ...question: string[]): Promise<unknown> {
-  member.send(question)
+async function request(member: ChildProcess, ...message: string[]): Promise<unknown> {
+  member.send(message)
   return (await once(member, 'message', { signal }))[0]
 }
 
-/** Tries one member after the other until the one that leads has done it. */
+/** Tries each member in turn until the leader accepts the write. Returns the leader's ID. */
 async function set(key: string, value: string): Promise<string> {
   for (const [id, member] of members) {
-    if ((await ask(member, key, value)) !== value) continue
-    say(`${id} leads and sets ${key} = ${value}`)
+    if ((await request(member, key, value)) !== value) continue
+    print(`${id} leads and sets ${key} = ${value}`)
     return id
   }
   await sleep(50, undefined, { signal })
@@ -36,13 +36,13 @@ await set('shape', 'round')
 const leader = await set('colour', 'green')
 members.get(leader)?.kill('SIGKILL')
 members.delete(leader)
-say(`${leader} is killed`)
+print(`${leader} is killed`)
 await set('colour', 'blue')
 start(leader, 'again')
 for (const [id, member] of members) {
-  say(`${id} reads ${String(await ask(member, 'shape'))}, ${String(await ask(member, 'colour'))}`)
+  print(`${id} reads ${String(await request(member, 'shape'))}, ${String(await request(member, 'colour'))}`)
 }
 for (const member of members.values()) member.disconnect()
 await Promise.all([...members.values()].map((member) => once(member, 'exit')))
 await rm(directory, { recursive: true })
-say('all have stopped')
+print('all have stopped')

@@ -1,4 +1,4 @@
-/** One member of a replicated map: raft-ts and a state machine, asked over the IPC channel. */
+/** One member of the replicated map. It serves requests from the parent process over IPC. */
 import { json } from 'node:stream/consumers'
 import { systemClock as clock } from '../../src/base/clock.ts'
 import { silentLogger as log } from '../../src/base/log.ts'
@@ -38,13 +38,13 @@ const stateMachine = new MapMachine()
 const components = { clock, random, log, ...stores, transport, stateMachine }
 const raft = await raftTs.Raft.open(components, { id, address: id })
 
-async function answer(key: string, value?: string): Promise<void> {
+async function respond(key: string, value?: string): Promise<void> {
   if (value !== undefined) await raft.apply(Buffer.from(JSON.stringify([key, value])))
-  else await raft.waitApplied(await raft.readIndex()) // Now a local read is linearizable.
+  else await raft.waitApplied(await raft.readIndex()) // Makes the local read linearizable.
   process.send?.(stateMachine.values.get(key))
 }
 
 process.on('message', ([key, value]: [string, string?]) => {
-  answer(key, value).catch((error: unknown) => process.send?.(String(error)))
+  respond(key, value).catch((error: unknown) => process.send?.(String(error)))
 })
 process.on('disconnect', () => void raft.shutdown())

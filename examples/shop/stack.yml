@@ -1,6 +1,6 @@
-# PostgreSQL, Redis, a Java program and nginx in front of them, from the images of ../debian-images:
+# PostgreSQL, Redis and a Java application behind nginx. Build the images with ../debian-images, then run:
 #   skein stack deploy --compose-file examples/shop/stack.yml shop
-# Services with data first start on a manager, or on the node that you name: DATA_NODE='node.hostname == box1'
+# Services with volumes start on a manager. To choose the node, set DATA_NODE='node.hostname == node1'.
 # The label skein.volumes=pin then keeps each of them on the node that has its volume.
 version: '3.8'
 
@@ -13,7 +13,7 @@ services:
     volumes: ['db:/var/lib/postgresql/data']
     networks: [data]
     stop_grace_period: 30s
-    deploy: &keeper
+    deploy: &stateful
       labels:
         skein.volumes: pin
       placement:
@@ -30,14 +30,14 @@ services:
         target: /etc/redis/shop.conf
     volumes: ['cache:/data']
     networks: [data]
-    deploy: *keeper
+    deploy: *stateful
 
   notes:
     image: java:debian
     volumes: ['notes:/notes']
     networks: [data]
     deploy:
-      <<: *keeper
+      <<: *stateful
       resources:
         limits:
           memory: 256M

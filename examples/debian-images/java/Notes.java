@@ -10,7 +10,7 @@ import java.nio.file.Files;
 import java.nio.file.Path;
 import java.nio.file.StandardOpenOption;
 
-/** Keeps the lines that are posted to it in a file; GET gives them, and GET /memory the memory that Java sees. */
+/** POST appends the request body to a file, and GET returns the file. GET /memory returns the memory size the JVM sees. */
 public class Notes {
   private static final Path NOTES = Path.of("notes.txt").toAbsolutePath();
 
@@ -24,7 +24,7 @@ public class Notes {
     server.createContext("/", exchange -> {
       if (exchange.getRequestMethod().equals("POST")) {
         file.write(ByteBuffer.wrap(exchange.getRequestBody().readAllBytes()));
-        // The answer says that the line is kept, whatever happens to the machine.
+        // Sync before responding, so that an acknowledged note survives a power failure.
         file.force(true);
         answer(exchange, "kept\n");
       } else {

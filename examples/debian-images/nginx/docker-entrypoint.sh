@@ -1,5 +1,5 @@
 #!/bin/sh
-# Runs what an image that is made from this one, or a mount, has in /docker-entrypoint.d, then the server.
+# Runs any scripts that a derived image or a mount provides in /docker-entrypoint.d, then starts the server.
 set -e
 for script in /docker-entrypoint.d/*.sh; do
   [ ! -x "$script" ] || "$script"

@@ -1,6 +1,6 @@
 #!/bin/sh
-# Makes the database in an empty volume, then becomes the server, as the user postgres. Options go to the server, other
-# commands run as they are.
+# Initializes the database if the volume is empty, then starts the server as the user postgres. Options are passed to
+# the server. Any other command runs unchanged.
 set -e
 PATH=$PATH:$(echo /usr/lib/postgresql/*/bin)
 case $1 in -*) set -- postgres "$@" ;; esac
@@ -14,7 +14,7 @@ if [ "$(id -u)" -eq 0 ]; then
 fi
 if [ ! -d "$PGDATA" ]; then
   if [ -n "${POSTGRES_PASSWORD_FILE:-}" ]; then POSTGRES_PASSWORD=$(cat "$POSTGRES_PASSWORD_FILE"); fi
-  # It gets its name when it is whole and on disk: power may be cut at any moment.
+  # Initialize under a temporary name and rename after syncing, so that a power failure cannot leave a partial database.
   rm -rf "$PGDATA.new"
   initdb --pgdata "$PGDATA.new" --encoding UTF8 --auth-local trust --auth-host scram-sha-256 --pwfile /dev/stdin <<PASSWORD
 ${POSTGRES_PASSWORD:?set POSTGRES_PASSWORD or POSTGRES_PASSWORD_FILE for the user postgres}

@@ -1,5 +1,6 @@
 #!/bin/sh
-# Keeps its data in the volume /data, as the user redis. Options go to the server, other commands run as they are.
+# Starts the server as the user redis, with its data in /data. Options are passed to the server. Any other command
+# runs unchanged.
 set -e
 case $1 in -* | *.conf) set -- redis-server "$@" ;; esac
 if [ "$1" != redis-server ]; then exec "$@"; fi
