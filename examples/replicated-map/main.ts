@@ -40,7 +40,9 @@ print(`${leader} is killed`)
 await set('colour', 'blue')
 start(leader, 'again')
 for (const [id, member] of members) {
-  print(`${id} reads ${String(await request(member, 'shape'))}, ${String(await request(member, 'colour'))}`)
+  print(
+    `${id} reads ${String(await request(member, 'shape'))}, ${String(await request(member, 'colour'))}`,
+  )
 }
 for (const member of members.values()) member.disconnect()
 await Promise.all([...members.values()].map((member) => once(member, 'exit')))

@@ -1,0 +1,41 @@
+/** Extracts the commands and files from a guide in `docs/guides/`. */
+import { readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { ROOT } from '../../scripts/daemon-process.ts'
+
+/** The nodes, as the guides name them. */
+export const NODES: readonly string[] = ['node1', 'node2', 'node3']
+export const WORKSTATION = 'workstation'
+
+/** One thing that the reader does. */
+export type Step =
+  | { readonly type: 'command'; readonly machine: string; readonly line: string }
+  | { readonly type: 'file'; readonly name: string; readonly content: string }
+
+/**
+ * Returns the steps of a guide in order. A code block is a file (`title="NAME"`), sample output
+ * (`text`), or commands (`sh`), one per line, below a comment that names the machines. Any other
+ * block is an error, so that no command goes untested.
+ */
+export function readGuide(name: string): Step[] {
+  const markdown = readFileSync(join(ROOT, 'docs/guides', name), 'utf8')
+  const blocks = [...markdown.matchAll(/^ *```(.*)\n([^]*?)^ *```$/gm)]
+  return blocks.flatMap(([, info = '', content = '']): Step[] => {
+    const title = / title="(.+)"$/.exec(info)?.[1]
+    if (title !== undefined) return [{ type: 'file', name: title, content }]
+    if (info === 'text') return []
+    if (info !== 'sh') throw new Error(`${name}: unknown kind of code block "${info}"`)
+    const [comment = '', ...lines] = content.trimEnd().split('\n')
+    return parseMachines(comment).flatMap((machine) =>
+      lines.map((line): Step => ({ type: 'command', machine, line })),
+    )
+  })
+}
+
+function parseMachines(comment: string): readonly string[] {
+  if (comment === '# On your workstation') return [WORKSTATION]
+  if (comment === '# On every node') return NODES
+  const machines = comment.replace(/^# On /, '').split(' and ')
+  if (machines.every((machine) => NODES.includes(machine))) return machines
+  throw new Error(`a command block must start with the machines that run it, not "${comment}"`)
+}
