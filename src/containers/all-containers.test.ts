@@ -9,15 +9,15 @@ function container(id: string, name: string): NodeContainer {
 }
 
 test('the list follows its sources as they change', (t) => {
-  const own = [container('a1', 'one')]
-  const all = new AllContainers([() => own, () => [container('b2', 'two')]])
+  const mutable = [container('a1', 'one')]
+  const all = new AllContainers([() => mutable, () => [container('b2', 'two')]])
   const names = (): string[] => all.list().map(({ name }) => name)
   t.deepEqual(names(), ['one', 'two'])
-  own.push(container('c3', 'three'))
+  mutable.push(container('c3', 'three'))
   t.deepEqual(names(), ['one', 'three', 'two'])
 })
 
-test('a full id wins over a name, and a name over an id prefix', (t) => {
+test('a full ID wins over a name, and a name over an ID prefix', (t) => {
   const all = new AllContainers([
     () => [container('fff0', 'abc1'), container('abc1', 'db'), container('db77', 'web')],
   ])

@@ -1,14 +1,14 @@
-/** The containers of this node, whoever made them, and how they are looked up. */
+/** Lists and looks up all containers on this node, both standalone ones and those of tasks. */
 import type { NodeContainer, NodeContainers } from '../api/containers/container-ports.ts'
 import { taskName } from '../api/lookup.ts'
 import { at } from '../base/assert.ts'
 import { SwarmError } from '../base/errors.ts'
 import type { Task } from '../store/tables/tasks.ts'
 
-/** Gives some of them; asked at each look. */
+/** Supplies one group of containers. It is called on every lookup. */
 type ContainerSource = () => readonly NodeContainer[]
 
-/** Those of all sources. */
+/** Combines the containers of several sources. */
 export class AllContainers implements NodeContainers {
   readonly #sources: readonly ContainerSource[]
 
@@ -23,19 +23,20 @@ export class AllContainers implements NodeContainers {
   find(reference: string): NodeContainer {
     const name = reference.replace(/^\//, '')
     const all = this.list()
-    const exact = all.find(({ id }) => id === name) ?? all.find((each) => each.name === name)
+    const exact =
+      all.find(({ id }) => id === name) ?? all.find((container) => container.name === name)
     if (exact !== undefined) return exact
-    const begun = name === '' ? [] : all.filter(({ id }) => id.startsWith(name))
-    if (begun.length === 0) throw new SwarmError('NOT_FOUND', `No such container: ${reference}`)
-    if (begun.length > 1) {
+    const prefixed = name === '' ? [] : all.filter(({ id }) => id.startsWith(name))
+    if (prefixed.length === 0) throw new SwarmError('NOT_FOUND', `No such container: ${reference}`)
+    if (prefixed.length > 1) {
       const message = `multiple IDs found with provided prefix: ${reference}`
       throw new SwarmError('INVALID_ARGUMENT', message)
     }
-    return at(begun, 0)
+    return at(prefixed, 0)
   }
 }
 
-/** The containers of `tasks`, those of this node. */
+/** Returns a source for the containers of this node's `tasks`. */
 export function taskContainers(tasks: () => readonly Task[]): ContainerSource {
   return () =>
     tasks().flatMap((task) => {

@@ -1,4 +1,4 @@
-/** With this machine's best executor and real tasks. */
+/** Tests with real tasks on the best executor that this machine supports. */
 import { mkdir, mkdtemp, readFile, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -19,8 +19,8 @@ import type { StandaloneContainerState } from '../runtime/standalone-container.t
 import type { Task } from '../store/tables/tasks.ts'
 import { taskDraft } from '../store/testing/fixtures.ts'
 import { AllContainers } from './all-containers.ts'
-import { NodeContainerWork } from './container-operations.ts'
-import type { ContainerWorkComponents } from './container-operations.ts'
+import { NodeContainerOperations } from './container-operations.ts'
+import type { ContainerOperationsComponents } from './container-operations.ts'
 import { ContainerPauses } from './pauses.ts'
 
 const dataDirectory = await mkdtemp(join(tmpdir(), 'skein-container-work-'))
@@ -28,21 +28,21 @@ const rootfs = join(dataDirectory, 'rootfs')
 const executor = await chooseTestExecutor({ dataDirectory })
 const pauses = await ContainerPauses.open({ executor, log: silentLogger }, dataDirectory)
 const noExecutor = { need: 'executor', reason: executor.reason }
-const lack = firstMissing('busybox') ?? (executor.name === 'none' ? noExecutor : undefined)
-if (lack === undefined) await makeRootfs(rootfs)
-const withTasks = testUnless(lack)
+const prerequisite = firstMissing('busybox') ?? (executor.name === 'none' ? noExecutor : undefined)
+if (prerequisite === undefined) await makeRootfs(rootfs)
+const withTasks = testUnless(prerequisite)
 
 test.after.always(async () => {
   await executor.dispose()
   await rm(dataDirectory, { recursive: true, force: true })
 })
 
-type Lives = ContainerWorkComponents['lifecycle']
+type Lifecycle = ContainerOperationsComponents['lifecycle']
 
-function workWith(
+function operationsFor(
   list: readonly NodeContainer[],
-  lifecycle: Partial<Lives> = {},
-): NodeContainerWork {
+  lifecycle: Partial<Lifecycle> = {},
+): NodeContainerOperations {
   const components = {
     executor,
     pauses,
@@ -56,23 +56,26 @@ function workWith(
       ...lifecycle,
     },
   }
-  return new NodeContainerWork(components, dataDirectory)
+  return new NodeContainerOperations(components, dataDirectory)
 }
 
 /** Starts a task, and returns once its script has run and it only sleeps. */
 async function running(
   t: ExecutionContext,
-  { script = ':', ...wishes }: PlanOptions = {},
-): Promise<{ readonly container: NodeContainer; readonly work: NodeContainerWork }> {
-  const place = { executor, dataDirectory, rootfs }
-  const all = { ...wishes, script: `${script}; echo up; sleep 600` }
-  const { task, directory } = await startTask(t, place, all)
+  { script = ':', ...options }: PlanOptions = {},
+): Promise<{ readonly container: NodeContainer; readonly work: NodeContainerOperations }> {
+  const setup = { executor, dataDirectory, rootfs }
+  const all = { ...options, script: `${script}; echo up; sleep 600` }
+  const { task, directory } = await startTask(t, setup, all)
   await untilOutput(directory, 'up')
   const container = { id: task.id, name: 'web', task }
-  return { container, work: workWith([container]) }
+  return { container, work: operationsFor([container]) }
 }
 
-function copyOf(path: string, content: string): Parameters<NodeContainerWork['write']>[2] {
+function uploadOptions(
+  path: string,
+  content: string,
+): Parameters<NodeContainerOperations['write']>[2] {
   return {
     tar: stream(tarOf([{ path, content }])),
     noOverwriteDirNonDir: false,
@@ -82,7 +85,7 @@ function copyOf(path: string, content: string): Parameters<NodeContainerWork['wr
 
 withTasks('files are copied into and out of a running container', async (t) => {
   const { container, work } = await running(t, { script: 'echo from-inside >/tmp/made' })
-  await work.write(container, '/link', copyOf('given', 'from-outside'))
+  await work.write(container, '/link', uploadOptions('given', 'from-outside'))
   t.like(await work.stat(container, '/etc/given'), { name: 'given', sizeBytes: 12 })
   t.true((await buffer(work.read(container, '/tmp/made'))).includes('from-inside'))
   const exported = await buffer(work.read(container))
@@ -92,19 +95,22 @@ withTasks('files are copied into and out of a running container', async (t) => {
 
 withTasks('nothing is copied into a read-only container', async (t) => {
   const { container, work } = await running(t, { container: { ReadOnly: true } })
-  const attempt = work.write(container, '/tmp', copyOf('given', 'text'))
+  const attempt = work.write(container, '/tmp', uploadOptions('given', 'text'))
   await t.throwsAsync(attempt, { code: 'FAILED_PRECONDITION', message: /read-only/ })
   await t.throwsAsync(work.stat(container, '/tmp/given'), { code: 'NOT_FOUND' })
 })
 
-testUnless(lack ?? firstMissing('overlays'))('changes are those against the image', async (t) => {
-  const { container, work } = await running(t, { script: 'touch /var/new; rm /bin/yes' })
-  const changes = (await work.changes(container)).map(({ kind, path }) => `${kind} ${path}`)
-  t.deepEqual(
-    changes.filter((change) => / \/(?:bin|var)/.test(change)),
-    ['modified /bin', 'deleted /bin/yes', 'modified /var', 'added /var/new'],
-  )
-})
+testUnless(prerequisite ?? firstMissing('overlays'))(
+  'changes are listed relative to the image',
+  async (t) => {
+    const { container, work } = await running(t, { script: 'touch /var/new; rm /bin/yes' })
+    const changes = (await work.changes(container)).map(({ kind, path }) => `${kind} ${path}`)
+    t.deepEqual(
+      changes.filter((change) => / \/(?:bin|var)/.test(change)),
+      ['modified /bin', 'deleted /bin/yes', 'modified /var', 'added /var/new'],
+    )
+  },
+)
 
 withTasks('logs contain only the requested streams, and kill ends the wait', async (t) => {
   const { container, work } = await running(t, { script: 'echo problem >&2' })
@@ -119,8 +125,8 @@ withTasks('logs contain only the requested streams, and kill ends the wait', asy
   )
 })
 
-/** A container of this node alone; only the facts that are read here are filled in. */
-function localContainer(
+/** Builds a standalone container with only the fields that these tests read. */
+function standaloneContainer(
   status: StandaloneContainerState['status'],
   exitCode: number,
 ): NodeContainer {
@@ -128,35 +134,35 @@ function localContainer(
   return { id: 'own', name: 'own', task, local: { status, exitCode } as StandaloneContainerState }
 }
 
-test('the root of a stopped container is closed again, also after a failure', async (t) => {
+test('the root of a stopped container is always closed, even after a failure', async (t) => {
   const path = join(dataDirectory, 'resting')
   await mkdir(path)
   let open = 0
-  const openRoot: Lives['openRoot'] = async () => {
+  const openRoot: Lifecycle['openRoot'] = async () => {
     open += 1
     return { path, [Symbol.asyncDispose]: async () => void (open -= 1) }
   }
-  const container = localContainer('exited', 0)
-  const work = workWith([container], { openRoot })
-  await work.write(container, '/', copyOf('given', 'text'))
+  const container = standaloneContainer('exited', 0)
+  const work = operationsFor([container], { openRoot })
+  await work.write(container, '/', uploadOptions('given', 'text'))
   t.is(await readFile(join(path, 'given'), 'utf8'), 'text')
   await t.throwsAsync(buffer(work.read(container, '/none')), { code: 'NOT_FOUND' })
   t.is(open, 0)
 })
 
-test('a wait for a local container ends with its exit or with the caller', async (t) => {
-  const container = localContainer('running', 0)
+test('waiting for a standalone container ends when it exits or the caller aborts', async (t) => {
+  const container = standaloneContainer('running', 0)
   const list = [container]
   const listeners = new Set<(id: string) => void>()
-  const onChange: Lives['onChange'] = (listener) => {
+  const onChange: Lifecycle['onChange'] = (listener) => {
     listeners.add(listener)
     return () => listeners.delete(listener)
   }
-  const work = workWith(list, { onChange })
+  const work = operationsFor(list, { onChange })
   const stopped = work.ended(container, { condition: 'not-running', signal: timeoutSignal() })
   const caller = new AbortController()
   const removed = work.ended(container, { condition: 'removed', signal: caller.signal })
-  list[0] = localContainer('exited', 3)
+  list[0] = standaloneContainer('exited', 3)
   for (const listener of listeners) listener('own')
   t.is(await stopped, 3)
   caller.abort(new Error('the caller left'))

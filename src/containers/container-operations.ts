@@ -1,6 +1,6 @@
 /**
- * What people do with this node's containers, whether a service or `docker run` made them: the
- * executor's work, by the directory that each has.
+ * Implements container operations for both task containers and standalone containers, by calling
+ * the executor with the container's directory.
  */
 import { join } from 'node:path'
 import type { LocalContainers } from './standalone/local-containers.ts'
@@ -31,7 +31,7 @@ import { signalNumber } from '../formats/signals.ts'
 import { withoutUndefined } from '../base/without-undefined.ts'
 import type { Images } from '../image/ports.ts'
 import { toLogRecord } from '../logs/log-reader.ts'
-import { changesOf } from './file-changes.ts'
+import { listFileChanges } from './file-changes.ts'
 import type { ContainerPauses } from './pauses.ts'
 import { readProcessTable } from './process-table.ts'
 import type { ProcessTable } from './process-table.ts'
@@ -39,11 +39,10 @@ import { syncRoot } from './root-sync.ts'
 import { statInRoot, tarOf, tarOfAll } from './tar-out.ts'
 import { unpackInRoot } from './tar-in.ts'
 
-/** Docker's code of what ended without anybody who saw how. */
+/** Docker's exit code for a container whose exit nobody observed. */
 const EXIT_CODE_LOST = 255
 
-/** What it is built from. */
-export interface ContainerWorkComponents {
+export interface ContainerOperationsComponents {
   readonly executor: Executor
   readonly clock: Clock
   readonly containers: NodeContainers
@@ -52,18 +51,17 @@ export interface ContainerWorkComponents {
   readonly pauses: ContainerPauses
 }
 
-/** See the module. */
-export class NodeContainerWork implements ContainerOperations {
-  readonly #components: ContainerWorkComponents
+export class NodeContainerOperations implements ContainerOperations {
+  readonly #components: ContainerOperationsComponents
   readonly #dataDirectory: string
 
-  constructor(components: ContainerWorkComponents, dataDirectory: string) {
+  constructor(components: ContainerOperationsComponents, dataDirectory: string) {
     this.#components = components
     this.#dataDirectory = dataDirectory
   }
 
   run(container: NodeContainer, request: ExecProcessRequest): Promise<ExecProcess> {
-    return this.#work.run(this.#directory(container), request)
+    return this.#operations.run(this.#directory(container), request)
   }
 
   attach(
@@ -72,19 +70,19 @@ export class NodeContainerWork implements ContainerOperations {
   ): Promise<ProcessSession> {
     const directory = this.#directory(container)
     return isUp(container)
-      ? this.#work.attach(directory)
-      : this.#work.attachAtStart(directory, signal)
+      ? this.#operations.attach(directory)
+      : this.#operations.attachAtStart(directory, signal)
   }
 
   resize(container: NodeContainer, size: TerminalSize): Promise<void> {
-    return this.#work.resize(this.#directory(container), size)
+    return this.#operations.resize(this.#directory(container), size)
   }
 
   async ended(
     container: NodeContainer,
     { condition, signal }: Parameters<ContainerOperations['ended']>[1],
   ): Promise<number> {
-    if (container.local !== undefined) return this.#localEnded(container, condition, signal)
+    if (container.local !== undefined) return this.#standaloneEnded(container, condition, signal)
     if (!isUp(container)) return exitCodeOf(container) ?? EXIT_CODE_LOST
     const { executor } = this.#components
     const { exitCode } = await executor.wait(this.#directory(container), { signal })
@@ -94,10 +92,10 @@ export class NodeContainerWork implements ContainerOperations {
   async kill(container: NodeContainer, signalName: string): Promise<void> {
     const signal = signalNumber(signalName)
     const directory = this.#directory(container)
-    await this.#work.signal(directory, signal)
-    // What is held gets its signals when it goes on, but it is to end now.
-    if (signal === signalNumber('KILL') && (await this.#work.isFrozen(directory))) {
-      await this.#work.freeze(directory, false)
+    await this.#operations.signal(directory, signal)
+    // A frozen process handles signals only once it is thawed, and KILL must take effect now.
+    if (signal === signalNumber('KILL') && (await this.#operations.isFrozen(directory))) {
+      await this.#operations.freeze(directory, false)
     }
   }
 
@@ -118,31 +116,34 @@ export class NodeContainerWork implements ContainerOperations {
 
   isFrozen(container: NodeContainer): Promise<boolean> {
     return isUp(container)
-      ? this.#work.isFrozen(this.#directory(container))
+      ? this.#operations.isFrozen(this.#directory(container))
       : Promise.resolve(false)
   }
 
   async processes(container: NodeContainer, psArguments: string): Promise<ProcessTable> {
-    return readProcessTable(await this.#work.processes(this.#directory(container)), psArguments)
+    return readProcessTable(
+      await this.#operations.processes(this.#directory(container)),
+      psArguments,
+    )
   }
 
   usage(container: NodeContainer): Promise<ContainerUsage> {
-    return this.#work.usage(this.#directory(container))
+    return this.#operations.usage(this.#directory(container))
   }
 
   async *logs(container: NodeContainer, options: LogOptions): AsyncGenerator<LogRecord> {
     const { clock, containers } = this.#components
-    const { follow, tail, sinceMs, signal, ...wanted } = options
+    const { follow, tail, sinceMs, signal, ...streams } = options
     const since = sinceMs === undefined ? undefined : wallTimeText(sinceMs)
     const isFinished = (): Promise<boolean> => {
-      const now = maybeFind(containers, container.id)
-      return Promise.resolve(now === undefined || !isUp(now))
+      const current = maybeFind(containers, container.id)
+      return Promise.resolve(current === undefined || !isUp(current))
     }
     const query = withoutUndefined({ follow, tail, since, signal })
     const files = new TaskFiles(this.#directory(container))
-    const readers = this.#work.logReaders
+    const readers = this.#operations.logReaders
     for await (const line of readTaskLog(files, query, { clock, isFinished, readers })) {
-      if (wanted[line.stream]) yield toLogRecord(container.task, line)
+      if (streams[line.stream]) yield toLogRecord(container.task, line)
     }
   }
 
@@ -151,7 +152,7 @@ export class NodeContainerWork implements ContainerOperations {
     const signal = AbortSignal.timeout(IMAGE_TIMEOUT_MS)
     const { Image: name } = container.task.spec.ContainerSpec
     const image = await ensure.call(this.#components.images, name, { signal })
-    return changesOf(join(this.#directory(container), 'upper'), image.layerDirectories)
+    return listFileChanges(join(this.#directory(container), 'upper'), image.layerDirectories)
   }
 
   async stat(container: NodeContainer, path: string): Promise<ContainerFile> {
@@ -171,7 +172,7 @@ export class NodeContainerWork implements ContainerOperations {
   ): Promise<void> {
     const { ReadOnly: isReadOnly, User: user } = container.task.spec.ContainerSpec
     if (isReadOnly === true) {
-      const message = `container ${container.name}: its own files are read-only`
+      const message = `container ${container.name}: the root file system is read-only`
       throw new SwarmError('FAILED_PRECONDITION', message)
     }
     const owner = ownedByUser ? (user ?? '') : undefined
@@ -180,15 +181,15 @@ export class NodeContainerWork implements ContainerOperations {
     await syncRoot(root.path)
   }
 
-  get #work(): Executor['operations'] {
+  get #operations(): Executor['operations'] {
     return this.#components.executor.operations
   }
 
   async #root(container: NodeContainer, withMounts: boolean): Promise<OpenRoot> {
-    const resting =
+    const stoppedRoot =
       container.local && (await this.#components.lifecycle.openRoot(container.id, withMounts))
-    if (resting !== undefined) return resting
-    const path = await this.#work.root(this.#directory(container), { withMounts })
+    if (stoppedRoot !== undefined) return stoppedRoot
+    const path = await this.#operations.root(this.#directory(container), { withMounts })
     return { path, [Symbol.asyncDispose]: () => Promise.resolve() }
   }
 
@@ -196,8 +197,11 @@ export class NodeContainerWork implements ContainerOperations {
     return join(this.#dataDirectory, local === undefined ? 'tasks' : 'containers', id)
   }
 
-  /** Its policy may start it again, and it may be gone when it has ended. */
-  #localEnded(
+  /**
+   * Waits for a standalone container. Its restart policy may start it again, and it may be removed
+   * as soon as it exits.
+   */
+  #standaloneEnded(
     container: NodeContainer,
     condition: 'not-running' | 'next-exit' | 'removed',
     signal: AbortSignal,
@@ -205,13 +209,14 @@ export class NodeContainerWork implements ContainerOperations {
     const { containers, lifecycle } = this.#components
     const { promise, resolve, reject } = Promise.withResolvers<number>()
     let exitCode = exitCodeOf(container) ?? 0
-    const look = (): void => {
-      const now = maybeFind(containers, container.id)
-      if (now === undefined) resolve(exitCode)
-      else if (condition === 'not-running' && !isUp(now)) resolve(exitCodeOf(now) ?? exitCode)
+    const check = (): void => {
+      const current = maybeFind(containers, container.id)
+      if (current === undefined) resolve(exitCode)
+      else if (condition === 'not-running' && !isUp(current))
+        resolve(exitCodeOf(current) ?? exitCode)
     }
-    const unwatch = lifecycle.onChange((id) => id === container.id && look())
-    const unhear = lifecycle.onEvent(({ id, action, attributes }) => {
+    const unwatch = lifecycle.onChange((id) => id === container.id && check())
+    const unsubscribe = lifecycle.onEvent(({ id, action, attributes }) => {
       if (id !== container.id || action !== 'die') return
       exitCode = Number(attributes['exitCode'])
       if (condition === 'next-exit') resolve(exitCode)
@@ -219,16 +224,16 @@ export class NodeContainerWork implements ContainerOperations {
     const onAbort = (): void => reject(signal.reason)
     signal.addEventListener('abort', onAbort, { once: true })
     if (signal.aborted) onAbort()
-    look()
+    check()
     return promise.finally(() => {
       unwatch()
-      unhear()
+      unsubscribe()
       signal.removeEventListener('abort', onAbort)
     })
   }
 }
 
-/** Longest wait for the layers of a container's image, which are here. */
+/** Timeout for getting the layers of a container's image, which are already on this node. */
 const IMAGE_TIMEOUT_MS = 10_000
 
 function maybeFind(containers: NodeContainers, id: string): NodeContainer | undefined {

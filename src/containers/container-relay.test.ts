@@ -1,6 +1,6 @@
 /*
- * Container requests between a manager and a worker: real API servers, real meshes with a link that
- * can be cut, and real processes. An unhandled error or rejection fails the whole file.
+ * Tests container requests between a manager and a worker, using real API servers, real meshes with
+ * a link that can be cut, and real processes. An unhandled error or rejection fails the whole file.
  */
 import { once } from 'node:events'
 import { request as httpRequest } from 'node:http'
@@ -30,10 +30,10 @@ import type { ContainerServer } from './container-relay.ts'
 const FILE = { name: 'f', sizeBytes: 0, mode: 0o100644, modifiedMs: 0, linkTarget: '' }
 const BLOCK = Buffer.alloc(64 * 1024, 'x')
 
-type Site = Awaited<ReturnType<typeof startSite>>
+type RelayFixture = Awaited<ReturnType<typeof startRelayFixture>>
 
-/** A manager, and a worker that runs the two tasks of the service `web`. */
-async function startSite(overrides: Partial<ContainerOperations> = {}) {
+/** Starts a manager, and a worker that runs the two tasks of the service `web`. */
+async function startRelayFixture(overrides: Partial<ContainerOperations> = {}) {
   const owned = new AsyncDisposableStack()
   const net = owned.use(await FaultyLinks.make(2))
   const host = owned.use(new HostWork(overrides))
@@ -98,7 +98,7 @@ async function startSite(overrides: Partial<ContainerOperations> = {}) {
     client,
     socketPath,
     store: swarm.store,
-    /** Stops the worker's parts in the same order as the daemon. */
+    /** Stops the worker's components in the same order as the daemon does. */
     async stopWorker(): Promise<void> {
       listener[Symbol.dispose]()
       await server[Symbol.asyncDispose]()
@@ -110,9 +110,9 @@ async function startSite(overrides: Partial<ContainerOperations> = {}) {
   }
 }
 
-async function exec({ client }: Site, script: string, more: object = {}): Promise<Duplex> {
+async function exec({ client }: RelayFixture, script: string, extra: object = {}): Promise<Duplex> {
   const streams = { AttachStdin: true, AttachStdout: true, AttachStderr: true }
-  const body = { Cmd: ['sh', '-c', script], ...streams, ...more }
+  const body = { Cmd: ['sh', '-c', script], ...streams, ...extra }
   const { Id } = (await client.call('POST', '/containers/web.1/exec', { body })) as { Id: string }
   return client.openSession(`/exec/${Id}/start`)
 }
@@ -124,15 +124,15 @@ async function outputOf(session: AsyncIterable<Uint8Array>): Promise<string> {
 }
 
 /** Starts an upload whose body the caller writes. */
-function upload({ socketPath }: Site) {
+function upload({ socketPath }: RelayFixture) {
   const path = '/containers/web.1/archive?path=/'
   const request = httpRequest({ socketPath, method: 'PUT', path, agent: false })
   const answer = once(request, 'response').then(([message]) => message as IncomingMessage)
   return { request, answer }
 }
 
-/** Operations that begin, report it, and continue until their request is cancelled. */
-function endlessWork() {
+/** Returns operations that record their start and then run until their request is cancelled. */
+function endlessOperations() {
   const seen = { begun: 0, ended: 0 }
   const work: Partial<ContainerOperations> = {
     stat: () => Promise.resolve(FILE),
@@ -167,7 +167,7 @@ test.serial(
   'finished requests leave no stream open, so a later link loss is harmless',
   async (t) => {
     let written = ''
-    await using site = await startSite({
+    await using fixture = await startRelayFixture({
       processes: () => Promise.resolve({ titles: ['PID'], rows: [['42']] }),
       stat: () => Promise.resolve(FILE),
       async *read() {
@@ -175,7 +175,7 @@ test.serial(
       },
       write: async (_container, _path, { tar }) => void (written = await text(tar)),
     })
-    const { client, socketPath } = site
+    const { client, socketPath } = fixture
     const table = await client.get('/containers/web.1/top')
     t.deepEqual(table, { Titles: ['PID'], Processes: [['42']] })
     const path = '/containers/web.2/archive?path=/f'
@@ -185,132 +185,135 @@ test.serial(
     t.is((await send(socketPath, { path, headers, method: 'PUT', body: 'upload' })).status, 200)
     t.is(written, 'upload')
     await t.throwsAsync(client.get('/containers/web.1/changes'), { message: /does not provide/ })
-    const session = await exec(site, 'cat; echo done >&2')
+    const session = await exec(fixture, 'cat; echo done >&2')
     session.end(BLOCK)
     t.is((await outputOf(session)).length, BLOCK.length + 'done\n'.length)
 
-    t.is(site.state.opened, 7)
-    await site.idle()
-    site.net.set([0, 1], 'cut')
-    await until(() => site.net.way(0, 1) === 'none')
+    t.is(fixture.state.opened, 7)
+    await fixture.idle()
+    fixture.net.set([0, 1], 'cut')
+    await until(() => fixture.net.way(0, 1) === 'none')
     await t.throwsAsync(client.get('/containers/web.1/top'), { message: /cannot be reached now/ })
   },
 )
 
-const FAULTS: Readonly<Record<string, (site: Site) => void | Promise<void>>> = {
+const FAULTS: Readonly<Record<string, (fixture: RelayFixture) => void | Promise<void>>> = {
   'the link is reset': ({ net }) => net.set([0, 1], 'cut'),
   'the link falls silent': ({ net }) => net.set([0, 1], 'silent'),
-  'the worker stops': (site) => site.stopWorker(),
+  'the worker stops': (fixture) => fixture.stopWorker(),
 }
 
 for (const [name, inject] of Object.entries(FAULTS)) {
   test.serial(`every request in progress fails and is released when ${name}`, async (t) => {
-    const { seen, work } = endlessWork()
-    await using site = await startSite(work)
-    const { client, socketPath } = site
-    const quiet = await exec(site, 'exec sleep 300')
-    const withoutInput = (await exec(site, 'exec sleep 300')).end()
-    const busy = await exec(site, 'exec yes')
-    const terminal = await exec(site, 'exec sleep 300', { Tty: true })
+    const { seen, work } = endlessOperations()
+    await using fixture = await startRelayFixture(work)
+    const { client, socketPath } = fixture
+    const quiet = await exec(fixture, 'exec sleep 300')
+    const withoutInput = (await exec(fixture, 'exec sleep 300')).end()
+    const busy = await exec(fixture, 'exec yes')
+    const terminal = await exec(fixture, 'exec sleep 300', { Tty: true })
     const attached = await client.openSession('/containers/web.1/attach', {
       query: { stdout: '1' },
     })
     const download = await open(socketPath, { path: '/containers/web.1/archive?path=/f' })
     const wait = await open(socketPath, { method: 'POST', path: '/containers/web.1/wait' })
     const top = failure(client.get('/containers/web.1/top'))
-    const { request, answer } = upload(site)
+    const { request, answer } = upload(fixture)
     request.write(BLOCK)
     await until(() => seen.begun === 4)
     const cutBodies = [download, wait].map((message) => failure(buffer(message)))
 
-    await inject(site)
-    const lost = new RegExp(`lost the connection to node ${site.net.id(1)}`)
+    await inject(fixture)
+    const lost = new RegExp(`lost the connection to node ${fixture.net.id(1)}`)
     for (const session of [quiet, withoutInput, busy, attached]) {
       await t.throwsAsync(outputOf(session), { message: lost })
     }
     t.regex(await text(terminal), lost)
     t.regex((await top).message, lost)
     for (const cut of cutBodies) t.is((await cut).code, 'ECONNRESET')
-    // A client may send its whole body before it reads the answer.
+    // A client may send its whole body before it reads the response.
     await once(request.end(Buffer.alloc(4 * 1024 * 1024)), 'finish')
     t.is((await answer).statusCode, 503)
     t.regex(await text(await answer), lost)
-    await site.idle()
-    await until(() => seen.ended === 3 && site.host.hangUps === 5)
+    await fixture.idle()
+    await until(() => seen.ended === 3 && fixture.host.hangUps === 5)
   })
 }
 
 test.serial('a client that disconnects cancels its request on the worker', async (t) => {
-  const { seen, work } = endlessWork()
-  await using site = await startSite(work)
-  const session = await exec(site, 'exec yes')
-  const download = await open(site.socketPath, { path: '/containers/web.1/archive?path=/f' })
-  const wait = await open(site.socketPath, { method: 'POST', path: '/containers/web.1/wait' })
-  const { request, answer } = upload(site)
+  const { seen, work } = endlessOperations()
+  await using fixture = await startRelayFixture(work)
+  const session = await exec(fixture, 'exec yes')
+  const download = await open(fixture.socketPath, { path: '/containers/web.1/archive?path=/f' })
+  const wait = await open(fixture.socketPath, { method: 'POST', path: '/containers/web.1/wait' })
+  const { request, answer } = upload(fixture)
   request.write(BLOCK)
   await until(() => seen.begun === 3)
   for (const stream of [session, download, wait, request]) stream.destroy()
   await t.throwsAsync(answer)
-  await site.idle()
-  await until(() => seen.ended === 3 && site.host.hangUps === 1)
+  await fixture.idle()
+  await until(() => seen.ended === 3 && fixture.host.hangUps === 1)
 })
 
 test.serial('input still arrives after the output of a session has ended', async (t) => {
   const received = Promise.withResolvers<Buffer>()
-  await using site: Site = await startSite({
+  await using fixture: RelayFixture = await startRelayFixture({
     async run(_container, request) {
-      const program = await site.host.run(request)
-      received.resolve(buffer(program.output))
-      return program
+      const child = await fixture.host.run(request)
+      received.resolve(buffer(child.output))
+      return child
     },
   })
-  const session = await exec(site, 'wc -c', { AttachStdout: false, AttachStderr: false })
+  const session = await exec(fixture, 'wc -c', { AttachStdout: false, AttachStderr: false })
   session.allowHalfOpen = true
   await once(session.resume(), 'end')
   session.end(Buffer.alloc(3_000_000))
   t.is(String(await received.promise).trim(), '3000000')
-  await site.idle()
+  await fixture.idle()
 })
 
 test.serial('a frame that was cut in half is dropped, so the error stays readable', async (t) => {
-  await using site = await startSite()
+  await using fixture = await startRelayFixture()
   const head =
     'HTTP/1.1 101 UPGRADED\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n' +
     'Content-Type: application/vnd.docker.multiplexed-stream\r\n\r\n'
   const whole = frame(FRAME_STREAMS.stdout, Buffer.from('whole'))
   const half = frame(FRAME_STREAMS.stdout, BLOCK).subarray(0, 100)
-  site.worker.server = {
+  fixture.worker.server = {
     accept: (connection) => connection.write(Buffer.concat([Buffer.from(head), whole, half])),
   }
-  const frames = readFrames(await site.client.openSession('/containers/web.1/attach'))
+  const frames = readFrames(await fixture.client.openSession('/containers/web.1/attach'))
   t.like(await frames.next(), { value: { bytes: Buffer.from('whole') } })
-  site.net.set([0, 1], 'cut')
+  fixture.net.set([0, 1], 'cut')
   await t.throwsAsync(frames.next(), { message: /lost the connection/ })
 })
 
-test.serial('only a manager may ask, and only while the worker serves requests', async (t) => {
-  await using site = await startSite()
-  const { net, client } = site
-  const refusal = async (from: number, header: unknown): Promise<string | undefined> => {
-    const stream = await net.mesh(from).openStream(net.id(1 - from), CONTAINERS_METHOD, header)
-    return (await failure(buffer(stream.source))).code
-  }
-  const caller = { user: 'ann', access: 'change' }
-  t.is(await refusal(1, caller), 'PERMISSION_DENIED')
-  t.is(await refusal(0, { user: 'ann', access: 'all' }), 'INVALID_ARGUMENT')
-  site.listener[Symbol.dispose]()
-  t.is(await refusal(0, caller), 'UNAVAILABLE')
-  await t.throwsAsync(client.get('/containers/web.1/top'), { message: /starting or stopping/ })
-  site.state.isManager = false
-  await t.throwsAsync(client.get('/containers/web.1/top'), { message: /this one is a worker/ })
-  await site.idle()
-})
+test.serial(
+  'the worker accepts requests only from a manager, and only while its API is up',
+  async (t) => {
+    await using fixture = await startRelayFixture()
+    const { net, client } = fixture
+    const errorCode = async (from: number, header: unknown): Promise<string | undefined> => {
+      const stream = await net.mesh(from).openStream(net.id(1 - from), CONTAINERS_METHOD, header)
+      return (await failure(buffer(stream.source))).code
+    }
+    const caller = { user: 'ann', access: 'change' }
+    t.is(await errorCode(1, caller), 'PERMISSION_DENIED')
+    t.is(await errorCode(0, { user: 'ann', access: 'all' }), 'INVALID_ARGUMENT')
+    fixture.listener[Symbol.dispose]()
+    t.is(await errorCode(0, caller), 'UNAVAILABLE')
+    await t.throwsAsync(client.get('/containers/web.1/top'), { message: /starting or stopping/ })
+    fixture.state.isManager = false
+    await t.throwsAsync(client.get('/containers/web.1/top'), { message: /this node is a worker/ })
+    await fixture.idle()
+  },
+)
 
-test.serial('containers are found by task name or id, and programs by their id', async (t) => {
-  await using site = await startSite()
-  const { relay } = site
-  const nodeId = site.net.id(1)
-  const second = site.store.list('tasks').filter((task) => task.slot === 2)
+test.serial('containers are found by task name or ID, and exec sessions by their ID', async (t) => {
+  await using fixture = await startRelayFixture()
+  const { relay } = fixture
+  const nodeId = fixture.net.id(1)
+  const second = fixture.store.list('tasks').filter((task) => task.slot === 2)
   const { id } = at(second, 0)
   for (const name of ['web.2', '/web.2', `web.2.${id}`, id, id.slice(0, 12)]) {
     t.deepEqual(relay.find(name), { id, nodeId }, name)
@@ -324,13 +327,16 @@ test.serial('containers are found by task name or id, and programs by their id',
 test.serial('the wait of docker run reports output that was not delivered', async (t) => {
   const output = new PassThrough()
   const session = { input: new PassThrough(), output, errors: undefined, hangUp: () => {} }
-  await using site = await startSite({
+  await using fixture = await startRelayFixture({
     attach: () => Promise.resolve(session),
     ended: () => Promise.resolve(0),
   })
   const wait = (condition: string): Promise<IncomingMessage> =>
-    open(site.socketPath, { method: 'POST', path: `/containers/web.1/wait?condition=${condition}` })
-  const attached = await site.client.openSession('/containers/web.1/attach?stream=1&stdout=1')
+    open(fixture.socketPath, {
+      method: 'POST',
+      path: `/containers/web.1/wait?condition=${condition}`,
+    })
+  const attached = await fixture.client.openSession('/containers/web.1/attach?stream=1&stdout=1')
   const held = await wait('next-exit')
   t.deepEqual(JSON.parse(await text(await wait('not-running'))), { StatusCode: 0, Error: null })
   output.destroy(new Error('broken'))
@@ -340,8 +346,8 @@ test.serial('the wait of docker run reports output that was not delivered', asyn
 })
 
 test.serial('an exec whose terminal output was cut does not report success', async (t) => {
-  await using site = await startSite()
-  const { client } = site
+  await using fixture = await startRelayFixture()
+  const { client } = fixture
   const body = { Cmd: ['sh', '-c', 'trap "" HUP; yes; exit 0'], Tty: true, AttachStdout: true }
   const { Id } = (await client.call('POST', '/containers/web.1/exec', { body })) as { Id: string }
   const session = await client.openSession(`/exec/${Id}/start`)
@@ -355,37 +361,37 @@ test.serial('an exec whose terminal output was cut does not report success', asy
 
 test.serial('an exec whose last output was lost fails even when the link is back', async (t) => {
   const started = Promise.withResolvers<ExecProcess>()
-  await using site: Site = await startSite({
+  await using fixture: RelayFixture = await startRelayFixture({
     run(_container, request) {
-      started.resolve(site.host.run(request))
+      started.resolve(fixture.host.run(request))
       return started.promise
     },
   })
-  const { client, net } = site
+  const { client, net } = fixture
   const body = { Cmd: ['head', '-n1'], Tty: true, AttachStdin: true, AttachStdout: true }
   const { Id } = (await client.call('POST', '/containers/web.1/exec', { body })) as { Id: string }
   const session = await client.openSession(`/exec/${Id}/start`)
-  const program = await started.promise
+  const child = await started.promise
   net.set([0, 1], 'silent')
-  program.input.write('last\n')
-  await program.exitCode
-  await until(() => program.output.readableEnded)
+  child.input.write('last\n')
+  await child.exitCode
+  await until(() => child.output.readableEnded)
   net.set([0, 1], 'cut')
   t.regex(await text(session), /^\s*skein: lost the connection/)
   net.set([0, 1], 'whole')
   await until(() => net.way(0, 1) !== 'none')
-  await t.throwsAsync(client.get(`/exec/${Id}/json`), { message: /session was cut/ })
+  await t.throwsAsync(client.get(`/exec/${Id}/json`), { message: /session was interrupted/ })
 })
 
 test.serial('an exec without a terminal does not report success after a reset', async (t) => {
-  await using site = await startSite()
-  const { client } = site
+  await using fixture = await startRelayFixture()
+  const { client } = fixture
   const body = { Cmd: ['yes'], AttachStdout: true }
   const { Id } = (await client.call('POST', '/containers/web.1/exec', { body })) as { Id: string }
   const session = await client.openSession(`/exec/${Id}/start`)
   await once(session, 'data')
   // To the worker this looks like a manager that was killed, and so could not send an error frame.
   session.destroy()
-  await site.idle()
+  await fixture.idle()
   t.like(await client.get(`/exec/${Id}/json`), { Running: true, ExitCode: 255 })
 })

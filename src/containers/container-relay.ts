@@ -1,7 +1,8 @@
 /**
- * Containers of other nodes, through a manager: a request about one travels as it is over a stream
- * of the mesh, to a small API of containers there, and its answer back, so that all that works here
- * works there. The node that runs the container checks by its replica that the asker is a manager.
+ * Gives managers access to containers on other nodes. A request is forwarded unchanged over a mesh
+ * stream to a container-only API server on the other node, and the response is passed back, so
+ * every local operation also works remotely. The node that runs the container checks its replica to
+ * verify that the sender is a manager.
  */
 import type { Duplex } from 'node:stream'
 import { finished } from 'node:stream/promises'
@@ -19,14 +20,14 @@ import { isTerminal } from '../store/tables/tasks.ts'
 import type { StoreView } from '../store/view.ts'
 import { relayRequest } from './relayed-request.ts'
 
-/** Name of the mesh's stream. */
+/** The name of the mesh stream. */
 export const CONTAINERS_METHOD = 'agent.containers'
 
-/** Digits of a node's id, with which ids of programs beside containers begin. */
+/** Length of a node ID, which is the prefix of every exec ID. */
 const NODE_ID_LENGTH = 25
 
-/** How many cut exec sessions a manager remembers; the oldest are forgotten. */
-const CUT_EXECS_MAX = 1_000
+/** Number of interrupted exec sessions that a manager remembers. The oldest are dropped. */
+const INTERRUPTED_EXECS_MAX = 1_000
 
 const EXEC_PATH = /^\/v[^/]+\/exec\/([^/]+)\/(start|json)\?/
 
@@ -35,7 +36,7 @@ const callerSchema = z.object({
   access: z.enum(['change', 'look', 'none']),
 })
 
-/** The small API: it answers on whatever connection it is given. */
+/** The container-only API server, which serves any connection that it is given. */
 export interface ContainerServer {
   accept(connection: Duplex, caller: Caller): void
 }
@@ -77,8 +78,8 @@ export class RelayListener implements Disposable {
   }
 
   /**
-   * Resets the requests in progress and refuses new ones. Call it before the server closes: that
-   * ends logs and other streams normally, and a manager would take them for complete.
+   * Resets the requests in progress and refuses new ones. Call it before the server closes: closing
+   * ends logs and other streams normally, so a manager would mistake them for complete.
    */
   [Symbol.dispose](): void {
     this.#isClosed = true
@@ -87,19 +88,20 @@ export class RelayListener implements Disposable {
   }
 }
 
-/** What it takes. */
 interface ContainerRelayComponents {
   context(): SwarmContext | undefined
-  /** Undefined: this node is in no swarm. */
+  /** Returns undefined if this node is not in a swarm. */
   mesh(): Pick<Mesh, 'openStream'> | undefined
   isManager(): boolean
 }
 
-/** See the module. */
+/** Relays container requests from a manager to the node that runs the container. */
 export class ContainerRelay implements RemoteContainers {
   readonly #components: ContainerRelayComponents
-  /** Ids of execs whose output did not all arrive here. Their own node may not know that. */
-  readonly #cutExecs = new BoundedMap<string, true>(CUT_EXECS_MAX)
+  /**
+   * IDs of exec sessions whose output did not fully arrive. Their node may not be aware of that.
+   */
+  readonly #interruptedExecs = new BoundedMap<string, true>(INTERRUPTED_EXECS_MAX)
 
   constructor(components: ContainerRelayComponents) {
     this.#components = components
@@ -108,29 +110,29 @@ export class ContainerRelay implements RemoteContainers {
   nodeOfExec(id: string): string | undefined {
     const context = this.#components.context()
     const nodeId = id.slice(0, NODE_ID_LENGTH)
-    const isFar = context?.store.get('nodes', nodeId) !== undefined && nodeId !== context.nodeId
-    return isFar ? nodeId : undefined
+    const isRemote = context?.store.get('nodes', nodeId) !== undefined && nodeId !== context.nodeId
+    return isRemote ? nodeId : undefined
   }
 
   find(reference: string): { readonly id: string; readonly nodeId: string } | undefined {
     const context = this.#components.context()
-    const task = context && taskMeant(context.store, reference)
+    const task = context && resolveTask(context.store, reference)
     return task && { id: task.id, nodeId: task.nodeId }
   }
 
   async forward(nodeId: string, request: RemoteRequest): Promise<Reply> {
     const mesh = this.#components.mesh()
     if (!this.#components.isManager() || mesh === undefined) {
-      const advice = 'ask a manager, or that node itself'
-      const message = `this container runs on node ${nodeId}, and this one is a worker: ${advice}`
+      const advice = 'run the command on a manager or on that node'
+      const message = `the container runs on node ${nodeId}, and this node is a worker: ${advice}`
       throw new SwarmError('FAILED_PRECONDITION', message)
     }
     const { caller, signal, path } = request
     const [, execId, action] = EXEC_PATH.exec(path) ?? []
     // A terminal has no error frames, so its client learns of a failure only from this request.
-    if (execId !== undefined && action === 'json' && this.#cutExecs.has(execId)) {
+    if (execId !== undefined && action === 'json' && this.#interruptedExecs.has(execId)) {
       const message =
-        'the exec session was cut: its output is incomplete, and it may still be running'
+        'the exec session was interrupted: its output is incomplete, and it may still be running'
       throw new SwarmError('FAILED_PRECONDITION', message)
     }
     const stream = await mesh.openStream(nodeId, CONTAINERS_METHOD, caller, { signal })
@@ -138,42 +140,42 @@ export class ContainerRelay implements RemoteContainers {
     if (execId === undefined || reply.type !== 'session') return reply
     const carry = (client: Duplex): Promise<void> =>
       reply.carry(client).catch((error: unknown) => {
-        if (isSwarmError(error, 'UNAVAILABLE')) this.#rememberCut(execId)
+        if (isSwarmError(error, 'UNAVAILABLE')) this.#markInterrupted(execId)
         throw error
       })
     return { ...reply, carry }
   }
 
-  #rememberCut(execId: string): void {
-    if (!this.#cutExecs.has(execId)) this.#cutExecs.set(execId, true)
+  #markInterrupted(execId: string): void {
+    if (!this.#interruptedExecs.has(execId)) this.#interruptedExecs.set(execId, true)
   }
 }
 
 /**
- * What people mean by the name of a container in the swarm: a task's id or the beginning of it, its
- * name or that without the id (`web.1`), or a service that has one task.
- * @throws INVALID_ARGUMENT the service has several
+ * Resolves a container reference to a task. Accepts a task ID or ID prefix, a task name with or
+ * without the ID (`web.1`), or the name of a service that has one task.
+ * @throws INVALID_ARGUMENT if the service has several running tasks
  */
-function taskMeant(store: StoreView, reference: string): Task | undefined {
+function resolveTask(store: StoreView, reference: string): Task | undefined {
   const name = reference.replace(/^\//, '')
-  const [serviceName = '', place, id = ''] = name.split('.')
+  const [serviceName = '', slotOrNode, id = ''] = name.split('.')
   const [service] = store.find('services', 'name', serviceName)
   if (service === undefined) {
-    const begun = name === '' ? [] : store.findByIdPrefix('tasks', name)
-    return begun.length === 1 ? begun[0] : undefined
+    const prefixed = name === '' ? [] : store.findByIdPrefix('tasks', name)
+    return prefixed.length === 1 ? prefixed[0] : undefined
   }
-  const isMeant = (task: Task): boolean =>
+  const isMatch = (task: Task): boolean =>
     task.id.startsWith(id) &&
-    (place === undefined || place === (task.slot > 0 ? String(task.slot) : task.nodeId))
-  const meant = store
+    (slotOrNode === undefined || slotOrNode === (task.slot > 0 ? String(task.slot) : task.nodeId))
+  const matches = store
     .find('tasks', 'serviceId', service.id)
-    .filter((task) => task.nodeId !== '' && isMeant(task))
-    .toSorted((one, other) => other.meta.createdVersion - one.meta.createdVersion)
-  const running = meant.filter((task) => !isTerminal(task.status.state))
-  if (place === undefined && running.length > 1) {
+    .filter((task) => task.nodeId !== '' && isMatch(task))
+    .toSorted((a, b) => b.meta.createdVersion - a.meta.createdVersion)
+  const running = matches.filter((task) => !isTerminal(task.status.state))
+  if (slotOrNode === undefined && running.length > 1) {
     const names = running.map((task) => `${serviceName}.${task.slot || task.nodeId}`)
-    const message = `service ${serviceName} has several containers: name one of ${names.join(', ')}`
+    const message = `service ${serviceName} has several containers: specify one of ${names.join(', ')}`
     throw new SwarmError('INVALID_ARGUMENT', message)
   }
-  return running[0] ?? meant[0]
+  return running[0] ?? matches[0]
 }

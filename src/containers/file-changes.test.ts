@@ -4,7 +4,7 @@ import { dirname, join } from 'node:path'
 import test from 'ava'
 import { RaceFixture, atEveryStep } from '../base/testing/file-races.ts'
 import { needing } from '../base/testing/needs.ts'
-import { changesOf } from './file-changes.ts'
+import { listFileChanges } from './file-changes.ts'
 
 /** Creates empty files with their parents; returns `directory`. */
 function withFiles(directory: string, ...paths: readonly string[]): string {
@@ -16,15 +16,15 @@ function withFiles(directory: string, ...paths: readonly string[]): string {
 }
 
 async function listChanges(upper: string, ...layers: readonly string[]): Promise<string[]> {
-  return (await changesOf(upper, layers)).map(({ kind, path }) => `${kind} ${path}`)
+  return (await listFileChanges(upper, layers)).map(({ kind, path }) => `${kind} ${path}`)
 }
 
 test.serial('a file is modified if a layer has it, and added otherwise', async (t) => {
-  await using scene = new RaceFixture()
-  const low = withFiles(`${scene.base}/low`, 'usr/low', 'etc/passwd')
-  const high = withFiles(`${scene.base}/high`, 'usr/high')
-  withFiles(scene.root, 'usr/low', 'usr/high', 'usr/größe', 'new/file', 'etc/hosts')
-  t.deepEqual(await listChanges(scene.root, low, high), [
+  await using fixture = new RaceFixture()
+  const low = withFiles(`${fixture.base}/low`, 'usr/low', 'etc/passwd')
+  const high = withFiles(`${fixture.base}/high`, 'usr/high')
+  withFiles(fixture.root, 'usr/low', 'usr/high', 'usr/größe', 'new/file', 'etc/hosts')
+  t.deepEqual(await listChanges(fixture.root, low, high), [
     'added /new',
     'added /new/file',
     'modified /usr',
@@ -34,35 +34,38 @@ test.serial('a file is modified if a layer has it, and added otherwise', async (
   ])
 })
 
-needing('root', 'mounts').serial('a whiteout deletes a file, also in a layer', async (t) => {
-  await using scene = new RaceFixture()
-  const low = withFiles(`${scene.base}/low`, 'gone', 'again/file')
-  const high = withFiles(`${scene.base}/high`, 'other')
-  withFiles(scene.root, 'again/file')
-  for (const path of [`${scene.root}/gone`, `${high}/again`]) {
-    execFileSync('mknod', [path, 'c', '0', '0'])
-  }
-  t.deepEqual(await listChanges(scene.root, low, high), [
-    'added /again',
-    'added /again/file',
-    'deleted /gone',
-  ])
-})
+needing('root', 'mounts').serial(
+  'a whiteout deletes a file, even when it is in a layer',
+  async (t) => {
+    await using fixture = new RaceFixture()
+    const low = withFiles(`${fixture.base}/low`, 'gone', 'again/file')
+    const high = withFiles(`${fixture.base}/high`, 'other')
+    withFiles(fixture.root, 'again/file')
+    for (const path of [`${fixture.root}/gone`, `${high}/again`]) {
+      execFileSync('mknod', [path, 'c', '0', '0'])
+    }
+    t.deepEqual(await listChanges(fixture.root, low, high), [
+      'added /again',
+      'added /again/file',
+      'deleted /gone',
+    ])
+  },
+)
 
 test.serial('a link in a layer does not reveal which files the host has', async (t) => {
-  await using scene = new RaceFixture()
-  const layer = withFiles(`${scene.base}/layer`, 'other')
-  symlinkSync(scene.host, `${layer}/out`)
-  withFiles(scene.root, 'out/secret')
-  t.deepEqual(await listChanges(scene.root, layer), ['modified /out', 'added /out/secret'])
+  await using fixture = new RaceFixture()
+  const layer = withFiles(`${fixture.base}/layer`, 'other')
+  symlinkSync(fixture.host, `${layer}/out`)
+  withFiles(fixture.root, 'out/secret')
+  t.deepEqual(await listChanges(fixture.root, layer), ['modified /out', 'added /out/secret'])
 })
 
 test.serial('a directory swapped for a symbolic link does not list the host', async (t) => {
-  await atEveryStep(async (scene, race) => {
-    withFiles(scene.root, 'data/own')
+  await atEveryStep(async (fixture, race) => {
+    withFiles(fixture.root, 'data/own')
     const result = await race(
-      () => listChanges(scene.root),
-      () => scene.swap('data'),
+      () => listChanges(fixture.root),
+      () => fixture.swap('data'),
     )
     if (result.status === 'rejected') throw result.reason
     t.notRegex(result.value.join('\n'), /secret/)
@@ -70,6 +73,6 @@ test.serial('a directory swapped for a symbolic link does not list the host', as
 })
 
 test.serial('without an overlay the changes are unknown', async (t) => {
-  await using scene = new RaceFixture()
-  await t.throwsAsync(changesOf(`${scene.root}/upper`, []), { code: 'UNAVAILABLE' })
+  await using fixture = new RaceFixture()
+  await t.throwsAsync(listFileChanges(`${fixture.root}/upper`, []), { code: 'UNAVAILABLE' })
 })

@@ -1,7 +1,7 @@
 /**
- * What a container has changed of its image's files: overlayfs keeps just that in the upper
- * directory. A character device 0,0 there hides a file of the layers below. Source: the kernel's
- * `filesystems/overlayfs.rst`.
+ * Lists a container's changes to its image's files. overlayfs keeps exactly these in the upper
+ * directory, where a character device 0,0 (a whiteout) hides a file of the lower layers. Source:
+ * the kernel's `filesystems/overlayfs.rst`.
  */
 import { existsSync } from 'node:fs'
 import type { Stats } from 'node:fs'
@@ -10,21 +10,21 @@ import type { FileChange } from '../api/containers/container-ports.ts'
 import { SwarmError } from '../base/errors.ts'
 import { Directory, fromByteString } from '../host/files/rooted-files.ts'
 
-/** Where something is mounted in every container, on a file that is made for that. */
-const GIVEN_FILES = ['/etc/hosts', '/etc/hostname', '/etc/resolv.conf'] as const
-const GIVEN: ReadonlySet<string> = new Set(GIVEN_FILES)
+/** Files that are mounted into every container, on empty placeholders created for that purpose. */
+const MOUNTED_FILES = ['/etc/hosts', '/etc/hostname', '/etc/resolv.conf'] as const
+const MOUNTED_FILE_SET: ReadonlySet<string> = new Set(MOUNTED_FILES)
 
 /**
  * `layers` are directories, lowest first.
- * @throws UNAVAILABLE its files are a copy of the image's
+ * @throws UNAVAILABLE if the container's files are a copy of the image instead of an overlay
  */
-export async function changesOf(
+export async function listFileChanges(
   upper: string,
   layers: readonly string[],
 ): Promise<readonly FileChange[]> {
   if (!existsSync(upper)) {
-    const reason = 'this node copies an image for each container, or the container has gone'
-    throw new SwarmError('UNAVAILABLE', `diff: nobody knows what has changed: ${reason}`)
+    const reason = 'this node copies the image for each container, or the container was removed'
+    throw new SwarmError('UNAVAILABLE', `diff: changes are not available: ${reason}`)
   }
   await using opened = new AsyncDisposableStack()
   const below: Directory[] = []
@@ -44,7 +44,11 @@ async function collect(
     const { stats, path: bytes } = await upper.entry(name)
     const path = `/${fromByteString(bytes)}`
     // The container may have removed it meanwhile.
-    if (stats === undefined || (GIVEN.has(path) && stats.size === 0 && !isWhiteout(stats))) continue
+    if (
+      stats === undefined ||
+      (MOUNTED_FILE_SET.has(path) && stats.size === 0 && !isWhiteout(stats))
+    )
+      continue
     if (isWhiteout(stats)) {
       changes.push({ path, kind: 'deleted' })
       continue
@@ -54,12 +58,15 @@ async function collect(
     const count = changes.push({ path, kind: isOld ? 'modified' : 'added' })
     const inner = opened.use(stats.isDirectory() ? await upper.open(name) : undefined)
     if (inner !== undefined) await collect(inner, directories, changes)
-    // There because of the files that every container is given.
-    if (changes.length === count && isOld && path === dirname(GIVEN_FILES[0])) changes.pop()
+    // Omit /etc if it is in the upper directory only because of the placeholders.
+    if (changes.length === count && isOld && path === dirname(MOUNTED_FILES[0])) changes.pop()
   }
 }
 
-/** Whether the image has `name`, and its directories down to the first layer that hides them. */
+/**
+ * Reports whether the image has `name`, and opens its directories down to the first layer that
+ * hides the rest.
+ */
 async function inLayers(
   layers: readonly Directory[],
   name: string,

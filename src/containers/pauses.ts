@@ -1,6 +1,6 @@
 /**
- * Tracks why a container is paused: because a user asked, because backups are reading its volumes,
- * or both. It resumes only when no reason is left.
+ * Tracks why a container is paused: because a user paused it, because backups are reading its
+ * volumes, or both. It resumes only when no reason is left.
  *
  * While backups are the only reason, the container's directory holds a marker file, written before
  * the freeze and removed after the thaw. A new daemon resumes every container that has one. The
@@ -25,7 +25,7 @@ interface Components {
 export class ContainerPauses {
   readonly #components: Components
   readonly #queues = new SerialQueues()
-  /** How many backups hold each container; never 0. */
+  /** Number of backups that hold each container. Entries are removed when they reach 0. */
   readonly #holds = new Map<string, number>()
 
   private constructor(components: Components) {
@@ -49,24 +49,24 @@ export class ContainerPauses {
     return pauses
   }
 
-  /** A user's `pause`. Returns false if a user has paused the container already. */
+  /** Pauses a container for a user. Returns false if a user has already paused it. */
   pause(directory: string): Promise<boolean> {
     return this.#queues.run(directory, async () => {
       if (await this.#isPausedByUser(directory)) return false
-      await this.#work.freeze(directory, true)
+      await this.#operations.freeze(directory, true)
       await rm(markerIn(directory), { force: true })
       return true
     })
   }
 
   /**
-   * A user's `unpause`. Returns false if the container is not paused. During a backup it ends the
-   * user's pause, and the container resumes when the backup is done.
-   * @throws FAILED_PRECONDITION only a backup has paused it
+   * Unpauses a container for a user. Returns false if it is not paused. During a backup, this ends
+   * only the user's pause, and the container resumes when the backup is done.
+   * @throws FAILED_PRECONDITION if only a backup has paused it
    */
   unpause(directory: string): Promise<boolean> {
     return this.#queues.run(directory, async () => {
-      if (!(await this.#work.isFrozen(directory))) return false
+      if (!(await this.#operations.isFrozen(directory))) return false
       if (!this.#holds.has(directory)) await this.#thaw(directory)
       else if (existsSync(markerIn(directory))) throw pausedForBackup(directory)
       else await writeFile(markerIn(directory), '')
@@ -84,9 +84,9 @@ export class ContainerPauses {
     try {
       await this.#queues.run(directory, async () => {
         this.#holds.set(directory, (this.#holds.get(directory) ?? 0) + 1)
-        if (await this.#work.isFrozen(directory)) return
+        if (await this.#operations.isFrozen(directory)) return
         await writeFile(markerIn(directory), '')
-        await this.#work.freeze(directory, true)
+        await this.#operations.freeze(directory, true)
       })
     } catch (error) {
       await release()
@@ -95,7 +95,7 @@ export class ContainerPauses {
     return { [Symbol.asyncDispose]: release }
   }
 
-  get #work(): Components['executor']['operations'] {
+  get #operations(): Components['executor']['operations'] {
     return this.#components.executor.operations
   }
 
@@ -110,7 +110,7 @@ export class ContainerPauses {
   }
 
   async #isPausedByUser(directory: string): Promise<boolean> {
-    return (await this.#work.isFrozen(directory)) && !existsSync(markerIn(directory))
+    return (await this.#operations.isFrozen(directory)) && !existsSync(markerIn(directory))
   }
 
   async #thawIfMarked(directory: string): Promise<void> {
@@ -119,7 +119,7 @@ export class ContainerPauses {
 
   async #thaw(directory: string): Promise<void> {
     try {
-      await this.#work.freeze(directory, false)
+      await this.#operations.freeze(directory, false)
     } catch (error) {
       // A container that has exited, or that cannot be paused on this node, is not frozen.
       const codes = ['FAILED_PRECONDITION', 'UNAVAILABLE'] as const

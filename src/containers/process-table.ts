@@ -1,23 +1,23 @@
-/** The processes of a container as ps(1) of this host shows them, in its columns. */
+/** Lists a container's processes using the host's ps(1). */
 import { SwarmError } from '../base/errors.ts'
 import { runCommand } from '../host/run-command.ts'
 
-/** Docker's. */
+/** The same default as Docker's. */
 const ARGUMENTS_DEFAULT = '-ef'
 
-/** One row a process. */
+/** The output of ps, with one row per process. */
 export interface ProcessTable {
   readonly titles: readonly string[]
   readonly rows: readonly (readonly string[])[]
 }
 
-/** @throws INVALID_ARGUMENT ps does not know the arguments, or they show no pid; UNAVAILABLE */
+/** @throws INVALID_ARGUMENT if ps rejects the arguments or prints no PID column; UNAVAILABLE */
 export async function readProcessTable(
   pids: readonly number[],
   psArguments: string,
 ): Promise<ProcessTable> {
-  const words = (psArguments || ARGUMENTS_DEFAULT).split(/\s+/).filter((word) => word !== '')
-  const { code, stdout, stderr } = await runPs(words)
+  const fields = (psArguments || ARGUMENTS_DEFAULT).split(/\s+/).filter((word) => word !== '')
+  const { code, stdout, stderr } = await runPs(fields)
   if (code !== 0) throw new SwarmError('INVALID_ARGUMENT', `ps: ${stderr.trim()}`)
   const [head = '', ...lines] = stdout.trimEnd().split('\n')
   const titles = head.trim().split(/\s+/)
@@ -25,22 +25,22 @@ export async function readProcessTable(
   if (column < 0) {
     throw new SwarmError('INVALID_ARGUMENT', "Couldn't find PID field in ps output")
   }
-  const wanted = new Set(pids.map(String))
+  const containerPids = new Set(pids.map(String))
   const rows = lines.map((line) => cells(line, titles.length))
-  return { titles, rows: rows.filter((row) => wanted.has(row[column] ?? '')) }
+  return { titles, rows: rows.filter((row) => containerPids.has(row[column] ?? '')) }
 }
 
-async function runPs(words: readonly string[]): ReturnType<typeof runCommand> {
+async function runPs(fields: readonly string[]): ReturnType<typeof runCommand> {
   try {
-    return await runCommand(['ps', ...words])
+    return await runCommand(['ps', ...fields])
   } catch (cause) {
-    const message = 'top: this node has no ps; install the package procps'
+    const message = 'top: ps is not installed on this node; install the procps package'
     throw new SwarmError('UNAVAILABLE', message, { cause })
   }
 }
 
-/** The last one, a command with its arguments, may have spaces. */
+/** Splits a line into columns. The last one, the command line, may contain spaces. */
 function cells(line: string, count: number): readonly string[] {
-  const words = line.trim().split(/\s+/)
-  return [...words.slice(0, count - 1), words.slice(count - 1).join(' ')]
+  const fields = line.trim().split(/\s+/)
+  return [...fields.slice(0, count - 1), fields.slice(count - 1).join(' ')]
 }

@@ -1,8 +1,8 @@
 /**
- * One HTTP request over its own mesh stream, on the manager's side.
+ * The manager's side of the relay: sends one HTTP request over its own mesh stream.
  *
  * Invariant: the stream is closed when the response has been read, when a session has ended in both
- * directions, when the request fails, and when the client goes away, even if the reply is unread.
+ * directions, when the request fails, and when the client disconnects, even if the reply is unread.
  */
 import type { IncomingMessage } from 'node:http'
 import type { Duplex } from 'node:stream'
@@ -14,11 +14,17 @@ import { SwarmError, isSwarmError } from '../base/errors.ts'
 import type { Duplex as MeshStream } from '../mesh/ports.ts'
 import { streamOfConnection } from '../network/userspace/remote-stream.ts'
 
-/** As in `api/http/http-server.ts`, for the same reason. */
+/** Loaded without `import`, for the reason given in `api/http/http-server.ts`. */
 const { request: httpRequest } = process.getBuiltinModule('node:http')
 
-/** Headers that belong to one connection. */
-const OWN_HEADERS = new Set(['connection', 'transfer-encoding', 'keep-alive', 'upgrade', 'date'])
+/** Hop-by-hop headers, which must not be forwarded. */
+const HOP_BY_HOP_HEADERS = new Set([
+  'connection',
+  'transfer-encoding',
+  'keep-alive',
+  'upgrade',
+  'date',
+])
 
 /** Takes ownership of `stream`. @throws UNAVAILABLE, or the error that the other node sent */
 export async function relayRequest(stream: MeshStream, request: RemoteRequest): Promise<Reply> {
@@ -31,7 +37,7 @@ export async function relayRequest(stream: MeshStream, request: RemoteRequest): 
   signal.addEventListener('abort', cancel, { once: true })
   connection.once('close', () => signal.removeEventListener('abort', cancel))
   const explain = (error: unknown): unknown =>
-    signal.aborted ? signal.reason : failureOf(stream.nodeId, error)
+    signal.aborted ? signal.reason : toRelayError(stream.nodeId, error)
   try {
     signal.throwIfAborted()
     const { message, isUpgraded } = await exchange(connection, request)
@@ -60,7 +66,7 @@ function exchange(
       resolve({ message, isUpgraded: true })
     })
     body.pipe(outgoing)
-    // A client may not read its answer until it has sent the whole body.
+    // A client may not read the response until it has sent the whole body.
     connection.once('close', () => body.unpipe(outgoing).resume())
   })
 }
@@ -91,13 +97,15 @@ function sessionReply(
 
 function bytesReply(message: IncomingMessage): Reply {
   const headers = Object.entries(message.headers).flatMap(([name, value]) => {
-    return OWN_HEADERS.has(name) || value === undefined ? [] : [[name, String(value)] as const]
+    return HOP_BY_HOP_HEADERS.has(name) || value === undefined
+      ? []
+      : [[name, String(value)] as const]
   })
   const status = message.statusCode ?? 502
   return { type: 'bytes', status, headers: Object.fromEntries(headers), chunks: message }
 }
 
-function failureOf(nodeId: string, cause: unknown): SwarmError {
+function toRelayError(nodeId: string, cause: unknown): SwarmError {
   if (isSwarmError(cause) && cause.code !== 'UNAVAILABLE') return cause
   const message =
     `lost the connection to node ${nodeId}, which runs this container ` +

@@ -1,4 +1,4 @@
-/** Unpacks a tar archive in a directory of a container or a volume, for `cp` and `restore`. */
+/** Extracts a tar archive into a directory of a container or a volume, for `cp` and `restore`. */
 import { resolveUser } from '../runtime/shared/user.ts'
 import { SwarmError } from '../base/errors.ts'
 import { hasErrno } from '../base/json-file.ts'
@@ -16,12 +16,11 @@ import { TarReader } from '../formats/tar/tar-reader.ts'
 
 const ENTRIES_MAX = 1_000_000
 
-/** How to unpack. */
 export interface UnpackOptions {
   readonly tar: AsyncIterable<Uint8Array>
-  /** A file takes no directory's place, nor the other way round. */
+  /** Refuses to replace a directory with a file, or a file with a directory. */
   readonly noOverwriteDirNonDir: boolean
-  /** Whose all of it becomes, as `USER:GROUP`; absent: as the archive says. */
+  /** The owner of all extracted files, as `USER:GROUP`. Defaults to the owners in the archive. */
   readonly owner?: string | undefined
   /** Refuses an archive that stops between two entries, as an interrupted backup can. */
   readonly needsEndMarker?: boolean
@@ -29,21 +28,21 @@ export interface UnpackOptions {
 
 type Owner = Pick<TarEntry, 'uid' | 'gid'>
 
-/** A reader with the limits of `cp`. */
+/** Creates a tar reader with the limits of `cp`. */
 export function copyReader(): TarReader {
   return new TarReader({ maxEntries: ENTRIES_MAX })
 }
 
-/** @throws NOT_FOUND no such directory; INVALID_ARGUMENT */
+/** @throws NOT_FOUND if the directory does not exist; INVALID_ARGUMENT */
 export async function unpackInRoot(
   root: string,
   path: string,
   { tar, noOverwriteDirNonDir, owner, needsEndMarker = false }: UnpackOptions,
 ): Promise<void> {
   await using directory = await Directory.openRoot(root)
-  const target = await targetOf(directory, path)
-  const ownership = owner === undefined ? undefined : await ownerOf(root, owner)
-  // Without root, the daemon's containers have only one user.
+  const target = await resolveTarget(directory, path)
+  const ownership = owner === undefined ? undefined : await lookUpOwner(root, owner)
+  // If the daemon is not root, its containers have only one user.
   const setsOwners = process.geteuid?.() === 0
   await using writer = new TreeWriter(directory, {
     target,
@@ -71,8 +70,8 @@ export async function unpackInRoot(
   }
 }
 
-/** The resolved path of the directory to unpack in. */
-async function targetOf(root: Directory, path: string): Promise<string> {
+/** Resolves the path of the directory to extract into. */
+async function resolveTarget(root: Directory, path: string): Promise<string> {
   await using target = await root.find(toByteString(path), { followsLast: true })
   if (target.stats === undefined) {
     throw new SwarmError('NOT_FOUND', `Could not find the file ${path} in the container`)
@@ -81,7 +80,7 @@ async function targetOf(root: Directory, path: string): Promise<string> {
   throw new SwarmError('INVALID_ARGUMENT', 'extraction point is not a directory')
 }
 
-async function ownerOf(root: string, user: string): Promise<Owner> {
+async function lookUpOwner(root: string, user: string): Promise<Owner> {
   const [passwd, group] = await Promise.all([
     readTextInRoot(root, '/etc/passwd'),
     readTextInRoot(root, '/etc/group'),
@@ -95,9 +94,9 @@ async function begin(
   entry: TarEntry,
   noOverwriteDirNonDir: boolean,
 ): Promise<void> {
-  const place = await writer.locate(entry.path)
-  if (noOverwriteDirNonDir) assertSameKind(place, entry.type === 'directory')
-  await writer.create(entry, place)
+  const location = await writer.locate(entry.path)
+  if (noOverwriteDirNonDir) assertSameKind(location, entry.type === 'directory')
+  await writer.create(entry, location)
 }
 
 function assertSameKind({ path, stats }: FileLocation, isDirectory: boolean): void {
@@ -108,7 +107,7 @@ function assertSameKind({ path, stats }: FileLocation, isDirectory: boolean): vo
 }
 
 /** Loads the system call on first use: few archives contain devices or pipes. */
-async function makeNode(...words: Parameters<WriteRules['makeNode']>): Promise<void> {
+async function makeNode(...args: Parameters<WriteRules['makeNode']>): Promise<void> {
   const calls = await import('../host/system-calls.ts')
-  calls.makeNode(...words)
+  calls.makeNode(...args)
 }

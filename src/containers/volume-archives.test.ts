@@ -13,7 +13,7 @@ import { at } from '../base/assert.ts'
 import { testUnless } from '../base/testing/needs.ts'
 import { stream } from '../image/testing/image-fixtures.ts'
 import { AllContainers, taskContainers } from './all-containers.ts'
-import { NodeContainerWork } from './container-operations.ts'
+import { NodeContainerOperations } from './container-operations.ts'
 import { ContainerPauses } from './pauses.ts'
 import { NodeVolumeFiles } from './volume-archives.ts'
 import { createOptionsCipher } from '../volumes/option-encryption.ts'
@@ -42,7 +42,7 @@ async function scene(t: ExecutionContext) {
     seal: createOptionsCipher(COMPONENTS, directory),
   }
   const restart = (): Promise<ContainerPauses> => ContainerPauses.open(parts, directory)
-  const work = new NodeContainerWork({ ...parts, pauses: await restart() }, directory)
+  const work = new NodeContainerOperations({ ...parts, pauses: await restart() }, directory)
   const volumes = await VolumeStore.open(parts, directory)
   const container = parts.containers.find(id)
   /** Backs the volume up; `meanwhile` runs while the backup holds the container. */

@@ -18,7 +18,7 @@ import { hasErrno } from '../base/json-file.ts'
 import { isExternalVolume } from '../store/specs/local-volume.ts'
 import type { Volume, VolumeFiles } from '../store/specs/local-volume.ts'
 import { decompress } from '../image/archives/decompression.ts'
-import type { NodeContainerWork } from './container-operations.ts'
+import type { NodeContainerOperations } from './container-operations.ts'
 import { unpackInRoot } from './tar-in.ts'
 import { tarOf } from './tar-out.ts'
 
@@ -26,7 +26,7 @@ import { tarOf } from './tar-out.ts'
 interface VolumeFilesComponents {
   readonly volumes: Pick<VolumeStore, 'find' | 'users' | 'sizeOf' | 'replace'>
   readonly containers: Pick<NodeContainers, 'list'>
-  readonly work: Pick<NodeContainerWork, 'hold' | 'isFrozen' | 'isPausedByUser'>
+  readonly work: Pick<NodeContainerOperations, 'hold' | 'isFrozen' | 'isPausedByUser'>
 }
 
 /** Files of this node's volumes. */

@@ -18,7 +18,7 @@ import type { Route } from '../http/router.ts'
 /** Maximum number of events queued for one client. Any more end its stream with an error. */
 const QUEUED_EVENTS_MAX = 10_000
 
-/** The same history size as dockerd's. */
+/** Matches the size of dockerd's event history. */
 const EVENTS_KEPT = 256
 
 /** Filter keys for object types that have no events in Skein. They never match. */

@@ -159,7 +159,7 @@ function securityOptions({ executor }: NodeDescription): readonly string[] {
   return [...(hasAppArmor ? ['name=apparmor'] : []), 'name=seccomp,profile=default']
 }
 
-/** The same text as dockerd's. */
+/** Copied from dockerd's output. */
 const TWO_MANAGERS = `WARNING: Running Swarm in a two-manager configuration. \
 This configuration provides
          no fault tolerance, and poses a high risk to lose control over the cluster.

@@ -1,7 +1,7 @@
 /**
- * For tests of `api/` and `cli/`: an API server over a real store, with one node, an in-process
- * proposer, a membership of one, images in memory, and a small orchestrator that runs every task at
- * once. Not part of the daemon.
+ * A test fixture for `api/` and `cli/`: an API server over a real store, with a single-node swarm,
+ * an in-process proposer, in-memory images, and a small orchestrator that marks every task as
+ * running immediately. It is not part of the daemon.
  */
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
@@ -32,9 +32,9 @@ import type {
 } from '../ports.ts'
 import { createApiServer } from '../server.ts'
 import { MemoryImages } from './memory-images.ts'
-import { runEverything } from './simple-orchestrator.ts'
+import { startSimpleOrchestrator } from './simple-orchestrator.ts'
 
-/** What the fixture's only node says of itself. */
+/** The description of the fixture's only node. */
 export const DESCRIPTION: NodeDescription = {
   hostname: 'goose',
   platform: { os: 'linux', architecture: 'x86_64' },
@@ -56,7 +56,7 @@ const INACTIVE: SwarmStatus = {
 
 const TOKEN_DIGEST = '1yqdk51wvhu2jowxkvgfft3r2n3e7ynuzqh16lmwqn3lq9dz46'
 
-/** Applies transactions to the store at once, one entry each. */
+/** Applies each transaction to the store immediately, as one log entry. */
 class LocalProposer implements Proposer {
   readonly store: Store
   readonly #random: Random
@@ -85,7 +85,7 @@ class LocalProposer implements Proposer {
   }
 }
 
-/** A swarm of one. */
+/** A single-node swarm. */
 export class LocalSwarm implements SwarmControl, SwarmManagement {
   readonly management = this
   readonly store = new Store()
@@ -94,18 +94,18 @@ export class LocalSwarm implements SwarmControl, SwarmManagement {
   #status = INACTIVE
   #secrets = { worker: 1, manager: 1 }
   #unlockKeys = 0
-  /** Roles of the one-time tokens that were made. */
+  /** The roles of the one-time tokens created so far. */
   readonly onceTokens: string[] = []
-  /** Nodes that lack the newest release. */
+  /** Nodes that do not run the newest release. */
   lacking: readonly string[] = []
-  /** The format of the swarm that is founded next. */
+  /** The format of the next swarm that `init` creates. */
   format: number = FORMAT_NEWEST
 
   status(): SwarmStatus {
     return this.#status
   }
 
-  /** For tests of what a worker refuses. */
+  /** Lets a test make this node behave as a worker. */
   setControlAvailable(controlAvailable: boolean): void {
     this.#status = { ...this.#status, controlAvailable }
   }
@@ -142,7 +142,7 @@ export class LocalSwarm implements SwarmControl, SwarmManagement {
     return nodeId
   }
 
-  /** Adds a member that only exists in the store. */
+  /** Adds a member that exists only in the store. */
   async addNode(node: {
     readonly id?: string
     readonly role: 'manager' | 'worker'
@@ -288,7 +288,7 @@ export class LocalSwarm implements SwarmControl, SwarmManagement {
   }
 }
 
-/** A running server and what it stands on. */
+/** A running server and its components. */
 export interface ApiFixture {
   readonly swarm: LocalSwarm
   readonly images: MemoryImages
@@ -297,15 +297,15 @@ export interface ApiFixture {
   close(): Promise<void>
 }
 
-/** Starts a server on a socket in a temporary folder. */
+/** Starts a server on a socket in a temporary directory. */
 export async function startFixture(extra: Partial<ApiComponents> = {}): Promise<ApiFixture> {
   const directory = await mkdtemp(join(tmpdir(), 'skein-api-'))
   const socketPath = join(directory, 'skein.sock')
   const swarm = new LocalSwarm()
   const images = new MemoryImages()
-  const parts = { clock: systemClock, log: silentLogger }
+  const base = { clock: systemClock, log: silentLogger }
   const components: ApiComponents = {
-    ...parts,
+    ...base,
     swarm,
     context: () => {
       const { state, nodeId } = swarm.status()
@@ -316,7 +316,7 @@ export async function startFixture(extra: Partial<ApiComponents> = {}): Promise<
     onCommit: (listener) => swarm.store.onCommit(listener),
     images,
     volumes: await VolumeStore.open(
-      { ...parts, seal: createOptionsCipher({ random: seededRandom(12) }, directory) },
+      { ...base, seal: createOptionsCipher({ random: seededRandom(12) }, directory) },
       directory,
     ),
     describe: () => DESCRIPTION,
@@ -328,7 +328,7 @@ export async function startFixture(extra: Partial<ApiComponents> = {}): Promise<
     random: seededRandom(11),
     ...extra,
   }
-  const stop = runEverything(swarm)
+  const stop = startSimpleOrchestrator(swarm)
   const server = await createApiServer(components, { socketPath })
   return {
     swarm,

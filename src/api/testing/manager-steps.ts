@@ -1,32 +1,32 @@
-/** A manager behind a socket, and what clients ask of it. */
+/** Test helpers that start a manager and send it common requests. */
 import { once } from 'node:events'
 import { startFixture } from './fixture.ts'
 import type { ApiFixture } from './fixture.ts'
 import { send } from './client.ts'
 import type { TestResponse } from './client.ts'
 
-/** Longest wait for something that should happen at once, in milliseconds. */
+/** Timeout for something that should happen immediately. */
 const DEADLINE_MS = 5000
 
-/** A server on a node that manages a swarm of its own. */
+/** Starts a server whose node is the manager of a new swarm. */
 export async function manager(): Promise<ApiFixture> {
   const fixture = await startFixture()
   await send(fixture.socketPath, { method: 'POST', path: '/swarm/init', body: {} })
   return fixture
 }
 
-/** Asks for a service of `web:1`. */
+/** Creates a service, by default with the image `web:1`. */
 export function createService(fixture: ApiFixture, spec: object): Promise<TestResponse> {
   const template = { ContainerSpec: { Image: 'web:1' } }
   const body = { TaskTemplate: template, ...spec }
   return send(fixture.socketPath, { method: 'POST', path: '/services/create', body })
 }
 
-/** The promise, or an error after a generous time. */
+/** Waits for the promise, and throws if it does not settle within a generous timeout. */
 export async function within<T>(promise: Promise<T>): Promise<T> {
   const deadline = AbortSignal.timeout(DEADLINE_MS)
-  const late = once(deadline, 'abort').then(() => {
-    throw new Error(`nothing within ${DEADLINE_MS} ms`)
+  const timeout = once(deadline, 'abort').then(() => {
+    throw new Error(`timed out after ${DEADLINE_MS} ms`)
   })
-  return Promise.race([promise, late])
+  return Promise.race([promise, timeout])
 }

@@ -2,7 +2,7 @@ import { systemClock, wallTimeText } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
 import type { ImageSummary, Images } from '../../image/ports.ts'
 
-/** Images as `load` names them: the tar's text is the tag. */
+/** An in-memory image store. `load` treats the content of the archive as the image's tag. */
 export class MemoryImages implements Images {
   readonly #images = new Map<string, ImageSummary>()
 

@@ -1,4 +1,4 @@
-/** A small orchestrator for tests of the API: every task runs at once. */
+/** A small orchestrator for API tests, in which every task runs immediately. */
 import { systemClock, wallTimeText } from '../../base/clock.ts'
 import { newIdentifier } from '../../base/identifiers.ts'
 import type { Random } from '../../base/random.ts'
@@ -7,7 +7,7 @@ import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { Action, Proposer } from '../../store/transactions/transaction.ts'
 
-/** Where it works. */
+/** The swarm that it orchestrates. */
 interface Swarm {
   readonly store: Store
   readonly random: Random
@@ -15,8 +15,8 @@ interface Swarm {
   status(): { readonly nodeId: string }
 }
 
-/** Makes the tasks that a service wants, running, whenever a service changes. */
-export function runEverything(swarm: Swarm): () => void {
+/** Creates a service's desired tasks, already running, whenever the service changes. */
+export function startSimpleOrchestrator(swarm: Swarm): () => void {
   return swarm.store.onCommit((commit) => {
     if (commit.type !== 'changes') return
     for (const change of commit.changes) {
@@ -31,20 +31,20 @@ export function runEverything(swarm: Swarm): () => void {
 
 function taskActions(swarm: Swarm, serviceId: string, service?: Service): Action[] {
   const present = swarm.store.find('tasks', 'serviceId', serviceId)
-  const wanted = service?.spec.Mode?.Replicated?.Replicas ?? 0
-  const gone = present.filter((task) => task.slot > wanted)
+  const desired = service?.spec.Mode?.Replicated?.Replicas ?? 0
+  const surplus = present.filter((task) => task.slot > desired)
   const slots = new Set(present.map((task) => task.slot))
-  const missing = Array.from({ length: wanted }, (_, index) => index + 1).filter(
+  const missing = Array.from({ length: desired }, (_, index) => index + 1).filter(
     (slot) => !slots.has(slot),
   )
   return [
     ...allocation(service),
-    ...gone.map((task) => ({ type: 'remove', table: 'tasks', id: task.id }) as const),
+    ...surplus.map((task) => ({ type: 'remove', table: 'tasks', id: task.id }) as const),
     ...(service === undefined ? [] : missing.map((slot) => newTask(swarm, service, slot))),
   ]
 }
 
-/** What the allocator would write: the published ports as asked for. */
+/** Stands in for the allocator by publishing the ports as requested. */
 function allocation(service?: Service): Action[] {
   const ports = service?.spec.EndpointSpec?.Ports ?? []
   if (service === undefined || service.endpoint !== undefined || ports.length === 0) return []

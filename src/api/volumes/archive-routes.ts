@@ -1,11 +1,11 @@
-/** `/skein/volumes/{name}/files`: a volume as a tar archive, and back. */
+/** `/skein/volumes/{name}/files`: saves a volume as a tar archive, or restores it from one. */
 import type { ApiComponents } from '../ports.ts'
 import { empty } from '../http/reply.ts'
 import { flag, parameter } from '../http/request.ts'
 import { route } from '../http/router.ts'
 import type { Route } from '../http/router.ts'
 
-/** Their routes. Who may only look gets no files: they may hold secrets. */
+/** Read-only users cannot fetch files, because files may contain secrets. */
 export function volumeFileRoutes({ volumeFiles }: ApiComponents): readonly Route[] {
   if (volumeFiles === undefined) return []
   const path = '/skein/volumes/{name}/files'

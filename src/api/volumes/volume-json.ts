@@ -1,8 +1,7 @@
-/** Volumes as Docker's clients see them. Source: Docker Engine API 1.50, `Volume`. */
+/** Converts volumes to Docker's API format. Source: Docker Engine API 1.50, `Volume`. */
 import { LOCAL_DRIVER } from '../../store/specs/local-volume.ts'
 import type { NodeVolumes, Volume } from '../../store/specs/local-volume.ts'
 
-/** One volume. */
 export function volumeJson({ name, createdAt, mountpoint, labels, options }: Volume): object {
   return {
     CreatedAt: createdAt.replace(/\.\d+/, ''),
@@ -15,17 +14,17 @@ export function volumeJson({ name, createdAt, mountpoint, labels, options }: Vol
   }
 }
 
-/** Whether its files take room on this node. Those of a volume with options are elsewhere. */
-export function hasOwnFiles({ options = {} }: Volume): boolean {
+/** Reports whether a volume's files are stored on this node. Options place them elsewhere. */
+export function isStoredLocally({ options = {} }: Volume): boolean {
   return Object.keys(options).length === 0
 }
 
-/** `Volumes` of `GET /system/df`: each with its size, and how many containers use it. */
+/** Builds `Volumes` of `GET /system/df`: each volume with its size and number of containers. */
 export async function volumesUsage(volumes: NodeVolumes): Promise<readonly object[]> {
   const users = await volumes.users()
   const listed: object[] = []
-  // One after another: each is a walk through its files.
-  for (const volume of (await volumes.list()).filter(hasOwnFiles)) {
+  // Measure the volumes one at a time, because each measurement walks all of a volume's files.
+  for (const volume of (await volumes.list()).filter(isStoredLocally)) {
     const Size = await volumes.sizeOf(volume)
     const usage = { Size, RefCount: users(volume.name).length }
     listed.push({ ...volumeJson(volume), UsageData: usage })

@@ -1,10 +1,10 @@
-/** `/volumes*`: the volumes of this node, whether it is in a swarm or not. */
+/** The `/volumes*` routes. They serve this node's volumes, whether or not it is in a swarm. */
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import { ANONYMOUS_LABEL, LOCAL_DRIVER } from '../../store/specs/local-volume.ts'
 import type { NodeVolumes, Volume } from '../../store/specs/local-volume.ts'
 import { updateText, volumesOfUpdates } from '../../control/orchestrator/update-needs.ts'
 import type { UnfinishedUpdate } from '../../control/orchestrator/update-needs.ts'
-import { hasOwnFiles, volumeJson } from './volume-json.ts'
+import { isStoredLocally, volumeJson } from './volume-json.ts'
 import { Filters } from '../http/filters.ts'
 import type { ApiComponents } from '../ports.ts'
 import { prunePredicate } from '../http/prune-filters.ts'
@@ -20,20 +20,19 @@ import { compareVersions } from '../http/version.ts'
 const VOLUME_FILTERS = ['dangling', 'driver', 'label', 'name'] as const
 const PRUNE_FILTERS = ['all', 'label', 'label!'] as const
 
-/** From this version of the API on, `prune` takes only volumes without a name of the user's. */
+/** From this API version on, `prune` removes only anonymous volumes by default. */
 const PRUNES_ANONYMOUS_SINCE = '1.42'
 
-const TRUE_WORDS: ReadonlySet<string> = new Set(['1', 't', 'T', 'true', 'TRUE', 'True'])
-const FALSE_WORDS: ReadonlySet<string> = new Set(['0', 'f', 'F', 'false', 'FALSE', 'False'])
+const TRUE_VALUES: ReadonlySet<string> = new Set(['1', 't', 'T', 'true', 'TRUE', 'True'])
+const FALSE_VALUES: ReadonlySet<string> = new Set(['0', 'f', 'F', 'false', 'FALSE', 'False'])
 
-/** Routes of volumes. */
 export function volumeRoutes(components: ApiComponents): readonly Route[] {
   const { volumes } = components
   return [
     route('GET', '/volumes', 'look', (request) => list(volumes, request)),
     route('POST', '/volumes/create', 'change', async (request) => {
-      const asked = decodeVolumeRequest(await jsonBody(request))
-      return json(volumeJson(await volumes.create(asked)), 201)
+      const volumeRequest = decodeVolumeRequest(await jsonBody(request))
+      return json(volumeJson(await volumes.create(volumeRequest)), 201)
     }),
     route('POST', '/volumes/prune', 'change', (request) => prune(components, request)),
     route('GET', '/volumes/{name}', 'look', async (request) => {
@@ -48,11 +47,11 @@ export function volumeRoutes(components: ApiComponents): readonly Route[] {
 
 async function list(volumes: NodeVolumes, request: ApiRequest): Promise<Reply> {
   const filters = Filters.parse(request.query, VOLUME_FILTERS)
-  const isDangling = truthOf(filters, 'dangling')
+  const isDangling = booleanFilter(filters, 'dangling')
   const users = await volumes.users()
   const found = (await volumes.list()).filter(
     ({ name, labels }) =>
-      filters.some('name', (part) => isLike(name, part)) &&
+      filters.some('name', (pattern) => matchesName(name, pattern)) &&
       filters.some('driver', (driver) => driver === LOCAL_DRIVER) &&
       filters.labels('label', labels) &&
       (isDangling === undefined || isDangling === (users(name).length === 0)),
@@ -60,7 +59,10 @@ async function list(volumes: NodeVolumes, request: ApiRequest): Promise<Reply> {
   return json({ Volumes: found.map(volumeJson), Warnings: null })
 }
 
-/** Between an old task and its successor or its rollback, no container holds a volume. */
+/**
+ * Returns the volumes that unfinished updates need. No container holds them between the exit of an
+ * old task and the start of its replacement or rollback.
+ */
 function neededByUpdates(components: ApiComponents): ReadonlyMap<string, UnfinishedUpdate> {
   const context = components.context()
   return context === undefined ? new Map() : volumesOfUpdates(context.store, context.nodeId)
@@ -85,21 +87,21 @@ async function remove(components: ApiComponents, request: ApiRequest): Promise<R
 async function prune(components: ApiComponents, request: ApiRequest): Promise<Reply> {
   const { volumes } = components
   const filters = Filters.parse(request.query, PRUNE_FILTERS)
-  const takesAll =
+  const includesNamed =
     compareVersions(request.apiVersion, PRUNES_ANONYMOUS_SINCE) < 0 ||
-    truthOf(filters, 'all') === true
-  const isChosen = prunePredicate(filters, 0)
+    booleanFilter(filters, 'all') === true
+  const isSelected = prunePredicate(filters, 0)
   const users = await volumes.users()
   const needed = neededByUpdates(components)
-  const chosen = (await volumes.list()).filter((volume) => {
+  const selected = (await volumes.list()).filter((volume) => {
     const { name, labels = {}, createdAt } = volume
-    const isMeant = takesAll || labels[ANONYMOUS_LABEL] !== undefined
-    const isFree = hasOwnFiles(volume) && users(name).length === 0 && !needed.has(name)
-    return isMeant && isFree && isChosen({ labels, createdAt })
+    const isCandidate = includesNamed || labels[ANONYMOUS_LABEL] !== undefined
+    const isFree = isStoredLocally(volume) && users(name).length === 0 && !needed.has(name)
+    return isCandidate && isFree && isSelected({ labels, createdAt })
   })
   const removed: string[] = []
   let freedBytes = 0
-  for (const volume of chosen) {
+  for (const volume of selected) {
     const sizeBytes = await removeUnused(volumes, volume)
     if (sizeBytes === undefined) continue
     removed.push(volume.name)
@@ -109,30 +111,30 @@ async function prune(components: ApiComponents, request: ApiRequest): Promise<Re
   return json({ VolumesDeleted: removed, SpaceReclaimed: freedBytes })
 }
 
-/** The size that it had; undefined: somebody uses it, or removed it, meanwhile. */
+/** Returns the removed volume's size, or undefined if it was concurrently used or removed. */
 async function removeUnused(volumes: NodeVolumes, volume: Volume): Promise<number | undefined> {
   try {
     const sizeBytes = await volumes.sizeOf(volume)
     await volumes.remove(volume.name)
     return sizeBytes
   } catch (error) {
-    const isOver = isSwarmError(error, 'FAILED_PRECONDITION') || isSwarmError(error, 'NOT_FOUND')
-    if (isOver) return undefined
+    const isTaken = isSwarmError(error, 'FAILED_PRECONDITION') || isSwarmError(error, 'NOT_FOUND')
+    if (isTaken) return undefined
     throw error
   }
 }
 
-/** Undefined without such a filter. @throws INVALID_ARGUMENT in Docker's words */
-function truthOf(filters: Filters, key: string): boolean | undefined {
+/** Parses a boolean filter, if it is set. @throws INVALID_ARGUMENT with Docker's message */
+function booleanFilter(filters: Filters, key: string): boolean | undefined {
   const values = filters.values(key)
   const [value] = values
   if (value === undefined) return undefined
-  if (values.length === 1 && TRUE_WORDS.has(value)) return true
-  if (values.length === 1 && FALSE_WORDS.has(value)) return false
+  if (values.length === 1 && TRUE_VALUES.has(value)) return true
+  if (values.length === 1 && FALSE_VALUES.has(value)) return false
   throw new SwarmError('INVALID_ARGUMENT', `invalid filter '${key}=[${values.join(' ')}]'`)
 }
 
-/** A part of the name; `^` and `$` stand for its ends, as in Docker. */
-function isLike(name: string, part: string): boolean {
-  return `^${name}$`.includes(part)
+/** Matches a substring of the name. As in Docker, `^` and `$` anchor it. */
+function matchesName(name: string, pattern: string): boolean {
+  return `^${name}$`.includes(pattern)
 }

@@ -16,15 +16,15 @@ export const volumeBody = z
   })
   .exactPartial()
 
-/** What volume is asked for. @throws INVALID_ARGUMENT */
+/** @throws INVALID_ARGUMENT */
 export function decodeVolumeRequest(value: unknown): VolumeRequest {
   const body = decode(volumeBody, value)
-  const { Name: name = '', Driver: driver = '', DriverOpts: options, Labels: labelled } = body
+  const { Name: name = '', Driver: driver = '', DriverOpts: options, Labels: volumeLabels } = body
   if (body.ClusterVolumeSpec !== undefined && (driver === '' || driver === 'local')) {
     const message =
-      `create ${name}: volumes of the whole cluster are not supported; make a volume on each node, ` +
-      'with the options type=nfs or type=cifs for files that nodes share'
+      `create ${name}: cluster volumes are not supported; create a volume on each node, ` +
+      'with the option type=nfs or type=cifs if the nodes must share files'
     throw new SwarmError('INVALID_ARGUMENT', message)
   }
-  return { name, driver, options, labels: labelled }
+  return { name, driver, options, labels: volumeLabels }
 }

@@ -6,7 +6,7 @@ import { ContainerApiServer, createApiServer } from '../../api/server.ts'
 import { SwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import { AllContainers, taskContainers } from '../../containers/all-containers.ts'
-import { NodeContainerWork } from '../../containers/container-operations.ts'
+import { NodeContainerOperations } from '../../containers/container-operations.ts'
 import { ContainerRelay } from '../../containers/container-relay.ts'
 import { NodeVolumeFiles } from '../../containers/volume-archives.ts'
 import { callersOf, openToGroups } from '../adapters/access/callers.ts'
@@ -106,7 +106,7 @@ function buildContainerComponents(
     taskContainers(() => swarm.attachment?.agent.tasks() ?? []),
     () => standaloneContainers.list(),
   ])
-  const operations = new NodeContainerWork(
+  const operations = new NodeContainerOperations(
     { clock: base.clock, executor, images, pauses, containers, lifecycle: standaloneContainers },
     options.dataDirectory,
   )
