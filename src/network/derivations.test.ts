@@ -13,7 +13,7 @@ import { elementText } from './nft/set-element.ts'
 import {
   encryptedElements,
   memberElements,
-  reachText,
+  reachKey,
   touchedElements,
 } from './plane/plane-elements.ts'
 import { wantedPlane } from './plane/desired-plane.ts'
@@ -160,7 +160,7 @@ class MemberTable {
   #reach: string | undefined
 
   apply(wanted: WantedPlane, touched: ReadonlyMap<string, ReadonlySet<string>>): void {
-    const reach = reachText(wanted, 'ipv4')
+    const reach = reachKey(wanted, 'ipv4')
     if (reach !== this.#reach) this.texts = memberTexts(wanted)
     this.#reach = reach
     for (const { set, element, isWanted } of touchedElements(wanted, 'ipv4', touched)) {
@@ -197,8 +197,8 @@ test('the plane, whatever happens while it is derived', async (t) => {
       refresh: async () => {
         while (world.takeNews()) {
           const derived = await derivation.derive()
-          wanted = derived?.wanted
-          if (derived !== undefined) table.apply(derived.wanted, derived.touched)
+          wanted = derived?.desired
+          if (derived !== undefined) table.apply(derived.desired, derived.touched)
         }
       },
       compare: async () => {

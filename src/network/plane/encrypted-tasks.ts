@@ -24,10 +24,10 @@ import {
   encryptedDevice,
   encryptedTable,
   isEncryptedRoute,
-  isOfOneAddress,
-  ourRules,
-  routeText,
-  routesOf,
+  isHostRoute,
+  listPlaneRules,
+  routeKey,
+  listRoutes,
   send,
 } from './routes.ts'
 import type { RouteChanges, RouteDevices } from './routes.ts'
@@ -105,13 +105,13 @@ export class EncryptedTasks {
     const have: Route[] = []
     for (const family of familiesOf(ground.wanted)) {
       const filter = { family, protocol: ROUTE_PROTOCOL, table: TABLE_MAIN }
-      const routes = await routesOf(this.#socket, filter)
+      const routes = await listRoutes(this.#socket, filter)
       have.push(
-        ...routes.filter((one) => isEncryptedRoute(ground.devices, one) && isOfOneAddress(one)),
+        ...routes.filter((one) => isEncryptedRoute(ground.devices, one) && isHostRoute(one)),
       )
     }
     const want = far.flatMap((address) => routesTo(ground, address))
-    const { missing, surplus } = difference(have, want, { have: routeText, want: routeText })
+    const { missing, surplus } = difference(have, want, { have: routeKey, want: routeKey })
     return [...surplus.map(deleteRoute), ...missing.map(setRoute)]
   }
 
@@ -121,7 +121,7 @@ export class EncryptedTasks {
     const have: Rule[] = []
     const want: Rule[] = []
     for (const family of familiesOf(wanted)) {
-      const rules = await ourRules(this.#socket, family, [inDevice])
+      const rules = await listPlaneRules(this.#socket, family, [inDevice])
       have.push(...rules.filter(({ source }) => source !== undefined))
       const about = { family, table, priority: PRIORITY, inDevice, protocol: ROUTE_PROTOCOL }
       want.push(...own.map((address) => ({ ...about, source: only(wanted, family, address) })))

@@ -1,4 +1,7 @@
-/** A client that asks several nodes from one port, and meets the same replica through each. */
+/**
+ * Tests a client that connects to several nodes from one source port and reaches the same replica
+ * through each.
+ */
 import { at } from '../../base/assert.ts'
 import { kernelTest } from '../netlink/testing/sandbox.ts'
 import { CLIENT_ADDRESS, Overlay } from './testing/overlay.ts'
@@ -6,7 +9,7 @@ import { CLIENT_ADDRESS, Overlay } from './testing/overlay.ts'
 const PUBLISHED = 8080
 const CLIENT_PORT = 4999
 
-/** Answers each word with who it came from, and does not hang up. */
+/** Replies to each word with the sender's address and port, and keeps the connection open. */
 const SERVER = `
   require('net').createServer((socket) => {
     const { remoteAddress, remotePort } = socket
@@ -14,7 +17,9 @@ const SERVER = `
     socket.on('error', () => {})
   }).listen(80, '0.0.0.0')`
 
-/** Connects to all nodes, then speaks on each connection twice, in turns; prints what it heard. */
+/**
+ * Connects to all nodes, sends on each connection in turn for two rounds, and prints the replies.
+ */
 const CLIENT = `
   const { connect } = require('net')
   const { once } = require('events')
@@ -39,7 +44,7 @@ const CLIENT = `
   setTimeout(() => process.exit(3), 100000).unref()
   main().catch((error) => { process.stdout.write(String(error)); process.exit(1) })`
 
-kernelTest('one port of a client leads through every node to one replica', async (t, sandbox) => {
+kernelTest('one client port reaches the same replica through every node', async (t, sandbox) => {
   await using overlay = await Overlay.create(sandbox, 3)
   overlay.network('front', '10.96.0.0/24')
   for (const report of await overlay.apply()) t.deepEqual(report.faults, [])
@@ -55,14 +60,15 @@ kernelTest('one port of a client leads through every node to one replica', async
     )
   }
   const hosts = overlay.nodes.map(({ address }) => address)
-  // Whoever is asked first has the port itself; the tunnels have to agree, too.
+  // The first node to be contacted gets the original port, and the tunnels must stay consistent in
+  // either order.
   for (const order of [hosts, hosts.toReversed()]) {
     const command = `'${process.execPath}' -e "$(cat <<'N'\n${CLIENT}\nN\n)" ${order.join(' ')} || true`
-    const heard = overlay.run(overlay.client, command).split('\n')
-    t.log(heard.join('; '))
-    const ports = heard.map((line) => line.split(' ').at(-1))
+    const replies = overlay.run(overlay.client, command).split('\n')
+    t.log(replies.join('; '))
+    const ports = replies.map((line) => line.split(' ').at(-1))
     t.deepEqual(
-      heard.map((line) => line.split(' ').slice(0, 2)),
+      replies.map((line) => line.split(' ').slice(0, 2)),
       ['first', 'second'].flatMap((word) => hosts.map(() => [word, CLIENT_ADDRESS])),
     )
     t.is(new Set(ports).size, hosts.length)

@@ -1,4 +1,4 @@
-/** What a derivation of the plane costs. */
+/** Tests the cost of deriving the plane incrementally. */
 import test from 'ava'
 import { at } from '../../base/assert.ts'
 import { Store } from '../../store/store.ts'
@@ -9,8 +9,8 @@ import { PlaneDerivation } from './plane-derivation.ts'
 
 const HERE = 'n0'
 
-/** A cluster with the overlay `a`, and a derivation that follows it. */
-function followed(): { store: Store; derivation: PlaneDerivation } {
+/** Creates a cluster with the overlay network `a`, and a derivation that follows its store. */
+function createFixture(): { store: Store; derivation: PlaneDerivation } {
   const store = new Store()
   const slices = new TimeSlices({ monotonicMs: () => 0 })
   const derivation = new PlaneDerivation({ store, nodeId: HERE, slices })
@@ -24,41 +24,46 @@ function followed(): { store: Store; derivation: PlaneDerivation } {
   return { store, derivation }
 }
 
-function self(): Action {
+function createSelf(): Action {
   const object = nodeDraft(HERE, { subnet: '10.32.0.0/24', advertiseHost: '192.0.2.1' })
   return { type: 'create', table: 'nodes', object }
 }
 
-function task(id: string, nodeId: string, address: string): Action {
+function createTask(id: string, nodeId: string, address: string): Action {
   const networks = [{ networkId: 'a', aliases: [] }]
   return { type: 'create', table: 'tasks', object: taskDraft(id, { nodeId, address, networks }) }
 }
 
-test('what nothing changed of stays the same object, and touches no member', async (t) => {
-  const { store, derivation } = followed()
-  writeTo(store, self(), task('t1', HERE, '10.32.0.2'), task('t2', 'n1', '10.32.1.2'))
+test('unchanged lists keep their identity, and unchanged members are not touched', async (t) => {
+  const { store, derivation } = createFixture()
+  writeTo(
+    store,
+    createSelf(),
+    createTask('t1', HERE, '10.32.0.2'),
+    createTask('t2', 'n1', '10.32.1.2'),
+  )
   const first = await derivation.derive()
-  writeTo(store, task('t3', 'n2', '10.32.2.2'))
+  writeTo(store, createTask('t3', 'n2', '10.32.2.2'))
   const second = await derivation.derive()
   t.deepEqual([...(second?.touched.get('a') ?? [])], ['10.32.2.2'])
-  t.is(second?.wanted.tasks, first?.wanted.tasks)
-  t.is(second?.wanted.peers, first?.wanted.peers)
+  t.is(second?.desired.tasks, first?.desired.tasks)
+  t.is(second?.desired.peers, first?.desired.peers)
   const { meta, ...draft } = at(store.list('tasks'), 2)
-  const object = { ...draft, status: { ...draft.status, message: 'said again' } }
+  const object = { ...draft, status: { ...draft.status, message: 'repeated status' } }
   writeTo(store, { type: 'update', table: 'tasks', object, version: meta.version })
   t.is((await derivation.derive())?.touched.size, 0)
 })
 
-test('a node without a subnet keeps nothing of what changes, and misses nothing', async (t) => {
-  const { store, derivation } = followed()
+test('a node without a subnet accumulates no changes and catches up later', async (t) => {
+  const { store, derivation } = createFixture()
   for (let number = 0; number < 100; number += 1) {
-    writeTo(store, task(`t${number}`, 'n1', '10.32.1.2'))
+    writeTo(store, createTask(`t${number}`, 'n1', '10.32.1.2'))
     t.is(await derivation.derive(), undefined)
     if (number < 99) writeTo(store, { type: 'remove', table: 'tasks', id: `t${number}` })
   }
   t.is(derivation.size, 0)
-  writeTo(store, self(), task('mine', HERE, '10.32.0.2'))
+  writeTo(store, createSelf(), createTask('mine', HERE, '10.32.0.2'))
   const derived = await derivation.derive()
-  const [network] = derived?.wanted.networks ?? []
+  const [network] = derived?.desired.networks ?? []
   t.deepEqual([...(network?.members ?? [])].toSorted(), ['10.32.0.2', '10.32.1.2'])
 })

@@ -1,11 +1,10 @@
 /**
- * The wanted plane, derived again only where something changed: what `wantedPlane` says of the
- * whole store, at a cost that does not grow with it. Lists of which nothing changed stay the same
- * objects.
+ * Derives the desired plane incrementally. The result equals `buildDesiredPlane` for the whole
+ * store, but the cost does not grow with the store's size. Unchanged lists keep their identity.
  *
- * Members of networks are counted, one for each task or service that has the address: an address
- * goes when the last one does. The sets in a derived plane are this object's own and change at the
- * next `derive`; which addresses did is said with it.
+ * Network members are reference-counted, once for each task or service that holds the address, and
+ * an address is removed with its last holder. The sets in a derived plane belong to this object and
+ * change on the next `derive`, which also reports the addresses that changed.
  */
 import { isDeepStrictEqual } from 'node:util'
 import { isTerminal } from '../../store/tables/tasks.ts'
@@ -36,39 +35,37 @@ import type {
   WantedPlane,
 } from './desired-plane.ts'
 
-/** Addresses that came to a network or left it, by its id. */
+/** The addresses that joined or left each network, keyed by network ID. */
 export type TouchedMembers = ReadonlyMap<string, ReadonlySet<string>>
 
-/** A derived plane. */
 interface DerivedPlane {
-  readonly wanted: WantedPlane
-  /** What may differ in members since the last one. */
+  readonly desired: WantedPlane
+  /** The members that may have changed since the previous derivation. */
   readonly touched: TouchedMembers
 }
 
-/** Where the plane comes from. */
 interface PlaneSources extends Omit<PlaneScene, 'own'> {
   readonly slices: Pick<TimeSlices, 'maybeYield'>
-  /** Absent: this node's tasks are as the store says. */
+  /** Defaults to this node's tasks in the store. */
   readonly ownTasks?: (() => readonly Task[]) | undefined
 }
 
-/** Derives planes by difference. */
+/** Derives planes incrementally. */
 export class PlaneDerivation {
   readonly #sources: PlaneSources
-  /** What nodes and networks say; undefined: to be derived. */
+  /** The part derived from nodes and networks; undefined when it is out of date. */
   #base: PlaneBase | undefined
   #networks: Networks = new Map()
   readonly #members = new Map<string, CountedMembers>()
-  /** Where each task and service is a member, by its table and id. */
+  /** The memberships of each task and service, keyed by table and ID. */
   readonly #memberships = new Map<string, readonly Membership[]>()
   readonly #touched = new Map<string, Set<string>>()
   readonly #own: SeenTasks
   #tasks: readonly PlaneTask[] = []
-  #isAllDue = true
-  /** Ids of tasks and of attachments. */
-  readonly #dueTasks = new Set<string>()
-  readonly #dueServices = new Set<string>()
+  #isAllDirty = true
+  /** IDs of the tasks and attachments that need to be derived again. */
+  readonly #dirtyTasks = new Set<string>()
+  readonly #dirtyServices = new Set<string>()
 
   constructor(sources: PlaneSources) {
     this.#sources = sources
@@ -76,17 +73,20 @@ export class PlaneDerivation {
     this.#own = new SeenTasks(ownTasks ?? (() => store.find('tasks', 'nodeId', nodeId)))
   }
 
-  /** How many entries are kept in all: for what is gone there are none. */
+  /** Total number of entries held. None are kept for deleted objects. */
   get size(): number {
-    const due = this.#dueTasks.size + this.#dueServices.size
-    return this.#members.size + this.#memberships.size + this.#touched.size + due
+    const dirty = this.#dirtyTasks.size + this.#dirtyServices.size
+    return this.#members.size + this.#memberships.size + this.#touched.size + dirty
   }
 
-  /** Whether anything of the commit matters here: most only tell how tasks are. */
+  /**
+   * Records a commit and returns whether it affects the plane. Most commits only update task
+   * status.
+   */
   noteCommit(commit: Commit): boolean {
     if (commit.type === 'restored') {
       this.#base = undefined
-      this.#isAllDue = true
+      this.#isAllDirty = true
       this.#own.note()
       return true
     }
@@ -97,79 +97,82 @@ export class PlaneDerivation {
     this.#own.note()
   }
 
-  /** Nodes are reached otherwise. */
+  /** Records that the paths to other nodes have changed. */
   noteLinks(): void {
     this.#base = undefined
   }
 
-  /** The plane as all is now; undefined while the node has no subnet. */
+  /** Returns the current desired plane, or undefined until the node has a subnet. */
   async derive(): Promise<DerivedPlane | undefined> {
     this.#base ??= planeBase(this.#sources)
     const base = this.#base
     if (base === undefined) {
-      this.#forgetDue()
+      this.#clearDirty()
       return undefined
     }
-    if (this.#isAllDue) this.#noteAll()
+    if (this.#isAllDirty) this.#markAllDirty()
     this.#refreshOwn(base)
-    for (const id of this.#dueTasks) {
-      this.#dueTasks.delete(id)
-      this.#place(`tasks ${id}`, this.#membershipsOf(this.#placed(id)))
+    for (const id of this.#dirtyTasks) {
+      this.#dirtyTasks.delete(id)
+      this.#setMemberships(`tasks ${id}`, this.#membershipsOf(this.#placedTask(id)))
       await this.#sources.slices.maybeYield()
     }
-    for (const id of this.#dueServices) {
-      this.#dueServices.delete(id)
+    for (const id of this.#dirtyServices) {
+      this.#dirtyServices.delete(id)
       const service = this.#sources.store.get('services', id)
-      this.#place(`services ${id}`, service === undefined ? [] : serviceMemberships(service))
+      this.#setMemberships(
+        `services ${id}`,
+        service === undefined ? [] : serviceMemberships(service),
+      )
       await this.#sources.slices.maybeYield()
     }
     const touched = new Map(this.#touched)
     this.#touched.clear()
-    const wanted = {
+    const desired = {
       ...base,
       tasks: this.#tasks,
       networks: this.#planeNetworks(),
       encrypted: this.#membersOf(ENCRYPTED),
     }
-    return { wanted, touched }
+    return { desired, touched }
   }
 
-  /** What changes before anything can be derived need not be known one by one. */
-  #forgetDue(): void {
-    this.#isAllDue = true
-    this.#dueTasks.clear()
-    this.#dueServices.clear()
+  /** Drops the list of changes. The first successful derivation reads everything anyway. */
+  #clearDirty(): void {
+    this.#isAllDirty = true
+    this.#dirtyTasks.clear()
+    this.#dirtyServices.clear()
   }
 
-  #noteAll(): void {
+  #markAllDirty(): void {
     const { store } = this.#sources
-    this.#isAllDue = false
+    this.#isAllDirty = false
     this.#networks = networksOf(store)
     for (const key of this.#memberships.keys()) {
       const [table, id = ''] = key.split(' ')
-      ;(table === 'tasks' ? this.#dueTasks : this.#dueServices).add(id)
+      ;(table === 'tasks' ? this.#dirtyTasks : this.#dirtyServices).add(id)
     }
-    for (const { id } of store.list('attachments')) this.#dueTasks.add(id)
-    for (const { id } of store.list('tasks')) this.#dueTasks.add(id)
-    for (const { id } of store.list('services')) this.#dueServices.add(id)
+    for (const { id } of store.list('attachments')) this.#dirtyTasks.add(id)
+    for (const { id } of store.list('tasks')) this.#dirtyTasks.add(id)
+    for (const { id } of store.list('services')) this.#dirtyServices.add(id)
   }
 
   #noteChange(change: Change): boolean {
-    if (!isOfPlane(change)) return false
+    if (!affectsPlane(change)) return false
     switch (change.table) {
       case 'tasks':
-        this.#dueTasks.add(change.id)
+        this.#dirtyTasks.add(change.id)
         if (this.#sources.ownTasks === undefined) this.#own.note()
         return true
       case 'attachments':
-        this.#dueTasks.add(change.id)
+        this.#dirtyTasks.add(change.id)
         this.#own.note()
         return true
       case 'services':
-        this.#dueServices.add(change.id)
+        this.#dirtyServices.add(change.id)
         return true
       case 'networks':
-        this.#isAllDue = true
+        this.#isAllDirty = true
         break
       default:
     }
@@ -181,17 +184,17 @@ export class PlaneDerivation {
   #refreshOwn(base: PlaneBase): void {
     const changed = this.#own.refresh()
     if (changed === undefined) return
-    for (const { id } of changed) this.#dueTasks.add(id)
+    for (const { id } of changed) this.#dirtyTasks.add(id)
     const { store, nodeId } = this.#sources
     const placed = this.#own.all.filter((task) => isPlaced(task) && task.nodeId === nodeId)
     const attached = store
       .find('attachments', 'nodeId', nodeId)
-      .flatMap((one) => asPlaced(one, this.#networks) ?? [])
+      .flatMap((attachment) => asPlaced(attachment, this.#networks) ?? [])
     const tasks = ownPlaneTasks([...placed, ...attached], base, this.#networks)
     if (!isDeepStrictEqual(tasks, this.#tasks)) this.#tasks = tasks
   }
 
-  /** Of its own tasks a node believes itself. */
+  /** Looks up a task. For its own tasks, a node trusts its local state over the store. */
   #task(id: string): Task | undefined {
     const { store, nodeId, ownTasks } = this.#sources
     const own = this.#own.get(id)
@@ -200,7 +203,7 @@ export class PlaneDerivation {
     return ownTasks !== undefined && known?.nodeId === nodeId ? undefined : known
   }
 
-  #placed(id: string): PlacedTask | undefined {
+  #placedTask(id: string): PlacedTask | undefined {
     const task = this.#task(id)
     if (task !== undefined) return isPlaced(task) ? task : undefined
     const attachment = this.#sources.store.get('attachments', id)
@@ -212,7 +215,7 @@ export class PlaneDerivation {
     return taskMemberships(task, this.#sources.nodeId, this.#networks)
   }
 
-  #place(key: string, after: readonly Membership[]): void {
+  #setMemberships(key: string, after: readonly Membership[]): void {
     const before = this.#memberships.get(key) ?? []
     if (isDeepStrictEqual(before, after)) return
     for (const [networkId, address] of after) {
@@ -231,7 +234,7 @@ export class PlaneDerivation {
     else this.#memberships.set(key, after)
   }
 
-  /** Kept only while there are any. */
+  /** Returns a network's members. Empty collections are not stored. */
   #membersOf(networkId: string): CountedMembers {
     return this.#members.get(networkId) ?? new CountedMembers()
   }
@@ -252,7 +255,7 @@ export class PlaneDerivation {
   }
 }
 
-/** Addresses, each as often as it was added. */
+/** A reference-counted set of addresses. */
 class CountedMembers implements Members {
   readonly #counts = new Map<string, number>()
 
@@ -279,8 +282,8 @@ class CountedMembers implements Members {
   }
 }
 
-/** Whether a change may change the plane. */
-function isOfPlane(change: Change): boolean {
+/** Whether a change can affect the plane. */
+function affectsPlane(change: Change): boolean {
   const { table, before, after } = change
   if (before === undefined || after === undefined) return true
   switch (table) {

@@ -1,6 +1,6 @@
 /**
- * The elements of the plane's nftables sets and maps, derived from the wanted plane, in both
- * families. Pure.
+ * Derives the elements of the plane's nftables sets and maps from the desired plane, for both
+ * address families. This module is pure.
  */
 import { createHash } from 'node:crypto'
 import { isIPv6 } from 'node:net'
@@ -11,67 +11,65 @@ import { ipv4Text, mergedRanges } from '../../base/ipv4.ts'
 import { ENCRYPTED, encryptedMark } from './desired-plane.ts'
 import type { PlaneNetwork, PlaneTask, WantedPlane } from './desired-plane.ts'
 
-/** A family that the plane speaks. */
 export type PlaneFamily = 'ipv4' | 'ipv6'
 
-/** All sets and maps, as the rules name them. */
+/** All sets and maps, under the names that the rules use. */
 export const PLANE_SETS = {
   /** Ranges of virtual addresses. */
   virtual: { key: ['address'], isInterval: true },
-  /** All ranges that are the cluster's own. */
+  /** All of the cluster's ranges. */
   inside: { key: ['address'], isInterval: true },
   /** This node's subnet. */
   subnet: { key: ['address'], isInterval: true },
-  /** Where this node's resolver answers. */
+  /** The addresses that this node's resolver listens on. */
   gateways: { key: ['address'] },
-  /** Who may send on the bridge. */
+  /** The IP and MAC address pairs that may send on the bridge. */
   sources: { key: ['address', 'ether_addr'] },
-  /** Task → profile. */
+  /** Maps a task's address to its profile. */
   profiles: { key: ['address'], data: 'mark' },
-  /** Profile and the addresses that it reaches. */
+  /** Pairs of a profile and an address that it can reach. */
   members: { key: ['mark', 'address'] },
   /** Tasks on encrypted networks, on all nodes. */
   encrypted: { key: ['address'] },
-  /** Tasks that reach nothing outside. */
+  /** Tasks that have no external access. */
   insiders: { key: ['address'] },
-  /** Each task twice: who reaches itself through a balancer must be masqueraded. */
+  /** Each task paired with itself. A task that reaches itself through a balancer is masqueraded. */
   selves: { key: ['address', 'address'] },
-  /** MAC of a peer node → its mark. */
+  /** Maps a peer's MAC address to its mark. */
   peers: { key: ['ether_addr'], data: 'mark' },
-  /** Marks that lead back to a peer, in clear text or encrypted. */
+  /** Marks that route back to a peer, over the plain or the encrypted path. */
   returns: { key: ['mark'] },
-  /** Addresses of peer nodes: what they ask through this node is masqueraded. */
+  /** Addresses of peer nodes. Their requests through this node are masqueraded. */
   nodes: { key: ['address'] },
   /** The UDP port of the tunnel. */
   tunnel_port: { key: ['inet_service'] },
 } as const satisfies Readonly<Record<string, SetType>>
 
-/** The name of a set or map. */
 export type SetName = keyof typeof PLANE_SETS
 
-/** Sets that grow with the tasks of all nodes. */
+/** Sets that grow with the number of tasks in the cluster. */
 type LargeSet = 'members' | 'encrypted'
 
-/** Sets as large as this node's tasks or the nodes. */
+/** Sets that only grow with the number of nodes or local tasks. */
 type SmallSet = Exclude<SetName, LargeSet>
 
-/** All elements that the small sets of a family should have. */
+/** The desired elements of the small sets in one family. */
 type PlaneElements = Readonly<Record<SmallSet, readonly SetElement[]>>
 
-/** The elements of the wanted plane, but for its large sets. */
-export function planeElements(wanted: WantedPlane, family: PlaneFamily): PlaneElements {
-  const { tasks } = wanted
-  const address = addressIn(wanted, family)
+/** Returns the desired elements of all sets except the large ones. */
+export function planeElements(desired: WantedPlane, family: PlaneFamily): PlaneElements {
+  const { tasks } = desired
+  const address = addressConverter(desired, family)
   const ranges = (texts: readonly string[]): SetElement[] =>
     mergedRanges(texts).map(({ first, last }) => ({
       key: [`${address(ipv4Text(first))}-${address(ipv4Text(last))}`],
     }))
-  const profiles = profilesOf(tasks)
+  const profiles = assignProfiles(tasks)
   return {
-    virtual: ranges(wanted.virtualRanges),
-    inside: ranges(wanted.insideRanges),
-    subnet: ranges([wanted.subnet]),
-    gateways: [{ key: [address(wanted.gateway)] }],
+    virtual: ranges(desired.virtualRanges),
+    inside: ranges(desired.insideRanges),
+    subnet: ranges([desired.subnet]),
+    gateways: [{ key: [address(desired.gateway)] }],
     sources: tasks.map((task) => ({ key: [address(task.address), task.macAddress] })),
     profiles: tasks.flatMap((task) => {
       const profile = profiles.get(profileKey(task))
@@ -81,31 +79,34 @@ export function planeElements(wanted: WantedPlane, family: PlaneFamily): PlaneEl
       .filter((task) => !task.outside)
       .map((task) => ({ key: [address(task.address)] })),
     selves: tasks.map((task) => ({ key: [address(task.address), address(task.address)] })),
-    peers: wanted.peers.map((peer) => ({ key: [peer.macAddress], data: String(peer.mark) })),
-    returns: wanted.peers
+    peers: desired.peers.map((peer) => ({ key: [peer.macAddress], data: String(peer.mark) })),
+    returns: desired.peers
       .flatMap((peer) => [peer.mark, encryptedMark(peer)])
       .map((mark) => ({ key: [String(mark)] })),
-    nodes: peerAddresses(wanted, family).map((one) => ({ key: [one] })),
-    tunnel_port: [{ key: [String(wanted.vxlan.port)] }],
+    nodes: peerAddresses(desired, family).map((entry) => ({ key: [entry] })),
+    tunnel_port: [{ key: [String(desired.vxlan.port)] }],
   }
 }
 
-/** Addresses of other nodes in the family, each once: two hosts may have the same private one. */
+/**
+ * Returns the peers' addresses in one family, deduplicated because two hosts may have the same
+ * private address.
+ */
 function peerAddresses({ peers }: WantedPlane, family: PlaneFamily): readonly string[] {
   const all = peers.flatMap(({ addresses }) => addresses)
-  return [...new Set(all)].filter((one) => isIPv6(one) === (family === 'ipv6'))
+  return [...new Set(all)].filter((entry) => isIPv6(entry) === (family === 'ipv6'))
 }
 
-/** Networks of a task as one text; equal ones share a profile. */
+/** Returns a key for a task's set of networks. Tasks with equal keys share a profile. */
 function profileKey(task: PlaneTask): string {
   return task.networkIds.join(' ')
 }
 
 /**
- * A number for each combination of networks on this node. It derives from the networks, so that a
- * daemon that starts again finds its own; when two meet, the next is free.
+ * Assigns a number to each combination of networks on this node. The number is a hash of the
+ * network IDs, so it is stable across daemon restarts. On a collision the next free number is used.
  */
-function profilesOf(tasks: readonly PlaneTask[]): ReadonlyMap<string, number> {
+function assignProfiles(tasks: readonly PlaneTask[]): ReadonlyMap<string, number> {
   const keys = new Set(tasks.filter((task) => task.networkIds.length > 0).map(profileKey))
   const numbers = new Map<string, number>()
   const taken = new Set<number>([0])
@@ -118,16 +119,16 @@ function profilesOf(tasks: readonly PlaneTask[]): ReadonlyMap<string, number> {
   return numbers
 }
 
-/** The addresses that a profile reaches. */
+/** The networks that a profile can reach. */
 interface Reach {
   readonly profile: string
   readonly networks: readonly PlaneNetwork[]
 }
 
-function reachesOf({ tasks, networks }: WantedPlane, family: PlaneFamily): Reach[] {
+function listReaches({ tasks, networks }: WantedPlane, family: PlaneFamily): Reach[] {
   const byId = new Map(networks.map((network) => [network.id, network]))
   const byKey = new Map(tasks.map((task) => [profileKey(task), task.networkIds]))
-  return [...profilesOf(tasks)].map(([key, profile]) => ({
+  return [...assignProfiles(tasks)].map(([key, profile]) => ({
     profile: String(profile),
     networks: (byKey.get(key) ?? []).flatMap((id) => {
       const network = byId.get(id)
@@ -136,22 +137,25 @@ function reachesOf({ tasks, networks }: WantedPlane, family: PlaneFamily): Reach
   }))
 }
 
-/** What the set `members` depends on besides the members: equal texts, equal dependence. */
-export function reachText(wanted: WantedPlane, family: PlaneFamily): string {
-  const reaches = reachesOf(wanted, family)
+/**
+ * Returns a key for everything that the `members` set depends on, other than the members
+ * themselves.
+ */
+export function reachKey(desired: WantedPlane, family: PlaneFamily): string {
+  const reaches = listReaches(desired, family)
   return reaches
     .map(({ profile, networks }) => [profile, ...networks.map(({ id }) => id)].join(' '))
     .join('\n')
 }
 
 /**
- * The elements of `members`.
+ * Generates the elements of `members`.
  *
- * @yields each once
+ * @yields each element once
  */
-export function* memberElements(wanted: WantedPlane, family: PlaneFamily): Generator<SetElement> {
-  const address = addressIn(wanted, family)
-  for (const { profile, networks } of reachesOf(wanted, family)) {
+export function* memberElements(desired: WantedPlane, family: PlaneFamily): Generator<SetElement> {
+  const address = addressConverter(desired, family)
+  for (const { profile, networks } of listReaches(desired, family)) {
     const [first, ...others] = networks
     const seen = others.length === 0 ? undefined : new Set<string>()
     for (const network of first === undefined ? [] : [first, ...others]) {
@@ -165,31 +169,31 @@ export function* memberElements(wanted: WantedPlane, family: PlaneFamily): Gener
 }
 
 /**
- * The elements of `encrypted`.
+ * Generates the elements of `encrypted`.
  *
- * @yields each once
+ * @yields each element once
  */
 export function* encryptedElements(
-  wanted: WantedPlane,
+  desired: WantedPlane,
   family: PlaneFamily,
 ): Generator<SetElement> {
-  const address = addressIn(wanted, family)
-  for (const member of wanted.encrypted) yield { key: [address(member)] }
+  const address = addressConverter(desired, family)
+  for (const member of desired.encrypted) yield { key: [address(member)] }
 }
 
-/** Elements of the large sets that `touched` addresses have, or have no longer. */
+/** Returns the elements of the large sets to add or remove for the `touched` addresses. */
 export function touchedElements(
-  wanted: WantedPlane,
+  desired: WantedPlane,
   family: PlaneFamily,
   touched: ReadonlyMap<string, ReadonlySet<string>>,
 ): TouchedElement<LargeSet>[] {
-  const address = addressIn(wanted, family)
+  const address = addressConverter(desired, family)
   const encrypted = [...(touched.get(ENCRYPTED) ?? [])].map((member) => ({
     set: 'encrypted' as const,
     element: { key: [address(member)] },
-    isWanted: wanted.encrypted.has(member),
+    isWanted: desired.encrypted.has(member),
   }))
-  const members = reachesOf(wanted, family).flatMap(({ profile, networks }) => {
+  const members = listReaches(desired, family).flatMap(({ profile, networks }) => {
     const addresses = new Set(networks.flatMap(({ id }) => [...(touched.get(id) ?? [])]))
     return [...addresses].map((member) => ({
       set: 'members' as const,
@@ -200,8 +204,11 @@ export function touchedElements(
   return [...encrypted, ...members]
 }
 
-/** How an address of the plane is written in a family. */
-function addressIn({ ipv6Prefix }: WantedPlane, family: PlaneFamily): (ipv4: string) => string {
+/** Returns a function that converts a plane address to the given family. */
+function addressConverter(
+  { ipv6Prefix }: WantedPlane,
+  family: PlaneFamily,
+): (ipv4: string) => string {
   if (family === 'ipv4' || ipv6Prefix === undefined) return (ipv4) => ipv4
   return (ipv4) => ipv6Of(ipv6Prefix, ipv4)
 }

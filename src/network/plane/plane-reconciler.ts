@@ -1,6 +1,6 @@
 /**
- * Keeps the plane as the store wants it (`plane-derivation.ts`). Every minute everything is
- * compared with the kernel: what somebody else deleted comes back.
+ * Keeps the plane in line with the store (`plane-derivation.ts`). Once a minute the whole state is
+ * compared with the kernel, which restores anything that another program has deleted.
  */
 import type { Clock, Timer } from '../../base/clock.ts'
 import { errorText } from '../../base/errors.ts'
@@ -16,50 +16,51 @@ import type { TouchedMembers } from './plane-derivation.ts'
 import type { PlaneReport } from './plane.ts'
 import type { WantedPlane } from './desired-plane.ts'
 
-/** Milliseconds between comparisons of everything with the kernel. */
+/** Interval between full comparisons with the kernel. */
 export const PLANE_VERIFY_MS = 60_000
 
-/** The part of `Plane` that is kept. */
+/** The part of `Plane` that the reconciler uses. */
 export interface AppliedPlane {
-  apply(wanted: WantedPlane, touched?: TouchedMembers): Promise<PlaneReport>
+  apply(desired: WantedPlane, touched?: TouchedMembers): Promise<PlaneReport>
   forget(): void
 }
 
-/** What the reconciler needs. */
 interface PlaneComponents {
   readonly store: StoreView
   readonly plane: AppliedPlane
   readonly clock: Clock
   readonly log: Logger
-  /** Absent: this node's tasks are as the store says. */
+  /** Defaults to this node's tasks in the store. */
   readonly ownTasks?: OwnTasks
-  /** Absent: every node is next door. */
+  /** If omitted, every node is reached directly. */
   readonly relays?: PeerRelays
 }
 
-/** Which nodes are reached through others. */
+/** Reports which nodes are reached through other nodes. */
 export interface PeerRelays {
-  /** The node that packets to `nodeId` must pass; undefined: none. */
+  /** Returns the node that relays packets to `nodeId`, or undefined for a direct path. */
   relayTo(nodeId: string): string | undefined
-  /** What the tunnel to a node lets through; absent: all. */
+  /** Returns which packets the tunnel to a node lets through. Defaults to all. */
   passingTo?(nodeId: string): Passing
-  /** Whether the mesh carries packets for this node, also while it need not; absent: no. */
+  /**
+   * Whether to keep the mesh packet carrier running even when no peer needs it. Defaults to false.
+   */
   readonly carries?: boolean
-  /** Calls `listener` after each change; returns the undo. */
+  /** Calls `listener` after each change. Returns a function that unsubscribes. */
   onChange(listener: () => void): () => void
 }
 
-/** Keeps a plane as the store wants it. */
+/** Keeps a plane in line with the store. */
 export class PlaneReconciler {
-  readonly #parts: PlaneComponents
+  readonly #components: PlaneComponents
   readonly #derivation: PlaneDerivation
   readonly #follower: StoreFollower
   #verifyTimer: Timer | undefined
   #faults: readonly string[] = []
-  #wanted: WantedPlane | undefined
+  #desired: WantedPlane | undefined
 
   constructor(components: PlaneComponents, { nodeId }: { readonly nodeId: string }) {
-    this.#parts = components
+    this.#components = components
     const { store, clock, ownTasks, relays: links } = components
     const derivation = new PlaneDerivation({
       store,
@@ -75,73 +76,76 @@ export class PlaneReconciler {
     this.#follower = new StoreFollower({ store, clock, ownTasks, links, derivation, pass })
   }
 
-  /** What is wrong now, for people; also nodes that are not peers. */
+  /** Human-readable descriptions of the current problems, including nodes that are not peers. */
   get faults(): readonly string[] {
-    return [...this.#faults, ...(this.#wanted?.notes ?? [])]
+    return [...this.#faults, ...(this.#desired?.notes ?? [])]
   }
 
-  /** Up to where the plane is as the store says. */
+  /** How far the plane has caught up with the store. */
   get progress(): Programmed {
     return this.#follower.progress
   }
 
-  /** What was applied last; undefined while this node has no subnet. */
-  get wanted(): WantedPlane | undefined {
-    return this.#wanted
+  /** The most recently applied state; undefined until this node has a subnet. */
+  get desired(): WantedPlane | undefined {
+    return this.#desired
   }
 
-  /** Applies what the store says now and follows it from here on. */
+  /** Applies the store's current state and starts following changes. */
   start(): void {
     this.#follower.start()
-    this.#verifyLater()
+    this.#scheduleVerify()
   }
 
-  /** Something that the plane depends on has changed outside the store. */
+  /** Signals that one of the plane's inputs outside the store has changed. */
   note(): void {
     this.#follower.note()
   }
 
-  /** Resolves when all that the store and the tasks say now is applied: before a task starts. */
+  /**
+   * Resolves once the current state of the store and the tasks is applied. Call it before starting
+   * a task.
+   */
   ensure(): Promise<void> {
     return this.#follower.ensure()
   }
 
-  /** Stops following. The plane stays: tasks and other nodes use it. */
+  /** Stops following the store. The plane stays in place, because tasks and other nodes use it. */
   stop(): Promise<void> {
     this.#verifyTimer?.cancel()
     return this.#follower.stop()
   }
 
-  /** Whether no fault is left. */
+  /** Runs one pass and returns whether it ended without problems. */
   async #apply(): Promise<boolean> {
-    const { plane } = this.#parts
+    const { plane } = this.#components
     try {
       const derived = await this.#derivation.derive()
-      this.#wanted = derived?.wanted
+      this.#desired = derived?.desired
       if (derived !== undefined) {
-        this.#tell((await plane.apply(derived.wanted, derived.touched)).faults)
+        this.#reportFaults((await plane.apply(derived.desired, derived.touched)).faults)
       }
     } catch (error) {
-      // A mistake in a record must not end the agent, whose tasks run on.
+      // A malformed record must not crash the agent, whose tasks are still running.
       plane.forget()
-      this.#tell([errorText(error)])
+      this.#reportFaults([errorText(error)])
     }
     return this.#faults.length === 0
   }
 
-  #tell(faults: readonly string[]): void {
-    const isNews = faults.join() !== this.#faults.join()
+  #reportFaults(faults: readonly string[]): void {
+    const hasChanged = faults.join() !== this.#faults.join()
     this.#faults = faults
-    if (!isNews) return
-    if (faults.length > 0) this.#parts.log.warn({ faults }, 'the data plane has faults')
-    else this.#parts.log.info({}, 'the data plane works again')
+    if (!hasChanged) return
+    if (faults.length > 0) this.#components.log.warn({ faults }, 'the data plane has problems')
+    else this.#components.log.info({}, 'the data plane has recovered')
   }
 
-  #verifyLater(): void {
-    this.#verifyTimer = this.#parts.clock.after(PLANE_VERIFY_MS, () => {
-      this.#parts.plane.forget()
+  #scheduleVerify(): void {
+    this.#verifyTimer = this.#components.clock.after(PLANE_VERIFY_MS, () => {
+      this.#components.plane.forget()
       this.#follower.note()
-      this.#verifyLater()
+      this.#scheduleVerify()
     })
   }
 }

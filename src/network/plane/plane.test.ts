@@ -1,7 +1,7 @@
 /**
- * The data plane on this machine's kernel: three nodes, a client and containers as network
- * namespaces. A plain DNAT rule stands in for the balancer. Needs root, the built addon, nft and
- * busybox; says so where it has not.
+ * Tests the data plane against this machine's kernel. Three nodes, a client and the containers are
+ * network namespaces, and a plain DNAT rule replaces the balancer. Requires root, the built addon,
+ * nft and busybox, and reports any that are missing.
  */
 import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
@@ -21,79 +21,85 @@ import { Plane } from './plane.ts'
 import { CLIENT_ADDRESS, Overlay } from './testing/overlay.ts'
 import type { OverlayNode } from './testing/overlay.ts'
 
-/** So long the kernel says nothing of itself when all links are up. */
+/** The links count as settled once the kernel has sent no notification for this long. */
 const SETTLED_MS = 1_500
 
-/** Who asks. */
-interface Place {
+/** The source of a test connection. */
+interface Source {
   readonly id: string
   readonly netns: string
 }
 
-kernelTest('packets go where networks allow, and keep their sources', async (t, sandbox) => {
-  await using overlay = await Overlay.create(sandbox)
-  const [n1, n2] = [at(overlay.nodes, 0), at(overlay.nodes, 1)]
-  overlay.network('front', '10.96.0.0/24')
-  overlay.network('back', '10.97.0.0/24')
-  overlay.network('vault', '10.98.0.0/24', { Internal: true })
-  overlay.service('web', { front: '10.96.0.2' })
-  overlay.service('self', { front: '10.96.0.3' })
-  overlay.service('db', { back: '10.97.0.2' })
-  for (const report of await overlay.apply()) t.deepEqual(report.faults, [])
-  const a1 = await overlay.task('a1', n1, ['front'])
-  const b1 = await overlay.task('b1', n1, ['back'])
-  const m1 = await overlay.task('m1', n1, ['front', 'back'])
-  const x1 = await overlay.task('x1', n1, [])
-  const i1 = await overlay.task('i1', n1, ['vault'])
-  const a2 = await overlay.task('a2', n2, ['front'])
-  const b2 = await overlay.task('b2', n2, ['back'])
-  for (const report of await overlay.apply()) t.deepEqual(report.faults, [])
-  for (const task of [a1, b1, m1, x1, i1, a2, b2]) await overlay.serve(task.netns, task.id)
-  await overlay.serve(n1.netns, 'n1', 2222)
-  await overlay.serve(overlay.client, 'client', 9000)
-  const expected: Record<string, string> = {}
-  const found: Record<string, string> = {}
-  const expect = (from: Place, [host, port]: readonly [string, number], answer: string): void => {
-    const what = `${from.id} → ${host}:${port}`
-    expected[what] = answer
-    found[what] = overlay.ask(from.netns, host, port)
-  }
-
-  expect(a1, [m1.address, 80], `m1 ${a1.address}`)
-  expect(a1, [a2.address, 80], `a2 ${a1.address}`)
-  expect(a2, [m1.address, 80], `m1 ${a2.address}`)
-  expect(m1, [b2.address, 80], `b2 ${m1.address}`)
-  expect(n1, [a2.address, 80], 'a2 10.32.1.1')
-  for (const [from, to] of [
-    [a1, b1],
-    [a1, b2],
-    [a1, x1],
-    [a1, i1],
-    [x1, a1],
-    [x1, a2],
-    [i1, a1],
-    [b2, a1],
-    [b2, a2],
-  ] as const) {
-    expect(from, [to.address, 80], 'refused')
-  }
-  const client = { id: 'client', netns: overlay.client }
-  expect(a1, [CLIENT_ADDRESS, 9000], 'client 192.168.50.1')
-  expect(x1, [CLIENT_ADDRESS, 9000], 'client 192.168.50.1')
-  expect(i1, [CLIENT_ADDRESS, 9000], 'refused')
-  expect(i1, [n1.address, 2222], 'refused')
-  overlay.run(overlay.client, 'ip route add 10.0.0.0/8 via 192.168.50.1')
-  expect(client, [a1.address, 80], 'refused')
-  expect(client, [a2.address, 80], 'refused')
-
-  for (const from of [a1, b1, x1, i1, n1, client]) {
-    for (const address of ['10.96.0.2', '10.96.0.77', '10.97.0.2']) {
-      expect(from, [address, 2222], 'refused')
+kernelTest(
+  'packets go where networks allow and keep their source addresses',
+  async (t, sandbox) => {
+    await using overlay = await Overlay.create(sandbox)
+    const [n1, n2] = [at(overlay.nodes, 0), at(overlay.nodes, 1)]
+    overlay.network('front', '10.96.0.0/24')
+    overlay.network('back', '10.97.0.0/24')
+    overlay.network('vault', '10.98.0.0/24', { Internal: true })
+    overlay.service('web', { front: '10.96.0.2' })
+    overlay.service('self', { front: '10.96.0.3' })
+    overlay.service('db', { back: '10.97.0.2' })
+    for (const report of await overlay.apply()) t.deepEqual(report.faults, [])
+    const a1 = await overlay.task('a1', n1, ['front'])
+    const b1 = await overlay.task('b1', n1, ['back'])
+    const m1 = await overlay.task('m1', n1, ['front', 'back'])
+    const x1 = await overlay.task('x1', n1, [])
+    const i1 = await overlay.task('i1', n1, ['vault'])
+    const a2 = await overlay.task('a2', n2, ['front'])
+    const b2 = await overlay.task('b2', n2, ['back'])
+    for (const report of await overlay.apply()) t.deepEqual(report.faults, [])
+    for (const task of [a1, b1, m1, x1, i1, a2, b2]) await overlay.serve(task.netns, task.id)
+    await overlay.serve(n1.netns, 'n1', 2222)
+    await overlay.serve(overlay.client, 'client', 9000)
+    const expected: Record<string, string> = {}
+    const found: Record<string, string> = {}
+    const expect = (
+      from: Source,
+      [host, port]: readonly [string, number],
+      answer: string,
+    ): void => {
+      const route = `${from.id} → ${host}:${port}`
+      expected[route] = answer
+      found[route] = overlay.ask(from.netns, host, port)
     }
-  }
-  overlay.run(
-    n1.netns,
-    `nft -f - <<N
+
+    expect(a1, [m1.address, 80], `m1 ${a1.address}`)
+    expect(a1, [a2.address, 80], `a2 ${a1.address}`)
+    expect(a2, [m1.address, 80], `m1 ${a2.address}`)
+    expect(m1, [b2.address, 80], `b2 ${m1.address}`)
+    expect(n1, [a2.address, 80], 'a2 10.32.1.1')
+    for (const [from, to] of [
+      [a1, b1],
+      [a1, b2],
+      [a1, x1],
+      [a1, i1],
+      [x1, a1],
+      [x1, a2],
+      [i1, a1],
+      [b2, a1],
+      [b2, a2],
+    ] as const) {
+      expect(from, [to.address, 80], 'refused')
+    }
+    const client = { id: 'client', netns: overlay.client }
+    expect(a1, [CLIENT_ADDRESS, 9000], 'client 192.168.50.1')
+    expect(x1, [CLIENT_ADDRESS, 9000], 'client 192.168.50.1')
+    expect(i1, [CLIENT_ADDRESS, 9000], 'refused')
+    expect(i1, [n1.address, 2222], 'refused')
+    overlay.run(overlay.client, 'ip route add 10.0.0.0/8 via 192.168.50.1')
+    expect(client, [a1.address, 80], 'refused')
+    expect(client, [a2.address, 80], 'refused')
+
+    for (const from of [a1, b1, x1, i1, n1, client]) {
+      for (const address of ['10.96.0.2', '10.96.0.77', '10.97.0.2']) {
+        expect(from, [address, 2222], 'refused')
+      }
+    }
+    overlay.run(
+      n1.netns,
+      `nft -f - <<N
 table ip balancer {
  chain pre { type nat hook prerouting priority dstnat;
   ip daddr 10.96.0.2 tcp dport 80 dnat to ${a2.address}
@@ -109,32 +115,35 @@ table ip balancer {
  }
 }
 N`,
-  )
-  expect(a1, ['10.96.0.2', 80], `a2 ${a1.address}`)
-  expect(m1, ['10.96.0.3', 80], `a1 ${m1.address}`)
-  expect(m1, ['10.97.0.2', 80], `b1 ${m1.address}`)
-  expect(a1, ['10.96.0.3', 80], 'a1 10.32.1.1')
-  expect(n1, ['10.96.0.2', 80], 'a2 10.32.1.1')
-  expect(n1, ['10.96.0.3', 80], 'a1 10.32.1.1')
-  for (const from of [b1, x1, i1, client]) {
-    expect(from, ['10.96.0.2', 80], 'refused')
-  }
-  expect(a1, ['10.97.0.2', 80], 'refused')
-  expect(client, ['192.168.50.1', 8080], `a2 ${CLIENT_ADDRESS}`)
-  expect(client, ['192.168.50.1', 8081], `i1 ${CLIENT_ADDRESS}`)
-  expect(n1, ['192.168.50.1', 8080], 'a2 192.168.50.1')
-  expect(x1, ['192.168.50.1', 8080], `a2 ${x1.address}`)
-  t.deepEqual(found, expected)
-  const pings = (from: Place, address: string): boolean =>
-    overlay.run(from.netns, `busybox ping -c 1 -W 1 ${address} | grep -c ' 0% packet' || true`) ===
-    '1\n'
-  t.true(pings(a1, '10.96.0.2'), 'a member of the network')
-  t.true(pings(m1, '10.97.0.2'))
-  for (const from of [b1, x1, client]) t.false(pings(from, '10.96.0.2'), from.id)
-  t.false(pings(a1, '10.96.0.77'), 'an address without a service')
-})
+    )
+    expect(a1, ['10.96.0.2', 80], `a2 ${a1.address}`)
+    expect(m1, ['10.96.0.3', 80], `a1 ${m1.address}`)
+    expect(m1, ['10.97.0.2', 80], `b1 ${m1.address}`)
+    expect(a1, ['10.96.0.3', 80], 'a1 10.32.1.1')
+    expect(n1, ['10.96.0.2', 80], 'a2 10.32.1.1')
+    expect(n1, ['10.96.0.3', 80], 'a1 10.32.1.1')
+    for (const from of [b1, x1, i1, client]) {
+      expect(from, ['10.96.0.2', 80], 'refused')
+    }
+    expect(a1, ['10.97.0.2', 80], 'refused')
+    expect(client, ['192.168.50.1', 8080], `a2 ${CLIENT_ADDRESS}`)
+    expect(client, ['192.168.50.1', 8081], `i1 ${CLIENT_ADDRESS}`)
+    expect(n1, ['192.168.50.1', 8080], 'a2 192.168.50.1')
+    expect(x1, ['192.168.50.1', 8080], `a2 ${x1.address}`)
+    t.deepEqual(found, expected)
+    const pings = (from: Source, address: string): boolean =>
+      overlay.run(
+        from.netns,
+        `busybox ping -c 1 -W 1 ${address} | grep -c ' 0% packet' || true`,
+      ) === '1\n'
+    t.true(pings(a1, '10.96.0.2'), 'a network member can ping the service')
+    t.true(pings(m1, '10.97.0.2'))
+    for (const from of [b1, x1, client]) t.false(pings(from, '10.96.0.2'), from.id)
+    t.false(pings(a1, '10.96.0.77'), 'an address without a service does not answer')
+  },
+)
 
-/** All that the plane could touch, as text. Counters and expiry times are not part of it. */
+/** Dumps all the state that the plane could change, except counters and expiry times. */
 function snapshot(overlay: Overlay, { netns }: OverlayNode): string {
   return overlay.run(
     netns,
@@ -145,7 +154,7 @@ function snapshot(overlay: Overlay, { netns }: OverlayNode): string {
   )
 }
 
-kernelTest('what is so is not made again, and what goes leaves nothing', async (t, sandbox) => {
+kernelTest('applying is idempotent, and removal leaves nothing behind', async (t, sandbox) => {
   await using overlay = await Overlay.create(sandbox, 2)
   const [n1, n2] = [at(overlay.nodes, 0), at(overlay.nodes, 1)]
   overlay.run(
@@ -162,7 +171,8 @@ kernelTest('what is so is not made again, and what goes leaves nothing', async (
   overlay.network('back', '10.97.0.0/24')
   overlay.service('web', { front: '10.96.0.2' })
   for (const report of await overlay.apply()) t.deepEqual(report.faults, [])
-  // Else the kernel announces each port again after 15 s, which a slow run would take for a change.
+  // Otherwise the kernel announces each port again after 15 s, which would look like a change in a
+  // slow run.
   overlay.run(n1.netns, 'ip link set dev sknode0001 type bridge forward_delay 0')
   const a1 = await overlay.task('a1', n1, ['front'])
   await overlay.task('a2', n2, ['front'])
@@ -174,7 +184,7 @@ kernelTest('what is so is not made again, and what goes leaves nothing', async (
     { protocol: 'route', netns: n1.netns, groups: Object.values(RTNLGRP) },
     {
       onMessage: (message) => {
-        // The kernel itself learns neighbours; ours are permanent.
+        // Ignore neighbours that the kernel learns itself. Ours are permanent.
         const isLearned =
           message.type === RTM.newNeighbour && !decodeForwardingEntry(message).isPermanent
         if (!isLearned) messages.push(message.type)
@@ -183,13 +193,14 @@ kernelTest('what is so is not made again, and what goes leaves nothing', async (
     },
   )
   const ruleset = (): string => overlay.run(n1.netns, 'nft -a list ruleset')
-  // The kernel itself tells of links that came up and of IPv6 addresses that nobody else has.
+  // Wait until the kernel has stopped announcing links that came up and IPv6 addresses that passed
+  // duplicate address detection.
   do {
     messages.length = 0
     await sleep(SETTLED_MS)
   } while (messages.length > 0)
-  const made = snapshot(overlay, n1)
-  t.not(made, before)
+  const applied = snapshot(overlay, n1)
+  t.not(applied, before)
   const rules = ruleset()
   t.deepEqual(await n1.plane.apply(overlay.wanted(n1)), { changes: 0, faults: [] })
   n1.plane.forget()
@@ -198,14 +209,14 @@ kernelTest('what is so is not made again, and what goes leaves nothing', async (
   n1.plane = await Plane.open(sandbox.native, { nodeId: n1.id, netns: n1.netns })
   t.deepEqual(await n1.plane.apply(overlay.wanted(n1)), { changes: 0, faults: [] })
   t.is(ruleset(), rules)
-  t.deepEqual(messages, [], 'no message to the kernel changed anything')
+  t.deepEqual(messages, [], 'the kernel reports no changes')
   monitor.close()
 
   overlay.run(n1.netns, 'ip route del 10.32.2.0/24; ip rule del table 0xa200200')
   overlay.run(n1.netns, 'nft flush set ip skein_node0001 members')
   n1.plane.forget()
   t.true((await n1.plane.apply(overlay.wanted(n1))).changes >= 3)
-  t.is(snapshot(overlay, n1), made, 'what somebody deleted is back')
+  t.is(snapshot(overlay, n1), applied, 'deleted objects are restored')
 
   await overlay.removeTask(a1)
   overlay.network('more', '10.100.0.0/24')
@@ -213,52 +224,59 @@ kernelTest('what is so is not made again, and what goes leaves nothing', async (
   t.regex(overlay.run(n1.netns, 'ip route show table local'), /local 10\.100\.0\.0\/24/)
   t.notRegex(overlay.run(n1.netns, 'nft list table ip skein_node0001'), /10\.32\.1\.2 /)
   t.deepEqual(await n1.plane.remove(), [])
-  t.is(snapshot(overlay, n1), before, 'all ours is gone, nothing of others')
-  t.deepEqual(await n1.plane.remove(), [], 'nothing to remove is no fault')
+  t.is(snapshot(overlay, n1), before, 'only our own objects are removed, and all of them')
+  t.deepEqual(await n1.plane.remove(), [], 'removing twice is not an error')
 })
 
-kernelTest('IPv6 goes where networks have it, and a false source nowhere', async (t, sandbox) => {
-  await using overlay = await Overlay.create(sandbox, 2)
-  const [n1, n2] = [at(overlay.nodes, 0), at(overlay.nodes, 1)]
-  overlay.network('front', '10.96.0.0/24', { EnableIPv6: true })
-  overlay.network('back', '10.97.0.0/24')
-  for (const report of await overlay.apply()) t.deepEqual(report.faults, [])
-  const a1 = await overlay.task('a1', n1, ['front'])
-  const b1 = await overlay.task('b1', n1, ['back'])
-  const a2 = await overlay.task('a2', n2, ['front'])
-  const m1 = await overlay.task('m1', n1, ['front', 'back'])
-  for (const report of await overlay.apply()) t.deepEqual(report.faults, [])
-  for (const task of [a1, b1, a2, m1]) await overlay.serve(task.netns, task.id)
-  await overlay.serve(n1.netns, 'n1', 2222)
-  const prefix = overlay.wanted(n1).ipv6Prefix ?? ''
-  const six = (address: string): string => ipv6Of(prefix, address)
-  t.is(overlay.ask(a1.netns, six(a2.address)), `a2 ${six(a1.address)}`)
-  t.is(overlay.ask(a2.netns, six(m1.address)), `m1 ${six(a2.address)}`)
-  t.is(overlay.ask(a1.netns, six(m1.address)), `m1 ${six(a1.address)}`)
-  t.is(overlay.ask(n1.netns, six(a2.address)), `a2 ${six('10.32.1.1')}`)
-  t.is(overlay.ask(b1.netns, six(a2.address)), 'refused')
-  t.is(overlay.ask(m1.netns, six(b1.address)), 'refused', 'the network back has no IPv6')
-  t.is(overlay.ask(a1.netns, six('10.96.0.2'), 2222), 'refused')
-  t.is(overlay.ask(n1.netns, six('10.96.0.2'), 2222), 'refused')
-  t.is(overlay.ask(a1.netns, six('10.32.1.1'), 2222), 'refused')
+kernelTest(
+  'IPv6 works on networks that enable it, and spoofed sources are dropped',
+  async (t, sandbox) => {
+    await using overlay = await Overlay.create(sandbox, 2)
+    const [n1, n2] = [at(overlay.nodes, 0), at(overlay.nodes, 1)]
+    overlay.network('front', '10.96.0.0/24', { EnableIPv6: true })
+    overlay.network('back', '10.97.0.0/24')
+    for (const report of await overlay.apply()) t.deepEqual(report.faults, [])
+    const a1 = await overlay.task('a1', n1, ['front'])
+    const b1 = await overlay.task('b1', n1, ['back'])
+    const a2 = await overlay.task('a2', n2, ['front'])
+    const m1 = await overlay.task('m1', n1, ['front', 'back'])
+    for (const report of await overlay.apply()) t.deepEqual(report.faults, [])
+    for (const task of [a1, b1, a2, m1]) await overlay.serve(task.netns, task.id)
+    await overlay.serve(n1.netns, 'n1', 2222)
+    const prefix = overlay.wanted(n1).ipv6Prefix ?? ''
+    const toIpv6 = (address: string): string => ipv6Of(prefix, address)
+    t.is(overlay.ask(a1.netns, toIpv6(a2.address)), `a2 ${toIpv6(a1.address)}`)
+    t.is(overlay.ask(a2.netns, toIpv6(m1.address)), `m1 ${toIpv6(a2.address)}`)
+    t.is(overlay.ask(a1.netns, toIpv6(m1.address)), `m1 ${toIpv6(a1.address)}`)
+    t.is(overlay.ask(n1.netns, toIpv6(a2.address)), `a2 ${toIpv6('10.32.1.1')}`)
+    t.is(overlay.ask(b1.netns, toIpv6(a2.address)), 'refused')
+    t.is(overlay.ask(m1.netns, toIpv6(b1.address)), 'refused', 'the network `back` has no IPv6')
+    t.is(overlay.ask(a1.netns, toIpv6('10.96.0.2'), 2222), 'refused')
+    t.is(overlay.ask(n1.netns, toIpv6('10.96.0.2'), 2222), 'refused')
+    t.is(overlay.ask(a1.netns, toIpv6('10.32.1.1'), 2222), 'refused')
 
-  overlay.run(
-    a2.netns,
-    `nft 'add table ip seen; add counter ip seen false; add chain ip seen c { type filter hook input priority 0; };
+    overlay.run(
+      a2.netns,
+      `nft 'add table ip seen; add counter ip seen false; add chain ip seen c { type filter hook input priority 0; };
        add rule ip seen c ip saddr ${a1.address} counter name false'`,
-  )
-  const seen = (): string =>
-    /packets (\d+)/.exec(overlay.run(a2.netns, 'nft list counter ip seen false'))?.[1] ?? ''
-  overlay.run(b1.netns, `ip addr add ${a1.address}/32 dev lo`)
-  const way = `default via 10.32.1.1 dev eth0 onlink src ${a1.address}`
-  overlay.run(b1.netns, `ip route replace ${way}`)
-  t.is(overlay.ask(b1.netns, a2.address), 'lost')
-  t.is(seen(), '0', 'a task cannot speak as another one')
-  t.is(overlay.ask(a1.netns, a2.address), `a2 ${a1.address}`, 'nor take its answers')
-  t.not(seen(), '0')
-})
+    )
+    const seen = (): string =>
+      /packets (\d+)/.exec(overlay.run(a2.netns, 'nft list counter ip seen false'))?.[1] ?? ''
+    overlay.run(b1.netns, `ip addr add ${a1.address}/32 dev lo`)
+    const defaultRoute = `default via 10.32.1.1 dev eth0 onlink src ${a1.address}`
+    overlay.run(b1.netns, `ip route replace ${defaultRoute}`)
+    t.is(overlay.ask(b1.netns, a2.address), 'lost')
+    t.is(seen(), '0', 'a task cannot spoof another task')
+    t.is(
+      overlay.ask(a1.netns, a2.address),
+      `a2 ${a1.address}`,
+      'a task cannot intercept the replies to another task',
+    )
+    t.not(seen(), '0')
+  },
+)
 
-kernelTest('what this host can do is found by trying it', async (t, sandbox) => {
+kernelTest('probing finds the capabilities of this host', async (t, sandbox) => {
   const found = await probeCapabilities({ type: 'loaded', native: sandbox.native })
   t.true(found.nftables.isThere, found.nftables.text)
   t.true(found.vxlan.isThere, found.vxlan.text)
@@ -267,14 +285,14 @@ kernelTest('what this host can do is found by trying it', async (t, sandbox) => 
   t.deepEqual(chooseDriver(absent), { driver: 'userspace', reason: 'not built' })
   const ipvs = { isThere: true, text: 'the kernel has IPVS' }
   t.deepEqual(chooseDriver({ ...found, ipvs }), { driver: 'ipvs', reason: ipvs.text })
-  const told = { reason: 'set by an option of the daemon' }
-  t.deepEqual(chooseDriver({ ...found, ipvs }, 'nftables'), { driver: 'nftables', ...told })
-  t.deepEqual(chooseDriver({ ...found, ipvs }, 'userspace'), { driver: 'userspace', ...told })
+  const byOption = { reason: 'set by a daemon option' }
+  t.deepEqual(chooseDriver({ ...found, ipvs }, 'nftables'), { driver: 'nftables', ...byOption })
+  t.deepEqual(chooseDriver({ ...found, ipvs }, 'userspace'), { driver: 'userspace', ...byOption })
   t.is(chooseDriver(absent, 'nftables').driver, 'userspace')
 })
 
 kernelTest(
-  'a task is connected as wanted, and disconnected without a trace',
+  'a task is connected as requested and disconnected without a trace',
   async (t, sandbox) => {
     await using overlay = await Overlay.create(sandbox, 1)
     const n1 = at(overlay.nodes, 0)
@@ -301,25 +319,33 @@ kernelTest(
     t.notRegex(inside, /fe80/)
     t.regex(overlay.run(n1.netns, 'bridge -d link show dev skvtask1'), /isolated on/)
     await overlay.serve(overlay.client, 'client')
-    t.is(overlay.ask(netns, CLIENT_ADDRESS), 'client 192.168.50.77', 'by its own address there')
+    t.is(
+      overlay.ask(netns, CLIENT_ADDRESS),
+      'client 192.168.50.77',
+      'the task uses its own macvlan address',
+    )
 
     const again = await n1.links.attach('task1', link)
     t.is(again, netns)
-    t.notRegex(overlay.run(netns, 'ip link'), /eth1/, 'what was there before is gone')
+    t.notRegex(
+      overlay.run(netns, 'ip link'),
+      /eth1/,
+      'devices from the previous attachment are removed',
+    )
     await n1.links.detach('task1')
     await n1.links.detach('task1')
     t.false(existsSync(netns))
 
-    for (const [wrong, words] of [
+    for (const [invalid, pattern] of [
       [{ ...link, bridge: 'nothing' }, /"nothing": does not exist/],
       [{ ...link, extras: [{ ...extras[0], parent: 'eth9' }] }, /"eth9": does not exist/],
       [{ ...link, extras: [{ ...extras[0], mode: 'loud' }] }, /macvlan mode "loud"/],
     ] as const) {
-      const error = await t.throwsAsync(n1.links.attach('task2', wrong))
-      t.regex(errorText(error), words)
+      const error = await t.throwsAsync(n1.links.attach('task2', invalid))
+      t.regex(errorText(error), pattern)
       t.false(existsSync(n1.links.namespacePath('task2')))
     }
-    // As a probe that was cut off leaves them.
+    // Simulate the leftovers of an interrupted probe.
     overlay.run(n1.netns, 'ip link add skbprobe00001 type bridge')
     await n1.links.attach('probe00001', { ...link, extras: [], bridge: 'skbprobe00001' })
     await n1.links.probe('probe00001')
@@ -327,7 +353,7 @@ kernelTest(
   },
 )
 
-kernelTest('what cannot be made is said, and the rest is made', async (t, sandbox) => {
+kernelTest('failures are reported, and everything else is still applied', async (t, sandbox) => {
   await using overlay = await Overlay.create(sandbox, 2)
   const [n1, n2] = [at(overlay.nodes, 0), at(overlay.nodes, 1)]
   overlay.network('front', '10.96.0.0/24')
@@ -355,7 +381,7 @@ kernelTest('what cannot be made is said, and the rest is made', async (t, sandbo
   n1.plane.forget()
   const taken = (await n1.plane.apply(overlay.wanted(n1))).faults
   t.regex(taken.join('\n'), /^range 10\.96\.0\.0\/24: overlaps with 10\.96\.0\.128\/25 on lo/m)
-  t.is(taken.length, 2, 'a VPN to part of a network is in its way, one to more is not')
+  t.is(taken.length, 2, 'a narrower VPN route conflicts and a wider one does not')
   overlay.run(n1.netns, 'ip route del 10.96.0.128/25 table 52')
   n1.plane.forget()
   t.deepEqual((await n1.plane.apply(overlay.wanted(n1))).faults, report.faults)
@@ -367,34 +393,37 @@ kernelTest('what cannot be made is said, and the rest is made', async (t, sandbo
   const { bridge, vxlan } = kernelNames(n2.id)
   const setting = (name: string): string =>
     overlay.run(n2.netns, `cat /proc/sys/net/${name}`).trim()
-  t.is(setting('ipv4/conf/all/rp_filter'), '1', 'the host’s own stays')
+  t.is(setting('ipv4/conf/all/rp_filter'), '1', 'the host-wide setting is unchanged')
   for (const device of [bridge, vxlan]) t.is(setting(`ipv4/conf/${device}/rp_filter`), '2')
   t.is(setting('ipv4/ip_forward'), '1')
 })
 
-kernelTest("a task reaches the tunnel's port outside, but on no node", async (t, sandbox) => {
-  await using overlay = await Overlay.create(sandbox, 2)
-  const [own, other] = [at(overlay.nodes, 0), at(overlay.nodes, 1)]
-  await overlay.apply()
-  const task = await overlay.task('x1', own, [])
-  await overlay.apply()
-  const { port } = overlay.wanted(own).vxlan
-  await using sender = createSocket('udp4')
-  await netnsPlace(task.netns, task.address).bind(sender)
-  const counted = []
-  for (const { netns, address } of [
-    own,
-    other,
-    { netns: overlay.client, address: CLIENT_ADDRESS },
-  ]) {
-    const chain = `type filter hook input priority 1000; udp dport ${port} udp length 9 counter;`
-    overlay.run(netns, `nft 'add table ip seen; add chain ip seen last { ${chain} }'`)
-    await using receiver = createSocket('udp4')
-    await netnsPlace(netns, address).bind(receiver)
-    // The second datagram shows that the first has had its time.
-    for (const to of [port, receiver.address().port]) sender.send('x', to, address)
-    await once(receiver, 'message')
-    counted.push(/packets (\d+)/.exec(overlay.run(netns, 'nft list table ip seen'))?.[1])
-  }
-  t.deepEqual(counted, ['0', '0', '1'])
-})
+kernelTest(
+  'a task can reach the tunnel port on external hosts but not on nodes',
+  async (t, sandbox) => {
+    await using overlay = await Overlay.create(sandbox, 2)
+    const [own, other] = [at(overlay.nodes, 0), at(overlay.nodes, 1)]
+    await overlay.apply()
+    const task = await overlay.task('x1', own, [])
+    await overlay.apply()
+    const { port } = overlay.wanted(own).vxlan
+    await using sender = createSocket('udp4')
+    await netnsPlace(task.netns, task.address).bind(sender)
+    const counted = []
+    for (const { netns, address } of [
+      own,
+      other,
+      { netns: overlay.client, address: CLIENT_ADDRESS },
+    ]) {
+      const chain = `type filter hook input priority 1000; udp dport ${port} udp length 9 counter;`
+      overlay.run(netns, `nft 'add table ip seen; add chain ip seen last { ${chain} }'`)
+      await using receiver = createSocket('udp4')
+      await netnsPlace(netns, address).bind(receiver)
+      // Once the second datagram arrives, the first has been processed.
+      for (const to of [port, receiver.address().port]) sender.send('x', to, address)
+      await once(receiver, 'message')
+      counted.push(/packets (\d+)/.exec(overlay.run(netns, 'nft list table ip seen'))?.[1])
+    }
+    t.deepEqual(counted, ['0', '0', '1'])
+  },
+)

@@ -1,12 +1,14 @@
 /**
- * The data plane of this node: told the whole wanted plane, it makes the kernel so, by difference.
+ * This node's data plane. Given the complete desired state, it applies the differences to the
+ * kernel.
  *
- * Order: devices, settings, peers, firewall, and only behind it the routes that make virtual
- * addresses local, since without it every port of this host would answer on each of them. What
- * cannot be made is a text, never an exception: services still work, by userspace.
+ * The order is devices, settings, peers, firewall, and finally the routes that make virtual
+ * addresses local. Those routes must come after the firewall, because without it every port of this
+ * host would answer on every virtual address. Failures are reported as messages and never thrown,
+ * because services still work through the userspace balancer.
  *
- * Applications run one after another. What was applied and has not changed is not looked at again
- * until {@link Plane.forget}; after a fault everything is.
+ * Calls to `apply` run one at a time. State that has been applied and is unchanged is not checked
+ * again until {@link Plane.forget} is called. After a failure, everything is checked again.
  */
 import { isDeepStrictEqual } from 'node:util'
 import { SerialQueue } from '../../base/serial-queue.ts'
@@ -44,38 +46,42 @@ import { ensureSettings } from './settings.ts'
 import { ensureSubnetRules } from './firewall/subnet-rules.ts'
 import { ensureTunnelEnd } from './tunnel-end.ts'
 import type { PlaneTask, WantedPlane } from './desired-plane.ts'
-import { Work } from './work.ts'
+import { StepRunner } from './step-runner.ts'
 
-/** Whose plane, and where. */
 interface PlaneOptions {
   readonly nodeId: string
-  /** Path of the network namespace; without one this process's. */
+  /** Path of the network namespace. Defaults to this process's namespace. */
   readonly netns?: string | undefined
-  /** Settings of the same namespace, and their record; without it they are not put back. */
+  /**
+   * The settings of that namespace, with a record of their original values. If omitted, changed
+   * settings are not restored.
+   */
   readonly settings?: HostSettings
-  /** Whether the kernel can check what tasks send on their ports; default: it can. */
+  /** Whether the kernel can filter the frames that tasks send on their ports. Defaults to true. */
   readonly guardsPorts?: boolean
-  /** Carries packets of encrypted networks; without it this node cannot be on any. */
+  /** Carries the packets of encrypted networks. Without it this node cannot join such a network. */
   readonly carrier?: Pick<PacketCarrier, 'open' | 'follow' | 'close'> | undefined
 }
 
-/** What an application did. */
+/** The result of one `apply`. */
 export interface PlaneReport {
-  /** Requests, settings and scripts that were needed; 0 = all was so. */
+  /** Number of requests, settings and scripts that were needed; 0 if everything was up to date. */
   readonly changes: number
-  /** What could not be made, for people. */
+  /** Human-readable descriptions of what could not be applied. */
   readonly faults: readonly string[]
 }
 
-/** What is on this host that is not the plane's, and in its way. */
+/** Existing host configuration that interferes with the plane. */
 interface HostFindings {
-  /** Ranges of the cluster that this host is in already. */
+  /** Cluster ranges that this host already uses. */
   readonly takenRanges: readonly string[]
-  /** These, and what its firewalls stop, for people. */
+  /**
+   * Human-readable descriptions of those conflicts and of the traffic that host firewalls block.
+   */
   readonly faults: readonly string[]
 }
 
-/** Makes the kernel as wanted. Close it, or use `await using`. */
+/** Applies the desired plane to the kernel. Dispose of it explicitly or with `await using`. */
 export class Plane implements AsyncDisposable {
   readonly #settings: HostSettings
   readonly #options: PlaneOptions
@@ -85,19 +91,19 @@ export class Plane implements AsyncDisposable {
   readonly #guard: PortGuard
   readonly #encryptedTasks: EncryptedTasks
   readonly #tunnels: KernelTunnels
-  /** What cannot be made of WireGuard does not hold up the rest: the mesh stands in. */
+  /** WireGuard failures do not hold up the rest of the plane, because the mesh is the fallback. */
   #wireguard: { readonly tunnels?: Tunnels | undefined; readonly faults: readonly string[] } = {
     faults: [],
   }
-  /** What was applied last of devices, settings and routes; undefined: look again. */
+  /** The devices, settings and routes that were last applied; undefined if they must be checked. */
   #applied:
     | {
-        readonly asked: WantedPlane
+        readonly requested: WantedPlane
         readonly devices: PlaneDevices
         readonly host: HostFindings
       }
     | undefined
-  /** Tasks whose MACs the bridge knows; undefined: look again. */
+  /** The tasks whose MAC addresses the bridge knows; undefined if they must be checked. */
   #appliedTasks: readonly PlaneTask[] | undefined
   #mtu: number | undefined
   #encrypts = false
@@ -113,15 +119,16 @@ export class Plane implements AsyncDisposable {
     this.#route = sockets.route
     this.#netfilter = sockets.netfilter
     const names = kernelNames(options.nodeId)
-    const place = { socket: sockets.netfilter, netns: options.netns }
-    const make = (family: PlaneFamily): Firewall => new Firewall(place, { names, family })
-    this.#firewalls = { ipv4: make('ipv4'), ipv6: make('ipv6') }
-    this.#guard = new PortGuard(place, names)
-    this.#tunnels = new KernelTunnels({ native, route: sockets.route, nft: place })
+    const nftTarget = { socket: sockets.netfilter, netns: options.netns }
+    const createFirewall = (family: PlaneFamily): Firewall =>
+      new Firewall(nftTarget, { names, family })
+    this.#firewalls = { ipv4: createFirewall('ipv4'), ipv6: createFirewall('ipv6') }
+    this.#guard = new PortGuard(nftTarget, names)
+    this.#tunnels = new KernelTunnels({ native, route: sockets.route, nft: nftTarget })
     this.#encryptedTasks = new EncryptedTasks(sockets.route)
   }
 
-  /** Opens the sockets; changes nothing. @throws NetlinkError */
+  /** Opens the sockets without changing anything. @throws NetlinkError */
   static async open(native: Native, options: PlaneOptions): Promise<Plane> {
     const { netns } = options
     const route = await NetlinkSocket.open(native, { protocol: 'route', netns })
@@ -134,7 +141,7 @@ export class Plane implements AsyncDisposable {
     }
   }
 
-  /** MTU of tasks' devices; undefined until the devices were made. */
+  /** MTU for the tasks' devices; undefined until the plane's devices have been created. */
   get mtu(): number | undefined {
     return this.#mtu
   }
@@ -144,25 +151,25 @@ export class Plane implements AsyncDisposable {
     return this.#encrypts
   }
 
-  /** The WireGuard tunnels as they were made last; undefined: there are none. */
+  /** The most recently configured WireGuard tunnels, if any. */
   get tunnels(): Tunnels | undefined {
     return this.#wireguard.tunnels
   }
 
-  /** Whether the guard watches this task's port. */
+  /** Whether the port guard covers this task's port. */
   guards(taskId: string): boolean {
     return this.#guard.tasks.some(({ id }) => id === taskId)
   }
 
   /**
-   * Makes `wanted` so. Never rejects for what the kernel refuses. With `touched` the caller says
-   * that no other member of a network came or went since the call before.
+   * Applies `desired`. Kernel errors are returned in the report and never cause a rejection. If
+   * given, `touched` must list every network member that was added or removed since the last call.
    */
-  apply(wanted: WantedPlane, touched?: TouchedMembers): Promise<PlaneReport> {
-    return this.#queue.run(() => this.#apply(wanted, touched))
+  apply(desired: WantedPlane, touched?: TouchedMembers): Promise<PlaneReport> {
+    return this.#queue.run(() => this.#apply(desired, touched))
   }
 
-  /** The next `apply` looks at everything again. */
+  /** Makes the next `apply` check everything again. */
   forget(): void {
     this.#applied = undefined
     this.#appliedTasks = undefined
@@ -170,7 +177,10 @@ export class Plane implements AsyncDisposable {
     for (const firewall of [...Object.values(this.#firewalls), this.#guard]) firewall.forget()
   }
 
-  /** Removes all that is this node's, also what an earlier daemon made; gives what stayed. */
+  /**
+   * Removes all of this node's kernel objects, including those of an earlier daemon. Returns a
+   * message for each one that could not be removed.
+   */
   remove(): Promise<readonly string[]> {
     return this.#queue.run(() => this.#remove())
   }
@@ -178,186 +188,200 @@ export class Plane implements AsyncDisposable {
   async [Symbol.asyncDispose](): Promise<void> {
     await this.#queue.settled()
     this.#options.carrier?.close()
-    await Promise.all([this.#route, this.#netfilter].map((one) => one[Symbol.asyncDispose]()))
+    await Promise.all([this.#route, this.#netfilter].map((socket) => socket[Symbol.asyncDispose]()))
   }
 
-  async #apply(asked: WantedPlane, touched?: TouchedMembers): Promise<PlaneReport> {
-    const work = new Work()
+  async #apply(requested: WantedPlane, touched?: TouchedMembers): Promise<PlaneReport> {
+    const steps = new StepRunner()
     const applied = this.#applied
-    const known = applied !== undefined && isSameBase(applied.asked, asked) ? applied : undefined
+    const known =
+      applied !== undefined && isSameBase(applied.requested, requested) ? applied : undefined
     this.#applied = undefined
-    const host = known?.host ?? (await this.#examineHost(asked, work))
-    const wanted = withoutRanges(asked, host.takenRanges)
-    const devices = wanted && (known?.devices ?? (await this.#ensureBase(wanted, work)))
-    if (wanted !== undefined && devices !== undefined) {
-      await this.#ensureMembers({ wanted, touched, devices, isBaseNew: known === undefined }, work)
+    const host = known?.host ?? (await this.#inspectHost(requested, steps))
+    const desired = withoutRanges(requested, host.takenRanges)
+    const devices = desired && (known?.devices ?? (await this.#ensureBase(desired, steps)))
+    if (desired !== undefined && devices !== undefined) {
+      await this.#ensureMembers(
+        { desired, touched, devices, isBaseNew: known === undefined },
+        steps,
+      )
     }
-    if (work.faults.length > 0 || devices === undefined) this.forget()
-    else this.#applied = { asked, devices, host }
+    if (steps.faults.length > 0 || devices === undefined) this.forget()
+    else this.#applied = { requested, devices, host }
     return {
-      changes: work.changes,
-      faults: [...work.faults, ...host.faults, ...this.#wireguard.faults],
+      changes: steps.changes,
+      faults: [...steps.faults, ...host.faults, ...this.#wireguard.faults],
     }
   }
 
-  /** All that lies on the base and changes with tasks and services. */
+  /** Applies the state that builds on the base and changes with tasks and services. */
   async #ensureMembers(
-    about: {
-      readonly wanted: WantedPlane
+    update: {
+      readonly desired: WantedPlane
       readonly touched: TouchedMembers | undefined
       readonly devices: PlaneDevices
       readonly isBaseNew: boolean
     },
-    work: Work,
+    steps: StepRunner,
   ): Promise<void> {
-    const { wanted, touched, devices, isBaseNew } = about
-    const isGuarded = await this.#ensureFirewalls(wanted, touched, work)
-    await this.#ensureTasks(wanted, devices, work)
+    const { desired, touched, devices, isBaseNew } = update
+    const isGuarded = await this.#ensureFirewalls(desired, touched, steps)
+    await this.#ensureTasks(desired, devices, steps)
     if (isBaseNew) {
-      await this.#ensurePorts(devices, work)
+      await this.#ensurePorts(devices, steps)
       this.#encryptedTasks.forget()
     }
     if (devices.encrypted !== undefined) {
-      await work.do('encrypted networks', async () => {
-        work.add(await this.#encryptedTasks.apply(wanted, devices, touched))
+      await steps.run('encrypted networks', async () => {
+        steps.add(await this.#encryptedTasks.apply(desired, devices, touched))
       })
     }
     if (!isBaseNew || !isGuarded) return
-    await work.do('virtual addresses', async () => {
-      work.add(await ensureVirtualRanges(this.#route, wanted))
+    await steps.run('virtual addresses', async () => {
+      steps.add(await ensureVirtualRanges(this.#route, desired))
     })
   }
 
-  /** What is on this host besides the plane. */
-  async #examineHost(wanted: WantedPlane, work: Work): Promise<HostFindings> {
+  /** Looks for host configuration that interferes with the plane. */
+  async #inspectHost(desired: WantedPlane, steps: StepRunner): Promise<HostFindings> {
     let conflicts: readonly Conflict[] = []
-    let stopped: readonly string[] = []
-    await work.do('addresses of this host', async () => {
-      conflicts = conflictsOf(wanted, await foreignAddresses(this.#route, wanted.nodeId))
+    let blocked: readonly string[] = []
+    await steps.run('host addresses', async () => {
+      conflicts = conflictsOf(desired, await foreignAddresses(this.#route, desired.nodeId))
     })
     const { bridge } = kernelNames(this.#options.nodeId)
-    const hasIpv6 = wanted.ipv6Prefix !== undefined
-    await work.do('firewall of the host', async () => {
+    const hasIpv6 = desired.ipv6Prefix !== undefined
+    await steps.run('host firewall', async () => {
       const options = { bridge, hasIpv6, netns: this.#options.netns }
       const isolated =
         this.#options.guardsPorts === false ? await isolationFaults(this.#settings) : []
-      stopped = [...(await hostFirewallFaults(this.#netfilter, options)), ...isolated]
+      blocked = [...(await hostFirewallFaults(this.#netfilter, options)), ...isolated]
     })
-    const faults = [...conflicts.map(({ fault }) => fault), ...stopped]
+    const faults = [...conflicts.map(({ fault }) => fault), ...blocked]
     return { takenRanges: conflicts.map(({ range }) => range), faults }
   }
 
-  async #ensureBase(wanted: WantedPlane, work: Work): Promise<PlaneDevices | undefined> {
+  async #ensureBase(desired: WantedPlane, steps: StepRunner): Promise<PlaneDevices | undefined> {
     let devices: PlaneDevices | undefined
-    await work.do('devices', async () => {
-      devices = await ensureDevices(this.#route, wanted)
+    await steps.run('devices', async () => {
+      devices = await ensureDevices(this.#route, desired)
       this.#mtu = devices.mtu
-      work.changes += devices.changes
+      steps.changes += devices.changes
     })
     if (devices === undefined) return undefined
-    const encrypted = await this.#ensureEncrypted(wanted, devices, work)
-    const wireguard = await this.#ensureWireguard(wanted, devices)
-    const made = { ...devices, encrypted, wireguard }
+    const encrypted = await this.#ensureEncrypted(desired, devices, steps)
+    const wireguard = await this.#ensureWireguard(desired, devices)
+    const allDevices = { ...devices, encrypted, wireguard }
     const tunnels = [devices.vxlan, encrypted, wireguard?.inner].flatMap((link) => link?.name ?? [])
-    await work.do('settings', async () => {
-      work.changes += await ensureSettings(this.#settings, {
-        bridge: made.bridge.name,
+    await steps.run('settings', async () => {
+      steps.changes += await ensureSettings(this.#settings, {
+        bridge: allDevices.bridge.name,
         tunnels,
-        hasIpv6: wanted.ipv6Prefix !== undefined,
+        hasIpv6: desired.ipv6Prefix !== undefined,
       })
     })
-    await work.do('addresses', async () => {
-      work.changes += await ensureAddresses(this.#route, wanted, made)
+    await steps.run('addresses', async () => {
+      steps.changes += await ensureAddresses(this.#route, desired, allDevices)
     })
-    await work.do('routes', async () => {
-      work.add(await ensureTunnelEnd(this.#route, wanted))
-      work.add(await ensurePeers(this.#route, wanted, made))
-      work.add(await ensureSubnetRules(this.#route, made.bridge.name, routedSubnets(wanted)))
+    await steps.run('routes', async () => {
+      steps.add(await ensureTunnelEnd(this.#route, desired))
+      steps.add(await ensurePeers(this.#route, desired, allDevices))
+      steps.add(
+        await ensureSubnetRules(this.#route, allDevices.bridge.name, routedSubnets(desired)),
+      )
     })
-    return made
+    return allDevices
   }
 
-  /** The device whose packets are encrypted; undefined: none is wanted, or none can be had. */
+  /** Sets up the encrypting device. Returns undefined if it is not needed or cannot be created. */
   async #ensureEncrypted(
-    wanted: WantedPlane,
+    desired: WantedPlane,
     { mtu }: PlaneDevices,
-    work: Work,
+    steps: StepRunner,
   ): Promise<PlaneDevices['encrypted']> {
     const { carrier } = this.#options
     this.#encrypts = false
     if (carrier === undefined) return undefined
-    if (!wanted.encrypts) {
+    if (!desired.encrypts) {
       carrier.close()
       const remove = (): Promise<boolean> =>
-        removeDevices(this.#route, wanted.nodeId, ['encrypted'])
-      await work.do('encrypted networks', remove)
+        removeDevices(this.#route, desired.nodeId, ['encrypted'])
+      await steps.run('encrypted networks', remove)
       return undefined
     }
     let link: PlaneDevices['encrypted']
-    this.#encrypts = await work.do('encrypted networks', async () => {
-      carrier.follow(wanted)
+    this.#encrypts = await steps.run('encrypted networks', async () => {
+      carrier.follow(desired)
       const open = (name: string): Promise<void> => carrier.open(name)
-      const ensured = await ensureEncrypted(this.#route, { wanted, mtu }, open)
+      const ensured = await ensureEncrypted(this.#route, { wanted: desired, mtu }, open)
       link = ensured.link
-      work.changes += ensured.changes
+      steps.changes += ensured.changes
     })
     return link
   }
 
-  async #ensureWireguard(wanted: WantedPlane, { mtu }: PlaneDevices): Promise<Tunnels | undefined> {
-    const work = new Work()
+  async #ensureWireguard(
+    desired: WantedPlane,
+    { mtu }: PlaneDevices,
+  ): Promise<Tunnels | undefined> {
+    const steps = new StepRunner()
     let tunnels: Tunnels | undefined
-    if (this.#encrypts && wanted.wireguard !== undefined) {
-      await work.do(`WireGuard on UDP port ${portOf(wanted)} cannot be set up`, async () => {
-        tunnels = await this.#tunnels.ensure(wanted, mtu)
+    if (this.#encrypts && desired.wireguard !== undefined) {
+      await steps.run(`WireGuard on UDP port ${portOf(desired)} cannot be set up`, async () => {
+        tunnels = await this.#tunnels.ensure(desired, mtu)
       })
     }
-    // A passing fault must not cost the key and all tunnels that work.
-    if (work.faults.length > 0) {
-      await work.do('WireGuard', async () => {
-        const inner = await findLink(this.#route, kernelNames(wanted.nodeId).inWireguard)
+    // A transient failure must not discard the key and all working tunnels.
+    if (steps.faults.length > 0) {
+      await steps.run('WireGuard', async () => {
+        const inner = await findLink(this.#route, kernelNames(desired.nodeId).inWireguard)
         if (inner?.index === this.tunnels?.inner.index) tunnels = this.tunnels
       })
     }
-    if (tunnels === undefined) await work.do('WireGuard', () => this.#tunnels.remove(wanted.nodeId))
-    this.#wireguard = { tunnels, faults: work.faults }
+    if (tunnels === undefined)
+      await steps.run('WireGuard', () => this.#tunnels.remove(desired.nodeId))
+    this.#wireguard = { tunnels, faults: steps.faults }
     return tunnels
   }
 
-  async #ensurePorts({ bridge }: PlaneDevices, work: Work): Promise<void> {
-    await work.do('ports of tasks', async () => {
-      work.add(await ensurePorts(this.#route, bridge.index, this.#guard.tasks))
+  async #ensurePorts({ bridge }: PlaneDevices, steps: StepRunner): Promise<void> {
+    await steps.run('task ports', async () => {
+      steps.add(await ensurePorts(this.#route, bridge.index, this.#guard.tasks))
       if (this.#options.guardsPorts !== false) await restoreBridgeFilter(this.#settings)
     })
   }
 
-  async #ensureTasks(wanted: WantedPlane, devices: PlaneDevices, work: Work): Promise<void> {
-    const { tasks } = wanted
+  async #ensureTasks(
+    desired: WantedPlane,
+    devices: PlaneDevices,
+    steps: StepRunner,
+  ): Promise<void> {
+    const { tasks } = desired
     if (tasks === this.#appliedTasks || isDeepStrictEqual(tasks, this.#appliedTasks)) return
     this.#appliedTasks = undefined
-    const isDone = await work.do('tasks', async () => {
-      work.add(await ensureTaskNeighbours(this.#route, wanted, devices.bridge))
+    const isDone = await steps.run('tasks', async () => {
+      steps.add(await ensureTaskNeighbours(this.#route, desired, devices.bridge))
     })
     if (isDone) this.#appliedTasks = tasks
   }
 
-  /** Whether the cluster's addresses are guarded now. */
+  /** Applies the firewalls and returns whether the cluster's addresses are protected. */
   async #ensureFirewalls(
-    wanted: WantedPlane,
+    desired: WantedPlane,
     touched: TouchedMembers | undefined,
-    work: Work,
+    steps: StepRunner,
   ): Promise<boolean> {
     if (this.#options.guardsPorts !== false) {
-      await work.do('guard of tasks', async () => {
-        work.changes += await this.#guard.apply(wanted)
+      await steps.run('task port guard', async () => {
+        steps.changes += await this.#guard.apply(desired)
       })
     }
-    const families: PlaneFamily[] = wanted.ipv6Prefix === undefined ? ['ipv4'] : ['ipv4', 'ipv6']
-    // It would not hear of what is touched meanwhile.
-    if (wanted.ipv6Prefix === undefined) this.#firewalls.ipv6.forget()
+    const families: PlaneFamily[] = desired.ipv6Prefix === undefined ? ['ipv4'] : ['ipv4', 'ipv6']
+    // While IPv6 is off, its firewall misses membership changes, so its cached state is dropped.
+    if (desired.ipv6Prefix === undefined) this.#firewalls.ipv6.forget()
     for (const family of families) {
-      const isDone = await work.do(`firewall (${family})`, async () => {
-        work.changes += await this.#firewalls[family].apply(wanted, touched)
+      const isDone = await steps.run(`firewall (${family})`, async () => {
+        steps.changes += await this.#firewalls[family].apply(desired, touched)
       })
       if (!isDone) return false
     }
@@ -366,36 +390,36 @@ export class Plane implements AsyncDisposable {
 
   async #remove(): Promise<readonly string[]> {
     this.forget()
-    const work = new Work()
+    const steps = new StepRunner()
     const { bridge, vxlan } = kernelNames(this.#options.nodeId)
-    await work.do('routes', async () => {
+    await steps.run('routes', async () => {
       const link = await findLink(this.#route, bridge)
       const addresses = link === undefined ? [] : await this.#route.dump(dumpAddresses(link.index))
       const gateways = addresses
         .map(decodeAddress)
         .filter((address) => address.link === link?.index)
         .map(({ prefix }) => prefix.split('/')[0] ?? '')
-      work.add(await removeRoutes(this.#route, { devices: [bridge, vxlan], gateways }))
-      work.add(await ensureSubnetRules(this.#route, bridge, []))
+      steps.add(await removeRoutes(this.#route, { devices: [bridge, vxlan], gateways }))
+      steps.add(await ensureSubnetRules(this.#route, bridge, []))
     })
-    await work.do('WireGuard', () => this.#tunnels.remove(this.#options.nodeId))
-    await work.do('devices', () => removeDevices(this.#route, this.#options.nodeId))
+    await steps.run('WireGuard', () => this.#tunnels.remove(this.#options.nodeId))
+    await steps.run('devices', () => removeDevices(this.#route, this.#options.nodeId))
     for (const [family, firewall] of Object.entries(this.#firewalls)) {
-      await work.do(`firewall (${family})`, () => firewall.remove())
+      await steps.run(`firewall (${family})`, () => firewall.remove())
     }
-    await work.do('guard of tasks', () => this.#guard.remove())
-    return work.faults
+    await steps.run('task port guard', () => this.#guard.remove())
+    return steps.faults
   }
 }
 
-/** The subnets of this node and its peers, in each family. */
-function routedSubnets(wanted: WantedPlane): string[] {
-  return familiesOf(wanted).flatMap((family) => {
-    return [wanted, ...wanted.peers].map(({ subnet }) => rangeOf(wanted, family, subnet))
+/** Returns the subnets of this node and its peers, in each family. */
+function routedSubnets(desired: WantedPlane): string[] {
+  return familiesOf(desired).flatMap((family) => {
+    return [desired, ...desired.peers].map(({ subnet }) => rangeOf(desired, family, subnet))
   })
 }
 
-/** Whether nothing differs that devices, settings and routes depend on; tasks come and go. */
+/** Whether all inputs to the devices, settings and routes are equal. Tasks are not compared. */
 function isSameBase(a: WantedPlane, b: WantedPlane): boolean {
   return (
     a.subnet === b.subnet &&
@@ -409,7 +433,7 @@ function isSameBase(a: WantedPlane, b: WantedPlane): boolean {
   )
 }
 
-/** Of large lists that did not change the object is the same. */
+/** Checks identity first, because large lists keep their identity while they are unchanged. */
 function isSame(a: object, b: object): boolean {
   return a === b || isDeepStrictEqual(a, b)
 }

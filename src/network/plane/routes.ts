@@ -1,19 +1,21 @@
 /**
- * Routes, neighbours, forwarding entries and rules of the plane. Per peer node: one route to its
- * subnet, one neighbour, one forwarding entry; and for answers to clients that came through it one
- * rule and one table with a default route. Per range of virtual addresses one local route, with the
- * gateway as the source of what this host itself sends there.
+ * The plane's routes, neighbours, forwarding entries and routing rules. Each peer gets a route to
+ * its subnet, a neighbour and a forwarding entry. It also gets a rule and a table with a default
+ * route, for replies to clients that came through it. Each virtual address range gets a local
+ * route, with the gateway as the source address for packets that this host sends.
  *
- * Where networks are encrypted there is a second way to each peer, over another device: for answers
- * to clients that came that way, and in a table of its own for tasks on such networks
- * (`encrypted-tasks.ts`). The device is WireGuard's where that reaches the peer, else the mesh's.
+ * With encrypted networks there is a second path to each peer, over a different device. It is used
+ * for replies to clients that arrived on it and, through a separate table, by tasks on encrypted
+ * networks (`encrypted-tasks.ts`). The device is WireGuard's if WireGuard reaches the peer, and the
+ * mesh's otherwise.
  *
- * Where a tunnel does not get through to a peer, all for its tasks goes that second way; the end of
- * the tunnel itself still has a route through it, by which it is tried.
+ * If the tunnel to a peer is blocked, all traffic for its tasks takes the second path. The peer's
+ * tunnel address keeps a route through the tunnel, so that the tunnel can still be probed.
  *
- * Ours are those on our devices, and local routes and rules that carry our protocol number and our
- * gateway or bridge. Nobody else's are touched. The rule names the bridge: the tunnel's own outer
- * packet inherits the mark, and would be routed into itself.
+ * The plane owns the routes on its devices, and the local routes and rules that have its protocol
+ * number and its gateway or bridge. It never touches any others. A rule matches on the bridge
+ * because the tunnel's outer packet inherits the mark and would otherwise be routed back into the
+ * tunnel.
  */
 import type { NetlinkRequest } from '../netlink/message-writer.ts'
 import { isNetlinkError } from '../netlink/netlink-error.ts'
@@ -34,35 +36,35 @@ import { ipv4Number } from '../../base/ipv4.ts'
 import { encryptedMark } from './desired-plane.ts'
 import type { PlanePeer, WantedPlane } from './desired-plane.ts'
 
-/** Who made a route or rule, in the kernel's own field: `S`. */
+/** The kernel protocol number that identifies our routes and rules: ASCII `S`. */
 export const ROUTE_PROTOCOL = 83
 /**
- * Before the rules of VPNs and network plugins, which would lead an answer out another way than its
- * client came. Ours match only what comes from our devices or goes to our subnets.
+ * Comes before the rules of VPNs and network plugins, which would send a reply along a different
+ * path from its request. Our rules only match packets from our devices or to our subnets.
  */
 export const RULE_PRIORITY = 5
 const LOOPBACK_LINK = 1
 const ANYWHERE = { ipv4: '0.0.0.0/0', ipv6: '::/0' } as const
-/** Length of a prefix that is one address. */
+/** Prefix length of a single address. */
 export const ADDRESS_BITS = { ipv4: 32, ipv6: 128 } as const
-/** IPv6 gives every route a metric; the kernel's own choice. */
+/** Every IPv6 route has a metric. This is the kernel's default. */
 const IPV6_METRIC = 1024
 
-/** What the routes lie on. */
+/** The devices that the routes use. */
 export type RouteDevices = Pick<PlaneDevices, 'bridge' | 'vxlan' | 'encrypted' | 'wireguard'>
 
-/** What a request to the kernel did. */
+/** The outcome of a batch of kernel requests. */
 export interface RouteChanges {
   readonly changes: number
   readonly faults: readonly string[]
 }
 
-/** The table of this node's tasks on encrypted networks: where other nodes are. */
-export function encryptedTable(wanted: Pick<WantedPlane, 'tunnelAddress'>): number {
-  return encryptedMark({ mark: ipv4Number(wanted.tunnelAddress) })
+/** Returns the routing table that local tasks on encrypted networks use to reach other nodes. */
+export function encryptedTable(desired: Pick<WantedPlane, 'tunnelAddress'>): number {
+  return encryptedMark({ mark: ipv4Number(desired.tunnelAddress) })
 }
 
-/** The device of the encrypted way to a peer. */
+/** Returns the device for the encrypted path to a peer. */
 export function encryptedDevice(
   { encrypted, wireguard }: RouteDevices,
   { nodeId }: PlanePeer,
@@ -70,87 +72,91 @@ export function encryptedDevice(
   return wireguard?.peers.get(nodeId)?.isOpen === true ? wireguard.inner : encrypted
 }
 
-/** Whether a route lies on a device that encrypts. */
+/** Whether a route uses an encrypting device. */
 export function isEncryptedRoute({ encrypted, wireguard }: RouteDevices, { link }: Route): boolean {
   return link !== undefined && (link === encrypted?.index || link === wireguard?.inner.index)
 }
 
-/** Makes what leads to the peers so; the requests that failed, as texts, and how many were sent. */
+/** Updates the neighbours, forwarding entries, routes and rules for all peers. */
 export async function ensurePeers(
   socket: NetlinkSocket,
-  wanted: WantedPlane,
+  desired: WantedPlane,
   devices: RouteDevices,
 ): Promise<RouteChanges> {
   const requests: NetlinkRequest[] = []
   const { vxlan, encrypted, wireguard } = devices
-  const neighbours = wanted.peers.map((peer) => {
+  const neighbours = desired.peers.map((peer) => {
     return { address: peer.tunnelAddress, macAddress: peer.macAddress }
   })
-  for (const [device, textIn, endAt] of [
+  for (const [device, formatAddress, endpointOf] of [
     [vxlan, addressOf, (peer: PlanePeer) => peer.underlayAddress],
     [encrypted, encryptedHop, undefined],
     [wireguard?.inner, encryptedHop, endOf],
   ] as const) {
     if (device === undefined) continue
-    const place = { link: device.index, neighbours, textIn }
-    requests.push(...(await neighbourRequests(socket, wanted, place)))
-    if (endAt === undefined) continue
-    requests.push(...(await forwardingRequests(socket, wanted, device.index, endAt)))
+    const options = { link: device.index, neighbours, textIn: formatAddress }
+    requests.push(...(await neighbourRequests(socket, desired, options)))
+    if (endpointOf === undefined) continue
+    requests.push(...(await forwardingRequests(socket, desired, device.index, endpointOf)))
   }
-  for (const family of familiesOf(wanted)) {
-    requests.push(...(await routeRequests(socket, wanted, { family, devices })))
-    requests.push(...(await ruleRequests(socket, wanted, { family, devices })))
+  for (const family of familiesOf(desired)) {
+    requests.push(...(await routeRequests(socket, desired, { family, devices })))
+    requests.push(...(await ruleRequests(socket, desired, { family, devices })))
   }
   return send(socket, requests)
 }
 
 /**
- * Makes tasks' MACs known so: nobody is asked on the wire, where another task might answer; and in
- * IPv6 the bridge has no link-local address to ask from (`ndisc_send_ns`).
+ * Installs permanent neighbours for the tasks, so that addresses are never resolved on the wire,
+ * where another task could answer. In IPv6 the bridge also has no link-local address to send
+ * solicitations from (`ndisc_send_ns`).
  */
 export async function ensureTaskNeighbours(
   socket: NetlinkSocket,
-  wanted: WantedPlane,
+  desired: WantedPlane,
   bridge: { readonly index: number },
 ): Promise<RouteChanges> {
-  const neighbours = wanted.tasks.map(({ address, macAddress }) => ({ address, macAddress }))
-  const place = { link: bridge.index, neighbours }
-  return send(socket, await neighbourRequests(socket, wanted, place))
+  const neighbours = desired.tasks.map(({ address, macAddress }) => ({ address, macAddress }))
+  const options = { link: bridge.index, neighbours }
+  return send(socket, await neighbourRequests(socket, desired, options))
 }
 
-/** Makes the local routes of virtual addresses so. Only behind a firewall: every port is open. */
+/**
+ * Updates the local routes for virtual addresses. They expose every port of the host, so the
+ * firewall must be in place first.
+ */
 export async function ensureVirtualRanges(
   socket: NetlinkSocket,
-  wanted: WantedPlane,
+  desired: WantedPlane,
 ): Promise<RouteChanges> {
   const requests: NetlinkRequest[] = []
-  for (const family of familiesOf(wanted)) {
-    const source = addressOf(wanted, family, wanted.gateway)
-    const want = wanted.virtualRanges.map((range): Route => ({
+  for (const family of familiesOf(desired)) {
+    const source = addressOf(desired, family, desired.gateway)
+    const expected = desired.virtualRanges.map((range): Route => ({
       type: 'local',
-      destination: rangeOf(wanted, family, range),
+      destination: rangeOf(desired, family, range),
       link: LOOPBACK_LINK,
       source,
       table: TABLE_LOCAL,
       protocol: ROUTE_PROTOCOL,
       ...(family === 'ipv6' ? { metric: IPV6_METRIC } : {}),
     }))
-    const have = await localRoutes(socket, family, source)
-    const { missing, surplus } = difference(have, want, { have: routeText, want: routeText })
+    const current = await localRoutes(socket, family, source)
+    const { missing, surplus } = difference(current, expected, { have: routeKey, want: routeKey })
     requests.push(...surplus.map(deleteRoute), ...missing.map(setRoute))
   }
   return send(socket, requests)
 }
 
-/** Removes rules and local routes; what lies on the devices goes with them. */
+/** Removes the rules and local routes. Other routes disappear with their devices. */
 export async function removeRoutes(
   socket: NetlinkSocket,
-  about: { readonly devices: readonly string[]; readonly gateways: readonly string[] },
+  owned: { readonly devices: readonly string[]; readonly gateways: readonly string[] },
 ): Promise<RouteChanges> {
   const requests: NetlinkRequest[] = []
   for (const family of ['ipv4', 'ipv6'] as const) {
-    requests.push(...(await ourRules(socket, family, about.devices)).map(deleteRule))
-    for (const gateway of about.gateways) {
+    requests.push(...(await listPlaneRules(socket, family, owned.devices)).map(deleteRule))
+    for (const gateway of owned.gateways) {
       if (gateway.includes(':') !== (family === 'ipv6')) continue
       requests.push(...(await localRoutes(socket, family, gateway)).map(deleteRoute))
     }
@@ -158,7 +164,7 @@ export async function removeRoutes(
   return send(socket, requests)
 }
 
-/** Sends all; what failed is said. */
+/** Sends all requests and reports those that failed. */
 export async function send(
   socket: NetlinkSocket,
   requests: readonly NetlinkRequest[],
@@ -167,114 +173,119 @@ export async function send(
   return { changes: requests.length, faults: failures.map(({ error }) => error.message) }
 }
 
-interface FamilyPlace {
+interface FamilyDevices {
   readonly family: PlaneFamily
   readonly devices: RouteDevices
 }
 
 async function routeRequests(
   socket: NetlinkSocket,
-  wanted: WantedPlane,
-  { family, devices }: FamilyPlace,
+  desired: WantedPlane,
+  { family, devices }: FamilyDevices,
 ): Promise<NetlinkRequest[]> {
   const { bridge, vxlan } = devices
   const links = [vxlan?.index, bridge.index]
   const isOurs = (route: Route): boolean =>
     links.includes(route.link) ||
-    (isEncryptedRoute(devices, route) && (route.table !== TABLE_MAIN || !isOfOneAddress(route)))
-  const have = (await routesOf(socket, { family, protocol: ROUTE_PROTOCOL })).filter(
+    (isEncryptedRoute(devices, route) && (route.table !== TABLE_MAIN || !isHostRoute(route)))
+  const current = (await listRoutes(socket, { family, protocol: ROUTE_PROTOCOL })).filter(
     (route) => route.type === 'unicast' && isOurs(route),
   )
-  const want = wantedRoutes(wanted, { family, devices })
-  const { missing, surplus } = difference(have, want, { have: routeText, want: routeText })
+  const expected = desiredRoutes(desired, { family, devices })
+  const { missing, surplus } = difference(current, expected, { have: routeKey, want: routeKey })
   return [...surplus.map(deleteRoute), ...missing.map(setRoute)]
 }
 
-function wantedRoutes(wanted: WantedPlane, { family, devices }: FamilyPlace): Route[] {
+function desiredRoutes(desired: WantedPlane, { family, devices }: FamilyDevices): Route[] {
   const shared = {
     type: 'unicast',
     protocol: ROUTE_PROTOCOL,
     ...(family === 'ipv6' ? { metric: IPV6_METRIC } : {}),
   } as const
   const { bridge, vxlan, encrypted } = devices
-  const source = addressOf(wanted, family, wanted.gateway)
+  const source = addressOf(desired, family, desired.gateway)
   const routes: Route[] = []
   if (family === 'ipv6') {
-    const destination = rangeOf(wanted, family, wanted.subnet)
+    const destination = rangeOf(desired, family, desired.subnet)
     routes.push({ ...shared, destination, link: bridge.index, table: TABLE_MAIN })
   }
-  for (const peer of wanted.peers) {
-    const destination = rangeOf(wanted, family, peer.subnet)
-    // The mesh finds its way by itself; tunnels lead to the node between.
+  for (const peer of desired.peers) {
+    const destination = rangeOf(desired, family, peer.subnet)
+    // The mesh does its own routing, whereas a tunnel route points at the relay node.
     const carried = {
       device: encryptedDevice(devices, peer),
-      gateway: encryptedHop(wanted, family, peer.tunnelAddress),
+      gateway: encryptedHop(desired, family, peer.tunnelAddress),
     }
-    const tunnel = { device: vxlan, gateway: addressOf(wanted, family, peer.nextHop) }
+    const tunnel = { device: vxlan, gateway: addressOf(desired, family, peer.nextHop) }
     const isCarried = peer.isCarried === true && encrypted !== undefined
-    for (const [{ device, gateway }, table, back] of [
+    for (const [{ device, gateway }, table, returnTable] of [
       [isCarried ? carried : tunnel, TABLE_MAIN, peer.mark],
-      [carried, encryptedTable(wanted), encryptedMark(peer)],
+      [carried, encryptedTable(desired), encryptedMark(peer)],
     ] as const) {
       if (device === undefined) continue
-      const way = { ...shared, link: device.index, gateway, onlink: true }
+      const path = { ...shared, link: device.index, gateway, onlink: true }
       routes.push(
-        { ...way, destination, source, table },
-        { ...way, destination: ANYWHERE[family], table: back },
+        { ...path, destination, source, table },
+        { ...path, destination: ANYWHERE[family], table: returnTable },
       )
     }
     if (isCarried && family === 'ipv4' && vxlan !== undefined) {
       const end = `${peer.tunnelAddress}/${ADDRESS_BITS[family]}`
       const { gateway } = tunnel
-      const way = { ...shared, link: vxlan.index, gateway, onlink: true }
-      routes.push({ ...way, destination: end, table: TABLE_MAIN })
+      const path = { ...shared, link: vxlan.index, gateway, onlink: true }
+      routes.push({ ...path, destination: end, table: TABLE_MAIN })
     }
   }
   return routes
 }
 
-/** Whether a route leads to one address alone. */
-export function isOfOneAddress({ destination }: Route): boolean {
+/** Whether a route leads to a single address. */
+export function isHostRoute({ destination }: Route): boolean {
   return destination.endsWith(`/${ADDRESS_BITS[destination.includes(':') ? 'ipv6' : 'ipv4']}`)
 }
 
 async function ruleRequests(
   socket: NetlinkSocket,
-  wanted: WantedPlane,
-  { family, devices }: FamilyPlace,
+  desired: WantedPlane,
+  { family, devices }: FamilyDevices,
 ): Promise<NetlinkRequest[]> {
-  // From the tunnel come answers that this node passes on between two others.
-  const { bridge, vxlan } = kernelNames(wanted.nodeId)
+  // Replies that this node relays between two other nodes arrive on the tunnel device.
+  const { bridge, vxlan } = kernelNames(desired.nodeId)
   const inDevices = [bridge, vxlan]
-  const have = (await ourRules(socket, family, inDevices)).filter(
+  const current = (await listPlaneRules(socket, family, inDevices)).filter(
     ({ source }) => source === undefined,
   )
-  const ruleOf = (mark: number, inDevice: string): Rule => {
+  const buildRule = (mark: number, inDevice: string): Rule => {
     const priority = RULE_PRIORITY + inDevices.indexOf(inDevice)
     return { family, table: mark, priority, inDevice, mark, protocol: ROUTE_PROTOCOL }
   }
-  const want = wanted.peers.flatMap((peer) => [
-    ...inDevices.map((inDevice) => ruleOf(peer.mark, inDevice)),
-    ...(devices.encrypted === undefined ? [] : [ruleOf(encryptedMark(peer), bridge)]),
+  const expected = desired.peers.flatMap((peer) => [
+    ...inDevices.map((inDevice) => buildRule(peer.mark, inDevice)),
+    ...(devices.encrypted === undefined ? [] : [buildRule(encryptedMark(peer), bridge)]),
   ])
-  const { missing, surplus } = difference(have, want, { have: ruleText, want: ruleText })
+  const { missing, surplus } = difference(current, expected, { have: ruleKey, want: ruleKey })
   return [...surplus.map(deleteRule), ...missing.map(newRule)]
 }
 
-/** The plane's rules for what comes in by these devices. */
-export async function ourRules(
+/** Returns the plane's rules that match on these input devices. */
+export async function listPlaneRules(
   socket: NetlinkSocket,
   family: PlaneFamily,
   inDevices: readonly string[],
 ): Promise<Rule[]> {
-  const rules = await rulesOf(socket, family)
+  const rules = await listRules(socket, family)
   return rules.filter(({ inDevice = '' }) => inDevices.includes(inDevice))
 }
 
-/** Rules that any daemon on this host made; none where the kernel has no rules of the family. */
-export async function rulesOf(socket: NetlinkSocket, family: PlaneFamily): Promise<Rule[]> {
+/**
+ * Returns the rules created by any daemon on this host, or none if the kernel does not support
+ * rules for the family.
+ */
+export async function listRules(socket: NetlinkSocket, family: PlaneFamily): Promise<Rule[]> {
   try {
-    const rules = (await socket.dump(dumpRules(family))).flatMap((one) => decodeRule(one) ?? [])
+    const rules = (await socket.dump(dumpRules(family))).flatMap(
+      (message) => decodeRule(message) ?? [],
+    )
     return rules.filter(({ protocol }) => protocol === ROUTE_PROTOCOL)
   } catch (error) {
     if (isNetlinkError(error, 'EOPNOTSUPP', 'EAFNOSUPPORT')) return []
@@ -287,12 +298,12 @@ async function localRoutes(
   family: PlaneFamily,
   source: string,
 ): Promise<Route[]> {
-  const routes = await routesOf(socket, { family, protocol: ROUTE_PROTOCOL, table: TABLE_LOCAL })
+  const routes = await listRoutes(socket, { family, protocol: ROUTE_PROTOCOL, table: TABLE_LOCAL })
   return routes.filter((route) => route.type === 'local' && route.source === source)
 }
 
-/** Routes that match; none where the kernel lacks the family. */
-export async function routesOf(
+/** Returns the matching routes, or none if the kernel does not support the family. */
+export async function listRoutes(
   socket: NetlinkSocket,
   filter: { readonly family: PlaneFamily; readonly protocol: number; readonly table?: number },
 ): Promise<Route[]> {
@@ -309,12 +320,12 @@ export async function routesOf(
   }
 }
 
-/** What tells one route from another. */
-export function routeText(route: Route): string {
+/** Returns the key that identifies a route. */
+export function routeKey(route: Route): string {
   const { destination, type, link, gateway, source, table } = route
   return [destination, type, link, gateway, source, table].join(' ')
 }
 
-function ruleText(rule: Rule): string {
+function ruleKey(rule: Rule): string {
   return `${rule.priority} ${rule.inDevice} ${rule.mark} ${rule.table}`
 }

@@ -1,25 +1,25 @@
 /**
- * Kernel settings that the plane needs, as files under `/proc/sys`. Written only when they differ.
+ * The kernel settings under `/proc/sys` that the plane needs. Each is written only if it differs.
  *
- * - Of the host's own only forwarding, which goes back when the node leaves
- *   (`../host-settings.ts`); those of the plane's devices go with the devices.
- * - Reverse path: answers of clients come where no route leads to them. The kernel takes the
- *   stricter of a device's setting and `all`'s, so where the host filters, ours are loose.
- * - A balancer's answers carry addresses of this host on devices where they come from outside:
- *   `accept_local`. A redirect would send tasks to neighbours that they cannot see.
+ * - Forwarding is the only host-wide setting, and is restored when the node leaves
+ *   (`../host-settings.ts`). Per-device settings disappear with the plane's devices.
+ * - Reverse path filtering: replies from clients arrive on devices that have no route to them. The
+ *   kernel combines a device's setting with that of `all`, so if the host filters, our devices use
+ *   loose mode.
+ * - `accept_local` is needed because a balancer's replies carry this host's addresses but arrive
+ *   from outside. Redirects are disabled because they would point tasks at unreachable neighbours.
  */
 import { FORWARDING } from '../host-settings.ts'
 import type { HostSettings } from '../host-settings.ts'
 
-/** For whom. */
 interface SettingsOptions {
   readonly bridge: string
-  /** Devices to other nodes. */
+  /** The devices that lead to other nodes. */
   readonly tunnels: readonly string[]
   readonly hasIpv6: boolean
 }
 
-/** Makes the settings so; how many were written. @throws NetlinkError, STORAGE_FULL */
+/** Applies the settings and returns how many were written. @throws NetlinkError, STORAGE_FULL */
 export async function ensureSettings(
   settings: HostSettings,
   options: SettingsOptions,
@@ -27,36 +27,35 @@ export async function ensureSettings(
   const written = [await settings.forward('ipv4')]
   const filtersAll = (await settings.read('net/ipv4/conf/all/rp_filter')) !== '0'
   for (const device of [options.bridge, ...options.tunnels]) {
-    const of = (name: string): string => `net/ipv4/conf/${device}/${name}`
+    const settingPath = (name: string): string => `net/ipv4/conf/${device}/${name}`
     written.push(
-      await settings.setOwn(of('forwarding'), '1'),
-      await settings.setOwn(of('rp_filter'), filtersAll ? '2' : '0'),
-      await settings.setOwn(of('accept_local'), '1'),
-      await settings.setOwn(of('send_redirects'), '0'),
+      await settings.setOwn(settingPath('forwarding'), '1'),
+      await settings.setOwn(settingPath('rp_filter'), filtersAll ? '2' : '0'),
+      await settings.setOwn(settingPath('accept_local'), '1'),
+      await settings.setOwn(settingPath('send_redirects'), '0'),
     )
   }
-  // Its tasks it knows, and who answers for another address lies.
-  const asks = (family: string): string => `net/${family}/neigh/${options.bridge}/mcast_solicit`
-  written.push(await settings.setOwn(asks('ipv4'), '0'))
-  // For tasks that an older daemon connected: they look for their neighbours on the wire.
+  // The bridge already knows its tasks, so an answer for any other address would be spoofed.
+  const solicitPath = (family: string): string =>
+    `net/${family}/neigh/${options.bridge}/mcast_solicit`
+  written.push(await settings.setOwn(solicitPath('ipv4'), '0'))
+  // Tasks that an older daemon connected still use ARP to find their neighbours.
   written.push(await settings.setOwn(`net/ipv4/conf/${options.bridge}/proxy_arp_pvlan`, '1'))
   if (options.hasIpv6) written.push(...(await ensureIpv6(settings, options)))
   return written.filter(Boolean).length
 }
 
-/**
- * Forwarding makes a host deaf to router advertisements, unless it says that it wants them even so.
- */
+/** With forwarding enabled, a host ignores router advertisements unless `accept_ra` is 2. */
 async function ensureIpv6(settings: HostSettings, options: SettingsOptions): Promise<boolean[]> {
   const written: boolean[] = []
   for (const device of [options.bridge, ...options.tunnels]) {
     written.push(await settings.setOwn(`net/ipv6/conf/${device}/disable_ipv6`, '0'))
   }
-  const asks = `net/ipv6/neigh/${options.bridge}/mcast_solicit`
-  written.push(await settings.setOwn(asks, '0'))
+  const solicitPath = `net/ipv6/neigh/${options.bridge}/mcast_solicit`
+  written.push(await settings.setOwn(solicitPath, '0'))
   const forwards = (await settings.read(FORWARDING.ipv6)) === '1'
   if (forwards && !(await settings.hasChanged(FORWARDING.ipv6))) return written
-  // Also those that come later, which begin as `default`.
+  // `default` covers devices that are created later.
   for (const device of ['default', ...(await settings.devices())]) {
     const name = `net/ipv6/conf/${device}/accept_ra`
     if ((await settings.read(name)) === '1') written.push(await settings.set(name, '2'))

@@ -1,12 +1,13 @@
 /**
- * Tasks' places on the plane: a namespace, a cable to the bridge, one address. By netlink alone.
+ * Connects tasks to the plane using only netlink. Each task gets a namespace, a veth pair to the
+ * bridge and one address.
  *
- * The address is a /32 and its gateway the only neighbour, so every packet of a task passes this
- * node's IP layer, where networks and virtual addresses are decided (`bridge-ports.ts`).
- * Macvlan and ipvlan networks add a device with an address of its own.
+ * The address is a /32 and the gateway is its only neighbour, so all of a task's packets pass
+ * through this node's IP layer, which enforces network isolation and handles virtual addresses
+ * (`bridge-ports.ts`). A macvlan or ipvlan network adds a device with its own address.
  *
- * The cable is deleted before the namespace: it vanishes at once, the kernel destroys a namespace
- * at leisure. What an attempt that failed has made is removed.
+ * The veth pair is deleted before the namespace, because it disappears immediately, whereas the
+ * kernel destroys namespaces asynchronously. A failed attempt cleans up after itself.
  */
 import { closeSync, openSync } from 'node:fs'
 import { join } from 'node:path'
@@ -28,57 +29,58 @@ import {
   vethName,
 } from '../../host/kernel-names.ts'
 
-const ONLY_CABLE: CableEnd = { device: 'eth0', ranges: ['0.0.0.0/0'] }
+const DEFAULT_VETH_END: VethEnd = { device: 'eth0', ranges: ['0.0.0.0/0'] }
 
-/** A device with an address of its own, on a device of the host's. */
+/** An additional device with its own address, on top of a host device. */
 interface ExtraLink {
   readonly kind: 'macvlan' | 'ipvlan'
-  /** Name of the host's device. It must be there. */
+  /** Name of the host device, which must exist. */
   readonly parent: string
   /**
    * Macvlan: `bridge` (default), `private`, `vepa`, `passthru`; ipvlan: `l2` (default), `l3`,
    * `l3s`.
    */
   readonly mode?: string
-  /** Default: the parent's. */
+  /** Defaults to the parent's MTU. */
   readonly mtu?: number | undefined
-  /** `192.168.7.20/24` */
+  /** For example `192.168.7.20/24`. */
   readonly cidr: string
 }
 
-/** Where a task is to be. */
+/** Describes how to connect a task. */
 export interface TaskLink {
-  /** Address with the prefix of its node's subnet: the MAC derives from it. */
+  /**
+   * The task's address with its node subnet's prefix length. The MAC address is derived from it.
+   */
   readonly cidr: string
   readonly gateway: string
-  /** Name of the bridge; it must be there. */
+  /** Name of the bridge, which must exist. */
   readonly bridge: string
   readonly mtu?: number | undefined
-  /** Whether the guard watches its port; default: no, so the port is isolated. */
+  /** Whether the port guard covers the task's port. Defaults to false, which isolates the port. */
   readonly isGuarded?: boolean
-  /** Addresses, without prefixes. */
+  /** IPv6 addresses, without prefix lengths. */
   readonly ipv6?: { readonly address: string; readonly gateway: string }
-  /** Become eth1, eth2, … */
+  /** Additional devices, named eth1, eth2 and so on. */
   readonly extras?: readonly ExtraLink[] | undefined
 }
 
-/** The inner end of a cable. */
-export interface CableEnd {
-  /** `eth0` */
+/** The container's end of a veth pair. */
+export interface VethEnd {
+  /** For example `eth0`. */
   readonly device: string
-  /** IPv4 ranges that are reached by it. */
+  /** The IPv4 ranges that are routed through the device. */
   readonly ranges: readonly string[]
 }
 
-/** Where links are made. */
 interface TaskLinksOptions {
-  /** Path of the host's network namespace; without one this process's. */
+  /** Path of the host's network namespace. Defaults to this process's namespace. */
   readonly netns?: string | undefined
-  /** Where files of namespaces are made; default `/run/netns`. */
+  /** Directory for the namespace files. Defaults to `/run/netns`. */
   readonly directory?: string
 }
 
-/** Connects and disconnects tasks. Close it, or use `await using`. */
+/** Connects and disconnects tasks. Dispose of it explicitly or with `await using`. */
 export class TaskLinks implements AsyncDisposable {
   readonly #native: Native
   readonly #socket: NetlinkSocket
@@ -97,13 +99,14 @@ export class TaskLinks implements AsyncDisposable {
     return new TaskLinks(native, socket, options.directory ?? NAMESPACE_DIRECTORY)
   }
 
-  /** Path of a task's namespace, whether it is there or not. */
+  /** Returns the path of a task's namespace, whether or not it exists. */
   namespacePath(taskId: string): string {
     return join(this.#directory, namespaceName(taskId))
   }
 
   /**
-   * Connects a task; the path of its namespace. What an earlier attempt left is removed first.
+   * Connects a task and returns the path of its namespace. Leftovers from an earlier attempt are
+   * removed first.
    * @throws RUNTIME_FAILED
    */
   async attach(taskId: string, link: TaskLink): Promise<string> {
@@ -111,21 +114,22 @@ export class TaskLinks implements AsyncDisposable {
     try {
       await this.detach(taskId)
       await makeNamespace(this.#native, path)
-      await this.#connect(taskId, link, ONLY_CABLE)
-      await this.#configure(taskId, link, ONLY_CABLE)
+      await this.#connect(taskId, link, DEFAULT_VETH_END)
+      await this.#configure(taskId, link, DEFAULT_VETH_END)
       return path
     } catch (cause) {
       await this.detach(taskId)
-      const message = `network of task ${taskId}: cannot make it`
+      const message = `network of task ${taskId}: setup failed`
       throw new SwarmError('RUNTIME_FAILED', message, { cause })
     }
   }
 
   /**
-   * Connects a container that has its namespace already; a cable that is there gets what it lacks.
+   * Connects a container whose namespace already exists. An existing veth pair is kept, and any
+   * missing configuration is added.
    * @throws NetlinkError, FAILED_PRECONDITION
    */
-  async plug(id: string, link: TaskLink, end: CableEnd): Promise<void> {
+  async plug(id: string, link: TaskLink, end: VethEnd): Promise<void> {
     const isNew = (await findLink(this.#socket, vethName(id))) === undefined
     try {
       if (isNew) await this.#connect(id, link, end)
@@ -143,8 +147,8 @@ export class TaskLinks implements AsyncDisposable {
   }
 
   /**
-   * Makes a bridge and a task on it under names of `id`, and removes them: whether this host can
-   * connect tasks at all. A bridge that an earlier probe left goes first. @throws RUNTIME_FAILED
+   * Checks whether this host can connect tasks by creating and removing a bridge and a task named
+   * after `id`. A bridge left by an earlier probe is removed first. @throws RUNTIME_FAILED
    */
   async probe(id: string): Promise<void> {
     const bridge = probeBridgeName(id)
@@ -162,7 +166,7 @@ export class TaskLinks implements AsyncDisposable {
     await this.#socket[Symbol.asyncDispose]()
   }
 
-  async #connect(taskId: string, link: TaskLink, { device }: CableEnd): Promise<void> {
+  async #connect(taskId: string, link: TaskLink, { device }: VethEnd): Promise<void> {
     const bridge = await findLink(this.#socket, link.bridge)
     if (bridge === undefined) {
       throw new SwarmError('FAILED_PRECONDITION', `device "${link.bridge}": does not exist`)
@@ -178,23 +182,27 @@ export class TaskLinks implements AsyncDisposable {
       )
       await this.#setUpPort(name, link)
       for (const [index, extra] of (link.extras ?? []).entries()) {
-        await this.#makeExtra(`eth${index + 1}`, extra, netnsFd)
+        await this.#createExtra(`eth${index + 1}`, extra, netnsFd)
       }
     } finally {
       closeSync(netnsFd)
     }
   }
 
-  async #configure(taskId: string, link: TaskLink, end: CableEnd): Promise<void> {
+  async #configure(taskId: string, link: TaskLink, end: VethEnd): Promise<void> {
     const netns = this.namespacePath(taskId)
     await using inside = await NetlinkSocket.open(this.#native, { protocol: 'route', netns })
     await configure(inside, link, end)
   }
 
-  /** Before it is up: no packet passes unchecked, and nothing is learned from what comes. */
+  /**
+   * Configures the port before bringing it up, so that no packet passes unchecked and the bridge
+   * learns no addresses from it.
+   */
   async #setUpPort(name: string, { cidr, isGuarded = false }: TaskLink): Promise<void> {
     const port = await findLink(this.#socket, name)
-    if (port === undefined) throw new SwarmError('FAILED_PRECONDITION', `device "${name}": is gone`)
+    if (port === undefined)
+      throw new SwarmError('FAILED_PRECONDITION', `device "${name}": no longer exists`)
     await this.#socket.request(
       setBridgePort(port.index, { ...portFlags(isGuarded), learning: false }),
     )
@@ -203,30 +211,30 @@ export class TaskLinks implements AsyncDisposable {
     await this.#socket.request(setLink(port.index, { up: true }))
   }
 
-  async #makeExtra(name: string, extra: ExtraLink, netnsFd: number): Promise<void> {
+  async #createExtra(name: string, extra: ExtraLink, netnsFd: number): Promise<void> {
     const parent = await findLink(this.#socket, extra.parent)
     if (parent === undefined) {
-      const what = `device "${extra.parent}": does not exist; the network's option parent names it`
-      throw new SwarmError('FAILED_PRECONDITION', what)
+      const message = `device "${extra.parent}": does not exist; check the network's "parent" option`
+      throw new SwarmError('FAILED_PRECONDITION', message)
     }
     const kind = extraKind(extra, parent.index)
-    // The same for the same address; an ipvlan has its parent's.
+    // A macvlan's MAC address is derived from its IP address. An ipvlan shares its parent's.
     const mac = kind.kind === 'macvlan' ? { macAddress: taskMac(extra.cidr) } : {}
     const { mtu } = extra
     await this.#socket.request(newLink({ name, netnsFd, up: false, ...mac, mtu }, kind))
   }
 }
 
-/** Sets up what is inside the namespace. */
+/** Configures the devices, addresses and routes inside the namespace. */
 async function configure(
   inside: NetlinkSocket,
   link: TaskLink,
-  { device, ranges }: CableEnd,
+  { device, ranges }: VethEnd,
 ): Promise<void> {
   await inside.request(setLink('lo', { up: true }))
   await withoutLinkLocal(inside, device)
   await inside.request(setLink(device, { up: true, mtu: link.mtu }))
-  const { index } = await mustFind(inside, device)
+  const { index } = await requireLink(inside, device)
   const [address = ''] = link.cidr.split('/')
   await inside.request(setAddress({ link: index, prefix: `${address}/32` }))
   for (const destination of ranges) {
@@ -239,18 +247,21 @@ async function configure(
     await inside.request(setRoute({ destination: `${link.ipv6.gateway}/128`, link: index }))
     await inside.request(setRoute({ destination: '::/0', gateway: link.ipv6.gateway, link: index }))
   }
-  for (const [place, extra] of (link.extras ?? []).entries()) {
-    const name = `eth${place + 1}`
+  for (const [position, extra] of (link.extras ?? []).entries()) {
+    const name = `eth${position + 1}`
     await inside.request(setLink(name, { up: true }))
-    const { index: extraIndex } = await mustFind(inside, name)
+    const { index: extraIndex } = await requireLink(inside, name)
     await inside.request(setAddress({ link: extraIndex, prefix: extra.cidr }))
   }
 }
 
-async function mustFind(socket: NetlinkSocket, name: string): Promise<{ readonly index: number }> {
+async function requireLink(
+  socket: NetlinkSocket,
+  name: string,
+): Promise<{ readonly index: number }> {
   const link = await findLink(socket, name)
   if (link !== undefined) return link
-  throw new SwarmError('FAILED_PRECONDITION', `device "${name}": is gone`)
+  throw new SwarmError('FAILED_PRECONDITION', `device "${name}": no longer exists`)
 }
 
 const MACVLAN = ['private', 'vepa', 'bridge', 'passthru'] as const
@@ -259,13 +270,13 @@ const IPVLAN = ['l2', 'l3', 'l3s'] as const
 function extraKind(extra: ExtraLink, parent: number): LinkKind {
   const { kind, mode } = extra
   if (kind === 'macvlan') {
-    return { kind, parent, mode: oneOf(MACVLAN, mode ?? 'bridge', kind) }
+    return { kind, parent, mode: parseMode(MACVLAN, mode ?? 'bridge', kind) }
   }
-  return { kind, parent, mode: oneOf(IPVLAN, mode ?? 'l2', kind) }
+  return { kind, parent, mode: parseMode(IPVLAN, mode ?? 'l2', kind) }
 }
 
-function oneOf<T extends string>(modes: readonly T[], mode: string, kind: string): T {
-  const found = modes.find((one) => one === mode)
+function parseMode<T extends string>(modes: readonly T[], mode: string, kind: string): T {
+  const found = modes.find((candidate) => candidate === mode)
   if (found !== undefined) return found
   throw new SwarmError(
     'INVALID_ARGUMENT',

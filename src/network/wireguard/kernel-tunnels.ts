@@ -30,7 +30,7 @@ import { KernelRules } from '../nft/kernel-rules.ts'
 import type { NftPlace } from '../nft/kernel-rules.ts'
 import { OVERHEAD_BYTES, ensureDevice, removeDevices } from '../plane/devices.ts'
 import { difference } from '../plane/difference.ts'
-import { ROUTE_PROTOCOL, routeText, routesOf } from '../plane/routes.ts'
+import { ROUTE_PROTOCOL, routeKey, listRoutes } from '../plane/routes.ts'
 import type { WantedPlane, WireguardPeers } from '../plane/desired-plane.ts'
 import { endOf, innerIdOf, portOf } from './layout.ts'
 import { wireguardRules, wireguardTable } from './rules.ts'
@@ -86,7 +86,7 @@ export class KernelTunnels {
     const ref = { family: (await resolveFamily(socket, WIREGUARD_FAMILY)).id, link: outer.index }
     const device = await keyedDevice(socket, ref, portOf(wanted))
     const inner = await ensureInner(route, wanted, outer)
-    const routes = await routesOf(route, { family: 'ipv4', protocol: ROUTE_PROTOCOL })
+    const routes = await listRoutes(route, { family: 'ipv4', protocol: ROUTE_PROTOCOL })
     const byLink = Map.groupBy(routes, ({ link }) => link)
     const peers = peersOf(wanted, device, byLink.get(inner.index) ?? [])
     await this.#ensurePeers(socket, { ref, device, wanted, peers })
@@ -196,7 +196,7 @@ async function ensureEnds(
 ): Promise<void> {
   const shared = { type: 'unicast', link, table: TABLE_MAIN, protocol: ROUTE_PROTOCOL } as const
   const want = wanted.peers.map((peer): Route => ({ ...shared, destination: `${endOf(peer)}/32` }))
-  const { missing, surplus } = difference(have, want, { have: routeText, want: routeText })
+  const { missing, surplus } = difference(have, want, { have: routeKey, want: routeKey })
   const own = setAddress({ link, prefix: `${endOf(wanted)}/32` })
   for (const request of [own, ...surplus.map(deleteRoute), ...missing.map(setRoute)]) {
     await socket.request(request)

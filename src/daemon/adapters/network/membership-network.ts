@@ -230,7 +230,7 @@ export class MembershipNetwork {
         random,
         log,
         ipv6Of: (address) => {
-          const prefix = kernel.reconciler.wanted?.ipv6Prefix
+          const prefix = kernel.reconciler.desired?.ipv6Prefix
           return prefix === undefined ? undefined : ipv6Of(prefix, address)
         },
       },
@@ -297,7 +297,7 @@ function taskPlane(plane: Plane, reconciler: PlaneReconciler): TaskPlane {
       return plane.encrypts
     },
     get ipv6Prefix() {
-      return reconciler.wanted?.ipv6Prefix
+      return reconciler.desired?.ipv6Prefix
     },
   }
 }

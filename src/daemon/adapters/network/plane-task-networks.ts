@@ -9,7 +9,7 @@ import { SwarmError } from '../../../base/errors.ts'
 import type { Native } from '../../../host/addon.ts'
 import { ipv6Of } from '../../../store/ipv6.ts'
 import { TaskLinks } from '../../../network/plane/task-links.ts'
-import type { CableEnd, TaskLink } from '../../../network/plane/task-links.ts'
+import type { VethEnd, TaskLink } from '../../../network/plane/task-links.ts'
 
 /** The plane of a membership, as tasks need it. */
 export interface TaskPlane {
@@ -56,7 +56,7 @@ export class PlaneTaskNetworks implements TaskNetworks, AsyncDisposable {
   }
 
   /** Connects a container of this node alone, which has a namespace. @throws SwarmError */
-  async plug(id: string, networking: TaskNetworking, end: CableEnd): Promise<void> {
+  async plug(id: string, networking: TaskNetworking, end: VethEnd): Promise<void> {
     const { plane } = this
     if (plane === undefined)
       throw new SwarmError('UNAVAILABLE', 'overlay: has stopped on this node')

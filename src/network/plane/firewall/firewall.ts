@@ -1,6 +1,7 @@
 /**
- * The plane's nftables table in one family. Some sets are as large as the networks of this
- * node's tasks: while the caller says who came and went, nobody else is looked at.
+ * The plane's nftables table for one address family. Some of its sets are as large as the networks
+ * that this node's tasks are on, so when the caller lists the members that changed, only those are
+ * examined.
  */
 import type { KernelNames } from '../../../host/kernel-names.ts'
 import type { NftPlace } from '../../nft/kernel-rules.ts'
@@ -10,66 +11,66 @@ import {
   encryptedElements,
   memberElements,
   planeElements,
-  reachText,
+  reachKey,
   touchedElements,
 } from '../plane-elements.ts'
 import type { PlaneFamily, SetName } from '../plane-elements.ts'
 import { skeletonOf } from '../base-ruleset.ts'
 import type { WantedPlane } from '../desired-plane.ts'
 
-/** One table. */
 export class Firewall {
   readonly #family: PlaneFamily
   readonly #table: MirroredTable<SetName>
-  /** What was applied last, and what `members` depended on (`reachText`); undefined: unknown. */
-  #last: { readonly wanted: WantedPlane; readonly reach: string } | undefined
+  /** The last applied state and its `reachKey`; undefined if unknown. */
+  #last: { readonly desired: WantedPlane; readonly reach: string } | undefined
 
   constructor(
-    place: NftPlace,
+    target: NftPlace,
     options: { readonly names: KernelNames; readonly family: PlaneFamily },
   ) {
     this.#family = options.family
-    this.#table = new MirroredTable(place, skeletonOf(options.names, options.family))
+    this.#table = new MirroredTable(target, skeletonOf(options.names, options.family))
   }
 
-  /** The next `apply` compares with the kernel. */
+  /** Makes the next `apply` compare against the kernel. */
   forget(): void {
     this.#last = undefined
     this.#table.forget()
   }
 
   /**
-   * Makes it so; the number of requests that were needed. With `touched` no other member may differ
-   * from the last time. @throws NetlinkError, RUNTIME_FAILED
+   * Applies the desired state and returns the number of requests needed. If given, `touched` must
+   * list every member that changed since the last call. @throws NetlinkError, RUNTIME_FAILED
    */
-  async apply(wanted: WantedPlane, touched?: TouchedMembers): Promise<number> {
+  async apply(desired: WantedPlane, touched?: TouchedMembers): Promise<number> {
     const family = this.#family
     const last = this.#last
     this.#last = undefined
-    const reach = reachText(wanted, family)
-    const small = last && isSameBut(last.wanted, wanted) ? {} : planeElements(wanted, family)
+    const reach = reachKey(desired, family)
+    const small =
+      last && isSameExceptMembers(last.desired, desired) ? {} : planeElements(desired, family)
     const large = {
-      members: memberElements(wanted, family),
-      encrypted: encryptedElements(wanted, family),
+      members: memberElements(desired, family),
+      encrypted: encryptedElements(desired, family),
     }
     const changes = await this.#table.change(
       touched !== undefined && last?.reach === reach
-        ? { whole: small, single: touchedElements(wanted, family, touched) }
+        ? { whole: small, single: touchedElements(desired, family, touched) }
         : { whole: { ...small, ...large } },
     )
-    this.#last = { wanted, reach }
+    this.#last = { desired, reach }
     return changes
   }
 
-  /** Removes the table; whether there was one. @throws NetlinkError */
+  /** Removes the table and returns whether it existed. @throws NetlinkError */
   remove(): Promise<boolean> {
     this.forget()
     return this.#table.remove()
   }
 }
 
-/** Whether all but members is the same. */
-function isSameBut(a: WantedPlane, b: WantedPlane): boolean {
+/** Whether two planes differ in nothing but their network members. */
+function isSameExceptMembers(a: WantedPlane, b: WantedPlane): boolean {
   return (
     a.tasks === b.tasks &&
     a.peers === b.peers &&

@@ -13,7 +13,7 @@ import { deleteRule, newRule } from '../../netlink/rtnetlink/rule.ts'
 import type { Rule } from '../../netlink/rtnetlink/rule.ts'
 import type { NetlinkSocket } from '../../netlink/socket.ts'
 import { difference } from '../difference.ts'
-import { ROUTE_PROTOCOL, RULE_PRIORITY, rulesOf } from '../routes.ts'
+import { ROUTE_PROTOCOL, RULE_PRIORITY, listRules } from '../routes.ts'
 import type { RouteChanges } from '../routes.ts'
 
 /** Behind the rules for answers and for tasks on encrypted networks, which choose other ways. */
@@ -26,7 +26,7 @@ export async function ensureSubnetRules(
   subnets: readonly string[],
 ): Promise<RouteChanges> {
   const mark = ruleOwnerMark(bridge)
-  const all = [...(await rulesOf(socket, 'ipv4')), ...(await rulesOf(socket, 'ipv6'))]
+  const all = [...(await listRules(socket, 'ipv4')), ...(await listRules(socket, 'ipv6'))]
   const have = all.filter((rule) => rule.priority === PRIORITY && rule.mark === mark)
   const want = subnets.map((destination): Rule => ({
     family: destination.includes(':') ? 'ipv6' : 'ipv4',

@@ -1,13 +1,13 @@
-/** Steps that go on after one has failed, and what came of them. */
+/** Runs a series of steps, continuing after failures, and collects the results. */
 import { errorText, isSwarmError } from '../../base/errors.ts'
 
-/** Changes and faults of one application. */
-export class Work {
+/** Accumulates the changes and failures of one `apply`. */
+export class StepRunner {
   changes = 0
   readonly faults: string[] = []
 
-  /** Runs a step; whether it went well. */
-  async do(subject: string, step: () => Promise<unknown>): Promise<boolean> {
+  /** Runs a step and returns whether it succeeded. */
+  async run(subject: string, step: () => Promise<unknown>): Promise<boolean> {
     const before = this.faults.length
     try {
       await step()
