@@ -24,7 +24,7 @@ import {
 import { authorize } from './roles/authorization.ts'
 import { KnownAddresses } from './discovery/known-addresses.ts'
 import { LatestTask } from '../base/latest-task.ts'
-import { parseAddresses, applyDaemonOptions } from './join/start.ts'
+import { addressesIn, applyOptions } from './join/start.ts'
 import { FORMAT_NEWEST } from '../store/format.ts'
 import { reportText } from '../store/report-limits.ts'
 import { readMembership, writeMembership, type MembershipRecord } from './membership-file.ts'
@@ -212,23 +212,23 @@ test('IPv6-only hosts advertise IPv6, and dual-stack hosts report both addresses
 
 test('changed daemon options update the membership, and unchanged ones do not', (t) => {
   const options = { listenAddress: '0.0.0.0:2377', advertiseAddress: '' }
-  const old = applyDaemonOptions(RECORD, options)
+  const old = applyOptions(RECORD, options)
   t.deepEqual(old, { ...RECORD, daemonOptions: options, hasUnknownOrigin: true })
-  t.deepEqual(applyDaemonOptions(old, options), old)
-  const moved = applyDaemonOptions(old, { ...options, advertiseAddress: '203.0.113.9' })
+  t.deepEqual(applyOptions(old, options), old)
+  const moved = applyOptions(old, { ...options, advertiseAddress: '203.0.113.9' })
   t.is(moved.advertiseAddress, '203.0.113.9:2377')
-  t.deepEqual(applyDaemonOptions(moved, moved.daemonOptions ?? options), moved)
-  const other = applyDaemonOptions(old, { ...options, listenAddress: '0.0.0.0:4000' })
+  t.deepEqual(applyOptions(moved, moved.daemonOptions ?? options), moved)
+  const other = applyOptions(old, { ...options, listenAddress: '0.0.0.0:4000' })
   t.is(other.listenAddress, '0.0.0.0:4000')
   t.is(other.advertiseAddress, '[fd00::1]:4000')
 })
 
 test('a member from 0.1.0 follows address changes if it advertised a local address', (t) => {
-  const record = applyDaemonOptions(RECORD, { listenAddress: '0.0.0.0:2377', advertiseAddress: '' })
+  const record = applyOptions(RECORD, { listenAddress: '0.0.0.0:2377', advertiseAddress: '' })
   const now = interfaces({ eth0: ['192.168.1.2'] })
   const advertisedAfter = (advertiseHost: string, ...addresses: readonly string[]): string => {
     const previous = { advertiseHost, description: { ...nodeDraft('a').description, addresses } }
-    return currentAdvertised(withOrigin(parseAddresses(record), previous), advertiseHost, now).host
+    return currentAdvertised(withOrigin(addressesIn(record), previous), advertiseHost, now).host
   }
   t.is(advertisedAfter('fd00::1', '10.0.0.7', 'fd00::1'), '192.168.1.2')
   t.is(

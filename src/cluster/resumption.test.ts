@@ -110,7 +110,7 @@ test('corrupt data is never retried', async (t) => {
   fixture.hostChanged()
   await fixture.clock.advance(HOUR_MS)
   t.deepEqual(fixture.attemptsMs, [])
-  t.regex(fixture.failure?.message ?? '', /follow docs\/recovery\.md/)
+  t.regex(fixture.failure?.message ?? '', /see docs\/guides\/troubleshooting\.md/)
 })
 
 test('a host change triggers the next attempt early', async (t) => {

@@ -53,13 +53,7 @@ import {
   wrongUnlockKey,
 } from './membership-errors.ts'
 import { prepareLeave, remoteManagers, retire } from './join/retire.ts'
-import {
-  addressesFor,
-  parseAddresses,
-  applyDaemonOptions,
-  openMember,
-  openStart,
-} from './join/start.ts'
+import { addressesFor, addressesIn, applyOptions, openMember, openStart } from './join/start.ts'
 import type { Start, StartComponents, StartOptions } from './join/start.ts'
 import {
   clearAttempt,
@@ -130,7 +124,7 @@ export class Swarm<A extends AttachedServices> implements SwarmControl {
   /** The most recent unlock key that this node received or used. */
   #unlockKey: Uint8Array | undefined
   /** The manager addresses of the join in progress. */
-  #joinAddresses: readonly string[] | undefined
+  #joinTargets: readonly string[] | undefined
   /** The clean-up that started when the swarm removed this node. */
   #removal: Promise<void> | undefined
 
@@ -206,13 +200,13 @@ export class Swarm<A extends AttachedServices> implements SwarmControl {
   }
 
   async join(request: JoinRequest): Promise<void> {
-    this.#joinAddresses ??= request.remoteAddresses
+    this.#joinTargets ??= request.remoteAddresses
     try {
       await this.#enter(request, (start) => joinCluster(start, request))
       const { member } = this
       if (member !== undefined) await untilCaughtUp(member, this.#components.clock)
     } finally {
-      if (this.#joinAddresses === request.remoteAddresses) this.#joinAddresses = undefined
+      if (this.#joinTargets === request.remoteAddresses) this.#joinTargets = undefined
     }
   }
 
@@ -366,8 +360,7 @@ export class Swarm<A extends AttachedServices> implements SwarmControl {
   /** A status message for users when nothing has failed on this node. */
   get #notice(): string {
     const state = this.#state
-    if (this.#joinAddresses !== undefined)
-      return joiningText(this.#joinAddresses, this.member?.mesh)
+    if (this.#joinTargets !== undefined) return joiningText(this.#joinTargets, this.member?.mesh)
     const notice = state.type === 'inactive' ? state.reason : this.member?.notice
     return notice ?? ''
   }
@@ -482,7 +475,7 @@ export class Swarm<A extends AttachedServices> implements SwarmControl {
       }
       if (stored === undefined) throw membershipMissing(this.#directory)
       nodeId = stored.nodeId
-      const record = applyDaemonOptions(stored, this.#options)
+      const record = applyOptions(stored, this.#options)
       await this.#components.assertSpace()
       // Release the old member's files and port.
       await this.member?.close({ transfer: false })
@@ -490,7 +483,7 @@ export class Swarm<A extends AttachedServices> implements SwarmControl {
         this.member?.unlockKey ??
         (await readUnlockKey(this.#options.unlockKeyFile)) ??
         this.#unlockKey
-      const options = { addresses: parseAddresses(record), unlockKey: this.#unlockKey }
+      const options = { addresses: addressesIn(record), unlockKey: this.#unlockKey }
       if (!isDeepStrictEqual(record, stored)) await writeMembership(this.#directory, record)
       const start = await this.#open(options, log)
       await this.#activate(start, () => openMember(start, record, { bootstrap: false }))

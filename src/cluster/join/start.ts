@@ -116,7 +116,7 @@ export function addressesFor(request: AddressOptions, daemon: AddressOptions): N
 }
 
 /** Returns the listen and advertised addresses in `record`. @throws INVALID_ARGUMENT */
-export function parseAddresses(record: MembershipRecord): NodeAddresses {
+export function addressesIn(record: MembershipRecord): NodeAddresses {
   const { listenAddress, advertiseAddress, awaitsAddress = false } = record
   return {
     listen: parseHostPort(listenAddress),
@@ -133,15 +133,12 @@ export function parseAddresses(record: MembershipRecord): NodeAddresses {
  * join`.
  * @throws INVALID_ARGUMENT
  */
-export function applyDaemonOptions(
-  record: MembershipRecord,
-  options: AddressOptions,
-): MembershipRecord {
+export function applyOptions(record: MembershipRecord, options: AddressOptions): MembershipRecord {
   const before = record.daemonOptions ?? { ...options, advertiseAddress: '' }
   const { listenAddress, advertiseAddress } = options
   const listenChanged = listenAddress !== before.listenAddress
   const advertiseChanged = advertiseAddress !== '' && advertiseAddress !== before.advertiseAddress
-  const old = parseAddresses(record)
+  const old = addressesIn(record)
   if (!listenChanged && !advertiseChanged) {
     // A record without `daemonOptions` does not say which interface had the address, if any.
     const listensOnAll = isWildcard(old.listen.host)
