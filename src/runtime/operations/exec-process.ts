@@ -166,7 +166,9 @@ async function untilStarted(child: ChildProcess): Promise<void> {
   const started = Promise.withResolvers<void>()
   child.once('spawn', started.resolve)
   child.once('error', (cause) => {
-    started.reject(new SwarmError('UNAVAILABLE', `${child.spawnfile}: cannot be run`, { cause }))
+    started.reject(
+      new SwarmError('UNAVAILABLE', `${child.spawnfile}: could not be started`, { cause }),
+    )
   })
   await started.promise
 }
