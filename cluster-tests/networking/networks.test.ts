@@ -212,5 +212,5 @@ kernelTest('a parent that is not there is said in the state of the task (long)',
     const [task] = (await api(first.socket, 'GET', `/tasks?filters=${filters}`)) as TaskJson[]
     return task?.Status.Err
   })
-  t.regex(error, /device "eth7": does not exist; the network's option parent names it/)
+  t.regex(error, /device "eth7": does not exist; check the network's parent option/)
 })

@@ -16,8 +16,8 @@ import {
   reachKey,
   touchedElements,
 } from './plane/plane-elements.ts'
-import { wantedPlane } from './plane/desired-plane.ts'
-import type { WantedPlane } from './plane/desired-plane.ts'
+import { buildDesiredPlane } from './plane/desired-plane.ts'
+import type { DesiredPlane } from './plane/desired-plane.ts'
 import type { ServerChange, VirtualServer } from './ports.ts'
 import { takeOver } from './servers/server-change.ts'
 import { ServerDerivation } from './servers/server-derivation.ts'
@@ -149,7 +149,7 @@ test('virtual servers, whatever happens while they are derived', async (t) => {
 })
 
 /** The plane with members as sets. */
-function plain(wanted: WantedPlane | undefined): unknown {
+function plain(wanted: DesiredPlane | undefined): unknown {
   const networks = wanted?.networks.map((one) => ({ ...one, members: new Set(one.members) }))
   return { ...wanted, networks, encrypted: new Set(wanted?.encrypted) }
 }
@@ -159,7 +159,7 @@ class MemberTable {
   texts = new Set<string>()
   #reach: string | undefined
 
-  apply(wanted: WantedPlane, touched: ReadonlyMap<string, ReadonlySet<string>>): void {
+  apply(wanted: DesiredPlane, touched: ReadonlyMap<string, ReadonlySet<string>>): void {
     const reach = reachKey(wanted, 'ipv4')
     if (reach !== this.#reach) this.texts = memberTexts(wanted)
     this.#reach = reach
@@ -171,7 +171,7 @@ class MemberTable {
   }
 }
 
-function memberTexts(wanted: WantedPlane): Set<string> {
+function memberTexts(wanted: DesiredPlane): Set<string> {
   const members = [...memberElements(wanted, 'ipv4')].map(elementText)
   const encrypted = [...encryptedElements(wanted, 'ipv4')].map(elementText)
   return new Set([
@@ -192,7 +192,7 @@ test('the plane, whatever happens while it is derived', async (t) => {
       noteLinks: () => derivation.noteLinks(),
     })
     const table = new MemberTable()
-    let wanted: WantedPlane | undefined
+    let wanted: DesiredPlane | undefined
     return {
       refresh: async () => {
         while (world.takeNews()) {
@@ -202,7 +202,7 @@ test('the plane, whatever happens while it is derived', async (t) => {
         }
       },
       compare: async () => {
-        const expected = wantedPlane({ ...sources, own: world.own })
+        const expected = buildDesiredPlane({ ...sources, own: world.own })
         deepEqual(plain(wanted), plain(expected))
         if (expected !== undefined) deepEqual(table.texts, memberTexts(expected))
         return Promise.resolve()

@@ -59,9 +59,9 @@ async function checkKernel(): Promise<readonly Finding[]> {
     ...(['macvlan', 'ipvlan'] as const),
   ]
   const parts = names.map((name) => {
-    const { isThere, text } = found[name]
+    const { isAvailable, text } = found[name]
     const check = CHECK_NAMES.get(name) ?? name
-    return isThere ? pass(check, text) : warn(check, text, advice[name])
+    return isAvailable ? pass(check, text) : warn(check, text, advice[name])
   })
   const summary = `${driver}: ${reason}`
   const whole = driver === 'userspace' ? warn(KERNEL, summary, advice.root) : pass(KERNEL, summary)

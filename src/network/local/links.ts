@@ -22,7 +22,7 @@ import {
 } from '../netlink/rtnetlink/route.ts'
 import { TABLE_MAIN } from '../netlink/rtnetlink/route-layout.ts'
 import { NetlinkSocket } from '../netlink/socket.ts'
-import { deleteDevice, ensureDevice, findLink, withoutLinkLocal } from '../plane/devices.ts'
+import { deleteDevice, ensureDevice, findLink, disableLinkLocal } from '../plane/devices.ts'
 import { ensureSubnetRules } from '../plane/firewall/subnet-rules.ts'
 import type { TakenRange } from './addresses.ts'
 
@@ -165,7 +165,7 @@ export class LocalLinks implements AsyncDisposable {
     } finally {
       closeSync(netnsFd)
     }
-    await withoutLinkLocal(this.#socket, name)
+    await disableLinkLocal(this.#socket, name)
     // Where bridged packets pass the host's filters, who asks for his own port is sent back by it.
     const port = await findLink(this.#socket, name)
     if (port !== undefined) {
@@ -173,7 +173,7 @@ export class LocalLinks implements AsyncDisposable {
     }
     await this.#socket.request(setLink(name, { up: true }))
     await this.#inside(containerId, async (inside) => {
-      await withoutLinkLocal(inside, device)
+      await disableLinkLocal(inside, device)
       await inside.request(setLink(device, { up: true }))
       const link = (await findLink(inside, device))?.index ?? 0
       await inside.request(setAddress({ link, prefix: cidr }))

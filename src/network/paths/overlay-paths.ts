@@ -12,7 +12,7 @@ import { errorText, isSwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import type { PeerLinks } from '../network.ts'
 import type { PeerRelays } from '../plane/plane-reconciler.ts'
-import type { WantedPlane } from '../plane/desired-plane.ts'
+import type { DesiredPlane } from '../plane/desired-plane.ts'
 import type { LinkState } from '../servers/desired-servers.ts'
 import type { Echo, EchoAnswer } from './echo-socket.ts'
 import { TunnelTrial } from './tunnel-trial.ts'
@@ -39,7 +39,7 @@ export interface WayComponents {
 }
 
 /** The part of the plane that tunnels depend on. */
-type TunnelledPlane = Pick<WantedPlane, 'tunnelAddress' | 'vxlan' | 'peers'>
+type TunnelledPlane = Pick<DesiredPlane, 'tunnelAddress' | 'vxlan' | 'peers'>
 
 interface Peer {
   readonly trial: TunnelTrial

@@ -1,46 +1,52 @@
 /**
- * The plane's nftables rules as text: static, the same for every state of the store. What changes
- * are elements of its sets and maps (`plane-elements.ts`). One table a family.
+ * The text of the data plane's nftables rules, one table per address family. The rules are static:
+ * only the elements of their sets and maps change with the store (`plane-elements.ts`).
  *
- * Everything is decided where a packet enters the node, before anyone rewrites its destination, so
- * it holds for every balancer: a packet from a task goes to members of the task's networks, to the
- * resolver, or outside; nothing else enters the cluster's ranges but answers. Behind the balancers
- * stands one more rule: a packet for a virtual address that none of them took is refused, or every
- * port of this host would be open at every virtual address (each is local here). Pings of members
- * the node answers itself: a user who tries a name with `ping` must not think that it is dead.
+ * Policy is enforced where a packet enters the node, before its destination is rewritten, so it
+ * applies to every balancer. A task may reach the members of its networks, the resolver and
+ * external addresses. Apart from that, only replies may enter the cluster's ranges. One more rule
+ * runs after the balancers and rejects any packet for a virtual address that no balancer claimed.
+ * Virtual addresses are local, so without that rule every port of the host would be open on each of
+ * them. The node itself answers pings from network members, so that a user who tests a service name
+ * with `ping` does not conclude that the service is down.
  *
- * A task's networks are one number, its profile; it is in the packet's mark while it is looked up.
- * Packets of a connection's first direction are looked up each time: an address that is used again
- * inherits no one's connections. Answers follow their connection.
+ * A task's set of networks is represented by one number, its profile, which is held in the packet
+ * mark during the lookup. Every packet in the original direction of a connection is looked up, so a
+ * reused address does not inherit its previous owner's connections. Replies are accepted with their
+ * connection.
  *
- * Symmetric return: a connection from outside that came over the tunnel carries the mark of the
- * node it came through, by that node's MAC; its answers get the mark and are routed back there.
- * What comes from another node itself, or from its containers in its name, is masqueraded: there,
- * its own address would be taken for a forgery on the way in, and for local on the way back.
+ * Return paths are symmetric. An external connection that arrives through the tunnel is marked with
+ * its ingress node, identified by that node's MAC address. Replies get the same mark and are routed
+ * back to that node. Traffic that originates on another node, or that its containers send under its
+ * address, is masqueraded. Otherwise that node would treat its own address as spoofed on incoming
+ * packets and as local on replies.
  *
- * So a replica sees the client's own address, whichever node it asked. A client may ask two nodes
- * from one port (it chooses ports for each node apart), and both may choose the same replica: two
- * connections with the same four numbers. Connections are therefore told apart by the node that
- * they came through, a zone of tracking for their first direction, and where their answers would
- * be mixed up the kernel gives the later one another source port, as masquerading does. IPVS does
- * not see that: it takes the answers for those of its own connection with these four numbers. So
- * what comes from outside enters the tunnel with another port, one that clients seldom choose. Not
- * datagrams: an answer that is on its way when their flow moves could not find the client's port.
+ * A replica therefore sees the client's real address, whichever node the client connected to. A
+ * client picks source ports per destination, so it may use the same port for two nodes, and both
+ * nodes may pick the same replica. That gives two connections with the same 4-tuple. To keep them
+ * apart, the original direction is tracked in a conntrack zone for the ingress node. If the replies
+ * would be ambiguous, the kernel gives the later connection a different source port, as it does
+ * when masquerading. IPVS is unaware of this and would match the replies to its own connection with
+ * that 4-tuple. External connections therefore enter the tunnel with a different source port, from
+ * a range that clients rarely use. Datagrams are exempt, because a reply that is in flight when
+ * their flow moves could not be mapped back to the client's port.
  *
- * What a task on an encrypted network sends to other nodes, or is sent from there, passes the
- * device that encrypts, and no other: neither in the moment before a route is there, nor when
- * somebody on the wire puts in a packet of theirs. Devices whose names begin with `sk` lead to
- * tasks or to what encrypts. One exception: IPVS chooses a route by the destination alone, so a
- * task that is on a plain network, too, may reach members of that in clear text, if they are known
- * to be on no encrypted one.
+ * Traffic between a task on an encrypted network and other nodes may only use an encrypting device.
+ * This holds before a route has been installed, and also for packets that an attacker injects on
+ * the wire. Devices whose names start with `sk` lead either to tasks or to an encrypted path. There
+ * is one exception. IPVS routes by destination only, so a task that is also on an unencrypted
+ * network may reach that network's members in clear text, if they are known not to be on an
+ * encrypted network.
  *
- * No container sends to the tunnel's port of a node: the frame inside would pass for a peer's.
+ * Containers may not send to any node's tunnel port, because the encapsulated frame would appear to
+ * come from a peer.
  *
- * No rule of another program meets a packet with our mark, whose bits it would read as its own
- * (kube-proxy masquerades 0x4000 and drops 0x8000): an answer has it only while it is routed.
+ * Other programs' rules never see our packet marks, whose bits they would misinterpret (kube-proxy
+ * masquerades 0x4000 and drops 0x8000). A reply carries the mark only while it is being routed.
  *
- * What enters the tunnel loses its mark: the outer packet inherits it, and IPVS, which takes marked
- * packets on their way out of the node, would balance that one, too, into the tunnel again.
+ * The mark is cleared when a packet enters the tunnel. Otherwise the outer packet would inherit it,
+ * and IPVS, which intercepts marked packets as they leave the node, would balance the outer packet
+ * into the tunnel again.
  */
 import { LOCAL_BRIDGE_PREFIX } from '../../host/kernel-names.ts'
 import type { KernelNames } from '../../host/kernel-names.ts'
@@ -50,76 +56,79 @@ import { PLANE_SETS } from './plane-elements.ts'
 import type { PlaneFamily, SetName } from './plane-elements.ts'
 
 /**
- * The last two bytes of the sender's MAC, which is a hash of the node's id: where two nodes share
- * them, their connections are as if they had come through one.
+ * The last two bytes of the sender's MAC address, which is a hash of the node ID. If two nodes
+ * share these bytes, their connections are tracked as if they had come through the same node.
  */
 const PEER_MAC_END = '@ll,80,16'
 
-/** The rules of a node's table in a family. */
-export function skeletonOf(names: KernelNames, family: PlaneFamily): SetRules<SetName> {
-  const { addressType } = WORDS[family]
-  const chains = chainsOf(names, WORDS[family])
+/** Builds the base ruleset of a node's table for one address family. */
+export function buildBaseRuleset(names: KernelNames, family: PlaneFamily): SetRules<SetName> {
+  const { addressType } = FAMILY_SYNTAX[family]
+  const chains = buildChains(names, FAMILY_SYNTAX[family])
   return setRules({ family, name: names.table }, { sets: PLANE_SETS, chains, addressType })
 }
 
-/** Priorities: around all chains of others, and between connection tracking and their marking. */
+/**
+ * Hook priorities: before and after all other programs' chains, and between connection tracking and
+ * the chains that set marks.
+ */
 const FIRST = -1000
 const LAST = 1000
 const BEFORE_MANGLE = -160
 
 const TO_TUNNEL = 'meta l4proto udp th dport @tunnel_port'
 const STREAMS = 'meta l4proto { tcp, sctp }'
-/** Below those that Linux, Windows and macOS give to clients. */
-const LENT_PORTS = '1024-32767'
+/** Source ports for SNAT, below the ephemeral port ranges of Linux, Windows and macOS. */
+const SNAT_PORTS = '1024-32767'
 
-interface Words {
+interface FamilySyntax {
   readonly ip: string
   readonly addressType: string
   readonly icmp: string
-  readonly refusal: string
+  readonly rejectWith: string
   readonly redirect: string
   readonly ping: string
-  /** Rules for what keeps neighbours known. */
+  /** Rules that allow neighbour discovery. */
   readonly neighbours: string
-  /** Rules against this node's own address on the wire. */
-  readonly wire: string
+  /** Rules that block access to this node's link-local address. */
+  readonly linkLocal: string
 }
 
-const WORDS: Readonly<Record<PlaneFamily, Words>> = {
+const FAMILY_SYNTAX: Readonly<Record<PlaneFamily, FamilySyntax>> = {
   ipv4: {
     ip: 'ip',
     addressType: 'ipv4_addr',
     icmp: 'icmp',
-    refusal: 'icmp type admin-prohibited',
+    rejectWith: 'icmp type admin-prohibited',
     redirect: 'redirect',
     ping: 'echo-request',
     neighbours: '',
-    wire: '',
+    linkLocal: '',
   },
   ipv6: {
     ip: 'ip6',
     addressType: 'ipv6_addr',
     icmp: 'icmpv6',
-    refusal: 'icmpv6 type admin-prohibited',
+    rejectWith: 'icmpv6 type admin-prohibited',
     redirect: 'nd-redirect',
     ping: 'echo-request',
     neighbours: 'icmpv6 type { nd-neighbor-solicit, nd-neighbor-advert } accept',
-    wire: 'ip6 daddr fe80::/10 goto refuse',
+    linkLocal: 'ip6 daddr fe80::/10 goto refuse',
   },
 }
 
-/** The devices of the encrypted way, as members of a set. */
-function encrypting({ encrypted, inWireguard }: KernelNames): string {
+/** Returns the encrypting devices, formatted as set members. */
+function encryptingDevices({ encrypted, inWireguard }: KernelNames): string {
   return `"${encrypted}", "${inWireguard}"`
 }
 
-/** Chains for what enters the node, from a task or from another node. */
-function wayIn(names: KernelNames, words: Words): string {
-  const { ip, icmp, ping } = words
+/** Returns the chains for packets that enter the node from a task or from another node. */
+function ingressChains(names: KernelNames, syntax: FamilySyntax): string {
+  const { ip, icmp, ping } = syntax
   return `  chain refuse {
     ct state invalid drop
     meta l4proto tcp reject with tcp reset
-    reject with ${words.refusal}
+    reject with ${syntax.rejectWith}
   }
   chain from_task {
     ${ip} daddr @gateways meta l4proto { tcp, udp } th dport 53 accept
@@ -128,7 +137,7 @@ function wayIn(names: KernelNames, words: Words): string {
     meta mark set ${ip} saddr map @profiles
     meta mark . ${ip} daddr @members meta mark set 0 accept
     meta mark set 0
-    ${words.wire}
+    ${syntax.linkLocal}
     ${ip} daddr @inside goto refuse
     ${ip} saddr @insiders goto refuse
   }
@@ -140,23 +149,23 @@ function wayIn(names: KernelNames, words: Words): string {
     ${ip} daddr @virtual goto refuse
     ${ip} saddr @inside accept
     ct mark set ether saddr map @peers
-    iifname { ${encrypting(names)} } ct mark != 0 ct mark set ct mark | 0x1
+    iifname { ${encryptingDevices(names)} } ct mark != 0 ct mark set ct mark | 0x1
   }`
 }
 
-function chainsOf(names: KernelNames, words: Words): string {
+function buildChains(names: KernelNames, syntax: FamilySyntax): string {
   const { bridge, vxlan } = names
-  const { ip, icmp, ping } = words
-  return `${wayIn(names, words)}
+  const { ip, icmp, ping } = syntax
+  return `${ingressChains(names, syntax)}
   chain spoofed {
     type filter hook prerouting priority raw; policy accept;
     iifname != "${bridge}" accept
-    ${words.neighbours}
+    ${syntax.neighbours}
     ${ip} saddr . ether saddr != @sources drop
   }
   chain apart {
     type filter hook prerouting priority raw; policy accept;
-    iifname { "${vxlan}", ${encrypting(names)} } ct original zone set ${PEER_MAC_END}
+    iifname { "${vxlan}", ${encryptingDevices(names)} } ct original zone set ${PEER_MAC_END}
     iifname "sk*" accept
     iifname "lo" accept
     ${ip} daddr @encrypted drop
@@ -166,10 +175,10 @@ function chainsOf(names: KernelNames, words: Words): string {
     type filter hook prerouting priority ${BEFORE_MANGLE}; policy accept;
     ct direction reply accept
     ct state related accept
-    ${words.neighbours}
+    ${syntax.neighbours}
     iifname "lo" accept
     iifname "${bridge}" goto from_task
-    iifname { "${vxlan}", ${encrypting(names)} } goto from_peer
+    iifname { "${vxlan}", ${encryptingDevices(names)} } goto from_peer
     ${ip} daddr @inside goto refuse
   }
   chain answer {
@@ -189,15 +198,15 @@ function chainsOf(names: KernelNames, words: Words): string {
   }
   chain redirects {
     type filter hook output priority filter; policy accept;
-    oifname "${bridge}" ${icmp} type ${words.redirect} drop
+    oifname "${bridge}" ${icmp} type ${syntax.redirect} drop
   }
-${wayOut(names, words)}`
+${egressChains(names, syntax)}`
 }
 
-/** Chains behind the last routing decision. */
-function wayOut(names: KernelNames, { ip }: Words): string {
+/** Returns the chains that run after the last routing decision. */
+function egressChains(names: KernelNames, { ip }: FamilySyntax): string {
   const { bridge, vxlan } = names
-  const tunnels = `{ "${vxlan}", ${encrypting(names)} }`
+  const tunnels = `{ "${vxlan}", ${encryptingDevices(names)} }`
   return `  chain tunnel {
     type filter hook postrouting priority mangle; policy accept;
     oifname ${tunnels} meta mark set 0
@@ -217,8 +226,8 @@ function wayOut(names: KernelNames, { ip }: Words): string {
     type nat hook postrouting priority srcnat; policy accept;
     ${ip} saddr . ${ip} daddr @selves masquerade
     oifname ${tunnels} ${ip} saddr @nodes masquerade
-    oifname ${tunnels} ${ip} saddr != @inside ${STREAMS} snat to ${ip} saddr:${LENT_PORTS} random
-    oifname { "${bridge}", "${vxlan}", ${encrypting(names)}, "lo" } accept
+    oifname ${tunnels} ${ip} saddr != @inside ${STREAMS} snat to ${ip} saddr:${SNAT_PORTS} random
+    oifname { "${bridge}", "${vxlan}", ${encryptingDevices(names)}, "lo" } accept
     ${ip} saddr @subnet ${ip} daddr != @inside masquerade
   }`
 }

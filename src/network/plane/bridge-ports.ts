@@ -1,11 +1,11 @@
 /**
- * Whether the bridge may pass frames between tasks' ports. Tasks must speak through the node's IP
- * layer, where networks are enforced.
+ * Controls whether the bridge may forward frames between task ports. Task traffic must pass through
+ * the node's IP layer, where network isolation is enforced.
  *
- * On hosts that filter bridged packets, as Docker's and Kubernetes' do, the kernel bridges what a
- * balancer sends back into the bridge that it came from (`br_nf_pre_routing_finish`), so isolated
- * ports would lose it. Ports are therefore open where the guard keeps tasks apart
- * (`port-guard.ts`), and isolated elsewhere.
+ * On hosts that filter bridged packets, as Docker and Kubernetes hosts do, a packet that a balancer
+ * sends back to the bridge it came from is bridged instead of routed (`br_nf_pre_routing_finish`),
+ * so isolated ports would drop it. Ports are therefore open when the port guard separates the tasks
+ * (`port-guard.ts`), and isolated otherwise.
  */
 import { vethName } from '../../host/kernel-names.ts'
 import type { HostSettings } from '../host-settings.ts'
@@ -19,7 +19,7 @@ import type { PlaneTask } from './desired-plane.ts'
 const IPV4_FILTER = 'net/bridge/bridge-nf-call-iptables'
 const IPV6_FILTER = 'net/bridge/bridge-nf-call-ip6tables'
 
-/** Flags of a port that the guard watches, or does not. */
+/** Returns the bridge port flags for a guarded or an unguarded port. */
 export function portFlags(isGuarded: boolean): {
   readonly isolated: boolean
   readonly hairpin: boolean
@@ -38,22 +38,22 @@ export async function ensurePorts(
   const requests = links.flatMap((link) => {
     const flags = portFlags(names.has(link.name))
     const { isolated, hairpin } = link.bridgePort ?? flags
-    const isSo = isolated === flags.isolated && hairpin === flags.hairpin
-    return link.master !== master || isSo ? [] : [setBridgePort(link.index, flags)]
+    const isCurrent = isolated === flags.isolated && hairpin === flags.hairpin
+    return link.master !== master || isCurrent ? [] : [setBridgePort(link.index, flags)]
   })
-  // A task may end meanwhile.
+  // A task may have exited in the meantime.
   const failures = (await socket.batch(requests)).filter(
-    (one) => !isNetlinkError(one.error, 'ENODEV'),
+    (failure) => !isNetlinkError(failure.error, 'ENODEV'),
   )
   return { changes: requests.length, faults: failures.map(({ error }) => error.message) }
 }
 
-/** Turns the host's filter on again where release 0.1.0 turned it off. @throws NetlinkError */
+/** Re-enables the host's bridge filter if release 0.1.0 disabled it. @throws NetlinkError */
 export async function restoreBridgeFilter(settings: HostSettings): Promise<void> {
   for (const name of [IPV4_FILTER, IPV6_FILTER]) await settings.putBack(name)
 }
 
-/** What does not work with isolated ports on this host, for people. @throws NetlinkError */
+/** Returns a warning if isolated ports break service traffic on this host. @throws NetlinkError */
 export async function isolationFaults(settings: HostSettings): Promise<readonly string[]> {
   if ((await settings.read(IPV4_FILTER)) !== '1') return []
   return [

@@ -1,7 +1,7 @@
 /**
- * What this host's kernel can do for the network, by trying it: which balancer is possible, and why
- * not a better one. Devices and tables are tried in a namespace that ends with the probe, so the
- * host's own sees nothing. For `info` and the doctor.
+ * Probes the kernel's networking features to find out which balancer the host supports and why a
+ * better one is unavailable. Devices and tables are created in a temporary namespace, so the host's
+ * own namespace is untouched. `info` and `doctor` report the results.
  */
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -21,83 +21,95 @@ import { kernelNames } from '../../host/kernel-names.ts'
 import { elementText } from '../nft/set-element.ts'
 import { PLANE_SETS } from './plane-elements.ts'
 import { guardSkeleton } from './firewall/port-guard.ts'
-import { skeletonOf } from './base-ruleset.ts'
+import { buildBaseRuleset } from './base-ruleset.ts'
 
-/** Id whose names the trial has. */
+/** The ID from which the probe derives its kernel object names. */
 const PROBE_ID = 'probe000'
 
-/** One thing that was tried. */
+/** The result of one probe. */
 interface Capability {
-  readonly isThere: boolean
-  /** What was found, or why not; for people. */
+  readonly isAvailable: boolean
+  /** A human-readable description of the feature, or the reason why it is unavailable. */
   readonly text: string
 }
 
-/** All that was tried. */
 interface NetworkCapabilities {
   readonly root: Capability
   readonly addon: Capability
-  /** The plane's rules and a nat chain, by `nft`. */
+  /** Whether `nft` can load the plane's rules, including a NAT chain. */
   readonly nftables: Capability
   readonly vxlan: Capability
   readonly ipvs: Capability
-  /** Schedulers of IPVS that the kernel has not. */
+  /** The IPVS schedulers that the kernel lacks. */
   readonly missingSchedulers: readonly Scheduler[]
-  /** Rules for what each task sends, in nftables' family `bridge`. */
+  /** Whether the nftables `bridge` family is available to filter each task's frames. */
   readonly portGuard: Capability
-  /** A device whose packets this process encrypts. */
+  /** Whether a TAP device, whose packets this process encrypts, can be created. */
   readonly encryption: Capability
   readonly macvlan: Capability
   readonly ipvlan: Capability
 }
 
-/** Which balancer a node can have, and why no better one. */
+/** The balancer that a node uses, and the reason for the choice. */
 export interface DriverChoice {
   readonly driver: 'ipvs' | 'nftables' | 'userspace'
   readonly reason: string
 }
 
-/** Tries everything. Never rejects for what the host cannot do. */
+/**
+ * Runs all probes. Missing host features are reported in the result and never cause a rejection.
+ */
 export async function probeCapabilities(load: NativeLoad): Promise<NetworkCapabilities> {
   const isRoot = process.geteuid?.() === 0
-  const root = isRoot ? there('this process is root') : missing('this process is not root')
+  const root = isRoot ? available('this process is root') : missing('this process is not root')
   if (load.type === 'absent' || !isRoot) {
-    const addon = load.type === 'absent' ? missing(load.reason) : there('loaded')
-    const untried = missing('not tested: needs root and the addon')
-    return { root, addon, ...allOf(untried) }
+    const addon = load.type === 'absent' ? missing(load.reason) : available('loaded')
+    const untested = missing('not tested: needs root and the addon')
+    return { root, addon, ...sameForAll(untested) }
   }
-  const addon = there('loaded')
+  const addon = available('loaded')
   try {
-    return { root, addon, ...(await inScratch(load.native, probeKernel)) }
+    return { root, addon, ...(await inTemporaryNetns(load.native, probeKernel)) }
   } catch (error) {
-    const refused = missing(errorText(error))
-    return { root, addon, ...allOf(refused) }
+    const unavailable = missing(errorText(error))
+    return { root, addon, ...sameForAll(unavailable) }
   }
 }
 
-/** The best balancer that is possible with what was found, and no better one than `best`. */
+/** Chooses the best balancer that the host supports, but none better than `best`. */
 export function chooseDriver(
   found: NetworkCapabilities,
   best: DriverChoice['driver'] = 'ipvs',
 ): DriverChoice {
-  if (best === 'userspace') return { driver: best, reason: 'set by an option of the daemon' }
+  if (best === 'userspace') return { driver: best, reason: 'set by a daemon option' }
   for (const needed of [found.root, found.addon, found.nftables]) {
-    if (!needed.isThere) return { driver: 'userspace', reason: needed.text }
+    if (!needed.isAvailable) return { driver: 'userspace', reason: needed.text }
   }
-  if (best === 'nftables') return { driver: best, reason: 'set by an option of the daemon' }
-  if (!found.ipvs.isThere) return { driver: 'nftables', reason: found.ipvs.text }
+  if (best === 'nftables') return { driver: best, reason: 'set by a daemon option' }
+  if (!found.ipvs.isAvailable) return { driver: 'nftables', reason: found.ipvs.text }
   return { driver: 'ipvs', reason: found.ipvs.text }
 }
 
-type KernelFindings = Omit<NetworkCapabilities, 'root' | 'addon'>
+type KernelCapabilities = Omit<NetworkCapabilities, 'root' | 'addon'>
 
-function allOf(one: Capability): KernelFindings {
-  const devices = { vxlan: one, encryption: one, macvlan: one, ipvlan: one }
-  return { nftables: one, ipvs: one, missingSchedulers: [], portGuard: one, ...devices }
+function sameForAll(capability: Capability): KernelCapabilities {
+  const devices = {
+    vxlan: capability,
+    encryption: capability,
+    macvlan: capability,
+    ipvlan: capability,
+  }
+  return {
+    nftables: capability,
+    ipvs: capability,
+    missingSchedulers: [],
+    portGuard: capability,
+    ...devices,
+  }
 }
 
-async function probeKernel(native: Native, netns: string): Promise<KernelFindings> {
-  const { ipvs, missingSchedulers: lacking } = await probeIpvs(native, netns)
+async function probeKernel(native: Native, netns: string): Promise<KernelCapabilities> {
+  const { ipvs, missingSchedulers: absent } = await probeIpvs(native, netns)
   return {
     nftables: await attempt('nftables with nat', () => probeNft(netns)),
     vxlan: await attempt('VXLAN devices', () =>
@@ -106,7 +118,7 @@ async function probeKernel(native: Native, netns: string): Promise<KernelFinding
       ),
     ),
     ipvs,
-    missingSchedulers: lacking,
+    missingSchedulers: absent,
     portGuard: await attempt('nftables for bridges', () => probeGuard(netns)),
     encryption: await attempt('TUN devices', () => probeTap(native, netns)),
     macvlan: await attempt('macvlan devices', () =>
@@ -126,18 +138,18 @@ async function probeTap(native: Native, netns: string): Promise<void> {
   }
 }
 
-/** A device on another one. */
+/** Tries to create a device on top of a parent device. */
 async function probeChild(
   native: Native,
   netns: string,
-  kindOn: (parent: number) => LinkKind,
+  childKind: (parent: number) => LinkKind,
 ): Promise<void> {
   await withSocket(native, { protocol: 'route', netns }, async (socket) => {
     await socket.request(newLink({ name: 'probe1' }, { kind: 'bridge' }))
     try {
       const parent = await findLink(socket, 'probe1')
       if (parent !== undefined) {
-        await socket.request(newLink({ name: 'probe2' }, kindOn(parent.index)))
+        await socket.request(newLink({ name: 'probe2' }, childKind(parent.index)))
       }
     } finally {
       await socket.request(deleteLink('probe1'))
@@ -145,26 +157,26 @@ async function probeChild(
   })
 }
 
-/** Whether there is IPVS, and which of its schedulers there are not. */
+/** Checks whether IPVS is available and which schedulers are missing. */
 async function probeIpvs(
   native: Native,
   netns: string,
-): Promise<Pick<KernelFindings, 'ipvs' | 'missingSchedulers'>> {
-  let lacking: readonly Scheduler[] = []
+): Promise<Pick<KernelCapabilities, 'ipvs' | 'missingSchedulers'>> {
+  let absent: readonly Scheduler[] = []
   const ipvs = await attempt('IPVS', () =>
     withSocket(native, { protocol: 'generic', netns }, async (socket) => {
-      lacking = await missingSchedulers(socket)
+      absent = await missingSchedulers(socket)
     }),
   )
-  if (lacking.length === 0) return { ipvs, missingSchedulers: lacking }
-  if (schedulerFor('wrr', lacking) === undefined) {
-    return { ipvs: missing('no IPVS: none of its schedulers'), missingSchedulers: lacking }
+  if (absent.length === 0) return { ipvs, missingSchedulers: absent }
+  if (schedulerFor('wrr', absent) === undefined) {
+    return { ipvs: missing('no IPVS: no scheduler is available'), missingSchedulers: absent }
   }
-  const text = `${ipvs.text} without ${lacking.join(', ')}, for which others stand in`
-  return { ipvs: { ...ipvs, text }, missingSchedulers: lacking }
+  const text = `${ipvs.text} without ${absent.join(', ')}; other schedulers are used instead`
+  return { ipvs: { ...ipvs, text }, missingSchedulers: absent }
 }
 
-/** The very rules of the guard. */
+/** Loads the port guard's real rules. */
 async function probeGuard(netns: string): Promise<void> {
   await runNft(
     guardSkeleton(kernelNames(PROBE_ID)).script(() => ''),
@@ -172,7 +184,7 @@ async function probeGuard(netns: string): Promise<void> {
   )
 }
 
-/** The very rules that the plane will load, with an element in each set. */
+/** Loads the plane's real rules, with one element in each set. */
 async function probeNft(netns: string): Promise<void> {
   const examples = {
     address: '192.0.2.1',
@@ -180,8 +192,8 @@ async function probeNft(netns: string): Promise<void> {
     mark: '1',
     inet_service: '1',
   } as const
-  const skeleton = skeletonOf(kernelNames(PROBE_ID), 'ipv4')
-  const script = skeleton.script((set) => {
+  const ruleset = buildBaseRuleset(kernelNames(PROBE_ID), 'ipv4')
+  const script = ruleset.script((set) => {
     const type = PLANE_SETS[set]
     const key = type.key.map((field) => examples[field])
     return elementText('data' in type ? { key, data: examples[type.data] } : { key })
@@ -192,7 +204,7 @@ async function probeNft(netns: string): Promise<void> {
 async function attempt(subject: string, step: () => Promise<unknown>): Promise<Capability> {
   try {
     await step()
-    return there(`the kernel has ${subject}`)
+    return available(`the kernel has ${subject}`)
   } catch (error) {
     return missing(`no ${subject}: ${errorText(error)}`)
   }
@@ -207,8 +219,8 @@ async function withSocket(
   await use(socket)
 }
 
-/** Runs in a namespace of its own. @throws NetlinkError when there can be none */
-async function inScratch<T>(
+/** Runs `use` in a temporary network namespace. @throws NetlinkError if none can be created */
+async function inTemporaryNetns<T>(
   native: Native,
   use: (native: Native, netns: string) => Promise<T>,
 ): Promise<T> {
@@ -218,7 +230,7 @@ async function inScratch<T>(
     try {
       await native.createNetns(netns)
     } catch (error) {
-      throw fromNative(error, 'make a network namespace')
+      throw fromNative(error, 'create a network namespace')
     }
     try {
       return await use(native, netns)
@@ -230,10 +242,10 @@ async function inScratch<T>(
   }
 }
 
-function there(text: string): Capability {
-  return { isThere: true, text }
+function available(text: string): Capability {
+  return { isAvailable: true, text }
 }
 
 function missing(text: string): Capability {
-  return { isThere: false, text }
+  return { isAvailable: false, text }
 }

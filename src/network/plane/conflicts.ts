@@ -1,57 +1,62 @@
 /**
- * Ranges of the cluster that this host already is in: its own network, a VPN, another cluster. Made
- * local, or refused to strangers, they would cut the host off; so they are left out and said. Pure.
+ * Finds cluster ranges that overlap a network this host already uses, such as its LAN, a VPN or
+ * another cluster. Making such a range local, or closing it to non-members, would disconnect the
+ * host, so the range is skipped and reported. This module is pure.
  */
 import { ipv4Range, rangesOverlap } from '../../base/ipv4.ts'
-import type { WantedPlane } from './desired-plane.ts'
+import type { DesiredPlane } from './desired-plane.ts'
 
-/** An address with its prefix, or where a route leads, on a device that is not the plane's. */
+/** An interface address or route destination on a device that does not belong to the plane. */
 export interface ForeignAddress {
   readonly device: string
-  /** `192.168.1.7/24`; others than IPv4 are passed over. */
+  /** For example `192.168.1.7/24`. Prefixes that are not IPv4 are ignored. */
   readonly prefix: string
   /**
-   * A route, as a VPN makes them. One to more than a range of the cluster is no rival: the plane's
-   * own is more exact.
+   * True for a route, such as a VPN installs. A route that is wider than a cluster range does not
+   * conflict with it, because the plane's own route is more specific.
    */
   readonly isRoute?: boolean
 }
 
-/** A range that cannot be used here. */
+/** A range that cannot be used on this host. */
 export interface Conflict {
   readonly range: string
   readonly fault: string
 }
 
-/** The wanted ranges that overlap what this host has. */
-export function conflictsOf(wanted: WantedPlane, foreign: readonly ForeignAddress[]): Conflict[] {
+/** Returns the desired ranges that overlap the host's addresses and routes. */
+export function findConflicts(
+  desired: DesiredPlane,
+  foreign: readonly ForeignAddress[],
+): Conflict[] {
   const taken = foreign
     .filter(({ prefix }) => !prefix.includes(':'))
-    .map((one) => ({ ...one, range: ipv4Range(one.prefix) }))
-  return [...new Set([wanted.subnet, ...wanted.insideRanges])].flatMap((range) => {
+    .map((entry) => ({ ...entry, range: ipv4Range(entry.prefix) }))
+  return [...new Set([desired.subnet, ...desired.insideRanges])].flatMap((range) => {
     const ours = ipv4Range(range)
-    const rival = taken.find(
-      (one) =>
-        rangesOverlap(one.range, ours) && (one.isRoute !== true || one.range.prefix >= ours.prefix),
+    const overlap = taken.find(
+      (entry) =>
+        rangesOverlap(entry.range, ours) &&
+        (entry.isRoute !== true || entry.range.prefix >= ours.prefix),
     )
-    if (rival === undefined) return []
-    const fault = `range ${range}: overlaps with ${rival.prefix} on ${rival.device}; choose another`
+    if (overlap === undefined) return []
+    const fault = `range ${range}: overlaps with ${overlap.prefix} on ${overlap.device}; choose another`
     return [{ range, fault }]
   })
 }
 
-/** The plane without some ranges; undefined when this node's own subnet is among them. */
+/** Removes `ranges` from the plane. Returns undefined if they include this node's subnet. */
 export function withoutRanges(
-  wanted: WantedPlane,
+  desired: DesiredPlane,
   ranges: readonly string[],
-): WantedPlane | undefined {
-  if (ranges.length === 0) return wanted
-  const refused = new Set(ranges)
-  if (refused.has(wanted.subnet)) return undefined
+): DesiredPlane | undefined {
+  if (ranges.length === 0) return desired
+  const excluded = new Set(ranges)
+  if (excluded.has(desired.subnet)) return undefined
   return {
-    ...wanted,
-    virtualRanges: wanted.virtualRanges.filter((range) => !refused.has(range)),
-    insideRanges: wanted.insideRanges.filter((range) => !refused.has(range)),
-    peers: wanted.peers.filter(({ subnet }) => !refused.has(subnet)),
+    ...desired,
+    virtualRanges: desired.virtualRanges.filter((range) => !excluded.has(range)),
+    insideRanges: desired.insideRanges.filter((range) => !excluded.has(range)),
+    peers: desired.peers.filter(({ subnet }) => !excluded.has(subnet)),
   }
 }

@@ -1,4 +1,4 @@
-/** The pure parts: names, the wanted plane, its elements; and the loop that applies it. */
+/** Tests for the pure parts (names, the desired plane and its elements) and for the reconciler. */
 import test from 'ava'
 import * as fc from 'fast-check'
 import { silentLogger } from '../../base/log.ts'
@@ -17,7 +17,7 @@ import {
 } from '../../store/testing/fixtures.ts'
 import type { Action, Draft } from '../../store/transactions/transaction.ts'
 import { addressText } from '../netlink/rtnetlink/address.ts'
-import { conflictsOf, withoutRanges } from './conflicts.ts'
+import { findConflicts, withoutRanges } from './conflicts.ts'
 import { ipv6Of, ipv6PrefixOf, ipv6RangeOf } from '../../store/ipv6.ts'
 import { ipv4Number, ipv4Range, isInRange } from '../../base/ipv4.ts'
 import { kernelNames } from '../../host/kernel-names.ts'
@@ -26,12 +26,12 @@ import { PLANE_VERIFY_MS, PlaneReconciler } from './plane-reconciler.ts'
 import type { PlaneReport } from './plane.ts'
 import { elementText, encodeElement } from '../nft/set-element.ts'
 import { FAULT_RETRY_MS } from '../store-follower.ts'
-import { skeletonOf } from './base-ruleset.ts'
-import { wantedPlane } from './desired-plane.ts'
-import type { WantedPlane } from './desired-plane.ts'
+import { buildBaseRuleset } from './base-ruleset.ts'
+import { buildDesiredPlane } from './desired-plane.ts'
+import type { DesiredPlane } from './desired-plane.ts'
 
-/** A store with a writer; this node is `here`. */
-class Scene {
+/** A store with helpers that write to it. The local node is called `here`. */
+class Fixture {
   readonly store = new Store()
 
   constructor() {
@@ -50,8 +50,8 @@ class Scene {
   }
 
   network(id: string, subnet: string | undefined, spec: Partial<Network['spec']> = {}): void {
-    const place = subnet === undefined ? {} : { subnet }
-    const object = { id, spec: { Name: id, ...spec }, ...place }
+    const optional = subnet === undefined ? {} : { subnet }
+    const object = { id, spec: { Name: id, ...spec }, ...optional }
     this.write({ type: 'create', table: 'networks', object })
   }
 
@@ -61,21 +61,21 @@ class Scene {
     this.write({ type: 'create', table: 'services', object })
   }
 
-  task(id: string, on: readonly string[], fields: Partial<Draft<Task>> = {}): void {
-    const networks = on.map((networkId) => ({ networkId, aliases: [] }))
+  task(id: string, networkIds: readonly string[], fields: Partial<Draft<Task>> = {}): void {
+    const networks = networkIds.map((networkId) => ({ networkId, aliases: [] }))
     const object = taskDraft(id, { nodeId: 'here', address: '10.32.1.2', networks, ...fields })
     this.write({ type: 'create', table: 'tasks', object })
   }
 
-  wanted(own?: readonly Task[]): WantedPlane {
-    const place = own === undefined ? {} : { own }
-    const wanted = wantedPlane({ store: this.store, nodeId: 'here', ...place })
-    if (wanted === undefined) throw new Error('no plane')
-    return wanted
+  desired(own?: readonly Task[]): DesiredPlane {
+    const optional = own === undefined ? {} : { own }
+    const desired = buildDesiredPlane({ store: this.store, nodeId: 'here', ...optional })
+    if (desired === undefined) throw new Error('no plane')
+    return desired
   }
 }
 
-test('names and marks are those of the decision', (t) => {
+test('kernel names and marks match the design decision', (t) => {
   t.deepEqual(kernelNames('0123456789abcdefghijklmno'), {
     bridge: 'skhijklmno',
     vxlan: 'svhijklmno',
@@ -88,7 +88,7 @@ test('names and marks are those of the decision', (t) => {
   t.is(ipv4Number('10.96.0.2'), 0x0a60_0002)
 })
 
-test('an IPv6 address is the cluster prefix and the IPv4 address', (t) => {
+test('an IPv6 address is the cluster prefix followed by the IPv4 address', (t) => {
   const prefix = ipv6PrefixOf('cluster')
   t.regex(prefix, /^fd[0-9a-f]{2}:[0-9a-f]+:[0-9a-f]+::$/)
   t.is(ipv6Of('fd16:4cf1:ca83::', '10.32.1.2'), 'fd16:4cf1:ca83::a20:102')
@@ -97,23 +97,25 @@ test('an IPv6 address is the cluster prefix and the IPv4 address', (t) => {
 })
 
 test('a node without a subnet has no plane', (t) => {
-  const { store } = new Scene()
-  t.is(wantedPlane({ store, nodeId: 'other' }), undefined)
-  t.is(wantedPlane({ store: new Store(), nodeId: 'here' }), undefined)
+  const { store } = new Fixture()
+  t.is(buildDesiredPlane({ store, nodeId: 'other' }), undefined)
+  t.is(buildDesiredPlane({ store: new Store(), nodeId: 'here' }), undefined)
 })
 
-test('peers are the nodes that a tunnel can reach; for the others there is a reason', (t) => {
-  const scene = new Scene()
+test('nodes that a tunnel can reach are peers, and the others get an explanation', (t) => {
+  const fixture = new Fixture()
   const { description } = nodeDraft('far')
-  scene.node('far', 2, { description: { ...description, addresses: ['192.0.2.2', '2001:db8::2'] } })
-  scene.node('twin', 3, { advertiseHost: '192.0.2.1' })
-  scene.node('loop', 4, { advertiseHost: '127.0.0.1' })
-  scene.node('named', 5, { advertiseHost: 'host.example' })
-  scene.node('six', 6, { advertiseHost: '2001:db8::6' })
+  fixture.node('far', 2, {
+    description: { ...description, addresses: ['192.0.2.2', '2001:db8::2'] },
+  })
+  fixture.node('twin', 3, { advertiseHost: '192.0.2.1' })
+  fixture.node('loop', 4, { advertiseHost: '127.0.0.1' })
+  fixture.node('named', 5, { advertiseHost: 'host.example' })
+  fixture.node('six', 6, { advertiseHost: '2001:db8::6' })
   const { subnet, ...fresh } = nodeDraft('fresh')
   t.is(subnet, undefined)
-  scene.write({ type: 'create', table: 'nodes', object: fresh })
-  const { peers, notes, vxlan, insideRanges } = scene.wanted()
+  fixture.write({ type: 'create', table: 'nodes', object: fresh })
+  const { peers, notes, vxlan, insideRanges } = fixture.desired()
   t.like(peers[0], {
     nodeId: 'far',
     subnet: '10.32.2.0/24',
@@ -129,27 +131,27 @@ test('peers are the nodes that a tunnel can reach; for the others there is a rea
     notes.join('\n'),
     /loop: .*127\.0\.0\.1[^]*named: .*host\.example[^]*six: .*family[^]*twin/,
   )
-  t.is(insideRanges.length, 6, 'their subnets are the cluster’s even so')
+  t.is(insideRanges.length, 6, 'their subnets still count as cluster ranges')
 })
 
-test('where the tunnel does not get through, the mesh carries packets', (t) => {
-  const scene = new Scene()
+test('the mesh carries packets when the tunnel is blocked', (t) => {
+  const fixture = new Fixture()
   const { description } = nodeDraft('far')
   const carries = { description: { ...description, encrypts: true } }
-  const { meta, ...here } = scene.store.get('nodes', 'here') ?? t.fail()
+  const { meta, ...here } = fixture.store.get('nodes', 'here') ?? t.fail()
   const port = '/ip4/192.0.2.1/tcp/2377'
-  scene.write(
+  fixture.write(
     { type: 'remove', table: 'nodes', id: 'here', version: meta.version },
     { type: 'create', table: 'nodes', object: { ...here, ...carries, addresses: [port] } },
   )
-  scene.node('cut', 2, carries)
-  scene.node('old', 3)
-  scene.node('six', 4, { ...carries, advertiseHost: '2001:db8::6' })
-  scene.node('twin', 5, { ...carries, advertiseHost: '192.0.2.1', addresses: [port] })
+  fixture.node('cut', 2, carries)
+  fixture.node('old', 3)
+  fixture.node('six', 4, { ...carries, advertiseHost: '2001:db8::6' })
+  fixture.node('twin', 5, { ...carries, advertiseHost: '192.0.2.1', addresses: [port] })
   const passingTo = (id: string) => (id === 'cut' || id === 'old' ? 'none' : 'all')
-  const wanted = wantedPlane({ store: scene.store, nodeId: 'here', passingTo })
+  const desired = buildDesiredPlane({ store: fixture.store, nodeId: 'here', passingTo })
   t.deepEqual(
-    wanted?.peers.map((peer) => [peer.nodeId, peer.isCarried === true, peer.underlayAddress]),
+    desired?.peers.map((peer) => [peer.nodeId, peer.isCarried === true, peer.underlayAddress]),
     [
       ['cut', true, '192.0.2.2'],
       ['old', false, '192.0.2.3'],
@@ -157,36 +159,36 @@ test('where the tunnel does not get through, the mesh carries packets', (t) => {
       ['twin', true, undefined],
     ],
   )
-  t.true(wanted?.encrypts)
+  t.true(desired?.encrypts)
   t.regex(
-    wanted?.notes.join('\n') ?? '',
+    desired?.notes.join('\n') ?? '',
     /cut: .*mesh.*no answer[^]*old: not reached.*no answer[^]*six: .*family[^]*twin: .*another site/,
   )
 })
 
-test('a task reaches the members of its networks, and outside unless all are internal', (t) => {
-  const scene = new Scene()
-  scene.node('far', 2)
-  scene.network('front', '10.96.0.0/24')
-  scene.network('vault', '10.97.0.0/24', { Internal: true })
-  scene.network('unused', '10.98.0.0/24')
-  scene.network('local', undefined, { Driver: 'bridge' })
-  scene.network('wire', '192.168.7.0/24', { Driver: 'macvlan' })
-  scene.service('web', 'front', '10.96.0.2')
-  scene.service('hidden', 'unused', '10.98.0.2')
-  scene.task('a', ['front', 'vault'])
-  scene.task('b', ['vault'], { address: '10.32.1.3' })
-  scene.task('c', [], { address: '10.32.1.4' })
-  scene.task('d', ['local', 'wire'], { address: '10.32.1.5' })
-  scene.task('e', ['none'], { address: '10.32.1.6' })
-  scene.task('g', ['vault', 'bridge'], { address: '10.32.1.7' })
-  scene.task('r', ['front', 'local'], { nodeId: 'far', address: '10.32.2.2' })
-  scene.task('dead', ['front'], {
+test("a task reaches its networks' members, and external hosts unless all are internal", (t) => {
+  const fixture = new Fixture()
+  fixture.node('far', 2)
+  fixture.network('front', '10.96.0.0/24')
+  fixture.network('vault', '10.97.0.0/24', { Internal: true })
+  fixture.network('unused', '10.98.0.0/24')
+  fixture.network('local', undefined, { Driver: 'bridge' })
+  fixture.network('wire', '192.168.7.0/24', { Driver: 'macvlan' })
+  fixture.service('web', 'front', '10.96.0.2')
+  fixture.service('hidden', 'unused', '10.98.0.2')
+  fixture.task('a', ['front', 'vault'])
+  fixture.task('b', ['vault'], { address: '10.32.1.3' })
+  fixture.task('c', [], { address: '10.32.1.4' })
+  fixture.task('d', ['local', 'wire'], { address: '10.32.1.5' })
+  fixture.task('e', ['none'], { address: '10.32.1.6' })
+  fixture.task('g', ['vault', 'bridge'], { address: '10.32.1.7' })
+  fixture.task('r', ['front', 'local'], { nodeId: 'far', address: '10.32.2.2' })
+  fixture.task('dead', ['front'], {
     nodeId: 'far',
     address: '10.32.2.3',
     status: { state: 'failed', timestamp: '', message: '' },
   })
-  const { tasks, networks, virtualRanges } = scene.wanted()
+  const { tasks, networks, virtualRanges } = fixture.desired()
   t.deepEqual(
     tasks.map(({ id, networkIds, outside }) => [id, networkIds.join(), outside]),
     [
@@ -208,16 +210,16 @@ test('a task reaches the members of its networks, and outside unless all are int
   t.deepEqual(virtualRanges.toSorted(), ['10.96.0.0/24', '10.97.0.0/24', '10.98.0.0/24'])
 })
 
-test('of its own tasks a node believes itself', (t) => {
-  const scene = new Scene()
-  scene.network('front', '10.96.0.0/24')
-  scene.task('known', ['front'])
-  const known = scene.store.list('tasks')
+test('a node trusts its own view of its tasks', (t) => {
+  const fixture = new Fixture()
+  fixture.network('front', '10.96.0.0/24')
+  fixture.task('known', ['front'])
+  const known = fixture.store.list('tasks')
   const [task] = known
   if (task === undefined) throw new Error('no task')
-  t.deepEqual(scene.wanted([]).tasks, [])
+  t.deepEqual(fixture.desired([]).tasks, [])
   const next = { ...task, id: 'next', address: '10.32.1.9' }
-  const { tasks, networks } = scene.wanted([next])
+  const { tasks, networks } = fixture.desired([next])
   t.deepEqual(
     tasks.map(({ id }) => id),
     ['next'],
@@ -225,31 +227,37 @@ test('of its own tasks a node believes itself', (t) => {
   t.deepEqual([...(networks[0]?.members ?? [])], ['10.32.1.9'])
 })
 
-test('elements: tasks with the same networks share a profile, ranges are merged', (t) => {
-  const scene = new Scene()
-  scene.node('far', 2)
-  scene.network('front', '10.96.0.0/24', { EnableIPv6: true })
-  scene.network('back', '10.96.1.0/24')
-  scene.service('web', 'front', '10.96.0.2')
-  scene.task('a', ['front', 'back'])
-  scene.task('b', ['back', 'front'], { address: '10.32.1.3' })
-  scene.task('c', [], { address: '10.32.1.4' })
-  const four = planeElements(scene.wanted(), 'ipv4')
-  t.deepEqual(four.virtual, [{ key: ['10.96.0.0-10.96.1.255'] }])
-  t.deepEqual(four.inside.map(elementText), ['10.32.1.0-10.32.2.255', '10.96.0.0-10.96.1.255'])
-  t.is(four.profiles.length, 2)
-  t.is(new Set(four.profiles.map(({ data }) => data)).size, 1)
-  t.is([...memberElements(scene.wanted(), 'ipv4')].length, 3)
-  t.deepEqual(four.insiders, [])
-  t.is(four.sources.length, 3)
-  t.deepEqual(four.peers[0]?.data, String(0x0a20_0200))
-  const six = planeElements(scene.wanted(), 'ipv6')
-  t.regex(six.virtual.map(elementText).join(), /^fd\w\w:\w+:\w+::a60:0-fd\w\w:\w+:\w+::a60:1ff$/)
-  const reached = [...memberElements(scene.wanted(), 'ipv6')]
-  t.is(reached.length, 3, 'members of the network that has IPv6')
+test('tasks with the same networks share a profile, and ranges are merged', (t) => {
+  const fixture = new Fixture()
+  fixture.node('far', 2)
+  fixture.network('front', '10.96.0.0/24', { EnableIPv6: true })
+  fixture.network('back', '10.96.1.0/24')
+  fixture.service('web', 'front', '10.96.0.2')
+  fixture.task('a', ['front', 'back'])
+  fixture.task('b', ['back', 'front'], { address: '10.32.1.3' })
+  fixture.task('c', [], { address: '10.32.1.4' })
+  const ipv4Elements = planeElements(fixture.desired(), 'ipv4')
+  t.deepEqual(ipv4Elements.virtual, [{ key: ['10.96.0.0-10.96.1.255'] }])
+  t.deepEqual(ipv4Elements.inside.map(elementText), [
+    '10.32.1.0-10.32.2.255',
+    '10.96.0.0-10.96.1.255',
+  ])
+  t.is(ipv4Elements.profiles.length, 2)
+  t.is(new Set(ipv4Elements.profiles.map(({ data }) => data)).size, 1)
+  t.is([...memberElements(fixture.desired(), 'ipv4')].length, 3)
+  t.deepEqual(ipv4Elements.insiders, [])
+  t.is(ipv4Elements.sources.length, 3)
+  t.deepEqual(ipv4Elements.peers[0]?.data, String(0x0a20_0200))
+  const ipv6Elements = planeElements(fixture.desired(), 'ipv6')
+  t.regex(
+    ipv6Elements.virtual.map(elementText).join(),
+    /^fd\w\w:\w+:\w+::a60:0-fd\w\w:\w+:\w+::a60:1ff$/,
+  )
+  const reached = [...memberElements(fixture.desired(), 'ipv6')]
+  t.is(reached.length, 3, 'only members of the IPv6 network are included')
 })
 
-test('the order of ranges, and ranges inside others, do not matter', (t) => {
+test('merging ranges is independent of their order and nesting', (t) => {
   const range = fc
     .tuple(fc.nat(2 ** 32 - 1), fc.integer({ min: 1, max: 32 }))
     .map(
@@ -258,17 +266,17 @@ test('the order of ranges, and ranges inside others, do not matter', (t) => {
     )
   fc.assert(
     fc.property(fc.array(range, { maxLength: 12 }), fc.nat(2 ** 32 - 1), (ranges, probe) => {
-      const scene = new Scene()
-      const wanted = { ...scene.wanted(), insideRanges: ranges }
-      const merged = planeElements(wanted, 'ipv4').inside.map((element) => {
+      const fixture = new Fixture()
+      const desired = { ...fixture.desired(), insideRanges: ranges }
+      const merged = planeElements(desired, 'ipv4').inside.map((element) => {
         const [first, last] = elementText(element)
           .split('-')
           .map((text) => ipv4Number(text))
         return { first: first ?? 0, last: last ?? 0 }
       })
-      const isIn = merged.some(({ first, last }) => first <= probe && probe <= last)
+      const isCovered = merged.some(({ first, last }) => first <= probe && probe <= last)
       t.is(
-        isIn,
+        isCovered,
         ranges.map(ipv4Range).some((each) => isInRange(probe, each)),
       )
       for (const [index, { last }] of merged.entries()) {
@@ -280,7 +288,7 @@ test('the order of ranges, and ranges inside others, do not matter', (t) => {
   )
 })
 
-test('a range is two elements, and one when nothing comes after it', (t) => {
+test('a range encodes as two elements, or one if it ends at the last address', (t) => {
   const encode = (text: string): string[] =>
     encodeElement(PLANE_SETS.inside, { key: [text] }).map(({ key, isIntervalEnd }) => {
       return `${addressText(2, key[0] ?? new Uint8Array())}${isIntervalEnd === true ? ' end' : ''}`
@@ -289,21 +297,21 @@ test('a range is two elements, and one when nothing comes after it', (t) => {
   t.deepEqual(encode('240.0.0.0-255.255.255.255'), ['240.0.0.0'])
 })
 
-test('rules have a version of their own in each family and for each node', (t) => {
+test('the ruleset version differs for each family and each node', (t) => {
   const versions = (['ipv4', 'ipv6'] as const).flatMap((family) =>
-    ['here0000', 'there000'].map((id) => skeletonOf(kernelNames(id), family).versionSet),
+    ['here0000', 'there000'].map((id) => buildBaseRuleset(kernelNames(id), family).versionSet),
   )
   t.is(new Set(versions).size, 4)
-  t.is(skeletonOf(kernelNames('here0000'), 'ipv4').versionSet, versions[0] ?? '')
+  t.is(buildBaseRuleset(kernelNames('here0000'), 'ipv4').versionSet, versions[0] ?? '')
 })
 
-test('ranges that this host is in are left out, and said', (t) => {
-  const scene = new Scene()
-  scene.node('far', 2)
-  scene.network('front', '10.96.0.0/24')
-  scene.network('lan', '192.168.7.0/24')
-  const wanted = scene.wanted()
-  const conflicts = conflictsOf(wanted, [
+test('ranges that conflict with the host are skipped and reported', (t) => {
+  const fixture = new Fixture()
+  fixture.node('far', 2)
+  fixture.network('front', '10.96.0.0/24')
+  fixture.network('lan', '192.168.7.0/24')
+  const desired = fixture.desired()
+  const conflicts = findConflicts(desired, [
     { device: 'eth0', prefix: '192.168.7.20/16' },
     { device: 'tun0', prefix: '10.32.2.9/32' },
     { device: 'eth0', prefix: 'fe80::1/64' },
@@ -311,22 +319,22 @@ test('ranges that this host is in are left out, and said', (t) => {
   ])
   t.deepEqual(conflicts.map(({ range }) => range).toSorted(), ['10.32.2.0/24', '192.168.7.0/24'])
   t.regex(conflicts.map(({ fault }) => fault).join(), /192\.168\.7\.20\/16 on eth0/)
-  const safe = withoutRanges(wanted, ['10.32.2.0/24', '192.168.7.0/24'])
+  const safe = withoutRanges(desired, ['10.32.2.0/24', '192.168.7.0/24'])
   t.deepEqual(safe?.virtualRanges, ['10.96.0.0/24'])
   t.deepEqual(safe?.insideRanges, ['10.32.1.0/24', '10.96.0.0/24'])
   t.deepEqual(safe?.peers, [])
-  t.is(withoutRanges(wanted, []), wanted)
-  t.is(withoutRanges(wanted, ['10.32.1.0/24']), undefined)
+  t.is(withoutRanges(desired, []), desired)
+  t.is(withoutRanges(desired, ['10.32.1.0/24']), undefined)
 })
 
-/** A plane that remembers what it was told. */
+/** A fake plane that records what is applied to it. */
 class RecordingPlane {
-  readonly applied: WantedPlane[] = []
+  readonly applied: DesiredPlane[] = []
   forgotten = 0
   report: PlaneReport = { changes: 0, faults: [] }
 
-  apply(wanted: WantedPlane): Promise<PlaneReport> {
-    this.applied.push(wanted)
+  apply(desired: DesiredPlane): Promise<PlaneReport> {
+    this.applied.push(desired)
     return Promise.resolve(this.report)
   }
 
@@ -335,9 +343,9 @@ class RecordingPlane {
   }
 }
 
-test('the plane follows the store, and not what only tells how tasks are', async (t) => {
-  const scene = new Scene()
-  const { store } = scene
+test('the reconciler follows the store but ignores task status updates', async (t) => {
+  const fixture = new Fixture()
+  const { store } = fixture
   const clock = new ManualClock()
   const plane = new RecordingPlane()
   const reconciler = new PlaneReconciler(
@@ -347,11 +355,11 @@ test('the plane follows the store, and not what only tells how tasks are', async
   reconciler.start()
   await reconciler.ensure()
   const before = plane.applied.length
-  scene.node('far', 2)
+  fixture.node('far', 2)
   await reconciler.ensure()
   t.is(plane.applied.at(-1)?.peers.length, 1)
   t.true(plane.applied.length > before)
-  scene.task('a', [])
+  fixture.task('a', [])
   await clock.advance(1_000)
   const settled = plane.applied.length
   t.is(plane.applied.at(-1)?.tasks.length, 1)
@@ -359,7 +367,7 @@ test('the plane follows the store, and not what only tells how tasks are', async
   if (task === undefined) throw new Error('no task')
   const { meta, ...rest } = task
   const status = { ...rest.status, message: 'still running' }
-  scene.write({
+  fixture.write({
     type: 'update',
     table: 'tasks',
     object: { ...rest, status },
@@ -379,14 +387,14 @@ test('the plane follows the store, and not what only tells how tasks are', async
   t.deepEqual(reconciler.faults, [])
   await reconciler.stop()
   const stopped = plane.applied.length
-  scene.node('late', 3)
+  fixture.node('late', 3)
   await clock.advance(PLANE_VERIFY_MS)
   t.is(plane.applied.length, stopped)
 })
 
-test('the plane has an entry when the kernel has, faults included, and what does not matter at once', async (t) => {
-  const scene = new Scene()
-  const { store } = scene
+test('progress advances after an apply, even a failed one, and at once for irrelevant entries', async (t) => {
+  const fixture = new Fixture()
+  const { store } = fixture
   const clock = new ManualClock()
   const plane = new RecordingPlane()
   const reconciler = new PlaneReconciler(
@@ -400,11 +408,11 @@ test('the plane has an entry when the kernel has, faults included, and what does
   const before = store.index
   const held = Promise.withResolvers<PlaneReport>()
   const apply = plane.apply.bind(plane)
-  plane.apply = (wanted) => {
-    void apply(wanted)
+  plane.apply = (desired) => {
+    void apply(desired)
     return held.promise
   }
-  scene.node('far', 2)
+  fixture.node('far', 2)
   await clock.advance(100)
   t.is(reconciler.progress.index, before)
   held.resolve({ changes: 0, faults: ['no device'] })

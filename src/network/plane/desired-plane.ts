@@ -1,10 +1,11 @@
 /**
- * What this node's kernel should do with packets, derived from the store. Pure.
+ * Derives the desired state of this node's data plane from the store. This module is pure.
  *
- * A task has one address, whatever networks it is on; a network says who may talk to whom. So the
- * plane knows the peers (one route each), the ranges of virtual addresses, this node's tasks with
- * their networks, and of those networks every member's address. Networks without a task here cost
- * nothing here. Of its own tasks a node believes itself.
+ * A task has one address, however many networks it is on; a network only determines who may talk to
+ * whom. The plane therefore needs the peers (one route each), the virtual address ranges, this
+ * node's tasks with their networks, and the address of every member of those networks. A network
+ * that has no task on this node costs nothing here. For its own tasks, a node trusts its local
+ * state over the store.
  *
  * Source: decision 0006.
  */
@@ -23,71 +24,78 @@ import { baseOf, gatewayOf, ipv4Number } from '../../base/ipv4.ts'
 import { nodeMac, taskMac, clusterVxlanId } from '../../host/kernel-names.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
 
-/** Port of VXLAN (RFC 7348), where the swarm has no other. */
+/** The standard VXLAN port (RFC 7348), used unless the swarm configures another. */
 const VXLAN_PORT = 4789
 
-/** Predefined networks that a task may be on: the way out that all have, and none at all. */
-const WAY_OUT = 'bridge'
+/** Predefined networks: `bridge` gives a task external access, and `none` gives it no network. */
+const DEFAULT_BRIDGE = 'bridge'
 const NO_NETWORK = 'none'
 
-const CARRIED = 'its containers are reached by the mesh or WireGuard, slower'
+const CARRIED_NOTE = 'its containers are reached through the mesh or WireGuard, which is slower'
 
-/** Tasks on encrypted networks are members of this, besides; no network has such an id. */
+/**
+ * A pseudo-network that contains every task on an encrypted network. No real network has this ID.
+ */
 export const ENCRYPTED = '*encrypted'
 
-/** What the plane is derived from. */
-export interface PlaneScene {
+/** The inputs from which the plane is derived. */
+export interface PlaneInputs {
   readonly store: StoreView
   readonly nodeId: string
-  /** This node's tasks as it knows them itself; absent: as the store says. */
+  /** This node's own view of its tasks. Defaults to the tasks in the store. */
   readonly own?: readonly Task[] | undefined
-  /** The node that packets to another must pass; undefined: none. Absent: all are next door. */
+  /**
+   * Returns the node that relays packets to `nodeId`, or undefined for a direct path. By default
+   * every path is direct.
+   */
   readonly relayTo?: ((nodeId: string) => string | undefined) | undefined
   readonly passingTo?: TunnelPassing
-  /** Whether the mesh carries packets for this node, also while it need not; absent: no. */
+  /**
+   * Whether to keep the mesh packet carrier running even when no peer needs it. Defaults to false.
+   */
   readonly carries?: () => boolean
 }
 
 /** A node that is reached over the overlay. */
 export interface PlanePeer {
   readonly nodeId: string
-  /** `10.32.2.0/24` */
+  /** For example `10.32.2.0/24`. */
   readonly subnet: string
-  /** Its tunnel's inner address: the subnet's base. */
+  /** The peer's address inside the tunnel, which is the base address of its subnet. */
   readonly tunnelAddress: string
-  /** Where packets to it are sent: its tunnel's inner address, or that of the node between. */
+  /** The peer's tunnel address, or that of the node that relays for it. */
   readonly nextHop: string
-  /** Its address on the underlay; absent: no tunnel can lead there. */
+  /** The peer's underlay address; undefined if no tunnel can reach it. */
   readonly underlayAddress?: string
-  /** Whether the mesh carries packets to it, for the tunnel does not get through. */
+  /** True if packets to the peer go over the mesh because the tunnel is blocked. */
   readonly isCarried?: true
-  /** All by which it speaks to others, of both families. */
+  /** All IPv4 and IPv6 addresses from which the peer contacts other nodes. */
   readonly addresses: readonly string[]
   readonly macAddress: string
   /**
-   * Mark of connections that came through it, and number of the table that leads back. It is even:
-   * with the last bit set it stands for the encrypted way.
+   * The mark for connections that arrived through this peer, and the number of the routing table
+   * that leads back to it. It is even; setting the lowest bit selects the encrypted path.
    */
   readonly mark: number
 }
 
-/** Mark of connections that came through a peer encrypted, and the table that leads back so. */
+/** Returns the mark and return routing table for connections that arrived encrypted from a peer. */
 export function encryptedMark({ mark }: Pick<PlanePeer, 'mark'>): number {
   return mark + 1
 }
 
-/** A task of this node. */
+/** A task on this node. */
 export interface PlaneTask {
   readonly id: string
   readonly address: string
   readonly macAddress: string
-  /** Ids of the networks whose members it reaches, in order. */
+  /** Sorted IDs of the networks whose members the task can reach. */
   readonly networkIds: readonly string[]
-  /** Whether it reaches addresses outside the cluster: not on internal networks alone. */
+  /** Whether the task can reach external addresses. False if all its networks are internal. */
   readonly outside: boolean
 }
 
-/** Addresses; a `Set` is one. */
+/** A collection of addresses, such as a `Set`. */
 export interface Members extends Iterable<string> {
   has(address: string): boolean
 }
@@ -95,92 +103,102 @@ export interface Members extends Iterable<string> {
 /** A network with a task on this node. */
 export interface PlaneNetwork {
   readonly id: string
-  /** Addresses of tasks and services on it. */
+  /** Addresses of the network's tasks and services. */
   readonly members: Members
-  /** Whether members have IPv6 addresses, too. */
+  /** Whether members also have IPv6 addresses. */
   readonly hasIpv6: boolean
 }
 
-/** By node id: its public key, if it has one, and whether packets to it take WireGuard. */
+/** Maps each node ID to the node's public key, if any, and whether its traffic uses WireGuard. */
 export type WireguardPeers = ReadonlyMap<
   string,
   { readonly key: string | undefined; readonly isOpen: boolean }
 >
 
-/** All that the plane is told. */
-export interface WantedPlane {
+/** The complete desired state of the plane. */
+export interface DesiredPlane {
   readonly nodeId: string
   readonly subnet: string
   readonly gateway: string
-  /** The subnet's base, on the VXLAN device. */
+  /** The base address of the subnet, assigned to the VXLAN device. */
   readonly tunnelAddress: string
   readonly vxlan: {
     readonly id: number
     readonly port: number
     readonly macAddress: string
-    /** This node's address on the underlay; undefined: no other node can be reached by it. */
+    /**
+     * This node's underlay address; undefined if it has none that other nodes can be reached from.
+     */
     readonly underlayAddress?: string
   }
   readonly peers: readonly PlanePeer[]
   /** Ranges of virtual addresses. */
   readonly virtualRanges: readonly string[]
-  /** Ranges that are the cluster's own: nodes' subnets and virtual addresses. */
+  /** All of the cluster's ranges: node subnets and virtual address ranges. */
   readonly insideRanges: readonly string[]
   readonly tasks: readonly PlaneTask[]
   readonly networks: readonly PlaneNetwork[]
-  /** Whether the mesh carries packets: there are encrypted networks, or tunnels do not suffice. */
+  /**
+   * Whether the mesh carries packets, either for encrypted networks or because a tunnel is blocked.
+   */
   readonly encrypts: boolean
   /** Addresses of tasks on encrypted networks, on all nodes. */
   readonly encrypted: Members
-  /** Absent: WireGuard is not used. */
+  /** Undefined if WireGuard is not in use. */
   readonly wireguard?: WireguardPeers
-  /** What IPv4 addresses follow to be IPv6 ones; absent: no network wants IPv6. */
+  /**
+   * The prefix that turns an IPv4 address into its IPv6 counterpart; undefined if no network
+   * enables IPv6.
+   */
   readonly ipv6Prefix?: string
-  /** Why some nodes are not peers, for people. */
+  /** Human-readable explanations of why some nodes are not reached over the overlay. */
   readonly notes: readonly string[]
 }
 
 /** The part of the plane that does not depend on tasks and services. */
-export type PlaneBase = Omit<WantedPlane, 'tasks' | 'networks' | 'encrypted'>
+export type PlaneBase = Omit<DesiredPlane, 'tasks' | 'networks' | 'encrypted'>
 
-/** The networks of the store by id. */
+/** The store's networks, keyed by ID. */
 export type Networks = ReadonlyMap<string, Network>
 
-/** The plane that a node should have; undefined while it has no subnet. */
-export function wantedPlane(scene: PlaneScene): WantedPlane | undefined {
-  const base = planeBase(scene)
+/** Derives a node's desired plane. Returns undefined until the node has a subnet. */
+export function buildDesiredPlane(inputs: PlaneInputs): DesiredPlane | undefined {
+  const base = buildPlaneBase(inputs)
   if (base === undefined) return undefined
-  const networks = networksOf(scene.store)
+  const networks = networksById(inputs.store)
   const tasks = [
-    ...placedTasks(scene),
-    ...scene.store.list('attachments').flatMap((one) => asPlaced(one, networks) ?? []),
+    ...placedTasks(inputs),
+    ...inputs.store.list('attachments').flatMap((entry) => toPlacedTask(entry, networks) ?? []),
   ]
   const own = ownPlaneTasks(
-    tasks.filter((task) => task.nodeId === scene.nodeId),
+    tasks.filter((task) => task.nodeId === inputs.nodeId),
     base,
     networks,
   )
   const encrypted = tasks
-    .flatMap((task) => taskMemberships(task, scene.nodeId, networks))
+    .flatMap((task) => taskMemberships(task, inputs.nodeId, networks))
     .flatMap(([id, address]) => (id === ENCRYPTED ? [address] : []))
   return {
     ...base,
     tasks: own,
-    networks: planeNetworks(scene, { tasks, own, networks }),
+    networks: planeNetworks(inputs, { tasks, own, networks }),
     encrypted: new Set(encrypted),
   }
 }
 
-/** What nodes and networks say alone; undefined while the node has no subnet. */
-export function planeBase(scene: PlaneScene): PlaneBase | undefined {
-  const { store, nodeId } = scene
+/**
+ * Derives the part that depends only on nodes and networks. Returns undefined until the node has a
+ * subnet.
+ */
+export function buildPlaneBase(inputs: PlaneInputs): PlaneBase | undefined {
+  const { store, nodeId } = inputs
   const cluster = store.cluster()
   const node = store.get('nodes', nodeId)
   if (cluster === undefined || node?.subnet === undefined) return undefined
   const { subnet } = node
-  const networks = networksOf(store)
-  const virtualRanges = virtualRangesOf(networks)
-  const { peers, notes } = peersOf(scene, node)
+  const networks = networksById(store)
+  const virtualRanges = listVirtualRanges(networks)
+  const { peers, notes } = buildPeers(inputs, node)
   const underlayAddress = isTunnelEnd(node.advertiseHost) ? node.advertiseHost : undefined
   return {
     nodeId,
@@ -196,42 +214,47 @@ export function planeBase(scene: PlaneScene): PlaneBase | undefined {
     peers,
     virtualRanges,
     insideRanges: [
-      ...store.list('nodes').flatMap((one) => (one.subnet === undefined ? [] : [one.subnet])),
+      ...store.list('nodes').flatMap((entry) => (entry.subnet === undefined ? [] : [entry.subnet])),
       ...virtualRanges,
     ],
     encrypts:
       [...networks.values()].some(isEncrypted) ||
       peers.some(({ isCarried }) => isCarried === true) ||
-      scene.carries?.() === true,
-    ...(wantsIpv6(networks) ? { ipv6Prefix: ipv6PrefixOf(cluster.id) } : {}),
+      inputs.carries?.() === true,
+    ...(needsIpv6(networks) ? { ipv6Prefix: ipv6PrefixOf(cluster.id) } : {}),
     notes,
   }
 }
 
-/** The networks of the store by id. */
-export function networksOf(store: StoreView): Networks {
+export function networksById(store: StoreView): Networks {
   return new Map(store.list('networks').map((network) => [network.id, network]))
 }
 
-/** What the plane knows of a task. */
+/** The task fields that the plane uses. */
 export type PlacedTask = Pick<Task, 'id' | 'nodeId' | 'address' | 'networks'>
 
-/** An attached container is a task to the plane; undefined: its networks are gone. */
-export function asPlaced(place: ContainerEndpoint, known: Networks): PlacedTask | undefined {
-  const { containerId: id, nodeId, address } = place
-  const networks = place.networks.filter(({ networkId }) => known.has(networkId))
+/**
+ * Converts an attached container to a task for the plane. Returns undefined if its networks no
+ * longer exist.
+ */
+export function toPlacedTask(
+  attachment: ContainerEndpoint,
+  known: Networks,
+): PlacedTask | undefined {
+  const { containerId: id, nodeId, address } = attachment
+  const networks = attachment.networks.filter(({ networkId }) => known.has(networkId))
   return networks.length === 0 ? undefined : { id, nodeId, address, networks }
 }
 
-/** Tasks that hold an address of the overlay. */
-function placedTasks({ store, nodeId, own }: PlaneScene): readonly Task[] {
+/** Returns the tasks that hold an overlay address. */
+function placedTasks({ store, nodeId, own }: PlaneInputs): readonly Task[] {
   const known = store.list('tasks')
   const all =
     own === undefined ? known : [...known.filter((task) => task.nodeId !== nodeId), ...own]
   return all.filter(isPlaced)
 }
 
-/** Whether a task holds an address of the overlay. */
+/** Whether a task holds an overlay address. */
 export function isPlaced(task: Task): boolean {
   return (
     task.address !== undefined &&
@@ -240,21 +263,21 @@ export function isPlaced(task: Task): boolean {
   )
 }
 
-/** This node's tasks as the plane has them, in order of id. */
+/** Converts this node's tasks to plane tasks, sorted by ID. */
 export function ownPlaneTasks(
   placed: readonly PlacedTask[],
   { subnet }: Pick<PlaneBase, 'subnet'>,
   networks: Networks,
 ): PlaneTask[] {
   return placed
-    .map((task) => planeTask(task, subnet, networks))
+    .map((task) => toPlaneTask(task, subnet, networks))
     .toSorted((a, b) => (a.id < b.id ? -1 : 1))
 }
 
-/** A place of an address: the network's id, the address. */
+/** An address's membership of a network. */
 export type Membership = readonly [networkId: string, address: string]
 
-/** Where a task that is placed is a member, as `nodeId` sees it. */
+/** Returns the memberships of a placed task, as seen from node `nodeId`. */
 export function taskMemberships(
   task: PlacedTask,
   nodeId: string,
@@ -263,50 +286,50 @@ export function taskMemberships(
   const { address } = task
   if (address === undefined) return []
   const attachments = task.networks ?? []
-  const places = attachments.flatMap(({ networkId }): Membership[] => {
+  const memberships = attachments.flatMap(({ networkId }): Membership[] => {
     const spansNodes = driverOf(networks.get(networkId)) === 'overlay'
     return spansNodes || task.nodeId === nodeId ? [[networkId, address]] : []
   })
-  const isKept = attachments.some(({ networkId }) => {
+  const needsEncryption = attachments.some(({ networkId }) => {
     const network = networks.get(networkId)
     return network !== undefined && isEncrypted(network)
   })
-  return isKept ? [...places, [ENCRYPTED, address]] : places
+  return needsEncryption ? [...memberships, [ENCRYPTED, address]] : memberships
 }
 
-/** Where a service is a member. */
 export function serviceMemberships(service: Service): Membership[] {
   return (service.endpoint?.virtualAddresses ?? []).map(({ networkId, address }) => {
     return [networkId, address]
   })
 }
 
-function planeTask(task: PlacedTask, subnet: string, networks: Networks): PlaneTask {
-  const ids = (task.networks ?? []).map((one) => one.networkId)
+function toPlaneTask(task: PlacedTask, subnet: string, networks: Networks): PlaneTask {
+  const ids = (task.networks ?? []).map((entry) => entry.networkId)
   const address = task.address ?? ''
   return {
     id: task.id,
     address,
     macAddress: taskMac(`${address}/${subnet.split('/')[1] ?? '32'}`),
-    networkIds: ids.filter((id) => isPolicy(networks.get(id))).toSorted(),
+    networkIds: ids.filter((id) => connectsMembers(networks.get(id))).toSorted(),
     outside:
       ids.length === 0 ||
-      ids.some((id) => id === WAY_OUT || networks.get(id)?.spec.Internal !== true),
+      ids.some((id) => id === DEFAULT_BRIDGE || networks.get(id)?.spec.Internal !== true),
   }
 }
 
 function planeNetworks(
-  { store, nodeId }: PlaneScene,
-  about: {
+  { store, nodeId }: PlaneInputs,
+  context: {
     readonly tasks: readonly PlacedTask[]
     readonly own: readonly PlaneTask[]
     readonly networks: Networks
   },
 ): PlaneNetwork[] {
   const members = new Map<string, Set<string>>()
-  for (const id of new Set(about.own.flatMap((task) => task.networkIds))) members.set(id, new Set())
+  for (const id of new Set(context.own.flatMap((task) => task.networkIds)))
+    members.set(id, new Set())
   const memberships = [
-    ...about.tasks.flatMap((task) => taskMemberships(task, nodeId, about.networks)),
+    ...context.tasks.flatMap((task) => taskMemberships(task, nodeId, context.networks)),
     ...store.list('services').flatMap(serviceMemberships),
   ]
   for (const [networkId, address] of memberships) members.get(networkId)?.add(address)
@@ -315,35 +338,35 @@ function planeNetworks(
     .map(([id, addresses]) => ({
       id,
       members: addresses,
-      hasIpv6: hasIpv6(about.networks.get(id)),
+      hasIpv6: hasIpv6(context.networks.get(id)),
     }))
 }
 
-/** Whether members of a network have IPv6 addresses, too. */
+/** Whether the network's members also have IPv6 addresses. */
 export function hasIpv6(network: Network | undefined): boolean {
   return network?.spec.EnableIPv6 === true
 }
 
-function peersOf(
-  scene: PlaneScene,
+function buildPeers(
+  inputs: PlaneInputs,
   self: Node,
 ): { readonly peers: PlanePeer[]; readonly notes: string[] } {
   const peers: PlanePeer[] = []
   const notes: string[] = []
-  for (const node of scene.store.list('nodes')) {
+  for (const node of inputs.store.list('nodes')) {
     const { id, subnet } = node
     if (id === self.id || subnet === undefined) continue
-    const refusal = tunnelRefusal(node, self)
-    const { way, why } = overlayWay(node, self, scene.passingTo)
+    const obstacle = tunnelRefusal(node, self)
+    const { way, why } = overlayWay(node, self, inputs.passingTo)
     const isCarried = way === 'mesh'
-    if (isCarried) notes.push(`node ${id}: ${CARRIED}: ${why}`)
-    else if (refusal !== undefined || (way === 'none' && hasPlane(node))) {
-      notes.push(`node ${id}: not reached over the overlay: ${refusal ?? why}`)
+    if (isCarried) notes.push(`node ${id}: ${CARRIED_NOTE}: ${why}`)
+    else if (obstacle !== undefined || (way === 'none' && hasPlane(node))) {
+      notes.push(`node ${id}: not reached over the overlay: ${obstacle ?? why}`)
     }
-    if (!isCarried && refusal !== undefined) continue
-    const tunnel = refusal === undefined ? { underlayAddress: node.advertiseHost } : {}
+    if (!isCarried && obstacle !== undefined) continue
+    const tunnel = obstacle === undefined ? { underlayAddress: node.advertiseHost } : {}
     peers.push({
-      ...peerAt(scene, self, { ...node, subnet }),
+      ...buildPeer(inputs, self, { ...node, subnet }),
       ...tunnel,
       ...(isCarried ? { isCarried } : {}),
     })
@@ -351,9 +374,9 @@ function peersOf(
   return { peers, notes }
 }
 
-/** What does not depend on how its tasks are reached. */
-function peerAt(
-  { store, relayTo }: PlaneScene,
+/** Builds the peer fields that do not depend on the path to its tasks. */
+function buildPeer(
+  { store, relayTo }: PlaneInputs,
   self: Node,
   node: Node & { readonly subnet: string },
 ): PlanePeer {
@@ -373,25 +396,25 @@ function peerAt(
   }
 }
 
-function virtualRangesOf(networks: Networks): string[] {
+function listVirtualRanges(networks: Networks): string[] {
   return [...networks.values()].flatMap((network) =>
     driverOf(network) === 'overlay' && network.subnet !== undefined ? [network.subnet] : [],
   )
 }
 
-function wantsIpv6(networks: Networks): boolean {
+function needsIpv6(networks: Networks): boolean {
   return [...networks.values()].some(
     (network) => driverOf(network) === 'overlay' && hasIpv6(network),
   )
 }
 
-/** Whether members of the network may talk to one another through the plane. */
-function isPolicy(network: Network | undefined): boolean {
+/** Whether the network's members may talk to each other through the plane. */
+function connectsMembers(network: Network | undefined): boolean {
   const driver = driverOf(network)
   return driver === 'overlay' || driver === 'bridge'
 }
 
-/** Docker's default of the swarm is `overlay`. */
+/** Returns the network's driver. As in Docker Swarm, the default is `overlay`. */
 function driverOf(network: Network | undefined): string | undefined {
   if (network === undefined) return undefined
   const { Driver } = network.spec

@@ -1,11 +1,12 @@
 /**
- * The plane's devices and their addresses: the bridge that this node's tasks are ports of, the
- * VXLAN device to the other nodes, and the one whose frames are encrypted on the way there. Made
- * when they are not there, corrected when they differ; a device of that name that is something else
- * is not touched.
+ * Manages the plane's devices and their addresses: the bridge that this node's tasks attach to, the
+ * VXLAN device that leads to other nodes, and the device whose frames are sent encrypted. Missing
+ * devices are created and differing ones are corrected. A device that has one of these names but is
+ * of another kind is left alone.
  *
- * The bridge has a MAC of its own (else it takes its ports', and tasks would send to a MAC that is
- * gone), and no device makes a link-local address: what answers there is what we put there.
+ * The bridge has a fixed MAC address. Otherwise it would take one from its ports, and tasks could
+ * end up sending to an address that no longer exists. No device gets a link-local address, so only
+ * the addresses that we assign can answer.
  */
 import { SwarmError } from '../../base/errors.ts'
 import { decodeLink } from '../netlink/rtnetlink/link-reply.ts'
@@ -29,30 +30,32 @@ import type { ForeignAddress } from './conflicts.ts'
 import { difference } from './difference.ts'
 import { ipv6Of } from '../../store/ipv6.ts'
 import { kernelNames, bridgeMac, nodeMac } from '../../host/kernel-names.ts'
-import type { WantedPlane, WireguardPeers } from './desired-plane.ts'
+import type { DesiredPlane, WireguardPeers } from './desired-plane.ts'
 
-/** Bytes that VXLAN puts around a packet: Ethernet, VXLAN, UDP, and the underlay's IP header. */
+/** VXLAN encapsulation overhead: the Ethernet, VXLAN, UDP and underlay IP headers. */
 export const OVERHEAD_BYTES = { ipv4: 50, ipv6: 70 } as const
-/** MTU of an underlay that this host does not have itself: it is behind address translation. */
+/**
+ * The MTU assumed when the underlay address is not on this host, because the host is behind NAT.
+ */
 const UNDERLAY_MTU_DEFAULT = 1_500
 const IPV6_ALL = 128
 
-/** The devices as they are now. */
+/** The current state of the devices. */
 export interface PlaneDevices {
   readonly bridge: Link
-  /** Undefined: no other node can be reached by it. */
+  /** Undefined if this node has no usable underlay address. */
   readonly vxlan: Link | undefined
-  /** Undefined: no network is encrypted, or this node cannot encrypt any. */
+  /** Undefined if no network is encrypted or this node cannot encrypt. */
   readonly encrypted: Link | undefined
-  /** The device inside WireGuard, and who is reached by it; absent: there is none. */
+  /** The VXLAN device inside WireGuard and the peers that it reaches, if WireGuard is in use. */
   readonly wireguard?: { readonly inner: Link; readonly peers: WireguardPeers } | undefined
-  /** MTU of the overlay; tasks' devices have it, too. */
+  /** MTU of the overlay and of the tasks' devices. */
   readonly mtu: number
-  /** Requests that were needed. */
+  /** Number of requests that were sent. */
   readonly changes: number
 }
 
-/** The device of this name, if there is one. @throws NetlinkError */
+/** Returns the named device, or undefined if it does not exist. @throws NetlinkError */
 export async function findLink(socket: NetlinkSocket, name: string): Promise<Link | undefined> {
   try {
     const [message] = await socket.request(getLink(name))
@@ -63,86 +66,93 @@ export async function findLink(socket: NetlinkSocket, name: string): Promise<Lin
   }
 }
 
-/** Deletes the device of this name, if there is one. @throws NetlinkError */
+/** Deletes the named device if it exists. @throws NetlinkError */
 export async function deleteDevice(socket: NetlinkSocket, name: string): Promise<void> {
   try {
     await socket.request(deleteLink(name))
   } catch (error) {
     if (isNetlinkError(error, 'ENODEV')) return
-    // The kernel looks at rights first: who has none may have nothing to delete.
-    const isThere = !isNetlinkError(error, 'EPERM') || (await findLink(socket, name)) !== undefined
-    if (isThere) throw error
+    // The kernel checks permissions first, so EPERM does not mean that the device exists.
+    const mayExist = !isNetlinkError(error, 'EPERM') || (await findLink(socket, name)) !== undefined
+    if (mayExist) throw error
   }
 }
 
-/** Makes the devices so. @throws NetlinkError, FAILED_PRECONDITION */
+/** Creates or corrects the bridge and VXLAN devices. @throws NetlinkError, FAILED_PRECONDITION */
 export async function ensureDevices(
   socket: NetlinkSocket,
-  wanted: WantedPlane,
+  desired: DesiredPlane,
 ): Promise<PlaneDevices> {
-  const names = kernelNames(wanted.nodeId)
-  const underlay = await underlayOf(socket, wanted)
-  const macAddress = bridgeMac(wanted.nodeId)
+  const names = kernelNames(desired.nodeId)
+  const underlay = await findUnderlay(socket, desired)
+  const macAddress = bridgeMac(desired.nodeId)
   const bridge = await ensureDevice(socket, {
     name: names.bridge,
     kind: { kind: 'bridge', multicastSnooping: false, callIptables: false },
     values: { mtu: underlay.mtu, macAddress },
   })
-  const vxlan = await ensureVxlan(socket, wanted, underlay)
+  const vxlan = await ensureVxlan(socket, desired, underlay)
   const changes = bridge.changes + vxlan.changes
   const { mtu } = underlay
   return { bridge: bridge.link, vxlan: vxlan.link, encrypted: undefined, mtu, changes }
 }
 
 /**
- * Makes the device so that carries frames to be encrypted; `open` makes it when it is not there.
+ * Configures the device whose frames are encrypted. `open` creates it if necessary.
  * @throws NetlinkError
  */
 export async function ensureEncrypted(
   socket: NetlinkSocket,
-  { wanted, mtu }: { readonly wanted: WantedPlane; readonly mtu: number },
+  { desired, mtu }: { readonly desired: DesiredPlane; readonly mtu: number },
   open: (name: string) => Promise<void>,
 ): Promise<EnsuredDevice> {
-  const { encrypted: name } = kernelNames(wanted.nodeId)
+  const { encrypted: name } = kernelNames(desired.nodeId)
   await open(name)
-  await withoutLinkLocal(socket, name)
+  await disableLinkLocal(socket, name)
   const link = await findLink(socket, name)
-  if (link === undefined) throw goneDevice(name)
-  return correctDevice(socket, link, { mtu, macAddress: nodeMac(wanted.nodeId) })
+  if (link === undefined) throw deviceVanishedError(name)
+  return correctDevice(socket, link, { mtu, macAddress: nodeMac(desired.nodeId) })
 }
 
-/** Gives the devices their addresses and no others; how many changed. @throws NetlinkError */
+/**
+ * Assigns the devices' addresses and removes any others. Returns the number of changes.
+ * @throws NetlinkError
+ */
 export async function ensureAddresses(
   socket: NetlinkSocket,
-  wanted: WantedPlane,
+  desired: DesiredPlane,
   { bridge, vxlan, encrypted, wireguard }: PlaneDevices,
 ): Promise<number> {
-  const { gateway, tunnelAddress, ipv6Prefix } = wanted
+  const { gateway, tunnelAddress, ipv6Prefix } = desired
   const ipv6 = (address: string): string[] =>
     ipv6Prefix === undefined ? [] : [`${ipv6Of(ipv6Prefix, address)}/${IPV6_ALL}`]
-  const bits = wanted.subnet.split('/')[1] ?? '32'
-  const alone = (address: string): string[] => [`${address}/32`, ...ipv6(address)]
-  // What is masqueraded has its device's address: answers to the tunnel's go by the tunnel alone.
-  const want = [
+  const bits = desired.subnet.split('/')[1] ?? '32'
+  const hostPrefixes = (address: string): string[] => [`${address}/32`, ...ipv6(address)]
+  // Masqueraded packets take the address of their device, and replies to the tunnel address only
+  // travel through the tunnel.
+  const expected = [
     { link: bridge, prefixes: [`${gateway}/${bits}`, ...ipv6(gateway)] },
-    { link: vxlan, prefixes: alone(tunnelAddress) },
-    { link: encrypted, prefixes: alone(gateway) },
-    { link: wireguard?.inner, prefixes: alone(gateway) },
+    { link: vxlan, prefixes: hostPrefixes(tunnelAddress) },
+    { link: encrypted, prefixes: hostPrefixes(gateway) },
+    { link: wireguard?.inner, prefixes: hostPrefixes(gateway) },
   ].flatMap(({ link, prefixes }) =>
     link === undefined ? [] : prefixes.map((prefix) => ({ link: link.index, prefix })),
   )
   const ours = [bridge, vxlan, encrypted, wireguard?.inner].map((link) => link?.index)
   const all = (await socket.dump(dumpAddresses())).map(decodeAddress)
-  const have = all.filter(({ link }) => ours.includes(link))
-  const { missing, surplus } = difference(have, want, { have: addressTextOf, want: addressTextOf })
-  // An older daemon's bridge may have a link-local address: it goes with the others.
+  const current = all.filter(({ link }) => ours.includes(link))
+  const { missing, surplus } = difference(current, expected, {
+    current: addressKey,
+    expected: addressKey,
+  })
+  // This also removes a link-local address that an older daemon may have left on the bridge.
   const requests: NetlinkRequest[] = [...surplus.map(deleteAddress), ...missing.map(setAddress)]
   for (const request of requests) await socket.request(request)
   return requests.length
 }
 
 /**
- * Addresses on devices that are not the plane's, and what is reached there without a gateway.
+ * Lists the addresses and on-link routes of all devices that do not belong to the plane.
  * @throws NetlinkError
  */
 export async function foreignAddresses(
@@ -160,9 +170,9 @@ export async function foreignAddresses(
       return { link, prefix, isRoute: true }
     }),
   ]
-  return all.flatMap(({ link, ...one }) => {
+  return all.flatMap(({ link, ...entry }) => {
     const device = names.get(link) ?? String(link)
-    return [bridge, vxlan, encrypted, inWireguard].includes(device) ? [] : [{ device, ...one }]
+    return [bridge, vxlan, encrypted, inWireguard].includes(device) ? [] : [{ device, ...entry }]
   })
 }
 
@@ -171,7 +181,7 @@ function isOnLink({ type, table, gateway, link }: Route): boolean {
   return isUnicast && gateway === undefined && link !== undefined
 }
 
-/** The kernel's kinds of the plane's devices. */
+/** The kernel's link kind for each of the plane's devices. */
 const DEVICE_KINDS = {
   encrypted: 'tun',
   vxlan: 'vxlan',
@@ -181,27 +191,27 @@ const DEVICE_KINDS = {
 } as const
 
 /**
- * Removes devices, default all but WireGuard's, and what the kernel has on them; whether any was
- * there.
+ * Removes devices (by default all except WireGuard's) and the kernel state attached to them.
+ * Returns whether any existed.
  */
 export async function removeDevices(
   socket: NetlinkSocket,
   nodeId: string,
-  which: readonly (keyof typeof DEVICE_KINDS)[] = ['encrypted', 'vxlan', 'bridge'],
+  devices: readonly (keyof typeof DEVICE_KINDS)[] = ['encrypted', 'vxlan', 'bridge'],
 ): Promise<boolean> {
   const names = kernelNames(nodeId)
   let removed = false
-  for (const one of which) {
-    const link = await findLink(socket, names[one])
-    if (link?.kind !== DEVICE_KINDS[one]) continue
+  for (const entry of devices) {
+    const link = await findLink(socket, names[entry])
+    if (link?.kind !== DEVICE_KINDS[entry]) continue
     await socket.request(deleteLink(link.index))
     removed = true
   }
   return removed
 }
 
-/** No link-local address by itself. On a kernel without IPv6 there is nothing to prevent. */
-export async function withoutLinkLocal(socket: NetlinkSocket, name: string): Promise<void> {
+/** Disables automatic link-local addresses. Does nothing on a kernel without IPv6. */
+export async function disableLinkLocal(socket: NetlinkSocket, name: string): Promise<void> {
   try {
     await socket.request(setLink(name, { linkLocalAddress: false }))
   } catch (error) {
@@ -210,14 +220,14 @@ export async function withoutLinkLocal(socket: NetlinkSocket, name: string): Pro
 }
 
 interface Underlay {
-  /** Whether the address that this node advertises is one of this host's. */
+  /** Whether this node's advertised address is assigned to this host. */
   readonly isLocal: boolean
-  /** What a packet of the overlay may have. */
+  /** The largest packet that the overlay can carry. */
   readonly mtu: number
 }
 
-async function underlayOf(socket: NetlinkSocket, wanted: WantedPlane): Promise<Underlay> {
-  const { underlayAddress } = wanted.vxlan
+async function findUnderlay(socket: NetlinkSocket, desired: DesiredPlane): Promise<Underlay> {
+  const { underlayAddress } = desired.vxlan
   const addresses = (await socket.dump(dumpAddresses())).map(decodeAddress)
   const found = addresses.find(({ prefix }) => prefix.split('/')[0] === underlayAddress)
   const [message] = found === undefined ? [] : await socket.request(getLink(found.link))
@@ -228,39 +238,37 @@ async function underlayOf(socket: NetlinkSocket, wanted: WantedPlane): Promise<U
 
 interface DeviceValues {
   readonly mtu: number
-  /** Absent: its kind has none. */
+  /** Undefined for device kinds that have no MAC address. */
   readonly macAddress?: string
 }
 
-/** A device that is to be there. */
-interface WantedDevice {
+interface DesiredDevice {
   readonly name: string
   readonly kind: LinkKind
   readonly values: DeviceValues
-  /** Whether a device that is there can be kept; else it is made anew. */
+  /** Whether an existing device can be kept. If not, it is recreated. */
   readonly isSame?: (link: Link) => boolean
 }
 
-/** A device that is there. */
 interface EnsuredDevice {
   readonly link: Link
   readonly changes: number
 }
 
-/** Makes a device, or corrects it. @throws NetlinkError, FAILED_PRECONDITION */
+/** Creates or corrects a device. @throws NetlinkError, FAILED_PRECONDITION */
 export async function ensureDevice(
   socket: NetlinkSocket,
-  wanted: WantedDevice,
+  desired: DesiredDevice,
 ): Promise<EnsuredDevice> {
-  const { name, kind, values, isSame } = wanted
+  const { name, kind, values, isSame } = desired
   const found = await findLink(socket, name)
   if (found !== undefined && found.kind !== kind.kind) {
-    const what = `device "${name}": exists and is not a ${kind.kind}; rename or delete it`
-    throw new SwarmError('FAILED_PRECONDITION', what)
+    const message = `device "${name}": exists and is not a ${kind.kind}; rename or delete it`
+    throw new SwarmError('FAILED_PRECONDITION', message)
   }
   if (found === undefined || isSame?.(found) === false) {
     if (found !== undefined) await socket.request(deleteLink(found.index))
-    return makeDevice(socket, wanted)
+    return createDevice(socket, desired)
   }
   return correctDevice(socket, found, values)
 }
@@ -281,31 +289,31 @@ async function correctDevice(
   return { link: { ...found, ...values, isUp: true }, changes: 1 }
 }
 
-/** It comes up last: the kernel makes a link-local address when it does. */
-async function makeDevice(socket: NetlinkSocket, wanted: WantedDevice): Promise<EnsuredDevice> {
-  const { name, kind, values } = wanted
+/** Brings the device up last, because that is when the kernel would add a link-local address. */
+async function createDevice(socket: NetlinkSocket, desired: DesiredDevice): Promise<EnsuredDevice> {
+  const { name, kind, values } = desired
   await socket.request(newLink({ name, ...values, up: false }, kind))
-  await withoutLinkLocal(socket, name)
+  await disableLinkLocal(socket, name)
   await socket.request(setLink(name, { up: true }))
   const link = await findLink(socket, name)
   if (link !== undefined) return { link, changes: 3 }
-  throw goneDevice(name)
+  throw deviceVanishedError(name)
 }
 
-function goneDevice(name: string): SwarmError {
+function deviceVanishedError(name: string): SwarmError {
   return new SwarmError('FAILED_PRECONDITION', `device "${name}": another program is deleting it`)
 }
 
 async function ensureVxlan(
   socket: NetlinkSocket,
-  wanted: WantedPlane,
+  desired: DesiredPlane,
   underlay: Underlay,
 ): Promise<{ readonly link: Link | undefined; readonly changes: number }> {
-  const { id, port, macAddress, underlayAddress } = wanted.vxlan
+  const { id, port, macAddress, underlayAddress } = desired.vxlan
   if (underlayAddress === undefined) return { link: undefined, changes: 0 }
   const local = underlay.isLocal ? { local: underlayAddress } : {}
   return ensureDevice(socket, {
-    name: kernelNames(wanted.nodeId).vxlan,
+    name: kernelNames(desired.nodeId).vxlan,
     kind: { kind: 'vxlan', id, port, learning: false, ...local },
     values: { mtu: underlay.mtu, macAddress },
     isSame: ({ vxlan }) =>
@@ -316,6 +324,6 @@ async function ensureVxlan(
   })
 }
 
-function addressTextOf({ link, prefix }: LinkAddress): string {
+function addressKey({ link, prefix }: LinkAddress): string {
   return `${link} ${prefix}`
 }

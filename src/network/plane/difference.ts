@@ -1,23 +1,22 @@
-/** What is missing and what is too much, between what the kernel has and what it should have. */
+/** Compares the kernel's current state with the desired state. */
 
-/** Two lists of the same kind. */
 interface Difference<H, W> {
-  /** Wanted, and not there. */
+  /** Desired entries that the kernel lacks. */
   readonly missing: readonly W[]
-  /** There, and not wanted. */
+  /** Entries in the kernel that are not desired. */
   readonly surplus: readonly H[]
 }
 
-/** Compares by text: equal texts are the same thing. */
+/** Compares two lists by key. Entries with equal keys are considered identical. */
 export function difference<H, W>(
-  have: readonly H[],
-  want: readonly W[],
-  textOf: { readonly have: (one: H) => string; readonly want: (one: W) => string },
+  current: readonly H[],
+  expected: readonly W[],
+  keyOf: { readonly current: (entry: H) => string; readonly expected: (entry: W) => string },
 ): Difference<H, W> {
-  const there = new Set(have.map(textOf.have))
-  const wanted = new Set(want.map(textOf.want))
+  const currentKeys = new Set(current.map(keyOf.current))
+  const desiredKeys = new Set(expected.map(keyOf.expected))
   return {
-    missing: want.filter((one) => !there.has(textOf.want(one))),
-    surplus: have.filter((one) => !wanted.has(textOf.have(one))),
+    missing: expected.filter((entry) => !currentKeys.has(keyOf.expected(entry))),
+    surplus: current.filter((entry) => !desiredKeys.has(keyOf.current(entry))),
   }
 }

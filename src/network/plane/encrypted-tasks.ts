@@ -1,8 +1,9 @@
 /**
- * Tasks on encrypted networks as the kernel's routes know them: one route to each of those on other
- * nodes, and one rule for each on this node, whose packets to any other node go by a table of their
- * own (`routes.ts`). So what such a task sends is encrypted also while this node does not know yet
- * who is at the other end; the firewall drops what would still go another way (`base-ruleset.ts`).
+ * Routing for tasks on encrypted networks. Each such task on another node gets a host route. Each
+ * one on this node gets a rule that sends its packets for other nodes through a separate routing
+ * table (`routes.ts`). Its traffic is therefore encrypted even before this node has learned about
+ * the task at the other end. The firewall drops anything that would still take another path
+ * (`base-ruleset.ts`).
  */
 import { rangeText, ipv4Range } from '../../base/ipv4.ts'
 import { kernelNames } from '../../host/kernel-names.ts'
@@ -14,7 +15,7 @@ import { deleteRule, newRule } from '../netlink/rtnetlink/rule.ts'
 import type { Rule } from '../netlink/rtnetlink/rule.ts'
 import type { NetlinkSocket } from '../netlink/socket.ts'
 import { difference } from './difference.ts'
-import { addressOf, encryptedHop, familiesOf } from './families.ts'
+import { addressInFamily, encryptedHop, familiesOf } from './families.ts'
 import type { TouchedMembers } from './plane-derivation.ts'
 import type { PlaneFamily } from './plane-elements.ts'
 import {
@@ -32,40 +33,45 @@ import {
 } from './routes.ts'
 import type { RouteChanges, RouteDevices } from './routes.ts'
 import { ENCRYPTED } from './desired-plane.ts'
-import type { WantedPlane } from './desired-plane.ts'
+import type { DesiredPlane } from './desired-plane.ts'
 
-/** Behind the rules for answers, which lead back the way their clients came. */
+/** Comes after the rules for replies, which must return along the path that the client used. */
 const PRIORITY = RULE_PRIORITY + 10
 
-/** What the routes depend on besides the tasks. */
-interface Ground {
-  readonly wanted: WantedPlane
+/** The inputs to the routes, other than the tasks. */
+interface RouteContext {
+  readonly desired: DesiredPlane
   readonly devices: RouteDevices
-  /** Index of the device that encrypts for each peer, by its subnet. */
+  /** Maps each peer's subnet to the index of the device that encrypts its traffic. */
   readonly links: ReadonlyMap<string, number | undefined>
 }
 
-/** Keeps routes and rules of tasks on encrypted networks. */
+/** Maintains the routes and rules for tasks on encrypted networks. */
 export class EncryptedTasks {
   readonly #socket: NetlinkSocket
-  /** Tasks of other nodes that have a route; undefined: the kernel must be asked. */
+  /** Addresses of the remote tasks that have a route; undefined if the kernel must be queried. */
   #routed: Set<string> | undefined
-  /** This node's that have a rule, as one text; undefined: the kernel must be asked. */
+  /**
+   * Joined addresses of the local tasks that have a rule; undefined if the kernel must be queried.
+   */
   #ruled: string | undefined
 
   constructor(socket: NetlinkSocket) {
     this.#socket = socket
   }
 
-  /** The next `apply` compares with the kernel. */
+  /** Makes the next `apply` compare against the kernel. */
   forget(): void {
     this.#routed = undefined
     this.#ruled = undefined
   }
 
-  /** Makes it so; with `touched` no other task came or went since the last time. */
+  /**
+   * Applies the desired state. If given, `touched` must list every task that was added or removed
+   * since the previous call.
+   */
   async apply(
-    wanted: WantedPlane,
+    desired: DesiredPlane,
     devices: RouteDevices,
     touched?: TouchedMembers,
   ): Promise<RouteChanges> {
@@ -73,24 +79,24 @@ export class EncryptedTasks {
     const ruled = this.#ruled
     this.forget()
     const links = new Map(
-      wanted.peers.map((peer) => [peer.subnet, encryptedDevice(devices, peer)?.index]),
+      desired.peers.map((peer) => [peer.subnet, encryptedDevice(devices, peer)?.index]),
     )
-    const ground = { wanted, devices, links }
-    const own = wanted.tasks.flatMap(({ address }) =>
-      wanted.encrypted.has(address) ? [address] : [],
+    const context: RouteContext = { desired, devices, links }
+    const own = desired.tasks.flatMap(({ address }) =>
+      desired.encrypted.has(address) ? [address] : [],
     )
-    const requests = ruled === own.join() ? [] : await this.#ruleRequests(wanted, own)
-    const isFar = (address: string): boolean => links.has(subnetOf(address, wanted))
+    const requests = ruled === own.join() ? [] : await this.#ruleRequests(desired, own)
+    const isRemote = (address: string): boolean => links.has(subnetOf(address, desired))
     if (routed === undefined || touched === undefined) {
-      const far = [...wanted.encrypted].filter(isFar)
-      requests.push(...(await this.#routeRequests(ground, far)))
-      this.#routed = new Set(far)
+      const remote = [...desired.encrypted].filter(isRemote)
+      requests.push(...(await this.#routeRequests(context, remote)))
+      this.#routed = new Set(remote)
     } else {
       for (const address of touched.get(ENCRYPTED) ?? []) {
-        const isWanted = wanted.encrypted.has(address) && isFar(address)
-        if (isWanted === routed.has(address)) continue
-        requests.push(...routesTo(ground, address).map(isWanted ? setRoute : deleteRoute))
-        if (isWanted) routed.add(address)
+        const isDesired = desired.encrypted.has(address) && isRemote(address)
+        if (isDesired === routed.has(address)) continue
+        requests.push(...routesTo(context, address).map(isDesired ? setRoute : deleteRoute))
+        if (isDesired) routed.add(address)
         else routed.delete(address)
       }
       this.#routed = routed
@@ -101,64 +107,75 @@ export class EncryptedTasks {
     return outcome
   }
 
-  async #routeRequests(ground: Ground, far: readonly string[]): Promise<NetlinkRequest[]> {
-    const have: Route[] = []
-    for (const family of familiesOf(ground.wanted)) {
+  async #routeRequests(
+    context: RouteContext,
+    remote: readonly string[],
+  ): Promise<NetlinkRequest[]> {
+    const current: Route[] = []
+    for (const family of familiesOf(context.desired)) {
       const filter = { family, protocol: ROUTE_PROTOCOL, table: TABLE_MAIN }
       const routes = await listRoutes(this.#socket, filter)
-      have.push(
-        ...routes.filter((one) => isEncryptedRoute(ground.devices, one) && isHostRoute(one)),
+      current.push(
+        ...routes.filter((route) => isEncryptedRoute(context.devices, route) && isHostRoute(route)),
       )
     }
-    const want = far.flatMap((address) => routesTo(ground, address))
-    const { missing, surplus } = difference(have, want, { have: routeKey, want: routeKey })
+    const expected = remote.flatMap((address) => routesTo(context, address))
+    const { missing, surplus } = difference(current, expected, {
+      current: routeKey,
+      expected: routeKey,
+    })
     return [...surplus.map(deleteRoute), ...missing.map(setRoute)]
   }
 
-  async #ruleRequests(wanted: WantedPlane, own: readonly string[]): Promise<NetlinkRequest[]> {
-    const { bridge: inDevice } = kernelNames(wanted.nodeId)
-    const table = encryptedTable(wanted)
-    const have: Rule[] = []
-    const want: Rule[] = []
-    for (const family of familiesOf(wanted)) {
+  async #ruleRequests(desired: DesiredPlane, own: readonly string[]): Promise<NetlinkRequest[]> {
+    const { bridge: inDevice } = kernelNames(desired.nodeId)
+    const table = encryptedTable(desired)
+    const current: Rule[] = []
+    const expected: Rule[] = []
+    for (const family of familiesOf(desired)) {
       const rules = await listPlaneRules(this.#socket, family, [inDevice])
-      have.push(...rules.filter(({ source }) => source !== undefined))
-      const about = { family, table, priority: PRIORITY, inDevice, protocol: ROUTE_PROTOCOL }
-      want.push(...own.map((address) => ({ ...about, source: only(wanted, family, address) })))
+      current.push(...rules.filter(({ source }) => source !== undefined))
+      const common = { family, table, priority: PRIORITY, inDevice, protocol: ROUTE_PROTOCOL }
+      expected.push(
+        ...own.map((address) => ({ ...common, source: hostPrefix(desired, family, address) })),
+      )
     }
-    const { missing, surplus } = difference(have, want, { have: ruleText, want: ruleText })
+    const { missing, surplus } = difference(current, expected, {
+      current: ruleKey,
+      expected: ruleKey,
+    })
     return [...surplus.map(deleteRule), ...missing.map(newRule)]
   }
 }
 
-function ruleText({ source, table }: Rule): string {
+function ruleKey({ source, table }: Rule): string {
   return `${source} ${table}`
 }
 
-/** The subnet of the node that has the address: all nodes' are of one size. */
-function subnetOf(address: string, { subnet }: WantedPlane): string {
+/** Returns the node subnet that contains the address. All node subnets are the same size. */
+function subnetOf(address: string, { subnet }: DesiredPlane): string {
   return rangeText(ipv4Range(`${address}/${subnet.split('/')[1] ?? ''}`))
 }
 
-function routesTo({ wanted, links }: Ground, address: string): Route[] {
-  const subnet = subnetOf(address, wanted)
+function routesTo({ desired, links }: RouteContext, address: string): Route[] {
+  const subnet = subnetOf(address, desired)
   const link = links.get(subnet)
   if (link === undefined) return []
   const [base = ''] = subnet.split('/')
-  return familiesOf(wanted).map((family) => ({
+  return familiesOf(desired).map((family) => ({
     type: 'unicast',
-    destination: only(wanted, family, address),
+    destination: hostPrefix(desired, family, address),
     link,
-    gateway: encryptedHop(wanted, family, base),
+    gateway: encryptedHop(desired, family, base),
     onlink: true,
-    source: addressOf(wanted, family, wanted.gateway),
+    source: addressInFamily(desired, family, desired.gateway),
     table: TABLE_MAIN,
     protocol: ROUTE_PROTOCOL,
     ...(family === 'ipv6' ? { metric: 1024 } : {}),
   }))
 }
 
-/** The range that has this address alone. */
-function only(wanted: WantedPlane, family: PlaneFamily, address: string): string {
-  return `${addressOf(wanted, family, address)}/${ADDRESS_BITS[family]}`
+/** Returns the prefix that contains only this address. */
+function hostPrefix(desired: DesiredPlane, family: PlaneFamily, address: string): string {
+  return `${addressInFamily(desired, family, address)}/${ADDRESS_BITS[family]}`
 }

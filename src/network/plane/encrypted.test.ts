@@ -1,6 +1,7 @@
 /**
- * Encrypted networks on this machine's kernel: what crosses the switch between the nodes is counted
- * there. What the mesh carries crosses it nowhere here, so of such networks it sees nothing at all.
+ * Tests encrypted networks against this machine's kernel by counting the packets that cross the
+ * switch between the nodes. Mesh traffic bypasses the switch in this setup, so it must see no
+ * packets from encrypted networks.
  */
 import { basename, dirname } from 'node:path'
 import { at } from '../../base/assert.ts'
@@ -9,11 +10,11 @@ import { ipv6Of } from '../../store/ipv6.ts'
 import { kernelNames } from '../../host/kernel-names.ts'
 import { CLIENT_ADDRESS, Overlay } from './testing/overlay.ts'
 
-/** More than waits anywhere on the way. */
+/** Larger than any buffer along the path. */
 const LARGE_BYTES = 20_000_000
 
 kernelTest(
-  'tasks on encrypted networks reach other nodes by the mesh alone',
+  'tasks on encrypted networks reach other nodes only through the mesh',
   async (t, sandbox) => {
     await using overlay = await Overlay.create(sandbox, 2)
     const [n1, n2] = [at(overlay.nodes, 0), at(overlay.nodes, 1)]
@@ -40,20 +41,24 @@ N`)
       return Number(/packets (\d+)/.exec(text)?.[1])
     }
     t.is(await overlay.askBeside(o1.netns, o2.address), `o2 ${o1.address}`)
-    t.true(crossed() > 0, 'the plain overlay is seen')
+    t.true(crossed() > 0, 'unencrypted overlay traffic crosses the switch')
 
     const prefix = overlay.wanted(n1).ipv6Prefix ?? ''
-    const six = (address: string): string => ipv6Of(prefix, address)
+    const toIpv6 = (address: string): string => ipv6Of(prefix, address)
     t.is(await overlay.askBeside(s1.netns, s2.address), `s2 ${s1.address}`)
     t.is(await overlay.askBeside(s2.netns, s1.address), `s1 ${s2.address}`)
-    t.is(await overlay.askBeside(s1.netns, six(s2.address)), `s2 ${six(s1.address)}`)
+    t.is(await overlay.askBeside(s1.netns, toIpv6(s2.address)), `s2 ${toIpv6(s1.address)}`)
     t.is(
       await overlay.askBeside(o1.netns, m2.address),
       `m2 ${o1.address}`,
-      'from a plain network, too',
+      'an unencrypted network reaches the task too',
     )
     t.is(await overlay.askBeside(m2.netns, o1.address), `o1 ${m2.address}`)
-    t.is(await overlay.askBeside(n1.netns, s2.address), 's2 10.32.1.1', 'from the node itself')
+    t.is(
+      await overlay.askBeside(n1.netns, s2.address),
+      's2 10.32.1.1',
+      'the node itself reaches the task',
+    )
     t.is(await overlay.askBeside(o1.netns, s2.address), 'refused')
     t.is(crossed(), 0)
 
@@ -77,7 +82,7 @@ N`)
   },
 )
 
-kernelTest('nothing of an encrypted network goes, or comes, in clear text', async (t, sandbox) => {
+kernelTest('an encrypted network never sends or accepts clear text', async (t, sandbox) => {
   await using overlay = await Overlay.create(sandbox, 2)
   const [n1, n2] = [at(overlay.nodes, 0), at(overlay.nodes, 1)]
   overlay.network('safe', '10.96.0.0/24', { Options: { encrypted: 'true' } })
@@ -94,7 +99,7 @@ kernelTest('nothing of an encrypted network goes, or comes, in clear text', asyn
   const sent = (): string =>
     /packets (\d+)/.exec(overlay.run(n1.netns, 'nft list table ip seen'))?.[1] ?? ''
 
-  // As if nobody had told this node of the way to the other task.
+  // Simulate a node that has not learned the route to the other task yet.
   overlay.run(
     n1.netns,
     `ip route del ${s2.address}; ip rule del from ${s1.address}
@@ -102,7 +107,7 @@ kernelTest('nothing of an encrypted network goes, or comes, in clear text', asyn
   )
   t.is(await overlay.askBeside(s1.netns, s2.address), 'lost')
   t.is(sent(), '0')
-  // As a node would that knows nothing of encrypted networks.
+  // Simulate a node that does not support encrypted networks.
   overlay.run(n1.netns, `nft flush chain ip ${table} tunnel`)
   t.is(await overlay.askBeside(s1.netns, s2.address), 'lost')
   t.not(sent(), '0')
@@ -113,7 +118,7 @@ kernelTest('nothing of an encrypted network goes, or comes, in clear text', asyn
   t.is(
     await overlay.askBeside(s1.netns, s2.address),
     `s2 ${s1.address}`,
-    'what somebody changed is mended',
+    'external changes are repaired',
   )
   t.deepEqual(await n1.plane.remove(), [])
   t.is(overlay.run(n1.netns, 'ip -o link | grep -cE ": (ske|sv)" || true'), '0\n')

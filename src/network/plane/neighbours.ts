@@ -1,4 +1,4 @@
-/** Neighbours and forwarding entries of the plane's devices, which learn nothing themselves. */
+/** Neighbour and forwarding entries for the plane's devices, which do not learn any themselves. */
 import type { NetlinkRequest } from '../netlink/message-writer.ts'
 import {
   decodeForwardingEntry,
@@ -13,62 +13,65 @@ import {
 import type { ForwardingEntry, Neighbour } from '../netlink/rtnetlink/neighbour.ts'
 import type { NetlinkSocket } from '../netlink/socket.ts'
 import { difference } from './difference.ts'
-import { addressOf, familiesOf } from './families.ts'
-import type { PlanePeer, WantedPlane } from './desired-plane.ts'
+import { addressInFamily, familiesOf } from './families.ts'
+import type { PlanePeer, DesiredPlane } from './desired-plane.ts'
 
-/** Requests that give a device these permanent neighbours and no others. */
+/** Returns the requests that leave a device with exactly these permanent neighbours. */
 export async function neighbourRequests(
   socket: NetlinkSocket,
-  wanted: WantedPlane,
-  place: {
+  desired: DesiredPlane,
+  options: {
     readonly link: number
     readonly neighbours: readonly Omit<Neighbour, 'link'>[]
-    /** How their addresses are written in a family. */
-    readonly textIn?: typeof addressOf
+    /** Converts a neighbour's address to the given family. */
+    readonly formatAddress?: typeof addressInFamily
   },
 ): Promise<NetlinkRequest[]> {
-  const { link, neighbours, textIn = addressOf } = place
-  const have = (await socket.dump(dumpNeighbours(link)))
+  const { link, neighbours, formatAddress = addressInFamily } = options
+  const current = (await socket.dump(dumpNeighbours(link)))
     .map(decodeNeighbour)
-    .filter((one) => one !== undefined)
-    .filter((one) => one.link === link && one.isPermanent)
-  const want = familiesOf(wanted).flatMap((family) =>
+    .filter((entry) => entry !== undefined)
+    .filter((entry) => entry.link === link && entry.isPermanent)
+  const expected = familiesOf(desired).flatMap((family) =>
     neighbours.map(({ address, macAddress }): Neighbour => {
-      return { link, address: textIn(wanted, family, address), macAddress }
+      return { link, address: formatAddress(desired, family, address), macAddress }
     }),
   )
-  const { missing, surplus } = difference(have, want, { have: neighbourText, want: neighbourText })
+  const { missing, surplus } = difference(current, expected, {
+    current: neighbourKey,
+    expected: neighbourKey,
+  })
   return [...surplus.map(deleteNeighbour), ...missing.map(setNeighbour)]
 }
 
-/** Requests that tell a VXLAN device where each peer's tunnel ends. */
+/** Returns the requests that set each peer's tunnel endpoint on a VXLAN device. */
 export async function forwardingRequests(
   socket: NetlinkSocket,
-  wanted: WantedPlane,
+  desired: DesiredPlane,
   link: number,
-  endAt: (peer: PlanePeer) => string | undefined,
+  endpointOf: (peer: PlanePeer) => string | undefined,
 ): Promise<NetlinkRequest[]> {
-  const have = (await socket.dump(dumpForwardingEntries(link)))
+  const current = (await socket.dump(dumpForwardingEntries(link)))
     .map(decodeForwardingEntry)
-    .filter((one) => one.link === link)
+    .filter((entry) => entry.link === link)
     .flatMap(({ macAddress, destination }): ForwardingEntry[] =>
       destination === undefined ? [] : [{ link, macAddress, destination }],
     )
-  const want = wanted.peers.flatMap((peer): ForwardingEntry[] => {
-    const destination = endAt(peer)
+  const expected = desired.peers.flatMap((peer): ForwardingEntry[] => {
+    const destination = endpointOf(peer)
     return destination === undefined ? [] : [{ link, macAddress: peer.macAddress, destination }]
   })
-  const { missing, surplus } = difference(have, want, {
-    have: forwardingText,
-    want: forwardingText,
+  const { missing, surplus } = difference(current, expected, {
+    current: forwardingKey,
+    expected: forwardingKey,
   })
   return [...surplus.map(deleteForwardingEntry), ...missing.map(setForwardingEntry)]
 }
 
-function neighbourText(one: Neighbour): string {
-  return `${one.address} ${one.macAddress}`
+function neighbourKey(entry: Neighbour): string {
+  return `${entry.address} ${entry.macAddress}`
 }
 
-function forwardingText(one: ForwardingEntry): string {
-  return `${one.macAddress} ${one.destination}`
+function forwardingKey(entry: ForwardingEntry): string {
+  return `${entry.macAddress} ${entry.destination}`
 }

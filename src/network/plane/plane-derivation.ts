@@ -14,12 +14,12 @@ import { SeenTasks } from '../own-tasks.ts'
 import type { TimeSlices } from '../time-slices.ts'
 import {
   ENCRYPTED,
-  asPlaced,
+  toPlacedTask,
   hasIpv6,
   isPlaced,
-  networksOf,
+  networksById,
   ownPlaneTasks,
-  planeBase,
+  buildPlaneBase,
   serviceMemberships,
   taskMemberships,
 } from './desired-plane.ts'
@@ -30,21 +30,21 @@ import type {
   PlacedTask,
   PlaneBase,
   PlaneNetwork,
-  PlaneScene,
+  PlaneInputs,
   PlaneTask,
-  WantedPlane,
+  DesiredPlane,
 } from './desired-plane.ts'
 
 /** The addresses that joined or left each network, keyed by network ID. */
 export type TouchedMembers = ReadonlyMap<string, ReadonlySet<string>>
 
 interface DerivedPlane {
-  readonly desired: WantedPlane
+  readonly desired: DesiredPlane
   /** The members that may have changed since the previous derivation. */
   readonly touched: TouchedMembers
 }
 
-interface PlaneSources extends Omit<PlaneScene, 'own'> {
+interface PlaneSources extends Omit<PlaneInputs, 'own'> {
   readonly slices: Pick<TimeSlices, 'maybeYield'>
   /** Defaults to this node's tasks in the store. */
   readonly ownTasks?: (() => readonly Task[]) | undefined
@@ -104,7 +104,7 @@ export class PlaneDerivation {
 
   /** Returns the current desired plane, or undefined until the node has a subnet. */
   async derive(): Promise<DerivedPlane | undefined> {
-    this.#base ??= planeBase(this.#sources)
+    this.#base ??= buildPlaneBase(this.#sources)
     const base = this.#base
     if (base === undefined) {
       this.#clearDirty()
@@ -147,7 +147,7 @@ export class PlaneDerivation {
   #markAllDirty(): void {
     const { store } = this.#sources
     this.#isAllDirty = false
-    this.#networks = networksOf(store)
+    this.#networks = networksById(store)
     for (const key of this.#memberships.keys()) {
       const [table, id = ''] = key.split(' ')
       ;(table === 'tasks' ? this.#dirtyTasks : this.#dirtyServices).add(id)
@@ -189,7 +189,7 @@ export class PlaneDerivation {
     const placed = this.#own.all.filter((task) => isPlaced(task) && task.nodeId === nodeId)
     const attached = store
       .find('attachments', 'nodeId', nodeId)
-      .flatMap((attachment) => asPlaced(attachment, this.#networks) ?? [])
+      .flatMap((attachment) => toPlacedTask(attachment, this.#networks) ?? [])
     const tasks = ownPlaneTasks([...placed, ...attached], base, this.#networks)
     if (!isDeepStrictEqual(tasks, this.#tasks)) this.#tasks = tasks
   }
@@ -207,7 +207,7 @@ export class PlaneDerivation {
     const task = this.#task(id)
     if (task !== undefined) return isPlaced(task) ? task : undefined
     const attachment = this.#sources.store.get('attachments', id)
-    return attachment && asPlaced(attachment, this.#networks)
+    return attachment && toPlacedTask(attachment, this.#networks)
   }
 
   #membershipsOf(task: PlacedTask | undefined): readonly Membership[] {

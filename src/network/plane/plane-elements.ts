@@ -9,7 +9,7 @@ import type { SetElement, SetType } from '../nft/set-element.ts'
 import { ipv6Of } from '../../store/ipv6.ts'
 import { ipv4Text, mergedRanges } from '../../base/ipv4.ts'
 import { ENCRYPTED, encryptedMark } from './desired-plane.ts'
-import type { PlaneNetwork, PlaneTask, WantedPlane } from './desired-plane.ts'
+import type { PlaneNetwork, PlaneTask, DesiredPlane } from './desired-plane.ts'
 
 export type PlaneFamily = 'ipv4' | 'ipv6'
 
@@ -57,7 +57,7 @@ type SmallSet = Exclude<SetName, LargeSet>
 type PlaneElements = Readonly<Record<SmallSet, readonly SetElement[]>>
 
 /** Returns the desired elements of all sets except the large ones. */
-export function planeElements(desired: WantedPlane, family: PlaneFamily): PlaneElements {
+export function planeElements(desired: DesiredPlane, family: PlaneFamily): PlaneElements {
   const { tasks } = desired
   const address = addressConverter(desired, family)
   const ranges = (texts: readonly string[]): SetElement[] =>
@@ -92,7 +92,7 @@ export function planeElements(desired: WantedPlane, family: PlaneFamily): PlaneE
  * Returns the peers' addresses in one family, deduplicated because two hosts may have the same
  * private address.
  */
-function peerAddresses({ peers }: WantedPlane, family: PlaneFamily): readonly string[] {
+function peerAddresses({ peers }: DesiredPlane, family: PlaneFamily): readonly string[] {
   const all = peers.flatMap(({ addresses }) => addresses)
   return [...new Set(all)].filter((entry) => isIPv6(entry) === (family === 'ipv6'))
 }
@@ -125,7 +125,7 @@ interface Reach {
   readonly networks: readonly PlaneNetwork[]
 }
 
-function listReaches({ tasks, networks }: WantedPlane, family: PlaneFamily): Reach[] {
+function listReaches({ tasks, networks }: DesiredPlane, family: PlaneFamily): Reach[] {
   const byId = new Map(networks.map((network) => [network.id, network]))
   const byKey = new Map(tasks.map((task) => [profileKey(task), task.networkIds]))
   return [...assignProfiles(tasks)].map(([key, profile]) => ({
@@ -141,7 +141,7 @@ function listReaches({ tasks, networks }: WantedPlane, family: PlaneFamily): Rea
  * Returns a key for everything that the `members` set depends on, other than the members
  * themselves.
  */
-export function reachKey(desired: WantedPlane, family: PlaneFamily): string {
+export function reachKey(desired: DesiredPlane, family: PlaneFamily): string {
   const reaches = listReaches(desired, family)
   return reaches
     .map(({ profile, networks }) => [profile, ...networks.map(({ id }) => id)].join(' '))
@@ -153,7 +153,7 @@ export function reachKey(desired: WantedPlane, family: PlaneFamily): string {
  *
  * @yields each element once
  */
-export function* memberElements(desired: WantedPlane, family: PlaneFamily): Generator<SetElement> {
+export function* memberElements(desired: DesiredPlane, family: PlaneFamily): Generator<SetElement> {
   const address = addressConverter(desired, family)
   for (const { profile, networks } of listReaches(desired, family)) {
     const [first, ...others] = networks
@@ -174,7 +174,7 @@ export function* memberElements(desired: WantedPlane, family: PlaneFamily): Gene
  * @yields each element once
  */
 export function* encryptedElements(
-  desired: WantedPlane,
+  desired: DesiredPlane,
   family: PlaneFamily,
 ): Generator<SetElement> {
   const address = addressConverter(desired, family)
@@ -183,7 +183,7 @@ export function* encryptedElements(
 
 /** Returns the elements of the large sets to add or remove for the `touched` addresses. */
 export function touchedElements(
-  desired: WantedPlane,
+  desired: DesiredPlane,
   family: PlaneFamily,
   touched: ReadonlyMap<string, ReadonlySet<string>>,
 ): TouchedElement<LargeSet>[] {
@@ -206,7 +206,7 @@ export function touchedElements(
 
 /** Returns a function that converts a plane address to the given family. */
 function addressConverter(
-  { ipv6Prefix }: WantedPlane,
+  { ipv6Prefix }: DesiredPlane,
   family: PlaneFamily,
 ): (ipv4: string) => string {
   if (family === 'ipv4' || ipv6Prefix === undefined) return (ipv4) => ipv4

@@ -14,14 +14,14 @@ import { TimeSlices } from '../time-slices.ts'
 import { PlaneDerivation } from './plane-derivation.ts'
 import type { TouchedMembers } from './plane-derivation.ts'
 import type { PlaneReport } from './plane.ts'
-import type { WantedPlane } from './desired-plane.ts'
+import type { DesiredPlane } from './desired-plane.ts'
 
 /** Interval between full comparisons with the kernel. */
 export const PLANE_VERIFY_MS = 60_000
 
 /** The part of `Plane` that the reconciler uses. */
 export interface AppliedPlane {
-  apply(desired: WantedPlane, touched?: TouchedMembers): Promise<PlaneReport>
+  apply(desired: DesiredPlane, touched?: TouchedMembers): Promise<PlaneReport>
   forget(): void
 }
 
@@ -57,7 +57,7 @@ export class PlaneReconciler {
   readonly #follower: StoreFollower
   #verifyTimer: Timer | undefined
   #faults: readonly string[] = []
-  #desired: WantedPlane | undefined
+  #desired: DesiredPlane | undefined
 
   constructor(components: PlaneComponents, { nodeId }: { readonly nodeId: string }) {
     this.#components = components
@@ -87,7 +87,7 @@ export class PlaneReconciler {
   }
 
   /** The most recently applied state; undefined until this node has a subnet. */
-  get desired(): WantedPlane | undefined {
+  get desired(): DesiredPlane | undefined {
     return this.#desired
   }
 

@@ -278,12 +278,12 @@ kernelTest(
 
 kernelTest('probing finds the capabilities of this host', async (t, sandbox) => {
   const found = await probeCapabilities({ type: 'loaded', native: sandbox.native })
-  t.true(found.nftables.isThere, found.nftables.text)
-  t.true(found.vxlan.isThere, found.vxlan.text)
-  t.is(chooseDriver(found).driver, found.ipvs.isThere ? 'ipvs' : 'nftables')
+  t.true(found.nftables.isAvailable, found.nftables.text)
+  t.true(found.vxlan.isAvailable, found.vxlan.text)
+  t.is(chooseDriver(found).driver, found.ipvs.isAvailable ? 'ipvs' : 'nftables')
   const absent = await probeCapabilities({ type: 'absent', reason: 'not built' })
   t.deepEqual(chooseDriver(absent), { driver: 'userspace', reason: 'not built' })
-  const ipvs = { isThere: true, text: 'the kernel has IPVS' }
+  const ipvs = { isAvailable: true, text: 'the kernel has IPVS' }
   t.deepEqual(chooseDriver({ ...found, ipvs }), { driver: 'ipvs', reason: ipvs.text })
   const byOption = { reason: 'set by a daemon option' }
   t.deepEqual(chooseDriver({ ...found, ipvs }, 'nftables'), { driver: 'nftables', ...byOption })

@@ -22,7 +22,7 @@ import { KernelTunnels } from '../wireguard/kernel-tunnels.ts'
 import type { Tunnels } from '../wireguard/kernel-tunnels.ts'
 import { portOf } from '../wireguard/layout.ts'
 import { ensurePorts, isolationFaults, restoreBridgeFilter } from './bridge-ports.ts'
-import { conflictsOf, withoutRanges } from './conflicts.ts'
+import { findConflicts, withoutRanges } from './conflicts.ts'
 import type { Conflict } from './conflicts.ts'
 import {
   ensureAddresses,
@@ -34,7 +34,7 @@ import {
 } from './devices.ts'
 import type { PlaneDevices } from './devices.ts'
 import { EncryptedTasks } from './encrypted-tasks.ts'
-import { familiesOf, rangeOf } from './families.ts'
+import { familiesOf, rangeInFamily } from './families.ts'
 import { Firewall } from './firewall/firewall.ts'
 import { hostFirewallFaults } from './firewall/host-firewall.ts'
 import { kernelNames } from '../../host/kernel-names.ts'
@@ -45,7 +45,7 @@ import { ensurePeers, ensureTaskNeighbours, ensureVirtualRanges, removeRoutes } 
 import { ensureSettings } from './settings.ts'
 import { ensureSubnetRules } from './firewall/subnet-rules.ts'
 import { ensureTunnelEnd } from './tunnel-end.ts'
-import type { PlaneTask, WantedPlane } from './desired-plane.ts'
+import type { PlaneTask, DesiredPlane } from './desired-plane.ts'
 import { StepRunner } from './step-runner.ts'
 
 interface PlaneOptions {
@@ -98,7 +98,7 @@ export class Plane implements AsyncDisposable {
   /** The devices, settings and routes that were last applied; undefined if they must be checked. */
   #applied:
     | {
-        readonly requested: WantedPlane
+        readonly requested: DesiredPlane
         readonly devices: PlaneDevices
         readonly host: HostFindings
       }
@@ -165,7 +165,7 @@ export class Plane implements AsyncDisposable {
    * Applies `desired`. Kernel errors are returned in the report and never cause a rejection. If
    * given, `touched` must list every network member that was added or removed since the last call.
    */
-  apply(desired: WantedPlane, touched?: TouchedMembers): Promise<PlaneReport> {
+  apply(desired: DesiredPlane, touched?: TouchedMembers): Promise<PlaneReport> {
     return this.#queue.run(() => this.#apply(desired, touched))
   }
 
@@ -191,7 +191,7 @@ export class Plane implements AsyncDisposable {
     await Promise.all([this.#route, this.#netfilter].map((socket) => socket[Symbol.asyncDispose]()))
   }
 
-  async #apply(requested: WantedPlane, touched?: TouchedMembers): Promise<PlaneReport> {
+  async #apply(requested: DesiredPlane, touched?: TouchedMembers): Promise<PlaneReport> {
     const steps = new StepRunner()
     const applied = this.#applied
     const known =
@@ -217,7 +217,7 @@ export class Plane implements AsyncDisposable {
   /** Applies the state that builds on the base and changes with tasks and services. */
   async #ensureMembers(
     update: {
-      readonly desired: WantedPlane
+      readonly desired: DesiredPlane
       readonly touched: TouchedMembers | undefined
       readonly devices: PlaneDevices
       readonly isBaseNew: boolean
@@ -243,11 +243,11 @@ export class Plane implements AsyncDisposable {
   }
 
   /** Looks for host configuration that interferes with the plane. */
-  async #inspectHost(desired: WantedPlane, steps: StepRunner): Promise<HostFindings> {
+  async #inspectHost(desired: DesiredPlane, steps: StepRunner): Promise<HostFindings> {
     let conflicts: readonly Conflict[] = []
     let blocked: readonly string[] = []
     await steps.run('host addresses', async () => {
-      conflicts = conflictsOf(desired, await foreignAddresses(this.#route, desired.nodeId))
+      conflicts = findConflicts(desired, await foreignAddresses(this.#route, desired.nodeId))
     })
     const { bridge } = kernelNames(this.#options.nodeId)
     const hasIpv6 = desired.ipv6Prefix !== undefined
@@ -261,7 +261,7 @@ export class Plane implements AsyncDisposable {
     return { takenRanges: conflicts.map(({ range }) => range), faults }
   }
 
-  async #ensureBase(desired: WantedPlane, steps: StepRunner): Promise<PlaneDevices | undefined> {
+  async #ensureBase(desired: DesiredPlane, steps: StepRunner): Promise<PlaneDevices | undefined> {
     let devices: PlaneDevices | undefined
     await steps.run('devices', async () => {
       devices = await ensureDevices(this.#route, desired)
@@ -295,7 +295,7 @@ export class Plane implements AsyncDisposable {
 
   /** Sets up the encrypting device. Returns undefined if it is not needed or cannot be created. */
   async #ensureEncrypted(
-    desired: WantedPlane,
+    desired: DesiredPlane,
     { mtu }: PlaneDevices,
     steps: StepRunner,
   ): Promise<PlaneDevices['encrypted']> {
@@ -313,7 +313,7 @@ export class Plane implements AsyncDisposable {
     this.#encrypts = await steps.run('encrypted networks', async () => {
       carrier.follow(desired)
       const open = (name: string): Promise<void> => carrier.open(name)
-      const ensured = await ensureEncrypted(this.#route, { wanted: desired, mtu }, open)
+      const ensured = await ensureEncrypted(this.#route, { desired, mtu }, open)
       link = ensured.link
       steps.changes += ensured.changes
     })
@@ -321,7 +321,7 @@ export class Plane implements AsyncDisposable {
   }
 
   async #ensureWireguard(
-    desired: WantedPlane,
+    desired: DesiredPlane,
     { mtu }: PlaneDevices,
   ): Promise<Tunnels | undefined> {
     const steps = new StepRunner()
@@ -352,7 +352,7 @@ export class Plane implements AsyncDisposable {
   }
 
   async #ensureTasks(
-    desired: WantedPlane,
+    desired: DesiredPlane,
     devices: PlaneDevices,
     steps: StepRunner,
   ): Promise<void> {
@@ -367,7 +367,7 @@ export class Plane implements AsyncDisposable {
 
   /** Applies the firewalls and returns whether the cluster's addresses are protected. */
   async #ensureFirewalls(
-    desired: WantedPlane,
+    desired: DesiredPlane,
     touched: TouchedMembers | undefined,
     steps: StepRunner,
   ): Promise<boolean> {
@@ -413,14 +413,14 @@ export class Plane implements AsyncDisposable {
 }
 
 /** Returns the subnets of this node and its peers, in each family. */
-function routedSubnets(desired: WantedPlane): string[] {
+function routedSubnets(desired: DesiredPlane): string[] {
   return familiesOf(desired).flatMap((family) => {
-    return [desired, ...desired.peers].map(({ subnet }) => rangeOf(desired, family, subnet))
+    return [desired, ...desired.peers].map(({ subnet }) => rangeInFamily(desired, family, subnet))
   })
 }
 
 /** Whether all inputs to the devices, settings and routes are equal. Tasks are not compared. */
-function isSameBase(a: WantedPlane, b: WantedPlane): boolean {
+function isSameBase(a: DesiredPlane, b: DesiredPlane): boolean {
   return (
     a.subnet === b.subnet &&
     a.encrypts === b.encrypts &&

@@ -28,13 +28,13 @@ import type { NetlinkSocket } from '../netlink/socket.ts'
 import { endOf } from '../wireguard/layout.ts'
 import type { PlaneDevices } from './devices.ts'
 import { difference } from './difference.ts'
-import { addressOf, encryptedHop, familiesOf, rangeOf } from './families.ts'
+import { addressInFamily, encryptedHop, familiesOf, rangeInFamily } from './families.ts'
 import { forwardingRequests, neighbourRequests } from './neighbours.ts'
 import { kernelNames } from '../../host/kernel-names.ts'
 import type { PlaneFamily } from './plane-elements.ts'
 import { ipv4Number } from '../../base/ipv4.ts'
 import { encryptedMark } from './desired-plane.ts'
-import type { PlanePeer, WantedPlane } from './desired-plane.ts'
+import type { PlanePeer, DesiredPlane } from './desired-plane.ts'
 
 /** The kernel protocol number that identifies our routes and rules: ASCII `S`. */
 export const ROUTE_PROTOCOL = 83
@@ -60,7 +60,7 @@ export interface RouteChanges {
 }
 
 /** Returns the routing table that local tasks on encrypted networks use to reach other nodes. */
-export function encryptedTable(desired: Pick<WantedPlane, 'tunnelAddress'>): number {
+export function encryptedTable(desired: Pick<DesiredPlane, 'tunnelAddress'>): number {
   return encryptedMark({ mark: ipv4Number(desired.tunnelAddress) })
 }
 
@@ -80,7 +80,7 @@ export function isEncryptedRoute({ encrypted, wireguard }: RouteDevices, { link 
 /** Updates the neighbours, forwarding entries, routes and rules for all peers. */
 export async function ensurePeers(
   socket: NetlinkSocket,
-  desired: WantedPlane,
+  desired: DesiredPlane,
   devices: RouteDevices,
 ): Promise<RouteChanges> {
   const requests: NetlinkRequest[] = []
@@ -89,12 +89,12 @@ export async function ensurePeers(
     return { address: peer.tunnelAddress, macAddress: peer.macAddress }
   })
   for (const [device, formatAddress, endpointOf] of [
-    [vxlan, addressOf, (peer: PlanePeer) => peer.underlayAddress],
+    [vxlan, addressInFamily, (peer: PlanePeer) => peer.underlayAddress],
     [encrypted, encryptedHop, undefined],
     [wireguard?.inner, encryptedHop, endOf],
   ] as const) {
     if (device === undefined) continue
-    const options = { link: device.index, neighbours, textIn: formatAddress }
+    const options = { link: device.index, neighbours, formatAddress }
     requests.push(...(await neighbourRequests(socket, desired, options)))
     if (endpointOf === undefined) continue
     requests.push(...(await forwardingRequests(socket, desired, device.index, endpointOf)))
@@ -113,7 +113,7 @@ export async function ensurePeers(
  */
 export async function ensureTaskNeighbours(
   socket: NetlinkSocket,
-  desired: WantedPlane,
+  desired: DesiredPlane,
   bridge: { readonly index: number },
 ): Promise<RouteChanges> {
   const neighbours = desired.tasks.map(({ address, macAddress }) => ({ address, macAddress }))
@@ -127,14 +127,14 @@ export async function ensureTaskNeighbours(
  */
 export async function ensureVirtualRanges(
   socket: NetlinkSocket,
-  desired: WantedPlane,
+  desired: DesiredPlane,
 ): Promise<RouteChanges> {
   const requests: NetlinkRequest[] = []
   for (const family of familiesOf(desired)) {
-    const source = addressOf(desired, family, desired.gateway)
+    const source = addressInFamily(desired, family, desired.gateway)
     const expected = desired.virtualRanges.map((range): Route => ({
       type: 'local',
-      destination: rangeOf(desired, family, range),
+      destination: rangeInFamily(desired, family, range),
       link: LOOPBACK_LINK,
       source,
       table: TABLE_LOCAL,
@@ -142,7 +142,10 @@ export async function ensureVirtualRanges(
       ...(family === 'ipv6' ? { metric: IPV6_METRIC } : {}),
     }))
     const current = await localRoutes(socket, family, source)
-    const { missing, surplus } = difference(current, expected, { have: routeKey, want: routeKey })
+    const { missing, surplus } = difference(current, expected, {
+      current: routeKey,
+      expected: routeKey,
+    })
     requests.push(...surplus.map(deleteRoute), ...missing.map(setRoute))
   }
   return send(socket, requests)
@@ -180,7 +183,7 @@ interface FamilyDevices {
 
 async function routeRequests(
   socket: NetlinkSocket,
-  desired: WantedPlane,
+  desired: DesiredPlane,
   { family, devices }: FamilyDevices,
 ): Promise<NetlinkRequest[]> {
   const { bridge, vxlan } = devices
@@ -192,31 +195,34 @@ async function routeRequests(
     (route) => route.type === 'unicast' && isOurs(route),
   )
   const expected = desiredRoutes(desired, { family, devices })
-  const { missing, surplus } = difference(current, expected, { have: routeKey, want: routeKey })
+  const { missing, surplus } = difference(current, expected, {
+    current: routeKey,
+    expected: routeKey,
+  })
   return [...surplus.map(deleteRoute), ...missing.map(setRoute)]
 }
 
-function desiredRoutes(desired: WantedPlane, { family, devices }: FamilyDevices): Route[] {
+function desiredRoutes(desired: DesiredPlane, { family, devices }: FamilyDevices): Route[] {
   const shared = {
     type: 'unicast',
     protocol: ROUTE_PROTOCOL,
     ...(family === 'ipv6' ? { metric: IPV6_METRIC } : {}),
   } as const
   const { bridge, vxlan, encrypted } = devices
-  const source = addressOf(desired, family, desired.gateway)
+  const source = addressInFamily(desired, family, desired.gateway)
   const routes: Route[] = []
   if (family === 'ipv6') {
-    const destination = rangeOf(desired, family, desired.subnet)
+    const destination = rangeInFamily(desired, family, desired.subnet)
     routes.push({ ...shared, destination, link: bridge.index, table: TABLE_MAIN })
   }
   for (const peer of desired.peers) {
-    const destination = rangeOf(desired, family, peer.subnet)
+    const destination = rangeInFamily(desired, family, peer.subnet)
     // The mesh does its own routing, whereas a tunnel route points at the relay node.
     const carried = {
       device: encryptedDevice(devices, peer),
       gateway: encryptedHop(desired, family, peer.tunnelAddress),
     }
-    const tunnel = { device: vxlan, gateway: addressOf(desired, family, peer.nextHop) }
+    const tunnel = { device: vxlan, gateway: addressInFamily(desired, family, peer.nextHop) }
     const isCarried = peer.isCarried === true && encrypted !== undefined
     for (const [{ device, gateway }, table, returnTable] of [
       [isCarried ? carried : tunnel, TABLE_MAIN, peer.mark],
@@ -246,7 +252,7 @@ export function isHostRoute({ destination }: Route): boolean {
 
 async function ruleRequests(
   socket: NetlinkSocket,
-  desired: WantedPlane,
+  desired: DesiredPlane,
   { family, devices }: FamilyDevices,
 ): Promise<NetlinkRequest[]> {
   // Replies that this node relays between two other nodes arrive on the tunnel device.
@@ -263,7 +269,10 @@ async function ruleRequests(
     ...inDevices.map((inDevice) => buildRule(peer.mark, inDevice)),
     ...(devices.encrypted === undefined ? [] : [buildRule(encryptedMark(peer), bridge)]),
   ])
-  const { missing, surplus } = difference(current, expected, { have: ruleKey, want: ruleKey })
+  const { missing, surplus } = difference(current, expected, {
+    current: ruleKey,
+    expected: ruleKey,
+  })
   return [...surplus.map(deleteRule), ...missing.map(newRule)]
 }
 

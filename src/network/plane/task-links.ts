@@ -20,7 +20,7 @@ import { setBridgeEntry } from '../netlink/rtnetlink/neighbour.ts'
 import { setAddress, setRoute } from '../netlink/rtnetlink/route.ts'
 import { NetlinkSocket } from '../netlink/socket.ts'
 import { portFlags } from './bridge-ports.ts'
-import { deleteDevice, findLink, withoutLinkLocal } from './devices.ts'
+import { deleteDevice, findLink, disableLinkLocal } from './devices.ts'
 import {
   NAMESPACE_DIRECTORY,
   taskMac,
@@ -207,14 +207,14 @@ export class TaskLinks implements AsyncDisposable {
       setBridgePort(port.index, { ...portFlags(isGuarded), learning: false }),
     )
     await this.#socket.request(setBridgeEntry(port.index, taskMac(cidr)))
-    await withoutLinkLocal(this.#socket, name)
+    await disableLinkLocal(this.#socket, name)
     await this.#socket.request(setLink(port.index, { up: true }))
   }
 
   async #createExtra(name: string, extra: ExtraLink, netnsFd: number): Promise<void> {
     const parent = await findLink(this.#socket, extra.parent)
     if (parent === undefined) {
-      const message = `device "${extra.parent}": does not exist; check the network's "parent" option`
+      const message = `device "${extra.parent}": does not exist; check the network's parent option`
       throw new SwarmError('FAILED_PRECONDITION', message)
     }
     const kind = extraKind(extra, parent.index)
@@ -232,7 +232,7 @@ async function configure(
   { device, ranges }: VethEnd,
 ): Promise<void> {
   await inside.request(setLink('lo', { up: true }))
-  await withoutLinkLocal(inside, device)
+  await disableLinkLocal(inside, device)
   await inside.request(setLink(device, { up: true, mtu: link.mtu }))
   const { index } = await requireLink(inside, device)
   const [address = ''] = link.cidr.split('/')

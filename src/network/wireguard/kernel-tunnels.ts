@@ -31,7 +31,7 @@ import type { NftPlace } from '../nft/kernel-rules.ts'
 import { OVERHEAD_BYTES, ensureDevice, removeDevices } from '../plane/devices.ts'
 import { difference } from '../plane/difference.ts'
 import { ROUTE_PROTOCOL, routeKey, listRoutes } from '../plane/routes.ts'
-import type { WantedPlane, WireguardPeers } from '../plane/desired-plane.ts'
+import type { DesiredPlane, WireguardPeers } from '../plane/desired-plane.ts'
 import { endOf, innerIdOf, portOf } from './layout.ts'
 import { wireguardRules, wireguardTable } from './rules.ts'
 
@@ -73,7 +73,7 @@ export class KernelTunnels {
    * Makes them so beside a plain overlay of this MTU. Undefined: the kernel has no WireGuard, or
    * there is no use for it. @throws NetlinkError, RUNTIME_FAILED, FAILED_PRECONDITION
    */
-  async ensure(wanted: WantedPlane, overlayMtu: number): Promise<Tunnels | undefined> {
+  async ensure(wanted: DesiredPlane, overlayMtu: number): Promise<Tunnels | undefined> {
     const mtu = overlayMtu - MORE_OVERHEAD_BYTES
     const isUseful = wanted.peers.length > 0 && mtu - OVERHEAD_BYTES.ipv4 >= MTU_MIN
     const outer = isUseful ? await this.#ensureOuter(wanted, mtu) : undefined
@@ -106,7 +106,7 @@ export class KernelTunnels {
     if (await table.isTableThere()) await table.remove()
   }
 
-  async #ensureOuter({ nodeId }: WantedPlane, mtu: number): Promise<Link | undefined> {
+  async #ensureOuter({ nodeId }: DesiredPlane, mtu: number): Promise<Link | undefined> {
     if (this.#isAbsent) return undefined
     const { wireguard: name } = kernelNames(nodeId)
     try {
@@ -124,7 +124,7 @@ export class KernelTunnels {
     about: {
       readonly ref: WireguardRef
       readonly device: WireguardDevice
-      readonly wanted: WantedPlane
+      readonly wanted: DesiredPlane
       readonly peers: WireguardPeers
     },
   ): Promise<void> {
@@ -159,7 +159,7 @@ async function keyedDevice(
 }
 
 /** Bound to the outer device: whatever routes say, its packets leave by no other. */
-async function ensureInner(route: NetlinkSocket, wanted: WantedPlane, outer: Link): Promise<Link> {
+async function ensureInner(route: NetlinkSocket, wanted: DesiredPlane, outer: Link): Promise<Link> {
   const { port, macAddress } = wanted.vxlan
   const [id, local] = [innerIdOf(wanted), endOf(wanted)]
   const { link } = await ensureDevice(route, {
@@ -173,7 +173,7 @@ async function ensureInner(route: NetlinkSocket, wanted: WantedPlane, outer: Lin
 
 /** What the wanted plane says of each peer, else what the kernel has. */
 function peersOf(
-  wanted: WantedPlane,
+  wanted: DesiredPlane,
   device: WireguardDevice,
   innerRoutes: readonly Route[],
 ): WireguardPeers {
@@ -191,12 +191,12 @@ function peersOf(
 /** This node's end, and a route to each other one. */
 async function ensureEnds(
   socket: NetlinkSocket,
-  wanted: WantedPlane,
+  wanted: DesiredPlane,
   { link, have }: { readonly link: number; readonly have: readonly Route[] },
 ): Promise<void> {
   const shared = { type: 'unicast', link, table: TABLE_MAIN, protocol: ROUTE_PROTOCOL } as const
   const want = wanted.peers.map((peer): Route => ({ ...shared, destination: `${endOf(peer)}/32` }))
-  const { missing, surplus } = difference(have, want, { have: routeKey, want: routeKey })
+  const { missing, surplus } = difference(have, want, { current: routeKey, expected: routeKey })
   const own = setAddress({ link, prefix: `${endOf(wanted)}/32` })
   for (const request of [own, ...surplus.map(deleteRoute), ...missing.map(setRoute)]) {
     await socket.request(request)

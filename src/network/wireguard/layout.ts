@@ -5,7 +5,7 @@
  * own address. So it joins the nodes' ends alone, and a second VXLAN network runs between these.
  */
 import { ipv4Number, ipv4Text } from '../../base/ipv4.ts'
-import type { WantedPlane } from '../plane/desired-plane.ts'
+import type { DesiredPlane } from '../plane/desired-plane.ts'
 
 /** 240.0.0.0/4, which is reserved and routed nowhere. */
 const ENDS = 0xf000_0000
@@ -16,11 +16,11 @@ export function endOf({ tunnelAddress }: { readonly tunnelAddress: string }): st
 }
 
 /** WireGuard's UDP port on every node. */
-export function portOf({ vxlan }: Pick<WantedPlane, 'vxlan'>): number {
+export function portOf({ vxlan }: Pick<DesiredPlane, 'vxlan'>): number {
   return vxlan.port + 1
 }
 
 /** Id of the VXLAN network inside WireGuard. */
-export function innerIdOf({ vxlan }: Pick<WantedPlane, 'vxlan'>): number {
+export function innerIdOf({ vxlan }: Pick<DesiredPlane, 'vxlan'>): number {
   return vxlan.id ^ 1
 }

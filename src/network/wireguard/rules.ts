@@ -10,7 +10,7 @@ import { kernelNames } from '../../host/kernel-names.ts'
 import { ipv6RangeOf } from '../../store/ipv6.ts'
 import { countRules, digestOf, tableScript } from '../nft/table-rules.ts'
 import type { RuledTable, TableRules } from '../nft/table-rules.ts'
-import type { PlanePeer, WantedPlane } from '../plane/desired-plane.ts'
+import type { PlanePeer, DesiredPlane } from '../plane/desired-plane.ts'
 import { endOf, innerIdOf } from './layout.ts'
 
 /** Fields of a VXLAN packet, in bits from the start of its UDP header (RFC 7348). */
@@ -23,7 +23,7 @@ export function wireguardTable(nodeId: string): RuledTable {
 }
 
 /** The rules of a plane with at least one peer, and the script that makes them. */
-export function wireguardRules(wanted: WantedPlane): TableRules & { readonly script: string } {
+export function wireguardRules(wanted: DesiredPlane): TableRules & { readonly script: string } {
   const { wireguard, inWireguard } = kernelNames(wanted.nodeId)
   const inner = `udp dport ${wanted.vxlan.port} ${NETWORK_ID} ${innerIdOf(wanted)}`
   const byPeer = (chain: string, keyOf: (peer: PlanePeer) => string): string =>
@@ -60,14 +60,14 @@ export function wireguardRules(wanted: WantedPlane): TableRules & { readonly scr
   return { ...rules, script: tableScript(rules, text) }
 }
 
-function peerChains(wanted: WantedPlane, { mark, macAddress, subnet }: PlanePeer): string {
+function peerChains(wanted: DesiredPlane, { mark, macAddress, subnet }: PlanePeer): string {
   return `  chain mac_${mark} { ${SENDER_MAC} 0x${macAddress.replaceAll(':', '')} accept; }
   chain tasks_${mark} { ${sourceRules(wanted, [subnet], 'accept')}; }
 `
 }
 
 function sourceRules(
-  { ipv6Prefix }: WantedPlane,
+  { ipv6Prefix }: DesiredPlane,
   ranges: readonly string[],
   verdict: 'accept' | 'drop',
 ): string {

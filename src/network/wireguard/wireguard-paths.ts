@@ -7,7 +7,7 @@
  * Metered links get no tunnel: its handshakes and trials would cost more than their whole budget.
  */
 import { errorText, isSwarmError } from '../../base/errors.ts'
-import type { PlanePeer, WantedPlane, WireguardPeers } from '../plane/desired-plane.ts'
+import type { PlanePeer, DesiredPlane, WireguardPeers } from '../plane/desired-plane.ts'
 import type { Echo, EchoAnswer } from '../paths/echo-socket.ts'
 import type { WayComponents } from '../paths/overlay-paths.ts'
 import { TunnelTrial } from '../paths/tunnel-trial.ts'
@@ -70,7 +70,7 @@ export class WireguardWays {
 
   /** The kernel has this plane and these tunnels. Calls must not overlap. @throws NetlinkError */
   async follow(
-    wanted: Pick<WantedPlane, 'tunnelAddress' | 'peers'>,
+    wanted: Pick<DesiredPlane, 'tunnelAddress' | 'peers'>,
     tunnels: Omit<Tunnels, 'inner'> | undefined,
   ): Promise<void> {
     if (tunnels === this.#followed) return

@@ -276,9 +276,9 @@ async function chooseFor(
   const found = await probeCapabilities(load)
   const { balancer = 'auto' } = options
   const choice = chooseDriver(found, balancer === 'auto' ? 'ipvs' : balancer)
-  const guardsPorts = found.portGuard.isThere
+  const guardsPorts = found.portGuard.isAvailable
   const { missingSchedulers } = found
-  const encrypts = choice.driver !== 'userspace' && found.encryption.isThere
+  const encrypts = choice.driver !== 'userspace' && found.encryption.isAvailable
   if (guardsPorts || choice.driver === 'userspace') {
     return { choice, guardsPorts, encrypts, missingSchedulers }
   }

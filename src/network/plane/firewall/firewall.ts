@@ -15,21 +15,21 @@ import {
   touchedElements,
 } from '../plane-elements.ts'
 import type { PlaneFamily, SetName } from '../plane-elements.ts'
-import { skeletonOf } from '../base-ruleset.ts'
-import type { WantedPlane } from '../desired-plane.ts'
+import { buildBaseRuleset } from '../base-ruleset.ts'
+import type { DesiredPlane } from '../desired-plane.ts'
 
 export class Firewall {
   readonly #family: PlaneFamily
   readonly #table: MirroredTable<SetName>
   /** The last applied state and its `reachKey`; undefined if unknown. */
-  #last: { readonly desired: WantedPlane; readonly reach: string } | undefined
+  #last: { readonly desired: DesiredPlane; readonly reach: string } | undefined
 
   constructor(
     target: NftPlace,
     options: { readonly names: KernelNames; readonly family: PlaneFamily },
   ) {
     this.#family = options.family
-    this.#table = new MirroredTable(target, skeletonOf(options.names, options.family))
+    this.#table = new MirroredTable(target, buildBaseRuleset(options.names, options.family))
   }
 
   /** Makes the next `apply` compare against the kernel. */
@@ -42,7 +42,7 @@ export class Firewall {
    * Applies the desired state and returns the number of requests needed. If given, `touched` must
    * list every member that changed since the last call. @throws NetlinkError, RUNTIME_FAILED
    */
-  async apply(desired: WantedPlane, touched?: TouchedMembers): Promise<number> {
+  async apply(desired: DesiredPlane, touched?: TouchedMembers): Promise<number> {
     const family = this.#family
     const last = this.#last
     this.#last = undefined
@@ -70,7 +70,7 @@ export class Firewall {
 }
 
 /** Whether two planes differ in nothing but their network members. */
-function isSameExceptMembers(a: WantedPlane, b: WantedPlane): boolean {
+function isSameExceptMembers(a: DesiredPlane, b: DesiredPlane): boolean {
   return (
     a.tasks === b.tasks &&
     a.peers === b.peers &&

@@ -22,7 +22,7 @@ import { MirroredTable } from '../../nft/mirrored-table.ts'
 import type { SetElement, SetType } from '../../nft/set-element.ts'
 import { setRules } from '../../nft/table-rules.ts'
 import type { SetRules } from '../../nft/table-rules.ts'
-import type { WantedPlane } from '../desired-plane.ts'
+import type { DesiredPlane } from '../desired-plane.ts'
 
 const GUARD_SETS = {
   /** Ports of tasks. */
@@ -35,7 +35,7 @@ const GUARD_SETS = {
 type GuardSet = keyof typeof GUARD_SETS
 
 /** What the guard depends on. */
-type Guarded = Pick<WantedPlane, 'tasks' | 'ipv6Prefix'>
+type Guarded = Pick<DesiredPlane, 'tasks' | 'ipv6Prefix'>
 
 /** Source of the probes that ask whether an address is free. */
 const CHAINS = `  chain questions {
@@ -70,14 +70,14 @@ export class PortGuard {
   readonly #table: MirroredTable<GuardSet>
   /** What was applied last; undefined: unknown. */
   #last: Guarded | undefined
-  #tasks: WantedPlane['tasks'] = []
+  #tasks: DesiredPlane['tasks'] = []
 
   constructor(place: NftPlace, names: KernelNames) {
     this.#table = new MirroredTable(place, guardSkeleton(names))
   }
 
   /** The tasks whose ports it is known to watch. */
-  get tasks(): WantedPlane['tasks'] {
+  get tasks(): DesiredPlane['tasks'] {
     return this.#tasks
   }
 

@@ -37,7 +37,7 @@ export async function ensureSubnetRules(
     mark,
     mask: 0,
   }))
-  const { missing, surplus } = difference(have, want, { have: subnetOf, want: subnetOf })
+  const { missing, surplus } = difference(have, want, { current: subnetOf, expected: subnetOf })
   const requests = [...surplus.map(deleteRule), ...missing.map(newRule)]
   // A kernel without rules has no other table that could win.
   const failures = await socket.batch(requests)

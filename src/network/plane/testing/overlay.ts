@@ -35,8 +35,8 @@ import type { RemoteConnection } from '../../ports.ts'
 import { Plane } from '../plane.ts'
 import type { PlaneReport } from '../plane.ts'
 import { TaskLinks } from '../task-links.ts'
-import { wantedPlane } from '../desired-plane.ts'
-import type { WantedPlane } from '../desired-plane.ts'
+import { buildDesiredPlane } from '../desired-plane.ts'
+import type { DesiredPlane } from '../desired-plane.ts'
 
 /** Seconds that a packet may stay unanswered before that counts as lost. */
 const ANSWER_SECONDS = 3
@@ -155,8 +155,8 @@ export class Overlay implements AsyncDisposable {
     this.write({ type: 'remove', table: 'tasks', id: task.id, version: meta.version })
   }
 
-  wanted(node: OverlayNode): WantedPlane {
-    const wanted = wantedPlane({ store: this.store, nodeId: node.id })
+  wanted(node: OverlayNode): DesiredPlane {
+    const wanted = buildDesiredPlane({ store: this.store, nodeId: node.id })
     if (wanted === undefined) throw new Error(`no plane for ${node.id}`)
     return wanted
   }
