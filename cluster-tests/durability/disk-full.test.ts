@@ -163,7 +163,7 @@ test.serial(
       const now = await skeinOk(daemon, 'info')
       return now.includes('is missing') && now
     })
-    t.regex(info, /Swarm: error[^]* Error: .*follow docs\/recovery\.md/)
+    t.regex(info, /Swarm: error[^]* Error: .*see docs\/guides\/troubleshooting\.md/)
   },
 )
 

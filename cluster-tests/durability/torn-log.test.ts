@@ -30,7 +30,7 @@ async function assertRefused(t: { regex(text: string, pattern: RegExp): void }, 
   t.regex(victim.log(), /could not resume the swarm membership/)
   const info = await skeinOk(victim, 'info')
   t.regex(info, /Swarm: error/)
-  t.regex(info, /Error: .*damaged; follow docs\/recovery\.md/)
+  t.regex(info, /Error: .*corrupt; see docs\/guides\/troubleshooting\.md/)
   const refused = await skein(victim, 'node', 'ls')
   t.regex(refused.stderr, /damaged|STORAGE_CORRUPT/)
 }
