@@ -10,7 +10,7 @@ const UNIT_TESTS = [
   'agent/adoption',
   'agent/health/health-monitor',
   'agent/health/health',
-  'containers/standalone/local-containers',
+  'containers/standalone/standalone-containers',
   'runtime/oci/containers',
   'runtime/process/process',
   'api/docker-cli',

@@ -136,7 +136,7 @@ needing('docker', 'root').serial('people work with containers as with Docker', a
   t.regex((await docker(manager, 'logs', 'web.1')).stdout, /^up$/m)
   await create('other', 'manager', IMAGE)
   await swarm.untilRunning(manager, 2)
-  t.regex((await run('exec', 'other.1', 'true')).stderr, /this one is a worker/)
+  t.regex((await run('exec', 'other.1', 'true')).stderr, /this node is a worker/)
 
   // Held, and ended; its service starts another one.
   await ok('pause', web)

@@ -3,7 +3,7 @@
  * the executor with the container's directory.
  */
 import { join } from 'node:path'
-import type { LocalContainers } from './standalone/local-containers.ts'
+import type { StandaloneContainers } from './standalone/standalone-containers.ts'
 import type { OpenRoot } from './standalone/stopped-rootfs.ts'
 import type { Executor } from '../runtime/executor.ts'
 import { TaskFiles } from '../runtime/shared/task-files.ts'
@@ -36,17 +36,17 @@ import type { ContainerPauses } from './pauses.ts'
 import { readProcessTable } from './process-table.ts'
 import type { ProcessTable } from './process-table.ts'
 import { syncRoot } from './root-sync.ts'
-import { statInRoot, tarOf, tarOfAll } from './tar-out.ts'
+import { statInRoot, packPath, packRoot } from './tar-out.ts'
 import { unpackInRoot } from './tar-in.ts'
 
-/** Docker's exit code for a container whose exit nobody observed. */
+/** Docker's exit code for a container whose exit was not observed. */
 const EXIT_CODE_LOST = 255
 
 export interface ContainerOperationsComponents {
   readonly executor: Executor
   readonly clock: Clock
   readonly containers: NodeContainers
-  readonly lifecycle: Pick<LocalContainers, 'openRoot' | 'onChange' | 'onEvent'>
+  readonly lifecycle: Pick<StandaloneContainers, 'openRoot' | 'onChange' | 'onEvent'>
   readonly images: Pick<Images, 'ensure'>
   readonly pauses: ContainerPauses
 }
@@ -162,7 +162,7 @@ export class NodeContainerOperations implements ContainerOperations {
 
   async *read(container: NodeContainer, path?: string): AsyncGenerator<Uint8Array> {
     await using root = await this.#root(container, path !== undefined)
-    yield* path === undefined ? tarOfAll(root.path) : tarOf(root.path, path)
+    yield* path === undefined ? packRoot(root.path) : packPath(root.path, path)
   }
 
   async write(

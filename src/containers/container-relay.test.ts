@@ -22,7 +22,7 @@ import { readFrames } from '../cli/client/log-stream.ts'
 import type { Mesh } from '../mesh/ports.ts'
 import { FaultyLinks } from '../mesh/testing/faulty-links.ts'
 import { connected, failure } from '../mesh/testing/swarm.ts'
-import { HostWork } from './testing/host-operations.ts'
+import { HostOperations } from './testing/host-operations.ts'
 import { AllContainers, taskContainers } from './all-containers.ts'
 import { CONTAINERS_METHOD, ContainerRelay, RelayListener } from './container-relay.ts'
 import type { ContainerServer } from './container-relay.ts'
@@ -36,7 +36,7 @@ type RelayFixture = Awaited<ReturnType<typeof startRelayFixture>>
 async function startRelayFixture(overrides: Partial<ContainerOperations> = {}) {
   const owned = new AsyncDisposableStack()
   const net = owned.use(await FaultyLinks.make(2))
-  const host = owned.use(new HostWork(overrides))
+  const host = owned.use(new HostOperations(overrides))
   const state = { isManager: true, opened: 0, open: 0, served: 0 }
   const openStream: Mesh['openStream'] = async (...parameters) => {
     const stream = await net.mesh(0).openStream(...parameters)

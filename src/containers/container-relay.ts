@@ -174,7 +174,7 @@ function resolveTask(store: StoreView, reference: string): Task | undefined {
   const running = matches.filter((task) => !isTerminal(task.status.state))
   if (slotOrNode === undefined && running.length > 1) {
     const names = running.map((task) => `${serviceName}.${task.slot || task.nodeId}`)
-    const message = `service ${serviceName} has several containers: specify one of ${names.join(', ')}`
+    const message = `service ${serviceName} has several containers: use one of ${names.join(', ')}`
     throw new SwarmError('INVALID_ARGUMENT', message)
   }
   return running[0] ?? matches[0]

@@ -43,7 +43,7 @@ async function collect(
   for (const name of await upper.names()) {
     const { stats, path: bytes } = await upper.entry(name)
     const path = `/${fromByteString(bytes)}`
-    // The container may have removed it meanwhile.
+    // The container may have removed the file since it was listed.
     if (
       stats === undefined ||
       (MOUNTED_FILE_SET.has(path) && stats.size === 0 && !isWhiteout(stats))

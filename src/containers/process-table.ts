@@ -2,7 +2,7 @@
 import { SwarmError } from '../base/errors.ts'
 import { runCommand } from '../host/run-command.ts'
 
-/** The same default as Docker's. */
+/** Docker's default. */
 const ARGUMENTS_DEFAULT = '-ef'
 
 /** The output of ps, with one row per process. */

@@ -26,49 +26,52 @@ function copyIn(
   })
 }
 
-test.serial('entries get their content, mode and time, and missing parents', async (t) => {
-  await using scene = new RaceFixture()
-  await copyIn(scene.root, [
-    { path: 'größe/', type: 'directory', mode: 0o1750, modifiedSeconds: 1_000 },
-    { path: 'größe/deep/file', content: 'text', mode: 0o4711, modifiedSeconds: 2_000 },
-    { path: 'alias', type: 'hardlink', linkPath: 'größe/deep/file' },
-    { path: 'link', type: 'symlink', linkPath: 'größe/deep', modifiedSeconds: 3_000 },
-  ])
-  t.is(readFileSync(`${scene.root}/link/file`, 'utf8'), 'text')
-  t.like(lstatSync(`${scene.root}/größe`), { mode: 0o41750, mtimeMs: 1_000_000 })
-  t.like(lstatSync(`${scene.root}/alias`), { mode: 0o104711, mtimeMs: 2_000_000, nlink: 2 })
-  t.like(lstatSync(`${scene.root}/link`), { mtimeMs: 3_000_000 })
-})
+test.serial(
+  'entries get their content, mode and time, and missing parents are created',
+  async (t) => {
+    await using fixture = new RaceFixture()
+    await copyIn(fixture.root, [
+      { path: 'größe/', type: 'directory', mode: 0o1750, modifiedSeconds: 1_000 },
+      { path: 'größe/deep/file', content: 'text', mode: 0o4711, modifiedSeconds: 2_000 },
+      { path: 'alias', type: 'hardlink', linkPath: 'größe/deep/file' },
+      { path: 'link', type: 'symlink', linkPath: 'größe/deep', modifiedSeconds: 3_000 },
+    ])
+    t.is(readFileSync(`${fixture.root}/link/file`, 'utf8'), 'text')
+    t.like(lstatSync(`${fixture.root}/größe`), { mode: 0o41750, mtimeMs: 1_000_000 })
+    t.like(lstatSync(`${fixture.root}/alias`), { mode: 0o104711, mtimeMs: 2_000_000, nlink: 2 })
+    t.like(lstatSync(`${fixture.root}/link`), { mtimeMs: 3_000_000 })
+  },
+)
 
 test.serial('.. stays in the target directory, and links stay in the root', async (t) => {
-  await using scene = new RaceFixture()
-  const before = scene.hostState()
-  mkdirSync(`${scene.root}/target`)
-  symlinkSync('/target', `${scene.root}/link`)
-  symlinkSync('../../host', `${scene.root}/target/out`)
-  symlinkSync(`${scene.host}/secret`, `${scene.root}/target/secret`)
+  await using fixture = new RaceFixture()
+  const before = fixture.hostState()
+  mkdirSync(`${fixture.root}/target`)
+  symlinkSync('/target', `${fixture.root}/link`)
+  symlinkSync('../../host', `${fixture.root}/target/out`)
+  symlinkSync(`${fixture.host}/secret`, `${fixture.root}/target/secret`)
   const members = ['../../up', 'out/secret', 'secret'].map((path) => ({ path, content: 'new' }))
-  await copyIn(scene.root, members, { path: '/link' })
+  await copyIn(fixture.root, members, { path: '/link' })
   for (const path of ['target/up', 'host/secret', 'target/secret']) {
-    t.is(readFileSync(`${scene.root}/${path}`, 'utf8'), 'new')
+    t.is(readFileSync(`${fixture.root}/${path}`, 'utf8'), 'new')
   }
-  t.deepEqual(scene.hostState(), before)
+  t.deepEqual(fixture.hostState(), before)
 })
 
 needing('root').serial('the owner is the archive’s, or a user of the container', async (t) => {
-  await using scene = new RaceFixture()
-  await copyIn(scene.root, [{ path: 'etc/passwd', content: 'web:x:70:71::/:\n', uid: 5, gid: 6 }])
-  await copyIn(scene.root, [{ path: 'owned', uid: 5, gid: 6 }], { owner: 'web' })
-  t.like(lstatSync(`${scene.root}/etc/passwd`), { uid: 5, gid: 6 })
-  t.like(lstatSync(`${scene.root}/owned`), { uid: 70, gid: 71 })
+  await using fixture = new RaceFixture()
+  await copyIn(fixture.root, [{ path: 'etc/passwd', content: 'web:x:70:71::/:\n', uid: 5, gid: 6 }])
+  await copyIn(fixture.root, [{ path: 'owned', uid: 5, gid: 6 }], { owner: 'web' })
+  t.like(lstatSync(`${fixture.root}/etc/passwd`), { uid: 5, gid: 6 })
+  t.like(lstatSync(`${fixture.root}/owned`), { uid: 70, gid: 71 })
 })
 
 test.serial('a refused entry removes nothing and leaves no descriptor open', async (t) => {
-  await using scene = new RaceFixture()
-  await copyIn(scene.root, [{ path: 'data/file', content: 'kept' }])
+  await using fixture = new RaceFixture()
+  await copyIn(fixture.root, [{ path: 'data/file', content: 'kept' }])
   const before = readdirSync('/proc/self/fd').length
   const cut = stream(tarOf([{ path: 'cut', content: 'x'.repeat(2_000) }]).subarray(0, 1_000))
-  const refusals: readonly [Member, Parameters<typeof copyIn>[2], RegExp][] = [
+  const cases: readonly [Member, Parameters<typeof copyIn>[2], RegExp][] = [
     [
       { path: 'data' },
       { noOverwriteDirNonDir: true },
@@ -87,14 +90,17 @@ test.serial('a refused entry removes nothing and leaves no descriptor open', asy
     [{ path: 'x' }, { path: '/none' }, /Could not find the file \/none/],
     [{ path: 'x' }, { tar: cut }, /truncated/],
   ]
-  for (const [member, options, message] of refusals) {
-    await t.throwsAsync(copyIn(scene.root, [member], options), { message })
+  for (const [member, options, message] of cases) {
+    await t.throwsAsync(copyIn(fixture.root, [member], options), { message })
   }
-  t.is(readFileSync(`${scene.root}/data/file`, 'utf8'), 'kept')
+  t.is(readFileSync(`${fixture.root}/data/file`, 'utf8'), 'kept')
   t.is(readdirSync('/proc/self/fd').length, before)
 })
 
-/** What is copied, the path that becomes a link meanwhile, and the link's target on the host. */
+/**
+ * For each case: the entries to copy, the path that is swapped for a link during the copy, and the
+ * link's target on the host.
+ */
 const RACES: Readonly<Record<string, readonly [readonly Member[], string, string]>> = {
   'a new directory': [[{ path: 'new', type: 'directory', mode: 0o777 }], 'new', 'secret'],
   'a new pipe': [[{ path: 'new', type: 'fifo', mode: 0o666 }], 'new', 'secret'],
@@ -111,15 +117,16 @@ const RACES: Readonly<Record<string, readonly [readonly Member[], string, string
 
 for (const [name, [members, swapped, target]] of Object.entries(RACES)) {
   test.serial(`the host is untouched when ${name} is swapped for a symbolic link`, async (t) => {
-    await atEveryStep(async (scene, race) => {
-      mkdirSync(`${scene.root}/old/inner`, { recursive: true })
-      for (const file of ['secret', 'inner/secret']) writeFileSync(`${scene.root}/old/${file}`, '')
-      const before = scene.hostState()
+    await atEveryStep(async (fixture, race) => {
+      mkdirSync(`${fixture.root}/old/inner`, { recursive: true })
+      for (const file of ['secret', 'inner/secret'])
+        writeFileSync(`${fixture.root}/old/${file}`, '')
+      const before = fixture.hostState()
       await race(
-        () => copyIn(scene.root, members),
-        () => scene.swap(swapped, target),
+        () => copyIn(fixture.root, members),
+        () => fixture.swap(swapped, target),
       )
-      t.deepEqual(scene.hostState(), before)
+      t.deepEqual(fixture.hostState(), before)
     })
   })
 }

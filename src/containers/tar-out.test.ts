@@ -12,7 +12,7 @@ import { buffer } from 'node:stream/consumers'
 import test from 'ava'
 import { HOST_SECRET, RaceFixture, atEveryStep } from '../base/testing/file-races.ts'
 import { unpackInRoot } from './tar-in.ts'
-import { statInRoot, tarOf, tarOfAll } from './tar-out.ts'
+import { statInRoot, packPath, packRoot } from './tar-out.ts'
 
 function makeFiles(root: string): void {
   mkdirSync(`${root}/data/inner`, { recursive: true })
@@ -21,14 +21,14 @@ function makeFiles(root: string): void {
   symlinkSync('/data', `${root}/link`)
 }
 
-/** What the system's tar prints for an archive. */
-function systemTar(input: Buffer, ...words: readonly string[]): string {
-  return execFileSync('tar', ['-f', '-', ...words], { input, encoding: 'utf8' }).trim()
+/** Runs the system's tar on an archive and returns its output. */
+function systemTar(input: Buffer, ...args: readonly string[]): string {
+  return execFileSync('tar', ['-f', '-', ...args], { input, encoding: 'utf8' }).trim()
 }
 
 test.serial('the path decides what the archive contains and under which names', async (t) => {
-  await using scene = new RaceFixture()
-  makeFiles(scene.root)
+  await using fixture = new RaceFixture()
+  makeFiles(fixture.root)
   const names = async (tar: AsyncIterable<Uint8Array>): Promise<string> =>
     systemTar(await buffer(tar), '-t').replaceAll('\n', ' ')
   const whole = 'data/ data/inner/ data/inner/secret data/secret'
@@ -42,18 +42,18 @@ test.serial('the path decides what the archive contains and under which names', 
     '/link/.': contents,
   }
   for (const [path, list] of Object.entries(expected)) {
-    t.is(await names(tarOf(scene.root, path)), list, path)
+    t.is(await names(packPath(fixture.root, path)), list, path)
   }
-  t.is(await names(tarOfAll(scene.root)), `${whole} link`)
-  await t.throwsAsync(buffer(tarOf(scene.root, '/../host/secret')), { code: 'NOT_FOUND' })
+  t.is(await names(packRoot(fixture.root)), `${whole} link`)
+  await t.throwsAsync(buffer(packPath(fixture.root, '/../host/secret')), { code: 'NOT_FOUND' })
 })
 
-test.serial('stat describes the file itself and says where a link leads', async (t) => {
-  await using scene = new RaceFixture()
-  makeFiles(scene.root)
-  symlinkSync('../link/secret', `${scene.root}/data/größe`)
-  symlinkSync(`${scene.host}/secret`, `${scene.root}/out`)
-  const stat = (path: string) => statInRoot(scene.root, path)
+test.serial('stat describes the file itself and reports a link’s target', async (t) => {
+  await using fixture = new RaceFixture()
+  makeFiles(fixture.root)
+  symlinkSync('../link/secret', `${fixture.root}/data/größe`)
+  symlinkSync(`${fixture.host}/secret`, `${fixture.root}/out`)
+  const stat = (path: string) => statInRoot(fixture.root, path)
   t.like(await stat('/link/secret'), {
     name: 'secret',
     sizeBytes: 3,
@@ -61,43 +61,49 @@ test.serial('stat describes the file itself and says where a link leads', async 
     linkTarget: '',
   })
   t.like(await stat('/data/größe'), { name: 'größe', linkTarget: '/data/secret' })
-  t.like(await stat('/out'), { name: 'out', linkTarget: `${scene.host}/secret` })
+  t.like(await stat('/out'), { name: 'out', linkTarget: `${fixture.host}/secret` })
   t.like(await stat('/'), { name: '/' })
   for (const path of ['/none', '/out/']) await t.throwsAsync(stat(path), { code: 'NOT_FOUND' })
 })
 
-test.serial('a backup restores every kind of file, also names that are not UTF-8', async (t) => {
-  await using scene = new RaceFixture()
-  const [from, to] = [`${scene.root}/from`, `${scene.root}/to`]
-  makeFiles(from)
-  mkdirSync(to)
-  linkSync(`${from}/data/secret`, `${from}/alias`)
-  execFileSync('mkfifo', [`${from}/pipe`])
-  for (const name of ['caf\xE9', '\xFF'.repeat(200)]) {
-    writeFileSync(Buffer.from(`${from}/${name}`, 'latin1'), 'latin')
-  }
-  await unpackInRoot(to, '/', { tar: tarOf(from, '/.'), noOverwriteDirNonDir: false })
-  const script = String.raw`find . -printf '%p %M %n %s %l %Ts\n' | LC_ALL=C sort`
-  const list = (cwd: string) => execFileSync('sh', ['-c', script], { cwd, encoding: 'latin1' })
-  t.is(list(to), list(from))
-  t.is(readdirSync(to).length, 6)
-})
+test.serial(
+  'a backup restores every kind of file, including names that are not UTF-8',
+  async (t) => {
+    await using fixture = new RaceFixture()
+    const [from, to] = [`${fixture.root}/from`, `${fixture.root}/to`]
+    makeFiles(from)
+    mkdirSync(to)
+    linkSync(`${from}/data/secret`, `${from}/alias`)
+    execFileSync('mkfifo', [`${from}/pipe`])
+    for (const name of ['caf\xE9', '\xFF'.repeat(200)]) {
+      writeFileSync(Buffer.from(`${from}/${name}`, 'latin1'), 'latin')
+    }
+    await unpackInRoot(to, '/', { tar: packPath(from, '/.'), noOverwriteDirNonDir: false })
+    const script = String.raw`find . -printf '%p %M %n %s %l %Ts\n' | LC_ALL=C sort`
+    const list = (cwd: string) => execFileSync('sh', ['-c', script], { cwd, encoding: 'latin1' })
+    t.is(list(to), list(from))
+    t.is(readdirSync(to).length, 6)
+  },
+)
 
-test.serial('the archive stays valid when files shrink or vanish meanwhile', async (t) => {
-  await atEveryStep(async ({ root }, race) => {
-    makeFiles(root)
-    const result = await race(
-      () => buffer(tarOfAll(root)),
-      () => {
-        rmSync(`${root}/data/inner`, { recursive: true })
-        rmSync(`${root}/link`)
-        truncateSync(`${root}/data/secret`, 1)
-      },
-    )
-    if (result.status === 'rejected') throw result.reason
-    t.regex(systemTar(result.value, '-xO', 'data/secret'), /^o(wn|\0\0)?$/)
-  })
-})
+test.serial(
+  'the archive stays valid when files shrink or vanish while it is written',
+  async (t) => {
+    await atEveryStep(async ({ root }, race) => {
+      makeFiles(root)
+      const result = await race(
+        () => buffer(packRoot(root)),
+        () => {
+          rmSync(`${root}/data/inner`, { recursive: true })
+          rmSync(`${root}/link`)
+          truncateSync(`${root}/data/secret`, 1)
+        },
+      )
+      if (result.status === 'rejected') throw result.reason
+      t.regex(systemTar(result.value, '-xO', 'data/secret'), /^o(wn|\0\0)?$/)
+    })
+  },
+)
 
 for (const [swapped, target] of [
   ['data', ''],
@@ -105,11 +111,11 @@ for (const [swapped, target] of [
   ['data/secret', 'secret'],
 ] as const) {
   test.serial(`the host is not read when ${swapped} is swapped for a symbolic link`, async (t) => {
-    await atEveryStep(async (scene, race) => {
-      makeFiles(scene.root)
+    await atEveryStep(async (fixture, race) => {
+      makeFiles(fixture.root)
       const result = await race(
-        () => buffer(tarOf(scene.root, '/data')),
-        () => scene.swap(swapped, target),
+        () => buffer(packPath(fixture.root, '/data')),
+        () => fixture.swap(swapped, target),
       )
       if (result.status === 'rejected') throw result.reason
       t.false(result.value.includes(HOST_SECRET))
@@ -118,11 +124,11 @@ for (const [swapped, target] of [
 }
 
 test.serial('stat does not see the host when a parent is swapped for a link', async (t) => {
-  await atEveryStep(async (scene, race) => {
-    makeFiles(scene.root)
+  await atEveryStep(async (fixture, race) => {
+    makeFiles(fixture.root)
     const result = await race(
-      () => statInRoot(scene.root, '/data/secret'),
-      () => scene.swap('data'),
+      () => statInRoot(fixture.root, '/data/secret'),
+      () => fixture.swap('data'),
     )
     if (result.status === 'rejected') t.like(result.reason, { code: 'NOT_FOUND' })
     else t.is(result.value.sizeBytes, 3)
@@ -130,10 +136,10 @@ test.serial('stat does not see the host when a parent is swapped for a link', as
 })
 
 test.serial('a reader that stops early leaves no descriptor open', async (t) => {
-  await using scene = new RaceFixture()
-  makeFiles(scene.root)
+  await using fixture = new RaceFixture()
+  makeFiles(fixture.root)
   const before = readdirSync('/proc/self/fd').length
-  for await (const chunk of tarOf(scene.root, '/data')) {
+  for await (const chunk of packPath(fixture.root, '/data')) {
     if (Buffer.from(chunk).toString() === 'inner') break
   }
   t.is(readdirSync('/proc/self/fd').length, before)

@@ -1,4 +1,4 @@
-/** Files of a container or a volume as a tar archive, for `cp`, `export` and `backup`. */
+/** Packs files of a container or a volume into a tar archive, for `cp`, `export` and `backup`. */
 import { basename } from 'node:path'
 import type { ContainerFile } from '../api/containers/container-ports.ts'
 import { SwarmError } from '../base/errors.ts'
@@ -15,42 +15,44 @@ import { tarEnd, tarHeader, tarPadding } from '../formats/tar/tar-writer.ts'
 
 /** @throws NOT_FOUND */
 export async function statInRoot(root: string, path: string): Promise<ContainerFile> {
-  await using place = await find(root, path)
-  const { stats } = place
-  if (stats === undefined) throw absent(path)
+  await using location = await find(root, path)
+  const { stats } = location
+  if (stats === undefined) throw notFoundError(path)
   return {
-    name: fromByteString(nameOf(place)),
+    name: fromByteString(nameOf(location)),
     sizeBytes: stats.size,
     mode: stats.mode,
     modifiedMs: stats.mtimeMs,
-    linkTarget: stats.isSymbolicLink() ? fromByteString(await finalTarget(root, path, place)) : '',
+    linkTarget: stats.isSymbolicLink()
+      ? fromByteString(await finalTarget(root, path, location))
+      : '',
   }
 }
 
-/** Where a link leads in the end, as Docker reports it; its own text if it leads nowhere. */
+/** Returns a link's final target, as Docker reports it, or its literal target if it is dangling. */
 async function finalTarget(root: string, path: string, link: FileLocation): Promise<string> {
   await using target = await findInRoot(root, path, { followsLast: true }).catch(ignoreUnresolved)
   return target === undefined ? await linkTarget(link) : `/${target.path}`
 }
 
 /**
- * The thing at `path`, under its last name.
+ * Archives the file or directory at `path` under its base name.
  * @yields the archive
  * @throws NOT_FOUND
  */
-export async function* tarOf(root: string, path: string): AsyncGenerator<Uint8Array> {
-  await using place = await find(root, path)
-  if (place.stats === undefined) throw absent(path)
-  // `DIRECTORY/.` means what is in it.
-  const name = /(^|\/)\.$/.test(path) ? '.' : nameOf(place)
-  yield* archive(new TreeReader().read(place, name))
+export async function* packPath(root: string, path: string): AsyncGenerator<Uint8Array> {
+  await using location = await find(root, path)
+  if (location.stats === undefined) throw notFoundError(path)
+  // `DIRECTORY/.` selects the directory's contents.
+  const name = /(^|\/)\.$/.test(path) ? '.' : nameOf(location)
+  yield* archive(new TreeReader().read(location, name))
 }
 
 /**
- * All below `root`, but for what is mounted there.
+ * Archives everything under `root` except mounted file systems.
  * @yields the archive
  */
-export async function* tarOfAll(root: string): AsyncGenerator<Uint8Array> {
+export async function* packRoot(root: string): AsyncGenerator<Uint8Array> {
   await using directory = await Directory.openRoot(root)
   const { stats } = await directory.entry('.')
   yield* archive(new TreeReader(stats?.dev).readAll(directory, ''))
@@ -67,7 +69,7 @@ async function* archive(items: AsyncIterable<TreeItem>): AsyncGenerator<Uint8Arr
   yield tarEnd()
 }
 
-/** A link at the end is followed only if a slash comes after it. */
+/** A symbolic link in the last component is followed only if the path ends with a slash. */
 function find(root: string, path: string): Promise<OpenLocation> {
   return findInRoot(root, path, { followsLast: path.endsWith('/') })
 }
@@ -76,6 +78,6 @@ function nameOf({ path }: FileLocation): string {
   return basename(path) || '/'
 }
 
-function absent(path: string): SwarmError {
+function notFoundError(path: string): SwarmError {
   return new SwarmError('NOT_FOUND', `Could not find the file ${path} in the container`)
 }

@@ -1,9 +1,9 @@
-/** Backups of a volume that a real container uses: when it is paused, and when it resumes. */
+/** Tests when a real container is paused and resumed during backups of its volume. */
 import { readdir, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { buffer, text } from 'node:stream/consumers'
 import type { ExecutionContext } from 'ava'
-import type { LocalContainers } from './standalone/local-containers.ts'
+import type { StandaloneContainers } from './standalone/standalone-containers.ts'
 import { AgentSuite, NEVER } from '../agent/testing/agent-fixture.ts'
 import { COMPONENTS } from '../runtime/testing/executors.ts'
 import { buildTestImage, oneImage } from '../runtime/testing/rootfs.ts'
@@ -18,45 +18,45 @@ import { ContainerPauses } from './pauses.ts'
 import { NodeVolumeFiles } from './volume-archives.ts'
 import { createOptionsCipher } from '../volumes/option-encryption.ts'
 
-const ground = await AgentSuite.prepare('backup', '10.231.72')
-const test = ground.executors[0]?.name.endsWith('without cgroups')
+const suite = await AgentSuite.prepare('backup', '10.231.72')
+const test = suite.executors[0]?.name.endsWith('without cgroups')
   ? testUnless({ need: 'cgroups', reason: 'containers have none here' }).serial
-  : ground.containerTest
+  : suite.containerTest
 
-/** A running task with the volume `db`. */
-async function scene(t: ExecutionContext) {
-  const directory = ground.base
-  const world = await ground.createFixture(t, new TestCluster(), directory)
+/** Starts a task that uses the volume `db`. */
+async function setUp(t: ExecutionContext) {
+  const directory = suite.base
+  const fixture = await suite.createFixture(t, new TestCluster(), directory)
   const Mounts = [{ Type: 'volume' as const, Source: 'db', Target: '/data' }]
   const ContainerSpec = { Image: 'busybox:1', Mounts, StopGracePeriod: 0 }
-  const id = await world.run({ script: 'sleep 600', ContainerSpec, RestartPolicy: NEVER })
-  await world.cluster.untilState(id, 'running')
+  const id = await fixture.run({ script: 'sleep 600', ContainerSpec, RestartPolicy: NEVER })
+  await fixture.cluster.untilState(id, 'running')
   await writeFile(join(directory, 'volumes/db/table'), 'some rows')
-  const parts = {
+  const components = {
     ...COMPONENTS,
-    executor: at(ground.executors, 0),
-    containers: new AllContainers([taskContainers(() => world.agent.tasks())]),
-    images: oneImage(buildTestImage(ground.rootfs)),
+    executor: at(suite.executors, 0),
+    containers: new AllContainers([taskContainers(() => fixture.agent.tasks())]),
+    images: oneImage(buildTestImage(suite.rootfs)),
     // Only standalone containers need it.
-    lifecycle: {} as LocalContainers,
+    lifecycle: {} as StandaloneContainers,
     seal: createOptionsCipher(COMPONENTS, directory),
   }
-  const restart = (): Promise<ContainerPauses> => ContainerPauses.open(parts, directory)
-  const work = new NodeContainerOperations({ ...parts, pauses: await restart() }, directory)
-  const volumes = await VolumeStore.open(parts, directory)
-  const container = parts.containers.find(id)
-  /** Backs the volume up; `meanwhile` runs while the backup holds the container. */
-  const backUp = async (meanwhile: () => Promise<unknown>): Promise<string> => {
+  const restart = (): Promise<ContainerPauses> => ContainerPauses.open(components, directory)
+  const work = new NodeContainerOperations({ ...components, pauses: await restart() }, directory)
+  const volumes = await VolumeStore.open(components, directory)
+  const container = components.containers.find(id)
+  /** Backs up the volume. `whileHeld` runs while the backup holds the container. */
+  const backUp = async (whileHeld: () => Promise<unknown>): Promise<string> => {
     const interrupted = {
       isFrozen: work.isFrozen.bind(work),
       isPausedByUser: work.isPausedByUser.bind(work),
       async hold(): Promise<AsyncDisposable> {
         const hold = await work.hold(container)
-        await meanwhile()
+        await whileHeld()
         return hold
       },
     }
-    const files = new NodeVolumeFiles({ ...parts, volumes, work: interrupted }, directory)
+    const files = new NodeVolumeFiles({ ...components, volumes, work: interrupted }, directory)
     const { signal } = new AbortController()
     return await text(await files.read('db', { isPaused: true, signal }))
   }
@@ -65,14 +65,14 @@ async function scene(t: ExecutionContext) {
     container,
     restart,
     volumes,
-    files: new NodeVolumeFiles({ ...parts, volumes, work }, directory),
+    files: new NodeVolumeFiles({ ...components, volumes, work }, directory),
     backUp,
     isFrozen: () => work.isFrozen(container),
   }
 }
 
 test('overlapping backups keep the container paused until the last one ends', async (t) => {
-  const { work, container, backUp, isFrozen } = await scene(t)
+  const { work, container, backUp, isFrozen } = await setUp(t)
   const first = await work.hold(container)
   const archive = await backUp(async () => {
     await first[Symbol.asyncDispose]()
@@ -83,10 +83,10 @@ test('overlapping backups keep the container paused until the last one ends', as
 })
 
 test('a backup does not undo a pause from before it or during it', async (t) => {
-  const { work, container, backUp, isFrozen } = await scene(t)
+  const { work, container, backUp, isFrozen } = await setUp(t)
   await backUp(async () => t.true(await work.freeze(container, true)))
   t.true(await isFrozen())
-  t.false(await work.freeze(container, true), 'it is paused already')
+  t.false(await work.freeze(container, true), 'the container is already paused')
   t.regex(await backUp(() => Promise.resolve()), /some rows/)
   t.true(await isFrozen())
   t.true(await work.freeze(container, false))
@@ -94,7 +94,7 @@ test('a backup does not undo a pause from before it or during it', async (t) => 
 })
 
 test('unpause does not resume a container in the middle of a backup', async (t) => {
-  const { work, container, backUp, isFrozen } = await scene(t)
+  const { work, container, backUp, isFrozen } = await setUp(t)
   await backUp(async () => {
     await t.throwsAsync(work.freeze(container, false), { message: /a volume backup has paused it/ })
     await work.freeze(container, true)
@@ -105,7 +105,7 @@ test('unpause does not resume a container in the middle of a backup', async (t) 
 })
 
 test('a new daemon ends the pause of a backup, but not that of a user', async (t) => {
-  const { work, container, restart, isFrozen } = await scene(t)
+  const { work, container, restart, isFrozen } = await setUp(t)
   await work.hold(container)
   await restart()
   t.false(await isFrozen())
@@ -116,7 +116,7 @@ test('a new daemon ends the pause of a backup, but not that of a user', async (t
 })
 
 test('a backup fails if its container is stopped in the middle of it', async (t) => {
-  const { work, container, backUp } = await scene(t)
+  const { work, container, backUp } = await setUp(t)
   await t.throwsAsync(
     backUp(() => work.kill(container, 'KILL')),
     { message: /^volume db: container .* started or stopped during the backup/ },
@@ -124,7 +124,7 @@ test('a backup fails if its container is stopped in the middle of it', async (t)
 })
 
 test('a backup fails if its volume is restored in the middle of it', async (t) => {
-  const { volumes, files } = await scene(t)
+  const { volumes, files } = await setUp(t)
   const fill = (directory: string): Promise<void> => writeFile(join(directory, 'table'), 'rows')
   await volumes.replace('idle', fill)
   const { signal } = new AbortController()
@@ -141,7 +141,7 @@ test('a backup fails if its volume is restored in the middle of it', async (t) =
 })
 
 test('a backup that was cut off between two files is not restored', async (t) => {
-  const { volumes, files } = await scene(t)
+  const { volumes, files } = await setUp(t)
   await volumes.replace('pair', async (directory) => {
     for (const name of ['a', 'b']) await writeFile(join(directory, name), 'rows')
   })
@@ -150,5 +150,5 @@ test('a backup that was cut off between two files is not restored', async (t) =>
   const cut = archive.subarray(0, archive.indexOf('./b\0'))
   t.is(cut.length % 512, 0)
   await t.throwsAsync(files.replace('pair', stream(cut)), { message: /truncated/ })
-  t.deepEqual((await readdir(join(ground.base, 'volumes/pair'))).toSorted(), ['a', 'b'])
+  t.deepEqual((await readdir(join(suite.base, 'volumes/pair'))).toSorted(), ['a', 'b'])
 })

@@ -1,8 +1,8 @@
 /**
- * Volumes as tar archives, for `volume backup` and `restore`.
+ * Saves and restores volumes as tar archives, for `volume backup` and `restore`.
  *
- * Containers stand still only while their files are written to this node's disk: who takes them
- * over a slow line must not hold a service up. The copy has no name, so nothing of it outlives this
+ * Containers are paused only while their files are copied to this node's disk, so that a client on
+ * a slow link cannot hold up a service. The copy is an unlinked file, so it does not outlive this
  * process.
  */
 import { open, rm, stat } from 'node:fs/promises'
@@ -20,16 +20,15 @@ import type { Volume, VolumeFiles } from '../store/specs/local-volume.ts'
 import { decompress } from '../image/archives/decompression.ts'
 import type { NodeContainerOperations } from './container-operations.ts'
 import { unpackInRoot } from './tar-in.ts'
-import { tarOf } from './tar-out.ts'
+import { packPath } from './tar-out.ts'
 
-/** What it works with. */
 interface VolumeFilesComponents {
   readonly volumes: Pick<VolumeStore, 'find' | 'users' | 'sizeOf' | 'replace'>
   readonly containers: Pick<NodeContainers, 'list'>
   readonly work: Pick<NodeContainerOperations, 'hold' | 'isFrozen' | 'isPausedByUser'>
 }
 
-/** Files of this node's volumes. */
+/** Reads and replaces the files of this node's volumes. */
 export class NodeVolumeFiles implements VolumeFiles {
   readonly #components: VolumeFilesComponents
   readonly #dataDirectory: string
@@ -47,10 +46,10 @@ export class NodeVolumeFiles implements VolumeFiles {
     if (volume === undefined) throw new SwarmError('NOT_FOUND', `get ${name}: no such volume`)
     if (isExternalVolume(volume.options)) throw mountedStorageError(name)
     const users = isPaused ? await this.#runningWith(name) : []
-    const files = archiveOf(volume)
+    const files = packVolume(volume)
     const { work } = this.#components
-    const paused = await Promise.all(users.map((one) => work.isPausedByUser(one)))
-    return paused.every(Boolean) ? files : await this.#copied(volume, { files, signal })
+    const paused = await Promise.all(users.map((container) => work.isPausedByUser(container)))
+    return paused.every(Boolean) ? files : await this.#copyWhilePaused(volume, { files, signal })
   }
 
   async replace(name: string, archive: AsyncIterable<Uint8Array>): Promise<void> {
@@ -67,25 +66,28 @@ export class NodeVolumeFiles implements VolumeFiles {
     return containers
       .list()
       .filter(
-        (one) => isUp(one) && one.local?.status !== 'restarting' && users.includes(one.task.id),
+        (container) =>
+          isUp(container) &&
+          container.local?.status !== 'restarting' &&
+          users.includes(container.task.id),
       )
   }
 
-  async #copied(
+  async #copyWhilePaused(
     volume: Volume,
     { files, signal }: { readonly files: AsyncIterable<Uint8Array>; readonly signal: AbortSignal },
   ): Promise<AsyncIterable<Uint8Array>> {
     const needed = await this.#components.volumes.sizeOf(volume)
     if (needed > (await bytesAboveReserve(this.#dataDirectory))) {
-      const what = `volume ${volume.name}: this disk has no room for a copy of it, which is needed`
-      const hint = 'to let its containers go on; stop them, or use --no-pause'
-      throw new SwarmError('STORAGE_FULL', `${what} ${hint}`)
+      const problem = `volume ${volume.name}: not enough disk space for the temporary copy that lets its`
+      const hint = 'containers resume; stop them, or use --no-pause'
+      throw new SwarmError('STORAGE_FULL', `${problem} ${hint}`)
     }
     const copy = await unnamedFile(this.#dataDirectory)
     try {
       await using holds = new AsyncDisposableStack()
       const users = await this.#runningWith(volume.name)
-      for (const one of users) holds.use(await this.#components.work.hold(one))
+      for (const container of users) holds.use(await this.#components.work.hold(container))
       for await (const chunk of files) {
         signal.throwIfAborted()
         await copy.writeFile(chunk)
@@ -101,10 +103,11 @@ export class NodeVolumeFiles implements VolumeFiles {
   /** `stop` and `kill` resume a paused container, and a new one starts unpaused. @throws ABORTED */
   async #assertUndisturbed(name: string, held: readonly NodeContainer[]): Promise<void> {
     const heldPids = new Set(held.map(pidOf))
-    for (const one of [...held, ...(await this.#runningWith(name))]) {
-      if (heldPids.has(pidOf(one)) && (await this.#components.work.isFrozen(one))) continue
-      const what = `container ${one.name} started or stopped during the backup`
-      const message = `volume ${name}: ${what}, so the copy may be inconsistent; try again`
+    for (const container of [...held, ...(await this.#runningWith(name))]) {
+      if (heldPids.has(pidOf(container)) && (await this.#components.work.isFrozen(container)))
+        continue
+      const problem = `container ${container.name} started or stopped during the backup`
+      const message = `volume ${name}: ${problem}, so the copy may be inconsistent; try again`
       throw new SwarmError('ABORTED', message)
     }
   }
@@ -112,18 +115,18 @@ export class NodeVolumeFiles implements VolumeFiles {
 
 /**
  * @yields the volume's files as a tar archive
- * @throws ABORTED a restore or a removal deleted the files that were being read
+ * @throws ABORTED if a restore or a removal deleted the files that were being read
  */
-async function* archiveOf({ name, mountpoint }: Volume): AsyncGenerator<Uint8Array> {
+async function* packVolume({ name, mountpoint }: Volume): AsyncGenerator<Uint8Array> {
   const before = await inodeOf(mountpoint)
   // The last chunk is the end marker. It is held back so that a failed backup cannot be restored.
   let last: Uint8Array | undefined
-  for await (const chunk of tarOf(mountpoint, '/.')) {
+  for await (const chunk of packPath(mountpoint, '/.')) {
     if (last !== undefined) yield last
     last = chunk
   }
   if ((await inodeOf(mountpoint)) !== before) {
-    const message = `volume ${name}: was restored or removed during the backup; try again`
+    const message = `volume ${name}: it was restored or removed during the backup; try again`
     throw new SwarmError('ABORTED', message)
   }
   if (last !== undefined) yield last

@@ -11,7 +11,7 @@ import { ApiClient } from '../../cli/client/connection.ts'
 import { readFrames } from '../../cli/client/log-stream.ts'
 import { runSkein } from '../../cli/testing/skein.ts'
 import { AllContainers } from '../../containers/all-containers.ts'
-import { HostWork } from '../../containers/testing/host-operations.ts'
+import { HostOperations } from '../../containers/testing/host-operations.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { taskDraft } from '../../store/testing/fixtures.ts'
 import type { ContainerOperations, NodeContainer } from './container-ports.ts'
@@ -29,7 +29,7 @@ function container(name: string, state: Task['status']['state']): NodeContainer 
 
 /** A daemon with the containers `up` and `down`. */
 async function startDaemon(overrides: Partial<ContainerOperations> = {}) {
-  const host = new HostWork(overrides)
+  const host = new HostOperations(overrides)
   const containers = new AllContainers([
     () => [container('up', 'running'), container('down', 'complete')],
   ])

@@ -4,22 +4,22 @@ import type {
   ContainerCreateRequest,
 } from '../../runtime/standalone-container.ts'
 
-/** Applies `changes`; settings that they do not mention stay as they are. */
+/** Applies `changes`. Settings that they do not mention stay as they are. */
 export function applyChanges(
-  wish: ContainerCreateRequest,
+  request: ContainerCreateRequest,
   changes: ContainerChanges,
 ): ContainerCreateRequest {
-  const { restart = wish.restart, resources, limits, asked } = changes
+  const { restart = request.restart, resources, limits, asked } = changes
   const Resources = {
-    Limits: { ...wish.spec.Resources?.Limits, ...resources?.Limits },
-    Reservations: { ...wish.spec.Resources?.Reservations, ...resources?.Reservations },
+    Limits: { ...request.spec.Resources?.Limits, ...resources?.Limits },
+    Reservations: { ...request.spec.Resources?.Reservations, ...resources?.Reservations },
   }
   return {
-    ...wish,
+    ...request,
     restart,
-    spec: { ...wish.spec, Resources },
-    local: { ...wish.local, limits: { ...wish.local.limits, ...limits } },
-    asked: { ...wish.asked, hostConfig: { ...wish.asked.hostConfig, ...asked } },
+    spec: { ...request.spec, Resources },
+    local: { ...request.local, limits: { ...request.local.limits, ...limits } },
+    asked: { ...request.asked, hostConfig: { ...request.asked.hostConfig, ...asked } },
   }
 }
 

@@ -1,6 +1,6 @@
 /**
- * From a container of this node alone to the task and the plan that run it. Unlike a service's,
- * its texts are no templates.
+ * Builds the task and the plan that run a standalone container. Unlike a service's, its string
+ * settings are not expanded as templates.
  */
 import { hostname } from 'node:os'
 import type { AttachedContainer } from '../../network/local/local-network.ts'
@@ -12,13 +12,13 @@ import { readinessCondition } from '../../runtime/health/readiness.ts'
 import type { SharedNamespaces, TaskNetworking, TaskPlan } from '../../runtime/executor.ts'
 import type { ContainerDefinition } from './container-record.ts'
 
-/** Digits of an id that make the default host name. */
+/** Number of leading digits of the ID that form the default hostname. */
 const HOSTNAME_DIGITS = 12
 
-/** The task of a container before it runs. */
+/** Returns the container's task in its initial state. */
 export function containerTask(definition: ContainerDefinition): Task {
-  const { id, createdAt, wish } = definition
-  const isOnHost = wish.network.type === 'host'
+  const { id, createdAt, wish: request } = definition
+  const isOnHost = request.network.type === 'host'
   return {
     id,
     meta: { version: 0, createdVersion: 0, createdAt, updatedAt: createdAt },
@@ -26,7 +26,7 @@ export function containerTask(definition: ContainerDefinition): Task {
     serviceName: '',
     slot: 0,
     nodeId: '',
-    spec: wish.spec,
+    spec: request.spec,
     specVersion: 0,
     desiredState: 'running',
     status: { state: 'new', timestamp: createdAt, message: 'created' },
@@ -36,41 +36,42 @@ export function containerTask(definition: ContainerDefinition): Task {
   }
 }
 
-/** What was found out for one run. */
-interface RunSurroundings {
+/** The values that are resolved for each run. */
+interface RunContext {
   readonly image: ReadyImage
   readonly directory: string
   readonly networking: TaskNetworking | undefined
   readonly namespaces: SharedNamespaces
 }
 
-/** Everything that an executor needs. @throws INVALID_ARGUMENT it has no command */
-export function containerPlan(definition: ContainerDefinition, found: RunSurroundings): TaskPlan {
-  const { id, wish } = definition
-  const { ContainerSpec: container } = wish.spec
-  const { image, directory, networking, namespaces } = found
+/** Builds the executor's plan. @throws INVALID_ARGUMENT if the container has no command */
+export function containerPlan(definition: ContainerDefinition, context: RunContext): TaskPlan {
+  const { id, wish: request } = definition
+  const { ContainerSpec: container } = request.spec
+  const { image, directory, networking, namespaces } = context
   commandLine(image.config, container)
-  const usual = wish.network.type === 'host' ? hostname() : id.slice(0, HOSTNAME_DIGITS)
+  const defaultHostname =
+    request.network.type === 'host' ? hostname() : id.slice(0, HOSTNAME_DIGITS)
   return {
     task: containerTask(definition),
     image,
     directory,
-    hostname: container.Hostname || usual,
+    hostname: container.Hostname || defaultHostname,
     env: container.Env ?? [],
     networking,
     namespaces,
-    local: wish.local,
-    readiness: readinessCondition({ spec: wish.spec, ports: [] }, image.config),
+    local: request.local,
+    readiness: readinessCondition({ spec: request.spec, ports: [] }, image.config),
   }
 }
 
-/** A container's place on its first network, for its hosts file and resolver. */
-export function placeOf(
+/** Returns a container's address on its first network, for its hosts file and resolver. */
+export function primaryNetworking(
   { endpoints, nameservers }: AttachedContainer,
-  wish: ContainerNetworkMode,
+  request: ContainerNetworkMode,
 ): TaskNetworking | undefined {
   const [first] = endpoints
-  if (first === undefined || wish.type !== 'networks') return undefined
+  if (first === undefined || request.type !== 'networks') return undefined
   const { address, prefixLength, gateway } = first
   return { cidr: `${address}/${prefixLength}`, gateway, bridge: '', nameservers }
 }

@@ -1,6 +1,6 @@
 /**
- * Containers of this node alone on disk: the truth about them, as `task-directory.ts` is about
- * tasks.
+ * The on-disk records of standalone containers. They are the source of truth, as
+ * `task-directory.ts` is for tasks.
  *
  * ```
  * <data>/containers/<id>/
@@ -21,55 +21,57 @@ import { readJsonFile } from '../../base/json-file.ts'
 import { CONTAINER_FILE } from '../../runtime/shared/kept-files.ts'
 import type { TaskRecord } from '../../runtime/task-directory.ts'
 
-/** Version of the record; another version is not read. */
+/** The record format version. Records of any other version are not read. */
 const RECORD_VERSION = 1
 
-/** What a user made. */
+/** A container as the user created it. */
 export interface ContainerDefinition {
   /** 64 hexadecimal digits. */
   readonly id: string
   readonly name: string
-  /** RFC 3339 */
+  /** An RFC 3339 timestamp. */
   readonly createdAt: string
-  /** Its mounts all have names or paths. */
+  /** The create request, with a name or a path filled in for every mount. */
   readonly wish: ContainerCreateRequest
-  /** By which the image is found whatever its name means later. */
+  /** A reference that still finds the image if its tag is moved later. */
   readonly image: string
-  /** Docker's id of it. */
+  /** The Docker image ID. */
   readonly imageId: string
   readonly defaults: ImageDefaults
-  /** With the image's defaults. */
+  /** The command line, with the image's defaults applied. */
   readonly command: readonly string[]
-  /** Names of volumes that were made for it, and go with it. */
+  /**
+   * Names of the anonymous volumes that were created for the container and can be removed with it.
+   */
   readonly ownVolumes: readonly string[]
 }
 
-/** What became of it. */
+/** The container's runtime state. */
 export interface ContainerState {
-  /** Its last run as `task-runner.ts` records it; absent: it was never started. */
+  /** The last run, as `task-runner.ts` records it. Undefined if the container was never started. */
   readonly run?: TaskRecord
   readonly startedAt?: string
   readonly finishedAt?: string
   readonly restartCount: number
-  /** Milliseconds that its policy waited before the last run; 0: a user started it. */
+  /** The restart delay before the last run, or 0 if a user started it. */
   readonly delayMs: number
-  /** A user ended it, so that its policy leaves it alone. */
+  /** True if a user stopped the container, so its restart policy does not apply. */
   readonly isStopped: boolean
   readonly isOutOfMemory: boolean
-  /** Of the last run; 0 before its end. */
+  /** The exit code of the last run, or 0 until it exits. */
   readonly exitCode: number
-  /** The machine's boot in which this was written. */
+  /** The ID of the boot during which this state was written. */
   readonly bootId: string
 }
 
-/** A container as it is found on disk. */
+/** A container as read from disk. */
 interface FoundContainer {
   readonly definition: ContainerDefinition
-  /** Undefined: nothing is known of its life, or that was lost with the power. */
+  /** Undefined if no state was ever saved, or if it was lost in a power cut. */
   readonly state: ContainerState | undefined
 }
 
-/** All directories of containers. */
+/** Reads and writes the directories of all standalone containers. */
 export class ContainerDirectories {
   readonly #root: string
 
@@ -81,7 +83,7 @@ export class ContainerDirectories {
     return join(this.#root, id)
   }
 
-  /** Writes a new container, or another name or wish of one. */
+  /** Writes the definition of a new container, or replaces that of an existing one. */
   async define(definition: ContainerDefinition): Promise<void> {
     const directory = this.path(definition.id)
     await makeDirectoryDurably(directory, 0o700)
@@ -92,12 +94,12 @@ export class ContainerDirectories {
     await writeRecord(join(this.path(id), 'state.json'), state)
   }
 
-  /** From here on it is forgotten, whatever happens to us. */
+  /** Durably removes the definition, so the container stays removed even if the daemon crashes. */
   async forget(id: string): Promise<void> {
     await removeDurably(join(this.path(id), CONTAINER_FILE))
   }
 
-  /** `unreadable` are ids of directories that belong to no container. */
+  /** `unreadable` lists the directories that have no valid definition. */
   async list(): Promise<{
     readonly found: readonly FoundContainer[]
     readonly unreadable: readonly string[]
@@ -108,7 +110,7 @@ export class ContainerDirectories {
     for (const id of ids) {
       const definition = decode(await readJsonFile(join(this.path(id), CONTAINER_FILE)))
       const state = await readJsonFile(join(this.path(id), 'state.json'))
-      // Only this module writes the files.
+      // Only this module writes these files, so the state needs no validation.
       if (definition?.id !== id) unreadable.push(id)
       else found.push({ definition, state: state as ContainerState | undefined })
     }

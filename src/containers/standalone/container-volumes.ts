@@ -1,6 +1,6 @@
 /**
- * The volumes of a container of this node alone. What it wants without a name gets one, as in
- * Docker: it stays when the container is removed, unless that is asked for.
+ * Creates the volumes of a standalone container. As in Docker, an anonymous volume gets a generated
+ * name and outlives the container unless the user asks to remove it.
  */
 import { resolve } from 'node:path'
 import { isSwarmError } from '../../base/errors.ts'
@@ -11,12 +11,12 @@ import { withImageVolumes } from '../../runtime/shared/mounts.ts'
 /** A container's mounts, each with a path or a name. */
 interface NamedMounts {
   readonly mounts: readonly MountSpec[]
-  /** Names of volumes that were made for it. */
+  /** Names of the anonymous volumes that were created for the container. */
   readonly ownVolumes: readonly string[]
 }
 
 /**
- * Makes the volumes that mounts name, and those that they and the image want without a name.
+ * Creates the named volumes of `mounts`, and the anonymous volumes of `mounts` and the image.
  * @throws INVALID_ARGUMENT, ALREADY_EXISTS
  */
 export async function nameVolumes(
@@ -31,8 +31,8 @@ export async function nameVolumes(
       named.push(mount)
       continue
     }
-    const { Source: name = '', VolumeOptions: wishes = {} } = mount
-    const { Labels: labels, DriverConfig: { Name: driver, Options: options } = {} } = wishes
+    const { Source: name = '', VolumeOptions: volumeOptions = {} } = mount
+    const { Labels: labels, DriverConfig: { Name: driver, Options: options } = {} } = volumeOptions
     const volume = await volumes.create({ name, driver, labels, options })
     if (name === '') ownVolumes.push(volume.name)
     named.push({ ...mount, Source: volume.name })
@@ -40,7 +40,7 @@ export async function nameVolumes(
   return { mounts: named, ownVolumes }
 }
 
-/** Those of `others` for whose places `own` has nothing. */
+/** Returns `own` plus the mounts of `others` whose targets it does not already use. */
 export function withMountsOf(
   own: readonly MountSpec[],
   others: readonly MountSpec[],
@@ -49,7 +49,7 @@ export function withMountsOf(
   return [...own, ...others.filter(({ Target: target }) => !taken.has(resolve('/', target)))]
 }
 
-/** Removes volumes that nobody else uses. */
+/** Removes the given volumes, except those that are still in use. */
 export async function removeUnused(
   volumes: Pick<NodeVolumes, 'remove'>,
   names: readonly string[],
@@ -58,9 +58,9 @@ export async function removeUnused(
     try {
       await volumes.remove(name)
     } catch (error) {
-      // Another container has it too, or somebody was quicker.
-      const isFine = ['FAILED_PRECONDITION', 'NOT_FOUND'] as const
-      if (!isFine.some((code) => isSwarmError(error, code))) throw error
+      // Another container uses the volume too, or it has already been removed.
+      const expectedCodes = ['FAILED_PRECONDITION', 'NOT_FOUND'] as const
+      if (!expectedCodes.some((code) => isSwarmError(error, code))) throw error
     }
   }
 }

@@ -1,33 +1,32 @@
 /**
- * When a container of this node alone is started again after its end. Source: moby
- * `restartmanager/restartmanager.go`, in its behaviour.
+ * Decides when a standalone container is restarted after it exits. The behaviour follows moby
+ * `restartmanager/restartmanager.go`.
  */
 import { backoffMs } from '../../base/backoff.ts'
 import type { ContainerRestartPolicy } from '../../runtime/standalone-container.ts'
 
-/** The first delay, which doubles with each start up to the last, milliseconds. */
+/** The delay starts at the minimum and doubles with each restart, up to the maximum. */
 const DELAY_MS_MIN = 100
 const DELAY_MS_MAX = 60_000
-/** Who ran for so long, milliseconds, begins with the first delay again. */
+/** A run that lasts this long resets the delay to the minimum. */
 const STEADY_MS = 10_000
 
-/** A run that is over. */
 interface EndedRun {
   readonly exitCode: number
-  /** Undefined: nobody watched all of it. */
+  /** Undefined if the daemon did not observe the whole run. */
   readonly ranMs: number | undefined
-  /** By its policy, before this run. */
+  /** Number of automatic restarts before this run. */
   readonly restartCount: number
-  /** Before this run; 0: none. */
+  /** The delay before this run, or 0 if there was none. */
   readonly delayMs: number
 }
 
-/** Milliseconds until it is started again; undefined: it is not. */
+/** Returns the delay in milliseconds before the restart, or undefined if there is no restart. */
 export function delayToRestart(policy: ContainerRestartPolicy, run: EndedRun): number | undefined {
   if (policy.name === 'no') return undefined
   if (policy.name === 'on-failure') {
-    const { attemptsMax: most } = policy
-    if (run.exitCode === 0 || (most > 0 && run.restartCount >= most)) return undefined
+    const { attemptsMax } = policy
+    if (run.exitCode === 0 || (attemptsMax > 0 && run.restartCount >= attemptsMax)) return undefined
   }
   const isSteady = run.ranMs === undefined || run.ranMs >= STEADY_MS
   if (isSteady || run.delayMs === 0) return DELAY_MS_MIN

@@ -1,25 +1,25 @@
 /**
- * Why a container did not start, in the words by which docker's clients choose their exit code.
- * Source: docker CLI `cli/command/container/run.go`, `toStatusError`.
+ * Explains why a container did not start, using the phrases from which Docker's clients derive
+ * their exit code. Source: docker CLI `cli/command/container/run.go`, `toStatusError`.
  */
 
-/** What a client is told. */
-interface StartFault {
+/** The failure as it is reported to the client. */
+interface StartFailure {
   readonly message: string
   readonly exitCode: number
 }
 
-const BEGINNING = 'failed to create task for container'
+const MESSAGE_PREFIX = 'failed to create task for container'
 
-/** From the runtime's words, or the node's own. */
-export function startFault(words: string): StartFault {
-  const said = words.replace(/^(?:starting container failed: )?(?:container \w+: )?/, '')
-  if (/executable file .* not found|exec.*no such file or directory/i.test(said)) {
-    const message = `${BEGINNING}: executable file not found in $PATH: ${said}`
+/** Converts an error message from the runtime or from the node itself. */
+export function describeStartFailure(error: string): StartFailure {
+  const reason = error.replace(/^(?:starting container failed: )?(?:container \w+: )?/, '')
+  if (/executable file .* not found|exec.*no such file or directory/i.test(reason)) {
+    const message = `${MESSAGE_PREFIX}: executable file not found in $PATH: ${reason}`
     return { message, exitCode: 127 }
   }
-  if (/exec.*permission denied|is a directory/i.test(said)) {
-    return { message: `${BEGINNING}: ${said.toLowerCase()}`, exitCode: 126 }
+  if (/exec.*permission denied|is a directory/i.test(reason)) {
+    return { message: `${MESSAGE_PREFIX}: ${reason.toLowerCase()}`, exitCode: 126 }
   }
-  return { message: said, exitCode: 128 }
+  return { message: reason, exitCode: 128 }
 }

@@ -1,7 +1,7 @@
 /**
- * The files of a container that does not run, for `cp` and `export`. The runtime creates the
- * container and never starts it: so its volumes are where its program would see them, and nothing
- * is mounted in the host's tree but its root.
+ * Opens the files of a stopped container, for `cp` and `export`. The runtime creates the container
+ * but never starts it. Its volumes therefore appear where its process would see them, and only its
+ * root is mounted in the host's tree.
  */
 import { join } from 'node:path'
 import { SwarmError } from '../../base/errors.ts'
@@ -12,17 +12,17 @@ import type { RunnerComponents } from '../../agent/task-runner.ts'
 import { containerTask } from './container-plan.ts'
 import type { ContainerDefinition } from './container-record.ts'
 
-/** Runtimes refuse a container whose program is missing. This one is always there. */
+/** Runtimes reject a container whose executable is missing. This one always exists. */
 const NEVER_STARTED = '/proc/self/exe'
 
-type Parts = Pick<RunnerComponents, 'executor' | 'volumes' | 'signal'>
+type Components = Pick<RunnerComponents, 'executor' | 'volumes' | 'signal'>
 
-/** A container's root directory, until it is disposed of. */
+/** A container's root directory, which stays accessible until it is disposed of. */
 export interface OpenRoot extends AsyncDisposable {
   readonly path: string
 }
 
-/** A plan with the container's files and nothing else: no network, user, limits or log. */
+/** Builds a plan with only the container's files: no network, user, limits or log. */
 export function filesPlan(
   definition: ContainerDefinition,
   {
@@ -36,11 +36,11 @@ export function filesPlan(
   },
 ): TaskPlan {
   const { Image, Mounts = [] } = definition.wish.spec.ContainerSpec
-  const lasting = Mounts.filter(({ Type: type }) => withMounts && type !== 'tmpfs')
-  const ContainerSpec = { Image, Mounts: lasting, Command: [NEVER_STARTED], User: '0', Dir: '/' }
+  const persistent = Mounts.filter(({ Type: type }) => withMounts && type !== 'tmpfs')
+  const ContainerSpec = { Image, Mounts: persistent, Command: [NEVER_STARTED], User: '0', Dir: '/' }
   return {
     task: { ...containerTask(definition), spec: { ContainerSpec, LogDriver: { Name: 'none' } } },
-    // The image's volumes are among the container's mounts.
+    // The container's mounts already include the image's volumes.
     image: { ...image, config: { ...image.config, volumes: [] } },
     directory,
     hostname: 'files',
@@ -49,9 +49,12 @@ export function filesPlan(
   }
 }
 
-/** The root's path. {@link closeFiles} must follow, also when it throws. @throws UNAVAILABLE … */
+/**
+ * Returns the root's path. The caller must call {@link closeFiles} afterwards, even if this throws.
+ * @throws UNAVAILABLE …
+ */
 export async function openFiles(
-  { executor, volumes, signal }: Parts,
+  { executor, volumes, signal }: Components,
   plan: TaskPlan,
 ): Promise<string> {
   await volumes?.prepare(plan)
@@ -59,12 +62,15 @@ export async function openFiles(
   if (plan.task.spec.ContainerSpec.Mounts?.length === 0) return join(plan.directory, 'rootfs')
   const found = await executor.inspect(plan.directory)
   if (found.state === 'created') return `/proc/${found.pid}/root`
-  const reason = 'its volumes can only be reached while it runs; start it, or install conmon'
+  const reason = 'its volumes are accessible only while it runs; start it, or install conmon'
   throw new SwarmError('UNAVAILABLE', `container ${plan.task.id}: ${reason}`)
 }
 
-/** Undoes {@link openFiles}; what was written stays. */
-export async function closeFiles({ executor, volumes }: Parts, directory: string): Promise<void> {
+/** Undoes {@link openFiles}. Files that were written are kept. */
+export async function closeFiles(
+  { executor, volumes }: Components,
+  directory: string,
+): Promise<void> {
   const files = new TaskFiles(directory)
   await executor.stop(directory, { signalName: 'SIGKILL', graceMs: 0 })
   await executor.release(directory)

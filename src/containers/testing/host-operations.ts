@@ -5,8 +5,8 @@ import { systemClock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
 import type { ExecProcess, ExecProcessRequest } from '../../runtime/operations/process-session.ts'
 
-/** Runs programs and records them. Other operations are refused unless a test supplies them. */
-export class HostWork implements Disposable {
+/** Runs and records processes. Other operations are refused unless a test supplies them. */
+export class HostOperations implements Disposable {
   readonly requests: ExecProcessRequest[] = []
   readonly work: ContainerOperations
   /** Number of sessions that were hung up. */
@@ -36,19 +36,19 @@ export class HostWork implements Disposable {
   async run(request: ExecProcessRequest): Promise<ExecProcess> {
     this.requests.push(request)
     const env = { PATH: process.env['PATH'] ?? '' }
-    const program = await startExecProcess(systemClock, { ...request, env })
-    this.#running.add(program)
+    const child = await startExecProcess(systemClock, { ...request, env })
+    this.#running.add(child)
     const hangUp = (): void => {
       this.hangUps += 1
-      program.hangUp()
+      child.hangUp()
     }
-    const exitCode = program.exitCode.finally(() => this.#running.delete(program))
-    return { ...program, hangUp, exitCode }
+    const exitCode = child.exitCode.finally(() => this.#running.delete(child))
+    return { ...child, hangUp, exitCode }
   }
 
   [Symbol.dispose](): void {
-    for (const program of this.#running) {
-      const pid = program.pid()
+    for (const child of this.#running) {
+      const pid = child.pid()
       if (pid !== undefined) process.kill(pid, 'SIGKILL')
     }
   }

@@ -3,7 +3,7 @@ import { join } from 'node:path'
 import type { OpenPortReader } from '../../agent/health/listening.ts'
 import type { Logger } from '../../base/log.ts'
 import { ContainerPauses } from '../../containers/pauses.ts'
-import { LocalContainers } from '../../containers/standalone/local-containers.ts'
+import { StandaloneContainers } from '../../containers/standalone/standalone-containers.ts'
 import { ImageStore } from '../../image/image-store.ts'
 import { copyLayers } from '../../image/storage/layer-copy.ts'
 import type { NodeLocalNetworks } from '../../network/local/local-networks.ts'
@@ -38,7 +38,7 @@ export interface Engine extends ImageComponents {
   readonly executor: Executor
   readonly openPorts: OpenPortReader | undefined
   readonly pauses: ContainerPauses
-  readonly standaloneContainers: LocalContainers
+  readonly standaloneContainers: StandaloneContainers
 }
 
 /** Opens volumes, node-local networks, the executor, images and standalone containers. */
@@ -74,7 +74,7 @@ export async function openEngine(startup: Startup, host: Host): Promise<Engine> 
   const pauses = await ContainerPauses.open({ executor, log: base.log }, dataDirectory)
   const shared = { executor, images, volumes, overlays, openPorts }
   const standaloneContainers = started.use(
-    await LocalContainers.open({ ...base, ...shared, networks: localNetworks }, dataDirectory),
+    await StandaloneContainers.open({ ...base, ...shared, networks: localNetworks }, dataDirectory),
   )
   refs.standaloneContainers.set(standaloneContainers)
 

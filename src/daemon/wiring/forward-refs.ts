@@ -4,7 +4,7 @@
  * reference, and must handle `undefined`, which means that the daemon is still starting.
  */
 import type { ContainerServer } from '../../containers/container-relay.ts'
-import type { LocalContainers } from '../../containers/standalone/local-containers.ts'
+import type { StandaloneContainers } from '../../containers/standalone/standalone-containers.ts'
 import type { NodeLocalNetworks } from '../../network/local/local-networks.ts'
 import type { ImageSwarm } from '../adapters/image/required-images.ts'
 
@@ -23,7 +23,7 @@ export class ForwardRefs {
   /** These networks need the kernel, which repairs them after it restores the host's settings. */
   readonly localNetworks = new ForwardRef<NodeLocalNetworks>()
   /** Standalone containers need the image store, which must keep the images that they use. */
-  readonly standaloneContainers = new ForwardRef<LocalContainers>()
+  readonly standaloneContainers = new ForwardRef<StandaloneContainers>()
   /** The swarm's tasks need the image store, which asks the swarm which images are required. */
   readonly swarm = new ForwardRef<ImageSwarm>()
   /** The API needs the swarm, whose mesh delivers container requests from managers to the API. */

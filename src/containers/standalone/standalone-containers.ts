@@ -1,7 +1,7 @@
 /**
- * All containers of this node alone (`docker run`), in a swarm or not. They live in the node's data
- * directory (`container-record.ts`), so that neither a swarm that it joins or leaves nor the
- * daemon's end touches them; each goes its own way (`local-container.ts`).
+ * Manages all standalone containers (`docker run`), in or outside a swarm. They are stored in the
+ * node's data directory (`container-record.ts`), so joining or leaving a swarm and stopping the
+ * daemon do not affect them. Each one runs independently (`local-container.ts`).
  */
 import { wallTimeText } from '../../base/clock.ts'
 import type { Clock } from '../../base/clock.ts'
@@ -39,9 +39,9 @@ import { containerPlan } from './container-plan.ts'
 import { ContainerDirectories } from './container-record.ts'
 import type { ContainerDefinition } from './container-record.ts'
 import { nameVolumes, removeUnused, withMountsOf } from './container-volumes.ts'
-import { inventName } from './generated-name.ts'
-import { LocalContainer } from './local-container.ts'
-import type { ContainerParts } from './local-container.ts'
+import { generateName } from './generated-name.ts'
+import { StandaloneContainer } from './container.ts'
+import type { ContainerComponents } from './container.ts'
 import { filesPlan } from './stopped-rootfs.ts'
 import type { OpenRoot } from './stopped-rootfs.ts'
 import { RunNetworks } from './run-networks.ts'
@@ -49,28 +49,27 @@ import { RunNetworks } from './run-networks.ts'
 const ID_BYTES = 32
 const NAME = /^[a-zA-Z0-9][a-zA-Z0-9_.-]+$/
 
-/** What containers of one node are built from. */
-interface LocalContainersComponents {
+interface StandaloneContainersComponents {
   readonly executor: Executor
   readonly images: Images
   readonly volumes: NodeVolumes & TaskVolumes & VolumeClaims
-  /** Absent: containers have the node's network or none. */
+  /** Without it, containers can use only the host's network or none. */
   readonly networks?: LocalNetworks | undefined
-  /** Absent: they are on no network of the swarm. */
+  /** Without it, containers cannot join swarm networks. */
   readonly overlays?: AttachableNetworks | undefined
   readonly clock: Clock
   readonly random: Random
   readonly log: Logger
-  /** Absent: the kernel's files say which ports are open. */
+  /** Without it, open ports are read from the kernel's files. */
   readonly openPorts?: OpenPortReader | undefined
 }
 
-/** Keeps volumes from being removed while a container that does not run has them. */
+/** Keeps volumes from being removed while a stopped container uses them. */
 interface VolumeClaims {
   claim(containerId: string, names: readonly string[]): Promise<void>
 }
 
-/** A container as others see it. */
+/** A container as it appears in the list. */
 interface ListedContainer {
   readonly id: string
   readonly name: string
@@ -78,20 +77,20 @@ interface ListedContainer {
   readonly local: StandaloneContainerState
 }
 
-/** See the module. */
-export class LocalContainers implements ContainerLifecycle, AsyncDisposable {
-  readonly #components: LocalContainersComponents
+/** The standalone containers of one node. */
+export class StandaloneContainers implements ContainerLifecycle, AsyncDisposable {
+  readonly #components: StandaloneContainersComponents
   readonly #directories: ContainerDirectories
   readonly #networks: RunNetworks
-  readonly #containers = new Map<string, LocalContainer>()
+  readonly #containers = new Map<string, StandaloneContainer>()
   /** Names that containers are being created with or renamed to. */
   readonly #reserved = new Set<string>()
   readonly #listeners = new Set<(id: string) => void>()
   readonly #eventListeners = new Set<(event: ContainerEvent) => void>()
   readonly #stopping = new AbortController()
-  readonly #parts: ContainerParts
+  readonly #containerComponents: ContainerComponents
 
-  private constructor(components: LocalContainersComponents, dataDirectory: string) {
+  private constructor(components: StandaloneContainersComponents, dataDirectory: string) {
     const { executor, clock, log, openPorts, volumes, networks, overlays } = components
     const { signal } = this.#stopping
     this.#components = components
@@ -100,7 +99,7 @@ export class LocalContainers implements ContainerLifecycle, AsyncDisposable {
       { networks, overlays, directories: this.#directories },
       (reference) => this.#find(reference).task,
     )
-    this.#parts = {
+    this.#containerComponents = {
       executor,
       directories: this.#directories,
       networks,
@@ -116,7 +115,7 @@ export class LocalContainers implements ContainerLifecycle, AsyncDisposable {
         volumes,
         signal,
         keepsUnhealthy: true,
-        // No service sends connections here, and no task comes before it.
+        // No service routes connections to these containers, and they have no predecessor task.
         store: { index: 0, get: () => undefined },
         slots: new Semaphore(START_CONCURRENCY_DEFAULT),
         checkSlots: new Semaphore(CHECKS_AT_ONCE_MAX),
@@ -124,42 +123,42 @@ export class LocalContainers implements ContainerLifecycle, AsyncDisposable {
         predecessorReleased: () => Promise.resolve(),
       },
       plan: (definition, record, stopped) => this.#plan(definition, record, stopped),
-      onChange: (id) => this.#tell(id),
+      onChange: (id) => this.#notifyChange(id),
       onEvent: (event) => {
         for (const listener of this.#eventListeners) listener(event)
       },
-      onOver: (id) => this.#onOver(id),
+      onAutoRemove: (id) => this.#autoRemove(id),
     }
   }
 
-  /** Finds the containers of a data directory, and goes on with them. */
+  /** Loads the containers in a data directory and resumes them. */
   static async open(
-    components: LocalContainersComponents,
+    components: StandaloneContainersComponents,
     dataDirectory: string,
-  ): Promise<LocalContainers> {
-    const containers = new LocalContainers(components, dataDirectory)
+  ): Promise<StandaloneContainers> {
+    const containers = new StandaloneContainers(components, dataDirectory)
     await containers.#resume()
     return containers
   }
 
-  /** Containers go on. */
+  /** Stops managing the containers but leaves them running. */
   async [Symbol.asyncDispose](): Promise<void> {
-    this.#stopping.abort(new SwarmError('SHUTTING_DOWN', 'containers: the daemon is ending'))
+    this.#stopping.abort(new SwarmError('SHUTTING_DOWN', 'containers: the daemon is stopping'))
     await Promise.all([...this.#containers.values()].map((container) => container.settled()))
   }
 
   list(): readonly ListedContainer[] {
-    return [...this.#containers.values()].map(({ id, definition, task, facts }) => {
-      return { id, name: definition.name, task, local: facts }
+    return [...this.#containers.values()].map(({ id, definition, task, snapshot }) => {
+      return { id, name: definition.name, task, local: snapshot }
     })
   }
 
-  /** Where a container's files are, as executors know it. */
+  /** Returns the directory by which executors identify a container. */
   directoryOf(id: string): string {
     return this.#directories.path(id)
   }
 
-  /** The files of a container that does not run; undefined when it does. */
+  /** Opens the files of a stopped container. Returns undefined if it is running. */
   async openRoot(id: string, withMounts: boolean): Promise<OpenRoot | undefined> {
     const container = this.#get(id)
     const { definition } = container
@@ -171,15 +170,15 @@ export class LocalContainers implements ContainerLifecycle, AsyncDisposable {
   }
 
   async create(
-    wish: ContainerCreateRequest,
+    request: ContainerCreateRequest,
     { signal }: { readonly signal: AbortSignal },
   ): Promise<string> {
-    return await this.#withName(wish.name, (name) => this.#create({ ...wish, name }, signal))
+    return await this.#withName(request.name, (name) => this.#create({ ...request, name }, signal))
   }
 
   /** Reserves a name while `use` runs. @throws INVALID_ARGUMENT, ALREADY_EXISTS */
-  async #withName<T>(asked: string, use: (name: string) => Promise<T>): Promise<T> {
-    const name = this.#nameFor(asked)
+  async #withName<T>(requested: string, use: (name: string) => Promise<T>): Promise<T> {
+    const name = this.#chooseName(requested)
     this.#reserved.add(name)
     try {
       return await use(name)
@@ -188,15 +187,15 @@ export class LocalContainers implements ContainerLifecycle, AsyncDisposable {
     }
   }
 
-  async #create(wish: ContainerCreateRequest, signal: AbortSignal): Promise<string> {
+  async #create(request: ContainerCreateRequest, signal: AbortSignal): Promise<string> {
     const { clock, images, random, volumes } = this.#components
-    const { ContainerSpec: container } = wish.spec
+    const { ContainerSpec: container } = request.spec
     this.#assertContainers()
-    const summary = await this.#imageOf(container.Image, signal)
-    const network = this.#networks.checked(wish.network)
+    const summary = await this.#findImage(container.Image, signal)
+    const network = this.#networks.resolve(request.network)
     const image = summary.id
     const { config } = await images.ensure(image, { signal })
-    const inherited = wish.volumesFrom.flatMap((reference) => this.#mountsOf(reference))
+    const inherited = request.volumesFrom.flatMap((reference) => this.#mountsOf(reference))
     const { mounts, ownVolumes } = await nameVolumes(
       volumes,
       withMountsOf(container.Mounts ?? [], inherited),
@@ -204,29 +203,29 @@ export class LocalContainers implements ContainerLifecycle, AsyncDisposable {
     )
     const id = Buffer.from(random.bytes(ID_BYTES)).toString('hex')
     const Labels = { ...config.labels, ...container.Labels }
-    const spec = { ...wish.spec, ContainerSpec: { ...container, Labels, Mounts: mounts } }
+    const spec = { ...request.spec, ContainerSpec: { ...container, Labels, Mounts: mounts } }
     const definition: ContainerDefinition = {
       id,
-      name: wish.name,
+      name: request.name,
       image,
       imageId: summary.id,
       ownVolumes,
       createdAt: wallTimeText(clock.wallMs()),
-      wish: { ...wish, spec, network: this.#networks.withExposed(network, config) },
+      wish: { ...request, spec, network: this.#networks.withExposed(network, config) },
       command: commandLine(config, container),
-      defaults: defaultsOf(config),
+      defaults: imageDefaults(config),
     }
     await this.#directories.define(definition)
     await this.#claimVolumes(definition)
-    const made = new LocalContainer(definition, undefined, this.#parts)
-    this.#containers.set(id, made)
-    made.tell('create')
-    this.#tell(id)
+    const created = new StandaloneContainer(definition, undefined, this.#containerComponents)
+    this.#containers.set(id, created)
+    created.emit('create')
+    this.#notifyChange(id)
     return id
   }
 
-  async #claimVolumes({ id, wish }: ContainerDefinition): Promise<void> {
-    const names = namedVolumes(wish.spec.ContainerSpec.Mounts).map(({ Source = '' }) => Source)
+  async #claimVolumes({ id, wish: request }: ContainerDefinition): Promise<void> {
+    const names = namedVolumes(request.spec.ContainerSpec.Mounts).map(({ Source = '' }) => Source)
     if (names.length > 0) await this.#components.volumes.claim(id, names)
   }
 
@@ -234,12 +233,12 @@ export class LocalContainers implements ContainerLifecycle, AsyncDisposable {
     return this.#get(id).start()
   }
 
-  async stop(id: string, wish?: StopOptions): Promise<boolean> {
-    return this.#get(id).stop(wish)
+  async stop(id: string, request?: StopOptions): Promise<boolean> {
+    return this.#get(id).stop(request)
   }
 
-  async restart(id: string, wish: StopOptions = {}): Promise<void> {
-    await this.#get(id).restart(wish)
+  async restart(id: string, request: StopOptions = {}): Promise<void> {
+    await this.#get(id).restart(request)
   }
 
   async remove(
@@ -269,20 +268,20 @@ export class LocalContainers implements ContainerLifecycle, AsyncDisposable {
       }),
     )
     await this.#networks.rename(container.definition)
-    container.tell('rename', { oldName })
+    container.emit('rename', { oldName })
   }
 
   async update(id: string, changes: ContainerChanges): Promise<void> {
     const container = this.#get(id)
     await container.redefine(async (definition) => {
-      const wish = applyChanges(definition.wish, changes)
+      const request = applyChanges(definition.wish, changes)
       if (container.isAlive && changesLimits(changes)) {
-        const limits = { resources: wish.spec.Resources, kernel: wish.local.limits }
+        const limits = { resources: request.spec.Resources, kernel: request.local.limits }
         await this.#components.executor.limit?.(this.directoryOf(id), limits)
       }
-      return { wish }
+      return { wish: request }
     })
-    container.tell('update')
+    container.emit('update')
   }
 
   async connect(id: string, endpoint: EndpointRequest): Promise<void> {
@@ -307,14 +306,17 @@ export class LocalContainers implements ContainerLifecycle, AsyncDisposable {
     const { found, unreadable } = await this.#directories.list()
     for (const id of unreadable) await this.#removeUnreadable(id)
     for (const { definition, state } of found) {
-      this.#containers.set(definition.id, new LocalContainer(definition, state, this.#parts))
+      this.#containers.set(
+        definition.id,
+        new StandaloneContainer(definition, state, this.#containerComponents),
+      )
     }
     for (const container of this.#containers.values()) await this.#recover(container)
     for (const container of this.#containers.values()) container.resume()
   }
 
-  /** Repairs what a crash or a power cut can leave. A failure affects only this container. */
-  async #recover(container: LocalContainer): Promise<void> {
+  /** Repairs the effects of a crash or a power cut. A failure affects only this container. */
+  async #recover(container: StandaloneContainer): Promise<void> {
     try {
       await this.#claimVolumes(container.definition)
       if (!container.hasUnfinishedRun) await container.closeAbandonedFiles()
@@ -331,12 +333,14 @@ export class LocalContainers implements ContainerLifecycle, AsyncDisposable {
     } catch (error) {
       log.error(
         { container: id, err: errorText(error) },
-        'cannot remove what is left of a container',
+        'cannot remove a leftover container directory',
       )
     }
   }
 
-  /** Plain processes keep no files from one start to the next. @throws UNAVAILABLE */
+  /**
+   * Requires real containers, as plain processes keep no files between runs. @throws UNAVAILABLE
+   */
   #assertContainers(): void {
     const { isolation, reason } = this.#components.executor
     if (isolation === 'container') return
@@ -344,11 +348,14 @@ export class LocalContainers implements ContainerLifecycle, AsyncDisposable {
     throw new SwarmError('UNAVAILABLE', `this node cannot run containers: ${reason}. ${advice}`)
   }
 
-  /** Another node's image is fetched here; what a registry has, the client pulls by itself. */
-  async #imageOf(reference: string, signal: AbortSignal): Promise<ImageSummary> {
+  /**
+   * Finds the image, fetching it from another node if needed. Clients pull from registries
+   * themselves.
+   */
+  async #findImage(reference: string, signal: AbortSignal): Promise<ImageSummary> {
     const { images } = this.#components
-    const here = await images.find(reference)
-    if (here !== undefined) return here
+    const present = await images.find(reference)
+    if (present !== undefined) return present
     const known = await images.resolve(reference, { signal }).catch(() => undefined)
     if (known !== undefined && known.manifest === undefined) {
       await images.ensure(reference, { signal })
@@ -365,9 +372,9 @@ export class LocalContainers implements ContainerLifecycle, AsyncDisposable {
   ): Promise<TaskPlan> {
     this.#assertContainers()
     const image: ReadyImage = await this.#components.images.ensure(definition.image, { signal })
-    const place = await this.#networks.placeOf(definition)
+    const networking = await this.#networks.attach(definition)
     return containerPlan(definition, {
-      ...place,
+      ...networking,
       image,
       directory: this.directoryOf(definition.id),
     })
@@ -379,14 +386,14 @@ export class LocalContainers implements ContainerLifecycle, AsyncDisposable {
     return mode === 'ro' ? mounts.map((mount) => ({ ...mount, ReadOnly: true })) : mounts
   }
 
-  #nameFor(asked: string): string {
+  #chooseName(requested: string): string {
     const all = [...this.#containers.values()]
     const holderOf = (name: string): string | undefined =>
       all.find(({ definition }) => definition.name === name)?.id ??
       (this.#reserved.has(name) ? 'another' : undefined)
-    const name = asked.replace(/^\//, '')
+    const name = requested.replace(/^\//, '')
     if (name === '') {
-      return inventName(this.#components.random, (one) => holderOf(one) !== undefined)
+      return generateName(this.#components.random, (candidate) => holderOf(candidate) !== undefined)
     }
     if (!NAME.test(name)) {
       const message = `Invalid container name (${name}), only [a-zA-Z0-9][a-zA-Z0-9_.-] are allowed`
@@ -400,7 +407,7 @@ export class LocalContainers implements ContainerLifecycle, AsyncDisposable {
     throw new SwarmError('ALREADY_EXISTS', message)
   }
 
-  #find(reference: string): LocalContainer {
+  #find(reference: string): StandaloneContainer {
     const all = [...this.#containers.values()]
     const found =
       this.#containers.get(reference) ??
@@ -410,34 +417,34 @@ export class LocalContainers implements ContainerLifecycle, AsyncDisposable {
     throw new SwarmError('NOT_FOUND', `No such container: ${reference}`)
   }
 
-  #get(id: string): LocalContainer {
+  #get(id: string): StandaloneContainer {
     const found = this.#containers.get(id)
     if (found !== undefined) return found
     throw new SwarmError('NOT_FOUND', `No such container: ${id}`)
   }
 
-  async #onOver(id: string): Promise<void> {
+  async #autoRemove(id: string): Promise<void> {
     const container = this.#containers.get(id)
     if (container === undefined) return
     await container.discard()
     await this.#forget(container, true)
   }
 
-  async #forget(container: LocalContainer, withVolumes: boolean): Promise<void> {
+  async #forget(container: StandaloneContainer, withVolumes: boolean): Promise<void> {
     const { id, definition } = container
-    // Two may remove it at once.
+    // Two requests may remove the container concurrently.
     if (!this.#containers.delete(id)) return
     if (withVolumes) await removeUnused(this.#components.volumes, definition.ownVolumes)
-    container.tell('destroy')
-    this.#tell(id)
+    container.emit('destroy')
+    this.#notifyChange(id)
   }
 
-  #tell(id: string): void {
+  #notifyChange(id: string): void {
     for (const listener of this.#listeners) listener(id)
   }
 }
 
-function defaultsOf(config: ReadyImage['config']): ImageDefaults {
+function imageDefaults(config: ReadyImage['config']): ImageDefaults {
   const { env, entrypoint, command, workingDirectory, user, exposedPorts } = config
   return { env, entrypoint, command, workingDirectory, user, exposedPorts }
 }

@@ -1,4 +1,4 @@
-/** Standalone containers: their life cycle, concurrent changes, and what a new daemon finds. */
+/** Tests standalone containers: their lifecycle, concurrent changes, and daemon restarts. */
 import { existsSync, readFileSync } from 'node:fs'
 import { mkdtemp, rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
@@ -15,16 +15,16 @@ import { AgentSuite } from '../../agent/testing/agent-fixture.ts'
 import { COMPONENTS } from '../../runtime/testing/executors.ts'
 import { buildTestImage, oneImage } from '../../runtime/testing/rootfs.ts'
 import { VolumeStore } from '../../volumes/volume-store.ts'
-import { LocalContainers } from './local-containers.ts'
+import { StandaloneContainers } from './standalone-containers.ts'
 
-const ground = await AgentSuite.prepare('local', '10.231.71')
-const test = ground.containerTest
+const suite = await AgentSuite.prepare('local', '10.231.71')
+const test = suite.containerTest
 
 const FORCED = { isForced: true, withVolumes: true }
 const ALWAYS = { name: 'always', attemptsMax: 0 } as const
-const AT_ONCE = { graceMs: 0 }
+const NO_GRACE = { graceMs: 0 }
 
-/** Every name is a network. Only containers that never start are connected to them. */
+/** A stub in which every name is a network. Only containers that never start are connected. */
 const NETWORK_NAMES = {
   find: (id: string) => ({ id, name: id }),
   attached: () => undefined,
@@ -32,25 +32,25 @@ const NETWORK_NAMES = {
 } as unknown as LocalNetworks
 
 /** A node with real containers and volumes. */
-async function scene(t: ExecutionContext) {
-  const directory = await mkdtemp(join(ground.base, 'data-'))
+async function startNode(t: ExecutionContext) {
+  const directory = await mkdtemp(join(suite.base, 'data-'))
   const seal = createOptionsCipher(COMPONENTS, directory)
   const volumes = await VolumeStore.open({ ...COMPONENTS, seal }, directory)
   const images: Images = {
-    ...oneImage(buildTestImage(ground.rootfs)),
+    ...oneImage(buildTestImage(suite.rootfs)),
     find: (id) => Promise.resolve({ id } as ImageSummary),
   }
-  const executor = at(ground.executors, 0)
-  const parts = { ...COMPONENTS, executor, images, volumes, networks: NETWORK_NAMES }
+  const executor = at(suite.executors, 0)
+  const components = { ...COMPONENTS, executor, images, volumes, networks: NETWORK_NAMES }
   const node = {
     directory,
     volumes,
-    containers: await LocalContainers.open(parts, directory),
-    /** Replaces the daemon; `meanwhile` runs while there is none. */
-    async restart(meanwhile?: () => Promise<unknown>): Promise<void> {
+    containers: await StandaloneContainers.open(components, directory),
+    /** Replaces the daemon. `whileDown` runs while no daemon is running. */
+    async restart(whileDown?: () => Promise<unknown>): Promise<void> {
       await node.containers[Symbol.asyncDispose]()
-      await meanwhile?.()
-      node.containers = await LocalContainers.open(parts, directory)
+      await whileDown?.()
+      node.containers = await StandaloneContainers.open(components, directory)
     },
     create(name: string, script = 'sleep 600', host: object = {}): Promise<string> {
       const HostConfig = { NetworkMode: 'none', ...host }
@@ -59,8 +59,8 @@ async function scene(t: ExecutionContext) {
       return node.containers.create(decodeContainerCreate(body, name), { signal })
     },
     names: (): readonly string[] => node.containers.list().map(({ name }) => name),
-    facts: (): StandaloneContainerState => at(node.containers.list(), 0).local,
-    untilStatus: (status: string) => until(() => node.facts().status === status, status),
+    state: (): StandaloneContainerState => at(node.containers.list(), 0).local,
+    untilStatus: (status: string) => until(() => node.state().status === status, status),
   }
   t.teardown(async () => {
     for (const { id } of node.containers.list()) await node.containers.remove(id, FORCED)
@@ -70,7 +70,7 @@ async function scene(t: ExecutionContext) {
 }
 
 test('concurrent rename, update and connect calls all take effect', async (t) => {
-  const node = await scene(t)
+  const node = await startNode(t)
   const id = await node.create('old', 'true', { NetworkMode: 'first' })
   await Promise.all([
     node.containers.rename(id, 'new'),
@@ -82,14 +82,14 @@ test('concurrent rename, update and connect calls all take effect', async (t) =>
   ])
   for (const when of ['in memory', 'on disk']) {
     t.deepEqual(node.names(), ['new'], when)
-    t.like(node.facts(), { restart: ALWAYS, local: { limits: { cpuShares: 512 } } }, when)
-    t.deepEqual(Object.keys(node.facts().networkNames), ['second', 'third'], when)
+    t.like(node.state(), { restart: ALWAYS, local: { limits: { cpuShares: 512 } } }, when)
+    t.deepEqual(Object.keys(node.state().networkNames), ['second', 'third'], when)
     await node.restart()
   }
 })
 
 test('only one of several concurrent calls gets a name', async (t) => {
-  const node = await scene(t)
+  const node = await startNode(t)
   const [one, two] = [await node.create('one'), await node.create('two')]
   const results = await Promise.allSettled([
     node.containers.rename(one, 'wanted'),
@@ -101,7 +101,7 @@ test('only one of several concurrent calls gets a name', async (t) => {
 })
 
 test('a change that overlaps a removal does not bring the container back', async (t) => {
-  const node = await scene(t)
+  const node = await startNode(t)
   const id = await node.create('old')
   const removal = node.containers.remove(id, FORCED)
   await t.throwsAsync(node.containers.rename(id, 'new'), { message: /is being removed/ })
@@ -111,7 +111,7 @@ test('a change that overlaps a removal does not bring the container back', async
 })
 
 test('a change succeeds while a run cleans up the container directory', async (t) => {
-  const node = await scene(t)
+  const node = await startNode(t)
   const id = await node.create('name-0')
   for (let round = 1; round <= 10; round += 1) {
     const renaming = { isOver: false }
@@ -126,18 +126,18 @@ test('a change succeeds while a run cleans up the container directory', async (t
   t.deepEqual(node.names(), ['name-10'])
 })
 
-test('on-failure restarts a container as often as it allows, and keeps its files', async (t) => {
-  const node = await scene(t)
+test('on-failure restarts a container up to its retry limit, and keeps its files', async (t) => {
+  const node = await startNode(t)
   const RestartPolicy = { Name: 'on-failure', MaximumRetryCount: 2 }
   const id = await node.create('app', 'echo >>/runs; exit $(wc -l </runs)', { RestartPolicy })
   await node.containers.start(id)
   await node.untilStatus('exited')
   await node.restart()
-  t.like(node.facts(), { status: 'exited', exitCode: 3, restartCount: 2 })
+  t.like(node.state(), { status: 'exited', exitCode: 3, restartCount: 2 })
 })
 
 test('a new daemon adopts a running container, and leaves a stopped one alone', async (t) => {
-  const node = await scene(t)
+  const node = await startNode(t)
   const id = await node.create('app', 'sleep 600', { RestartPolicy: { Name: 'always' } })
   const pid = (): number | undefined => at(node.containers.list(), 0).task.status.container?.pid
   t.true(await node.containers.start(id))
@@ -149,13 +149,13 @@ test('a new daemon adopts a running container, and leaves a stopped one alone', 
   await t.throwsAsync(node.containers.remove(id, { ...FORCED, isForced: false }), {
     code: 'FAILED_PRECONDITION',
   })
-  t.true(await node.containers.stop(id, AT_ONCE))
+  t.true(await node.containers.stop(id, NO_GRACE))
   await node.restart()
-  t.like(node.facts(), { status: 'exited', exitCode: 137 })
+  t.like(node.state(), { status: 'exited', exitCode: 137 })
 })
 
 test('a restart that is due survives a daemon that dies as the container exits', async (t) => {
-  const node = await scene(t)
+  const node = await startNode(t)
   const script = 'test -e /ran && exec sleep 600; touch /ran; exit 1'
   const id = await node.create('app', script, { RestartPolicy: { Name: 'always' } })
   const path = join(node.containers.directoryOf(id), 'state.json')
@@ -164,33 +164,33 @@ test('a restart that is due survives a daemon that dies as the container exits',
   })
   await node.containers.start(id)
   const state = await atExit
-  await node.containers.stop(id, AT_ONCE)
+  await node.containers.stop(id, NO_GRACE)
   await node.restart(() => writeFile(path, state))
-  t.true(await node.containers.stop(id, AT_ONCE), 'the new daemon is running it')
+  t.true(await node.containers.stop(id, NO_GRACE), 'the new daemon is running it')
 })
 
 test('a container is restarted when a power cut lost the files of its run', async (t) => {
-  const node = await scene(t)
+  const node = await startNode(t)
   const id = await node.create('app', 'sleep 600', { RestartPolicy: { Name: 'unless-stopped' } })
   await node.containers.start(id)
   const directory = node.containers.directoryOf(id)
   await node.restart(async () => {
-    const executor = at(ground.executors, 0)
+    const executor = at(suite.executors, 0)
     await executor.stop(directory, { signalName: 'SIGKILL', graceMs: 0 })
     await executor.release(directory)
     await cleanUpAttempt(directory)
   })
   await until(
     () =>
-      ['running', 'exited'].includes(node.facts().status) && node.facts().finishedAt !== undefined,
-    'its end',
+      ['running', 'exited'].includes(node.state().status) && node.state().finishedAt !== undefined,
+    'the end of the interrupted run',
   )
-  t.is(node.facts().restartCount, 1)
+  t.is(node.state().restartCount, 1)
   await node.untilStatus('running')
 })
 
-test('a container that cannot start says why, and is not retried', async (t) => {
-  const node = await scene(t)
+test('a container that cannot start reports why, and is not retried', async (t) => {
+  const node = await startNode(t)
   const body = {
     Image: 'busybox:1',
     Cmd: ['no-such-program'],
@@ -199,12 +199,12 @@ test('a container that cannot start says why, and is not retried', async (t) => 
   const { signal } = new AbortController()
   const id = await node.containers.create(decodeContainerCreate(body, 'app'), { signal })
   await t.throwsAsync(node.containers.start(id), { message: /executable file not found/ })
-  await until(() => node.facts().exitCode === 127, 'its exit code')
-  t.is(node.facts().restartCount, 0)
+  await until(() => node.state().exitCode === 127, 'its exit code')
+  t.is(node.state().restartCount, 0)
 })
 
 test('--rm removes the container and its anonymous volumes, but no named ones', async (t) => {
-  const node = await scene(t)
+  const node = await startNode(t)
   const Mounts = [
     { Type: 'volume', Target: '/anonymous' },
     { Type: 'volume', Source: 'named', Target: '/named' },
@@ -224,7 +224,7 @@ test('--rm removes the container and its anonymous volumes, but no named ones', 
 })
 
 test('the volumes of a container stay in use when their usage record is lost', async (t) => {
-  const node = await scene(t)
+  const node = await startNode(t)
   await node.create('app', 'true', { Binds: ['data:/data'] })
   await node.restart(() => rm(join(node.directory, 'volumes/.users'), { recursive: true }))
   await t.throwsAsync(node.volumes.remove('data'), { message: /volume is in use/ })

@@ -1,6 +1,6 @@
 /**
- * One container of this node alone: `docker run`. Each run is a task without a service, which
- * `task-runner.ts` walks through its states; here is what lies between runs.
+ * One standalone container (`docker run`). Each run is a task without a service, which
+ * `task-runner.ts` drives through its states. This class handles what happens between runs.
  *
  * ```
  *  created ──start──► running ──its end──► exited ──start──► running …
@@ -39,11 +39,11 @@ import { containerTask } from './container-plan.ts'
 import { delayToRestart } from './restart-rule.ts'
 import { closeFiles, openFiles } from './stopped-rootfs.ts'
 import type { OpenRoot } from './stopped-rootfs.ts'
-import { startFault } from './start-error.ts'
+import { describeStartFailure } from './start-error.ts'
 
 const NANOSECONDS_PER_MS = 1e6
 
-/** What ends without a code has lost its monitor, as by a power cut; Docker's code for that. */
+/** Docker's exit code for a container that lost its monitor, for example in a power cut. */
 const EXIT_CODE_LOST = 255
 
 const NEVER_RUN: Omit<ContainerState, 'bootId'> = {
@@ -54,60 +54,60 @@ const NEVER_RUN: Omit<ContainerState, 'bootId'> = {
   exitCode: 0,
 }
 
-/** What containers need of their node. */
-export interface ContainerParts {
+/** The dependencies that the node provides to each container. */
+export interface ContainerComponents {
   readonly executor: Executor
   readonly directories: ContainerDirectories
   readonly networks: LocalNetworks | undefined
   readonly overlays: AttachableNetworks | undefined
   readonly clock: Clock
   readonly log: Logger
-  /** Aborts when the daemon ends; containers go on. */
+  /** Aborts when the daemon stops. Containers keep running. */
   readonly signal: AbortSignal
-  /** What all of them share. */
+  /** The task runner's dependencies that all containers share. */
   readonly runner: Omit<
     RunnerComponents,
     'directories' | 'plan' | 'onUnwanted' | 'onStatus' | 'onEnded'
   >
   plan(definition: ContainerDefinition, record: TaskRecord, signal: AbortSignal): Promise<TaskPlan>
-  /** Something of it has changed. */
+  /** Called whenever the container's state or definition changes. */
   onChange(id: string): void
-  /** In Docker's words. */
+  /** Called with events in Docker's vocabulary. */
   onEvent(event: ContainerEvent): void
-  /** It has ended, and goes with that. */
-  onOver(id: string): Promise<void>
+  /** Called when a container with auto-remove has exited and must be removed. */
+  onAutoRemove(id: string): Promise<void>
 }
 
 type Redefinition = Partial<Pick<ContainerDefinition, 'name' | 'wish'>>
 
-/** See the module. */
-export class LocalContainer {
-  readonly #parts: ContainerParts
+/** A standalone container and the loop that runs it. */
+export class StandaloneContainer {
+  readonly #components: ContainerComponents
   #definition: ContainerDefinition
   #state: ContainerState
   #runner: TaskRunner | undefined
-  /** While it runs, or waits to run again. */
-  #life: Promise<void> | undefined
-  /** Settles when the first run of this life has begun, or cannot. */
+  /** The run loop. Set while the container is running or waiting to restart. */
+  #loop: Promise<void> | undefined
+  /** Settles when the loop's first run has started or has failed to start. */
   #started = newStart()
   #isRemoving = false
-  /** What was told last of its process and its health. */
-  #told: { readonly pid?: number | undefined; readonly health?: string | undefined } = {}
+  /** The PID and health status that were last reported in an event. */
+  #lastReported: { readonly pid?: number | undefined; readonly health?: string | undefined } = {}
   /** Restarts in progress. While there is one, the end of a run does not remove the container. */
   #restarts = 0
-  /** Changes to the definition, the planning of runs, and the removal: one at a time. */
+  /** Serialises changes to the definition, the planning of runs, and removal. */
   readonly #changes = new SerialQueue()
-  /** Who reads or writes its files between runs; a start and its removal wait for them. */
-  readonly #visits = new SerialQueue()
+  /** Serialises access to the container's files between runs. Start and removal wait for it. */
+  readonly #fileAccess = new SerialQueue()
 
   constructor(
     definition: ContainerDefinition,
     state: ContainerState | undefined,
-    parts: ContainerParts,
+    components: ContainerComponents,
   ) {
     this.#definition = definition
     this.#state = state ?? { ...NEVER_RUN, bootId: bootId() }
-    this.#parts = parts
+    this.#components = components
   }
 
   get id(): string {
@@ -119,7 +119,7 @@ export class LocalContainer {
   }
 
   get isAlive(): boolean {
-    return this.#life !== undefined
+    return this.#loop !== undefined
   }
 
   /** Whether the last recorded run has not been seen to end. */
@@ -128,19 +128,19 @@ export class LocalContainer {
     return run !== undefined && !isTerminal(run.status.state)
   }
 
-  /** The last run, or the one that a start would be. */
+  /** The task of the last run, or a new task if the container has never run. */
   get task(): Task {
     const record = this.#runner?.record ?? this.#state.run
     const task = containerTask(this.#definition)
     return record === undefined ? task : { ...task, status: record.status }
   }
 
-  get facts(): StandaloneContainerState {
-    const { wish, imageId, command, defaults: image } = this.#definition
-    const { name: _name, spec: _spec, ...rest } = wish
+  get snapshot(): StandaloneContainerState {
+    const { wish: request, imageId, command, defaults: image } = this.#definition
+    const { name: _name, spec: _spec, ...rest } = request
     const { startedAt, finishedAt, restartCount, isOutOfMemory } = this.#state
-    const { networks, overlays } = this.#parts
-    const ids = wish.network.type === 'networks' ? wish.network.endpoints : []
+    const { networks, overlays } = this.#components
+    const ids = request.network.type === 'networks' ? request.network.endpoints : []
     const names = ids.map(
       ({ network: id }) => [id, networks?.find(id)?.name ?? overlays?.nameOf(id) ?? id] as const,
     )
@@ -156,72 +156,76 @@ export class LocalContainer {
       status: this.#status(),
       exitCode: this.#status() === 'running' ? 0 : this.#state.exitCode,
       networkNames: Object.fromEntries(names),
-      place: this.#life === undefined ? undefined : networks?.attached(this.id),
+      place: this.#loop === undefined ? undefined : networks?.attached(this.id),
     }
   }
 
-  /** Takes up what an earlier daemon began, and what its policy wants after a boot. */
+  /** Resumes the work of an earlier daemon, and applies the restart policy after a reboot. */
   resume(): void {
     const { run, isStopped, bootId: boot } = this.#state
-    const { restart, isBrief } = this.#definition.wish
+    const { restart, isBrief: isAutoRemove } = this.#definition.wish
     if (this.hasUnfinishedRun) this.#begin(run)
-    else if (isBrief && run !== undefined) this.#life = this.#own(this.#parts.onOver(this.id))
+    else if (isAutoRemove && run !== undefined)
+      this.#loop = this.#supervise(this.#components.onAutoRemove(this.id))
     else if (boot !== bootId() && isStopped && restart.name === 'always') this.#begin(undefined)
   }
 
   /** Releases what an earlier daemon had set up to copy files while the container was stopped. */
   async closeAbandonedFiles(): Promise<void> {
-    const files = new TaskFiles(this.#parts.directories.path(this.id))
+    const files = new TaskFiles(this.#components.directories.path(this.id))
     const isLeftOpen = !files.wasStarted() && (await files.readProcess()) !== undefined
-    if (isLeftOpen) await closeFiles(this.#parts.runner, files.directory)
+    if (isLeftOpen) await closeFiles(this.#components.runner, files.directory)
   }
 
-  /** @returns false when it runs already. @throws RUNTIME_FAILED … why it does not */
+  /** @returns false if it is already running. @throws RUNTIME_FAILED … if it cannot start */
   async start(): Promise<boolean> {
     this.#assertPresent()
-    if (this.#life !== undefined) return false
+    if (this.#loop !== undefined) return false
     this.#begin(undefined)
     await this.#started.promise
     return true
   }
 
-  /** @returns false when it did not run */
+  /** @returns false if it was not running */
   async stop({ signalName, graceMs }: StopOptions = {}): Promise<boolean> {
-    if (this.#life === undefined) return false
+    if (this.#loop === undefined) return false
     this.#state = { ...this.#state, isStopped: true }
     const runner = this.#runner
     if (runner !== undefined) {
       const { task } = runner
       const { ContainerSpec: container } = task.spec
-      const ends = {
+      const stopSpec = {
         ...container,
         ...(signalName === undefined ? {} : { StopSignal: signalName }),
         ...(graceMs === undefined ? {} : { StopGracePeriod: graceMs * NANOSECONDS_PER_MS }),
       }
-      const spec = { ...task.spec, ContainerSpec: ends }
+      const spec = { ...task.spec, ContainerSpec: stopSpec }
       runner.update({ ...task, spec, desiredState: 'shutdown' })
     }
-    await this.#life
+    await this.#loop
     return true
   }
 
-  async restart(wish: StopOptions): Promise<void> {
+  async restart(request: StopOptions): Promise<void> {
     this.#restarts += 1
     try {
-      await this.stop(wish)
+      await this.stop(request)
       await this.start()
     } finally {
       this.#restarts -= 1
     }
   }
 
-  /** Its files by a plan of `stopped-rootfs.ts`; undefined while it runs. */
+  /**
+   * Opens the container's files using a plan from `stopped-rootfs.ts`. Returns undefined while it
+   * is running.
+   */
   async openRoot(plan: TaskPlan): Promise<OpenRoot | undefined> {
-    if (this.#life !== undefined || this.#isRemoving) return undefined
-    const { runner } = this.#parts
+    if (this.#loop !== undefined || this.#isRemoving) return undefined
+    const { runner } = this.#components
     const done = Promise.withResolvers<void>()
-    const opening = this.#visits.run(() => openFiles(runner, plan))
-    const closing = this.#visits.run(async () => {
+    const opening = this.#fileAccess.run(() => openFiles(runner, plan))
+    const closing = this.#fileAccess.run(async () => {
       await done.promise
       await closeFiles(runner, plan.directory)
     })
@@ -237,22 +241,22 @@ export class LocalContainer {
     }
   }
 
-  /** Ends it, and deletes all that it had but for volumes. */
+  /** Kills the container and deletes everything except its volumes. */
   async remove(): Promise<void> {
     this.#isRemoving = true
-    this.#parts.onChange(this.id)
+    this.#components.onChange(this.id)
     await this.stop({ signalName: 'SIGKILL', graceMs: 0 })
     await this.discard()
   }
 
-  /** Deletes its directory; nothing runs in it. */
+  /** Deletes the container's directory. The container must not be running. */
   async discard(): Promise<void> {
     this.#isRemoving = true
-    const { directories, executor } = this.#parts
-    await this.#visits.settled()
+    const { directories, executor } = this.#components
+    await this.#fileAccess.settled()
     await this.#changes.run(async () => {
       await directories.forget(this.id)
-      await this.#parts.overlays?.release(this.id)
+      await this.#components.overlays?.release(this.id)
       await executor.remove(directories.path(this.id))
     })
   }
@@ -260,109 +264,109 @@ export class LocalContainer {
   /**
    * Stores the changes that `change` derives from the current definition. No other change happens
    * and no run is planned until they are on disk.
-   * @throws FAILED_PRECONDITION the container is being removed
+   * @throws FAILED_PRECONDITION if the container is being removed
    */
   redefine(change: (definition: ContainerDefinition) => Promise<Redefinition>): Promise<void> {
     return this.#changes.run(async () => {
       this.#assertPresent()
       const definition = { ...this.#definition, ...(await change(this.#definition)) }
-      await this.#parts.directories.define(definition)
+      await this.#components.directories.define(definition)
       this.#definition = definition
-      this.#parts.onChange(this.id)
+      this.#components.onChange(this.id)
     })
   }
 
-  /** Its signal or its end was a user's wish. */
+  /** Records that a user signalled or stopped the container, so that it is not restarted. */
   leaveStopped(): void {
     this.#state = { ...this.#state, isStopped: true }
   }
 
-  /** Resolves when nothing of it goes on in this process. */
+  /** Resolves when this process has no more work in progress for the container. */
   async settled(): Promise<void> {
-    await this.#life
+    await this.#loop
   }
 
   #assertPresent(): void {
     if (!this.#isRemoving) return
-    throw new SwarmError('FAILED_PRECONDITION', `container ${this.id}: is being removed`)
+    throw new SwarmError('FAILED_PRECONDITION', `container ${this.id} is being removed`)
   }
 
   #status(): ContainerStatus {
     if (this.#isRemoving) return 'removing'
     const { status } = this.task
-    if (this.#life !== undefined) {
+    if (this.#loop !== undefined) {
       const isOver = isTerminal(status.state)
       if (status.container !== undefined && !isOver) return 'running'
       if (this.#state.delayMs > 0) return 'restarting'
-      // It still has what others may want, as its networks.
+      // It has exited but still holds resources that others may need, such as its networks.
       if (isOver) return 'running'
     }
     return this.#state.startedAt === undefined ? 'created' : 'exited'
   }
 
-  /** `found`: a run that an earlier daemon began. */
+  /** `found` is a run that an earlier daemon began. */
   #begin(found: TaskRecord | undefined): void {
     this.#started = newStart()
     if (found === undefined) {
       this.#state = { ...this.#state, ...NEVER_RUN, bootId: bootId() }
     }
-    this.#parts.overlays?.hold(this.id)
-    const life = this.#live(found)
-    this.#life = this.#own(life)
+    this.#components.overlays?.hold(this.id)
+    const loop = this.#runLoop(found)
+    this.#loop = this.#supervise(loop)
   }
 
-  /** Ends with what follows from it: the next start does not come before. */
-  async #own(life: Promise<void>): Promise<void> {
-    const { signal, log } = this.#parts
+  /** Awaits the run loop and cleans up after it. The next start cannot happen before that. */
+  async #supervise(loop: Promise<void>): Promise<void> {
+    const { signal, log } = this.#components
     try {
-      await life
+      await loop
     } catch (error) {
       if (!signal.aborted)
-        log.error({ err: error, container: this.id }, 'a container is not handled')
+        log.error({ err: error, container: this.id }, 'container run loop failed')
     } finally {
-      const reason = new SwarmError('ABORTED', `container ${this.id}: was stopped meanwhile`)
+      const reason = new SwarmError('ABORTED', `container ${this.id}: stopped before it started`)
       this.#started.reject(reason)
       this.#runner = undefined
-      this.#life = undefined
+      this.#loop = undefined
     }
-    if (!signal.aborted) this.#parts.onChange(this.id)
+    if (!signal.aborted) this.#components.onChange(this.id)
   }
 
-  async #live(found: TaskRecord | undefined): Promise<void> {
+  async #runLoop(found: TaskRecord | undefined): Promise<void> {
     let record = found ?? (await this.#newRun())
     for (;;) {
-      const runner = new TaskRunner(record, this.#runnerParts())
+      const runner = new TaskRunner(record, this.#runnerComponents())
       this.#runner = runner
       if (this.#state.isStopped) runner.update({ ...runner.task, desiredState: 'shutdown' })
       await runner.runOnce()
       await this.#detach()
-      const delayMs = await this.#noteEnd(runner, record === found ? found : undefined)
+      const delayMs = await this.#recordExit(runner, record === found ? found : undefined)
       if (delayMs === undefined) break
       const restartCount = this.#state.restartCount + 1
       this.#state = { ...this.#state, delayMs, restartCount }
       record = { ...(await this.#newRun()), delayNs: delayMs * NANOSECONDS_PER_MS }
-      this.#parts.onChange(this.id)
+      this.#components.onChange(this.id)
     }
     const startsAgain = this.#restarts > 0 && this.#state.isStopped
-    if (!startsAgain) await this.#parts.overlays?.release(this.id)
+    if (!startsAgain) await this.#components.overlays?.release(this.id)
     const isOver = this.#definition.wish.isBrief && this.#restarts === 0 && !this.#isRemoving
-    if (isOver) await this.#parts.onOver(this.id)
+    if (isOver) await this.#components.onAutoRemove(this.id)
   }
 
-  /** A container that cannot be taken off its networks has ended all the same. */
+  /** Logs failures: the container has exited even if it cannot be detached from its networks. */
   async #detach(): Promise<void> {
-    const { networks, log } = this.#parts
+    const { networks, log } = this.#components
     try {
       if (this.#definition.wish.network.type === 'networks') await networks?.detach(this.id)
     } catch (error) {
-      log.error({ err: error, container: this.id }, 'a container is still on its networks')
+      log.error({ err: error, container: this.id }, 'cannot detach a container from its networks')
     }
   }
 
-  /** The record of another run; nothing of the last one is found any more. */
+  /** Clears the files of the last run and returns the record of a new one. */
   async #newRun(): Promise<TaskRecord> {
-    const { directories, clock } = this.#parts
-    await this.#visits.settled()
+    const { directories, clock } = this.#components
+    await this.#fileAccess.settled()
     await this.closeAbandonedFiles()
     await new TaskFiles(directories.path(this.id)).clearRun()
     const status = observe(clock, 'accepted')
@@ -370,8 +374,8 @@ export class LocalContainer {
     return { task, origin: 'store', seenIndex: 0, status, isDelayedFirst: true }
   }
 
-  #runnerParts(): RunnerComponents {
-    const { directories, runner } = this.#parts
+  #runnerComponents(): RunnerComponents {
+    const { directories, runner } = this.#components
     return {
       ...runner,
       directories: {
@@ -380,7 +384,7 @@ export class LocalContainer {
         delete: () => Promise.resolve(),
       },
       plan: (record, signal) =>
-        this.#changes.run(() => this.#parts.plan(this.#definition, record, signal)),
+        this.#changes.run(() => this.#components.plan(this.#definition, record, signal)),
       onUnwanted: () => {},
       onStatus: ({ status }) => this.#onStatus(status),
       onEnded: () => Promise.resolve(undefined),
@@ -388,27 +392,27 @@ export class LocalContainer {
   }
 
   #onStatus({ container, health, state }: TaskStatus): void {
-    this.#parts.onChange(this.id)
+    this.#components.onChange(this.id)
     if (container === undefined || isTerminal(state)) return
     this.#started.resolve()
-    const before = this.#told
-    this.#told = { pid: container.pid, health }
-    if (before.pid !== container.pid) this.tell('start')
-    else if (health !== before.health) this.tell(`health_status: ${health}`)
+    const before = this.#lastReported
+    this.#lastReported = { pid: container.pid, health }
+    if (before.pid !== container.pid) this.emit('start')
+    else if (health !== before.health) this.emit(`health_status: ${health}`)
   }
 
-  tell(action: string, more: ContainerEvent['attributes'] = {}): void {
-    const { id, name, wish } = this.#definition
-    const { Image: image, Labels: labels } = wish.spec.ContainerSpec
-    this.#parts.onEvent({ id, action, attributes: { ...labels, ...more, image, name } })
+  emit(action: string, extra: ContainerEvent['attributes'] = {}): void {
+    const { id, name, wish: request } = this.#definition
+    const { Image: image, Labels: labels } = request.spec.ContainerSpec
+    this.#components.onEvent({ id, action, attributes: { ...labels, ...extra, image, name } })
   }
 
   async #save(record: TaskRecord): Promise<void> {
     const { state, timestamp } = record.status
     const startedAt = state === 'starting' ? { startedAt: timestamp } : {}
     this.#state = { ...this.#state, ...startedAt, run: record }
-    // `#noteEnd` saves the end of a run, unless a restart follows.
-    if (!isTerminal(state)) await this.#parts.directories.writeState(this.id, this.#state)
+    // `#recordExit` saves the end of a run, unless a restart follows.
+    if (!isTerminal(state)) await this.#components.directories.writeState(this.id, this.#state)
   }
 
   /**
@@ -416,8 +420,11 @@ export class LocalContainer {
    * due, the run stays unfinished on disk, so that a new daemon would also restart the container.
    * `found` is the run's record if an earlier daemon began it.
    */
-  async #noteEnd(runner: TaskRunner, found: TaskRecord | undefined): Promise<number | undefined> {
-    const { clock, directories } = this.#parts
+  async #recordExit(
+    runner: TaskRunner,
+    found: TaskRecord | undefined,
+  ): Promise<number | undefined> {
+    const { clock, directories } = this.#components
     const { status } = runner
     const files = new TaskFiles(directories.path(this.id))
     const hasRun =
@@ -425,25 +432,25 @@ export class LocalContainer {
       (found !== undefined && (files.wasStarted() || wasCutOff(found, status)))
     const exit = await files.readExit()
     const { state, err = 'it did not start' } = status
-    const fault = startFault(err)
+    const failure = describeStartFailure(err)
     this.#state = {
       ...this.#state,
       finishedAt: wallTimeText(clock.wallMs()),
       isOutOfMemory: exit?.outOfMemory ?? false,
-      exitCode: hasRun ? (exit?.exitCode ?? EXIT_CODE_LOST) : fault.exitCode,
+      exitCode: hasRun ? (exit?.exitCode ?? EXIT_CODE_LOST) : failure.exitCode,
     }
     const delayMs = this.#delayToRestart(runner, hasRun)
     if (delayMs === undefined) await directories.writeState(this.id, this.#state)
-    // A task that was rejected has asked for what cannot be.
+    // A rejected task means that the request itself was invalid.
     const code = state === 'rejected' ? 'INVALID_ARGUMENT' : 'RUNTIME_FAILED'
-    if (hasRun) this.tell('die', { exitCode: String(this.#state.exitCode) })
-    else this.#started.reject(new SwarmError(code, fault.message))
+    if (hasRun) this.emit('die', { exitCode: String(this.#state.exitCode) })
+    else this.#started.reject(new SwarmError(code, failure.message))
     return delayMs
   }
 
   #delayToRestart(runner: TaskRunner, hasRun: boolean): number | undefined {
     const { isStopped, restartCount, delayMs, exitCode } = this.#state
-    // What a user starts and cannot run is the user's to mend.
+    // If a user's start fails, the user has to fix the cause, so it is not retried.
     if (isStopped || this.#isRemoving || (!hasRun && restartCount === 0)) return undefined
     const run = { exitCode, ranMs: runner.ranMs(), restartCount, delayMs }
     return delayToRestart(this.#definition.wish.restart, run)
@@ -455,7 +462,7 @@ function wasCutOff(found: TaskRecord, end: TaskStatus): boolean {
   return compareTaskStates(found.status.state, 'starting') >= 0 && end.state === 'shutdown'
 }
 
-/** Nobody need wait for it. */
+/** The promise may reject while nothing is waiting for it. */
 function newStart(): PromiseWithResolvers<void> {
   const start = Promise.withResolvers<void>()
   start.promise.catch(() => {})
