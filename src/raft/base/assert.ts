@@ -1,26 +1,26 @@
 /**
- * Assertions for programmer's mistakes. A failed assertion is a bug, never an operating error:
- * nobody catches it, the process stops, and a supervisor starts it again from its durable state.
+ * Assertions for programming errors. A failed assertion is a bug, never an operating error: nothing
+ * catches it, the process exits, and a supervisor restarts it from its durable state.
  */
 
-/** Thrown by {@link assert}; never caught by the program that makes it. */
+/** Thrown by {@link assert}. The program must not catch it. */
 export class AssertionError extends Error {
   override readonly name = 'AssertionError'
 }
 
-/** Stops the process (by an uncaught throw) when `condition` does not hold. */
+/** Crashes the process with an uncaught exception unless `condition` is true. */
 export function assert(condition: unknown, message: string): asserts condition {
   if (condition !== true) throw new AssertionError(message)
 }
 
-/** The element at `index`, which the caller knows to exist. */
+/** Returns the element at `index`, asserting that it exists. */
 export function at<T>(list: readonly T[], index: number): T {
   const value = list[index]
-  assert(value !== undefined, `index ${index} outside a list of ${list.length}`)
+  assert(value !== undefined, `index ${index} is out of range for length ${list.length}`)
   return value
 }
 
-/** `value`, which the caller knows to be defined. */
+/** Returns `value`, asserting that it is defined. */
 export function defined<T>(value: T | undefined, what: string): T {
   assert(value !== undefined, `${what} is undefined`)
   return value

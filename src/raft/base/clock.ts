@@ -1,30 +1,30 @@
 /**
- * Time as a component. No decision about safety or liveness uses wall time: boards without a
- * battery wake up in 1970. `monotonicMs` drives timers and leases; `wallMs` is only shown to
- * people. Only where a program is put together `systemClock` is named.
+ * An injectable clock. Safety and liveness never depend on wall time, because boards without a
+ * clock battery boot into 1970. `monotonicMs` drives timers and leases; `wallMs` is for display
+ * only. Only the composition root should refer to `systemClock`.
  */
 import { performance } from 'node:perf_hooks'
 
-/** A started timer. */
+/** A handle to a pending timer. */
 export interface Timer {
-  /** Stops the timer; does nothing when it has fired or was stopped. */
+  /** Cancels the timer. Has no effect if it has already fired or been cancelled. */
   cancel(): void
 }
 
 /** The source of time and timers. */
 export interface Clock {
-  /** Milliseconds since an arbitrary start; never goes back. */
+  /** Returns milliseconds since an arbitrary origin. The value never decreases. */
   monotonicMs(): number
-  /** Wall time in milliseconds since 1970, for display only. */
+  /** Returns milliseconds since the Unix epoch. For display only. */
   wallMs(): number
   /** Calls `callback` once, `delayMs` from now. */
   after(delayMs: number, callback: () => void): Timer
 }
 
-/** Longest timer, 24 days: Node takes a longer one for none. */
+/** Maximum timer delay, about 24 days. Node fires a timer with a longer delay immediately. */
 const DELAY_MS_MAX = 2 ** 31 - 1
 
-/** The machine's clock. */
+/** The system clock. */
 export const systemClock: Clock = {
   monotonicMs: () => performance.now(),
   wallMs: () => Date.now(),

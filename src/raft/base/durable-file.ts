@@ -1,6 +1,6 @@
 /**
- * Files that survive a power cut: written to a temporary name, synced, renamed over the old one,
- * and the directory synced. Afterwards there is the old content or the new, nothing between.
+ * Crash-safe file writes: write to a temporary file, sync it, rename it over the old one and sync
+ * the directory. After a power failure the file holds either the old content or the new.
  */
 import { open, rename, rm } from 'node:fs/promises'
 import { basename, dirname, join } from 'node:path'
@@ -15,7 +15,7 @@ export async function syncPath(path: string): Promise<void> {
 }
 
 /**
- * Replaces the file at `path`, which only its owner may read, by `content`, all or nothing.
+ * Atomically replaces the file at `path` with `content`. Only the owner can read the file.
  * @throws STORAGE_FULL, INTERNAL
  */
 export async function writeFileDurably(path: string, content: Uint8Array): Promise<void> {

@@ -1,11 +1,11 @@
 /**
- * Operating errors: everything that can go wrong without a bug. Callers compare `code`, never
- * texts. A message begins with its subject (`server b: is no voter`).
+ * Operating errors: failures that are not bugs. Callers compare `code`, never the message. Every
+ * message starts with its subject (`server b: is not a voter`).
  */
 
 /**
- * Each code: when it happens, and what the caller does. A new one only where a caller reacts
- * differently.
+ * The error codes, each with its cause and remedy. Add a code only if callers would handle it
+ * differently from the existing ones.
  */
 export const RAFT_ERROR_CODES = {
   INVALID_ARGUMENT: 'the input is malformed or out of range; correct it',
@@ -26,13 +26,12 @@ export const RAFT_ERROR_CODES = {
 /** Stable identifier of an operating error. */
 export type RaftErrorCode = keyof typeof RAFT_ERROR_CODES
 
-/** Options of a new error. */
 interface RaftErrorOptions {
   readonly cause?: unknown
   readonly leader?: LeaderAddress | undefined
 }
 
-/** Whom to ask instead. */
+/** Identifies the leader, so that the caller can retry there. */
 export interface LeaderAddress {
   readonly id: string
   readonly address: string
@@ -42,7 +41,7 @@ export interface LeaderAddress {
 export class RaftError<Code extends string = RaftErrorCode> extends Error {
   override readonly name: string = 'RaftError'
   readonly code: Code
-  /** With NOT_LEADER: who leads, if this member knows. */
+  /** The current leader. Set on NOT_LEADER errors if this member knows it. */
   declare readonly leader?: LeaderAddress
 
   constructor(code: NoInfer<Code>, message: string, options: RaftErrorOptions = {}) {
@@ -52,12 +51,12 @@ export class RaftError<Code extends string = RaftErrorCode> extends Error {
   }
 }
 
-/** Whether `error` is a {@link RaftError}, with the given code if one is named. */
+/** Reports whether `error` is a {@link RaftError} and, if `code` is given, has that code. */
 export function isRaftError(error: unknown, code?: RaftErrorCode): error is RaftError {
   return error instanceof RaftError && (code === undefined || error.code === code)
 }
 
-/** The text of any thrown value, causes joined by `: `. */
+/** Returns the message of any thrown value, followed by its causes, separated by `: `. */
 export function errorText(error: unknown): string {
   if (!(error instanceof Error)) return String(error)
   if (error.cause === undefined) return error.message

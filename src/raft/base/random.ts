@@ -1,18 +1,18 @@
 /**
- * Randomness as a component, so that a seed reproduces a run. Only where a program is put
- * together `systemRandom` is named; simulations and tests use `seededRandom`.
+ * Injectable randomness, so that a seed reproduces a run. Only the composition root should refer to
+ * `systemRandom`; simulations and tests use `seededRandom`.
  */
 import { randomBytes, randomInt } from 'node:crypto'
 
 /** A source of random numbers. */
 export interface Random {
-  /** An integer in [0, bound). `bound` is at most 2^32. */
+  /** Returns an integer in [0, bound). `bound` must not exceed 2^32. */
   integer(bound: number): number
-  /** `length` random bytes. */
+  /** Returns `length` random bytes. */
   bytes(length: number): Uint8Array
 }
 
-/** The operating system's generator: for keys, secrets, identifiers. */
+/** The operating system's generator, suitable for keys, secrets and identifiers. */
 export const systemRandom: Random = {
   integer: (bound) => randomInt(bound),
   bytes: (length) => new Uint8Array(randomBytes(length)),
@@ -52,7 +52,7 @@ export function seededRandom(seed: number): Random {
   }
 }
 
-/** `x` as 32 bits, rotated left. */
+/** Rotates the 32-bit value `x` left by `bits`. */
 function rotate(x: number, bits: number): number {
   return (x << bits) | (x >>> (32 - bits))
 }

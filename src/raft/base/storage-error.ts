@@ -1,13 +1,12 @@
 /**
- * Errors of the file system and of LevelDB as operating errors. LevelDB passes a full disk as a
- * text only (`IO error: …: No space left on device`), so that one text is recognised here, at the
- * border.
+ * Converts file system and LevelDB errors to operating errors. LevelDB reports a full disk only in
+ * its message (`IO error: …: No space left on device`), so that one case is matched by text here.
  */
 import { RaftError, errorText } from './errors.ts'
 
 const FULL_DISK = /No space left on device|ENOSPC|Disk quota exceeded|EDQUOT/
 
-/** `error` as a `RaftError` about `subject`; one that is a `RaftError` stays what it is. */
+/** Wraps `error` in a `RaftError` about `subject`. A `RaftError` is returned unchanged. */
 export function asStorageError(subject: string, error: unknown): RaftError {
   if (error instanceof RaftError) return error
   const codes = errorCodes(error)
@@ -24,7 +23,7 @@ export function asStorageError(subject: string, error: unknown): RaftError {
   return new RaftError('INTERNAL', `${subject}: storage failed`, { cause: error })
 }
 
-/** The `code` of an error of the operating system (`ENOENT`). */
+/** Returns the `code` of a system error, such as `ENOENT`. */
 export function systemCode(error: unknown): string | undefined {
   if (!(error instanceof Error) || !('code' in error)) return undefined
   return typeof error.code === 'string' ? error.code : undefined

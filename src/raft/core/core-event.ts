@@ -1,6 +1,6 @@
 /**
- * What the core finds worth telling, as data. The core does not log: the runtime turns events into
- * structured log lines and metrics, the script harness into etcd's wording.
+ * Events emitted by the core. The core does not log: the runtime turns events into log lines and
+ * metrics, and the script harness formats them the way etcd does.
  */
 import type { ConfChange, ConfState, EntryId, Index, PeerId, Term } from './log/entry.ts'
 import type { MessageType } from './message.ts'
@@ -28,7 +28,7 @@ type ElectionEvent =
     }
   | {
       readonly type: 'voteAnswered'
-      /** `ignored`: a leader was heard of within its lease, which lasts `leaseTicks` more. */
+      /** `ignored` means that the leader's lease is still valid, for another `leaseTicks`. */
       readonly decision: 'granted' | 'refused' | 'ignored'
       readonly kind: 'vote' | 'preVote'
       readonly candidate: PeerId
@@ -55,10 +55,10 @@ type ElectionEvent =
   | { readonly type: 'leaderForgotten'; readonly leader: PeerId; readonly term: Term }
   | { readonly type: 'forgetLeaderRefused' }
 
-/** Messages of other terms. */
+/** Messages from a different term. */
 type TermEvent =
   | {
-      /** `stale`: durable entries that a later term may have replaced. */
+      /** `staleAppendIgnored`: the persisted entries may have been replaced in a later term. */
       readonly type: 'higherTerm' | 'lowerTermIgnored' | 'staleAppendIgnored'
       readonly message: MessageType
       readonly from: PeerId
@@ -66,18 +66,17 @@ type TermEvent =
       readonly term: Term
     }
   | {
-      /** Not forwarded: there is no leader to forward it to. */
+      /** The message was dropped because there is no leader to forward it to. */
       readonly type: 'noLeader'
       readonly message: 'prop' | 'transferLeader' | 'readIndex'
       readonly term: Term
     }
 
-/** Proposals. */
 type ProposalEvent =
   | {
       readonly type: 'proposalDropped'
       readonly reason: 'forwardingDisabled' | 'transfer' | 'uncommittedBytes' | 'removed'
-      /** The leader, or who is to be it. */
+      /** The leader, or the target of a leadership transfer. */
       readonly peer: PeerId
       readonly term: Term
     }
@@ -89,7 +88,6 @@ type ProposalEvent =
       readonly reason: string
     }
 
-/** Replication. */
 type ReplicationEvent =
   | {
       readonly type: 'appendRefused'
@@ -132,10 +130,10 @@ type ReplicationEvent =
       readonly peer: PeerId
       readonly reason: 'inactive' | 'unavailable'
     }
-  /** The log view answered `unavailable`; the next heartbeat's answer tries again. */
+  /** The log view returned `unavailable`. The next heartbeat response triggers a retry. */
   | { readonly type: 'entriesUnavailable'; readonly peer: PeerId; readonly next: Index }
 
-/** The log. */
+/** Changes to the log. */
 export type LogEvent =
   | {
       readonly type: 'conflictFound'
@@ -145,7 +143,7 @@ export type LogEvent =
     }
   | { readonly type: 'unstableReplaced' | 'unstableTruncated'; readonly from: Index }
   | {
-      /** A storage completion that no longer matters; `entry` is what is there now. */
+      /** An obsolete storage acknowledgement. `entryTerm` is the term now at that index. */
       readonly type: 'stableIgnored'
       readonly reason: 'missing' | 'snapshot' | 'mismatch'
       readonly id: EntryId
@@ -175,11 +173,11 @@ export type LogEvent =
   | {
       readonly type: 'snapshotRefused'
       readonly reason: 'role' | 'notMember'
-      /** The snapshot's. */
+      /** The configuration in the snapshot. */
       readonly conf: ConfState
     }
 
-/** Membership and hand-over. */
+/** Membership changes and leadership transfers. */
 type MembershipEvent =
   | { readonly type: 'configurationChanged'; readonly conf: ConfState }
   | { readonly type: 'autoLeave'; readonly conf: ConfState; readonly proposed: boolean }
@@ -212,7 +210,7 @@ type MembershipEvent =
       readonly last: EntryId
     }
 
-/** One thing told, by the member `CoreOptions.id`. */
+/** An event emitted by the member identified by `CoreOptions.id`. */
 export type CoreEvent =
   | ElectionEvent
   | TermEvent

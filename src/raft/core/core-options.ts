@@ -1,6 +1,6 @@
 /**
- * What a core is made with. Times are ticks, sizes are bytes of entry data, `undefined` limits are
- * unlimited. Source: etcd-io/raft `raft.go` (`Config`), in its semantics.
+ * Configuration of the core. Durations are in ticks, sizes are in bytes of entry data, and an
+ * `undefined` limit means unlimited. Follows the semantics of etcd-io/raft `raft.go` (`Config`).
  */
 import { assert } from '../base/assert.ts'
 import type { Random } from '../base/random.ts'
@@ -12,78 +12,83 @@ type ReadOnlyMode = 'safe' | 'lease'
 
 /** Options of `RaftCore.restore`. */
 export interface CoreOptions {
-  /** This member. */
+  /** ID of the local member. */
   readonly id: PeerId
   /** A follower campaigns after [electionTicks, 2 * electionTicks) without a leader. */
   readonly electionTicks: number
-  /** A leader sends heartbeats at this interval; less than `electionTicks`. */
+  /** Interval between a leader's heartbeats. Must be less than `electionTicks`. */
   readonly heartbeatTicks: number
   /**
-   * Beyond etcd: learners get a heartbeat only this often, and none for reads, which need no word
-   * of theirs. Less than `electionTicks`; by default as everybody.
+   * Interval between heartbeats to learners (an extension to etcd). Learners get no heartbeats for
+   * reads, which do not need their acknowledgement. Must be less than `electionTicks`. Defaults to
+   * `heartbeatTicks`.
    */
   readonly learnerHeartbeatTicks?: number
-  /** Draws election timeouts. */
+  /** Used to randomise election timeouts. */
   readonly random: Random
-  /** Last index that the state machine holds already; entries up to it are not handed out again. */
+  /** Last index that the state machine has applied. Entries up to it are not delivered again. */
   readonly applied?: Index
-  /** Writes are messages to an append and an apply thread; then `advance` is never called. */
+  /**
+   * Sends writes as messages to an append thread and an apply thread. `advance` must not be called
+   * in this mode.
+   */
   readonly asyncStorageWrites?: boolean
-  /** Ask whether an election could be won before the term grows. */
+  /** Checks that an election can be won before incrementing the term. */
   readonly preVote?: boolean
-  /** A leader without contact to a quorum steps down; members that hear a leader refuse votes. */
+  /**
+   * Makes a leader step down when it loses contact with a quorum, and makes members reject vote
+   * requests while they hear from a leader.
+   */
   readonly checkQuorum?: boolean
-  /** Default `safe`; `lease` needs `checkQuorum`. */
+  /** Defaults to `safe`. `lease` requires `checkQuorum`. */
   readonly readOnly?: ReadOnlyMode
   /**
-   * Ticks for which a confirmed round of heartbeats lets a leader answer reads alone, from its
-   * sending. At most, and by default, `electionTicks - 2`: a tick may have begun on either side.
+   * How long a leader may serve reads locally after sending a round of heartbeats that a quorum
+   * acknowledged. The default and maximum is `electionTicks - 2`, because each side may be partway
+   * through a tick.
    */
   readonly leaseTicks?: number
-  /** Entry bytes in one append message; one entry always goes. 0: one entry each. */
+  /** Maximum entry bytes per append message. At least one entry is sent, so 0 means one each. */
   readonly maxBytesPerMessage?: number
-  /** Bytes of committed entries handed out in one `Ready` (one entry always goes). */
+  /** Maximum bytes of committed entries per `Ready`. At least one entry is always delivered. */
   readonly maxCommittedBytesPerReady?: number
-  /** Proposals are dropped while more bytes than this wait for commit. */
+  /** Proposals are dropped while more than this many bytes are uncommitted. */
   readonly maxUncommittedBytes?: number
-  /** Append messages on their way to one follower. Default {@link DEFAULT_INFLIGHT_MESSAGES}. */
+  /** Maximum in-flight appends per follower. Defaults to {@link DEFAULT_INFLIGHT_MESSAGES}. */
   readonly maxInflightMessages?: number
-  /** Entry bytes on their way to one follower. */
+  /** Maximum in-flight entry bytes per follower. */
   readonly maxInflightBytes?: number
   /** A follower drops proposals instead of forwarding them to the leader. */
   readonly disableProposalForwarding?: boolean
-  /**
-   * Appends configuration changes that would be refused. For applications that check themselves.
-   */
+  /** Skips validation of configuration changes, for applications that do their own. */
   readonly disableConfChangeValidation?: boolean
   /** A leader that is removed or demoted steps down when the change is applied. */
   readonly stepDownOnRemoval?: boolean
   /**
-   * Beyond etcd: members learn of committed configuration changes from votes, and one that may not
-   * campaign and hears no leader tells the voters of them. Without it a group can be stuck for ever
-   * when its leader demotes or removes itself and is gone before the others know that this is
-   * committed.
+   * An extension to etcd: vote messages carry news of committed configuration changes, and a member
+   * that has no leader and may not campaign informs the voters of them. Without this, a group can
+   * be stuck forever if its leader demotes or removes itself and disappears before the others learn
+   * that the change is committed.
    */
   readonly informVoters?: boolean
   /**
-   * A candidate that the votes of others suffice for leads although its own is not on disk yet, as
-   * in etcd. Unsafe with asynchronous storage writes: after a crash it may be elected in the same
-   * term again, with another log. For scripts that expect etcd's behaviour.
+   * Lets a candidate become leader on the votes of others before its own vote is on disk, as etcd
+   * does. This is unsafe with asynchronous storage writes: after a crash, it could be elected again
+   * in the same term with a different log. Meant for scripts that expect etcd's behaviour.
    */
   readonly leadsBeforeOwnVote?: boolean
-  /** Size of an entry against the byte limits. Default: the length of its data. */
+  /** Returns an entry's size for the byte limits. Defaults to the length of its data. */
   readonly entrySize?: (entry: Pick<Entry, 'type' | 'data'>) => number
-  /** Told of everything worth a log line, synchronously; must not call the core. */
+  /** Called synchronously for every event. Must not call back into the core. */
   readonly onEvent?: (event: CoreEvent) => void
 }
 
 /** Options with every default filled in. */
 export interface ResolvedOptions extends Required<CoreOptions> {}
 
-/** Append messages in flight to one follower when the options do not say; etcd's usual value. */
+/** The value commonly used with etcd. */
 const DEFAULT_INFLIGHT_MESSAGES = 256
 
-/** A size limit that never binds. */
 const UNLIMITED = Number.MAX_SAFE_INTEGER
 
 const DEFAULTS = {
@@ -105,7 +110,7 @@ const DEFAULTS = {
   onEvent: (): void => undefined,
 }
 
-/** Checks `options` and fills in defaults. A contradiction is a programmer's mistake. */
+/** Validates `options` and fills in defaults. Invalid options fail an assertion. */
 export function resolveOptions(options: CoreOptions): ResolvedOptions {
   const resolved = {
     ...DEFAULTS,
@@ -114,18 +119,21 @@ export function resolveOptions(options: CoreOptions): ResolvedOptions {
     maxCommittedBytesPerReady: options.maxBytesPerMessage ?? UNLIMITED,
     ...options,
   }
-  assert(Number.isSafeInteger(options.id) && options.id > NO_PEER, 'id is a positive integer')
-  assert(resolved.heartbeatTicks > 0, 'heartbeatTicks is positive')
-  assert(resolved.electionTicks > resolved.heartbeatTicks, 'electionTicks exceeds heartbeatTicks')
+  assert(Number.isSafeInteger(options.id) && options.id > NO_PEER, 'id must be a positive integer')
+  assert(resolved.heartbeatTicks > 0, 'heartbeatTicks must be positive')
+  assert(
+    resolved.electionTicks > resolved.heartbeatTicks,
+    'electionTicks must exceed heartbeatTicks',
+  )
   assert(
     resolved.electionTicks > resolved.learnerHeartbeatTicks,
-    'electionTicks exceeds learnerHeartbeatTicks',
+    'electionTicks must exceed learnerHeartbeatTicks',
   )
-  assert(resolved.maxInflightMessages > 0, 'maxInflightMessages is positive')
+  assert(resolved.maxInflightMessages > 0, 'maxInflightMessages must be positive')
   assert(
     resolved.maxInflightBytes >= Math.min(resolved.maxBytesPerMessage, resolved.maxInflightBytes),
-    'maxInflightBytes holds one message',
+    'maxInflightBytes must fit one message',
   )
-  assert(resolved.readOnly === 'safe' || resolved.checkQuorum, 'lease reads need checkQuorum')
+  assert(resolved.readOnly === 'safe' || resolved.checkQuorum, 'lease reads require checkQuorum')
   return resolved
 }

@@ -1,6 +1,6 @@
 /**
- * Bug families of others (`../sim/mutants/bug-families.ts`) that no other test of the core would notice.
- * `../testing/families.ts` holds the mistakes and the tests that must fail with each.
+ * Covers the known bug families (`../sim/mutants/bug-families.ts`) that no other core test would
+ * catch. `../testing/families.ts` maps each injected bug to the test that must fail.
  */
 import test from 'ava'
 import { seededRandom } from '../base/random.ts'
@@ -15,16 +15,16 @@ function preVote(from: PeerId, to: PeerId, term: Term): Message {
   return { type: 'preVote', from, to, term, logTerm: 9, index: 9, transfer: false }
 }
 
-test('a pre-vote of an earlier term is refused in the later one, which its sender adopts', (t) => {
+test('a stale pre-vote is rejected with the current term, which the sender adopts', (t) => {
   const voters = [1, 2]
   const ahead = new TestMember(1, { voters, terms: [1], hard: { term: 5 } }, SAFE)
   const behind = new TestMember(2, { voters, terms: [1, 1], hard: { term: 2 } }, SAFE)
-  const [answer] = ofType(ahead.answer(preVote(2, 1, 3)), 'preVoteResp')
-  t.like(answer, { reject: true, term: 5 })
-  // Else each would refuse the other for ever: one has the log, the other has the term.
+  const [response] = ofType(ahead.answer(preVote(2, 1, 3)), 'preVoteResp')
+  t.like(response, { reject: true, term: 5 })
+  // Otherwise they would reject each other forever: one has the longer log, one the higher term.
   behind.core.campaign()
   behind.drain()
-  if (answer !== undefined) behind.answer(answer)
+  if (response !== undefined) behind.answer(response)
   t.is(behind.term, 5)
   const group = new TestGroup([ahead, behind])
   behind.core.campaign()
@@ -32,7 +32,7 @@ test('a pre-vote of an earlier term is refused in the later one, which its sende
   t.deepEqual(group.leaders(), [2])
 })
 
-test('who asks for pre-votes has forgotten its leader, and grants those of others', (t) => {
+test('a pre-candidate forgets its leader and grants pre-votes to others', (t) => {
   const group = TestGroup.of(3, SAFE)
   group.elect(1)
   const member = group.member(2)
@@ -41,7 +41,7 @@ test('who asks for pre-votes has forgotten its leader, and grants those of other
   t.like(ofType(member.answer(preVote(3, 2, 2)), 'preVoteResp')[0], { reject: false, term: 2 })
 })
 
-test('a member with a higher term is freed by its answer to the leader of the lower one', (t) => {
+test('a member stuck in a higher term recovers by responding to the stale leader', (t) => {
   const group = TestGroup.of(3, SAFE)
   const leader = group.elect(1)
   group.isolate(3)
@@ -57,10 +57,10 @@ test('a member with a higher term is freed by its answer to the leader of the lo
   t.is(stuck.commit, group.member(group.leaders()[0] ?? 0).commit)
 })
 
-test('a leader whose only follower is needed by the others lets it go', (t) => {
+test('a leader with one follower steps down so that the others can form a quorum', (t) => {
   const group = TestGroup.of(5, SAFE)
   group.elect(1)
-  // 5 is gone; 1 reaches 2 alone, and without 2 there is no majority of the others.
+  // 5 is down. 1 can only reach 2, and the others have no majority without 2.
   const pairs = [
     [1, 2],
     [2, 3],
@@ -77,7 +77,7 @@ test('a leader whose only follower is needed by the others lets it go', (t) => {
   t.true(group.member(leader ?? 0).commit > commit)
 })
 
-test('who loses an election keeps its vote for the rest of the term', (t) => {
+test('a candidate that loses an election keeps its vote for the rest of the term', (t) => {
   const member = new TestMember(1, { voters: [1, 2, 3] })
   member.core.campaign()
   member.drain()
@@ -96,7 +96,7 @@ test('who loses an election keeps its vote for the rest of the term', (t) => {
   t.is(ofType(member.answer(request), 'voteResp')[0]?.reject, true)
 })
 
-test('a snapshot from before the start of the log changes nothing', (t) => {
+test('a snapshot older than the start of the log is ignored', (t) => {
   const voters = [1, 2, 3]
   const member = new TestMember(1, { voters, terms: [1, 1, 1, 1], hard: { commit: 4 } })
   member.drain()
@@ -109,7 +109,7 @@ test('a snapshot from before the start of the log changes nothing', (t) => {
   t.is(member.commit, 4)
 })
 
-test('behind a change that enlarges the quorum the old one commits nothing more', (t) => {
+test('after a change enlarges the quorum, the old quorum can no longer commit', (t) => {
   const group = new TestGroup([1, 2, 3].map((id) => new TestMember(id, { voters: [1] })))
   const leader = group.elect(1)
   group.isolate(1)
@@ -126,7 +126,7 @@ test('behind a change that enlarges the quorum the old one commits nothing more'
   t.true(leader.commit > commit)
 })
 
-test('the answers of a minority prove no read', (t) => {
+test('responses from a minority do not confirm a read', (t) => {
   const group = TestGroup.of(5)
   const leader = group.elect(1)
   group.lost = ({ from, to }) => from > 2 || to > 2
@@ -138,7 +138,7 @@ test('the answers of a minority prove no read', (t) => {
   t.deepEqual(leader.reads, [{ index: 1, context: 7 }])
 })
 
-test('the votes of others elect nobody whose own vote is not on disk', (t) => {
+test('a candidate does not become leader until its own vote is on disk', (t) => {
   for (const leadsBeforeOwnVote of [false, true]) {
     const log = new MemoryLog(
       ({ data }) => data.length,

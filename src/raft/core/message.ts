@@ -1,7 +1,7 @@
 /**
- * Messages: between members, from the runtime to the core (local), and to and from the storage
- * threads when writes are asynchronous. A union of literals, each with the fields that its kind
- * has. Source: etcd-io/raft `raftpb/raft.proto` (`MessageType`), `doc.go`.
+ * Raft messages: between members, from the runtime to the core (local messages), and to and from
+ * the storage threads when writes are asynchronous. They form a discriminated union on `type`.
+ * Source: etcd-io/raft `raftpb/raft.proto` (`MessageType`), `doc.go`.
  */
 import type { Entry, EntryId, HardState, Index, PeerId, Snapshot, Term } from './log/entry.ts'
 
@@ -12,29 +12,29 @@ interface Envelope {
   readonly term: Term
 }
 
-/** What may travel with votes, in both directions. */
-interface CommitNews {
+/** Commit information carried by vote requests and responses. */
+interface CommitHint {
   /**
-   * The last entry that the sender knows to be committed: whoever has it may commit it too. Frees a
-   * member that would campaign in a configuration which the others have left.
+   * The last entry that the sender knows to be committed. A receiver that has this entry may commit
+   * it too, which unblocks a member that is campaigning in an outdated configuration.
    */
   readonly committed?: EntryId
 }
 
-/** Asks for a (pre-)vote. `transfer` overrides leader stickiness. */
-export interface VoteRequest extends Envelope, CommitNews {
+/** Requests a vote or pre-vote. `transfer` overrides leader stickiness. */
+export interface VoteRequest extends Envelope, CommitHint {
   readonly type: 'vote' | 'preVote'
   readonly logTerm: Term
   readonly index: Index
   readonly transfer: boolean
 }
 
-export interface VoteResponse extends Envelope, CommitNews {
+export interface VoteResponse extends Envelope, CommitHint {
   readonly type: 'voteResp' | 'preVoteResp'
   readonly reject: boolean
 }
 
-/** Replication. `index`/`logTerm` name the entry before `entries[0]`. */
+/** Replicates entries. `index` and `logTerm` identify the entry before `entries[0]`. */
 export interface AppendRequest extends Envelope {
   readonly type: 'app'
   readonly logTerm: Term
@@ -45,10 +45,10 @@ export interface AppendRequest extends Envelope {
 
 export interface AppendResponse extends Envelope {
   readonly type: 'appResp'
-  /** Accepted: last index known to match. Rejected: the request's `index`. */
+  /** The last matching index if accepted, or the request's `index` if rejected. */
   readonly index: Index
   readonly reject: boolean
-  /** On rejection: where the follower suggests to try, and its term there. */
+  /** On rejection, the index at which to retry. `logTerm` is the follower's term there. */
   readonly rejectHint: Index
   readonly logTerm: Term
   /** The follower's commit index (etcd sends it for lagging-commit detection). */
@@ -58,7 +58,7 @@ export interface AppendResponse extends Envelope {
 export interface HeartbeatRequest extends Envelope {
   readonly type: 'heartbeat'
   readonly commit: Index
-  /** Read-index round being confirmed; 0 = none. */
+  /** The read-index round being confirmed, or 0 if there is none. */
   readonly context: number
 }
 
@@ -76,7 +76,7 @@ interface TimeoutNow extends Envelope {
   readonly type: 'timeoutNow'
 }
 
-/** `from` is who wants to lead (a follower forwards it to the leader). */
+/** `from` is the target of the transfer. A follower forwards this message to the leader. */
 interface TransferLeader extends Envelope {
   readonly type: 'transferLeader'
 }
@@ -87,12 +87,12 @@ export interface Proposal extends Envelope {
   readonly entries: readonly ProposedEntry[]
 }
 
-/** An entry before it has a place in the log. */
+/** An entry that has not been assigned an index and term yet. */
 export type ProposedEntry = Pick<Entry, 'type' | 'data'>
 
 export interface ReadIndexRequest extends Envelope {
   readonly type: 'readIndex'
-  /** The asker's own number for the read; never reused by it. */
+  /** The requester's ID for this read. A requester never reuses one. */
   readonly context: number
 }
 
@@ -106,7 +106,7 @@ interface Local<T extends string> extends Envelope {
   readonly type: T
 }
 
-/** Local messages: from the runtime to its own core. */
+/** Messages from the runtime to its own core. */
 export type LocalMessage =
   | Local<'hup'>
   | Local<'beat'>
@@ -114,13 +114,13 @@ export type LocalMessage =
   | Local<'unreachable'>
   | Local<'forgetLeader'>
 
-/** The runtime tells how a snapshot to `from` ended. */
+/** Sent by the runtime to report the outcome of a snapshot transfer to `from`. */
 interface SnapshotStatus extends Envelope {
   readonly type: 'snapStatus'
   readonly reject: boolean
 }
 
-/** To the append thread: make these durable, then deliver `responses`. */
+/** Asks the append thread to persist this state and then deliver `responses`. */
 export interface StorageAppend extends Envelope {
   readonly type: 'storageAppend'
   readonly logTerm: Term
@@ -131,7 +131,7 @@ export interface StorageAppend extends Envelope {
   readonly responses: readonly Message[]
 }
 
-/** From the append thread: durable up to (`index`, `logTerm`); ignored when stale. */
+/** Reports that the log is durable up to (`index`, `logTerm`). Ignored if stale. */
 export interface StorageAppendResponse extends Envelope {
   readonly type: 'storageAppendResp'
   readonly logTerm: Term
@@ -139,7 +139,7 @@ export interface StorageAppendResponse extends Envelope {
   readonly snapshot?: Snapshot
 }
 
-/** To the apply thread: apply these, then deliver `responses`. */
+/** Asks the apply thread to apply the entries and then deliver `responses`. */
 export interface StorageApply extends Envelope {
   readonly type: 'storageApply'
   readonly entries: readonly Entry[]
@@ -151,7 +151,7 @@ export interface StorageApplyResponse extends Envelope {
   readonly entries: readonly Entry[]
 }
 
-/** Any message. */
+/** Any Raft message, discriminated by `type`. */
 export type Message =
   | VoteRequest
   | VoteResponse
@@ -174,15 +174,15 @@ export type Message =
 
 export type MessageType = Message['type']
 
-/** Addressee of `storageAppend` messages. */
+/** Recipient of `storageAppend` messages. */
 export const APPEND_THREAD = -1 as PeerId
-/** Addressee of `storageApply` messages. */
+/** Recipient of `storageApply` messages. */
 export const APPLY_THREAD = -2 as PeerId
 
-/** Messages of certain kinds. */
+/** Narrows `Message` to the given types. */
 export type MessageOf<T extends MessageType> = Message & { readonly type: T }
 
-/** A guard that tells the messages of certain kinds from the rest. */
+/** Returns a type guard that matches messages of the given types. */
 export function isOneOf<const T extends MessageType>(
   types: readonly T[],
 ): (message: Message) => message is MessageOf<T> {

@@ -1,11 +1,11 @@
 /**
- * Turns the state of a member into `Ready`s, and keeps what was told before, so that only news are
- * told.
+ * Builds `Ready`s from a member's state. It remembers the state it last reported, so that each
+ * `Ready` contains only changes.
  *
- * With asynchronous storage writes a `Ready` carries a message to the append thread and one to the
- * apply thread, each with the answers to release when it is done; `advance` is not called.
- * Otherwise the caller does everything in the `Ready` and calls `advance`, which steps what this
- * member told itself. Source: etcd-io/raft `rawnode.go`, in its semantics.
+ * With asynchronous storage writes, a `Ready` carries one message for the append thread and one for
+ * the apply thread, each with the responses to deliver on completion, and `advance` is not called.
+ * Otherwise the caller handles the whole `Ready` and calls `advance`, which steps the messages that
+ * this member addressed to itself. Follows the semantics of etcd-io/raft `rawnode.go`.
  */
 import { assert } from '../base/assert.ts'
 import type { Entry, HardState } from './log/entry.ts'
@@ -15,14 +15,14 @@ import type { Raft } from './raft.ts'
 import { totalBytes } from './log/raft-log.ts'
 import type { Ready, SoftState } from './ready.ts'
 
-type Forming = { -readonly [Field in keyof Ready]: Ready[Field] }
+type MutableReady = { -readonly [Field in keyof Ready]: Ready[Field] }
 
-/** The news of one member. */
+/** The pending output of one member. */
 export class Outbox {
   readonly #raft: Raft
   #soft: SoftState
   #hard: HardState
-  /** Synchronous mode: what this member told itself in the `Ready` being handled. */
+  /** In synchronous mode, the self-addressed messages of the outstanding `Ready`. */
   #stepsOnAdvance: readonly Message[] | undefined
 
   constructor(raft: Raft) {
@@ -39,13 +39,13 @@ export class Outbox {
       log.unstable.hasNextEntries ||
       log.hasNextCommitted ||
       readStates.length > 0 ||
-      this.#softNews() !== undefined ||
-      this.#hardNews() !== undefined ||
+      this.#changedSoft() !== undefined ||
+      this.#changedHard() !== undefined ||
       log.unstable.nextSnapshot !== undefined
     )
   }
 
-  /** Takes out everything that is to be done now. */
+  /** Removes and returns all pending work. */
   take(): Ready {
     assert(this.#stepsOnAdvance === undefined, 'the previous Ready was not advanced')
     const ready = this.#assemble()
@@ -65,18 +65,18 @@ export class Outbox {
     return ready
   }
 
-  /** What is to be stepped now that the last `Ready` is done. */
+  /** Returns the messages to step once the last `Ready` has been handled. */
   takeSteps(): readonly Message[] {
     const steps = this.#stepsOnAdvance
-    assert(steps !== undefined, 'advance follows a Ready of synchronous mode')
+    assert(steps !== undefined, 'advance must follow a synchronous Ready')
     this.#stepsOnAdvance = undefined
     return steps
   }
 
   #assemble(): Ready {
     const { log, messages, afterAppend, readStates, options, id } = this.#raft
-    const soft = this.#softNews()
-    const hard = this.#hardNews()
+    const soft = this.#changedSoft()
+    const hard = this.#changedHard()
     const snapshot = log.unstable.nextSnapshot
     const entries = log.unstable.nextEntries()
     const before = this.#hard
@@ -84,8 +84,8 @@ export class Outbox {
       entries.length > 0 ||
       (hard !== undefined && (hard.term !== before.term || hard.vote !== before.vote))
     const committed = log.nextCommitted()
-    // Filled in, not spread: this is made several times for each write.
-    const ready: Forming = { readStates, entries, committed, messages, mustSync }
+    // Assign instead of spreading, because this runs several times per write.
+    const ready: MutableReady = { readStates, entries, committed, messages, mustSync }
     if (soft !== undefined) ready.soft = soft
     if (hard !== undefined) ready.hard = hard
     if (snapshot !== undefined) ready.snapshot = snapshot
@@ -129,11 +129,11 @@ export class Outbox {
   }
 
   /**
-   * The completion of this write: it vouches for the whole log up to its present end, since writes
-   * are done in order. Term and entry are checked when it comes back: between, the tail may have
-   * been replaced, perhaps by the same entries again, and then other writes are on their way (ABA,
-   * `overtaken-write`). Sent as long as anything is unstable, even if nothing new is written: an
-   * earlier completion may have been dropped for its term.
+   * Builds the acknowledgement for this write. Writes complete in order, so it covers the log up to
+   * its current end. The term and entry are checked on delivery, because the tail may have been
+   * replaced in the meantime, possibly by the same entries, with other writes still in flight (the
+   * ABA problem, `overtaken-write`). It is sent whenever there are unstable entries, even if
+   * nothing new is written, since an earlier one may have been dropped for its stale term.
    */
   #appendDone({ snapshot }: Pick<Ready, 'snapshot'> | { snapshot: undefined }): readonly Message[] {
     const { log, id, term } = this.#raft
@@ -176,13 +176,13 @@ export class Outbox {
     return { lead: this.#raft.lead, role: this.#raft.role }
   }
 
-  #softNews(): SoftState | undefined {
+  #changedSoft(): SoftState | undefined {
     const { lead, role } = this.#raft
     const same = lead === this.#soft.lead && role === this.#soft.role
     return same ? undefined : this.#currentSoft()
   }
 
-  #hardNews(): HardState | undefined {
+  #changedHard(): HardState | undefined {
     const { term, vote, log } = this.#raft
     const old = this.#hard
     const same = term === old.term && vote === old.vote && log.committed === old.commit

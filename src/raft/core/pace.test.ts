@@ -1,4 +1,4 @@
-/** Timeouts over lines that are slow, lose packets, or cost something for each message. */
+/** Timeouts on slow, lossy and metered links. */
 import test from 'ava'
 import { seededRandom } from '../base/random.ts'
 import { firstPeers, normal, SAFE, TestGroup, TestMember } from '../testing/test-member.ts'
@@ -6,18 +6,18 @@ import type { PeerId } from './log/entry.ts'
 import type { Message } from './message.ts'
 import type { Pace } from './pace.ts'
 
-const TICKS_A_SECOND = 10
-/** One way over a satellite, and what TCP takes to send again what was lost once, twice, … */
+const TICKS_PER_SECOND = 10
+/** One-way satellite delay, and TCP's delays for successive retransmissions, in ticks. */
 const DELAY = 3
-const REPAIRS = [9, 10, 20, 40, 80]
+const RETRANSMIT_DELAYS = [9, 10, 20, 40, 80]
 const LOSS = 0.05
-/** Ten round trips, as `mesh/links/round-trips.ts` reckons. */
+/** Ten round trips, as computed by `mesh/links/round-trips.ts`. */
 const SATELLITE = { lateTicks: 50, beatTicks: 0 }
 
-/** Three members with ordered lines between them; what is lost delays what is behind it. */
-class Satellites {
+/** Three members connected by ordered links, so a lost packet delays everything behind it. */
+class SatelliteCluster {
   readonly #random = seededRandom(7)
-  readonly #underWay: { readonly at: number; readonly message: Message }[] = []
+  readonly #inFlight: { readonly at: number; readonly message: Message }[] = []
   readonly #arrivals = new Map<string, number>()
   readonly members = firstPeers(3).map(
     (id) => new TestMember(id, { voters: firstPeers(3) }, { ...SAFE, heartbeatTicks: 2 }),
@@ -27,22 +27,22 @@ class Satellites {
   tick(): void {
     this.now += 1
     for (const member of this.members) member.tick()
-    const due = this.#underWay.filter(({ at }) => at <= this.now)
-    for (const one of due) this.#underWay.splice(this.#underWay.indexOf(one), 1)
+    const due = this.#inFlight.filter(({ at }) => at <= this.now)
+    for (const packet of due) this.#inFlight.splice(this.#inFlight.indexOf(packet), 1)
     for (const { message } of due) this.members[message.to - 1]?.core.step(message)
     for (const message of this.members.flatMap((member) => member.drain())) this.#send(message)
   }
 
   #send(message: Message): void {
-    const line = `${message.from}-${message.to}`
+    const link = `${message.from}-${message.to}`
     let at = this.now + DELAY
-    for (const repair of REPAIRS) {
+    for (const delay of RETRANSMIT_DELAYS) {
       if (this.#random.integer(100) >= 100 * LOSS) break
-      at += repair
+      at += delay
     }
-    at = Math.max(at, this.#arrivals.get(line) ?? 0)
-    this.#arrivals.set(line, at)
-    this.#underWay.push({ at, message })
+    at = Math.max(at, this.#arrivals.get(link) ?? 0)
+    this.#arrivals.set(link, at)
+    this.#inFlight.push({ at, message })
   }
 
   get leader(): TestMember | undefined {
@@ -50,28 +50,31 @@ class Satellites {
   }
 }
 
-/** Terms begun in ten minutes after the first election, and writes of 30 that were committed. */
-function tenMinutes(isPaced: boolean): { readonly changes: number; readonly written: number } {
-  const sites = new Satellites()
+/**
+ * Runs for ten minutes after the first election. Returns the number of term changes, and how many
+ * of 30 writes were committed.
+ */
+function runTenMinutes(isPaced: boolean): { readonly changes: number; readonly written: number } {
+  const sites = new SatelliteCluster()
   const paces = new Map(firstPeers(3).map((id) => [id, SATELLITE]))
   if (isPaced) for (const { core } of sites.members) core.setPaces(paces)
   while (sites.leader === undefined && sites.now < 3_000) sites.tick()
   const term = sites.leader?.term ?? 0
   for (let second = 0; second < 600; second += 1) {
     if (second % 20 === 0) sites.leader?.core.propose([normal(`write ${second}`)])
-    for (let tick = 0; tick < TICKS_A_SECOND; tick += 1) sites.tick()
+    for (let tick = 0; tick < TICKS_PER_SECOND; tick += 1) sites.tick()
   }
   const last = Math.max(...sites.members.map((member) => member.term))
   const written = sites.members[0]?.applied.filter(({ data }) => data.length > 0).length ?? 0
   return { changes: last - term, written }
 }
 
-test('three sites by satellite keep their leader, and every write is committed', (t) => {
-  t.deepEqual(tenMinutes(true), { changes: 0, written: 30 })
-  t.true(tenMinutes(false).changes > 0, 'without allowances they do not')
+test('three satellite-linked sites keep their leader and commit every write', (t) => {
+  t.deepEqual(runTenMinutes(true), { changes: 0, written: 30 })
+  t.true(runTenMinutes(false).changes > 0, 'without allowances the leader should change')
 })
 
-test('where messages cost, an idle leader beats rarely, and a write goes at once', (t) => {
+test('on a metered link, idle heartbeats are rare but writes are sent immediately', (t) => {
   const group = TestGroup.of(3, SAFE)
   const paces = new Map([[3, { lateTicks: 0, beatTicks: 60 }]])
   const toAll = new Map(firstPeers(3).map((id) => [id, { lateTicks: 0, beatTicks: 60 }]))
@@ -85,13 +88,13 @@ test('where messages cost, an idle leader beats rarely, and a write goes at once
   group.tick(600)
   t.is(beats.filter((to) => to === 3).length, 10)
   t.is(beats.filter((to) => to === 2).length, 600)
-  t.deepEqual(group.leaders(), [1], 'and nobody takes the silence for an end')
+  t.deepEqual(group.leaders(), [1], 'the silence should not trigger an election')
   leader.core.propose([normal('now')])
   group.settle()
   t.is(group.member(3).applied.length, 2)
 })
 
-test('a leader whose only followers fell silent steps down when their lines explain it no more', (t) => {
+test('an isolated leader steps down once the allowance for its slow links runs out', (t) => {
   const group = TestGroup.of(3, SAFE)
   const leader = group.elect(1)
   leader.core.setPaces(new Map([[2, SATELLITE]]))
@@ -102,7 +105,7 @@ test('a leader whose only followers fell silent steps down when their lines expl
   t.is(leader.role, 'follower')
 })
 
-/** Lines on which something always comes, but for those of `silent` for so many ticks. */
+/** Marks all links as monitored. Those to `silent` members have been quiet for `silentTicks`. */
 function watch(group: TestGroup, silent: readonly PeerId[] = [], silentTicks = 0): void {
   for (const [id, { core }] of group.members) {
     const isCut = (peer: PeerId): boolean => silent.includes(id) !== silent.includes(peer)
@@ -114,7 +117,7 @@ function watch(group: TestGroup, silent: readonly PeerId[] = [], silentTicks = 0
   }
 }
 
-test('where lines show that members live, an idle leader and its followers rest', (t) => {
+test('on monitored links, an idle leader and its followers skip most ticks', (t) => {
   const group = TestGroup.of(3, SAFE)
   watch(group)
   const leader = group.elect(1)
@@ -126,8 +129,8 @@ test('where lines show that members live, an idle leader and its followers rest'
   }
   for (let tick = 0; tick < 600; tick += 1) {
     for (const { core } of group.members.values()) {
-      const rests = core.restTicks
-      if (rests > 0) core.rest(1)
+      const idleTicks = core.idleTicks
+      if (idleTicks > 0) core.skipTicks(1)
       else {
         core.tick()
         wakes += 1
@@ -135,7 +138,7 @@ test('where lines show that members live, an idle leader and its followers rest'
     }
     group.settle()
   }
-  t.is(beats, 2 * 3, 'one in twenty seconds to each, so that nothing can stay unnoticed')
+  t.is(beats, 2 * 3, 'each follower should still get a heartbeat every 20 seconds')
   t.true(wakes < (3 * 600) / 8, `they woke up ${wakes} times in 600 ticks`)
   t.deepEqual(group.leaders(), [1])
   leader.core.propose([normal('now')])
@@ -143,7 +146,7 @@ test('where lines show that members live, an idle leader and its followers rest'
   t.is(group.member(3).applied.length, 2)
 })
 
-test('a leader whose lines fall silent is replaced, and steps down, as soon as ever', (t) => {
+test('a leader whose monitored links go silent steps down and is replaced on time', (t) => {
   const group = TestGroup.of(3, SAFE)
   watch(group)
   const leader = group.elect(1)
@@ -154,10 +157,10 @@ test('a leader whose lines fall silent is replaced, and steps down, as soon as e
     group.tick()
   }
   t.is(leader.role, 'follower')
-  t.is(group.leaders().length, 1, 'within two election timeouts there is another one')
+  t.is(group.leaders().length, 1, 'a new leader should emerge within two election timeouts')
 })
 
-test('a member that asks for votes in vain learns at once who leads', (t) => {
+test('a member whose campaign fails learns the current leader immediately', (t) => {
   const group = TestGroup.of(3, SAFE)
   watch(group)
   group.elect(1)

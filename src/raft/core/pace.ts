@@ -1,78 +1,81 @@
 /**
- * How long a silence must last before it means something. Over a satellite, or where one line loses
- * packets, living members are silent for seconds; where each message costs, a leader that has
- * nothing to say beats rarely. So each member allows more for those that it reaches so, and
- * `electionTicks` stays what it is for all others.
+ * Per-peer timeout allowances. On a satellite or lossy link, a healthy member can be silent for
+ * seconds, and on a metered link an idle leader sends heartbeats rarely. Each member therefore
+ * extends its timeouts for peers behind such links, and keeps `electionTicks` for all others.
  *
- * Invariant: allowances only lengthen. Whoever heard a leader supports it for at least
- * `electionTicks`, on which leases count (`reads.ts`), whatever each member measures.
+ * Invariant: allowances only lengthen timeouts. A member that has heard from a leader supports it
+ * for at least `electionTicks`, whatever link properties it measures. Leases rely on this
+ * (`reads.ts`).
  */
 import type { ResolvedOptions } from './core-options.ts'
 import { NO_PEER, type PeerId } from './log/entry.ts'
 import type { Tracker } from './membership/tracker.ts'
 
 /**
- * A member whose silence the transport notices by itself, however rarely Raft has something to say
- * to it: it lives as long as anything comes.
+ * Liveness of a peer that the transport monitors itself. The peer counts as alive as long as any
+ * traffic arrives, however rarely Raft exchanges messages with it.
  */
 interface Watched {
-  /** Least time between two heartbeats that may come from there. */
+  /** Minimum interval between heartbeats from the peer. */
   readonly beatTicks: number
-  /** For how long nothing at all has come from there. */
+  /** Ticks since any traffic arrived from the peer. */
   readonly silentTicks: number
 }
 
-/** How one member is reached. Both are 0 for those that no pace is known of. */
+/** Timing of the link to one peer. Both values default to 0. */
 export interface Pace {
-  /** How much later than over a fast line something may come from there. */
+  /** Extra delay to allow, compared with a fast link. */
   readonly lateTicks: number
-  /** Least time between two heartbeats there while there is nothing else to say. */
+  /** Minimum interval between heartbeats to the peer while idle. */
   readonly beatTicks: number
   readonly watched?: Watched
 }
 
-/** What of a member its patience depends on. */
+/** The member state that timeouts depend on. */
 interface PacedMember {
   readonly id: PeerId
   readonly lead: PeerId
   readonly options: Pick<ResolvedOptions, 'electionTicks'>
   readonly tracker: Pick<Tracker, 'membership'>
-  /** How others are reached, as far as known. */
+  /** Link timing by peer, where known. */
   readonly paces: ReadonlyMap<PeerId, Pace>
 }
 
-/** Beats that may be missing: the one under way, and one that a busy machine sends late. */
-export const BEATS_AWAITED = 2
+/** Missed heartbeats to tolerate: one in flight, and one that a busy machine sends late. */
+export const MISSED_HEARTBEATS_MAX = 2
 
-/** Within how many ticks `peer` answers, if it lives. */
-export function answerTicks({ options, paces }: PacedMember, peer: PeerId): number {
+/** Returns the number of ticks within which a live `peer` responds. */
+export function responseTimeoutTicks({ options, paces }: PacedMember, peer: PeerId): number {
   return options.electionTicks + (paces.get(peer)?.lateTicks ?? 0)
 }
 
-/** For how many ticks the Raft of `peer` may say nothing. */
-export function silenceTicks(raft: PacedMember, peer: PeerId): number {
+/** Returns the number of ticks for which a live `peer` may send no Raft message. */
+export function allowedSilenceTicks(raft: PacedMember, peer: PeerId): number {
   const { beatTicks = 0, watched } = raft.paces.get(peer) ?? {}
-  return answerTicks(raft, peer) + BEATS_AWAITED * Math.max(beatTicks, watched?.beatTicks ?? 0)
+  return (
+    responseTimeoutTicks(raft, peer) +
+    MISSED_HEARTBEATS_MAX * Math.max(beatTicks, watched?.beatTicks ?? 0)
+  )
 }
 
-/** Whether nothing at all has come from `peer` for longer than a living member is silent. */
+/** Reports whether no traffic has arrived from `peer` for longer than its response timeout. */
 export function isSilent(raft: PacedMember, peer: PeerId): boolean {
-  return silentTicks(raft, peer) >= answerTicks(raft, peer)
+  return silentTicks(raft, peer) >= responseTimeoutTicks(raft, peer)
 }
 
-/** For how many ticks nothing has come from `peer`, as far as that is watched. */
+/** Returns the ticks since any traffic arrived from `peer`, or 0 if it is not monitored. */
 export function silentTicks({ paces }: PacedMember, peer: PeerId): number {
   return paces.get(peer)?.watched?.silentTicks ?? 0
 }
 
 /**
- * For how many ticks this member waits, for its leader's next word or, without a leader, for votes;
- * up to twice as long before it campaigns.
+ * Returns how many ticks this member waits for the leader's next message or, if there is no leader,
+ * for votes. It waits up to twice as long before campaigning.
  */
-export function patienceTicks(raft: PacedMember): number {
+export function leaderTimeoutTicks(raft: PacedMember): number {
   const { lead, id, options, paces, tracker } = raft
   if (paces.size === 0 || lead === id) return options.electionTicks
-  if (lead !== NO_PEER) return silenceTicks(raft, lead)
+  if (lead !== NO_PEER) return allowedSilenceTicks(raft, lead)
   const { ids } = tracker.membership.voters
-  return Math.max(options.electionTicks, ...ids.map((voter) => answerTicks(raft, voter)))
+  return Math.max(options.electionTicks, ...ids.map((voter) => responseTimeoutTicks(raft, voter)))
 }

@@ -1,4 +1,4 @@
-/** Properties of the parts, against naive oracles. */
+/** Property tests of the core's building blocks against naive oracles. */
 import test from 'ava'
 import * as fc from 'fast-check'
 import { isRaftError } from '../base/errors.ts'
@@ -22,13 +22,12 @@ function joint(incoming: readonly PeerId[], outgoing: readonly PeerId[]): JointC
   return new JointConfig(new MajorityConfig(incoming), new MajorityConfig(outgoing))
 }
 
-/** A tracker with these voters. */
 function withVoters(voters: readonly PeerId[]): Tracker {
   const conf = { voters, votersOutgoing: [], learners: [], learnersNext: [], autoLeave: false }
   return restoreTracker(new Tracker(LIMITS), conf, 1)
 }
 
-test('the committed index is the highest that more than half of each half has', (t) => {
+test('the committed index is the highest that a majority of both configurations has', (t) => {
   const indexes = fc.array(fc.integer({ min: 0, max: 20 }), { minLength: 8, maxLength: 8 })
   fc.assert(
     fc.property(peers, peers, indexes, (incoming, outgoing, acked) => {
@@ -48,11 +47,11 @@ test('the committed index is the highest that more than half of each half has', 
   )
 })
 
-test('an election is decided when no vote that is missing can change it', (t) => {
+test('an election is decided once the outstanding votes cannot change the result', (t) => {
   const votes = fc.dictionary(fc.constantFrom('1', '2', '3', '4', '5', '6', '7'), fc.boolean())
   fc.assert(
-    fc.property(peers, peers, votes, (incoming, outgoing, given) => {
-      const cast = new Map(Object.entries(given).map(([id, vote]) => [Number(id), vote] as const))
+    fc.property(peers, peers, votes, (incoming, outgoing, ballots) => {
+      const cast = new Map(Object.entries(ballots).map(([id, vote]) => [Number(id), vote] as const))
       const wonIf = (missing: boolean): boolean =>
         [incoming, outgoing].every(
           (ids) =>
@@ -64,7 +63,7 @@ test('an election is decided when no vote that is missing can change it', (t) =>
   )
 })
 
-test('a joint change comes to the same members as its steps one by one', (t) => {
+test('a joint change yields the same members as applying its steps one by one', (t) => {
   fc.assert(
     fc.property(singles, (changes) => {
       let stepwise = withVoters([1, 2, 3])
@@ -83,7 +82,7 @@ test('a joint change comes to the same members as its steps one by one', (t) => 
   )
 })
 
-test('old and new configuration of a change always have a member in common quorums', (t) => {
+test('the quorums before and after a configuration change always overlap', (t) => {
   const subsets = (ids: readonly PeerId[]): PeerId[][] =>
     ids.reduce<PeerId[][]>((sets, id) => [...sets, ...sets.map((set) => [...set, id])], [[]])
   const quorums = (conf: ConfState): PeerId[][] =>
@@ -125,23 +124,23 @@ test('a configuration survives being stored and restored', (t) => {
   )
 })
 
-test('a changer never touches the tracker that it is given', (t) => {
+test('a changer never mutates its input tracker', (t) => {
   fc.assert(
     fc.property(singles, (changes) => {
       const tracker = withVoters([1, 2, 3])
-      const look = (): unknown => [
+      const capture = (): unknown => [
         tracker.confState(),
         tracker.entries().map(([id, progress]) => [id, progress.status()]),
       ]
-      const before = look()
+      const before = capture()
       new ConfChanger(tracker, 1).enterJoint(true, changes)
       new ConfChanger(tracker, 1).simple(changes)
-      t.deepEqual(look(), before)
+      t.deepEqual(capture(), before)
     }),
   )
 })
 
-test('a configuration change survives the codec; leaving is the empty entry', (t) => {
+test('configuration changes round-trip, and leaving a joint one encodes as empty', (t) => {
   const safe = fc.record({
     type: single.map(({ type }) => type),
     peer: fc.maxSafeNat(),
@@ -164,7 +163,7 @@ test('a configuration change survives the codec; leaving is the empty entry', (t
   t.is(encodeConfChange({ transition: 'auto', changes: [] }).length, 0)
 })
 
-test('bytes that encode no change are refused with a code', (t) => {
+test('decoding a malformed change throws INVALID_ARGUMENT', (t) => {
   fc.assert(
     fc.property(fc.uint8Array({ maxLength: 30 }), (bytes) => {
       try {
@@ -180,7 +179,7 @@ test('bytes that encode no change are refused with a code', (t) => {
   t.throws(() => decodeConfChange(Uint8Array.from(endless)), { code: 'INVALID_ARGUMENT' })
 })
 
-test('a window is full by messages or by bytes, and freed in order', (t) => {
+test('the in-flight window fills by message count or bytes, and is freed in order', (t) => {
   const step = fc.oneof(
     fc.record({ add: fc.integer({ min: 1, max: 400 }) }),
     fc.record({ free: fc.integer({ min: 0, max: 60 }) }),

@@ -1,4 +1,4 @@
-/** What the core promises beyond the paper. */
+/** Guarantees that the core makes beyond those in the Raft paper. */
 import test from 'ava'
 import { acceptance, append, ofType, vote } from '../testing/core-messages.ts'
 import {
@@ -15,7 +15,7 @@ import type { Message } from './message.ts'
 
 const { electionTicks } = TEST_TICKS
 
-test('a member that was cut off returns without disturbing the leader', (t) => {
+test('a partitioned member rejoins without disrupting the leader', (t) => {
   const group = TestGroup.of(3, SAFE)
   const leader = group.elect(1)
   group.isolate(3)
@@ -28,7 +28,7 @@ test('a member that was cut off returns without disturbing the leader', (t) => {
   t.is(group.member(3).term, 1)
 })
 
-test('a leader that reaches only a bridge makes room for the connected majority', (t) => {
+test('a leader that reaches only a bridge node yields to the connected majority', (t) => {
   const group = TestGroup.of(5, SAFE)
   group.elect(1)
   group.lost = ({ from, to }) => (from === 1 && to > 2) || (to === 1 && from > 2)
@@ -49,7 +49,7 @@ test('a leader without a quorum steps down', (t) => {
   t.not(group.member(1).role, 'leader')
 })
 
-test('who hears a leader ignores candidates, except those that the leader sent', (t) => {
+test('a member with a live leader ignores candidates, except during a transfer', (t) => {
   const group = TestGroup.of(3, SAFE)
   group.elect(1)
   const voter = group.member(2)
@@ -60,7 +60,7 @@ test('who hears a leader ignores candidates, except those that the leader sent',
   t.deepEqual(ofType(voter.drain(), 'voteResp')[0]?.reject, false)
 })
 
-test('a vote outlives stepping down within the term', (t) => {
+test('a vote survives stepping down within the same term', (t) => {
   const member = new TestMember(1, { voters: [1, 2, 3] })
   member.core.campaign()
   member.drain()
@@ -70,7 +70,7 @@ test('a vote outlives stepping down within the term', (t) => {
   t.true(ofType(member.answer(request), 'voteResp')[0]?.reject)
 })
 
-test('what is on its way to a follower is limited in messages and in bytes', (t) => {
+test('in-flight appends to a follower are limited by count and by bytes', (t) => {
   const sizes = { maxBytesPerMessage: 30, maxInflightBytes: 60 }
   for (const [options, sent] of [
     [{ maxInflightMessages: 3 }, 3],
@@ -88,7 +88,7 @@ test('what is on its way to a follower is limited in messages and in bytes', (t)
   }
 })
 
-test('a follower whose window was lost is found by the next heartbeat', (t) => {
+test('a follower whose in-flight appends were lost catches up after a heartbeat', (t) => {
   const group = TestGroup.of(3, { maxInflightMessages: 2 })
   const leader = group.elect(1)
   group.isolate(3)
@@ -99,7 +99,7 @@ test('a follower whose window was lost is found by the next heartbeat', (t) => {
   t.deepEqual(group.member(3).terms, leader.terms)
 })
 
-test('proposals are dropped while too much waits for commit', (t) => {
+test('proposals are dropped while too many bytes are uncommitted', (t) => {
   const group = TestGroup.of(3, { maxUncommittedBytes: 100 })
   const leader = group.elect(1)
   const big = [normal('x'.repeat(200))]
@@ -118,7 +118,7 @@ test('a follower commits no entry that the leader has not confirmed', (t) => {
   t.is(follower.commit, 2)
 })
 
-test('a long divergent tail costs one refusal a term, not one an entry', (t) => {
+test('a long divergent tail costs one rejection per term, not one per entry', (t) => {
   const voters = [1, 2, 3]
   const tail = (term: Term): Term[] => Array.from({ length: 500 }, () => term)
   const leader = new TestMember(1, { voters, terms: [1, ...tail(3)] })
@@ -130,7 +130,7 @@ test('a long divergent tail costs one refusal a term, not one an entry', (t) => 
   t.true(ofType(delivered, 'appResp').filter(({ reject }) => reject).length <= 3)
 })
 
-test('entries that cannot be read now are sent after the next heartbeat', (t) => {
+test('entries that are temporarily unavailable are sent after the next heartbeat', (t) => {
   const group = TestGroup.of(3)
   const leader = group.elect(1)
   group.isolate(2, 3)
@@ -148,7 +148,7 @@ test('entries that cannot be read now are sent after the next heartbeat', (t) =>
   t.is(group.member(2).log.lastIndex(), 2)
 })
 
-test('one seed and one input give one output', (t) => {
+test('the same seed and input produce the same output', (t) => {
   const run = (): unknown => {
     const group = TestGroup.of(5, SAFE)
     group.tick(30)
@@ -158,7 +158,7 @@ test('one seed and one input give one output', (t) => {
   t.deepEqual(run(), run())
 })
 
-test('a follower forwards proposals, unless it is told not to', (t) => {
+test('a follower forwards proposals unless forwarding is disabled', (t) => {
   for (const disableProposalForwarding of [false, true]) {
     const group = TestGroup.of(3, { disableProposalForwarding })
     const leader = group.elect(1)
@@ -169,7 +169,7 @@ test('a follower forwards proposals, unless it is told not to', (t) => {
   }
 })
 
-test('local messages are refused from the network, and answers from strangers', (t) => {
+test('local messages from the network and responses from non-members are rejected', (t) => {
   const { core } = TestGroup.of(3).elect(1)
   for (const type of ['hup', 'beat', 'checkQuorum', 'unreachable', 'forgetLeader'] as const)
     t.is(core.step({ type, from: 2, to: 1, term: 0 }), 'localMessage')

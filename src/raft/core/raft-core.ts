@@ -1,15 +1,15 @@
 /**
- * The public face of the consensus core: a synchronous, deterministic state machine. It has no
- * timers, no I/O and no clock; `tick` is time, `step` is what arrives, `ready` is what is to be
- * done.
+ * The public interface of the consensus core: a synchronous, deterministic state machine with no
+ * timers, I/O or clock. `tick` advances time, `step` feeds in a message, and `ready` returns the
+ * work to do.
  *
  *   loop:  tick / step / propose ...      while hasReady():  ready() -> do it -> advance()
  *
- * What is to be done with a `Ready`, in order: install its snapshot, make entries and hard state
- * durable in one write, send its messages, apply its committed entries (each configuration change
- * through `applyConfChange`), then `advance`. With `asyncStorageWrites` everything travels in
- * messages instead (`message.ts`) and `advance` is never called.
- * Source: Ongaro's thesis; etcd-io/raft `rawnode.go`, in its semantics.
+ * Handle a `Ready` in this order: install its snapshot, persist its entries and hard state in one
+ * write, send its messages, apply its committed entries (passing each configuration change to
+ * `applyConfChange`), and call `advance`. With `asyncStorageWrites`, all of this work is expressed
+ * as messages (`message.ts`) and `advance` is never called. Source: Ongaro's thesis; follows the
+ * semantics of etcd-io/raft `rawnode.go`.
  */
 import { assert } from '../base/assert.ts'
 import { applyConfChange } from './membership/conf-changes.ts'
@@ -29,7 +29,7 @@ import { step } from './step.ts'
 import type { StepResult } from './step-result.ts'
 import { rest, restTicks, tick } from './ticking.ts'
 
-/** Kinds that only this member and its storage threads send. */
+/** Message types that only this member and its storage threads may send. */
 const LOCAL: ReadonlySet<Message['type']> = new Set<Message['type']>([
   'hup',
   'beat',
@@ -43,7 +43,7 @@ const LOCAL: ReadonlySet<Message['type']> = new Set<Message['type']>([
   'storageApplyResp',
 ])
 
-/** Answers: of no interest unless they come from a member. */
+/** Response types, which are ignored unless they come from a member. */
 const RESPONSES: ReadonlySet<Message['type']> = new Set<Message['type']>([
   'appResp',
   'voteResp',
@@ -62,27 +62,27 @@ export class RaftCore {
     this.#outbox = new Outbox(raft)
   }
 
-  /** The member as its durable state left it; a new one when `view` is empty. */
+  /** Restores a member from its durable state, or creates a new one if `view` is empty. */
   static restore(options: CoreOptions, view: LogView): RaftCore {
     return new RaftCore(new Raft(resolveOptions(options), view))
   }
 
-  /** One unit of logical time has passed. */
+  /** Advances the logical clock by one tick. */
   tick(): void {
     tick(this.#raft)
   }
 
-  /** In how many of the next ticks nothing happens but that they pass, if nothing else does. */
-  get restTicks(): number {
+  /** Number of upcoming ticks that will trigger nothing unless other input arrives. */
+  get idleTicks(): number {
     return restTicks(this.#raft)
   }
 
-  /** So many ticks have passed, no more than `restTicks` said. */
-  rest(ticks: number): void {
+  /** Advances the logical clock by `ticks`, which must not exceed `idleTicks`. */
+  skipTicks(ticks: number): void {
     rest(this.#raft, ticks)
   }
 
-  /** Takes in a message from another member or from this member's storage threads. */
+  /** Processes a message from another member or from this member's storage threads. */
   step(message: Message): StepResult {
     const { type, from } = message
     const fromThread = from < NO_PEER
@@ -98,54 +98,53 @@ export class RaftCore {
   }
 
   /**
-   * Proposes entries: the leader appends them, a follower passes them on. `dropped` is certain,
-   * `ok` is not: passed-on proposals and those of a leader that is deposed may be lost.
+   * Proposes entries. The leader appends them, and a follower forwards them. `dropped` is final,
+   * but `ok` is no guarantee: a proposal can be lost in forwarding or when the leader is deposed.
    */
   propose(entries: readonly ProposedEntry[]): StepResult {
     const { id } = this.#raft
     return step(this.#raft, { type: 'prop', from: id, to: id, term: 0, entries })
   }
 
-  /** Proposes a configuration change; `refused` when it is not allowed now, or not at all. */
+  /** Proposes a configuration change. Returns `refused` if it is invalid or not allowed yet. */
   proposeConfChange(change: ConfChange): StepResult {
     return this.propose([{ type: 'confChangeV2', data: encodeConfChange(change) }])
   }
 
   /**
-   * Puts a committed configuration change into force: to be called for each such entry when it is
-   * applied, before `advance` (or before the apply thread answers). Returns the configuration.
+   * Applies a committed configuration change and returns the new configuration. Call it when
+   * applying each such entry, before `advance` or before the apply thread responds.
    */
   applyConfChange(change: ConfChange): ConfState {
     return applyConfChange(this.#raft, change)
   }
 
   /**
-   * Asks for an index at which reads are linearizable; it comes back in `Ready.readStates` with
-   * `context`, or never (no leader, leader lost): then ask again under another number.
+   * Requests an index at which reads are linearizable. The result appears in `Ready.readStates`
+   * with `context`. If there is no leader or it is lost, no result arrives, and the caller should
+   * retry with a new `context`.
    */
   readIndex(context: number): void {
     const { id } = this.#raft
     step(this.#raft, { type: 'readIndex', from: id, to: id, term: 0, context })
   }
 
-  /** Asks the leader to hand over to `to`; given up after one election timeout. */
+  /** Asks the leader to transfer leadership to `to`. Aborted after one election timeout. */
   transferLeader(to: PeerId): void {
     step(this.#raft, { type: 'transferLeader', from: to, to: this.#raft.id, term: 0 })
   }
 
-  /** Makes a follower forget its leader, so that it may vote at once. Refused with lease reads. */
+  /** Makes a follower forget its leader so that it can vote at once. Ignored with lease reads. */
   forgetLeader(): void {
     this.#local('forgetLeader')
   }
 
-  /** The last messages to `peer` may be lost. */
+  /** Reports that recent messages to `peer` may have been lost. */
   reportUnreachable(peer: PeerId): void {
     step(this.#raft, { type: 'unreachable', from: peer, to: this.#raft.id, term: 0 })
   }
 
-  /**
-   * The snapshot sent to `peer` arrived, or did not: without a report nothing more is sent there.
-   */
+  /** Reports the outcome of a snapshot transfer. Replication to `peer` is paused until then. */
   reportSnapshot(peer: PeerId, ok: boolean): void {
     const { id } = this.#raft
     step(this.#raft, { type: 'snapStatus', from: peer, to: id, term: 0, reject: !ok })
@@ -155,26 +154,23 @@ export class RaftCore {
     return this.#outbox.hasReady()
   }
 
-  /** Takes out everything that is to be done now. In synchronous mode `advance` must follow. */
+  /** Removes and returns all pending work. In synchronous mode, `advance` must follow. */
   ready(): Ready {
     return this.#outbox.take()
   }
 
-  /** Synchronous mode: everything in the last `Ready` is done. */
+  /** Signals that the last `Ready` has been handled. Synchronous mode only. */
   advance(_ready?: Ready): void {
-    assert(!this.#raft.options.asyncStorageWrites, 'asynchronous writes are never advanced')
+    assert(!this.#raft.options.asyncStorageWrites, 'advance requires synchronous writes')
     for (const message of this.#outbox.takeSteps()) step(this.#raft, message)
   }
 
-  /**
-   * Replaces the election timeout drawn for the present role: for scripts that need a certain one.
-   * The next change of role draws anew.
-   */
+  /** Overrides the randomised election timeout until the next role change. For test scripts. */
   setElectionTimeout(ticks: number): void {
     this.#raft.electionTimeout = ticks
   }
 
-  /** Cheap views of what `status` copies; for the runtime's hot paths. */
+  /** This and the following getters are cheaper than `status`, for the runtime's hot paths. */
   get term(): Term {
     return this.#raft.term
   }
@@ -191,25 +187,27 @@ export class RaftCore {
     return this.#raft.log.committed
   }
 
-  /** The term of the entry at `index`; 0 when the log does not hold it. */
+  /** Returns the term of the entry at `index`, or 0 if it is not in the log. */
   termAt(index: Index): Term {
     return this.#raft.log.termOrZero(index)
   }
 
-  /** Whom leadership is being handed to; 0 when no transfer runs. */
+  /** Target of the leadership transfer in progress, or 0 if there is none. */
   get transferee(): PeerId {
     return this.#raft.leader?.transferee ?? NO_PEER
   }
 
-  /** The leader's view of one member; `undefined` for others and of strangers. */
+  /**
+   * Returns the replication progress of `peer`; `undefined` if not leading or `peer` is unknown.
+   */
   progressOf(peer: PeerId): ProgressStatus | undefined {
     if (this.#raft.leader === undefined) return undefined
     return this.#raft.tracker.progress(peer)?.status()
   }
 
   /**
-   * Rounds of heartbeats from which the runtime measures a lease in real time. `undefined` when
-   * none may be held: not leading, nothing committed in this term yet, or a transfer has begun.
+   * The heartbeat rounds from which the runtime measures a lease in real time. `undefined` if this
+   * member is not the leader, has committed nothing in this term, or has started a transfer.
    */
   get leaseRounds(): LeaseRounds | undefined {
     const { leader } = this.#raft
@@ -217,24 +215,26 @@ export class RaftCore {
     return committedInTerm(this.#raft) ? leader.reads : undefined
   }
 
-  /** A leader gives up at once and for nobody in particular, as if it had lost its quorum. */
+  /** Makes a leader step down immediately without a successor, as if it had lost its quorum. */
   stepDown(): void {
     if (this.#raft.leader !== undefined) this.#raft.becomeFollower(this.#raft.term, NO_PEER)
   }
 
-  /** Other timeouts from now on. Every member should get the same. */
+  /** Changes the timeouts. All members should use the same values. */
   reconfigure(ticks: Pick<CoreOptions, 'electionTicks' | 'heartbeatTicks'>): void {
     const { electionTicks, heartbeatTicks } = ticks
     this.#raft.options = resolveOptions({ ...this.#raft.options, electionTicks, heartbeatTicks })
-    this.#raft.drawElectionTimeout()
+    this.#raft.randomizeElectionTimeout()
   }
 
-  /** How other members are reached, from now on. Others than those named are reached quickly. */
+  /**
+   * Sets the link timing for each peer. Peers that are not listed are assumed to have fast links.
+   */
   setPaces(paces: ReadonlyMap<PeerId, Pace>): void {
     this.#raft.paces = paces
   }
 
-  /** Entries up to here are taken for durable; 0 while a snapshot is being put in force. */
+  /** Last index considered durable, or 0 while a snapshot is being installed. */
   get durableIndex(): Index {
     const { unstable } = this.#raft.log
     return unstable.snapshot === undefined ? unstable.offset - 1 : 0
@@ -255,7 +255,7 @@ export class RaftCore {
     }
   }
 
-  /** The leader's view of each member, ascending; empty for others. */
+  /** Returns every member's replication progress in ID order; empty if not leading. */
   progress(): ReadonlyMap<PeerId, ProgressStatus> {
     const { leader, tracker } = this.#raft
     const copy = new Map<PeerId, ProgressStatus>()

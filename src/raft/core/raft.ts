@@ -1,9 +1,9 @@
 /**
- * The state of one member, its role, and its outbox. The rules live in the files that take a
- * `Raft`: `step.ts` and `ticking.ts` (entry points), `follower.ts`, `candidate.ts`, `leader.ts`
- * (roles), `elections.ts`, `replication.ts`, `append-handler.ts`, `conf-changes.ts`,
- * `read-requests.ts`, `transfer.ts`, `applied.ts` (subjects). Only this folder sees this class; its
- * public face is `raft-core.ts`.
+ * The state of one member: its role, log and outgoing messages. The rules are in the modules that
+ * take a `Raft`: the entry points `step.ts` and `ticking.ts`; the roles `follower.ts`,
+ * `candidate.ts` and `leader.ts`; and `elections.ts`, `replication.ts`, `append-handler.ts`,
+ * `conf-changes.ts`, `read-requests.ts`, `transfer.ts` and `applied.ts`. This class is internal to
+ * the core, whose public interface is `raft-core.ts`.
  *
  *                 timeout                won pre-vote               won vote
  *   follower ---------------> preCandidate ---------> candidate ---------------> leader
@@ -14,9 +14,9 @@
  *     |____________________________________________________________________________|
  *                     a higher term, quorum lost, removed
  *
- * Invariants: `term` never falls; `vote` changes at most once a term; `leader` exists exactly in
- * the role of leader; answers that promise durability wait in `afterAppend` for the write that they
- * follow. Source: etcd-io/raft `raft.go`, in its semantics.
+ * Invariants: `term` never decreases; `vote` changes at most once per term; `leader` is defined
+ * exactly while the role is leader; responses that promise durability wait in `afterAppend` until
+ * the preceding write completes. Follows the semantics of etcd-io/raft `raft.go`.
  */
 import { assert } from '../base/assert.ts'
 import type { CoreEvent } from './core-event.ts'
@@ -24,7 +24,7 @@ import type { ResolvedOptions } from './core-options.ts'
 import { restoreTracker } from './membership/conf-changer.ts'
 import { NO_PEER, type HardState, type Index, type PeerId, type Term } from './log/entry.ts'
 import { ForwardedReads } from './reads/forwarded-reads.ts'
-import { isSilent, patienceTicks, type Pace } from './pace.ts'
+import { isSilent, leaderTimeoutTicks, type Pace } from './pace.ts'
 import { LeaderReads, type PendingRead } from './reads/reads.ts'
 import type { Message } from './message.ts'
 import { RaftLog } from './log/raft-log.ts'
@@ -32,22 +32,22 @@ import type { LogView, ReadState, Role } from './ready.ts'
 import { Tracker } from './membership/tracker.ts'
 
 /**
- * What exists only while leading; it dies with the role, and no flag outlives it
- * (`endless-transfer`).
+ * State that exists only while leading. It is discarded on every role change, so no flag can
+ * outlive the role (`endless-transfer`).
  */
 export class LeaderState {
-  /** Whom leadership is being handed to. */
+  /** Target of the leadership transfer in progress. */
   transferee: PeerId = NO_PEER
-  /** Tick at which that began. */
+  /** Tick at which the transfer started. */
   transferSince = 0
   /** No configuration change is accepted until this index is applied. */
   pendingConfIndex: Index
   /** Bytes of proposals that are not yet applied. */
   uncommittedBytes = 0
-  /** Ticks since learners got a heartbeat. */
+  /** Ticks since the last heartbeat to learners. */
   learnersElapsed = 0
   readonly reads = new LeaderReads()
-  /** Reads that came before the first commit of this term (`early-read`). */
+  /** Reads that arrived before the first commit of this term (`early-read`). */
   earlyReads: PendingRead[] = []
 
   constructor(lastIndex: Index) {
@@ -55,7 +55,7 @@ export class LeaderState {
   }
 }
 
-/** Which role may follow which. */
+/** The allowed role transitions. */
 const TRANSITIONS: Readonly<Record<Role, readonly Role[]>> = {
   follower: ['follower', 'preCandidate', 'candidate'],
   preCandidate: ['follower', 'preCandidate', 'candidate'],
@@ -68,34 +68,34 @@ export class Raft {
   /** Replaced as a whole by `RaftCore.reconfigure`. */
   options: ResolvedOptions
   readonly id: PeerId
-  /** How others are reached, as far as known. Replaced as a whole by `RaftCore.setPaces`. */
+  /** Link timing by peer, where known. Replaced as a whole by `RaftCore.setPaces`. */
   paces: ReadonlyMap<PeerId, Pace> = new Map()
   readonly log: RaftLog
   tracker: Tracker
   term: Term = 0
-  /** Whom this member voted for in `term`. */
+  /** The candidate that this member voted for in `term`. */
   vote: PeerId = NO_PEER
-  /** The leader of `term`, as far as known. */
+  /** The leader of `term`, if known. */
   lead: PeerId = NO_PEER
   /** Votes received in this campaign. */
   votes = new Map<PeerId, boolean>()
   leader: LeaderState | undefined
   readonly forwardedReads: ForwardedReads
-  /** Ticks since this core was made; measures leases. */
+  /** Ticks since this core was created. Used to measure leases. */
   now = 0
-  /** Follower: ticks since the leader was heard. Leader: since the last quorum check. */
+  /** Ticks since the last message from the leader or, on a leader, since the last quorum check. */
   electionElapsed = 0
   heartbeatElapsed = 0
-  /** Ticks without a leader after which this member campaigns; drawn anew in every role. */
+  /** Ticks without a leader before this member campaigns. Randomised on every role change. */
   electionTimeout = 0
-  /** May leave at once. */
+  /** Messages that can be sent immediately. */
   messages: Message[] = []
-  /** May leave when everything written so far is durable. */
+  /** Messages that can be sent once all preceding writes are durable. */
   afterAppend: Message[] = []
   readStates: ReadState[] = []
   #role: Role = 'follower'
-  /** Tick before which this member supports nobody: it may owe a lease from before its restart. */
-  #silentUntil = 0
+  /** No votes are granted before this tick, to honour any lease from before a restart. */
+  #noVotesUntil = 0
 
   constructor(options: ResolvedOptions, view: LogView) {
     this.options = options
@@ -107,15 +107,15 @@ export class Raft {
       maxApplyingBytes: options.maxCommittedBytesPerReady,
       applyUnstable: !options.asyncStorageWrites,
       tell: (event) => {
-        this.tell(event)
+        this.emit(event)
       },
     })
     this.tracker = restoreTracker(new Tracker(options), conf, this.log.lastIndex)
-    this.tell({ type: 'configurationChanged', conf: this.tracker.confState() })
+    this.emit({ type: 'configurationChanged', conf: this.tracker.confState() })
     this.#load(hard)
     if (options.applied > 0) this.log.appliedTo(options.applied, 0)
     this.becomeFollower(this.term, NO_PEER)
-    this.tell({
+    this.emit({
       type: 'restored',
       voters: this.tracker.membership.voters.ids,
       term: this.term,
@@ -133,35 +133,35 @@ export class Raft {
     return { term: this.term, vote: this.vote, commit: this.log.committed }
   }
 
-  /** Whether this member may campaign: a voter, with no snapshot still to install. */
+  /** Whether this member may campaign: it must be a voter with no pending snapshot. */
   get promotable(): boolean {
     const progress = this.tracker.progress(this.id)
     return progress !== undefined && !progress.isLearner && this.log.unstable.snapshot === undefined
   }
 
   /**
-   * Whether a leader was heard so recently that nobody else may be voted for. With lease reads that
-   * includes the time after a restart, since this member may have supported a lease just before.
+   * Whether this member heard from a leader too recently to vote for anyone else. With lease reads
+   * this also holds just after a restart, because it may have acknowledged a lease before stopping.
    */
   get inLease(): boolean {
-    if (this.now < this.#silentUntil) return true
+    if (this.now < this.#noVotesUntil) return true
     if (!this.options.checkQuorum || this.lead === NO_PEER) return false
     if (this.electionElapsed < this.options.electionTicks) return true
-    return this.electionElapsed < patienceTicks(this) && !isSilent(this, this.lead)
+    return this.electionElapsed < leaderTimeoutTicks(this) && !isSilent(this, this.lead)
   }
 
-  tell(event: CoreEvent): void {
+  emit(event: CoreEvent): void {
     this.options.onEvent(event)
   }
 
-  /** The head of a message of this term. */
-  head(to: PeerId): { from: PeerId; to: PeerId; term: Term } {
+  /** Returns the envelope fields for a message in the current term. */
+  envelope(to: PeerId): { from: PeerId; to: PeerId; term: Term } {
     return { from: this.id, to, term: this.term }
   }
 
   /**
-   * Puts a message in the outbox. Votes and append acknowledgements promise what is on disk, so
-   * they wait for the write; every other message may overtake it.
+   * Queues a message. Votes and append acknowledgements promise that state is on disk, so they wait
+   * for the pending write. All other messages may be sent before it completes.
    */
   send(message: Message): void {
     const { type } = message
@@ -177,30 +177,27 @@ export class Raft {
     this.#enter('follower')
     this.#reset(term)
     this.lead = lead
-    this.tell({ type: 'roleChanged', role: 'follower', term })
+    this.emit({ type: 'roleChanged', role: 'follower', term })
   }
 
-  /**
-   * Asks before the term grows: changes neither term nor vote, but forgets the leader
-   * (`pre-vote-lock`).
-   */
+  /** Starts a pre-vote. Keeps the term and vote, but forgets the leader (`pre-vote-lock`). */
   becomePreCandidate(): void {
     this.#enter('preCandidate')
     this.votes = new Map()
     this.lead = NO_PEER
-    this.tell({ type: 'roleChanged', role: 'preCandidate', term: this.term })
+    this.emit({ type: 'roleChanged', role: 'preCandidate', term: this.term })
   }
 
   becomeCandidate(): void {
     this.#enter('candidate')
     this.#reset(this.term + 1)
     this.vote = this.id
-    this.tell({ type: 'roleChanged', role: 'candidate', term: this.term })
+    this.emit({ type: 'roleChanged', role: 'candidate', term: this.term })
   }
 
   /**
-   * No configuration change is accepted before everything now in the log is applied: it may hold
-   * one of an earlier leader (`overlapping-changes`).
+   * Becomes leader. Configuration changes are rejected until the existing log has been applied,
+   * because it may contain one from an earlier leader (`overlapping-changes`).
    */
   becomeLeader(): LeaderState {
     this.#enter('leader')
@@ -209,15 +206,15 @@ export class Raft {
     const leader = new LeaderState(this.log.lastIndex)
     this.leader = leader
     const own = this.tracker.progress(this.id)
-    assert(own !== undefined, 'a leader is a member')
+    assert(own !== undefined, 'a leader must be a member')
     own.becomeReplicate()
     own.recentActive = true
-    this.tell({ type: 'roleChanged', role: 'leader', term: this.term })
+    this.emit({ type: 'roleChanged', role: 'leader', term: this.term })
     return leader
   }
 
-  /** Draws a timeout in [electionTicks, 2 * electionTicks). */
-  drawElectionTimeout(): void {
+  /** Picks a random timeout in [electionTicks, 2 * electionTicks). */
+  randomizeElectionTimeout(): void {
     const { electionTicks, random } = this.options
     this.electionTimeout = electionTicks + random.integer(electionTicks)
   }
@@ -229,7 +226,7 @@ export class Raft {
   }
 
   #reset(term: Term): void {
-    assert(term >= this.term, 'terms never fall')
+    assert(term >= this.term, 'the term must not decrease')
     if (term !== this.term) {
       this.term = term
       this.vote = NO_PEER
@@ -237,7 +234,7 @@ export class Raft {
     this.lead = NO_PEER
     this.electionElapsed = 0
     this.heartbeatElapsed = 0
-    this.drawElectionTimeout()
+    this.randomizeElectionTimeout()
     this.votes = new Map()
     this.tracker = this.tracker.withFreshProgress(this.id, this.log.lastIndex)
   }
@@ -251,6 +248,6 @@ export class Raft {
     this.log.commitTo(hard.commit)
     this.term = hard.term
     this.vote = hard.vote
-    if (this.options.readOnly === 'lease') this.#silentUntil = this.options.electionTicks
+    if (this.options.readOnly === 'lease') this.#noVotesUntil = this.options.electionTicks
   }
 }

@@ -1,6 +1,6 @@
 /**
- * The core's two borders: what it reads (`LogView`) and what it wants done (`Ready`).
- * Source: etcd-io/raft `storage.go`, `rawnode.go`, `node.go`.
+ * The core's storage input (`LogView`) and its output (`Ready`). Source: etcd-io/raft `storage.go`,
+ * `rawnode.go`, `node.go`.
  */
 import type { ConfState, Entry, HardState, Index, PeerId, Snapshot, Term } from './log/entry.ts'
 import type { Message } from './message.ts'
@@ -13,41 +13,41 @@ export interface SoftState {
   readonly role: Role
 }
 
-/** A read index that is confirmed: reads at `index` or later are linearizable. */
+/** A confirmed read index: reads at `index` or later are linearizable. */
 export interface ReadState {
   readonly index: Index
   readonly context: number
 }
 
 /**
- * The stable log as the core reads it, synchronously: the runtime keeps it in memory (`LogCache`)
- * or answers `unavailable`. Never shows what is not durable.
+ * A synchronous view of the stable log. The runtime serves it from memory (`LogCache`) or returns
+ * `unavailable`. It only ever exposes durable state.
  */
 export interface LogView {
   initialState(): { readonly hard: HardState; readonly conf: ConfState }
   /** Index of the first entry still in the log: snapshot index + 1. */
   firstIndex(): Index
   lastIndex(): Index
-  /** Term of entry `index`, also for `firstIndex() - 1`. */
+  /** Returns the term of the entry at `index`, which may also be `firstIndex() - 1`. */
   term(index: Index): Term | 'compacted' | 'unavailable'
-  /** Entries [low, high), at least one, then as many as fit in `maxBytes`. */
+  /** Returns as many entries in [low, high) as fit in `maxBytes`, but at least one. */
   entries(low: Index, high: Index, maxBytes: number): readonly Entry[] | 'compacted' | 'unavailable'
-  /** The newest snapshot, for a follower that is too far behind. */
+  /** Returns the latest snapshot, for a follower that is too far behind. */
   snapshot(): Snapshot | 'unavailable'
 }
 
-/** One round of output. Everything in it is to be done in the order of the fields. */
+/** One batch of output. Handle the fields in the order in which they are declared. */
 export interface Ready {
   readonly soft?: SoftState
   readonly hard?: HardState
   readonly readStates: readonly ReadState[]
-  /** To be made durable; replaces any entries from `entries[0].index` on. */
+  /** Entries to persist. They replace any existing entries from `entries[0].index` onwards. */
   readonly entries: readonly Entry[]
-  /** To be installed. */
+  /** A snapshot to install. */
   readonly snapshot?: Snapshot
-  /** To be applied. Durable already, or (synchronous mode only) in this same `Ready`. */
+  /** Entries to apply. They are already durable or, in synchronous mode, in this `Ready`. */
   readonly committed: readonly Entry[]
-  /** To be sent; in synchronous mode after the durable write, in asynchronous mode at once. */
+  /** Messages to send: after the write in synchronous mode, immediately in asynchronous mode. */
   readonly messages: readonly Message[]
   /** Whether the write must reach the disk before `advance`. */
   readonly mustSync: boolean

@@ -1,4 +1,4 @@
-/** What the core tells about itself. Copies, safe to keep. Source: etcd-io/raft `status.go`. */
+/** Status of the core. All values are copies and safe to keep. Source: etcd-io/raft `status.go`. */
 import type { ConfState, HardState, Index, PeerId } from './log/entry.ts'
 import type { SoftState } from './ready.ts'
 
@@ -8,20 +8,20 @@ export type ProgressMode = 'probe' | 'replicate' | 'snapshot'
 /** A leader's view of one member. */
 export interface ProgressStatus {
   readonly mode: ProgressMode
-  /** Last index known to be durable there. */
+  /** Last index known to be durable on the member. */
   readonly match: Index
   /** Next index to send. */
   readonly next: Index
-  /** Index of the snapshot on its way; 0 unless `mode` is `snapshot`. */
+  /** Index of the snapshot in flight; 0 unless `mode` is `snapshot`. */
   readonly pendingSnapshot: Index
-  /** Heard from within the last election timeout. */
+  /** Whether the member was heard from within the last election timeout. */
   readonly recentActive: boolean
-  /** Nothing is sent until an answer comes. */
+  /** Whether sending is paused until a response arrives. */
   readonly paused: boolean
   readonly isLearner: boolean
-  /** Append messages on their way. */
+  /** Number of append messages in flight. */
   readonly inflight: number
-  /** Whether the window is used up. */
+  /** Whether the in-flight window is full. */
   readonly inflightFull: boolean
 }
 
@@ -32,8 +32,8 @@ export interface CoreStatus extends SoftState {
   readonly applied: Index
   readonly lastIndex: Index
   readonly conf: ConfState
-  /** Whom leadership is being handed to; 0 when no transfer runs. */
+  /** Target of the leadership transfer in progress, or 0 if there is none. */
   readonly transferee: PeerId
-  /** Ascending by member; empty unless leader. */
+  /** Replication progress in ID order. Empty unless this member is the leader. */
   readonly progress: ReadonlyMap<PeerId, ProgressStatus>
 }

@@ -1,13 +1,11 @@
 /**
- * What became of an input.
+ * The outcome of a call to `step`.
  *
- * - `dropped`: a proposal without a leader, during a transfer, or over a limit; repeat later.
- * - `refused`: a configuration change that the leader would not put into its log; an empty entry
- * stands
- *   there instead.
- * - `peerNotFound`: an answer from someone who is no member.
- * - `localMessage`: a kind that only this member may send itself.
+ * - `dropped`: a proposal was made with no leader, during a transfer or over a limit. Retry later.
+ * - `refused`: the leader rejected a configuration change and appended an empty entry instead.
+ * - `peerNotFound`: a response came from a non-member.
+ * - `localMessage`: a message type that only this member may send came from the network.
  *
- * `ok` promises nothing beyond: what is proposed may still be lost with its leader.
+ * `ok` only means that the input was accepted: a proposal can still be lost with its leader.
  */
 export type StepResult = 'ok' | 'dropped' | 'refused' | 'peerNotFound' | 'localMessage'

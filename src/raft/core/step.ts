@@ -1,6 +1,7 @@
 /**
- * The step function: first the term, then what every role does alike, then the role.
- * Source: Raft §5.1; etcd-io/raft `raft.go` (`Step`), in its semantics.
+ * The step function. It checks the term, handles the messages common to all roles, and then
+ * dispatches on the role. Source: Raft §5.1; follows the semantics of etcd-io/raft `raft.go`
+ * (`Step`).
  */
 import { onEntriesApplied, onSnapshotApplied } from './log/applied.ts'
 import { stepCandidate } from './roles/candidate.ts'
@@ -20,29 +21,23 @@ import type { Raft } from './raft.ts'
 import { sendAcceptance } from './roles/replication.ts'
 import type { StepResult } from './step-result.ts'
 
-const concernsEveryRole = isOneOf([
-  'hup',
-  'preVote',
-  'storageAppendResp',
-  'storageApplyResp',
-  'vote',
-])
+const isCommonMessage = isOneOf(['hup', 'preVote', 'storageAppendResp', 'storageApplyResp', 'vote'])
 
-const belongsToElection = isOneOf(['preVote', 'preVoteResp', 'vote', 'voteResp'])
+const isElectionMessage = isOneOf(['preVote', 'preVoteResp', 'vote', 'voteResp'])
 
 /** Handles one message. */
 export function step(raft: Raft, message: Message): StepResult {
-  if (belongsToElection(message)) learnCommit(raft, message.committed)
+  if (isElectionMessage(message)) learnCommit(raft, message.committed)
   if (message.term > 0 && message.term < raft.term) {
     onLowerTerm(raft, message)
     return 'ok'
   }
   if (message.term > raft.term && !adoptTerm(raft, message)) return 'ok'
-  if (!concernsEveryRole(message)) return stepRole(raft, message)
+  if (!isCommonMessage(message)) return stepRole(raft, message)
   switch (message.type) {
     case 'hup':
       if (raft.options.readOnly === 'lease' && raft.role === 'follower' && raft.inLease)
-        raft.tell({ type: 'campaignRefused', reason: 'lease', term: raft.term })
+        raft.emit({ type: 'campaignRefused', reason: 'lease', term: raft.term })
       else hup(raft, ownKind(raft))
       return 'ok'
     case 'storageAppendResp':
@@ -65,15 +60,15 @@ function stepRole(raft: Raft, message: Message): StepResult {
   return raft.role === 'follower' ? stepFollower(raft, message) : stepCandidate(raft, message)
 }
 
-/** Returns false when the message is to be ignored, term and all. */
+/** Handles a higher term. Returns false if the message and its term should be ignored. */
 function adoptTerm(raft: Raft, message: Message): boolean {
   const { type, from, term } = message
   if (type === 'vote' || type === 'preVote') {
     if (ignoresVote(raft, message)) return false
   }
-  // A pre-vote only asks, and its grant answers in a term that nobody is in yet.
+  // A pre-vote and its grant carry a future term that no member has entered yet.
   if (type === 'preVote' || (type === 'preVoteResp' && !message.reject)) return true
-  raft.tell({
+  raft.emit({
     type: 'higherTerm',
     message: type,
     from,
@@ -86,8 +81,8 @@ function adoptTerm(raft: Raft, message: Message): boolean {
 }
 
 /**
- * With pre-vote or check-quorum this member's higher term may be unknown to a leader whom it hears,
- * and it cannot make it known by campaigning: it answers, so that the leader steps down.
+ * Handles a message from a lower term. With pre-vote or check-quorum, this member cannot spread its
+ * higher term by campaigning, so it responds to a stale leader to make it step down.
  */
 function onLowerTerm(raft: Raft, message: Message): void {
   const { type, from } = message
@@ -97,20 +92,20 @@ function onLowerTerm(raft: Raft, message: Message): void {
   } else if (type === 'preVote') {
     refuseOldPreVote(raft, message)
   } else if (type === 'storageAppendResp') {
-    // The entries may have been replaced since; a snapshot holds in any term.
-    if (message.index !== 0) tellIgnored(raft, 'staleAppendIgnored', message)
+    // The entries may have been replaced since, but a snapshot is valid in any term.
+    if (message.index !== 0) emitIgnored(raft, 'staleAppendIgnored', message)
     if (message.snapshot !== undefined) onSnapshotApplied(raft, message.snapshot)
   } else {
-    tellIgnored(raft, 'lowerTermIgnored', message)
+    emitIgnored(raft, 'lowerTermIgnored', message)
   }
 }
 
-function tellIgnored(
+function emitIgnored(
   raft: Raft,
   type: 'lowerTermIgnored' | 'staleAppendIgnored',
   message: Message,
 ): void {
-  raft.tell({
+  raft.emit({
     type,
     message: message.type,
     from: message.from,

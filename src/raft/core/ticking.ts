@@ -2,7 +2,7 @@
 import { maybeLeaveJoint } from './log/applied.ts'
 import { hup, informVoters, ownKind } from './roles/elections.ts'
 import { NO_PEER } from './log/entry.ts'
-import { answerTicks, patienceTicks, silentTicks } from './pace.ts'
+import { responseTimeoutTicks, leaderTimeoutTicks, silentTicks } from './pace.ts'
 import { needsNoBeat } from './roles/leader.ts'
 import type { LeaderState, Raft } from './raft.ts'
 import { step } from './step.ts'
@@ -34,9 +34,9 @@ export function tick(raft: Raft): void {
 function ticksLeft(raft: Raft): number {
   const { electionTimeout, electionElapsed, lead, options } = raft
   const drawn = (ticks: number): number => (electionTimeout * ticks) / options.electionTicks
-  const forWord = drawn(patienceTicks(raft)) - electionElapsed
+  const forWord = drawn(leaderTimeoutTicks(raft)) - electionElapsed
   if (raft.paces.get(lead)?.watched === undefined) return forWord
-  return Math.min(forWord, drawn(answerTicks(raft, lead)) - silentTicks(raft, lead))
+  return Math.min(forWord, drawn(responseTimeoutTicks(raft, lead)) - silentTicks(raft, lead))
 }
 
 function tickLeader(raft: Raft, leader: LeaderState): void {
@@ -57,7 +57,9 @@ function tickLeader(raft: Raft, leader: LeaderState): void {
 }
 
 function isTransferLate(raft: Raft, { transferee, transferSince }: LeaderState): boolean {
-  return transferee !== NO_PEER && raft.now - transferSince >= answerTicks(raft, transferee)
+  return (
+    transferee !== NO_PEER && raft.now - transferSince >= responseTimeoutTicks(raft, transferee)
+  )
 }
 
 /** A message of a member to itself. */

@@ -127,7 +127,7 @@ export class Driver<R> implements TransportHandler {
     this.#lease = new LeaderLease({ clock: components.clock, core: this.core })
     this.ticker = new Ticker(components.clock, options.tickMs, {
       onTick: () => this.#tick(),
-      onRested: (ticks) => this.core.rest(ticks),
+      onRested: (ticks) => this.core.skipTicks(ticks),
       restTicks: () => this.#restTicks(),
     })
   }
@@ -363,7 +363,7 @@ export class Driver<R> implements TransportHandler {
     const isBusy = !this.calls.isEmpty || !this.reads.isIdle
     return isBusy || this.#components.metrics !== undefined || this.#isAlone()
       ? 0
-      : this.core.restTicks
+      : this.core.idleTicks
   }
 
   /**

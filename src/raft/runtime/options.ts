@@ -3,7 +3,7 @@ import { RaftError } from '../base/errors.ts'
 import type { Clock } from '../base/clock.ts'
 import type { Logger } from '../base/log.ts'
 import type { Random } from '../base/random.ts'
-import type { Surroundings } from '../base/surroundings.ts'
+import type { Environment } from '../base/environment.ts'
 import type { LogStore, SnapshotStore } from '../storage/ports.ts'
 import type { MetricsSink } from './observability/metrics.ts'
 import type { ServerId, StateMachine, Transport } from './ports.ts'
@@ -22,7 +22,7 @@ export interface RaftComponents<R> {
 }
 
 /** What `Raft.open` is given: time, chance and log have defaults. */
-export type OpenComponents<R> = Omit<RaftComponents<R>, keyof Surroundings> & Partial<Surroundings>
+export type OpenComponents<R> = Omit<RaftComponents<R>, keyof Environment> & Partial<Environment>
 
 /** Options of `Raft.open`; all but the first two have defaults. */
 export interface RaftOptions {

@@ -10,7 +10,7 @@
  * member has stopped; its last calls may still take effect.
  */
 import { RaftError, errorText } from '../base/errors.ts'
-import { withSurroundings } from '../base/surroundings.ts'
+import { withDefaultEnvironment } from '../base/environment.ts'
 import type { Index, Term } from '../core/log/entry.ts'
 import type { Role } from '../core/ready.ts'
 import type { StoredSnapshot } from '../storage/ports.ts'
@@ -110,7 +110,7 @@ export class Raft<R> implements AsyncDisposable {
    */
   static async open<R>(given: OpenComponents<R>, options: RaftOptions): Promise<Raft<R>> {
     const resolved = resolveRaftOptions(options)
-    const components: RaftComponents<R> = withSurroundings(given)
+    const components: RaftComponents<R> = withDefaultEnvironment(given)
     const { logStore, snapshotStore, transport } = components
     markInUse(logStore)
     try {

@@ -4,7 +4,7 @@
  */
 import { join } from 'node:path'
 import { RaftError } from '../base/errors.ts'
-import { withSurroundings, type Surroundings } from '../base/surroundings.ts'
+import { withDefaultEnvironment, type Environment } from '../base/environment.ts'
 import { FileLogStore } from '../storage/file-log-store.ts'
 import { FileSnapshotStore } from '../storage/file-snapshot-store.ts'
 import { TcpTransport } from '../transport/tcp-transport.ts'
@@ -16,7 +16,7 @@ import type { Server, ServerId, StateMachine } from './ports.ts'
 import { hasExistingState } from './stored-state.ts'
 
 /** What `Raft.start` needs; everything of `RaftOptions` may be said besides. */
-export interface StartSettings<R> extends Omit<RaftOptions, 'address'>, Partial<Surroundings> {
+export interface StartSettings<R> extends Omit<RaftOptions, 'address'>, Partial<Environment> {
   /** `host:port` to listen on. */
   readonly listen: string
   /** Where others reach this member; default: where it listens. */
@@ -45,7 +45,7 @@ interface Prepared<R> {
 /** Writes the first configuration if there is none, and listens. @throws as `Raft.start` */
 export async function prepareStart<R>(settings: StartSettings<R>): Promise<Prepared<R>> {
   const { directory, listen, bootstrap: first, join: joins, tls, ...rest } = settings
-  const { clock, random, log, stateMachine, metrics, ...options } = withSurroundings(rest)
+  const { clock, random, log, stateMachine, metrics, ...options } = withDefaultEnvironment(rest)
   const stores = {
     logStore: new FileLogStore({ location: join(directory, 'log'), random, log }),
     snapshotStore: new FileSnapshotStore({ directory: join(directory, 'snapshots'), log }),

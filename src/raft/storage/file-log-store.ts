@@ -15,7 +15,7 @@ import { assert, at } from '../base/assert.ts'
 import { RaftError, errorText } from '../base/errors.ts'
 import type { Logger } from '../base/log.ts'
 import type { Random } from '../base/random.ts'
-import { withSurroundings } from '../base/surroundings.ts'
+import { withDefaultEnvironment } from '../base/environment.ts'
 import type { Entry, Index } from '../core/log/entry.ts'
 import { DirectoryLock } from './directory-lock.ts'
 import { EMPTY_BASE, EMPTY_HARD_STATE } from './empty-log.ts'
@@ -67,7 +67,7 @@ export class FileLogStore implements LogStore {
     this.#options = {
       segmentBytes: SEGMENT_BYTES_DEFAULT,
       ...options,
-      ...withSurroundings(options),
+      ...withDefaultEnvironment(options),
     }
     this.#directory = new SegmentDirectory(options.location, this.#options.segmentBytes)
     this.#mark = new WriteMark(join(options.location, 'acknowledged'))

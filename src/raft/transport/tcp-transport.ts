@@ -15,7 +15,7 @@ import { createServer as createTlsServer } from 'node:tls'
 import { assert } from '../base/assert.ts'
 import type { Timer } from '../base/clock.ts'
 import { errorText, RaftError } from '../base/errors.ts'
-import { withSurroundings, type Surroundings } from '../base/surroundings.ts'
+import { withDefaultEnvironment, type Environment } from '../base/environment.ts'
 import type { EntryId } from '../core/log/entry.ts'
 import type { Message } from '../core/message.ts'
 import { decodeMessages } from '../runtime/wire/codec.ts'
@@ -34,7 +34,7 @@ import { assertIdentity, tlsOptions, type TlsSettings } from './tcp-tls.ts'
 type Receiver = (kind: FrameKind, body: Uint8Array) => void
 
 /** What the transport is built from; all have defaults. */
-export type TcpTransportComponents = Partial<Surroundings>
+export type TcpTransportComponents = Partial<Environment>
 
 /** What the transport is built with. */
 export interface TcpTransportOptions {
@@ -48,7 +48,7 @@ export interface TcpTransportOptions {
 
 /** Moves Raft's messages over TCP. */
 export class TcpTransport implements Transport {
-  readonly #components: Surroundings
+  readonly #components: Environment
   readonly #options: TcpTransportOptions
   readonly #server: NetServer
   /** Whom this member calls; made when it listens. */
@@ -70,7 +70,7 @@ export class TcpTransport implements Transport {
   }
 
   private constructor(components: TcpTransportComponents, options: TcpTransportOptions) {
-    this.#components = withSurroundings(components)
+    this.#components = withDefaultEnvironment(components)
     this.#options = options
     const onSocket = (socket: Socket): void => this.#onSocket(socket)
     const { tls } = options

@@ -36,7 +36,7 @@ export function maybeLeaveJoint(raft: Raft): void {
   if (log.applied < leader.pendingConfIndex) return
   const conf = tracker.confState()
   const result = propose(raft, leader, [{ type: 'confChangeV2', data: new Uint8Array() }])
-  raft.tell({ type: 'autoLeave', conf, proposed: result === 'ok' })
+  raft.emit({ type: 'autoLeave', conf, proposed: result === 'ok' })
 }
 
 function appliedTo(raft: Raft, index: Index, bytes: number): void {

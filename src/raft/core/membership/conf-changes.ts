@@ -40,7 +40,7 @@ export function admitConfChanges(
     refused = true
     const conf = raft.tracker.confState()
     const entryType = proposal.type
-    raft.tell({
+    raft.emit({
       type: 'confChangeIgnored',
       entryType,
       change: change ?? NO_CHANGE,
@@ -86,7 +86,7 @@ export function applyConfChange(raft: Raft, change: ConfChange): ConfState {
   )
   raft.tracker = result.tracker
   const conf = raft.tracker.confState()
-  raft.tell({ type: 'configurationChanged', conf })
+  raft.emit({ type: 'configurationChanged', conf })
   const { leader } = raft
   if (leader === undefined) return conf
   const own = raft.tracker.progress(raft.id)

@@ -59,5 +59,5 @@ function serve(raft: Raft, leader: LeaderState, reads: readonly PendingRead[]): 
 
 function answer(raft: Raft, { from, context }: PendingRead, index: Index): void {
   if (from === raft.id) raft.readStates.push({ index, context })
-  else raft.send({ type: 'readIndexResp', ...raft.head(from), index, context })
+  else raft.send({ type: 'readIndexResp', ...raft.envelope(from), index, context })
 }

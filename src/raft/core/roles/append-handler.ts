@@ -23,7 +23,7 @@ export function onLeaderMessage(raft: Raft, message: LeaderMessage): void {
       raft.log.commitTo(message.commit)
       raft.send({
         type: 'heartbeatResp',
-        ...raft.head(message.from),
+        ...raft.envelope(message.from),
         context: message.context,
       })
       break
@@ -46,7 +46,7 @@ function onAppend(raft: Raft, message: AppendRequest): void {
     sendAcceptance(raft, from, matched)
     return
   }
-  raft.tell({
+  raft.emit({
     type: 'appendRefused',
     from,
     at: { index, term: logTerm },
@@ -57,7 +57,7 @@ function onAppend(raft: Raft, message: AppendRequest): void {
   const hint = raft.log.findConflictByTerm(Math.min(index, raft.log.lastIndex), logTerm)
   raft.send({
     type: 'appResp',
-    ...raft.head(from),
+    ...raft.envelope(from),
     index,
     reject: true,
     rejectHint: hint.index,
@@ -69,7 +69,7 @@ function onAppend(raft: Raft, message: AppendRequest): void {
 function onSnapshot(raft: Raft, message: SnapshotRequest): void {
   const { index, term } = message.snapshot.metadata
   const restored = restore(raft, message.snapshot)
-  raft.tell({
+  raft.emit({
     type: restored ? 'snapshotInstalled' : 'snapshotIgnored',
     snapshot: { index, term },
     commit: raft.log.committed,
@@ -86,12 +86,12 @@ function restore(raft: Raft, snapshot: Snapshot): boolean {
   const { index, term, conf } = snapshot.metadata
   if (index <= raft.log.committed) return false
   if (raft.role !== 'follower') {
-    raft.tell({ type: 'snapshotRefused', reason: 'role', conf })
+    raft.emit({ type: 'snapshotRefused', reason: 'role', conf })
     raft.becomeFollower(raft.term + 1, NO_PEER)
     return false
   }
   if (![...conf.voters, ...conf.learners, ...conf.votersOutgoing].includes(raft.id)) {
-    raft.tell({ type: 'snapshotRefused', reason: 'notMember', conf })
+    raft.emit({ type: 'snapshotRefused', reason: 'notMember', conf })
     return false
   }
   if (raft.log.matches({ index, term })) {
@@ -101,7 +101,7 @@ function restore(raft: Raft, snapshot: Snapshot): boolean {
   }
   raft.log.restore(snapshot)
   raft.tracker = restoreTracker(new Tracker(raft.options), conf, raft.log.lastIndex)
-  raft.tell({ type: 'configurationChanged', conf: raft.tracker.confState() })
+  raft.emit({ type: 'configurationChanged', conf: raft.tracker.confState() })
   tellRestored(raft, 'snapshotRestored', snapshot)
   return true
 }
@@ -111,7 +111,7 @@ function tellRestored(
   type: 'snapshotRestored' | 'snapshotFastForwarded',
   { metadata: { index, term } }: Snapshot,
 ): void {
-  raft.tell({
+  raft.emit({
     type,
     snapshot: { index, term },
     commit: raft.log.committed,

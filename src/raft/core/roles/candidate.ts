@@ -24,7 +24,7 @@ export function stepCandidate(raft: Raft, message: Message): StepResult {
   if (!concernsCandidate(message)) return 'ok'
   switch (message.type) {
     case 'prop':
-      raft.tell({ type: 'noLeader', message: 'prop', term: raft.term })
+      raft.emit({ type: 'noLeader', message: 'prop', term: raft.term })
       return 'dropped'
     case 'app':
     case 'heartbeat':

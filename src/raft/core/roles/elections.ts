@@ -23,10 +23,10 @@ export function ownKind(raft: Raft): CampaignKind {
 export function hup(raft: Raft, kind: CampaignKind): void {
   const reason = refusal(raft)
   if (reason !== undefined) {
-    raft.tell({ type: 'campaignRefused', reason, term: raft.term })
+    raft.emit({ type: 'campaignRefused', reason, term: raft.term })
     return
   }
-  raft.tell({ type: 'electionStarted', term: raft.term })
+  raft.emit({ type: 'electionStarted', term: raft.term })
   campaign(raft, kind)
 }
 
@@ -52,7 +52,7 @@ function campaign(raft: Raft, kind: CampaignKind): void {
       continue
     }
     const type = asking ? 'preVote' : 'vote'
-    raft.tell({ type: 'voteRequested', kind: type, to, last, term: raft.term })
+    raft.emit({ type: 'voteRequested', kind: type, to, last, term: raft.term })
     const transfer = kind === 'transfer'
     const committed = commitNews(raft)
     raft.send({ type, ...head, logTerm: last.term, index: last.index, transfer, committed })
@@ -75,7 +75,7 @@ export function ignoresVote(raft: Raft, request: VoteRequest): boolean {
 export function refuseOldPreVote(raft: Raft, request: VoteRequest): void {
   tellAnswer(raft, request, 'refused')
   const committed = commitNews(raft)
-  raft.send({ type: 'preVoteResp', ...raft.head(request.from), reject: true, committed })
+  raft.send({ type: 'preVoteResp', ...raft.envelope(request.from), reject: true, committed })
 }
 
 /**
@@ -93,7 +93,7 @@ export function onVoteRequest(raft: Raft, request: VoteRequest): void {
   const answer = type === 'vote' ? 'voteResp' : 'preVoteResp'
   if (!granted) {
     const committed = commitNews(raft)
-    raft.send({ type: answer, ...raft.head(from), reject: true, committed })
+    raft.send({ type: answer, ...raft.envelope(from), reject: true, committed })
     return
   }
   // In the request's term, which for a pre-vote is not this member's.
@@ -106,7 +106,7 @@ export function onVoteRequest(raft: Raft, request: VoteRequest): void {
 
 /** Counts a vote for this candidate, and acts on the outcome. */
 export function onVoteResponse(raft: Raft, { type, from, reject }: VoteResponse): void {
-  raft.tell({ type: 'voteReceived', kind: type, from, granted: !reject, term: raft.term })
+  raft.emit({ type: 'voteReceived', kind: type, from, granted: !reject, term: raft.term })
   if (!raft.votes.has(from)) raft.votes.set(from, !reject)
   tellCount(raft, type)
   switch (raft.tracker.membership.voters.voteResult(raft.votes)) {
@@ -181,7 +181,7 @@ function tellCount(raft: Raft, kind: VoteResponse['type']): void {
     if (vote === true) granted += 1
     if (vote === false) rejected += 1
   }
-  raft.tell({ type: 'votesCounted', kind, granted, rejected })
+  raft.emit({ type: 'votesCounted', kind, granted, rejected })
 }
 
 function tellAnswer(
@@ -189,7 +189,7 @@ function tellAnswer(
   request: VoteRequest,
   decision: 'granted' | 'refused' | 'ignored',
 ): void {
-  raft.tell({
+  raft.emit({
     type: 'voteAnswered',
     decision,
     kind: request.type,

@@ -62,7 +62,7 @@ function forwardProposal(raft: Raft, message: Proposal): StepResult {
   if (!hasLeader(raft, 'prop')) return 'dropped'
   if (raft.options.disableProposalForwarding) {
     const { lead, term } = raft
-    raft.tell({ type: 'proposalDropped', reason: 'forwardingDisabled', peer: lead, term })
+    raft.emit({ type: 'proposalDropped', reason: 'forwardingDisabled', peer: lead, term })
     return 'dropped'
   }
   raft.send({ ...message, to: raft.lead })
@@ -87,22 +87,22 @@ function onReadIndexResponse(raft: Raft, message: ReadIndexResponse): void {
 /** Makes this follower willing to vote at once; unsafe where a lease counts on its refusal. */
 function forgetLeader(raft: Raft): void {
   if (raft.options.readOnly === 'lease') {
-    raft.tell({ type: 'forgetLeaderRefused' })
+    raft.emit({ type: 'forgetLeaderRefused' })
     return
   }
   if (raft.lead === NO_PEER) return
-  raft.tell({ type: 'leaderForgotten', leader: raft.lead, term: raft.term })
+  raft.emit({ type: 'leaderForgotten', leader: raft.lead, term: raft.term })
   raft.lead = NO_PEER
 }
 
 /** Tells that this member was asked to campaign at once. */
 export function tellTimeoutNow(raft: Raft, from: PeerId, obeyed: boolean): void {
   const { term, role } = raft
-  raft.tell({ type: 'timeoutNow', from, term, role, obeyed })
+  raft.emit({ type: 'timeoutNow', from, term, role, obeyed })
 }
 
 function hasLeader(raft: Raft, message: 'prop' | 'transferLeader' | 'readIndex'): boolean {
   if (raft.lead !== NO_PEER) return true
-  raft.tell({ type: 'noLeader', message, term: raft.term })
+  raft.emit({ type: 'noLeader', message, term: raft.term })
   return false
 }

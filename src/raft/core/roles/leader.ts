@@ -13,7 +13,7 @@ import type {
   MessageOf,
   ProposedEntry,
 } from '../message.ts'
-import { isSilent, silenceTicks } from '../pace.ts'
+import { isSilent, allowedSilenceTicks } from '../pace.ts'
 import type { Progress } from '../membership/progress.ts'
 import type { LeaderState, Raft } from '../raft.ts'
 import {
@@ -74,7 +74,7 @@ function onMemberMessage(raft: Raft, leader: LeaderState, message: MemberMessage
   const { from } = message
   const progress = raft.tracker.progress(from)
   if (progress === undefined) {
-    raft.tell({ type: 'noProgress', peer: from })
+    raft.emit({ type: 'noProgress', peer: from })
     return
   }
   switch (message.type) {
@@ -157,7 +157,7 @@ export function propose(
   const removed = raft.tracker.progress(raft.id) === undefined
   if (removed || leader.transferee !== NO_PEER) {
     const reason = removed ? 'removed' : 'transfer'
-    raft.tell({ type: 'proposalDropped', reason, peer: leader.transferee, term: raft.term })
+    raft.emit({ type: 'proposalDropped', reason, peer: leader.transferee, term: raft.term })
     return 'dropped'
   }
   const { admitted, refused } = admitConfChanges(raft, leader, proposals)
@@ -172,20 +172,20 @@ function checkQuorum(raft: Raft): void {
     if (isSilent(raft, id)) progress.recentActive = false
   }
   if (!raft.tracker.quorumActive()) {
-    raft.tell({ type: 'quorumLost', term: raft.term })
+    raft.emit({ type: 'quorumLost', term: raft.term })
     raft.becomeFollower(raft.term, NO_PEER)
   }
   for (const [id, progress] of raft.tracker.entries()) {
     if (id === raft.id) continue
     progress.silentTicks += raft.options.electionTicks
-    progress.recentActive = progress.silentTicks < silenceTicks(raft, id)
+    progress.recentActive = progress.silentTicks < allowedSilenceTicks(raft, id)
   }
 }
 
 /** The follower lacks the entry before those sent: go back, by whole terms if possible. */
 function onRefusal(raft: Raft, message: AppendResponse, progress: Progress): void {
   const { from, index, rejectHint, logTerm } = message
-  raft.tell({ type: 'appendRefusal', from, index, hint: { index: rejectHint, term: logTerm } })
+  raft.emit({ type: 'appendRefusal', from, index, hint: { index: rejectHint, term: logTerm } })
   const probe = logTerm > 0 ? raft.log.findConflictByTerm(rejectHint, logTerm).index : rejectHint
   if (!progress.maybeDecrease(index, probe)) return
   tellProgress(raft, 'progressDecreased', from)
@@ -261,7 +261,7 @@ function onSnapshotStatus(
   if (progress.mode !== 'snapshot') return
   if (!ok) progress.pendingSnapshot = 0
   progress.becomeProbe()
-  raft.tell({ type: 'snapshotReported', peer, ok, progress: progress.status() })
+  raft.emit({ type: 'snapshotReported', peer, ok, progress: progress.status() })
   progress.flowPaused = true
 }
 
@@ -271,5 +271,5 @@ function tellProgress(
   peer: PeerId,
 ): void {
   const progress = raft.tracker.progress(peer)
-  if (progress !== undefined) raft.tell({ type, peer, progress: progress.status() })
+  if (progress !== undefined) raft.emit({ type, peer, progress: progress.status() })
 }

@@ -31,7 +31,7 @@ export function appendEntries(
   const { uncommittedBytes } = leader
   const fits = uncommittedBytes + bytes <= raft.options.maxUncommittedBytes
   if (uncommittedBytes > 0 && bytes > 0 && !fits) {
-    raft.tell({
+    raft.emit({
       type: 'proposalDropped',
       reason: 'uncommittedBytes',
       peer: raft.id,
@@ -108,7 +108,7 @@ function trySend(
   const entries = logTerm === 'unavailable' ? logTerm : entriesToSend(raft, progress)
   if (entries === 'compacted') return maybeSendSnapshot(raft, to, progress)
   if (entries === 'unavailable' || logTerm === 'unavailable') {
-    raft.tell({ type: 'entriesUnavailable', peer: to, next: progress.next })
+    raft.emit({ type: 'entriesUnavailable', peer: to, next: progress.next })
     return false
   }
   if (entries.length === 0 && !evenIfEmpty) return false
@@ -132,17 +132,17 @@ function entriesToSend(raft: Raft, progress: Progress): ReturnType<typeof raft.l
 /** Sends the newest snapshot to a member that was heard from. */
 function maybeSendSnapshot(raft: Raft, to: PeerId, progress: Progress): boolean {
   if (!progress.recentActive) {
-    raft.tell({ type: 'snapshotNotSent', peer: to, reason: 'inactive' })
+    raft.emit({ type: 'snapshotNotSent', peer: to, reason: 'inactive' })
     return false
   }
   const snapshot = raft.log.snapshot()
   if (snapshot === 'unavailable') {
-    raft.tell({ type: 'snapshotNotSent', peer: to, reason: 'unavailable' })
+    raft.emit({ type: 'snapshotNotSent', peer: to, reason: 'unavailable' })
     return false
   }
   const { index, term } = snapshot.metadata
   assert(index > 0, 'a compacted log has a snapshot')
-  raft.tell({
+  raft.emit({
     type: 'snapshotSent',
     peer: to,
     snapshot: { index, term },
@@ -151,8 +151,8 @@ function maybeSendSnapshot(raft: Raft, to: PeerId, progress: Progress): boolean 
     progress: progress.status(),
   })
   progress.becomeSnapshot(index)
-  raft.tell({ type: 'replicationPaused', peer: to, progress: progress.status() })
-  raft.send({ type: 'snap', ...raft.head(to), snapshot })
+  raft.emit({ type: 'replicationPaused', peer: to, progress: progress.status() })
+  raft.send({ type: 'snap', ...raft.envelope(to), snapshot })
   return true
 }
 
@@ -165,7 +165,7 @@ export function broadcastHeartbeat(
   for (const [id, progress] of raft.tracker.entries()) {
     if (id === raft.id || !isFor(id, progress)) continue
     const commit = Math.min(progress.match, raft.log.committed)
-    raft.send({ type: 'heartbeat', ...raft.head(id), commit, context: round })
+    raft.send({ type: 'heartbeat', ...raft.envelope(id), commit, context: round })
     progress.sentCommit(commit)
   }
 }

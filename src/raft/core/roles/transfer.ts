@@ -47,11 +47,11 @@ export function maybeFinishTransfer(raft: Raft, leader: LeaderState, from: PeerI
 }
 
 function sendTimeoutNow(raft: Raft, to: PeerId): void {
-  raft.send({ type: 'timeoutNow', ...raft.head(to) })
+  raft.send({ type: 'timeoutNow', ...raft.envelope(to) })
 }
 
 type Phase = 'started' | 'repeated' | 'replaced' | 'toSelf' | 'toLearner' | 'upToDate' | 'caughtUp'
 
 function tell(raft: Raft, phase: Phase, peer: PeerId): void {
-  raft.tell({ type: 'transfer', phase, peer, term: raft.term })
+  raft.emit({ type: 'transfer', phase, peer, term: raft.term })
 }

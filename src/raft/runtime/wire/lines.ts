@@ -4,7 +4,7 @@
  */
 import type { Clock } from '../../base/clock.ts'
 import type { PeerId } from '../../core/log/entry.ts'
-import { BEATS_AWAITED, type Pace } from '../../core/pace.ts'
+import { MISSED_HEARTBEATS_MAX, type Pace } from '../../core/pace.ts'
 import type { RaftCore } from '../../core/raft-core.ts'
 import type { Members } from '../membership/members.ts'
 import type { ResolvedRaftOptions } from '../options.ts'
@@ -51,7 +51,7 @@ export class Lines {
   /** How much longer than others `peer` may be silent, milliseconds. */
   allowanceMs(peer: ServerId): number {
     const { lateMs, beatMs, watched } = this.#line(peer)
-    return watched === undefined ? lateMs + BEATS_AWAITED * beatMs : lateMs
+    return watched === undefined ? lateMs + MISSED_HEARTBEATS_MAX * beatMs : lateMs
   }
 
   /** When anything came from `peer`, monotonic milliseconds; undefined where nobody watches. */
