@@ -8,7 +8,7 @@ import { archiveDocuments, blobPath } from '../../src/image/archives/archive-wri
 import { sha256 } from '../../src/image/oci/digest.ts'
 import { MEDIA_TYPES } from '../../src/image/oci/oci-document.ts'
 import { canonicalTag, parseReference } from '../../src/image/oci/reference.ts'
-import { configOf } from '../../src/image/testing/image-fixtures.ts'
+import { buildConfig } from '../../src/image/testing/image-fixtures.ts'
 import type { Blob } from '../../src/image/testing/image-fixtures.ts'
 import { tarEnd, tarMember } from '../../src/formats/tar/tar-writer.ts'
 
@@ -45,7 +45,7 @@ export class Archives {
     }
     const diffIds = names.map((name) => sha256(this.#read(`${name}.tar`)))
     const layers = names.map((name) => add(MEDIA_TYPES.gzipLayer, this.#read(`${name}.tar.gz`)))
-    const config = add(MEDIA_TYPES.config, configOf(diffIds))
+    const config = add(MEDIA_TYPES.config, buildConfig(diffIds))
     const manifest = { schemaVersion: 2, mediaType: MEDIA_TYPES.manifest, config, layers }
     const root = add(MEDIA_TYPES.manifest, Buffer.from(JSON.stringify(manifest)))
     const reference = canonicalTag(parseReference(tag))

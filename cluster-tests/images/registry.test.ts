@@ -68,7 +68,7 @@ needing('docker', 'docker-registry').serial(
     await ok(first, 'load', '--input', output)
     const stranger = await docker(first, 'push', IMAGE)
     t.is(stranger.code, 1)
-    t.regex(stranger.stderr, /denies access.*; log in: docker login 127\.97\.0\.9:5000/)
+    t.regex(stranger.stderr, /denied access.*; log in with: docker login 127\.97\.0\.9:5000/)
     const login = ['login', '--username', USER, HOST, '--password']
     t.is((await docker(first, ...login, 'guess')).code, 1)
     t.regex(await ok(first, ...login, PASSWORD), /Login Succeeded/)
@@ -80,14 +80,14 @@ needing('docker', 'docker-registry').serial(
       await ok(second, 'pull', IMAGE),
       /^1: Pulling from shop\/hello\n[^]*: Pull complete\n[^]*Status: Downloaded newer image for /,
     )
-    t.regex((await docker(first, 'pull', `${HOST}/shop/none`)).stderr, /does not have it/)
+    t.regex((await docker(first, 'pull', `${HOST}/shop/none`)).stderr, /does not have this image/)
     // Neither the first manager nor the worker has an account: they fetch it from the second.
     await ok(first, 'service', 'create', '--detach', '--mode', 'global', '--name', 'web', IMAGE)
     await swarm.untilRunning(first, 3)
     t.regex(await skeinOk(worker, 'image', 'ls'), /127\.97\.0\.9:5000\/shop\/hello +1 /)
     const pull = ['--host', `unix://${worker.socket}`, 'image', 'pull', IMAGE]
     const pulled = await run(SKEIN, pull, { env: { DOCKER_CONFIG: join(directory, 'nobody') } })
-    t.regex(pulled.stderr, /denies access/)
+    t.regex(pulled.stderr, /denied access/)
   },
 )
 
@@ -125,7 +125,7 @@ needing('docker', 'docker-registry').serial(
       t.regex(await ok(SKEIN, 'service', 'create', ...place, IMAGE), /--with-registry-auth/)
       await until('a task that may not pull', async () => {
         const errors = (await swarm.tasks(manager)).map((task) => task.Status.Err ?? '')
-        return errors.some((error) => error.includes('denies access'))
+        return errors.some((error) => error.includes('denied access'))
       })
       await ok(SKEIN, 'service', 'update', '--detach', '--with-registry-auth', 'web')
       await swarm.untilRunning(manager, 1)

@@ -10,7 +10,7 @@ import { systemRandom } from '../../src/base/random.ts'
 import { readMembership } from '../../src/cluster/membership-file.ts'
 import { addressesIn, openMember, openStart } from '../../src/cluster/join/start.ts'
 import { ImageStore } from '../../src/image/image-store.ts'
-import { refusal } from '../../src/image/testing/store-steps.ts'
+import { rejectionOf } from '../../src/image/testing/store-steps.ts'
 import { ImageRates } from '../../src/daemon/adapters/image/image-rates.ts'
 import { MeshImagePeers } from '../../src/daemon/adapters/image/mesh-image-peers.ts'
 import { nodeDraft } from '../../src/store/testing/fixtures.ts'
@@ -123,7 +123,7 @@ test.serial('a worker gets the images that its tasks run, and no others', async 
   const [web, secret] = [await digestOn(first), await digestOn(first, 'secret:1')]
   t.is((await images.ensure(`web@${web}`)).digest, web)
   t.regex(
-    (await refusal(images.ensure(`secret@${secret}`))).message,
+    (await rejectionOf(images.ensure(`secret@${secret}`))).message,
     /may only fetch the images of its own tasks/,
   )
 })

@@ -77,7 +77,8 @@ export class LocalImageCommands implements ImageCommands {
       const tree = await local.tree(digest)
       const isRequested = ({ isComplete, platform: candidate }: PlatformImage): boolean =>
         isComplete && requested !== undefined && platformText(candidate) === platformText(requested)
-      const image = requested === undefined ? local.shown(tree) : tree.images.find(isRequested)
+      const image =
+        requested === undefined ? local.primaryImage(tree) : tree.images.find(isRequested)
       const subject = `image ${names[0] ?? digest}`
       if (image === undefined) throw noPlatform(subject, requested ?? parts.host)
       const savedTree = requested === undefined ? tree : await local.tree(image.digest)
@@ -137,9 +138,9 @@ export class LocalImageCommands implements ImageCommands {
   ): Promise<readonly ImageCost[]> {
     const { parts, local, costs } = this.#store
     const found = await local.lookup(reference)
-    const image = found && local.shown(await local.tree(found.digest))
+    const image = found && local.primaryImage(await local.tree(found.digest))
     if (image === undefined) throw noSuchImage(reference)
-    const missing = image.config.rootfs.diff_ids.find((diffId) => !parts.layers.isWhole(diffId))
+    const missing = image.config.rootfs.diff_ids.find((diffId) => !parts.layers.isIndexed(diffId))
     if (missing !== undefined || costs === undefined) {
       const reason = `layer ${missing ?? ''} is stored in a form that can only be transferred whole`
       throw new SwarmError('FAILED_PRECONDITION', `image "${reference}": ${reason}`)
@@ -157,7 +158,7 @@ export class LocalImageCommands implements ImageCommands {
         `images: cannot determine which images services need: ${reason}`,
       )
     }
-    const inUse = await local.meant(lookup.withDigests(options.inUse))
+    const inUse = await local.matching(lookup.withDigests(options.inUse))
     const pruned = new Map<Digest, ImageSummary>()
     for (const digest of parts.tags.images()) {
       const image = await local.summary(digest)
@@ -189,13 +190,13 @@ export class LocalImageCommands implements ImageCommands {
     if (found === undefined) return await this.#removeStaleName(reference, options.asker)
     const tree = (await local.maybeTree(found.digest)) ?? unreadableTree(found.digest)
     const { force = false, inUse = [] } = options
-    const isInUse = (await local.meant(lookup.withDigests(inUse))).has(found.digest)
+    const isInUse = (await local.matching(lookup.withDigests(inUse))).has(found.digest)
     const plan = planRemoval({ reference, found, tree, tags: parts.tags, force, isInUse })
     await parts.tags.write(() => ({
       removeTags: plan.names,
       ...(plan.deletes && { removeImages: [tree.digest] }),
     }))
-    const deleted = plan.deletes ? [local.shown(tree)?.manifest.config.digest] : []
+    const deleted = plan.deletes ? [local.primaryImage(tree)?.manifest.config.digest] : []
     if (plan.deletes) {
       retention.onRemoval(tree)
       await collect()

@@ -13,7 +13,7 @@ import { digestHex, sha256 } from './oci/digest.ts'
 import { ImageStore } from './image-store.ts'
 import { collected, dockerArchive, tarOf, temporaryDirectory } from './testing/image-fixtures.ts'
 import { PeerNetwork } from './testing/peer-network.ts'
-import { baseLayer, appLayer, open, load, refusal } from './testing/store-steps.ts'
+import { baseLayer, appLayer, open, load, rejectionOf } from './testing/store-steps.ts'
 
 const bigLayer = tarOf([{ path: 'big', content: Buffer.from(systemRandom.bytes(400_000)) }])
 
@@ -67,12 +67,12 @@ test('a missing image is NOT_FOUND, or UNAVAILABLE if peers do not respond', asy
   await using world = await createCluster()
   await world.store('a')
   const b = await world.store('b')
-  t.is((await refusal(b.ensure('web:1'))).code, 'NOT_FOUND')
-  t.is((await refusal(b.ensure(`web@${sha256(baseLayer)}`))).code, 'NOT_FOUND')
+  t.is((await rejectionOf(b.ensure('web:1'))).code, 'NOT_FOUND')
+  t.is((await rejectionOf(b.ensure(`web@${sha256(baseLayer)}`))).code, 'NOT_FOUND')
   t.is(await b.resolve('web:1'), undefined)
   world.network.fail('a', new SwarmError('UNAVAILABLE', 'a is gone'))
-  t.is((await refusal(b.ensure('web:1'))).code, 'UNAVAILABLE')
-  t.is((await refusal(b.ensure(`web@${sha256(baseLayer)}`))).code, 'UNAVAILABLE')
+  t.is((await rejectionOf(b.ensure('web:1'))).code, 'UNAVAILABLE')
+  t.is((await rejectionOf(b.ensure(`web@${sha256(baseLayer)}`))).code, 'UNAVAILABLE')
 })
 
 test('an aborted lookup fails with the abort reason of its caller', async (t) => {
@@ -81,7 +81,7 @@ test('an aborted lookup fails with the abort reason of its caller', async (t) =>
   const b = await world.store('b')
   world.network.hang('a')
   const controller = new AbortController()
-  const pending = refusal(b.resolve('web:1', { signal: controller.signal }))
+  const pending = rejectionOf(b.resolve('web:1', { signal: controller.signal }))
   controller.abort(new SwarmError('TIMED_OUT', 'image web:1: no answer'))
   t.is((await pending).code, 'TIMED_OUT')
 })
@@ -186,7 +186,7 @@ test('a damaged document does not hide other images and can be refetched or remo
       (await alone.list()).map(({ tags }) => tags),
       [['other:1']],
     )
-    t.is((await refusal(alone.ensure('web:1'))).code, 'NOT_FOUND')
+    t.is((await rejectionOf(alone.ensure('web:1'))).code, 'NOT_FOUND')
     await alone.close()
   }
   const b = await world.store('b')
@@ -204,7 +204,7 @@ test('nothing is stored when every peer sends bad data', async (t) => {
   await load(await world.store('a'), dockerArchive(['web:1'], [bigLayer]))
   const target = await world.store('b')
   world.network.corrupt('a')
-  const { code } = await refusal(target.ensure('web:1'))
+  const { code } = await rejectionOf(target.ensure('web:1'))
   t.is(code, 'UNAVAILABLE')
   t.deepEqual(await target.list(), [])
   t.false(existsSync(`${world.path}/b/blobs/sha256/${digestHex(sha256(bigLayer))}`))
@@ -216,7 +216,7 @@ test('a fetch continues for the other callers when one cancels', async (t) => {
   const target = await world.store('b')
   const { digest = '' } = (await target.resolve('web:1')) ?? {}
   const controller = new AbortController()
-  const first = refusal(target.ensure(`web@${digest}`, { signal: controller.signal }))
+  const first = rejectionOf(target.ensure(`web@${digest}`, { signal: controller.signal }))
   const second = target.ensure(`web@${digest}`)
   controller.abort()
   t.is((await first).code, 'ABORTED')
@@ -265,11 +265,11 @@ test('closing the store aborts a running fetch with SHUTTING_DOWN', async (t) =>
   const b = await world.store('b')
   const { digest = '' } = (await b.resolve('web:1')) ?? {}
   world.network.stall('a')
-  const pending = refusal(b.ensure(`web@${digest}`))
+  const pending = rejectionOf(b.ensure(`web@${digest}`))
   while (world.network.downloads.length === 0) await new Promise((done) => setImmediate(done))
   await b.close()
   t.is((await pending).code, 'SHUTTING_DOWN')
-  t.is((await refusal(b.ensure('web:1'))).code, 'SHUTTING_DOWN')
+  t.is((await rejectionOf(b.ensure('web:1'))).code, 'SHUTTING_DOWN')
 })
 
 test('a peer request with a path, a negative offset or a malformed body is rejected', async (t) => {
@@ -284,9 +284,9 @@ test('a peer request with a path, a negative offset or a malformed body is rejec
   ]
   for (const body of bodies) {
     const download = collected(peers.download('a', 'image.blob', body, { signal }))
-    t.is((await refusal(download)).code, 'INVALID_ARGUMENT')
+    t.is((await rejectionOf(download)).code, 'INVALID_ARGUMENT')
     t.is(
-      (await refusal(peers.request('a', 'image.resolve', body, { signal }))).code,
+      (await rejectionOf(peers.request('a', 'image.resolve', body, { signal }))).code,
       'INVALID_ARGUMENT',
     )
   }

@@ -11,7 +11,7 @@ import {
   tarOf,
   temporaryDirectory,
 } from './testing/image-fixtures.ts'
-import { baseLayer, appLayer, open, load, refusal, contents } from './testing/store-steps.ts'
+import { baseLayer, appLayer, open, load, rejectionOf, contents } from './testing/store-steps.ts'
 
 test('a reference may be a name, a digest, an ID or a unique ID prefix', async (t) => {
   await using directory = await temporaryDirectory()
@@ -25,8 +25,8 @@ test('a reference may be a name, a digest, an ID or a unique ID prefix', async (
     t.is((await store.find(reference))?.id, id, reference)
   }
   t.is(await store.find('web:2'), undefined)
-  t.is((await refusal(store.ensure('Web'))).code, 'INVALID_ARGUMENT')
-  t.is((await refusal(store.ensure('nothing'))).code, 'NOT_FOUND')
+  t.is((await rejectionOf(store.ensure('Web'))).code, 'INVALID_ARGUMENT')
+  t.is((await rejectionOf(store.ensure('nothing'))).code, 'NOT_FOUND')
 })
 
 test('an ambiguous ID prefix is rejected, and marks every matching image as in use', async (t) => {
@@ -41,9 +41,9 @@ test('an ambiguous ID prefix is rejected, and marks every matching image as in u
     const other = images.get(digit)
     images.set(digit, name)
     if (other === undefined) continue
-    t.regex((await refusal(store.find(digit))).message, /ambiguous/)
+    t.regex((await rejectionOf(store.find(digit))).message, /ambiguous/)
     for (const used of [name, other]) {
-      const error = await refusal(store.remove(used, { inUse: new Set([digit]) }))
+      const error = await rejectionOf(store.remove(used, { inUse: new Set([digit]) }))
       t.is(error.code, 'FAILED_PRECONDITION')
     }
     break
@@ -57,15 +57,15 @@ test('remove untags an image and deletes it and its content with the last tag', 
   const before = contents(directory.path)
   await load(store, dockerArchive(['web:1', 'web:2'], [baseLayer, appLayer]))
   const id = (await store.find('web:1'))?.id ?? ''
-  t.regex((await refusal(store.remove(id))).message, /must be forced/)
+  t.regex((await rejectionOf(store.remove(id))).message, /must be forced/)
   t.deepEqual(await store.remove('web:1'), { untagged: ['web:1'], deleted: [] })
   const inUse = new Set(['web:2'])
-  t.is((await refusal(store.remove('web:2', { inUse }))).code, 'FAILED_PRECONDITION')
-  t.regex((await refusal(store.remove(id, { inUse, force: true }))).message, /cannot be forced/)
+  t.is((await rejectionOf(store.remove('web:2', { inUse }))).code, 'FAILED_PRECONDITION')
+  t.regex((await rejectionOf(store.remove(id, { inUse, force: true }))).message, /cannot be forced/)
   t.deepEqual(await store.remove('web:2'), { untagged: ['web:2'], deleted: [id] })
   t.deepEqual(contents(directory.path), before)
-  t.is((await refusal(store.remove('web:2'))).code, 'NOT_FOUND')
-  t.is((await refusal(store.ensure('web:2'))).code, 'NOT_FOUND')
+  t.is((await rejectionOf(store.remove('web:2'))).code, 'NOT_FOUND')
+  t.is((await rejectionOf(store.ensure('web:2'))).code, 'NOT_FOUND')
   t.truthy(await store.ensure('other:1'))
 })
 
@@ -126,11 +126,14 @@ needing('root', 'mounts')(
     await load(store, dockerArchive(['small:1'], [small]))
     const before = contents(path)
     const tooLarge = tarOf([{ path: 'f', content: Buffer.alloc(8 << 20, 1) }])
-    t.is((await refusal(load(store, dockerArchive(['web:1'], [tooLarge])))).code, 'STORAGE_FULL')
+    t.is(
+      (await rejectionOf(load(store, dockerArchive(['web:1'], [tooLarge])))).code,
+      'STORAGE_FULL',
+    )
     t.deepEqual(contents(path), before)
     // The blob fits but the unpacked layer does not, so the child process hits the full disk.
     const inChild = tarOf([{ path: 'f', content: Buffer.alloc(4 << 20, 1) }])
-    t.is((await refusal(load(store, dockerArchive(['web:1'], [inChild])))).code, 'STORAGE_FULL')
+    t.is((await rejectionOf(load(store, dockerArchive(['web:1'], [inChild])))).code, 'STORAGE_FULL')
     t.deepEqual(contents(path), before)
     const fits = tarOf([{ path: 'f', content: Buffer.alloc(1 << 20, 1) }])
     t.deepEqual(await load(store, dockerArchive(['web:1'], [fits])), ['Loaded image: web:1'])
@@ -140,7 +143,7 @@ needing('root', 'mounts')(
 test('a damaged images.json makes opening the store fail with STORAGE_CORRUPT', async (t) => {
   await using directory = await temporaryDirectory()
   writeFileSync(`${directory.path}/images.json`, '{"version":1')
-  t.is((await refusal(open(directory.path))).code, 'STORAGE_CORRUPT')
+  t.is((await rejectionOf(open(directory.path))).code, 'STORAGE_CORRUPT')
 })
 
 test('a cancelled load leaves nothing behind', async (t) => {
@@ -153,7 +156,7 @@ test('a cancelled load leaves nothing behind', async (t) => {
     yield new Uint8Array(1024)
   }
   const work = collected(store.load(slow(), { signal: controller.signal }))
-  t.is((await refusal(work)).code, 'ABORTED')
+  t.is((await rejectionOf(work)).code, 'ABORTED')
   t.deepEqual(contents(directory.path), [])
 })
 

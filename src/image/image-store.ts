@@ -248,7 +248,7 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
     options: RegistryOptions = {},
   ): Promise<ResolvedImage | undefined> {
     this.#checkOpen()
-    const resolution = await this.#services.meaning(reference, options)
+    const resolution = await this.#services.resolve(reference, options)
     if (resolution === undefined) return undefined
     const { digest, origin, manifest } = resolution
     this.#retention.onUse(digest)
@@ -425,7 +425,7 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
     }
     await this.#collector.unfinished.begin(digest)
     await this.#services.fetch(reference, digest, { content, host, subject, ...fetchOptions })
-    this.#local.forget()
+    this.#local.clearCache()
     return true
   }
 

@@ -7,7 +7,7 @@ import { digestHex } from '../oci/digest.ts'
 import { MEDIA_TYPES } from '../oci/oci-document.ts'
 import { hostPlatform } from '../oci/platform.ts'
 import { Layout, collected, dockerArchive, temporaryDirectory } from '../testing/image-fixtures.ts'
-import { appLayer, baseLayer, load, open, refusal } from '../testing/store-steps.ts'
+import { appLayer, baseLayer, load, open, rejectionOf } from '../testing/store-steps.ts'
 import type { ImageStore } from '../image-store.ts'
 
 async function save(
@@ -39,7 +39,7 @@ test('saved images share their layers, keep names and digests, and load again', 
   }
   const id = (await store.find('web:1'))?.id ?? ''
   t.deepEqual(await load(other, await save(store, [id])), [`Loaded image ID: ${id}`])
-  t.like(await refusal(save(store, ['web', 'none'])), { message: 'No such image: none' })
+  t.like(await rejectionOf(save(store, ['web', 'none'])), { message: 'No such image: none' })
 })
 
 needing('skopeo')('skopeo reads saved images as Docker and as OCI archives', async (t) => {
@@ -75,7 +75,7 @@ test('save writes the locally available platforms, or only the requested one', a
   await using part = await open(`${directory.path}/c`)
   await load(part, await save(store, ['web:1'], { platform: 'linux/s390x' }))
   t.like(await part.find('web:1'), { digest: images[1]?.digest, platform: foreign })
-  const absent = await refusal(save(store, ['web:1'], { platform: 'linux/riscv64' }))
+  const absent = await rejectionOf(save(store, ['web:1'], { platform: 'linux/riscv64' }))
   t.regex(absent.message, /no matching manifest for linux\/riscv64/)
 })
 
@@ -91,5 +91,5 @@ test('a damaged layer makes save fail', async (t) => {
     .toString()
     .split('\n')
   truncateSync(file, 0)
-  t.is((await refusal(save(store, ['web:1']))).code, 'STORAGE_CORRUPT')
+  t.is((await rejectionOf(save(store, ['web:1']))).code, 'STORAGE_CORRUPT')
 })

@@ -6,7 +6,7 @@ import { systemClock } from '../../base/clock.ts'
 import { sha256 } from '../oci/digest.ts'
 import { hostPlatform } from '../oci/platform.ts'
 import { collected, stream, temporaryDirectory } from '../testing/image-fixtures.ts'
-import { baseLayer, contents, load, open, refusal } from '../testing/store-steps.ts'
+import { baseLayer, contents, load, open, rejectionOf } from '../testing/store-steps.ts'
 
 test('an imported tar becomes a single-layer image, whatever its compression', async (t) => {
   await using directory = await temporaryDirectory()
@@ -62,7 +62,7 @@ test('an invalid import is rejected and leaves nothing behind', async (t) => {
     bytes: Uint8Array,
     options = {},
   ): Promise<{ code: string; message: string }> =>
-    refusal(store.commands.import(stream(bytes), options))
+    rejectionOf(store.commands.import(stream(bytes), options))
   const text = Buffer.from('This is a letter, not a tar archive. '.repeat(40))
   for (const invalid of [text, new Uint8Array()]) {
     t.regex((await importError(invalid)).message, /tar: not a tar archive$/)

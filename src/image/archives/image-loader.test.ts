@@ -21,7 +21,7 @@ import {
   tarOf,
   temporaryDirectory,
 } from '../testing/image-fixtures.ts'
-import { baseLayer, appLayer, open, load, refusal, contents } from '../testing/store-steps.ts'
+import { baseLayer, appLayer, open, load, rejectionOf, contents } from '../testing/store-steps.ts'
 import { decodeWithTool } from './tool-decoder.ts'
 
 function missingTool(need: string): { need: string; reason: string } | undefined {
@@ -120,10 +120,10 @@ xzTest('xz layers load, and damaged data or a missing xz tool is reported', asyn
   const [layer = ''] = (await store.ensure('web:1')).layerDirectories
   t.is(readFileSync(`${layer}/app`, 'utf8'), 'app')
   const damaged = Buffer.from(blob).fill(0, 40, 60)
-  const error = await refusal(load(store, dockerArchive(['web:2'], [damaged], { diffIds })))
+  const error = await rejectionOf(load(store, dockerArchive(['web:2'], [damaged], { diffIds })))
   t.regex(error.message, /layer sha256:\w+: xz data is damaged/)
   const absent = decodeWithTool(stream(blob), 'xz', { subject: 'web.tar', path: directory.path })
-  t.deepEqual(await refusal(collected(absent)), {
+  t.deepEqual(await rejectionOf(collected(absent)), {
     code: 'FAILED_PRECONDITION',
     message:
       'web.tar: compressed with xz, which is not installed on this node: ' +
@@ -311,7 +311,7 @@ for (const [name, [tar, reason]] of Object.entries(invalidArchives())) {
     await using store = await open(directory.path)
     await load(store, dockerArchive(['old:1'], [baseLayer]))
     const before = contents(directory.path)
-    const { code, message } = await refusal(load(store, tar))
+    const { code, message } = await rejectionOf(load(store, tar))
     t.regex(message, reason)
     t.is(code, 'INVALID_ARGUMENT')
     t.deepEqual(contents(directory.path), before)

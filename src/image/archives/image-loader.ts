@@ -71,7 +71,7 @@ export async function commitImages(
 ): Promise<LoadResult> {
   const known = await knownLayers(parts, local)
   for (const { tree } of images) await commitTree(parts, { archive, known }, tree, options.signal)
-  local.forget()
+  local.clearCache()
   for (const { tree } of images) options.onUse(tree.digest)
   return await nameImages(parts, local, images, options)
 }
@@ -212,7 +212,7 @@ async function renamingLines(
 
 function loadedLines(local: LocalImages, { tree, tags, bareTag }: ArchiveImage): string[] {
   if (tags.length > 0) return tags.map((tag) => `Loaded image: ${familiar(tag)}`)
-  const id = local.shown(tree)?.manifest.config.digest ?? tree.digest
+  const id = local.primaryImage(tree)?.manifest.config.digest ?? tree.digest
   const loaded = `Loaded image ID: ${id}`
   if (bareTag === undefined || bareTag === DEFAULT_TAG) return [loaded]
   const advice = `image tag ${digestHex(id).slice(0, 12)} NAME:${bareTag}`

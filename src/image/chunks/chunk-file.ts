@@ -8,7 +8,7 @@ import { open } from 'node:fs/promises'
 import type { FileHandle } from 'node:fs/promises'
 import { BoundedMap } from '../../base/bounded-map.ts'
 import { asStorageError } from '../../base/storage-error.ts'
-import type { DiskRoom } from '../storage/disk-reserve.ts'
+import type { DiskReserve } from '../storage/disk-reserve.ts'
 import { writeAt } from '../storage/write-at.ts'
 import { unpack } from './transfer/frame.ts'
 import type { ChunkRun } from './transfer/frame.ts'
@@ -27,13 +27,13 @@ interface StoredRun extends ChunkRun {
 export class ChunkFile {
   readonly #file: FileHandle
   readonly #index: LayerIndex
-  readonly #reserve: DiskRoom
+  readonly #reserve: DiskReserve
   /** The run that contains each stored chunk. */
   readonly #runs = new Map<number, StoredRun>()
   readonly #cache = new BoundedMap<StoredRun, Promise<Uint8Array>>(CACHED_RUNS_MAX)
   #end = 0
 
-  private constructor(file: FileHandle, index: LayerIndex, reserve: DiskRoom) {
+  private constructor(file: FileHandle, index: LayerIndex, reserve: DiskReserve) {
     this.#file = file
     this.#index = index
     this.#reserve = reserve
@@ -43,7 +43,7 @@ export class ChunkFile {
    * Opens or creates a chunk file.
    * @throws STORAGE_FULL
    */
-  static async open(path: string, index: LayerIndex, reserve: DiskRoom): Promise<ChunkFile> {
+  static async open(path: string, index: LayerIndex, reserve: DiskReserve): Promise<ChunkFile> {
     try {
       const handle = await open(path, constants.O_RDWR | constants.O_CREAT, 0o600)
       const file = new ChunkFile(handle, index, reserve)

@@ -18,7 +18,7 @@ export interface ChunkSource {
 /** The local layers whose chunks can be reused. */
 export interface LocalLayers {
   /** Returns the diff IDs of the complete layers. */
-  wholeLayers(): readonly Digest[]
+  indexedLayers(): readonly Digest[]
   open(diffId: Digest): Promise<ChunkSource>
 }
 
@@ -60,7 +60,7 @@ export async function findChunks(
   }
   const own = new Map<number, LocalChunk>()
   const shared = new Map<Digest, number>()
-  for (const diffId of layers.wholeLayers()) {
+  for (const diffId of layers.indexedLayers()) {
     const { index } = await layers.open(diffId)
     for (const [chunk, size] of index.sizes.entries()) {
       const start = chunk * CHUNK_DIGEST_BYTES

@@ -150,7 +150,7 @@ export class ImageEndpoint implements EndpointImages {
     for (const blob of [...tree.indexes, ...tree.images.flatMap(blobsOf)]) {
       if (await waiting.release(blob)) fresh.add(blob)
     }
-    local.forget()
+    local.clearCache()
     for (const image of tree.images.filter(({ isComplete }) => isComplete)) {
       for (const layer of layersOf(image)) {
         if (fresh.has(layer.digest)) await this.#verifyKnown(layer)

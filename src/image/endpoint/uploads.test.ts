@@ -8,7 +8,7 @@ import { systemRandom } from '../../base/random.ts'
 import { ContentStore } from '../storage/content-store.ts'
 import { digestHex, sha256 } from '../oci/digest.ts'
 import { stream, temporaryDirectory } from '../testing/image-fixtures.ts'
-import { open, refusal } from '../testing/store-steps.ts'
+import { open, rejectionOf } from '../testing/store-steps.ts'
 import { UPLOADS_MAX, Uploads } from './uploads.ts'
 import { PendingBlobs } from './pending-blobs.ts'
 
@@ -22,7 +22,9 @@ test('an upload that does not fit leaves nothing on the disk', async (t) => {
   const system = { clock: systemClock, random: systemRandom }
   const uploads = new Uploads({ ...system, content, waiting, retryIfDiskFull })
   const id = await uploads.begin()
-  t.like(await refusal(uploads.append(id, stream(Buffer.alloc(9), 3))), { code: 'STORAGE_FULL' })
+  t.like(await rejectionOf(uploads.append(id, stream(Buffer.alloc(9), 3))), {
+    code: 'STORAGE_FULL',
+  })
   t.is(uploads.sizeOf(id), undefined)
   t.deepEqual(readdirSync(`${directory.path}/ingest`), [])
 })
@@ -40,7 +42,7 @@ test('a blob that was corrupted while pending is rejected and can be pushed agai
   await push(await PendingBlobs.open(content, directory.path))
   writeFileSync(`${directory.path}/pushed/${digestHex(digest)}`, 'another')
   const waiting = await PendingBlobs.open(content, directory.path)
-  t.regex((await refusal(waiting.release(digest))).message, /damaged on disk; push it again/)
+  t.regex((await rejectionOf(waiting.release(digest))).message, /damaged on disk; push it again/)
   t.is(waiting.sizeOf(digest), undefined)
   await push(waiting)
   t.true(await waiting.release(digest))

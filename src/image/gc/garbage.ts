@@ -49,7 +49,7 @@ export async function collectGarbage(
 ): Promise<CollectionResult> {
   const live = { blobs: new Set<Digest>(), layers: new Set<Digest>() }
   const isNeeded = (root: Digest, diffId: Digest): boolean =>
-    !parts.layers.isWhole(diffId) || options.needsBlobs(root)
+    !parts.layers.isIndexed(diffId) || options.needsBlobs(root)
   for (const root of parts.tags.images()) mark(live, await local.tree(root), isNeeded)
   for (const root of options.recent) {
     const tree = parts.content.has(root) ? await maybeImage(local, root) : undefined

@@ -65,7 +65,7 @@ export class ImageCollector {
   async collect({ isDiskFull } = { isDiskFull: false }): Promise<number> {
     const { lock, local, retention, log } = this.#store
     return lock.exclusive(async () => {
-      local.forget()
+      local.clearCache()
       try {
         await retention.evict({ isDiskFull })
         // On a full disk, delete partial images too, to make space for one that may fit.
@@ -89,7 +89,7 @@ export class ImageCollector {
     for (const layer of unindexed) {
       if (signal.aborted) return
       try {
-        await lock.shared(() => parts.layers.describe(layerSource(parts, layer), signal))
+        await lock.shared(() => parts.layers.buildIndex(layerSource(parts, layer), signal))
       } catch (error) {
         if (!isSwarmError(error)) throw error
         log.debug({ layer: layer.diffId, err: error }, 'failed to index layer')
@@ -106,7 +106,7 @@ export class ImageCollector {
     for (const root of tags.images()) {
       const images = (await local.maybeTree(root))?.images ?? []
       for (const layer of images.flatMap(layersOf)) {
-        if (layers.isUndescribed(layer.diffId) && content.has(layer.digest))
+        if (layers.needsIndexing(layer.diffId) && content.has(layer.digest))
           found.set(layer.diffId, layer)
       }
     }

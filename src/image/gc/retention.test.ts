@@ -14,7 +14,7 @@ import { UNUSED_MS } from './retention.ts'
 import { dockerArchive, tarOf, temporaryDirectory } from '../testing/image-fixtures.ts'
 import type { TemporaryDirectory } from '../testing/image-fixtures.ts'
 import { PeerNetwork } from '../testing/peer-network.ts'
-import { appLayer, baseLayer, contents, load, open, refusal } from '../testing/store-steps.ts'
+import { appLayer, baseLayer, contents, load, open, rejectionOf } from '../testing/store-steps.ts'
 
 /** The node under test, and a peer that it can fetch images from. */
 class Fixture implements AsyncDisposable {
@@ -172,7 +172,7 @@ test('the parts of an incomplete image are kept for an hour and then deleted', a
   const node = await fixture.node()
   const digest = (await peer.find('web:1'))?.digest ?? ''
   const done = new AbortController()
-  const attempt = refusal(node.ensure(`web:1@${digest}`)).finally(() => done.abort())
+  const attempt = rejectionOf(node.ensure(`web:1@${digest}`)).finally(() => done.abort())
   while (contents(fixture.path).filter((path) => !path.startsWith('ingest')).length < 3)
     await turn()
   fixture.network.disconnect('peer')
@@ -226,7 +226,7 @@ withTmpfs('on a full disk, an unreferenced image is evicted immediately', async 
   await node.ensure('web:1')
   await node.ensure('web:2')
   fixture.wanted = new Set(['web:1', 'web:2', 'web:3'])
-  t.is((await refusal(node.ensure('web:3'))).code, 'STORAGE_FULL')
+  t.is((await rejectionOf(node.ensure('web:3'))).code, 'STORAGE_FULL')
   t.deepEqual(await listTags(node), ['web:1', 'web:2'])
   fixture.wanted = new Set(['web:2', 'web:3'])
   t.is((await node.ensure('web:3')).layerDirectories.length, 1)

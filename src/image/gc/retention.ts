@@ -78,7 +78,7 @@ export class Retention {
    */
   async needed(): Promise<ReadonlySet<Digest> | undefined> {
     const references = await this.#parts.wanted()
-    return references && (await this.#parts.local.meant(references))
+    return references && (await this.#parts.local.matching(references))
   }
 
   /**

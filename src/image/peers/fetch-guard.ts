@@ -76,7 +76,7 @@ export class FetchGuard {
     const all = [...lookup.withDigests(references)]
     const pinned = all.flatMap((reference) => maybeReference(reference)?.digest ?? [])
     const others = all.filter((reference) => maybeReference(reference)?.digest === undefined)
-    return new Set([...pinned, ...(await local.meant(others))])
+    return new Set([...pinned, ...(await local.matching(others))])
   }
 
   async #referencedDigests(root: Digest): Promise<ReadonlySet<Digest>> {

@@ -172,7 +172,7 @@ export class PeerFetcher implements ImageSource {
 
   async fetchBlob(digest: Digest, sizeBytes: number, signal: AbortSignal): Promise<void> {
     if (this.#store.has(digest)) return
-    await this.#store.assertRoomFor(sizeBytes)
+    await this.#store.assertSpaceFor(sizeBytes)
     const bannedPeers = new Set<string>()
     const failures: string[] = []
     const combined = await this.#download({ digest, sizeBytes, bannedPeers, failures }, signal)

@@ -2,7 +2,7 @@
 import { LayerExchange } from '../chunks/transfer/layer-exchange.ts'
 import type { ExchangeComponents } from '../chunks/transfer/chunk-download.ts'
 import type { Digest } from '../oci/digest.ts'
-import { DiskRoom } from '../storage/disk-reserve.ts'
+import { DiskReserve } from '../storage/disk-reserve.ts'
 import { FetchGuard } from './fetch-guard.ts'
 import type { GuardParts } from './fetch-guard.ts'
 import { imageCosts } from './image-costs.ts'
@@ -28,7 +28,7 @@ export class PeerTransfer {
     this.#components = components
     this.#parts = parts
     const { content, layers } = parts
-    const storage = { room: new DiskRoom(directory), directory: `${directory}/arriving` }
+    const storage = { room: new DiskReserve(directory), directory: `${directory}/arriving` }
     this.exchange = new LayerExchange(components, { ...storage, layers })
     this.fetcher = new PeerFetcher(components, { content, exchange: this.exchange })
   }

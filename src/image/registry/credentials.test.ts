@@ -2,8 +2,8 @@
 import test from 'ava'
 import type { RegistryCredentials } from '../ports.ts'
 import { dockerArchive } from '../testing/image-fixtures.ts'
-import { pull, registryWorld } from '../testing/registry-world.ts'
-import { baseLayer, load, refusal } from '../testing/store-steps.ts'
+import { pull, registryFixture } from '../testing/registry-fixture.ts'
+import { baseLayer, load, rejectionOf } from '../testing/store-steps.ts'
 import { TestRegistry, send } from '../testing/test-registry.ts'
 
 const credentials: RegistryCredentials = {
@@ -30,7 +30,7 @@ function passwordCollectors(): {
 }
 
 test('a login goes to the specified host, even one without a dot or port', async (t) => {
-  await using fixture = await registryWorld()
+  await using fixture = await registryFixture()
   const { receivers, fetch } = passwordCollectors()
   const registries = { mirrors: ['https://mirror.test'], insecure: [] }
   const store = await fixture.store({ fetch, registries })
@@ -44,11 +44,11 @@ test('a login goes to the specified host, even one without a dot or port', async
     ['docker.io', hub],
     ['https://index.docker.io/v1/', hub],
   ] as const) {
-    await refusal(store.login(address, { credentials }))
+    await rejectionOf(store.login(address, { credentials }))
     t.deepEqual(receivers.splice(0), [receiver], address)
   }
   for (const address of ['nas@other.test', 'my nas', 'ftp://nas', '/nas', 'nas:port']) {
-    const { code, message } = await refusal(store.login(address, { credentials }))
+    const { code, message } = await rejectionOf(store.login(address, { credentials }))
     t.is(code, 'INVALID_ARGUMENT', address)
     t.regex(message, /is not a registry address/)
   }
@@ -56,7 +56,7 @@ test('a login goes to the specified host, even one without a dot or port', async
 })
 
 test('credentials for one registry are never sent to another or to a mirror', async (t) => {
-  await using fixture = await registryWorld()
+  await using fixture = await registryFixture()
   const { receivers, fetch } = passwordCollectors()
   const registries = { mirrors: ['https://mirror.test'], insecure: [] }
   const store = await fixture.store({ fetch, registries })
@@ -68,7 +68,7 @@ test('credentials for one registry are never sent to another or to a mirror', as
     ['https://A.test:443/v2/', 'a.test/web:1', ['https://a.test']],
     ['https://index.docker.io/v1/', 'web:1', ['https://registry-1.docker.io']],
   ] as const) {
-    await refusal(pull(store, image, { credentials: { ...credentials, serverAddress } }))
+    await rejectionOf(pull(store, image, { credentials: { ...credentials, serverAddress } }))
     t.deepEqual(receivers.splice(0), expected, `${serverAddress} for ${image}`)
   }
 })
@@ -76,7 +76,7 @@ test('credentials for one registry are never sent to another or to a mirror', as
 test('a redirect target that answers 401 cannot name a token server', async (t) => {
   await using registry = await TestRegistry.start()
   await using other = await TestRegistry.start()
-  await using fixture = await registryWorld()
+  await using fixture = await registryFixture()
   other.account = { type: 'token', user: 'ann:secret' }
   registry.interfere = (_, response) => {
     send(response, 307, '', { location: `http://${other.host}/v2/web/manifests/1` })
@@ -84,7 +84,9 @@ test('a redirect target that answers 401 cannot name a token server', async (t) 
   }
   const store = await fixture.store()
   for (const candidate of [credentials, { ...credentials, identityToken: 'refresh' }]) {
-    const error = await refusal(pull(store, `${registry.host}/web:1`, { credentials: candidate }))
+    const error = await rejectionOf(
+      pull(store, `${registry.host}/web:1`, { credentials: candidate }),
+    )
     t.deepEqual(other.asked.splice(0), ['GET /v2/web/manifests/1'])
     t.is(error.code, 'PERMISSION_DENIED')
     t.true(error.message.includes(`redirects to ${other.host}, which requires credentials`))
@@ -94,7 +96,7 @@ test('a redirect target that answers 401 cannot name a token server', async (t) 
 test('an upload location on another host receives no credentials', async (t) => {
   await using registry = await TestRegistry.start()
   await using other = await TestRegistry.start()
-  await using fixture = await registryWorld()
+  await using fixture = await registryFixture()
   registry.account = { type: 'basic', user: 'ann:secret' }
 
   other.account = { type: 'token', user: 'ann:secret' }
@@ -106,7 +108,7 @@ test('an upload location on another host receives no credentials', async (t) => 
   const store = await fixture.store()
   const name = `${registry.host}/web:1`
   await load(store, dockerArchive([name], [baseLayer]))
-  const { code } = await refusal(store.push(name, { credentials, onStep: () => {} }))
+  const { code } = await rejectionOf(store.push(name, { credentials, onStep: () => {} }))
   t.is(code, 'PERMISSION_DENIED')
   t.true(other.count(/^PUT/) > 0)
   t.is(other.count(/token/), 0)

@@ -11,12 +11,12 @@ import { hostPlatform } from '../oci/platform.ts'
 import { Layout, dockerArchive, tarOf } from '../testing/image-fixtures.ts'
 import type { Blob } from '../testing/image-fixtures.ts'
 import { PeerNetwork } from '../testing/peer-network.ts'
-import { appLayer, baseLayer, load, refusal } from '../testing/store-steps.ts'
-import { pull, registryWorld } from '../testing/registry-world.ts'
+import { appLayer, baseLayer, load, rejectionOf } from '../testing/store-steps.ts'
+import { pull, registryFixture } from '../testing/registry-fixture.ts'
 import { TestRegistry, refusal as refusalBody, send } from '../testing/test-registry.ts'
 import type { ImageComponents } from '../image-store.ts'
 import type { RegistryCredentials } from '../ports.ts'
-import { PULL_PATIENCE_MS, ServiceImages } from './service-images.ts'
+import { PEER_PULL_TIMEOUT_MS, ServiceImages } from './service-images.ts'
 import type { ServiceImageParts } from './service-images.ts'
 
 const bigLayer = tarOf([{ path: 'big', content: Buffer.from(systemRandom.bytes(700_000)) }])
@@ -38,7 +38,7 @@ const credentialsFor = (username: string, password: string): RegistryCredentials
 
 test('a pulled image is stored on the node, with the same progress output as Docker', async (t) => {
   await using registry = await TestRegistry.start()
-  await using fixture = await registryWorld()
+  await using fixture = await registryFixture()
   const built = image(baseLayer, appLayer)
   registry.add('shop/web', '1', built)
   const store = await fixture.store()
@@ -68,7 +68,7 @@ test('a pulled image is stored on the node, with the same progress output as Doc
 
 test('a pull from a manifest list selects the host platform or the requested one', async (t) => {
   await using registry = await TestRegistry.start()
-  await using fixture = await registryWorld()
+  await using fixture = await registryFixture()
   const layout = new Layout()
   const other = { os: 'linux', architecture: 'riscv64' }
   const own = { ...layout.image([gzipped(baseLayer)]), platform: hostPlatform() }
@@ -81,7 +81,7 @@ test('a pull from a manifest list selects the host platform or the requested one
   const second = await fixture.store()
   await pull(second, `${registry.host}/web:1`, { platform: 'linux/riscv64' })
   t.is((await second.find(`${registry.host}/web:1`))?.platform.architecture, 'riscv64')
-  const error = await refusal(pull(second, `${registry.host}/web:1`, { platform: 'toaster' }))
+  const error = await rejectionOf(pull(second, `${registry.host}/web:1`, { platform: 'toaster' }))
   t.deepEqual(error, {
     code: 'INVALID_ARGUMENT',
     message: 'platform "toaster": expected a form such as linux/arm64/v8',
@@ -91,28 +91,28 @@ test('a pull from a manifest list selects the host platform or the requested one
 for (const type of ['basic', 'token'] as const) {
   test(`a registry that requires ${type} authentication receives the credentials`, async (t) => {
     await using registry = await TestRegistry.start()
-    await using fixture = await registryWorld()
+    await using fixture = await registryFixture()
     registry.add('web', '1', image(baseLayer))
     registry.account = { type, user: 'ann:secret' }
     const store = await fixture.store()
     const name = `${registry.host}/web:1`
-    const anonymous = await refusal(pull(store, name))
+    const anonymous = await rejectionOf(pull(store, name))
     t.is(anonymous.code, 'PERMISSION_DENIED')
     t.true(
       anonymous.message.endsWith(`log in with: docker login ${registry.host}`),
       anonymous.message,
     )
-    const forService = await refusal(store.ensure(name))
+    const forService = await rejectionOf(store.ensure(name))
     t.true(
       forService.message.endsWith(', then create or update the service with --with-registry-auth'),
     )
     const wrong = credentialsFor('ann', 'guess')
-    t.is((await refusal(pull(store, name, { credentials: wrong }))).code, 'PERMISSION_DENIED')
+    t.is((await rejectionOf(pull(store, name, { credentials: wrong }))).code, 'PERMISSION_DENIED')
     const credentials = credentialsFor('ann', 'secret')
     t.regex((await pull(store, name, { credentials })).at(-1) ?? '', /^Status: Downloaded/)
     await store.login(registry.host, { credentials })
     t.is(
-      (await refusal(store.login(registry.host, { credentials: wrong }))).code,
+      (await rejectionOf(store.login(registry.host, { credentials: wrong }))).code,
       'PERMISSION_DENIED',
     )
   })
@@ -120,7 +120,7 @@ for (const type of ['basic', 'token'] as const) {
 
 test('an interrupted blob download resumes, and a corrupted blob is discarded', async (t) => {
   await using registry = await TestRegistry.start()
-  await using fixture = await registryWorld()
+  await using fixture = await registryFixture()
   const built = image(bigLayer)
   registry.add('web', '1', built)
   const name = `${registry.host}/web:1`
@@ -144,17 +144,17 @@ test('an interrupted blob download resumes, and a corrupted blob is discarded', 
     return true
   }
   const store = await fixture.store()
-  t.regex((await refusal(pull(store, name))).message, /sent the wrong content for blob sha256:/)
+  t.regex((await rejectionOf(pull(store, name))).message, /sent the wrong content for blob sha256:/)
   t.deepEqual(await store.list(), [])
 })
 
 test('registry errors explain what happened and what to do', async (t) => {
   await using registry = await TestRegistry.start()
-  await using fixture = await registryWorld()
+  await using fixture = await registryFixture()
   const store = await fixture.store()
   const name = `${registry.host}/web:1`
   const prefix = `image "${name}": ${registry.host}`
-  const missing = await refusal(pull(store, name))
+  const missing = await rejectionOf(pull(store, name))
   t.deepEqual(missing, {
     code: 'NOT_FOUND',
     message: `${prefix} does not have this image (manifest unknown); check the name and tag`,
@@ -169,12 +169,12 @@ test('registry errors explain what happened and what to do', async (t) => {
       send(response, status, refusalBody('X', 'slow down'), { 'retry-after': '30' })
       return true
     }
-    const { code, message } = await refusal(pull(store, name))
+    const { code, message } = await rejectionOf(pull(store, name))
     t.is(code, 'UNAVAILABLE')
     t.true(message.startsWith(`${prefix} ${text}`), message)
   }
   await registry[Symbol.asyncDispose]()
-  t.regex((await refusal(pull(store, name))).message, /cannot be reached: .*ECONNREFUSED/)
+  t.regex((await rejectionOf(pull(store, name))).message, /cannot be reached: .*ECONNREFUSED/)
 })
 
 /** A fake `fetch` that records URLs, and fails unless `respond` returns a response. */
@@ -192,32 +192,32 @@ function recordingFetch(respond: (url: string) => Response | undefined): {
 }
 
 test('a name without a registry is looked up on mirrors, then on Docker Hub', async (t) => {
-  await using fixture = await registryWorld()
+  await using fixture = await registryFixture()
   const { asked, fetch } = recordingFetch(() => undefined)
   const registries = { mirrors: ['http://mirror.test:5000'], insecure: [] }
   const store = await fixture.store({ fetch, registries })
-  await refusal(pull(store, 'web:1'))
+  await rejectionOf(pull(store, 'web:1'))
   t.deepEqual(asked.splice(0), [
     'http://mirror.test:5000/v2/library/web/manifests/1',
     'https://registry-1.docker.io/v2/library/web/manifests/1',
   ])
-  await refusal(store.ensure('web:1'))
+  await rejectionOf(store.ensure('web:1'))
   t.deepEqual(asked, ['http://mirror.test:5000/v2/library/web/manifests/1'])
   const plain = recordingFetch(() => undefined)
-  const message = (await refusal((await fixture.store({ fetch: plain.fetch })).ensure('web:1')))
+  const message = (await rejectionOf((await fixture.store({ fetch: plain.fetch })).ensure('web:1')))
     .message
   t.regex(message, /not found on any reachable node/)
   t.deepEqual(plain.asked, [])
 })
 
 test('only registries configured as insecure are contacted over plain HTTP', async (t) => {
-  await using fixture = await registryWorld()
+  await using fixture = await registryFixture()
   const { asked, fetch } = recordingFetch(() => undefined)
   const registries = { mirrors: [], insecure: ['plain.test:5000'] }
   const store = await fixture.store({ fetch, registries })
-  await refusal(pull(store, 'safe.test:5000/web:1'))
+  await rejectionOf(pull(store, 'safe.test:5000/web:1'))
   t.deepEqual(asked.splice(0), ['https://safe.test:5000/v2/web/manifests/1'])
-  await refusal(pull(store, 'plain.test:5000/web:1'))
+  await rejectionOf(pull(store, 'plain.test:5000/web:1'))
   t.deepEqual(asked, ['https://plain.test:5000/v2/', 'http://plain.test:5000/v2/web/manifests/1'])
 })
 
@@ -225,11 +225,11 @@ test('an HTTPS registry cannot redirect to plain HTTP', async (t) => {
   const redirect = { status: 307, headers: { location: 'http://127.0.0.1:1/secret' } }
   const realm = { 'www-authenticate': 'Bearer realm="http://tokens.test/"' }
   for (const init of [redirect, { status: 401, headers: realm }]) {
-    await using fixture = await registryWorld()
+    await using fixture = await registryFixture()
     const { asked, fetch } = recordingFetch(() => new Response(null, init))
     const credentials = credentialsFor('ann', 'secret')
     const store = await fixture.store({ fetch })
-    const error = await refusal(pull(store, 'safe.test/web:1', { credentials }))
+    const error = await rejectionOf(pull(store, 'safe.test/web:1', { credentials }))
     t.is(error.code, 'PERMISSION_DENIED')
     t.regex(error.message, /safe\.test redirects to http:\/\/.*, which is not encrypted/)
     t.deepEqual(asked, ['https://safe.test/v2/web/manifests/1'])
@@ -238,7 +238,7 @@ test('an HTTPS registry cannot redirect to plain HTTP', async (t) => {
 
 test('an image that no node has is pulled by one node, and fetched by the others', async (t) => {
   await using registry = await TestRegistry.start()
-  await using fixture = await registryWorld()
+  await using fixture = await registryFixture()
   const built = image(bigLayer)
   registry.add('web', '1', built)
   const network = new PeerNetwork()
@@ -265,7 +265,7 @@ test('an image that no node has is pulled by one node, and fetched by the others
 
 test('an image is not pulled again when a peer finishes its pull between two requests', async (t) => {
   await using registry = await TestRegistry.start()
-  await using fixture = await registryWorld()
+  await using fixture = await registryFixture()
   const built = image(bigLayer)
   registry.add('web', '1', built)
   const pinned = `${registry.host}/web:1@${built.root.digest}`
@@ -286,7 +286,7 @@ test('an image is not pulled again when a peer finishes its pull between two req
 
 test('credentials of a service are used even alongside a concurrent pull without them', async (t) => {
   await using registry = await TestRegistry.start()
-  await using fixture = await registryWorld()
+  await using fixture = await registryFixture()
   const built = image(baseLayer)
   registry.add('web', '1', built)
   registry.account = { type: 'basic', user: 'ann:secret' }
@@ -308,7 +308,7 @@ test('credentials of a service are used even alongside a concurrent pull without
 
 test('a name assigned on the node takes precedence over the registry', async (t) => {
   await using registry = await TestRegistry.start()
-  await using fixture = await registryWorld()
+  await using fixture = await registryFixture()
   registry.add('web', '1', image(baseLayer))
   const store = await fixture.store()
   const name = `${registry.host}/web:1`
@@ -348,5 +348,5 @@ test('a node that claims to be pulling forever does not block the others', async
   const failed = t.throwsAsync(fetching, { code: 'PERMISSION_DENIED' })
   while (asked.atMs === 0) await clock.advance(1_000)
   await failed
-  t.true(asked.atMs >= PULL_PATIENCE_MS && asked.atMs < 1.1 * PULL_PATIENCE_MS)
+  t.true(asked.atMs >= PEER_PULL_TIMEOUT_MS && asked.atMs < 1.1 * PEER_PULL_TIMEOUT_MS)
 })

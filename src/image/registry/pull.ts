@@ -58,7 +58,7 @@ export async function pullImage(
   }
   const source = new RegistrySource({ clock, log, content, repository, onStep: onLayerStep })
   await fetchImage({ source, content, host, subject, signal }, digest)
-  local.forget()
+  local.clearCache()
   const tree = await local.tree(digest)
   const image = selectImage(tree, host)
   if (image === undefined) throw noPlatform(subject, host)

@@ -6,9 +6,9 @@ import { MEDIA_TYPES } from '../oci/oci-document.ts'
 import { hostPlatform } from '../oci/platform.ts'
 import type { ImageStore } from '../image-store.ts'
 import { Layout, dockerArchive, tarOf } from '../testing/image-fixtures.ts'
-import { appLayer, baseLayer, load, refusal } from '../testing/store-steps.ts'
+import { appLayer, baseLayer, load, rejectionOf } from '../testing/store-steps.ts'
 import { TestRegistry, send } from '../testing/test-registry.ts'
-import { pull, registryWorld, stepText } from '../testing/registry-world.ts'
+import { pull, registryFixture, stepText } from '../testing/registry-fixture.ts'
 
 async function push(store: ImageStore, name: string): Promise<string[]> {
   const steps: string[] = []
@@ -18,7 +18,7 @@ async function push(store: ImageStore, name: string): Promise<string[]> {
 
 test('a pushed image can be pulled elsewhere, and each layer is uploaded once', async (t) => {
   await using registry = await TestRegistry.start()
-  await using fixture = await registryWorld()
+  await using fixture = await registryFixture()
   const store = await fixture.store()
   const names = ['shop/web:1', 'shop/api:1'].map((name) => `${registry.host}/${name}`)
   const [web = '', api = ''] = names
@@ -41,12 +41,15 @@ test('a pushed image can be pulled elsewhere, and each layer is uploaded once', 
   const other = await fixture.store()
   await pull(other, web)
   t.is((await other.find(web))?.digest, digest)
-  t.regex((await refusal(push(store, `${registry.host}/none`))).message, /no image on this node/)
+  t.regex(
+    (await rejectionOf(push(store, `${registry.host}/none`))).message,
+    /no image on this node/,
+  )
 })
 
 test('a large blob is uploaded in chunks and resumes after a failure', async (t) => {
   await using registry = await TestRegistry.start()
-  await using fixture = await registryWorld()
+  await using fixture = await registryFixture()
   const store = await fixture.store()
   const layer = tarOf([{ path: 'big', content: Buffer.from(systemRandom.bytes(20 << 20)) }])
   const name = `${registry.host}/big:1`
@@ -65,7 +68,7 @@ test('a large blob is uploaded in chunks and resumes after a failure', async (t)
 
 test('a multi-platform image is pushed in full if all its platforms are local', async (t) => {
   await using registry = await TestRegistry.start()
-  await using fixture = await registryWorld()
+  await using fixture = await registryFixture()
   const store = await fixture.store()
   const other = { os: 'linux', architecture: 'riscv64' }
   const layout = new Layout()

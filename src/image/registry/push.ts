@@ -149,7 +149,7 @@ async function planPush(
     const indexes = tree.indexes.filter((digest) => digest !== tree.digest)
     return { images: tree.images, indexes, root: tree.digest }
   }
-  const image = local.shown(tree)
+  const image = local.primaryImage(tree)
   if (image === undefined) {
     throw new SwarmError('NOT_FOUND', `image ${tree.digest}: incomplete on this node`)
   }

@@ -71,7 +71,7 @@ export class RegistrySource implements ImageSource {
       steps.report('Already exists')
       return
     }
-    await content.assertRoomFor(sizeBytes)
+    await content.assertSpaceFor(sizeBytes)
     steps.report('Pulling fs layer')
     const transfer: Transfer = { digest, sizeBytes, steps, blob: await content.stage() }
     try {

@@ -1,10 +1,10 @@
 /**
- * Images of services that no node has: a registry says what their name means, one node pulls them,
- * and the others fetch them from it.
+ * Obtains service images that no node has yet. A registry resolves the name, one node pulls the
+ * image, and the other nodes fetch it from that one.
  *
- * Who pulls: each node that needs the image draws a ticket and asks the others. Who pulls already
- * wins, else the lowest ticket. When links are down, or somebody pulls for longer than the others
- * wait, two may pull; that costs bytes, nothing else.
+ * To elect the puller, each node that needs the image draws a random ticket and queries the others.
+ * A node that is already pulling wins; otherwise the lowest ticket does. Two nodes may both pull if
+ * links are down or a pull outlasts the others' timeout, which only wastes bandwidth.
  */
 import { backoffMs } from '../../base/backoff.ts'
 import { deadline } from '../../base/deadline.ts'
@@ -26,44 +26,42 @@ import { remotePlatforms } from './registries.ts'
 import type { Registries } from './registries.ts'
 import { RegistrySource } from './registry-source.ts'
 
-/** Pauses of a node while another one pulls for it. */
-const FIRST_PAUSE_MS = 500
-const PAUSE_MS_MAX = 10_000
-/** How long a node leaves an image to others: one that never brings it holds up nobody for ever. */
-export const PULL_PATIENCE_MS = 5 * 60_000
-/** Time for a registry when nodes have an answer of former times. */
-const SECOND_OPINION_MS = 2_000
+/** Backoff while another node is pulling the image. */
+const BACKOFF_MS_MIN = 500
+const BACKOFF_MS_MAX = 10_000
+/** How long a node waits for another one to pull, so that a stuck pull cannot block it forever. */
+export const PEER_PULL_TIMEOUT_MS = 5 * 60_000
+/** Registry timeout when a node already has a possibly stale answer to fall back on. */
+const REFRESH_TIMEOUT_MS = 2_000
 const TICKETS = 2 ** 32
 
 const NEVER = new AbortController().signal
 
-/** What is asked. */
 export interface ServiceImageParts {
   readonly clock: Clock
   readonly log: Logger
   readonly random: Random
-  /** Absent, as {@link fetcher}: there are no other nodes. */
+  /** Undefined, like {@link fetcher}, if there are no other nodes. */
   readonly peers: ImagePeers | undefined
   readonly fetcher: PeerFetcher | undefined
   readonly lookup: NameLookup
-  /** Absent: no registry is ever asked. */
+  /** Undefined if the node never contacts a registry. */
   readonly registries: Registries | undefined
 }
 
-/** What a service needs of an image, and its account. */
+/** The context for fetching a service's image, including its registry credentials. */
 export interface ServiceFetch extends Omit<Fetch, 'source'> {
   readonly credentials: RegistryCredentials | undefined
 }
 
 interface Ticket {
   readonly number: number
-  /** All others were asked: this node pulls. */
-  isDrawn: boolean
-  /** Another node was let go first. */
-  isLost: boolean
+  /** This node has queried the others and won the right to pull. */
+  hasWon: boolean
+  /** This node has yielded to another one. */
+  hasYielded: boolean
 }
 
-/** Brings images for services. */
 export class ServiceImages {
   readonly #parts: ServiceImageParts
   readonly #tickets = new Map<Digest, Ticket>()
@@ -72,11 +70,11 @@ export class ServiceImages {
     this.#parts = parts
     parts.peers?.handle(METHODS.pulling, (body) => {
       const { digest, ticket } = decodeBody('pullingQuestion', body)
-      return Promise.resolve(this.#isOurs(digest, ticket))
+      return Promise.resolve(this.#hasPriority(digest, ticket))
     })
   }
 
-  /** As `NameLookup.target`; a registry is asked for what no node knows. */
+  /** Like `NameLookup.target`, but falls back to a registry if no node knows the reference. */
   async target(
     reference: string,
     { signal = NEVER, credentials }: RegistryOptions = {},
@@ -85,42 +83,44 @@ export class ServiceImages {
     try {
       return await lookup.target(reference, signal)
     } catch (error) {
-      if (!isAbsence(error) || registries?.serves(reference) !== true) throw error
+      if (!isMissing(error) || registries?.serves(reference) !== true) throw error
       const { manifest } = await registries.findForService(reference, { signal, credentials })
       return { digest: manifest.digest, generation: 0 }
     }
   }
 
   /**
-   * As `NameLookup.meaning`; a registry is asked for what no node knows, or knows from the registry
-   * only. @throws what the registry says, when no node knows more
+   * Like `NameLookup.resolve`, but queries a registry if no node knows the reference or the nodes
+   * only learned it by fetching.
+   * @throws the registry's error if no node has an answer
    */
-  async meaning(
+  async resolve(
     reference: string,
     { signal = NEVER, credentials }: RegistryOptions,
   ): Promise<Resolution | undefined> {
     const { lookup, registries, clock, log } = this.#parts
     const isServed = registries?.serves(reference) === true
     const known = await lookup.resolve(reference, signal).catch((error: unknown) => {
-      if (isServed && isAbsence(error)) return undefined
+      if (isServed && isMissing(error)) return undefined
       throw error
     })
     if (!isServed || known?.isLearned === false) return known
-    if (known === undefined) return await this.#remoteMeaning(reference, { signal, credentials })
-    using limit = deadline(clock, SECOND_OPINION_MS, `image "${reference}"`, signal)
+    if (known === undefined)
+      return await this.#resolveInRegistry(reference, { signal, credentials })
+    using timeout = deadline(clock, REFRESH_TIMEOUT_MS, `image "${reference}"`, signal)
     try {
-      return await this.#remoteMeaning(reference, { signal: limit.signal, credentials })
+      return await this.#resolveInRegistry(reference, { signal: timeout.signal, credentials })
     } catch (error) {
       if (!isSwarmError(error) || signal.aborted) throw error
-      log.debug({ image: reference, err: errorText(error) }, 'registry not asked for news')
+      log.debug({ image: reference, err: errorText(error) }, 'failed to refresh name from registry')
       return known
     }
   }
 
-  /** Brings what `fetch.host` needs of an image: from a node that has it, else from a registry. */
+  /** Fetches the image for `fetch.host` from a node that has it, or else from a registry. */
   async fetch(reference: string, digest: Digest, fetch: ServiceFetch): Promise<void> {
     const { clock, fetcher, registries } = this.#parts
-    const endMs = clock.monotonicMs() + PULL_PATIENCE_MS
+    const endMs = clock.monotonicMs() + PEER_PULL_TIMEOUT_MS
     const fromPeers = async (): Promise<void> => {
       if (fetcher === undefined) throw notFound(fetch.subject)
       await fetchImage({ ...fetch, source: fetcher }, digest)
@@ -129,22 +129,22 @@ export class ServiceImages {
       try {
         return await fromPeers()
       } catch (error) {
-        if (!isAbsence(error) || registries?.serves(reference) !== true) throw error
+        if (!isMissing(error) || registries?.serves(reference) !== true) throw error
       }
-      const isPatient = clock.monotonicMs() < endMs
-      if (await this.#drawTicket(digest, { signal: fetch.signal, isPatient })) {
+      const mayWait = clock.monotonicMs() < endMs
+      if (await this.#drawTicket(digest, { signal: fetch.signal, mayWait })) {
         try {
           // A peer may have finished its pull since it was asked for the image.
           return await fromPeers()
         } catch (error) {
-          if (!isAbsence(error)) throw error
+          if (!isMissing(error)) throw error
           return await this.#pull(registries, reference, { digest, fetch })
         } finally {
           this.#tickets.delete(digest)
         }
       }
-      const pauseMs = backoffMs(round, { minMs: FIRST_PAUSE_MS, maxMs: PAUSE_MS_MAX })
-      await delay(clock, pauseMs, fetch.signal)
+      const delayMs = backoffMs(round, { minMs: BACKOFF_MS_MIN, maxMs: BACKOFF_MS_MAX })
+      await delay(clock, delayMs, fetch.signal)
     }
   }
 
@@ -162,34 +162,34 @@ export class ServiceImages {
     this.#parts.log.info({ image: reference, registry: repository.host }, 'image pulled')
   }
 
-  /** Whether this node is the one to pull; then its ticket stays until it has. */
+  /** Returns whether this node should pull. If so, its ticket is kept until the pull ends. */
   async #drawTicket(
     digest: Digest,
-    { signal, isPatient }: { readonly signal: AbortSignal; readonly isPatient: boolean },
+    { signal, mayWait }: { readonly signal: AbortSignal; readonly mayWait: boolean },
   ): Promise<boolean> {
     const { fetcher, random } = this.#parts
-    const ticket: Ticket = { number: random.integer(TICKETS), isDrawn: false, isLost: false }
+    const ticket: Ticket = { number: random.integer(TICKETS), hasWon: false, hasYielded: false }
     this.#tickets.set(digest, ticket)
     try {
-      const question = { digest, ticket: ticket.number }
-      const isTaken = (await fetcher?.isPulledElsewhere(question, signal)) === true
-      ticket.isDrawn = !isPatient || (!isTaken && !ticket.isLost)
-      return ticket.isDrawn
+      const request = { digest, ticket: ticket.number }
+      const isTaken = (await fetcher?.isPulledElsewhere(request, signal)) === true
+      ticket.hasWon = !mayWait || (!isTaken && !ticket.hasYielded)
+      return ticket.hasWon
     } finally {
-      if (!ticket.isDrawn) this.#tickets.delete(digest)
+      if (!ticket.hasWon) this.#tickets.delete(digest)
     }
   }
 
-  /** Answers a node with that ticket whether it must leave the image to this one. */
-  #isOurs(digest: Digest, theirs: number): boolean {
+  /** Whether a peer with the ticket `theirs` must leave the pull to this node. */
+  #hasPriority(digest: Digest, theirs: number): boolean {
     const own = this.#tickets.get(digest)
     if (own === undefined) return false
-    if (own.isDrawn || own.number <= theirs) return true
-    own.isLost = true
+    if (own.hasWon || own.number <= theirs) return true
+    own.hasYielded = true
     return false
   }
 
-  async #remoteMeaning(
+  async #resolveInRegistry(
     reference: string,
     options: RegistryOptions & { readonly signal: AbortSignal },
   ): Promise<Resolution | undefined> {
@@ -201,7 +201,7 @@ export class ServiceImages {
   }
 }
 
-/** Whether no node had it, or none that answered. */
-function isAbsence(error: unknown): boolean {
+/** Whether the error means that no responding node has the image. */
+function isMissing(error: unknown): boolean {
   return isSwarmError(error, 'NOT_FOUND') || isSwarmError(error, 'UNAVAILABLE')
 }

@@ -1,7 +1,7 @@
 /**
- * Sends blobs to a repository: not those that it has, and not those that it can take from another
- * repository of the same registry. Large ones go in pieces, and go on after the last piece that
- * arrived. Source: OCI distribution-spec 1.1, "Pushing blobs".
+ * Uploads blobs to a repository, skipping those that it already has or can mount from another
+ * repository in the same registry. Large blobs are sent in chunks and resume after the last chunk
+ * that arrived. Source: OCI distribution-spec 1.1, "Pushing blobs".
  */
 import { delay } from '../../base/clock.ts'
 import type { Clock } from '../../base/clock.ts'
@@ -12,7 +12,6 @@ import type { OnStep } from '../ports.ts'
 import { LayerProgress } from './progress.ts'
 import type { Repository } from './registry-client.ts'
 
-/** What an upload works with. */
 interface UploadParts {
   readonly clock: Clock
   readonly content: BlobSource
@@ -20,29 +19,31 @@ interface UploadParts {
   readonly onStep: OnStep
 }
 
-/** A blob that a repository is to have. */
 interface Upload {
   readonly digest: Digest
   readonly size: number
-  /** Path of another repository of the same registry that may have it. */
+  /** The path of another repository in the same registry that may have the blob. */
   readonly elsewhere: string | undefined
 }
 
-interface Way {
-  /** Where the first piece goes. */
-  readonly place: string
+interface UploadSession {
+  /** The URL for the first chunk. */
+  readonly uploadUrl: string
   readonly steps: LayerProgress
   readonly signal: AbortSignal
 }
 
-/** Bytes of a piece; each is in memory, so that it can be sent again. */
-const PIECE_BYTES = 8 << 20
-/** Failures in a row after which a blob is given up. */
+/** Chunk size. Each chunk is held in memory so that it can be resent. */
+const UPLOAD_CHUNK_BYTES = 8 << 20
+/** Number of consecutive failures after which an upload is abandoned. */
 const FAILURES_MAX = 4
-const PAUSE_MS = 1_000
+const RETRY_DELAY_MS = 1_000
 const BYTES_HEADERS = { 'Content-Type': 'application/octet-stream' }
 
-/** Makes the repository have a blob. @throws PERMISSION_DENIED, UNAVAILABLE, ABORTED … */
+/**
+ * Uploads a blob unless the repository already has it.
+ * @throws PERMISSION_DENIED, UNAVAILABLE, ABORTED …
+ */
 export async function uploadBlob(
   parts: UploadParts,
   upload: Upload,
@@ -55,25 +56,24 @@ export async function uploadBlob(
     return
   }
   const { digest, elsewhere } = upload
-  const wanted = elsewhere === undefined ? {} : { mount: digest, from: elsewhere }
-  const place = `blobs/uploads/?${new URLSearchParams(wanted).toString()}`
-  const started = await repository.request(place, { method: 'POST', signal })
+  const mountQuery = elsewhere === undefined ? {} : { mount: digest, from: elsewhere }
+  const uploadUrl = `blobs/uploads/?${new URLSearchParams(mountQuery).toString()}`
+  const started = await repository.request(uploadUrl, { method: 'POST', signal })
   if (started.status === 201) {
     await started.body?.cancel()
     steps.report(`Mounted from ${elsewhere}`)
     return
   }
-  const way = { place: await placeOf(repository, started), steps, signal }
-  const rest = await sendPieces(parts, upload, way)
-  const end = new URL(rest.place)
+  const session = { uploadUrl: await readLocation(repository, started), steps, signal }
+  const final = await sendChunks(parts, upload, session)
+  const end = new URL(final.uploadUrl)
   end.searchParams.set('digest', digest)
-  const question = { method: 'PUT', headers: BYTES_HEADERS, body: () => rest.piece, signal }
-  const finished = await repository.request(end.href, question)
+  const request = { method: 'PUT', headers: BYTES_HEADERS, body: () => final.piece, signal }
+  const finished = await repository.request(end.href, request)
   await finished.body?.cancel()
   steps.report('Pushed')
 }
 
-/** Whether a repository has a blob. */
 export async function hasBlob(
   repository: Repository,
   digest: Digest,
@@ -88,38 +88,38 @@ export async function hasBlob(
   }
 }
 
-/** Sends all but the last piece; resolves to that, and to where it goes. */
-async function sendPieces(
+/** Sends every chunk but the last, and returns the last chunk with its upload URL. */
+async function sendChunks(
   { clock, content, repository }: UploadParts,
   { digest, size }: Upload,
-  { place, steps, signal }: Way,
-): Promise<{ readonly place: string; readonly piece: Uint8Array<ArrayBuffer> }> {
-  let next = place
+  { uploadUrl, steps, signal }: UploadSession,
+): Promise<{ readonly uploadUrl: string; readonly piece: Uint8Array<ArrayBuffer> }> {
+  let next = uploadUrl
   let offset = 0
   for (let failures = 0; ;) {
-    const piece = await pieceOf(content, digest, offset)
-    if (offset + piece.length >= size) return { place: next, piece }
+    const piece = await readChunk(content, digest, offset)
+    if (offset + piece.length >= size) return { uploadUrl: next, piece }
     const range = `${offset}-${offset + piece.length - 1}`
     const headers = { ...BYTES_HEADERS, 'Content-Range': range }
-    const question = { method: 'PATCH', headers, body: () => piece, signal }
+    const request = { method: 'PATCH', headers, body: () => piece, signal }
     try {
-      next = await placeOf(repository, await repository.request(next, question))
+      next = await readLocation(repository, await repository.request(next, request))
       offset += piece.length
       failures = 0
       steps.reportBytes('Pushing', offset, size)
     } catch (error) {
       if (!isSwarmError(error, 'UNAVAILABLE') || ++failures >= FAILURES_MAX) throw error
-      await delay(clock, PAUSE_MS * failures, signal)
-      const known = await repository.request(next, { signal })
-      const last = Number(/^0-(\d+)$/.exec(known.headers.get('range') ?? '')?.[1] ?? 0)
-      // An upload without a byte is "0-0", too.
+      await delay(clock, RETRY_DELAY_MS * failures, signal)
+      const status = await repository.request(next, { signal })
+      const last = Number(/^0-(\d+)$/.exec(status.headers.get('range') ?? '')?.[1] ?? 0)
+      // An empty upload is also reported as "0-0".
       offset = last === 0 ? 0 : last + 1
-      next = await placeOf(repository, known, next)
+      next = await readLocation(repository, status, next)
     }
   }
 }
 
-async function pieceOf(
+async function readChunk(
   content: BlobSource,
   digest: Digest,
   offset: number,
@@ -129,18 +129,25 @@ async function pieceOf(
   for await (const part of content.read(digest, offset)) {
     parts.push(part)
     length += part.length
-    if (length >= PIECE_BYTES) break
+    if (length >= UPLOAD_CHUNK_BYTES) break
   }
-  return Buffer.concat(parts, Math.min(length, PIECE_BYTES))
+  return Buffer.concat(parts, Math.min(length, UPLOAD_CHUNK_BYTES))
 }
 
-/** Where a registry wants what comes next. @throws UNAVAILABLE */
-async function placeOf(repository: Repository, answer: Response, before?: string): Promise<string> {
-  await answer.body?.cancel()
-  const location = answer.headers.get('location') ?? before
-  if (location !== undefined && URL.canParse(location, answer.url)) {
-    return new URL(location, answer.url).href
+/**
+ * Returns the URL for the next request of an upload.
+ * @throws UNAVAILABLE
+ */
+async function readLocation(
+  repository: Repository,
+  response: Response,
+  fallback?: string,
+): Promise<string> {
+  await response.body?.cancel()
+  const location = response.headers.get('location') ?? fallback
+  if (location !== undefined && URL.canParse(location, response.url)) {
+    return new URL(location, response.url).href
   }
-  const what = `${repository.host} does not say where to send a blob`
-  throw new SwarmError('UNAVAILABLE', `${repository.config.subject}: ${what}`)
+  const problem = `${repository.host} did not return an upload location`
+  throw new SwarmError('UNAVAILABLE', `${repository.config.subject}: ${problem}`)
 }

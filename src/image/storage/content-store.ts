@@ -1,11 +1,11 @@
 /**
- * Blobs by digest: `<directory>/blobs/sha256/<hex>`, as in an OCI layout.
+ * A content-addressed blob store: `<directory>/blobs/sha256/<hex>`, as in an OCI layout.
  *
- * Invariants: a file under `blobs/` is complete and was hashed while it was written; it is made by
- * write → fsync → rename → fsync of the directory; what is in `ingest/` belongs to a running
- * process or is rubbish of a crash, deleted on open. Everything else (manifests, tags, layers) can
- * be checked against these names. The plain tar of a layer is a blob, too, which `layer-store.ts`
- * gives back from the layer's files.
+ * Invariants: every file under `blobs/` is complete and was hashed as it was written. It is created
+ * by write → fsync → rename → directory fsync. Files in `ingest/` belong to the running process or
+ * are left over from a crash, and are deleted on open. Everything else (manifests, tags, layers)
+ * can be verified against the blob names. The plain tar of a layer also counts as a blob;
+ * `layer-store.ts` reproduces it from the layer's files.
  */
 import { createHash } from 'node:crypto'
 import { createReadStream } from 'node:fs'
@@ -15,7 +15,7 @@ import type { Hash } from 'node:crypto'
 import { setImmediate as turn } from 'node:timers/promises'
 import { SwarmError } from '../../base/errors.ts'
 import type { Random } from '../../base/random.ts'
-import { DiskRoom } from './disk-reserve.ts'
+import { DiskReserve } from './disk-reserve.ts'
 import { digestHex, digestFromHex, isDigest, sha256 } from '../oci/digest.ts'
 import type { Digest } from '../oci/digest.ts'
 import { syncPath } from '../../base/durable-file.ts'
@@ -25,31 +25,29 @@ import { writeAt } from './write-at.ts'
 /** Largest blob that is read into memory: manifests, indexes, configs (Docker's limit is 4 MiB). */
 export const MAX_DOCUMENT_BYTES = 4 << 20
 
-/** The refusal of what is larger than {@link MAX_DOCUMENT_BYTES}. */
+/** Returns the error for a document larger than {@link MAX_DOCUMENT_BYTES}. */
 export function documentTooLarge(subject: string): SwarmError {
-  const what = `too large for a manifest or config; the limit is ${MAX_DOCUMENT_BYTES} bytes`
-  return new SwarmError('INVALID_ARGUMENT', `${subject}: ${what}`)
+  const reason = `too large for a manifest or config; the limit is ${MAX_DOCUMENT_BYTES} bytes`
+  return new SwarmError('INVALID_ARGUMENT', `${subject}: ${reason}`)
 }
 
 const ZEROS = new Uint8Array(1 << 20)
 
-/** Bytes of one read. */
 const READ_BYTES = 1 << 18
 
 /** Bytes of randomness in the name of a temporary file. */
 const TEMPORARY_NAME_BYTES = 8
 
-/** Layers that are kept so that their tars can be had again. */
-interface KeptLayers {
-  /** Undefined: not here. */
+/** Unpacked layers whose tars can be reproduced. */
+interface LayerTars {
+  /** Returns undefined if the layer's tar is not available. */
   tarBytesOf(diffId: Digest): number | undefined
   tar(diffId: Digest, offset: number): AsyncIterable<Uint8Array>
 }
 
-/** What the store needs of its surroundings. */
 interface ContentComponents {
   readonly random: Random
-  readonly layers?: KeptLayers
+  readonly layers?: LayerTars
 }
 
 /** The blobs of this node. */
@@ -57,20 +55,20 @@ export class ContentStore {
   readonly #blobs: string
   readonly #ingest: string
   readonly #random: Random
-  readonly #room: DiskRoom
-  readonly #layers: KeptLayers | undefined
+  readonly #reserve: DiskReserve
+  readonly #layers: LayerTars | undefined
   /** Size in bytes of each complete blob. */
   readonly #sizes = new Map<Digest, number>()
 
   private constructor({ random, layers }: ContentComponents, directory: string) {
     this.#random = random
     this.#layers = layers
-    this.#room = new DiskRoom(directory)
+    this.#reserve = new DiskReserve(directory)
     this.#blobs = `${directory}/blobs/sha256`
     this.#ingest = `${directory}/ingest`
   }
 
-  /** Opens the store, deletes what a crash left half-written. */
+  /** Opens the store and deletes partial files left by a crash. */
   static async open(
     components: ContentComponents,
     { directory }: { readonly directory: string },
@@ -91,19 +89,19 @@ export class ContentStore {
     return this.sizeOf(digest) !== undefined
   }
 
-  /** Size in bytes, undefined if the blob is not here. */
+  /** Returns the size in bytes, or undefined if the blob is missing. */
   sizeOf(digest: Digest): number | undefined {
     return this.#sizes.get(digest) ?? this.#layers?.tarBytesOf(digest)
   }
 
-  /** Digests of what has a file of its own, in no order. */
+  /** Returns the digests of the blobs that are stored as files, in no particular order. */
   digests(): readonly Digest[] {
     return [...this.#sizes.keys()]
   }
 
   /**
    * Streams a blob from `offset`.
-   * @yields its bytes, not verified: the reader hashes
+   * @yields unverified bytes, which the caller must hash
    * @throws NOT_FOUND, INTERNAL
    */
   async *read(digest: Digest, offset = 0): AsyncGenerator<Uint8Array, void> {
@@ -123,7 +121,10 @@ export class ContentStore {
     }
   }
 
-  /** A small blob, verified. @throws NOT_FOUND, INVALID_ARGUMENT (too large), STORAGE_CORRUPT */
+  /**
+   * Reads and verifies a small blob.
+   * @throws NOT_FOUND, INVALID_ARGUMENT (too large), STORAGE_CORRUPT
+   */
   async document(digest: Digest): Promise<Uint8Array> {
     const size = this.#sizes.get(digest)
     if (size === undefined) throw missing(digest)
@@ -142,17 +143,23 @@ export class ContentStore {
     return bytes
   }
 
-  /** Before a blob of this size is fetched. @throws STORAGE_FULL */
-  assertRoomFor(sizeBytes: number): Promise<void> {
-    return this.#room.assertFor(sizeBytes)
+  /**
+   * Checks that a blob of this size fits before it is fetched.
+   * @throws STORAGE_FULL
+   */
+  assertSpaceFor(sizeBytes: number): Promise<void> {
+    return this.#reserve.assertFits(sizeBytes)
   }
 
-  /** A new blob, whose bytes come one by one. @throws STORAGE_FULL */
+  /**
+   * Creates an empty staged blob to append to.
+   * @throws STORAGE_FULL
+   */
   async stage(): Promise<StagedBlob> {
     const name = Buffer.from(this.#random.bytes(TEMPORARY_NAME_BYTES)).toString('hex')
     const path = `${this.#ingest}/${name}`
     try {
-      return new StagedBlob(path, await open(path, 'wx+', 0o600), this.#room)
+      return new StagedBlob(path, await open(path, 'wx+', 0o600), this.#reserve)
     } catch (error) {
       throw asStorageError('blob', error)
     }
@@ -201,35 +208,35 @@ export class ContentStore {
   }
 }
 
-/** Bytes on their way into the store. Ends by `ContentStore.commit` or {@link discard}. */
+/** A blob that is being written. Finish with `ContentStore.commit` or {@link discard}. */
 export class StagedBlob {
   readonly path: string
   readonly #handle: FileHandle
-  readonly #room: DiskRoom
+  readonly #reserve: DiskReserve
   readonly #hash: Hash = createHash('sha256')
   #sizeBytes = 0
   #digest: Digest | undefined
   #isOpen = true
 
-  constructor(path: string, handle: FileHandle, room: DiskRoom) {
+  constructor(path: string, handle: FileHandle, reserve: DiskReserve) {
     this.path = path
     this.#handle = handle
-    this.#room = room
+    this.#reserve = reserve
   }
 
   get sizeBytes(): number {
     return this.#sizeBytes
   }
 
-  /** Digest of what was appended; nothing can be appended after this was asked. */
+  /** The digest of the content. Nothing can be appended once it has been read. */
   get digest(): Digest {
     this.#digest ??= digestFromHex(this.#hash.digest('hex'))
     return this.#digest
   }
 
-  /** Adds bytes at the end. @throws STORAGE_FULL */
+  /** @throws STORAGE_FULL */
   async append(bytes: Uint8Array): Promise<void> {
-    await this.#room.take(bytes.length)
+    await this.#reserve.take(bytes.length)
     this.#hash.update(bytes)
     const position = this.#sizeBytes
     this.#sizeBytes += bytes.length
@@ -240,18 +247,18 @@ export class StagedBlob {
     }
   }
 
-  /** Adds zeros at the end, which take no room on the disk. */
+  /** Appends zeros as a hole, which uses no disk space. */
   async appendHole(sizeBytes: number): Promise<void> {
-    for (let rest = sizeBytes; rest > 0; rest -= ZEROS.length) {
-      this.#hash.update(ZEROS.subarray(0, Math.min(rest, ZEROS.length)))
-      // Others have their turn: there may be gigabytes.
+    for (let remaining = sizeBytes; remaining > 0; remaining -= ZEROS.length) {
+      this.#hash.update(ZEROS.subarray(0, Math.min(remaining, ZEROS.length)))
+      // Yield to the event loop, since a hole may be gigabytes long.
       await turn()
     }
     this.#sizeBytes += sizeBytes
     await this.#handle.truncate(this.#sizeBytes)
   }
 
-  /** The content, if it is small enough for a document; else undefined. */
+  /** Returns the content, or undefined if it is too large for a document. */
   async document(): Promise<Uint8Array | undefined> {
     if (this.#sizeBytes > MAX_DOCUMENT_BYTES) return undefined
     return readFile(this.path)
@@ -266,7 +273,7 @@ export class StagedBlob {
     for await (const chunk of stream) yield chunk as Uint8Array
   }
 
-  /** The first bytes. */
+  /** Returns up to `length` bytes from the start. */
   async head(length: number): Promise<Uint8Array> {
     const handle = await open(this.path, 'r')
     try {
@@ -277,7 +284,7 @@ export class StagedBlob {
     }
   }
 
-  /** Frees the file handle; the content stays, is complete, but not durable yet. */
+  /** Closes the file. The content is then complete but not yet durable. */
   async seal(): Promise<void> {
     if (!this.#isOpen) return
     this.#isOpen = false
@@ -290,7 +297,7 @@ export class StagedBlob {
     await syncPath(this.path)
   }
 
-  /** Drops it. Idempotent. */
+  /** Deletes the staged file. Idempotent. */
   async discard(): Promise<void> {
     await this.seal()
     await rm(this.path, { force: true })

@@ -1,6 +1,7 @@
 /**
- * Killed at any moment of a load or a fetch, a store is consistent, and the work goes on where it was.
- * `SKEIN_ROUNDS` is how often. A seed repeats a run as far as a machine repeats its times.
+ * Tests that a store killed at any point of a load or fetch stays consistent and resumes its work.
+ * `SKEIN_ROUNDS` sets the number of kills. A seed reproduces a run as far as the machine's timing
+ * allows.
  */
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -15,17 +16,17 @@ import { dockerArchive, tarOf, temporaryDirectory } from '../testing/image-fixtu
 import { load, open } from '../testing/store-steps.ts'
 
 const ROUNDS = Number(process.env['SKEIN_ROUNDS'] ?? 2)
-/** Longest time that a process gets, in milliseconds; more each time, until one finishes. */
+/** Maximum lifetime of a process. It grows each round until a process finishes. */
 const LIFE_MS = 500
 const LIFE_MS_MAX = 60_000
-/** A machine that is ten times slower takes ten rounds more for that. */
+/** With this factor, a machine that is ten times slower needs ten more rounds. */
 const LIFE_GROWTH = 1.25
 
 const PROGRAM = fileURLToPath(new URL('../testing/work-and-die.ts', import.meta.url))
 
-/** Runs the program for `lifeMs` after it is ready. Returns what it fetched if it finished. */
-async function runAndKill(words: readonly string[], lifeMs: number): Promise<number | undefined> {
-  const child = spawn(process.execPath, ['--no-warnings', PROGRAM, ...words], {
+/** Kills the program `lifeMs` after it is ready. Returns the bytes fetched if it finished first. */
+async function runAndKill(args: readonly string[], lifeMs: number): Promise<number | undefined> {
+  const child = spawn(process.execPath, ['--no-warnings', PROGRAM, ...args], {
     stdio: ['ignore', 'pipe', 'inherit'],
   })
   const closed = once(child, 'close')
@@ -62,19 +63,19 @@ for (const action of ['load', 'fetch']) {
       let resumed = 0
       let lifeMs = LIFE_MS
       for (let round = 0; round < ROUNDS; round++) {
-        const words = [action, `${path}/store`, `${path}/seed`, `${path}/image.tar`]
-        const bytes = await runAndKill(words, random.integer(Math.round(lifeMs)))
+        const args = [action, `${path}/store`, `${path}/seed`, `${path}/image.tar`]
+        const bytes = await runAndKill(args, random.integer(Math.round(lifeMs)))
         lifeMs = bytes === undefined ? Math.min(LIFE_MS_MAX, lifeMs * LIFE_GROWTH) : LIFE_MS
         if (bytes !== undefined && bytes < 0.9 * archive.length) resumed++
         await using store = await open(`${path}/store`)
-        const left = readdirSync(`${path}/store/layers`).filter(
+        const leftovers = readdirSync(`${path}/store/layers`).filter(
           (name) => !/^[0-9a-f]{64}$/.test(name),
         )
-        t.deepEqual(left, [], `round ${round}; seed ${TEST_SEED}`)
+        t.deepEqual(leftovers, [], `round ${round}; seed ${TEST_SEED}`)
         const images = await store.list()
         if (bytes !== undefined) t.is(images.length, 1)
         for (const { tags } of images) {
-          // Each blob and layer is compared with its digest on the way.
+          // Saving verifies the digest of every blob and layer.
           for await (const piece of await store.commands.save(tags)) void piece
         }
         finished += images.length
@@ -82,7 +83,7 @@ for (const action of ['load', 'fetch']) {
       }
       t.log({ finished, resumed })
       t.true(ROUNDS < 50 || finished > 0)
-      t.true(ROUNDS < 50 || action === 'load' || resumed > 0, 'a fetch goes on where it was')
+      t.true(ROUNDS < 50 || action === 'load' || resumed > 0, 'a fetch resumes where it stopped')
     },
   )
 }

@@ -1,45 +1,53 @@
 /**
- * Keeps images from taking the disk's last bytes. They belong to the swarm's log: a node whose log
- * cannot grow takes no part any more, and when one large image fills the disks of most managers, so
- * does the swarm.
+ * Keeps images from using the last free space on the disk, which is reserved for the Raft log. A
+ * node whose log cannot grow stops participating, and if one large image fills the disks of most
+ * managers, the whole swarm stops.
  */
 import { bytesAboveReserve } from '../../host/disk-space.ts'
 import { SwarmError } from '../../base/errors.ts'
 
-/** Bytes that may be written between two looks at the disk: less than is reserved. */
-const LOOK_BYTES = 8 * 1024 ** 2
+/** Maximum bytes written between free-space checks. It is smaller than the reserve. */
+const CHECK_INTERVAL_BYTES = 8 * 1024 ** 2
 
-/** Small disks are looked at more often. */
-const LOOKS_MIN = 4
+/** Check at least this many times while the free space is used up, which matters on small disks. */
+const CHECKS_MIN = 4
 
-/** The disk that a directory is on. */
-export class DiskRoom {
+/** Enforces the reserve on the filesystem that contains a directory. */
+export class DiskReserve {
   readonly #directory: string
-  /** Bytes that may be written before the next look. */
+  /** Bytes that may be written before the next check. */
   #credit = 0
 
   constructor(directory: string) {
     this.#directory = directory
   }
 
-  /** Before `bytes` are written that are known to come. @throws STORAGE_FULL */
-  async assertFor(bytes: number): Promise<void> {
+  /**
+   * Checks up front that `bytes` will fit.
+   * @throws STORAGE_FULL
+   */
+  async assertFits(bytes: number): Promise<void> {
     const free = await bytesAboveReserve(this.#directory)
-    if (free < bytes) throw full(`${mebibytes(bytes)} more are needed, ${mebibytes(free)} are free`)
+    if (free < bytes)
+      throw diskFull(`${mebibytes(bytes)} more are needed, ${mebibytes(free)} are free`)
   }
 
-  /** Before `bytes` are written, in small pieces. @throws STORAGE_FULL */
+  /**
+   * Accounts for a small write. Call it before writing.
+   * @throws STORAGE_FULL
+   */
   async take(bytes: number): Promise<void> {
     this.#credit -= bytes
     if (this.#credit >= 0) return
     const free = await bytesAboveReserve(this.#directory)
-    if (free < bytes) throw full('no space is left for images')
-    this.#credit = Math.min(LOOK_BYTES, Math.floor(free / LOOKS_MIN))
+    if (free < bytes) throw diskFull('no space is left for images')
+    this.#credit = Math.min(CHECK_INTERVAL_BYTES, Math.floor(free / CHECKS_MIN))
   }
 
   /**
-   * What is written piece by piece.
-   * @yields the chunks of `source` while there is room. @throws STORAGE_FULL
+   * Passes a stream through, accounting for each chunk.
+   * @yields the chunks of `source` while there is space
+   * @throws STORAGE_FULL
    */
   async *guarded(source: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array, void> {
     for await (const chunk of source) {
@@ -49,9 +57,9 @@ export class DiskRoom {
   }
 }
 
-function full(figures: string): SwarmError {
-  const rest = "the rest is kept for the swarm's log"
-  return new SwarmError('STORAGE_FULL', `images: the disk is full: ${figures}; ${rest}`)
+function diskFull(detail: string): SwarmError {
+  const explanation = "the rest is reserved for the swarm's log"
+  return new SwarmError('STORAGE_FULL', `images: the disk is full: ${detail}; ${explanation}`)
 }
 
 function mebibytes(bytes: number): string {

@@ -3,11 +3,11 @@ import test from 'ava'
 import { inheritedAttributes } from './inherited-attributes.ts'
 import { temporaryDirectory } from '../testing/image-fixtures.ts'
 
-test('a directory without an entry is as the nearest layer below made it', async (t) => {
-  await using place = await temporaryDirectory()
+test('a directory without an entry inherits from the nearest lower layer', async (t) => {
+  await using temporary = await temporaryDirectory()
   /** A layer with directories of these modes; 0 stands for a directory without an entry. */
   const layer = (name: string, modes: Readonly<Record<string, number>>) => {
-    const directory = `${place.path}/${name}`
+    const directory = `${temporary.path}/${name}`
     for (const [path, mode] of Object.entries(modes)) {
       mkdirSync(`${directory}/${path}`, { recursive: true })
       chmodSync(`${directory}/${path}`, mode === 0 ? 0o755 : mode)

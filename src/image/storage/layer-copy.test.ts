@@ -8,7 +8,7 @@ import { temporaryDirectory } from '../testing/image-fixtures.ts'
 
 const NEVER = new AbortController().signal
 
-/** What a layer says of one path. */
+/** A layer's change to one path. */
 type Change =
   | { readonly type: 'file'; readonly text: string }
   | { readonly type: 'directory'; readonly isOpaque: boolean }
@@ -23,71 +23,73 @@ const change = fc.oneof<fc.Arbitrary<Change>[]>(
   fc.boolean().map((isOpaque) => ({ type: 'directory', isOpaque })),
   fc.constant({ type: 'hidden' }),
 )
-/** Only what one directory tree can hold: nothing below a file, and parents that exist. */
+/** Generates valid trees only: every parent exists and is a directory. */
 const layer = fc.array(fc.tuple(path, change), { maxLength: 8 }).map((changes): Layer => {
   const tree = new Map<string, Change>()
-  for (const [where, what] of changes) {
-    const parents = where.split('/').map((_, index, all) => all.slice(0, index).join('/'))
-    const above = parents.filter((parent) => parent !== '')
-    if (above.some((parent) => tree.has(parent) && tree.get(parent)?.type !== 'directory')) continue
-    if (tree.has(where)) continue
-    for (const parent of above) {
+  for (const [entryPath, entry] of changes) {
+    const parents = entryPath.split('/').map((_, index, all) => all.slice(0, index).join('/'))
+    const ancestors = parents.filter((parent) => parent !== '')
+    if (ancestors.some((parent) => tree.has(parent) && tree.get(parent)?.type !== 'directory'))
+      continue
+    if (tree.has(entryPath)) continue
+    for (const parent of ancestors) {
       if (!tree.has(parent)) tree.set(parent, { type: 'directory', isOpaque: false })
     }
-    tree.set(where, what)
+    tree.set(entryPath, entry)
   }
   return tree
 })
 
-/** Writes a layer; hidden files marked by devices, as overlayfs wants it, or by the archive's names. */
+/** Writes a layer with whiteouts as overlayfs devices or, if `isPlain`, as `.wh.` files. */
 function write(directory: string, tree: Layer, isPlain: boolean): void {
   mkdirSync(directory)
-  for (const [where, what] of tree) {
-    const at = `${directory}/${where}`
-    if (what.type === 'file') writeFileSync(at, what.text)
-    else if (what.type === 'directory') {
-      mkdirSync(at)
-      if (what.isOpaque) writeFileSync(`${at}/.wh..wh..opq`, '')
+  for (const [entryPath, entry] of tree) {
+    const fullPath = `${directory}/${entryPath}`
+    if (entry.type === 'file') writeFileSync(fullPath, entry.text)
+    else if (entry.type === 'directory') {
+      mkdirSync(fullPath)
+      if (entry.isOpaque) writeFileSync(`${fullPath}/.wh..wh..opq`, '')
     } else if (isPlain) {
-      writeFileSync(`${dirname(at)}/.wh.${where.split('/').at(-1)}`, '')
-    } else execFileSync('mknod', [at, 'c', '0', '0'])
+      writeFileSync(`${dirname(fullPath)}/.wh.${entryPath.split('/').at(-1)}`, '')
+    } else execFileSync('mknod', [fullPath, 'c', '0', '0'])
   }
 }
 
-/** What the layers are together, path by path. */
-function together(layers: readonly Layer[]): Record<string, string> {
+/** A reference model that returns the merged content of the layers by path. */
+function mergeModel(layers: readonly Layer[]): Record<string, string> {
   const merged = new Map<string, string>()
-  const forget = (where: string, isWhole: boolean): void => {
+  const forget = (entryPath: string, includesSelf: boolean): void => {
     for (const known of merged.keys()) {
-      if (known.startsWith(`${where}/`) || (isWhole && known === where)) merged.delete(known)
+      if (known.startsWith(`${entryPath}/`) || (includesSelf && known === entryPath))
+        merged.delete(known)
     }
   }
   for (const tree of layers) {
-    for (const [where, what] of tree) {
-      const isKept = what.type === 'directory' && merged.get(where) === '/'
-      if (!isKept) forget(where, true)
-      if (what.type === 'directory' && what.isOpaque) forget(where, false)
+    for (const [entryPath, entry] of tree) {
+      const isKept = entry.type === 'directory' && merged.get(entryPath) === '/'
+      if (!isKept) forget(entryPath, true)
+      if (entry.type === 'directory' && entry.isOpaque) forget(entryPath, false)
     }
-    for (const [where, what] of tree) {
-      if (what.type === 'file') merged.set(where, what.text)
-      if (what.type === 'directory') merged.set(where, '/')
+    for (const [entryPath, entry] of tree) {
+      if (entry.type === 'file') merged.set(entryPath, entry.text)
+      if (entry.type === 'directory') merged.set(entryPath, '/')
     }
   }
   return Object.fromEntries(merged)
 }
 
-function found(root: string): Record<string, string> {
+function readTree(root: string): Record<string, string> {
   const paths = readdirSync(root, { recursive: true, encoding: 'utf8' })
   return Object.fromEntries(
-    paths.map((where) => {
-      const at = `${root}/${where}`
-      return [where, lstatSync(at).isDirectory() ? '/' : readFileSync(at, 'utf8')]
+    paths.map((entryPath) => {
+      const fullPath = `${root}/${entryPath}`
+      return [entryPath, lstatSync(fullPath).isDirectory() ? '/' : readFileSync(fullPath, 'utf8')]
     }),
   )
 }
 
-/** Whether this file system takes overlayfs' marks: overlayfs itself does not. */
-function takesDevices(directory: string): boolean {
+/** Whether the filesystem can hold overlayfs whiteouts. overlayfs itself cannot. */
+function supportsWhiteouts(directory: string): boolean {
   try {
     execFileSync('mknod', [`${directory}/mark`, 'c', '0', '0'], { stdio: 'ignore' })
     return true
@@ -96,29 +98,29 @@ function takesDevices(directory: string): boolean {
   }
 }
 
-test('copied layers are what their changes say, one after the other', async (t) => {
-  await using place = await temporaryDirectory()
-  const marks = takesDevices(place.path) ? fc.boolean() : fc.constant(true)
+test('copying layers has the same result as applying their changes in order', async (t) => {
+  await using temporary = await temporaryDirectory()
+  const marks = supportsWhiteouts(temporary.path) ? fc.boolean() : fc.constant(true)
   let run = 0
   const layers = fc.array(fc.tuple(layer, marks), { minLength: 1, maxLength: 4 })
   const property = fc.asyncProperty(layers, async (stack) => {
-    const directory = `${place.path}/${(run += 1)}`
+    const directory = `${temporary.path}/${(run += 1)}`
     mkdirSync(`${directory}/root`, { recursive: true })
     for (const [index, [tree, isPlain]] of stack.entries()) {
       write(`${directory}/${index}`, tree, isPlain)
     }
     const directories = stack.map((_, index) => `${directory}/${index}`)
     await copyLayers(directories, `${directory}/root`, NEVER)
-    t.deepEqual(found(`${directory}/root`), together(stack.map(([tree]) => tree)))
+    t.deepEqual(readTree(`${directory}/root`), mergeModel(stack.map(([tree]) => tree)))
   })
   await fc.assert(property, { numRuns: 60 })
 })
 
-test('a copy keeps modes, times and hard links, follows no link, and leaves the layers alone', async (t) => {
-  await using place = await temporaryDirectory()
-  const [lower, upper, root] = ['lower', 'upper', 'root'].map((one) => `${place.path}/${one}`)
-  for (const one of [lower, upper, root]) mkdirSync(one ?? '')
-  writeFileSync(`${place.path}/host`, 'host')
+test('a copy keeps modes, times and hard links, follows no symlinks and changes no layer', async (t) => {
+  await using temporary = await temporaryDirectory()
+  const [lower, upper, root] = ['lower', 'upper', 'root'].map((item) => `${temporary.path}/${item}`)
+  for (const item of [lower, upper, root]) mkdirSync(item ?? '')
+  writeFileSync(`${temporary.path}/host`, 'host')
   execFileSync('sh', ['-c', `ln -s ../host out && mkdir tmp && chmod 1777 tmp && echo 1 >one`], {
     cwd: lower,
   })
@@ -127,26 +129,26 @@ test('a copy keeps modes, times and hard links, follows no link, and leaves the 
   execFileSync('sh', ['-c', script], { cwd: upper })
   chmodSync(upper ?? '', 0o755)
   await copyLayers([lower ?? '', upper ?? ''], root ?? '', NEVER)
-  t.is(readFileSync(`${place.path}/host`, 'utf8'), 'host')
+  t.is(readFileSync(`${temporary.path}/host`, 'utf8'), 'host')
   t.is(readFileSync(`${root}/out`, 'utf8'), 'new\n')
   t.is(lstatSync(`${root}/tmp`).mode & 0o7777, 0o1777)
   t.is(lstatSync(`${root}/one`).ino, lstatSync(`${root}/two`).ino)
   t.not(lstatSync(`${root}/one`).ino, lstatSync(`${upper}/one`).ino)
   t.is(lstatSync(`${root}/one`).mtime.getUTCFullYear(), 2001)
   t.is(
-    readdirSync(root ?? '', { encoding: 'latin1' }).filter((one) => one === 'b\u00FFd').length,
+    readdirSync(root ?? '', { encoding: 'latin1' }).filter((item) => item === 'b\u00FFd').length,
     1,
   )
   t.is(readFileSync(`${lower}/one`, 'utf8'), '1\n')
 })
 
-test('a withdrawn copy ends with its reason; one that fails says why', async (t) => {
-  await using place = await temporaryDirectory()
-  mkdirSync(`${place.path}/layer`)
-  mkdirSync(`${place.path}/root`)
+test('a cancelled or failed copy reports the reason', async (t) => {
+  await using temporary = await temporaryDirectory()
+  mkdirSync(`${temporary.path}/layer`)
+  mkdirSync(`${temporary.path}/root`)
   const copy = (signal: AbortSignal): Promise<void> =>
-    copyLayers([`${place.path}/layer`], `${place.path}/root`, signal)
+    copyLayers([`${temporary.path}/layer`], `${temporary.path}/root`, signal)
   await t.throwsAsync(copy(AbortSignal.abort(new Error('enough'))), { message: /enough|cancelled/ })
-  const attempt = copyLayers([`${place.path}/layer`], `${place.path}/none/root`, NEVER)
+  const attempt = copyLayers([`${temporary.path}/layer`], `${temporary.path}/none/root`, NEVER)
   await t.throwsAsync(attempt, { code: 'RUNTIME_FAILED', message: /No such file/ })
 })

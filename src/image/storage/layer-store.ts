@@ -1,12 +1,14 @@
 /**
- * Unpacked layers: `<directory>/layers/<hex of the diff_id>/` with `diff/` (the files, an overlayfs
- * lower directory), `layer.json` (the mark that it is complete), and what it takes to put its tar
- * together again (`chunks/stored-layer.ts`): then the layer is *whole*, and needs no blob.
+ * Stores unpacked layers in `<directory>/layers/<hex of the diff_id>/`. Each has `diff/` (the
+ * files, used as an overlayfs lower directory), `layer.json` (the completion marker) and the data
+ * needed to reassemble its tar (`chunks/stored-layer.ts`). A layer with that data is *indexed* and
+ * does not need a blob.
  *
- * Invariants: a layer is unpacked into `layers/new-<random>`, synced, marked, synced, and only then
- * renamed into place; so a directory with a digest's name is complete. What a crash leaves under
- * another name, or without its mark, is deleted on open. Layers are shared by images and containers
- * and never change. Modes 0700 above `diff/` keep setuid files of images from the host's users.
+ * Invariants: a layer is unpacked into `layers/new-<random>`, synced, marked, synced again and only
+ * then renamed into place, so a directory named after a digest is always complete. Directories that
+ * a crash left under another name or without a marker are deleted on open. Layers are immutable and
+ * shared by images and containers. The directories above `diff/` have mode 0700, which keeps host
+ * users away from setuid files in images.
  */
 import { chmod, mkdir, readFile, readdir, rename, rm } from 'node:fs/promises'
 import { z } from 'zod'
@@ -25,25 +27,30 @@ import { DESCRIPTION_FILES } from '../unpack/protocol.ts'
 import { unpackLayer, unpackMode } from '../unpack/layer-unpacker.ts'
 import type { LayerSource, UnpackLimits } from '../unpack/layer-unpacker.ts'
 
-/** What layers need of their surroundings. */
 interface LayerComponents {
   readonly clock: Clock
   readonly log: Logger
   readonly random: Random
 }
 
-const MARK_NAME = 'layer.json'
-/** Versions of the mark: overlayfs can mount the layer, or it has plain marks and is copied. */
+const MARKER_NAME = 'layer.json'
+/**
+ * Marker versions: the layer can be mounted by overlayfs, or has plain whiteouts and must be
+ * copied.
+ */
 const MOUNTABLE_VERSION = 1
 const PLAIN_VERSION = 2
 const FILES_NAME = 'diff'
 const TEMPORARY_NAME_BYTES = 8
 const DIRECTORY_MODE = 0o700
 const FILES_MODE = 0o755
-/** Layers whose index stays in memory: up to some hundred kilobytes each, also on small boards. */
+/**
+ * Number of layer indexes cached in memory. Each can take several hundred kilobytes, which matters
+ * on small boards.
+ */
 const OPENED_MAX = 6
 
-const markSchema = z.object({
+const markerSchema = z.object({
   version: z.union([z.literal(MOUNTABLE_VERSION), z.literal(PLAIN_VERSION)]),
   diffId: z.string(),
   mode: z.enum(['overlay', 'user']),
@@ -51,25 +58,25 @@ const markSchema = z.object({
   sizeBytes: z.int().nonnegative(),
   impliedDirectories: z.array(z.string()).readonly().optional(),
   tarBytes: z.int().nonnegative().optional(),
-  /** Its tar was seen and cannot be had from the files. */
+  /** True if indexing was attempted but the tar cannot be reproduced from the files. */
   needsBlob: z.boolean().optional(),
 })
-type Mark = z.infer<typeof markSchema>
+type Marker = z.infer<typeof markerSchema>
 
 /** The unpacked layers of this node. */
 export class LayerStore {
   readonly #components: LayerComponents
   readonly #directory: string
   readonly #limits: UnpackLimits
-  readonly #work = new SingleFlight<void>()
+  readonly #unpacks = new SingleFlight<void>()
   /** Complete layers by diff_id. */
-  readonly #marks = new Map<Digest, Mark>()
+  readonly #markers = new Map<Digest, Marker>()
   /**
-   * Whole layers that were unpacked with root for a daemon without, or the other way round: their
-   * tars are all that they are good for, until they are unpacked anew.
+   * Indexed layers that were unpacked as root while this daemon is rootless, or vice versa. They
+   * are only good for reproducing their tars until they are unpacked again.
    */
-  readonly #foreign = new Map<Digest, Mark>()
-  /** Whole layers that were read lately, the last one last. */
+  readonly #otherMode = new Map<Digest, Marker>()
+  /** Recently read indexed layers, least recently used first. */
   readonly #opened = new BoundedMap<Digest, Promise<StoredLayer>>(OPENED_MAX)
 
   private constructor(components: LayerComponents, directory: string, limits: UnpackLimits) {
@@ -78,7 +85,7 @@ export class LayerStore {
     this.#limits = limits
   }
 
-  /** Opens the store and deletes what is not complete. */
+  /** Opens the store and deletes incomplete layers. */
   static async open(
     components: LayerComponents,
     options: { readonly directory: string; readonly limits: UnpackLimits },
@@ -90,63 +97,68 @@ export class LayerStore {
   }
 
   has(diffId: Digest): boolean {
-    return this.#marks.has(diffId)
+    return this.#markers.has(diffId)
   }
 
   /** Sum of the layer's file contents in bytes; undefined if it is not unpacked. */
   sizeOf(diffId: Digest): number | undefined {
-    return this.#marks.get(diffId)?.sizeBytes
+    return this.#markers.get(diffId)?.sizeBytes
   }
 
-  /** All that take room. */
+  /** Returns every layer that uses disk space. */
   diffIds(): readonly Digest[] {
-    return [...this.#marks.keys(), ...this.#foreign.keys()]
+    return [...this.#markers.keys(), ...this.#otherMode.keys()]
   }
 
-  /** Whether overlayfs understands how the layer marks what it hides. */
+  /** Whether the layer's whiteouts are in overlayfs format. */
   isMountable(diffId: Digest): boolean {
-    return this.#marks.get(diffId)?.version === MOUNTABLE_VERSION
+    return this.#markers.get(diffId)?.version === MOUNTABLE_VERSION
   }
 
-  /** Directories that the layer has files in but no entry for (`inherited-attributes.ts`). */
-  impliedIn(diffId: Digest): readonly string[] {
-    return this.#marks.get(diffId)?.impliedDirectories ?? []
+  /** Returns the directories that contain files but have no entry (`inherited-attributes.ts`). */
+  impliedDirectoriesOf(diffId: Digest): readonly string[] {
+    return this.#markers.get(diffId)?.impliedDirectories ?? []
   }
 
-  /** Those whose tar can be had from them. */
-  wholeLayers(): readonly Digest[] {
-    return this.diffIds().filter((diffId) => this.isWhole(diffId))
+  /** Returns the layers whose tar can be reproduced. */
+  indexedLayers(): readonly Digest[] {
+    return this.diffIds().filter((diffId) => this.isIndexed(diffId))
   }
 
-  /** Whether the layer's tar can be had from it. */
-  isWhole(diffId: Digest): boolean {
+  /** Whether the layer's tar can be reproduced from its files. */
+  isIndexed(diffId: Digest): boolean {
     return this.tarBytesOf(diffId) !== undefined
   }
 
-  /** Whether an older release unpacked it, and nobody has tried to make it whole. */
-  isUndescribed(diffId: Digest): boolean {
-    const mark = this.#marks.get(diffId)
-    return mark !== undefined && mark.tarBytes === undefined && mark.needsBlob !== true
+  /** Whether an older release unpacked the layer and indexing has not been attempted yet. */
+  needsIndexing(diffId: Digest): boolean {
+    const marker = this.#markers.get(diffId)
+    return marker !== undefined && marker.tarBytes === undefined && marker.needsBlob !== true
   }
 
-  /** Size of a whole layer's tar. */
+  /** Returns the tar size of an indexed layer. */
   tarBytesOf(diffId: Digest): number | undefined {
-    return (this.#marks.get(diffId) ?? this.#foreign.get(diffId))?.tarBytes
+    return (this.#markers.get(diffId) ?? this.#otherMode.get(diffId))?.tarBytes
   }
 
   /**
-   * The tar of a whole layer, from `offset` on.
-   * @yields its bytes, not verified
+   * Streams the tar of an indexed layer, starting at `offset`.
+   * @yields unverified bytes
    * @throws NOT_FOUND, STORAGE_CORRUPT
    */
   async *tar(diffId: Digest, offset = 0): AsyncGenerator<Uint8Array, void> {
     yield* (await this.open(diffId)).tar(offset)
   }
 
-  /** A whole layer, to read its chunks or its tar. @throws NOT_FOUND, STORAGE_CORRUPT */
+  /**
+   * Opens an indexed layer to read its chunks or its tar.
+   * @throws NOT_FOUND, STORAGE_CORRUPT
+   */
   open(diffId: Digest): Promise<StoredLayer> {
-    if (!this.isWhole(diffId)) {
-      return Promise.reject(new SwarmError('NOT_FOUND', `layer ${diffId}: is not whole here`))
+    if (!this.isIndexed(diffId)) {
+      return Promise.reject(
+        new SwarmError('NOT_FOUND', `layer ${diffId}: not indexed on this node`),
+      )
     }
     const opened =
       this.#opened.get(diffId) ??
@@ -164,89 +176,89 @@ export class LayerStore {
     return `${this.#directory}/${digestHex(diffId)}/${FILES_NAME}`
   }
 
-  /** Unpacks a layer unless it is there; callers at the same time share the work. */
+  /** Unpacks a layer unless it is already present. Concurrent callers share the work. */
   ensure(source: LayerSource, signal?: AbortSignal): Promise<void> {
     if (this.has(source.diffId)) return Promise.resolve()
     const work = (shared: AbortSignal): Promise<void> => this.#unpack(source, shared)
-    return this.#work.run(`layer ${source.diffId}`, work, signal)
+    return this.#unpacks.run(`layer ${source.diffId}`, work, signal)
   }
 
   /**
-   * Makes a layer whole that an older release unpacked, from a blob that is still here. Its files
-   * stay as they are. Archives that replace files of their own are left alone.
+   * Indexes a layer that an older release unpacked, using its remaining blob. The unpacked files
+   * are not modified. An archive that overwrites its own files cannot be indexed.
    */
-  async describe(source: LayerSource, signal: AbortSignal): Promise<void> {
-    const mark = this.#marks.get(source.diffId)
-    if (mark === undefined || mark.tarBytes !== undefined) return
+  async buildIndex(source: LayerSource, signal: AbortSignal): Promise<void> {
+    const marker = this.#markers.get(source.diffId)
+    if (marker === undefined || marker.tarBytes !== undefined) return
     const directory = `${this.#directory}/${digestHex(source.diffId)}`
-    const fresh = `${this.#directory}/new-${this.#temporaryName()}`
+    const temporary = `${this.#directory}/new-${this.#temporaryName()}`
     try {
-      await mkdir(fresh, { mode: DIRECTORY_MODE })
+      await mkdir(temporary, { mode: DIRECTORY_MODE })
       const target = {
         directory: this.filesOf(source.diffId),
-        descriptionDirectory: fresh,
+        descriptionDirectory: temporary,
         isThere: true,
         limits: this.#limits,
       }
       const { tarBytes } = await unpackLayer(this.#components.clock, source, target, signal)
       for (const name of tarBytes === undefined ? [] : Object.keys(DESCRIPTION_FILES)) {
-        await rename(`${fresh}/${name}`, `${directory}/${name}`)
+        await rename(`${temporary}/${name}`, `${directory}/${name}`)
       }
-      const next = { ...mark, ...(tarBytes === undefined ? { needsBlob: true } : { tarBytes }) }
-      await this.#writeMark(directory, next)
-      this.#marks.set(source.diffId, next)
-      this.#components.log.info({ layer: source.diffId, tarBytes }, 'layer described')
+      const next = { ...marker, ...(tarBytes === undefined ? { needsBlob: true } : { tarBytes }) }
+      await this.#writeMarker(directory, next)
+      this.#markers.set(source.diffId, next)
+      this.#components.log.info({ layer: source.diffId, tarBytes }, 'layer indexed')
     } catch (error) {
       throw asStorageError(`layer ${source.diffId}`, error)
     } finally {
-      await rm(fresh, { recursive: true, force: true })
+      await rm(temporary, { recursive: true, force: true })
     }
   }
 
   /** Deletes a layer. Idempotent. */
   async delete(diffId: Digest): Promise<void> {
-    this.#marks.delete(diffId)
-    this.#foreign.delete(diffId)
+    this.#markers.delete(diffId)
+    this.#otherMode.delete(diffId)
     this.#opened.delete(diffId)
-    const doomed = `${this.#directory}/old-${this.#temporaryName()}`
+    const trash = `${this.#directory}/old-${this.#temporaryName()}`
     try {
-      await rename(`${this.#directory}/${digestHex(diffId)}`, doomed)
+      await rename(`${this.#directory}/${digestHex(diffId)}`, trash)
     } catch (error) {
       if (systemCode(error) === 'ENOENT') return
       throw asStorageError(`layer ${diffId}`, error)
     }
-    await rm(doomed, { recursive: true, force: true })
+    await rm(trash, { recursive: true, force: true })
   }
 
   /** Stops all unpacking. */
   close(): Promise<void> {
-    return this.#work.close()
+    return this.#unpacks.close()
   }
 
   async #adopt(name: string): Promise<void> {
     const diffId = digestFromHex(name)
-    const mark = isDigest(diffId) ? await this.#readMark(diffId) : undefined
-    // A layer that was unpacked without root has other owners and marks than one with root.
-    const isOwn = mark?.mode === unpackMode()
-    if (isDigest(diffId) && mark !== undefined && (isOwn || mark.tarBytes !== undefined)) {
-      const marks = isOwn ? this.#marks : this.#foreign
-      marks.set(diffId, mark)
+    const marker = isDigest(diffId) ? await this.#readMarker(diffId) : undefined
+    // Owners and whiteouts differ between layers unpacked with and without root.
+    const isSameMode = marker?.mode === unpackMode()
+    if (isDigest(diffId) && marker !== undefined && (isSameMode || marker.tarBytes !== undefined)) {
+      const markers = isSameMode ? this.#markers : this.#otherMode
+      markers.set(diffId, marker)
       return
     }
     this.#components.log.info({ layer: name }, 'incomplete layer deleted')
     await rm(`${this.#directory}/${name}`, { recursive: true, force: true })
   }
 
-  async #readMark(diffId: Digest): Promise<Mark | undefined> {
+  async #readMarker(diffId: Digest): Promise<Marker | undefined> {
     let text: string
     try {
-      text = await readFile(`${this.#directory}/${digestHex(diffId)}/${MARK_NAME}`, 'utf8')
+      text = await readFile(`${this.#directory}/${digestHex(diffId)}/${MARKER_NAME}`, 'utf8')
     } catch (error) {
       if (systemCode(error) === 'ENOENT') return undefined
       throw asStorageError(`layer ${diffId}`, error)
     }
-    const mark = markSchema.safeParse(maybeJson(text))
-    return mark.success && mark.data.diffId === diffId ? mark.data : undefined
+    const marker = markerSchema.safeParse(maybeJson(text))
+    return marker.success && marker.data.diffId === diffId ? marker.data : undefined
   }
 
   async #unpack(source: LayerSource, signal: AbortSignal): Promise<void> {
@@ -255,7 +267,7 @@ export class LayerStore {
     try {
       await mkdir(directory, { mode: DIRECTORY_MODE })
       await mkdir(`${directory}/${FILES_NAME}`)
-      // Not mkdir's mode: the daemon's umask must not shut the container's users out of `/`.
+      // Use chmod, so that the daemon's umask cannot lock container users out of `/`.
       await chmod(`${directory}/${FILES_NAME}`, FILES_MODE)
       const target = {
         directory: `${directory}/${FILES_NAME}`,
@@ -268,7 +280,7 @@ export class LayerStore {
         target,
         signal,
       )
-      const mark: Mark = {
+      const marker: Marker = {
         version: summary.plainMarks === 0 ? MOUNTABLE_VERSION : PLAIN_VERSION,
         diffId: source.diffId,
         mode: unpackMode(),
@@ -280,7 +292,7 @@ export class LayerStore {
       if (tarBytes === undefined) {
         for (const name of Object.keys(DESCRIPTION_FILES)) await rm(`${directory}/${name}`)
       }
-      await this.#publish(directory, source.diffId, mark)
+      await this.#publish(directory, source.diffId, marker)
       const durationMs = Math.round(this.#components.clock.monotonicMs() - started)
       const fields = { layer: source.diffId, tarBytes, ...summary, durationMs }
       this.#components.log.info(fields, 'layer unpacked')
@@ -291,23 +303,23 @@ export class LayerStore {
     }
   }
 
-  async #publish(directory: string, diffId: Digest, mark: Mark): Promise<void> {
-    await this.#writeMark(directory, mark)
-    if (this.#foreign.has(diffId)) await this.delete(diffId)
+  async #publish(directory: string, diffId: Digest, marker: Marker): Promise<void> {
+    await this.#writeMarker(directory, marker)
+    if (this.#otherMode.has(diffId)) await this.delete(diffId)
     try {
       await rename(directory, `${this.#directory}/${digestHex(diffId)}`)
     } catch (error) {
-      // Someone else was first, after an abort and a new start: theirs is as good.
+      // An aborted unpack and its retry can race. Both produce the same layer.
       const code = systemCode(error)
       if (code !== 'ENOTEMPTY' && code !== 'EEXIST') throw error
       if (!this.has(diffId)) throw new SwarmError('INTERNAL', `layer ${diffId}: unknown directory`)
     }
     await syncPath(this.#directory)
-    this.#marks.set(diffId, mark)
+    this.#markers.set(diffId, marker)
   }
 
-  async #writeMark(directory: string, mark: Mark): Promise<void> {
-    await writeFileDurably(`${directory}/${MARK_NAME}`, Buffer.from(JSON.stringify(mark)))
+  async #writeMarker(directory: string, marker: Marker): Promise<void> {
+    await writeFileDurably(`${directory}/${MARKER_NAME}`, Buffer.from(JSON.stringify(marker)))
   }
 
   #temporaryName(): string {

@@ -1,4 +1,4 @@
-/** A layer is stored once: as files, from which its tar comes back. */
+/** Tests that a layer is stored only once, as files from which its tar can be reproduced. */
 import { readFileSync, readdirSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import { gzipSync } from 'node:zlib'
 import test from 'ava'
@@ -21,7 +21,7 @@ function compressedImage(): { readonly tar: Buffer; readonly digest: string } {
 
 const isBlob = (path: string): boolean => path.startsWith('blobs/')
 
-test('blobs of layers go once they are unpacked, and the image can be saved all the same', async (t) => {
+test('layer blobs are deleted after unpacking, and the image can still be saved', async (t) => {
   await using directory = await temporaryDirectory()
   await using store = await open(`${directory.path}/a`)
   const image = compressedImage()
@@ -34,7 +34,7 @@ test('blobs of layers go once they are unpacked, and the image can be saved all 
   t.is((await other.ensure('web:1')).layerDirectories.length, 2)
 })
 
-test('what an older release unpacked is described where it is, and then needs no blobs', async (t) => {
+test('layers from an older release are indexed in place, and their blobs are deleted', async (t) => {
   await using directory = await temporaryDirectory()
   const { path } = directory
   const image = compressedImage()
@@ -42,7 +42,7 @@ test('what an older release unpacked is described where it is, and then needs no
     const needsBlobs = true
     await using store = await open(path, undefined, { access: { ...OPEN_ACCESS, needsBlobs } })
     await load(store, image.tar)
-    t.is(contents(path).filter(isBlob).length, 4, 'older nodes ask for blobs')
+    t.is(contents(path).filter(isBlob).length, 4, 'blobs are kept for older nodes')
   }
   const files = new Map<string, number>()
   for (const name of readdirSync(`${path}/layers`)) {
@@ -60,7 +60,7 @@ test('what an older release unpacked is described where it is, and then needs no
   t.true(saved.includes(baseLayer.subarray(0, 512)))
 })
 
-test('layers of a daemon with other rights are unpacked anew from themselves', async (t) => {
+test('layers unpacked with different privileges are unpacked again from their own files', async (t) => {
   await using directory = await temporaryDirectory()
   const { path } = directory
   const image = compressedImage()

@@ -1,6 +1,6 @@
 /**
- * What this node knows about its own images: references to digests, digests to trees, trees to what
- * the API and the agent want to read. Reads only; `image-store.ts` changes things.
+ * Read-only queries over this node's images. It resolves references to digests, digests to trees,
+ * and trees to the views that the API and the agent use. All changes go through `image-store.ts`.
  */
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
@@ -17,7 +17,7 @@ import type { ImageDetails, ImageStep, ImageSummary, ReadyImage } from '../ports
 import { canonicalTag, familiar, maybeReference } from '../oci/reference.ts'
 import type { Tag, TagTable } from './tag-table.ts'
 
-/** The parts that hold images. */
+/** The storage components of the image store. */
 export interface ImageParts {
   readonly content: ContentStore
   readonly layers: LayerStore
@@ -25,20 +25,19 @@ export interface ImageParts {
   readonly host: Platform
 }
 
-/** What a reference means here. */
+/** A reference resolved on this node. */
 export interface LocalImage {
-  /** Index or manifest. */
+  /** Digest of the index or manifest. */
   readonly digest: Digest
   /** Canonical name and its tag, when the reference was a name. */
   readonly name?: string
   readonly tag?: Tag
 }
 
-/** Shown where a config names no date, as Docker does. */
+/** The date shown when a config has none, as in Docker. */
 const NO_DATE = '0001-01-01T00:00:00Z'
-const ID_FORM = /^(?:sha256:)?[0-9a-f]{1,64}$/
+const ID_PATTERN = /^(?:sha256:)?[0-9a-f]{1,64}$/
 
-/** Lookups over one node's images. */
 export class LocalImages {
   readonly #log: Logger
   readonly #parts: ImageParts
@@ -49,16 +48,16 @@ export class LocalImages {
     this.#parts = parts
   }
 
-  /** The tree below an image's digest; read once, then remembered. */
+  /** Returns the tree of an image. The result is cached. */
   async tree(digest: Digest): Promise<ImageTree> {
-    const known = this.#trees.get(digest)
-    if (known !== undefined) return known
+    const cached = this.#trees.get(digest)
+    if (cached !== undefined) return cached
     const tree = await readImageTree(this.#parts.content, digest)
     this.#trees.set(digest, tree)
     return tree
   }
 
-  /** As {@link tree}; undefined when a document on the way is damaged or gone. */
+  /** Like {@link tree}, but returns undefined if a document is damaged or missing. */
   async maybeTree(digest: Digest): Promise<ImageTree | undefined> {
     try {
       return await this.tree(digest)
@@ -71,35 +70,38 @@ export class LocalImages {
     }
   }
 
-  /** To be called when content came or went. */
-  forget(): void {
+  /** Clears the cache. Call it after adding or deleting content. */
+  clearCache(): void {
     this.#trees.clear()
   }
 
-  /** @throws INVALID_ARGUMENT when an id prefix fits several images */
+  /** @throws INVALID_ARGUMENT if an ID prefix matches several images */
   async lookup(reference: string): Promise<LocalImage | undefined> {
     const [found, ...others] = await this.#candidates(reference)
     if (others.length > 0) {
-      throw new SwarmError('INVALID_ARGUMENT', `image "${reference}": the id prefix is ambiguous`)
+      throw new SwarmError('INVALID_ARGUMENT', `image "${reference}": the ID prefix is ambiguous`)
     }
     return found
   }
 
-  /** The images of this node that these references may lead to, wholly or to a part of them. */
-  async meant(references: Iterable<string>): Promise<ReadonlySet<Digest>> {
+  /**
+   * Returns the local images that these references may match, either directly or through a child
+   * manifest or index.
+   */
+  async matching(references: Iterable<string>): Promise<ReadonlySet<Digest>> {
     const images = new Set<Digest>()
     for (const reference of references) {
       for (const found of await this.#candidates(reference)) {
-        for (const root of await this.#around(found.digest)) images.add(root)
+        for (const root of await this.#rootsContaining(found.digest)) images.add(root)
       }
     }
     return images
   }
 
-  /** One line of a listing; undefined for an image that is damaged. */
+  /** Returns an image's summary, or undefined if the image is damaged. */
   async summary(digest: Digest): Promise<ImageSummary | undefined> {
     const tree = await this.maybeTree(digest)
-    const image = tree === undefined ? undefined : this.shown(tree)
+    const image = tree === undefined ? undefined : this.primaryImage(tree)
     if (image === undefined) return undefined
     const { config } = image
     return {
@@ -113,10 +115,10 @@ export class LocalImages {
     }
   }
 
-  /** All that an image says of itself; undefined when it is damaged. */
+  /** Returns an image's full metadata, or undefined if the image is damaged. */
   async details(digest: Digest): Promise<ImageDetails | undefined> {
     const summary = await this.summary(digest)
-    const image = summary && this.shown(await this.tree(digest))
+    const image = summary && this.primaryImage(await this.tree(digest))
     if (summary === undefined || image === undefined) return undefined
     const { author, comment, config, history, rootfs } = image.config
     const sizes = this.#layerSizes(image)
@@ -126,21 +128,24 @@ export class LocalImages {
       comment: comment || history?.at(-1)?.comment || '',
       config: config ?? {},
       layers: rootfs.diff_ids.map((diffId, index) => ({ diffId, sizeBytes: sizes[index] ?? 0 })),
-      history: historyOf(image.config, sizes),
+      history: buildHistory(image.config, sizes),
     }
   }
 
   /** The image that represents a tree: this host's, otherwise the first complete one. */
-  shown(tree: ImageTree): PlatformImage | undefined {
+  primaryImage(tree: ImageTree): PlatformImage | undefined {
     return imageForHost(tree, this.#parts.host) ?? tree.images.find((image) => image.isComplete)
   }
 
-  /** What the container needs. All layers must be unpacked. */
+  /** Builds the {@link ReadyImage}. All layers must already be unpacked. */
   ready(image: PlatformImage): ReadyImage {
     const { layers } = this.#parts
     const diffIds = distinctLayers(image)
     const directories = inheritedAttributes(
-      diffIds.map((id) => ({ directory: layers.filesOf(id), implied: layers.impliedIn(id) })),
+      diffIds.map((id) => ({
+        directory: layers.filesOf(id),
+        implied: layers.impliedDirectoriesOf(id),
+      })),
     )
     return {
       digest: image.digest,
@@ -151,28 +156,28 @@ export class LocalImages {
     }
   }
 
-  /** What a reference can mean here: several images only when it is the prefix of their ids. */
+  /** Returns the images that match a reference. Only an ID prefix can match more than one. */
   async #candidates(reference: string): Promise<readonly LocalImage[]> {
     const parsed = maybeReference(reference)
     if (parsed?.digest !== undefined) {
       const { digest } = parsed
-      return (await this.#around(digest)).length === 0 ? [] : [{ digest }]
+      return (await this.#rootsContaining(digest)).length === 0 ? [] : [{ digest }]
     }
     const name = parsed === undefined ? undefined : canonicalTag(parsed)
     const tag = name === undefined ? undefined : this.#parts.tags.tags().get(name)
     if (name !== undefined && tag !== undefined) return [{ digest: tag.digest, name, tag }]
-    return ID_FORM.test(reference) ? this.#byId(reference) : []
+    return ID_PATTERN.test(reference) ? this.#byId(reference) : []
   }
 
-  /** Images that are this digest or have it as their manifest or index. */
-  async #around(digest: Digest): Promise<readonly Digest[]> {
+  /** Returns the images that have this digest, or contain a manifest or index with it. */
+  async #rootsContaining(digest: Digest): Promise<readonly Digest[]> {
     const roots = this.#parts.tags.images()
     if (roots.has(digest)) return [digest]
     const found: Digest[] = []
     for (const root of roots) {
       const tree = await this.maybeTree(root)
-      const isBelow = tree?.images.some((image) => image.digest === digest) === true
-      if (isBelow || tree?.indexes.includes(digest) === true) found.push(root)
+      const hasManifest = tree?.images.some((image) => image.digest === digest) === true
+      if (hasManifest || tree?.indexes.includes(digest) === true) found.push(root)
     }
     return found
   }
@@ -195,14 +200,14 @@ export class LocalImages {
   }
 }
 
-/** Newest first. A history that does not fit the layers says nothing: then each is a step. */
-function historyOf(config: ConfigDocument, sizes: readonly number[]): ImageStep[] {
-  const written = config.history ?? []
-  const isFitting = written.filter((step) => step.empty_layer !== true).length === sizes.length
-  const steps = isFitting ? written : sizes.map(() => ({}) as const)
+/** Builds the history, newest first. If it does not match the layers, each layer becomes a step. */
+function buildHistory(config: ConfigDocument, sizes: readonly number[]): ImageStep[] {
+  const recorded = config.history ?? []
+  const matchesLayers = recorded.filter((step) => step.empty_layer !== true).length === sizes.length
+  const steps = matchesLayers ? recorded : sizes.map(() => ({}) as const)
   let layer = 0
   return steps
-    .map((step: (typeof written)[number]) => ({
+    .map((step: (typeof recorded)[number]) => ({
       createdAt: step.created ?? config.created ?? NO_DATE,
       createdBy: step.created_by ?? '',
       comment: step.comment ?? '',
@@ -212,8 +217,8 @@ function historyOf(config: ConfigDocument, sizes: readonly number[]): ImageStep[
 }
 
 /**
- * Layers lowest first, each once: overlayfs refuses a directory twice. Of equal layers the topmost
- * counts: it holds all that the lower one does.
+ * Returns the layers, lowest first, without duplicates, which overlayfs rejects. The topmost
+ * occurrence is kept, since it contains everything that the lower one does.
  */
 function distinctLayers(image: PlatformImage): Digest[] {
   const diffIds = image.config.rootfs.diff_ids

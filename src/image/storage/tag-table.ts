@@ -1,16 +1,19 @@
 /**
- * The images and names of this node: `<directory>/images.json`, replaced as a whole, durably.
+ * This node's images and names, stored in `<directory>/images.json`. Each write durably replaces
+ * the whole file.
  *
- * A name is *given* here (by `load`) or *learned* (the image was fetched from a peer under that
- * name). A learned name may be out of date, so peers are asked before it is believed; it is the
- * answer when nobody can be reached. `generation` counts how often a name was given, as far as this
- * node knew, so that of two different answers the later one wins without any clock.
+ * A name is either *assigned* on this node (by `load`) or *learned* (the image was fetched from a
+ * peer under that name). A learned name may be stale, so peers are consulted first, and it is used
+ * only when none can be reached. `generation` counts the assignments of a name that this node knew
+ * of, so the later of two conflicting answers wins without relying on clocks.
  *
- * `nameless` are images that were loaded without a name. A file without this list cannot tell them
- * from images that lost theirs, so there all images without a name count as such.
+ * `nameless` lists the images that were loaded without a name. In an older file without this list,
+ * they cannot be told apart from images that lost their name, so all untagged images count as
+ * nameless.
  *
- * `served` are images that other engines pushed or pulled here (`endpoint/`). They ask for layers
- * by the digest of the compressed blob, which unpacked files do not give back.
+ * `served` lists the images that other engines pushed to or pulled from this node (`endpoint/`).
+ * Those engines request layers by compressed digest, and a compressed blob cannot be reproduced
+ * from unpacked files.
  */
 import { readFile } from 'node:fs/promises'
 import { z } from 'zod'
@@ -20,24 +23,24 @@ import type { Digest } from '../oci/digest.ts'
 import { writeFileDurably } from '../../base/durable-file.ts'
 import { asStorageError, systemCode } from '../../base/storage-error.ts'
 
-/** An image, and how often its name had been given until then. */
+/** An image, and the generation of the name that refers to it. */
 export interface Target {
-  /** Index or manifest. */
+  /** Digest of the index or manifest. */
   readonly digest: Digest
   readonly generation: number
 }
 
-/** Where a name leads. */
+/** The entry for one name. */
 export interface Tag extends Target {
   readonly isLearned: boolean
 }
 
-/** What one write changes. */
+/** The changes applied by one write. */
 interface TagChange {
   readonly addImages?: readonly Digest[]
-  /** Of `addImages`, those that were loaded without a name. */
+  /** The subset of `addImages` that was loaded without a name. */
   readonly addNameless?: readonly Digest[]
-  /** Images of this node that other engines have asked for, or brought. */
+  /** Local images that other engines have pulled or pushed. */
   readonly addServed?: readonly Digest[]
   readonly removeImages?: readonly Digest[]
   readonly setTags?: ReadonlyMap<string, Tag>
@@ -65,7 +68,7 @@ export class TagTable {
   #nameless: ReadonlySet<Digest>
   #served: ReadonlySet<Digest>
   #tags: ReadonlyMap<string, Tag>
-  /** The write before, so that writes come one after the other. */
+  /** The previous write, which the next one waits for. */
   #lastWrite: Promise<void> = Promise.resolve()
 
   private constructor(directory: string, file: z.infer<typeof fileSchema>) {
@@ -77,7 +80,7 @@ export class TagTable {
     this.#nameless = new Set(file.nameless ?? file.images.filter((digest) => !isNamed(digest)))
   }
 
-  /** @throws STORAGE_CORRUPT when the file is not what was written */
+  /** @throws STORAGE_CORRUPT if the file is malformed */
   static async open(directory: string): Promise<TagTable> {
     let text: string
     try {
@@ -89,7 +92,7 @@ export class TagTable {
     try {
       return new TagTable(directory, fileSchema.parse(JSON.parse(text)))
     } catch (error) {
-      throw new SwarmError('STORAGE_CORRUPT', `${FILE_NAME}: is damaged`, { cause: error })
+      throw new SwarmError('STORAGE_CORRUPT', `${FILE_NAME}: the file is damaged`, { cause: error })
     }
   }
 
@@ -109,18 +112,21 @@ export class TagTable {
     return names.toSorted()
   }
 
-  /** Whether an image was loaded here, and is still what it was loaded as. */
+  /** Whether an image was loaded here and still has an assigned name, or was loaded without one. */
   isOwn(digest: Digest): boolean {
     if (this.#nameless.has(digest)) return true
     return [...this.#tags.values()].some((tag) => tag.digest === digest && !tag.isLearned)
   }
 
-  /** Whether other engines know an image, and may ask for its compressed layers. */
+  /** Whether other engines know the image and may request its compressed layers. */
   isServed(digest: Digest): boolean {
     return this.#served.has(digest)
   }
 
-  /** Applies a change to what is then in force; durable when it resolves. @throws STORAGE_FULL */
+  /**
+   * Computes a change from the latest state and applies it durably.
+   * @throws STORAGE_FULL
+   */
   write(change: (table: TagTable) => TagChange): Promise<void> {
     const write = this.#lastWrite.then(() => this.#write(change(this)))
     this.#lastWrite = write.catch(() => undefined)

@@ -1,8 +1,8 @@
 /**
- * Images that are being fetched: an empty file for each, `<directory>/unfinished/<hex>`, so that
- * what has come of one is there when the daemon is started anew. Whoever wants the image asks for
- * it again and again; an hour after the last time its parts may go. The time that a machine is off
- * does not count.
+ * Records the images that are being fetched, as one empty file each in
+ * `<directory>/unfinished/<hex>`, so that their partial content survives a daemon restart. A caller
+ * that needs an image keeps requesting it; an hour after the last request, its content may be
+ * collected. Time while the machine is off does not count.
  */
 import { mkdir, readdir, rm, writeFile } from 'node:fs/promises'
 import type { Clock } from '../../base/clock.ts'
@@ -10,17 +10,16 @@ import { digestHex, digestFromHex, isDigest } from '../oci/digest.ts'
 import type { Digest } from '../oci/digest.ts'
 import { UNUSED_MS } from '../gc/retention.ts'
 
-/** The list of one node. */
 export class UnfinishedImages {
   readonly #clock: Clock
   readonly #directory: string
-  /** When each was asked for last; monotonic. */
-  readonly #askedMs: Map<Digest, number>
+  /** The monotonic time of each image's last request. */
+  readonly #requestedMs: Map<Digest, number>
 
   private constructor(clock: Clock, directory: string, found: readonly Digest[]) {
     this.#clock = clock
     this.#directory = directory
-    this.#askedMs = new Map(found.map((digest) => [digest, clock.monotonicMs()]))
+    this.#requestedMs = new Map(found.map((digest) => [digest, clock.monotonicMs()]))
   }
 
   static async open(clock: Clock, parent: string): Promise<UnfinishedImages> {
@@ -30,24 +29,25 @@ export class UnfinishedImages {
     return new UnfinishedImages(clock, directory, digests)
   }
 
-  /** The image is being fetched. */
+  /** Records that the image is being fetched. */
   async begin(digest: Digest): Promise<void> {
-    const isNew = !this.#askedMs.has(digest)
-    this.#askedMs.set(digest, this.#clock.monotonicMs())
+    const isNew = !this.#requestedMs.has(digest)
+    this.#requestedMs.set(digest, this.#clock.monotonicMs())
     if (isNew) await writeFile(this.#pathOf(digest), '')
   }
 
-  /** It is here, or nobody wants it. */
+  /** Removes an image that is complete or no longer needed. */
   async end(digest: Digest): Promise<void> {
-    this.#askedMs.delete(digest)
+    this.#requestedMs.delete(digest)
     await rm(this.#pathOf(digest), { force: true })
   }
 
-  /** Those whose parts are kept. */
+  /** Drops expired entries and returns the remaining images. */
   async list(): Promise<readonly Digest[]> {
     const since = this.#clock.monotonicMs() - UNUSED_MS
-    for (const [digest, askedMs] of this.#askedMs) if (askedMs < since) await this.end(digest)
-    return [...this.#askedMs.keys()]
+    for (const [digest, requestedMs] of this.#requestedMs)
+      if (requestedMs < since) await this.end(digest)
+    return [...this.#requestedMs.keys()]
   }
 
   #pathOf(digest: Digest): string {

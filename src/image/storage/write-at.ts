@@ -1,6 +1,6 @@
 import type { FileHandle } from 'node:fs/promises'
 
-/** Writes all `bytes` at `position` of a file: one call may take only a part. */
+/** Writes all of `bytes` at `position`, retrying after short writes. */
 export async function writeAt(
   file: FileHandle,
   bytes: Uint8Array,

@@ -1,7 +1,4 @@
-/**
- * Image archives built by hand, for tests: layers, docker-archives, OCI layouts. Not used by the
- * product.
- */
+/** Builds layers, docker-archives and OCI layouts for tests. */
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -16,7 +13,7 @@ import type { TarMember } from '../../formats/tar/tar-writer.ts'
 /** One member of a tar: a header and its content. */
 export type Member = TarMember & { readonly content?: Uint8Array | string }
 
-/** A blob with what a descriptor says of it. */
+/** The descriptor of a blob. */
 export interface Blob {
   readonly mediaType: string
   readonly digest: Digest
@@ -28,7 +25,7 @@ export interface TemporaryDirectory extends AsyncDisposable {
   readonly path: string
 }
 
-/** Makes a directory under the system's temporary one. */
+/** Creates a directory in the system's temporary directory. */
 export async function temporaryDirectory(): Promise<TemporaryDirectory> {
   const path = await mkdtemp(join(tmpdir(), 'skein-image-'))
   return { path, [Symbol.asyncDispose]: () => rm(path, { recursive: true, force: true }) }
@@ -43,8 +40,8 @@ export function tarOf(members: readonly Member[]): Buffer {
 }
 
 /**
- * A stream of `bytes`.
- * @yields pieces of it
+ * Streams `bytes`.
+ * @yields pieces of at most `piece` bytes
  */
 export async function* stream(bytes: Uint8Array, piece = 65_536): AsyncGenerator<Uint8Array> {
   for (let offset = 0; offset < bytes.length; offset += piece) {
@@ -52,7 +49,7 @@ export async function* stream(bytes: Uint8Array, piece = 65_536): AsyncGenerator
   }
 }
 
-/** All that an iterable yields. */
+/** Collects an async iterable into an array. */
 export async function collected<T>(items: AsyncIterable<T>): Promise<T[]> {
   const list: T[] = []
   for await (const item of items) list.push(item)
@@ -60,7 +57,7 @@ export async function collected<T>(items: AsyncIterable<T>): Promise<T[]> {
 }
 
 /** An image config for these uncompressed layers. */
-export function configOf(
+export function buildConfig(
   diffIds: readonly Digest[],
   extra: {
     readonly platform?: Platform
@@ -77,14 +74,14 @@ export function configOf(
   })
 }
 
-/** What `docker save` of Docker < 25 writes: `manifest.json`, a config, `<id>/layer.tar`. */
+/** Builds an archive as Docker < 25 saves it: `manifest.json`, a config and `<id>/layer.tar`. */
 export function dockerArchive(
   tags: readonly string[] | null,
   layers: readonly Uint8Array[],
-  options: { readonly diffIds?: readonly Digest[] } & Parameters<typeof configOf>[1] = {},
+  options: { readonly diffIds?: readonly Digest[] } & Parameters<typeof buildConfig>[1] = {},
 ): Buffer {
   const { diffIds = layers.map(sha256), ...extra } = options
-  const config = configOf(diffIds, extra)
+  const config = buildConfig(diffIds, extra)
   const name = `${digestHex(sha256(config))}.json`
   const paths = layers.map((_, index) => `${'0123456789abcdef'.charAt(index).repeat(64)}/layer.tar`)
   const manifest = json([{ Config: name, RepoTags: tags, Layers: paths }])
@@ -110,7 +107,7 @@ export class Layout {
     return this.#blobs
   }
 
-  /** Leaves a blob out, as a layout that holds one platform of several does. */
+  /** Omits a blob, as in a layout that holds only one of several platforms. */
   drop(digest: Digest): void {
     this.#blobs.delete(digest)
   }
@@ -125,7 +122,7 @@ export class Layout {
     extra: { readonly platform?: Platform; readonly config?: object } = {},
   ): Blob {
     const diffIds = layers.map(({ tar }) => sha256(tar))
-    const config = this.add(MEDIA_TYPES.config, configOf(diffIds, extra))
+    const config = this.add(MEDIA_TYPES.config, buildConfig(diffIds, extra))
     const entries = layers.map(({ blob, type }) => this.add(type, blob))
     return this.manifest({ schemaVersion: 2, config, layers: entries })
   }

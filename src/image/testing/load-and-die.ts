@@ -1,6 +1,6 @@
 /**
- * Loads an archive and is killed while its layer is being unpacked: `load-and-die.ts DIRECTORY
- * ARCHIVE`. For the crash test.
+ * A program for the crash test that loads an archive and kills itself while the layer is being
+ * unpacked. Usage: `load-and-die.ts DIRECTORY ARCHIVE`.
  */
 import { createReadStream, existsSync, readdirSync } from 'node:fs'
 import { systemClock } from '../../base/clock.ts'

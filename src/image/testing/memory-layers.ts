@@ -1,4 +1,4 @@
-/** Layers in memory, for tests of how chunks travel. Their tars need not be any. */
+/** In-memory layers for chunk transfer tests. The content does not have to be a valid tar. */
 import { SwarmError } from '../../base/errors.ts'
 import { ChunkedStream } from '../chunks/chunked-stream.ts'
 import type { ChunkSource } from '../chunks/local-chunks.ts'
@@ -14,10 +14,9 @@ import { collected } from './image-fixtures.ts'
 export class MemoryLayers implements LayerTarget {
   readonly #layers = new Map<Digest, ChunkSource>()
 
-  /** Makes the node have a layer. */
   add(tar: Uint8Array): Digest {
     const diffId = sha256(tar)
-    this.#layers.set(diffId, sourceOf(tar))
+    this.#layers.set(diffId, toChunkSource(tar))
     return diffId
   }
 
@@ -25,7 +24,7 @@ export class MemoryLayers implements LayerTarget {
     return this.#layers.has(diffId)
   }
 
-  wholeLayers(): readonly Digest[] {
+  indexedLayers(): readonly Digest[] {
     return [...this.#layers.keys()]
   }
 
@@ -42,8 +41,8 @@ export class MemoryLayers implements LayerTarget {
   }
 }
 
-/** Everything is rest. */
-function sourceOf(tar: Uint8Array): ChunkSource {
+/** Indexes the whole content as metadata. */
+function toChunkSource(tar: Uint8Array): ChunkSource {
   const stream = new ChunkedStream()
   stream.write(tar)
   stream.cut()

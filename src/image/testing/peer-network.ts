@@ -1,6 +1,6 @@
 /**
- * Image peers in memory, with faults: nodes that fail, cut downloads short, corrupt bytes, or are
- * gone. For tests.
+ * An in-memory network of image peers for tests, with fault injection: nodes can fail, truncate
+ * downloads, corrupt data or disconnect.
  */
 import { once } from 'node:events'
 import { assert } from '../../base/assert.ts'
@@ -22,12 +22,12 @@ interface Node {
   isHanging: boolean
 }
 
-/** One download as it ran. */
+/** The record of one download. */
 interface Download {
   readonly from: string
   readonly to: string
   bytes: number
-  /** Whether it broke, see `cutAfter`. */
+  /** Whether the download was cut short; see `cutAfter`. */
   isCut: boolean
 }
 
@@ -37,12 +37,12 @@ export class PeerNetwork {
   readonly downloads: Download[] = []
   readonly #nodes = new Map<string, Node>()
 
-  /** Of all downloads so far. */
+  /** Total size of all downloads so far. */
   get totalBytes(): number {
     return this.downloads.reduce((sum, { bytes }) => sum + bytes, 0)
   }
 
-  /** The view of one node; made when first asked for. */
+  /** Returns a node's view of the network, creating the node on first use. */
   node(name: string): ImagePeers {
     const node: Node = this.#nodes.get(name) ?? {
       requests: new Map(),
@@ -78,27 +78,27 @@ export class PeerNetwork {
     this.#at(name).isConnected = true
   }
 
-  /** Every question to `name` fails. */
+  /** Makes every request to `name` fail. */
   fail(name: string, failure: Error): void {
     this.#at(name).failure = failure
   }
 
-  /** Every download from `name` breaks after so many bytes. */
+  /** Makes every download from `name` break after `bytes` bytes. */
   cutAfter(name: string, bytes: number): void {
     this.#at(name).cutAfterBytes = bytes
   }
 
-  /** Every download from `name` has wrong bytes. */
+  /** Makes every download from `name` return corrupted data. */
   corrupt(name: string): void {
     this.#at(name).isCorrupting = true
   }
 
-  /** Every download from `name` sends nothing until it is withdrawn. */
+  /** Makes every download from `name` stall until it is cancelled. */
   stall(name: string): void {
     this.#at(name).isStalling = true
   }
 
-  /** No question to `name` is answered. */
+  /** Makes every request to `name` hang. */
   hang(name: string): void {
     this.#at(name).isHanging = true
   }

@@ -1,4 +1,4 @@
-/** Small words for tests of the image store. */
+/** Helpers for image store tests. */
 import { readdirSync } from 'node:fs'
 import { systemClock } from '../../base/clock.ts'
 import { isSwarmError } from '../../base/errors.ts'
@@ -9,28 +9,34 @@ import type { ImageComponents } from '../image-store.ts'
 import type { ImagePeers } from '../ports.ts'
 import { collected, stream, tarOf } from './image-fixtures.ts'
 
-/** Files of a first layer. */
+/** A base layer with two files. */
 export const baseLayer = tarOf([
   { path: 'etc/name', content: 'base' },
   { path: 'etc/gone', content: 'gone' },
 ])
-/** Hides a file of the first layer and adds one. */
+/** Deletes one file of the base layer and adds another. */
 export const appLayer = tarOf([
   { path: 'etc/.wh.gone' },
   { path: 'app', content: 'app', mode: 0o755 },
 ])
 
-/** A store in this directory. */
+/** Opens a store in `directory`. */
 export function open(
   directory: string,
   peers?: ImagePeers,
-  more: Partial<ImageComponents> = {},
+  overrides: Partial<ImageComponents> = {},
 ): Promise<ImageStore> {
-  const components = { clock: systemClock, log: silentLogger, random: systemRandom, peers, ...more }
+  const components = {
+    clock: systemClock,
+    log: silentLogger,
+    random: systemRandom,
+    peers,
+    ...overrides,
+  }
   return ImageStore.open(components, { directory })
 }
 
-/** Loads an archive; the lines that the user sees. */
+/** Loads an archive and returns the output lines. */
 export async function load(
   store: ImageStore,
   tar: Uint8Array,
@@ -39,8 +45,10 @@ export async function load(
   return await collected(store.load(stream(tar), options))
 }
 
-/** Code and text of the error that the work ends with. */
-export async function refusal(work: Promise<unknown>): Promise<{ code: string; message: string }> {
+/** Returns the code and message of the error that `work` rejects with. */
+export async function rejectionOf(
+  work: Promise<unknown>,
+): Promise<{ code: string; message: string }> {
   try {
     await work
   } catch (error) {
@@ -50,7 +58,7 @@ export async function refusal(work: Promise<unknown>): Promise<{ code: string; m
   return { code: 'none', message: 'no error' }
 }
 
-/** Everything durable below a store's directory. */
+/** Lists the blobs, layers and staged files in a store's directory. */
 export function contents(directory: string): string[] {
   const files = (path: string): string[] =>
     readdirSync(`${directory}/${path}`).map((name) => `${path}/${name}`)

@@ -1,7 +1,7 @@
-/** Blocks of archives that no honest writer makes, for tests. */
+/** Builds unusual and malformed tar blocks for tests. */
 import { tarHeader, tarPadding } from '../../formats/tar/tar-writer.ts'
 
-/** A member of type `flag`, which says something of the next one. */
+/** Builds an extension entry of type `flag`, which applies to the next entry. */
 export function metadata(flag: string, body: string): Buffer {
   const content = Buffer.from(body)
   const header = Buffer.from(tarHeader({ path: 'meta', sizeBytes: content.length }))
@@ -10,7 +10,7 @@ export function metadata(flag: string, body: string): Buffer {
   return Buffer.concat([header, content, tarPadding(content.length)])
 }
 
-/** Makes the checksum of a changed header right. */
+/** Recomputes the checksum of a modified header. */
 export function writeChecksum(header: Buffer): void {
   header.fill(' ', 148, 156)
   const sum = header.subarray(0, 512).reduce((total, byte) => total + byte, 0)

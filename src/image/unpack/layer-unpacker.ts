@@ -19,7 +19,7 @@ import type { Clock } from '../../base/clock.ts'
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import { digestFromHex } from '../oci/digest.ts'
 import type { Digest } from '../oci/digest.ts'
-import { DiskRoom } from '../storage/disk-reserve.ts'
+import { DiskReserve } from '../storage/disk-reserve.ts'
 import { decompress } from '../archives/decompression.ts'
 import { abortError } from '../single-flight.ts'
 import { DESCRIPTION_FILES, UNPACK_COMMAND } from './protocol.ts'
@@ -82,7 +82,7 @@ export async function unpackLayer(
   target: UnpackTarget,
   signal: AbortSignal,
 ): Promise<UnpackSummary> {
-  const room = new DiskRoom(target.directory)
+  const room = new DiskReserve(target.directory)
   const child = await startChild(source.diffId, target)
   const stop = (): void => void child.kill('SIGKILL')
   const timer = clock.after(UNPACK_TIMEOUT_MS, stop)

@@ -3,7 +3,7 @@ import test from 'ava'
 import { until } from '../../../base/testing/until.ts'
 import { expel } from '../../../cluster/roles/revocation.ts'
 import type { ImageStore } from '../../../image/image-store.ts'
-import { load, refusal } from '../../../image/testing/store-steps.ts'
+import { load, rejectionOf } from '../../../image/testing/store-steps.ts'
 import { IMAGE_NAMES_MAX, imageNameId } from '../../../store/tables/image-names.ts'
 import type { Action } from '../../../store/transactions/transaction.ts'
 import { ImageWorld, imageOf } from '../../testing/image-world.ts'
@@ -60,7 +60,7 @@ test('`image tag` on a manager names an image for the swarm, on a worker where n
   t.is(await meaning('web:1', m1, m2, w1), good)
   t.deepEqual(await w1.commands.tag('own:1', 'own:2'), [])
   t.is(await meaning('own:2', m1, m2, w1), await digestOf(w1, 'own:1'))
-  const pinned = await refusal(m1.commands.tag('web:1', `web@${good}`))
+  const pinned = await rejectionOf(m1.commands.tag('web:1', `web@${good}`))
   t.regex(pinned.message, /must not include a digest/)
 })
 
@@ -155,7 +155,7 @@ test('a name outlasts the role of its manager, and any manager can remove it the
   await using world = await ImageWorld.make(2)
   const [m1, m2] = [await world.node('m1'), await world.node('m2')]
   await load(m1, imageOf('good', 'web:1'))
-  t.is((await refusal(m2.remove('web:1'))).code, 'NOT_FOUND')
+  t.is((await rejectionOf(m2.remove('web:1'))).code, 'NOT_FOUND')
   world.setRole('m1', 'worker')
   await load(m1, imageOf('bad', 'web:1'))
   t.not(await meaning('web:1', m1, m2), await digestOf(m1, 'web:1'))
@@ -212,7 +212,7 @@ test('names beyond the limit are refused before anything is loaded', async (t) =
   }
   world.write(...Array.from({ length: IMAGE_NAMES_MAX - 1 }, (_, number) => action(number)))
   t.throws(() => world.write(action(IMAGE_NAMES_MAX)), { message: /no more are possible/ })
-  const full = await refusal(load(m1, imageOf('more', 'more:1')))
+  const full = await rejectionOf(load(m1, imageOf('more', 'more:1')))
   t.is(full.code, 'RESOURCE_EXHAUSTED')
   t.regex(full.message, /skein image rm/)
   t.is(await digestOf(m1, 'more:1'), '')

@@ -1,5 +1,5 @@
 import test from 'ava'
-import { refusal, load } from '../../../image/testing/store-steps.ts'
+import { rejectionOf, load } from '../../../image/testing/store-steps.ts'
 import { Store } from '../../../store/store.ts'
 import { serviceDraft, serviceSpec, taskDraft, writeTo } from '../../../store/testing/fixtures.ts'
 import type { Task } from '../../../store/tables/tasks.ts'
@@ -59,14 +59,14 @@ test('a worker may fetch what its tasks run, a manager everything', async (t) =>
   await load(m1, imageOf('web', 'web:1'))
   await load(m1, imageOf('secret', 'secret:1'))
   const digest = (await m1.find('web:1'))?.digest ?? ''
-  const refused = await refusal(w1.ensure('web:1'))
+  const refused = await rejectionOf(w1.ensure('web:1'))
   t.is(refused.code, 'UNAVAILABLE', 'it may be tried again')
   t.regex(refused.message, REFUSED)
 
   world.write(runs('new', 'w1', `web:1@${digest}`))
   t.is((await w1.ensure(`web:1@${digest}`)).digest, digest)
-  t.regex((await refusal(w1.ensure('secret:1'))).message, REFUSED)
-  t.regex((await refusal(w2.ensure('web:1'))).message, REFUSED)
+  t.regex((await rejectionOf(w1.ensure('secret:1'))).message, REFUSED)
+  t.regex((await rejectionOf(w2.ensure('web:1'))).message, REFUSED)
   t.truthy(await m2.ensure('secret:1'))
 
   await load(w1, imageOf('its own', 'own:1'))
@@ -83,7 +83,7 @@ test('a worker may fetch what the swarm wants a copy of there, not what it wishe
   world.write({ type: 'create', table: 'imageCopies', object })
   t.truthy(await w1.ensure('web:1'))
   world.write({ type: 'observeCopy', id: 'none', nodeId: 'w2', state: 'wanted', message: '' })
-  t.regex((await refusal(w2.ensure('web:1'))).message, REFUSED)
+  t.regex((await rejectionOf(w2.ensure('web:1'))).message, REFUSED)
 })
 
 test('an image is refused when its last task on the worker is over, not while one may run again', async (t) => {
@@ -99,7 +99,7 @@ test('an image is refused when its last task on the worker is over, not while on
     const object = taskDraft(name, { nodeId: 'w1', spec, status, desiredState })
     world.write({ type: 'create', table: 'tasks', object })
   }
-  t.regex((await refusal(w1.ensure('ended:1'))).message, REFUSED)
+  t.regex((await rejectionOf(w1.ensure('ended:1'))).message, REFUSED)
   t.truthy(await w1.ensure('again:1'))
 })
 

@@ -6,7 +6,7 @@ import { silentLogger } from '../../../base/log.ts'
 import { seededRandom } from '../../../base/random.ts'
 import { ContentStore, StagedBlob } from '../../storage/content-store.ts'
 import { sha256 } from '../../oci/digest.ts'
-import { DiskRoom } from '../../storage/disk-reserve.ts'
+import { DiskReserve } from '../../storage/disk-reserve.ts'
 import { PeerFetcher } from '../../peers/peer-fetcher.ts'
 import { METHODS } from '../../peers/peer-protocol.ts'
 import { temporaryDirectory } from '../../testing/image-fixtures.ts'
@@ -28,7 +28,7 @@ async function twoNodes(layer = LAYER) {
   const warnings: string[] = []
   const log = { ...silentLogger, warn: (_: object, message: string) => void warnings.push(message) }
   const open = (name: string) => {
-    const [layers, reserve] = [new MemoryLayers(), new DiskRoom(directory.path)]
+    const [layers, reserve] = [new MemoryLayers(), new DiskReserve(directory.path)]
     const access = { index: 0, needsBlobs: false }
     const peers = network.node(name)
     const components = { clock: systemClock, log, random: seededRandom(2), peers, access }
@@ -137,7 +137,7 @@ test('a blob with a failed write is not resumed and stored with a hole', async (
 })
 
 /** Reopens a staged blob so that its first write fails. */
-async function failingOnce(blob: StagedBlob, reserve: DiskRoom): Promise<StagedBlob> {
+async function failingOnce(blob: StagedBlob, reserve: DiskReserve): Promise<StagedBlob> {
   await blob.discard()
   const handle = await openFile(blob.path, 'w+')
   Object.defineProperty(handle, 'write', {

@@ -14,7 +14,7 @@ import { seededRandom } from '../../../base/random.ts'
 import type { Random } from '../../../base/random.ts'
 import { TEST_SEED } from '../../../base/testing/seed.ts'
 import { ManualClock } from '../../../control/testing/manual-clock.ts'
-import { DiskRoom } from '../../storage/disk-reserve.ts'
+import { DiskReserve } from '../../storage/disk-reserve.ts'
 import type { ImagePeers } from '../../ports.ts'
 import { temporaryDirectory } from '../../testing/image-fixtures.ts'
 import { MemoryLayers } from '../../testing/memory-layers.ts'
@@ -139,7 +139,7 @@ test(`${NODES} nodes fetch a layer from one origin`, async (t) => {
     const peers = network.peersOf(name)
     const exchange = new LayerExchange(
       { clock, random, peers, log: silentLogger, access: { index: 0 } },
-      { layers, room: new DiskRoom(directory.path), directory: `${directory.path}/${name}` },
+      { layers, room: new DiskReserve(directory.path), directory: `${directory.path}/${name}` },
     )
     exchange.serve(() => Promise.resolve())
     return exchange

@@ -52,7 +52,7 @@ export class FramePacker {
     bases: readonly Digest[],
     run: ChunkRun,
   ): Promise<Dictionary | undefined> {
-    const known = new Set(this.#layers.wholeLayers())
+    const known = new Set(this.#layers.indexedLayers())
     const base = bases.findIndex((diffId) => known.has(diffId))
     const diffId = bases[base]
     if (diffId === undefined) return undefined

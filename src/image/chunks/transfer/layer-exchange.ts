@@ -14,7 +14,7 @@ import { SwarmError, errorText, isSwarmError } from '../../../base/errors.ts'
 import { systemCode } from '../../../base/storage-error.ts'
 import { digestHex, digestFromHex, sha256 } from '../../oci/digest.ts'
 import type { Digest } from '../../oci/digest.ts'
-import type { DiskRoom } from '../../storage/disk-reserve.ts'
+import type { DiskReserve } from '../../storage/disk-reserve.ts'
 import { SingleFlight, abortError } from '../../single-flight.ts'
 import { StallWatch } from '../../stall-watch.ts'
 import type { LayerSource } from '../../unpack/layer-unpacker.ts'
@@ -52,7 +52,7 @@ const INDEX_BYTES_MAX = 64 << 20
 export class LayerExchange {
   readonly #components: ExchangeComponents
   readonly #layers: LayerTarget
-  readonly #reserve: DiskRoom
+  readonly #reserve: DiskReserve
   readonly #directory: string
   readonly #packer: FramePacker
   readonly #partialLayers = new Map<Digest, PartialLayer>()
@@ -63,7 +63,7 @@ export class LayerExchange {
     components: ExchangeComponents,
     options: {
       readonly layers: LayerTarget
-      readonly room: DiskRoom
+      readonly room: DiskReserve
       readonly directory: string
     },
   ) {
@@ -105,7 +105,7 @@ export class LayerExchange {
 
   /** Returns the complete or partial local copy of a layer. */
   async find(diffId: Digest): Promise<ChunkSource | undefined> {
-    const isWhole = this.#layers.wholeLayers().includes(diffId)
+    const isWhole = this.#layers.indexedLayers().includes(diffId)
     return isWhole ? await this.#layers.open(diffId) : this.#partialLayers.get(diffId)
   }
 
@@ -149,7 +149,7 @@ export class LayerExchange {
     },
   ): Promise<boolean> {
     // Fail before transferring anything, instead of when the disk fills up.
-    await this.#reserve.assertFor(distinctBytesOf(decodeIndex(encoded)))
+    await this.#reserve.assertFits(distinctBytesOf(decodeIndex(encoded)))
     const storage = { directory: `${this.#directory}/${digestHex(diffId)}`, layers: this.#layers }
     const partial = await PartialLayer.open({ ...storage, room: this.#reserve }, encoded)
     this.#partialLayers.set(diffId, partial)

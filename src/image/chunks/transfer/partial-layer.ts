@@ -7,7 +7,7 @@ import { writeFileDurably } from '../../../base/durable-file.ts'
 import { systemCode } from '../../../base/storage-error.ts'
 import { sha256 } from '../../oci/digest.ts'
 import type { Digest } from '../../oci/digest.ts'
-import type { DiskRoom } from '../../storage/disk-reserve.ts'
+import type { DiskReserve } from '../../storage/disk-reserve.ts'
 import { ChunkFile } from '../chunk-file.ts'
 import { ChunkSet } from '../chunk-set.ts'
 import { matchesIndex } from '../chunked-stream.ts'
@@ -53,7 +53,11 @@ export class PartialLayer implements ChunkSource {
    * @throws INVALID_ARGUMENT for an invalid index, STORAGE_FULL
    */
   static async open(
-    storage: { readonly directory: string; readonly layers: LocalLayers; readonly room: DiskRoom },
+    storage: {
+      readonly directory: string
+      readonly layers: LocalLayers
+      readonly room: DiskReserve
+    },
     encoded: Uint8Array,
   ): Promise<PartialLayer> {
     const { directory, layers, room: reserve } = storage

@@ -1,4 +1,4 @@
-/** Stores that ask registries, for tests. */
+/** Image stores with registry access, for tests. */
 import { systemClock } from '../../base/clock.ts'
 import { silentLogger } from '../../base/log.ts'
 import { systemRandom } from '../../base/random.ts'
@@ -14,13 +14,12 @@ interface StoreOptions {
   readonly fetch?: ImageComponents['fetch']
 }
 
-/** Stores that end with their scope. */
-interface RegistryWorld extends AsyncDisposable {
+/** Creates stores and closes them on disposal. */
+interface RegistryFixture extends AsyncDisposable {
   store(options?: StoreOptions): Promise<ImageStore>
 }
 
-/** Makes a place for them. */
-export async function registryWorld(): Promise<RegistryWorld> {
+export async function registryFixture(): Promise<RegistryFixture> {
   const directory = await temporaryDirectory()
   const stores: ImageStore[] = []
   let count = 0
@@ -43,7 +42,7 @@ export async function registryWorld(): Promise<RegistryWorld> {
 
 type PullOptions = Partial<Parameters<ImageStore['pull']>[1]>
 
-/** Pulls an image; its steps as text. */
+/** Pulls an image and returns the progress lines. */
 export async function pull(
   store: ImageStore,
   name: string,
@@ -54,7 +53,7 @@ export async function pull(
   return steps.map(stepText)
 }
 
-/** A step as docker prints it. */
+/** Formats a progress message as Docker prints it. */
 export function stepText({ id, status }: TransferStep): string {
   return id === undefined ? status : `${id}: ${status}`
 }
