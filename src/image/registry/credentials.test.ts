@@ -77,8 +77,8 @@ test('a redirect target that answers 401 cannot name a token server', async (t) 
   await using registry = await TestRegistry.start()
   await using other = await TestRegistry.start()
   await using fixture = await registryFixture()
-  other.account = { type: 'token', user: 'ann:secret' }
-  registry.interfere = (_, response) => {
+  other.authentication = { type: 'token', user: 'ann:secret' }
+  registry.intercept = (_, response) => {
     send(response, 307, '', { location: `http://${other.host}/v2/web/manifests/1` })
     return true
   }
@@ -87,7 +87,7 @@ test('a redirect target that answers 401 cannot name a token server', async (t) 
     const error = await rejectionOf(
       pull(store, `${registry.host}/web:1`, { credentials: candidate }),
     )
-    t.deepEqual(other.asked.splice(0), ['GET /v2/web/manifests/1'])
+    t.deepEqual(other.requests.splice(0), ['GET /v2/web/manifests/1'])
     t.is(error.code, 'PERMISSION_DENIED')
     t.true(error.message.includes(`redirects to ${other.host}, which requires credentials`))
   }
@@ -97,10 +97,10 @@ test('an upload location on another host receives no credentials', async (t) => 
   await using registry = await TestRegistry.start()
   await using other = await TestRegistry.start()
   await using fixture = await registryFixture()
-  registry.account = { type: 'basic', user: 'ann:secret' }
+  registry.authentication = { type: 'basic', user: 'ann:secret' }
 
-  other.account = { type: 'token', user: 'ann:secret' }
-  registry.interfere = (request, response) => {
+  other.authentication = { type: 'token', user: 'ann:secret' }
+  registry.intercept = (request, response) => {
     if (!request.startsWith('POST')) return false
     send(response, 202, '', { location: `http://${other.host}/v2/web/blobs/uploads/0` })
     return true

@@ -13,7 +13,7 @@ import type { Blob } from '../testing/image-fixtures.ts'
 import { PeerNetwork } from '../testing/peer-network.ts'
 import { appLayer, baseLayer, load, rejectionOf } from '../testing/store-steps.ts'
 import { pull, registryFixture } from '../testing/registry-fixture.ts'
-import { TestRegistry, refusal as refusalBody, send } from '../testing/test-registry.ts'
+import { TestRegistry, errorBody as refusalBody, send } from '../testing/test-registry.ts'
 import type { ImageComponents } from '../image-store.ts'
 import type { RegistryCredentials } from '../ports.ts'
 import { PEER_PULL_TIMEOUT_MS, ServiceImages } from './service-images.ts'
@@ -59,7 +59,7 @@ test('a pulled image is stored on the node, with the same progress output as Doc
   t.deepEqual((await store.find(name))?.tags, [name])
   t.is((await store.ensure(name)).layerDirectories.length, 2)
 
-  registry.asked.length = 0
+  registry.requests.length = 0
   t.is((await pull(store, name)).at(-1), `Status: Image is up to date for ${name}`)
   t.is(registry.count(/blobs/), 0)
   const pinned = `${registry.host}/shop/web@${built.root.digest}`
@@ -93,7 +93,7 @@ for (const type of ['basic', 'token'] as const) {
     await using registry = await TestRegistry.start()
     await using fixture = await registryFixture()
     registry.add('web', '1', image(baseLayer))
-    registry.account = { type, user: 'ann:secret' }
+    registry.authentication = { type, user: 'ann:secret' }
     const store = await fixture.store()
     const name = `${registry.host}/web:1`
     const anonymous = await rejectionOf(pull(store, name))
@@ -127,18 +127,18 @@ test('an interrupted blob download resumes, and a corrupted blob is discarded', 
   const [layer] = [...built.layout.blobs].find(([, content]) => content.length > 500_000) ?? []
   const content = registry.blobs.get(layer ?? built.root.digest) ?? Buffer.alloc(0)
   let cuts = 0
-  registry.interfere = (asked, response) => {
+  registry.intercept = (asked, response) => {
     if (!asked.includes(`blobs/${layer}`) || cuts++ > 0) return false
     response.writeHead(200, { 'content-length': content.length })
     response.write(content.subarray(0, 300_000), () => setImmediate(() => response.destroy()))
     return true
   }
   await pull(await fixture.store(), name)
-  const ranges = registry.asked.flatMap((asked) => / bytes=(\d+)-$/.exec(asked)?.[1] ?? [])
+  const ranges = registry.requests.flatMap((asked) => / bytes=(\d+)-$/.exec(asked)?.[1] ?? [])
   t.is(ranges.length, 1)
   t.true(Number(ranges[0]) > 0 && Number(ranges[0]) <= 300_000)
 
-  registry.interfere = (asked, response) => {
+  registry.intercept = (asked, response) => {
     if (!asked.includes(`blobs/${layer}`)) return false
     send(response, 200, Buffer.alloc(content.length))
     return true
@@ -165,7 +165,7 @@ test('registry errors explain what happened and what to do', async (t) => {
     [418, 'returned status 418 (slow down)'],
   ])
   for (const [status, text] of texts) {
-    registry.interfere = (_, response) => {
+    registry.intercept = (_, response) => {
       send(response, status, refusalBody('X', 'slow down'), { 'retry-after': '30' })
       return true
     }
@@ -289,7 +289,7 @@ test('credentials of a service are used even alongside a concurrent pull without
   await using fixture = await registryFixture()
   const built = image(baseLayer)
   registry.add('web', '1', built)
-  registry.account = { type: 'basic', user: 'ann:secret' }
+  registry.authentication = { type: 'basic', user: 'ann:secret' }
   const store = await fixture.store({ peers: new PeerNetwork().node('a') })
   const name = `${registry.host}/web:1`
   const pinned = `${name}@${built.root.digest}`
@@ -315,7 +315,7 @@ test('a name assigned on the node takes precedence over the registry', async (t)
   await load(store, dockerArchive([name], [appLayer]))
   await store.ensure(name)
   await store.resolve(name)
-  t.deepEqual(registry.asked, [])
+  t.deepEqual(registry.requests, [])
 })
 
 test('a node that claims to be pulling forever does not block the others', async (t) => {

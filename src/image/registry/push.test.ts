@@ -31,7 +31,7 @@ test('a pushed image can be pulled elsewhere, and each layer is uploaded once', 
 
   const again = await push(store, web)
   t.is(again.filter((step) => step.endsWith(': Layer already exists')).length, 2)
-  registry.interfere = (request, response) => {
+  registry.intercept = (request, response) => {
     if (!request.startsWith('HEAD')) return false
     send(response, 404, '')
     return true
@@ -55,7 +55,7 @@ test('a large blob is uploaded in chunks and resumes after a failure', async (t)
   const name = `${registry.host}/big:1`
   await load(store, dockerArchive([name], [layer]))
   let failures = 0
-  registry.interfere = (request, response) => {
+  registry.intercept = (request, response) => {
     if (!request.startsWith('PATCH') || registry.count(/^PATCH/) !== 2 || failures++ > 0)
       return false
     response.destroy()

@@ -197,7 +197,7 @@ export class LayerStore {
       const target = {
         directory: this.filesOf(source.diffId),
         descriptionDirectory: temporary,
-        isThere: true,
+        indexOnly: true,
         limits: this.#limits,
       }
       const { tarBytes } = await unpackLayer(this.#components.clock, source, target, signal)

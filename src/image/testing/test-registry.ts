@@ -1,6 +1,5 @@
 /**
- * A small registry on loopback for tests: keeps what it is given in memory, asks for an account
- * when told to, and fails when told to.
+ * A small in-memory registry on loopback for tests. It can require credentials and inject failures.
  */
 import { createServer } from 'node:http'
 import type { IncomingMessage, Server, ServerResponse } from 'node:http'
@@ -9,25 +8,25 @@ import { isDigest, sha256 } from '../oci/digest.ts'
 import type { Digest } from '../oci/digest.ts'
 import type { Blob, Layout } from './image-fixtures.ts'
 
-/** How the registry knows who comes. */
-type Account = { readonly type: 'basic' | 'token'; readonly user: string }
+/** The authentication scheme, and the accepted `user:password`. */
+type Authentication = { readonly type: 'basic' | 'token'; readonly user: string }
 
-/** Answers in place of the registry; false: it is to answer itself. */
-type Interference = (asked: string, response: ServerResponse) => boolean
+/** Handles a request instead of the registry. Returns false to let the registry handle it. */
+type Interceptor = (requestLine: string, response: ServerResponse) => boolean
 
 const TOKEN = 'a-token'
 
-/** A registry that ends with its scope. */
+/** A registry that stops when it is disposed. */
 export class TestRegistry implements AsyncDisposable {
   readonly blobs = new Map<Digest, Uint8Array>()
   /** By `path:tag` and `path@digest`. */
   readonly manifests = new Map<string, { readonly mediaType: string; readonly digest: Digest }>()
-  /** `GET /v2/web/manifests/1`, with the range if one was asked for. */
-  readonly asked: string[] = []
-  account: Account | undefined
-  interfere: Interference = () => false
+  /** The request log, such as `GET /v2/web/manifests/1`, including the range if there was one. */
+  readonly requests: string[] = []
+  authentication: Authentication | undefined
+  intercept: Interceptor = () => false
   readonly #server: Server = createServer((request, response) => {
-    void this.#answer(request, response)
+    void this.#handle(request, response)
   })
   readonly #uploads = new Map<string, Buffer>()
 
@@ -43,7 +42,7 @@ export class TestRegistry implements AsyncDisposable {
     return `127.0.0.1:${port}`
   }
 
-  /** Has the image under this name from now on. */
+  /** Stores an image under `path:tag`. */
   add(path: string, tag: string, { layout, root }: { layout: Layout; root: Blob }): void {
     for (const [digest, content] of layout.blobs) {
       this.blobs.set(digest, content)
@@ -53,9 +52,9 @@ export class TestRegistry implements AsyncDisposable {
     this.manifests.set(`${path}:${tag}`, root)
   }
 
-  /** How many of the requests so far match. */
+  /** Counts the logged requests that match `pattern`. */
   count(pattern: RegExp): number {
-    return this.asked.filter((one) => pattern.test(one)).length
+    return this.requests.filter((line) => pattern.test(line)).length
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
@@ -63,13 +62,13 @@ export class TestRegistry implements AsyncDisposable {
     await new Promise((resolve) => this.#server.close(resolve))
   }
 
-  async #answer(request: IncomingMessage, response: ServerResponse): Promise<void> {
+  async #handle(request: IncomingMessage, response: ServerResponse): Promise<void> {
     const { method = '', url = '', headers } = request
-    const asked = `${method} ${url}${headers.range === undefined ? '' : ` ${headers.range}`}`
-    this.asked.push(asked)
-    if (this.interfere(asked, response)) return
+    const requestLine = `${method} ${url}${headers.range === undefined ? '' : ` ${headers.range}`}`
+    this.requests.push(requestLine)
+    if (this.intercept(requestLine, response)) return
     const { pathname, searchParams } = new URL(url, 'http://registry')
-    if (this.#answersStranger(pathname, headers.authorization, response)) return
+    if (this.#handleAuthentication(pathname, headers.authorization, response)) return
     const [, path = '', kind, rest = ''] =
       /^\/v2\/(.+)\/(manifests|blobs)\/(.*)$/.exec(pathname) ?? []
     if (rest.startsWith('uploads/')) await this.#upload(request, response, { path, searchParams })
@@ -81,33 +80,33 @@ export class TestRegistry implements AsyncDisposable {
     else send(response, pathname === '/v2/' ? 200 : 404, '')
   }
 
-  /** Gives out tokens, and refuses those who have none. */
-  #answersStranger(
+  /** Issues tokens and rejects unauthenticated requests. Returns true if it sent a response. */
+  #handleAuthentication(
     pathname: string,
     authorization: string | undefined,
     response: ServerResponse,
   ): boolean {
     if (pathname === '/token') {
-      const isKnown = authorization === basic(this.account?.user ?? '')
+      const isKnown = authorization === basic(this.authentication?.user ?? '')
       send(response, isKnown ? 200 : 401, JSON.stringify({ token: TOKEN }))
       return true
     }
-    if (this.#admits(authorization)) return false
+    if (this.#isAuthorised(authorization)) return false
     const bearer = `Bearer realm="http://${this.host}/token",service="test",scope="some:scope"`
-    const wanted = this.account?.type === 'token' ? bearer : 'Basic realm="test"'
-    const body = refusal('UNAUTHORIZED', 'authentication required')
-    send(response, 401, body, { 'www-authenticate': wanted })
+    const challenge = this.authentication?.type === 'token' ? bearer : 'Basic realm="test"'
+    const body = errorBody('UNAUTHORIZED', 'authentication required')
+    send(response, 401, body, { 'www-authenticate': challenge })
     return true
   }
 
-  #admits(authorization: string | undefined): boolean {
-    if (this.account === undefined) return true
-    const { type, user } = this.account
+  #isAuthorised(authorization: string | undefined): boolean {
+    if (this.authentication === undefined) return true
+    const { type, user } = this.authentication
     return authorization === (type === 'token' ? `Bearer ${TOKEN}` : basic(user))
   }
 
   async #store(request: IncomingMessage, path: string, reference: string): Promise<void> {
-    const content = await bodyOf(request)
+    const content = await readBody(request)
     const digest = sha256(content)
     const mediaType = request.headers['content-type'] ?? ''
     this.blobs.set(digest, content)
@@ -120,14 +119,14 @@ export class TestRegistry implements AsyncDisposable {
     const found = this.manifests.get(key)
     const content = found && this.blobs.get(found.digest)
     if (found === undefined || content === undefined) {
-      send(response, 404, refusal('MANIFEST_UNKNOWN', 'manifest unknown'))
+      send(response, 404, errorBody('MANIFEST_UNKNOWN', 'manifest unknown'))
     } else send(response, 200, content, { 'content-type': found.mediaType })
   }
 
   #sendBlob(response: ServerResponse, digest: string, range: string | undefined): void {
     const content = isDigest(digest) ? this.blobs.get(digest) : undefined
     const offset = Number(/^bytes=(\d+)-$/.exec(range ?? '')?.[1] ?? 0)
-    if (content === undefined) send(response, 404, refusal('BLOB_UNKNOWN', 'blob unknown'))
+    if (content === undefined) send(response, 404, errorBody('BLOB_UNKNOWN', 'blob unknown'))
     else if (offset === 0) send(response, 200, content)
     else {
       const last = content.length - 1
@@ -159,26 +158,29 @@ export class TestRegistry implements AsyncDisposable {
       response.writeHead(204, { range: `0-${last}` }).end()
       return
     }
-    const whole = Buffer.concat([this.#uploads.get(id) ?? Buffer.alloc(0), await bodyOf(request)])
-    this.#uploads.set(id, whole)
+    const content = Buffer.concat([
+      this.#uploads.get(id) ?? Buffer.alloc(0),
+      await readBody(request),
+    ])
+    this.#uploads.set(id, content)
     const location = `/v2/${path}/blobs/uploads/${id}?state=b`
     if (request.method === 'PATCH') {
-      send(response, 202, '', { location, range: `0-${whole.length - 1}` })
+      send(response, 202, '', { location, range: `0-${content.length - 1}` })
       return
     }
-    const digest = sha256(whole)
-    const isMeant = searchParams.get('digest') === digest
-    if (isMeant) this.blobs.set(digest, whole)
-    send(response, isMeant ? 201 : 400, isMeant ? '' : refusal('DIGEST_INVALID', 'wrong digest'))
+    const digest = sha256(content)
+    const isValid = searchParams.get('digest') === digest
+    if (isValid) this.blobs.set(digest, content)
+    send(response, isValid ? 201 : 400, isValid ? '' : errorBody('DIGEST_INVALID', 'wrong digest'))
   }
 }
 
-/** A registry's words for a refusal. */
-export function refusal(code: string, message: string): string {
+/** Builds the body of a registry error response. */
+export function errorBody(code: string, message: string): string {
   return JSON.stringify({ errors: [{ code, message }] })
 }
 
-/** Sends a whole answer. */
+/** Sends a complete response. */
 export function send(
   response: ServerResponse,
   status: number,
@@ -192,7 +194,7 @@ function basic(user: string): string {
   return `Basic ${Buffer.from(user).toString('base64')}`
 }
 
-async function bodyOf(request: IncomingMessage): Promise<Buffer> {
+async function readBody(request: IncomingMessage): Promise<Buffer> {
   const parts: Buffer[] = []
   for await (const part of request) parts.push(part as Buffer)
   return Buffer.concat(parts)

@@ -1,7 +1,7 @@
 /**
- * Loads an archive, or fetches its image from a store that has it, until it is killed:
- * `work-and-die.ts load|fetch DIRECTORY SEED ARCHIVE`. Says `ready`, and
- * `done` with the bytes that it fetched if it gets so far.
+ * A program for the crash test that loads an archive, or fetches its image from another store,
+ * until it is killed. Usage: `work-and-die.ts load|fetch DIRECTORY SEED ARCHIVE`. It prints
+ * `ready`, and then `done` with the number of bytes fetched if it finishes.
  */
 import { createReadStream } from 'node:fs'
 import { systemClock } from '../../base/clock.ts'
@@ -12,9 +12,9 @@ import { PeerNetwork } from './peer-network.ts'
 
 const [action = '', directory = '', seed = '', archive = ''] = process.argv.slice(2)
 const network = new PeerNetwork()
-const open = (name: string, place: string): Promise<ImageStore> => {
+const open = (name: string, path: string): Promise<ImageStore> => {
   const system = { clock: systemClock, log: silentLogger, random: systemRandom }
-  return ImageStore.open({ ...system, peers: network.node(name) }, { directory: place })
+  return ImageStore.open({ ...system, peers: network.node(name) }, { directory: path })
 }
 await open('seed', seed)
 const store = await open('store', directory)

@@ -1,6 +1,6 @@
 /**
- * Archives that would take all memory or time of a node, or its disk: most are a few kilobytes once they are
- * compressed. The unpacking child ends with a reason, and with less memory than a small board has.
+ * Tests archives that would exhaust a node's memory, time or disk, although most compress to a few
+ * kilobytes. The unpacker must fail with a reason, using less memory than a small board has.
  */
 import type { ChildProcess } from 'node:child_process'
 import { readFileSync } from 'node:fs'
@@ -18,15 +18,15 @@ import type { UnpackReport } from './protocol.ts'
 const MAX_MEMORY_MIB = 250
 const MEBIBYTE = 2 ** 20
 
-/** Most memory that a process has had. */
+/** Returns the peak resident memory of a process. */
 function peakMib(pid: number): number {
   const status = readFileSync(`/proc/${pid}/status`, 'utf8')
   return Number(/^VmHWM:\s+(\d+) kB/m.exec(status)?.[1] ?? 0) / 1024
 }
 
 /**
- * Ends the child when it has taken too much memory.
- * @yields what `bomb` has
+ * Kills the child if it uses too much memory.
+ * @yields the chunks of `bomb`
  */
 function* watched(bomb: Iterable<Uint8Array>, child: ChildProcess): Generator<Uint8Array> {
   for (const chunk of bomb) {
@@ -35,16 +35,16 @@ function* watched(bomb: Iterable<Uint8Array>, child: ChildProcess): Generator<Ui
   }
 }
 
-/** Unpacks under the limits of production. */
+/** Unpacks with the production limits. */
 async function unpack(bomb: Iterable<Uint8Array>): Promise<UnpackReport> {
   await using directory = await temporaryDirectory()
   const child = startUnpacking(directory.path, DEFAULT_UNPACK_LIMITS)
   const output = text(child.stdout)
-  // The child may have seen enough before the end.
+  // The child may reject the input before it has read all of it.
   await pipeline(Readable.from(watched(bomb, child)), child.stdin).catch(() => undefined)
   const report = await output
   if (report === '')
-    throw new Error(`the child ended without a word, or took more than ${MAX_MEMORY_MIB} MiB`)
+    throw new Error(`the child exited without a report, or used more than ${MAX_MEMORY_MIB} MiB`)
   return JSON.parse(report) as UnpackReport
 }
 
@@ -53,7 +53,7 @@ function* endless(first: Uint8Array, next: (index: number) => Uint8Array): Gener
   for (let index = 0; ; index += 1) yield next(index)
 }
 
-/** A file in pieces, whose map goes on in the blocks after the header. */
+/** Returns a sparse file header whose map continues in the following blocks. */
 function sparseHeader(): Uint8Array {
   const header = Buffer.from(tarHeader({ path: 'holes' }))
   header.write('S', 156)
@@ -63,19 +63,20 @@ function sparseHeader(): Uint8Array {
   return header
 }
 
-/** Blocks of a map that always goes on. */
+/** Returns sparse map blocks that each announce another block. */
 function mapBlocks(): Uint8Array {
   const block = Buffer.alloc(512)
-  for (let place = 0; place < 42; place += 1) block.write('00000000001\0', place * 12, 'latin1')
+  for (let position = 0; position < 42; position += 1)
+    block.write('00000000001\0', position * 12, 'latin1')
   block[504] = 1
   return Buffer.concat(Array.from({ length: 1_000 }, () => block))
 }
 
-/** Directories side by side, each with nearly the longest path there is. */
+/** Returns sibling directories whose paths are close to the maximum length. */
 function longNames(index: number): Uint8Array {
   const parent = Array.from({ length: 15 }, () => 'n'.repeat(250)).join('/')
-  const members = Array.from({ length: 200 }, (_, place) => {
-    return tarMember({ path: `${parent}/${index}-${place}`, type: 'directory' })
+  const members = Array.from({ length: 200 }, (_, position) => {
+    return tarMember({ path: `${parent}/${index}-${position}`, type: 'directory' })
   })
   return Buffer.concat(members)
 }
@@ -89,8 +90,8 @@ const sparseText = [
 ]
 
 const BOMBS: Readonly<Record<string, readonly [Iterable<Uint8Array>, RegExp]>> = {
-  'a map of holes without an end': [endless(sparseHeader(), () => blocks), /too many extents/],
-  'a map of holes that is one number': [
+  'an endless sparse map': [endless(sparseHeader(), () => blocks), /too many extents/],
+  'a sparse map that is one endless number': [
     endless(
       Buffer.concat([
         metadata('x', sparseText.join('')),
@@ -109,24 +110,24 @@ const BOMBS: Readonly<Record<string, readonly [Iterable<Uint8Array>, RegExp]>> =
     ],
     /larger than [0-9]+ bytes/,
   ],
-  'two thousand directories in each other': [
+  'two thousand nested directories': [
     [tarOf([{ path: `${'d/'.repeat(2_000)}f` }])],
     /more than 256 directories deep/,
   ],
-  'directories with long names without an end': [
+  'endless directories with long names': [
     endless(longNames(0), (index) => longNames(index + 1)),
     /too many directories with long paths/,
   ],
 }
 
 for (const [name, [bomb, reason]] of Object.entries(BOMBS)) {
-  test.serial(`a layer with ${name} is refused`, async (t) => {
+  test.serial(`a layer with ${name} is rejected`, async (t) => {
     const report = await unpack(bomb)
     t.regex(report.type === 'failed' ? report.message : 'done', reason)
   })
 }
 
-test.serial('attributes of directories are not kept in memory', async (t) => {
+test.serial('extended attributes of directories are not kept in memory', async (t) => {
   const xattrs = { 'user.large': Buffer.alloc(MEBIBYTE - 100) }
   function* directories(): Generator<Uint8Array> {
     for (let index = 0; index < 250; index += 1) {

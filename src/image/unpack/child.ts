@@ -1,7 +1,8 @@
 /**
- * The unpacking child: a short-lived process that loads everything it needs, makes the layer's
- * directory its root, and applies the tar on standard input. So a mistake in the path logic cannot
- * leave the layer. One argument: an `UnpackOrder` as JSON. One line of output: an `UnpackReport`.
+ * The unpacker, a short-lived child process. It loads all its modules, chroots into the layer's
+ * directory and applies the tar from standard input, so a bug in the path handling cannot escape
+ * the layer. It takes an `UnpackRequest` as a JSON argument and prints an `UnpackReport` on one
+ * line.
  */
 import { closeSync, openSync, writeFileSync, writeSync } from 'node:fs'
 import { flushCompileCache } from 'node:module'
@@ -16,12 +17,12 @@ import { encodeLocations } from '../chunks/chunk-locations.ts'
 import { LayerTar } from './layer-tar.ts'
 import type { AppliedTar } from './layer-tar.ts'
 import { DESCRIPTION_FILES } from './protocol.ts'
-import type { UnpackOrder, UnpackReport, UnpackSummary } from './protocol.ts'
+import type { UnpackRequest, UnpackReport, UnpackSummary } from './protocol.ts'
 
 const SAFE_UMASK = 0o022
 
-/** Errors for names and links that no file system can hold: the archive is at fault. */
-const ARCHIVE_FAULTS: ReadonlySet<string> = new Set([
+/** Errors caused by names and links that no filesystem can hold, which mean a bad archive. */
+const ARCHIVE_ERRORS: ReadonlySet<string> = new Set([
   'EINVAL',
   'EISDIR',
   'ELOOP',
@@ -31,40 +32,41 @@ const ARCHIVE_FAULTS: ReadonlySet<string> = new Set([
   'ENOTDIR',
 ])
 
-function decodeOrder(text: string | undefined): UnpackOrder {
-  // The parent is this very program: its JSON needs no further check.
-  return JSON.parse(text ?? '') as UnpackOrder
+function decodeRequest(text: string | undefined): UnpackRequest {
+  // The parent is the same program, so its JSON needs no validation.
+  return JSON.parse(text ?? '') as UnpackRequest
 }
 
-async function unpack(order: UnpackOrder): Promise<UnpackSummary> {
+async function unpack(request: UnpackRequest): Promise<UnpackSummary> {
   process.umask(SAFE_UMASK)
-  // Touched before the root changes: nothing is loaded afterwards, and nothing left to store.
+  // Open stdin and flush the compile cache first: no module can be loaded or cached after the
+  // chroot.
   const input = process.stdin
   flushCompileCache()
   // The new root has no /proc, so descriptors are named relative to the working directory. Every
   // such path leads straight into a directory of the layer, where the chroot confines it.
   process.chdir(blockingCalls.descriptors)
   const calls = { ...blockingCalls, descriptors: '.' }
-  if (order.mode === 'overlay') changeRoot(order.directory)
-  const root = order.mode === 'overlay' ? '' : order.directory
-  const { isThere } = order
+  if (request.mode === 'overlay') changeRoot(request.directory)
+  const root = request.mode === 'overlay' ? '' : request.directory
+  const { isThere: indexOnly } = request
   await using directory = await Directory.openRoot(`${root}/`, calls)
-  const place = { root: directory, restFile: DESCRIPTION_FILES.rest, isThere }
-  await using layer = new LayerTar(place, order)
+  const target = { root: directory, metadataFile: DESCRIPTION_FILES.rest, indexOnly }
+  await using layer = new LayerTar(target, request)
   for await (const chunk of input) await layer.push(chunk as Uint8Array)
   const applied = await layer.finish()
-  const tarBytes = describe(applied, order, root)
+  const tarBytes = writeIndex(applied, request, root)
   sync(root === '' ? '/' : root)
   return { ...applied.summary, ...(tarBytes === undefined ? {} : { tarBytes }) }
 }
 
 /**
- * Writes down how the tar comes from the layer's files. Returns its size; undefined when it does
- * not come from them.
+ * Writes the layer's index and chunk locations, and returns the size of its tar. Returns undefined
+ * if the tar cannot be reproduced from the unpacked files.
  */
-function describe(
+function writeIndex(
   { description }: AppliedTar,
-  { diffId }: UnpackOrder,
+  { diffId }: UnpackRequest,
   root: string,
 ): number | undefined {
   if (description === undefined) return undefined
@@ -83,22 +85,23 @@ function sync(root: string): void {
   }
 }
 
-function failure(error: unknown): UnpackReport {
+function failureReport(error: unknown): UnpackReport {
   if (isSwarmError(error)) return { type: 'failed', code: error.code, message: error.message }
-  if (ARCHIVE_FAULTS.has(systemCode(error) ?? '')) {
+  if (ARCHIVE_ERRORS.has(systemCode(error) ?? '')) {
     return { type: 'failed', code: 'INVALID_ARGUMENT', message: errorText(error) }
   }
-  const known = asStorageError('layer', error)
-  return { type: 'failed', code: known.code, message: errorText(known) }
+  const storageError = asStorageError('layer', error)
+  return { type: 'failed', code: storageError.code, message: errorText(storageError) }
 }
 
 let report: UnpackReport
 try {
-  report = { type: 'done', summary: await unpack(decodeOrder(process.argv.at(-1))) }
+  report = { type: 'done', summary: await unpack(decodeRequest(process.argv.at(-1))) }
 } catch (error) {
-  report = failure(error)
+  report = failureReport(error)
 }
 writeSync(1, `${JSON.stringify(report)}\n`)
-// The report says how it went. `process.exit` may wait for ever, for a thread that compiles and in
-// turn waits for a collection of garbage (nodejs/node#54918); and the daemon waits for this end.
+// The report carries the result, so the exit status is irrelevant. `process.exit` can deadlock on a
+// compiler thread that is waiting for garbage collection (nodejs/node#54918), which would block the
+// daemon.
 process.kill(process.pid, 'SIGKILL')

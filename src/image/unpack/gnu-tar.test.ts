@@ -1,6 +1,7 @@
 /**
- * Random trees, packed by GNU tar in each of its formats, come out of our unpacker as they come out
- * of `tar -x`, and the tar comes back from them. `SKEIN_TREES` is their number for each format.
+ * Packs random trees with GNU tar in each of its formats, and checks that our unpacker produces the
+ * same tree as `tar -x` and can reproduce the tar. `SKEIN_TREES` sets the number of trees per
+ * format.
  */
 import { spawnSync } from 'node:child_process'
 import {
@@ -35,7 +36,7 @@ import { temporaryDirectory } from '../testing/image-fixtures.ts'
 import { LayerTar } from './layer-tar.ts'
 
 const TREES = Number(process.env['SKEIN_TREES'] ?? 3)
-/** Names that an old format has no room for. */
+/** Exit code of the script when a name is too long for the format. */
 const TOO_LONG = 3
 const TARS = `
 tar --numeric-owner -C source "$@" -cf packed . 2>/dev/null || exit ${TOO_LONG}
@@ -43,7 +44,7 @@ tar --numeric-owner --same-owner --xattrs --xattrs-include='*' --warning=no-time
 const CAPABILITY = Buffer.from('0100000200200000000000000000000000000000', 'hex')
 const XATTRS = ['user.note', 'user.Größe', 'security.capability']
 
-/** What a format can hold. */
+/** The limits of a tar format. */
 interface Format {
   readonly options: readonly string[]
   readonly nameBytes: number
@@ -52,7 +53,7 @@ interface Format {
   readonly isFull: boolean
 }
 
-/** A file system's times begin in 1901 and end in 2446. */
+/** Filesystem timestamps range from 1901 to 2446. */
 const ANY = {
   maxId: 2 ** 32 - 2,
   seconds: { min: -(2 ** 31), max: 2 ** 34 - 2 ** 31 - 1 },
@@ -129,7 +130,7 @@ function nodes({ nameBytes, maxId, seconds, isFull }: Format) {
 }
 type Node = ReturnType<typeof nodes> extends fc.Arbitrary<infer T> ? T : never
 
-const at = (root: string, path: string): Buffer => Buffer.from(`${root}/${path}`, 'latin1')
+const joinPath = (root: string, path: string): Buffer => Buffer.from(`${root}/${path}`, 'latin1')
 
 function writeContent(
   path: Buffer,
@@ -147,36 +148,36 @@ function writeContent(
   closeSync(file)
 }
 
-/** Makes the tree; a name that is taken, or too long a path, is left out. */
-function make(root: string, tree: readonly Node[]): void {
+/** Creates the tree, skipping duplicate names and paths that are too deep. */
+function createTree(root: string, tree: readonly Node[]): void {
   const directories = ['']
   const others: string[] = []
-  const made: (readonly [string, Node])[] = []
+  const created: (readonly [string, Node])[] = []
   for (const node of tree) {
     const parent = directories[node.parent % directories.length] ?? ''
     const path = parent + node.name
     const target = others[node.kind.type === 'hardlink' ? node.kind.to % others.length : 0]
-    if (parent.split('/').length > 4 || lstatSync(at(root, path), { throwIfNoEntry: false }))
+    if (parent.split('/').length > 4 || lstatSync(joinPath(root, path), { throwIfNoEntry: false }))
       continue
     if (node.kind.type === 'hardlink') {
-      if (target !== undefined) linkSync(at(root, target), at(root, path))
+      if (target !== undefined) linkSync(joinPath(root, target), joinPath(root, path))
       continue
     }
-    if (node.kind.type === 'directory') mkdirSync(at(root, path))
+    if (node.kind.type === 'directory') mkdirSync(joinPath(root, path))
     else if (node.kind.type === 'symlink')
-      symlinkSync(Buffer.from(node.kind.to, 'latin1'), at(root, path))
-    else if (node.kind.type === 'special') makeNode(at(root, path), 0o600, node.kind.node)
-    else writeContent(at(root, path), node.kind)
+      symlinkSync(Buffer.from(node.kind.to, 'latin1'), joinPath(root, path))
+    else if (node.kind.type === 'special') makeNode(joinPath(root, path), 0o600, node.kind.node)
+    else writeContent(joinPath(root, path), node.kind)
     if (node.kind.type === 'directory') directories.push(`${path}/`)
     else others.push(path)
-    made.push([path, node])
+    created.push([path, node])
   }
-  for (const [path, node] of made.toReversed()) describe(at(root, path), node)
-  // Not the clock's: a time with all its digits may be rounded either way.
+  for (const [path, node] of created.toReversed()) setAttributes(joinPath(root, path), node)
+  // Use a fixed time, because a full-precision timestamp may be rounded either way.
   lutimesSync(root, 1, 1)
 }
 
-function describe(path: Buffer, { kind, mode, uid, gid, seconds, xattrs }: Node): void {
+function setAttributes(path: Buffer, { kind, mode, uid, gid, seconds, xattrs }: Node): void {
   lchownSync(path, uid, gid)
   if (kind.type !== 'symlink') chmodSync(path, mode)
   for (const [name, value] of xattrs) {
@@ -184,7 +185,7 @@ function describe(path: Buffer, { kind, mode, uid, gid, seconds, xattrs }: Node)
     if (kind.type !== 'file' && (kind.type !== 'directory' || isCapability)) continue
     setXattr(path, name, isCapability ? CAPABILITY : value)
   }
-  // A negative number would mean now.
+  // Pass a Date, because a negative number would mean the current time.
   const time = new Date(seconds * 1_000)
   lutimesSync(path, time, time)
 }
@@ -199,23 +200,23 @@ function xattr(path: Buffer, name: string): string {
   return size < 0 ? '' : `${name}=${value.toString('hex', 0, size)}`
 }
 
-/** All that a user of the tree can see, a line for each file. */
-function seen(root: string): string[] {
+/** Lists every observable property of the tree, one line per file. */
+function listTree(root: string): string[] {
   const firstNames = new Map<bigint, string>()
   const visit = (path: string): string[] => {
-    const place = at(root, path)
-    const stat = lstatSync(place, { bigint: true })
+    const fullPath = joinPath(root, path)
+    const stat = lstatSync(fullPath, { bigint: true })
     const first = firstNames.get(stat.ino) ?? path
     firstNames.set(stat.ino, first)
-    const content = stat.isFile() ? sha256(readFileSync(place)) : ''
-    const target = stat.isSymbolicLink() ? readlinkSync(place, 'latin1') : ''
+    const content = stat.isFile() ? sha256(readFileSync(fullPath)) : ''
+    const target = stat.isSymbolicLink() ? readlinkSync(fullPath, 'latin1') : ''
     // Times before 1970 become 1970, as in Docker; Node keeps about a microsecond of others.
     const seconds = Math.max(0, Number(stat.mtimeNs / 100_000n) / 10_000)
     const size = stat.isFile() ? stat.size : 0n
-    const words = [stat.mode.toString(8), stat.uid, stat.gid, size, stat.rdev, seconds, content]
-    const xattrs = XATTRS.map((name) => xattr(place, name))
-    const line = [path, ...words, target, first, ...xattrs].map(String).map(encodeURIComponent)
-    const names = stat.isDirectory() ? readdirSync(place, 'latin1').toSorted() : []
+    const fields = [stat.mode.toString(8), stat.uid, stat.gid, size, stat.rdev, seconds, content]
+    const xattrs = XATTRS.map((name) => xattr(fullPath, name))
+    const line = [path, ...fields, target, first, ...xattrs].map(String).map(encodeURIComponent)
+    const names = stat.isDirectory() ? readdirSync(fullPath, 'latin1').toSorted() : []
     return [
       line.join(' '),
       ...names.flatMap((name) => visit(path === '' ? name : `${path}/${name}`)),
@@ -224,45 +225,45 @@ function seen(root: string): string[] {
   return visit('')
 }
 
-/** Returns the digest of the tar that comes back from the files; undefined: some were replaced. */
+/** Returns the digest of the reassembled tar, or undefined if the archive overwrote files. */
 async function unpack(root: string, tar: Buffer, piece: number): Promise<string | undefined> {
   const limits = { maxEntries: 1_000, maxBytes: 1e9 }
-  const restFile = openSync(`${root}-rest`, 'w+')
+  const metadataFile = openSync(`${root}-rest`, 'w+')
   try {
-    const how = { mode: 'overlay', allowDevices: true, ...limits } as const
+    const options = { mode: 'overlay', allowDevices: true, ...limits } as const
     await using directory = await Directory.openRoot(root, blockingCalls)
-    await using layer = new LayerTar({ root: directory, restFile }, how)
+    await using layer = new LayerTar({ root: directory, metadataFile }, options)
     for (let offset = 0; offset < tar.length; offset += piece) {
       await layer.push(tar.subarray(offset, offset + piece))
     }
     const { description } = await layer.finish()
-    return description && digestOfUnpacked(description, restFile, root)
+    return description && digestOfUnpacked(description, metadataFile, root)
   } finally {
-    closeSync(restFile)
+    closeSync(metadataFile)
   }
 }
 
 for (const [name, format] of Object.entries(FORMATS)) {
-  needing('root')(`random trees unpack as tar -x unpacks them: ${name}`, async (t) => {
+  needing('root')(`random trees unpack the same as with tar -x: ${name}`, async (t) => {
     await using directory = await temporaryDirectory()
     let count = 0
     const property = fc.asyncProperty(
       fc.array(nodes(format), { minLength: 1, maxLength: 30 }),
       fc.integer({ min: 1, max: 100_000 }),
       async (tree, piece) => {
-        const place = `${directory.path}/${count++}`
+        const fullPath = `${directory.path}/${count++}`
         for (const each of ['source', 'theirs', 'ours'])
-          mkdirSync(`${place}/${each}`, { recursive: true })
-        make(`${place}/source`, tree)
+          mkdirSync(`${fullPath}/${each}`, { recursive: true })
+        createTree(`${fullPath}/source`, tree)
         const { status, stderr } = spawnSync('sh', ['-c', TARS, 'sh', ...format.options], {
-          cwd: place,
+          cwd: fullPath,
         })
         fc.pre(status !== TOO_LONG)
         t.is(status, 0, stderr.toString())
-        const tar = readFileSync(`${place}/packed`)
-        t.is(await unpack(`${place}/ours`, tar, piece), sha256(tar))
-        t.deepEqual(seen(`${place}/ours`), seen(`${place}/theirs`))
-        rmSync(place, { recursive: true })
+        const tar = readFileSync(`${fullPath}/packed`)
+        t.is(await unpack(`${fullPath}/ours`, tar, piece), sha256(tar))
+        t.deepEqual(listTree(`${fullPath}/ours`), listTree(`${fullPath}/theirs`))
+        rmSync(fullPath, { recursive: true })
       },
     )
     await fc.assert(property, { numRuns: TREES, endOnFailure: true })

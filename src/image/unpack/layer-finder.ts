@@ -1,6 +1,6 @@
 /**
- * Finds the files of a layer that was unpacked before, in place of {@link LayerWriter}: so a layer
- * that an older release unpacked can be described without touching what containers use.
+ * A stand-in for {@link LayerWriter} that locates the files of an already unpacked layer. It allows
+ * a layer from an older release to be indexed without modifying files that containers use.
  */
 import type { Directory } from '../../host/files/rooted-files.ts'
 import { findEntry } from '../../host/files/tree-writer.ts'
@@ -8,7 +8,6 @@ import type { FileWithContent } from '../chunks/index-builder.ts'
 import type { TarEntry } from '../../formats/tar/tar-header.ts'
 import type { LayerWriter } from './layer-writer.ts'
 
-/** Writes nothing. */
 export class LayerFinder implements Pick<LayerWriter, keyof LayerWriter> {
   readonly #root: Directory
   readonly #found = new Set<string>()
@@ -29,27 +28,27 @@ export class LayerFinder implements Pick<LayerWriter, keyof LayerWriter> {
 
   async begin({ type, path, sizeBytes, sparse }: TarEntry): Promise<void> {
     if (type !== 'file' || sizeBytes === 0) return
-    await using place = await findEntry(this.#root, path)
-    if (place === undefined) return
-    this.#hasReplaced ||= this.#found.has(place.path)
-    this.#found.add(place.path)
-    const isThere = place.stats?.isFile() === true
-    if (isThere && sparse === undefined) this.#file = { path: place.path, sizeBytes }
+    await using location = await findEntry(this.#root, path)
+    if (location === undefined) return
+    this.#hasReplaced ||= this.#found.has(location.path)
+    this.#found.add(location.path)
+    const exists = location.stats?.isFile() === true
+    if (exists && sparse === undefined) this.#file = { path: location.path, sizeBytes }
   }
 
   async write(): Promise<void> {
-    // It is there.
+    // The content is already on disk.
   }
 
   skip(): void {
-    // It is there.
+    // The hole is already on disk.
   }
 
   async end(): Promise<void> {
     this.#file = undefined
   }
 
-  /** What is known of the layer already says more. */
+  /** Returns an empty summary, since the layer's marker already has the real one. */
   async finish(): ReturnType<LayerWriter['finish']> {
     return {
       entries: 0,

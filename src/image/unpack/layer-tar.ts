@@ -1,4 +1,4 @@
-/** Takes the tar of a layer apart: files are written, and the whole is described as chunks. */
+/** Processes a layer's tar: writes its files and builds its chunk index. */
 import type { Directory } from '../../host/files/rooted-files.ts'
 import { IndexBuilder } from '../chunks/index-builder.ts'
 import type { LayerIndex } from '../chunks/layer-index.ts'
@@ -10,40 +10,41 @@ import { LayerWriter } from './layer-writer.ts'
 import type { WriterOptions } from './layer-writer.ts'
 import type { UnpackSummary } from './protocol.ts'
 
-/** Where the parts go. */
-interface LayerPlace {
+interface LayerDestination {
   /** The layer's directory. */
   readonly root: Directory
-  /** An open, empty file for what the layer's files do not hold. */
-  readonly restFile: number
-  /** The files are there: nothing is written. */
-  readonly isThere?: boolean | undefined
+  /** An open, empty file for the tar metadata. */
+  readonly metadataFile: number
+  /** If true, the files already exist and only the index is built. */
+  readonly indexOnly?: boolean | undefined
 }
 
-/** What came of a tar. */
 export interface AppliedTar {
   readonly summary: Omit<UnpackSummary, 'tarBytes'>
-  /** Absent when the archive replaces files of its own: what those held is gone. */
+  /** Undefined if the archive overwrites its own files, since their earlier content is lost. */
   readonly description?: { readonly index: LayerIndex; readonly places: ChunkLocations }
 }
 
-/** Applies one tar, which comes in pieces. */
+/** Applies one tar incrementally. */
 export class LayerTar implements AsyncDisposable {
   readonly #writer: LayerWriter | LayerFinder
   readonly #reader: TarReader
   readonly #builder: IndexBuilder
 
-  constructor({ root, restFile, isThere }: LayerPlace, options: WriterOptions & TarLimits) {
-    this.#writer = isThere === true ? new LayerFinder(root) : new LayerWriter(options, root)
+  constructor(
+    { root, metadataFile, indexOnly }: LayerDestination,
+    options: WriterOptions & TarLimits,
+  ) {
+    this.#writer = indexOnly === true ? new LayerFinder(root) : new LayerWriter(options, root)
     this.#reader = new TarReader(options)
-    this.#builder = new IndexBuilder(restFile)
+    this.#builder = new IndexBuilder(metadataFile)
   }
 
   /** @throws INVALID_ARGUMENT, RESOURCE_EXHAUSTED, system errors */
   async push(piece: Uint8Array): Promise<void> {
     const [writer, builder] = [this.#writer, this.#builder]
-    /** Bytes of `piece` that the builder has. */
-    let taken = 0
+    /** Number of bytes of `piece` already passed to the builder. */
+    let consumed = 0
     for (const event of this.#reader.push(piece)) {
       switch (event.type) {
         case 'entry':
@@ -53,9 +54,9 @@ export class LayerTar implements AsyncDisposable {
           const file = writer.plainFile
           if (file !== undefined) {
             const start = event.bytes.byteOffset - piece.byteOffset
-            builder.metadata(piece.subarray(taken, start))
+            builder.metadata(piece.subarray(consumed, start))
             builder.content(event.bytes, file)
-            taken = start + event.bytes.length
+            consumed = start + event.bytes.length
           }
           await writer.write(event.bytes)
           break
@@ -70,10 +71,13 @@ export class LayerTar implements AsyncDisposable {
           event satisfies never
       }
     }
-    builder.metadata(piece.subarray(taken))
+    builder.metadata(piece.subarray(consumed))
   }
 
-  /** The tar has ended. @throws INVALID_ARGUMENT when it is cut short */
+  /**
+   * Call at the end of the tar.
+   * @throws INVALID_ARGUMENT if it is truncated
+   */
   async finish(): Promise<AppliedTar> {
     this.#reader.finish()
     const summary = await this.#writer.finish()

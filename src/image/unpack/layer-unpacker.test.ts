@@ -16,10 +16,10 @@ import { DEFAULT_UNPACK_LIMITS, unpackLayer } from './layer-unpacker.ts'
 import type { UnpackLimits } from './layer-unpacker.ts'
 import type { UnpackReport, UnpackSummary } from './protocol.ts'
 
-/** chroot, chown, mknod. */
+/** These tests need chroot, chown and mknod. */
 const asRoot = needing('root').serial
-/** What overlayfs understands; elsewhere the archive's own names stay. */
-const withMarks = needing('root', 'mounts').serial
+/** These tests need overlayfs whiteouts. Without support for them, the `.wh.` files are kept. */
+const withWhiteouts = needing('root', 'mounts').serial
 
 const NEVER = new AbortController().signal
 const getXattr = koffi
@@ -38,7 +38,7 @@ interface Outcome {
   readonly error?: { readonly code: string; readonly message: string }
 }
 
-/** Unpacks into `<directory>/outer/root`, so that an escape is seen in `outer`. */
+/** Unpacks into `<directory>/outer/root`, so that any escape shows up in `outer`. */
 async function unpack(
   directory: string,
   blob: Uint8Array,
@@ -77,7 +77,7 @@ function list(path: string): string {
   return execFileSync('sh', ['-c', command], { encoding: 'utf8' })
 }
 
-asRoot('a tree that the system tar packed comes out identical', async (t) => {
+asRoot('a tree packed by the system tar is unpacked identically', async (t) => {
   await using directory = await temporaryDirectory()
   const source = `${directory.path}/source`
   mkdirSync(`${source}/usr/bin`, { recursive: true })
@@ -98,7 +98,7 @@ asRoot('a tree that the system tar packed comes out identical', async (t) => {
   t.is(readFileSync(`${root}/usr/bin/alias`, 'utf8'), 'tool')
 })
 
-withMarks('whiteouts become overlayfs marks and hide lower layers only', async (t) => {
+withWhiteouts('whiteouts are converted for overlayfs and hide lower layers only', async (t) => {
   await using directory = await temporaryDirectory()
   const { root, error } = await unpack(
     directory.path,
@@ -157,7 +157,7 @@ asRoot('capabilities and user attributes are kept, trusted ones are not', async 
   t.is(summary?.skippedXattrs, 3)
 })
 
-asRoot('an attribute that the file system has no room for is left out', async (t) => {
+asRoot('an attribute that is too large for the filesystem is skipped', async (t) => {
   await using directory = await temporaryDirectory()
   const xattrs = { 'user.large': Buffer.alloc(60_000, 'x') }
   const { root, error } = await unpack(directory.path, tarOf([{ path: 'f', content: 'x', xattrs }]))
@@ -166,9 +166,9 @@ asRoot('an attribute that the file system has no room for is left out', async (t
 })
 
 const link = (path: string, linkPath: string): Member => ({ path, type: 'symlink', linkPath })
-const hard = (path: string, linkPath: string): Member => ({ path, type: 'hardlink', linkPath })
+const hardLink = (path: string, linkPath: string): Member => ({ path, type: 'hardlink', linkPath })
 
-/** Attack, and what must be inside afterwards (or the refusal). */
+/** Hostile layers, each with the path that must end up inside the root or the expected error. */
 const ATTACKS: Readonly<
   Record<string, { members: readonly Member[]; inside?: string; refused?: RegExp }>
 > = {
@@ -189,15 +189,15 @@ const ATTACKS: Readonly<
     members: [link('target', '../escaped'), { path: 'target', content: 'x' }],
     inside: 'target',
   },
-  'links hard to the host': {
-    members: [hard('passwd', '/etc/passwd')],
+  'hard-links to a host file': {
+    members: [hardLink('passwd', '/etc/passwd')],
     refused: /hard link target .* does not exist/,
   },
   'chains symbolic links and a hard link': {
     members: [
       link('a', '..'),
       link('b', 'a/../..'),
-      hard('stolen', 'b/etc/passwd'),
+      hardLink('stolen', 'b/etc/passwd'),
       { path: 'stolen', content: 'x' },
     ],
     refused: /does not exist/,
@@ -211,11 +211,11 @@ const ATTACKS: Readonly<
   'has a whiteout of ..': { members: [{ path: 'd/.wh...' }], refused: /does not name a file/ },
   'hides the root': { members: [{ path: '../.wh.root' }], inside: 'root' },
   'links to itself': {
-    members: [{ path: 'f', content: 'x' }, hard('f', 'f')],
+    members: [{ path: 'f', content: 'x' }, hardLink('f', 'f')],
     refused: /points to itself/,
   },
-  'links hard to a directory': {
-    members: [{ path: 'd', type: 'directory' }, hard('e', 'd')],
+  'hard-links to a directory': {
+    members: [{ path: 'd', type: 'directory' }, hardLink('e', 'd')],
     refused: /is a directory/,
   },
   'replaces the root': { members: [link('.', '/etc')], refused: /root is not a directory/ },
@@ -238,8 +238,8 @@ const ATTACKS: Readonly<
 
 for (const [name, attack] of Object.entries(ATTACKS)) {
   const hidesFiles = attack.members.some(({ path }) => path.includes('.wh.'))
-  const declare = hidesFiles ? withMarks : asRoot
-  declare(`a layer that ${name} stays inside`, async (t) => {
+  const declare = hidesFiles ? withWhiteouts : asRoot
+  declare(`a layer that ${name} cannot escape its directory`, async (t) => {
     await using directory = await temporaryDirectory()
     const { root, error } = await unpack(directory.path, tarOf(attack.members))
     t.deepEqual(await readdir(`${directory.path}/outer`), ['root'])
@@ -253,7 +253,7 @@ for (const [name, attack] of Object.entries(ATTACKS)) {
     }
   })
 
-  test.serial(`without root too, a layer that ${name} stays inside`, async (t) => {
+  test.serial(`without root, a layer that ${name} cannot escape its directory`, async (t) => {
     await using directory = await temporaryDirectory()
     const root = `${directory.path}/outer/root`
     mkdirSync(root, { recursive: true })
@@ -293,14 +293,14 @@ test('without root, owners and special bits are dropped and the owner can clean 
   t.deepEqual(xattr(`${directory.path}/locked`, 'user.overlay.opaque'), Buffer.from('y'))
 })
 
-asRoot('device nodes are left out, and hard links to them too', async (t) => {
+asRoot('device nodes and hard links to them are skipped', async (t) => {
   await using directory = await temporaryDirectory()
   const { root, summary } = await unpack(
     directory.path,
     tarOf([
       { path: 'dev/sda', type: 'blockDevice', major: 8, minor: 0 },
       { path: 'dev/mem', type: 'characterDevice', major: 1, minor: 1 },
-      hard('disk', 'dev/sda'),
+      hardLink('disk', 'dev/sda'),
       { path: 'pipe', type: 'fifo' },
     ]),
   )
@@ -326,7 +326,7 @@ asRoot('merged directories that are symbolic links are followed', async (t) => {
   t.is(readlinkSync(`${root}/bin`), 'usr/bin')
 })
 
-asRoot('gzip and zstd layers unpack; a wrong diff_id or digest is refused', async (t) => {
+asRoot('gzip and zstd layers unpack, and a wrong diff_id or digest is rejected', async (t) => {
   await using directory = await temporaryDirectory()
   const tar = tarOf([{ path: 'f', content: 'x'.repeat(100_000) }])
   for (const [index, blob] of [gzipSync(tar), zstdCompressSync(tar)].entries()) {
@@ -338,8 +338,8 @@ asRoot('gzip and zstd layers unpack; a wrong diff_id or digest is refused', asyn
   const wrongDiff = await unpack(`${directory.path}/d`, gzipSync(tar), { diffId: other })
   t.is(wrongDiff.error?.code, 'INVALID_ARGUMENT')
   t.regex(wrongDiff.error?.message ?? '', /diff_id/)
-  const rotten = await unpack(`${directory.path}/r`, tar, { digest: other })
-  t.is(rotten.error?.code, 'STORAGE_CORRUPT')
+  const corrupt = await unpack(`${directory.path}/r`, tar, { digest: other })
+  t.is(corrupt.error?.code, 'STORAGE_CORRUPT')
   const cut = await unpack(`${directory.path}/c`, gzipSync(tar).subarray(0, 150), { tar })
   t.is(cut.error?.code, 'INVALID_ARGUMENT')
   const twice = await unpack(`${directory.path}/t`, gzipSync(gzipSync(tar)), { tar: gzipSync(tar) })
@@ -349,7 +349,7 @@ asRoot('gzip and zstd layers unpack; a wrong diff_id or digest is refused', asyn
   t.is(garbage.error?.code, 'INVALID_ARGUMENT')
 })
 
-asRoot('a directory that a layer has only files for is said', async (t) => {
+asRoot('directories without their own entry are reported as implied', async (t) => {
   await using directory = await temporaryDirectory()
   const tar = tarOf([
     { path: 'tmp/a/file', content: 'x' },
@@ -360,7 +360,7 @@ asRoot('a directory that a layer has only files for is said', async (t) => {
   t.deepEqual(summary?.impliedDirectories, ['tmp', 'tmp/a'])
 })
 
-asRoot('bombs are stopped', async (t) => {
+asRoot('decompression bombs are stopped', async (t) => {
   await using directory = await temporaryDirectory()
   const zeros = tarOf([{ path: 'zeros', content: Buffer.alloc(20 << 20) }])
   for (const [name, blob] of [
@@ -373,17 +373,17 @@ asRoot('bombs are stopped', async (t) => {
     const { root } = await unpack(`${directory.path}/${name}`, blob, { tar: zeros })
     const { size, blocks } = lstatSync(`${root}/zeros`)
     t.is(size, 20 << 20)
-    t.true(blocks < 100, 'zeros take no room')
+    t.true(blocks < 100, 'zeros use no disk space')
   }
   const limits = { maxBytes: 1000 }
   const large = tarOf([{ path: 'f', content: 'x'.repeat(1001) }])
   t.is((await unpack(`${directory.path}/l`, large, { limits })).error?.code, 'RESOURCE_EXHAUSTED')
   const many = tarOf(['a', 'b', 'c', 'd'].map((path) => ({ path })))
-  const crowd = await unpack(`${directory.path}/m`, many, { limits: { maxEntries: 3 } })
-  t.regex(crowd.error?.message ?? '', /more than 3 entries/)
+  const tooMany = await unpack(`${directory.path}/m`, many, { limits: { maxEntries: 3 } })
+  t.regex(tooMany.error?.message ?? '', /more than 3 entries/)
 })
 
-asRoot('a zstd frame that wants a window above 128 MiB is refused', async (t) => {
+asRoot('a zstd frame that requires a window above 128 MiB is rejected', async (t) => {
   await using directory = await temporaryDirectory()
   const tar = Buffer.alloc(1 << 20)
   const params = { [constants.ZSTD_c_windowLog]: 28, [constants.ZSTD_c_contentSizeFlag]: 0 }
@@ -395,7 +395,7 @@ asRoot('a zstd frame that wants a window above 128 MiB is refused', async (t) =>
   t.is(error?.code, 'INVALID_ARGUMENT')
 })
 
-asRoot('withdrawing stops the child', async (t) => {
+asRoot('aborting stops the child', async (t) => {
   await using directory = await temporaryDirectory()
   const controller = new AbortController()
   const tar = tarOf([{ path: 'f', content: Buffer.alloc(8 << 20) }])

@@ -1,10 +1,10 @@
 /**
- * Unpacks one layer blob: the daemon streams, checks and decompresses; a chrooted child
- * (`child.ts`) writes the files.
+ * Unpacks one layer blob. The daemon streams, verifies and decompresses it, and a chrooted child
+ * process (`child.ts`) writes the files.
  *
- * Invariants: the blob's digest and the uncompressed digest (diff_id) are both checked before the
- * caller sees success; limits hold on output bytes, ratio, entries and time; on any failure the
- * child is gone when the promise rejects (what it wrote is the caller's to delete).
+ * Invariants: both the blob's digest and the uncompressed digest (diff_id) are verified before the
+ * caller sees success. Output size, entry count and time are limited. After any failure, the child
+ * has exited by the time the promise rejects, and the caller must delete what it wrote.
  */
 import { spawn } from 'node:child_process'
 import type { ChildProcess } from 'node:child_process'
@@ -23,23 +23,22 @@ import { DiskReserve } from '../storage/disk-reserve.ts'
 import { decompress } from '../archives/decompression.ts'
 import { abortError } from '../single-flight.ts'
 import { DESCRIPTION_FILES, UNPACK_COMMAND } from './protocol.ts'
-import type { UnpackOrder, UnpackReport, UnpackSummary } from './protocol.ts'
+import type { UnpackRequest, UnpackReport, UnpackSummary } from './protocol.ts'
 
-/** One layer's bytes and what they must be. */
+/** A layer's content and its expected digests. */
 export interface LayerSource {
   readonly digest: Digest
   readonly diffId: Digest
-  /** Reads the blob as stored, maybe compressed, from its beginning. */
+  /** Streams the stored blob, which may be compressed, from the start. */
   readonly read: () => AsyncIterable<Uint8Array>
 }
 
-/** Entries of one layer. */
 const MAX_LAYER_ENTRIES = 500_000
-/** Uncompressed bytes of one layer. */
+/** Maximum uncompressed size of a layer. */
 export const MAX_LAYER_BYTES = 16 * 2 ** 30
-/** Wall time of one layer; a slow board writes 5 MB/s. */
+/** Timeout for one layer. A slow board writes 5 MB/s. */
 const UNPACK_TIMEOUT_MS = 60 * 60_000
-/** The child's words that are kept, in characters. */
+/** Maximum number of characters kept from the child's output. */
 const MAX_CHILD_OUTPUT = 4 << 20
 
 type Child = ChildProcess & {
@@ -48,33 +47,31 @@ type Child = ChildProcess & {
   readonly stderr: Readable
 }
 
-/** Where a layer goes. */
 interface UnpackTarget {
-  /** For its files. */
+  /** The directory for the layer's files. */
   readonly directory: string
-  /** For its description (`chunks/stored-layer.ts`). */
+  /** The directory for the layer's index files (`chunks/stored-layer.ts`). */
   readonly descriptionDirectory: string
-  /** Its files are there already, and it is only described. */
-  readonly isThere?: boolean
+  /** If true, the files already exist and only the index is built. */
+  readonly indexOnly?: boolean
   readonly limits: UnpackLimits
 }
 
-/** Bounds that a caller (a test, a policy) may tighten. */
+/** Limits that a caller, such as a test or a policy, may tighten. */
 export interface UnpackLimits {
   readonly maxEntries: number
   readonly maxBytes: number
 }
 
-/** The limits of production. */
 export const DEFAULT_UNPACK_LIMITS: UnpackLimits = {
   maxEntries: MAX_LAYER_ENTRIES,
   maxBytes: MAX_LAYER_BYTES,
 }
 
 /**
- * Unpacks `source` and describes it.
+ * Unpacks and indexes `source`.
  * @throws INVALID_ARGUMENT (malformed, hostile, wrong diff_id), RESOURCE_EXHAUSTED (bomb),
- *   STORAGE_FULL, STORAGE_CORRUPT (the stored blob has rotted), ABORTED
+ *   STORAGE_FULL, STORAGE_CORRUPT (the stored blob is damaged), ABORTED
  */
 export async function unpackLayer(
   clock: Clock,
@@ -82,7 +79,7 @@ export async function unpackLayer(
   target: UnpackTarget,
   signal: AbortSignal,
 ): Promise<UnpackSummary> {
-  const room = new DiskReserve(target.directory)
+  const reserve = new DiskReserve(target.directory)
   const child = await startChild(source.diffId, target)
   const stop = (): void => void child.kill('SIGKILL')
   const timer = clock.after(UNPACK_TIMEOUT_MS, stop)
@@ -90,11 +87,11 @@ export async function unpackLayer(
   const outcome = childOutcome(child)
   try {
     if (signal.aborted) stop()
-    const isComplete = await feed(child, room.guarded(verified(source, target.limits.maxBytes)))
-    return summaryOf(await outcome, source.digest, isComplete)
+    const isComplete = await feed(child, reserve.guarded(verified(source, target.limits.maxBytes)))
+    return parseSummary(await outcome, source.digest, isComplete)
   } catch (error) {
     if (signal.aborted) throw abortError(`layer ${source.digest}`, signal)
-    throw await blame(source, error)
+    throw await classifyError(source, error)
   } finally {
     timer.cancel()
     signal.removeEventListener('abort', stop)
@@ -103,31 +100,34 @@ export async function unpackLayer(
   }
 }
 
-/** Checks a blob's digest and diff_id without writing anything. @throws as {@link unpackLayer} */
+/**
+ * Verifies a blob's digest and diff_id without writing anything.
+ * @throws the same errors as {@link unpackLayer}
+ */
 export async function verifyLayer(source: LayerSource): Promise<void> {
   try {
     for await (const chunk of verified(source, MAX_LAYER_BYTES)) void chunk
   } catch (error) {
-    throw await blame(source, error)
+    throw await classifyError(source, error)
   }
 }
 
-/** Malformed content is the disk's fault when the blob no longer matches its digest. */
-async function blame(source: LayerSource, error: unknown): Promise<unknown> {
+/** Reports malformed content as disk corruption if the blob no longer matches its digest. */
+async function classifyError(source: LayerSource, error: unknown): Promise<unknown> {
   if (!isSwarmError(error, 'INVALID_ARGUMENT')) return error
   const hash = createHash('sha256')
   for await (const chunk of source.read()) hash.update(chunk)
-  return digestFromHex(hash.digest('hex')) === source.digest ? error : rotten(source, error)
+  return digestFromHex(hash.digest('hex')) === source.digest ? error : corruptBlob(source, error)
 }
 
-function rotten(source: LayerSource, cause?: unknown): SwarmError {
+function corruptBlob(source: LayerSource, cause?: unknown): SwarmError {
   const message = `layer ${source.digest}: content does not match its digest`
   return new SwarmError('STORAGE_CORRUPT', message, { cause })
 }
 
 /**
- * The uncompressed content.
- * @yields its bytes; after the last one both digests have been checked
+ * Streams the uncompressed content.
+ * @yields its bytes; both digests are verified after the last one
  */
 async function* verified(
   source: LayerSource,
@@ -141,7 +141,7 @@ async function* verified(
     tarHash.update(chunk)
     yield chunk
   }
-  if (digestFromHex(blobHash.digest('hex')) !== source.digest) throw rotten(source)
+  if (digestFromHex(blobHash.digest('hex')) !== source.digest) throw corruptBlob(source)
   if (digestFromHex(tarHash.digest('hex')) !== source.diffId) {
     throw new SwarmError(
       'INVALID_ARGUMENT',
@@ -161,49 +161,49 @@ async function* hashing(
 }
 
 async function startChild(diffId: Digest, target: UnpackTarget): Promise<Child> {
-  const order: UnpackOrder = {
+  const request: UnpackRequest = {
     directory: target.directory,
     diffId,
     mode: unpackMode(),
     maxEntries: target.limits.maxEntries,
     maxBytes: target.limits.maxBytes,
     allowDevices: false,
-    ...(target.isThere && { isThere: true }),
+    ...(target.indexOnly && { isThere: true }),
   }
-  const [program = '', ...words] = childCommand()
+  const [program = '', ...args] = childCommand()
   const files: FileHandle[] = []
   try {
     for (const name of Object.keys(DESCRIPTION_FILES)) {
       files.push(await open(`${target.descriptionDirectory}/${name}`, 'wx+', 0o600))
     }
     const stdio = ['pipe', 'pipe', 'pipe', ...files.map(({ fd }) => fd)] as const
-    // Half of its start is compiling, which the daemon has done before.
-    const compiled = getCompileCacheDir()
-    const env = compiled === undefined ? {} : { NODE_COMPILE_CACHE: compiled }
+    // Share the daemon's compile cache, since compilation is half of the child's startup time.
+    const cacheDirectory = getCompileCacheDir()
+    const env = cacheDirectory === undefined ? {} : { NODE_COMPILE_CACHE: cacheDirectory }
     const options = { env, cwd: '/', stdio: [...stdio] }
-    return spawn(program, [...words, JSON.stringify(order)], options) as Child
+    return spawn(program, [...args, JSON.stringify(request)], options) as Child
   } finally {
     for (const file of files) await file.close()
   }
 }
 
 function childCommand(): readonly string[] {
-  // Not by its path: an upgrade may have put another release there.
+  // Do not use the executable's path, where an upgrade may have installed another release.
   if (isSea()) return ['/proc/self/exe', UNPACK_COMMAND]
   const program = fileURLToPath(new URL('./child.ts', import.meta.url))
   return [process.execPath, '--no-warnings', program]
 }
 
 /**
- * How this process can unpack: only root can chroot, chown and mark overlayfs' trusted attributes.
+ * Returns the mode for this process. Only root can chroot, chown and set `trusted.*` attributes.
  */
-export function unpackMode(): UnpackOrder['mode'] {
+export function unpackMode(): UnpackRequest['mode'] {
   return process.geteuid?.() === 0 ? 'overlay' : 'user'
 }
 
 /**
- * Writes everything to the child. Returns false when the child closed its input before the end: its
- * report says why.
+ * Streams `bytes` to the child. Returns false if the child closed its input early, in which case
+ * its report gives the reason.
  */
 async function feed(child: Child, bytes: AsyncIterable<Uint8Array>): Promise<boolean> {
   let isBroken = false
@@ -245,8 +245,8 @@ function childOutcome(child: Child): Promise<ChildOutcome> {
     child.on('error', (error) =>
       resolve({ output: '', errors: error.message, ending: 'did not start' }),
     )
-    child.on('close', (code, killer) =>
-      resolve({ output: output(), errors: errors(), ending: killer ?? `exit code ${code ?? 0}` }),
+    child.on('close', (code, signal) =>
+      resolve({ output: output(), errors: errors(), ending: signal ?? `exit code ${code ?? 0}` }),
     )
   })
 }
@@ -260,12 +260,12 @@ function collect(stream: Readable): () => string {
   return () => text
 }
 
-function summaryOf(outcome: ChildOutcome, digest: Digest, isComplete: boolean): UnpackSummary {
+function parseSummary(outcome: ChildOutcome, digest: Digest, isComplete: boolean): UnpackSummary {
   const report = outcome.output === '' ? undefined : (JSON.parse(outcome.output) as UnpackReport)
   if (report?.type === 'failed') {
     throw new SwarmError(report.code, `layer ${digest}: ${report.message}`)
   }
   if (report !== undefined && isComplete) return report.summary
-  const words = outcome.errors.trim() === '' ? '' : `: ${outcome.errors.trim()}`
-  throw new SwarmError('INTERNAL', `layer ${digest}: unpacker ended (${outcome.ending})${words}`)
+  const args = outcome.errors.trim() === '' ? '' : `: ${outcome.errors.trim()}`
+  throw new SwarmError('INTERNAL', `layer ${digest}: unpacker exited (${outcome.ending})${args}`)
 }

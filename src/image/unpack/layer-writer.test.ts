@@ -28,7 +28,7 @@ const entry = fc.record({ type, path, linkPath: path }).map((parts): TarEntry =>
   xattrs: new Map(),
 }))
 
-/** Applies entries without any chroot: only the path logic stands between them and the host. */
+/** Applies entries without a chroot, so only the path handling protects the host. */
 async function apply(
   root: string,
   options: WriterOptions,
@@ -36,10 +36,10 @@ async function apply(
 ): Promise<void> {
   await using directory = await Directory.openRoot(root, blockingCalls)
   await using writer = new LayerWriter(options, directory)
-  for (const one of entries) {
+  for (const item of entries) {
     try {
-      await writer.begin(one)
-      if (one.type === 'file') await writer.write(Buffer.from('evil'))
+      await writer.begin(item)
+      if (item.type === 'file') await writer.write(Buffer.from('evil'))
       await writer.end()
     } catch (error) {
       if (!isSwarmError(error) && systemCode(error) === undefined) throw error
@@ -48,7 +48,7 @@ async function apply(
   await writer.finish()
 }
 
-test('no sequence of entries leaves the layer, even without a chroot', async (t) => {
+test('no sequence of entries escapes the layer, even without a chroot', async (t) => {
   await using directory = await temporaryDirectory()
   const outer = `${directory.path}/outer`
   const root = `${outer}/x/root`

@@ -1,68 +1,67 @@
 /**
- * What the daemon and its unpacking child say to each other. The child gets an {@link UnpackOrder}
- * as its one argument and the uncompressed tar on standard input; it answers one {@link
- * UnpackReport} as JSON on standard output.
+ * The protocol between the daemon and the unpacker child. The child receives an
+ * {@link UnpackRequest} as its only argument and the uncompressed tar on standard input. It prints
+ * one {@link UnpackReport} as JSON on standard output.
  */
 import type { ErrorCode } from '../../base/errors.ts'
 import type { Digest } from '../oci/digest.ts'
 
 /**
- * Files that the child gets open beside its standard ones, to describe the layer as chunks
- * (`chunks/`): what the layer's files do not hold, the index, and the places.
+ * Extra file descriptors that the child inherits for the layer's chunk index (`chunks/`): the tar
+ * metadata, the index and the chunk locations. The keys are the file names on disk.
  */
 export const DESCRIPTION_FILES = { rest: 3, index: 4, places: 5 } as const
 
-/** With this as its first argument the single executable is the child. */
+/** The first argument that makes the single executable run as the unpacker. */
 export const UNPACK_COMMAND = 'unpack-layer'
 
-/** What to unpack, and how. */
-export interface UnpackOrder {
-  /** Existing, empty directory of the layer. */
+export interface UnpackRequest {
+  /** The layer's directory, which must exist and be empty. */
   readonly directory: string
   /** Digest of the tar. */
   readonly diffId: Digest
-  /** The layer was unpacked before, and is only described. */
+  /** If true, the layer is already unpacked and only the index is built. */
   readonly isThere?: boolean
   /**
-   * `overlay`: as root, chrooted, owners and capabilities kept, whiteouts for overlayfs.
-   * `user`: without root, no chroot (strict path checks only), everything owned by the user, opaque
-   * directories marked in `user.*` (overlay option `userxattr`).
+   * `overlay` runs as root in a chroot, preserves owners and capabilities, and writes overlayfs
+   * whiteouts. `user` runs without root or a chroot, relying on strict path checks; the user owns
+   * every file, and opaque directories are marked in `user.*` (overlay option `userxattr`).
    */
   readonly mode: 'overlay' | 'user'
   readonly maxEntries: number
-  /** Sum of file contents in bytes. */
+  /** Maximum total size of the file contents. */
   readonly maxBytes: number
-  /** Whether block and character devices are made; else they are left out. */
+  /** Whether block and character devices are created. Otherwise they are skipped. */
   readonly allowDevices: boolean
 }
 
-/** What a finished layer contains. */
+/** Statistics about an unpacked layer. */
 export interface UnpackSummary {
   readonly entries: number
-  /** Sum of file contents. */
+  /** Total size of the file contents. */
   readonly sizeBytes: number
-  /** Device nodes left out by policy. */
+  /** Number of device nodes skipped by policy. */
   readonly skippedDevices: number
-  /** Extended attributes left out by policy or because the file system has none. */
+  /** Number of extended attributes skipped by policy or for lack of filesystem support. */
   readonly skippedXattrs: number
   /**
-   * Whiteouts kept as files, `.wh.NAME` and `.wh..wh..opq`, because the system refused overlayfs'
-   * own marks: a layer with any cannot be mounted, only copied (`layer-copy.ts`).
+   * Number of whiteouts kept as files (`.wh.NAME` and `.wh..wh..opq`) because the system did not
+   * allow overlayfs whiteouts. A layer that has any must be copied instead of mounted
+   * (`layer-copy.ts`).
    */
   readonly plainMarks: number
   /**
-   * Directories that the archive has files in but no entry for, as byte strings: in an image they
-   * keep the owner and mode that lower layers give them.
+   * Directories that contain files but have no entry in the archive, as byte strings. In an image,
+   * they keep the owner and mode from the lower layers.
    */
   readonly impliedDirectories: readonly string[]
   /**
-   * Of the layer's tar, if that was put together again from the directory and its description. It
-   * cannot be when the archive replaces files of its own.
+   * Size of the layer's tar, if it was successfully reassembled from the files and the index. That
+   * is impossible if the archive overwrites its own files.
    */
   readonly tarBytes?: number
 }
 
-/** The child's answer. */
 export type UnpackReport =
   | { readonly type: 'done'; readonly summary: UnpackSummary }
   | { readonly type: 'failed'; readonly code: ErrorCode; readonly message: string }

@@ -1,9 +1,10 @@
 /**
- * How a layer's archive names what the layer hides. Source: OCI image-spec `layer.md`, whiteouts.
+ * The file names that mark deletions in a layer's archive. Source: OCI image-spec `layer.md`,
+ * whiteouts.
  */
 
-/** `.wh.NAME` hides NAME of the layers below. */
+/** `.wh.NAME` hides NAME in the lower layers. */
 export const WHITEOUT_PREFIX = '.wh.'
 
-/** Hides everything that the layers below have in its directory. */
+/** Hides everything that the lower layers have in its directory. */
 export const OPAQUE_NAME = '.wh..wh..opq'
