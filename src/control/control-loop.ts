@@ -1,12 +1,12 @@
 /**
- * The control loop: what the leader decides. Exists only while this node leads:
+ * The control loop makes the leader's decisions. It exists only while this node is the leader:
  *
- *   commit ─► mark dirty ─► (settle a moment) ─► plan one pass ─► propose one transaction ─► again
+ * |  commit ─► mark dirty ─► (brief delay) ─► plan one pass ─► propose one transaction ─► repeat
  *
- * At most one proposal is under way, so a plan always builds on what the one before did. A plan
- * that was overtaken (OUT_OF_SEQUENCE …) is dropped and made again from the newer store; between
- * passes only observations and what is dirty are kept. In an idle cluster the store is read twice a
- * second and never written.
+ * At most one proposal is in flight, so each plan builds on the result of the previous one. A plan
+ * that loses a race with another write (OUT_OF_SEQUENCE, for example) is dropped and recomputed
+ * from the newer store. Only the observations and the dirty sets survive between passes. An idle
+ * cluster reads the store twice a second and never writes to it.
  */
 import { isDeepStrictEqual } from 'node:util'
 import { backoffMs } from '../base/backoff.ts'
@@ -19,22 +19,22 @@ import type { Task } from '../store/tables/tasks.ts'
 import type { Action, Proposer } from '../store/transactions/transaction.ts'
 import type { Change, Commit, StoreView } from '../store/view.ts'
 import { NodePlanner, type Reachability } from './node-planner.ts'
-import { Plan, type TaskOpener } from './plan.ts'
+import { Plan, type TaskDecryptor } from './plan.ts'
 import { planPass } from './planner.ts'
 import { isAllocated } from './allocator/endpoints.ts'
 import { Observations } from './observations.ts'
 
-/** How long commits may gather before a pass: agents report in bursts. */
+/** Delay before a pass, which batches commits because agents report in bursts. */
 const CONTROL_SETTLE_MS = 1
 
-/** How often nodes are checked for signs of life while anything changes or one is silent. */
+/** Interval between liveness checks while the store is changing or a node is unreachable. */
 const NODE_CHECK_MS = 500
 
-/** First and longest wait after a proposal failed; doubles between. */
-const RETRY_FIRST_MS = 5
-const RETRY_LONGEST_MS = 1_000
+/** Initial and maximum backoff after a failed proposal. The delay doubles with each failure. */
+const RETRY_MIN_MS = 5
+const RETRY_MAX_MS = 1_000
 
-/** What the control plane is built from. */
+/** Dependencies of the control plane. */
 export interface ControlComponents {
   readonly store: StoreView
   readonly proposer: Proposer
@@ -42,26 +42,25 @@ export interface ControlComponents {
   readonly random: Random
   readonly log: Logger
   readonly reachability: Reachability
-  /** Absent where nothing is sealed. */
-  readonly sealedSpecs?: TaskOpener
+  /** Decrypts sealed task specs. Undefined if nothing is sealed. */
+  readonly sealedSpecs?: TaskDecryptor
 }
 
-/** Options of a control plane. */
 export interface ControlOptions {
-  /** This node. */
+  /** ID of this node. */
   readonly nodeId: string
 }
 
-/** What one pass came to. */
+/** The result of one planning pass. */
 interface Pass {
   readonly actions: readonly Action[]
-  /** Something was left undone for lack of room. */
-  readonly cut: boolean
-  /** Marks dirty again what the pass took up. */
+  /** Whether some work did not fit in the transaction. */
+  readonly truncated: boolean
+  /** Marks the services and nodes of this pass dirty again. */
   readonly restore: () => void
 }
 
-/** Plans and proposes from its construction until `end`: while this node leads. */
+/** Plans and proposes changes from construction until `end` is called. */
 export class ControlLoop {
   readonly #components: ControlComponents
   readonly #observations: Observations
@@ -71,17 +70,20 @@ export class ControlLoop {
   readonly #done: Promise<void>
   readonly #dirtyServices = new Set<string>()
   readonly #dirtyNodes = new Set<string>()
-  /** Service id → when to look at it again. */
+  /** Service ID → time at which to plan the service again. */
   readonly #wakes = new Map<string, number>()
-  /** Id of a service, node or network → why something of it cannot be stored, as logged last. */
+  /** Service, node or network ID → the last logged reason why it cannot be stored. */
   readonly #unstorable = new Map<string, string>()
   #dirty = true
   /** Whether anything was committed since the last pass. */
   #isChanged = true
-  /** Nothing has changed for a while and all nodes are there: only their silence would be news. */
+  /**
+   * True when nothing has changed for a while and all nodes are reachable, so only liveness needs
+   * checking.
+   */
   #isQuiet = false
-  /** Ends the wait of an idle loop. */
-  #poke: (() => void) | undefined
+  /** Wakes the loop when it is idle. */
+  #wakeUp: (() => void) | undefined
   #failures = 0
 
   constructor(components: ControlComponents, options: ControlOptions) {
@@ -93,7 +95,7 @@ export class ControlLoop {
     this.#unsubscribe = components.store.onCommit((commit) => this.#onCommit(commit))
     this.#markAll()
     this.#done = this.#run()
-    // A bug in a planner must stop the process, not end in a silent leader.
+    // A bug in a planner must crash the process instead of leaving a leader that does nothing.
     this.#done.catch((error: unknown) => {
       components.log.error({ err: errorText(error) }, 'control plane failed')
       queueMicrotask(() => {
@@ -105,7 +107,7 @@ export class ControlLoop {
   async end(): Promise<void> {
     this.#unsubscribe()
     this.#abort.abort(new Error('leadership ended'))
-    this.#poke?.()
+    this.#wakeUp?.()
     await this.#done
   }
 
@@ -120,13 +122,13 @@ export class ControlLoop {
       this.#isQuiet = !this.#isChanged && pass.actions.length === 0
       this.#isChanged = false
       if (applied) this.#failures = 0
-      if (!applied || pass.cut) pass.restore()
+      if (!applied || pass.truncated) pass.restore()
     }
   }
 
   /**
-   * Waits for the end, for dirt (then a moment more, for its company), a due wake or the next node
-   * check.
+   * Waits until the loop ends, a timer or node check is due, or something becomes dirty. In the
+   * last case it waits slightly longer to batch related changes.
    */
   async #idle(): Promise<void> {
     if (!this.#dirty) await this.#sleep(this.#idleMs(), true)
@@ -137,24 +139,26 @@ export class ControlLoop {
   #idleMs(): number {
     const nowMs = this.#components.clock.monotonicMs()
     const nextMs = Math.min(...this.#wakes.values())
-    const checkMs = this.#isQuiet ? Math.max(NODE_CHECK_MS, this.#nodes.restMs) : NODE_CHECK_MS
+    const checkMs = this.#isQuiet
+      ? Math.max(NODE_CHECK_MS, this.#nodes.checkIntervalMs)
+      : NODE_CHECK_MS
     return Math.max(0, Math.min(checkMs, nextMs - nowMs))
   }
 
   #retryMs(): number {
-    return backoffMs(this.#failures - 1, { minMs: RETRY_FIRST_MS, maxMs: RETRY_LONGEST_MS })
+    return backoffMs(this.#failures - 1, { minMs: RETRY_MIN_MS, maxMs: RETRY_MAX_MS })
   }
 
-  /** Resolves after `delayMs`, on `end`, and if `wakeable` on dirt. */
+  /** Resolves after `delayMs`, on `end`, or, if `wakeable`, when something becomes dirty. */
   #sleep(delayMs: number, wakeable: boolean): Promise<void> {
     return new Promise((resolve) => {
       const done = (): void => {
         timer.cancel()
-        this.#poke = undefined
+        this.#wakeUp = undefined
         resolve()
       }
       const timer: Timer = this.#components.clock.after(delayMs, done)
-      this.#poke = () => {
+      this.#wakeUp = () => {
         if (wakeable || this.#abort.signal.aborted) done()
       }
     })
@@ -167,29 +171,29 @@ export class ControlLoop {
     this.#dirtyServices.clear()
     this.#dirtyNodes.clear()
     this.#dirty = false
-    const moment = { nowMs: clock.monotonicMs(), at: wallTimeText(clock.wallMs()), random }
-    const plan = new Plan(store, moment, this.#components.sealedSpecs)
+    const context = { nowMs: clock.monotonicMs(), at: wallTimeText(clock.wallMs()), random }
+    const plan = new Plan(store, context, this.#components.sealedSpecs)
     planPass(plan, { services, nodes }, { nodes: this.#nodes, observations: this.#observations })
     for (const [serviceId, atMs] of plan.wakes) this.#wakes.set(serviceId, atMs)
-    for (const [id, reason] of plan.unstorable) this.#noteUnstorable(id, reason)
+    for (const [id, reason] of plan.unstorable) this.#logUnstorable(id, reason)
     const restore = (): void => {
       for (const id of services) this.#dirtyServices.add(id)
       for (const id of nodes) this.#dirtyNodes.add(id)
       this.#dirty = true
     }
-    return { actions: plan.actions(), cut: plan.cut, restore }
+    return { actions: plan.actions(), truncated: plan.truncated, restore }
   }
 
-  /** Says once why something cannot go on before its spec changes. */
-  #noteUnstorable(id: string, reason: string): void {
+  /** Logs, once per reason, that an object is blocked until its spec changes. */
+  #logUnstorable(id: string, reason: string): void {
     if (this.#unstorable.get(id) === reason) return
     this.#unstorable.set(id, reason)
     const { store, log } = this.#components
     const service = store.get('services', id)?.spec.Name
-    log.warn({ id, service, reason }, 'too large to be stored; waits until its spec is smaller')
+    log.warn({ id, service, reason }, 'object is too large to store; waiting for a smaller spec')
   }
 
-  /** Returns false when the plan has to be made anew. */
+  /** Returns false if the plan must be recomputed. */
   async #propose(actions: readonly Action[]): Promise<boolean> {
     const { proposer, random, log } = this.#components
     const options = { requestId: newIdentifier(random), signal: this.#abort.signal }
@@ -200,8 +204,8 @@ export class ControlLoop {
       if (!isSwarmError(error) && !this.#abort.signal.aborted) throw error
       this.#failures += 1
       const fields = { err: errorText(error), actions: actions.length, failures: this.#failures }
-      if (this.#failures === 1) log.debug(fields, 'plan was refused; planning anew')
-      else log.warn(fields, 'plans are refused; planning anew')
+      if (this.#failures === 1) log.debug(fields, 'plan was rejected; replanning')
+      else log.warn(fields, 'plans are being rejected repeatedly; replanning')
       return false
     }
   }
@@ -209,10 +213,10 @@ export class ControlLoop {
   #onCommit(commit: Commit): void {
     if (commit.type === 'restored') this.#markAll()
     else for (const change of commit.changes) this.#onChange(change)
-    const isNews = this.#dirty || this.#isQuiet
+    const shouldWake = this.#dirty || this.#isQuiet
     this.#isChanged = true
     this.#isQuiet = false
-    if (isNews) this.#poke?.()
+    if (shouldWake) this.#wakeUp?.()
   }
 
   #onChange(change: Change): void {
@@ -225,7 +229,7 @@ export class ControlLoop {
       case 'tasks':
         this.#observations.onTask(change.before, change.after, nowMs)
         this.#markService((change.after ?? change.before)?.serviceId)
-        if (change.after === undefined) this.#onTaskGone(change.before)
+        if (change.after === undefined) this.#onTaskRemoved(change.before)
         return
       case 'services':
         this.#markService(change.id)
@@ -235,7 +239,7 @@ export class ControlLoop {
         this.#dirtyNodes.add(change.id)
         if (change.after === undefined) this.#observations.forgetNode(change.id)
         this.#markServices()
-        // Also of services that are gone.
+        // This includes services that have been removed but still have tasks on the node.
         this.#markOwners(this.#components.store.find('tasks', 'nodeId', change.id))
         return
       case 'cluster':
@@ -243,18 +247,18 @@ export class ControlLoop {
         this.#markServices()
         return
       case 'attachments':
-        // A task may wait for its address.
+        // A task may be waiting for the attachment's address.
         this.#markServices()
         return
       default:
-      // Nothing is planned from other tables.
+      // No planner reads the other tables.
     }
   }
 
-  /** Nothing rests on a node that is gone itself. */
-  #onTaskGone(task: Task | undefined): void {
+  /** Delays reuse of the task's address, unless its node has been removed too. */
+  #onTaskRemoved(task: Task | undefined): void {
     if (task === undefined || this.#components.store.get('nodes', task.nodeId) === undefined) return
-    this.#observations.restAddress(task)
+    this.#observations.delayAddressReuse(task)
   }
 
   #markService(serviceId: string | undefined): void {
@@ -267,7 +271,10 @@ export class ControlLoop {
     for (const { serviceId } of objects) if (serviceId !== '') this.#dirtyServices.add(serviceId)
   }
 
-  /** Services that wait for ports or addresses: another one may have given up its own. */
+  /**
+   * Marks services that are waiting for ports or addresses, which another service may have
+   * released.
+   */
   #markBlocked(): void {
     for (const service of this.#components.store.list('services')) {
       if (!isAllocated(service)) this.#markService(service.id)
@@ -281,7 +288,7 @@ export class ControlLoop {
     }
   }
 
-  /** Everything, also what names services or nodes that are gone. */
+  /** Marks everything dirty, including removed services that tasks or volumes still refer to. */
   #markAll(): void {
     const { store } = this.#components
     this.#observations.begin(store)

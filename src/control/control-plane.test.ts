@@ -45,7 +45,7 @@ test('an idle swarm writes nothing', async (t) => {
   t.is(swarm.store.index, index)
 })
 
-test('fifty replicas are one transaction, four hundred are a few', async (t) => {
+test('fifty replicas take one transaction and four hundred take a few', async (t) => {
   const swarm = new FakeSwarm()
   await swarm.begin(3)
   const before = swarm.controlTransactions
@@ -59,7 +59,7 @@ test('fifty replicas are one transaction, four hundred are a few', async (t) => 
   t.true(swarm.tasks(many).every((task) => task.status.state === 'assigned'))
 })
 
-test('scaling up keeps what runs and fills free slots', async (t) => {
+test('scaling up keeps running tasks and fills free slots', async (t) => {
   const swarm = new FakeSwarm()
   await swarm.begin(2)
   const id = swarm.createService(serviceSpec('web', 2))
@@ -73,7 +73,7 @@ test('scaling up keeps what runs and fills free slots', async (t) => {
   t.is(swarm.service(id).updateStatus, undefined)
 })
 
-test('scaling down takes from the fullest node and removes the tasks', async (t) => {
+test('scaling down removes tasks from the busiest node', async (t) => {
   const swarm = new FakeSwarm()
   await swarm.begin(1)
   const id = swarm.createService(serviceSpec('web', 3))
@@ -89,7 +89,7 @@ test('scaling down takes from the fullest node and removes the tasks', async (t)
   t.is(swarm.tasks(id).length, 2)
 })
 
-test('a removed service takes its tasks along once they have stopped', async (t) => {
+test('the tasks of a removed service are deleted once they have stopped', async (t) => {
   const swarm = new FakeSwarm()
   await swarm.begin(2)
   const id = swarm.createService(serviceSpec('web', 3))
@@ -113,7 +113,7 @@ test('a deleted task is replaced', async (t) => {
   t.deepEqual(slots(swarm.running(id)), [1, 2])
 })
 
-test('tasks of a silent node run elsewhere after the grace, not before', async (t) => {
+test('tasks on an unreachable node are rescheduled only after the grace period', async (t) => {
   const swarm = new FakeSwarm()
   await swarm.begin(3)
   const id = swarm.createService(serviceSpec('web', 6))
@@ -128,13 +128,13 @@ test('tasks of a silent node run elsewhere after the grace, not before', async (
   swarm.silent.delete('n2')
   await swarm.settle(1_000)
   t.is(swarm.store.get('nodes', 'n2')?.status.state, 'ready')
-  t.deepEqual(perNode(swarm.running(id)), { n0: 3, n1: 3 }, 'nothing moves back')
+  t.deepEqual(perNode(swarm.running(id)), { n0: 3, n1: 3 }, 'no task moves back')
   t.true(
     swarm.store.find('tasks', 'nodeId', 'n2').every((task) => task.status.state === 'shutdown'),
   )
 })
 
-test('a node that is down shows why, if it said so', async (t) => {
+test('a down node shows the outage reason that it reported', async (t) => {
   const swarm = new FakeSwarm()
   await swarm.begin(3)
   swarm.outages.set('n1', 'raft log: the disk is full')
@@ -148,7 +148,7 @@ test('a node that is down shows why, if it said so', async (t) => {
   t.is(message('n1'), '')
 })
 
-test('a node is down after two of the heartbeat periods that the swarm has', async (t) => {
+test('a node is marked down after two of the configured heartbeat periods', async (t) => {
   const swarm = new FakeSwarm()
   await swarm.begin(2)
   const cluster = swarm.store.cluster()
@@ -163,7 +163,7 @@ test('a node is down after two of the heartbeat periods that the swarm has', asy
   t.is(swarm.store.get('nodes', 'n1')?.status.state, 'down')
 })
 
-test('a new leader gives every node the full grace', async (t) => {
+test('a new leader gives every node the full grace period', async (t) => {
   const swarm = new FakeSwarm()
   await swarm.begin(2)
   swarm.silent.add('n1')
@@ -176,7 +176,7 @@ test('a new leader gives every node the full grace', async (t) => {
   t.is(swarm.store.get('nodes', 'n1')?.status.state, 'down')
 })
 
-test('a node that leaves is down at once and does not return while its links last', async (t) => {
+test('a node that leaves is down at once and stays down while its links are up', async (t) => {
   const swarm = new FakeSwarm()
   await swarm.begin(2)
   const id = swarm.createService(serviceSpec('web', 2))
@@ -190,10 +190,14 @@ test('a node that leaves is down at once and does not return while its links las
   await swarm.settle(3_000)
   swarm.silent.delete('n1')
   await swarm.settle(600)
-  t.is(swarm.store.get('nodes', 'n1')?.status.state, 'ready', 'after its links were down, it does')
+  t.is(
+    swarm.store.get('nodes', 'n1')?.status.state,
+    'ready',
+    'it returns after its links were down',
+  )
 })
 
-test('draining moves only that node’s tasks; pausing moves none, brings none', async (t) => {
+test('draining moves only that node’s tasks; a paused node keeps its tasks and gets no more', async (t) => {
   const swarm = new FakeSwarm()
   await swarm.begin(3)
   const id = swarm.createService(serviceSpec('web', 6))
@@ -222,7 +226,7 @@ test('tasks of a removed node are orphaned and replaced', async (t) => {
   t.like(orphan, { desiredState: 'shutdown', status: { state: 'orphaned' } })
 })
 
-test('a published port is the first service’s, and the second’s when that is gone', async (t) => {
+test('a published port goes to the first service, then to the second once it is free', async (t) => {
   const swarm = new FakeSwarm()
   await swarm.begin(1)
   const EndpointSpec = { Ports: [{ TargetPort: 80, PublishedPort: 8080 }] }
@@ -231,7 +235,7 @@ test('a published port is the first service’s, and the second’s when that is
     code: 'INVALID_ARGUMENT',
     message: `port '8080' is already in use by service 'web' (${web}) as an ingress port`,
   })
-  // Two creations that did not see each other.
+  // Simulate two concurrent creations.
   const spec = serviceSpec('two', 1, { EndpointSpec })
   const object = { id: 'two', spec, specVersion: 0 }
   await swarm.settle()
@@ -243,7 +247,7 @@ test('a published port is the first service’s, and the second’s when that is
   t.is(swarm.running('two').length, 1)
 })
 
-test('a node that no longer meets constraints or totals has tasks rejected', async (t) => {
+test('tasks are rejected when their node no longer meets constraints or reservations', async (t) => {
   const swarm = new FakeSwarm()
   await swarm.begin(2)
   const only = {
@@ -287,7 +291,7 @@ test('a global service has one task on each eligible node', async (t) => {
   swarm.updateService(id, (spec) => image(spec, 'web:2'))
   await swarm.settle(10_000)
   const old = swarm.running(id).filter((task) => task.spec.ContainerSpec.Image === 'web:1')
-  t.deepEqual(perNode(old), { n1: 1 }, 'a paused node keeps what it has')
+  t.deepEqual(perNode(old), { n1: 1 }, 'a paused node keeps its task')
   t.is(swarm.running(id).length, 4)
   swarm.setAvailability('n1', 'active')
   await swarm.settle(10_000)
@@ -295,14 +299,14 @@ test('a global service has one task on each eligible node', async (t) => {
   t.true(swarm.running(id).every((task) => task.spec.ContainerSpec.Image === 'web:2'))
 })
 
-test('only the last ended tasks of a slot are kept', async (t) => {
+test('only the most recent finished tasks of a slot are kept', async (t) => {
   const swarm = new FakeSwarm()
   await swarm.begin(1)
   const id = swarm.createService(serviceSpec('web', 1))
   await swarm.settle()
   for (let round = 0; round < 9; round += 1) {
     const [task] = swarm.running(id)
-    if (task === undefined) throw new Error('nothing runs')
+    if (task === undefined) throw new Error('no task is running')
     swarm.end(task, 'failed')
     await swarm.settle()
   }
@@ -310,7 +314,7 @@ test('only the last ended tasks of a slot are kept', async (t) => {
   t.is(swarm.running(id)[0]?.attempt, 9)
 })
 
-test('a refused plan is made anew, and an unknown outcome leaves no double', async (t) => {
+test('a rejected plan is recomputed, and an unknown outcome creates no duplicates', async (t) => {
   const swarm = new FakeSwarm()
   await swarm.begin(2)
   swarm.refusals.push(
@@ -324,7 +328,7 @@ test('a refused plan is made anew, and an unknown outcome leaves no double', asy
   t.deepEqual(slots(swarm.running(id)), [1, 2, 3])
 })
 
-test('a plan that a user overtakes is made anew from what the user wrote', async (t) => {
+test('a plan that loses a race with a user’s update is recomputed from that update', async (t) => {
   const swarm = new FakeSwarm()
   await swarm.begin(2)
   swarm.latencyMs = 20
@@ -336,21 +340,25 @@ test('a plan that a user overtakes is made anew from what the user wrote', async
   t.deepEqual(slots(swarm.running(id)), [1, 2, 3, 4, 5])
 })
 
-test('two tasks in one slot become one', async (t) => {
+test('duplicate tasks in a slot are reduced to one', async (t) => {
   const swarm = new FakeSwarm()
   await swarm.begin(2)
   const id = swarm.createService(serviceSpec('web', 2))
   await swarm.settle()
   const [task] = swarm.running(id)
-  if (task === undefined) throw new Error('nothing runs')
-  const { meta: _meta, address: _address, ...double } = task
-  const object = { ...double, id: 'double', status: { ...task.status, state: 'assigned' as const } }
+  if (task === undefined) throw new Error('no task is running')
+  const { meta: _meta, address: _address, ...duplicate } = task
+  const object = {
+    ...duplicate,
+    id: 'double',
+    status: { ...task.status, state: 'assigned' as const },
+  }
   swarm.write([{ type: 'create', table: 'tasks', object }])
   await swarm.settle()
   t.deepEqual(slots(swarm.running(id)), [1, 2])
 })
 
-test('a replacement under way waits for a task that does not stop, at most a minute', async (t) => {
+test('a replacement waits at most a minute for a task that does not stop', async (t) => {
   const swarm = new FakeSwarm()
   await swarm.begin(1)
   swarm.behaviours.set('hang:1', 'hang')

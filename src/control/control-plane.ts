@@ -1,7 +1,7 @@
 import { ControlLoop } from './control-loop.ts'
 import type { ControlComponents, ControlOptions } from './control-loop.ts'
 
-/** Decides while this node leads: `start` on becoming leader, `stop` on losing leadership. */
+/** Runs the control loop while this node is the leader. */
 export class ControlPlane {
   readonly #components: ControlComponents
   readonly #options: ControlOptions
@@ -12,12 +12,12 @@ export class ControlPlane {
     this.#options = options
   }
 
-  /** This node has become the leader. Does nothing when it is running. */
+  /** Call when this node becomes the leader. Does nothing if the loop is already running. */
   start(): void {
     this.#loop ??= new ControlLoop(this.#components, this.#options)
   }
 
-  /** This node no longer leads. Resolves when nothing is under way. */
+  /** Call when this node loses leadership. Resolves once no proposal is in flight. */
   async stop(): Promise<void> {
     const loop = this.#loop
     this.#loop = undefined

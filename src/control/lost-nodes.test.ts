@@ -1,4 +1,4 @@
-/* What is left of a node that died, or that was removed. */
+/* Tests the cleanup after a node has died or been removed. */
 import test from 'ava'
 import type { Service } from '../store/tables/services.ts'
 import { serviceSpec } from '../store/testing/fixtures.ts'
@@ -7,7 +7,9 @@ import { NODE_DOWN_GRACE_MS, NODE_RESTART_GRACE_MS } from './node-planner.ts'
 import { FakeSwarm } from './testing/fake-swarm.ts'
 import { image, perNode, withTemplate } from './testing/specs.ts'
 
-/** Three nodes, a network, a service on it with a task on each node; `n2` is dead. */
+/**
+ * Creates three nodes and a service with one task on each, attached to a network, then kills `n2`.
+ */
 async function swarmWithDeadNode(graceMs: number): Promise<{ swarm: FakeSwarm; id: string }> {
   const swarm = new FakeSwarm()
   await swarm.begin(3)
@@ -30,14 +32,14 @@ function removeService(swarm: FakeSwarm, id: Service['id']): void {
   swarm.write([{ type: 'remove', table: 'services', id }])
 }
 
-test('tasks of a removed service go with a node that dies before they stopped', async (t) => {
+test('a removed service’s tasks are deleted if their node dies before they stop', async (t) => {
   const { swarm, id } = await swarmWithDeadNode(100)
   removeService(swarm, id)
   await swarm.settle(1_000)
   t.deepEqual(
     swarm.tasks(id).map((task) => task.nodeId),
     ['n2'],
-    'it may still run',
+    'the task may still be running',
   )
   t.throws(() => removeNetworkOf(swarm), { message: /^network back is in use by task/ })
   await swarm.settle(NODE_DOWN_GRACE_MS)
@@ -45,7 +47,7 @@ test('tasks of a removed service go with a node that dies before they stopped', 
   t.notThrows(() => removeNetworkOf(swarm))
 })
 
-test('tasks of a dead node go with their service', async (t) => {
+test('tasks on a dead node are deleted with their service', async (t) => {
   const { swarm, id } = await swarmWithDeadNode(NODE_DOWN_GRACE_MS + 1_000)
   t.is(swarm.store.get('nodes', 'n2')?.status.state, 'down')
   removeService(swarm, id)
@@ -54,7 +56,7 @@ test('tasks of a dead node go with their service', async (t) => {
   t.notThrows(() => removeNetworkOf(swarm))
 })
 
-test('tasks of a removed service go with their node when that is removed', async (t) => {
+test('a removed service’s tasks are deleted when their node is removed', async (t) => {
   const { swarm, id } = await swarmWithDeadNode(100)
   removeService(swarm, id)
   await swarm.settle()
@@ -63,7 +65,7 @@ test('tasks of a removed service go with their node when that is removed', async
   t.is(swarm.tasks(id).length, 0)
 })
 
-test('a network that a service has left is free although a dead node has an old task', async (t) => {
+test('a network that a service has left is removable despite an old task on a dead node', async (t) => {
   const { swarm, id } = await swarmWithDeadNode(NODE_DOWN_GRACE_MS + 1_000)
   swarm.updateService(id, (spec) => withTemplate(spec, { Networks: [] }))
   await swarm.settle(20_000)
@@ -71,14 +73,14 @@ test('a network that a service has left is free although a dead node has an old 
   t.notThrows(() => removeNetworkOf(swarm))
 })
 
-test('a slot that is given up takes its task on a dead node along', async (t) => {
+test('removing a slot deletes its task on a dead node', async (t) => {
   const { swarm, id } = await swarmWithDeadNode(NODE_DOWN_GRACE_MS + 1_000)
   swarm.updateService(id, (spec) => ({ ...spec, Mode: { Replicated: { Replicas: 0 } } }))
   await swarm.settle()
   t.is(swarm.tasks(id).length, 0)
 })
 
-test('a global service keeps no tasks of nodes that were removed', async (t) => {
+test('a global service keeps no tasks on removed nodes', async (t) => {
   const swarm = new FakeSwarm()
   await swarm.begin(1)
   const id = swarm.createService({ ...serviceSpec('agent'), Mode: { Global: {} } })
@@ -95,7 +97,7 @@ test('a global service keeps no tasks of nodes that were removed', async (t) => 
   )
 })
 
-test('a node that comes back keeps what no successor runs for', async (t) => {
+test('a returning node keeps the tasks whose replacements have not started', async (t) => {
   const swarm = new FakeSwarm()
   await swarm.begin(3)
   swarm.updateNode('n2', (node) => ({ spec: { ...node.spec, Labels: { disk: 'ssd' } } }))
@@ -112,7 +114,7 @@ test('a node that comes back keeps what no successor runs for', async (t) => {
   swarm.silent.add('n2')
   await swarm.settle(NODE_DOWN_GRACE_MS + 1_000)
   t.is(swarm.store.get('nodes', 'n2')?.status.state, 'down')
-  t.is(swarm.tasks(only).length, 4, 'successors wait for a node')
+  t.is(swarm.tasks(only).length, 4, 'the replacements are waiting for a node')
   swarm.silent.delete('n2')
   await swarm.settle(1_000)
   t.deepEqual(idsOnNode(), before)
@@ -135,7 +137,7 @@ test('an update of a global service does not wait for a node that is down', asyn
   t.deepEqual(images, ['web:2', 'web:2', 'web:2'])
 })
 
-test('a node whose daemon said that it stops has longer to come back', async (t) => {
+test('a node that announced a daemon restart gets a longer grace period', async (t) => {
   const swarm = new FakeSwarm()
   await swarm.begin(2)
   const id = swarm.createService(serviceSpec('web', 2))

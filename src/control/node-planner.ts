@@ -1,7 +1,7 @@
 /**
- * What the leader decides about nodes: whether each is ready or down, its container subnet, and
- * what becomes of tasks whose node is gone for good. Only changes are written: signs of life never
- * enter the log.
+ * The leader's decisions about nodes: whether each is ready or down, which container subnet it
+ * gets, and what happens to the tasks of a node that is permanently lost. Only state changes are
+ * written. Heartbeats never enter the Raft log.
  */
 import { rangeText } from '../base/ipv4.ts'
 import type { Node } from '../store/tables/nodes.ts'
@@ -12,83 +12,88 @@ import { isUnassigned, type Plan } from './plan.ts'
 import { lowestFreeSubnet } from './allocator/subnets.ts'
 
 /**
- * How long a node may be unreachable before its tasks are replaced, when the swarm says nothing
- * else: two of its heartbeat periods, 5 s each (`swarm update --dispatcher-heartbeat`).
+ * Default time that a node may be unreachable before its tasks are replaced: two heartbeat periods
+ * of 5 s each (`swarm update --dispatcher-heartbeat`).
  */
 export const NODE_DOWN_GRACE_MS = 10_000
 const HEARTBEATS_MISSED_MAX = 2
-/** A link's end is seen within 2 s: no node is down sooner. */
+/** Minimum grace period, because detecting a lost link takes up to 2 s. */
 const NODE_DOWN_GRACE_MIN_MS = 2_000
 const NS_PER_MS = 1_000_000
 
 /**
- * How long a node may be unreachable whose daemon said that it stops, at least: a restart or an
- * upgrade on a slow board. Its containers run on.
+ * Minimum grace period for a node whose daemon announced that it is stopping. It covers a restart
+ * or an upgrade on slow hardware, during which the containers keep running.
  */
 export const NODE_RESTART_GRACE_MS = 30_000
 
-/** A sign of life this young makes a node ready again. */
+/** A node becomes ready again if it was reachable this recently. */
 const NODE_FRESH_MS = 2_000
 
 /**
- * How long a node that somebody else marked down must stay reachable before it counts as ready
- * again. A node that leaves marks itself down while its links are still up and its tasks stop.
+ * How long a node that this leader did not mark down must stay reachable before it is ready again.
+ * A leaving node marks itself down while its links are still up and its tasks are stopping.
  */
 const NODE_RETURN_HOLD_MS = 30_000
 
-/** How long a node may be down before its tasks are written off (swarmkit: 24 h). */
+/** How long a node may be down before its tasks are orphaned (SwarmKit: 24 h). */
 const ORPHAN_AFTER_MS = 24 * 60 * 60 * 1000
 
-/** When nodes were heard of last. */
+/** Reports when each node was last reachable. */
 export interface Reachability {
-  /** Monotonic; now if the node is reachable; undefined if it never was. */
+  /**
+   * Returns a monotonic time: the current time if the node is reachable, undefined if it never was.
+   */
   lastReachableMs(nodeId: string): number | undefined
-  /** Why the node hung up, if it said so. Absent: nobody listens. */
+  /**
+   * Returns the reason that the node gave for disconnecting, if any. Omitted if reasons are not
+   * tracked.
+   */
   outageOf?(nodeId: string): string | undefined
-  /** Whether it said that its daemon stops and its containers run on. */
+  /** Whether the node announced that its daemon is stopping while its containers keep running. */
   isRestarting?(nodeId: string): boolean
 }
 
-/** Judges nodes; one per leadership. */
+/** Decides the state of each node. One instance exists per leadership term. */
 export class NodePlanner {
   readonly #reachability: Reachability
   readonly #selfId: string
-  /** Node id → when this leader began to wait for it. */
-  readonly #since = new Map<string, number>()
-  /** Node id → since when it has been down, and whether its links were down as well. */
+  /** Node ID → time at which this leader first saw the node. */
+  readonly #firstSeenMs = new Map<string, number>()
+  /** Node ID → when the node went down, and whether its links have been down too. */
   readonly #down = new Map<string, { readonly sinceMs: number; silent: boolean }>()
-  #restMs = 0
+  #checkIntervalMs = 0
 
   constructor(reachability: Reachability, options: { readonly selfId: string }) {
     this.#reachability = reachability
     this.#selfId = options.selfId
   }
 
-  /** Writes changed states and missing subnets into `plan`. */
+  /** Writes state changes and missing subnets into `plan`. */
   plan(plan: Plan): void {
     const nodes = plan.list('nodes')
-    this.#forgetGone(nodes)
-    for (const node of nodes) this.#judge(plan, node)
-    const isCalm = nodes.every(({ id, status }) => {
-      return status.state === 'ready' && this.#silentMs(id, plan.moment.nowMs) <= 0
+    this.#forgetRemoved(nodes)
+    for (const node of nodes) this.#updateState(plan, node)
+    const allReachable = nodes.every(({ id, status }) => {
+      return status.state === 'ready' && this.#silentMs(id, plan.context.nowMs) <= 0
     })
-    this.#restMs = isCalm ? downGraceMs(plan) / 2 : 0
+    this.#checkIntervalMs = allReachable ? downGraceMs(plan) / 2 : 0
     allocateSubnets(plan)
   }
 
   /**
-   * For how long nobody need look at nodes, as of the last plan: while all are reachable, what
-   * falls silent is seen long before it counts as down.
+   * How long the next node check can wait, as of the last plan. While all nodes are reachable, a
+   * lost node is still noticed well before its grace period ends.
    */
-  get restMs(): number {
-    return this.#restMs
+  get checkIntervalMs(): number {
+    return this.#checkIntervalMs
   }
 
-  #judge(plan: Plan, node: Node): void {
-    const { nowMs } = plan.moment
-    if (!this.#since.has(node.id)) this.#since.set(node.id, nowMs)
+  #updateState(plan: Plan, node: Node): void {
+    const { nowMs } = plan.context
+    if (!this.#firstSeenMs.has(node.id)) this.#firstSeenMs.set(node.id, nowMs)
     const silentMs = this.#silentMs(node.id, nowMs)
-    const fresh = silentMs <= NODE_FRESH_MS && this.#heard(node.id)
+    const fresh = silentMs <= NODE_FRESH_MS && this.#wasReachable(node.id)
     const { state, message } = node.status
     const outage = this.#reachability.outageOf?.(node.id)
     const mayReturn = this.#mayReturn(node, fresh, nowMs)
@@ -104,12 +109,12 @@ export class NodePlanner {
     }
   }
 
-  /** A node that is down returns once its links were down too, or after the hold. */
+  /** A down node may become ready once its links have been down too, or after the hold period. */
   #mayReturn(node: Node, fresh: boolean, nowMs: number): boolean {
     if (node.id === this.#selfId) return true
     const known = this.#down.get(node.id)
     if (node.status.state !== 'down') {
-      // What this leader is about to write as down is not stored yet.
+      // This leader may have marked the node down in a plan that is not committed yet.
       if (known !== undefined && fresh) this.#down.delete(node.id)
       return true
     }
@@ -125,24 +130,24 @@ export class NodePlanner {
     return isRestarting ? Math.max(NODE_RESTART_GRACE_MS, graceMs) : graceMs
   }
 
-  #heard(nodeId: string): boolean {
+  #wasReachable(nodeId: string): boolean {
     return nodeId === this.#selfId || this.#reachability.lastReachableMs(nodeId) !== undefined
   }
 
-  /** How long nothing was heard of the node; a new leader starts at zero. */
+  /** Returns how long the node has been unreachable. A new leader starts counting from zero. */
   #silentMs(nodeId: string, nowMs: number): number {
     if (nodeId === this.#selfId) return 0
-    const heardMs = this.#reachability.lastReachableMs(nodeId)
-    const sinceMs = this.#since.get(nodeId) ?? nowMs
-    if (heardMs === undefined) return nowMs - sinceMs
-    return nowMs - Math.max(heardMs, sinceMs)
+    const lastSeenMs = this.#reachability.lastReachableMs(nodeId)
+    const sinceMs = this.#firstSeenMs.get(nodeId) ?? nowMs
+    if (lastSeenMs === undefined) return nowMs - sinceMs
+    return nowMs - Math.max(lastSeenMs, sinceMs)
   }
 
-  #forgetGone(nodes: readonly Node[]): void {
+  #forgetRemoved(nodes: readonly Node[]): void {
     const present = new Set(nodes.map((node) => node.id))
-    for (const nodeId of this.#since.keys()) {
+    for (const nodeId of this.#firstSeenMs.keys()) {
       if (present.has(nodeId)) continue
-      this.#since.delete(nodeId)
+      this.#firstSeenMs.delete(nodeId)
       this.#down.delete(nodeId)
     }
   }
@@ -158,7 +163,7 @@ function downGraceMs(plan: Plan): number {
   return Math.max((HEARTBEATS_MISSED_MAX * periodNs) / NS_PER_MS, NODE_DOWN_GRACE_MIN_MS)
 }
 
-/** Gives nodes without a subnet the lowest free one, in order of id. */
+/** Assigns the lowest free subnet to each node that has none, in ID order. */
 function allocateSubnets(plan: Plan): void {
   const cluster = plan.store.cluster()
   const nodes = plan.list('nodes')
@@ -172,7 +177,7 @@ function allocateSubnets(plan: Plan): void {
   }
 }
 
-/** Ends a task whose node will not report any more. */
+/** Marks a task as orphaned because its node will never report on it again. */
 export function orphanTask(plan: Plan, task: Task): void {
   plan.maybePut('tasks', { ...task, status: plan.status('orphaned', 'node is gone') })
 }

@@ -1,4 +1,4 @@
-/* What a leader remembers, and for how long. */
+/* Tests what a leader keeps in memory, and for how long. */
 import test from 'ava'
 import type { Task, TaskState } from '../store/tables/tasks.ts'
 import { taskDraft } from '../store/testing/fixtures.ts'
@@ -12,7 +12,7 @@ function task(id: string, state: TaskState, fields: Partial<Task> = {}): Task {
   return { ...taskDraft(id, { nodeId: 'n1', status }), meta, ...fields }
 }
 
-test('failures of old versions are forgotten when they no longer count', (t) => {
+test('failures of old versions are forgotten when they expire', (t) => {
   const observations = new Observations(0)
   for (let version = 1; version <= 1_000; version += 1) {
     const failed = task(`t${version}`, 'failed', { specVersion: version })
@@ -26,7 +26,7 @@ test('failures of old versions are forgotten when they no longer count', (t) => 
   t.deepEqual([994, 995, 996, 1_000].map(failuresOf), [0, 0, 1, 1])
 })
 
-test('a version that goes on failing is remembered among others that came later', (t) => {
+test('a version that keeps failing is remembered while newer versions also fail', (t) => {
   const observations = new Observations(0)
   for (let minute = 0; minute < 20; minute += 1) {
     const nowMs = minute * MINUTE_MS
@@ -34,29 +34,29 @@ test('a version that goes on failing is remembered among others that came later'
     const other = task(`b${minute}`, 'failed', { specVersion: minute + 2 })
     observations.onTask(undefined, other, nowMs)
   }
-  const one = task('t', 'pending', { specVersion: 1 })
-  t.is(observations.recentFailures('n1', one, 19 * MINUTE_MS), FAILURE_WINDOW_MS / MINUTE_MS)
+  const pending = task('t', 'pending', { specVersion: 1 })
+  t.is(observations.recentFailures('n1', pending, 19 * MINUTE_MS), FAILURE_WINDOW_MS / MINUTE_MS)
 })
 
-test('nothing is kept of tasks and nodes that are gone', (t) => {
+test('nothing is kept for removed tasks and nodes', (t) => {
   const observations = new Observations(0)
   for (let number = 0; number < 100; number += 1) {
     const nodeId = `n${number}`
     const running = task(`t${number}`, 'running', { nodeId })
     observations.onTask(undefined, running, number)
-    observations.noteAddress(nodeId, '10.0.0.2')
+    observations.recordAddress(nodeId, '10.0.0.2')
     observations.onTask(running, undefined, number)
     observations.forgetNode(nodeId)
   }
   t.is(observations.size, 0)
 })
 
-test('the address of a task that went before it had ended rests', (t) => {
+test('the address of a task deleted before it finished is not reused immediately', (t) => {
   const observations = new Observations(0)
   for (const address of ['10.0.0.4', '10.0.0.3']) {
-    observations.restAddress(task(address, 'running', { address }))
+    observations.delayAddressReuse(task(address, 'running', { address }))
   }
   t.is(observations.lastAddress('n1'), '10.0.0.4')
-  observations.restAddress(task('t', 'shutdown', { address: '10.0.0.9' }))
+  observations.delayAddressReuse(task('t', 'shutdown', { address: '10.0.0.9' }))
   t.is(observations.lastAddress('n1'), '10.0.0.4')
 })

@@ -1,8 +1,8 @@
 /**
- * What a leader remembers besides the store: when it saw things happen, on its monotonic clock.
- * Lost with leadership; a new leader counts delays and graces from its own beginning, so it acts
- * later than the old one would have, never sooner. What it remembers goes with the tasks and nodes
- * that it is about; failures go when they no longer count.
+ * The leader's in-memory state: the monotonic times at which it observed events. This state is lost
+ * with leadership. A new leader counts delays and grace periods from its own start, so it may act
+ * later than its predecessor would have, but never sooner. Entries are deleted with their task or
+ * node, and failures are deleted when they expire.
  */
 import { parseIpv4 } from '../base/ipv4.ts'
 import { isTerminal } from '../store/tables/tasks.ts'
@@ -13,50 +13,55 @@ import { isUnassigned } from './plan.ts'
 /** How long a failure counts against a node: 5 minutes (swarmkit `nodeinfo.go`). */
 export const FAILURE_WINDOW_MS = 5 * 60 * 1000
 
-/** Failures remembered for one service on one node; more change nothing. */
+/**
+ * Maximum number of failures recorded for one service on one node. More would make no difference.
+ */
 const FAILURES_KEPT_MAX = 50
 
-/** Times and counts of one leadership. */
+/** Times and counts observed during one leadership term. */
 export class Observations {
-  readonly beganMs: number
-  /** Task id → when it was seen to have ended. */
+  readonly startedMs: number
+  /** Task ID → when the task was first seen in a terminal state. */
   readonly #ended = new Map<string, number>()
-  /** Task id → when it was first seen running, or later with other configs. */
+  /** Task ID → when the task was first seen running. Reset when its configs are reloaded. */
   readonly #running = new Map<string, number>()
-  /** Task id → when it was first seen at all. */
+  /** Task ID → when the task was first seen. */
   readonly #known = new Map<string, number>()
-  /** Tasks that had ended before this leader began. */
+  /** Tasks that had finished before this leader started. */
   readonly #inherited = new Set<string>()
-  /** Tasks that wait for a node. */
+  /** Tasks that are waiting for a node. */
   readonly #pending = new Set<string>()
-  /** `<node>/<service>/<spec version>` → when tasks failed there; the latest key last. */
+  /**
+   * `<node>/<service>/<spec version>` → failure times. Keys are ordered by most recent failure,
+   * oldest first.
+   */
   readonly #failures = new Map<string, number[]>()
-  /** Node id → address given last there. */
+  /** Node ID → the address most recently assigned on that node. */
   readonly #lastAddress = new Map<string, string>()
 
-  constructor(beganMs: number) {
-    this.beganMs = beganMs
+  constructor(startedMs: number) {
+    this.startedMs = startedMs
   }
 
-  /** How many things are remembered. */
+  /** Total number of entries. */
   get size(): number {
     const tasks = this.#known.size + this.#ended.size + this.#running.size
     const marks = this.#inherited.size + this.#pending.size
     return tasks + marks + this.#failures.size + this.#lastAddress.size
   }
 
-  /** Takes in all tasks there are, and forgets others. */
+  /** Records every task in the store and forgets all others. */
   begin(store: StoreView): void {
     for (const id of this.#known.keys()) {
       if (store.get('tasks', id) === undefined) this.#forget(id)
     }
     for (const task of store.list('tasks')) {
       if (isTerminal(task.status.state)) this.#inherited.add(task.id)
-      this.onTask(undefined, task, this.beganMs)
+      this.onTask(undefined, task, this.startedMs)
     }
   }
 
-  /** Takes in one committed change of a task. */
+  /** Records one committed change to a task. */
   onTask(before: Task | undefined, after: Task | undefined, nowMs: number): void {
     if (after === undefined) {
       if (before !== undefined) this.#forget(before.id)
@@ -66,20 +71,20 @@ export class Observations {
     if (!this.#known.has(id)) this.#known.set(id, nowMs)
     if (isUnassigned(after)) this.#pending.add(id)
     else this.#pending.delete(id)
-    const isNew = !this.#running.has(id) || hasOtherConfigs(before, after)
+    const isNew = !this.#running.has(id) || hasReloadChanged(before, after)
     if (after.status.state === 'running' && isNew) this.#running.set(id, nowMs)
     if (isTerminal(after.status.state) && !this.#ended.has(id)) {
       this.#ended.set(id, nowMs)
-      if (!this.#inherited.has(id)) this.#noteFailure(after, nowMs)
+      if (!this.#inherited.has(id)) this.#recordFailure(after, nowMs)
     }
   }
 
   endedMs(taskId: string): number {
-    return this.#ended.get(taskId) ?? this.beganMs
+    return this.#ended.get(taskId) ?? this.startedMs
   }
 
   knownMs(taskId: string): number {
-    return this.#known.get(taskId) ?? this.beganMs
+    return this.#known.get(taskId) ?? this.startedMs
   }
 
   runningMs(taskId: string): number | undefined {
@@ -94,7 +99,7 @@ export class Observations {
     return [...this.#pending].toSorted()
   }
 
-  /** Failures of this service version on that node in the last five minutes. */
+  /** Counts the failures of this service version on the node in the last five minutes. */
   recentFailures(nodeId: string, task: Task, nowMs: number): number {
     if (this.#failures.size === 0) return 0
     const times = this.#failures.get(failureKey(nodeId, task)) ?? []
@@ -105,7 +110,7 @@ export class Observations {
     return this.#lastAddress.get(nodeId)
   }
 
-  noteAddress(nodeId: string, address: string): void {
+  recordAddress(nodeId: string, address: string): void {
     this.#lastAddress.set(nodeId, address)
   }
 
@@ -114,16 +119,16 @@ export class Observations {
   }
 
   /**
-   * Lets the address of a task rest that is gone from the store. If its node was down it may still
-   * run when that returns, until the node has stopped it.
+   * Delays reuse of a deleted task's address. If the task's node was down, the task may still be
+   * running when the node returns, until the agent stops it.
    */
-  restAddress({ address, nodeId, status }: Task): void {
+  delayAddressReuse({ address, nodeId, status }: Task): void {
     if (address === undefined || isTerminal(status.state)) return
     const last = parseIpv4(this.#lastAddress.get(nodeId) ?? '') ?? 0
-    if ((parseIpv4(address) ?? 0) > last) this.noteAddress(nodeId, address)
+    if ((parseIpv4(address) ?? 0) > last) this.recordAddress(nodeId, address)
   }
 
-  #noteFailure(task: Task, nowMs: number): void {
+  #recordFailure(task: Task, nowMs: number): void {
     if (task.status.state !== 'failed' && task.status.state !== 'rejected') return
     const key = failureKey(task.nodeId, task)
     const times = this.#failures.get(key) ?? []
@@ -149,11 +154,11 @@ export class Observations {
   }
 }
 
-/** Whether it was told to take other configs, or has said what became of that. */
-function hasOtherConfigs(before: Task | undefined, after: Task): boolean {
+/** Whether a config reload was just requested, or the task just reported the result of one. */
+function hasReloadChanged(before: Task | undefined, after: Task): boolean {
   if (before === undefined || after.reload === undefined) return false
-  const isAsked = before.reload?.specVersion !== after.reload.specVersion
-  return isAsked || before.status.reload?.specVersion !== after.status.reload?.specVersion
+  const isRequested = before.reload?.specVersion !== after.reload.specVersion
+  return isRequested || before.status.reload?.specVersion !== after.status.reload?.specVersion
 }
 
 function failureKey(nodeId: string, task: Task): string {

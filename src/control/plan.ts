@@ -1,7 +1,7 @@
 /**
- * A plan: what one pass of the control plane wants to change. Planners read through it and see what
- * earlier planners of the same pass decided, so one pass, and one transaction, takes a new service
- * to assigned tasks. A plan never touches the store; `actions()` is what to propose.
+ * A plan holds the changes of one control plane pass. Planners read through it and see the
+ * decisions of earlier planners in the same pass, so a new service gets assigned tasks in one pass
+ * and one transaction. A plan never modifies the store: `actions()` returns the actions to propose.
  */
 import { newIdentifier } from '../base/identifiers.ts'
 import type { Random } from '../base/random.ts'
@@ -20,51 +20,55 @@ import {
 import type { StoreView } from '../store/view.ts'
 import { PLAN_BYTES_MAX, draftOf, sizeFault, weightOf } from './commands/entry-size.ts'
 
-/** More than an action takes that only wishes for a task's state, or removes an object. */
+/** Upper bound on the size of an action that only sets a desired state or removes an object. */
 const SMALL_ACTION_BYTES = 128
 
-/** What a pass is made from, besides the store. */
-interface PlanMoment {
-  /** Monotonic. */
+/** The inputs of a pass other than the store. */
+interface PlanContext {
+  /** Monotonic time. */
   readonly nowMs: number
-  /** Wall clock, RFC 3339; for display. */
+  /** Wall-clock time in RFC 3339 format, for display only. */
   readonly at: string
   readonly random: Random
 }
 
-/** Decrypts the sealed parts of a task's spec, as far as this node can. */
-export interface TaskOpener {
+/** Decrypts the sealed parts of a task's spec, if this node has the key. */
+export interface TaskDecryptor {
   decryptTask(task: Task): Task
 }
 
-/** Creation order of objects that are not yet in the store: after all that are. */
+/** Creation version of objects that are not stored yet, so that they sort after all stored ones. */
 const NOT_STORED = Number.MAX_SAFE_INTEGER
 
-/** Wanted changes over a store. */
+/** Pending changes layered over a store. */
 export class Plan {
   readonly store: StoreView
-  readonly moment: PlanMoment
-  readonly #opener: TaskOpener | undefined
+  readonly context: PlanContext
+  readonly #decryptor: TaskDecryptor | undefined
   readonly #overlay = new Overlay()
   #changes = 0
   #bytes = 0
-  /** Id → bytes of its action, more or less; no two objects share an id. */
-  readonly #bytesOf = new Map<string, number>()
-  #cut = false
-  /** Id of a service, node or network → why something of it can never be stored. */
+  /** Object ID → approximate size of its action. IDs are unique across tables. */
+  readonly #bytesById = new Map<string, number>()
+  #truncated = false
+  /**
+   * Service, node or network ID → the reason why it, or one of its objects, can never be stored.
+   */
   readonly #unstorable = new Map<string, string>()
-  /** Service id → when to plan it again although nothing is committed; monotonic. */
+  /**
+   * Service ID → monotonic time at which to plan the service again even if nothing is committed.
+   */
   readonly #wakes = new Map<string, number>()
 
-  constructor(store: StoreView, moment: PlanMoment, opener?: TaskOpener) {
-    this.#opener = opener
+  constructor(store: StoreView, context: PlanContext, decryptor?: TaskDecryptor) {
+    this.#decryptor = decryptor
     this.store = store
-    this.moment = moment
+    this.context = context
   }
 
-  /** Whether something was left undone for lack of room: plan again after this one is applied. */
-  get cut(): boolean {
-    return this.#cut
+  /** Whether some work did not fit, in which case another pass must follow this one. */
+  get truncated(): boolean {
+    return this.#truncated
   }
 
   get unstorable(): ReadonlyMap<string, string> {
@@ -94,71 +98,72 @@ export class Plan {
     return this.#merge('tasks', stored, (task) => task.nodeId === nodeId)
   }
 
-  /** The tasks in the slot of `task`, as they were before this plan. */
+  /** Returns the tasks in the same slot as `task`, ignoring this plan's changes. */
   tasksOfSlot(task: Task): Task[] {
     return this.store.find('tasks', 'slot', slotKey(task))
   }
 
-  /** The task with the options of its volumes in clear text. Only for reading: never write it. */
+  /** Returns the task with its volume options decrypted. The result must never be written back. */
   opened(task: Task): Task {
     if (task.spec.ContainerSpec.SealedOptions === undefined) return task
-    return this.#opener?.decryptTask(task) ?? task
+    return this.#decryptor?.decryptTask(task) ?? task
   }
 
-  /** Tasks that this plan has written so far. */
+  /** Returns the tasks that this plan has written so far. */
   touchedTasks(): Task[] {
     return [...this.#overlay.of('tasks').values()].filter((task) => task !== undefined)
   }
 
   /**
-   * Whether `changes` more wishes for tasks, or removals, fit; if not, remembers that the plan was
-   * cut.
+   * Whether `changes` more desired-state changes or removals fit. If not, the plan is marked
+   * truncated.
    */
-  room(changes = 1): boolean {
+  hasCapacity(changes = 1): boolean {
     return this.#fits(changes, changes * SMALL_ACTION_BYTES)
   }
 
-  /** Asks to plan `serviceId` again at `atMs`, unless it is planned sooner. */
+  /** Schedules `serviceId` to be planned again at `atMs`, unless an earlier time is already set. */
   wake(serviceId: string, atMs: number): void {
     const known = this.#wakes.get(serviceId)
     if (known === undefined || atMs < known) this.#wakes.set(serviceId, atMs)
   }
 
   newId(): string {
-    return newIdentifier(this.moment.random)
+    return newIdentifier(this.context.random)
   }
 
-  /** A status of this moment. */
+  /** Builds a task status with this plan's timestamp. */
   status(state: TaskState, message: string, err?: string): TaskStatus {
-    const timestamp = this.moment.at
+    const timestamp = this.context.at
     return { state, timestamp, message, ...withoutUndefined({ err }) }
   }
 
-  /** Makes a task if it fits together with `others` wishes; returns whether it does. */
+  /** Creates a task if it fits along with `others` more small actions. Returns whether it did. */
   maybeCreateTask(draft: Draft<Task>, others = 0): boolean {
     return this.maybePut('tasks', { ...draft, meta: this.newMeta() }, others)
   }
 
   /** Metadata for an object that is not in the store yet. */
   newMeta(): Meta {
-    const { at } = this.moment
+    const { at } = this.context
     return { version: 0, createdVersion: NOT_STORED, createdAt: at, updatedAt: at }
   }
 
   /**
-   * Writes `object` if it fits together with `others` wishes or removals; returns whether it does.
-   * What no transaction would hold does not count as cut: it holds up nothing else.
+   * Writes `object` if it fits along with `others` more desired-state changes or removals, and
+   * returns whether it did. An object too large for any transaction does not mark the plan
+   * truncated, so it blocks nothing else.
    */
   maybePut<T extends TableName>(table: T, object: Tables[T], others = 0): boolean {
     const bytes = weightOf(object)
-    const fault = sizeFault(bytes)
-    if (fault !== undefined) {
-      this.#unstorable.set('serviceId' in object ? object.serviceId : object.id, fault)
+    const problem = sizeFault(bytes)
+    if (problem !== undefined) {
+      this.#unstorable.set('serviceId' in object ? object.serviceId : object.id, problem)
       return false
     }
     const changes = this.#overlay.of(table).has(object.id) ? others : others + 1
-    const more = bytes - (this.#bytesOf.get(object.id) ?? 0)
-    if (!this.#fits(changes, more + others * SMALL_ACTION_BYTES)) return false
+    const addedBytes = bytes - (this.#bytesById.get(object.id) ?? 0)
+    if (!this.#fits(changes, addedBytes + others * SMALL_ACTION_BYTES)) return false
     this.#put(table, object.id, object, bytes)
     return true
   }
@@ -167,8 +172,11 @@ export class Plan {
     this.#put(table, id, undefined, SMALL_ACTION_BYTES)
   }
 
-  /** Sets the desired state if that is a step forward. A task that no node has is gone at once. */
-  desire(task: Task, desiredState: TaskState): void {
+  /**
+   * Advances the desired state, never backwards. Stopping an unassigned task deletes it
+   * immediately.
+   */
+  setDesiredState(task: Task, desiredState: TaskState): void {
     const current = this.get('tasks', task.id)
     if (current === undefined) return
     if (compareTaskStates(desiredState, 'running') > 0 && isUnassigned(current)) {
@@ -176,16 +184,19 @@ export class Plan {
       return
     }
     if (compareTaskStates(desiredState, current.desiredState) <= 0) return
-    const bytes = this.#bytesOf.get(task.id) ?? SMALL_ACTION_BYTES
+    const bytes = this.#bytesById.get(task.id) ?? SMALL_ACTION_BYTES
     this.#put('tasks', task.id, { ...current, desiredState }, bytes)
   }
 
-  /** What to propose. Wishes for tasks carry no version; everything else does. */
+  /**
+   * Returns the actions to propose. Desired-state changes and reloads are unversioned, and other
+   * updates are versioned.
+   */
   actions(): Action[] {
-    return tableNames(TABLES).flatMap((table) => this.#actionsOf(table))
+    return tableNames(TABLES).flatMap((table) => this.#tableActions(table))
   }
 
-  #actionsOf<T extends TableName>(table: T): Action[] {
+  #tableActions<T extends TableName>(table: T): Action[] {
     const actions: Action[] = []
     const overlay = this.#overlay.of(table)
     for (const [id, object] of overlay) {
@@ -194,10 +205,13 @@ export class Plan {
         if (stored !== undefined) actions.push({ type: 'remove', table, id })
         continue
       }
-      // One table's draft always matches one member of the union.
+      // A table's draft always matches one member of the union.
       const draft = draftOf(object)
-      if (stored === undefined) actions.push(createOf(table, draft))
-      else actions.push(wishOf(object, stored) ?? updateOf(table, draft, stored.meta.version))
+      if (stored === undefined) actions.push(createAction(table, draft))
+      else
+        actions.push(
+          toUnversionedAction(object, stored) ?? updateAction(table, draft, stored.meta.version),
+        )
     }
     return actions
   }
@@ -205,7 +219,7 @@ export class Plan {
   #fits(changes: number, bytes: number): boolean {
     const fits =
       this.#changes + changes <= TRANSACTION_ACTIONS_MAX && this.#bytes + bytes <= PLAN_BYTES_MAX
-    if (!fits) this.#cut = true
+    if (!fits) this.#truncated = true
     return fits
   }
 
@@ -217,8 +231,8 @@ export class Plan {
   ): void {
     const overlay = this.#overlay.of(table)
     if (!overlay.has(id)) this.#changes += 1
-    this.#bytes += bytes - (this.#bytesOf.get(id) ?? 0)
-    this.#bytesOf.set(id, bytes)
+    this.#bytes += bytes - (this.#bytesById.get(id) ?? 0)
+    this.#bytesById.set(id, bytes)
     overlay.set(id, object)
   }
 
@@ -242,24 +256,27 @@ export class Plan {
   }
 }
 
-/** Whether no node has the task, so that nobody but the leader can end it. */
+/** Whether the task has not been assigned to a node, so that only the leader can end it. */
 export function isUnassigned(task: Task): boolean {
   return compareTaskStates(task.status.state, 'assigned') < 0
 }
 
-function createOf(table: TableName, object: object): Action {
+function createAction(table: TableName, object: object): Action {
   return { type: 'create', table, object } as Action
 }
 
-function updateOf(table: TableName, object: object, version: number): Action {
+function updateAction(table: TableName, object: object, version: number): Action {
   return { type: 'update', table, object, version } as Action
 }
 
-/** What `reloadTask` writes. */
-const RELOADED: ReadonlySet<string> = new Set(['spec', 'specVersion', 'reload'])
+/** The fields that `reloadTask` writes. */
+const RELOAD_FIELDS: ReadonlySet<string> = new Set(['spec', 'specVersion', 'reload'])
 
-/** The action without a version when nothing but a task's desired state or configs changed. */
-function wishOf(object: Tables[TableName], stored: Tables[TableName]): Action | undefined {
+/** Returns an unversioned action if only a task's desired state or configs changed. */
+function toUnversionedAction(
+  object: Tables[TableName],
+  stored: Tables[TableName],
+): Action | undefined {
   if (!('desiredState' in object) || !('desiredState' in stored)) return undefined
   const changed = Object.keys(object).filter(
     (name) => Reflect.get(object, name) !== Reflect.get(stored, name),
@@ -268,6 +285,6 @@ function wishOf(object: Tables[TableName], stored: Tables[TableName]): Action | 
   if (changed.length === 1 && changed[0] === 'desiredState') {
     return { type: 'desireTask', id, desiredState }
   }
-  if (reload === undefined || !changed.every((name) => RELOADED.has(name))) return undefined
+  if (reload === undefined || !changed.every((name) => RELOAD_FIELDS.has(name))) return undefined
   return { type: 'reloadTask', id, reload, configs: spec.ContainerSpec.Configs ?? [] }
 }

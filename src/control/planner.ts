@@ -1,7 +1,8 @@
 /**
- * One pass over what is dirty, all planners in order: nodes, constraints, then each service
- * (volumes, ports, tasks, update, history), then the scheduler over everything that waits for a
- * node. Synchronous and deterministic: store, observations, moment in; actions out.
+ * Runs all planners once over the dirty objects, in order: nodes, constraints, each service
+ * (volumes, ports, tasks, update, history), and finally the scheduler for all pending tasks. A pass
+ * is synchronous and deterministic: its actions depend only on the store, the observations and the
+ * plan's context.
  */
 import type { Service } from '../store/tables/services.ts'
 import { enforceConstraints } from './scheduler/constraint-enforcer.ts'
@@ -19,14 +20,14 @@ import type { Observations } from './observations.ts'
 import { reapOrphans, reapTasks } from './orchestrator/task-reaper.ts'
 import { recordVolumes, releaseVolumes } from './volumes/volume-records.ts'
 
-/** What may need work. */
+/** The objects that may need reconciling. */
 interface Dirty {
   readonly services: ReadonlySet<string>
   /** Nodes whose record changed. */
   readonly nodes: ReadonlySet<string>
 }
 
-/** Decides everything that `dirty` calls for. */
+/** Adds the changes for all dirty objects to `plan`. */
 export function planPass(
   plan: Plan,
   dirty: Dirty,
@@ -37,18 +38,18 @@ export function planPass(
   reapNetworks(plan)
   for (const nodeId of [...dirty.nodes].toSorted()) planNode(plan, nodeId)
   const blocked = new Map<string, string>()
-  for (const serviceId of inOrder(plan, dirty.services)) {
+  for (const serviceId of oldestFirst(plan, dirty.services)) {
     const reason = planService(plan, serviceId, components.observations)
     if (reason !== undefined) blocked.set(serviceId, reason)
   }
-  // What waits for a node can only be helped by a change, and changes leave dirt.
+  // A pending task can only become schedulable through a change, which marks something dirty.
   if (dirty.services.size > 0 || dirty.nodes.size > 0) {
     scheduleTasks(plan, components.observations, blocked)
   }
 }
 
-/** The dirty services, oldest first: of two that want one port, the older has it. */
-function inOrder(plan: Plan, serviceIds: ReadonlySet<string>): string[] {
+/** Sorts services oldest first, so that the older one wins when two request the same port. */
+function oldestFirst(plan: Plan, serviceIds: ReadonlySet<string>): string[] {
   const age = (id: string): number => plan.get('services', id)?.meta.createdVersion ?? 0
   return [...serviceIds].toSorted((a, b) => age(a) - age(b) || (a < b ? -1 : 1))
 }
@@ -58,7 +59,7 @@ function planNode(plan: Plan, nodeId: string): void {
   if (node !== undefined) enforceConstraints(plan, node)
 }
 
-/** Returns why the service's endpoint cannot be had, if so. */
+/** Returns the reason if the service's endpoint cannot be allocated. */
 function planService(
   plan: Plan,
   serviceId: string,

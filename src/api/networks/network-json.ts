@@ -9,12 +9,12 @@
  *
  * Source: Docker Engine API 1.50, `Network`.
  */
-import { INGRESS_NETWORK, hasFirstIngress } from '../../control/allocator/ingress.ts'
+import { INGRESS_NETWORK, hasDefaultIngress } from '../../control/allocator/ingress.ts'
 import {
   PREDEFINED_NETWORKS,
   driverOf,
   isPredefined,
-  networksOf,
+  activeNetworks,
 } from '../../control/allocator/networks.ts'
 import { ipv6Of, ipv6PrefixOf, ipv6RangeOf, isIpv6Network } from '../../store/ipv6.ts'
 import type { Cluster } from '../../store/tables/cluster.ts'
@@ -51,9 +51,9 @@ export function networkList(
   const local = [...nodeLocal, ...others.map((name) => localJson(name, createdAt))]
   if (store === undefined || cluster === undefined) return local.toSorted(byName)
   return [
-    ...(hasFirstIngress(store) ? [ingressJson(cluster)] : []),
+    ...(hasDefaultIngress(store) ? [ingressJson(cluster)] : []),
     ...local,
-    ...networksOf(store).map((network) => networkJson(network, cluster)),
+    ...activeNetworks(store).map((network) => networkJson(network, cluster)),
   ].toSorted(byName)
 }
 

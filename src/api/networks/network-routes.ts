@@ -8,8 +8,8 @@ import {
   removeNetwork,
   unusedNetworks,
 } from '../../control/commands/network-commands.ts'
-import { removeFirstIngress } from '../../control/allocator/ingress.ts'
-import { isPredefined, networksOf } from '../../control/allocator/networks.ts'
+import { removeDefaultIngress } from '../../control/allocator/ingress.ts'
+import { isPredefined, activeNetworks } from '../../control/allocator/networks.ts'
 import type { NetworkSpec } from '../../store/specs/spec.ts'
 import { assertAttachable } from '../../store/tables/networks.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
@@ -200,7 +200,7 @@ async function remove(components: ApiComponents, request: ApiRequest): Promise<R
   await change(() => {
     const network = store.get('networks', id)
     if (network !== undefined) return removeNetwork(store, network)
-    if (id === store.cluster()?.id) return removeFirstIngress(store)
+    if (id === store.cluster()?.id) return removeDefaultIngress(store)
     throw notFound(name)
   })
   return empty(204)
@@ -229,7 +229,7 @@ async function pruneSwarm(
   const { store, change } = requireWriter(components, request)
   let names: readonly string[] = []
   await change(() => {
-    const selected = networksOf(store).filter(({ id, spec, meta }) => {
+    const selected = activeNetworks(store).filter(({ id, spec, meta }) => {
       // A local copy that survived the local prune has containers.
       const isOrdinary = spec.Ingress !== true && !components.localNetworks?.find(id)
       return isOrdinary && isSelected({ labels: spec.Labels ?? {}, createdAt: meta.createdAt })

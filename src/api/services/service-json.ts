@@ -3,7 +3,7 @@
  * Source: `npm run compare`: 254, 258, 356.
  */
 import type { ServiceCounts } from '../../control/commands/commands.ts'
-import { ownIngress } from '../../control/allocator/ingress.ts'
+import { customIngress } from '../../control/allocator/ingress.ts'
 import { holdAdvice, holdReason } from '../../control/volumes/restored-volumes.ts'
 import { isJob, iterationOf } from '../../control/orchestrator/service-mode.ts'
 import { withTemplateDefaults } from '../../control/orchestrator/task-template.ts'
@@ -77,7 +77,7 @@ function publishedAddresses({ endpoint }: Service, store: StoreView): object[] {
   })
   if (isPublished !== true || node === undefined) return []
   const bits = node.advertiseHost.includes(':') ? IPV6_BITS : IPV4_BITS
-  const NetworkID = ownIngress(store)?.id ?? store.cluster()?.id
+  const NetworkID = customIngress(store)?.id ?? store.cluster()?.id
   return [{ NetworkID, Addr: `${node.advertiseHost}/${bits}` }]
 }
 

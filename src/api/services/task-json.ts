@@ -1,6 +1,6 @@
 /** Converts tasks to Docker's API format. Source: `npm run compare`, 256. */
 import type { Task, TaskState } from '../../store/tables/tasks.ts'
-import { INGRESS_NETWORK, ownIngress } from '../../control/allocator/ingress.ts'
+import { INGRESS_NETWORK, customIngress } from '../../control/allocator/ingress.ts'
 import { driverOf } from '../../control/allocator/networks.ts'
 import { moveNotice } from '../../control/volumes/volume-notices.ts'
 import { hasIpv6, isIpv6Network } from '../../store/ipv6.ts'
@@ -99,7 +99,7 @@ function taskNetworks(task: Task, store: StoreView): TaskNetwork[] {
 }
 
 function ingressNetwork(store: StoreView): Omit<TaskNetwork, 'addresses'> {
-  const own = ownIngress(store)
+  const own = customIngress(store)
   const { Name: name, Labels: labels = {} } = own?.spec ?? { Name: INGRESS_NETWORK }
   const id = own?.id ?? store.cluster()?.id ?? ''
   return { id, name, labels, driver: 'overlay', isIngress: true }

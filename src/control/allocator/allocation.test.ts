@@ -19,7 +19,7 @@ function task(address: string, fields: Partial<Task>): Task {
   return { ...taskDraft(`task-${address}`, { address }), meta: META, ...fields }
 }
 
-test('addresses and blocks are read and written', (t) => {
+test('addresses and CIDR blocks are parsed and formatted', (t) => {
   for (const text of ['0.0.0.0', '10.1.2.3', '255.255.255.255']) {
     t.is(ipv4Text(parseIpv4(text) ?? -1), text)
   }
@@ -33,17 +33,17 @@ test('addresses and blocks are read and written', (t) => {
   }
 })
 
-test('a subnet is the lowest that overlaps none', (t) => {
+test('the lowest subnet that overlaps no other is allocated', (t) => {
   const pools = ['10.0.0.0/30', '10.1.0.0/22', '10.2.0.0/16']
   const taken: Ipv4Range[] = []
-  const given: string[] = []
+  const allocated: string[] = []
   for (let round = 0; round < 6; round += 1) {
     const subnet = lowestFreeSubnet(pools, 24, taken)
     if (subnet === undefined) break
     taken.push(subnet)
-    given.push(rangeText(subnet))
+    allocated.push(rangeText(subnet))
   }
-  t.deepEqual(given, [
+  t.deepEqual(allocated, [
     '10.1.0.0/24',
     '10.1.1.0/24',
     '10.1.2.0/24',
@@ -56,7 +56,7 @@ test('a subnet is the lowest that overlaps none', (t) => {
   t.is(between && rangeText(between), '10.0.2.0/24')
 })
 
-test('subnets never overlap, whatever is taken', (t) => {
+test('an allocated subnet never overlaps a range in use', (t) => {
   const block = fc
     .tuple(fc.integer({ min: 0, max: 255 }), fc.integer({ min: 22, max: 27 }))
     .map(([third, prefix]) => cidr(`10.0.${third}.0/${prefix}`))
@@ -72,28 +72,28 @@ test('subnets never overlap, whatever is taken', (t) => {
   t.pass()
 })
 
-test('addresses go round the subnet and rest before they come back', (t) => {
+test('addresses are allocated round-robin so that reuse is delayed', (t) => {
   const held = new Set<string>()
-  const given: string[] = []
+  const allocated: string[] = []
   let last: string | undefined
   for (let round = 0; round < 6; round += 1) {
     const address = nextAddress('10.0.0.8/29', { held, recent: new Set(), last })
     if (address === undefined) break
     last = address
-    given.push(address)
+    allocated.push(address)
     held.add(address)
   }
-  t.deepEqual(given, ['10.0.0.10', '10.0.0.11', '10.0.0.12', '10.0.0.13', '10.0.0.14'])
+  t.deepEqual(allocated, ['10.0.0.10', '10.0.0.11', '10.0.0.12', '10.0.0.13', '10.0.0.14'])
   held.delete('10.0.0.11')
   held.delete('10.0.0.13')
   const use = { held, recent: new Set(['10.0.0.11']), last: '10.0.0.14' }
-  t.is(nextAddress('10.0.0.8/29', use), '10.0.0.13', 'one on record rests longer')
+  t.is(nextAddress('10.0.0.8/29', use), '10.0.0.13', 'a recently used address is skipped')
   held.add('10.0.0.13')
-  t.is(nextAddress('10.0.0.8/29', use), '10.0.0.11', 'but is better than none')
+  t.is(nextAddress('10.0.0.8/29', use), '10.0.0.11', 'unless it is the only free one')
   t.is(nextAddress('10.0.0.8/31', { ...use, held: new Set() }), undefined)
 })
 
-test('an ended task keeps its address while its node may restart it', (t) => {
+test('a finished task keeps its address while its node may restart it', (t) => {
   const node = { ...nodeDraft('n1', { subnet: '10.0.0.0/29' }), meta: META }
   const failed = { state: 'failed', timestamp: '', message: '' } as const
   const usage = new NodeUsage(node)
@@ -106,7 +106,7 @@ test('an ended task keeps its address while its node may restart it', (t) => {
   t.is(usage.tasks, 5)
 })
 
-test('a task that is to stop holds resources and host ports, but counts for no spread', (t) => {
+test('a stopping task holds resources and host ports but does not count for spreading', (t) => {
   const node = { ...nodeDraft('n1'), meta: META }
   const usage = new NodeUsage(node)
   const spec = {

@@ -1,4 +1,4 @@
-/** Encrypted networks: when there can be one, and which nodes get its tasks. */
+/** Tests when an encrypted network can be created, and which nodes get its tasks. */
 import test from 'ava'
 import { serviceSpec, nodeDraft } from '../../store/testing/fixtures.ts'
 import type { NetworkSpec } from '../../store/specs/spec.ts'
@@ -8,7 +8,7 @@ import { FakeSwarm } from '../testing/fake-swarm.ts'
 
 const SAFE: NetworkSpec = { Name: 'safe', Options: { encrypted: '' } }
 
-test('tasks on an encrypted network run where packets can be encrypted, and nowhere else', async (t) => {
+test('tasks on an encrypted network run only on nodes that support encryption', async (t) => {
   const swarm = new FakeSwarm(1, 24, 2)
   const { store } = swarm
   await swarm.begin(1)
@@ -33,7 +33,7 @@ test('tasks on an encrypted network run where packets can be encrypted, and nowh
   )
 })
 
-test('while nodes of the first release are in the swarm no network is encrypted', async (t) => {
+test('an encrypted network cannot be created while the swarm has 0.1.0 nodes', async (t) => {
   const swarm = new FakeSwarm()
   await swarm.begin(1)
   t.throws(() => createNetwork(swarm.store, { id: 'safe', spec: SAFE }), {

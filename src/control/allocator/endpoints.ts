@@ -1,30 +1,28 @@
 /**
- * A service's endpoint: its published ports, the networks that its tasks are on, and its virtual
- * address on each overlay network. Allocated once a spec; what the service had and may keep, it
- * keeps. Source: swarmkit `manager/allocator/network.go` for when and what.
+ * Allocates a service's endpoint: its published ports, the networks of its tasks, and its virtual
+ * address on each overlay network. Allocation runs once per spec version and preserves existing
+ * allocations where possible. The behaviour follows SwarmKit's `manager/allocator/network.go`.
  */
 import type { NetworkAttachment, VirtualAddress } from '../../store/tables/networks.ts'
 import type { Service } from '../../store/tables/services.ts'
-import { attachmentsOf, freeAddressOn, isOverlay } from './networks.ts'
+import { resolveAttachments, freeAddressOn, isOverlay } from './networks.ts'
 import { sizeFault, weightOf } from '../commands/entry-size.ts'
 import type { Plan } from '../plan.ts'
 import { settlePorts } from './published-ports.ts'
 
-/** Whether the endpoint stands for the current spec. */
+/** Whether the endpoint was allocated for the current spec. */
 export function isAllocated(service: Service): boolean {
   return service.endpoint?.allocatedFor === service.specVersion
 }
 
-/**
- * Gives `service` its endpoint if its spec is new. Returns why that is not possible, or undefined.
- */
+/** Allocates the endpoint of `service` if its spec has changed. Returns the reason on failure. */
 export function allocateEndpoint(plan: Plan, service: Service): string | undefined {
   if (isAllocated(service)) return undefined
   const ports = settlePorts(plan, service)
   if (typeof ports === 'string') return ports
-  const networks = attachmentsOf(plan, service.spec)
+  const networks = resolveAttachments(plan, service.spec)
   if (typeof networks === 'string') return networks
-  const virtualAddresses = settleAddresses(plan, service, networks)
+  const virtualAddresses = allocateAddresses(plan, service, networks)
   if (typeof virtualAddresses === 'string') return virtualAddresses
   const endpoint = {
     ports,
@@ -37,8 +35,8 @@ export function allocateEndpoint(plan: Plan, service: Service): string | undefin
   return sizeFault(weightOf(allocated)) ?? 'waiting for the allocator'
 }
 
-/** One address on each overlay network; a text says why that is not possible. */
-function settleAddresses(
+/** Allocates one virtual address per overlay network. Returns the reason as a string on failure. */
+function allocateAddresses(
   plan: Plan,
   service: Service,
   networks: readonly NetworkAttachment[],
@@ -49,7 +47,7 @@ function settleAddresses(
     const network = plan.get('networks', networkId)
     if (network === undefined || !isOverlay(network)) continue
     if (network.subnet === undefined) return `network ${network.spec.Name}: no free address range`
-    const held = service.endpoint?.virtualAddresses?.find((one) => one.networkId === networkId)
+    const held = service.endpoint?.virtualAddresses?.find((entry) => entry.networkId === networkId)
     const address = held?.address ?? freeAddressOn(network, serviceAddresses(plan, networkId))
     if (address === undefined) return `network ${network.spec.Name}: no free address`
     addresses.push({ networkId, address })
@@ -60,8 +58,8 @@ function settleAddresses(
 function serviceAddresses(plan: Plan, networkId: string): Set<string> {
   const held = new Set<string>()
   for (const service of plan.list('services')) {
-    for (const one of service.endpoint?.virtualAddresses ?? []) {
-      if (one.networkId === networkId) held.add(one.address)
+    for (const entry of service.endpoint?.virtualAddresses ?? []) {
+      if (entry.networkId === networkId) held.add(entry.address)
     }
   }
   return held

@@ -1,9 +1,8 @@
 /**
- * The ingress: the network that published ports belong to. A swarm is founded with one that has no
- * range of its own; users may remove it and make another, with their range and MTU. Without one
- * nothing is published but on the nodes of the replicas themselves (`mode=host`).
- * Source: swarmkit `manager/allocator/networkallocator` and `controlapi/network.go`, in their
- * behaviour.
+ * The ingress network carries published ports. A new swarm has a default one without a range of its
+ * own. Users can remove it and create another with their own range and MTU. Without an ingress
+ * network, ports can only be published on the replicas' nodes (`mode=host`). The behaviour follows
+ * SwarmKit's `manager/allocator/networkallocator` and `controlapi/network.go`.
  */
 import { SwarmError } from '../../base/errors.ts'
 import { features, requiredRelease } from '../../store/features.ts'
@@ -11,59 +10,68 @@ import type { NetworkSpec, ServiceSpec } from '../../store/specs/spec.ts'
 import type { Network } from '../../store/tables/networks.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
-import { driverOf, networksOf } from './networks.ts'
+import { driverOf, activeNetworks } from './networks.ts'
 
-/** Docker's name of the network that a swarm is founded with. */
+/** Docker's name for the default ingress network. */
 export const INGRESS_NETWORK = 'ingress'
 
-/** Why a service waits that publishes a port in the ingress. */
+/** The reason shown for a service that publishes ingress ports when there is no ingress network. */
 export const NO_INGRESS_TEXT =
   'there is no ingress network for its published ports: create one with "network create --driver ' +
   'overlay --ingress NAME", or publish them with mode=host'
 
-/** The ingress that a user made. */
-export function ownIngress(store: Pick<StoreView, 'list'>): Network | undefined {
-  return networksOf(store).find(({ spec }) => spec.Ingress === true)
+/** Returns the user-created ingress network, if any. */
+export function customIngress(store: Pick<StoreView, 'list'>): Network | undefined {
+  return activeNetworks(store).find(({ spec }) => spec.Ingress === true)
 }
 
-/** Whether the ingress is the one that the swarm was founded with. */
-export function hasFirstIngress(store: Pick<StoreView, 'list'>): boolean {
+/** Whether the swarm still has its default ingress network. */
+export function hasDefaultIngress(store: Pick<StoreView, 'list'>): boolean {
   return store.list('cluster').some(({ hasLostIngress }) => hasLostIngress !== true)
 }
 
-/** Whether the spec publishes anything in the ingress. */
+/** Whether the spec publishes any port in ingress mode. */
 export function needsIngress({ EndpointSpec: endpoint }: ServiceSpec): boolean {
   return (endpoint?.Ports ?? []).some((port) => (port.PublishMode ?? 'ingress') === 'ingress')
 }
 
-/** Refuses a second one, and what is no overlay. @throws ALREADY_EXISTS, INVALID_ARGUMENT */
+/**
+ * Rejects a second ingress network, or one that is not a plain overlay.
+ * @throws ALREADY_EXISTS, INVALID_ARGUMENT
+ */
 export function assertIngress(store: StoreView, spec: NetworkSpec): void {
   if (spec.Ingress !== true) return
-  const known = hasFirstIngress(store) ? store.cluster()?.id : ownIngress(store)?.id
-  if (known !== undefined) {
-    throw new SwarmError('ALREADY_EXISTS', `ingress network (${known}) is already present`)
+  const existingId = hasDefaultIngress(store) ? store.cluster()?.id : customIngress(store)?.id
+  if (existingId !== undefined) {
+    throw new SwarmError('ALREADY_EXISTS', `ingress network (${existingId}) is already present`)
   }
   if (driverOf({ spec }) === 'overlay' && spec.Attachable !== true && spec.Internal !== true) return
   const message = `network ${spec.Name}: an ingress must be an overlay, not attachable or internal`
   throw new SwarmError('INVALID_ARGUMENT', message)
 }
 
-/** Refuses to take away what published ports need. @throws FAILED_PRECONDITION */
-export function assertIngressIdle(store: StoreView): void {
-  const user = store.list('services').find(({ spec }) => needsIngress(spec))
-  if (user === undefined) return
-  const message = `ingress network cannot be removed because service ${user.id} depends on it`
+/**
+ * Checks that no service publishes ports on the ingress network.
+ * @throws FAILED_PRECONDITION
+ */
+export function assertIngressUnused(store: StoreView): void {
+  const dependent = store.list('services').find(({ spec }) => needsIngress(spec))
+  if (dependent === undefined) return
+  const message = `ingress network cannot be removed because service ${dependent.id} depends on it`
   throw new SwarmError('FAILED_PRECONDITION', message)
 }
 
-/** Takes away the ingress that the swarm was founded with. @throws FAILED_PRECONDITION */
-export function removeFirstIngress(store: StoreView): Action[] {
+/**
+ * Returns the actions that remove the default ingress network.
+ * @throws FAILED_PRECONDITION
+ */
+export function removeDefaultIngress(store: StoreView): Action[] {
   const cluster = store.cluster()
   if (cluster === undefined) return []
-  assertIngressIdle(store)
+  assertIngressUnused(store)
   if (!features(store).removableIngress) {
     const release = `Skein ${requiredRelease('removableIngress')}`
-    const message = `the ingress network stays until all nodes run ${release}`
+    const message = `the ingress network cannot be removed until all nodes run ${release}`
     throw new SwarmError('FAILED_PRECONDITION', message)
   }
   const { meta, ...draft } = cluster

@@ -1,6 +1,6 @@
 /**
- * Which range a network may have, as far as can be known before any node has it: what a node's own
- * networks are, each node says itself when it gets there (`skein info`).
+ * Validates a network's address range, as far as the manager can. Conflicts with a node's host
+ * networks are reported by that node when it sets up the network (`skein info`).
  */
 import { SwarmError } from '../../base/errors.ts'
 import {
@@ -13,13 +13,13 @@ import {
 } from '../../base/ipv4.ts'
 import type { IpamConfig, NetworkSpec } from '../../store/specs/spec.ts'
 import type { StoreView } from '../../store/view.ts'
-import { driverOf, givesAddresses, takenRanges } from './networks.ts'
+import { driverOf, assignsTaskAddresses, takenRanges } from './networks.ts'
 
 /** Shortest and longest prefix of a network's range. */
 const PREFIX_MIN = 8
 const PREFIX_MAX = 29
 
-/** Ranges whose addresses mean something else to every host (RFC 6890), and what. */
+/** Special-purpose ranges (RFC 6890) and their descriptions. */
 const SPECIAL_RANGES: Readonly<Record<string, string>> = {
   '0.0.0.0/8': 'this network',
   '127.0.0.0/8': 'loopback',
@@ -28,13 +28,16 @@ const SPECIAL_RANGES: Readonly<Record<string, string>> = {
   '240.0.0.0/4': 'reserved addresses',
 }
 
-/** Refuses a range that cannot be one. @throws INVALID_ARGUMENT, UNIMPLEMENTED */
+/**
+ * Validates the address range in a network spec.
+ * @throws INVALID_ARGUMENT, UNIMPLEMENTED
+ */
 export function assertRange(store: StoreView, spec: NetworkSpec): void {
   const configs = spec.IPAM?.Config ?? []
   const ipv6 = configs.find(({ Subnet: subnet }) => subnet?.includes(':'))
   if (ipv6 !== undefined) {
-    const what = 'IPv6 addresses are derived from IPv4 ones; use --ipv6 without a subnet'
-    const message = `network ${spec.Name}: invalid subnet ${ipv6.Subnet}: ${what}`
+    const detail = 'IPv6 addresses are derived from IPv4 ones; use --ipv6 without a subnet'
+    const message = `network ${spec.Name}: invalid subnet ${ipv6.Subnet}: ${detail}`
     throw new SwarmError('INVALID_ARGUMENT', message)
   }
   if (configs.length > 1) {
@@ -45,39 +48,40 @@ export function assertRange(store: StoreView, spec: NetworkSpec): void {
   if (config === undefined) return
   const { Subnet: subnet = '' } = config
   if (subnet === '') {
-    assertNothingInside(spec, config)
+    assertNoSubnetOptions(spec, config)
     return
   }
   if (driverOf({ spec }) === 'bridge') {
-    const reason = "tasks on a bridge network get addresses of their node's subnet"
+    const reason = "tasks on a bridge network get addresses from their node's subnet"
     const message = `network ${spec.Name}: a subnet is not supported: ${reason}`
     throw new SwarmError('UNIMPLEMENTED', message)
   }
   const range = parseIpv4Range(subnet)
   if (range === undefined || range.prefix < PREFIX_MIN || range.prefix > PREFIX_MAX) {
-    const wanted = `must be an IPv4 range from /${PREFIX_MIN} to /${PREFIX_MAX}`
-    const message = `network ${spec.Name}: invalid subnet ${subnet}: ${wanted}`
+    const requirement = `must be an IPv4 range from /${PREFIX_MIN} to /${PREFIX_MAX}`
+    const message = `network ${spec.Name}: invalid subnet ${subnet}: ${requirement}`
     throw new SwarmError('INVALID_ARGUMENT', message)
   }
-  assertInside(spec, config, range)
-  assertOrdinary(spec, range)
+  assertOptionsInSubnet(spec, config, range)
+  assertNotSpecial(spec, range)
   assertFree(store, spec, range)
-  if (!givesAddresses({ spec })) assertNoNode(store, spec, range)
+  if (!assignsTaskAddresses({ spec })) assertNoNodeAddress(store, spec, range)
 }
 
 /**
- * Refuses pools from which no subnet of `subnetSize` bits could be cut: nodes would have none, and
- * their tasks no network. @throws INVALID_ARGUMENT
+ * Rejects pools that cannot be divided into subnets with a `subnetSize`-bit prefix. Nodes would get
+ * no subnet, and their tasks no network.
+ * @throws INVALID_ARGUMENT
  */
 export function assertPools(pools: readonly string[], subnetSize: number): void {
   for (const [index, pool] of pools.entries()) {
-    const fault = poolFault(pool, { subnetSize, others: pools.slice(0, index) })
-    if (fault === undefined) continue
-    throw new SwarmError('INVALID_ARGUMENT', `address pool ${pool}: ${fault}`)
+    const problem = poolProblem(pool, { subnetSize, others: pools.slice(0, index) })
+    if (problem === undefined) continue
+    throw new SwarmError('INVALID_ARGUMENT', `address pool ${pool}: ${problem}`)
   }
 }
 
-function poolFault(
+function poolProblem(
   pool: string,
   { subnetSize, others }: { readonly subnetSize: number; readonly others: readonly string[] },
 ): string | undefined {
@@ -88,21 +92,21 @@ function poolFault(
   if (range.prefix > subnetSize || subnetSize > PREFIX_MAX) {
     return `cannot be divided into subnets of /${subnetSize}`
   }
-  const rival = others.find((other) => {
+  const overlapping = others.find((other) => {
     const known = parseIpv4Range(other)
     return known !== undefined && rangesOverlap(range, known)
   })
-  return specialRange(range) ?? (rival && `overlaps with ${rival}`)
+  return specialRangeProblem(range) ?? (overlapping && `overlaps with ${overlapping}`)
 }
 
-function assertOrdinary(spec: NetworkSpec, range: Ipv4Range): void {
-  const fault = specialRange(range)
-  if (fault === undefined) return
-  throw new SwarmError('INVALID_ARGUMENT', `network ${spec.Name}: subnet ${fault}`)
+function assertNotSpecial(spec: NetworkSpec, range: Ipv4Range): void {
+  const problem = specialRangeProblem(range)
+  if (problem === undefined) return
+  throw new SwarmError('INVALID_ARGUMENT', `network ${spec.Name}: subnet ${problem}`)
 }
 
-/** Why the range has a special meaning; undefined: it has none. */
-function specialRange(range: Ipv4Range): string | undefined {
+/** Returns an error message if the range overlaps a special-purpose range. */
+function specialRangeProblem(range: Ipv4Range): string | undefined {
   const found = Object.entries(SPECIAL_RANGES).find(([text]) => {
     const special = parseIpv4Range(text)
     return special !== undefined && rangesOverlap(range, special)
@@ -110,49 +114,56 @@ function specialRange(range: Ipv4Range): string | undefined {
   return found && `${rangeText(range)} is in ${found[0]}, which is ${found[1]}`
 }
 
-/** Made local on every node, the range would cut that one off. */
-function assertNoNode(store: StoreView, spec: NetworkSpec, range: Ipv4Range): void {
+/**
+ * Rejects a range that contains a node's address. Every node would treat the range as local, which
+ * would cut that node off.
+ */
+function assertNoNodeAddress(store: StoreView, spec: NetworkSpec, range: Ipv4Range): void {
   for (const node of store.list('nodes')) {
     const { hostname, addresses = [] } = node.description
     const inside = [node.advertiseHost, ...addresses].find((address) =>
       isInRange(parseIpv4(address), range),
     )
     if (inside === undefined) continue
-    const clash = `${rangeText(range)} contains ${inside}, an address of node ${hostname}`
-    throw new SwarmError('INVALID_ARGUMENT', `network ${spec.Name}: subnet ${clash}`)
+    const conflict = `${rangeText(range)} contains ${inside}, an address of node ${hostname}`
+    throw new SwarmError('INVALID_ARGUMENT', `network ${spec.Name}: subnet ${conflict}`)
   }
 }
 
-function assertNothingInside(spec: NetworkSpec, config: IpamConfig): void {
-  const { IPRange: part = '', Gateway: gateway = '', AuxiliaryAddresses: reserved = {} } = config
-  if (part === '' && gateway === '' && Object.keys(reserved).length === 0) return
-  const message = `network ${spec.Name}: gateway, ip-range and aux-address need a subnet`
+function assertNoSubnetOptions(spec: NetworkSpec, config: IpamConfig): void {
+  const { IPRange: ipRange = '', Gateway: gateway = '', AuxiliaryAddresses: reserved = {} } = config
+  if (ipRange === '' && gateway === '' && Object.keys(reserved).length === 0) return
+  const message = `network ${spec.Name}: gateway, ip-range and aux-address require a subnet`
   throw new SwarmError('INVALID_ARGUMENT', message)
 }
 
-function assertInside(spec: NetworkSpec, config: IpamConfig, range: Ipv4Range): void {
-  const refuse = (what: string): never => {
-    const message = `network ${spec.Name}: ${what} is not in ${rangeText(range)}`
+function assertOptionsInSubnet(spec: NetworkSpec, config: IpamConfig, range: Ipv4Range): void {
+  const reject = (detail: string): never => {
+    const message = `network ${spec.Name}: ${detail} is not in ${rangeText(range)}`
     throw new SwarmError('INVALID_ARGUMENT', message)
   }
-  const { Gateway: gateway = '', IPRange: part = '', AuxiliaryAddresses: reserved = {} } = config
-  if (gateway !== '' && !isInRange(parseIpv4(gateway), range)) refuse(`gateway ${gateway}`)
+  const { Gateway: gateway = '', IPRange: ipRange = '', AuxiliaryAddresses: reserved = {} } = config
+  if (gateway !== '' && !isInRange(parseIpv4(gateway), range)) reject(`gateway ${gateway}`)
   for (const [name, address] of Object.entries(reserved)) {
-    if (!isInRange(parseIpv4(address), range)) refuse(`aux-address ${name}=${address}`)
+    if (!isInRange(parseIpv4(address), range)) reject(`aux-address ${name}=${address}`)
   }
-  if (part === '') return
-  const inner = parseIpv4Range(part)
-  if (!isInRange(inner?.base, range) || (inner?.size ?? 0) > range.size) refuse(`ip-range ${part}`)
+  if (ipRange === '') return
+  const inner = parseIpv4Range(ipRange)
+  if (!isInRange(inner?.base, range) || (inner?.size ?? 0) > range.size)
+    reject(`ip-range ${ipRange}`)
 }
 
-/** A macvlan is part of a network outside, which nodes may share; others must not meet. */
+/**
+ * Rejects a range that overlaps one in use or the swarm's address pools. A macvlan or ipvlan is
+ * part of an external network, so it may overlap the pools.
+ */
 function assertFree(store: StoreView, spec: NetworkSpec, range: Ipv4Range): void {
   const { addressPools = [] } = store.cluster() ?? {}
   const pools = addressPools.flatMap((text) => parseIpv4Range(text) ?? [])
-  const taken = [...takenRanges(store), ...(givesAddresses({ spec }) ? [] : pools)]
-  const rival = taken.find((other) => rangesOverlap(range, other))
-  if (rival === undefined) return
-  const clash = `${rangeText(range)} overlaps with ${rangeText(rival)}, which is in use`
-  const message = `network ${spec.Name}: subnet ${clash}`
+  const taken = [...takenRanges(store), ...(assignsTaskAddresses({ spec }) ? [] : pools)]
+  const overlapping = taken.find((other) => rangesOverlap(range, other))
+  if (overlapping === undefined) return
+  const conflict = `${rangeText(range)} overlaps with ${rangeText(overlapping)}, which is in use`
+  const message = `network ${spec.Name}: subnet ${conflict}`
   throw new SwarmError('INVALID_ARGUMENT', message)
 }

@@ -10,10 +10,10 @@ import { Store } from '../../store/store.ts'
 import { clusterDraft, nodeDraft, serviceSpec, writeTo } from '../../store/testing/fixtures.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
 import { createService, removeService, updateService } from '../commands/commands.ts'
-import { removeFirstIngress } from './ingress.ts'
+import { removeDefaultIngress } from './ingress.ts'
 import { createNetwork, removeNetwork, unusedNetworks } from '../commands/network-commands.ts'
 import { networkWarnings } from '../commands/network-warnings.ts'
-import { networksOf } from './networks.ts'
+import { activeNetworks } from './networks.ts'
 import { NodePlanner } from '../node-planner.ts'
 import { Plan } from '../plan.ts'
 import { planPass } from '../planner.ts'
@@ -285,7 +285,7 @@ test('a network whose last tasks stop can be removed, and its name and range giv
   scene.write(...removeService(scene.store, 'web'))
   const [task] = scene.tasks('web')
   scene.write(...removeNetwork(scene.store, front))
-  t.deepEqual(networksOf(scene.store), [])
+  t.deepEqual(activeNetworks(scene.store), [])
   const spec = { Name: 'front', ...range }
   scene.write(...createNetwork(scene.store, { id: 'next', spec }))
   scene.plan()
@@ -305,10 +305,10 @@ test('the ingress can be removed and made anew; without one published ports say 
   const published = { EndpointSpec: { Ports: [{ TargetPort: 80, PublishedPort: 8080 }] } }
   const ingress = { Name: 'front', Ingress: true, Options: { [MTU_OPTION]: '1300' } }
   scene.service('old', published)
-  t.throws(() => removeFirstIngress(store), { message: /service old depends on it/ })
+  t.throws(() => removeDefaultIngress(store), { message: /service old depends on it/ })
   t.throws(() => createNetwork(store, { id: 'x', spec: ingress }), { message: /already present/ })
   scene.write(...removeService(store, 'old'))
-  scene.write(...removeFirstIngress(store))
+  scene.write(...removeDefaultIngress(store))
   scene.service('web', published)
   t.regex(scene.tasks('web')[0]?.status.err ?? '', /there is no ingress network/)
   const own = scene.network(ingress)

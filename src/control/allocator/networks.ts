@@ -1,9 +1,9 @@
 /**
- * Networks as the leader allocates them: which drivers there are, the range of each network, which
- * networks a service's tasks are on, and addresses on networks that give tasks one of their own.
+ * Network allocation on the leader: the supported drivers, each network's range, the networks that
+ * a service's tasks attach to, and task addresses on macvlan and ipvlan networks.
  *
- * Source: swarmkit `manager/allocator/network.go` and `controlapi/network.go` in their behaviour;
- * decision 0006 for what a network is here.
+ * The behaviour follows SwarmKit's `manager/allocator/network.go` and `controlapi/network.go`.
+ * Decision 0006 describes the network model.
  */
 import { ipv4Text, parseIpv4Range, rangeText } from '../../base/ipv4.ts'
 import type { Ipv4Range } from '../../base/ipv4.ts'
@@ -15,26 +15,25 @@ import type { StoreView } from '../../store/view.ts'
 import type { Plan } from '../plan.ts'
 import { lowestFreeSubnet, nextAddress } from './subnets.ts'
 
-/** What a network can be made of. */
 export const NETWORK_DRIVERS = ['overlay', 'bridge', 'macvlan', 'ipvlan'] as const
 
 /**
- * Networks that are always there and that nobody makes: the node's own stack, none at all, and the
- * way out that every task has. Their names are their ids.
+ * Networks that always exist: the host's network stack, no networking, and the outbound bridge that
+ * every task has. Their names are also their IDs.
  */
 export const PREDEFINED_NETWORKS = ['host', 'none', 'bridge'] as const
 
 /** Whether `name` is one of {@link PREDEFINED_NETWORKS}. */
 export function isPredefined(name: string): boolean {
-  return PREDEFINED_NETWORKS.some((one) => one === name)
+  return PREDEFINED_NETWORKS.some((entry) => entry === name)
 }
 
-/** Whether tasks so attached have the host's network stack, or none: no address of the swarm's. */
-export function hasOwnStack(attachments: readonly NetworkAttachment[] | undefined): boolean {
+/** Whether the attachments include `host` or `none`, in which case a task gets no swarm address. */
+export function usesHostOrNone(attachments: readonly NetworkAttachment[] | undefined): boolean {
   return (attachments ?? []).some(({ networkId }) => networkId === 'host' || networkId === 'none')
 }
 
-/** The driver's name; Docker's default of the swarm is `overlay`. */
+/** Returns the driver's name. The default is `overlay`, as in Docker Swarm. */
 export function driverOf(network: Pick<Network, 'spec'>): string {
   return network.spec.Driver === undefined || network.spec.Driver === ''
     ? 'overlay'
@@ -47,18 +46,18 @@ export function isOverlay(network: Pick<Network, 'spec'>): boolean {
 }
 
 /** Whether tasks have an interface and an address of their own on the network. */
-export function givesAddresses(network: Pick<Network, 'spec'>): boolean {
+export function assignsTaskAddresses(network: Pick<Network, 'spec'>): boolean {
   return driverOf(network) === 'macvlan' || driverOf(network) === 'ipvlan'
 }
 
-/** The networks that users see. */
-export function networksOf(store: Pick<StoreView, 'list'>): Network[] {
+/** Returns the networks that are visible to users. */
+export function activeNetworks(store: Pick<StoreView, 'list'>): Network[] {
   return store.list('networks').filter(({ isRemoved }) => isRemoved !== true)
 }
 
-/** A network by id, name, or the beginning of its id when no other begins so. */
+/** Finds a network by ID, name or unique ID prefix. */
 export function findNetwork(store: Pick<StoreView, 'list'>, target: string): Network | undefined {
-  const networks = networksOf(store)
+  const networks = activeNetworks(store)
   const exact = networks.find((network) => network.id === target)
   if (exact !== undefined) return exact
   const named = networks.find((network) => network.spec.Name === target)
@@ -67,57 +66,66 @@ export function findNetwork(store: Pick<StoreView, 'list'>, target: string): Net
   return prefixed.length === 1 ? prefixed[0] : undefined
 }
 
-/** The networks that the spec's tasks are to be on; a text says what is wrong. */
-export function attachmentsOf(
+/**
+ * Resolves the networks that the spec's tasks attach to. Returns the reason as a string on failure.
+ */
+export function resolveAttachments(
   store: Pick<StoreView, 'get' | 'list'>,
   spec: ServiceSpec,
 ): readonly NetworkAttachment[] | string {
-  const asked = spec.TaskTemplate.Networks ?? spec.Networks ?? []
+  const requested = spec.TaskTemplate.Networks ?? spec.Networks ?? []
   const found: NetworkAttachment[] = []
-  for (const { Target: target, Aliases: aliases } of asked) {
+  for (const { Target: target, Aliases: aliases } of requested) {
     const networkId = isPredefined(target) ? target : findNetwork(store, target)?.id
     if (networkId === undefined) return `network ${target} not found`
-    if (found.some((one) => one.networkId === networkId)) continue
+    if (found.some((entry) => entry.networkId === networkId)) continue
     found.push({ networkId, aliases: aliases ?? [] })
   }
-  const alone = found.find(({ networkId }) => networkId === 'host' || networkId === 'none')
-  if (alone !== undefined && found.length > 1) {
-    return `network ${alone.networkId}: cannot be combined with other networks`
+  const exclusive = found.find(({ networkId }) => networkId === 'host' || networkId === 'none')
+  if (exclusive !== undefined && found.length > 1) {
+    return `network ${exclusive.networkId}: cannot be combined with other networks`
   }
   return found
 }
 
-/** The spec with the ids of its networks instead of their names, as Docker keeps it. */
+/** Returns the spec with network names replaced by IDs, which is how Docker stores it. */
 export function withNetworkIds(store: Pick<StoreView, 'list'>, spec: ServiceSpec): ServiceSpec {
-  const known = (networks: TaskSpec['Networks']): TaskSpec['Networks'] =>
-    networks?.map((one) => ({ ...one, Target: findNetwork(store, one.Target)?.id ?? one.Target }))
-  const { Networks: ofTasks, ...template } = spec.TaskTemplate
-  const { Networks: ofService, ...rest } = spec
+  const resolveIds = (networks: TaskSpec['Networks']): TaskSpec['Networks'] =>
+    networks?.map((entry) => ({
+      ...entry,
+      Target: findNetwork(store, entry.Target)?.id ?? entry.Target,
+    }))
+  const { Networks: taskNetworks, ...template } = spec.TaskTemplate
+  const { Networks: serviceNetworks, ...rest } = spec
   return {
     ...rest,
-    TaskTemplate: { ...template, ...withoutUndefined({ Networks: known(ofTasks) }) },
-    ...withoutUndefined({ Networks: known(ofService) }),
+    TaskTemplate: { ...template, ...withoutUndefined({ Networks: resolveIds(taskNetworks) }) },
+    ...withoutUndefined({ Networks: resolveIds(serviceNetworks) }),
   }
 }
 
-/** Gives networks without a range the user's, or the lowest free one of the cluster's pools. */
+/**
+ * Assigns a range to each network without one: the requested range, or the lowest free one in the
+ * cluster's pools.
+ */
 export function allocateNetworks(plan: Plan): void {
   const cluster = plan.store.cluster()
   if (cluster === undefined) return
-  for (const network of networksOf(plan)) {
-    if (network.subnet !== undefined || !(isOverlay(network) || givesAddresses(network))) continue
-    const asked = network.spec.IPAM?.Config?.[0]
+  for (const network of activeNetworks(plan)) {
+    if (network.subnet !== undefined || !(isOverlay(network) || assignsTaskAddresses(network)))
+      continue
+    const requested = network.spec.IPAM?.Config?.[0]
     const subnet =
-      asked?.Subnet === undefined
+      requested?.Subnet === undefined
         ? lowestFreeSubnet(cluster.addressPools, cluster.subnetSize, takenRanges(plan))
-        : parseIpv4Range(asked.Subnet)
+        : parseIpv4Range(requested.Subnet)
     if (subnet === undefined) continue
-    const gateway = asked?.Gateway || ipv4Text(subnet.base + 1)
+    const gateway = requested?.Gateway || ipv4Text(subnet.base + 1)
     plan.maybePut('networks', { ...network, subnet: rangeText(subnet), gateway })
   }
 }
 
-/** Ranges of nodes and networks, lowest first. */
+/** Returns the ranges of all nodes and networks, in ascending order. */
 export function takenRanges(store: Pick<StoreView, 'list'>): Ipv4Range[] {
   const texts = [
     ...store.list('nodes').map((node) => node.subnet),
@@ -131,7 +139,8 @@ export function takenRanges(store: Pick<StoreView, 'list'>): Ipv4Range[] {
 }
 
 /**
- * `attachments` with an address wherever the network gives tasks one; a text says why not.
+ * Adds a task address to each attachment whose network needs one. Returns the reason as a string on
+ * failure.
  */
 export function withTaskAddresses(
   plan: Plan,
@@ -140,7 +149,7 @@ export function withTaskAddresses(
   const complete: NetworkAttachment[] = []
   for (const attachment of attachments) {
     const network = plan.get('networks', attachment.networkId)
-    if (network === undefined || !givesAddresses(network)) {
+    if (network === undefined || !assignsTaskAddresses(network)) {
       complete.push(attachment)
       continue
     }
@@ -152,8 +161,8 @@ export function withTaskAddresses(
 }
 
 /**
- * The lowest address of a network that nobody holds: in the range that the user named, else in the
- * whole subnet behind its first address. Gateway and reserved addresses are held.
+ * Returns the lowest free address of a network, from the configured IP range or else from the
+ * subnet after its first address. The gateway and auxiliary addresses are never returned.
  */
 export function freeAddressOn(network: Network, taken: ReadonlySet<string>): string | undefined {
   const { subnet, gateway } = network
@@ -163,10 +172,10 @@ export function freeAddressOn(network: Network, taken: ReadonlySet<string>): str
   const held = new Set([...taken, ...Object.values(reserved)])
   if (gateway !== undefined) held.add(gateway)
   if (range === '') return nextAddress(subnet, { held, recent: new Set(), last: undefined })
-  const [whole, part] = [parseIpv4Range(subnet), parseIpv4Range(range)]
-  if (whole === undefined || part === undefined) return undefined
-  const edges = [whole.base, whole.base + whole.size - 1].map(ipv4Text)
-  for (let number = part.base; number < part.base + part.size; number += 1) {
+  const [subnetRange, ipRange] = [parseIpv4Range(subnet), parseIpv4Range(range)]
+  if (subnetRange === undefined || ipRange === undefined) return undefined
+  const edges = [subnetRange.base, subnetRange.base + subnetRange.size - 1].map(ipv4Text)
+  for (let number = ipRange.base; number < ipRange.base + ipRange.size; number += 1) {
     const address = ipv4Text(number)
     if (!held.has(address) && !edges.includes(address)) return address
   }
@@ -178,9 +187,11 @@ function taskAddresses(plan: Plan, network: Network): Set<string> {
   for (const task of plan.list('tasks')) {
     if (!holdsResources(task) && !holdsResources(plan.store.get('tasks', task.id) ?? task)) continue
     for (const { networkId, address } of task.networks ?? []) {
-      // What stops on a network that was removed may have an address of its successor's range.
-      const isNear = networkId === network.id || plan.get('networks', networkId)?.isRemoved === true
-      if (isNear && address !== undefined) held.add(address)
+      // A task that is stopping on a removed network may hold an address in a newer network's
+      // range.
+      const mayOverlap =
+        networkId === network.id || plan.get('networks', networkId)?.isRemoved === true
+      if (mayOverlap && address !== undefined) held.add(address)
     }
   }
   return held

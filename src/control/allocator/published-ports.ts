@@ -10,7 +10,7 @@ import { SwarmError } from '../../base/errors.ts'
 import type { AllocatedPort, Service } from '../../store/tables/services.ts'
 import type { PortConfig, ServiceSpec } from '../../store/specs/spec.ts'
 import type { StoreView } from '../../store/view.ts'
-import { NO_INGRESS_TEXT, hasFirstIngress, needsIngress, ownIngress } from './ingress.ts'
+import { NO_INGRESS_TEXT, hasDefaultIngress, needsIngress, customIngress } from './ingress.ts'
 import type { Plan } from '../plan.ts'
 
 /** Range of ports that the allocator chooses from. */
@@ -124,7 +124,7 @@ function portKey(port: AllocatedPort): string {
 export function settlePorts(plan: Plan, service: Service): readonly AllocatedPort[] | string {
   const others = plan.list('services').filter((other) => other.id !== service.id)
   const ports = wantedPorts(service.spec)
-  if (needsIngress(service.spec) && !hasFirstIngress(plan) && ownIngress(plan) === undefined) {
+  if (needsIngress(service.spec) && !hasDefaultIngress(plan) && customIngress(plan) === undefined) {
     return NO_INGRESS_TEXT
   }
   const holders = others.map((other) => ({ ...other, spec: { ...other.spec, EndpointSpec: {} } }))

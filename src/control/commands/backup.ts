@@ -21,7 +21,7 @@ import { createFile } from './secret-commands.ts'
 import type { FileSpec } from './secret-commands.ts'
 import { completedCount } from '../orchestrator/jobs.ts'
 import { createNetwork } from './network-commands.ts'
-import { networksOf } from '../allocator/networks.ts'
+import { activeNetworks } from '../allocator/networks.ts'
 import { awaitedVolumes, holdAdvice, holdReason, saveVolumes } from '../volumes/restored-volumes.ts'
 import { isJob } from '../orchestrator/service-mode.ts'
 
@@ -49,7 +49,7 @@ export type Saved =
 
 /** All definitions, in clear text. @throws UNAVAILABLE while this manager cannot read secrets */
 export function saveDefinitions(store: StoreView): Uint8Array {
-  const networks = networksOf(store).map(({ id, spec }) => ({ table: 'networks', id, spec }))
+  const networks = activeNetworks(store).map(({ id, spec }) => ({ table: 'networks', id, spec }))
   const configs = store
     .list('configs')
     .map(({ id, spec, data }) => ({ table: 'configs', id, spec, content: data }))

@@ -20,8 +20,8 @@ import { assertSpecSize } from './entry-size.ts'
 import { assertFiles } from './file-references.ts'
 import { assertHealthcheck } from './healthcheck.ts'
 import { assertMounts, assertVolumeOptionsKept } from './mounts.ts'
-import { INGRESS_NETWORK, ownIngress } from '../allocator/ingress.ts'
-import { attachmentsOf, hasOwnStack, withNetworkIds } from '../allocator/networks.ts'
+import { INGRESS_NETWORK, customIngress } from '../allocator/ingress.ts'
+import { resolveAttachments, usesHostOrNone, withNetworkIds } from '../allocator/networks.ts'
 import { assertPortsFree } from '../allocator/published-ports.ts'
 import { assertNotOnHold } from '../volumes/restored-volumes.ts'
 import { isJob, iterationOf, replicasOf, serviceMode } from '../orchestrator/service-mode.ts'
@@ -309,18 +309,18 @@ function assertLabels(spec: ServiceSpec): void {
 
 function assertNetworks(store: StoreView, spec: ServiceSpec): void {
   const asked = spec.TaskTemplate.Networks ?? spec.Networks ?? []
-  const { id, spec: { Name: name } = { Name: INGRESS_NETWORK } } = ownIngress(store) ?? {}
+  const { id, spec: { Name: name } = { Name: INGRESS_NETWORK } } = customIngress(store) ?? {}
   if (asked.some(({ Target: target }) => target === name || target === id)) {
     const what = `the ingress network "${name}"`
     const message = `Service cannot be explicitly attached to ${what}`
     throw new SwarmError('INVALID_ARGUMENT', message)
   }
-  const attachments = attachmentsOf(store, spec)
+  const attachments = resolveAttachments(store, spec)
   if (typeof attachments === 'string') {
     const code = attachments.endsWith('not found') ? 'NOT_FOUND' : 'INVALID_ARGUMENT'
     throw new SwarmError(code, attachments)
   }
-  if (hasOwnStack(attachments)) assertNothingPublished(spec, attachments[0]?.networkId ?? '')
+  if (usesHostOrNone(attachments)) assertNothingPublished(spec, attachments[0]?.networkId ?? '')
 }
 
 /** A task with its node's stack listens on the node's ports itself; one without has none. */

@@ -13,13 +13,13 @@ import type { NetworkSpec, ServiceSpec } from '../../store/specs/spec.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
 import { assertSpecSize } from './entry-size.ts'
-import { INGRESS_NETWORK, assertIngress, assertIngressIdle } from '../allocator/ingress.ts'
+import { INGRESS_NETWORK, assertIngress, assertIngressUnused } from '../allocator/ingress.ts'
 import { assertRange } from '../allocator/network-range.ts'
 import {
   NETWORK_DRIVERS,
-  attachmentsOf,
+  resolveAttachments,
   driverOf,
-  givesAddresses,
+  assignsTaskAddresses,
   isPredefined,
 } from '../allocator/networks.ts'
 import type { Plan } from '../plan.ts'
@@ -56,7 +56,7 @@ export function createNetwork(
  * @throws FAILED_PRECONDITION with the names of who uses it
  */
 export function removeNetwork(store: StoreView, network: Network): Action[] {
-  if (network.spec.Ingress === true) assertIngressIdle(store)
+  if (network.spec.Ingress === true) assertIngressUnused(store)
   const stopping = stoppingOn(store, network.id)
   const mayWait = features(store).deferredNetworkRemoval
   const users = [
@@ -88,7 +88,7 @@ export function unusedNetworks(store: StoreView, networks: readonly Network[]): 
 /** Lets networks go that were removed, and whose last tasks have stopped. */
 export function reapNetworks(plan: Plan): void {
   for (const { id, isRemoved } of plan.list('networks')) {
-    if (isRemoved !== true || stoppingOn(plan, id).length > 0 || !plan.room()) continue
+    if (isRemoved !== true || stoppingOn(plan, id).length > 0 || !plan.hasCapacity()) continue
     plan.remove('networks', id)
   }
 }
@@ -99,7 +99,7 @@ const USERS_NAMED_MAX = 8
 /** The services, rollbacks, tasks and containers that use the network or are about to. */
 function usersOf(store: StoreView, id: string): string[] {
   const asksFor = (spec: ServiceSpec | undefined): boolean => {
-    const wanted = spec === undefined ? [] : attachmentsOf(store, spec)
+    const wanted = spec === undefined ? [] : resolveAttachments(store, spec)
     return typeof wanted !== 'string' && uses(wanted, id)
   }
   const services = store.list('services').filter(({ endpoint, spec }) => {
@@ -154,7 +154,7 @@ function assertDriver(spec: NetworkSpec): void {
     throw new SwarmError('INVALID_ARGUMENT', message)
   }
   assertManagement(spec)
-  if (givesAddresses({ spec })) assertParent(spec)
+  if (assignsTaskAddresses({ spec })) assertParent(spec)
 }
 
 function assertManagement(spec: NetworkSpec): void {

@@ -7,14 +7,14 @@ import type { ServiceSpec } from '../../store/specs/spec.ts'
 import { isEncrypted } from '../../store/tables/networks.ts'
 import type { StoreView } from '../../store/view.ts'
 import { maybeParse, meetsConstraints } from '../scheduler/constraints.ts'
-import { attachmentsOf, findNetwork, isOverlay } from '../allocator/networks.ts'
+import { resolveAttachments, findNetwork, isOverlay } from '../allocator/networks.ts'
 
 /** Names of nodes in a warning; more are counted. */
 const NAMES_MAX = 5
 
 /** Warnings for a user who creates a service on networks. */
 export function networkWarnings(store: StoreView, spec: ServiceSpec): readonly string[] {
-  const attachments = attachmentsOf(store, spec)
+  const attachments = resolveAttachments(store, spec)
   if (typeof attachments === 'string') return []
   const networks = attachments.flatMap(({ networkId }) => {
     const network = findNetwork(store, networkId)

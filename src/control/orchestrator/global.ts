@@ -56,6 +56,6 @@ export function takesNew(node: Node): boolean {
 
 function dropSlot(plan: Plan, live: readonly Task[]): void {
   for (const task of live) {
-    if (!mayComeBack(plan, task) && plan.room()) plan.desire(task, 'shutdown')
+    if (!mayComeBack(plan, task) && plan.hasCapacity()) plan.setDesiredState(task, 'shutdown')
   }
 }

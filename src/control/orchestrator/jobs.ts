@@ -71,7 +71,7 @@ function currentSlots(plan: Plan, service: Service): Slot[] {
 function endFormerIterations(plan: Plan, service: Service): void {
   for (const task of plan.tasksOfService(service.id)) {
     if (task.jobIteration === iterationOf(service) || isTerminal(task.status.state)) continue
-    if (plan.room()) plan.desire(task, 'remove')
+    if (plan.hasCapacity()) plan.setDesiredState(task, 'remove')
   }
 }
 
@@ -97,12 +97,12 @@ function isCompleted({ tasks }: Slot): boolean {
 function endRivals(plan: Plan, { live }: Slot): void {
   for (const task of live) {
     const isDone = task.status.state === 'complete'
-    if (plan.room()) plan.desire(task, isDone ? 'complete' : 'shutdown')
+    if (plan.hasCapacity()) plan.setDesiredState(task, isDone ? 'complete' : 'shutdown')
   }
 }
 
 function dropSlot(plan: Plan, { live }: Slot): void {
   for (const task of live) {
-    if (!mayComeBack(plan, task) && plan.room()) plan.desire(task, 'shutdown')
+    if (!mayComeBack(plan, task) && plan.hasCapacity()) plan.setDesiredState(task, 'shutdown')
   }
 }

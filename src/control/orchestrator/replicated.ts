@@ -88,8 +88,8 @@ export function removeSlot(plan: Plan, slot: Slot): void {
   const holders = new Set([...slot.live, finishedTask(slot)])
   const history = slot.tasks.filter((task) => !holders.has(task))
   for (const task of [...history, ...holders]) {
-    if (!plan.room()) return
-    if (task !== undefined) plan.desire(task, 'remove')
+    if (!plan.hasCapacity()) return
+    if (task !== undefined) plan.setDesiredState(task, 'remove')
   }
 }
 
@@ -104,6 +104,6 @@ export function trimSlot(plan: Plan, service: Service, slot: Slot): void {
   const running = fresh.filter((task) => task.status.state === 'running')
   const kept = running.at(-1) ?? fresh.at(-1)
   for (const task of fresh) {
-    if (task !== kept && plan.room()) plan.desire(task, 'shutdown')
+    if (task !== kept && plan.hasCapacity()) plan.setDesiredState(task, 'shutdown')
   }
 }

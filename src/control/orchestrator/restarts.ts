@@ -69,7 +69,7 @@ function onEnded(context: ServiceContext, slot: Slot, task: Task): void {
   const refused = task.status.state === 'rejected' || task.nodeId === ''
   const delayMs = restartDelayNs(task.spec.RestartPolicy) / NANOSECONDS_PER_MS
   const dueMs = observations.endedMs(task.id) + delayMs + (refused ? 0 : LEADER_RESTART_GRACE_MS)
-  if (dueMs > plan.moment.nowMs) {
+  if (dueMs > plan.context.nowMs) {
     plan.wake(service.id, dueMs)
     return
   }
@@ -79,12 +79,12 @@ function onEnded(context: ServiceContext, slot: Slot, task: Task): void {
 }
 
 function shutDown({ plan }: ServiceContext, task: Task): void {
-  if (plan.room()) plan.desire(task, 'shutdown')
+  if (plan.hasCapacity()) plan.setDesiredState(task, 'shutdown')
 }
 
 /** A new task in the slot, on any node, and the end of `task`; or neither. */
 function replace(context: ServiceContext, slot: Slot, task: Task, attempt: number): void {
-  if (succeed(context, slot, task, attempt)) context.plan.desire(task, 'shutdown')
+  if (succeed(context, slot, task, attempt)) context.plan.setDesiredState(task, 'shutdown')
 }
 
 /** A new task in the slot, on any node; returns whether the plan had room for it. */
@@ -110,7 +110,7 @@ function succeedOnNode(context: ServiceContext, task: Task): void {
     shutDown(context, task)
     return
   }
-  if (plan.maybeCreateTask(successor, 1)) plan.desire(task, 'shutdown')
+  if (plan.maybeCreateTask(successor, 1)) plan.setDesiredState(task, 'shutdown')
 }
 
 /** Lets a task with desired state READY run once all older ones in its slot have stopped. */
@@ -119,11 +119,11 @@ function maybeRun(context: ServiceContext, slot: Slot, task: Task): void {
   const older = slot.tasks.slice(0, slot.tasks.indexOf(task))
   const deadlineMs = observations.knownMs(task.id) + OLD_TASK_WAIT_MS
   const waiting = older.some((other) => !hasStopped(plan, other))
-  if (waiting && plan.moment.nowMs < deadlineMs) {
+  if (waiting && plan.context.nowMs < deadlineMs) {
     plan.wake(service.id, deadlineMs)
     return
   }
-  if (plan.room()) plan.desire(task, 'running')
+  if (plan.hasCapacity()) plan.setDesiredState(task, 'running')
 }
 
 /** Whether `task` is the newest wanted one of its slot, so that its successor is due. */

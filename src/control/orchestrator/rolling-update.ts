@@ -140,8 +140,8 @@ function slotState(
   for (const task of fresh) {
     if (task.specVersion !== service.specVersion || isTerminal(task.status.state)) continue
     if (task.status.state !== 'running' || isReloading(task)) return 'busy'
-    const readyMs = (observations.runningMs(task.id) ?? observations.beganMs) + pace.delayMs
-    if (readyMs <= plan.moment.nowMs) continue
+    const readyMs = (observations.runningMs(task.id) ?? observations.startedMs) + pace.delayMs
+    if (readyMs <= plan.context.nowMs) continue
     plan.wake(service.id, readyMs)
     return 'busy'
   }
@@ -238,7 +238,7 @@ function stopOutdated(plan: Plan, progress: readonly SlotProgress[], pace: Pace)
     })
     const mustYield = pace.order === 'stop-first' && blocksVolume(plan, one)
     if (one !== next && !isDue && !mustYield) continue
-    for (const task of one.outdated) if (plan.room()) plan.desire(task, 'shutdown')
+    for (const task of one.outdated) if (plan.hasCapacity()) plan.setDesiredState(task, 'shutdown')
   }
 }
 
@@ -250,7 +250,7 @@ function blocksVolume(plan: Plan, { outdated, fresh }: SlotProgress): boolean {
 
 function begin(plan: Plan, service: Service): void {
   const current = plan.get('services', service.id) ?? service
-  const { at } = plan.moment
+  const { at } = plan.context
   const updateStatus = { state: 'updating', startedAt: at, message: 'update in progress' } as const
   plan.maybePut('services', { ...current, updateStatus })
 }
@@ -271,7 +271,7 @@ function replaceSlot(context: ServiceContext, progress: SlotProgress, pace: Pace
     predecessor: outdated.at(-1),
   } as const
   if (!maybeCreateTask(plan, service, seed, outdated.length) || startFirst) return
-  for (const task of outdated) plan.desire(task, 'shutdown')
+  for (const task of outdated) plan.setDesiredState(task, 'shutdown')
 }
 
 /** Pauses or rolls back when too many new tasks failed. Returns whether it did. */
@@ -292,7 +292,7 @@ function maybeFail(
   if (rollingBack) endUpdate(plan, service, 'rollback_paused', `rollback paused due to ${reason}`)
   else if (pace.failureAction === 'rollback' && service.previousSpec !== undefined) {
     const message = `update rolled back due to ${reason}`
-    const updateStatus = { state: 'rollback_started', startedAt: plan.moment.at, message } as const
+    const updateStatus = { state: 'rollback_started', startedAt: plan.context.at, message } as const
     plan.maybePut('services', { ...service, spec: service.previousSpec, updateStatus })
   } else endUpdate(plan, service, 'paused', `update paused due to ${reason}`)
   return true
@@ -321,11 +321,11 @@ function maybeComplete(
     for (const task of fresh) {
       if (task.specVersion !== service.specVersion || isTerminal(task.status.state)) continue
       if (task.status.state !== 'running' || isReloading(task)) return
-      const runningMs = observations.runningMs(task.id) ?? observations.beganMs
+      const runningMs = observations.runningMs(task.id) ?? observations.startedMs
       dueMs = Math.max(dueMs, runningMs + pace.monitorMs)
     }
   }
-  if (dueMs > plan.moment.nowMs) {
+  if (dueMs > plan.context.nowMs) {
     plan.wake(service.id, dueMs)
     return
   }
@@ -340,7 +340,7 @@ function endUpdate(
   state: 'paused' | 'completed' | 'rollback_paused' | 'rollback_completed',
   message: string,
 ): void {
-  const { at } = plan.moment
+  const { at } = plan.context
   const startedAt = service.updateStatus?.startedAt ?? at
   const ended = state === 'completed' || state === 'rollback_completed'
   const updateStatus = { state, startedAt, message, ...(ended ? { completedAt: at } : {}) }

@@ -25,15 +25,15 @@ export function reapTasks(plan: Plan, service: Service): void {
       (task) => !isWanted(task) && isTerminal(task.status.state) && task.id !== holder?.id,
     )
     const surplus = ended.slice(0, Math.max(0, ended.length - kept))
-    for (const task of surplus) if (plan.room()) plan.remove('tasks', task.id)
+    for (const task of surplus) if (plan.hasCapacity()) plan.remove('tasks', task.id)
   }
 }
 
 /** Tasks of a service that is gone: they stop, then they go. */
 export function reapOrphans(plan: Plan, serviceId: string): void {
   for (const task of plan.tasksOfService(serviceId)) {
-    if (!plan.room()) return
-    plan.desire(task, 'remove')
+    if (!plan.hasCapacity()) return
+    plan.setDesiredState(task, 'remove')
     const current = plan.get('tasks', task.id)
     if (current !== undefined) maybeEnd(plan, current)
   }
@@ -46,7 +46,7 @@ function maybeEnd(plan: Plan, task: Task): void {
 }
 
 function maybeDelete(plan: Plan, task: Task): void {
-  if (hasStopped(plan, task) && plan.room()) plan.remove('tasks', task.id)
+  if (hasStopped(plan, task) && plan.hasCapacity()) plan.remove('tasks', task.id)
 }
 
 function isAbandoned(plan: Plan, task: Task): boolean {

@@ -22,7 +22,7 @@ import {
 import { measureNodes, type NodeUsage } from './node-usage.ts'
 import { isUnassigned, type Plan } from '../plan.ts'
 import { isAllocated } from '../allocator/endpoints.ts'
-import { hasOwnStack, withTaskAddresses } from '../allocator/networks.ts'
+import { usesHostOrNone, withTaskAddresses } from '../allocator/networks.ts'
 import type { Observations } from '../observations.ts'
 import {
   homeOf,
@@ -200,7 +200,7 @@ class GroupScheduler {
 
   /** Negative when `a` is the better node. */
   #compare(task: Task, a: NodeUsage, b: NodeUsage): number {
-    const { nowMs } = this.#plan.moment
+    const { nowMs } = this.#plan.context
     const failuresA = this.#observations.recentFailures(a.node.id, task, nowMs)
     const failuresB = this.#observations.recentFailures(b.node.id, task, nowMs)
     const many = failuresA >= NODE_FAILURES_MAX || failuresB >= NODE_FAILURES_MAX
@@ -214,7 +214,7 @@ class GroupScheduler {
   /** Returns whether there was room for the task with all that it is given. */
   #assign(service: Service, task: Task, usage: NodeUsage, resources: Demand['resources']): boolean {
     const { node } = usage
-    const needsAddress = !hasOwnStack(service.endpoint?.networks)
+    const needsAddress = !usesHostOrNone(service.endpoint?.networks)
     const networks = withTaskAddresses(this.#plan, service.endpoint?.networks ?? [])
     if (typeof networks === 'string') return hold(this.#plan, task, networks)
     const address = needsAddress
@@ -230,7 +230,7 @@ class GroupScheduler {
       ...withoutUndefined({ address }),
     }
     if (!this.#plan.maybePut('tasks', assigned)) return false
-    if (address !== undefined) this.#observations.noteAddress(node.id, address)
+    if (address !== undefined) this.#observations.recordAddress(node.id, address)
     usage.add(assigned)
     return true
   }

@@ -129,7 +129,7 @@ export function releaseVolumes(plan: Plan, serviceId: string): void {
   const released = plan.store.find('slotVolumes', 'serviceId', '')
   const oldestFirst = [...released.toSorted((a, b) => a.meta.version - b.meta.version), ...records]
   const surplus = new Set(oldestFirst.slice(0, -RELEASED_RECORDS_MAX))
-  for (const record of surplus) if (plan.room()) plan.remove('slotVolumes', record.id)
+  for (const record of surplus) if (plan.hasCapacity()) plan.remove('slotVolumes', record.id)
   for (const record of records) {
     if (surplus.has(record)) continue
     if (!plan.maybePut('slotVolumes', { ...record, serviceId: '', abandoned: [] })) return
