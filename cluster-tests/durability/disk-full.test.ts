@@ -283,7 +283,7 @@ diskTest(
       'both to say why',
       async () => {
         const text = await skeinOk(first, 'service', 'ps', '--no-trunc', 'all')
-        return (text.match(/kept for the swarm's log/g) ?? []).length >= 2 && text
+        return (text.match(/reserved for the swarm's log/g) ?? []).length >= 2 && text
       },
       180_000,
     )
