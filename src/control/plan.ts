@@ -18,7 +18,7 @@ import {
   type Draft,
 } from '../store/transactions/transaction.ts'
 import type { StoreView } from '../store/view.ts'
-import { PLAN_BYTES_MAX, draftOf, sizeFault, weightOf } from './commands/entry-size.ts'
+import { PLAN_BYTES_MAX, toDraft, sizeProblem, estimateBytes } from './commands/entry-size.ts'
 
 /** Upper bound on the size of an action that only sets a desired state or removes an object. */
 const SMALL_ACTION_BYTES = 128
@@ -155,8 +155,8 @@ export class Plan {
    * truncated, so it blocks nothing else.
    */
   maybePut<T extends TableName>(table: T, object: Tables[T], others = 0): boolean {
-    const bytes = weightOf(object)
-    const problem = sizeFault(bytes)
+    const bytes = estimateBytes(object)
+    const problem = sizeProblem(bytes)
     if (problem !== undefined) {
       this.#unstorable.set('serviceId' in object ? object.serviceId : object.id, problem)
       return false
@@ -206,7 +206,7 @@ export class Plan {
         continue
       }
       // A table's draft always matches one member of the union.
-      const draft = draftOf(object)
+      const draft = toDraft(object)
       if (stored === undefined) actions.push(createAction(table, draft))
       else
         actions.push(

@@ -9,7 +9,7 @@ import type { ErrorCode } from '../../base/errors.ts'
 import {
   restoreDefinition,
   saveDefinitions,
-  savedDefinitions,
+  parseDefinitions,
 } from '../../control/commands/backup.ts'
 import { resumeService } from '../../control/volumes/restored-volumes.ts'
 import { requiredFormat } from '../../store/features.ts'
@@ -77,7 +77,7 @@ async function restore(components: ApiComponents, request: ApiRequest): Promise<
   const end = body.indexOf('\n')
   const key = body.subarray(0, end).toString()
   const { management } = components.swarm
-  const objects = savedDefinitions(await management.openBackup(key, body.subarray(end + 1)))
+  const objects = parseDefinitions(await management.openBackup(key, body.subarray(end + 1)))
   const ids = new Map<string, string>()
   const at = wallTimeText(components.clock.wallMs())
   const result: RestoreResult = { Restored: [], Kept: [], Refused: [], Notes: [] }

@@ -6,9 +6,9 @@
 import type { NetworkAttachment, VirtualAddress } from '../../store/tables/networks.ts'
 import type { Service } from '../../store/tables/services.ts'
 import { resolveAttachments, freeAddressOn, isOverlay } from './networks.ts'
-import { sizeFault, weightOf } from '../commands/entry-size.ts'
+import { sizeProblem, estimateBytes } from '../commands/entry-size.ts'
 import type { Plan } from '../plan.ts'
-import { settlePorts } from './published-ports.ts'
+import { allocatePorts } from './published-ports.ts'
 
 /** Whether the endpoint was allocated for the current spec. */
 export function isAllocated(service: Service): boolean {
@@ -18,7 +18,7 @@ export function isAllocated(service: Service): boolean {
 /** Allocates the endpoint of `service` if its spec has changed. Returns the reason on failure. */
 export function allocateEndpoint(plan: Plan, service: Service): string | undefined {
   if (isAllocated(service)) return undefined
-  const ports = settlePorts(plan, service)
+  const ports = allocatePorts(plan, service)
   if (typeof ports === 'string') return ports
   const networks = resolveAttachments(plan, service.spec)
   if (typeof networks === 'string') return networks
@@ -32,7 +32,7 @@ export function allocateEndpoint(plan: Plan, service: Service): string | undefin
   }
   const allocated = { ...service, endpoint }
   if (plan.maybePut('services', allocated)) return undefined
-  return sizeFault(weightOf(allocated)) ?? 'waiting for the allocator'
+  return sizeProblem(estimateBytes(allocated)) ?? 'waiting for the allocator'
 }
 
 /** Allocates one virtual address per overlay network. Returns the reason as a string on failure. */

@@ -1,4 +1,4 @@
-/** Published ports as the leader gives them out, on the real store and control plane. */
+/** Tests port allocation against the real store and control plane. */
 import test from 'ava'
 import type { PortConfig, ServiceSpec } from '../../store/specs/spec.ts'
 import { serviceSpec } from '../../store/testing/fixtures.ts'
@@ -8,25 +8,25 @@ function publishing(name: string, ...Ports: readonly PortConfig[]): ServiceSpec 
   return { ...serviceSpec(name), EndpointSpec: { Ports } }
 }
 
-test('a port that the user left open is one of the range, on hosts too, and nobody else’s', async (t) => {
+test('an unspecified port gets a unique number from the dynamic range, in host mode too', async (t) => {
   const swarm = new FakeSwarm()
   await swarm.begin(2)
-  const open = { TargetPort: 80 }
+  const unspecified = { TargetPort: 80 }
   const ids = [
-    swarm.createService(publishing('host', { ...open, PublishMode: 'host' })),
-    swarm.createService(publishing('mesh', open)),
+    swarm.createService(publishing('host', { ...unspecified, PublishMode: 'host' })),
+    swarm.createService(publishing('mesh', unspecified)),
   ]
   await swarm.settle()
-  const given = (): (number | undefined)[] =>
+  const allocated = (): (number | undefined)[] =>
     ids.map((id) => swarm.service(id).endpoint?.ports[0]?.publishedPort)
-  t.deepEqual(given(), [30_000, 30_001])
-  t.is(swarm.tasks(ids[0] ?? '')[0]?.ports[0]?.publishedPort, 30_000, 'what the task is told')
+  t.deepEqual(allocated(), [30_000, 30_001])
+  t.is(swarm.tasks(ids[0] ?? '')[0]?.ports[0]?.publishedPort, 30_000, 'the task gets the same port')
   swarm.updateService(ids[0] ?? '', (spec) => ({ ...spec, Labels: { a: 'b' } }))
   await swarm.settle()
-  t.deepEqual(given(), [30_000, 30_001], 'it stays')
+  t.deepEqual(allocated(), [30_000, 30_001], 'the ports survive an update')
 })
 
-test('ports by which nodes talk to one another are refused', async (t) => {
+test('ports that nodes use to talk to each other are rejected', async (t) => {
   const swarm = new FakeSwarm()
   await swarm.begin(1)
   swarm.updateNode('n0', () => ({ addresses: ['/ip4/192.0.2.1/tcp/2399'] }))

@@ -1,9 +1,9 @@
 /**
- * Published ports: a port is published in the ingress by one service at a time (per protocol); a
- * port published on hosts shares only with other host-mode ports. Ports that the user left open
- * come from 30000–32767 and stay with the service while it lives; in Docker those on hosts are each
- * node's own choice, here they are the same everywhere, too, so that a client can know them.
- * Source: swarmkit `manager/controlapi/service.go` for conflicts, `portallocator.go` for the range.
+ * Allocates published ports. An ingress port belongs to one service at a time, per protocol. A
+ * host-mode port can be shared only with other host-mode ports. Unspecified ports are allocated
+ * from 30000–32767 and stay with the service for its lifetime. In Docker each node picks its own
+ * host-mode port, but here it is the same on every node so that clients can know it. Source:
+ * SwarmKit's `manager/controlapi/service.go` for conflicts and `portallocator.go` for the range.
  */
 import { isDeepStrictEqual } from 'node:util'
 import { SwarmError } from '../../base/errors.ts'
@@ -17,14 +17,14 @@ import type { Plan } from '../plan.ts'
 const DYNAMIC_PORT_FIRST = 30_000
 const DYNAMIC_PORT_LAST = 32_767
 
-/** A port with everything settled but its number. */
-type WantedPort = AllocatedPort
+/** A port with defaults applied. Its published port is 0 if the allocator must choose one. */
+type RequestedPort = AllocatedPort
 
-function wantedPorts(spec: ServiceSpec): WantedPort[] {
-  return (spec.EndpointSpec?.Ports ?? []).map(wanted)
+function requestedPorts(spec: ServiceSpec): RequestedPort[] {
+  return (spec.EndpointSpec?.Ports ?? []).map(toRequestedPort)
 }
 
-function wanted(port: PortConfig): WantedPort {
+function toRequestedPort(port: PortConfig): RequestedPort {
   return {
     ...(port.Name ? { name: port.Name } : {}),
     protocol: port.Protocol ?? 'tcp',
@@ -34,43 +34,46 @@ function wanted(port: PortConfig): WantedPort {
   }
 }
 
-/** UDP port of the overlay's tunnels, on every node, where the swarm has no other. */
+/** Default UDP port of the overlay's tunnels on every node. */
 const TUNNEL_PORT = 4_789
 
 /**
- * Refuses a spec whose ports another service has, or the swarm itself.
- * @throws INVALID_ARGUMENT with Docker's text
+ * Rejects a spec whose ports are used by another service or by the swarm itself.
+ * @throws INVALID_ARGUMENT with Docker's message
  */
 export function assertPortsFree(store: StoreView, spec: ServiceSpec, ownId?: string): void {
   assertNoDuplicates(spec)
-  assertNotOurs(store, spec)
+  assertNotSwarmPort(store, spec)
   const others = store.list('services').filter((service) => service.id !== ownId)
-  const conflict = findConflict(wantedPorts(spec), others)
+  const conflict = findConflict(requestedPorts(spec), others)
   if (conflict !== undefined) throw new SwarmError('INVALID_ARGUMENT', conflict)
 }
 
-/** Where nodes talk to one another, the kernel or the daemon listens: no replica would answer. */
-function assertNotOurs(store: StoreView, spec: ServiceSpec): void {
-  const ours = new Map([
+/**
+ * Rejects ports that nodes use to talk to each other. The kernel or the daemon listens there, so no
+ * replica would receive the traffic.
+ */
+function assertNotSwarmPort(store: StoreView, spec: ServiceSpec): void {
+  const swarmPorts = new Map([
     [`udp/${store.cluster()?.dataPathPort ?? TUNNEL_PORT}`, 'the tunnels between nodes'],
   ])
   for (const node of store.list('nodes')) {
     for (const address of node.addresses) {
       const port = /\/tcp\/(\d+)$/.exec(address)?.[1]
-      if (port !== undefined) ours.set(`tcp/${port}`, `node ${node.description.hostname}`)
+      if (port !== undefined) swarmPorts.set(`tcp/${port}`, `node ${node.description.hostname}`)
     }
   }
-  for (const port of wantedPorts(spec)) {
-    const owner = ours.get(portKey(port))
+  for (const port of requestedPorts(spec)) {
+    const owner = swarmPorts.get(portKey(port))
     if (owner === undefined) continue
-    const fault = `port '${port.publishedPort}' is already in use by the swarm itself`
-    throw new SwarmError('INVALID_ARGUMENT', `${fault}, for ${owner}`)
+    const problem = `port '${port.publishedPort}' is already in use by the swarm itself`
+    throw new SwarmError('INVALID_ARGUMENT', `${problem}, for ${owner}`)
   }
 }
 
 function assertNoDuplicates(spec: ServiceSpec): void {
   const seen = new Set<string>()
-  for (const port of wantedPorts(spec)) {
+  for (const port of requestedPorts(spec)) {
     if (port.publishedPort === 0) continue
     const key = `${port.publishMode}/${portKey(port)}`
     if (seen.has(key)) {
@@ -80,9 +83,9 @@ function assertNoDuplicates(spec: ServiceSpec): void {
   }
 }
 
-/** Docker's sentence for the first of `ports` that one of `others` has, or undefined. */
+/** Returns Docker's error message for the first of `ports` that one of `others` uses. */
 function findConflict(
-  ports: readonly WantedPort[],
+  ports: readonly RequestedPort[],
   others: readonly Service[],
 ): string | undefined {
   for (const port of ports) {
@@ -100,17 +103,17 @@ function findConflict(
   return undefined
 }
 
-function conflictMode(port: WantedPort, taken: readonly AllocatedPort[]): string | undefined {
+function conflictMode(port: RequestedPort, taken: readonly AllocatedPort[]): string | undefined {
   const same = taken.filter((other) => portKey(other) === portKey(port))
   if (same.some((other) => other.publishMode === 'ingress')) return 'an ingress port'
   if (port.publishMode === 'ingress' && same.length > 0) return 'a host-published port'
   return undefined
 }
 
-/** Ports that a service has or asks for by number. */
+/** Returns the ports that a service holds or requests by number. */
 function portsOf(service: Service): AllocatedPort[] {
-  const asked = wantedPorts(service.spec).filter((port) => port.publishedPort !== 0)
-  return [...(service.endpoint?.ports ?? []), ...asked]
+  const requested = requestedPorts(service.spec).filter((port) => port.publishedPort !== 0)
+  return [...(service.endpoint?.ports ?? []), ...requested]
 }
 
 function portKey(port: AllocatedPort): string {
@@ -118,12 +121,12 @@ function portKey(port: AllocatedPort): string {
 }
 
 /**
- * The ports that `service` is to have. A text says why that is not possible. Conflicts are with
- * what other services *hold*: of two that ask for one port, the first has it.
+ * Allocates the ports of `service`, or returns the reason as a string. Only ports that other
+ * services already hold count as conflicts, so the first of two requests for a port wins.
  */
-export function settlePorts(plan: Plan, service: Service): readonly AllocatedPort[] | string {
+export function allocatePorts(plan: Plan, service: Service): readonly AllocatedPort[] | string {
   const others = plan.list('services').filter((other) => other.id !== service.id)
-  const ports = wantedPorts(service.spec)
+  const ports = requestedPorts(service.spec)
   if (needsIngress(service.spec) && !hasDefaultIngress(plan) && customIngress(plan) === undefined) {
     return NO_INGRESS_TEXT
   }
@@ -133,20 +136,20 @@ export function settlePorts(plan: Plan, service: Service): readonly AllocatedPor
   const taken = new Set(
     others.flatMap((other) => portsOf(other).map(portKey)).concat(ports.map(portKey)),
   )
-  const settled: AllocatedPort[] = []
+  const allocatedPorts: AllocatedPort[] = []
   for (const port of ports) {
-    const number = settlePort(port, service, taken)
+    const number = pickPort(port, service, taken)
     if (number === undefined) return `no free port in ${DYNAMIC_PORT_FIRST}-${DYNAMIC_PORT_LAST}`
     const allocated = { ...port, publishedPort: number }
     taken.add(portKey(allocated))
-    settled.push(allocated)
+    allocatedPorts.push(allocated)
   }
-  return settled
+  return allocatedPorts
 }
 
-/** The number of a port: the asked one, the one it had, or the lowest free. */
-function settlePort(
-  port: WantedPort,
+/** Picks the published port: the requested one, else the previous one, else the lowest free one. */
+function pickPort(
+  port: RequestedPort,
   service: Service,
   taken: ReadonlySet<string>,
 ): number | undefined {

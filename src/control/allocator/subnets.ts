@@ -1,14 +1,14 @@
 /**
- * Which subnet a node's containers live in, and which address a task gets: `.0` is the subnet, `.1`
- * the gateway, the last one broadcast.
+ * Allocates container subnets to nodes and addresses to tasks. In each subnet, `.0` is the network
+ * address, `.1` is the gateway and the last address is the broadcast address.
  */
 import { ipv4Text, parseIpv4, parseIpv4Range, rangesOverlap } from '../../base/ipv4.ts'
 import type { Ipv4Range } from '../../base/ipv4.ts'
 
-/** Addresses of a subnet that no task gets: its own, the gateway's, broadcast. */
+/** Addresses in each subnet that tasks cannot use: network, gateway and broadcast. */
 const RESERVED_ADDRESSES = 3
 
-/** The lowest subnet of `prefix` in `pools` that overlaps none of `taken`, or undefined. */
+/** Returns the lowest subnet of length `prefix` in `pools` that overlaps none of `taken`. */
 export function lowestFreeSubnet(
   pools: readonly string[],
   prefix: number,
@@ -21,30 +21,30 @@ export function lowestFreeSubnet(
     const end = pool.base + pool.size
     let base = pool.base
     while (base < end) {
-      const rival = taken.find((other) => rangesOverlap({ base, size }, other))
-      if (rival === undefined) return { base, prefix, size }
-      base = Math.max(base + size, Math.ceil((rival.base + rival.size) / size) * size)
+      const overlapping = taken.find((other) => rangesOverlap({ base, size }, other))
+      if (overlapping === undefined) return { base, prefix, size }
+      base = Math.max(base + size, Math.ceil((overlapping.base + overlapping.size) / size) * size)
     }
   }
   return undefined
 }
 
-/** How many tasks can have an address in `subnet`. */
+/** Returns the number of task addresses in `subnet`. */
 export function hostCount(subnet: string): number {
   return Math.max(0, (parseIpv4Range(subnet)?.size ?? 0) - RESERVED_ADDRESSES)
 }
 
-/** Which addresses of a node's subnet are held, and how firmly. */
+/** The addresses in use in a node's subnet. */
 interface AddressUse {
-  /** By tasks that run, or that their node may restart: never given twice. */
+  /** Addresses of tasks that are running or that their node may restart. Never reassigned. */
   readonly held: ReadonlySet<string>
-  /** By tasks that ended but are still on record: given again only when nothing else is left. */
+  /** Addresses of finished tasks that are still stored. Reassigned only if no other is free. */
   readonly recent: ReadonlySet<string>
-  /** The address given last; the search begins after it, so that freed ones rest. */
+  /** The most recently assigned address. The search starts after it, which delays reuse. */
   readonly last: string | undefined
 }
 
-/** The next address for a task in `subnet`, or undefined when all are held. */
+/** Returns the next address for a task in `subnet`, or undefined if all are held. */
 export function nextAddress(subnet: string, use: AddressUse): string | undefined {
   const cidr = parseIpv4Range(subnet)
   if (cidr === undefined) return undefined

@@ -1,11 +1,11 @@
-/** What a restored service does: on the real store and control loop. */
+/** Tests restored services against the real store and control loop. */
 import test from 'ava'
 import { defined } from '../../base/assert.ts'
 import { FORMAT_NEWEST } from '../../store/format.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import { nodeDraft, serviceSpec } from '../../store/testing/fixtures.ts'
-import { restoreDefinition, saveDefinitions, savedDefinitions } from './backup.ts'
-import type { Saved } from './backup.ts'
+import { restoreDefinition, saveDefinitions, parseDefinitions } from './backup.ts'
+import type { SavedObject } from './backup.ts'
 import { serviceCounts } from './commands.ts'
 import { resumeService } from '../volumes/restored-volumes.ts'
 import { FakeSwarm } from '../testing/fake-swarm.ts'
@@ -13,8 +13,8 @@ import { mounting, volume, withTemplate } from '../testing/specs.ts'
 
 const DATABASE = mounting(serviceSpec('db', 2), volume('data'))
 
-/** A swarm whose nodes n0, n1, … have these host names. */
-async function swarmOf(
+/** Creates a swarm whose nodes n0, n1, … have these hostnames. */
+async function createSwarm(
   hostnames: readonly string[],
   format: number = FORMAT_NEWEST,
 ): Promise<FakeSwarm> {
@@ -26,8 +26,8 @@ async function swarmOf(
   return swarm
 }
 
-async function backupOf(spec: ServiceSpec, format?: number): Promise<Saved> {
-  const swarm = await swarmOf(['a', 'b'], format)
+async function backUp(spec: ServiceSpec, format?: number): Promise<SavedObject> {
+  const swarm = await createSwarm(['a', 'b'], format)
   const id = swarm.createService(spec)
   await swarm.settle()
   const isJob = (spec.Mode?.ReplicatedJob ?? spec.Mode?.GlobalJob) !== undefined
@@ -36,15 +36,15 @@ async function backupOf(spec: ServiceSpec, format?: number): Promise<Saved> {
   return savedService(swarm)
 }
 
-function savedService(swarm: FakeSwarm): Saved {
-  const all = savedDefinitions(saveDefinitions(swarm.store))
+function savedService(swarm: FakeSwarm): SavedObject {
+  const all = parseDefinitions(saveDefinitions(swarm.store))
   return defined(
     all.find(({ table }) => table === 'services'),
     'service',
   )
 }
 
-async function restore(swarm: FakeSwarm, saved: Saved): Promise<string> {
+async function restore(swarm: FakeSwarm, saved: SavedObject): Promise<string> {
   const restoration = restoreDefinition(swarm.store, saved, { ids: new Map(), at: 'now' })
   const { actions, notes } = defined(restoration, 'restoration')
   swarm.write(actions)
@@ -63,21 +63,21 @@ async function resume(swarm: FakeSwarm, id: string, slots: Record<number, string
   await swarm.settle()
 }
 
-/** The host names of the running tasks, by slot. */
+/** Returns the hostnames of the running tasks, ordered by slot. */
 function hosts(swarm: FakeSwarm, id: string): (string | undefined)[] {
   const tasks = swarm.running(id).toSorted((a, b) => a.slot - b.slot)
   return tasks.map(({ nodeId }) => swarm.store.get('nodes', nodeId)?.description.hostname)
 }
 
-function hostsIn(saved: Saved): string[] {
+function hostsIn(saved: SavedObject): string[] {
   return (saved.table === 'services' ? (saved.volumes ?? []) : []).map(({ hostname }) => hostname)
 }
 
 for (const format of [2, FORMAT_NEWEST]) {
   test(`a service saved in format ${format} waits, then starts on the hosts of its data`, async (t) => {
-    const saved = await backupOf(DATABASE, format)
+    const saved = await backUp(DATABASE, format)
     t.deepEqual(hostsIn(saved).toSorted(), ['a', 'b'])
-    const swarm = await swarmOf(['empty', 'b', 'other', 'a'])
+    const swarm = await createSwarm(['empty', 'b', 'other', 'a'])
     t.regex(await restore(swarm, saved), /waiting for volume data on \w; volume data on \w; /)
     t.deepEqual(swarm.tasks(saved.id), [])
     t.throws(() => swarm.updateService(saved.id, (spec) => spec), { message: /service resume db/ })
@@ -88,9 +88,9 @@ for (const format of [2, FORMAT_NEWEST]) {
 }
 
 test('a service is not resumed where a slot would start without its data', async (t) => {
-  const saved = await backupOf(DATABASE)
+  const saved = await backUp(DATABASE)
   const slotOfB = hostsIn(saved).indexOf('b') + 1
-  const swarm = await swarmOf(['a', 'new', 'twin', 'twin'])
+  const swarm = await createSwarm(['a', 'new', 'twin', 'twin'])
   await restore(swarm, saved)
   await t.throwsAsync(resume(swarm, saved.id), { message: /node b is not in this swarm/ })
   await t.throwsAsync(resume(swarm, saved.id, { 7: 'n1' }), { message: /no volumes for slot 7/ })
@@ -102,16 +102,16 @@ test('a service is not resumed where a slot would start without its data', async
   await resume(swarm, saved.id, onNew)
   t.is(hosts(swarm, saved.id)[slotOfB - 1], 'new')
 
-  const twins = await swarmOf(['a', 'b', 'b'])
-  await restore(twins, saved)
-  await t.throwsAsync(resume(twins, saved.id), { message: /several nodes are called b/ })
+  const duplicates = await createSwarm(['a', 'b', 'b'])
+  await restore(duplicates, saved)
+  await t.throwsAsync(resume(duplicates, saved.id), { message: /several nodes are called b/ })
 })
 
 for (const Mode of [{ Replicated: { Replicas: 1 } }, { ReplicatedJob: {} }]) {
   test(`a waiting ${Object.keys(Mode).join()} service can drop a constraint on a lost node`, async (t) => {
     const Placement = { Constraints: ['node.hostname==b'] }
-    const saved = await backupOf(withTemplate({ ...DATABASE, Mode }, { Placement }))
-    const swarm = await swarmOf(['a', 'new'])
+    const saved = await backUp(withTemplate({ ...DATABASE, Mode }, { Placement }))
+    const swarm = await createSwarm(['a', 'new'])
     await restore(swarm, saved)
     await t.throwsAsync(resume(swarm, saved.id, { 1: 'n1' }), { message: /--constraint-rm/ })
     swarm.updateService(saved.id, (spec) => withTemplate(spec, { Placement: {} }))
@@ -122,12 +122,12 @@ for (const Mode of [{ Replicated: { Replicas: 1 } }, { ReplicatedJob: {} }]) {
   })
 }
 
-test('a service with more slots than one transaction holds is resumed whole', async (t) => {
+test('a service with more slots than fit in one transaction is fully resumed', async (t) => {
   const spec = mounting(serviceSpec('db', 1), volume('data'))
   const volumes = Array.from({ length: 450 }, (_, index) => {
     return { slot: index + 1, hostname: 'b', volumes: ['data'] }
   })
-  const swarm = await swarmOf(['a', 'b'])
+  const swarm = await createSwarm(['a', 'b'])
   await restore(swarm, { table: 'services', id: 'db', spec, volumes })
   await resume(swarm, 'db')
   t.is(swarm.store.list('slotVolumes').length, 450)
@@ -141,8 +141,8 @@ test('only node-local volumes make a restored service wait', async (t) => {
     [shared, false],
     [{ ...DATABASE, Mode: { Global: {} } }, true],
   ] as const) {
-    const saved = await backupOf(spec)
-    const swarm = await swarmOf(['a', 'b'])
+    const saved = await backUp(spec)
+    const swarm = await createSwarm(['a', 'b'])
     t.is((await restore(swarm, saved)) !== '', isHeld)
     t.is(swarm.running(saved.id).length, isHeld ? 0 : 2)
     await resume(swarm, saved.id)
@@ -152,8 +152,8 @@ test('only node-local volumes make a restored service wait', async (t) => {
 
 for (const Mode of [{ ReplicatedJob: { MaxConcurrent: 2 } }, { GlobalJob: {} }]) {
   test(`a restored ${Object.keys(Mode).join()} runs only when it is updated`, async (t) => {
-    const saved = await backupOf({ ...serviceSpec('job'), Mode })
-    const swarm = await swarmOf(['a', 'b'])
+    const saved = await backUp({ ...serviceSpec('job'), Mode })
+    const swarm = await createSwarm(['a', 'b'])
     t.regex(await restore(swarm, saved), /not run again \(completed tasks in the backup: 2\)/)
     t.deepEqual(swarm.tasks(saved.id), [])
     t.is(serviceCounts(swarm.store, swarm.service(saved.id)).completedTasks, 2)
@@ -163,8 +163,8 @@ for (const Mode of [{ ReplicatedJob: { MaxConcurrent: 2 } }, { GlobalJob: {} }])
   })
 }
 
-test('a backup of release 0.2.0 starts no job, and needs the nodes of its volumes named', async (t) => {
-  const swarm = await swarmOf(['a', 'b'])
+test('a 0.2.0 backup starts no job and requires the nodes of its volumes to be named', async (t) => {
+  const swarm = await createSwarm(['a', 'b'])
   const job = { ...serviceSpec('job'), Mode: { ReplicatedJob: {} } }
   t.regex(await restore(swarm, { table: 'services', id: 'job', spec: job }), /not run again;/)
   await restore(swarm, { table: 'services', id: 'db', spec: DATABASE })

@@ -1,10 +1,10 @@
 /**
- * What users defined in a swarm, to be taken along: networks, configs, secrets and services, in
- * the order in which they can be made again. Each keeps its id, so that services find what they
- * name; where the swarm has an object of that name, that one stays and counts in its place.
+ * Backs up and restores the objects that users defined: networks, configs, secrets and services, in
+ * dependency order. Each object keeps its ID so that references from services stay valid. If the
+ * swarm already has an object with the same name, that object is kept and used instead.
  *
- * A restore starts no job: one that was unfinished in the backup has probably completed since.
- * Services with node-local volumes wait for their data (`restored-volumes.ts`).
+ * A restore never starts a job, because a job that was unfinished in the backup has probably
+ * completed since. Services with node-local volumes wait for their data (`restored-volumes.ts`).
  */
 import { SwarmError } from '../../base/errors.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
@@ -27,8 +27,8 @@ import { isJob } from '../orchestrator/service-mode.ts'
 
 const VERSION = 1
 
-/** One object as it was defined. */
-export type Saved =
+/** One object in a backup. */
+export type SavedObject =
   | { readonly table: 'networks'; readonly id: string; readonly spec: NetworkSpec }
   | {
       readonly table: 'configs' | 'secrets'
@@ -40,14 +40,17 @@ export type Saved =
       readonly table: 'services'
       readonly id: string
       readonly spec: ServiceSpec
-      /** At its registry, which no spec shows. */
+      /** The service's registry credentials, which are not part of the visible spec. */
       readonly account?: string
-      /** Release 0.2.0 saves neither of these two, and ignores them. */
+      /** Release 0.2.0 neither saves nor reads `volumes` and `job`. */
       readonly volumes?: readonly SavedVolumes[]
       readonly job?: { readonly completed: number; readonly lastExecution: string }
     }
 
-/** All definitions, in clear text. @throws UNAVAILABLE while this manager cannot read secrets */
+/**
+ * Serialises all definitions, unencrypted.
+ * @throws UNAVAILABLE while this manager cannot decrypt secrets
+ */
 export function saveDefinitions(store: StoreView): Uint8Array {
   const networks = activeNetworks(store).map(({ id, spec }) => ({ table: 'networks', id, spec }))
   const configs = store
@@ -76,36 +79,43 @@ function saveService(store: StoreView, service: Service): object {
   return { table: 'services', id, spec, volumes, ...withoutUndefined({ account, job }) }
 }
 
-/** Reverses {@link saveDefinitions}. @throws INVALID_ARGUMENT, NEWER_FORMAT */
-export function savedDefinitions(bytes: Uint8Array): readonly Saved[] {
+/**
+ * Parses the output of {@link saveDefinitions}.
+ * @throws INVALID_ARGUMENT, NEWER_FORMAT
+ */
+export function parseDefinitions(bytes: Uint8Array): readonly SavedObject[] {
   const value = unpack(bytes)
   if (isRecord(value) && value['version'] === VERSION && Array.isArray(value['objects'])) {
-    // Only `saveDefinitions` makes them, and nobody else has the key.
-    return value['objects'] as readonly Saved[]
+    // The cast is safe: only `saveDefinitions` writes this data, and a backup is encrypted.
+    return value['objects'] as readonly SavedObject[]
   }
-  throw new SwarmError('NEWER_FORMAT', 'backup: a newer Skein wrote it; install that release')
+  throw new SwarmError(
+    'NEWER_FORMAT',
+    'backup: written by a newer version of Skein; install that release',
+  )
 }
 
-/** How one object is restored. */
+/** The result of restoring one object. */
 interface Restoration {
   readonly actions: readonly Action[]
-  /** Why the object does not run, and how to start it; empty if nothing is left to do. */
+  /** Notes on why the object is not running and how to start it. Empty if no action is needed. */
   readonly notes: readonly string[]
 }
 
 /**
- * Restores `saved`; undefined when its name is already taken. `ids` maps saved ids to those of the
- * existing objects that replace them. @throws what the command that creates such an object throws
+ * Restores `saved`, or returns undefined if its name is already taken. `ids` maps saved IDs to the
+ * IDs of the existing objects that replace them.
+ * @throws the same errors as the command that creates such an object
  */
 export function restoreDefinition(
   store: StoreView,
-  saved: Saved,
+  saved: SavedObject,
   { ids, at }: { readonly ids: Map<string, string>; readonly at: string },
 ): Restoration | undefined {
   const { id, table } = saved
-  const [present] = store.find(table, 'name', saved.spec.Name)
-  if (present !== undefined) {
-    ids.set(id, present.id)
+  const [existing] = store.find(table, 'name', saved.spec.Name)
+  if (existing !== undefined) {
+    ids.set(id, existing.id)
     return undefined
   }
   if (saved.table === 'networks') {
@@ -138,26 +148,26 @@ function withIds(
   account: string | undefined,
   ids: ReadonlyMap<string, string>,
 ): ServiceSpec {
-  const here = (id: string): string => ids.get(id) ?? id
+  const mapId = (id: string): string => ids.get(id) ?? id
   const { TaskTemplate: template, Networks } = spec
   const { Secrets, Configs } = template.ContainerSpec
   const container = {
     ...template.ContainerSpec,
     ...withoutUndefined({
-      Secrets: Secrets?.map((one) => ({ ...one, SecretID: here(one.SecretID) })),
-      Configs: Configs?.map((one) => ({ ...one, ConfigID: here(one.ConfigID) })),
+      Secrets: Secrets?.map((entry) => ({ ...entry, SecretID: mapId(entry.SecretID) })),
+      Configs: Configs?.map((entry) => ({ ...entry, ConfigID: mapId(entry.ConfigID) })),
     }),
   }
-  const placed = (networks: typeof Networks) =>
-    networks?.map((one) => ({ ...one, Target: here(one.Target) }))
+  const mapNetworks = (networks: typeof Networks) =>
+    networks?.map((entry) => ({ ...entry, Target: mapId(entry.Target) }))
   return {
     ...spec,
-    ...withoutUndefined({ Networks: placed(Networks) }),
+    ...withoutUndefined({ Networks: mapNetworks(Networks) }),
     TaskTemplate: {
       ...template,
       ContainerSpec:
         account === undefined ? container : REGISTRY_CREDENTIALS.with(container, account),
-      ...withoutUndefined({ Networks: placed(template.Networks) }),
+      ...withoutUndefined({ Networks: mapNetworks(template.Networks) }),
     },
   }
 }

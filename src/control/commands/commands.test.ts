@@ -28,8 +28,11 @@ import { taskWarnings } from './task-warnings.ts'
 
 const AT = '2026-01-01T00:00:00.000Z'
 
-/** A store and a way to write to it. */
-function world(): { readonly store: Store; readonly write: (actions: readonly Action[]) => void } {
+/** Creates a store and a function that writes to it. */
+function createFixture(): {
+  readonly store: Store
+  readonly write: (actions: readonly Action[]) => void
+} {
   const machine = new StoreStateMachine()
   let index = 0
   const write = (actions: readonly Action[]): void => {
@@ -54,8 +57,8 @@ function published(port: number, mode: 'ingress' | 'host' = 'ingress'): Partial<
   return { EndpointSpec: { Ports } }
 }
 
-test('creating refuses a taken name with Docker’s text', (t) => {
-  const { store, write } = world()
+test('creating a service with a taken name fails with Docker’s message', (t) => {
+  const { store, write } = createFixture()
   write(createService(store, { id: 's1', spec: serviceSpec('web') }))
   t.throws(() => createService(store, { id: 's2', spec: serviceSpec('web') }), {
     code: 'ALREADY_EXISTS',
@@ -63,9 +66,9 @@ test('creating refuses a taken name with Docker’s text', (t) => {
   })
 })
 
-test('mounts that no node has are refused, but for those that a service has had before', (t) => {
-  const { store, write } = world()
-  const specOf = (
+test('unsupported mounts are rejected unless the service already has them', (t) => {
+  const { store, write } = createFixture()
+  const mountSpec = (
     Image: string,
     driver: object,
     Type: MountSpec['Type'] = 'volume',
@@ -79,22 +82,22 @@ test('mounts that no node has are refused, but for those that a service has had 
     const ContainerSpec = { Image, Mounts: [mount] } as const
     return serviceSpec('db', 1, { TaskTemplate: taskSpec({ ContainerSpec }) })
   }
-  const refuses = (spec: ServiceSpec, message: RegExp): void => {
+  const assertRejected = (spec: ServiceSpec, message: RegExp): void => {
     t.throws(() => createService(store, { id: 's', spec }), { code: 'INVALID_ARGUMENT', message })
   }
-  refuses(
-    specOf('a', { Name: 'nfs' }),
+  assertRejected(
+    mountSpec('a', { Name: 'nfs' }),
     /^service "db": mount at \/db: volume driver "nfs" is not sup/,
   )
-  refuses(specOf('a', {}, 'npipe'), /Windows only/)
-  refuses(specOf('a', {}, 'cluster'), /whole cluster/)
+  assertRejected(mountSpec('a', {}, 'npipe'), /Windows only/)
+  assertRejected(mountSpec('a', {}, 'cluster'), /whole cluster/)
   const share = { Name: 'local', Options: { type: 'nfs', device: ':/x', o: 'addr=nas' } }
-  refuses(specOf('a', share), /not every node can do that yet/)
+  assertRejected(mountSpec('a', share), /not every node can do that yet/)
   write([{ type: 'create', table: 'cluster', object: clusterDraft({ format: 2 }) }])
-  t.notThrows(() => createService(store, { id: 's', spec: specOf('a', share) }))
-  refuses(specOf('a', { Options: { type: 'nfs' } }), /missing required option: "device"/)
-  write(createService(store, { id: 's', spec: specOf('a', { Name: 'local' }) }))
-  const old = { ...specOf('a', { Name: 'nfs' }) }
+  t.notThrows(() => createService(store, { id: 's', spec: mountSpec('a', share) }))
+  assertRejected(mountSpec('a', { Options: { type: 'nfs' } }), /missing required option: "device"/)
+  write(createService(store, { id: 's', spec: mountSpec('a', { Name: 'local' }) }))
+  const old = { ...mountSpec('a', { Name: 'nfs' }) }
   write([
     {
       type: 'create',
@@ -102,44 +105,55 @@ test('mounts that no node has are refused, but for those that a service has had 
       object: { id: 'o', spec: { ...old, Name: 'old' }, specVersion: 0 },
     },
   ])
-  const change = { ...specOf('b', { Name: 'nfs' }), Name: 'old' }
+  const change = { ...mountSpec('b', { Name: 'nfs' }), Name: 'old' }
   const version = store.get('services', 'o')?.specVersion ?? 0
   t.notThrows(() => updateService(store, { id: 'o', version, spec: change, at: AT }))
 })
 
-test('who asks for what is not done is told', (t) => {
-  const ask = (part: object, format = 2) => {
+test('unsupported options produce warnings', (t) => {
+  const warningsFor = (part: object, format = 2) => {
     return taskWarnings(
       serviceSpec('web', 1, { TaskTemplate: { ...taskSpec(), ...part } }),
       featuresAt(format),
     )
   }
-  t.deepEqual(ask({ LogDriver: { Name: 'none' } }), [])
+  t.deepEqual(warningsFor({ LogDriver: { Name: 'none' } }), [])
   const Networks = [{ Target: 'front', Aliases: ['db-{{.Task.Slot}}'] }]
-  t.regex(ask({ Networks }).join(), /^templates in network aliases: not supported/)
-  t.regex(ask({ LogDriver: { Name: 'syslog' } }).join(), /^log driver syslog: not supported/)
+  t.regex(warningsFor({ Networks }).join(), /^templates in network aliases: not supported/)
+  t.regex(
+    warningsFor({ LogDriver: { Name: 'syslog' } }).join(),
+    /^log driver syslog: not supported/,
+  )
   const modes = (seccomp: string, armor: string): string => {
     const Privileges = { Seccomp: { Mode: seccomp }, AppArmor: { Mode: armor } }
-    return ask({ ContainerSpec: { Image: 'web', Privileges } }).join()
+    return warningsFor({ ContainerSpec: { Image: 'web', Privileges } }).join()
   }
   t.is(modes('unconfined', 'disabled') + modes('default', 'default') + modes('custom', ''), '')
   t.regex(modes('own', 'mine'), /^seccomp mode own: .*,AppArmor mode mine: not supported/)
   const logs = (Options: object): string =>
-    ask({ LogDriver: { Name: 'json-file', Options } }).join()
+    warningsFor({ LogDriver: { Name: 'json-file', Options } }).join()
   t.is(logs({ 'max-size': '10m', 'max-file': '3', compress: 'true' }), '')
   t.is(
     logs({ 'max-size': '10x', tag: 'web' }).replaceAll(/: not[^,]*/g, ''),
     'log option tag,log options max-size and max-file',
   )
   const Reservations = { GenericResources: [{ DiscreteResourceSpec: { Kind: 'GPU', Value: 1 } }] }
-  const wishes = { Resources: { Reservations }, RestartPolicy: { MaxAttempts: 2, Window: 1 } }
-  t.deepEqual(ask(wishes), [])
-  t.is(ask(wishes, 1).filter((one) => one.includes('until all nodes have Skein 0.2.0')).length, 2)
-  t.regex(ask({ RestartPolicy: { MaxAttempts: 101, Window: 1 } }).join(), /^restart window: all/)
+  const options = { Resources: { Reservations }, RestartPolicy: { MaxAttempts: 2, Window: 1 } }
+  t.deepEqual(warningsFor(options), [])
+  t.is(
+    warningsFor(options, 1).filter((warning) =>
+      warning.includes('until all nodes have Skein 0.2.0'),
+    ).length,
+    2,
+  )
+  t.regex(
+    warningsFor({ RestartPolicy: { MaxAttempts: 101, Window: 1 } }).join(),
+    /^restart window: all/,
+  )
 })
 
-test('creating refuses bad constraints, bad replicas and what is not built', (t) => {
-  const { store } = world()
+test('creating rejects bad constraints, bad replica counts and unavailable modes', (t) => {
+  const { store } = createFixture()
   const attempt = (spec: ServiceSpec) => () => createService(store, { id: 's', spec })
   const constrained = taskSpec({ Placement: { Constraints: ['node.role=manager'] } })
   t.throws(attempt(serviceSpec('web', 1, { TaskTemplate: constrained })), {
@@ -153,8 +167,8 @@ test('creating refuses bad constraints, bad replicas and what is not built', (t)
   })
 })
 
-test('a spec beyond its limit is refused, but what is stored may stay', (t) => {
-  const { store, write } = world()
+test('an oversized spec is rejected, but one that is already stored may stay', (t) => {
+  const { store, write } = createFixture()
   const filled = (name: string, kilobytes: number): ServiceSpec => {
     const Env = [`A=${'x'.repeat(kilobytes * 1_000)}`]
     const TaskTemplate = taskSpec({ ContainerSpec: { Image: 'web:1', Env } })
@@ -163,7 +177,7 @@ test('a spec beyond its limit is refused, but what is stored may stay', (t) => {
   t.throws(() => createService(store, { id: 's1', spec: filled('web', 900) }), {
     code: 'INVALID_ARGUMENT',
     message:
-      'service "web": its spec takes 901 KB, the limit is 500 KB; ' +
+      'service "web": spec is 901 KB, the limit is 500 KB; ' +
       'every node keeps a copy, so put large values into files',
   })
   write(createService(store, { id: 's1', spec: filled('web', 499) }))
@@ -171,7 +185,9 @@ test('a spec beyond its limit is refused, but what is stored may stay', (t) => {
     const version = store.get('services', id)?.specVersion ?? 0
     return updateService(store, { id, version, spec, at: AT })
   }
-  t.throws(() => update('s1', filled('web', 501)), { message: /takes 502 KB, the limit is 500 KB/ })
+  t.throws(() => update('s1', filled('web', 501)), {
+    message: /spec is 502 KB, the limit is 500 KB/,
+  })
   const old = { id: 's2', spec: filled('old', 900), specVersion: 0 }
   write([{ type: 'create', table: 'services', object: old }])
   write(scaleService(store, { id: 's2', replicas: 300, at: AT }))
@@ -183,8 +199,8 @@ test('a spec beyond its limit is refused, but what is stored may stay', (t) => {
   t.is(store.get('services', 's2')?.spec.Mode?.Replicated?.Replicas, 300)
 })
 
-test('a service has no more replicas than every node can know', (t) => {
-  const { store, write } = world()
+test('the number of replicas is limited', (t) => {
+  const { store, write } = createFixture()
   const create = (spec: ServiceSpec) => () => createService(store, { id: 'new', spec })
   const message = 'service "web": 1000000 replicas; the limit is 10000'
   t.throws(create(serviceSpec('web', 1_000_000)), { code: 'INVALID_ARGUMENT', message })
@@ -192,25 +208,25 @@ test('a service has no more replicas than every node can know', (t) => {
   const object = { id: 'old', spec: serviceSpec('old', 20_000), specVersion: 0 }
   write([{ type: 'create', table: 'services', object }])
   const scale = (replicas: number) => () => scaleService(store, { id: 'old', replicas, at: AT })
-  t.notThrows(scale(19_000), 'what is stored may stay, and shrink')
+  t.notThrows(scale(19_000), 'a stored count over the limit may stay or shrink')
   t.throws(scale(20_001), { code: 'INVALID_ARGUMENT' })
 })
 
 test('labels of nodes and networks have the same limit', (t) => {
-  const { store, write } = world()
+  const { store, write } = createFixture()
   write([node('n1', 'worker')])
   const Labels = { note: 'x'.repeat(600_000) }
   const spec = { Role: 'worker', Availability: 'active', Labels } as const
   t.throws(() => updateNode(store, { id: 'n1', version: 1, spec }), {
-    message: /^node n1: its spec takes 601 KB, the limit is 500 KB/,
+    message: /^node n1: spec is 601 KB, the limit is 500 KB/,
   })
   t.throws(() => createNetwork(store, { id: 'w', spec: { Name: 'back', Labels } }), {
-    message: /^network back: its spec takes 601 KB, the limit is 500 KB/,
+    message: /^network back: spec is 601 KB, the limit is 500 KB/,
   })
 })
 
-test('a null where a spec could have a value is nothing, as Go’s clients mean it', (t) => {
-  const { store, write } = world()
+test('a null in a spec means unset, as Go clients intend', (t) => {
+  const { store, write } = createFixture()
   const Mode = { Replicated: { Replicas: 2 }, Global: null }
   const EndpointSpec = { Ports: null }
   const spec = { ...serviceSpec('web'), Mode, EndpointSpec } as unknown as ServiceSpec
@@ -219,8 +235,8 @@ test('a null where a spec could have a value is nothing, as Go’s clients mean 
   t.is(service && serviceCounts(store, service).desiredTasks, 2)
 })
 
-test('ports conflict as in Docker: ingress with all, host with ingress alone', (t) => {
-  const { store, write } = world()
+test('ports conflict as in Docker: ingress with any mode, host only with ingress', (t) => {
+  const { store, write } = createFixture()
   write(createService(store, { id: 's1', spec: serviceSpec('web', 1, published(8080)) }))
   write(createService(store, { id: 's2', spec: serviceSpec('log', 1, published(514, 'host')) }))
   const attempt = (fields: Partial<ServiceSpec>) => () =>
@@ -237,15 +253,15 @@ test('ports conflict as in Docker: ingress with all, host with ingress alone', (
   t.notThrows(attempt(published(514, 'host')))
   const udp = [{ TargetPort: 80, PublishedPort: 8080, Protocol: 'udp' as const }]
   t.notThrows(attempt({ EndpointSpec: { Ports: udp } }))
-  const double = [
+  const duplicate = [
     { TargetPort: 80, PublishedPort: 90 },
     { TargetPort: 81, PublishedPort: 90 },
   ]
-  t.throws(attempt({ EndpointSpec: { Ports: double } }), { code: 'INVALID_ARGUMENT' })
+  t.throws(attempt({ EndpointSpec: { Ports: duplicate } }), { code: 'INVALID_ARGUMENT' })
 })
 
-test('updating refuses stale versions, other names and other modes', (t) => {
-  const { store, write } = world()
+test('updating rejects stale versions, renames and mode changes', (t) => {
+  const { store, write } = createFixture()
   write(createService(store, { id: 's1', spec: serviceSpec('web') }))
   const attempt = (version: number, spec: ServiceSpec) => () =>
     updateService(store, { id: 's1', version, spec, at: AT })
@@ -263,8 +279,8 @@ test('updating refuses stale versions, other names and other modes', (t) => {
   })
 })
 
-test('a rollback takes the previous spec, and twice is a redo', (t) => {
-  const { store, write } = world()
+test('a rollback restores the previous spec, and a second one undoes the first', (t) => {
+  const { store, write } = createFixture()
   write(createService(store, { id: 's1', spec: serviceSpec('web', 1) }))
   const rollback = (): Action[] => {
     const version = store.get('services', 's1')?.specVersion ?? 0
@@ -286,7 +302,7 @@ test('a rollback takes the previous spec, and twice is a redo', (t) => {
 })
 
 test('the last manager cannot be demoted, and managers and ready nodes cannot be removed', (t) => {
-  const { store, write } = world()
+  const { store, write } = createFixture()
   write([node('m1', 'manager'), node('w1', 'worker'), node('w2', 'worker', 'down')])
   const demote = (id: string) => () =>
     updateNode(store, { id, version: 1, spec: { Role: 'worker', Availability: 'active' } })
@@ -309,8 +325,8 @@ test('the last manager cannot be demoted, and managers and ready nodes cannot be
   t.is(store.get('nodes', 'm1')?.spec.Role, 'worker')
 })
 
-test('counts are of tasks that run, are wanted, and whose node is not down', (t) => {
-  const { store, write } = world()
+test('a task counts as running only if it should run and its node is not down', (t) => {
+  const { store, write } = createFixture()
   write([node('n1', 'worker'), node('n2', 'worker', 'down')])
   write(createService(store, { id: 's1', spec: serviceSpec('web', 5) }))
   const task = (id: string, fields: Parameters<typeof taskDraft>[1]): Action => ({
@@ -334,8 +350,8 @@ test('counts are of tasks that run, are wanted, and whose node is not down', (t)
   t.throws(() => removeService(store, 's1'), { code: 'NOT_FOUND' })
 })
 
-test('constraints compare without case, by every key, and unknown keys never match', (t) => {
-  const { store, write } = world()
+test('constraints are case-insensitive, support every key, and never match unknown keys', (t) => {
+  const { store, write } = createFixture()
   const base = nodeDraft('n1', {
     spec: { Role: 'manager', Availability: 'active', Labels: { Disk: 'SSD' } },
     advertiseHost: '10.1.2.3',
@@ -364,14 +380,14 @@ test('constraints compare without case, by every key, and unknown keys never mat
   for (const text of unmet) t.false(meets(text), text)
 })
 
-test('constraints that are no constraints are refused with Docker’s texts', (t) => {
-  const refusals: Readonly<Record<string, string>> = {
+test('malformed constraints are rejected with Docker’s messages', (t) => {
+  const errors: Readonly<Record<string, string>> = {
     'node.role=manager': 'constraint expected one operator from ==, !=',
     'node role==x': "key 'node role' is invalid",
     'node.role==': "value '' is invalid",
     'node.role=={x}': "value '{x}' is invalid",
   }
-  for (const [text, message] of Object.entries(refusals)) {
+  for (const [text, message] of Object.entries(errors)) {
     t.throws(() => parseConstraints([text]), { code: 'INVALID_ARGUMENT', message }, text)
   }
   t.deepEqual(parseConstraints(['a.b != c d']), [{ key: 'a.b', operator: '!=', value: 'c d' }])

@@ -1,7 +1,7 @@
 /**
- * What users may do to services and nodes, as pure functions from the store to the actions to
- * propose. Refusals carry Docker's texts.
- * Source: swarmkit `manager/controlapi/{service,node}.go`, in their behaviour.
+ * User commands on services and nodes, as pure functions from the store to the actions to propose.
+ * Errors use Docker's messages. The behaviour follows SwarmKit's
+ * `manager/controlapi/{service,node}.go`.
  */
 import { isDeepStrictEqual } from 'node:util'
 import { SwarmError } from '../../base/errors.ts'
@@ -28,7 +28,10 @@ import { isJob, iterationOf, replicasOf, serviceMode } from '../orchestrator/ser
 import { isEligible } from '../orchestrator/global.ts'
 import { completedCount, jobSize } from '../orchestrator/jobs.ts'
 
-/** A new service. @throws ALREADY_EXISTS, INVALID_ARGUMENT, UNIMPLEMENTED */
+/**
+ * Creates a service.
+ * @throws ALREADY_EXISTS, INVALID_ARGUMENT, UNIMPLEMENTED
+ */
 export function createService(
   store: StoreView,
   request: Pick<Service, 'id' | 'spec' | 'jobStatus' | 'awaitedVolumes'>,
@@ -52,20 +55,20 @@ export function createService(
   return [{ type: 'create', table: 'services', object: { ...request, spec, specVersion: 0 } }]
 }
 
-/** What `service update` asks for. */
+/** A `service update` request. */
 interface ServiceUpdate {
   readonly id: string
   /** The version that the caller read. */
   readonly version: number
   readonly spec: ServiceSpec
-  /** Go back to the previous spec; `spec` is then ignored. */
+  /** Rolls back to the previous spec and ignores `spec`. */
   readonly rollback?: boolean
-  /** Wall clock, RFC 3339; for display. */
+  /** Wall-clock time in RFC 3339 format, for display only. */
   readonly at: string
 }
 
 /**
- * A new spec for a service; the leader then replaces tasks as the update configuration says.
+ * Replaces a service's spec. The leader then replaces its tasks according to the update config.
  * @throws NOT_FOUND, OUT_OF_SEQUENCE, INVALID_ARGUMENT, FAILED_PRECONDITION, UNIMPLEMENTED
  */
 export function updateService(store: StoreView, request: ServiceUpdate): Action[] {
@@ -91,14 +94,14 @@ export function updateService(store: StoreView, request: ServiceUpdate): Action[
   assertLabels(spec)
   if (request.rollback !== true) assertMounts(store, spec, service.spec)
   assertVolumeOptionsKept(store, service, spec)
-  // What it has or waits for already is the allocator's to settle, as in swarmkit.
+  // Unchanged ports are left to the allocator, as in SwarmKit.
   if (!isDeepStrictEqual(spec.EndpointSpec, service.spec.EndpointSpec)) {
     assertPortsFree(store, spec, service.id)
   }
   const {
     meta: _meta,
     updateStatus: _updateStatus,
-    // The state machine keeps it; with it a large service would not fit into a transaction.
+    // The state machine sets this. Including it could make a large service exceed a transaction.
     previousSpec: _previousSpec,
     ...rest
   } = service
@@ -112,14 +115,17 @@ export function updateService(store: StoreView, request: ServiceUpdate): Action[
     ...rest,
     spec,
     updatedFrom: service.specVersion,
-    // Correcting the constraints of a job on hold does not ask for another run.
+    // Correcting the constraints of a job on hold must not trigger another run.
     ...(isJob(spec) && service.awaitedVolumes === undefined ? { jobStatus } : {}),
     ...(request.rollback === true ? { updateStatus: rollbackStatus } : {}),
   }
   return [{ type: 'update', table: 'services', object, version: service.meta.version }]
 }
 
-/** Another number of replicas, nothing else. @throws NOT_FOUND, INVALID_ARGUMENT */
+/**
+ * Changes only the number of replicas.
+ * @throws NOT_FOUND, INVALID_ARGUMENT
+ */
 export function scaleService(
   store: StoreView,
   request: { readonly id: string; readonly replicas: number; readonly at: string },
@@ -133,14 +139,17 @@ export function scaleService(
   return updateService(store, { id, version: versionOfSpec(service), spec, at })
 }
 
-/** Takes a service away; its tasks stop. @throws NOT_FOUND */
+/**
+ * Removes a service, which stops its tasks.
+ * @throws NOT_FOUND
+ */
 export function removeService(store: StoreView, id: string): Action[] {
   expectService(store, id)
   return [{ type: 'remove', table: 'services', id }]
 }
 
 /**
- * A new spec (role, availability, labels) for a node.
+ * Replaces a node's spec (role, availability, labels).
  * @throws NOT_FOUND, OUT_OF_SEQUENCE, FAILED_PRECONDITION, INVALID_ARGUMENT
  */
 export function updateNode(
@@ -150,10 +159,10 @@ export function updateNode(
   const node = expectNode(store, request.id)
   assertVersion(node, request.version)
   assertSpecSize(`node ${node.id}`, request.spec, node.spec)
-  const fault = nodeLabelProblem(request.spec.Labels, node.spec.Labels)
-  if (fault !== undefined) throw new SwarmError('INVALID_ARGUMENT', `node ${node.id}: ${fault}`)
+  const problem = nodeLabelProblem(request.spec.Labels, node.spec.Labels)
+  if (problem !== undefined) throw new SwarmError('INVALID_ARGUMENT', `node ${node.id}: ${problem}`)
   const demotes = node.spec.Role === 'manager' && request.spec.Role === 'worker'
-  if (demotes && managersOf(store).length === 1) {
+  if (demotes && listManagers(store).length === 1) {
     throw new SwarmError(
       'FAILED_PRECONDITION',
       'attempting to demote the last manager of the swarm',
@@ -164,7 +173,10 @@ export function updateNode(
   return [{ type: 'update', table: 'nodes', object, version: node.meta.version }]
 }
 
-/** New settings of the swarm. @throws UNAVAILABLE, OUT_OF_SEQUENCE */
+/**
+ * Replaces the swarm's settings.
+ * @throws UNAVAILABLE, OUT_OF_SEQUENCE
+ */
 export function updateCluster(
   store: StoreView,
   request: { readonly version: number; readonly spec: ClusterSpec },
@@ -179,7 +191,10 @@ export function updateCluster(
   return [{ type: 'update', table: 'cluster', object, version: meta.version }]
 }
 
-/** Takes a node out of the swarm for good. @throws NOT_FOUND, FAILED_PRECONDITION */
+/**
+ * Permanently removes a node from the swarm.
+ * @throws NOT_FOUND, FAILED_PRECONDITION
+ */
 export function removeNode(
   store: StoreView,
   request: { readonly id: string; readonly force: boolean },
@@ -205,7 +220,7 @@ export interface ServiceCounts {
   readonly completedTasks: number
 }
 
-/** How many tasks a service has and should have. */
+/** Counts a service's running, desired and completed tasks. */
 export function serviceCounts(store: StoreView, service: Service): ServiceCounts {
   const tasks = store.find('tasks', 'serviceId', service.id)
   const downNodes = new Set(
@@ -221,11 +236,11 @@ export function serviceCounts(store: StoreView, service: Service): ServiceCounts
         task.desiredState === 'running' &&
         !downNodes.has(task.nodeId),
     ).length,
-    ...(isJob(service.spec) ? jobCounts(store, service, tasks) : serviceWish(store, service)),
+    ...(isJob(service.spec) ? jobCounts(store, service, tasks) : desiredCounts(store, service)),
   }
 }
 
-function serviceWish(
+function desiredCounts(
   store: StoreView,
   service: Service,
 ): Pick<ServiceCounts, 'desiredTasks' | 'completedTasks'> {
@@ -234,7 +249,9 @@ function serviceWish(
   return { desiredTasks, completedTasks: 0 }
 }
 
-/** A replicated job wants as many as may run at a time; a global one, the nodes that are left. */
+/**
+ * The desired count is the concurrency of a replicated job, or the remaining nodes of a global job.
+ */
 function jobCounts(
   store: StoreView,
   service: Service,
@@ -253,7 +270,7 @@ function eligibleCount(store: StoreView, service: Service): number {
   return store.list('nodes').filter((node) => isEligible(service, node)).length
 }
 
-function managersOf(store: StoreView): Node[] {
+function listManagers(store: StoreView): Node[] {
   return store.list('nodes').filter((node) => node.spec.Role === 'manager')
 }
 
@@ -270,20 +287,24 @@ function assertSpec(spec: ServiceSpec): void {
 }
 
 /**
- * Most tasks of one service, at a time or, of a job, in all. Every node knows each of them, at a
- * kilobyte or two; 300 nodes with 30 replicas each have 9,000.
+ * Maximum number of tasks of one service, or total completions of a job. Every node stores every
+ * task, at one or two kilobytes each. For scale, 300 nodes with 30 replicas each make 9,000.
  */
 const REPLICAS_MAX = 10_000
 
-/** @throws INVALID_ARGUMENT; what an older release took, in `stored`, may stay */
+/**
+ * Enforces {@link REPLICAS_MAX}. A higher count that an older release accepted in `stored` may
+ * stay.
+ * @throws INVALID_ARGUMENT
+ */
 function assertReplicas(spec: ServiceSpec, stored?: ServiceSpec): void {
-  const count = tasksWanted(spec)
-  if (count <= REPLICAS_MAX || (stored !== undefined && count <= tasksWanted(stored))) return
+  const count = desiredTaskCount(spec)
+  if (count <= REPLICAS_MAX || (stored !== undefined && count <= desiredTaskCount(stored))) return
   const message = `service "${spec.Name}": ${count} replicas; the limit is ${REPLICAS_MAX}`
   throw new SwarmError('INVALID_ARGUMENT', message)
 }
 
-function tasksWanted(spec: ServiceSpec): number {
+function desiredTaskCount(spec: ServiceSpec): number {
   if (spec.Mode?.ReplicatedJob === undefined) return replicasOf(spec)
   const { concurrent, completions } = jobSize(spec)
   return Math.max(concurrent, completions)
@@ -296,23 +317,23 @@ function assertJob(store: StoreView, spec: ServiceSpec): void {
     throw new SwarmError('UNIMPLEMENTED', `service "${spec.Name}": ${message}`)
   }
   if (spec.UpdateConfig === undefined) return
-  const message = 'a job has no update configuration: an update begins it anew'
+  const message = 'a job cannot have an update configuration: updating a job runs it again'
   throw new SwarmError('INVALID_ARGUMENT', `service "${spec.Name}": ${message}`)
 }
 
-/** A wrong value would silently be another balancing, or protocol, than was asked for. */
+/** Rejects invalid label values, which would silently select the wrong scheduler or protocol. */
 function assertLabels(spec: ServiceSpec): void {
-  const fault = labelProblem(spec.Labels ?? {})
-  if (fault === undefined) return
-  throw new SwarmError('INVALID_ARGUMENT', `service "${spec.Name}": ${fault}`)
+  const problem = labelProblem(spec.Labels ?? {})
+  if (problem === undefined) return
+  throw new SwarmError('INVALID_ARGUMENT', `service "${spec.Name}": ${problem}`)
 }
 
 function assertNetworks(store: StoreView, spec: ServiceSpec): void {
-  const asked = spec.TaskTemplate.Networks ?? spec.Networks ?? []
+  const requested = spec.TaskTemplate.Networks ?? spec.Networks ?? []
   const { id, spec: { Name: name } = { Name: INGRESS_NETWORK } } = customIngress(store) ?? {}
-  if (asked.some(({ Target: target }) => target === name || target === id)) {
-    const what = `the ingress network "${name}"`
-    const message = `Service cannot be explicitly attached to ${what}`
+  if (requested.some(({ Target: target }) => target === name || target === id)) {
+    const subject = `the ingress network "${name}"`
+    const message = `Service cannot be explicitly attached to ${subject}`
     throw new SwarmError('INVALID_ARGUMENT', message)
   }
   const attachments = resolveAttachments(store, spec)
@@ -323,17 +344,19 @@ function assertNetworks(store: StoreView, spec: ServiceSpec): void {
   if (usesHostOrNone(attachments)) assertNothingPublished(spec, attachments[0]?.networkId ?? '')
 }
 
-/** A task with its node's stack listens on the node's ports itself; one without has none. */
+/**
+ * A task on the host network listens on the node's ports directly, and one on `none` has no ports.
+ */
 function assertNothingPublished(spec: ServiceSpec, networkId: string): void {
   for (const port of spec.EndpointSpec?.Ports ?? []) {
-    const isItsOwn = port.PublishMode === 'host' && port.PublishedPort === port.TargetPort
-    if (networkId === 'host' && isItsOwn) continue
-    const why = {
+    const isSameHostPort = port.PublishMode === 'host' && port.PublishedPort === port.TargetPort
+    if (networkId === 'host' && isSameHostPort) continue
+    const reason = {
       host: "replicas listen on their node's ports directly",
       none: 'replicas cannot be reached',
     }[networkId]
     const message = `service "${spec.Name}": port ${port.TargetPort} cannot be published`
-    throw new SwarmError('INVALID_ARGUMENT', `${message}: on network ${networkId} ${why}`)
+    throw new SwarmError('INVALID_ARGUMENT', `${message}: on network ${networkId} ${reason}`)
   }
 }
 

@@ -1,9 +1,9 @@
 /**
- * How many bytes of a log entry an object takes, and how large what users write may be.
+ * Estimates the size of objects in a log entry, and limits the size of what users write.
  *
- * An entry holds 1.5 MiB. A spec is written more often than once: each task carries a copy of its
- * service's, and older daemons write a service together with its previous spec. With
- * {@link SPEC_BYTES_MAX} these three still share an entry.
+ * An entry holds 1.5 MiB. A spec is written more than once: each task carries a copy of its
+ * service's spec, and older daemons write a service together with its previous spec.
+ * {@link SPEC_BYTES_MAX} lets these three copies fit in one entry.
  */
 import { SwarmError } from '../../base/errors.ts'
 import { packedLength } from '../../store/transactions/codec.ts'
@@ -12,89 +12,98 @@ import { missingSecrets } from '../../store/tables/tasks.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { TRANSACTION_BYTES_MAX } from '../../store/transactions/transaction.ts'
 
-/** Most bytes of a service's, node's, network's or swarm's spec, encoded: 500 KB. */
+/** Maximum encoded size of a service, node, network or swarm spec: 500 KB. */
 const SPEC_BYTES_MAX = 500_000
 
 /**
- * How much a spec beyond the limit, which an older daemon took, may still grow in one update: by
- * a number of replicas or an image's digest.
+ * How much an oversized spec that an older daemon accepted may grow in one update. This allows for
+ * a new replica count or an image digest.
  */
 const SPEC_GROWTH_BYTES_MAX = 1_000
 
-/** Most bytes of a plan, by {@link weightOf}: an entry's, but for the transaction's own members. */
+/**
+ * Maximum size of a plan as measured by {@link estimateBytes}: one entry, less the transaction's
+ * own fields.
+ */
 export const PLAN_BYTES_MAX = TRANSACTION_BYTES_MAX - 1_024
 
-/** More than stands around an object in its action: type, table, version. */
+/** Upper bound on the overhead of an action: type, table and version. */
 const ACTION_BYTES = 64
 
-/** More than the key of what is sealed takes, which a task gets with its node. */
+/** Upper bound on the size of one sealed key, which a task receives when it is assigned. */
 const TASK_KEY_BYTES = 192
 
-/** More than stands around a name and before its value: their lengths, or the whole of a number. */
+/**
+ * Upper bound on the overhead of one field: the length prefixes of its name and value, or a whole
+ * number.
+ */
 const HEADER_BYTES = 10
 
-/** `object` as an action carries it: without what the state machine writes itself. */
-export function draftOf(object: Tables[TableName]): object {
+/** Returns `object` as an action carries it, without the fields that the state machine sets. */
+export function toDraft(object: Tables[TableName]): object {
   const { meta: _meta, ...draft } = object
   if (!('previousSpec' in draft)) return draft
   const { previousSpec: _previousSpec, ...rest } = draft
   return rest
 }
 
-/** Specs, ports and networks are shared by many objects, and measured once. */
+/** Caches the encoded sizes of specs, ports and networks, which many objects share. */
 const LENGTHS = new WeakMap<object, number>()
 
-/** Bytes of an action that writes `object`, or a few more. */
-export function weightOf(object: Tables[TableName]): number {
-  let weight = ACTION_BYTES + ('desiredState' in object ? keyBytes(object) : 0)
+/** Returns a close upper bound on the size of an action that writes `object`. */
+export function estimateBytes(object: Tables[TableName]): number {
+  let sizeBytes = ACTION_BYTES + ('desiredState' in object ? keyBytes(object) : 0)
   for (const name of Object.keys(object)) {
     if (name === 'meta' || name === 'previousSpec') continue
-    weight += HEADER_BYTES + name.length + lengthOf(Reflect.get(object, name))
+    sizeBytes += HEADER_BYTES + name.length + encodedLength(Reflect.get(object, name))
   }
-  return weight
+  return sizeBytes
 }
 
-/** Of the keys that a task may get still. */
+/** Returns the size of the keys that the task may still receive. */
 function keyBytes(task: Task): number {
   const { spec, environmentKey, accountKey } = task
-  const hasAccount = spec.ContainerSpec.SealedAccount !== undefined
+  const hasCredentials = spec.ContainerSpec.SealedAccount !== undefined
   const keys =
     (environmentKey === undefined ? 1 : 0) +
-    (hasAccount && accountKey === undefined ? 1 : 0) +
+    (hasCredentials && accountKey === undefined ? 1 : 0) +
     missingSecrets(task).length
   return keys * TASK_KEY_BYTES
 }
 
-function lengthOf(value: unknown): number {
+function encodedLength(value: unknown): number {
   if (typeof value === 'string') return Buffer.byteLength(value)
   if (typeof value !== 'object' || value === null) return 0
-  const known = LENGTHS.get(value)
-  if (known !== undefined) return known
+  const cached = LENGTHS.get(value)
+  if (cached !== undefined) return cached
   const length = packedLength(value)
   LENGTHS.set(value, length)
   return length
 }
 
-/** Why no entry holds an object of this {@link weightOf}; undefined: one does. */
-export function sizeFault(weight: number): string | undefined {
-  if (weight <= PLAN_BYTES_MAX) return undefined
-  return `too large to be stored: ${kilobytes(weight)}, the limit is ${kilobytes(PLAN_BYTES_MAX)}`
+/**
+ * Returns an error message if an object of this size (see {@link estimateBytes}) does not fit in an
+ * entry.
+ */
+export function sizeProblem(sizeBytes: number): string | undefined {
+  if (sizeBytes <= PLAN_BYTES_MAX) return undefined
+  return `too large to be stored: ${kilobytes(sizeBytes)}, the limit is ${kilobytes(PLAN_BYTES_MAX)}`
 }
 
 /**
- * Refuses a spec that is too large; `stored` is the one that it replaces.
+ * Rejects an oversized spec. `stored` is the spec that it replaces.
  * @throws INVALID_ARGUMENT
  */
 export function assertSpecSize(subject: string, spec: object, stored?: object): void {
   const bytes = packedLength(spec)
   if (bytes <= SPEC_BYTES_MAX) return
   if (stored !== undefined && bytes <= packedLength(stored) + SPEC_GROWTH_BYTES_MAX) return
-  const fault = `its spec takes ${kilobytes(bytes)}, the limit is ${kilobytes(SPEC_BYTES_MAX)}`
+  const problem = `spec is ${kilobytes(bytes)}, the limit is ${kilobytes(SPEC_BYTES_MAX)}`
   const advice = 'every node keeps a copy, so put large values into files'
-  throw new SwarmError('INVALID_ARGUMENT', `${subject}: ${fault}; ${advice}`)
+  throw new SwarmError('INVALID_ARGUMENT', `${subject}: ${problem}; ${advice}`)
 }
 
-/** Rounded up, so that what is beyond a limit also looks so. */
+/** Rounds up, so that a size over the limit is never displayed as equal to it. */
 function kilobytes(bytes: number): string {
   return `${Math.ceil(bytes / 1_000)} KB`
 }

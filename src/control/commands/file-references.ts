@@ -1,6 +1,6 @@
 /**
- * Checks the secrets and configs that a service names, with Docker's texts. Source: swarmkit
- * `manager/controlapi/service.go`, in its behaviour.
+ * Validates the secrets and configs that a service refers to, using Docker's messages. The
+ * behaviour follows SwarmKit's `manager/controlapi/service.go`.
  */
 import { SwarmError } from '../../base/errors.ts'
 import { ID_MAX, parseId } from '../../formats/user-database.ts'
@@ -14,24 +14,29 @@ export function assertFiles(store: StoreView, spec: ServiceSpec): void {
   const references = fileReferences(spec.TaskTemplate.ContainerSpec)
   const names = new Map<string, string>()
   for (const reference of references) {
-    const path = pathOf(reference)
+    const path = targetPath(reference)
     const other = names.get(path)
     if (other !== undefined) throw conflict(other, reference)
     names.set(path, reference.name)
   }
   for (const kind of ['secret', 'config'] as const) {
-    const missing = references.filter((one) => one.kind === kind && !isThere(store, one))
+    const missing = references.filter(
+      (reference) => reference.kind === kind && !exists(store, reference),
+    )
     if (missing.length === 0) continue
     const noun = missing.length === 1 ? kind : `${kind}s`
     throw invalid(`${noun} not found: ${missing.map(({ name }) => name).join(', ')}`)
   }
 }
 
-/** The path in the container. @throws INVALID_ARGUMENT when there is none */
-function pathOf({ kind, id, name, target }: FileReference): string {
+/**
+ * Validates the reference and returns its path in the container.
+ * @throws INVALID_ARGUMENT
+ */
+function targetPath({ kind, id, name, target }: FileReference): string {
   if (id === '' || name === '') throw invalid(`malformed ${kind} reference`)
   if (target === undefined) throw invalid(`malformed ${kind} reference, no target provided`)
-  // Docker finds that out when the container starts.
+  // Docker does not check this until the container starts.
   for (const owner of [target.UID ?? '', target.GID ?? '']) {
     if (owner === '' || parseId(owner) !== undefined) continue
     throw invalid(`${kind} ${name}: owner "${owner}" must be a number between 0 and ${ID_MAX}`)
@@ -46,8 +51,8 @@ function conflict(other: string, { kind, name, target }: FileReference): SwarmEr
   return invalid(`${both} have a conflicting target: '${target?.Name ?? ''}'`)
 }
 
-/** An id and a name that do not belong together are a mistake, too. */
-function isThere(store: StoreView, { kind, id, name }: FileReference): boolean {
+/** Whether an object with both this ID and this name exists. */
+function exists(store: StoreView, { kind, id, name }: FileReference): boolean {
   return store.get(`${kind}s`, id)?.spec.Name === name
 }
 

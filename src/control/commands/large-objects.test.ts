@@ -1,4 +1,4 @@
-/* What a swarm does with objects that are large beside the entries of its log. */
+/* Tests objects whose size approaches the limit of a log entry. */
 import test from 'ava'
 import * as fc from 'fast-check'
 import { newIdentifier } from '../../base/identifiers.ts'
@@ -9,22 +9,22 @@ import { pack } from '../../store/transactions/codec.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import { nodeDraft, serviceSpec, taskDraft } from '../../store/testing/fixtures.ts'
-import { draftOf, weightOf } from './entry-size.ts'
+import { toDraft, estimateBytes } from './entry-size.ts'
 import { FakeSwarm } from '../testing/fake-swarm.ts'
 import { slots, withTemplate } from '../testing/specs.ts'
 
-/** `spec` with so many bytes of environment. */
+/** Returns `spec` with `bytes` bytes of environment variables. */
 function withEnvironment(spec: ServiceSpec, bytes: number): ServiceSpec {
   const Env = Array.from({ length: 10 }, (_, number) => `V${number}=${'x'.repeat(bytes / 10)}`)
   return withTemplate(spec, { ContainerSpec: { Image: 'web:1', Env } })
 }
 
-/** As a daemon without limits stored it. */
+/** Stores a service as a daemon without size limits would have. */
 function store(swarm: FakeSwarm, id: string, spec: ServiceSpec): void {
   swarm.write([{ type: 'create', table: 'services', object: { id, spec, specVersion: 0 } }])
 }
 
-test('services of any size that are stored run, and hold up no others', async (t) => {
+test('a stored service of any size runs without blocking others', async (t) => {
   const swarm = new FakeSwarm()
   await swarm.begin(3)
   store(swarm, 'large', withEnvironment(serviceSpec('large', 3), 900_000))
@@ -34,10 +34,10 @@ test('services of any size that are stored run, and hold up no others', async (t
   t.deepEqual(slots(swarm.running('large')), [1, 2, 3])
 })
 
-test('what no entry can hold waits alone, and says why', async (t) => {
+test('a service too large for any entry blocks only itself and reports why', async (t) => {
   const swarm = new FakeSwarm()
   await swarm.begin(2)
-  // Its own record fits, but not with its endpoint.
+  // The service fits in an entry, but not once its endpoint is added.
   const Labels = { note: 'x'.repeat(1_572_000) }
   store(swarm, 'labelled', serviceSpec('labelled', 2, { Labels }))
   store(swarm, 'filled', withEnvironment(serviceSpec('filled', 2), 1_572_000))
@@ -86,7 +86,7 @@ test('many replicas with many ports are planned in several steps', async (t) => 
   t.is(swarm.running(id).length, 60)
 })
 
-test('nodes with large labels are judged, and hold up nothing', async (t) => {
+test('nodes with large labels are updated and block nothing', async (t) => {
   const swarm = new FakeSwarm()
   const Labels = { note: 'x'.repeat(1_000_000) }
   for (const id of ['n0', 'n1', 'n2']) {
@@ -100,7 +100,7 @@ test('nodes with large labels are judged, and hold up nothing', async (t) => {
   t.true(swarm.store.list('nodes').every((node) => node.subnet !== undefined))
 })
 
-test('a slot with a long history is given up', async (t) => {
+test('a slot with a long history can be removed', async (t) => {
   const swarm = new FakeSwarm()
   const cluster = swarm.store.cluster()
   const Orchestration = { TaskHistoryRetentionLimit: -1 }
@@ -112,7 +112,7 @@ test('a slot with a long history is given up', async (t) => {
   await swarm.settle()
   for (let round = 0; round < 210; round += 1) {
     const [task] = swarm.running(id)
-    if (task === undefined) throw new Error('nothing runs')
+    if (task === undefined) throw new Error('no task is running')
     swarm.end(task, 'failed')
     await swarm.settle()
   }
@@ -122,26 +122,26 @@ test('a slot with a long history is given up', async (t) => {
   t.is(swarm.tasks(id).length, 0)
 })
 
-test('an object is never larger than the plan counts', (t) => {
+test('an object is never larger than its estimate', (t) => {
   const meta = { version: 1, createdVersion: 1, createdAt: '', updatedAt: '' }
   fc.assert(
     fc.property(fc.dictionary(fc.string(), fc.jsonValue()), fc.nat(), (spec, specVersion) => {
-      // Never stored, whatever its size.
+      // Such an object is never stored, whatever its size.
       fc.pre(!JSON.stringify(spec).includes('__proto__'))
       const service = { id: 'service', spec, specVersion, meta } as unknown as Service
       const action = {
         type: 'update',
         table: 'services',
-        object: draftOf(service),
+        object: toDraft(service),
         version: 2 ** 50,
       }
-      return pack(action).length <= weightOf(service)
+      return pack(action).length <= estimateBytes(service)
     }),
   )
   t.pass()
 })
 
-test('a task is counted with the keys of the secrets that it gets with its node', (t) => {
+test('a task’s estimate includes the secret keys that it receives when assigned', (t) => {
   const { peerId } = nodeKey(systemRandom.bytes(32))
   const Secrets = Array.from({ length: 50 }, (_, index) => {
     const SecretID = newIdentifier(systemRandom)
@@ -153,8 +153,8 @@ test('a task is counted with the keys of the secrets that it gets with its node'
     meta,
   }
   const keys = Secrets.map(({ SecretID }) => {
-    const box = sealForNode({ random: systemRandom }, peerId, '', systemRandom.bytes(32))
-    return [SecretID, Buffer.from(box).toString('base64')]
+    const ciphertext = sealForNode({ random: systemRandom }, peerId, '', systemRandom.bytes(32))
+    return [SecretID, Buffer.from(ciphertext).toString('base64')]
   })
-  t.true(weightOf(task) >= weightOf({ ...task, secretKeys: Object.fromEntries(keys) }))
+  t.true(estimateBytes(task) >= estimateBytes({ ...task, secretKeys: Object.fromEntries(keys) }))
 })
