@@ -127,9 +127,11 @@ needing('docker', 'root', 'namespaces', 'nftables').serial(
 
     await here(`run -d --name db --network ${id} ${IMAGE}`)
     await here('network connect joined db')
-    await t.throwsAsync(here(`create --network served ${IMAGE}`), { message: /services use it/ })
+    await t.throwsAsync(here(`create --network served ${IMAGE}`), {
+      message: /already used by services/,
+    })
     await t.throwsAsync(here(`service create --detach --network taken ${IMAGE}`), {
-      message: /containers use it/,
+      message: /already used by containers/,
     })
     await t.throwsAsync(here('network rm taken'), { message: /active endpoints/ })
     t.is(

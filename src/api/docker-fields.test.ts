@@ -340,11 +340,11 @@ test('unsupported fields cause an error or a warning', async (t) => {
 })
 
 /** Deep-merges two objects. Values from the second take precedence. */
-function merged(entry: object, other: object): object {
+function merged(base: object, other: object): object {
   const both = Object.entries(other).map(([name, value]: [string, unknown]) => {
-    const before = (entry as Readonly<Record<string, unknown>>)[name]
+    const before = (base as Readonly<Record<string, unknown>>)[name]
     const shouldMerge = typeof before === 'object' && before !== null && !Array.isArray(value)
     return [name, shouldMerge ? merged(before, value as object) : value]
   })
-  return { ...entry, ...Object.fromEntries(both) }
+  return { ...base, ...Object.fromEntries(both) }
 }

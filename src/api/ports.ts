@@ -245,7 +245,7 @@ export interface RegistryEndpoint {
   /** For example `127.0.0.1:5000`. */
   readonly address: string
   /** If the registry is not listening, explains why and what to do. */
-  readonly fault?: string | undefined
+  readonly problem?: string | undefined
   /**
    * Returns the push password of `user`. With `isNew`, replaces it first.
    * @throws INVALID_ARGUMENT, RESOURCE_EXHAUSTED, STORAGE_FULL
@@ -282,7 +282,7 @@ export interface ApiComponents {
   /** Node-local networks. Without them, only swarm networks exist. */
   readonly localNetworks?: LocalNetworks | undefined
   /** Without it, `exec`, `attach`, `stats` and similar endpoints return 501. */
-  readonly work?: ContainerOperations
+  readonly operations?: ContainerOperations
   /** Without it, only containers on this node are accessible. */
   readonly remoteContainers?: RemoteContainers
   /**
@@ -293,7 +293,7 @@ export interface ApiComponents {
   /** Counts the running and total task containers on this node. */
   containerCounts(): { readonly running: number; readonly total: number }
   /** Returns human-readable descriptions of this node's network problems. */
-  networkFaults?(): readonly string[]
+  networkProblems?(): readonly string[]
   /** Returns the path from containers on this node to those on another, with the reason for it. */
   overlayPathTo?(nodeId: string): OverlayPathReport | undefined
   /** What keeps working while the daemon is down, and the reason for any limitation. */

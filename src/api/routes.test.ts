@@ -19,7 +19,7 @@ async function table(t: ExecutionContext, access: Caller['access']): Promise<Tab
   // These only have to be present for their routes to exist: a refused request never uses them.
   const unused = { onEvent: () => () => {} } as never
   const fixture = await startFixture({
-    work: unused,
+    operations: unused,
     lifecycle: unused,
     volumeFiles: unused,
     callers: { identify: () => ({ user: 'ann', access }) },

@@ -95,7 +95,7 @@ test('swarm init rejects invalid or unsupported overlay addresses and ports', as
 
 test('network problems on the node appear as warnings in info', async (t) => {
   const problems: string[] = []
-  const fixture = await startFixture({ networkFaults: () => problems })
+  const fixture = await startFixture({ networkProblems: () => problems })
   t.teardown(() => fixture.close())
   const info = async (): Promise<string> =>
     (await send(fixture.socketPath, { method: 'GET', path: '/info' })).text

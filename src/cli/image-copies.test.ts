@@ -52,7 +52,7 @@ test('image ls counts the copies of an image, and info warns when there is only 
   )
   t.regex(
     await warnings(),
-    /WARNING: image web:1 of service web is on one node only, goose \(host-n2 has no room\)\n/,
+    /WARNING: image web:1 of service web is on one node only, goose \(host-n2 has no disk space\)\n/,
   )
   t.is(await copies(), '"Copies":"1"')
   writeTo(store, { type: 'observeCopy', id: copy.id, nodeId: 'n2', state: 'present', message: '' })

@@ -23,7 +23,7 @@ import { NodeContainerOperations } from './container-operations.ts'
 import type { ContainerOperationsComponents } from './container-operations.ts'
 import { ContainerPauses } from './pauses.ts'
 
-const dataDirectory = await mkdtemp(join(tmpdir(), 'skein-container-work-'))
+const dataDirectory = await mkdtemp(join(tmpdir(), 'skein-container-operations-'))
 const rootfs = join(dataDirectory, 'rootfs')
 const executor = await chooseTestExecutor({ dataDirectory })
 const pauses = await ContainerPauses.open({ executor, log: silentLogger }, dataDirectory)
@@ -63,13 +63,13 @@ function operationsFor(
 async function running(
   t: ExecutionContext,
   { script = ':', ...options }: PlanOptions = {},
-): Promise<{ readonly container: NodeContainer; readonly work: NodeContainerOperations }> {
+): Promise<{ readonly container: NodeContainer; readonly operations: NodeContainerOperations }> {
   const setup = { executor, dataDirectory, rootfs }
   const all = { ...options, script: `${script}; echo up; sleep 600` }
   const { task, directory } = await startTask(t, setup, all)
   await untilOutput(directory, 'up')
   const container = { id: task.id, name: 'web', task }
-  return { container, work: operationsFor([container]) }
+  return { container, operations: operationsFor([container]) }
 }
 
 function uploadOptions(
@@ -84,27 +84,27 @@ function uploadOptions(
 }
 
 withTasks('files are copied into and out of a running container', async (t) => {
-  const { container, work } = await running(t, { script: 'echo from-inside >/tmp/made' })
-  await work.write(container, '/link', uploadOptions('given', 'from-outside'))
-  t.like(await work.stat(container, '/etc/given'), { name: 'given', sizeBytes: 12 })
-  t.true((await buffer(work.read(container, '/tmp/made'))).includes('from-inside'))
-  const exported = await buffer(work.read(container))
+  const { container, operations } = await running(t, { script: 'echo from-inside >/tmp/made' })
+  await operations.write(container, '/link', uploadOptions('given', 'from-outside'))
+  t.like(await operations.stat(container, '/etc/given'), { name: 'given', sizeBytes: 12 })
+  t.true((await buffer(operations.read(container, '/tmp/made'))).includes('from-inside'))
+  const exported = await buffer(operations.read(container))
   t.true(exported.includes('from-inside') && exported.includes('from-outside'))
-  await t.throwsAsync(work.stat(container, dataDirectory), { code: 'NOT_FOUND' })
+  await t.throwsAsync(operations.stat(container, dataDirectory), { code: 'NOT_FOUND' })
 })
 
 withTasks('nothing is copied into a read-only container', async (t) => {
-  const { container, work } = await running(t, { container: { ReadOnly: true } })
-  const attempt = work.write(container, '/tmp', uploadOptions('given', 'text'))
+  const { container, operations } = await running(t, { container: { ReadOnly: true } })
+  const attempt = operations.write(container, '/tmp', uploadOptions('given', 'text'))
   await t.throwsAsync(attempt, { code: 'FAILED_PRECONDITION', message: /read-only/ })
-  await t.throwsAsync(work.stat(container, '/tmp/given'), { code: 'NOT_FOUND' })
+  await t.throwsAsync(operations.stat(container, '/tmp/given'), { code: 'NOT_FOUND' })
 })
 
 testUnless(prerequisite ?? firstMissing('overlays'))(
   'changes are listed relative to the image',
   async (t) => {
-    const { container, work } = await running(t, { script: 'touch /var/new; rm /bin/yes' })
-    const changes = (await work.changes(container)).map(({ kind, path }) => `${kind} ${path}`)
+    const { container, operations } = await running(t, { script: 'touch /var/new; rm /bin/yes' })
+    const changes = (await operations.changes(container)).map(({ kind, path }) => `${kind} ${path}`)
     t.deepEqual(
       changes.filter((change) => / \/(?:bin|var)/.test(change)),
       ['modified /bin', 'deleted /bin/yes', 'modified /var', 'added /var/new'],
@@ -113,12 +113,12 @@ testUnless(prerequisite ?? firstMissing('overlays'))(
 )
 
 withTasks('logs contain only the requested streams, and kill ends the wait', async (t) => {
-  const { container, work } = await running(t, { script: 'echo problem >&2' })
-  const ended = work.ended(container, { condition: 'not-running', signal: timeoutSignal() })
-  await work.kill(container, 'KILL')
+  const { container, operations } = await running(t, { script: 'echo problem >&2' })
+  const ended = operations.ended(container, { condition: 'not-running', signal: timeoutSignal() })
+  await operations.kill(container, 'KILL')
   t.is(await ended, 137)
   const options = { stdout: true, stderr: false, follow: false, signal: timeoutSignal() }
-  const records = await collected(work.logs(container, options))
+  const records = await collected(operations.logs(container, options))
   t.deepEqual(
     records.map(({ line }) => Buffer.from(line).toString()),
     ['up\n'],
@@ -143,10 +143,10 @@ test('the root of a stopped container is always closed, even after a failure', a
     return { path, [Symbol.asyncDispose]: async () => void (open -= 1) }
   }
   const container = standaloneContainer('exited', 0)
-  const work = operationsFor([container], { openRoot })
-  await work.write(container, '/', uploadOptions('given', 'text'))
+  const operations = operationsFor([container], { openRoot })
+  await operations.write(container, '/', uploadOptions('given', 'text'))
   t.is(await readFile(join(path, 'given'), 'utf8'), 'text')
-  await t.throwsAsync(buffer(work.read(container, '/none')), { code: 'NOT_FOUND' })
+  await t.throwsAsync(buffer(operations.read(container, '/none')), { code: 'NOT_FOUND' })
   t.is(open, 0)
 })
 
@@ -158,10 +158,10 @@ test('waiting for a standalone container ends when it exits or the caller aborts
     listeners.add(listener)
     return () => listeners.delete(listener)
   }
-  const work = operationsFor(list, { onChange })
-  const stopped = work.ended(container, { condition: 'not-running', signal: timeoutSignal() })
+  const operations = operationsFor(list, { onChange })
+  const stopped = operations.ended(container, { condition: 'not-running', signal: timeoutSignal() })
   const caller = new AbortController()
-  const removed = work.ended(container, { condition: 'removed', signal: caller.signal })
+  const removed = operations.ended(container, { condition: 'removed', signal: caller.signal })
   list[0] = standaloneContainer('exited', 3)
   for (const listener of listeners) listener('own')
   t.is(await stopped, 3)

@@ -51,7 +51,11 @@ async function startRelayFixture(overrides: Partial<ContainerOperations> = {}) {
     isManager: () => state.isManager,
   })
   const containers = new AllContainers([])
-  const manager = await startFixture({ remoteContainers: relay, work: host.work, containers })
+  const manager = await startFixture({
+    remoteContainers: relay,
+    operations: host.operations,
+    containers,
+  })
   owned.defer(() => manager.close())
   const { swarm, socketPath } = manager
   const client = new ApiClient(`unix://${socketPath}`, 'test')
@@ -134,7 +138,7 @@ function upload({ socketPath }: RelayFixture) {
 /** Returns operations that record their start and then run until their request is cancelled. */
 function endlessOperations() {
   const seen = { begun: 0, ended: 0 }
-  const work: Partial<ContainerOperations> = {
+  const operations: Partial<ContainerOperations> = {
     stat: () => Promise.resolve(FILE),
     async *read() {
       seen.begun += 1
@@ -160,7 +164,7 @@ function endlessOperations() {
       return new Promise(() => {})
     },
   }
-  return { seen, work }
+  return { seen, operations }
 }
 
 test.serial(
@@ -205,8 +209,8 @@ const FAULTS: Readonly<Record<string, (fixture: RelayFixture) => void | Promise<
 
 for (const [name, inject] of Object.entries(FAULTS)) {
   test.serial(`every request in progress fails and is released when ${name}`, async (t) => {
-    const { seen, work } = endlessOperations()
-    await using fixture = await startRelayFixture(work)
+    const { seen, operations } = endlessOperations()
+    await using fixture = await startRelayFixture(operations)
     const { client, socketPath } = fixture
     const quiet = await exec(fixture, 'exec sleep 300')
     const withoutInput = (await exec(fixture, 'exec sleep 300')).end()
@@ -241,8 +245,8 @@ for (const [name, inject] of Object.entries(FAULTS)) {
 }
 
 test.serial('a client that disconnects cancels its request on the worker', async (t) => {
-  const { seen, work } = endlessOperations()
-  await using fixture = await startRelayFixture(work)
+  const { seen, operations } = endlessOperations()
+  await using fixture = await startRelayFixture(operations)
   const session = await exec(fixture, 'exec yes')
   const download = await open(fixture.socketPath, { path: '/containers/web.1/archive?path=/f' })
   const wait = await open(fixture.socketPath, { method: 'POST', path: '/containers/web.1/wait' })

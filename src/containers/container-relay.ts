@@ -138,12 +138,12 @@ export class ContainerRelay implements RemoteContainers {
     const stream = await mesh.openStream(nodeId, CONTAINERS_METHOD, caller, { signal })
     const reply = await relayRequest(stream, request)
     if (execId === undefined || reply.type !== 'session') return reply
-    const carry = (client: Duplex): Promise<void> =>
-      reply.carry(client).catch((error: unknown) => {
+    const proxy = (client: Duplex): Promise<void> =>
+      reply.proxy(client).catch((error: unknown) => {
         if (isSwarmError(error, 'UNAVAILABLE')) this.#markInterrupted(execId)
         throw error
       })
-    return { ...reply, carry }
+    return { ...reply, proxy }
   }
 
   #markInterrupted(execId: string): void {

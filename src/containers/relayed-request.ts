@@ -77,7 +77,7 @@ function sessionReply(
   explain: (error: unknown) => unknown,
 ): Reply {
   const contentType = headers['content-type'] ?? ''
-  const carry = async (client: Duplex): Promise<void> => {
+  const proxy = async (client: Duplex): Promise<void> => {
     // The two directions end independently: input may outlast output, and output may outlast input.
     client.pipe(connection)
     connection.once('close', () => client.unpipe(connection).resume())
@@ -92,7 +92,7 @@ function sessionReply(
       throw client.errored ?? explain(error)
     }
   }
-  return { type: 'session', contentType, carry }
+  return { type: 'session', contentType, proxy }
 }
 
 function bytesReply(message: IncomingMessage): Reply {

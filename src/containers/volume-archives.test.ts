@@ -42,38 +42,44 @@ async function setUp(t: ExecutionContext) {
     seal: createOptionsCipher(COMPONENTS, directory),
   }
   const restart = (): Promise<ContainerPauses> => ContainerPauses.open(components, directory)
-  const work = new NodeContainerOperations({ ...components, pauses: await restart() }, directory)
+  const operations = new NodeContainerOperations(
+    { ...components, pauses: await restart() },
+    directory,
+  )
   const volumes = await VolumeStore.open(components, directory)
   const container = components.containers.find(id)
   /** Backs up the volume. `whileHeld` runs while the backup holds the container. */
   const backUp = async (whileHeld: () => Promise<unknown>): Promise<string> => {
     const interrupted = {
-      isFrozen: work.isFrozen.bind(work),
-      isPausedByUser: work.isPausedByUser.bind(work),
+      isFrozen: operations.isFrozen.bind(operations),
+      isPausedByUser: operations.isPausedByUser.bind(operations),
       async hold(): Promise<AsyncDisposable> {
-        const hold = await work.hold(container)
+        const hold = await operations.hold(container)
         await whileHeld()
         return hold
       },
     }
-    const files = new NodeVolumeFiles({ ...components, volumes, work: interrupted }, directory)
+    const files = new NodeVolumeFiles(
+      { ...components, volumes, operations: interrupted },
+      directory,
+    )
     const { signal } = new AbortController()
     return await text(await files.read('db', { isPaused: true, signal }))
   }
   return {
-    work,
+    operations,
     container,
     restart,
     volumes,
-    files: new NodeVolumeFiles({ ...components, volumes, work }, directory),
+    files: new NodeVolumeFiles({ ...components, volumes, operations }, directory),
     backUp,
-    isFrozen: () => work.isFrozen(container),
+    isFrozen: () => operations.isFrozen(container),
   }
 }
 
 test('overlapping backups keep the container paused until the last one ends', async (t) => {
-  const { work, container, backUp, isFrozen } = await setUp(t)
-  const first = await work.hold(container)
+  const { operations, container, backUp, isFrozen } = await setUp(t)
+  const first = await operations.hold(container)
   const archive = await backUp(async () => {
     await first[Symbol.asyncDispose]()
     t.true(await isFrozen())
@@ -83,42 +89,44 @@ test('overlapping backups keep the container paused until the last one ends', as
 })
 
 test('a backup does not undo a pause from before it or during it', async (t) => {
-  const { work, container, backUp, isFrozen } = await setUp(t)
-  await backUp(async () => t.true(await work.freeze(container, true)))
+  const { operations, container, backUp, isFrozen } = await setUp(t)
+  await backUp(async () => t.true(await operations.freeze(container, true)))
   t.true(await isFrozen())
-  t.false(await work.freeze(container, true), 'the container is already paused')
+  t.false(await operations.freeze(container, true), 'the container is already paused')
   t.regex(await backUp(() => Promise.resolve()), /some rows/)
   t.true(await isFrozen())
-  t.true(await work.freeze(container, false))
+  t.true(await operations.freeze(container, false))
   t.false(await isFrozen())
 })
 
 test('unpause does not resume a container in the middle of a backup', async (t) => {
-  const { work, container, backUp, isFrozen } = await setUp(t)
+  const { operations, container, backUp, isFrozen } = await setUp(t)
   await backUp(async () => {
-    await t.throwsAsync(work.freeze(container, false), { message: /a volume backup has paused it/ })
-    await work.freeze(container, true)
-    t.true(await work.freeze(container, false))
+    await t.throwsAsync(operations.freeze(container, false), {
+      message: /a volume backup has paused it/,
+    })
+    await operations.freeze(container, true)
+    t.true(await operations.freeze(container, false))
     t.true(await isFrozen())
   })
   t.false(await isFrozen())
 })
 
 test('a new daemon ends the pause of a backup, but not that of a user', async (t) => {
-  const { work, container, restart, isFrozen } = await setUp(t)
-  await work.hold(container)
+  const { operations, container, restart, isFrozen } = await setUp(t)
+  await operations.hold(container)
   await restart()
   t.false(await isFrozen())
-  await work.freeze(container, true)
-  await work.hold(container)
+  await operations.freeze(container, true)
+  await operations.hold(container)
   await restart()
   t.true(await isFrozen())
 })
 
 test('a backup fails if its container is stopped in the middle of it', async (t) => {
-  const { work, container, backUp } = await setUp(t)
+  const { operations, container, backUp } = await setUp(t)
   await t.throwsAsync(
-    backUp(() => work.kill(container, 'KILL')),
+    backUp(() => operations.kill(container, 'KILL')),
     { message: /^volume db: container .* started or stopped during the backup/ },
   )
 })

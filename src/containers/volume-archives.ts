@@ -25,7 +25,7 @@ import { packPath } from './tar-out.ts'
 interface VolumeFilesComponents {
   readonly volumes: Pick<VolumeStore, 'find' | 'users' | 'sizeOf' | 'replace'>
   readonly containers: Pick<NodeContainers, 'list'>
-  readonly work: Pick<NodeContainerOperations, 'hold' | 'isFrozen' | 'isPausedByUser'>
+  readonly operations: Pick<NodeContainerOperations, 'hold' | 'isFrozen' | 'isPausedByUser'>
 }
 
 /** Reads and replaces the files of this node's volumes. */
@@ -47,8 +47,8 @@ export class NodeVolumeFiles implements VolumeFiles {
     if (isExternalVolume(volume.options)) throw mountedStorageError(name)
     const users = isPaused ? await this.#runningWith(name) : []
     const files = packVolume(volume)
-    const { work } = this.#components
-    const paused = await Promise.all(users.map((container) => work.isPausedByUser(container)))
+    const { operations } = this.#components
+    const paused = await Promise.all(users.map((container) => operations.isPausedByUser(container)))
     return paused.every(Boolean) ? files : await this.#copyWhilePaused(volume, { files, signal })
   }
 
@@ -79,15 +79,15 @@ export class NodeVolumeFiles implements VolumeFiles {
   ): Promise<AsyncIterable<Uint8Array>> {
     const needed = await this.#components.volumes.sizeOf(volume)
     if (needed > (await bytesAboveReserve(this.#dataDirectory))) {
-      const problem = `volume ${volume.name}: not enough disk space for the temporary copy that lets its`
-      const hint = 'containers resume; stop them, or use --no-pause'
-      throw new SwarmError('STORAGE_FULL', `${problem} ${hint}`)
+      const problem = `volume ${volume.name}: not enough disk space for a temporary copy`
+      const hint = 'stop the containers that use it, or use --no-pause'
+      throw new SwarmError('STORAGE_FULL', `${problem}; ${hint}`)
     }
     const copy = await unnamedFile(this.#dataDirectory)
     try {
       await using holds = new AsyncDisposableStack()
       const users = await this.#runningWith(volume.name)
-      for (const container of users) holds.use(await this.#components.work.hold(container))
+      for (const container of users) holds.use(await this.#components.operations.hold(container))
       for await (const chunk of files) {
         signal.throwIfAborted()
         await copy.writeFile(chunk)
@@ -104,7 +104,7 @@ export class NodeVolumeFiles implements VolumeFiles {
   async #assertUndisturbed(name: string, held: readonly NodeContainer[]): Promise<void> {
     const heldPids = new Set(held.map(pidOf))
     for (const container of [...held, ...(await this.#runningWith(name))]) {
-      if (heldPids.has(pidOf(container)) && (await this.#components.work.isFrozen(container)))
+      if (heldPids.has(pidOf(container)) && (await this.#components.operations.isFrozen(container)))
         continue
       const problem = `container ${container.name} started or stopped during the backup`
       const message = `volume ${name}: ${problem}, so the copy may be inconsistent; try again`

@@ -184,7 +184,7 @@ export class MemberServices implements AttachedServices {
   }
 
   /** What of the network does not work on this node, for people. */
-  networkFaults(): readonly string[] {
+  networkProblems(): readonly string[] {
     return this.#network?.faults() ?? []
   }
 

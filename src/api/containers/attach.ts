@@ -21,31 +21,31 @@ import { sizeParameter } from './exec.ts'
 const CONDITIONS = ['not-running', 'next-exit', 'removed'] as const
 
 interface AttachComponents {
-  readonly work: ContainerOperations
+  readonly operations: ContainerOperations
   readonly clients: AttachedClients
 }
 
 export function attachRoutes(components: ApiComponents): readonly Route[] {
-  const { work, containers } = components
-  if (work === undefined) return []
+  const { operations, containers } = components
+  if (operations === undefined) return []
   const find = (request: ApiRequest): NodeContainer => containers.find(parameter(request, 'name'))
-  const attachComponents = { work, clients: new AttachedClients() }
+  const dependencies = { operations, clients: new AttachedClients() }
   return [
     route('POST', '/containers/{name}/attach', 'change', (request) =>
-      attach(attachComponents, find(request), request),
+      attach(dependencies, find(request), request),
     ),
     route('POST', '/containers/{name}/resize', 'change', async (request) => {
-      await work.resize(find(request), sizeParameter(request))
+      await operations.resize(find(request), sizeParameter(request))
       return empty()
     }),
     route('POST', '/containers/{name}/wait', 'change', (request) =>
-      wait(attachComponents, find(request), request),
+      wait(dependencies, find(request), request),
     ),
   ]
 }
 
 async function attach(
-  { work, clients }: AttachComponents,
+  { operations, clients }: AttachComponents,
   container: NodeContainer,
   request: ApiRequest,
 ): Promise<Reply> {
@@ -54,19 +54,19 @@ async function attach(
   if (local === undefined && !isUp(container)) {
     return errorJson(409, 'You cannot attach to a stopped container, start it first')
   }
-  if (await work.isFrozen(container)) {
+  if (await operations.isFrozen(container)) {
     return errorJson(409, 'You cannot attach to a paused container, unpause it first')
   }
   const { TTY: hasTerminal = false } = task.spec.ContainerSpec
   const detachKeys = hasTerminal ? parseDetachKeys(query.get('detachKeys') ?? '') : undefined
   // If the container is not running yet, this resolves when it starts. The client starts it only
   // after our reply, so it must not be awaited in that case.
-  const attached = work.attach(container, { signal })
+  const attached = operations.attach(container, { signal })
   if (isUp(container)) await attached
   return {
     type: 'session',
     contentType: streamType(request, hasTerminal),
-    carry: async (connection) => {
+    proxy: async (connection) => {
       const proxied = proxySession(connection, await attached, {
         hasInput: flag(request, 'stdin'),
         hasOutput: flag(request, 'stdout'),
@@ -85,7 +85,7 @@ async function attach(
  * attached clients.
  */
 function wait(
-  { work, clients }: AttachComponents,
+  { operations, clients }: AttachComponents,
   container: NodeContainer,
   request: ApiRequest,
 ): Reply {
@@ -94,7 +94,7 @@ function wait(
   if (condition === undefined) {
     throw new SwarmError('INVALID_ARGUMENT', `invalid condition: ${JSON.stringify(text)}`)
   }
-  const ended = work.ended(container, { condition, signal: request.signal })
+  const ended = operations.ended(container, { condition, signal: request.signal })
   const body = async function* (): AsyncGenerator<string> {
     const code = await ended
     const failure = condition === 'not-running' ? undefined : await clients.failure(container.id)

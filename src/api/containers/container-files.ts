@@ -14,15 +14,15 @@ const TAR = 'application/x-tar'
 
 /** Read-only users cannot fetch files, because files may contain secrets. */
 export function containerFileRoutes(components: ApiComponents): readonly Route[] {
-  const { work, containers } = components
-  if (work === undefined) return []
+  const { operations, containers } = components
+  if (operations === undefined) return []
   const find = (request: ApiRequest): NodeContainer => containers.find(parameter(request, 'name'))
   return [
     route('GET', '/containers/{name}/archive', 'change', (request) =>
-      copyOut(work, find(request), request),
+      copyOut(operations, find(request), request),
     ),
     route('PUT', '/containers/{name}/archive', 'change', async (request) => {
-      await work.write(find(request), pathParameter(request), {
+      await operations.write(find(request), pathParameter(request), {
         tar: request.body,
         noOverwriteDirNonDir: flag(request, 'noOverwriteDirNonDir'),
         ownedByUser: flag(request, 'copyUIDGID'),
@@ -30,23 +30,23 @@ export function containerFileRoutes(components: ApiComponents): readonly Route[]
       return empty()
     }),
     route('GET', '/containers/{name}/export', 'change', (request) => {
-      const chunks = work.read(find(request))
+      const chunks = operations.read(find(request))
       return { type: 'stream', status: 200, contentType: 'application/octet-stream', chunks }
     }),
   ]
 }
 
 async function copyOut(
-  work: ContainerOperations,
+  operations: ContainerOperations,
   container: NodeContainer,
   request: ApiRequest,
 ): Promise<Reply> {
   const path = pathParameter(request)
   const headers = {
     'Content-Type': TAR,
-    'X-Docker-Container-Path-Stat': encodeStatHeader(await work.stat(container, path)),
+    'X-Docker-Container-Path-Stat': encodeStatHeader(await operations.stat(container, path)),
   }
-  const chunks = request.method === 'HEAD' ? undefined : work.read(container, path)
+  const chunks = request.method === 'HEAD' ? undefined : operations.read(container, path)
   return { type: 'bytes', status: 200, headers, chunks }
 }
 

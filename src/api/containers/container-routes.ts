@@ -60,7 +60,7 @@ async function inspect(components: ApiComponents, request: ApiRequest): Promise<
   const container = components.containers.find(parameter(request, 'name'))
   const store = components.context()?.store
   const volumesDirectory = join(components.dataDirectory, 'volumes')
-  const isPaused = await components.work?.isFrozen(container)
+  const isPaused = await components.operations?.isFrozen(container)
   const body = isStandalone(container)
     ? standaloneInspectJson(container, volumesDirectory)
     : containerInspectJson(container, {
@@ -122,7 +122,7 @@ export async function listContainers(
   }
   return await Promise.all(
     newestFirst.filter(isSelected).map(async (container) => {
-      const isPaused = await components.work?.isFrozen(container)
+      const isPaused = await components.operations?.isFrozen(container)
       const body = await toJson(container)
       return isPaused === true ? pausedListJson(body) : body
     }),

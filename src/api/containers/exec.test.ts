@@ -33,7 +33,7 @@ async function startDaemon(overrides: Partial<ContainerOperations> = {}) {
   const containers = new AllContainers([
     () => [container('up', 'running'), container('down', 'complete')],
   ])
-  const fixture = await startFixture({ work: host.work, containers })
+  const fixture = await startFixture({ operations: host.operations, containers })
   const client = new ApiClient(`unix://${fixture.socketPath}`, 'test')
   const create = async (body: object, name = 'up'): Promise<string> =>
     ((await client.call('POST', `/containers/${name}/exec`, { body })) as { Id: string }).Id

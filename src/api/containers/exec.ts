@@ -62,7 +62,7 @@ interface ExecSession {
   readonly id: string
   readonly container: NodeContainer
   readonly config: ExecConfig
-  program?: ExecProcess
+  exec?: ExecProcess
   isStarted: boolean
   exitCode?: number
   /** True if the session broke off before all output was delivered. */
@@ -70,9 +70,9 @@ interface ExecSession {
 }
 
 export function execRoutes(components: ApiComponents): readonly Route[] {
-  const { work } = components
-  if (work === undefined) return []
-  const sessions = new ExecSessions(components, work)
+  const { operations } = components
+  if (operations === undefined) return []
+  const sessions = new ExecSessions(components, operations)
   return [
     route('POST', '/containers/{name}/exec', 'change', (request) => sessions.create(request)),
     route('POST', '/exec/{id}/start', 'change', (request) => sessions.start(request)),
@@ -83,12 +83,12 @@ export function execRoutes(components: ApiComponents): readonly Route[] {
 
 class ExecSessions {
   readonly #components: ApiComponents
-  readonly #work: ContainerOperations
+  readonly #operations: ContainerOperations
   readonly #sessions = new Map<string, ExecSession>()
 
-  constructor(components: ApiComponents, work: ContainerOperations) {
+  constructor(components: ApiComponents, operations: ContainerOperations) {
     this.#components = components
-    this.#work = work
+    this.#operations = operations
   }
 
   async create(request: ApiRequest): Promise<Reply> {
@@ -101,7 +101,7 @@ class ExecSessions {
     }
     parseDetachKeys(config.DetachKeys ?? '')
     if (!isUp(container)) return errorJson(409, `container ${container.id} is not running`)
-    if (await this.#work.isFrozen(container)) {
+    if (await this.#operations.isFrozen(container)) {
       const message = `container ${container.id} is paused, unpause the container before exec`
       return errorJson(409, message)
     }
@@ -133,7 +133,7 @@ class ExecSessions {
     return {
       type: 'session',
       contentType: streamType(request, hasTerminal),
-      carry: async (connection) => {
+      proxy: async (connection) => {
         const proxied = proxySession(connection, exec, {
           hasInput,
           hasOutput: config.AttachStdout ?? false,
@@ -156,7 +156,7 @@ class ExecSessions {
   }
 
   resize(request: ApiRequest): Reply {
-    const { program: exec } = this.#find(request)
+    const { exec } = this.#find(request)
     const size = sizeParameter(request)
     exec?.resize(size)
     return empty()
@@ -164,7 +164,7 @@ class ExecSessions {
 
   inspect(request: ApiRequest): object {
     const session = this.#find(request)
-    const { id, container, config, exitCode, program: exec } = session
+    const { id, container, config, exitCode, exec } = session
     const [entrypoint = '', ...args] = config.Cmd ?? []
     return {
       ID: id,
@@ -188,11 +188,11 @@ class ExecSessions {
   }
 
   async #run(session: ExecSession, request: ExecProcessRequest): Promise<ExecProcess> {
-    const exec = await this.#work.run(session.container, request).catch((error: unknown) => {
+    const exec = await this.#operations.run(session.container, request).catch((error: unknown) => {
       session.exitCode = NOT_RUNNABLE
       throw error
     })
-    session.program = exec
+    session.exec = exec
     exec.exitCode.then(
       (code) => (session.exitCode = code),
       (error: unknown) => {

@@ -23,30 +23,30 @@ const SAMPLE_MS = 1_000
 const KINDS = { modified: 0, added: 1, deleted: 2 } as const
 
 export function containerOperationRoutes(components: ApiComponents): readonly Route[] {
-  const { work, containers, clock } = components
-  if (work === undefined) return []
+  const { operations, containers, clock } = components
+  if (operations === undefined) return []
   const find = (request: ApiRequest): NodeContainer => containers.find(parameter(request, 'name'))
   return [
     route('POST', '/containers/{name}/kill', 'change', (request) =>
-      kill(work, find(request), request),
+      kill(operations, find(request), request),
     ),
     route('POST', '/containers/{name}/pause', 'change', (request) =>
-      freeze(work, find(request), true),
+      freeze(operations, find(request), true),
     ),
     route('POST', '/containers/{name}/unpause', 'change', (request) =>
-      freeze(work, find(request), false),
+      freeze(operations, find(request), false),
     ),
     {
       ...route('GET', '/containers/{name}/top', 'look', (request) =>
-        top(work, find(request), request),
+        top(operations, find(request), request),
       ),
       assertReaderQuery: assertSafePsArguments,
     },
     route('GET', '/containers/{name}/stats', 'look', (request) => {
-      return stats({ work, clock }, find(request), request)
+      return stats({ operations, clock }, find(request), request)
     }),
     route('GET', '/containers/{name}/changes', 'look', async (request) => {
-      const changes = await work.changes(find(request))
+      const changes = await operations.changes(find(request))
       return json(changes.map(({ path, kind }) => ({ Path: path, Kind: KINDS[kind] })))
     }),
   ]
@@ -57,36 +57,36 @@ function notRunning({ id }: NodeContainer): Reply {
 }
 
 async function top(
-  work: ContainerOperations,
+  operations: ContainerOperations,
   container: NodeContainer,
   { query }: ApiRequest,
 ): Promise<Reply> {
   if (!isUp(container)) return notRunning(container)
-  const table = await work.processes(container, query.get('ps_args') ?? '')
+  const table = await operations.processes(container, query.get('ps_args') ?? '')
   return json({ Titles: table.titles, Processes: table.rows })
 }
 
 async function kill(
-  work: ContainerOperations,
+  operations: ContainerOperations,
   container: NodeContainer,
   { query }: ApiRequest,
 ): Promise<Reply> {
   if (!isUp(container)) return notRunning(container)
-  await work.kill(container, query.get('signal') || 'KILL')
+  await operations.kill(container, query.get('signal') || 'KILL')
   return empty(204)
 }
 
 async function freeze(
-  work: ContainerOperations,
+  operations: ContainerOperations,
   container: NodeContainer,
   isPausing: boolean,
 ): Promise<Reply> {
   if (!isUp(container)) return notRunning(container)
-  if (await work.freeze(container, isPausing)) return empty(204)
+  if (await operations.freeze(container, isPausing)) return empty(204)
   return errorJson(409, `Container ${container.id} is ${isPausing ? 'already' : 'not'} paused`)
 }
 
-type StatsComponents = Pick<ApiComponents, 'clock'> & { readonly work: ContainerOperations }
+type StatsComponents = Pick<ApiComponents, 'clock'> & { readonly operations: ContainerOperations }
 
 /**
  * Sends one line per second, or a single line. Each includes the previous sample, because clients
@@ -109,21 +109,21 @@ function stats(components: StatsComponents, container: NodeContainer, request: A
 }
 
 async function sample(
-  { work, clock }: { readonly work: ContainerOperations; readonly clock: Clock },
+  { operations, clock }: { readonly operations: ContainerOperations; readonly clock: Clock },
   container: NodeContainer,
 ): Promise<UsageSample> {
-  const [usage, hostCpuNs] = await Promise.all([readUsage(work, container), readHostCpuNs()])
+  const [usage, hostCpuNs] = await Promise.all([readUsage(operations, container), readHostCpuNs()])
   const at = wallTimeText(clock.wallMs())
   return { at, usage, hostCpuNs, processors: cpus().length }
 }
 
 /** Returns undefined if the container is not running, which Docker reports as zeros. */
 async function readUsage(
-  work: ContainerOperations,
+  operations: ContainerOperations,
   container: NodeContainer,
 ): Promise<UsageSample['usage']> {
   try {
-    return await work.usage(container)
+    return await operations.usage(container)
   } catch (error) {
     if (isSwarmError(error, 'FAILED_PRECONDITION')) return undefined
     throw error

@@ -206,8 +206,8 @@ function hostConfigJson({ asked, restart, network }: StandaloneContainerState): 
   }
 }
 
-function logConfig(asked: unknown): object {
-  const { Type: type, Config: config } = (asked ?? {}) as { Type?: string; Config?: object }
+function logConfig(requested: unknown): object {
+  const { Type: type, Config: config } = (requested ?? {}) as { Type?: string; Config?: object }
   return { Type: type || 'json-file', Config: config ?? {} }
 }
 

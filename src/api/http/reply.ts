@@ -42,7 +42,7 @@ export type Reply =
       readonly type: 'session'
       readonly contentType: string
       /** Resolves when all output has been written. The connection is then closed. */
-      readonly carry: (connection: Duplex) => Promise<void>
+      readonly proxy: (connection: Duplex) => Promise<void>
     }
 
 /** Builds a reply with a JSON body. */

@@ -23,7 +23,7 @@ export interface ReplyTarget {
 /** Writes the reply. Resolves once it has been handed to the socket or the client disconnects. */
 export async function writeReply(reply: Reply, target: ReplyTarget): Promise<void> {
   const { response } = target
-  // A session has already started its process, which only `carry` releases.
+  // A session has already started its process, which only `proxy` releases.
   if (response.destroyed && reply.type !== 'session') return
   switch (reply.type) {
     case 'json':
@@ -100,12 +100,12 @@ function endReply({ message, response }: ReplyTarget, text?: string): void {
  * process has finished, so an interrupted session ends with a notice that gives the reason.
  */
 export async function runSession(
-  { carry, contentType }: Extract<Reply, { readonly type: 'session' }>,
+  { proxy, contentType }: Extract<Reply, { readonly type: 'session' }>,
   connection: Duplex,
   { gone, closing, log }: Pick<ReplyTarget, 'gone' | 'closing' | 'log'>,
 ): Promise<void> {
   try {
-    await carry(connection)
+    await proxy(connection)
     closing.throwIfAborted()
   } catch (error) {
     if (gone.aborted) return

@@ -32,7 +32,7 @@ async function show({ registryEndpoint }: ApiComponents, request: ApiRequest): P
   const { User, Rotate: isNew } = found.data
   // `ann as root` counts as ann. A daemon that cannot identify callers has a single user.
   const user = User || request.requester.user.replace(/ as .*/, '') || 'skein'
-  const { address, fault: problem } = registryEndpoint
+  const { address, problem } = registryEndpoint
   const Password = await registryEndpoint.password(user, { isNew })
   return json({ User: user, Password, Address: address, Warning: problem ?? '' })
 }

@@ -472,13 +472,13 @@ test.serial(
     await using registry = await TestRegistry.create()
     const { server } = registry
     t.regex(
-      server.fault ?? '',
+      server.problem ?? '',
       /:5000: the address is in use by another program; .*--registry-listen 127.0.0.1:5001/,
     )
     other.close()
     const untilProblem = async (expected: boolean): Promise<string> => {
-      while ((server.fault !== undefined) !== expected) await sleep(20)
-      return server.fault ?? ''
+      while ((server.problem !== undefined) !== expected) await sleep(20)
+      return server.problem ?? ''
     }
     await untilProblem(false)
     t.is((await registry.request('GET', '/v2/')).status, 200)

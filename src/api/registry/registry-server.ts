@@ -81,7 +81,7 @@ export class RegistryServer implements RegistryEndpoint, AsyncDisposable {
     })
   }
 
-  get fault(): string | undefined {
+  get problem(): string | undefined {
     return this.#problem
   }
 
@@ -140,11 +140,11 @@ export class RegistryServer implements RegistryEndpoint, AsyncDisposable {
   #reportProblem(reason: string): void {
     const nextPort = this.#bindAddress.port + 1
     const advice = `choose another address: skein daemon --registry-listen 127.0.0.1:${nextPort}`
-    const fault = `${this.address}: ${reason}; ${advice}`
-    if (this.#problem === fault) return
-    this.#problem = fault
+    const problem = `${this.address}: ${reason}; ${advice}`
+    if (this.#problem === problem) return
+    this.#problem = problem
     this.#components.log.warn(
-      { reason: fault },
+      { reason: problem },
       'registry is not listening, so other engines cannot push or pull',
     )
   }

@@ -40,11 +40,12 @@ export function containerLogRoutes(components: ApiComponents): readonly Route[] 
   ]
 }
 
-function containerLogs({ containers, work }: ApiComponents, request: ApiRequest): Reply {
+function containerLogs({ containers, operations }: ApiComponents, request: ApiRequest): Reply {
   const container = containers.find(parameter(request, 'name'))
-  if (work === undefined) throw new SwarmError('UNIMPLEMENTED', 'logs: not available on this node')
+  if (operations === undefined)
+    throw new SwarmError('UNIMPLEMENTED', 'logs: not available on this node')
   const untilMs = timeParameter(request, 'until') ?? 0
-  const records = work.logs(container, logOptions(request))
+  const records = operations.logs(container, logOptions(request))
   const selected = untilMs === 0 ? records : recordsUntil(records, untilMs)
   const { TTY: isTerminal = false } = container.task.spec.ContainerSpec
   return logReply(request, { records: selected, isTerminal, hasOrigin: false })

@@ -84,7 +84,7 @@ function taskNetworks(task: Task, store: StoreView): TaskNetwork[] {
   const { address } = task
   if (address === undefined) return []
   const ipv6 = hasIpv6(store, task) ? ipv6WithPrefix(address, undefined, store) : []
-  const own = (task.networks ?? []).flatMap((attachment): TaskNetwork[] => {
+  const attached = (task.networks ?? []).flatMap((attachment): TaskNetwork[] => {
     const network = store.get('networks', attachment.networkId)
     if (network === undefined) return []
     const found = attachment.address
@@ -94,14 +94,14 @@ function taskNetworks(task: Task, store: StoreView): TaskNetwork[] {
     return [{ id: network.id, name, labels, driver: driverOf(network), addresses }]
   })
   const published = task.ports.some((port) => port.publishMode === 'ingress')
-  if (own.length > 0 && !published) return own
-  return [...own, { ...ingressNetwork(store), addresses: [`${address}/32`, ...ipv6] }]
+  if (attached.length > 0 && !published) return attached
+  return [...attached, { ...ingressNetwork(store), addresses: [`${address}/32`, ...ipv6] }]
 }
 
 function ingressNetwork(store: StoreView): Omit<TaskNetwork, 'addresses'> {
-  const own = customIngress(store)
-  const { Name: name, Labels: labels = {} } = own?.spec ?? { Name: INGRESS_NETWORK }
-  const id = own?.id ?? store.cluster()?.id ?? ''
+  const ingress = customIngress(store)
+  const { Name: name, Labels: labels = {} } = ingress?.spec ?? { Name: INGRESS_NETWORK }
+  const id = ingress?.id ?? store.cluster()?.id ?? ''
   return { id, name, labels, driver: 'overlay', isIngress: true }
 }
 
@@ -127,11 +127,11 @@ function attachmentJson(taskNetwork: TaskNetwork, store: StoreView): object {
   const network = store.get('networks', id)
   const meta = network?.meta ?? store.cluster()?.meta
   const IPAMOptions = addressOptions(network)
-  const own = network === undefined ? { DriverConfiguration: {} } : settingsJson(network)
+  const settings = network === undefined ? { DriverConfiguration: {} } : settingsJson(network)
   const Spec = {
     Name: name,
     Labels: labels,
-    ...own,
+    ...settings,
     Ingress: isIngress,
     IPAMOptions,
     Scope: 'swarm',

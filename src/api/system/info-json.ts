@@ -69,10 +69,10 @@ function keeperStatus({ keeper }: ApiComponents): readonly (readonly [string, st
 
 function registryStatus({ registryEndpoint: endpoint }: ApiComponents): readonly string[][] {
   if (endpoint === undefined) return [['Registry', 'off']]
-  if (endpoint.fault === undefined) return [['Registry', endpoint.address]]
+  if (endpoint.problem === undefined) return [['Registry', endpoint.address]]
   return [
     ['Registry', 'not reachable'],
-    ['Registry Reason', endpoint.fault],
+    ['Registry Reason', endpoint.problem],
   ]
 }
 
@@ -247,7 +247,7 @@ function warnings(components: ApiComponents): string[] | null {
     ...linkWarnings(components),
     ...(store === undefined ? [] : lastCopyWarnings(store)),
     ...settingWarnings(store?.cluster()?.spec ?? {}),
-    ...(components.networkFaults?.() ?? []).map((problem) => `network: ${problem}`),
+    ...(components.networkProblems?.() ?? []).map((problem) => `network: ${problem}`),
   ].map((text) => `WARNING: ${text}`)
   const all = [
     ...(store !== undefined && countManagers(store) === 2 ? [TWO_MANAGERS] : []),

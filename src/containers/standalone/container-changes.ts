@@ -1,4 +1,4 @@
-/** How `docker update` changes a standalone container's settings. */
+/** Applies `docker update` to a standalone container's settings. */
 import type {
   ContainerChanges,
   ContainerCreateRequest,

@@ -4,12 +4,12 @@
  *
  * ```
  * <data>/containers/<id>/
- *   container.json   what a user made
- *   state.json       its last run and how that ended
- *   upper, root      its files (oci/overlay.ts); the rest is as in task-files.ts
+ *   container.json   the container's definition
+ *   state.json       its last run and how it ended
+ *   upper, root      its files (oci/overlay.ts); the rest is described in task-files.ts
  * ```
- * Both records are synced to disk, because no replica could restore them.
- * One without a readable `container.json` was not made to the end, or is on its way out.
+ * Both records are synced to disk, because no replica could restore them. A directory without a
+ * readable `container.json` belongs to a container whose creation or removal was interrupted.
  */
 import { existsSync } from 'node:fs'
 import { readdir } from 'node:fs/promises'
@@ -31,7 +31,7 @@ export interface ContainerDefinition {
   readonly name: string
   /** An RFC 3339 timestamp. */
   readonly createdAt: string
-  /** The create request, with a name or a path filled in for every mount. */
+  /** The create request, with a source for every mount. The key is part of the disk format. */
   readonly wish: ContainerCreateRequest
   /** A reference that still finds the image if its tag is moved later. */
   readonly image: string

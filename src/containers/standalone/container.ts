@@ -3,11 +3,12 @@
  * `task-runner.ts` drives through its states. This class handles what happens between runs.
  *
  * ```
- *  created ──start──► running ──its end──► exited ──start──► running …
+ *  created ──start──► running ───exit────► exited ──start──► running …
  *                        ▲                    │
- *                        └──── restarting ◄───┘  as its policy says
+ *                        └──── restarting ◄───┘  per its restart policy
  * ```
- * What is wanted changes at once (`start`, `stop`, `remove`); one loop brings it about.
+ * `start`, `stop` and `remove` change the desired state immediately, and a single loop reconciles
+ * the container with it.
  */
 import { wallTimeText } from '../../base/clock.ts'
 import type { Clock } from '../../base/clock.ts'
@@ -206,10 +207,10 @@ export class StandaloneContainer {
     return true
   }
 
-  async restart(request: StopOptions): Promise<void> {
+  async restart(options: StopOptions): Promise<void> {
     this.#restarts += 1
     try {
-      await this.stop(request)
+      await this.stop(options)
       await this.start()
     } finally {
       this.#restarts -= 1
@@ -295,11 +296,11 @@ export class StandaloneContainer {
     if (this.#isRemoving) return 'removing'
     const { status } = this.task
     if (this.#loop !== undefined) {
-      const isOver = isTerminal(status.state)
-      if (status.container !== undefined && !isOver) return 'running'
+      const hasExited = isTerminal(status.state)
+      if (status.container !== undefined && !hasExited) return 'running'
       if (this.#state.delayMs > 0) return 'restarting'
       // It has exited but still holds resources that others may need, such as its networks.
-      if (isOver) return 'running'
+      if (hasExited) return 'running'
     }
     return this.#state.startedAt === undefined ? 'created' : 'exited'
   }
@@ -349,8 +350,8 @@ export class StandaloneContainer {
     }
     const startsAgain = this.#restarts > 0 && this.#state.isStopped
     if (!startsAgain) await this.#components.overlays?.release(this.id)
-    const isOver = this.#definition.wish.isBrief && this.#restarts === 0 && !this.#isRemoving
-    if (isOver) await this.#components.onAutoRemove(this.id)
+    const shouldRemove = this.#definition.wish.isBrief && this.#restarts === 0 && !this.#isRemoving
+    if (shouldRemove) await this.#components.onAutoRemove(this.id)
   }
 
   /** Logs failures: the container has exited even if it cannot be detached from its networks. */

@@ -101,7 +101,7 @@ export class RunNetworks {
       const { id, wish: requested } = definition
       if (requested.network.type !== 'networks') {
         const kind = requested.network.type
-        const message = `container ${id}: network mode "${kind}" cannot be combined with other networks`
+        const message = `container ${id}: network mode "${kind}" allows no other networks`
         throw new SwarmError('FAILED_PRECONDITION', message)
       }
       const endpoint = this.#resolveEndpoint(request)
@@ -215,7 +215,7 @@ export class RunNetworks {
     const { status } = this.#taskOf(requested.container)
     const pid = status.container?.pid ?? 0
     if (pid > 0 && !isTerminal(status.state)) return { [kind]: `/proc/${pid}/ns/${kind}` }
-    const message = `cannot join the namespaces of container ${requested.container}: it is not running`
+    const message = `cannot join the namespaces of stopped container ${requested.container}`
     throw new SwarmError('FAILED_PRECONDITION', message)
   }
 }

@@ -233,12 +233,12 @@ export class StandaloneContainers implements ContainerLifecycle, AsyncDisposable
     return this.#get(id).start()
   }
 
-  async stop(id: string, request?: StopOptions): Promise<boolean> {
-    return this.#get(id).stop(request)
+  async stop(id: string, options?: StopOptions): Promise<boolean> {
+    return this.#get(id).stop(options)
   }
 
-  async restart(id: string, request: StopOptions = {}): Promise<void> {
-    await this.#get(id).restart(request)
+  async restart(id: string, options: StopOptions = {}): Promise<void> {
+    await this.#get(id).restart(options)
   }
 
   async remove(

@@ -8,13 +8,13 @@ import type { ExecProcess, ExecProcessRequest } from '../../runtime/operations/p
 /** Runs and records processes. Other operations are refused unless a test supplies them. */
 export class HostOperations implements Disposable {
   readonly requests: ExecProcessRequest[] = []
-  readonly work: ContainerOperations
+  readonly operations: ContainerOperations
   /** Number of sessions that were hung up. */
   hangUps = 0
   readonly #running = new Set<ExecProcess>()
 
   constructor(overrides: Partial<ContainerOperations> = {}) {
-    this.work = {
+    this.operations = {
       run: (_container, request) => this.run(request),
       attach: () => this.run({ ...PLAIN, argv: ['sh', '-c', 'echo up; exec sleep 300'] }),
       isFrozen: () => Promise.resolve(false),

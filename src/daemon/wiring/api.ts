@@ -83,9 +83,9 @@ function buildApiComponents({ options, base }: Startup, node: Node): ApiComponen
     imageRates: (options.imageRates ?? []).map(({ text }) => text),
     registryMirrors: options.registryMirrors ?? [],
     localNetworks,
-    networkFaults: () => [
+    networkProblems: () => [
       ...new Set([
-        ...(swarm.attachment?.networkFaults() ?? []),
+        ...(swarm.attachment?.networkProblems() ?? []),
         ...localNetworks.faults(),
         ...host.kernel.faults,
       ]),
@@ -100,7 +100,10 @@ function buildApiComponents({ options, base }: Startup, node: Node): ApiComponen
 function buildContainerComponents(
   { options, base }: Pick<Startup, 'options' | 'base'>,
   { engine, swarm }: Node,
-): Pick<ApiComponents, 'containers' | 'lifecycle' | 'remoteContainers' | 'work' | 'volumeFiles'> {
+): Pick<
+  ApiComponents,
+  'containers' | 'lifecycle' | 'remoteContainers' | 'operations' | 'volumeFiles'
+> {
   const { executor, images, volumes, pauses, standaloneContainers } = engine
   const containers = new AllContainers([
     taskContainers(() => swarm.attachment?.agent.tasks() ?? []),
@@ -118,11 +121,8 @@ function buildContainerComponents(
       mesh: () => swarm.member?.mesh,
       isManager: () => swarm.status().controlAvailable,
     }),
-    work: operations,
-    volumeFiles: new NodeVolumeFiles(
-      { volumes, containers, work: operations },
-      options.dataDirectory,
-    ),
+    operations,
+    volumeFiles: new NodeVolumeFiles({ volumes, containers, operations }, options.dataDirectory),
   }
 }
 
