@@ -65,9 +65,9 @@ export interface CoreOptions {
   /** A leader that is removed or demoted steps down when the change is applied. */
   readonly stepDownOnRemoval?: boolean
   /**
-   * An extension to etcd: vote messages carry news of committed configuration changes, and a member
-   * that has no leader and may not campaign informs the voters of them. Without this, a group can
-   * be stuck forever if its leader demotes or removes itself and disappears before the others learn
+   * An extension to etcd: vote messages report committed configuration changes, and a member that
+   * has no leader and may not campaign informs the voters of them. Without this, a group can be
+   * stuck forever if its leader demotes or removes itself and disappears before the others learn
    * that the change is committed.
    */
   readonly informVoters?: boolean

@@ -176,7 +176,7 @@ test('local messages from the network and responses from non-members are rejecte
   t.is(core.step(acceptance(9, 1, 1)), 'peerNotFound')
 })
 
-test('a follower that forgets its leader votes again at once, except with leases', (t) => {
+test('a follower that forgets its leader can vote immediately, except with leases', (t) => {
   for (const [options, forgets] of [
     [SAFE, true],
     [LEASE, false],

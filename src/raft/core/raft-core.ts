@@ -27,7 +27,7 @@ import { committedInTerm } from './roles/replication.ts'
 import type { CoreStatus, ProgressStatus } from './status.ts'
 import { step } from './step.ts'
 import type { StepResult } from './step-result.ts'
-import { rest, restTicks, tick } from './ticking.ts'
+import { skipTicks, idleTicks, tick } from './ticking.ts'
 
 /** Message types that only this member and its storage threads may send. */
 const LOCAL: ReadonlySet<Message['type']> = new Set<Message['type']>([
@@ -74,12 +74,12 @@ export class RaftCore {
 
   /** Number of upcoming ticks that will trigger nothing unless other input arrives. */
   get idleTicks(): number {
-    return restTicks(this.#raft)
+    return idleTicks(this.#raft)
   }
 
   /** Advances the logical clock by `ticks`, which must not exceed `idleTicks`. */
   skipTicks(ticks: number): void {
-    rest(this.#raft, ticks)
+    skipTicks(this.#raft, ticks)
   }
 
   /** Processes a message from another member or from this member's storage threads. */

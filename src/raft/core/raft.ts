@@ -106,7 +106,7 @@ export class Raft {
       entrySize: options.entrySize,
       maxApplyingBytes: options.maxCommittedBytesPerReady,
       applyUnstable: !options.asyncStorageWrites,
-      tell: (event) => {
+      emit: (event) => {
         this.emit(event)
       },
     })

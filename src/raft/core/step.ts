@@ -10,8 +10,8 @@ import {
   ignoresVote,
   learnCommit,
   onVoteRequest,
-  ownKind,
-  refuseOldPreVote,
+  defaultCampaignKind,
+  rejectStalePreVote,
 } from './roles/elections.ts'
 import { NO_PEER } from './log/entry.ts'
 import { stepFollower } from './roles/follower.ts'
@@ -38,7 +38,7 @@ export function step(raft: Raft, message: Message): StepResult {
     case 'hup':
       if (raft.options.readOnly === 'lease' && raft.role === 'follower' && raft.inLease)
         raft.emit({ type: 'campaignRefused', reason: 'lease', term: raft.term })
-      else hup(raft, ownKind(raft))
+      else hup(raft, defaultCampaignKind(raft))
       return 'ok'
     case 'storageAppendResp':
       onStorageAppended(raft, message)
@@ -90,7 +90,7 @@ function onLowerTerm(raft: Raft, message: Message): void {
   if ((checkQuorum || preVote) && (type === 'heartbeat' || type === 'app')) {
     sendAcceptance(raft, from, 0)
   } else if (type === 'preVote') {
-    refuseOldPreVote(raft, message)
+    rejectStalePreVote(raft, message)
   } else if (type === 'storageAppendResp') {
     // The entries may have been replaced since, but a snapshot is valid in any term.
     if (message.index !== 0) emitIgnored(raft, 'staleAppendIgnored', message)

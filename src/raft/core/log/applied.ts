@@ -1,5 +1,5 @@
 /**
- * What the core does when the state machine has applied entries. Source: etcd-io/raft `raft.go`
+ * Bookkeeping after the state machine has applied entries. Source: etcd-io/raft `raft.go`
  * (`appliedTo`).
  */
 import type { Entry, Index, Snapshot } from './entry.ts'
@@ -8,7 +8,6 @@ import type { Raft } from '../raft.ts'
 import { totalBytes } from './raft-log.ts'
 import { dataBytes } from '../roles/replication.ts'
 
-/** Committed entries were applied. */
 export function onEntriesApplied(raft: Raft, entries: readonly Entry[]): void {
   const last = entries.at(-1)
   if (last === undefined) return
@@ -19,16 +18,14 @@ export function onEntriesApplied(raft: Raft, entries: readonly Entry[]): void {
     leader.uncommittedBytes = Math.max(0, leader.uncommittedBytes - dataBytes(entries))
 }
 
-/** A snapshot was installed. */
 export function onSnapshotApplied(raft: Raft, snapshot: Snapshot): void {
   raft.log.unstable.stableSnapshotTo(snapshot.metadata.index)
   appliedTo(raft, snapshot.metadata.index, 0)
 }
 
 /**
- * A leader leaves a joint configuration by itself where that was asked for. The proposal can be
- * dropped while a transfer runs; then either the new leader does it, or this one when the transfer
- * is given up.
+ * Proposes leaving a joint configuration if `autoLeave` is set. The proposal is dropped during a
+ * leadership transfer; it is then retried by the new leader, or by this one if the transfer fails.
  */
 export function maybeLeaveJoint(raft: Raft): void {
   const { leader, tracker, log } = raft

@@ -1,20 +1,21 @@
 /**
- * The data that Raft moves and stores. Plain values: they go over the wire and to disk as they are
- * (`../../runtime/wire/codec.ts`). Source: etcd-io/raft `raftpb/raft.proto`, in its semantics.
+ * The data that Raft replicates and stores. These are plain values that go over the wire and to
+ * disk unchanged (`../../runtime/wire/codec.ts`). Follows the semantics of etcd-io/raft
+ * `raftpb/raft.proto`.
  */
 
-/** Position in the log; the first entry is 1, 0 means none. Branded: never mixed with terms. */
+/** A position in the log. The first entry is 1, and 0 means none. */
 export type Index = number & { readonly __brand?: 'Index' }
-/** Election term; starts at 0, grows with every election. */
+/** An election term. It starts at 0 and increases with every election. */
 export type Term = number & { readonly __brand?: 'Term' }
-/** A member inside the core. 0 means none. Never reused. */
+/** A member's numeric ID inside the core. 0 means none. IDs are never reused. */
 export type PeerId = number & { readonly __brand?: 'PeerId' }
 
 export const NO_PEER = 0 as PeerId
 
 /**
- * What an entry means to the core. Everything but configuration changes is opaque to it; `restore`
- * belongs to the runtime (`../../runtime/recovery/restore-entries.ts`).
+ * The type of an entry. Only configuration changes are interpreted by the core; `restore` entries
+ * are handled by the runtime (`../../runtime/recovery/restore-entries.ts`).
  */
 export type EntryType = 'normal' | 'confChange' | 'confChangeV2' | 'restore'
 
@@ -23,7 +24,7 @@ export function isConfChange(type: EntryType): type is 'confChange' | 'confChang
   return type === 'confChange' || type === 'confChangeV2'
 }
 
-/** One log entry. `data` is never mutated after the entry is made. */
+/** A log entry. `data` must not be mutated after the entry is created. */
 export interface Entry {
   readonly index: Index
   readonly term: Term
@@ -31,20 +32,20 @@ export interface Entry {
   readonly data: Uint8Array
 }
 
-/** Where an entry stands. */
+/** Identifies a log entry by term and index. */
 export interface EntryId {
   readonly term: Term
   readonly index: Index
 }
 
-/** What must be durable before any message that depends on it leaves. */
+/** State that must be durable before any message that depends on it is sent. */
 export interface HardState {
   readonly term: Term
   readonly vote: PeerId
   readonly commit: Index
 }
 
-/** Membership as the core uses it. All lists ascending. */
+/** The core's view of the membership. All lists are sorted in ascending order. */
 export interface ConfState {
   readonly voters: readonly PeerId[]
   /** The outgoing half of a joint configuration; empty when not joint. */
@@ -55,7 +56,7 @@ export interface ConfState {
   readonly autoLeave: boolean
 }
 
-/** Where a snapshot stands, and the configuration in force there. */
+/** The last entry that a snapshot covers, and the configuration at that point. */
 export interface SnapshotMetadata {
   readonly index: Index
   readonly term: Term
@@ -63,8 +64,8 @@ export interface SnapshotMetadata {
 }
 
 /**
- * A snapshot as the core sees it. `data` is used by tests and the script harness; the runtime
- * streams.
+ * The core's view of a snapshot. Only tests and the script harness use `data`; the runtime streams
+ * snapshots instead.
  */
 export interface Snapshot {
   readonly metadata: SnapshotMetadata
@@ -77,10 +78,10 @@ export interface ConfChangeSingle {
   readonly peer: PeerId
 }
 
-/** A configuration change; empty `changes` leaves a joint configuration. */
+/** A configuration change. An empty `changes` list means leaving a joint configuration. */
 export interface ConfChange {
   readonly transition: 'auto' | 'implicit' | 'explicit'
   readonly changes: readonly ConfChangeSingle[]
-  /** Opaque to the core; the runtime keeps ids and addresses here. */
+  /** Opaque to the core. The runtime stores server IDs and addresses here. */
   readonly context?: Uint8Array
 }

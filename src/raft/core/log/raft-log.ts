@@ -1,9 +1,9 @@
 /**
- * The log as one sequence: the stable part behind a {@link LogView}, the unstable tail, and how far
- * it is committed, handed out, and applied.
+ * Presents the stable log (a {@link LogView}) and the unstable tail as one sequence, and tracks how
+ * much of it is committed, being applied and applied.
  *
- * Invariants: applied <= applying <= committed <= lastIndex; nothing at or before `committed` ever
- * changes. Source: etcd-io/raft `log.go`, in its semantics.
+ * Invariants: applied <= applying <= committed <= lastIndex, and entries up to `committed` never
+ * change. Follows the semantics of etcd-io/raft `log.go`.
  */
 import { assert, at } from '../../base/assert.ts'
 import type { LogEvent } from '../core-event.ts'
@@ -12,20 +12,19 @@ import type { Entry, EntryId, Index, Snapshot, Term } from './entry.ts'
 import type { LogView } from '../ready.ts'
 import { Unstable } from './unstable.ts'
 
-/** Size of an entry against the byte limits. */
+/** Returns an entry's size for the byte limits. */
 export type EntrySize = (entry: Pick<Entry, 'type' | 'data'>) => number
 
-/** What a log is made with. */
 interface RaftLogOptions {
   readonly entrySize: EntrySize
-  /** Bytes handed out for application and not yet applied. */
+  /** Maximum bytes delivered to the state machine but not yet applied. */
   readonly maxApplyingBytes: number
-  /** Entries that are not durable yet may be handed out (synchronous mode only). */
+  /** Allows entries to be delivered before they are durable. Synchronous mode only. */
   readonly applyUnstable: boolean
-  readonly tell: (event: LogEvent) => void
+  readonly emit: (event: LogEvent) => void
 }
 
-/** Why entries or a term cannot be had. */
+/** The reason why entries or a term cannot be read. */
 type LogGap = 'compacted' | 'unavailable'
 
 /** The sum of the entries' sizes. */
@@ -33,7 +32,7 @@ export function totalBytes(entries: readonly Entry[], size: EntrySize): number {
   return entries.reduce((sum, entry) => sum + size(entry), 0)
 }
 
-/** Stable and unstable entries as one. */
+/** A combined view of the stable and unstable entries. */
 export class RaftLog {
   readonly #view: LogView
   readonly #options: RaftLogOptions
@@ -41,15 +40,15 @@ export class RaftLog {
   #committed: Index
   #applying: Index
   #applied: Index
-  /** Bytes handed out and not yet applied. */
+  /** Bytes delivered but not yet applied. */
   #applyingBytes = 0
-  /** Nothing more is handed out until something is applied. */
+  /** Whether delivery is paused until more entries are applied. */
   #applyingPaused = false
 
   constructor(view: LogView, options: RaftLogOptions) {
     this.#view = view
     this.#options = options
-    this.unstable = new Unstable(view.lastIndex() + 1, options.tell)
+    this.unstable = new Unstable(view.lastIndex() + 1, options.emit)
     this.#committed = view.firstIndex() - 1
     this.#applying = this.#committed
     this.#applied = this.#committed
@@ -72,7 +71,7 @@ export class RaftLog {
     return this.unstable.lastIndex() ?? this.#view.lastIndex()
   }
 
-  /** The last entry's place. */
+  /** The term and index of the last entry. */
   get last(): EntryId {
     const index = this.lastIndex
     const term = this.term(index)
@@ -88,7 +87,7 @@ export class RaftLog {
     return this.#view.term(index)
   }
 
-  /** The term of an entry, 0 where there is none. */
+  /** Returns the term of an entry, or 0 if it is not in the log. */
   termOrZero(index: Index): Term {
     const term = this.term(index)
     return typeof term === 'number' ? term : 0
@@ -98,19 +97,19 @@ export class RaftLog {
     return this.term(id.index) === id.term
   }
 
-  /** Whether a log that ends at `other` is at least as new as this one (Raft §5.4.1). */
+  /** Reports whether a log ending at `other` is at least as up to date as this one (§5.4.1). */
   isUpToDate(other: EntryId): boolean {
     const last = this.last
     return other.term > last.term || (other.term === last.term && other.index >= last.index)
   }
 
-  /** Entries from `low` on, as many as fit (at least one if there is one). */
+  /** Returns as many entries from `low` as fit in `maxBytes`, but at least one if any exist. */
   entries(low: Index, maxBytes: number): readonly Entry[] | LogGap {
     const high = this.lastIndex + 1
     return low >= high ? [] : this.slice(low, high, maxBytes)
   }
 
-  /** Entries [low, high), at least one, then as many as fit. */
+  /** Returns as many entries in [low, high) as fit in `maxBytes`, but at least one. */
   slice(low: Index, high: Index, maxBytes: number): readonly Entry[] | LogGap {
     assert(low < high && high <= this.lastIndex + 1, `entries [${low}, ${high}) are out of range`)
     if (low < this.firstIndex) return 'compacted'
@@ -120,19 +119,19 @@ export class RaftLog {
     const cut = Math.min(high, offset)
     const stable = this.#view.entries(low, cut, maxBytes)
     if (typeof stable === 'string' || high <= offset || stable.length < cut - low) return stable
-    const room = maxBytes - totalBytes(stable, entrySize)
-    if (room < entrySize(this.unstable.entry(offset))) return stable
-    return [...stable, ...this.#unstablePrefix(offset, high, room)]
+    const remainingBytes = maxBytes - totalBytes(stable, entrySize)
+    if (remainingBytes < entrySize(this.unstable.entry(offset))) return stable
+    return [...stable, ...this.#unstablePrefix(offset, high, remainingBytes)]
   }
 
-  /** The newest snapshot. */
+  /** Returns the latest snapshot. */
   snapshot(): Snapshot | 'unavailable' {
     return this.unstable.snapshot ?? this.#view.snapshot()
   }
 
   /**
-   * Follower: puts `entries` behind `previous` and commits up to `commit`. Returns the last index
-   * known to match, or `undefined` when `previous` is not in the log.
+   * On a follower, appends `entries` after `previous` and commits up to `commit`. Returns the last
+   * matching index, or `undefined` if `previous` is not in the log.
    */
   maybeAppend(previous: EntryId, entries: readonly Entry[], commit: Index): Index | undefined {
     if (!this.matches(previous)) return undefined
@@ -153,8 +152,8 @@ export class RaftLog {
   }
 
   /**
-   * The highest index up to `index` whose term is at most `term`: whoever has `term` at `index`
-   * cannot match behind it. With the term there, 0 if it is unknown.
+   * Returns the highest index up to `index` whose term is at most `term`. A log with `term` at
+   * `index` cannot match this one beyond that point. The returned term is 0 if it is unknown.
    */
   findConflictByTerm(index: Index, term: Term): EntryId {
     for (let candidate = index; candidate > 0; candidate -= 1) {
@@ -169,22 +168,25 @@ export class RaftLog {
     if (index <= this.#committed) return
     assert(
       index <= this.lastIndex,
-      `commit index ${index} is behind the last entry ${this.lastIndex}: the log was lost or damaged`,
+      `commit index ${index} is beyond the last entry ${this.lastIndex}: the log was lost or damaged`,
     )
     this.#committed = index
   }
 
-  /** Leader: commits `id` if it is news and of that term (Raft §5.4.2). Returns whether it did. */
+  /**
+   * On a leader, commits up to `id` if that advances the commit index and the entry's term matches
+   * (Raft §5.4.2). Returns whether it did.
+   */
   maybeCommit(id: EntryId): boolean {
     if (id.term === 0 || id.index <= this.#committed || !this.matches(id)) return false
     this.commitTo(id.index)
     return true
   }
 
-  /** The log begins anew after `snapshot`, which is committed. */
+  /** Resets the log to start after `snapshot`, and commits the snapshot's index. */
   restore(snapshot: Snapshot): void {
     const { index, term } = snapshot.metadata
-    this.#options.tell({
+    this.#options.emit({
       type: 'logRestoring',
       snapshot: { index, term },
       committed: this.#committed,
@@ -203,25 +205,25 @@ export class RaftLog {
     return this.#applying < this.#maxAppliable
   }
 
-  /** Committed entries to hand out now. */
+  /** Returns the next committed entries to apply. */
   nextCommitted(): readonly Entry[] {
     if (!this.hasNextCommitted) return []
-    const room = this.#options.maxApplyingBytes - this.#applyingBytes
-    const entries = this.slice(this.#applying + 1, this.#maxAppliable + 1, room)
+    const remainingBytes = this.#options.maxApplyingBytes - this.#applyingBytes
+    const entries = this.slice(this.#applying + 1, this.#maxAppliable + 1, remainingBytes)
     assert(typeof entries !== 'string', `entry ${this.#applying + 1} is committed but not readable`)
     return entries
   }
 
-  /** Entries up to `index` of `bytes` were handed out. */
+  /** Records that entries up to `index`, totalling `bytes`, were delivered for applying. */
   acceptApplying(index: Index, bytes: number): void {
-    assert(index <= this.#committed, `entry ${index} was handed out before its commit`)
+    assert(index <= this.#committed, `entry ${index} was delivered before it was committed`)
     this.#applying = index
     this.#applyingBytes += bytes
     this.#applyingPaused =
       this.#applyingBytes >= this.#options.maxApplyingBytes || index < this.#maxAppliable
   }
 
-  /** Entries up to `index` are applied; `bytes` of what was handed out. */
+  /** Records that entries up to `index`, totalling `bytes`, have been applied. */
   appliedTo(index: Index, bytes: number): void {
     assert(
       index <= this.#committed && index >= this.#applied,
@@ -233,12 +235,12 @@ export class RaftLog {
     this.#applyingPaused = this.#applyingBytes >= this.#options.maxApplyingBytes
   }
 
-  /** Whether an entry in (after, to] is a configuration change. All of them must be readable. */
+  /** Reports whether (after, to] contains a configuration change. The range must be readable. */
   changesConf(after: Index, to: Index): boolean {
     let low = after + 1
     while (low <= to) {
       const page = this.slice(low, to + 1, SCAN_PAGE_BYTES)
-      assert(typeof page !== 'string', `entry ${low} is not applied but not readable`)
+      assert(typeof page !== 'string', `unapplied entry ${low} is not readable`)
       if (page.some(({ type }) => isConfChange(type))) return true
       low += page.length
     }
@@ -251,7 +253,7 @@ export class RaftLog {
       : Math.min(this.#committed, this.unstable.offset - 1)
   }
 
-  /** Unstable entries [low, high), at least one, then as many as fit in `maxBytes`. */
+  /** Returns as many unstable entries in [low, high) as fit in `maxBytes`, but at least one. */
   #unstablePrefix(low: Index, high: Index, maxBytes: number): readonly Entry[] {
     const { entrySize } = this.#options
     let bytes = entrySize(this.unstable.entry(low))
@@ -267,7 +269,7 @@ export class RaftLog {
     for (const { index, term } of entries) {
       if (this.matches({ index, term })) continue
       if (index <= this.lastIndex) {
-        this.#options.tell({
+        this.#options.emit({
           type: 'conflictFound',
           index,
           existingTerm: this.termOrZero(index),
@@ -280,5 +282,5 @@ export class RaftLog {
   }
 }
 
-/** Bytes of entries read at a time when entries are searched: bounds the memory used. */
+/** Bytes read at a time when scanning entries, to bound memory use. */
 const SCAN_PAGE_BYTES = 1 << 20

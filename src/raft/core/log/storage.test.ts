@@ -1,4 +1,4 @@
-/** What waits for a write, and snapshots that take the place of the log. */
+/** Ordering of messages and writes, and snapshots that replace the log. */
 import test from 'ava'
 import { seededRandom } from '../../base/random.ts'
 import { append, change, ofType, snapshotAt, vote } from '../../testing/core-messages.ts'
@@ -19,7 +19,7 @@ function snap(snapshot: Snapshot, term: Term): Message {
   return { type: 'snap', from: 2, to: 1, term, snapshot }
 }
 
-test('votes and acknowledgements wait for the write that they promise', (t) => {
+test('votes and acknowledgements are not sent until their write completes', (t) => {
   const { core } = bareCore(1, { asyncStorageWrites: true })
   core.step({ ...vote({ term: 1, transfer: false }), to: 1 })
   core.step(append({ term: 1, from: 3, entries: [entry(1, 1)] }))
@@ -36,7 +36,7 @@ test('votes and acknowledgements wait for the write that they promise', (t) => {
   )
 })
 
-test('a completion of a write that was overtaken makes nothing durable', (t) => {
+test('the acknowledgement of a superseded write does not mark anything durable', (t) => {
   const { core, log } = bareCore(1, { asyncStorageWrites: true })
   const written = (): Message[] => {
     const [work] = ofType(core.ready().messages, 'storageAppend')
@@ -45,8 +45,7 @@ test('a completion of a write that was overtaken makes nothing durable', (t) => 
   }
   core.step(append({ term: 1, entries: [entry(1, 1, 'a')] }))
   const first = written()
-  // Another leader replaces the entry, and the first one, back in a later term, puts it there
-  // again.
+  // A second leader replaces the entry, then the first returns in a later term and restores it.
   core.step(append({ term: 2, from: 3, entries: [entry(1, 2, 'b')] }))
   const second = written()
   core.step(append({ term: 3, entries: [entry(1, 1, 'a')] }))
@@ -59,7 +58,7 @@ test('a completion of a write that was overtaken makes nothing durable', (t) => 
   t.deepEqual(core.ready().committed, [entry(1, 1, 'a')])
 })
 
-test('within a term, too, a completion counts only for the entry that was written', (t) => {
+test('within a term, an acknowledgement only counts for the entry that was written', (t) => {
   const { core } = bareCore(1, { asyncStorageWrites: true })
   core.step(append({ term: 2, entries: [entry(1, 1, 'a')], commit: 1 }))
   core.ready()
@@ -76,7 +75,7 @@ test('within a term, too, a completion counts only for the entry that was writte
   t.is(core.status().lastIndex, 1)
 })
 
-test('what replaces entries that are being written is written, too', (t) => {
+test('entries that replace those being written are also written', (t) => {
   const { core } = bareCore(1, { asyncStorageWrites: true })
   core.step(append({ term: 1, entries: [entry(1, 1), entry(2, 1), entry(3, 1)] }))
   core.ready()
@@ -84,7 +83,7 @@ test('what replaces entries that are being written is written, too', (t) => {
   t.deepEqual(core.ready().entries, [entry(2, 2), entry(3, 2)])
 })
 
-test('entries are applied when they are durable, and more when those are applied', (t) => {
+test('entries are delivered once durable, and only after earlier ones are applied', (t) => {
   const { core, log } = bareCore(1, { asyncStorageWrites: true, maxCommittedBytesPerReady: 1 })
   core.step(append({ term: 1, entries: [entry(1, 1, 'a'), entry(2, 1, 'b')], commit: 2 }))
   const first = core.ready()
@@ -118,7 +117,7 @@ test('a snapshot goes through the append thread, and nothing is applied before i
   t.deepEqual(core.ready().committed, [entry(8, 2)])
 })
 
-test('a log with another term at the snapshot is dropped as a whole', (t) => {
+test('a log that conflicts with the snapshot is discarded entirely', (t) => {
   const member = new TestMember(1, { voters: [1, 2, 3], terms: [1, 1, 1, 1] })
   const [answer] = ofType(member.answer(snap(snapshotAt(3, 2, [1, 2, 3]), 2)), 'appResp')
   t.is(answer?.index, 3)
@@ -127,7 +126,7 @@ test('a log with another term at the snapshot is dropped as a whole', (t) => {
   t.is(member.commit, 3)
 })
 
-test('a log that holds the snapshot is kept, and only the commit index moves', (t) => {
+test("a log that contains the snapshot's entry is kept and only commits further", (t) => {
   const member = new TestMember(1, { voters: [1, 2, 3], terms: [1, 1, 1, 1] })
   const [answer] = ofType(member.answer(snap(snapshotAt(3, 1, [1, 2, 3]), 2)), 'appResp')
   t.is(answer?.index, 3)
@@ -135,7 +134,7 @@ test('a log that holds the snapshot is kept, and only the commit index moves', (
   t.is(member.commit, 3)
 })
 
-test('a snapshot that is behind, or not for this member, changes nothing', (t) => {
+test('a snapshot that is stale or excludes this member is ignored', (t) => {
   const member = new TestMember(1, { voters: [1, 2, 3], terms: [1, 1], hard: { commit: 2 } })
   t.is(ofType(member.answer(snap(snapshotAt(1, 1, [1, 2]), 2)), 'appResp')[0]?.index, 2)
   t.is(ofType(member.answer(snap(snapshotAt(9, 2, [2, 3]), 2)), 'appResp')[0]?.index, 2)
@@ -143,7 +142,7 @@ test('a snapshot that is behind, or not for this member, changes nothing', (t) =
   t.deepEqual(member.terms, [1, 1])
 })
 
-test('a follower behind the log gets a snapshot, then the rest; a lost one is sent again', (t) => {
+test('a lagging follower gets a snapshot, resent if lost, and then the rest', (t) => {
   const group = TestGroup.of(3)
   const leader = group.elect(1)
   group.isolate(3)
@@ -168,7 +167,7 @@ test('a follower behind the log gets a snapshot, then the rest; a lost one is se
   t.deepEqual(group.member(3).applied.at(-1)?.data, normal('rest').data)
 })
 
-test('a member starts again behind what is applied', (t) => {
+test('a restarted member resumes after the applied index', (t) => {
   const { log } = bareCore(1, { terms: [1, 1, 1] })
   log.setHardState({ term: 1, vote: 0, commit: 3 })
   const core = RaftCore.restore({ ...TEST_TICKS, random: seededRandom(1), id: 1, applied: 2 }, log)

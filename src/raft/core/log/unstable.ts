@@ -1,33 +1,33 @@
 /**
- * The tail of the log that is not known to be durable: a snapshot to install, entries to write, and
- * how much of both is being written.
+ * The tail of the log that is not yet known to be durable: a snapshot to install, entries to write,
+ * and how much of each is already being written.
  *
  *      entries[0]        offsetInProgress
  *      = offset            v
  *   ---|===================|............|
  *      being written         to be written
  *
- * Invariants: offset <= offsetInProgress <= offset + entries.length; the list itself never leaves
- * this class, only copies of parts, since a storage thread may still be reading them.
- * Source: etcd-io/raft `log_unstable.go`, in its semantics.
+ * Invariant: offset <= offsetInProgress <= offset + entries.length. The class returns only copies
+ * of its entry list, because a storage thread may still be reading them. Follows the semantics of
+ * etcd-io/raft `log_unstable.go`.
  */
 import { assert, at } from '../../base/assert.ts'
 import type { LogEvent } from '../core-event.ts'
 import type { Entry, EntryId, Index, Snapshot, Term } from './entry.ts'
 
-/** Entries and a snapshot on their way to the disk. */
+/** Entries and a snapshot that have yet to be persisted. */
 export class Unstable {
-  readonly #tell: (event: LogEvent) => void
+  readonly #emit: (event: LogEvent) => void
   #snapshot: Snapshot | undefined
   #snapshotInProgress = false
   #entries: Entry[] = []
-  /** Index of `#entries[0]`, or where it would be. */
+  /** Index of `#entries[0]`, even if the list is empty. */
   #offset: Index
   /** First index that is not being written yet. */
   #offsetInProgress: Index
 
-  constructor(offset: Index, tell: (event: LogEvent) => void) {
-    this.#tell = tell
+  constructor(offset: Index, emit: (event: LogEvent) => void) {
+    this.#emit = emit
     this.#offset = offset
     this.#offsetInProgress = offset
   }
@@ -57,7 +57,7 @@ export class Unstable {
     return this.#offsetInProgress < this.#offset + this.#entries.length
   }
 
-  /** Entries that nobody writes yet. */
+  /** Returns the entries that are not being written yet. */
   nextEntries(): readonly Entry[] {
     return this.hasNextEntries ? this.#entries.slice(this.#offsetInProgress - this.#offset) : []
   }
@@ -73,12 +73,12 @@ export class Unstable {
     return metadata?.index === index ? metadata.term : undefined
   }
 
-  /** The entry at `index`, which must be here. */
+  /** Returns the entry at `index`, which must be unstable. */
   entry(index: Index): Entry {
     return at(this.#entries, index - this.#offset)
   }
 
-  /** A copy of entries [low, high), all of which must be here. */
+  /** Returns a copy of entries [low, high), all of which must be unstable. */
   slice(low: Index, high: Index): Entry[] {
     assert(
       low >= this.#offset && high <= this.#offset + this.#entries.length && low <= high,
@@ -87,15 +87,15 @@ export class Unstable {
     return this.#entries.slice(low - this.#offset, high - this.#offset)
   }
 
-  /** Everything here is being written from now on. */
+  /** Marks all current entries and the snapshot as being written. */
   acceptInProgress(): void {
     this.#offsetInProgress = this.#offset + this.#entries.length
     this.#snapshotInProgress = this.#snapshot !== undefined
   }
 
   /**
-   * Entries up to `id` are durable. Ignored when the entry there is no longer the one that was
-   * written: the tail was replaced meanwhile (`overtaken-write`).
+   * Marks entries up to `id` as durable. Ignored if the tail has been replaced and the entry is no
+   * longer the one that was written (`overtaken-write`).
    */
   stableTo(id: EntryId): void {
     const term = this.term(id.index)
@@ -114,7 +114,7 @@ export class Unstable {
     this.#snapshotInProgress = false
   }
 
-  /** The log begins anew after `snapshot`. */
+  /** Resets the log to start after `snapshot`. */
   restore(snapshot: Snapshot): void {
     this.#offset = snapshot.metadata.index + 1
     this.#offsetInProgress = this.#offset
@@ -123,7 +123,7 @@ export class Unstable {
     this.#snapshotInProgress = false
   }
 
-  /** Puts `entries` (at least one) in their place; what stood there and behind is dropped. */
+  /** Appends `entries` (at least one), dropping existing entries from their first index on. */
   truncateAndAppend(entries: readonly Entry[]): void {
     const from = at(entries, 0).index
     if (from === this.#offset + this.#entries.length) {
@@ -131,18 +131,18 @@ export class Unstable {
       return
     }
     if (from <= this.#offset) {
-      this.#tell({ type: 'unstableReplaced', from })
+      this.#emit({ type: 'unstableReplaced', from })
       this.#entries = [...entries]
       this.#offset = from
       this.#offsetInProgress = from
       return
     }
-    this.#tell({ type: 'unstableTruncated', from })
+    this.#emit({ type: 'unstableTruncated', from })
     this.#entries = [...this.slice(this.#offset, from), ...entries]
     this.#offsetInProgress = Math.min(this.#offsetInProgress, from)
   }
 
   #ignoreStable(id: EntryId, reason: 'missing' | 'snapshot' | 'mismatch', entryTerm: Term): void {
-    this.#tell({ type: 'stableIgnored', reason, id, entryTerm })
+    this.#emit({ type: 'stableIgnored', reason, id, entryTerm })
   }
 }

@@ -1,10 +1,11 @@
 /**
- * Configuration changes as entry data. A compact own format, since the core has no dependencies:
+ * Encodes configuration changes as entry data. The core has no dependencies, so it uses a compact
+ * format of its own:
  *
  *   version(1) transition(1) count(varint) { type(1) peer(varint) } * count context(rest)
  *
- * Leaving a joint configuration is the empty array: such an entry can never exceed a byte limit, so
- * that a leader can always leave by itself. Varints are little-endian base 128.
+ * Leaving a joint configuration is encoded as zero bytes. Such an entry never exceeds a byte limit,
+ * so a leader can always leave automatically. Varints are little-endian base 128.
  */
 import { at } from '../../base/assert.ts'
 import { RaftError } from '../../base/errors.ts'
@@ -14,10 +15,9 @@ const VERSION = 1
 const TRANSITIONS = ['auto', 'implicit', 'explicit'] as const
 const TYPES = ['addVoter', 'addLearner', 'remove', 'update'] as const
 const CONTINUE = 0x80
-/** A varint of a safe integer has at most this many bytes. */
+/** Maximum length of the varint of a safe integer. */
 const MAX_VARINT_BYTES = 8
 
-/** The change as bytes. */
 export function encodeConfChange(change: ConfChange): Uint8Array {
   const { transition, changes, context } = change
   if (transition === 'auto' && changes.length === 0 && context === undefined)
@@ -35,8 +35,8 @@ export function encodeConfChange(change: ConfChange): Uint8Array {
 }
 
 /**
- * The change that `data` encodes.
- * @throws INVALID_ARGUMENT when it encodes none
+ * Decodes the data of a configuration change entry.
+ * @throws INVALID_ARGUMENT if `data` is malformed
  */
 export function decodeConfChange(data: Uint8Array): ConfChange {
   if (data.length === 0) return { transition: 'auto', changes: [] }
@@ -76,7 +76,7 @@ class Reader {
 
   byte(): number {
     const value = this.#data[this.#position]
-    if (value === undefined) throw malformed('cut off')
+    if (value === undefined) throw malformed('truncated')
     this.#position += 1
     return value
   }

@@ -1,10 +1,11 @@
 /**
- * Computes the next membership from the present one and a list of changes. Pure: the tracker given
- * is never touched, and a change that would be unsafe yields a reason instead of a tracker.
+ * Computes the next membership from the current one and a list of changes. The input tracker is
+ * never mutated, and an unsafe change returns a reason instead of a tracker.
  *
- * Invariants of every result: no voter is a learner; a member of `learnersNext` is an outgoing
- * voter and no learner; only a joint configuration has `learnersNext` or `autoLeave`; there is a
- * voter. Source: etcd-io/raft `confchange/confchange.go`, `confchange/restore.go`; Ongaro §4.3.
+ * Invariants of every result: no voter is a learner; each member of `learnersNext` is an outgoing
+ * voter and not yet a learner; only a joint configuration has `learnersNext` or `autoLeave`; there
+ * is at least one voter. Source: etcd-io/raft `confchange/confchange.go`, `confchange/restore.go`;
+ * Ongaro §4.3.
  */
 import { assert } from '../../base/assert.ts'
 import type { ConfChange, ConfChangeSingle, ConfState, Index, PeerId } from '../log/entry.ts'
@@ -13,7 +14,7 @@ import type { Progress } from './progress.ts'
 import { JointConfig, MajorityConfig } from './quorum.ts'
 import { Tracker } from './tracker.ts'
 
-/** A new tracker, or why there is none. */
+/** The new tracker, or the reason why the change was rejected. */
 export type ChangeResult =
   | { readonly ok: true; readonly tracker: Tracker }
   | { readonly ok: false; readonly reason: string }
@@ -28,9 +29,9 @@ interface Draft {
   autoLeave: boolean
 }
 
-const refuse = (reason: string): ChangeResult => ({ ok: false, reason })
+const reject = (reason: string): ChangeResult => ({ ok: false, reason })
 
-/** Changes to one membership. `lastIndex` is where new members are first probed. */
+/** Applies changes to a membership. New members are first probed at `lastIndex`. */
 export class ConfChanger {
   readonly #tracker: Tracker
   readonly #lastIndex: Index
@@ -40,7 +41,7 @@ export class ConfChanger {
     this.#lastIndex = lastIndex
   }
 
-  /** Applies a change in the way that it asks for. */
+  /** Applies a change using the transition that it requests. */
   change(change: ConfChange): ChangeResult {
     if (leavesJoint(change)) return this.leaveJoint()
     if (change.transition === 'auto' && change.changes.length === 1)
@@ -48,21 +49,21 @@ export class ConfChanger {
     return this.enterJoint(change.transition !== 'explicit', change.changes)
   }
 
-  /** Enters the joint configuration of the present voters and the changed ones. */
+  /** Enters a joint configuration of the current voters and the changed ones. */
   enterJoint(autoLeave: boolean, changes: readonly ConfChangeSingle[]): ChangeResult {
     const draft = this.#draft()
-    if (draft.outgoing.size > 0) return refuse('config is already joint')
-    if (draft.incoming.size === 0) return refuse("can't make a zero-voter config joint")
+    if (draft.outgoing.size > 0) return reject('config is already joint')
+    if (draft.incoming.size === 0) return reject("can't make a zero-voter config joint")
     for (const id of draft.incoming) draft.outgoing.add(id)
-    if (!this.#apply(draft, changes)) return refuse('removed all voters')
+    if (!this.#apply(draft, changes)) return reject('removed all voters')
     draft.autoLeave = autoLeave
     return this.#finish(draft)
   }
 
-  /** Leaves the joint configuration for its incoming half. */
+  /** Leaves the joint configuration, keeping its incoming half. */
   leaveJoint(): ChangeResult {
     const draft = this.#draft()
-    if (draft.outgoing.size === 0) return refuse("can't leave a non-joint config")
+    if (draft.outgoing.size === 0) return reject("can't leave a non-joint config")
     for (const id of draft.learnersNext) {
       draft.learners.add(id)
       const progress = draft.progress.get(id)
@@ -80,11 +81,11 @@ export class ConfChanger {
   /** Changes at most one voter, without a joint configuration. */
   simple(changes: readonly ConfChangeSingle[]): ChangeResult {
     const draft = this.#draft()
-    if (draft.outgoing.size > 0) return refuse("can't apply simple config change in joint config")
+    if (draft.outgoing.size > 0) return reject("can't apply simple config change in joint config")
     const before = new Set(draft.incoming)
-    if (!this.#apply(draft, changes)) return refuse('removed all voters')
+    if (!this.#apply(draft, changes)) return reject('removed all voters')
     if (before.symmetricDifference(draft.incoming).size > 1)
-      return refuse('more than one voter changed without entering joint config')
+      return reject('more than one voter changed without entering joint config')
     return this.#finish(draft)
   }
 
@@ -152,7 +153,7 @@ export class ConfChanger {
     }
   }
 
-  /** A new member counts as heard from, or a quorum check could strike before it had a chance. */
+  /** A new member starts as active, so that a quorum check cannot fail before it can respond. */
   #newProgress(isLearner: boolean): Progress {
     const progress = this.#tracker.newProgress(Math.max(this.#lastIndex, 1), isLearner)
     progress.recentActive = true
@@ -160,7 +161,7 @@ export class ConfChanger {
   }
 
   #finish(draft: Draft): ChangeResult {
-    assertSound(draft)
+    assertInvariants(draft)
     const voters = new JointConfig(
       new MajorityConfig(draft.incoming),
       new MajorityConfig(draft.outgoing),
@@ -179,21 +180,21 @@ export function leavesJoint(change: ConfChange): boolean {
   return change.changes.length === 0
 }
 
-/** Makes a change of `type` to any peer. */
-function as(type: ConfChangeSingle['type']): (peer: PeerId) => ConfChangeSingle {
+/** Returns a function that builds a change of `type` for a peer. */
+function changeFor(type: ConfChangeSingle['type']): (peer: PeerId) => ConfChangeSingle {
   return (peer) => ({ type, peer })
 }
 
-/** A tracker for `conf`, reached from nothing by allowed changes alone. */
+/** Builds a tracker for `conf` by applying valid changes to an empty one. */
 export function restoreTracker(empty: Tracker, conf: ConfState, lastIndex: Index): Tracker {
   const incoming = [
-    ...conf.votersOutgoing.map(as('remove')),
-    ...conf.voters.map(as('addVoter')),
-    ...[...conf.learners, ...conf.learnersNext].map(as('addLearner')),
+    ...conf.votersOutgoing.map(changeFor('remove')),
+    ...conf.voters.map(changeFor('addVoter')),
+    ...[...conf.learners, ...conf.learnersNext].map(changeFor('addLearner')),
   ]
   const joint = conf.votersOutgoing.length > 0
   let tracker = empty
-  for (const change of joint ? conf.votersOutgoing.map(as('addVoter')) : incoming) {
+  for (const change of joint ? conf.votersOutgoing.map(changeFor('addVoter')) : incoming) {
     tracker = expectOk(new ConfChanger(tracker, lastIndex).simple([change]))
   }
   if (!joint) return tracker
@@ -213,7 +214,7 @@ function remove(draft: Draft, peer: PeerId): void {
   if (!draft.outgoing.has(peer)) draft.progress.delete(peer)
 }
 
-function assertSound(draft: Draft): void {
+function assertInvariants(draft: Draft): void {
   const { incoming, outgoing, learners, learnersNext, progress } = draft
   for (const id of [...incoming, ...outgoing, ...learners, ...learnersNext])
     assert(progress.has(id), `member ${id} has no progress`)
@@ -223,8 +224,8 @@ function assertSound(draft: Draft): void {
   }
   for (const id of learners) {
     assert(!outgoing.has(id) && !incoming.has(id), `${id} is both voter and learner`)
-    assert(progress.get(id)?.isLearner === true, `${id} is a learner but not marked so`)
+    assert(progress.get(id)?.isLearner === true, `${id} is a learner but not marked as one`)
   }
   if (outgoing.size === 0)
-    assert(learnersNext.size === 0 && !draft.autoLeave, 'a plain configuration has joint leftovers')
+    assert(learnersNext.size === 0 && !draft.autoLeave, 'a non-joint configuration has joint state')
 }

@@ -1,4 +1,4 @@
-/** Changes of the membership, joint configurations, learners. */
+/** Membership changes, joint configurations and learners. */
 import test from 'ava'
 import { append, change } from '../../testing/core-messages.ts'
 import {
@@ -16,7 +16,7 @@ import type { Entry } from '../log/entry.ts'
 
 const { electionTicks } = TEST_TICKS
 
-test('nobody campaigns with a committed configuration change that is not applied', (t) => {
+test('a member does not campaign while a committed configuration change is unapplied', (t) => {
   const { core } = bareCore(1)
   const data = encodeConfChange(change('v4'))
   const entries: Entry[] = [{ index: 1, term: 1, type: 'confChangeV2', data }]
@@ -25,12 +25,12 @@ test('nobody campaigns with a committed configuration change that is not applied
   t.is(core.status().role, 'follower')
 })
 
-test('a voter learns from a member that left that it is the only one', (t) => {
+test('a voter learns from a departed member that it is now the only voter', (t) => {
   const voters = [1, 2]
   const options = { ...SAFE, informVoters: true, stepDownOnRemoval: true }
   const group = new TestGroup(voters.map((id) => new TestMember(id, { voters }, options)))
   const leader = group.elect(1)
-  // Member 2 gets the change, but not the word that it is committed.
+  // Member 2 receives the change, but never learns that it is committed.
   group.lost = (message) => message.type === 'app' && message.entries.length === 0
   leader.core.proposeConfChange(change('l1'))
   group.settle()
@@ -42,7 +42,7 @@ test('a voter learns from a member that left that it is the only one', (t) => {
   t.deepEqual(group.member(2).core.status().conf.voters, [2])
 })
 
-test('one configuration change at a time, and none before a new leader has caught up', (t) => {
+test('a configuration change is rejected while another may still be pending', (t) => {
   const group = TestGroup.of(3)
   const leader = group.member(1)
   leader.core.campaign()
@@ -55,7 +55,7 @@ test('one configuration change at a time, and none before a new leader has caugh
   group.settle()
   t.deepEqual(leader.core.status().conf.voters, [1, 2, 3, 4])
   t.is(leader.core.proposeConfChange(change('r4')), 'ok')
-  // A leader whose log may hold another's change waits for it.
+  // A new leader waits, because its log may contain an earlier leader's change.
   const start = { voters: [1, 2], terms: [1, 1], hard: { commit: 1 } }
   const second = new TestMember(1, start)
   second.core.campaign()
@@ -65,7 +65,7 @@ test('one configuration change at a time, and none before a new leader has caugh
   t.is(second.core.proposeConfChange(change('v3')), 'refused')
 })
 
-test('a change that no group could apply never enters the log', (t) => {
+test('an invalid configuration change never enters the log', (t) => {
   const events: CoreEvent[] = []
   const onEvent = (event: CoreEvent): void => {
     events.push(event)
@@ -80,7 +80,7 @@ test('a change that no group could apply never enters the log', (t) => {
   t.is(events.filter(({ type }) => type === 'confChangeIgnored').length, 3)
 })
 
-test('a joint configuration needs both majorities, to commit and to elect', (t) => {
+test('a joint configuration needs both majorities to commit and to elect', (t) => {
   const ids = firstPeers(5)
   const start = { voters: [1, 2, 3] }
   const group = new TestGroup(ids.map((id) => new TestMember(id, start)))
@@ -118,7 +118,7 @@ test('a joint configuration needs both majorities, to commit and to elect', (t) 
   t.deepEqual(candidate.core.status().conf.votersOutgoing, [])
 })
 
-test('several changes at once enter a joint configuration, and it is left again', (t) => {
+test('a multi-step change enters a joint configuration and leaves it automatically', (t) => {
   const group = new TestGroup([1, 2, 3].map((id) => new TestMember(id, { voters: [1, 2] })))
   const leader = group.elect(1)
   leader.core.proposeConfChange(change('v3 l2'))
@@ -129,7 +129,7 @@ test('several changes at once enter a joint configuration, and it is left again'
   }
 })
 
-test('a removed leader steps down if asked to; else it leads on and takes nothing', (t) => {
+test('a removed leader drops proposals, and steps down if configured to', (t) => {
   for (const stepDownOnRemoval of [true, false]) {
     const group = TestGroup.of(2, { stepDownOnRemoval })
     const leader = group.elect(1)
@@ -137,7 +137,7 @@ test('a removed leader steps down if asked to; else it leads on and takes nothin
     group.settle()
     t.is(leader.role, stepDownOnRemoval ? 'follower' : 'leader')
     t.is(leader.core.propose([normal()]), 'dropped')
-    // The only voter is another: this member alone proves nothing.
+    // The only voter is another member, so this one cannot confirm a read alone.
     group.isolate(1)
     leader.core.readIndex(1)
     group.settle()
@@ -145,7 +145,7 @@ test('a removed leader steps down if asked to; else it leads on and takes nothin
   }
 })
 
-test('a learner gets everything, counts for nothing, and does not campaign', (t) => {
+test('a learner replicates the log but neither counts towards quorum nor campaigns', (t) => {
   const start = { voters: [1], learners: [2] }
   const group = new TestGroup([1, 2].map((id) => new TestMember(id, start)))
   const leader = group.elect(1)

@@ -1,7 +1,7 @@
 /**
- * Configuration changes: which ones a leader lets into its log, and what happens when one is
- * applied. A change is in force from its application on, not from its append. Source: etcd-io/raft
- * `raft.go` (`stepLeader` MsgProp, `applyConfChange`, `switchToConfig`).
+ * Validates proposed configuration changes on the leader, and applies committed ones. A change
+ * takes effect when it is applied, not when it is appended. Source: etcd-io/raft `raft.go`
+ * (`stepLeader` MsgProp, `applyConfChange`, `switchToConfig`).
  */
 import { assert } from '../../base/assert.ts'
 import { isRaftError } from '../../base/errors.ts'
@@ -13,13 +13,13 @@ import type { LeaderState, Raft } from '../raft.ts'
 import { answerConfirmed, serveEarlyReads } from '../reads/read-requests.ts'
 import { broadcastAppend, maybeCommit, maybeSendEntries } from '../roles/replication.ts'
 
-/** Stands in events for what could not be decoded. */
+/** Placeholder in events for a change that could not be decoded. */
 const NO_CHANGE: ConfChange = { transition: 'auto', changes: [] }
 
 /**
- * The proposals as they may enter the log: a configuration change that is refused becomes an empty
- * entry, so that the places of the others stand. One at a time: the next waits until the last is
- * applied.
+ * Returns the proposals to append. A rejected configuration change becomes an empty entry, so that
+ * the others keep their indexes. Only one change may be pending: the next is rejected until the
+ * previous one is applied.
  */
 export function admitConfChanges(
   raft: Raft,
@@ -31,8 +31,8 @@ export function admitConfChanges(
   let refused = false
   const admitted = proposals.map((proposal, position): ProposedEntry => {
     if (!isConfChange(proposal.type)) return proposal
-    const change = decoded(proposal.data)
-    const reason = change === undefined ? 'it is malformed' : refusal(raft, leader, change)
+    const change = tryDecode(proposal.data)
+    const reason = change === undefined ? 'it is malformed' : rejectionReason(raft, leader, change)
     if (reason === undefined || (change && raft.options.disableConfChangeValidation)) {
       leader.pendingConfIndex = raft.log.lastIndex + position + 1
       return proposal
@@ -52,8 +52,8 @@ export function admitConfChanges(
   return { admitted, refused }
 }
 
-/** What a member sent may be anything; what cannot be decoded must not enter the log. */
-function decoded(data: Uint8Array): ConfChange | undefined {
+/** Returns `undefined` for malformed data, which a peer may send and must not enter the log. */
+function tryDecode(data: Uint8Array): ConfChange | undefined {
   try {
     return decodeConfChange(data)
   } catch (error) {
@@ -62,7 +62,7 @@ function decoded(data: Uint8Array): ConfChange | undefined {
   }
 }
 
-function refusal(raft: Raft, leader: LeaderState, change: ConfChange): string | undefined {
+function rejectionReason(raft: Raft, leader: LeaderState, change: ConfChange): string | undefined {
   const { isJoint } = raft.tracker.membership.voters
   const { applied } = raft.log
   if (leader.pendingConfIndex > applied)
@@ -74,8 +74,8 @@ function refusal(raft: Raft, leader: LeaderState, change: ConfChange): string | 
 }
 
 /**
- * Puts a committed change into force and returns the configuration. While a snapshot waits to be
- * installed, its configuration is in force already, and what is still applied lies before it.
+ * Applies a committed change and returns the configuration. The change is skipped while a snapshot
+ * is pending, because it predates the snapshot's configuration, which is already in effect.
  */
 export function applyConfChange(raft: Raft, change: ConfChange): ConfState {
   if (raft.log.unstable.snapshot !== undefined) return raft.tracker.confState()
@@ -98,7 +98,7 @@ export function applyConfChange(raft: Raft, change: ConfChange): ConfState {
   return conf
 }
 
-/** A smaller quorum may commit more and confirm reads; new members are probed without delay. */
+/** A smaller quorum may commit more entries and confirm reads. Also probes new members. */
 function onNewConfiguration(raft: Raft, leader: LeaderState): void {
   if (maybeCommit(raft)) {
     serveEarlyReads(raft, leader)

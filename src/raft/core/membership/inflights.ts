@@ -1,6 +1,6 @@
 /**
- * The window of append messages on their way to one follower, in messages and in bytes.
- * Source: etcd-io/raft `tracker/inflights.go`, in its semantics.
+ * Limits the in-flight append messages to one follower, by count and by bytes. Follows the
+ * semantics of etcd-io/raft `tracker/inflights.go`.
  */
 import { assert } from '../../base/assert.ts'
 import type { Index } from '../log/entry.ts'
@@ -15,7 +15,7 @@ interface Inflight {
 export class Inflights {
   readonly #maxMessages: number
   readonly #maxBytes: number
-  /** Live messages are `#queue[#head ..]`; the dead front is cut off when it outweighs the rest. */
+  /** Entries before `#head` are freed, and are trimmed once they make up over half the queue. */
   #queue: Inflight[] = []
   #head = 0
   #bytes = 0
@@ -34,7 +34,7 @@ export class Inflights {
     return this.count >= this.#maxMessages || this.#bytes >= this.#maxBytes
   }
 
-  /** Adds a message; indexes ascend. */
+  /** Adds a message. Indexes must be added in ascending order. */
   add(index: Index, bytes: number): void {
     assert(!this.full, 'the window is full')
     this.#queue.push({ index, bytes })
@@ -55,14 +55,12 @@ export class Inflights {
     }
   }
 
-  /** Frees everything. */
   reset(): void {
     this.#queue = []
     this.#head = 0
     this.#bytes = 0
   }
 
-  /** An independent copy. */
   clone(): Inflights {
     const copy = new Inflights(this.#maxMessages, this.#maxBytes)
     copy.#queue = this.#queue.slice(this.#head)

@@ -1,5 +1,5 @@
 /**
- * A leader's view of one member: what it has, what goes next, and whether more may be sent.
+ * A leader's view of one member: what it has, what to send next, and whether sending is paused.
  *
  *            rejected, unreachable
  *          +-----------------------+
@@ -11,34 +11,34 @@
  *          v  |                    |
  *        snapshot <----------------+
  *
- * Invariants: match < next. In `probe` at most one message with entries is on its way. In
- * `snapshot` nothing is sent, and next = pendingSnapshot + 1.
- * Source: etcd-io/raft `tracker/progress.go`, in its semantics.
+ * Invariants: match < next. In `probe`, at most one message with entries is in flight. In
+ * `snapshot`, nothing is sent and next = pendingSnapshot + 1. Follows the semantics of etcd-io/raft
+ * `tracker/progress.go`.
  */
 import type { Index } from '../log/entry.ts'
 import type { Inflights } from './inflights.ts'
 import type { ProgressMode, ProgressStatus } from '../status.ts'
 
-/** Replication to one member. Owned by the tracker of the leader. */
+/** Replication progress of one member. Owned by the leader's tracker. */
 export class Progress {
-  /** Last index known to be durable at the member. */
+  /** Last index known to be durable on the member. */
   match: Index = 0
   /** Next index to send. */
   next: Index
   mode: ProgressMode = 'probe'
-  /** Index of the snapshot on its way; 0 unless `mode` is `snapshot`. */
+  /** Index of the snapshot in flight; 0 unless `mode` is `snapshot`. */
   pendingSnapshot: Index = 0
-  /** Heard from so lately that it counts as living. */
+  /** Whether the member was heard from recently enough to count as alive. */
   recentActive = false
-  /** Ticks, by whole quorum checks, since it was heard. */
+  /** Ticks since the member was last heard from, updated at each quorum check. */
   silentTicks = 0
-  /** Ticks since it got a regular heartbeat. */
+  /** Ticks since the last regular heartbeat to the member. */
   beatElapsed = 0
-  /** Nothing is sent until an answer or a heartbeat's answer comes. */
+  /** Whether sending is paused until an append or heartbeat response arrives. */
   flowPaused = false
   isLearner: boolean
   readonly inflights: Inflights
-  /** Highest commit index on its way or there; regresses when it was probably lost. */
+  /** Highest commit index sent to the member. Lowered when the message was probably lost. */
   #sentCommit: Index = 0
 
   constructor(next: Index, inflights: Inflights, isLearner: boolean) {
@@ -47,8 +47,8 @@ export class Progress {
     this.isLearner = isLearner
   }
 
-  /** Something came from the member. */
-  heard(): void {
+  /** Records that a message arrived from the member. */
+  markActive(): void {
     this.recentActive = true
     this.silentTicks = 0
   }
@@ -76,7 +76,7 @@ export class Progress {
     return this.mode === 'snapshot' || this.flowPaused
   }
 
-  /** An append with `count` entries of `bytes` was sent. Not in `snapshot`. */
+  /** Records an append of `count` entries totalling `bytes`. Not valid in `snapshot` mode. */
   sentEntries(count: number, bytes: number): void {
     if (this.mode === 'probe') {
       this.flowPaused ||= count > 0
@@ -93,12 +93,15 @@ export class Progress {
     this.#sentCommit = index
   }
 
-  /** Whether sending `index` now tells the member of a commit that no message on its way tells. */
+  /**
+   * Reports whether sending `index` would advance the member's commit index further than the
+   * messages already in flight.
+   */
   canBumpCommit(index: Index): boolean {
     return index > this.#sentCommit && this.#sentCommit < this.next - 1
   }
 
-  /** The member has everything up to `index`. Returns false if that is not news. */
+  /** Records that the member has all entries up to `index`. Returns false if already known. */
   maybeUpdate(index: Index): boolean {
     if (index <= this.match) return false
     this.match = index
@@ -108,8 +111,9 @@ export class Progress {
   }
 
   /**
-   * The member refused the append after `rejected` and suggests `hint`. Returns false if the
-   * refusal is stale: it names what is already matched, or not what is being probed.
+   * Backs off after the member rejected the append that follows `rejected` and suggested `hint`.
+   * Returns false if the rejection is stale: the index already matches or is not the one being
+   * probed.
    */
   maybeDecrease(rejected: Index, hint: Index): boolean {
     if (this.mode === 'replicate') {
@@ -124,7 +128,6 @@ export class Progress {
     return true
   }
 
-  /** An independent copy. */
   clone(): Progress {
     const copy = new Progress(this.next, this.inflights.clone(), this.isLearner)
     copy.match = this.match

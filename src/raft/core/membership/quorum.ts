@@ -1,27 +1,26 @@
 /**
- * Quorums: what a majority, or two majorities at once, agree on.
+ * Quorum calculations for majority and joint configurations.
  *
- * A joint configuration decides only what both halves decide (Ongaro §4.3). An empty half agrees
- * with everything, so that a plain configuration is a joint one with an empty outgoing half.
- * Source: etcd-io/raft `quorum/majority.go`, `quorum/joint.go`.
+ * A joint configuration needs the agreement of both halves (Ongaro §4.3). An empty half agrees with
+ * everything, so a plain configuration is a joint one with an empty outgoing half. Source:
+ * etcd-io/raft `quorum/majority.go`, `quorum/joint.go`.
  */
 import { at } from '../../base/assert.ts'
 import type { Index, PeerId } from '../log/entry.ts'
 
-/** What an election has come to. */
 type VoteResult = 'pending' | 'lost' | 'won'
 
-/** Index that the member acknowledged; `undefined` when nothing is known. */
+/** Returns the index that a member has acknowledged, or `undefined` if it is unknown. */
 type AckedIndex = (peer: PeerId) => Index | undefined
 
-/** Numbers in ascending order, as a new list. */
+/** Returns the IDs as a new sorted array. */
 export function ascending(peers: Iterable<PeerId>): PeerId[] {
   return [...peers].toSorted((a, b) => a - b)
 }
 
 /** A set of voters that decides by majority. Immutable. */
 export class MajorityConfig {
-  /** Ascending. */
+  /** The voters, in ascending order. */
   readonly ids: readonly PeerId[]
   readonly #members: ReadonlySet<PeerId>
 
@@ -45,7 +44,7 @@ export class MajorityConfig {
     return at(indexes, this.size - (Math.floor(this.size / 2) + 1))
   }
 
-  /** The outcome of an election with these votes so far; won for the empty set. */
+  /** Returns the result of an election given the votes so far. The empty set always wins. */
   voteResult(votes: ReadonlyMap<PeerId, boolean>): VoteResult {
     if (this.size === 0) return 'won'
     const quorum = Math.floor(this.size / 2) + 1
@@ -61,12 +60,12 @@ export class MajorityConfig {
   }
 }
 
-/** Two majorities of which both must agree. Immutable. */
+/** Two majorities that must both agree. Immutable. */
 export class JointConfig {
   readonly incoming: MajorityConfig
-  /** Empty unless a joint change is under way. */
+  /** Empty unless a joint change is in progress. */
   readonly outgoing: MajorityConfig
-  /** Members of either half, ascending. */
+  /** Members of either half, in ascending order. */
   readonly ids: readonly PeerId[]
 
   constructor(incoming = new MajorityConfig(), outgoing = new MajorityConfig()) {
@@ -79,7 +78,7 @@ export class JointConfig {
     return this.outgoing.size > 0
   }
 
-  /** Whether the leader's own word is a quorum. */
+  /** Whether a single voter forms a quorum. */
   get isSingleton(): boolean {
     return this.incoming.size === 1 && !this.isJoint
   }
@@ -93,7 +92,7 @@ export class JointConfig {
     return Math.min(this.incoming.committedIndex(acked), this.outgoing.committedIndex(acked))
   }
 
-  /** Lost as soon as one half lost; won when both won. */
+  /** An election is lost as soon as either half is lost, and won once both are won. */
   voteResult(votes: ReadonlyMap<PeerId, boolean>): VoteResult {
     const first = this.incoming.voteResult(votes)
     const second = this.outgoing.voteResult(votes)

@@ -1,13 +1,13 @@
 /**
- * The configuration in force and the progress of its members. Every member of the configuration has
- * a progress and nobody else has. Source: etcd-io/raft `tracker/tracker.go`.
+ * Tracks the current configuration and each member's progress. Exactly the members of the
+ * configuration have a progress entry. Source: etcd-io/raft `tracker/tracker.go`.
  */
 import type { ConfState, Index, PeerId } from '../log/entry.ts'
 import { Inflights } from './inflights.ts'
 import { Progress } from './progress.ts'
 import { ascending, JointConfig } from './quorum.ts'
 
-/** Who votes and who learns. Immutable. */
+/** The voters and learners. Immutable. */
 interface Membership {
   readonly voters: JointConfig
   readonly learners: ReadonlySet<PeerId>
@@ -23,7 +23,7 @@ const EMPTY_MEMBERSHIP: Membership = {
   autoLeave: false,
 }
 
-/** Limits of one follower's window. */
+/** Limits on the in-flight appends to one follower. */
 interface WindowLimits {
   readonly maxInflightMessages: number
   readonly maxInflightBytes: number
@@ -51,7 +51,7 @@ export class Tracker {
     return this.#progress.get(peer)
   }
 
-  /** Members and their progress, ascending: the order in which messages are sent. */
+  /** Returns members and their progress in ID order, which is the order messages are sent in. */
   entries(): readonly (readonly [PeerId, Progress])[] {
     return this.#entries
   }
@@ -61,7 +61,7 @@ export class Tracker {
     return new Progress(next, new Inflights(maxInflightMessages, maxInflightBytes), isLearner)
   }
 
-  /** The same members, nothing known of them: for a new term or role. */
+  /** Returns a tracker with the same members and reset progress, for a new term or role. */
   withFreshProgress(self: PeerId, lastIndex: Index): Tracker {
     const fresh = new Map<PeerId, Progress>()
     for (const [id, old] of this.#progress) {
@@ -72,7 +72,7 @@ export class Tracker {
     return new Tracker(this.limits, this.membership, fresh)
   }
 
-  /** The index that a quorum has durably. */
+  /** Returns the highest index that is durable on a quorum. */
   committedIndex(): Index {
     return this.membership.voters.committedIndex((id) => this.#progress.get(id)?.match)
   }

@@ -1,19 +1,19 @@
 /**
- * Reads that a follower passes to its leader, under numbers of its own. The numbers begin at a
- * random place, so that the answer to a read of this member's previous life matches none of this
- * one; they are never used twice (`reused-read-number`).
+ * Tracks the reads that a follower forwards to its leader, under IDs of its own. IDs start at a
+ * random offset, so that a response to a read from before a restart cannot match a new one, and are
+ * never reused (`reused-read-number`).
  */
 import type { Random } from '../../base/random.ts'
 
-/** Reads on their way; the oldest is given up for one more, and its asker asks again. */
+/** Maximum reads in flight. On overflow the oldest is dropped, and its requester retries. */
 const MAX_FORWARDED_READS = 16_384
 
-/** Where numbering begins is drawn from this many places ... */
+/** Number of possible starting offsets. */
 const EPOCHS = 2 ** 30
-/** ... each of which leaves room for this many reads: all numbers stay safe integers. */
+/** IDs per starting offset, chosen so that every ID is a safe integer. */
 const READS_PER_EPOCH = 2 ** 23
 
-/** The map from this member's numbers to its callers' contexts. */
+/** Maps this member's read IDs to its callers' contexts. */
 export class ForwardedReads {
   readonly #random: Random
   readonly #contexts = new Map<number, number>()
@@ -23,7 +23,7 @@ export class ForwardedReads {
     this.#random = random
   }
 
-  /** A number for a read with `context`. */
+  /** Allocates an ID for a read with `context`. */
   register(context: number): number {
     if (this.#next % READS_PER_EPOCH === 0)
       this.#next = this.#random.integer(EPOCHS) * READS_PER_EPOCH + 1
@@ -36,7 +36,7 @@ export class ForwardedReads {
     return number
   }
 
-  /** The context of the read `number`, once; `undefined` when it is not awaited. */
+  /** Removes a read and returns its context, or `undefined` if it is not pending. */
   take(number: number): number | undefined {
     const context = this.#contexts.get(number)
     this.#contexts.delete(number)

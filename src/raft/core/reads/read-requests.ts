@@ -1,6 +1,6 @@
 /**
- * The leader's answers to reads; `reads.ts` keeps the proof. Source: Ongaro §6.4, etcd-io/raft
- * `raft.go`.
+ * Handles read requests on the leader. `reads.ts` tracks their confirmation. Source: Ongaro §6.4,
+ * etcd-io/raft `raft.go`.
  */
 import type { Index } from '../log/entry.ts'
 import type { ReadIndexRequest } from '../message.ts'
@@ -8,7 +8,7 @@ import type { LeaderState, Raft } from '../raft.ts'
 import { MAX_WAITING_READS, type PendingRead } from './reads.ts'
 import { broadcastHeartbeat, committedInTerm } from '../roles/replication.ts'
 
-/** A read, of this member or passed on by a follower. */
+/** Handles a read from this member or one forwarded by a follower. */
 export function onReadIndex(raft: Raft, leader: LeaderState, message: ReadIndexRequest): void {
   const read = { from: message.from, context: message.context }
   if (committedInTerm(raft)) {
@@ -19,7 +19,7 @@ export function onReadIndex(raft: Raft, leader: LeaderState, message: ReadIndexR
   if (leader.earlyReads.length > MAX_WAITING_READS) leader.earlyReads.shift()
 }
 
-/** Takes up the reads that waited for the first commit of this term. To call after every commit. */
+/** Serves the reads that were waiting for this term's first commit. Call after every commit. */
 export function serveEarlyReads(raft: Raft, leader: LeaderState): void {
   if (leader.earlyReads.length === 0 || !committedInTerm(raft)) return
   const reads = leader.earlyReads
@@ -27,16 +27,14 @@ export function serveEarlyReads(raft: Raft, leader: LeaderState): void {
   serve(raft, leader, reads)
 }
 
-/** Answers what is proven by now. To call after a heartbeat's answer and when the voters change. */
+/** Answers all confirmed reads. Call after a heartbeat response and when the voters change. */
 export function answerConfirmed(raft: Raft, leader: LeaderState): void {
   for (const read of leader.reads.confirm(raft.tracker.membership.voters, raft.id))
     answer(raft, read, read.index)
 }
 
-/**
- * The round that a regular heartbeat carries: a new one for the lease, else what reads wait for.
- */
-export function roundOfBeat(raft: Raft, leader: LeaderState): number {
+/** Returns the round for a regular heartbeat: a new one with leases, otherwise the pending one. */
+export function heartbeatRound(raft: Raft, leader: LeaderState): number {
   if (raft.options.readOnly === 'lease') return leader.reads.openRound(raft.now)
   return leader.reads.pendingRound
 }

@@ -1,4 +1,6 @@
-/** Linearizable reads: by a round of heartbeats, by a lease, by way of the leader. */
+/**
+ * Linearizable reads: confirmed by heartbeats, served under a lease, or forwarded to the leader.
+ */
 import test from 'ava'
 import { seededRandom } from '../../base/random.ts'
 import { append, ofType, vote } from '../../testing/core-messages.ts'
@@ -13,7 +15,7 @@ import {
 
 const { electionTicks } = TEST_TICKS
 
-test('a read is answered at the commit index of when it was asked, after a round', (t) => {
+test('a read returns the commit index at request time, after a heartbeat round', (t) => {
   const group = TestGroup.of(3)
   const leader = group.elect(1)
   leader.core.propose([normal()])
@@ -24,7 +26,7 @@ test('a read is answered at the commit index of when it was asked, after a round
   t.deepEqual(leader.reads, [{ index: 2, context: 7 }])
 })
 
-test('a read waits for the first commit of its leader', (t) => {
+test("a read waits for the leader's first commit", (t) => {
   for (const size of [1, 3]) {
     const group = TestGroup.of(size)
     const leader = group.member(1)
@@ -43,7 +45,7 @@ test('a read waits for the first commit of its leader', (t) => {
   }
 })
 
-test('a leader that cannot prove itself answers nothing', (t) => {
+test('a leader that cannot confirm its leadership serves no reads', (t) => {
   const group = TestGroup.of(3)
   const leader = group.elect(1)
   group.isolate(1)
@@ -55,7 +57,7 @@ test('a leader that cannot prove itself answers nothing', (t) => {
   t.is(leader.reads.length, 1)
 })
 
-test('a late answer to one read confirms no later one', (t) => {
+test('a late response for one read does not confirm a later one', (t) => {
   const group = TestGroup.of(3)
   const leader = group.elect(1)
   leader.core.readIndex(1)
@@ -73,7 +75,7 @@ test('a late answer to one read confirms no later one', (t) => {
   )
 })
 
-test('a follower passes reads on, and takes no answer of an earlier life', (t) => {
+test('a follower forwards reads and ignores responses from before a restart', (t) => {
   const group = TestGroup.of(3)
   group.elect(1)
   const follower = group.member(2)
@@ -83,17 +85,17 @@ test('a follower passes reads on, and takes no answer of an earlier life', (t) =
   if (request !== undefined) group.member(1).core.step(request)
   const delivered = group.settle()
   t.deepEqual(follower.reads, [{ index: 1, context: 42 }])
-  // Restarted, it numbers its reads elsewhere.
+  // After a restart, its read IDs start at a different offset.
   const [old] = ofType(delivered, 'readIndexResp')
-  const reborn = new TestMember(2, { voters: [1, 2, 3] }, { random: seededRandom(99) })
-  reborn.answer(append({ from: 1, to: 2, term: 1 }))
-  reborn.core.readIndex(42)
-  reborn.drain()
-  if (old !== undefined) reborn.answer(old)
-  t.deepEqual(reborn.reads, [])
+  const restarted = new TestMember(2, { voters: [1, 2, 3] }, { random: seededRandom(99) })
+  restarted.answer(append({ from: 1, to: 2, term: 1 }))
+  restarted.core.readIndex(42)
+  restarted.drain()
+  if (old !== undefined) restarted.answer(old)
+  t.deepEqual(restarted.reads, [])
 })
 
-test('a lease answers reads without a message, until it runs out', (t) => {
+test('a lease serves reads without messages until it expires', (t) => {
   const group = TestGroup.of(3, LEASE)
   const leader = group.elect(1)
   group.tick(2)
@@ -122,7 +124,7 @@ test('a transfer ends the lease for the rest of the term, even if it fails', (t)
   t.deepEqual(leader.reads, [])
 })
 
-test('a member that restarts keeps the lease that it may have supported', (t) => {
+test('a restarted member honours a lease that it may have acknowledged', (t) => {
   const start = { voters: [1, 2, 3], hard: { term: 4 } }
   for (const [options, refuses] of [
     [LEASE, true],

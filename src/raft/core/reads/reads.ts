@@ -1,25 +1,25 @@
 /**
- * Reads without a log entry: the leader notes its commit index, proves that it still leads, and
- * then answers (Ongaro §6.4).
+ * Reads that bypass the log: the leader records its commit index, confirms that it is still the
+ * leader, and then responds (Ongaro §6.4).
  *
- * The proof is a round of heartbeats. Rounds are numbered here, ascending and never reused, so that
- * a late answer to an earlier round confirms nothing later (etcd-io/etcd#20418,
- * `reused-read-number`). An answer to a round confirms all rounds before it: the member heard this
- * leader, in this term, after those reads came in.
+ * Leadership is confirmed by a round of heartbeats. Round numbers increase and are never reused, so
+ * a late response to an earlier round cannot confirm a later one (etcd-io/etcd#20418,
+ * `reused-read-number`). A response to one round also confirms all earlier rounds, because the
+ * member heard from this leader, in this term, after those reads arrived.
  *
- * With leases a confirmed round also lets the leader answer at once for a while, counted from the
- * sending of the round, since its voters refuse other candidates for an election timeout after
- * hearing it. A transfer overrides that refusal, so the first TimeoutNow ends leases for the rest
- * of the term (`long-lease`). Source: etcd-io/raft `read_only.go`.
+ * With leases, a confirmed round also lets the leader serve reads locally for a while, measured
+ * from when the round was sent, because voters reject other candidates for an election timeout
+ * after hearing from the leader. A transfer overrides that rule, so the first TimeoutNow disables
+ * leases for the rest of the term (`long-lease`). Source: etcd-io/raft `read_only.go`.
  */
 import type { Index, PeerId } from '../log/entry.ts'
 import type { JointConfig } from '../membership/quorum.ts'
 
-/** A read that waits for proof of leadership. */
+/** A read waiting for leadership to be confirmed. */
 export interface PendingRead {
-  /** Who asked; this member itself for its own reads. */
+  /** The requester, which may be this member. */
   readonly from: PeerId
-  /** The asker's number. */
+  /** The requester's ID for the read. */
   readonly context: number
 }
 
@@ -28,32 +28,32 @@ interface ConfirmedRead extends PendingRead {
   readonly index: Index
 }
 
-/** How far the rounds of a leader are, for a lease measured elsewhere. */
+/** The state of a leader's heartbeat rounds, from which the runtime measures its lease. */
 export interface LeaseRounds {
-  /** The newest round that was sent. */
+  /** The latest round sent. */
   readonly openedRound: number
-  /** The newest round that a quorum has answered. */
+  /** The latest round acknowledged by a quorum. */
   readonly confirmedRound: number
 }
 
-/** Reads waiting for proof; the oldest is dropped for one more, and its asker asks again. */
+/** Maximum unconfirmed reads. On overflow the oldest is dropped, and its requester retries. */
 export const MAX_WAITING_READS = 16_384
 
-/** Rounds remembered for the lease; forgetting the oldest only makes the lease start later. */
+/** Maximum rounds tracked for the lease. Dropping the oldest only delays the lease. */
 const MAX_OPEN_ROUNDS = 1024
 
 interface WaitingRead extends ConfirmedRead {
   readonly round: number
 }
 
-/** Rounds of heartbeats and the reads that they prove. Exists only while leading. */
+/** Heartbeat rounds and the reads that they confirm. Exists only while leading. */
 export class LeaderReads implements LeaseRounds {
   #round = 0
   #confirmed = 0
   readonly #acknowledged = new Map<PeerId, number>()
-  /** Ascending by round. */
+  /** Sorted by round. */
   #waiting: WaitingRead[] = []
-  /** Tick at which each unconfirmed round of the lease was sent, ascending by round. */
+  /** The tick at which each unconfirmed round was sent, sorted by round. */
   #sentAt: { readonly round: number; readonly tick: number }[] = []
   #leaseStart = Number.NEGATIVE_INFINITY
   #leaseForfeited = false
@@ -66,7 +66,7 @@ export class LeaderReads implements LeaseRounds {
     return this.#confirmed
   }
 
-  /** Whether leases are over for the rest of the term. */
+  /** Whether leases are disabled for the rest of the term. */
   get leaseForfeited(): boolean {
     return this.#leaseForfeited
   }
@@ -79,23 +79,23 @@ export class LeaderReads implements LeaseRounds {
     return this.#round
   }
 
-  /** Lets `read`, at the commit index of now, wait for the newest round. */
+  /** Queues `read` at commit index `index` until the latest round is confirmed. */
   add(read: PendingRead, index: Index): void {
     this.#waiting.push({ ...read, index, round: this.#round })
     if (this.#waiting.length > MAX_WAITING_READS) this.#waiting.shift()
   }
 
-  /** The newest round that a read waits for; 0 if none does. */
+  /** The latest round that a read is waiting for, or 0 if no read is waiting. */
   get pendingRound(): number {
     return this.#waiting.at(-1)?.round ?? 0
   }
 
-  /** `peer` answered `round`. */
+  /** Records that `peer` responded to `round`. */
   acknowledge(peer: PeerId, round: number): void {
     if (round > (this.#acknowledged.get(peer) ?? 0)) this.#acknowledged.set(peer, round)
   }
 
-  /** Takes out the reads that a quorum of `voters` has confirmed; `self` always agrees. */
+  /** Removes and returns the reads confirmed by a quorum of `voters`. `self` always counts. */
   confirm(voters: JointConfig, self: PeerId): readonly ConfirmedRead[] {
     const quorum = voters.committedIndex((id) =>
       id === self ? this.#round : this.#acknowledged.get(id),
@@ -116,7 +116,7 @@ export class LeaderReads implements LeaseRounds {
     return !this.#leaseForfeited && tick - this.#leaseStart < leaseTicks
   }
 
-  /** No leases any more: another member was told to campaign regardless. */
+  /** Disables leases, because another member was told to campaign despite them. */
   forfeitLease(): void {
     this.#leaseForfeited = true
   }

@@ -1,7 +1,7 @@
 /**
- * The follower's side of replication: appends, heartbeats, snapshots from the leader of its term.
- * Source: Raft §5.3, §7; etcd-io/raft `raft.go` (`handleAppendEntries`, `restore`), in its
- * semantics.
+ * The follower's side of replication: handles appends, heartbeats and snapshots from the leader.
+ * Source: Raft §5.3, §7; follows the semantics of etcd-io/raft `raft.go` (`handleAppendEntries`,
+ * `restore`).
  */
 import { restoreTracker } from '../membership/conf-changer.ts'
 import { NO_PEER, type Snapshot } from '../log/entry.ts'
@@ -13,7 +13,7 @@ import { Tracker } from '../membership/tracker.ts'
 /** A message that only the leader of a term sends. */
 type LeaderMessage = AppendRequest | HeartbeatRequest | SnapshotRequest
 
-/** Obeys the leader. */
+/** Handles a message from the leader of the current term. */
 export function onLeaderMessage(raft: Raft, message: LeaderMessage): void {
   switch (message.type) {
     case 'app':
@@ -52,8 +52,7 @@ function onAppend(raft: Raft, message: AppendRequest): void {
     at: { index, term: logTerm },
     ownTerm: raft.log.termOrZero(index),
   })
-  // The leader skips everything that cannot match: one refusal a term, not one an entry
-  // (`slow-back-off`).
+  // The hint lets the leader back off one term per rejection, not one entry (`slow-back-off`).
   const hint = raft.log.findConflictByTerm(Math.min(index, raft.log.lastIndex), logTerm)
   raft.send({
     type: 'appResp',
@@ -78,9 +77,10 @@ function onSnapshot(raft: Raft, message: SnapshotRequest): void {
 }
 
 /**
- * Replaces log and configuration by the snapshot. Returns false when it brings nothing: it is
- * behind the commit index, or the log holds its last entry already (then only the commit index
- * moves). A log with another term at that index is dropped as a whole (`other-log`).
+ * Replaces the log and configuration with the snapshot. Returns false if the snapshot is not
+ * needed: it is behind the commit index, or the log already contains its last entry, in which case
+ * only the commit index advances. A log with a different term at that index is discarded entirely
+ * (`other-log`).
  */
 function restore(raft: Raft, snapshot: Snapshot): boolean {
   const { index, term, conf } = snapshot.metadata
@@ -95,18 +95,18 @@ function restore(raft: Raft, snapshot: Snapshot): boolean {
     return false
   }
   if (raft.log.matches({ index, term })) {
-    tellRestored(raft, 'snapshotFastForwarded', snapshot)
+    emitRestored(raft, 'snapshotFastForwarded', snapshot)
     raft.log.commitTo(index)
     return false
   }
   raft.log.restore(snapshot)
   raft.tracker = restoreTracker(new Tracker(raft.options), conf, raft.log.lastIndex)
   raft.emit({ type: 'configurationChanged', conf: raft.tracker.confState() })
-  tellRestored(raft, 'snapshotRestored', snapshot)
+  emitRestored(raft, 'snapshotRestored', snapshot)
   return true
 }
 
-function tellRestored(
+function emitRestored(
   raft: Raft,
   type: 'snapshotRestored' | 'snapshotFastForwarded',
   { metadata: { index, term } }: Snapshot,

@@ -1,6 +1,5 @@
 /**
- * What a candidate and a pre-candidate do with each message. Source: Raft §5.2; etcd-io/raft
- * `raft.go`.
+ * Message handling for candidates and pre-candidates. Source: Raft §5.2; etcd-io/raft `raft.go`.
  */
 import { onLeaderMessage } from './append-handler.ts'
 import { onVoteResponse } from './elections.ts'
@@ -9,7 +8,7 @@ import { isOneOf, type Message } from '../message.ts'
 import type { Raft } from '../raft.ts'
 import type { StepResult } from '../step-result.ts'
 
-const concernsCandidate = isOneOf([
+const isCandidateMessage = isOneOf([
   'app',
   'heartbeat',
   'preVoteResp',
@@ -19,9 +18,9 @@ const concernsCandidate = isOneOf([
   'voteResp',
 ])
 
-/** Handles a message of this term as candidate or pre-candidate; the rest is for other roles. */
+/** Handles a message of the current term. Messages meant for other roles are ignored. */
 export function stepCandidate(raft: Raft, message: Message): StepResult {
-  if (!concernsCandidate(message)) return 'ok'
+  if (!isCandidateMessage(message)) return 'ok'
   switch (message.type) {
     case 'prop':
       raft.emit({ type: 'noLeader', message: 'prop', term: raft.term })
@@ -34,9 +33,9 @@ export function stepCandidate(raft: Raft, message: Message): StepResult {
       return 'ok'
     case 'voteResp':
     case 'preVoteResp': {
-      // Answers to the other kind of campaign are late.
-      const awaited = raft.role === 'preCandidate' ? 'preVoteResp' : 'voteResp'
-      if (message.type === awaited) onVoteResponse(raft, message)
+      // Responses to the other kind of campaign are stale.
+      const expected = raft.role === 'preCandidate' ? 'preVoteResp' : 'voteResp'
+      if (message.type === expected) onVoteResponse(raft, message)
       return 'ok'
     }
     case 'timeoutNow':

@@ -1,27 +1,28 @@
 /**
- * Elections: campaigning, voting, counting. Source: Raft §5.2, §5.4.1; Ongaro §9.6 (pre-vote),
- * §4.2.3 (leader stickiness); etcd-io/raft `raft.go` (`hup`, `campaign`, `poll`), in its semantics.
+ * Elections: campaigning, voting and counting votes. Source: Raft §5.2, §5.4.1; Ongaro §9.6
+ * (pre-vote), §4.2.3 (leader stickiness). Follows the semantics of etcd-io/raft `raft.go` (`hup`,
+ * `campaign`, `poll`).
  */
 import { NO_PEER, type EntryId } from '../log/entry.ts'
 import type { VoteRequest, VoteResponse } from '../message.ts'
 import type { Raft } from '../raft.ts'
 import { appendEntries, broadcastAppend, broadcastHeartbeat } from './replication.ts'
 
-/** How a campaign begins. `transfer`: the leader asked for it, so stickiness does not apply. */
+/** The kind of campaign. The leader requests a `transfer`, so stickiness does not apply to it. */
 type CampaignKind = 'preVote' | 'vote' | 'transfer'
 
-/** How this member campaigns of its own accord. */
-export function ownKind(raft: Raft): CampaignKind {
+/** Returns the kind of campaign that this member starts on its own. */
+export function defaultCampaignKind(raft: Raft): CampaignKind {
   return raft.options.preVote ? 'preVote' : 'vote'
 }
 
 /**
- * Starts a campaign, unless this member leads, may not lead, or has yet to apply a committed
- * configuration change: it would count votes in a configuration that is no longer the latest
+ * Starts a campaign, unless this member is the leader, is not promotable, or has yet to apply a
+ * committed configuration change, in which case it would count votes in an outdated configuration
  * (`unapplied-change`).
  */
 export function hup(raft: Raft, kind: CampaignKind): void {
-  const reason = refusal(raft)
+  const reason = campaignBlocker(raft)
   if (reason !== undefined) {
     raft.emit({ type: 'campaignRefused', reason, term: raft.term })
     return
@@ -30,7 +31,9 @@ export function hup(raft: Raft, kind: CampaignKind): void {
   campaign(raft, kind)
 }
 
-function refusal(raft: Raft): 'leader' | 'unpromotable' | 'unappliedConfChange' | undefined {
+function campaignBlocker(
+  raft: Raft,
+): 'leader' | 'unpromotable' | 'unappliedConfChange' | undefined {
   if (raft.role === 'leader') return 'leader'
   if (!raft.promotable) return 'unpromotable'
   const { applied, committed } = raft.log
@@ -39,48 +42,49 @@ function refusal(raft: Raft): 'leader' | 'unpromotable' | 'unappliedConfChange' 
 }
 
 function campaign(raft: Raft, kind: CampaignKind): void {
-  const asking = kind === 'preVote'
-  if (asking) raft.becomePreCandidate()
+  const isPreVote = kind === 'preVote'
+  if (isPreVote) raft.becomePreCandidate()
   else raft.becomeCandidate()
-  const term = asking ? raft.term + 1 : raft.term
+  const term = isPreVote ? raft.term + 1 : raft.term
   const last = raft.log.last
   for (const to of raft.tracker.membership.voters.ids) {
-    const head = { from: raft.id, to, term }
+    const envelope = { from: raft.id, to, term }
     if (to === raft.id) {
-      // Counted when it comes back, after the vote is on disk.
-      raft.send({ type: asking ? 'preVoteResp' : 'voteResp', ...head, reject: false })
+      // The member's own vote is counted when this is delivered, once the vote is on disk.
+      raft.send({ type: isPreVote ? 'preVoteResp' : 'voteResp', ...envelope, reject: false })
       continue
     }
-    const type = asking ? 'preVote' : 'vote'
+    const type = isPreVote ? 'preVote' : 'vote'
     raft.emit({ type: 'voteRequested', kind: type, to, last, term: raft.term })
     const transfer = kind === 'transfer'
-    const committed = commitNews(raft)
-    raft.send({ type, ...head, logTerm: last.term, index: last.index, transfer, committed })
+    const committed = lastCommitted(raft)
+    raft.send({ type, ...envelope, logTerm: last.term, index: last.index, transfer, committed })
   }
 }
 
-/** Whether a request is to be ignored, term and all, because a leader was heard of just now. */
+/** Reports whether to ignore a request and its term because a leader was heard from recently. */
 export function ignoresVote(raft: Raft, request: VoteRequest): boolean {
   const { from } = request
-  // Rare heartbeats would tell only later who leads, and who does so no more.
+  // Heartbeats on a monitored link are rare, so act on leader changes without waiting for one.
   const isWatched = raft.paces.get(from)?.watched !== undefined
   if (isWatched && raft.lead === from && raft.options.readOnly !== 'lease') raft.lead = NO_PEER
   if (request.transfer || !raft.inLease) return false
   if (isWatched && raft.leader !== undefined) broadcastHeartbeat(raft, 0, (peer) => peer === from)
-  tellAnswer(raft, request, 'ignored')
+  emitVoteDecision(raft, request, 'ignored')
   return true
 }
 
-/** Refuses a pre-vote of an earlier term, so that its sender learns of this one. */
-export function refuseOldPreVote(raft: Raft, request: VoteRequest): void {
-  tellAnswer(raft, request, 'refused')
-  const committed = commitNews(raft)
+/** Rejects a pre-vote from an earlier term, so that its sender learns the current term. */
+export function rejectStalePreVote(raft: Raft, request: VoteRequest): void {
+  emitVoteDecision(raft, request, 'refused')
+  const committed = lastCommitted(raft)
   raft.send({ type: 'preVoteResp', ...raft.envelope(request.from), reject: true, committed })
 }
 
 /**
- * Votes. A learner votes too: the candidate knows a configuration in which it is a voter
- * (`unaware-voter`), and who asks again is answered again (`repeated-request`).
+ * Handles a vote request. Learners vote too, because the candidate may know of a configuration in
+ * which they are voters (`unaware-voter`). A repeated request gets a response again
+ * (`repeated-request`).
  */
 export function onVoteRequest(raft: Raft, request: VoteRequest): void {
   const { type, from, term, index, logTerm } = request
@@ -89,15 +93,15 @@ export function onVoteRequest(raft: Raft, request: VoteRequest): void {
     (raft.vote === NO_PEER && raft.lead === NO_PEER) ||
     (type === 'preVote' && term > raft.term)
   const granted = mayVote && raft.log.isUpToDate({ term: logTerm, index })
-  tellAnswer(raft, request, granted ? 'granted' : 'refused')
-  const answer = type === 'vote' ? 'voteResp' : 'preVoteResp'
+  emitVoteDecision(raft, request, granted ? 'granted' : 'refused')
+  const responseType = type === 'vote' ? 'voteResp' : 'preVoteResp'
   if (!granted) {
-    const committed = commitNews(raft)
-    raft.send({ type: answer, ...raft.envelope(from), reject: true, committed })
+    const committed = lastCommitted(raft)
+    raft.send({ type: responseType, ...raft.envelope(from), reject: true, committed })
     return
   }
-  // In the request's term, which for a pre-vote is not this member's.
-  raft.send({ type: answer, from: raft.id, to: from, term, reject: false })
+  // Respond with the request's term, which for a pre-vote differs from this member's.
+  raft.send({ type: responseType, from: raft.id, to: from, term, reject: false })
   if (type === 'vote') {
     raft.electionElapsed = 0
     raft.vote = from
@@ -108,7 +112,7 @@ export function onVoteRequest(raft: Raft, request: VoteRequest): void {
 export function onVoteResponse(raft: Raft, { type, from, reject }: VoteResponse): void {
   raft.emit({ type: 'voteReceived', kind: type, from, granted: !reject, term: raft.term })
   if (!raft.votes.has(from)) raft.votes.set(from, !reject)
-  tellCount(raft, type)
+  emitTally(raft, type)
   switch (raft.tracker.membership.voters.voteResult(raft.votes)) {
     case 'won':
       if (raft.role === 'preCandidate') campaign(raft, 'vote')
@@ -123,12 +127,12 @@ export function onVoteResponse(raft: Raft, { type, from, reject }: VoteResponse)
 }
 
 /**
- * Learns what is committed from a vote request or its answer, if that changes the configuration.
- * Since a configuration is in force only once applied, a leader may demote or remove itself, and
- * stop, before the others know that this is committed; they would need its vote, which their
- * shorter logs do not get (`unapplied-change`; etcd-io/etcd#12359; raft-rs
- * `maybe_commit_by_vote`). What is committed is so for ever, in whatever term it is told. A
- * campaign in the old configuration ends.
+ * Adopts the commit index from a vote request or response if that commits a configuration change. A
+ * configuration only takes effect when applied, so a leader can demote or remove itself and stop
+ * before the others know that the change is committed. They would then need its vote, which their
+ * shorter logs cannot win (`unapplied-change`; etcd-io/etcd#12359; raft-rs `maybe_commit_by_vote`).
+ * A commit is permanent, so the message's term does not matter. Any campaign in the old
+ * configuration is abandoned.
  */
 export function learnCommit(raft: Raft, known: EntryId | undefined): void {
   const { log, options } = raft
@@ -140,40 +144,42 @@ export function learnCommit(raft: Raft, known: EntryId | undefined): void {
 }
 
 /**
- * A member that may not campaign and hears no leader asks for pre-votes that it has no use for, so
- * that voters learn what it knows: perhaps that they are the voters now.
+ * Sends pre-vote requests from a member that has no leader and may not campaign. It does not need
+ * the votes: the requests carry its commit index, from which the recipients may learn that they are
+ * now the voters.
  */
 export function informVoters(raft: Raft): void {
   const last = raft.log.last
-  const committed = commitNews(raft)
+  const committed = lastCommitted(raft)
   for (const to of raft.tracker.membership.voters.ids) {
     if (to === raft.id) continue
-    const head = { from: raft.id, to, term: raft.term + 1 }
+    const envelope = { from: raft.id, to, term: raft.term + 1 }
     const position = { logTerm: last.term, index: last.index }
-    raft.send({ type: 'preVote', ...head, ...position, transfer: false, committed })
+    raft.send({ type: 'preVote', ...envelope, ...position, transfer: false, committed })
   }
 }
 
-function commitNews({ log }: Raft): EntryId {
+function lastCommitted({ log }: Raft): EntryId {
   return { index: log.committed, term: log.termOrZero(log.committed) }
 }
 
 /**
- * Not before its own vote is on disk, though the others suffice: after a crash it would be elected
- * in this term once more, with another log (found by the simulator, seed 2080).
+ * A candidate must wait for its own vote to reach the disk, even if the others form a quorum.
+ * Otherwise it could crash and be elected again in the same term with a different log (found by the
+ * simulator, seed 2080).
  */
 function mayLead(raft: Raft): boolean {
   return raft.options.leadsBeforeOwnVote || raft.votes.has(raft.id)
 }
 
-/** Begins to lead with an empty entry, which commits what earlier terms left (Raft §8). */
+/** Becomes leader and appends an empty entry, to commit entries from earlier terms (Raft §8). */
 function lead(raft: Raft): void {
   const leader = raft.becomeLeader()
   appendEntries(raft, leader, [{ type: 'normal', data: new Uint8Array() }])
   broadcastAppend(raft)
 }
 
-function tellCount(raft: Raft, kind: VoteResponse['type']): void {
+function emitTally(raft: Raft, kind: VoteResponse['type']): void {
   let granted = 0
   let rejected = 0
   for (const [id, progress] of raft.tracker.entries()) {
@@ -184,7 +190,7 @@ function tellCount(raft: Raft, kind: VoteResponse['type']): void {
   raft.emit({ type: 'votesCounted', kind, granted, rejected })
 }
 
-function tellAnswer(
+function emitVoteDecision(
   raft: Raft,
   request: VoteRequest,
   decision: 'granted' | 'refused' | 'ignored',

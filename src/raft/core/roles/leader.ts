@@ -19,7 +19,7 @@ import type { LeaderState, Raft } from '../raft.ts'
 import {
   answerConfirmed,
   onReadIndex,
-  roundOfBeat,
+  heartbeatRound,
   serveEarlyReads,
 } from '../reads/read-requests.ts'
 import {
@@ -79,7 +79,7 @@ function onMemberMessage(raft: Raft, leader: LeaderState, message: MemberMessage
   }
   switch (message.type) {
     case 'appResp':
-      progress.heard()
+      progress.markActive()
       if (message.reject) onRefusal(raft, message, progress)
       else onAcceptance(raft, leader, { message, progress })
       break
@@ -106,7 +106,7 @@ function onMemberMessage(raft: Raft, leader: LeaderState, message: MemberMessage
 function beat(raft: Raft, leader: LeaderState): void {
   const elapsed = Math.max(raft.options.heartbeatTicks, raft.heartbeatElapsed)
   const toLearners = learnersAreDue(raft, leader, elapsed)
-  broadcastHeartbeat(raft, roundOfBeat(raft, leader), (peer, progress) => {
+  broadcastHeartbeat(raft, heartbeatRound(raft, leader), (peer, progress) => {
     progress.beatElapsed += elapsed
     if (progress.isLearner && !toLearners) return false
     if (canWait(raft, leader, { peer, progress })) return false
@@ -243,7 +243,7 @@ function onHeartbeatResponse(
   { message, progress }: { readonly message: HeartbeatResponse; readonly progress: Progress },
 ): void {
   const { from, context } = message
-  progress.heard()
+  progress.markActive()
   progress.flowPaused = false
   if (progress.match < raft.log.lastIndex || progress.mode === 'probe')
     sendAppend(raft, from, progress)
