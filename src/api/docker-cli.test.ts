@@ -390,7 +390,10 @@ withDocker('docker import and skein import create the same image from a tar file
   const missing = await skein(fixture, 'import', '/no/1')
   t.regex(missing.err, /open \/no\/1: no such file/)
   for (const run of [docker, skein]) {
-    t.regex((await run(fixture, 'import', '-c', 'RUN make', file)).err, /RUN: is none of CMD/)
+    t.regex(
+      (await run(fixture, 'import', '-c', 'RUN make', file)).err,
+      /RUN: unsupported instruction; use one of CMD/,
+    )
     const address = await run(fixture, 'import', 'http://127.0.0.1:1/files.tar')
     t.regex(address.err, /importing from a URL is not supported; use curl -L "http/)
   }

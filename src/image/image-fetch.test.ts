@@ -43,9 +43,9 @@ async function createCluster(): Promise<Cluster> {
 }
 
 test('a node fetches an image from a peer and then serves it to others', async (t) => {
-  await using world = await createCluster()
-  const a = await world.store('a')
-  const b = await world.store('b')
+  await using cluster = await createCluster()
+  const a = await cluster.store('a')
+  const b = await cluster.store('b')
   await load(a, dockerArchive(['web:1'], [baseLayer, bigLayer]))
   t.is(await b.find('web:1'), undefined)
   const { digest = '', platforms = [] } = (await b.resolve('web:1')) ?? {}
@@ -55,31 +55,31 @@ test('a node fetches an image from a peer and then serves it to others', async (
     b.ensure(`web:1@${digest}`),
   ])
   t.is(first, second)
-  t.true(world.network.totalBytes < 1.1 * (baseLayer.length + bigLayer.length))
+  t.true(cluster.network.totalBytes < 1.1 * (baseLayer.length + bigLayer.length))
   t.deepEqual((await b.find('web:1'))?.tags, ['web:1'])
   await a.close()
-  world.network.disconnect('a')
-  const c = await world.store('c')
+  cluster.network.disconnect('a')
+  const c = await cluster.store('c')
   t.is((await c.ensure('web:1')).layerDirectories.length, 2)
 })
 
 test('a missing image is NOT_FOUND, or UNAVAILABLE if peers do not respond', async (t) => {
-  await using world = await createCluster()
-  await world.store('a')
-  const b = await world.store('b')
+  await using cluster = await createCluster()
+  await cluster.store('a')
+  const b = await cluster.store('b')
   t.is((await rejectionOf(b.ensure('web:1'))).code, 'NOT_FOUND')
   t.is((await rejectionOf(b.ensure(`web@${sha256(baseLayer)}`))).code, 'NOT_FOUND')
   t.is(await b.resolve('web:1'), undefined)
-  world.network.fail('a', new SwarmError('UNAVAILABLE', 'a is gone'))
+  cluster.network.fail('a', new SwarmError('UNAVAILABLE', 'a is gone'))
   t.is((await rejectionOf(b.ensure('web:1'))).code, 'UNAVAILABLE')
   t.is((await rejectionOf(b.ensure(`web@${sha256(baseLayer)}`))).code, 'UNAVAILABLE')
 })
 
 test('an aborted lookup fails with the abort reason of its caller', async (t) => {
-  await using world = await createCluster()
-  await world.store('a')
-  const b = await world.store('b')
-  world.network.hang('a')
+  await using cluster = await createCluster()
+  await cluster.store('a')
+  const b = await cluster.store('b')
+  cluster.network.hang('a')
   const controller = new AbortController()
   const pending = rejectionOf(b.resolve('web:1', { signal: controller.signal }))
   controller.abort(new SwarmError('TIMED_OUT', 'image web:1: no answer'))
@@ -94,85 +94,85 @@ function isSentOnce({ downloads, totalBytes }: PeerNetwork): boolean {
 }
 
 test('a download resumes where a failed peer stopped', async (t) => {
-  await using world = await createCluster()
+  await using cluster = await createCluster()
   const tar = dockerArchive(['web:1'], [bigLayer])
-  for (const name of ['a', 'b', 'c']) await load(await world.store(name), tar)
-  const target = await world.store('d')
-  world.network.cutAfter('a', 150_000)
-  world.network.cutAfter('b', 150_000)
+  for (const name of ['a', 'b', 'c']) await load(await cluster.store(name), tar)
+  const target = await cluster.store('d')
+  cluster.network.cutAfter('a', 150_000)
+  cluster.network.cutAfter('b', 150_000)
   await target.ensure('web:1')
-  t.true(isSentOnce(world.network))
+  t.true(isSentOnce(cluster.network))
 })
 
 test('a download completes from a single peer that disconnects repeatedly', async (t) => {
-  await using world = await createCluster()
-  await load(await world.store('a'), dockerArchive(['web:1'], [bigLayer]))
-  const target = await world.store('b')
-  world.network.cutAfter('a', 150_000)
+  await using cluster = await createCluster()
+  await load(await cluster.store('a'), dockerArchive(['web:1'], [bigLayer]))
+  const target = await cluster.store('b')
+  cluster.network.cutAfter('a', 150_000)
   t.is((await target.ensure('web:1')).layerDirectories.length, 1)
-  t.true(isSentOnce(world.network))
+  t.true(isSentOnce(cluster.network))
 })
 
 test('a peer that is briefly offline sends the rest when it returns', async (t) => {
-  await using world = await createCluster()
-  await load(await world.store('a'), dockerArchive(['web:1'], [bigLayer]))
-  const target = await world.store('b')
-  world.network.cutAfter('a', 150_000)
+  await using cluster = await createCluster()
+  await load(await cluster.store('a'), dockerArchive(['web:1'], [bigLayer]))
+  const target = await cluster.store('b')
+  cluster.network.cutAfter('a', 150_000)
   const fetched = target.ensure('web:1')
-  while (world.network.totalBytes < 100_000) await delay(systemClock, 5)
-  world.network.disconnect('a')
+  while (cluster.network.totalBytes < 100_000) await delay(systemClock, 5)
+  cluster.network.disconnect('a')
   await delay(systemClock, 700)
-  world.network.connect('a')
+  cluster.network.connect('a')
   t.is((await fetched).layerDirectories.length, 1)
-  t.true(isSentOnce(world.network))
+  t.true(isSentOnce(cluster.network))
 })
 
 /** Speeds up the stall timeout, but not so much that a busy peer appears to have stalled. */
 const SPEEDUP = 6
 
 test('a download switches to another peer when one stalls', async (t) => {
-  await using world = await createCluster()
+  await using cluster = await createCluster()
   const tar = dockerArchive(['web:1'], [bigLayer])
-  await load(await world.store('a'), tar)
-  await load(await world.store('b'), tar)
+  await load(await cluster.store('a'), tar)
+  await load(await cluster.store('b'), tar)
   const fast: Clock = {
     ...systemClock,
     after: (delayMs, callback) => systemClock.after(delayMs / SPEEDUP, callback),
   }
-  world.network.stall('a')
-  const peers = world.network.node('c')
+  cluster.network.stall('a')
+  const peers = cluster.network.node('c')
   const components = { clock: fast, log: silentLogger, random: systemRandom, peers }
-  await using target = await ImageStore.open(components, { directory: `${world.path}/c` })
+  await using target = await ImageStore.open(components, { directory: `${cluster.path}/c` })
   const { digest = '' } = (await target.resolve('web:1')) ?? {}
   t.is((await target.ensure(`web@${digest}`)).layerDirectories.length, 1)
 })
 
 test('a corrupted blob is rejected and fetched from another node', async (t) => {
-  await using world = await createCluster()
+  await using cluster = await createCluster()
   const tar = dockerArchive(['web:1'], [bigLayer])
-  for (const name of ['a', 'b']) await load(await world.store(name), tar)
-  const target = await world.store('c')
-  world.network.corrupt('a')
+  for (const name of ['a', 'b']) await load(await cluster.store(name), tar)
+  const target = await cluster.store('c')
+  cluster.network.corrupt('a')
   const ready = await target.ensure('web:1')
   t.is(readFileSync(`${ready.layerDirectories[0] ?? ''}/big`).length, 400_000)
 })
 
 test('after corrupted and good pieces are combined, each peer is tried on its own', async (t) => {
-  await using world = await createCluster()
+  await using cluster = await createCluster()
   const tar = dockerArchive(['web:1'], [bigLayer])
-  for (const name of ['a', 'b']) await load(await world.store(name), tar)
-  const target = await world.store('c')
-  world.network.corrupt('a')
-  world.network.cutAfter('a', 150_000)
+  for (const name of ['a', 'b']) await load(await cluster.store(name), tar)
+  const target = await cluster.store('c')
+  cluster.network.corrupt('a')
+  cluster.network.cutAfter('a', 150_000)
   t.is((await target.ensure('web:1')).layerDirectories.length, 1)
 })
 
 test('a damaged document does not hide other images and can be refetched or removed', async (t) => {
-  await using world = await createCluster()
-  const a = await world.store('a')
+  await using cluster = await createCluster()
+  const a = await cluster.store('a')
   await load(a, dockerArchive(['web:1'], [appLayer]))
   const { digest = '' } = (await a.find('web:1')) ?? {}
-  const path = `${world.path}/b`
+  const path = `${cluster.path}/b`
   {
     const b = await open(path)
     await load(b, dockerArchive(['web:1'], [appLayer]))
@@ -189,7 +189,7 @@ test('a damaged document does not hide other images and can be refetched or remo
     t.is((await rejectionOf(alone.ensure('web:1'))).code, 'NOT_FOUND')
     await alone.close()
   }
-  const b = await world.store('b')
+  const b = await cluster.store('b')
   t.is((await b.ensure('web:1')).digest, digest)
   t.is((await b.list()).length, 2)
   writeFileSync(`${path}/blobs/sha256/${digest.slice(7)}`, 'rotten')
@@ -200,20 +200,20 @@ test('a damaged document does not hide other images and can be refetched or remo
 })
 
 test('nothing is stored when every peer sends bad data', async (t) => {
-  await using world = await createCluster()
-  await load(await world.store('a'), dockerArchive(['web:1'], [bigLayer]))
-  const target = await world.store('b')
-  world.network.corrupt('a')
+  await using cluster = await createCluster()
+  await load(await cluster.store('a'), dockerArchive(['web:1'], [bigLayer]))
+  const target = await cluster.store('b')
+  cluster.network.corrupt('a')
   const { code } = await rejectionOf(target.ensure('web:1'))
   t.is(code, 'UNAVAILABLE')
   t.deepEqual(await target.list(), [])
-  t.false(existsSync(`${world.path}/b/blobs/sha256/${digestHex(sha256(bigLayer))}`))
+  t.false(existsSync(`${cluster.path}/b/blobs/sha256/${digestHex(sha256(bigLayer))}`))
 })
 
 test('a fetch continues for the other callers when one cancels', async (t) => {
-  await using world = await createCluster()
-  await load(await world.store('a'), dockerArchive(['web:1'], [bigLayer]))
-  const target = await world.store('b')
+  await using cluster = await createCluster()
+  await load(await cluster.store('a'), dockerArchive(['web:1'], [bigLayer]))
+  const target = await cluster.store('b')
   const { digest = '' } = (await target.resolve('web:1')) ?? {}
   const controller = new AbortController()
   const first = rejectionOf(target.ensure(`web@${digest}`, { signal: controller.signal }))
@@ -224,25 +224,25 @@ test('a fetch continues for the other callers when one cancels', async (t) => {
 })
 
 test('the latest load of a name wins on every node', async (t) => {
-  await using world = await createCluster()
-  const a = await world.store('a')
-  const b = await world.store('b')
-  const c = await world.store('c')
+  await using cluster = await createCluster()
+  const a = await cluster.store('a')
+  const b = await cluster.store('b')
+  const c = await cluster.store('c')
   await load(a, dockerArchive(['web:1'], [baseLayer]))
   await c.ensure('web:1')
   await load(b, dockerArchive(['web:1'], [appLayer]))
   const latest = (await b.find('web:1'))?.digest
   for (const store of [a, b, c]) t.is((await store.resolve('web:1'))?.digest, latest)
-  world.network.disconnect('a')
-  world.network.disconnect('b')
+  cluster.network.disconnect('a')
+  cluster.network.disconnect('b')
   t.truthy(await c.resolve('web:1'))
 })
 
 test('a layer blob that is corrupted on disk is fetched again', async (t) => {
-  await using world = await createCluster()
+  await using cluster = await createCluster()
   const tar = dockerArchive(['web:1'], [gzipSync(bigLayer)], { diffIds: [sha256(bigLayer)] })
-  await load(await world.store('a'), tar)
-  const path = `${world.path}/b`
+  await load(await cluster.store('a'), tar)
+  const path = `${cluster.path}/b`
   {
     const b = await open(path)
     await load(b, tar)
@@ -255,27 +255,27 @@ test('a layer blob that is corrupted on disk is fetched again', async (t) => {
   bytes[1000] = (bytes[1000] ?? 0) ^ 0xff
   writeFileSync(`${path}/blobs/sha256/${blob}`, bytes)
   execFileSync('sh', ['-c', `rm -rf ${path}/layers/*`])
-  const b = await world.store('b')
+  const b = await cluster.store('b')
   t.is((await b.ensure('web:1')).layerDirectories.length, 1)
 })
 
 test('closing the store aborts a running fetch with SHUTTING_DOWN', async (t) => {
-  await using world = await createCluster()
-  await load(await world.store('a'), dockerArchive(['web:1'], [bigLayer]))
-  const b = await world.store('b')
+  await using cluster = await createCluster()
+  await load(await cluster.store('a'), dockerArchive(['web:1'], [bigLayer]))
+  const b = await cluster.store('b')
   const { digest = '' } = (await b.resolve('web:1')) ?? {}
-  world.network.stall('a')
+  cluster.network.stall('a')
   const pending = rejectionOf(b.ensure(`web@${digest}`))
-  while (world.network.downloads.length === 0) await new Promise((done) => setImmediate(done))
+  while (cluster.network.downloads.length === 0) await new Promise((done) => setImmediate(done))
   await b.close()
   t.is((await pending).code, 'SHUTTING_DOWN')
   t.is((await rejectionOf(b.ensure('web:1'))).code, 'SHUTTING_DOWN')
 })
 
 test('a peer request with a path, a negative offset or a malformed body is rejected', async (t) => {
-  await using world = await createCluster()
-  await load(await world.store('a'), dockerArchive(['web:1'], [appLayer]))
-  const peers = world.network.node('evil')
+  await using cluster = await createCluster()
+  await load(await cluster.store('a'), dockerArchive(['web:1'], [appLayer]))
+  const peers = cluster.network.node('evil')
   const { signal } = new AbortController()
   const bodies = [
     { digest: '../../etc/passwd', offset: 0 },

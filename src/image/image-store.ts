@@ -127,8 +127,8 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
     this.#local = local
     this.#names = names
     const { directory, registries } = options
-    const side = peers && new PeerTransfer({ ...components, peers, access }, parts, directory)
-    this.#fetcher = side?.fetcher
+    const transfer = peers && new PeerTransfer({ ...components, peers, access }, parts, directory)
+    this.#fetcher = transfer?.fetcher
     this.#lookup = new NameLookup({ local, names, fetcher: this.#fetcher })
     const { fetch = globalThis.fetch } = components
     this.#registries = registries && new Registries({ clock, log, fetch }, registries)
@@ -149,7 +149,7 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
     this.#collector = new ImageCollector({
       ...common,
       access,
-      arriving: side?.exchange,
+      partialLayers: transfer?.exchange,
       unfinished: opened.unfinished,
       onCollection: () => this.#ready.clear(),
     })
@@ -159,7 +159,7 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
       lookup: this.#lookup,
       naming: () => this.#naming(),
       publish: (named, fetchOptions) => publishNames(names, named, fetchOptions),
-      costs: side && ((...args) => side.costs(...args)),
+      costs: transfer && ((...args) => transfer.costs(...args)),
       collect: () => this.#collector.collect(),
     }
     this.commands = new LocalImageCommands(shared)
@@ -171,7 +171,9 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
       closing: this.#closing.signal,
       retryIfDiskFull: (work) => this.#retryIfDiskFull(work),
     })
-    side?.serve({ local, lookup: this.#lookup }, (digest) => this.#retention.onPeerRequest(digest))
+    transfer?.serve({ local, lookup: this.#lookup }, (digest) =>
+      this.#retention.onPeerRequest(digest),
+    )
   }
 
   /**

@@ -8,7 +8,7 @@ import { isSwarmError } from '../base/errors.ts'
 import type { Digest } from './oci/digest.ts'
 import { notFound } from './image-fetch.ts'
 import type { LocalImage, LocalImages } from './storage/local-images.ts'
-import type { PeerAnswer, PeerFetcher } from './peers/peer-fetcher.ts'
+import type { PeerResolution, PeerFetcher } from './peers/peer-fetcher.ts'
 import type { ImagePlatform, RemoteDescriptor } from './ports.ts'
 import type { ManagedImage, SwarmNames } from './swarm-ports.ts'
 import { canonicalTag, maybeReference, parseReference } from './oci/reference.ts'
@@ -111,13 +111,16 @@ export class NameLookup {
     reference: string,
     own: LocalImage | undefined,
     signal: AbortSignal = NEVER,
-  ): Promise<PeerAnswer | undefined> {
+  ): Promise<PeerResolution | undefined> {
     if (own === undefined) return await this.#parts.fetcher?.resolve(reference, signal)
     // An ID or a digest identifies the same image on every node.
     return own.tag === undefined ? undefined : await this.#tryQueryPeers(reference, signal)
   }
 
-  async #tryQueryPeers(reference: string, signal: AbortSignal): Promise<PeerAnswer | undefined> {
+  async #tryQueryPeers(
+    reference: string,
+    signal: AbortSignal,
+  ): Promise<PeerResolution | undefined> {
     try {
       return await this.#parts.fetcher?.resolve(reference, signal, true)
     } catch (error) {
@@ -128,7 +131,7 @@ export class NameLookup {
 }
 
 /** Whether a peer's answer takes precedence over this node's own. */
-function isNewer(theirs: PeerAnswer, own: LocalImage | undefined): boolean {
+function isNewer(theirs: PeerResolution, own: LocalImage | undefined): boolean {
   if (own?.tag === undefined) return own === undefined
   if (theirs.isLearned !== own.tag.isLearned) return own.tag.isLearned
   return theirs.generation > own.tag.generation

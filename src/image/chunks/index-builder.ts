@@ -64,7 +64,7 @@ export class IndexBuilder {
   }
 
   /** Call once, at the end of the tar. */
-  finish(): { readonly index: LayerIndex; readonly places: ChunkLocations } {
+  finish(): { readonly index: LayerIndex; readonly locations: ChunkLocations } {
     this.#metadata.cut()
     this.#content.cut()
     const streams = [this.#metadata, this.#content]
@@ -74,7 +74,7 @@ export class IndexBuilder {
       metadataCount: this.#metadata.sizes.length,
       runs: this.#runs,
     }
-    return { index, places: { metadataBytes: this.#metadataBytes, paths: this.#paths } }
+    return { index, locations: { metadataBytes: this.#metadataBytes, paths: this.#paths } }
   }
 
   #store(pieces: readonly Uint8Array[]): void {
@@ -88,15 +88,15 @@ export class IndexBuilder {
 
 /** Returns the digest of the tar reassembled from a layer that is unpacked in `root`. */
 export function digestOfUnpacked(
-  { index, places }: { readonly index: LayerIndex; readonly places: ChunkLocations },
+  { index, locations }: { readonly index: LayerIndex; readonly locations: ChunkLocations },
   metadataFile: number,
   root: string,
 ): Digest {
-  const map = new ContentMap(index, places)
-  const metadataStarts = prefixSums(places.metadataBytes)
+  const map = new ContentMap(index, locations)
+  const metadataStarts = prefixSums(locations.metadataBytes)
   const hash = createHash('sha256')
   const readMetadata = (chunk: number): Uint8Array => {
-    const packed = Buffer.alloc(places.metadataBytes[chunk] ?? 0)
+    const packed = Buffer.alloc(locations.metadataBytes[chunk] ?? 0)
     readSync(metadataFile, packed, 0, packed.length, metadataStarts[chunk] ?? 0)
     return zstdDecompressSync(packed)
   }

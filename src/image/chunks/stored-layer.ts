@@ -36,13 +36,13 @@ export class StoredLayer {
 
   private constructor(
     paths: { readonly directory: string; readonly filesDirectory: string },
-    { index, places }: { readonly index: Uint8Array; readonly places: Uint8Array },
+    { index, locations }: { readonly index: Uint8Array; readonly locations: Uint8Array },
   ) {
     this.#directory = paths.directory
     this.#filesDirectory = paths.filesDirectory
     this.index = decodeIndex(index)
     this.indexDigest = sha256(index)
-    const decoded = decodeLocations(places)
+    const decoded = decodeLocations(locations)
     this.#map = new ContentMap(this.index, decoded)
     this.#metadataStarts = prefixSums(decoded.metadataBytes)
   }
@@ -56,11 +56,11 @@ export class StoredLayer {
     readonly filesDirectory: string
   }): Promise<StoredLayer> {
     try {
-      const [index, places] = await Promise.all([
+      const [index, locations] = await Promise.all([
         readFile(`${paths.directory}/index`),
         readFile(`${paths.directory}/places`),
       ])
-      return new StoredLayer(paths, { index, places })
+      return new StoredLayer(paths, { index, locations })
     } catch (error) {
       throw asStorageError(`layer in ${paths.directory}`, error)
     }

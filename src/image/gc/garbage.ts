@@ -28,7 +28,7 @@ interface CollectionOptions {
   readonly log: Logger
   /** Recently used images, which may be incomplete. */
   readonly recent: readonly Digest[]
-  readonly arriving: PartialLayers | undefined
+  readonly partialLayers: PartialLayers | undefined
   /** Whether an image's layer blobs must be kept in addition to the unpacked files. */
   readonly needsBlobs: (image: Digest) => boolean
 }
@@ -64,7 +64,7 @@ export async function collectGarbage(
   const sizeBytes = sizes.reduce((sum, size) => sum + size, 0)
   for (const digest of blobs) await parts.content.delete(digest)
   for (const diffId of layers) await parts.layers.delete(diffId)
-  await options.arriving?.collect((diffId) => live.layers.has(diffId))
+  await options.partialLayers?.collect((diffId) => live.layers.has(diffId))
   const collected = { blobs: blobs.length, layers: layers.length, sizeBytes }
   if (blobs.length + layers.length > 0) options.log.info(collected, 'image garbage collected')
   return collected

@@ -31,7 +31,7 @@ interface CollectorParts {
   readonly unfinished: UnfinishedImages
   readonly access: Pick<ImageAccess, 'needsBlobs'>
   /** Undefined if there are no peers to fetch layers from. */
-  readonly arriving: PartialLayers | undefined
+  readonly partialLayers: PartialLayers | undefined
   /** Called before anything is deleted. */
   readonly onCollection: () => void
 }
@@ -143,12 +143,12 @@ export class ImageCollector {
   }
 
   async #delete(recent: readonly Digest[]): Promise<number> {
-    const { parts, local, log, access, retention, arriving, onCollection } = this.#store
+    const { parts, local, log, access, retention, partialLayers, onCollection } = this.#store
     onCollection()
     const hasSpace = await retention.hasFreeSpace()
     const needsBlobs = (image: Digest): boolean =>
       access.needsBlobs || (hasSpace && parts.tags.isServed(image))
-    const options = { log, recent, arriving, needsBlobs }
+    const options = { log, recent, partialLayers, needsBlobs }
     return (await collectGarbage(parts, local, options)).sizeBytes
   }
 }

@@ -15,17 +15,17 @@ const HOLDERS_MAX = 64
 const RTT_THRESHOLDS_MS = [10, 60, 250]
 
 const identifier = z.string().max(64)
-const linkQuestion = z.object({ holders: z.array(identifier).max(HOLDERS_MAX) })
-const linkAnswer = z
+const linkRequest = z.object({ holders: z.array(identifier).max(HOLDERS_MAX) })
+const linkResponse = z
   .object({
     from: identifier,
     link: z.object({ rttMs: z.number().optional(), via: identifier.optional() }),
   })
   .nullable()
-const decode = bodyDecoder({ linkQuestion, linkAnswer })
+const decode = bodyDecoder({ linkRequest, linkResponse })
 
 /** The nearest node that has an image. */
-type NearestHolder = z.infer<typeof linkAnswer>
+type NearestHolder = z.infer<typeof linkResponse>
 
 /** Lower is better, and 0 is the minimum. */
 export function linkCost({ rttMs = 0, via }: ImageLink = {}): number {
@@ -37,7 +37,7 @@ export function linkCost({ rttMs = 0, via }: ImageLink = {}): number {
 /** Registers the handler that reports which holder is nearest to this node. */
 export function serveLinks(peers: ImagePeers): void {
   peers.handle(METHOD, (body) => {
-    const { holders } = decode('linkQuestion', body)
+    const { holders } = decode('linkRequest', body)
     const reachable = new Set(peers.peers())
     const links = holders
       .filter((nodeId) => reachable.has(nodeId))
@@ -56,5 +56,5 @@ export async function nearestHolder(
   options: { readonly holders: readonly string[]; readonly signal: AbortSignal },
 ): Promise<NearestHolder> {
   const holders = options.holders.slice(0, HOLDERS_MAX)
-  return decode('linkAnswer', await peers.request(nodeId, METHOD, { holders }, options))
+  return decode('linkResponse', await peers.request(nodeId, METHOD, { holders }, options))
 }

@@ -21,8 +21,8 @@ import type { LayerExchange } from '../chunks/transfer/layer-exchange.ts'
 import { sha256 } from '../oci/digest.ts'
 import type { Digest } from '../oci/digest.ts'
 import type { ImageSource, DocumentRequest } from '../image-fetch.ts'
-import { MAX_ANSWER_BYTES, METHODS, decodeBody } from './peer-protocol.ts'
-import type { ResolveAnswer } from './peer-protocol.ts'
+import { MAX_RESPONSE_BYTES, METHODS, decodeBody } from './peer-protocol.ts'
+import type { ResolveResponse } from './peer-protocol.ts'
 import type { ImagePeers } from '../ports.ts'
 import type { ImageAccess } from '../swarm-ports.ts'
 import { abortError } from '../single-flight.ts'
@@ -37,7 +37,7 @@ interface FetcherComponents {
 }
 
 /** A peer's resolution of a reference. */
-export type PeerAnswer = NonNullable<ResolveAnswer> & { readonly from: string }
+export type PeerResolution = NonNullable<ResolveResponse> & { readonly from: string }
 
 const REQUEST_TIMEOUT_MS = 3000
 /** The shorter timeout used when this node can resolve the reference itself. */
@@ -102,15 +102,15 @@ export class PeerFetcher implements ImageSource {
     reference: string,
     signal: AbortSignal,
     hasFallback = false,
-  ): Promise<PeerAnswer | undefined> {
-    let best: PeerAnswer | undefined
+  ): Promise<PeerResolution | undefined> {
+    let best: PeerResolution | undefined
     let queried = 0
     const timeoutMs = hasFallback ? FALLBACK_TIMEOUT_MS : REQUEST_TIMEOUT_MS
     const query = async (peer: string, querySignal: AbortSignal): Promise<boolean> => {
       queried++
       const options = { signal: querySignal, timeoutMs }
-      const answer = await this.#request(peer, METHODS.resolve, { reference }, options)
-      const found = decodeBody('resolveAnswer', answer)
+      const response = await this.#request(peer, METHODS.resolve, { reference }, options)
+      const found = decodeBody('resolveResponse', response)
       if (found === null) return false
       const candidate = { ...found, from: peer }
       if (best === undefined || isBetter(candidate, best)) best = candidate
@@ -130,7 +130,7 @@ export class PeerFetcher implements ImageSource {
     { subject, signal }: { readonly subject: string; readonly signal: AbortSignal },
   ): Promise<boolean> {
     if (this.#store.has(digest)) return true
-    if (size > MAX_ANSWER_BYTES) {
+    if (size > MAX_RESPONSE_BYTES) {
       await this.fetchBlob(digest, size, signal)
       return true
     }
@@ -138,8 +138,8 @@ export class PeerFetcher implements ImageSource {
     const query = async (peer: string, querySignal: AbortSignal): Promise<boolean> => {
       const options = { signal: querySignal, timeoutMs: REQUEST_TIMEOUT_MS }
       const request = { digest, index: this.#components.access.index }
-      const answer = await this.#request(peer, METHODS.manifest, request, options)
-      const found = decodeBody('manifestAnswer', answer)
+      const response = await this.#request(peer, METHODS.manifest, request, options)
+      const found = decodeBody('manifestResponse', response)
       if (found === null) return false
       if (sha256(found.bytes) !== digest) throw corrupted(digest, peer)
       bytes = found.bytes
@@ -162,8 +162,8 @@ export class PeerFetcher implements ImageSource {
     let isPulled = false
     const query = async (peer: string, querySignal: AbortSignal): Promise<boolean> => {
       const options = { signal: querySignal, timeoutMs: REQUEST_TIMEOUT_MS }
-      const answer = await this.#request(peer, METHODS.pulling, request, options)
-      isPulled ||= decodeBody('pullingAnswer', answer)
+      const response = await this.#request(peer, METHODS.pulling, request, options)
+      isPulled ||= decodeBody('pullingResponse', response)
       return isPulled
     }
     await this.#queryAll(signal, query, () => isPulled)
@@ -354,7 +354,7 @@ async function anySucceeds(
   }
 }
 
-function isBetter(a: PeerAnswer, b: PeerAnswer): boolean {
+function isBetter(a: PeerResolution, b: PeerResolution): boolean {
   if (a.isLearned !== b.isLearned) return !a.isLearned
   return a.generation > b.generation
 }

@@ -27,7 +27,7 @@ export const METHODS = {
  * Maximum size of a document in a response. Responses share a lane, and its size limit, with urgent
  * messages. Larger documents, whose size is known from a descriptor, are sent as blobs.
  */
-export const MAX_ANSWER_BYTES = 256 << 10
+export const MAX_RESPONSE_BYTES = 256 << 10
 
 const MAX_REFERENCE_LENGTH = 512
 /** Higher than any real generation, but low enough that a peer cannot overflow the counter. */
@@ -37,13 +37,13 @@ const MAX_PLATFORMS = 256
 const digest = z.custom<Digest>(isDigest, 'must be a sha256 digest')
 const index = z.int().nonnegative().optional()
 const bytes = z.custom<Uint8Array>(
-  (value) => value instanceof Uint8Array && value.length <= MAX_ANSWER_BYTES,
+  (value) => value instanceof Uint8Array && value.length <= MAX_RESPONSE_BYTES,
   'must be bytes',
 )
 
 const schemas = {
-  resolveQuestion: z.object({ reference: z.string().max(MAX_REFERENCE_LENGTH) }),
-  resolveAnswer: z
+  resolveRequest: z.object({ reference: z.string().max(MAX_REFERENCE_LENGTH) }),
+  resolveResponse: z
     .object({
       digest,
       generation: z.int().nonnegative().max(MAX_GENERATION),
@@ -51,17 +51,17 @@ const schemas = {
       platforms: z.array(z.object({ os: z.string(), architecture: z.string() })).max(MAX_PLATFORMS),
     })
     .nullable(),
-  manifestQuestion: z.object({ digest, index }),
-  manifestAnswer: z.object({ bytes }).nullable(),
-  pullingQuestion: z.object({ digest, ticket: z.int().nonnegative() }),
-  pullingAnswer: z.boolean(),
-  blobQuestion: z.object({ digest, offset: z.int().nonnegative(), index }),
+  manifestRequest: z.object({ digest, index }),
+  manifestResponse: z.object({ bytes }).nullable(),
+  pullingRequest: z.object({ digest, ticket: z.int().nonnegative() }),
+  pullingResponse: z.boolean(),
+  blobRequest: z.object({ digest, offset: z.int().nonnegative(), index }),
 } as const
 
 /** The response to `image.resolve`; null if the peer does not have the image. */
-export type ResolveAnswer = z.infer<typeof schemas.resolveAnswer>
+export type ResolveResponse = z.infer<typeof schemas.resolveResponse>
 /** The response to `image.manifest`; null if the peer does not have the document. */
-export type ManifestAnswer = z.infer<typeof schemas.manifestAnswer>
+export type ManifestResponse = z.infer<typeof schemas.manifestResponse>
 
 /** Decodes a body from another node. @throws INVALID_ARGUMENT */
 export const decodeBody = bodyDecoder(schemas)

@@ -3,8 +3,8 @@
  * responses are bounded. Digests are validated before use, so a peer cannot request an arbitrary
  * path.
  */
-import { MAX_ANSWER_BYTES, METHODS, decodeBody } from './peer-protocol.ts'
-import type { ManifestAnswer, ResolveAnswer } from './peer-protocol.ts'
+import { MAX_RESPONSE_BYTES, METHODS, decodeBody } from './peer-protocol.ts'
+import type { ManifestResponse, ResolveResponse } from './peer-protocol.ts'
 import type { ContentStore } from '../storage/content-store.ts'
 import type { Digest } from '../oci/digest.ts'
 import type { FetchGuard } from './fetch-guard.ts'
@@ -23,8 +23,8 @@ export interface ServerParts {
 
 /** Registers the read-only methods. */
 export function serveImages({ peers, content, local, guard, onPeerRequest }: ServerParts): void {
-  peers.handle(METHODS.resolve, async (body): Promise<ResolveAnswer> => {
-    const found = await local.lookup(decodeBody('resolveQuestion', body).reference)
+  peers.handle(METHODS.resolve, async (body): Promise<ResolveResponse> => {
+    const found = await local.lookup(decodeBody('resolveRequest', body).reference)
     if (found === undefined) return null
     onPeerRequest(found.digest)
     return {
@@ -34,17 +34,17 @@ export function serveImages({ peers, content, local, guard, onPeerRequest }: Ser
       platforms: availablePlatforms(await local.tree(found.digest)),
     }
   })
-  peers.handle(METHODS.manifest, async (body, nodeId): Promise<ManifestAnswer> => {
-    const request = decodeBody('manifestQuestion', body)
+  peers.handle(METHODS.manifest, async (body, nodeId): Promise<ManifestResponse> => {
+    const request = decodeBody('manifestRequest', body)
     const { digest } = request
     const size = content.sizeOf(digest)
-    if (size === undefined || size > MAX_ANSWER_BYTES) return null
+    if (size === undefined || size > MAX_RESPONSE_BYTES) return null
     await guard.assertMayFetch(nodeId, request)
     onPeerRequest(digest)
     return { bytes: await content.document(digest) }
   })
   peers.handleDownload(METHODS.blob, async function* (body, nodeId) {
-    const request = decodeBody('blobQuestion', body)
+    const request = decodeBody('blobRequest', body)
     const { digest, offset } = request
     if (content.has(digest)) await guard.assertMayFetch(nodeId, request)
     yield* content.read(digest, offset)

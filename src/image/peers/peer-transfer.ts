@@ -28,7 +28,7 @@ export class PeerTransfer {
     this.#components = components
     this.#parts = parts
     const { content, layers } = parts
-    const storage = { room: new DiskReserve(directory), directory: `${directory}/arriving` }
+    const storage = { reserve: new DiskReserve(directory), directory: `${directory}/arriving` }
     this.exchange = new LayerExchange(components, { ...storage, layers })
     this.fetcher = new PeerFetcher(components, { content, exchange: this.exchange })
   }

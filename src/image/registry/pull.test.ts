@@ -127,19 +127,19 @@ test('an interrupted blob download resumes, and a corrupted blob is discarded', 
   const [layer] = [...built.layout.blobs].find(([, content]) => content.length > 500_000) ?? []
   const content = registry.blobs.get(layer ?? built.root.digest) ?? Buffer.alloc(0)
   let cuts = 0
-  registry.intercept = (asked, response) => {
-    if (!asked.includes(`blobs/${layer}`) || cuts++ > 0) return false
+  registry.intercept = (request, response) => {
+    if (!request.includes(`blobs/${layer}`) || cuts++ > 0) return false
     response.writeHead(200, { 'content-length': content.length })
     response.write(content.subarray(0, 300_000), () => setImmediate(() => response.destroy()))
     return true
   }
   await pull(await fixture.store(), name)
-  const ranges = registry.requests.flatMap((asked) => / bytes=(\d+)-$/.exec(asked)?.[1] ?? [])
+  const ranges = registry.requests.flatMap((request) => / bytes=(\d+)-$/.exec(request)?.[1] ?? [])
   t.is(ranges.length, 1)
   t.true(Number(ranges[0]) > 0 && Number(ranges[0]) <= 300_000)
 
-  registry.intercept = (asked, response) => {
-    if (!asked.includes(`blobs/${layer}`)) return false
+  registry.intercept = (request, response) => {
+    if (!request.includes(`blobs/${layer}`)) return false
     send(response, 200, Buffer.alloc(content.length))
     return true
   }
@@ -159,12 +159,12 @@ test('registry errors explain what happened and what to do', async (t) => {
     code: 'NOT_FOUND',
     message: `${prefix} does not have this image (manifest unknown); check the name and tag`,
   })
-  const texts = new Map([
+  const messages = new Map([
     [429, 'is rate limiting requests (slow down); try again in 30 seconds'],
     [503, 'is unavailable: status 503 (slow down); try again later'],
     [418, 'returned status 418 (slow down)'],
   ])
-  for (const [status, text] of texts) {
+  for (const [status, text] of messages) {
     registry.intercept = (_, response) => {
       send(response, status, refusalBody('X', 'slow down'), { 'retry-after': '30' })
       return true
@@ -179,46 +179,48 @@ test('registry errors explain what happened and what to do', async (t) => {
 
 /** A fake `fetch` that records URLs, and fails unless `respond` returns a response. */
 function recordingFetch(respond: (url: string) => Response | undefined): {
-  readonly asked: string[]
+  readonly urls: string[]
   readonly fetch: NonNullable<ImageComponents['fetch']>
 } {
-  const asked: string[] = []
+  const urls: string[] = []
   const fetch = (url: string): Promise<Response> => {
-    asked.push(url)
+    urls.push(url)
     const found = respond(url)
-    return found === undefined ? Promise.reject(new Error('nobody there')) : Promise.resolve(found)
+    return found === undefined
+      ? Promise.reject(new Error('connection refused'))
+      : Promise.resolve(found)
   }
-  return { asked, fetch }
+  return { urls, fetch }
 }
 
 test('a name without a registry is looked up on mirrors, then on Docker Hub', async (t) => {
   await using fixture = await registryFixture()
-  const { asked, fetch } = recordingFetch(() => undefined)
+  const { urls, fetch } = recordingFetch(() => undefined)
   const registries = { mirrors: ['http://mirror.test:5000'], insecure: [] }
   const store = await fixture.store({ fetch, registries })
   await rejectionOf(pull(store, 'web:1'))
-  t.deepEqual(asked.splice(0), [
+  t.deepEqual(urls.splice(0), [
     'http://mirror.test:5000/v2/library/web/manifests/1',
     'https://registry-1.docker.io/v2/library/web/manifests/1',
   ])
   await rejectionOf(store.ensure('web:1'))
-  t.deepEqual(asked, ['http://mirror.test:5000/v2/library/web/manifests/1'])
+  t.deepEqual(urls, ['http://mirror.test:5000/v2/library/web/manifests/1'])
   const plain = recordingFetch(() => undefined)
   const message = (await rejectionOf((await fixture.store({ fetch: plain.fetch })).ensure('web:1')))
     .message
   t.regex(message, /not found on any reachable node/)
-  t.deepEqual(plain.asked, [])
+  t.deepEqual(plain.urls, [])
 })
 
 test('only registries configured as insecure are contacted over plain HTTP', async (t) => {
   await using fixture = await registryFixture()
-  const { asked, fetch } = recordingFetch(() => undefined)
+  const { urls, fetch } = recordingFetch(() => undefined)
   const registries = { mirrors: [], insecure: ['plain.test:5000'] }
   const store = await fixture.store({ fetch, registries })
   await rejectionOf(pull(store, 'safe.test:5000/web:1'))
-  t.deepEqual(asked.splice(0), ['https://safe.test:5000/v2/web/manifests/1'])
+  t.deepEqual(urls.splice(0), ['https://safe.test:5000/v2/web/manifests/1'])
   await rejectionOf(pull(store, 'plain.test:5000/web:1'))
-  t.deepEqual(asked, ['https://plain.test:5000/v2/', 'http://plain.test:5000/v2/web/manifests/1'])
+  t.deepEqual(urls, ['https://plain.test:5000/v2/', 'http://plain.test:5000/v2/web/manifests/1'])
 })
 
 test('an HTTPS registry cannot redirect to plain HTTP', async (t) => {
@@ -226,13 +228,13 @@ test('an HTTPS registry cannot redirect to plain HTTP', async (t) => {
   const realm = { 'www-authenticate': 'Bearer realm="http://tokens.test/"' }
   for (const init of [redirect, { status: 401, headers: realm }]) {
     await using fixture = await registryFixture()
-    const { asked, fetch } = recordingFetch(() => new Response(null, init))
+    const { urls, fetch } = recordingFetch(() => new Response(null, init))
     const credentials = credentialsFor('ann', 'secret')
     const store = await fixture.store({ fetch })
     const error = await rejectionOf(pull(store, 'safe.test/web:1', { credentials }))
     t.is(error.code, 'PERMISSION_DENIED')
     t.regex(error.message, /safe\.test redirects to http:\/\/.*, which is not encrypted/)
-    t.deepEqual(asked, ['https://safe.test/v2/web/manifests/1'])
+    t.deepEqual(urls, ['https://safe.test/v2/web/manifests/1'])
   }
 })
 
@@ -320,11 +322,11 @@ test('a name assigned on the node takes precedence over the registry', async (t)
 
 test('a node that claims to be pulling forever does not block the others', async (t) => {
   const clock = new SimulatedClock()
-  const asked = { atMs: 0 }
+  const pulled = { atMs: 0 }
   const registries = {
     serves: () => true,
     findForService: () => {
-      asked.atMs = clock.monotonicMs()
+      pulled.atMs = clock.monotonicMs()
       return Promise.reject(new SwarmError('PERMISSION_DENIED', 'asked'))
     },
   }
@@ -346,7 +348,7 @@ test('a node that claims to be pulling forever does not block the others', async
   const name = 'registry.example/web:1'
   const fetching = images.fetch(name, sha256(Buffer.from('')), fetch as never)
   const failed = t.throwsAsync(fetching, { code: 'PERMISSION_DENIED' })
-  while (asked.atMs === 0) await clock.advance(1_000)
+  while (pulled.atMs === 0) await clock.advance(1_000)
   await failed
-  t.true(asked.atMs >= PEER_PULL_TIMEOUT_MS && asked.atMs < 1.1 * PEER_PULL_TIMEOUT_MS)
+  t.true(pulled.atMs >= PEER_PULL_TIMEOUT_MS && pulled.atMs < 1.1 * PEER_PULL_TIMEOUT_MS)
 })

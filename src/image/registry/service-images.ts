@@ -69,7 +69,7 @@ export class ServiceImages {
   constructor(parts: ServiceImageParts) {
     this.#parts = parts
     parts.peers?.handle(METHODS.pulling, (body) => {
-      const { digest, ticket } = decodeBody('pullingQuestion', body)
+      const { digest, ticket } = decodeBody('pullingRequest', body)
       return Promise.resolve(this.#hasPriority(digest, ticket))
     })
   }

@@ -23,7 +23,7 @@ import { syncPath, writeFileDurably } from '../../base/durable-file.ts'
 import { asStorageError, systemCode } from '../../base/storage-error.ts'
 import { StoredLayer } from '../chunks/stored-layer.ts'
 import { SingleFlight } from '../single-flight.ts'
-import { DESCRIPTION_FILES } from '../unpack/protocol.ts'
+import { INDEX_FILES } from '../unpack/protocol.ts'
 import { unpackLayer, unpackMode } from '../unpack/layer-unpacker.ts'
 import type { LayerSource, UnpackLimits } from '../unpack/layer-unpacker.ts'
 
@@ -196,12 +196,12 @@ export class LayerStore {
       await mkdir(temporary, { mode: DIRECTORY_MODE })
       const target = {
         directory: this.filesOf(source.diffId),
-        descriptionDirectory: temporary,
+        indexDirectory: temporary,
         indexOnly: true,
         limits: this.#limits,
       }
       const { tarBytes } = await unpackLayer(this.#components.clock, source, target, signal)
-      for (const name of tarBytes === undefined ? [] : Object.keys(DESCRIPTION_FILES)) {
+      for (const name of tarBytes === undefined ? [] : Object.keys(INDEX_FILES)) {
         await rename(`${temporary}/${name}`, `${directory}/${name}`)
       }
       const next = { ...marker, ...(tarBytes === undefined ? { needsBlob: true } : { tarBytes }) }
@@ -271,7 +271,7 @@ export class LayerStore {
       await chmod(`${directory}/${FILES_NAME}`, FILES_MODE)
       const target = {
         directory: `${directory}/${FILES_NAME}`,
-        descriptionDirectory: directory,
+        indexDirectory: directory,
         limits: this.#limits,
       }
       const { impliedDirectories, tarBytes, ...summary } = await unpackLayer(
@@ -290,7 +290,7 @@ export class LayerStore {
         ...(impliedDirectories.length === 0 ? {} : { impliedDirectories }),
       }
       if (tarBytes === undefined) {
-        for (const name of Object.keys(DESCRIPTION_FILES)) await rm(`${directory}/${name}`)
+        for (const name of Object.keys(INDEX_FILES)) await rm(`${directory}/${name}`)
       }
       await this.#publish(directory, source.diffId, marker)
       const durationMs = Math.round(this.#components.clock.monotonicMs() - started)

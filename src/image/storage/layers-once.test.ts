@@ -7,7 +7,7 @@ import { MEDIA_TYPES } from '../oci/oci-document.ts'
 import { OPEN_ACCESS } from '../swarm-ports.ts'
 import { Layout, collected, temporaryDirectory } from '../testing/image-fixtures.ts'
 import { appLayer, baseLayer, contents, load, open } from '../testing/store-steps.ts'
-import { DESCRIPTION_FILES } from '../unpack/protocol.ts'
+import { INDEX_FILES } from '../unpack/protocol.ts'
 
 const annotations = { 'io.containerd.image.name': 'docker.io/library/web:1' }
 
@@ -47,7 +47,7 @@ test('layers from an older release are indexed in place, and their blobs are del
   const files = new Map<string, number>()
   for (const name of readdirSync(`${path}/layers`)) {
     const layer = `${path}/layers/${name}`
-    for (const file of Object.keys(DESCRIPTION_FILES)) rmSync(`${layer}/${file}`)
+    for (const file of Object.keys(INDEX_FILES)) rmSync(`${layer}/${file}`)
     const { tarBytes, ...mark } = JSON.parse(readFileSync(`${layer}/layer.json`, 'utf8'))
     t.is(typeof tarBytes, 'number')
     writeFileSync(`${layer}/layer.json`, JSON.stringify(mark))

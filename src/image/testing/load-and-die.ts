@@ -12,15 +12,15 @@ const [directory = '', archive = ''] = process.argv.slice(2)
 const components = { clock: systemClock, log: silentLogger, random: systemRandom }
 const store = await ImageStore.open(components, { directory })
 
-function dieHalfWay(): void {
+function killMidUnpack(): void {
   const layers = `${directory}/layers`
   const half = readdirSync(layers).find((name) => name.startsWith('new-'))
   if (half !== undefined && existsSync(`${layers}/${half}/diff/large`)) {
     process.kill(process.pid, 'SIGKILL')
   }
-  systemClock.after(1, dieHalfWay)
+  systemClock.after(1, killMidUnpack)
 }
 
-dieHalfWay()
+killMidUnpack()
 for await (const line of store.load(createReadStream(archive))) process.stdout.write(`${line}\n`)
 process.exit(0)

@@ -8,7 +8,7 @@ import type { Readable, Writable } from 'node:stream'
 import { fileURLToPath } from 'node:url'
 import { sha256 } from '../oci/digest.ts'
 import type { UnpackLimits } from '../unpack/layer-unpacker.ts'
-import { DESCRIPTION_FILES } from '../unpack/protocol.ts'
+import { INDEX_FILES } from '../unpack/protocol.ts'
 import type { UnpackRequest } from '../unpack/protocol.ts'
 
 /** Starts a child that unpacks its input into `directory`. */
@@ -20,7 +20,7 @@ export function startUnpacking(
   const request: UnpackRequest = { directory, ...settings, ...limits }
   const program = fileURLToPath(new URL('../unpack/child.ts', import.meta.url))
   const temporary = mkdtempSync(join(tmpdir(), 'skein-description-'))
-  const files = Object.keys(DESCRIPTION_FILES).map((name) => openSync(join(temporary, name), 'w+'))
+  const files = Object.keys(INDEX_FILES).map((name) => openSync(join(temporary, name), 'w+'))
   const child = spawn(process.execPath, ['--no-warnings', program, JSON.stringify(request)], {
     stdio: ['pipe', 'pipe', 'inherit', ...files],
     env: {},

@@ -16,7 +16,7 @@ import { encodeIndex, tarBytesOf } from '../chunks/layer-index.ts'
 import { encodeLocations } from '../chunks/chunk-locations.ts'
 import { LayerTar } from './layer-tar.ts'
 import type { AppliedTar } from './layer-tar.ts'
-import { DESCRIPTION_FILES } from './protocol.ts'
+import { INDEX_FILES } from './protocol.ts'
 import type { UnpackRequest, UnpackReport, UnpackSummary } from './protocol.ts'
 
 const SAFE_UMASK = 0o022
@@ -51,7 +51,7 @@ async function unpack(request: UnpackRequest): Promise<UnpackSummary> {
   const root = request.mode === 'overlay' ? '' : request.directory
   const { isThere: indexOnly } = request
   await using directory = await Directory.openRoot(`${root}/`, calls)
-  const target = { root: directory, metadataFile: DESCRIPTION_FILES.rest, indexOnly }
+  const target = { root: directory, metadataFile: INDEX_FILES.rest, indexOnly }
   await using layer = new LayerTar(target, request)
   for await (const chunk of input) await layer.push(chunk as Uint8Array)
   const applied = await layer.finish()
@@ -70,9 +70,9 @@ function writeIndex(
   root: string,
 ): number | undefined {
   if (description === undefined) return undefined
-  if (digestOfUnpacked(description, DESCRIPTION_FILES.rest, root) !== diffId) return undefined
-  writeFileSync(DESCRIPTION_FILES.index, encodeIndex(description.index))
-  writeFileSync(DESCRIPTION_FILES.places, encodeLocations(description.places))
+  if (digestOfUnpacked(description, INDEX_FILES.rest, root) !== diffId) return undefined
+  writeFileSync(INDEX_FILES.index, encodeIndex(description.index))
+  writeFileSync(INDEX_FILES.places, encodeLocations(description.locations))
   return tarBytesOf(description.index)
 }
 

@@ -22,7 +22,7 @@ interface LayerDestination {
 export interface AppliedTar {
   readonly summary: Omit<UnpackSummary, 'tarBytes'>
   /** Undefined if the archive overwrites its own files, since their earlier content is lost. */
-  readonly description?: { readonly index: LayerIndex; readonly places: ChunkLocations }
+  readonly description?: { readonly index: LayerIndex; readonly locations: ChunkLocations }
 }
 
 /** Applies one tar incrementally. */

@@ -58,9 +58,9 @@ async function unpack(
     read: () => stream(blob),
   }
   const limits = { ...DEFAULT_UNPACK_LIMITS, ...options.limits }
-  const descriptionDirectory = `${directory}/description`
-  mkdirSync(descriptionDirectory)
-  const target = { directory: root, descriptionDirectory, limits }
+  const indexDirectory = `${directory}/description`
+  mkdirSync(indexDirectory)
+  const target = { directory: root, indexDirectory, limits }
   try {
     const summary = await unpackLayer(systemClock, source, target, options.signal ?? NEVER)
     return { root, summary }

@@ -22,7 +22,7 @@ import type { Digest } from '../oci/digest.ts'
 import { DiskReserve } from '../storage/disk-reserve.ts'
 import { decompress } from '../archives/decompression.ts'
 import { abortError } from '../single-flight.ts'
-import { DESCRIPTION_FILES, UNPACK_COMMAND } from './protocol.ts'
+import { INDEX_FILES, UNPACK_COMMAND } from './protocol.ts'
 import type { UnpackRequest, UnpackReport, UnpackSummary } from './protocol.ts'
 
 /** A layer's content and its expected digests. */
@@ -51,7 +51,7 @@ interface UnpackTarget {
   /** The directory for the layer's files. */
   readonly directory: string
   /** The directory for the layer's index files (`chunks/stored-layer.ts`). */
-  readonly descriptionDirectory: string
+  readonly indexDirectory: string
   /** If true, the files already exist and only the index is built. */
   readonly indexOnly?: boolean
   readonly limits: UnpackLimits
@@ -173,8 +173,8 @@ async function startChild(diffId: Digest, target: UnpackTarget): Promise<Child> 
   const [program = '', ...args] = childCommand()
   const files: FileHandle[] = []
   try {
-    for (const name of Object.keys(DESCRIPTION_FILES)) {
-      files.push(await open(`${target.descriptionDirectory}/${name}`, 'wx+', 0o600))
+    for (const name of Object.keys(INDEX_FILES)) {
+      files.push(await open(`${target.indexDirectory}/${name}`, 'wx+', 0o600))
     }
     const stdio = ['pipe', 'pipe', 'pipe', ...files.map(({ fd }) => fd)] as const
     // Share the daemon's compile cache, since compilation is half of the child's startup time.

@@ -10,7 +10,7 @@ import type { Digest } from '../oci/digest.ts'
  * Extra file descriptors that the child inherits for the layer's chunk index (`chunks/`): the tar
  * metadata, the index and the chunk locations. The keys are the file names on disk.
  */
-export const DESCRIPTION_FILES = { rest: 3, index: 4, places: 5 } as const
+export const INDEX_FILES = { rest: 3, index: 4, places: 5 } as const
 
 /** The first argument that makes the single executable run as the unpacker. */
 export const UNPACK_COMMAND = 'unpack-layer'

@@ -32,10 +32,10 @@ async function twoNodes(layer = LAYER) {
     const access = { index: 0, needsBlobs: false }
     const peers = network.node(name)
     const components = { clock: systemClock, log, random: seededRandom(2), peers, access }
-    const options = { layers, room: reserve, directory: `${directory.path}/${name}` }
+    const options = { layers, reserve, directory: `${directory.path}/${name}` }
     const exchange = new LayerExchange(components, options)
     exchange.serve(() => Promise.resolve())
-    return { layers, room: reserve, exchange, components }
+    return { layers, reserve, exchange, components }
   }
   const [here, there] = [open('here'), open('there')]
   const diffId = there.layers.add(layer)
@@ -117,7 +117,7 @@ test('an unreadable previous version is skipped without blaming the peer', async
 
 test('a chunk that cannot be written fails the download with the disk error', async (t) => {
   await using nodes = await twoNodes()
-  nodes.here.room.take = () => Promise.reject(DISK_ERROR)
+  nodes.here.reserve.take = () => Promise.reject(DISK_ERROR)
   await t.throwsAsync(nodes.fetch(), { is: DISK_ERROR })
   t.is(nodes.network.downloads.length, 2, 'the index and one request for chunks')
 })
@@ -129,7 +129,7 @@ test('a blob with a failed write is not resumed and stored with a hole', async (
   })
   const content = await ContentStore.open(nodes.here.components, { directory: nodes.directory })
   const stage = content.stage.bind(content)
-  content.stage = async () => failingOnce(await stage(), nodes.here.room)
+  content.stage = async () => failingOnce(await stage(), nodes.here.reserve)
   const fetcher = new PeerFetcher(nodes.here.components, { content, exchange: nodes.here.exchange })
   const fetched = fetcher.fetchBlob(sha256(LAYER), LAYER.length, signal)
   await t.throwsAsync(fetched, { message: 'blob: storage failed' })

@@ -394,8 +394,8 @@ export class ChunkDownload {
     try {
       const query = { diffId, index: access.index }
       const options = { signal: watch.signal }
-      const answer = await peers.request(peer.nodeId, CHUNK_METHODS.layer, query, options)
-      const found = decodeChunkBody('layerAnswer', answer)
+      const response = await peers.request(peer.nodeId, CHUNK_METHODS.layer, query, options)
+      const found = decodeChunkBody('layerResponse', response)
       if (found?.indexDigest === partial.indexDigest) this.#updatePeer(peer.nodeId, found)
       else peer.held = new ChunkSet(0)
     } catch (error) {

@@ -49,8 +49,8 @@ const set = z.custom<Uint8Array>(
 const layer = { diffId: digest, index: z.int().nonnegative().optional() }
 
 const schemas = {
-  layerQuestion: z.object(layer),
-  layerAnswer: z
+  layerRequest: z.object(layer),
+  layerResponse: z
     .object({
       indexDigest: digest,
       /** Omitted if the peer has every chunk. */
@@ -58,8 +58,8 @@ const schemas = {
       others: z.array(z.string().max(64)).max(OTHERS_MAX),
     })
     .nullable(),
-  indexQuestion: z.object({ ...layer, indexDigest: digest }),
-  chunksQuestion: z.object({
+  indexRequest: z.object({ ...layer, indexDigest: digest }),
+  chunksRequest: z.object({
     ...layer,
     indexDigest: digest,
     wanted: set,
@@ -75,10 +75,10 @@ const schemas = {
 } as const
 
 /** Identifies the layer in a request. */
-export type LayerRequest = z.infer<typeof schemas.layerQuestion>
+export type LayerRequest = z.infer<typeof schemas.layerRequest>
 /** The part of a layer that a node has, or null if it has none of it. */
-export type LayerResponse = z.infer<typeof schemas.layerAnswer>
-export type ChunksRequest = z.infer<typeof schemas.chunksQuestion>
+export type LayerResponse = z.infer<typeof schemas.layerResponse>
+export type ChunksRequest = z.infer<typeof schemas.chunksRequest>
 
 /**
  * Decodes a message from a peer.

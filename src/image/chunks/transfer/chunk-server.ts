@@ -63,13 +63,13 @@ export function serveChunks(parts: ServerParts): void {
   const server = new ChunkServer(parts)
   const { peers } = parts
   peers.handle(CHUNK_METHODS.layer, (body, nodeId) =>
-    server.describe(decodeChunkBody('layerQuestion', body), nodeId),
+    server.describe(decodeChunkBody('layerRequest', body), nodeId),
   )
   peers.handleDownload(CHUNK_METHODS.index, (body, nodeId) =>
-    server.sendIndex(decodeChunkBody('indexQuestion', body), nodeId),
+    server.sendIndex(decodeChunkBody('indexRequest', body), nodeId),
   )
   peers.handleDownload(CHUNK_METHODS.chunks, (body, nodeId) =>
-    server.sendChunks(decodeChunkBody('chunksQuestion', body), nodeId),
+    server.sendChunks(decodeChunkBody('chunksRequest', body), nodeId),
   )
 }
 

@@ -139,7 +139,7 @@ test(`${NODES} nodes fetch a layer from one origin`, async (t) => {
     const peers = network.peersOf(name)
     const exchange = new LayerExchange(
       { clock, random, peers, log: silentLogger, access: { index: 0 } },
-      { layers, room: new DiskReserve(directory.path), directory: `${directory.path}/${name}` },
+      { layers, reserve: new DiskReserve(directory.path), directory: `${directory.path}/${name}` },
     )
     exchange.serve(() => Promise.resolve())
     return exchange

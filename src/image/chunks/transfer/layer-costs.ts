@@ -33,9 +33,9 @@ const bytes = z.custom<Uint8Array>(
   (value) => value instanceof Uint8Array && value.length <= KEYS_BYTES_MAX,
   'must be bytes',
 )
-const costQuestion = z.object({ keys: bytes })
-const costAnswer = z.object({ held: bytes, bases: z.array(digest).max(8) })
-const decode = bodyDecoder({ costQuestion, costAnswer })
+const costRequest = z.object({ keys: bytes })
+const costResponse = z.object({ held: bytes, bases: z.array(digest).max(8) })
+const decode = bodyDecoder({ costRequest, costResponse })
 
 /** Registers the handler for cost queries. `isTrusted` decides which nodes may send them. */
 export function serveCosts(
@@ -50,7 +50,7 @@ export function serveCosts(
         'only managers may query which parts of an image a node has',
       )
     }
-    const keys = Buffer.from(decode('costQuestion', body).keys)
+    const keys = Buffer.from(decode('costRequest', body).keys)
     const { own, bases } = await findChunks(layers, { keys, keyBytes: KEY_BYTES })
     const held = new ChunkSet(Math.floor(keys.length / KEY_BYTES))
     for (const chunk of own.keys()) held.add(chunk)
@@ -70,7 +70,7 @@ export async function layerCost(
     throw new SwarmError('RESOURCE_EXHAUSTED', `layer ${diffId}: too large to compare`)
   }
   const response = await peers.request(nodeId, METHOD, { keys }, { signal })
-  const { held, bases } = decode('costAnswer', response)
+  const { held, bases } = decode('costResponse', response)
   const present = new ChunkSet(index.sizes.length, held)
   if (present.size === index.sizes.length) return 0
   const runs = missingRuns(index, present)

@@ -63,13 +63,13 @@ export class LayerExchange {
     components: ExchangeComponents,
     options: {
       readonly layers: LayerTarget
-      readonly room: DiskReserve
+      readonly reserve: DiskReserve
       readonly directory: string
     },
   ) {
     this.#components = components
     this.#layers = options.layers
-    this.#reserve = options.room
+    this.#reserve = options.reserve
     this.#directory = options.directory
     this.#packer = new FramePacker(options.layers)
   }
@@ -105,8 +105,8 @@ export class LayerExchange {
 
   /** Returns the complete or partial local copy of a layer. */
   async find(diffId: Digest): Promise<ChunkSource | undefined> {
-    const isWhole = this.#layers.indexedLayers().includes(diffId)
-    return isWhole ? await this.#layers.open(diffId) : this.#partialLayers.get(diffId)
+    const isIndexed = this.#layers.indexedLayers().includes(diffId)
+    return isIndexed ? await this.#layers.open(diffId) : this.#partialLayers.get(diffId)
   }
 
   /**
@@ -151,7 +151,7 @@ export class LayerExchange {
     // Fail before transferring anything, instead of when the disk fills up.
     await this.#reserve.assertFits(distinctBytesOf(decodeIndex(encoded)))
     const storage = { directory: `${this.#directory}/${digestHex(diffId)}`, layers: this.#layers }
-    const partial = await PartialLayer.open({ ...storage, room: this.#reserve }, encoded)
+    const partial = await PartialLayer.open({ ...storage, reserve: this.#reserve }, encoded)
     this.#partialLayers.set(diffId, partial)
     const parts = { ...this.#components, layers: this.#layers }
     const { missingBytes } = partial
@@ -204,10 +204,10 @@ export class LayerExchange {
         })
         try {
           const { signal: timeout } = watch
-          const answer = await peers.request(nodeId, CHUNK_METHODS.layer, request, {
+          const response = await peers.request(nodeId, CHUNK_METHODS.layer, request, {
             signal: timeout,
           })
-          const found = decodeChunkBody('layerAnswer', answer)
+          const found = decodeChunkBody('layerResponse', response)
           if (found !== null) answers.set(nodeId, found)
         } catch (error) {
           // Older releases do not implement this method.

@@ -56,11 +56,11 @@ export class PartialLayer implements ChunkSource {
     storage: {
       readonly directory: string
       readonly layers: LocalLayers
-      readonly room: DiskReserve
+      readonly reserve: DiskReserve
     },
     encoded: Uint8Array,
   ): Promise<PartialLayer> {
-    const { directory, layers, room: reserve } = storage
+    const { directory, layers, reserve } = storage
     const index = decodeIndex(encoded)
     const known = await readStoredIndex(directory)
     if (known === undefined || !Buffer.from(encoded).equals(known)) {
