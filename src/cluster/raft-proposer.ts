@@ -14,7 +14,7 @@ import { newIdentifier } from '../base/identifiers.ts'
 import type { Random } from '../base/random.ts'
 import { deadline } from '../base/deadline.ts'
 import type { Mesh } from '../mesh/ports.ts'
-import { decodeTransaction, encodeTransaction } from '../store/transactions/codec.ts'
+import { decodeTransaction, encodeTransaction } from '../store/codec.ts'
 import type {
   Action,
   ProposeOptions,

@@ -2,7 +2,7 @@
 import { readFileSync } from 'node:fs'
 import test from 'ava'
 import { packageVersion } from '../host/program-files.ts'
-import { decodeTransaction, encodeTransaction, pack } from './transactions/codec.ts'
+import { decodeTransaction, encodeTransaction, pack } from './codec.ts'
 import { featuresAt } from './features.ts'
 import { FORMAT_NEWEST, formatOf, releaseOf } from './format.ts'
 import { fields, text } from './transactions/shape.ts'

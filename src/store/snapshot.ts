@@ -7,7 +7,7 @@
 import { SwarmError } from '../base/errors.ts'
 import { auditEventShape } from './audit/audit-event.ts'
 import type { AuditEvent } from './audit/audit-event.ts'
-import { pack, unpack } from './transactions/codec.ts'
+import { pack, unpack } from './codec.ts'
 import { FORMAT_FIRST, FORMAT_NEWEST, formatOf, newerFormat, releaseOf } from './format.ts'
 import { isRecord } from './plain-value.ts'
 import type { StoreImage } from './store.ts'

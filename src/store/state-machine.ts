@@ -7,7 +7,7 @@
 import { SwarmError, isSwarmError } from '../base/errors.ts'
 import type { Index } from '../raft/core/log/entry.ts'
 import type { CommittedEntry, StateMachine } from '../raft/runtime/ports.ts'
-import { decodeTransaction, formatIn } from './transactions/codec.ts'
+import { decodeTransaction, formatIn } from './codec.ts'
 import { formatOf } from './format.ts'
 import { readSnapshot, writeSnapshot } from './snapshot.ts'
 import { Store, rejectedResult } from './store.ts'

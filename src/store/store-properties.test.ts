@@ -1,7 +1,7 @@
 /** Property tests that compare the store with a naive oracle. */
 import test from 'ava'
 import * as fc from 'fast-check'
-import { encodeTransaction } from './transactions/codec.ts'
+import { encodeTransaction } from './codec.ts'
 import { serviceDraft, serviceSpec, taskDraft, transactionOf } from './testing/fixtures.ts'
 import type { TaskState } from './tables/tasks.ts'
 import { StoreStateMachine } from './state-machine.ts'

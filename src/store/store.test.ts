@@ -3,7 +3,7 @@
  */
 import test from 'ava'
 import * as fc from 'fast-check'
-import { decodeTransaction, encodeTransaction } from './transactions/codec.ts'
+import { decodeTransaction, encodeTransaction } from './codec.ts'
 import { FORMAT_FIRST } from './format.ts'
 import { clusterDraft, nodeDraft, taskDraft, taskSpec, transactionOf } from './testing/fixtures.ts'
 import type { Network } from './tables/networks.ts'

@@ -1,6 +1,6 @@
 /** Tests that a new table only needs a definition and an entry in the table list. */
 import test from 'ava'
-import { encodeTransaction } from './transactions/codec.ts'
+import { encodeTransaction } from './codec.ts'
 import { fields, identifier, text } from './transactions/shape.ts'
 import { StoreStateMachine } from './state-machine.ts'
 import { Store } from './store.ts'

@@ -17,7 +17,7 @@ import {
   SimulatedClock,
 } from '../../raft/index.ts'
 import type { CommittedEntry, Server, StateMachine, Transport } from '../../raft/index.ts'
-import { encodeTransaction, formatIn } from '../../store/transactions/codec.ts'
+import { encodeTransaction, formatIn } from '../../store/codec.ts'
 import { FORMAT_FIRST, FORMAT_NEWEST, formatOf } from '../../store/format.ts'
 import { StoreStateMachine } from '../../store/state-machine.ts'
 import { clusterDraft, nodeDraft, transactionOf } from '../../store/testing/fixtures.ts'

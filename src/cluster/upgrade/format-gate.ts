@@ -7,7 +7,7 @@
 import { SwarmError } from '../../base/errors.ts'
 import type { Line, Message, SnapshotTransfer, Transport } from '../../raft/index.ts'
 import type { TransportHandler } from '../../raft/index.ts'
-import { formatIn } from '../../store/transactions/codec.ts'
+import { formatIn } from '../../store/codec.ts'
 import { FORMAT_NEWEST } from '../../store/format.ts'
 import type { MemberFormats } from './member-formats.ts'
 

@@ -8,7 +8,7 @@
  */
 import { SwarmError } from '../../base/errors.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
-import { pack, unpack } from '../../store/transactions/codec.ts'
+import { pack, unpack } from '../../store/codec.ts'
 import { isRecord } from '../../store/plain-value.ts'
 import { REGISTRY_CREDENTIALS } from '../../store/specs/sealed-parts.ts'
 import type { NetworkSpec, ServiceSpec } from '../../store/specs/spec.ts'

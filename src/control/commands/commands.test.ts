@@ -1,6 +1,6 @@
 import test from 'ava'
 import { featuresAt } from '../../store/features.ts'
-import { encodeTransaction } from '../../store/transactions/codec.ts'
+import { encodeTransaction } from '../../store/codec.ts'
 import type { MountSpec, ServiceSpec } from '../../store/specs/spec.ts'
 import { StoreStateMachine } from '../../store/state-machine.ts'
 import type { Store } from '../../store/store.ts'

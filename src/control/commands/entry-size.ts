@@ -6,7 +6,7 @@
  * {@link SPEC_BYTES_MAX} lets these three copies fit in one entry.
  */
 import { SwarmError } from '../../base/errors.ts'
-import { packedLength } from '../../store/transactions/codec.ts'
+import { packedLength } from '../../store/codec.ts'
 import type { TableName, Tables } from '../../store/tables.ts'
 import { missingSecrets } from '../../store/tables/tasks.ts'
 import type { Task } from '../../store/tables/tasks.ts'

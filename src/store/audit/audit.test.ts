@@ -1,7 +1,7 @@
 /** Tests how replicas create and keep audit events. */
 import test from 'ava'
 import { AUDIT_EVENTS_MAX } from './audit-event.ts'
-import { encodeTransaction } from '../transactions/codec.ts'
+import { encodeTransaction } from '../codec.ts'
 import { StoreStateMachine } from '../state-machine.ts'
 import {
   clusterDraft,

@@ -7,7 +7,7 @@
  * `formats.test.ts` checks the current code against these samples.
  */
 import { join, resolve } from 'node:path'
-import type * as Codec from '../transactions/codec.ts'
+import type * as Codec from '../codec.ts'
 import type * as Machine from '../state-machine.ts'
 import type { TransactionResult } from '../transactions/transaction.ts'
 import { sampleLog } from './sample-log.ts'

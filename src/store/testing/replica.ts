@@ -1,7 +1,7 @@
 /** Helpers for store tests: a replica that is fed entry by entry, and builders for actions. */
 import { setImmediate } from 'node:timers/promises'
 import { type ExecutionContext } from 'ava'
-import { encodeTransaction } from '../transactions/codec.ts'
+import { encodeTransaction } from '../codec.ts'
 import type { nodeDraft } from './fixtures.ts'
 import { serviceDraft, serviceSpec, transactionOf } from './fixtures.ts'
 import type { Task, TaskState, TaskStatus } from '../tables/tasks.ts'

@@ -3,7 +3,7 @@
  * entries, repeated requests and corrupt entries. Tests compare its effects with those that the
  * release recorded.
  */
-import type { encodeTransaction as Encode } from '../transactions/codec.ts'
+import type { encodeTransaction as Encode } from '../codec.ts'
 import type { TaskStatus } from '../tables/tasks.ts'
 import type { Action, Draft } from '../transactions/transaction.ts'
 import {

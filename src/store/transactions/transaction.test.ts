@@ -1,6 +1,6 @@
 /** Tests the rules for what a transaction may write, and the error code of each rejection. */
 import test from 'ava'
-import { encodeTransaction } from './codec.ts'
+import { encodeTransaction } from '../codec.ts'
 import {
   clusterDraft,
   maybeWriteTo,

@@ -4,13 +4,13 @@
  * Every replica rejects a corrupt entry in the same way.
  */
 import { Packr } from 'msgpackr'
-import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
-import { FORMAT_FIRST, FORMAT_NEWEST, newerFormat } from '../format.ts'
-import { isRecord, toPlain } from '../plain-value.ts'
-import type { TableDefinitions } from '../tables.ts'
-import { asTransaction } from './transaction-shape.ts'
-import type { TransactionRules } from './transaction-shape.ts'
-import { TRANSACTION_BYTES_MAX, type Transaction } from './transaction.ts'
+import { SwarmError, errorText, isSwarmError } from '../base/errors.ts'
+import { FORMAT_FIRST, FORMAT_NEWEST, newerFormat } from './format.ts'
+import { isRecord, toPlain } from './plain-value.ts'
+import type { TableDefinitions } from './tables.ts'
+import { asTransaction } from './transactions/transaction-shape.ts'
+import type { TransactionRules } from './transactions/transaction-shape.ts'
+import { TRANSACTION_BYTES_MAX, type Transaction } from './transactions/transaction.ts'
 
 const packr = new Packr({ useRecords: false, mapsAsObjects: true, variableMapSize: true })
 
