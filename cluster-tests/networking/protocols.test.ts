@@ -388,6 +388,6 @@ kernelTest(
     t.true(lost <= flows.length, 'at most what was on its way to a node that had not heard')
     const signal = [...create, '--name', 'signal', '-p', `${PORT.sctp}:9100/sctp`]
     const refusal = await t.throwsAsync(skeinOk(first, ...signal, ...speakerCommand('ipv4')))
-    t.regex(refusal.message, /port 9000\/sctp: no node balances in its kernel/)
+    t.regex(refusal.message, /port 9000\/sctp: no node uses a kernel balancer/)
   },
 )

@@ -460,5 +460,5 @@ test('swarm settings that are too large for the Raft log are refused', async (t)
     body: { ...cluster?.spec, Labels: { note: 'x'.repeat(600_000) } },
   })
   t.is(response.status, 400)
-  t.regex(response.text, /swarm: its spec takes 601 KB, the limit is 500 KB/)
+  t.regex(response.text, /swarm: spec is 601 KB, the limit is 500 KB/)
 })

@@ -263,8 +263,8 @@ test('removing a network in use, invalid network specs and unknown networks are 
   assertRejected(inside({ IPRange: '172.30.1.0/25' }), /ip-range/)
   assertRejected(inside({ IPRange: '172.30.0.0/16' }), /ip-range/)
   assertRejected(inside({ AuxiliaryAddresses: { a: '172.30.9.9' } }), /aux-address a=172.30.9.9/)
-  assertRejected({ Name: 'new', IPAM: { Config: [{ Gateway: '172.30.0.1' }] } }, /need a subnet/)
-  assertRejected({ ...subnet('172.30.0.0/24'), Driver: 'bridge' }, /addresses of their node/)
+  assertRejected({ Name: 'new', IPAM: { Config: [{ Gateway: '172.30.0.1' }] } }, /require a subnet/)
+  assertRejected({ ...subnet('172.30.0.0/24'), Driver: 'bridge' }, /addresses from their node/)
   assertRejected(subnet('10.0.200.0/24'), /overlaps/)
   assertRejected(subnet('fd00::/64'), /invalid subnet fd00::\/64: IPv6 addresses are derived/)
   assertRejected(subnet('172.30.0.0/30'), /invalid subnet/)
@@ -404,7 +404,7 @@ test('a service on an overlay gets a warning about nodes without a data plane', 
   const object = nodeDraft('n2', { description: bare })
   fixture.write({ type: 'create', table: 'nodes', object })
   t.deepEqual(warningsFor(on('front', 'near')), [
-    'networks: tasks on board, which balance in userspace, are not on front; run skein doctor to see why',
+    'networks: tasks on board cannot join front, because those nodes use the userspace balancer; run skein doctor to see why',
   ])
   t.deepEqual(warningsFor(on('front'), 'node.hostname!=board'), [], 'the node will run no tasks')
   t.deepEqual(warningsFor(on('near')), [])

@@ -90,9 +90,9 @@ test('unsupported mounts are rejected unless the service already has them', (t) 
     /^service "db": mount at \/db: volume driver "nfs" is not sup/,
   )
   assertRejected(mountSpec('a', {}, 'npipe'), /Windows only/)
-  assertRejected(mountSpec('a', {}, 'cluster'), /whole cluster/)
+  assertRejected(mountSpec('a', {}, 'cluster'), /cluster volumes are not supported/)
   const share = { Name: 'local', Options: { type: 'nfs', device: ':/x', o: 'addr=nas' } }
-  assertRejected(mountSpec('a', share), /not every node can do that yet/)
+  assertRejected(mountSpec('a', share), /not supported by every node yet/)
   write([{ type: 'create', table: 'cluster', object: clusterDraft({ format: 2 }) }])
   t.notThrows(() => createService(store, { id: 's', spec: mountSpec('a', share) }))
   assertRejected(mountSpec('a', { Options: { type: 'nfs' } }), /missing required option: "device"/)

@@ -19,7 +19,7 @@ import { parseConstraints } from '../scheduler/constraints.ts'
 import { assertSpecSize } from './entry-size.ts'
 import { assertFiles } from './file-references.ts'
 import { assertHealthcheck } from './healthcheck.ts'
-import { assertMounts, assertVolumeOptionsKept } from './mounts.ts'
+import { assertMounts, assertVolumeOptionsUnchanged } from './mounts.ts'
 import { INGRESS_NETWORK, customIngress } from '../allocator/ingress.ts'
 import { resolveAttachments, usesHostOrNone, withNetworkIds } from '../allocator/networks.ts'
 import { assertPortsFree } from '../allocator/published-ports.ts'
@@ -93,7 +93,7 @@ export function updateService(store: StoreView, request: ServiceUpdate): Action[
   assertFiles(store, spec)
   assertLabels(spec)
   if (request.rollback !== true) assertMounts(store, spec, service.spec)
-  assertVolumeOptionsKept(store, service, spec)
+  assertVolumeOptionsUnchanged(store, service, spec)
   // Unchanged ports are left to the allocator, as in SwarmKit.
   if (!isDeepStrictEqual(spec.EndpointSpec, service.spec.EndpointSpec)) {
     assertPortsFree(store, spec, service.id)

@@ -1,6 +1,6 @@
 /**
- * Which mounts a service may ask for. Volumes have Docker's driver `local`; what cannot be
- * mounted on any node is refused when the service is created, not by its tasks.
+ * Validates a service's mounts. Volumes use Docker's `local` driver. A mount that no node could
+ * provide is rejected when the service is created, instead of failing its tasks later.
  */
 import { isDeepStrictEqual } from 'node:util'
 import { SwarmError } from '../../base/errors.ts'
@@ -13,7 +13,10 @@ import type { StoreView } from '../../store/view.ts'
 import { isLost, isWanted } from '../orchestrator/slots.ts'
 import { hasStarted, lastingMounts, optionsOf } from '../volumes/task-volumes.ts'
 
-/** Refuses what no node can mount. What `before` has may stay. @throws INVALID_ARGUMENT */
+/**
+ * Rejects mounts that no node can provide. Mounts already present in `before` are allowed.
+ * @throws INVALID_ARGUMENT
+ */
 export function assertMounts(
   store: Pick<StoreView, 'cluster'>,
   spec: ServiceSpec,
@@ -21,33 +24,34 @@ export function assertMounts(
 ): void {
   const known = mountsOf(before)
   for (const mount of mountsOf(spec)) {
-    const fault = faultOf(store, mount)
-    if (fault === undefined || known.some((each) => isDeepStrictEqual(each, mount))) continue
-    const message = `service "${spec.Name}": mount at ${mount.Target}: ${fault}`
+    const problem = mountProblem(store, mount)
+    if (problem === undefined || known.some((existing) => isDeepStrictEqual(existing, mount)))
+      continue
+    const message = `service "${spec.Name}": mount at ${mount.Target}: ${problem}`
     throw new SwarmError('INVALID_ARGUMENT', message)
   }
 }
 
 /**
- * A node rejects a task that asks for an existing volume with other options, and by then the update
- * has stopped the old task. So such an update is refused while the volume is in use on a node of
- * the service. @throws INVALID_ARGUMENT
+ * Rejects an update that changes the options of a volume in use on one of the service's nodes. The
+ * node would reject the new task, and by then the update would have stopped the old one.
+ * @throws INVALID_ARGUMENT
  */
-export function assertVolumeOptionsKept(
+export function assertVolumeOptionsUnchanged(
   store: StoreView,
   service: Service,
   next: ServiceSpec,
 ): void {
   const known = mountsOf(service.spec)
   const changed = lastingMounts(next.TaskTemplate).filter((mount) => {
-    // Without options, a mount takes the volume as it is.
+    // A mount without options accepts the existing volume as it is.
     return hasOptions(mount) && !known.some((old) => isSameVolume(old, mount))
   })
   if (changed.length === 0) return
   const isActive = (task: Task): boolean =>
     isWanted(task) && hasStarted(task) && !isLost(store, task)
-  const own = store.find('tasks', 'serviceId', service.id).filter(isActive)
-  const nodeIds = [...new Set(own.map(({ nodeId }) => nodeId))]
+  const serviceTasks = store.find('tasks', 'serviceId', service.id).filter(isActive)
+  const nodeIds = [...new Set(serviceTasks.map(({ nodeId }) => nodeId))]
   const tasks = nodeIds.flatMap((nodeId) => store.find('tasks', 'nodeId', nodeId).filter(isActive))
   for (const mount of changed) {
     const users = tasks.filter(({ spec }) => {
@@ -55,11 +59,11 @@ export function assertVolumeOptionsKept(
         (old) => old.Source === mount.Source && !isSameVolume(old, mount),
       )
     })
-    if (users.length > 0) throw optionsChanged(store, { service, mount, users })
+    if (users.length > 0) throw optionsChangedError(store, { service, mount, users })
   }
 }
 
-function optionsChanged(
+function optionsChangedError(
   store: StoreView,
   conflict: {
     readonly service: Service
@@ -70,16 +74,20 @@ function optionsChanged(
   const { service, mount, users } = conflict
   const hostnames = users.map(({ nodeId }) => store.get('nodes', nodeId)?.description.hostname)
   const nodes = [...new Set(hostnames.filter((name) => name !== undefined))].toSorted().join(', ')
-  const scales = [...new Set(users.map(({ serviceName }) => serviceName))].toSorted().join(', ')
+  const serviceNames = [...new Set(users.map(({ serviceName }) => serviceName))]
+    .toSorted()
+    .join(', ')
   return new SwarmError(
     'INVALID_ARGUMENT',
     `service "${service.spec.Name}": volume ${mount.Source} exists with other options (driver_opts), ` +
       'and the options of a volume cannot change. Give the volume a new name; or scale to 0 or remove ' +
-      `${scales}, run "skein volume rm ${mount.Source}" on ${nodes}, and try again`,
+      `${serviceNames}, run "skein volume rm ${mount.Source}" on ${nodes}, and try again`,
   )
 }
 
-/** A warning for each volume that keeps its options although `next` no longer states them. */
+/**
+ * Returns a warning for each volume that keeps its options although `next` no longer lists them.
+ */
 export function droppedOptionWarnings(before: ServiceSpec, next: ServiceSpec): readonly string[] {
   const known = lastingMounts(before.TaskTemplate).filter(hasOptions)
   return lastingMounts(next.TaskTemplate)
@@ -94,20 +102,20 @@ function hasOptions(mount: MountSpec): boolean {
   return Object.keys(optionsOf(mount)).length > 0
 }
 
-function isSameVolume(one: MountSpec, other: MountSpec): boolean {
-  if (one.Source !== other.Source) return false
-  return isDeepStrictEqual({ ...optionsOf(one) }, { ...optionsOf(other) })
+function isSameVolume(mount: MountSpec, other: MountSpec): boolean {
+  if (mount.Source !== other.Source) return false
+  return isDeepStrictEqual({ ...optionsOf(mount) }, { ...optionsOf(other) })
 }
 
 function mountsOf(spec: ServiceSpec | undefined): readonly MountSpec[] {
   return spec?.TaskTemplate.ContainerSpec.Mounts ?? []
 }
 
-function faultOf(store: Pick<StoreView, 'cluster'>, mount: MountSpec): string | undefined {
+function mountProblem(store: Pick<StoreView, 'cluster'>, mount: MountSpec): string | undefined {
   const { Type: type, VolumeOptions: { DriverConfig: driver = {} } = {} } = mount
   if (type === 'npipe') return 'named pipes (npipe) exist on Windows only'
   if (type === 'cluster') {
-    return 'volumes of the whole cluster are not supported; use a volume with the options type=nfs or type=cifs'
+    return 'cluster volumes are not supported; use a volume with the options type=nfs or type=cifs'
   }
   const { Name: name = '', Options: options = {} } = driver
   if (name !== '' && name !== LOCAL_DRIVER) {
@@ -119,5 +127,5 @@ function faultOf(store: Pick<StoreView, 'cluster'>, mount: MountSpec): string | 
   if (Object.keys(options).length === 0) return undefined
   return features(store).volumeOptions
     ? volumeOptionProblem(options)
-    : 'options of volumes: not every node can do that yet; see `skein swarm upgrade`'
+    : 'volume options are not supported by every node yet; see `skein swarm upgrade`'
 }

@@ -1,7 +1,6 @@
 /**
- * What users may do to networks, as pure functions from the store to the actions to propose.
- * Refusals carry Docker's texts. Source: swarmkit `manager/controlapi/network.go`, in its
- * behaviour.
+ * User commands on networks, as pure functions from the store to the actions to propose. Errors use
+ * Docker's messages. The behaviour follows SwarmKit's `manager/controlapi/network.go`.
  */
 import { SwarmError } from '../../base/errors.ts'
 import { MTU_OPTION, assertNetworkName, parseMtu } from '../../store/specs/network-options.ts'
@@ -26,14 +25,17 @@ import type { Plan } from '../plan.ts'
 import { hasStopped, isWanted } from '../orchestrator/slots.ts'
 import { unfinishedUpdates, updateText } from '../orchestrator/update-needs.ts'
 
-/** A new network. @throws ALREADY_EXISTS, INVALID_ARGUMENT, PERMISSION_DENIED, UNIMPLEMENTED */
+/**
+ * Creates a network.
+ * @throws ALREADY_EXISTS, INVALID_ARGUMENT, PERMISSION_DENIED, UNIMPLEMENTED
+ */
 export function createNetwork(
   store: StoreView,
   request: { readonly id: string; readonly spec: NetworkSpec },
 ): Action[] {
   const { id, spec } = request
-  const isTaken = spec.Name === INGRESS_NETWORK && spec.Ingress !== true
-  if (isPredefined(spec.Name) || isTaken) {
+  const isReserved = spec.Name === INGRESS_NETWORK && spec.Ingress !== true
+  if (isPredefined(spec.Name) || isReserved) {
     const message = `operation is not permitted on predefined ${spec.Name} network`
     throw new SwarmError('PERMISSION_DENIED', message)
   }
@@ -52,22 +54,22 @@ export function createNetwork(
 }
 
 /**
- * Takes a network away; at once when nothing runs on it, else when its last tasks have stopped.
- * @throws FAILED_PRECONDITION with the names of who uses it
+ * Removes a network: immediately if nothing runs on it, otherwise once its last tasks have stopped.
+ * @throws FAILED_PRECONDITION listing the network's users
  */
 export function removeNetwork(store: StoreView, network: Network): Action[] {
   if (network.spec.Ingress === true) assertIngressUnused(store)
   const stopping = stoppingOn(store, network.id)
-  const mayWait = features(store).deferredNetworkRemoval
+  const canDefer = features(store).deferredNetworkRemoval
   const users = [
-    ...usersOf(store, network.id),
-    ...(mayWait ? [] : stopping.map((task) => `task ${task.id} of ${task.serviceName}`)),
+    ...listUsers(store, network.id),
+    ...(canDefer ? [] : stopping.map((task) => `task ${task.id} of ${task.serviceName}`)),
   ]
   if (users.length > 0) {
     const more =
-      users.length > USERS_NAMED_MAX ? `, and ${users.length - USERS_NAMED_MAX} more` : ''
-    const who = `${users.slice(0, USERS_NAMED_MAX).join(', ')}${more}`
-    const message = `network ${network.spec.Name} is in use by ${who}`
+      users.length > USERS_LISTED_MAX ? `, and ${users.length - USERS_LISTED_MAX} more` : ''
+    const userList = `${users.slice(0, USERS_LISTED_MAX).join(', ')}${more}`
+    const message = `network ${network.spec.Name} is in use by ${userList}`
     throw new SwarmError('FAILED_PRECONDITION', message)
   }
   const { id, meta } = network
@@ -78,14 +80,14 @@ export function removeNetwork(store: StoreView, network: Network): Action[] {
   return [{ type: 'update', table: 'networks', object, version: meta.version }]
 }
 
-/** Those of `networks` that nobody uses. */
+/** Returns the networks in `networks` that are not in use. */
 export function unusedNetworks(store: StoreView, networks: readonly Network[]): readonly Network[] {
   return networks.filter(({ id }) => {
-    return usersOf(store, id).length === 0 && stoppingOn(store, id).length === 0
+    return listUsers(store, id).length === 0 && stoppingOn(store, id).length === 0
   })
 }
 
-/** Lets networks go that were removed, and whose last tasks have stopped. */
+/** Deletes removed networks whose last tasks have stopped. */
 export function reapNetworks(plan: Plan): void {
   for (const { id, isRemoved } of plan.list('networks')) {
     if (isRemoved !== true || stoppingOn(plan, id).length > 0 || !plan.hasCapacity()) continue
@@ -93,21 +95,21 @@ export function reapNetworks(plan: Plan): void {
   }
 }
 
-/** Users that a refusal names. */
-const USERS_NAMED_MAX = 8
+/** Maximum number of users listed in an error message. */
+const USERS_LISTED_MAX = 8
 
-/** The services, rollbacks, tasks and containers that use the network or are about to. */
-function usersOf(store: StoreView, id: string): string[] {
-  const asksFor = (spec: ServiceSpec | undefined): boolean => {
-    const wanted = spec === undefined ? [] : resolveAttachments(store, spec)
-    return typeof wanted !== 'string' && uses(wanted, id)
+/** Lists the services, rollbacks, tasks and containers that use the network or are about to. */
+function listUsers(store: StoreView, id: string): string[] {
+  const refersToNetwork = (spec: ServiceSpec | undefined): boolean => {
+    const attachments = spec === undefined ? [] : resolveAttachments(store, spec)
+    return typeof attachments !== 'string' && uses(attachments, id)
   }
   const services = store.list('services').filter(({ endpoint, spec }) => {
-    return uses(endpoint?.networks, id) || asksFor(spec)
+    return uses(endpoint?.networks, id) || refersToNetwork(spec)
   })
   const known = new Set(services.map((service) => service.id))
   const updates = unfinishedUpdates(store).filter(({ service, rollbackSpec }) => {
-    return !known.has(service.id) && asksFor(rollbackSpec)
+    return !known.has(service.id) && refersToNetwork(rollbackSpec)
   })
   const tasks = tasksOn(store, id).filter((task) => {
     const isOwned = store.get('services', task.serviceId) !== undefined
@@ -121,7 +123,7 @@ function usersOf(store: StoreView, id: string): string[] {
   ]
 }
 
-/** Attached containers; a node that is down or has left keeps no network from being removed. */
+/** Lists attached containers. Those on a node that is down or has left do not block removal. */
 function containersOn(store: StoreView, id: string): string[] {
   return store.list('attachments').flatMap(({ name, nodeId, networks }) => {
     const node = store.get('nodes', nodeId)
@@ -130,12 +132,12 @@ function containersOn(store: StoreView, id: string): string[] {
   })
 }
 
-/** Tasks on the network that have not stopped, of whatever service. */
+/** Returns the tasks of any service that are on the network and have not stopped. */
 function tasksOn(store: Pick<StoreView, 'get' | 'list'>, id: string): Task[] {
   return store.list('tasks').filter((task) => uses(task.networks, id) && !hasStopped(store, task))
 }
 
-/** Those of them that are about to stop. */
+/** Returns the tasks on the network that are about to stop. */
 function stoppingOn(store: Pick<StoreView, 'get' | 'list'>, id: string): Task[] {
   return tasksOn(store, id).filter((task) => {
     return !isWanted(task) || store.get('services', task.serviceId) === undefined
@@ -148,28 +150,28 @@ function uses(networks: readonly { networkId: string }[] | undefined, id: string
 
 function assertDriver(spec: NetworkSpec): void {
   const driver = driverOf({ spec })
-  if (!NETWORK_DRIVERS.some((one) => one === driver)) {
+  if (!NETWORK_DRIVERS.some((name) => name === driver)) {
     const known = NETWORK_DRIVERS.join(', ')
     const message = `network ${spec.Name}: unknown driver "${driver}"; use one of ${known}`
     throw new SwarmError('INVALID_ARGUMENT', message)
   }
-  assertManagement(spec)
+  assertDefaultIpam(spec)
   if (assignsTaskAddresses({ spec })) assertParent(spec)
 }
 
-function assertManagement(spec: NetworkSpec): void {
+function assertDefaultIpam(spec: NetworkSpec): void {
   const ipam = spec.IPAM?.Driver ?? ''
   if (ipam !== '' && ipam !== 'default') {
-    const message = `network ${spec.Name}: address management driver "${ipam}" is not supported`
+    const message = `network ${spec.Name}: IPAM driver "${ipam}" is not supported`
     throw new SwarmError('UNIMPLEMENTED', message)
   }
   if (Object.keys(spec.IPAM?.Options ?? {}).length > 0) {
-    const message = `network ${spec.Name}: options for address management are not supported`
+    const message = `network ${spec.Name}: IPAM options are not supported`
     throw new SwarmError('UNIMPLEMENTED', message)
   }
 }
 
-/** What a macvlan or ipvlan needs. */
+/** Checks the requirements of a macvlan or ipvlan network. */
 function assertParent(spec: NetworkSpec): void {
   const driver = driverOf({ spec })
   if (spec.Internal === true) {
@@ -177,16 +179,16 @@ function assertParent(spec: NetworkSpec): void {
     throw new SwarmError('INVALID_ARGUMENT', message)
   }
   if ((spec.Options?.['parent'] ?? '') === '') {
-    const message = `network ${spec.Name}: ${driver} needs the option parent: a device of the nodes`
+    const message = `network ${spec.Name}: ${driver} requires the option parent, which names an interface on the nodes`
     throw new SwarmError('INVALID_ARGUMENT', message)
   }
   if (spec.IPAM?.Config?.[0]?.Subnet === undefined) {
-    const message = `network ${spec.Name}: ${driver} needs a subnet: that of its parent's network`
+    const message = `network ${spec.Name}: ${driver} requires the subnet of its parent interface's network`
     throw new SwarmError('INVALID_ARGUMENT', message)
   }
 }
 
-/** Options of each driver, and what they may be where that is known beforehand. */
+/** The options of each driver, with their allowed values. An empty list allows any value. */
 const DRIVER_OPTIONS: Readonly<Record<string, Readonly<Record<string, readonly string[]>>>> = {
   overlay: { [MTU_OPTION]: [], [ENCRYPTED_OPTION]: [] },
   bridge: { [MTU_OPTION]: [] },
@@ -198,7 +200,7 @@ const DRIVER_OPTIONS: Readonly<Record<string, Readonly<Record<string, readonly s
   ipvlan: { [MTU_OPTION]: [], parent: [], ipvlan_mode: ['l2', 'l3', 'l3s'] },
 }
 
-/** An option that nobody would obey is refused. */
+/** Rejects options that would have no effect. */
 function assertOptions(spec: NetworkSpec): void {
   const driver = driverOf({ spec })
   const known = DRIVER_OPTIONS[driver] ?? {}
@@ -206,7 +208,7 @@ function assertOptions(spec: NetworkSpec): void {
     const values = known[option]
     if (values === undefined) {
       const names = Object.keys(known).join(', ')
-      const message = `network ${spec.Name}: ${driver} has no option "${option}"; it has ${names}`
+      const message = `network ${spec.Name}: ${driver} has no option "${option}"; valid options: ${names}`
       throw new SwarmError('UNIMPLEMENTED', message)
     }
     if (values.length === 0 || values.includes(value)) continue
@@ -219,14 +221,14 @@ function assertOptions(spec: NetworkSpec): void {
 function assertEncryption(store: StoreView, spec: NetworkSpec): void {
   if (!isEncrypted({ spec })) return
   if (spec.Ingress === true) {
-    const how = 'put the services on an encrypted network instead'
-    const message = `network ${spec.Name}: an ingress cannot be encrypted; ${how}`
+    const advice = 'put the services on an encrypted network instead'
+    const message = `network ${spec.Name}: an ingress cannot be encrypted; ${advice}`
     throw new SwarmError('UNIMPLEMENTED', message)
   }
   if (features(store).encryptedNetworks) return
   const release = releaseWithout('encryptedNetworks')
   const message =
     `network ${spec.Name}: cannot be encrypted while the swarm has nodes of Skein ${release}, which ` +
-    `would send in clear text; upgrade them, or go on without them by skein swarm upgrade --force`
+    'would send in clear text; upgrade them, or continue without them: skein swarm upgrade --force'
   throw new SwarmError('FAILED_PRECONDITION', message)
 }

@@ -1,7 +1,7 @@
 /**
- * Nodes that balance in userspace have no data plane: no overlay, and no names; and tasks on
- * encrypted networks run only where packets can be encrypted. A user who creates
- * a service on networks is warned of them, by what nodes report of themselves.
+ * Warns about nodes that cannot join a service's networks, based on what the nodes report. A node
+ * that uses the userspace balancer has no data plane, so it has no overlays and no DNS names. Tasks
+ * on encrypted networks run only on nodes that can encrypt packets.
  */
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import { isEncrypted } from '../../store/tables/networks.ts'
@@ -9,10 +9,10 @@ import type { StoreView } from '../../store/view.ts'
 import { maybeParse, meetsConstraints } from '../scheduler/constraints.ts'
 import { resolveAttachments, findNetwork, isOverlay } from '../allocator/networks.ts'
 
-/** Names of nodes in a warning; more are counted. */
+/** Maximum number of nodes named in a warning. The rest are only counted. */
 const NAMES_MAX = 5
 
-/** Warnings for a user who creates a service on networks. */
+/** Returns the network warnings for a new service. */
 export function networkWarnings(store: StoreView, spec: ServiceSpec): readonly string[] {
   const attachments = resolveAttachments(store, spec)
   if (typeof attachments === 'string') return []
@@ -23,18 +23,18 @@ export function networkWarnings(store: StoreView, spec: ServiceSpec): readonly s
   const encrypted = networks.filter(isEncrypted)
   const names = (encrypted.length > 0 ? encrypted : networks).map(({ spec: { Name } }) => Name)
   const constraints = maybeParse(spec.TaskTemplate.Placement?.Constraints ?? []) ?? []
-  const bare = store.list('nodes').filter((node) => {
+  const unsupported = store.list('nodes').filter((node) => {
     const { balancer, encrypts } = node.description
-    const isBare = encrypted.length > 0 ? encrypts !== true : balancer.name === 'userspace'
-    return isBare && meetsConstraints(constraints, node)
+    const isUnsupported = encrypted.length > 0 ? encrypts !== true : balancer.name === 'userspace'
+    return isUnsupported && meetsConstraints(constraints, node)
   })
-  if (names.length === 0 || bare.length === 0) return []
-  const hosts = bare.slice(0, NAMES_MAX).map(({ description }) => description.hostname)
-  const more = bare.length > NAMES_MAX ? ` and ${bare.length - NAMES_MAX} more` : ''
-  const where = `${hosts.join(', ')}${more}`
-  const what =
+  if (names.length === 0 || unsupported.length === 0) return []
+  const hosts = unsupported.slice(0, NAMES_MAX).map(({ description }) => description.hostname)
+  const more = unsupported.length > NAMES_MAX ? ` and ${unsupported.length - NAMES_MAX} more` : ''
+  const nodeList = `${hosts.join(', ')}${more}`
+  const problem =
     encrypted.length > 0
-      ? `no tasks run on ${where}, which cannot encrypt ${names.join(', ')}`
-      : `tasks on ${where}, which balance in userspace, are not on ${names.join(', ')}`
-  return [`networks: ${what}; run skein doctor to see why`]
+      ? `no tasks run on ${nodeList}, which cannot encrypt ${names.join(', ')}`
+      : `tasks on ${nodeList} cannot join ${names.join(', ')}, because those nodes use the userspace balancer`
+  return [`networks: ${problem}; run skein doctor to see why`]
 }

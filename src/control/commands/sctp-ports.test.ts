@@ -3,7 +3,7 @@ import { Store } from '../../store/store.ts'
 import { nodeDraft, serviceSpec, writeTo } from '../../store/testing/fixtures.ts'
 import { sctpWarnings } from './sctp-ports.ts'
 
-function storeOf(...balancers: readonly string[]): Store {
+function createStore(...balancers: readonly string[]): Store {
   const store = new Store()
   const { description } = nodeDraft('any')
   const actions = balancers.map((name, index) => {
@@ -19,23 +19,25 @@ const SCTP = serviceSpec('web', 1, {
   EndpointSpec: { Ports: [{ Protocol: 'sctp', TargetPort: 9100, PublishedPort: 9000 }] },
 })
 
-test('an SCTP port is refused where no kernel balances, and told of nodes that will not', (t) => {
-  const error = t.throws(() => sctpWarnings(storeOf('userspace', 'userspace'), SCTP), {
+test('an SCTP port is rejected without a kernel balancer, and warns about userspace nodes', (t) => {
+  const error = t.throws(() => sctpWarnings(createStore('userspace', 'userspace'), SCTP), {
     code: 'FAILED_PRECONDITION',
   })
   t.regex(error.message, /^port 9000\/sctp: no node/)
-  t.deepEqual(sctpWarnings(storeOf('nftables', 'userspace', 'ipvs'), SCTP), [
-    'port 9000/sctp: does not answer on host1, which balance in userspace',
+  t.deepEqual(sctpWarnings(createStore('nftables', 'userspace', 'ipvs'), SCTP), [
+    'port 9000/sctp: not served on host1, which use the userspace balancer',
   ])
   t.regex(
-    sctpWarnings(storeOf('nftables', ...Array.from({ length: 9 }, () => 'userspace')), SCTP)[0] ??
-      '',
+    sctpWarnings(
+      createStore('nftables', ...Array.from({ length: 9 }, () => 'userspace')),
+      SCTP,
+    )[0] ?? '',
     /host1, host2, host3, host4, host5 and 4 more/,
   )
-  t.deepEqual(sctpWarnings(storeOf('nftables', 'ipvs'), SCTP), [])
+  t.deepEqual(sctpWarnings(createStore('nftables', 'ipvs'), SCTP), [])
 })
 
-test('other protocols are no matter of the balancer', (t) => {
+test('other protocols work with any balancer', (t) => {
   const tcp = serviceSpec('web', 1, { EndpointSpec: { Ports: [{ TargetPort: 80 }] } })
-  t.deepEqual(sctpWarnings(storeOf('userspace'), tcp), [])
+  t.deepEqual(sctpWarnings(createStore('userspace'), tcp), [])
 })

@@ -1,32 +1,38 @@
 /**
- * Published SCTP ports, which kernels balance and userspace cannot. By what nodes report of
- * themselves, such a port is refused when no node could answer on it, and the user is warned of the
- * nodes that will not.
+ * Checks published SCTP ports, which the kernel can balance but the userspace balancer cannot.
+ * Based on what the nodes report, a port is rejected if no node could serve it. Otherwise the user
+ * is warned about the nodes that will not.
  */
 import { SwarmError } from '../../base/errors.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import type { StoreView } from '../../store/view.ts'
 
-/** Names of nodes in a warning; more are counted. */
+/** Maximum number of nodes named in a warning. The rest are only counted. */
 const NAMES_MAX = 5
 
 /**
- * Warnings for a user who publishes these ports. @throws FAILED_PRECONDITION when no node could
- * answer
+ * Returns a warning for each SCTP port that some nodes cannot serve.
+ * @throws FAILED_PRECONDITION if no node could serve one
  */
 export function sctpWarnings(store: StoreView, spec: ServiceSpec): readonly string[] {
   const ports = (spec.EndpointSpec?.Ports ?? []).filter(({ Protocol }) => Protocol === 'sctp')
   const nodes = store.list('nodes')
-  const deaf = nodes.filter(({ description }) => description.balancer.name === 'userspace')
+  const userspaceNodes = nodes.filter(
+    ({ description }) => description.balancer.name === 'userspace',
+  )
   return ports.flatMap(({ PublishedPort: published, TargetPort: target }) => {
-    if (deaf.length === 0) return []
+    if (userspaceNodes.length === 0) return []
     const port = `port ${published ?? target}/sctp`
-    if (deaf.length === nodes.length) {
-      const what = 'no node balances in its kernel, which SCTP needs'
-      throw new SwarmError('FAILED_PRECONDITION', `${port}: ${what}; run skein doctor to see why`)
+    if (userspaceNodes.length === nodes.length) {
+      const problem = 'no node uses a kernel balancer, which SCTP requires'
+      throw new SwarmError(
+        'FAILED_PRECONDITION',
+        `${port}: ${problem}; run skein doctor to see why`,
+      )
     }
-    const names = deaf.slice(0, NAMES_MAX).map(({ description }) => description.hostname)
-    const more = deaf.length > NAMES_MAX ? ` and ${deaf.length - NAMES_MAX} more` : ''
-    return [`${port}: does not answer on ${names.join(', ')}${more}, which balance in userspace`]
+    const names = userspaceNodes.slice(0, NAMES_MAX).map(({ description }) => description.hostname)
+    const more =
+      userspaceNodes.length > NAMES_MAX ? ` and ${userspaceNodes.length - NAMES_MAX} more` : ''
+    return [`${port}: not served on ${names.join(', ')}${more}, which use the userspace balancer`]
   })
 }

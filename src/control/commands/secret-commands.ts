@@ -1,7 +1,7 @@
 /**
- * What users may do to secrets and configs, as pure functions from the store to the actions to
- * propose. Both are small files for containers, made once: only their labels ever change. Refusals
- * carry Docker's texts. Source: swarmkit `manager/controlapi/{secret,config}.go`, in its behaviour.
+ * User commands on secrets and configs, as pure functions from the store to the actions to propose.
+ * Both are small files for containers, and both are immutable except for their labels. Errors use
+ * Docker's messages. The behaviour follows SwarmKit's `manager/controlapi/{secret,config}.go`.
  */
 import { SwarmError } from '../../base/errors.ts'
 import { fileReferences } from '../../store/specs/file-references.ts'
@@ -14,28 +14,29 @@ import type { StoreView } from '../../store/view.ts'
 import { assertSpecSize } from './entry-size.ts'
 import { unfinishedUpdates, updateText } from '../orchestrator/update-needs.ts'
 
-/** The tables of such files. */
 export type FileTable = 'secrets' | 'configs'
 
-/** What a user wants of such a file. */
+/** The spec of a secret or config. */
 export type FileSpec = SecretSpec & ConfigSpec
 
-/** How users call an object of each table, and the size that it must be below. */
+/** The user-facing noun and the exclusive size limit for each table. */
 const KINDS = {
   secrets: { noun: 'secret', bytesMax: 500 * 1024 },
   configs: { noun: 'config', bytesMax: 1_000 * 1024 },
 } as const
 
-/** Docker's rules for their names. */
+/** Docker's rules for secret and config names. */
 const NAME = /^[a-zA-Z0-9]+(?:[a-zA-Z0-9-_.]*[a-zA-Z0-9])?$/
 const NAME_CHARACTERS_MAX = 64
 
-/** What an object of `table` is called. */
 export function nounOf(table: FileTable): 'secret' | 'config' {
   return KINDS[table].noun
 }
 
-/** A new file. @throws ALREADY_EXISTS, INVALID_ARGUMENT, UNIMPLEMENTED */
+/**
+ * Creates a secret or config.
+ * @throws ALREADY_EXISTS, INVALID_ARGUMENT, UNIMPLEMENTED
+ */
 export function createFile(
   store: StoreView,
   table: FileTable,
@@ -55,21 +56,24 @@ export function createFile(
     throw new SwarmError('ALREADY_EXISTS', `${noun} ${spec.Name} already exists`)
   }
   if (table === 'configs') return [{ type: 'create', table, object: { id, spec, data: content } }]
-  // Sealed when it is proposed.
+  // The content is sealed when the action is proposed.
   const object = { id, spec, keyId: '', box: new Uint8Array(), [CONTENT]: content }
   return [{ type: 'create', table, object }]
 }
 
-/** What an update asks for. */
+/** A request to update a secret or config. */
 interface FileUpdate {
   /** The version that the caller read. */
   readonly version: number
   readonly spec: FileSpec
-  /** Undefined: as it is. */
+  /** Undefined leaves the content unchanged. */
   readonly content: Uint8Array | undefined
 }
 
-/** Other labels for a file. @throws NOT_FOUND, INVALID_ARGUMENT for any other change */
+/**
+ * Replaces the labels of a secret or config.
+ * @throws NOT_FOUND, or INVALID_ARGUMENT for any other change
+ */
 export function updateFile(
   store: StoreView,
   { table, id }: { readonly table: FileTable; readonly id: string },
@@ -81,7 +85,7 @@ export function updateFile(
   const isSame =
     spec.Name === Name &&
     (spec.Templating === undefined || spec.Templating.Name === Templating?.Name) &&
-    (content === undefined || isContentOf(file, content))
+    (content === undefined || hasContent(file, content))
   if (!isSame) throw new SwarmError('INVALID_ARGUMENT', 'only updates to Labels are allowed')
   if (file.meta.version !== version) {
     throw new SwarmError('OUT_OF_SEQUENCE', 'update out of sequence')
@@ -96,12 +100,15 @@ export function updateFile(
     : [{ type: 'update', table: 'secrets', object, version }]
 }
 
-function isContentOf(file: Secret | Config, content: Uint8Array): boolean {
+function hasContent(file: Secret | Config, content: Uint8Array): boolean {
   const known = 'data' in file ? file.data : file[CONTENT]
   return known !== undefined && Buffer.compare(known, content) === 0
 }
 
-/** Takes a file away. @throws INVALID_ARGUMENT with the names of the services that use it */
+/**
+ * Removes a secret or config.
+ * @throws INVALID_ARGUMENT listing the services that use it
+ */
 export function removeFile(store: StoreView, table: FileTable, file: Secret | Config): Action[] {
   const uses = ({ ContainerSpec }: TaskSpec): boolean =>
     fileReferences(ContainerSpec).some(({ id }) => id === file.id)
@@ -132,7 +139,7 @@ function assertName(name: string): void {
   throw new SwarmError('INVALID_ARGUMENT', `invalid name, ${rule}`)
 }
 
-/** A driver that nobody would obey is refused. */
+/** Rejects unsupported template drivers and options. */
 function assertTemplating(noun: string, { Name, Templating }: FileSpec): void {
   const driver = Templating?.Name ?? ''
   if (driver !== '' && driver !== 'golang') {

@@ -1,4 +1,4 @@
-/** Warnings for options of a service that Skein does not support; the service runs without them. */
+/** Warnings about service options that Skein does not support. The service runs without them. */
 import { requiredRelease } from '../../store/features.ts'
 import type { Features, Feature } from '../../store/features.ts'
 import { logBytesMax } from '../../store/specs/log-driver.ts'
@@ -7,10 +7,10 @@ import { labelWarnings } from '../../store/specs/service-labels.ts'
 import type { ServiceSpec, TaskSpec } from '../../store/specs/spec.ts'
 import { pinWarnings } from '../volumes/volume-notices.ts'
 
-/** Drivers of Docker whose logs `service logs` can read, and the one that keeps none. */
+/** Docker's log drivers that `service logs` can read, plus `none`. */
 const LOG_DRIVERS: ReadonlySet<string> = new Set(['', 'json-file', 'local', 'none'])
 
-/** Options of the log drivers that say how Docker stores what Skein stores in its own way. */
+/** Log options that control how Docker stores logs. Skein accepts them but uses its own storage. */
 const LOG_OPTIONS: ReadonlySet<string> = new Set([
   'max-size',
   'max-file',
@@ -19,10 +19,10 @@ const LOG_OPTIONS: ReadonlySet<string> = new Set([
   'max-buffer-size',
 ])
 
-/** Warnings for a user who creates or updates the service. */
+/** Returns the warnings for a service that is being created or updated. */
 export function taskWarnings(spec: ServiceSpec, available: Features): readonly string[] {
   const { TaskTemplate: task, Networks = [] } = spec
-  const { Seccomp: seccomp, AppArmor: armor } = task.ContainerSpec.Privileges ?? {}
+  const { Seccomp: seccomp, AppArmor: appArmor } = task.ContainerSpec.Privileges ?? {}
   const { GenericResources: resources = [] } = task.Resources?.Reservations ?? {}
   const networks = [...(task.Networks ?? []), ...Networks]
   const runtime = task.Runtime || 'container'
@@ -37,7 +37,7 @@ export function taskWarnings(spec: ServiceSpec, available: Features): readonly s
     ),
     ...when(
       resources.some(({ NamedResourceSpec }) => NamedResourceSpec !== undefined),
-      'generic resources with a name: not supported; reserve a number of them',
+      'named generic resources: not supported; reserve a count instead',
     ),
     ...windowWarning(task.RestartPolicy, available),
     ...when(
@@ -46,14 +46,14 @@ export function taskWarnings(spec: ServiceSpec, available: Features): readonly s
     ),
     ...when(
       networks.some(({ DriverOpts = {} }) => Object.keys(DriverOpts).length > 0),
-      'driver options of a network that a service is on: not supported',
+      "driver options on a service's networks: not supported",
     ),
     ...when(
       networks.some(({ Aliases }) => (Aliases ?? []).some((alias) => alias.includes('{{'))),
-      'templates in network aliases: not supported, as in Docker; the alias is what it says',
+      'templates in network aliases: not supported, as in Docker; the alias is used literally',
     ),
     ...modeWarning('seccomp', seccomp?.Mode, ['unconfined', 'custom']),
-    ...modeWarning('AppArmor', armor?.Mode, ['disabled']),
+    ...modeWarning('AppArmor', appArmor?.Mode, ['disabled']),
   ]
 }
 
@@ -61,8 +61,8 @@ function untilUpgraded(feature: Feature): string {
   return `until all nodes have Skein ${requiredRelease(feature)} or later`
 }
 
-function when(isSo: boolean, text: string): readonly string[] {
-  return isSo ? [text] : []
+function when(condition: boolean, text: string): readonly string[] {
+  return condition ? [text] : []
 }
 
 function windowWarning(policy: TaskSpec['RestartPolicy'], available: Features): readonly string[] {
@@ -74,12 +74,12 @@ function windowWarning(policy: TaskSpec['RestartPolicy'], available: Features): 
   return [`restart window: all restarts of a task count as attempts ${reason}`]
 }
 
-/** Of a service, or of the swarm's defaults. */
+/** Returns warnings about the log driver of a service, or the swarm's default one. */
 export function logWarnings(driver: TaskSpec['LogDriver']): readonly string[] {
   const { Name: name = '', Options: options = {} } = driver ?? {}
   if (!LOG_DRIVERS.has(name)) {
     return [
-      `log driver ${name}: not supported; logs stay on the nodes, where service logs reads them`,
+      `log driver ${name}: not supported; logs are kept on the nodes and can be read with service logs`,
     ]
   }
   const unknown = Object.keys(options).filter((option) => !LOG_OPTIONS.has(option))
@@ -89,7 +89,7 @@ export function logWarnings(driver: TaskSpec['LogDriver']): readonly string[] {
   ]
 }
 
-/** Supported are Docker's default and `others`. */
+/** Warns about any mode other than Docker's default and `others`. */
 function modeWarning(
   module: string,
   mode: string | undefined,

@@ -17,12 +17,12 @@ import { ManualClock } from '../testing/manual-clock.ts'
 
 const HOUR_MS = 60 * 60_000
 
-/** A leader of managers `m1`…, of which the first runs the task of a service. */
+/** The leader of a swarm of managers `m1`, `m2`, …, where `m1` runs a service's only task. */
 class Leader implements AsyncDisposable {
   readonly store = new Store()
   readonly clock = new ManualClock()
   entries = 0
-  refusals = 0
+  rejections = 0
   readonly #loop: CopyLoop
 
   constructor(managers: number, format: number) {
@@ -38,8 +38,8 @@ class Leader implements AsyncDisposable {
     const { store, clock } = this
     const proposer = {
       propose: (actions: readonly Action[]): Promise<{ readonly index: number }> => {
-        this.refusals -= 1
-        if (this.refusals >= 0) return Promise.reject(new SwarmError('OUT_OF_SEQUENCE', 'late'))
+        this.rejections -= 1
+        if (this.rejections >= 0) return Promise.reject(new SwarmError('OUT_OF_SEQUENCE', 'late'))
         this.entries += 1
         writeTo(store, ...actions)
         return Promise.resolve({ index: store.index })
@@ -65,8 +65,8 @@ class Leader implements AsyncDisposable {
     return copies.map(({ nodeId }) => nodeId).toSorted()
   }
 
-  /** The nodes have fetched what was asked of them. */
-  obey(): void {
+  /** Reports every requested copy as present. */
+  completeCopies(): void {
     for (const { id, nodeId } of this.store.list('imageCopies')) {
       writeTo(this.store, { type: 'observeCopy', id, nodeId, state: 'present', message: '' })
     }
@@ -84,26 +84,26 @@ class Leader implements AsyncDisposable {
   }
 }
 
-test('the leader asks for copies once, and an idle swarm writes nothing', async (t) => {
+test('the leader requests copies once, and an idle swarm writes nothing', async (t) => {
   await using leader = new Leader(3, 2)
   await leader.clock.advance(COPY_SETTLE_MS)
   t.deepEqual(leader.holders(), ['m2', 'm3'])
-  leader.obey()
+  leader.completeCopies()
   await leader.clock.advance(24 * HOUR_MS)
   t.is(leader.entries, 1)
 })
 
-test('a plan that was overtaken is made again', async (t) => {
+test('a plan that loses a race is retried', async (t) => {
   await using leader = new Leader(3, 2)
-  leader.refusals = 2
+  leader.rejections = 2
   await leader.clock.advance(HOUR_MS)
   t.deepEqual(leader.holders(), ['m2', 'm3'])
 })
 
-test('copies on a node that is down are made elsewhere when it does not come back', async (t) => {
+test('copies on a down node are replaced if it does not return', async (t) => {
   await using leader = new Leader(4, 2)
   await leader.clock.advance(COPY_SETTLE_MS)
-  leader.obey()
+  leader.completeCopies()
   const [first = ''] = leader.holders()
   leader.setState(first, 'down')
   await leader.clock.advance(LOST_AFTER_MS / 2)

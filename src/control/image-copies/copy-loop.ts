@@ -1,7 +1,7 @@
 /**
- * Has the leader keep copies of images (`copy-plan.ts`). Apart from the control loop: copies are
- * never urgent, so it looks a moment after changes, when tasks have brought what they need, and now
- * and then, since time passes without commits.
+ * Runs the image copy planner (`copy-plan.ts`) on the leader. It is separate from the control loop
+ * because copies are never urgent. It runs shortly after each change, which gives tasks time to
+ * fetch their own images, and also periodically, because deadlines expire without a commit.
  */
 import type { Clock, Timer } from '../../base/clock.ts'
 import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
@@ -13,15 +13,17 @@ import type { Proposer } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
 import { planCopies } from './copy-plan.ts'
 
-/** Milliseconds between a change and the look at it; others join it. */
+/** Delay between a change and the next planning pass. Later changes are batched into that pass. */
 export const COPY_SETTLE_MS = 2_000
 
 const TIMERS = { backoffMinMs: COPY_SETTLE_MS, backoffMaxMs: 5_000 }
 
-/** Milliseconds between two looks when nothing changes. */
-const LOOK_MS = 60_000
+/** Interval between passes when nothing changes. */
+const POLL_INTERVAL_MS = 60_000
 
-/** How long a node may be down before its copies are made elsewhere: an outage of its power. */
+/**
+ * How long a node may be down before its copies are replaced. Long enough for a brief power cut.
+ */
 export const LOST_AFTER_MS = 10 * 60_000
 
 interface Components {
@@ -32,16 +34,16 @@ interface Components {
   readonly log: Logger
 }
 
-/** Runs while this node leads. */
+/** Runs while this node is the leader. */
 export class CopyLoop {
   readonly #components: Components
   readonly #loop: RetryLoop
   readonly #stop = new AbortController()
-  /** Node id → since when this leader has seen it down; monotonic. */
+  /** Node ID → monotonic time at which this leader first saw the node down. */
   readonly #downSinceMs = new Map<string, number>()
-  /** Something changed since the last look. */
+  /** Whether anything changed since the last pass. */
   #isDue = false
-  #undo: () => void = () => {}
+  #unsubscribe: () => void = () => {}
   #timer: Timer | undefined
 
   constructor(components: Components) {
@@ -53,32 +55,32 @@ export class CopyLoop {
   }
 
   start(): void {
-    this.#undo = this.#components.store.onCommit(() => this.#want())
-    this.#lookNowAndThen()
+    this.#unsubscribe = this.#components.store.onCommit(() => this.#schedulePass())
+    this.#poll()
   }
 
   async stop(): Promise<void> {
-    this.#undo()
+    this.#unsubscribe()
     this.#timer?.cancel()
-    this.#stop.abort(new SwarmError('NOT_LEADER', 'node: no longer leads'))
+    this.#stop.abort(new SwarmError('NOT_LEADER', 'node: no longer the leader'))
     this.#loop.stop()
     await this.#loop.settled()
   }
 
-  #want(): void {
+  #schedulePass(): void {
     this.#isDue = true
     this.#loop.scheduleWithin(COPY_SETTLE_MS)
   }
 
-  #lookNowAndThen(): void {
-    this.#want()
-    this.#timer = this.#components.clock.after(LOOK_MS, () => this.#lookNowAndThen())
+  #poll(): void {
+    this.#schedulePass()
+    this.#timer = this.#components.clock.after(POLL_INTERVAL_MS, () => this.#poll())
   }
 
   async #attempt(): Promise<void> {
     const { store, proposer, clock, log } = this.#components
     this.#isDue = false
-    this.#noteDown()
+    this.#trackDownNodes()
     if (!features(store).imageCopies) return
     const isLost = (nodeId: string): boolean => {
       const sinceMs = this.#downSinceMs.get(nodeId) ?? Number.POSITIVE_INFINITY
@@ -88,15 +90,15 @@ export class CopyLoop {
     if (actions.length === 0) return
     try {
       await proposer.propose(actions, { signal: this.#stop.signal })
-      log.info({ changes: actions.length }, 'copies of images planned')
+      log.info({ changes: actions.length }, 'planned image copies')
     } catch (error) {
       if (!isSwarmError(error)) throw error
       this.#isDue = true
-      log.debug({ err: errorText(error) }, 'copies of images are planned anew')
+      log.debug({ err: errorText(error) }, 'image copy plan failed; replanning')
     }
   }
 
-  #noteDown(): void {
+  #trackDownNodes(): void {
     const { store, clock } = this.#components
     const down = store.list('nodes').filter(({ status }) => status.state === 'down')
     const ids = new Set(down.map(({ id }) => id))

@@ -1,4 +1,6 @@
-/* Whatever nodes and images there are: copies lie where they should, and then nothing is written. */
+/*
+ * For any set of nodes and images, copies end up on the right nodes and the planner then goes idle.
+ */
 import test from 'ava'
 import * as fc from 'fast-check'
 import { imageHolders } from '../../store/image-holders.ts'
@@ -14,18 +16,18 @@ import {
   writeTo,
 } from '../../store/testing/fixtures.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
-import { COPIES_MIN, MANAGERS_MIN, REFUSALS_MAX, planCopies } from './copy-plan.ts'
+import { COPIES_MIN, MANAGERS_MIN, REJECTIONS_MAX, planCopies } from './copy-plan.ts'
 
 const NOW = Date.parse('2026-01-01T00:00:00Z')
 const LOST = { wallMs: NOW, isLost: () => true }
 const AWAITED = { wallMs: NOW, isLost: () => false }
 
-function imageOf(index: number): string {
+function imageName(index: number): string {
   return `web:${index}@sha256:${String(index).padStart(64, '0')}`
 }
 
-/** A swarm whose nodes do what rows ask them to. */
-class World {
+/** A swarm whose nodes carry out the requests in `imageCopies`. */
+class TestSwarm {
   readonly store = new Store()
   readonly full = new Set<string>()
   entries = 0
@@ -45,9 +47,9 @@ class World {
     writeTo(this.store, { type: 'update', table: 'nodes', object, version: node.meta.version })
   }
 
-  /** A service whose image is `index`, with tasks that run on `nodes`. */
+  /** Adds a service with image number `index` and running tasks on `nodes`. */
   addService(index: number, nodes: readonly string[], Placement: TaskSpec['Placement'] = {}): void {
-    const template = { ContainerSpec: { Image: imageOf(index) }, Placement }
+    const template = { ContainerSpec: { Image: imageName(index) }, Placement }
     const spec = serviceSpec(`s${index}`, 1, { TaskTemplate: template })
     const tasks = nodes.map((nodeId, slot) => {
       const object = taskDraft(`t${index}-${slot}`, {
@@ -65,24 +67,25 @@ class World {
     )
   }
 
-  /** Plans and lets nodes obey until nothing is left to do. */
-  settle(moment = LOST): void {
+  /** Plans and carries out copies until nothing is left to do. */
+  settle(context = LOST): void {
     for (let round = 0; round < 100; round += 1) {
-      const actions = planCopies(this.store, moment)
+      const actions = planCopies(this.store, context)
       if (actions.length === 0) return
       this.#write(...actions)
       for (const { id, nodeId, state } of this.store.list('imageCopies')) {
-        const isAsked =
+        const isRequested =
           state === 'wanted' && this.store.get('nodes', nodeId)?.status.state === 'ready'
-        const said = this.full.has(nodeId) ? ('full' as const) : ('present' as const)
-        if (isAsked) this.#write({ type: 'observeCopy', id, nodeId, state: said, message: '' })
+        const reported = this.full.has(nodeId) ? ('full' as const) : ('present' as const)
+        if (isRequested)
+          this.#write({ type: 'observeCopy', id, nodeId, state: reported, message: '' })
       }
     }
-    throw new Error('the planner does not come to rest')
+    throw new Error('the planner did not converge')
   }
 
   holders(index: number): readonly Node[] {
-    const held = imageHolders(this.store).get(imageOf(index).replace(/^.*@/, ''))
+    const held = imageHolders(this.store).get(imageName(index).replace(/^.*@/, ''))
     return this.store.list('nodes').filter((node) => held?.get(node.id) === 'present')
   }
 
@@ -107,70 +110,77 @@ const anyImage = fc.record({
   architecture: fc.constantFrom(undefined, 'amd64', 'arm64'),
 })
 
-test('each image lies on two managers and three nodes, as far as there are so many with room', (t) => {
+test('each image is kept on two managers and three nodes if enough nodes have space', (t) => {
   const swarm = fc.record({
     nodes: fc.array(anyNode, { minLength: 1, maxLength: 12 }),
     images: fc.array(anyImage, { minLength: 1, maxLength: 4 }),
     isLost: fc.boolean(),
   })
   const property = fc.property(swarm, ({ nodes, images, isLost }) => {
-    const world = new World()
+    const cluster = new TestSwarm()
     for (const [index, { role, architecture, isFull }] of nodes.entries()) {
-      world.addNode(`n${index}`, role, architecture)
-      if (isFull) world.full.add(`n${index}`)
+      cluster.addNode(`n${index}`, role, architecture)
+      if (isFull) cluster.full.add(`n${index}`)
     }
     for (const [index, { holders, architecture }] of images.entries()) {
-      const there = holders.filter((holder) => holder < nodes.length)
+      const existing = holders.filter((holder) => holder < nodes.length)
       const Platforms =
         architecture === undefined ? [] : [{ OS: 'linux', Architecture: architecture }]
-      const nodeIds = there.map((holder) => `n${holder}`)
-      world.addService(index, nodeIds, { Platforms })
+      const nodeIds = existing.map((holder) => `n${holder}`)
+      cluster.addService(index, nodeIds, { Platforms })
     }
     const check = (): void => {
       for (const [index, { architecture }] of images.entries()) {
-        const present = world.holders(index)
-        const all = world.store.list('nodes')
-        const mayHave = all.filter((node) => {
+        const present = cluster.holders(index)
+        const all = cluster.store.list('nodes')
+        const eligible = all.filter((node) => {
           const machine = node.description.platform.architecture === 'aarch64' ? 'arm64' : 'amd64'
           const fits = architecture === undefined || architecture === machine
-          return present.includes(node) || (isUp(node) && fits && !world.full.has(node.id))
+          return present.includes(node) || (isUp(node) && fits && !cluster.full.has(node.id))
         })
         if (!present.some(isUp)) continue
         const counts = isLost ? isUp : () => true
-        const [has, may] = [present.filter(counts), mayHave.filter(counts)]
-        t.true(has.length >= Math.min(COPIES_MIN, may.length))
-        t.true(has.filter(isManager).length >= Math.min(MANAGERS_MIN, may.filter(isManager).length))
-        t.true(present.filter(isUp).length >= Math.min(2, mayHave.filter(isUp).length))
+        const [actual, possible] = [present.filter(counts), eligible.filter(counts)]
+        t.true(actual.length >= Math.min(COPIES_MIN, possible.length))
+        t.true(
+          actual.filter(isManager).length >=
+            Math.min(MANAGERS_MIN, possible.filter(isManager).length),
+        )
+        t.true(present.filter(isUp).length >= Math.min(2, eligible.filter(isUp).length))
       }
     }
-    const moment = isLost ? LOST : AWAITED
+    const context = isLost ? LOST : AWAITED
     for (const [index, { isDown }] of nodes.entries())
-      if (isDown) world.setState(`n${index}`, 'down')
-    world.settle(moment)
+      if (isDown) cluster.setState(`n${index}`, 'down')
+    cluster.settle(context)
     check()
-    for (const [index, { fallsLater }] of nodes.entries()) {
-      world.setState(`n${index}`, fallsLater ? 'down' : 'ready')
+    for (const [index, { fallsLater: failsLater }] of nodes.entries()) {
+      cluster.setState(`n${index}`, failsLater ? 'down' : 'ready')
     }
-    world.settle(moment)
+    cluster.settle(context)
     check()
   })
   fc.assert(property, { numRuns: 300 })
 })
 
-test('a node that is down is waited for while two others have the image', (t) => {
-  const world = new World()
-  for (const id of ['m1', 'm2', 'm3', 'm4']) world.addNode(id, 'manager')
-  world.addService(1, ['m1', 'm2', 'm3'])
-  world.settle()
-  t.is(world.entries, 0)
-  world.setState('m1', 'down')
-  t.deepEqual(planCopies(world.store, AWAITED), [])
-  t.is(planCopies(world.store, LOST).length, 1)
-  world.setState('m2', 'down')
-  t.is(planCopies(world.store, AWAITED).length, 1, 'the last copy that is up does not wait')
+test('a down node’s copy is not replaced yet while two other nodes have the image', (t) => {
+  const cluster = new TestSwarm()
+  for (const id of ['m1', 'm2', 'm3', 'm4']) cluster.addNode(id, 'manager')
+  cluster.addService(1, ['m1', 'm2', 'm3'])
+  cluster.settle()
+  t.is(cluster.entries, 0)
+  cluster.setState('m1', 'down')
+  t.deepEqual(planCopies(cluster.store, AWAITED), [])
+  t.is(planCopies(cluster.store, LOST).length, 1)
+  cluster.setState('m2', 'down')
+  t.is(
+    planCopies(cluster.store, AWAITED).length,
+    1,
+    'the last available copy is replicated immediately',
+  )
 })
 
-test('a worker that a service is kept away from gets its image only when it would be the last copy', (t) => {
+test('a worker excluded by constraints gets an image only if there would be just one copy', (t) => {
   for (const [managers, copies] of [
     [
       ['m1', 'm2'],
@@ -178,21 +188,22 @@ test('a worker that a service is kept away from gets its image only when it woul
     ],
     [['m1'], ['m1', 'w1']],
   ] as const) {
-    const world = new World()
-    for (const id of managers) world.addNode(id, 'manager')
-    for (const id of ['w1', 'w2']) world.addNode(id, 'worker')
-    world.addService(1, ['m1'], { Constraints: ['node.role==manager'] })
-    world.settle()
-    const present = world.holders(1).map(({ id }) => id.replace('w2', 'w1'))
+    const cluster = new TestSwarm()
+    for (const id of managers) cluster.addNode(id, 'manager')
+    for (const id of ['w1', 'w2']) cluster.addNode(id, 'worker')
+    cluster.addService(1, ['m1'], { Constraints: ['node.role==manager'] })
+    cluster.settle()
+    const present = cluster.holders(1).map(({ id }) => id.replace('w2', 'w1'))
     t.deepEqual(present.toSorted(), [...copies])
   }
 })
 
-test('copies go with their service, prefetched ones when their time is over', (t) => {
-  const world = new World()
-  for (const id of ['m1', 'm2', 'w1']) world.addNode(id, id.startsWith('m') ? 'manager' : 'worker')
-  world.addService(1, ['m1'])
-  const image = imageOf(2)
+test('copies are removed with their service, and prefetched ones when they expire', (t) => {
+  const cluster = new TestSwarm()
+  for (const id of ['m1', 'm2', 'w1'])
+    cluster.addNode(id, id.startsWith('m') ? 'manager' : 'worker')
+  cluster.addService(1, ['m1'])
+  const image = imageName(2)
   const keptUntil = new Date(NOW + 1).toISOString()
   const object = {
     id: imageCopyId('w1', image),
@@ -202,50 +213,50 @@ test('copies go with their service, prefetched ones when their time is over', (t
     message: '',
     keptUntil,
   } as const
-  writeTo(world.store, { type: 'create', table: 'imageCopies', object })
-  world.settle()
-  const nodesOf = () =>
-    world.store
+  writeTo(cluster.store, { type: 'create', table: 'imageCopies', object })
+  cluster.settle()
+  const copyNodes = () =>
+    cluster.store
       .list('imageCopies')
       .map(({ nodeId }) => nodeId)
       .toSorted()
-  t.deepEqual(nodesOf(), ['m2', 'w1', 'w1'])
+  t.deepEqual(copyNodes(), ['m2', 'w1', 'w1'])
   writeTo(
-    world.store,
+    cluster.store,
     { type: 'remove', table: 'services', id: 's1' },
     { type: 'remove', table: 'tasks', id: 't1-0' },
   )
-  world.settle()
-  t.deepEqual(nodesOf(), ['w1'])
-  world.settle({ wallMs: NOW + 1, isLost: () => true })
-  t.deepEqual(nodesOf(), [])
+  cluster.settle()
+  t.deepEqual(copyNodes(), ['w1'])
+  cluster.settle({ wallMs: NOW + 1, isLost: () => true })
+  t.deepEqual(copyNodes(), [])
 })
 
-test('an image that no node with a link has is not asked for, nor one that too many had no room for', (t) => {
-  const world = new World()
-  for (let index = 0; index < 2 * REFUSALS_MAX; index += 1) world.addNode(`w${index}`, 'worker')
-  world.addService(1, [])
-  world.addService(2, ['w0'])
-  for (const { id } of world.store.list('nodes')) world.full.add(id)
-  world.settle()
-  t.is(world.store.list('imageCopies').length, REFUSALS_MAX)
+test('an image is not requested if no reachable node has it or too many nodes were full', (t) => {
+  const cluster = new TestSwarm()
+  for (let index = 0; index < 2 * REJECTIONS_MAX; index += 1) cluster.addNode(`w${index}`, 'worker')
+  cluster.addService(1, [])
+  cluster.addService(2, ['w0'])
+  for (const { id } of cluster.store.list('nodes')) cluster.full.add(id)
+  cluster.settle()
+  t.is(cluster.store.list('imageCopies').length, REJECTIONS_MAX)
 })
 
 test('a new image in a swarm of 300 nodes costs one entry for the plan and one for each copy', (t) => {
-  const world = new World()
+  const cluster = new TestSwarm()
   for (let index = 0; index < 300; index += 1)
-    world.addNode(`n${index}`, index < 5 ? 'manager' : 'worker')
+    cluster.addNode(`n${index}`, index < 5 ? 'manager' : 'worker')
   const tasks = (first: number): string[] =>
     Array.from({ length: 200 }, (_, index) => `n${(first + index) % 300}`)
-  for (let index = 0; index < 49; index += 1) world.addService(index, tasks(5 + index))
-  world.settle()
-  const before = world.entries
-  world.addService(49, ['n100'])
-  t.is(planCopies(world.store, LOST).length, 2)
-  world.settle()
-  t.is(world.entries - before, 1 + 2)
+  for (let index = 0; index < 49; index += 1) cluster.addService(index, tasks(5 + index))
+  cluster.settle()
+  const before = cluster.entries
+  cluster.addService(49, ['n100'])
+  t.is(planCopies(cluster.store, LOST).length, 2)
+  cluster.settle()
+  t.is(cluster.entries - before, 1 + 2)
   const start = process.cpuUsage()
-  for (let look = 0; look < 10; look += 1) t.deepEqual(planCopies(world.store, LOST), [])
-  const lookMs = process.cpuUsage(start).user / 10_000
-  t.log(`${before} entries for 49 images; a look at 9,801 tasks takes ${lookMs.toFixed(1)} ms`)
+  for (let pass = 0; pass < 10; pass += 1) t.deepEqual(planCopies(cluster.store, LOST), [])
+  const passMs = process.cpuUsage(start).user / 10_000
+  t.log(`${before} entries for 49 images; a pass over 9,801 tasks takes ${passMs.toFixed(1)} ms`)
 })

@@ -1,4 +1,4 @@
-/** Updates that give running containers other configs. */
+/** Tests updates that reload configs in running containers. */
 import test from 'ava'
 import { CONFIG_UPDATE_LABEL, labelProblem } from '../../store/specs/service-labels.ts'
 import type { ServiceSpec, UpdateConfig } from '../../store/specs/spec.ts'
@@ -10,7 +10,7 @@ import { SECOND_NS, image, withTemplate } from '../testing/specs.ts'
 
 const NAMES = ['one', 'two', 'three']
 
-/** With a second config that stays, before or after the first: `--config-add` adds at the end. */
+/** Also sets a second, unchanged config. The order varies because `--config-add` appends. */
 function withConfig(spec: ServiceSpec, name: string, target = 'app.conf'): ServiceSpec {
   const first = { ConfigID: name, ConfigName: name, File: { Name: target } }
   const other = { ConfigID: 'three', ConfigName: 'three', File: { Name: 'other' } }
@@ -18,10 +18,10 @@ function withConfig(spec: ServiceSpec, name: string, target = 'app.conf'): Servi
   return withTemplate(spec, { ContainerSpec: { ...spec.TaskTemplate.ContainerSpec, Configs } })
 }
 
-/** Two nodes and a service of `replicas` with the config `one`. */
-async function begin(
+/** Creates two nodes and a service with `replicas` replicas and the config `value`. */
+async function setUp(
   replicas: number,
-  more: Partial<ServiceSpec> = {},
+  fields: Partial<ServiceSpec> = {},
 ): Promise<{ readonly swarm: FakeSwarm; readonly id: string; readonly before: readonly string[] }> {
   const swarm = new FakeSwarm()
   swarm.write([{ type: 'raiseFormat', cluster: 'cluster', format: 2, release: '0.2.0' }])
@@ -36,7 +36,7 @@ async function begin(
   const spec = serviceSpec('web', replicas, {
     Labels,
     UpdateConfig: { Parallelism: 1, Monitor: SECOND_NS },
-    ...more,
+    ...fields,
   })
   const id = swarm.createService(withConfig(spec, 'one'))
   await swarm.settle()
@@ -53,19 +53,19 @@ function configsOf(tasks: readonly Task[]): readonly (string | undefined)[] {
   })
 }
 
-function countOf(tasks: readonly Task[], name: string): number {
-  return configsOf(tasks).filter((one) => one === name).length
+function countConfig(tasks: readonly Task[], name: string): number {
+  return configsOf(tasks).filter((value) => value === name).length
 }
 
-test('tasks stay and get the new config, one after another', async (t) => {
-  const { swarm, id, before } = await begin(3)
+test('tasks keep running and reload the new config one at a time', async (t) => {
+  const { swarm, id, before } = await setUp(3)
   swarm.updateService(id, (spec) => withConfig(spec, 'two'))
-  let most = 0
+  let maxReloading = 0
   for (let step = 0; step < 300; step += 1) {
     await swarm.settle(10)
-    most = Math.max(most, swarm.tasks(id).filter(isReloading).length)
+    maxReloading = Math.max(maxReloading, swarm.tasks(id).filter(isReloading).length)
   }
-  t.is(most, 1)
+  t.is(maxReloading, 1)
   t.deepEqual(idsOf(swarm.tasks(id)), before)
   t.deepEqual(configsOf(swarm.tasks(id)), ['two', 'two', 'two'])
   const { specVersion, updateStatus } = swarm.service(id)
@@ -78,7 +78,7 @@ test('tasks stay and get the new config, one after another', async (t) => {
   t.is(swarm.service(id).updateStatus?.state, 'rollback_completed')
 })
 
-test('tasks are replaced without the label, for another target or image, and by nodes that cannot', async (t) => {
+test('tasks are replaced without the label, for other changes, and on nodes that cannot reload', async (t) => {
   const changes: readonly ((spec: ServiceSpec) => ServiceSpec)[] = [
     (spec) => withConfig({ ...spec, Labels: {} }, 'two'),
     (spec) => withConfig(spec, 'two', 'other.conf'),
@@ -86,13 +86,13 @@ test('tasks are replaced without the label, for another target or image, and by 
     (spec) => withConfig({ ...spec, EndpointSpec: { Ports: [{ TargetPort: 80 }] } }, 'two'),
   ]
   for (const change of changes) {
-    const { swarm, id, before } = await begin(1)
+    const { swarm, id, before } = await setUp(1)
     swarm.updateService(id, change)
     await swarm.settle(3_000)
     t.notDeepEqual(idsOf(swarm.running(id)), before)
     t.deepEqual(configsOf(swarm.running(id)), ['two'])
   }
-  const { swarm, id, before } = await begin(1)
+  const { swarm, id, before } = await setUp(1)
   for (const node of ['n0', 'n1'])
     swarm.updateNode(node, () => ({ description: nodeDraft(node).description }))
   swarm.updateService(id, (spec) => withConfig(spec, 'two'))
@@ -100,34 +100,39 @@ test('tasks are replaced without the label, for another target or image, and by 
   t.notDeepEqual(idsOf(swarm.running(id)), before)
 })
 
-test('a config that a container cannot take, or ends by, is a failed update', async (t) => {
+test('an update fails if a container rejects the new config or exits because of it', async (t) => {
   const policy = (FailureAction: 'pause' | 'rollback'): { readonly UpdateConfig: UpdateConfig } => {
     return { UpdateConfig: { Parallelism: 1, Monitor: SECOND_NS, FailureAction } }
   }
-  const paused = await begin(2, policy('pause'))
+  const paused = await setUp(2, policy('pause'))
   paused.swarm.badConfigs.set('two', 'refused')
   paused.swarm.updateService(paused.id, (spec) => withConfig(spec, 'two'))
   await paused.swarm.settle(3_000)
   t.is(paused.swarm.service(paused.id).updateStatus?.state, 'paused')
-  t.deepEqual(idsOf(paused.swarm.tasks(paused.id)), paused.before, 'it runs on')
-  t.is(countOf(paused.swarm.tasks(paused.id), 'two'), 1)
+  t.deepEqual(idsOf(paused.swarm.tasks(paused.id)), paused.before, 'the tasks keep running')
+  t.is(countConfig(paused.swarm.tasks(paused.id), 'two'), 1)
   paused.swarm.updateService(paused.id, (spec) => withConfig(spec, 'three'))
   await paused.swarm.settle(5_000)
   t.deepEqual(idsOf(paused.swarm.tasks(paused.id)), paused.before)
   t.is(paused.swarm.service(paused.id).updateStatus?.state, 'completed')
 
-  const back = await begin(2, policy('rollback'))
-  await back.swarm.settle(60_000)
-  back.swarm.badConfigs.set('two', 'deadly')
-  back.swarm.updateService(back.id, (spec) => withConfig(spec, 'two'))
-  await back.swarm.settle(15_000)
-  t.is(back.swarm.service(back.id).updateStatus?.state, 'rollback_completed')
-  t.deepEqual(configsOf(back.swarm.running(back.id)), ['one', 'one'])
-  t.is(idsOf(back.swarm.running(back.id)).filter((one) => back.before.includes(one)).length, 1)
+  const rolledBack = await setUp(2, policy('rollback'))
+  await rolledBack.swarm.settle(60_000)
+  rolledBack.swarm.badConfigs.set('two', 'deadly')
+  rolledBack.swarm.updateService(rolledBack.id, (spec) => withConfig(spec, 'two'))
+  await rolledBack.swarm.settle(15_000)
+  t.is(rolledBack.swarm.service(rolledBack.id).updateStatus?.state, 'rollback_completed')
+  t.deepEqual(configsOf(rolledBack.swarm.running(rolledBack.id)), ['one', 'one'])
+  t.is(
+    idsOf(rolledBack.swarm.running(rolledBack.id)).filter((value) =>
+      rolledBack.before.includes(value),
+    ).length,
+    1,
+  )
 })
 
-test('what a node was away for, it does when it is back', async (t) => {
-  const { swarm, id, before } = await begin(2)
+test('a node that was offline reloads when it returns', async (t) => {
+  const { swarm, id, before } = await setUp(2)
   swarm.restarting.add('n1')
   swarm.silent.add('n1')
   swarm.updateService(id, (spec) => withConfig(spec, 'two'))
@@ -141,14 +146,14 @@ test('what a node was away for, it does when it is back', async (t) => {
   t.is(swarm.service(id).updateStatus?.state, 'completed')
 })
 
-test('the label takes every signal, and nothing else', (t) => {
-  const faultOf = (value: string) => labelProblem({ [CONFIG_UPDATE_LABEL]: value })
+test('the label accepts any signal and nothing else', (t) => {
+  const validate = (value: string) => labelProblem({ [CONFIG_UPDATE_LABEL]: value })
   for (const name of ['HUP', 'SIGHUP', 'usr1', 'SIGRTMIN+3', '1']) {
-    t.is(faultOf(`signal:${name}`), undefined)
+    t.is(validate(`signal:${name}`), undefined)
   }
   for (const value of ['', 'HUP', 'signal:', 'signal:NONE', 'signal:HUP ', 'restart']) {
     t.regex(
-      faultOf(value) ?? '',
+      validate(value) ?? '',
       /^label skein\.config-update ".*" is not "signal:" followed by a signal name/,
     )
   }

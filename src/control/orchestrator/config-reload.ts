@@ -1,9 +1,10 @@
 /**
- * Updates that replace no task: where a service's label asks for it, and nothing but the sources of
- * its configs changes, running containers get the new contents (`store/specs/service-labels.ts`).
+ * Updates configs without replacing tasks. If a service's label enables this and only the sources
+ * of its configs change, the running containers receive the new contents
+ * (`store/specs/service-labels.ts`).
  *
- * The leader writes the configs into the task; its node gives them to the container, sends the
- * signal, and reports `TaskStatus.reload`. Until then the task counts as one that is being updated.
+ * The leader writes the configs into the task. The node then delivers them to the container, sends
+ * the signal and reports `TaskStatus.reload`. Until that report, the task counts as updating.
  */
 import { configSignal } from '../../store/specs/service-labels.ts'
 import type { TaskSpec } from '../../store/specs/spec.ts'
@@ -13,7 +14,8 @@ import type { Plan } from '../plan.ts'
 import { isSameTemplate } from './task-template.ts'
 
 /**
- * Whether other configs make the task's spec that of its service, and its container can get them.
+ * Whether the task differs from its service only in config sources, and its container can reload
+ * them.
  */
 export function canReload(plan: Plan, service: Service, task: Task): boolean {
   const { Labels: labels, TaskTemplate: template } = service.spec
@@ -25,7 +27,7 @@ export function canReload(plan: Plan, service: Service, task: Task): boolean {
   return isSameTemplate(withoutSources(task.spec), withoutSources(template))
 }
 
-/** Gives the task the configs of its service; returns whether the plan has room for it. */
+/** Writes the service's configs into the task. Returns false if that does not fit in the plan. */
 export function maybeReload(plan: Plan, service: Service, task: Task): boolean {
   const { specVersion, spec } = service
   const signal = configSignal(spec.Labels) ?? ''
@@ -39,21 +41,21 @@ export function maybeReload(plan: Plan, service: Service, task: Task): boolean {
   })
 }
 
-/** Whether the task's node has yet to say what became of its new configs. */
+/** Whether the task's node has yet to report the result of a reload. */
 export function isReloading({ reload, status }: Task): boolean {
   return reload !== undefined && status.reload?.specVersion !== reload.specVersion
 }
 
-/** Whether the container could not get its new configs and goes on with the former ones. */
+/** Whether a reload failed, leaving the container with its previous configs. */
 export function hasFailedReload(task: Task): boolean {
   return task.reload !== undefined && !isReloading(task) && task.status.reload?.err !== undefined
 }
 
-/** The template with nothing of its configs but their targets, in the order of those. */
+/** Returns the template with its configs reduced to their targets, sorted by name. */
 function withoutSources(template: TaskSpec): TaskSpec {
   const targets = (template.ContainerSpec.Configs ?? []).map(({ ConfigName: name, File }) => {
     return { ConfigID: '', ConfigName: '', File: File ?? { Name: name } }
   })
-  const Configs = targets.toSorted((one, other) => (one.File.Name < other.File.Name ? -1 : 1))
+  const Configs = targets.toSorted((a, b) => (a.File.Name < b.File.Name ? -1 : 1))
   return { ...template, ContainerSpec: { ...template.ContainerSpec, Configs } }
 }

@@ -1,4 +1,7 @@
-/* Whatever users, nodes and accidents do, in any order: services converge and no invariant breaks. */
+/*
+ * Property tests: under any sequence of user actions and failures, services converge and all
+ * invariants hold.
+ */
 import test from 'ava'
 import * as fc from 'fast-check'
 import { assert } from '../../base/assert.ts'
@@ -13,15 +16,15 @@ import { FakeSwarm } from '../testing/fake-swarm.ts'
 import { image, mounting, volume } from '../testing/specs.ts'
 import { VolumeOracle } from '../testing/volume-oracle.ts'
 
-/** Something that users, nodes or accidents do. */
+/** A user action, node event or failure. */
 type Event =
   | {
       readonly type: 'create'
       readonly replicas: number
       readonly port: number
-      readonly mostANode: number
+      readonly maxPerNode: number
       readonly order: 'start-first' | 'stop-first'
-      /** What each node has once; only one service asks for the processors. */
+      /** A resource of which each node has one. Only one service reserves the processors. */
       readonly takes?: 'processors' | 'host port'
       readonly isGlobal?: boolean
       readonly data?: 'movable' | 'pinned'
@@ -46,13 +49,13 @@ const anyCreation = fc.record(
     type: fc.constant('create' as const),
     replicas: fc.nat(8),
     port: fc.constantFrom(0, 0, 8080, 8081),
-    mostANode: fc.constantFrom(0, 1, 2),
+    maxPerNode: fc.constantFrom(0, 1, 2),
     order: fc.constantFrom('start-first' as const, 'stop-first' as const),
     takes: fc.constantFrom('processors' as const, 'host port' as const),
     isGlobal: fc.constantFrom(false, false, true),
     data: fc.constantFrom('movable' as const, 'pinned' as const),
   },
-  { requiredKeys: ['type', 'replicas', 'port', 'mostANode', 'order'] },
+  { requiredKeys: ['type', 'replicas', 'port', 'maxPerNode', 'order'] },
 )
 const anyEvent: fc.Arbitrary<Event> = fc.oneof(
   anyCreation,
@@ -90,7 +93,7 @@ function pick<T>(list: readonly T[], index: number): T | undefined {
   return list.length === 0 ? undefined : list[index % list.length]
 }
 
-async function happen(swarm: FakeSwarm, event: Event): Promise<void> {
+async function applyEvent(swarm: FakeSwarm, event: Event): Promise<void> {
   switch (event.type) {
     case 'create':
     case 'scale':
@@ -152,26 +155,26 @@ function scaled(spec: ServiceSpec, Replicas: number): ServiceSpec {
   return spec.Mode?.Global === undefined ? { ...spec, Mode: { Replicated: { Replicas } } } : spec
 }
 
-function takesProcessors({ spec }: Service): boolean {
+function reservesProcessors({ spec }: Service): boolean {
   return spec.TaskTemplate.Resources !== undefined
 }
 
-/** As two creations are that do not see each other: their ports may conflict. */
+/** Creates a service without validation, like two concurrent creations whose ports may conflict. */
 function createUnchecked(
   swarm: FakeSwarm,
   event: Extract<Event, { readonly type: 'create' }>,
 ): void {
-  const ofHost = {
+  const hostPort = {
     TargetPort: 81,
     PublishedPort: 9000 + swarm.store.index,
     PublishMode: 'host',
   } as const
   const Ports = [
     { TargetPort: 80, PublishedPort: event.port },
-    ...(event.takes === 'host port' ? [ofHost] : []),
+    ...(event.takes === 'host port' ? [hostPort] : []),
   ]
   const isHeavy =
-    event.takes === 'processors' && !swarm.store.list('services').some(takesProcessors)
+    event.takes === 'processors' && !swarm.store.list('services').some(reservesProcessors)
   const spec = serviceSpec(`s${swarm.store.index}`, event.replicas, {
     ...(event.isGlobal === true ? { Mode: { Global: {} } } : {}),
     ...(event.data === 'pinned' ? { Labels: { 'skein.volumes': 'pin' } } : {}),
@@ -181,7 +184,7 @@ function createUnchecked(
       ...{ Order: event.order, FailureAction: 'continue' },
     },
     TaskTemplate: taskSpec({
-      Placement: { Constraints: ['node.labels.disk!=hdd'], MaxReplicas: event.mostANode },
+      Placement: { Constraints: ['node.labels.disk!=hdd'], MaxReplicas: event.maxPerNode },
       ...(isHeavy ? { Resources: { Reservations: { NanoCPUs: 3e9 } } } : {}),
     }),
   })
@@ -213,7 +216,7 @@ function killOne(swarm: FakeSwarm, index: number): void {
   if (task !== undefined && !swarm.silent.has(task.nodeId)) swarm.end(task, 'failed')
 }
 
-/** Plays `events`, then an update of all services, then removes what stands in their way. */
+/** Plays `events`, updates all services, then clears every obstacle and checks convergence. */
 async function converge(
   events: readonly Event[],
   seed: number,
@@ -221,14 +224,14 @@ async function converge(
   format = FORMAT_FIRST,
 ): Promise<void> {
   const swarm = new FakeSwarm(seed, 27, format)
-  const oracle = new VolumeOracle(swarm, mostANode)
+  const oracle = new VolumeOracle(swarm, maxPerNode)
   swarm.latencyMs = latencyMs
   await swarm.begin(3)
   for (const event of events) {
-    await happen(swarm, event)
+    await applyEvent(swarm, event)
     await swarm.settle(20)
   }
-  // Whatever stands in the way of an update now.
+  // Start an update while the obstacles are still in place.
   for (const { id } of swarm.store.list('services')) {
     swarm.updateService(id, (spec) => image(spec, 'web:4'))
   }
@@ -246,7 +249,7 @@ async function converge(
   assert(swarm.clock.pending === 0, 'no timer is left')
 }
 
-test('whatever happens, services converge and no invariant breaks on the way', async (t) => {
+test('services converge and invariants hold under any sequence of events', async (t) => {
   await fc.assert(
     fc.asyncProperty(
       fc.array(anyEvent, { minLength: 3, maxLength: 18 }),
@@ -265,7 +268,7 @@ function withoutData(event: Event): Event {
   return rest
 }
 
-test('whatever happens, a slot leaves its data only when it must, and the move is reported', async (t) => {
+test('a slot moves away from its data only when it must, and the move is reported', async (t) => {
   await fc.assert(
     fc.asyncProperty(
       anyCreation,
@@ -285,11 +288,18 @@ test('whatever happens, a slot leaves its data only when it must, and the move i
   t.pass()
 })
 
-/** Histories that broke the property once. */
+/** Regression cases that once violated the property. */
 const HISTORIES: Readonly<Record<string, Parameters<typeof converge>>> = {
   'an update while the first task on a volume is starting': [
     [
-      { type: 'create', replicas: 1, port: 0, mostANode: 0, order: 'start-first', data: 'movable' },
+      {
+        type: 'create',
+        replicas: 1,
+        port: 0,
+        maxPerNode: 0,
+        order: 'start-first',
+        data: 'movable',
+      },
       { type: 'refuse' },
     ],
     1,
@@ -298,9 +308,9 @@ const HISTORIES: Readonly<Record<string, Parameters<typeof converge>>> = {
   ],
   'an update while a task waits for its restart on a full node': [
     [
-      { type: 'create', replicas: 5, port: 0, mostANode: 1, order: 'start-first' },
+      { type: 'create', replicas: 5, port: 0, maxPerNode: 1, order: 'start-first' },
       { type: 'lazy', which: 5 },
-      { type: 'create', replicas: 0, port: 0, mostANode: 0, order: 'start-first' },
+      { type: 'create', replicas: 0, port: 0, maxPerNode: 0, order: 'start-first' },
       { type: 'kill', which: 4 },
       { type: 'refuse' },
       { type: 'refuse' },
@@ -310,7 +320,7 @@ const HISTORIES: Readonly<Record<string, Parameters<typeof converge>>> = {
   ],
   'a restart that overtakes the stop of its task by an update': [
     [
-      { type: 'create', replicas: 5, port: 0, mostANode: 2, order: 'stop-first' },
+      { type: 'create', replicas: 5, port: 0, maxPerNode: 2, order: 'stop-first' },
       { type: 'lazy', which: 16 },
       { type: 'image', which: 0, version: 2 },
       { type: 'leader' },
@@ -325,9 +335,9 @@ const HISTORIES: Readonly<Record<string, Parameters<typeof converge>>> = {
     604_149,
     35,
   ],
-  'a restart in a place that the leader is about to give away': [
+  'a restart on a node whose capacity the leader is about to reassign': [
     [
-      { type: 'create', replicas: 4, port: 0, mostANode: 1, order: 'start-first' },
+      { type: 'create', replicas: 4, port: 0, maxPerNode: 1, order: 'start-first' },
       { type: 'image', which: 0, version: 2 },
       { type: 'scale', which: 0, replicas: 5 },
       { type: 'lazy', which: 0 },
@@ -341,21 +351,24 @@ const HISTORIES: Readonly<Record<string, Parameters<typeof converge>>> = {
   ],
 }
 
-for (const [what, history] of Object.entries(HISTORIES)) {
-  test(`services converge after ${what}`, (t) => t.notThrowsAsync(converge(...history)))
+for (const [title, history] of Object.entries(HISTORIES)) {
+  test(`services converge after ${title}`, (t) => t.notThrowsAsync(converge(...history)))
 }
 
-/** Every service has its replicas as far as there is room: up to date, in slots of their own. */
+/** Checks that every service has as many replicas as fit, up to date and in distinct slots. */
 function assertConverged(swarm: FakeSwarm): void {
   const { store } = swarm
   for (const service of store.list('services')) {
     if (isBlocked(swarm, service)) continue
-    const most = mostANode(service) * store.list('nodes').length
-    const replicas = Math.min(service.spec.Mode?.Replicated?.Replicas ?? Infinity, most)
+    const limit = maxPerNode(service) * store.list('nodes').length
+    const replicas = Math.min(service.spec.Mode?.Replicated?.Replicas ?? Infinity, limit)
     const running = swarm.running(service.id)
-    assert(running.length === replicas, `${service.id}: ${running.length} of ${replicas} run`)
-    const places = running.map(({ slot, nodeId }) => (slot === 0 ? nodeId : slot))
-    assert(new Set(places).size === replicas, `${service.id}: a slot has two tasks`)
+    assert(
+      running.length === replicas,
+      `${service.id}: ${running.length} of ${replicas} replicas are running`,
+    )
+    const slotKeys = running.map(({ slot, nodeId }) => (slot === 0 ? nodeId : slot))
+    assert(new Set(slotKeys).size === replicas, `${service.id}: a slot has two tasks`)
     for (const task of running) {
       const { Image } = service.spec.TaskTemplate.ContainerSpec
       assert(task.spec.ContainerSpec.Image === Image, `${task.id}: has an old image`)
@@ -364,26 +377,26 @@ function assertConverged(swarm: FakeSwarm): void {
         node !== undefined &&
         isUsable(node) &&
         meetsConstraintTexts(service.spec.TaskTemplate.Placement?.Constraints, node)
-      assert(fits, `${task.id}: runs on an unfit node`)
+      assert(fits, `${task.id}: runs on an ineligible node`)
     }
   }
   const orphans = store.list('tasks').filter((task) => !store.get('services', task.serviceId))
   assert(orphans.length === 0, 'tasks of removed services are gone')
 }
 
-/** How many tasks of the service one node takes. */
-function mostANode(service: Service): number {
+/** Returns the maximum number of the service's tasks on one node. */
+function maxPerNode(service: Service): number {
   const { Mode, EndpointSpec, TaskTemplate } = service.spec
   const hasHostPort = EndpointSpec?.Ports?.some((port) => port.PublishMode === 'host') === true
-  if (Mode?.Global !== undefined || hasHostPort || takesProcessors(service)) return 1
-  const most = TaskTemplate.Placement?.MaxReplicas ?? 0
-  return most === 0 ? Infinity : most
+  if (Mode?.Global !== undefined || hasHostPort || reservesProcessors(service)) return 1
+  const limit = TaskTemplate.Placement?.MaxReplicas ?? 0
+  return limit === 0 ? Infinity : limit
 }
 
-/** Whether another service has the port that this one asks for. */
+/** Whether another service holds the port that this one requests. */
 function isBlocked(swarm: FakeSwarm, service: Service): boolean {
-  const asked = service.spec.EndpointSpec?.Ports?.[0]?.PublishedPort ?? 0
+  const requested = service.spec.EndpointSpec?.Ports?.[0]?.PublishedPort ?? 0
   const others = swarm.store.list('services').filter((other) => other.id !== service.id)
   const taken = others.flatMap((other) => other.endpoint?.ports ?? [])
-  return asked !== 0 && taken.some((port) => port.publishedPort === asked)
+  return requested !== 0 && taken.some((port) => port.publishedPort === requested)
 }

@@ -1,8 +1,8 @@
 /**
- * Global services: one task on each eligible node. A node that is drained or gone, or no longer
- * meets the constraints, loses its task; one that is paused or down keeps what it has and gets
- * nothing new. With a node that was removed goes the record of its tasks.
- * Source: swarmkit `manager/orchestrator/global/global.go`, in its behaviour.
+ * Orchestrates global services, which run one task on each eligible node. A node that is drained or
+ * removed, or no longer meets the constraints, loses its task. A node that is paused or down keeps
+ * its task but gets no new one. Removing a node also deletes its task history. The behaviour
+ * follows SwarmKit's `manager/orchestrator/global/global.go`.
  */
 import type { Node } from '../../store/tables/nodes.ts'
 import type { Service } from '../../store/tables/services.ts'
@@ -15,7 +15,7 @@ import { restartInSlot, type ServiceContext } from './restarts.ts'
 import { planUpdate } from './rolling-update.ts'
 import { isHeld, isUsable, mayComeBack, maybeCreateTask, slotsOf } from './slots.ts'
 
-/** Brings one global service closer to its spec. */
+/** Reconciles one global service with its spec. */
 export function planGlobal(context: ServiceContext): void {
   const { plan, service } = context
   const nodes = plan.list('nodes')
@@ -31,7 +31,7 @@ export function planGlobal(context: ServiceContext): void {
       .map((slot) => slot.nodeId),
   )
   for (const node of nodes) {
-    if (!eligible.has(node.id) || held.has(node.id) || !takesNew(node)) continue
+    if (!eligible.has(node.id) || held.has(node.id) || !acceptsNewTasks(node)) continue
     const seed = { number: 0, nodeId: node.id, desiredState: 'running' } as const
     if (!maybeCreateTask(plan, service, seed)) return
   }
@@ -39,7 +39,7 @@ export function planGlobal(context: ServiceContext): void {
   planUpdate(context)
 }
 
-/** Whether the node is to have a task of this global service. */
+/** Whether the node should run a task of this global service. */
 export function isEligible(service: Service, node: Node): boolean {
   const template = service.spec.TaskTemplate
   return (
@@ -49,8 +49,8 @@ export function isEligible(service: Service, node: Node): boolean {
   )
 }
 
-/** Whether the node gets tasks that it does not have yet. */
-export function takesNew(node: Node): boolean {
+/** Whether the node accepts new tasks. */
+export function acceptsNewTasks(node: Node): boolean {
   return node.status.state === 'ready' && node.spec.Availability === 'active'
 }
 

@@ -1,4 +1,4 @@
-/** Jobs on the real store and control loop. */
+/** Tests jobs against the real store and control loop. */
 import test from 'ava'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import { serviceSpec } from '../../store/testing/fixtures.ts'
@@ -13,13 +13,13 @@ function job(mode: NonNullable<ServiceSpec['Mode']>): ServiceSpec {
   return { ...spec, TaskTemplate: { ...spec.TaskTemplate, RestartPolicy: POLICY }, Mode: mode }
 }
 
-async function begin(nodes: number): Promise<FakeSwarm> {
+async function createSwarm(nodes: number): Promise<FakeSwarm> {
   const swarm = new FakeSwarm(1, 24, 2)
   await swarm.begin(nodes)
   return swarm
 }
 
-/** Ends all that run, and lets the leader act. */
+/** Ends all running tasks with `state`, lets the leader react, and returns how many there were. */
 async function round(swarm: FakeSwarm, id: string, state: 'complete' | 'failed'): Promise<number> {
   const running = swarm.running(id)
   for (const task of running) swarm.end(task, state)
@@ -27,8 +27,8 @@ async function round(swarm: FakeSwarm, id: string, state: 'complete' | 'failed')
   return running.length
 }
 
-test('a replicated job completes so often, so many at a time, and rests', async (t) => {
-  const swarm = await begin(2)
+test('a replicated job respects its concurrency and completion count, then goes idle', async (t) => {
+  const swarm = await createSwarm(2)
   const id = swarm.createService(job({ ReplicatedJob: { MaxConcurrent: 2, TotalCompletions: 5 } }))
   await swarm.settle()
   t.deepEqual(
@@ -48,8 +48,8 @@ test('a replicated job completes so often, so many at a time, and rests', async 
   t.is(swarm.controlTransactions, before)
 })
 
-test('what fails is tried again in its slot as the policy says; an update begins anew', async (t) => {
-  const swarm = await begin(1)
+test('a failed task is retried in its slot per the policy, and an update starts over', async (t) => {
+  const swarm = await createSwarm(1)
   const id = swarm.createService(job({ ReplicatedJob: { MaxConcurrent: 1, TotalCompletions: 2 } }))
   await swarm.settle()
   let failures = 0
@@ -60,11 +60,11 @@ test('what fails is tried again in its slot as the policy says; an update begins
     swarm.end(task, 'failed')
     await swarm.settle(20_000)
   }
-  t.is(failures, 3, 'once and two more times')
+  t.is(failures, 3, 'one attempt and two retries')
   t.deepEqual(
     swarm.running(id).map(({ slot }) => slot),
     [2],
-    'others go on',
+    'the other slots continue',
   )
   swarm.updateService(id, (spec) => spec)
   await swarm.settle()
@@ -75,8 +75,8 @@ test('what fails is tried again in its slot as the policy says; an update begins
   t.is(swarm.service(id).jobStatus?.iteration, 1)
 })
 
-test('a global job completes once on each node, also on one that comes later', async (t) => {
-  const swarm = await begin(2)
+test('a global job completes once on each node, including one that joins later', async (t) => {
+  const swarm = await createSwarm(2)
   const id = swarm.createService(job({ GlobalJob: {} }))
   swarm.setAvailability('n1', 'drain')
   await swarm.settle()
