@@ -3,7 +3,7 @@ import { maybeLeaveJoint } from './log/applied.ts'
 import { hup, informVoters, defaultCampaignKind } from './roles/elections.ts'
 import { NO_PEER } from './log/entry.ts'
 import { responseTimeoutTicks, leaderTimeoutTicks, silentTicks } from './pace.ts'
-import { needsNoBeat } from './roles/leader.ts'
+import { needsNoHeartbeat } from './roles/leader.ts'
 import type { LeaderState, Raft } from './raft.ts'
 import { step } from './step.ts'
 
@@ -84,7 +84,7 @@ export function idleTicks(raft: Raft): number {
   if (tracker.entries().length === 1 && tracker.progress(raft.id) !== undefined)
     return SOLE_MEMBER_IDLE_TICKS
   const untilCheck = options.electionTicks - raft.electionElapsed
-  const canSkipHeartbeat = needsNoBeat(raft, leader, raft.heartbeatElapsed + untilCheck)
+  const canSkipHeartbeat = needsNoHeartbeat(raft, leader, raft.heartbeatElapsed + untilCheck)
   const untilHeartbeat = canSkipHeartbeat
     ? untilCheck
     : options.heartbeatTicks - raft.heartbeatElapsed

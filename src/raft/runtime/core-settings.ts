@@ -1,19 +1,17 @@
-/**
- * How the runtime sets up the core: writes overlap, leaders keep proving themselves, windows end.
- */
+/** The runtime's core configuration: asynchronous writes, quorum checks and bounded windows. */
 import type { CoreOptions } from '../core/core-options.ts'
 import * as limits from './options.ts'
 
-type CoreRelevant =
+type CoreOptionName =
   | 'electionTicks'
   | 'heartbeatTicks'
   | 'learnerHeartbeatTicks'
   | 'leaseReads'
   | 'messageBytes'
 
-/** Everything of the core's options but who this member is and where it stands. */
+/** Returns the core's options, except for the member's ID, random source and applied index. */
 export function coreOptions(
-  options: Pick<limits.ResolvedRaftOptions, CoreRelevant>,
+  options: Pick<limits.ResolvedRaftOptions, CoreOptionName>,
 ): Omit<CoreOptions, 'id' | 'random' | 'applied'> {
   const { electionTicks, heartbeatTicks, learnerHeartbeatTicks, leaseReads, messageBytes } = options
   return {
@@ -23,8 +21,8 @@ export function coreOptions(
     asyncStorageWrites: true,
     preVote: true,
     checkQuorum: true,
-    // Followers honour leases; the leader's own is measured in real time (`lease.ts`), so the core
-    // still confirms every read index with a round.
+    // Followers honour leases. The leader measures its own lease in real time (`lease.ts`), so the
+    // core still confirms every read index with a heartbeat round.
     readOnly: leaseReads ? 'lease' : 'safe',
     leaseTicks: 0,
     maxBytesPerMessage: messageBytes,

@@ -1,14 +1,14 @@
 /**
- * Drives the pure core: everything that goes in (ticks, messages, proposals, finished writes) and
- * everything that comes out (`Ready`), one turn at a time.
+ * Drives the pure core, one turn at a time. It feeds in ticks, messages, proposals and completed
+ * writes, and dispatches the resulting `Ready`s.
  *
  *   transport ─► step ┐                ┌─► transport        (at once)
  *   clock ────► tick ─┼─► core ─ ready ┼─► AppendWriter ─► durable ─► responses ─► core, transport
  *   apply() ► propose ┘                └─► Applier ─► state machine ─► responses ─► core
  *
- * Invariants: the core is only touched synchronously; a message that depends on a write leaves
- * after it (the core attaches it to the write); after a failure nothing leaves this node any more.
- * Source: etcd-io/raft `doc.go` (asynchronous storage writes).
+ * Invariants: the core is only accessed synchronously; a message that depends on a write is sent
+ * after it, because the core attaches it to the write; a failed node sends nothing more. Source:
+ * etcd-io/raft `doc.go` (asynchronous storage writes).
  */
 import { RaftError, errorText } from '../base/errors.ts'
 import { decodeConfChange } from '../core/membership/conf-change-codec.ts'
@@ -52,7 +52,7 @@ import { Ticker } from './ticker.ts'
 
 type Status = 'running' | 'stopped' | 'failed'
 
-/** One member's consensus, running. */
+/** The event loop of one running member. */
 export class Driver<R> implements TransportHandler {
   readonly #components: limits.RaftComponents<R>
   readonly #hooks: DriverHooks
@@ -61,7 +61,7 @@ export class Driver<R> implements TransportHandler {
   readonly calls: PendingCalls
   readonly proposals: Proposals<R>
   readonly reads: Reads
-  /** Answers of the state machine to commands that another member took. */
+  /** The state machine's responses to commands that were proposed through another member. */
   readonly responses = new RecentResponses<R>()
   readonly snapshots: SnapshotKeeper
   readonly #cache: LogCache
@@ -79,7 +79,7 @@ export class Driver<R> implements TransportHandler {
   #status: Status = 'running'
   #stopping: Promise<void> | undefined
   #turnScheduled = false
-  /** The last index when this node became leader: from there on its log decides. */
+  /** The last log index at the moment this node became leader. */
   leadershipIndex: Index = 0
 
   constructor(
@@ -108,15 +108,15 @@ export class Driver<R> implements TransportHandler {
     this.#writer = this.#newWriter(recovered.hardState)
     this.#transfers = new SnapshotTransfers(components, {
       status: () => this.core.status(),
-      onEnd: (peer, ok) => this.#onSent(peer, ok),
+      onEnd: (peer, ok) => this.#onSnapshotSent(peer, ok),
       tell: hooks.onObservation,
     })
     this.snapshots = this.#newKeeper(options, recovered)
-    const place = { id: this.#members.self, applied: recovered.applied.index }
+    const identity = { id: this.#members.self, applied: recovered.applied.index }
     const { random } = components
     const events = new EventReporter(components, (peer) => this.#members.nameOf(peer))
     const onEvent = (event: CoreEvent): void => events.report(event)
-    const settings = { ...coreOptions(options), ...place, random, onEvent }
+    const settings = { ...coreOptions(options), ...identity, random, onEvent }
     this.core = RaftCore.restore(settings, this.#cache)
     this.lines = new Lines({ ...components, members: this.#members, core: this.core })
     this.#failover = new Failover(components, {
@@ -128,7 +128,7 @@ export class Driver<R> implements TransportHandler {
     this.ticker = new Ticker(components.clock, options.tickMs, {
       onTick: () => this.#tick(),
       onRested: (ticks) => this.core.skipTicks(ticks),
-      restTicks: () => this.#restTicks(),
+      restTicks: () => this.#idleTicks(),
     })
   }
 
@@ -201,7 +201,7 @@ export class Driver<R> implements TransportHandler {
     return this.#options
   }
 
-  /** Limits and timeouts from now on. */
+  /** Applies new limits and timeouts. */
   reconfigure(options: limits.ResolvedRaftOptions): void {
     this.#options = options
     this.snapshots.setLimits(options)
@@ -210,13 +210,13 @@ export class Driver<R> implements TransportHandler {
     this.ticker.reconsider()
   }
 
-  /** Whether this leader's lease holds at this moment: no other can lead. */
+  /** Reports whether this leader holds a valid lease, so that no other member can be leader. */
   holdsLease(): boolean {
     return this.#lease.isHeld(this.#options, this.#members.isOnlyVoter)
   }
 
-  /** Figures for people and metrics. */
-  figures(): DriverFigures {
+  /** Returns statistics for display and metrics. */
+  stats(): DriverFigures {
     const { role, core, proposals, snapshots, appliedIndex } = this
     return figuresOf({ role, core, proposals, snapshots, appliedIndex, cache: this.#cache })
   }
@@ -227,7 +227,7 @@ export class Driver<R> implements TransportHandler {
     this.schedule()
   }
 
-  /** Stops in order: nothing comes in, what is queued is written, then all is closed. */
+  /** Stops accepting input, flushes queued writes, and closes the stores. */
   stop(): Promise<void> {
     this.#stopping ??= this.#stop()
     return this.#stopping
@@ -236,18 +236,18 @@ export class Driver<R> implements TransportHandler {
   async #stop(): Promise<void> {
     const failed = this.#status === 'failed'
     this.#status = 'stopped'
-    this.#halt(new RaftError('SHUTTING_DOWN', 'raft: is stopping'))
+    this.#halt(new RaftError('SHUTTING_DOWN', 'raft: shutting down'))
     const { transport, logStore, snapshotStore } = this.#components
     await transport.close()
     await this.#transfers.stop()
     await this.snapshots.stop()
     if (!failed) await this.#writer.stop()
-    // The log first: if the other fails, another member can open it all the same.
+    // Close the log first, so that it can be reopened even if closing the snapshot store fails.
     await logStore.close()
     await snapshotStore.close()
   }
 
-  /** Something that must not fail has failed: this node takes no part any more. */
+  /** Handles a fatal error. The node stops participating in the cluster. */
   fail(cause: unknown): void {
     if (this.#status !== 'running') return
     this.#status = 'failed'
@@ -269,7 +269,7 @@ export class Driver<R> implements TransportHandler {
     this.calls.close(error)
   }
 
-  /** Touches the core, then lets a turn take what comes out. */
+  /** Runs `action` on the core and schedules a turn to process the output. */
   act(action: () => void): void {
     if (this.#status !== 'running') return
     this.ticker.catchUp()
@@ -277,7 +277,7 @@ export class Driver<R> implements TransportHandler {
     this.schedule()
   }
 
-  /** A turn will run when the present one ends: what comes until then goes with it. */
+  /** Schedules a turn in a microtask. All input that arrives before it runs is batched. */
   schedule(): void {
     if (this.#turnScheduled || this.#status !== 'running') return
     this.#turnScheduled = true
@@ -286,8 +286,8 @@ export class Driver<R> implements TransportHandler {
 
   onMessage(from: ServerId, message: Message): void {
     if (this.#status !== 'running' || !isWireMessage(message)) return
-    if (!this.#isOwn(from, message) || LOCAL_ONLY.has(message.type)) {
-      this.#components.log.warn({ peer: from, type: message.type }, 'refused a raft message')
+    if (!this.#isValidEnvelope(from, message) || LOCAL_ONLY.has(message.type)) {
+      this.#components.log.warn({ peer: from, type: message.type }, 'rejected a raft message')
       return
     }
     this.announcer.contacts.heard(from)
@@ -301,22 +301,26 @@ export class Driver<R> implements TransportHandler {
     else this.act(() => this.core.step(message))
   }
 
-  /** First what is committed is applied: a change of membership there would forbid a campaign. */
+  /** Applies committed entries first, since an unapplied membership change blocks a campaign. */
   async #campaignSoon(message: Message): Promise<void> {
-    await Promise.resolve() // The turn that hands out what came just before.
+    await Promise.resolve() // Let the pending turn deliver what was just committed.
     await this.#applier.drained()
     this.act(() => this.core.step(message))
   }
 
-  /** Whether `message` says truly who sent it, and is for this member. */
-  #isOwn(from: ServerId, message: Message): boolean {
+  /** Reports whether `message` names its real sender and is addressed to this member. */
+  #isValidEnvelope(from: ServerId, message: Message): boolean {
     return message.from === this.#members.meet(from) && message.to === this.#members.self
   }
 
   async onSnapshot(from: ServerId, transfer: SnapshotTransfer): Promise<void> {
     const { message, metadata } = transfer
-    if (this.#status !== 'running' || message.type !== 'snap' || !this.#isOwn(from, message)) {
-      throw new RaftError('UNAVAILABLE', 'snapshot: is not for this node now')
+    if (
+      this.#status !== 'running' ||
+      message.type !== 'snap' ||
+      !this.#isValidEnvelope(from, message)
+    ) {
+      throw new RaftError('UNAVAILABLE', 'snapshot: this node cannot accept it now')
     }
     if (this.#writer.installing) {
       throw new RaftError('UNAVAILABLE', 'snapshot: another one is being installed')
@@ -344,7 +348,7 @@ export class Driver<R> implements TransportHandler {
     this.lines.look(this.#options)
     const startMs = this.#components.clock.monotonicMs()
     const openedRound = this.core.leaseRounds?.openedRound
-    this.act(() => (this.#isAlone() ? this.core.campaign() : this.core.tick()))
+    this.act(() => (this.#canCampaignAlone() ? this.core.campaign() : this.core.tick()))
     this.#lease.onTick(this.#options, { startMs, openedRound })
     const limitMs = this.#options.tickMs * this.#options.electionTicks
     this.announcer.look({
@@ -358,19 +362,19 @@ export class Driver<R> implements TransportHandler {
     this.#hooks.onTick()
   }
 
-  /** Whoever waits here is looked after in each tick, and so are figures. */
-  #restTicks(): number {
+  /** No ticks are skipped while calls or reads are pending, or while metrics are collected. */
+  #idleTicks(): number {
     const isBusy = !this.calls.isEmpty || !this.reads.isIdle
-    return isBusy || this.#components.metrics !== undefined || this.#isAlone()
+    return isBusy || this.#components.metrics !== undefined || this.#canCampaignAlone()
       ? 0
       : this.core.idleTicks
   }
 
   /**
-   * The only voter need not wait for anybody to lead. With leases it does: it may have granted one
-   * to a leader that was removed since.
+   * Reports whether this member is the only voter and can campaign without waiting. With leases it
+   * must wait, because it may have granted one to a leader that has since been removed.
    */
-  #isAlone(): boolean {
+  #canCampaignAlone(): boolean {
     return this.role !== 'leader' && !this.#options.leaseReads && this.#members.isOnlyVoter
   }
 
@@ -389,10 +393,10 @@ export class Driver<R> implements TransportHandler {
     this.#deliver(ready.messages)
   }
 
-  /** Brings messages to where they belong: the threads, this core, or other members. */
+  /** Routes messages to the storage threads, the local core or other members. */
   #deliver(messages: readonly Message[]): void {
     const sorted = sortMessages(messages, this.#members.self)
-    // First to the others: their writes are what commit waits for.
+    // Send to peers first, because the commit waits for their writes.
     for (const [peer, group] of sorted.toOthers) this.#held.send(peer, group)
     for (const message of sorted.toWrite) this.#writer.enqueue(message)
     for (const message of sorted.toSelf) this.core.step(message)
@@ -405,7 +409,7 @@ export class Driver<R> implements TransportHandler {
     if (name !== undefined) this.#transfers.send(name, message)
   }
 
-  #onSent(peer: PeerId, ok: boolean): void {
+  #onSnapshotSent(peer: PeerId, ok: boolean): void {
     this.act(() => this.core.reportSnapshot(peer, ok))
     this.snapshots.compact()
   }

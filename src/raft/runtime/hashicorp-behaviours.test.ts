@@ -1,9 +1,9 @@
 /**
- * What hashicorp/raft's own suite (`raft_test.go`, `integ_test.go`, `fuzzy/`) demands of a library,
- * as tests of our own writing on a simulated clock. Left out: protocol versions 0–3 and peers.json
- * (nothing like them here), the config store (the state machine has no part in membership),
- * LogCache and MonotonicLogStore (one store, one cache, always on), and enqueue timeouts (nothing
- * is enqueued: too much is RESOURCE_EXHAUSTED at once).
+ * The behaviours that hashicorp/raft's suite (`raft_test.go`, `integ_test.go`, `fuzzy/`) requires,
+ * as independently written tests on a simulated clock. Not covered: protocol versions 0–3 and
+ * peers.json (no equivalent here), the config store (the state machine plays no part in
+ * membership), LogCache and MonotonicLogStore (there is one store and one cache, always on), and
+ * enqueue timeouts (there is no queue: overload fails immediately with RESOURCE_EXHAUSTED).
  */
 import test from 'ava'
 import { at } from '../base/assert.ts'
@@ -25,10 +25,9 @@ import { MemoryCluster } from './in-memory/memory-cluster.ts'
 import { memberNumber } from './membership/member-numbers.ts'
 import { Raft } from './raft.ts'
 
-// --- Start, stop, bootstrap
-// -----------------------------------------------------------------------
+// Start, stop and bootstrap
 
-test('start and stop: a member that never heard of anybody ends cleanly', async (t) => {
+test('a member that never joined a cluster starts and stops cleanly', async (t) => {
   const cluster = new MemoryCluster()
   const raft = await cluster.up('n1')
   t.is(raft.role, 'follower')
@@ -38,7 +37,7 @@ test('start and stop: a member that never heard of anybody ends cleanly', async 
   t.is(cluster.clock.pendingTimers, 0)
 })
 
-test('configuration before bootstrap: it is empty, and nobody campaigns', async (t) => {
+test('before bootstrap, the configuration is empty and the member does not campaign', async (t) => {
   await using cluster = new MemoryCluster()
   const raft = await cluster.up('n1')
   await cluster.clock.advance(10_000)
@@ -47,20 +46,20 @@ test('configuration before bootstrap: it is empty, and nobody campaigns', async 
   t.is(await codeOf(raft.apply(bytes('x'))), 'NOT_LEADER')
 })
 
-test('bootstrap while a member runs on the stores is refused', async (t) => {
+test('bootstrap is rejected while a member is running on the stores', async (t) => {
   await using cluster = await MemoryCluster.start(1)
   const servers = [{ id: 'n1', address: 'x', suffrage: 'voter' }] as const
   t.is(await codeOf(Raft.bootstrap(cluster.place('n1'), servers)), 'FAILED_PRECONDITION')
   await cluster.apply(await cluster.leader(), ['a'])
 })
 
-test('bootstrap as a learner alone is refused', async (t) => {
+test('bootstrap with only a learner is rejected', async (t) => {
   const cluster = new MemoryCluster()
   const servers = [{ id: 'n1', address: 'x', suffrage: 'learner' }] as const
   t.is(await codeOf(Raft.bootstrap(cluster.place('n1'), servers)), 'INVALID_ARGUMENT')
 })
 
-test('a learner of the first configuration takes part and never leads', async (t) => {
+test('a learner in the initial configuration replicates but never leads', async (t) => {
   await using cluster = new MemoryCluster()
   const servers = ['n1', 'n2'].map(
     (id, index) => ({ id, address: id, suffrage: index === 0 ? 'voter' : 'learner' }) as const,
@@ -96,16 +95,15 @@ test('a cluster recovers from the loss of its quorum with and without a snapshot
   }
 })
 
-// --- Replication
-// ----------------------------------------------------------------------------------
+// Replication
 
-test('a hundred commands at once are applied once each, in one order', async (t) => {
+test('100 concurrent commands are each applied once, in the same order everywhere', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   await cluster.apply(await cluster.leader(), numbered(0, 100))
   t.true(await agree(cluster, numbered(0, 100)))
 })
 
-test('a deadline that has passed ends a call, whatever becomes of its entry', async (t) => {
+test('a call fails at its deadline, regardless of what happens to its entry', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
   cluster.network.latencyMs = 500
@@ -123,20 +121,20 @@ test('a follower that was cut off catches up with thousands of entries', async (
   t.true(await agree(cluster, numbered(0, 3000)))
 })
 
-test('a leader that is cut off answers the commands that it cannot commit', async (t) => {
+test('a partitioned leader eventually fails the commands that it cannot commit', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
   cluster.network.cut([leader.id], others(cluster, leader.id))
-  const fate = codeOf(leader.apply(bytes('lost'), { timeoutMs: 100_000 }))
+  const outcome = codeOf(leader.apply(bytes('lost'), { timeoutMs: 100_000 }))
   const next = await cluster.leader(others(cluster, leader.id))
   await cluster.apply(next, ['kept'])
   t.is(await codeOf(leader.apply(bytes('late'))), 'NOT_LEADER')
   cluster.network.heal()
-  t.is(await cluster.settled(fate), 'NOT_LEADER')
+  t.is(await cluster.settled(outcome), 'NOT_LEADER')
   t.true(await agree(cluster, ['kept']))
 })
 
-test('a deposed leader that returns gives up entries that nobody else has', async (t) => {
+test('a deposed leader discards its unreplicated entries when it rejoins', async (t) => {
   await using cluster = await MemoryCluster.start(5)
   const leader = await cluster.leader()
   const rest = others(cluster, leader.id)
@@ -151,7 +149,7 @@ test('a deposed leader that returns gives up entries that nobody else has', asyn
   t.deepEqual(cluster.commands(leader.id), numbered(0, 5))
 })
 
-test('a barrier comes after everything before it', async (t) => {
+test('a barrier resolves after all earlier commands are applied', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
   const done: string[] = []
@@ -160,7 +158,7 @@ test('a barrier comes after everything before it', async (t) => {
   t.is(cluster.commands(leader.id).length, 100)
 })
 
-test('a new leader whose barrier is through has applied all that the old one acknowledged', async (t) => {
+test('after a barrier, a new leader has applied everything the old one acknowledged', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
   await cluster.apply(leader, numbered(0, 10))
@@ -170,10 +168,9 @@ test('a new leader whose barrier is through has applied all that the old one ack
   t.deepEqual(cluster.commands(next.id), numbered(0, 10))
 })
 
-// --- Membership
-// -----------------------------------------------------------------------------------
+// Membership
 
-test('a server that joins gets the whole log, and one that rejoins does again', async (t) => {
+test('a server receives the whole log when it joins, and again when it rejoins', async (t) => {
   await using cluster = await MemoryCluster.start(1)
   const leader = await cluster.leader()
   await cluster.apply(leader, numbered(0, 50))
@@ -186,19 +183,19 @@ test('a server that joins gets the whole log, and one that rejoins does again', 
   t.true(await agree(cluster, ['alone']))
 })
 
-test('a removed follower falls silent and disturbs nobody', async (t) => {
+test('a removed follower does not disrupt the cluster', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
-  const gone = follower(cluster, leader)
-  await cluster.settled(leader.removeServer(gone.id))
+  const removed = follower(cluster, leader)
+  await cluster.settled(leader.removeServer(removed.id))
   const { term } = leader
   await cluster.clock.advance(30_000)
   t.is(leader.term, term)
-  t.is(gone.role, 'follower')
-  t.false(leader.configuration.servers.some(({ id }) => id === gone.id))
+  t.is(removed.role, 'follower')
+  t.false(leader.configuration.servers.some(({ id }) => id === removed.id))
 })
 
-test('a removed leader makes room, and as a stranger it follows nobody into office', async (t) => {
+test('a removed leader steps down and never becomes leader again', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
   await cluster.settled(leader.removeServer(leader.id))
@@ -211,7 +208,7 @@ test('a removed leader makes room, and as a stranger it follows nobody into offi
   t.is(await codeOf(leader.apply(bytes('x'))), 'NOT_LEADER')
 })
 
-test('in a split group no side without a quorum can remove the other', async (t) => {
+test('in an even split, neither side can remove members of the other', async (t) => {
   await using cluster = await MemoryCluster.start(4)
   const leader = await cluster.leader()
   const [a = '', b = '', c = ''] = others(cluster, leader.id)
@@ -224,7 +221,7 @@ test('in a split group no side without a quorum can remove the other', async (t)
   await cluster.apply(await cluster.leader(), ['a'])
 })
 
-test('a server that is known already is added again without harm', async (t) => {
+test('adding an existing voter again is harmless', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
   const known = follower(cluster, leader).id
@@ -233,14 +230,14 @@ test('a server that is known already is added again without harm', async (t) => 
   t.is(await fateOf(cluster, leader.addLearner(known, 'x')), 'FAILED_PRECONDITION')
 })
 
-test('a server that is unknown cannot be removed or demoted', async (t) => {
+test('an unknown server cannot be removed or demoted', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
   t.is(await fateOf(cluster, leader.removeServer('n9')), 'NOT_FOUND')
   t.is(await fateOf(cluster, leader.demoteVoter('n9')), 'NOT_FOUND')
 })
 
-test('a demoted voter keeps learning, does not campaign, and its leader needs it no more', async (t) => {
+test('a demoted voter keeps replicating, never campaigns and is not needed for quorum', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
   const demoted = follower(cluster, leader)
@@ -256,11 +253,11 @@ test('a demoted voter keeps learning, does not campaign, and its leader needs it
   t.is(demoted.term, term)
 })
 
-test('a stranger gets no votes, though it asks for them', async (t) => {
+test('a non-member that requests votes does not become leader', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
   await cluster.down(leader.id)
-  const asked: Message = {
+  const request: Message = {
     type: 'vote',
     from: memberNumber('stranger'),
     to: memberNumber('n1'),
@@ -269,22 +266,22 @@ test('a stranger gets no votes, though it asks for them', async (t) => {
     logTerm: 49,
     transfer: false,
   }
-  const answers: Message[] = []
+  const responses: Message[] = []
   const transport = cluster.network.transport('stranger')
   transport.start({
-    onMessage: (_from, message) => void answers.push(message),
+    onMessage: (_from, message) => void responses.push(message),
     onSnapshot: () => Promise.reject(new RaftError('UNAVAILABLE', 'a stranger')),
     onUnreachable: () => undefined,
   })
-  for (const { id } of cluster.running) transport.send(id, [{ ...asked, to: memberNumber(id) }])
+  for (const { id } of cluster.running) transport.send(id, [{ ...request, to: memberNumber(id) }])
   await cluster.clock.advance(100)
   await cluster.leader()
-  t.true(answers.length <= 2, 'whatever they answered, it is not their leader')
+  t.true(responses.length <= 2, 'each running member should respond at most once')
   t.false(cluster.running.some((raft) => raft.leader === 'stranger'))
   await transport.close()
 })
 
-test('a learner with a higher term joins, and the group comes to rest', async (t) => {
+test('the cluster stabilises after a learner with a higher term joins', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
   await cluster.settled(leader.addLearner('n4', 'at-n4'))
@@ -304,10 +301,9 @@ test('a learner with a higher term joins, and the group comes to rest', async (t
   t.true(await agree(cluster, ['a']))
 })
 
-// --- Snapshots
-// ------------------------------------------------------------------------------------
+// Timeouts and failures
 
-test('shorter timeouts, reloaded while all run, make elections quicker', async (t) => {
+test('reloading shorter timeouts at runtime speeds up elections', async (t) => {
   await using cluster = await MemoryCluster.start(3, { raft: { electionTicks: 50 } })
   const leader = await cluster.leader()
   for (const raft of cluster.running) raft.reloadConfig({ electionTicks: 5 })
@@ -317,7 +313,7 @@ test('shorter timeouts, reloaded while all run, make elections quicker', async (
   t.true(cluster.clock.monotonicMs() - startMs < 2500)
 })
 
-test('a member whose event loop stood still for seconds is still a good follower', async (t) => {
+test('an event loop that stalls for seconds does not trigger an election', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
   const { term } = leader
@@ -325,17 +321,17 @@ test('a member whose event loop stood still for seconds is still a good follower
     cluster.clock.stall(7000)
     await cluster.clock.advance(1000)
   }
-  t.is(leader.term, term, 'one tick for each stall, not seventy')
+  t.is(leader.term, term, 'each stall should count as one tick, not seventy')
 })
 
-test('a failing log store ends the member, and what was on its way is answered', async (t) => {
+test('a log store failure stops the member and fails its pending calls', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
   const { logStore } = cluster.place(leader.id)
   if (logStore instanceof MemoryLogStore) logStore.failWith(new RaftError('STORAGE_FULL', 'full'))
-  const fates = await cluster.settled(
+  const outcomes = await cluster.settled(
     Promise.all(numbered(0, 10).map((command) => codeOf(leader.apply(bytes(command))))),
   )
-  t.true(fates.every((code) => code === 'STORAGE_FULL'))
+  t.true(outcomes.every((code) => code === 'STORAGE_FULL'))
   await cluster.apply(await cluster.leader(others(cluster, leader.id)), ['a'])
 })

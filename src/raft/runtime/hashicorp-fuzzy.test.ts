@@ -1,4 +1,7 @@
-/* Behaviours of hashicorp/raft's suite (see hashicorp-behaviours.test.ts): integ_test.go and fuzzy/. */
+/*
+ * The behaviours in hashicorp/raft's `integ_test.go` and `fuzzy/`. See
+ * hashicorp-behaviours.test.ts.
+ */
 import test from 'ava'
 import { at } from '../base/assert.ts'
 import { seededRandom } from '../base/random.ts'
@@ -11,21 +14,21 @@ import {
 } from './membership/cluster-steps.ts'
 import { MemoryCluster } from './in-memory/memory-cluster.ts'
 
-test('fuzzy: the leader and others are cut off again and again', async (t) => {
+test('fuzzy: the leader and other members are partitioned repeatedly', async (t) => {
   await using cluster = await MemoryCluster.start(5, { seed: 11 })
   const random = seededRandom(5)
   const done: string[] = []
   for (let round = 0; round < 10; round += 1) {
     const leader = await cluster.leader()
     const rest = others(cluster, leader.id)
-    const away = [leader.id, ...rest.slice(0, random.integer(2))]
+    const isolated = [leader.id, ...rest.slice(0, random.integer(2))]
     writeAll(leader, numbered(round * 100, 20), done)
     await cluster.clock.advance(random.integer(5))
     cluster.network.cut(
-      away,
-      others(cluster, '').filter((id) => !away.includes(id)),
+      isolated,
+      others(cluster, '').filter((id) => !isolated.includes(id)),
     )
-    const next = await cluster.leader(others(cluster, '').filter((id) => !away.includes(id)))
+    const next = await cluster.leader(others(cluster, '').filter((id) => !isolated.includes(id)))
     writeAll(next, numbered(round * 100 + 50, 20), done)
     await cluster.clock.advance(random.integer(2000))
     cluster.network.heal()
@@ -49,38 +52,38 @@ test('fuzzy: a group grows from three to five and shrinks again without its lead
   await cluster.settled(leader.removeServer(leader.id))
   const next = await cluster.leader(others(cluster, leader.id))
   await cluster.down(leader.id)
-  const gone = at(
+  const removed = at(
     others(cluster, next.id).filter((id) => id !== leader.id),
     0,
   )
-  await cluster.settled(next.removeServer(gone))
-  await cluster.down(gone)
+  await cluster.settled(next.removeServer(removed))
+  await cluster.down(removed)
   writeAll(next, numbered(9000, 50), done)
   await cluster.clock.advance(25_000)
   t.true(await agree(cluster, done))
   t.is(next.configuration.servers.length, 3)
 })
 
-test('fuzzy: a member that is cut off is removed, and finds that out never or in peace', async (t) => {
+test('fuzzy: a member removed while partitioned does not disrupt the cluster later', async (t) => {
   await using cluster = await MemoryCluster.start(5)
   const leader = await cluster.leader()
-  const gone = at(others(cluster, leader.id), 1)
-  cluster.network.cut([gone], others(cluster, gone))
-  await cluster.settled(leader.removeServer(gone))
+  const removed = at(others(cluster, leader.id), 1)
+  cluster.network.cut([removed], others(cluster, removed))
+  await cluster.settled(leader.removeServer(removed))
   await cluster.apply(leader, numbered(0, 20))
   const { term } = leader
   cluster.network.heal()
   await cluster.clock.advance(30_000)
   t.is(leader.term, term)
-  await cluster.down(gone)
+  await cluster.down(removed)
   t.true(await agree(cluster, numbered(0, 20)))
 })
 
 for (const [what, type] of [
   ['requests', 'vote'],
-  ['answers', 'voteResp'],
+  ['responses', 'voteResp'],
 ] as const) {
-  test(`fuzzy: slow vote ${what} delay an election, no more`, async (t) => {
+  test(`fuzzy: slow vote ${what} only delay an election`, async (t) => {
     await using cluster = await MemoryCluster.start(5)
     const random = seededRandom(3)
     const leader = await cluster.leader()
@@ -92,7 +95,7 @@ for (const [what, type] of [
   })
 }
 
-test('integ: restarts of one member after another under load lose nothing', async (t) => {
+test('integ: a rolling restart under load loses nothing', async (t) => {
   await using cluster = await MemoryCluster.start(3, { raft: small })
   const done: string[] = []
   for (const [turn, id] of [...cluster.places.keys(), 'n1', 'n2'].entries()) {

@@ -1,4 +1,4 @@
-/** What a `Raft` is made with: options with their defaults, and the limits of the runtime. */
+/** The components and options of a `Raft`, their defaults, and the runtime's limits. */
 import { RaftError } from '../base/errors.ts'
 import type { Clock } from '../base/clock.ts'
 import type { Logger } from '../base/log.ts'
@@ -8,7 +8,7 @@ import type { LogStore, SnapshotStore } from '../storage/ports.ts'
 import type { MetricsSink } from './observability/metrics.ts'
 import type { ServerId, StateMachine, Transport } from './ports.ts'
 
-/** What a `Raft` works with. It opens and closes the stores and the transport. */
+/** The dependencies of a `Raft`. It opens and closes the stores and the transport itself. */
 export interface RaftComponents<R> {
   readonly logStore: LogStore
   readonly snapshotStore: SnapshotStore
@@ -17,48 +17,51 @@ export interface RaftComponents<R> {
   readonly clock: Clock
   readonly random: Random
   readonly log: Logger
-  /** Takes figures; nothing is measured without. */
+  /** Receives metrics. Nothing is measured if this is omitted. */
   readonly metrics?: MetricsSink
 }
 
-/** What `Raft.open` is given: time, chance and log have defaults. */
+/** The components passed to `Raft.open`. `clock`, `random` and `log` are optional. */
 export type OpenComponents<R> = Omit<RaftComponents<R>, keyof Environment> & Partial<Environment>
 
-/** Options of `Raft.open`; all but the first two have defaults. */
+/** Options for `Raft.open`. Only `id` and `address` are required. */
 export interface RaftOptions {
-  /** This member's name. Never reused by another after removal. */
+  /** Unique ID of this server. It must not be reused after the server is removed. */
   readonly id: ServerId
-  /** Where others reach this member; opaque. */
+  /** Address at which other servers reach this one. Opaque to Raft. */
   readonly address: string
-  /** Milliseconds of one tick. */
+  /** Length of one tick. */
   readonly tickMs?: number
-  /** Ticks without a leader before a follower campaigns, randomly up to twice as many. */
+  /** Minimum ticks without a leader before a follower campaigns. Randomised up to twice this. */
   readonly electionTicks?: number
   /** Ticks between a leader's heartbeats. */
   readonly heartbeatTicks?: number
   /**
-   * Ticks between heartbeats to learners; less than `electionTicks`, best at most half of it. For
-   * groups with many. Default: as for voters.
+   * Ticks between heartbeats to learners, for clusters that have many of them. Must be less than
+   * `electionTicks`, and ideally at most half of it. Defaults to `heartbeatTicks`.
    */
   readonly learnerHeartbeatTicks?: number
-  /** Entries applied since the last snapshot before the next is taken. */
+  /** Number of entries applied since the last snapshot that triggers a new one. */
   readonly snapshotThreshold?: number
-  /** The same in bytes of entry data; bounds the memory that the log takes. */
+  /** Like `snapshotThreshold`, in bytes of entry data. Bounds the log's memory use. */
   readonly snapshotThresholdBytes?: number
-  /** Entries that stay in the log behind a snapshot, for members that are a little behind. */
+  /**
+   * Entries to keep after a snapshot, so that slightly lagging members can catch up from the log.
+   */
   readonly trailingEntries?: number
-  /** Bytes of entry data that stay at most behind a snapshot. */
+  /** Maximum bytes of entry data to keep after a snapshot. */
   readonly trailingBytes?: number
-  /** How long a call waits when it does not say. */
+  /** Default timeout for calls. */
   readonly timeoutMs?: number
-  /** Bytes of entries in one message to a follower, at most 512 KiB; one entry always goes. */
+  /** Maximum entry bytes per message, up to 512 KiB. At least one entry is always sent. */
   readonly messageBytes?: number
-  /** Bytes of entries that one durable write holds; one message's entries always go. */
+  /** Maximum entry bytes per durable write. One message's entries are never split. */
   readonly writeBytes?: number
   /**
-   * Lets `read` with `consistency: 'lease'` answer without a round of messages. The same on all
-   * members. Its price: no fast failover when a leader's connections close, and no vote within an
-   * election timeout of a start. See `lease.ts` for where the clock forbids it.
+   * Lets `read` with `consistency: 'lease'` return without contacting other members. All members
+   * must use the same value. It disables fast failover when a leader's connections close, and a
+   * member cannot vote for one election timeout after it starts. See `lease.ts` for the clock
+   * requirements.
    */
   readonly leaseReads?: boolean
 }
@@ -67,11 +70,9 @@ export type ResolvedRaftOptions = Required<RaftOptions>
 
 const MEBIBYTE = 1024 * 1024
 
-/**
- * Bytes of entries in one message to a follower, unless said otherwise (one entry always goes).
- */
+/** Default and upper bound for `messageBytes`. */
 export const MESSAGE_BYTES_MAX = 512 * 1024
-/** Bytes of entries that one durable write holds; what is beyond waits for the next. */
+/** Default and upper bound for `writeBytes`. Any excess goes into the next write. */
 export const WRITE_BYTES_MAX = 4 * MEBIBYTE
 
 const DEFAULTS = {
@@ -88,43 +89,44 @@ const DEFAULTS = {
   leaseReads: false,
 }
 
-/**
- * Most bytes of one command; larger is INVALID_ARGUMENT. One command must fit a transport's frame.
- */
+/** A command must fit in one transport frame. Larger ones fail with INVALID_ARGUMENT. */
 export const COMMAND_BYTES_MAX = 2 * MEBIBYTE
-/** Bytes of proposals that wait for commit; more are RESOURCE_EXHAUSTED. */
+/** Limit on uncommitted proposals. Further ones fail with RESOURCE_EXHAUSTED. */
 export const UNCOMMITTED_BYTES_MAX = 64 * MEBIBYTE
-/** Messages, and bytes of entries, on their way to one follower. */
+/** Limits on the messages and entry bytes in flight to one follower. */
 export const INFLIGHT_MESSAGES_MAX = 64
 export const INFLIGHT_BYTES_MAX = 8 * MEBIBYTE
 /** Log size at which compaction no longer waits for snapshot transfers. */
 export const LOG_BYTES_MAX = 256 * MEBIBYTE
-/** Milliseconds of one turn that the state machine may take. */
+/** Time that the state machine may use per event loop turn. */
 export const APPLY_SLICE_MS = 2
-/** Entries that the state machine gets in one call, so that a slice can end. */
+/** Maximum entries per call to the state machine, so that a time slice can end between calls. */
 export const APPLY_CHUNK_ENTRIES = 64
-/** A commit index alone is written when nothing else was for so long, milliseconds. */
+/** A changed commit index is written on its own after this long without any other write. */
 export const COMMIT_WRITE_DELAY_MS = 500
-/** Rest after a failed snapshot before the next try, milliseconds. */
+/** Delay before retrying a failed snapshot. */
 export const SNAPSHOT_RETRY_MS = 30_000
-/** A learner that lacks no more entries may become a voter: on a busy leader some always lack. */
+/** A learner within this many entries of the leader can be promoted. Under load it always lags. */
 export const CAUGHT_UP_ENTRIES = 100
-/** Staging that makes no progress for so many election timeouts is abandoned. */
+/** Staging is abandoned after this many election timeouts without progress. */
 export const STAGING_STALL_ELECTIONS = 20
-/** How long staging may take when the call does not say, milliseconds. */
+/** Default timeout for staging. */
 export const STAGING_TIMEOUT_MS = 600_000
-/** Bytes that `restore` takes: they travel through the log and lie in memory meanwhile. */
+/** Maximum size for `restore`. The state is replicated through the log and held in memory. */
 export const RESTORE_BYTES_MAX = 128 * MEBIBYTE
-/** Bytes of one piece of a restored state. */
+/** Size of each chunk of a restored state. */
 export const RESTORE_CHUNK_BYTES = 256 * 1024
-/** Strangers (not yet or no longer members) whose names are remembered to answer them. */
-export const STRANGERS_MAX = 64
+/** Maximum number of non-members whose IDs are remembered in order to respond to them. */
+export const NON_MEMBERS_MAX = 64
 
-/** `options` with defaults. @throws INVALID_ARGUMENT */
+/**
+ * Validates `options` and fills in defaults.
+ * @throws INVALID_ARGUMENT
+ */
 export function resolveRaftOptions(options: RaftOptions): ResolvedRaftOptions {
   const heartbeatTicksDefault = options.heartbeatTicks ?? DEFAULTS.heartbeatTicks
   const resolved = { ...DEFAULTS, learnerHeartbeatTicks: heartbeatTicksDefault, ...options }
-  if (resolved.id === '') throw new RaftError('INVALID_ARGUMENT', 'raft: the id is empty')
+  if (resolved.id === '') throw new RaftError('INVALID_ARGUMENT', 'raft: id must not be empty')
   const { electionTicks, heartbeatTicks, trailingEntries } = resolved
   for (const [name, value] of Object.entries(resolved)) {
     if (typeof value === 'number' && !(Number.isFinite(value) && value >= 0)) {

@@ -1,27 +1,27 @@
 /**
- * Ports of raft-ts' runtime: the user's state machine and the transport. Members are named by
- * `ServerId` (any string) here; the core's numbers stay inside (`member-numbers.ts`).
- * Source: hashicorp/raft `fsm.go`, `transport.go`.
+ * The interfaces that the application provides: the state machine and the transport. Members are
+ * identified by `ServerId`, which is any string; the core's numeric IDs stay internal
+ * (`member-numbers.ts`). Source: hashicorp/raft `fsm.go`, `transport.go`.
  */
 import type { EntryId, Index, Term } from '../core/log/entry.ts'
 import type { Message } from '../core/message.ts'
 import type { SnapshotIdentity } from '../storage/ports.ts'
 
-/** A member's name; never reused after removal. */
+/** A unique server ID. It must not be reused after the server is removed. */
 export type ServerId = string
 
-/** A member. Address is opaque to Raft. */
+/** A member of the cluster. Its address is opaque to Raft. */
 export interface Server {
   readonly id: ServerId
   readonly address: string
   readonly suffrage: 'voter' | 'learner'
 }
 
-/** Who is a member, as of `index`. */
+/** The cluster membership as of log position `index`. */
 export interface Configuration {
   readonly servers: readonly Server[]
   readonly index: Index
-  /** Whether a joint change is under way. */
+  /** Whether a joint change is in progress. */
   readonly joint: boolean
 }
 
@@ -33,94 +33,98 @@ export interface CommittedEntry {
 }
 
 /**
- * The replicated state machine. Deterministic: the same entries give the same results everywhere.
+ * The replicated state machine. It must be deterministic: the same entries must produce the same
+ * results on every server.
  */
 export interface StateMachine<R> {
   /**
-   * Applies a batch in order; one result an entry. Synchronous. **Never throw for a command that is
-   * wrong: answer with a refusal.** Throwing is fatal to the node, and since the entry stays in the
-   * log, to every node, and again at each start.
+   * Applies a batch synchronously and in order, returning one result per entry. **Never throw for
+   * an invalid command: return an error result instead.** An exception is fatal to the node and,
+   * because the entry stays in the log, to every other node and on every restart.
    */
   apply(entries: readonly CommittedEntry[]): readonly R[]
   /**
-   * Throws when `command` is one that `apply` cannot take. Asked by the leader before the command
-   * enters the log: there it would stop every member.
+   * Throws if `apply` could not handle `command`. The leader calls this before appending the
+   * command, since it would stop every member once it was in the log.
    */
   check?(command: Uint8Array): void
-  /** A consistent view of now, written out while later entries are applied. */
+  /** Captures a consistent view of the state, which is streamed while later entries are applied. */
   snapshot(): AsyncIterable<Uint8Array>
   /**
-   * The membership in force at this place of the log: between the entries before and behind it,
-   * after a snapshot was restored, and at a start. Synchronous; throwing is fatal to the node.
-   * hashicorp/raft `ConfigurationStore`.
+   * Called with the current membership: in log order when it changes, after a snapshot is restored,
+   * and at startup. It must be synchronous, and an exception is fatal to the node. Equivalent to
+   * hashicorp/raft's `ConfigurationStore`.
    */
   configurationChanged?(configuration: Configuration): void
   /**
-   * Replaces the whole state. Reads go on meanwhile: the new state comes into force in one turn, at
-   * the end, and only when the whole of it could be read; until then the old one is there.
+   * Replaces the entire state. Reads continue during a restore, so the old state must stay visible
+   * until the whole source has been read, and then be swapped out synchronously.
    */
   restore(source: AsyncIterable<Uint8Array>, index: Index): Promise<void>
 }
 
-/** What the transport delivers. */
+/** Callbacks through which a transport delivers incoming traffic. */
 export interface TransportHandler {
   onMessage(from: ServerId, message: Message): void
   /**
-   * A snapshot with its message; resolves when it is stored. Reads from where it wants the content,
-   * or does not read when it needs nothing of it.
+   * Handles an incoming snapshot and resolves once it is stored. The handler chooses the offset to
+   * read from, and does not read at all if it does not need the content.
    */
   onSnapshot(from: ServerId, transfer: SnapshotTransfer): Promise<void>
   /**
-   * A command that `from` forwards to this leader; resolves when it is applied here.
-   * @throws as `Raft.apply`
+   * Handles a command that `from` forwarded to this leader. Resolves once it is applied locally.
+   * @throws the same errors as `Raft.apply`
    */
   onCommand?(from: ServerId, command: Uint8Array): Promise<EntryId>
-  /** The link to `peer` broke or could not be made; `closed` = its process ended the connection. */
+  /** Reports a broken or failed connection to `peer`. `closed` means that its process closed it. */
   onUnreachable(peer: ServerId, reason: 'closed' | 'timeout'): void
 }
 
-/** A snapshot that is offered, without its content. */
+/** Describes a snapshot that is being offered, without its content. */
 export interface SnapshotOffer extends SnapshotIdentity {
   readonly message: Message
 }
 
-/** A snapshot on its way. */
+/** A snapshot being transferred. */
 export interface SnapshotTransfer extends SnapshotOffer {
   /**
-   * The content from byte `offset` on, in checked chunks (`snapshot-chunks.ts`), whose bytes a
-   * transport passes on as they are, cut and joined as it likes. Called once at most, by the
-   * receiver: with it, the sender learns where to begin. Throws when the stream breaks.
+   * Streams the content from byte `offset` in checksummed chunks (`snapshot-chunks.ts`). A
+   * transport must pass the bytes on unchanged, but may split and merge them freely. The receiver
+   * calls this at most once, which tells the sender where to start. Throws if the stream breaks.
    */
   read(offset: number): AsyncIterable<Uint8Array>
 }
 
-/** How another member is reached, as a transport has measured it or was told. */
+/** Timing of the link to another member, as measured by or configured in the transport. */
 export interface Line {
   /**
-   * How much later than on a fast network something may come from there, milliseconds: several
-   * round trips of a slow line, since what is lost is sent again. 0 on a fast one.
+   * Extra delay to allow compared with a fast network, or 0 on a fast link. On a slow link this
+   * should cover several round trips, because lost packets are retransmitted.
    */
   readonly lateMs: number
   /**
-   * Least time between two heartbeats of an idle leader, milliseconds, where each costs something;
-   * 0: as everybody. Only for members that know of it: they must expect as few.
+   * Minimum interval between an idle leader's heartbeats on a metered link, or 0 for the normal
+   * interval. The peer must know about this too, so that it expects heartbeats just as rarely.
    */
   readonly beatMs: number
   /**
-   * Where the transport itself shows both ends that the other one lives, and much sooner than
-   * members of Raft have to: how long ago anything came from there, milliseconds, and how rarely
-   * heartbeats may come. So an idle leader need not beat. Only where both ends know of it.
+   * Set if the transport itself monitors liveness at both ends, well within Raft's timeouts, so
+   * that an idle leader can skip heartbeats. `silentMs` is the time since any traffic arrived from
+   * the peer, and `beatMs` the longest expected heartbeat interval. Both ends must support this.
    */
   readonly watched?: { readonly silentMs: number; readonly beatMs: number }
 }
 
-/** Moves messages. Fire and forget, ordered per peer, coalesced, bounded; loss is allowed. */
+/**
+ * Delivers messages between servers. Sends are fire-and-forget, ordered per peer, coalesced and
+ * bounded. Messages may be lost.
+ */
 export interface Transport {
   start(handler: TransportHandler): void
   send(to: ServerId, messages: readonly Message[]): void
   /**
-   * Resolves when the far side has stored the snapshot. One attempt: who called repeats it, and the
-   * receiver goes on where it was. Must not delay messages.
+   * Sends a snapshot and resolves once the peer has stored it. It makes one attempt: the caller
+   * retries, and the receiver resumes where it stopped. It must not delay other messages.
    */
   sendSnapshot(
     to: ServerId,
@@ -128,9 +132,10 @@ export interface Transport {
     options: { readonly signal: AbortSignal },
   ): Promise<void>
   /**
-   * Brings a command to the leader `to`; resolves with its place when it is applied there. Without
-   * this, `Raft.submit` works on the leader only. @throws what `onCommand` does over there;
-   * UNAVAILABLE when it has not arrived, TIMED_OUT when nobody knows
+   * Forwards a command to the leader `to`, and resolves with its entry ID once it is applied there.
+   * If this is omitted, `Raft.submit` only works on the leader.
+   * @throws any error from the leader's `onCommand`; UNAVAILABLE if the command was not delivered;
+   * TIMED_OUT if the outcome is unknown
    */
   forward?(
     to: ServerId,
@@ -138,13 +143,13 @@ export interface Transport {
     options: { readonly signal: AbortSignal },
   ): Promise<EntryId>
   /**
-   * The members: told at the start and after each change. For transports that understand the
-   * addresses; others are told by their owner whom to call.
+   * Called with the members at startup and after every change. Implement this if the transport
+   * understands the addresses; otherwise the application must tell it where to connect.
    */
   setMembers?(servers: readonly Server[]): void
   /**
-   * How `peer` is reached; asked again and again, and timeouts follow (`lines.ts`). Undefined, or
-   * without this: quickly. Leases stay as short as the options say.
+   * Returns the timing of the link to `peer`. Raft polls this and adjusts its timeouts
+   * (`link-timings.ts`), but never lengthens leases. By default, links are assumed to be fast.
    */
   line?(peer: ServerId): Line | undefined
   close(): Promise<void>

@@ -204,7 +204,7 @@ export class Raft<R> implements AsyncDisposable {
   }
 
   stats(): RaftStats {
-    return { id: this.id, leader: this.leader, ...this.#driver.figures() }
+    return { id: this.id, leader: this.leader, ...this.#driver.stats() }
   }
 
   /**
@@ -518,7 +518,7 @@ export class Raft<R> implements AsyncDisposable {
         this.#onConfiguration.tell(this.configuration)
       },
       onApplied: () => this.#appliedWaiters.onApplied(this.appliedIndex),
-      onTick: () => this.#metrics?.onTick(() => this.#driver.figures()),
+      onTick: () => this.#metrics?.onTick(() => this.#driver.stats()),
       onObservation: (observation) => this.#tell(observation),
       onCommand: (command) => takeForwarded(this, command),
       onFatal: (error) => this.#fail(error),

@@ -3,7 +3,7 @@
  * and strangers that called. One of these may be a leader that is about to add this member, and who
  * left the configuration still has to learn of it; they are forgotten when they hang up.
  */
-import { STRANGERS_MAX } from '../runtime/options.ts'
+import { NON_MEMBERS_MAX } from '../runtime/options.ts'
 import type { ServerId } from '../runtime/ports.ts'
 import type { CloseReason } from './tcp-connection.ts'
 import type { Caller } from './tcp-dial.ts'
@@ -104,7 +104,7 @@ export class TcpPeers {
 
   #keep(id: ServerId, peer: TcpPeer): void {
     const [oldest] = this.#strangers
-    if (oldest !== undefined && this.#strangers.size >= STRANGERS_MAX) this.#drop(...oldest)
+    if (oldest !== undefined && this.#strangers.size >= NON_MEMBERS_MAX) this.#drop(...oldest)
     this.#strangers.set(id, peer)
   }
 

@@ -3,7 +3,7 @@
  */
 import { onLeaderMessage } from './append-handler.ts'
 import { onVoteResponse } from './elections.ts'
-import { tellTimeoutNow } from './follower.ts'
+import { emitTimeoutNow } from './follower.ts'
 import { isOneOf, type Message } from '../message.ts'
 import type { Raft } from '../raft.ts'
 import type { StepResult } from '../step-result.ts'
@@ -39,7 +39,7 @@ export function stepCandidate(raft: Raft, message: Message): StepResult {
       return 'ok'
     }
     case 'timeoutNow':
-      tellTimeoutNow(raft, message.from, false)
+      emitTimeoutNow(raft, message.from, false)
       return 'ok'
     default:
       return message satisfies never

@@ -1,6 +1,6 @@
 /**
- * What a follower does with each message: it obeys the leader and passes on what is the leader's to
- * decide. Source: Raft §5.2; etcd-io/raft `raft.go` (`stepFollower`), in its semantics.
+ * Message handling for followers, which accept the leader's messages and forward requests to it.
+ * Source: Raft §5.2; follows the semantics of etcd-io/raft `raft.go` (`stepFollower`).
  */
 import { onLeaderMessage } from './append-handler.ts'
 import { hup } from './elections.ts'
@@ -10,7 +10,7 @@ import type { Message, Proposal, ReadIndexRequest, ReadIndexResponse } from '../
 import type { Raft } from '../raft.ts'
 import type { StepResult } from '../step-result.ts'
 
-const concernsFollower = isOneOf([
+const isFollowerMessage = isOneOf([
   'app',
   'forgetLeader',
   'heartbeat',
@@ -22,9 +22,9 @@ const concernsFollower = isOneOf([
   'transferLeader',
 ])
 
-/** Handles a message of this term as follower; the rest is for other roles. */
+/** Handles a message of the current term. Messages meant for other roles are ignored. */
 export function stepFollower(raft: Raft, message: Message): StepResult {
-  if (!concernsFollower(message)) return 'ok'
+  if (!isFollowerMessage(message)) return 'ok'
   switch (message.type) {
     case 'app':
     case 'heartbeat':
@@ -43,8 +43,8 @@ export function stepFollower(raft: Raft, message: Message): StepResult {
       forgetLeader(raft)
       return 'ok'
     case 'timeoutNow':
-      // No pre-vote: the leader itself asked, so there is no partition to recover from.
-      tellTimeoutNow(raft, message.from, true)
+      // Skip the pre-vote: the leader requested this, so there is no partition to recover from.
+      emitTimeoutNow(raft, message.from, true)
       hup(raft, 'transfer')
       return 'ok'
     case 'readIndex':
@@ -69,10 +69,7 @@ function forwardProposal(raft: Raft, message: Proposal): StepResult {
   return 'ok'
 }
 
-/**
- * Only this member's own reads: one that another follower sent here by mistake is asked again
- * there.
- */
+/** Forwards only this member's own reads. A follower that sent one here by mistake will retry. */
 function forwardRead(raft: Raft, message: ReadIndexRequest): void {
   if (!hasLeader(raft, 'readIndex') || message.from !== raft.id) return
   const context = raft.forwardedReads.register(message.context)
@@ -84,7 +81,7 @@ function onReadIndexResponse(raft: Raft, message: ReadIndexResponse): void {
   if (context !== undefined) raft.readStates.push({ index: message.index, context })
 }
 
-/** Makes this follower willing to vote at once; unsafe where a lease counts on its refusal. */
+/** Lets this follower vote immediately. Ignored with leases, which rely on it not voting. */
 function forgetLeader(raft: Raft): void {
   if (raft.options.readOnly === 'lease') {
     raft.emit({ type: 'forgetLeaderRefused' })
@@ -95,8 +92,8 @@ function forgetLeader(raft: Raft): void {
   raft.lead = NO_PEER
 }
 
-/** Tells that this member was asked to campaign at once. */
-export function tellTimeoutNow(raft: Raft, from: PeerId, obeyed: boolean): void {
+/** Emits an event for a TimeoutNow request. */
+export function emitTimeoutNow(raft: Raft, from: PeerId, obeyed: boolean): void {
   const { term, role } = raft
   raft.emit({ type: 'timeoutNow', from, term, role, obeyed })
 }

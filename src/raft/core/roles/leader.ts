@@ -1,6 +1,6 @@
 /**
- * What a leader does with each message. Source: Raft §5.3; etcd-io/raft `raft.go` (`stepLeader`),
- * in its semantics.
+ * Message handling for leaders. Source: Raft §5.3; follows the semantics of etcd-io/raft `raft.go`
+ * (`stepLeader`).
  */
 import { assert } from '../../base/assert.ts'
 import { admitConfChanges } from '../membership/conf-changes.ts'
@@ -33,8 +33,8 @@ import {
 import type { StepResult } from '../step-result.ts'
 import { maybeFinishTransfer, startTransfer } from './transfer.ts'
 
-/** A message of a member, or about one. */
-const concernsMember = isOneOf([
+/** Matches messages from or about a particular member. */
+const isMemberMessage = isOneOf([
   'appResp',
   'heartbeatResp',
   'snapStatus',
@@ -42,16 +42,16 @@ const concernsMember = isOneOf([
   'unreachable',
 ])
 
-/** A message of the leader to itself, or of a client. */
-const concernsLeader = isOneOf(['beat', 'checkQuorum', 'prop', 'readIndex'])
+/** Matches the leader's messages to itself, and client requests. */
+const isLeaderRequest = isOneOf(['beat', 'checkQuorum', 'prop', 'readIndex'])
 
-/** Handles a message of this term as leader; the rest is for other roles. */
+/** Handles a message of the current term. Messages meant for other roles are ignored. */
 export function stepLeader(raft: Raft, leader: LeaderState, message: Message): StepResult {
-  if (concernsMember(message)) onMemberMessage(raft, leader, message)
-  if (!concernsLeader(message)) return 'ok'
+  if (isMemberMessage(message)) onMemberMessage(raft, leader, message)
+  if (!isLeaderRequest(message)) return 'ok'
   switch (message.type) {
     case 'beat':
-      beat(raft, leader)
+      sendHeartbeats(raft, leader)
       return 'ok'
     case 'checkQuorum':
       checkQuorum(raft)
@@ -80,7 +80,7 @@ function onMemberMessage(raft: Raft, leader: LeaderState, message: MemberMessage
   switch (message.type) {
     case 'appResp':
       progress.markActive()
-      if (message.reject) onRefusal(raft, message, progress)
+      if (message.reject) onRejection(raft, message, progress)
       else onAcceptance(raft, leader, { message, progress })
       break
     case 'heartbeatResp':
@@ -93,33 +93,33 @@ function onMemberMessage(raft: Raft, leader: LeaderState, message: MemberMessage
       startTransfer(raft, leader, { to: from, progress })
       break
     case 'unreachable':
-      // What was on its way is probably lost.
+      // The in-flight messages were probably lost.
       if (progress.mode === 'replicate') progress.becomeProbe()
-      tellProgress(raft, 'peerUnreachable', from)
+      emitProgress(raft, 'peerUnreachable', from)
       break
     default:
       message satisfies never
   }
 }
 
-/** Time for heartbeats: they go to those for whom one is due. */
-function beat(raft: Raft, leader: LeaderState): void {
+/** Sends a heartbeat to every member that is due one. */
+function sendHeartbeats(raft: Raft, leader: LeaderState): void {
   const elapsed = Math.max(raft.options.heartbeatTicks, raft.heartbeatElapsed)
   const toLearners = learnersAreDue(raft, leader, elapsed)
   broadcastHeartbeat(raft, heartbeatRound(raft, leader), (peer, progress) => {
     progress.beatElapsed += elapsed
     if (progress.isLearner && !toLearners) return false
-    if (canWait(raft, leader, { peer, progress })) return false
+    if (canSkipHeartbeat(raft, leader, { peer, progress })) return false
     progress.beatElapsed = 0
     return true
   })
 }
 
 /**
- * Whether no regular heartbeat need go to `peer`: never where it costs nothing, while reads wait,
- * and while the member lacks something.
+ * Reports whether the regular heartbeat to `peer` can be skipped. That requires a link with a
+ * longer heartbeat interval, no pending reads, and a member that is up to date.
  */
-function canWait(
+function canSkipHeartbeat(
   raft: Raft,
   leader: LeaderState,
   { peer, progress }: { readonly peer: PeerId; readonly progress: Progress },
@@ -129,17 +129,19 @@ function canWait(
   return progress.beatElapsed < beatTicks && leader.reads.pendingRound === 0 && !isBehind
 }
 
-/** Whether nobody needs a heartbeat in the next `ticks`, if nothing happens. */
-export function needsNoBeat(raft: Raft, leader: LeaderState, ticks: number): boolean {
+/** Reports whether no member will need a heartbeat in the next `ticks`, if the group stays idle. */
+export function needsNoHeartbeat(raft: Raft, leader: LeaderState, ticks: number): boolean {
   if (raft.paces.size === 0 || raft.options.readOnly === 'lease') return false
   return raft.tracker.entries().every(([peer, progress]) => {
     if (peer === raft.id) return true
     const beatTicks = raft.paces.get(peer)?.beatTicks ?? 0
-    return progress.beatElapsed + ticks < beatTicks && canWait(raft, leader, { peer, progress })
+    return (
+      progress.beatElapsed + ticks < beatTicks && canSkipHeartbeat(raft, leader, { peer, progress })
+    )
   })
 }
 
-/** Whether this beat goes to learners, too. */
+/** Reports whether this round of heartbeats includes the learners. */
 function learnersAreDue(raft: Raft, leader: LeaderState, elapsed: number): boolean {
   leader.learnersElapsed += elapsed
   if (leader.learnersElapsed < raft.options.learnerHeartbeatTicks) return false
@@ -147,13 +149,13 @@ function learnersAreDue(raft: Raft, leader: LeaderState, elapsed: number): boole
   return true
 }
 
-/** Appends proposals and sends them on. */
+/** Appends proposals and replicates them. */
 export function propose(
   raft: Raft,
   leader: LeaderState,
   proposals: readonly ProposedEntry[],
 ): StepResult {
-  assert(proposals.length > 0, 'a proposal has entries')
+  assert(proposals.length > 0, 'a proposal must have entries')
   const removed = raft.tracker.progress(raft.id) === undefined
   if (removed || leader.transferee !== NO_PEER) {
     const reason = removed ? 'removed' : 'transfer'
@@ -166,7 +168,7 @@ export function propose(
   return refused ? 'refused' : 'ok'
 }
 
-/** Steps down when too few members count as living to be a quorum (`partial-partition`). */
+/** Steps down if the active members no longer form a quorum (`partial-partition`). */
 function checkQuorum(raft: Raft): void {
   for (const [id, progress] of raft.tracker.entries()) {
     if (isSilent(raft, id)) progress.recentActive = false
@@ -182,26 +184,26 @@ function checkQuorum(raft: Raft): void {
   }
 }
 
-/** The follower lacks the entry before those sent: go back, by whole terms if possible. */
-function onRefusal(raft: Raft, message: AppendResponse, progress: Progress): void {
+/** The follower lacks the entry preceding the append. Backs off, by whole terms if possible. */
+function onRejection(raft: Raft, message: AppendResponse, progress: Progress): void {
   const { from, index, rejectHint, logTerm } = message
   raft.emit({ type: 'appendRefusal', from, index, hint: { index: rejectHint, term: logTerm } })
   const probe = logTerm > 0 ? raft.log.findConflictByTerm(rejectHint, logTerm).index : rejectHint
   if (!progress.maybeDecrease(index, probe)) return
-  tellProgress(raft, 'progressDecreased', from)
+  emitProgress(raft, 'progressDecreased', from)
   if (progress.mode === 'replicate') progress.becomeProbe()
   sendAppend(raft, from, progress)
 }
 
-/** The member, or this leader itself, has everything up to `index` on disk. */
+/** Handles the acknowledgement that a member, possibly the leader, has persisted up to `index`. */
 function onAcceptance(
   raft: Raft,
   leader: LeaderState,
   { message, progress }: { readonly message: AppendResponse; readonly progress: Progress },
 ): void {
   const { from, index } = message
-  const news = progress.maybeUpdate(index)
-  if (!news && !(progress.match === index && progress.mode === 'probe')) return
+  const advanced = progress.maybeUpdate(index)
+  if (!advanced && !(progress.match === index && progress.mode === 'probe')) return
   advanceMode(raft, message, progress)
   if (maybeCommit(raft)) {
     serveEarlyReads(raft, leader)
@@ -215,16 +217,16 @@ function onAcceptance(
   maybeFinishTransfer(raft, leader, from)
 }
 
-/** An accepted append moves a member to replication, or frees its window. */
+/** Moves a member to `replicate` after an accepted append, or frees its in-flight window. */
 function advanceMode(raft: Raft, { from, index }: AppendResponse, progress: Progress): void {
   switch (progress.mode) {
     case 'probe':
       progress.becomeReplicate()
       break
     case 'snapshot':
-      // Whichever snapshot it installed: what follows is in the log.
+      // Whichever snapshot it installed, the log still has all the entries after it.
       if (progress.match + 1 >= raft.log.firstIndex) {
-        tellProgress(raft, 'snapshotAcknowledged', from)
+        emitProgress(raft, 'snapshotAcknowledged', from)
         progress.becomeProbe()
         progress.becomeReplicate()
       }
@@ -252,7 +254,7 @@ function onHeartbeatResponse(
   answerConfirmed(raft, leader)
 }
 
-/** After success wait for the member's own word, after failure for a heartbeat, then probe. */
+/** Returns to probing, paused until the member's own response or, on failure, a heartbeat. */
 function onSnapshotStatus(
   raft: Raft,
   peer: PeerId,
@@ -265,7 +267,7 @@ function onSnapshotStatus(
   progress.flowPaused = true
 }
 
-function tellProgress(
+function emitProgress(
   raft: Raft,
   type: 'progressDecreased' | 'snapshotAcknowledged' | 'peerUnreachable',
   peer: PeerId,

@@ -1,4 +1,4 @@
-/** One test per rule of the Raft paper, by its section: terms and elections, §5.1 and §5.2. */
+/** One test for each rule in the Raft paper about terms and elections (§5.1 and §5.2). */
 import test from 'ava'
 import { seededRandom } from '../../base/random.ts'
 import { append, ofType, voteRequest, voteResponse } from '../../testing/core-messages.ts'
@@ -19,7 +19,7 @@ function memberAs(role: (typeof ROLES)[number]): TestMember {
 }
 
 for (const role of ROLES) {
-  test(`§5.1: a ${role} that hears of a higher term adopts it and follows`, (t) => {
+  test(`§5.1: a ${role} that sees a higher term adopts it and becomes a follower`, (t) => {
     const member = memberAs(role)
     t.is(member.role, role)
     const term = member.term + 1
@@ -29,7 +29,7 @@ for (const role of ROLES) {
   })
 }
 
-test('§5.1: a request of an earlier term is ignored', (t) => {
+test('§5.1: a request from an earlier term is ignored', (t) => {
   const member = new TestMember(1, { voters: [1, 2, 3], hard: { term: 2 } })
   const sent = member.answer(append({ term: 1, entries: [entry(1, 1)] }))
   t.deepEqual(sent, [])
@@ -37,7 +37,7 @@ test('§5.1: a request of an earlier term is ignored', (t) => {
   t.is(member.term, 2)
 })
 
-test('§5.2: a member starts as follower', (t) => {
+test('§5.2: a member starts as a follower', (t) => {
   t.is(new TestMember(1, { voters: [1, 2, 3] }).role, 'follower')
 })
 
@@ -56,7 +56,7 @@ test('§5.2: a leader sends empty heartbeats to all others every interval', (t) 
 })
 
 for (const role of ['follower', 'candidate'] as const) {
-  test(`§5.2: a ${role} that hears no leader for an election timeout campaigns`, (t) => {
+  test(`§5.2: a ${role} campaigns after an election timeout without a leader`, (t) => {
     const member = memberAs(role)
     const term = member.term + 1
     for (let i = 0; i < 2 * electionTicks && member.term < term; i += 1) member.tick()
@@ -64,7 +64,7 @@ for (const role of ['follower', 'candidate'] as const) {
     t.is(member.role, 'candidate')
     const requests = ofType(member.drain(), 'vote')
     t.deepEqual(
-      requests.map(({ to, term: asked }) => [to, asked]),
+      requests.map(({ to, term: requestTerm }) => [to, requestTerm]),
       [
         [2, term],
         [3, term],
@@ -102,7 +102,7 @@ test('§5.2: an election is won by a majority, lost by a majority, or undecided'
   }
 })
 
-test('§5.2: a member votes once a term, for who asks first, and again for the same', (t) => {
+test('§5.2: a member votes for the first candidate in a term, and only for that one', (t) => {
   const rows = [
     { vote: 0, candidate: 2, refused: false },
     { vote: 0, candidate: 3, refused: false },
@@ -111,14 +111,14 @@ test('§5.2: a member votes once a term, for who asks first, and again for the s
     { vote: 2, candidate: 3, refused: true },
     { vote: 3, candidate: 2, refused: true },
   ]
-  for (const { vote, candidate, refused } of rows) {
+  for (const { vote, candidate, refused: rejected } of rows) {
     const member = new TestMember(1, { voters: [1, 2, 3], hard: { term: 1, vote } })
-    const [answer] = ofType(member.answer(voteRequest(candidate, 1)), 'voteResp')
-    t.like(answer, { to: candidate, term: 1, reject: refused })
+    const [response] = ofType(member.answer(voteRequest(candidate, 1)), 'voteResp')
+    t.like(response, { to: candidate, term: 1, reject: rejected })
   }
 })
 
-test('§5.2: a candidate that hears a leader of its term or a later one follows it', (t) => {
+test('§5.2: a candidate follows a leader of the same or a later term', (t) => {
   for (const later of [0, 1]) {
     const member = memberAs('candidate')
     const term = member.term + later
@@ -129,7 +129,7 @@ test('§5.2: a candidate that hears a leader of its term or a later one follows 
   }
 })
 
-/** Ticks until a member of a group of three campaigns again. */
+/** Returns the distinct election timeouts, in ticks, seen in a three-member group. */
 function timeouts(role: 'follower' | 'candidate', rounds: number): Set<number> {
   const member = new TestMember(1, { voters: [1, 2, 3] }, { random: seededRandom(7) })
   const seen = new Set<number>()
@@ -149,7 +149,7 @@ function timeouts(role: 'follower' | 'candidate', rounds: number): Set<number> {
 }
 
 for (const role of ['follower', 'candidate'] as const) {
-  test(`§5.2: the election timeout of a ${role} is any of [T, 2T)`, (t) => {
+  test(`§5.2: a ${role}'s election timeout takes every value in [T, 2T)`, (t) => {
     const seen = [...timeouts(role, 50 * electionTicks)].toSorted((a, b) => a - b)
     t.deepEqual(
       seen,
@@ -157,7 +157,7 @@ for (const role of ['follower', 'candidate'] as const) {
     )
   })
 
-  test(`§5.2: ${role}s of five seldom campaign in the same tick`, (t) => {
+  test(`§5.2: five ${role}s rarely campaign in the same tick`, (t) => {
     const random = seededRandom(11)
     const voters = firstPeers(5)
     const rounds = 300

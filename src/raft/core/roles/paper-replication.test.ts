@@ -1,11 +1,11 @@
-/** One test per rule of the Raft paper, by its section: log replication and safety, §5.3 and §5.4. */
+/** One test for each rule in the Raft paper about replication and safety (§5.3 and §5.4). */
 import test from 'ava'
 import { acceptance, append, ofType, voteRequest } from '../../testing/core-messages.ts'
 import { campaignTo, commitEverything, leaderOf } from '../../testing/scripted-group.ts'
 import { entry, normal, TestGroup, TestMember } from '../../testing/test-member.ts'
 import type { Entry, Index } from '../log/entry.ts'
 
-test('§5.3: a leader appends a proposal, then sends it with the place of the one before', (t) => {
+test('§5.3: a leader appends a proposal and sends it with the previous index and term', (t) => {
   const leader = leaderOf(3)
   const last = leader.log.lastIndex()
   leader.core.propose([normal('data')])
@@ -23,7 +23,7 @@ test('§5.3: a leader appends a proposal, then sends it with the place of the on
   }
 })
 
-test('§5.3: a committed entry is applied, and the others are told the commit index', (t) => {
+test('§5.3: a leader applies a committed entry and broadcasts the commit index', (t) => {
   const leader = leaderOf(3)
   const last = leader.log.lastIndex()
   leader.core.propose([normal('data')])
@@ -62,7 +62,7 @@ test('§5.3: an entry is committed once a majority has it', (t) => {
   }
 })
 
-test('§5.3: committing an entry commits what earlier terms left before it', (t) => {
+test('§5.3: committing an entry also commits preceding entries from earlier terms', (t) => {
   for (const terms of [[], [2], [1, 2], [1]]) {
     const leader = new TestMember(1, { voters: [1, 2, 3], terms, hard: { term: 2 } })
     campaignTo(leader, 3)
@@ -76,7 +76,7 @@ test('§5.3: committing an entry commits what earlier terms left before it', (t)
   }
 })
 
-test('§5.3: a follower applies in order what the leader says is committed', (t) => {
+test('§5.3: a follower applies committed entries in order', (t) => {
   const rows: { entries: Entry[]; commit: Index }[] = [
     { entries: [entry(1, 1, 'some data')], commit: 1 },
     { entries: [entry(1, 1, 'some data'), entry(2, 1, 'some data2')], commit: 2 },
@@ -91,7 +91,7 @@ test('§5.3: a follower applies in order what the leader says is committed', (t)
   }
 })
 
-test('§5.3: a follower without the entry before refuses, and says where its log may match', (t) => {
+test('§5.3: a follower that lacks the previous entry rejects the append with a hint', (t) => {
   const rows = [
     { term: 0, index: 0, accepts: 1, reject: false, hint: 0, hintTerm: 0 },
     { term: 1, index: 1, accepts: 1, reject: false, hint: 0, hintTerm: 0 },
@@ -107,7 +107,7 @@ test('§5.3: a follower without the entry before refuses, and says where its log
   }
 })
 
-test('§5.3: a follower replaces what conflicts, and keeps what an old message lacks', (t) => {
+test('§5.3: a follower overwrites conflicts but is not truncated by a stale append', (t) => {
   const rows = [
     { logTerm: 2, index: 2, entries: [entry(3, 3)], terms: [1, 2, 3] },
     { logTerm: 1, index: 1, entries: [entry(2, 3), entry(3, 4)], terms: [1, 3, 4] },
@@ -121,7 +121,7 @@ test('§5.3: a follower replaces what conflicts, and keeps what an old message l
   }
 })
 
-test('§5.3, figure 7: a new leader brings every kind of follower to its own log', (t) => {
+test("§5.3, figure 7: a new leader makes every follower's log match its own", (t) => {
   const leaderTerms = [1, 1, 1, 4, 4, 5, 5, 6, 6, 6]
   const followers = [
     [1, 1, 1, 4, 4, 5, 5, 6, 6],
@@ -135,7 +135,7 @@ test('§5.3, figure 7: a new leader brings every kind of follower to its own log
     const voters = [1, 2, 3]
     const leader = new TestMember(1, { voters, terms: leaderTerms, hard: { term: 8 } })
     const follower = new TestMember(2, { voters, terms, hard: { term: 8 } })
-    // The third member has nothing and votes for anybody.
+    // The third member has an empty log, so it votes for any candidate.
     const third = new TestMember(3, { voters, hard: { term: 8 } })
     const group = new TestGroup([leader, follower, third])
     group.elect(1)
@@ -146,7 +146,7 @@ test('§5.3, figure 7: a new leader brings every kind of follower to its own log
   }
 })
 
-test('§5.4.1: a vote request carries the place of the last entry, to all others', (t) => {
+test('§5.4.1: vote requests carry the last index and term to all other members', (t) => {
   const rows = [
     { entries: [entry(1, 1)], term: 2 },
     { entries: [entry(1, 1), entry(2, 2)], term: 3 },
@@ -166,7 +166,7 @@ test('§5.4.1: a vote request carries the place of the last entry, to all others
   }
 })
 
-test('§5.4.1: a voter with a newer log refuses', (t) => {
+test('§5.4.1: a voter with a more up-to-date log rejects the candidate', (t) => {
   const rows = [
     { terms: [1], last: { term: 1, index: 1 }, refused: false },
     { terms: [1], last: { term: 1, index: 2 }, refused: false },
@@ -186,7 +186,7 @@ test('§5.4.1: a voter with a newer log refuses', (t) => {
   }
 })
 
-test('§5.4.2: only entries of its own term does a leader commit by counting', (t) => {
+test('§5.4.2: a leader commits by counting replicas only for entries of its term', (t) => {
   for (const { index, commit } of [
     { index: 1, commit: 0 },
     { index: 2, commit: 0 },

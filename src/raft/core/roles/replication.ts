@@ -1,7 +1,6 @@
 /**
- * The leader's side of replication: what is sent to whom, and when an entry is committed.
- * Source: Raft §5.3, §5.4.2; etcd-io/raft `raft.go` (`maybeSendAppend`, `appendEntry`), in its
- * semantics.
+ * The leader's side of replication: what to send to each member, and when to commit. Source: Raft
+ * §5.3, §5.4.2; follows the semantics of etcd-io/raft `raft.go` (`maybeSendAppend`, `appendEntry`).
  */
 import { assert } from '../../base/assert.ts'
 import type { Entry, Index, PeerId } from '../log/entry.ts'
@@ -10,17 +9,15 @@ import type { Progress } from '../membership/progress.ts'
 import type { LeaderState, Raft } from '../raft.ts'
 import { totalBytes } from '../log/raft-log.ts'
 
-/**
- * Bytes that count against windows and the uncommitted limit: the data alone, so 0 for empty ones.
- */
+/** Returns the payload size, which counts against the in-flight and uncommitted limits. */
 export function dataBytes(entries: readonly ProposedEntry[]): number {
   return totalBytes(entries as readonly Entry[], (entry) => entry.data.length)
 }
 
 /**
  * Appends proposals to the leader's log and acknowledges them to itself once they are durable.
- * Returns false, and appends nothing, when too much waits for commit. One that finds nothing
- * waiting, and an empty one, always fit.
+ * Returns false and appends nothing if that would exceed `maxUncommittedBytes`. A proposal is
+ * always accepted if it is empty or nothing is uncommitted.
  */
 export function appendEntries(
   raft: Raft,
@@ -53,9 +50,9 @@ export function appendEntries(
   return true
 }
 
-/** Tells `to` that this log matches up to `index`; waits for the write. */
+/** Acknowledges to `to` that the log matches up to `index`, once the write completes. */
 export function sendAcceptance(raft: Raft, to: PeerId, index: Index): void {
-  // Written out: in the hottest messages a spread costs more than all the rest of making them.
+  // No spread here: on this hot path it would cost more than the rest of building the message.
   raft.send({
     type: 'appResp',
     from: raft.id,
@@ -69,17 +66,17 @@ export function sendAcceptance(raft: Raft, to: PeerId, index: Index): void {
   })
 }
 
-/** Commits what a quorum has, if it is of this term. Returns whether anything new is committed. */
+/** Commits the highest index on a quorum if it is from this term. Returns whether it advanced. */
 export function maybeCommit(raft: Raft): boolean {
   return raft.log.maybeCommit({ term: raft.term, index: raft.tracker.committedIndex() })
 }
 
-/** Whether an entry of this term is committed: then so is everything of earlier terms. */
+/** Reports whether an entry of this term, and hence every earlier entry, is committed. */
 export function committedInTerm(raft: Raft): boolean {
   return raft.log.termOrZero(raft.log.committed) === raft.term
 }
 
-/** Sends every other member what it lacks, or at least the commit index. */
+/** Sends every other member its missing entries, or at least the commit index. */
 export function broadcastAppend(raft: Raft): void {
   for (const [id, progress] of raft.tracker.entries()) {
     if (id !== raft.id) sendAppend(raft, id, progress)
@@ -91,7 +88,7 @@ export function sendAppend(raft: Raft, to: PeerId, progress: Progress): void {
   trySend(raft, to, { progress, evenIfEmpty: true })
 }
 
-/** Sends entries or a snapshot; returns false when there was nothing to send or no room. */
+/** Sends entries or a snapshot. Returns false if there is nothing to send or the window is full. */
 export function maybeSendEntries(raft: Raft, to: PeerId, progress: Progress): boolean {
   return trySend(raft, to, { progress, evenIfEmpty: false })
 }
@@ -121,15 +118,15 @@ function trySend(
 }
 
 /**
- * Nothing while the window is full: an empty append still goes, so that a follower whose messages
- * were all lost can refuse it and be probed anew (`stuck-follower`).
+ * Returns no entries while the window is full. An empty append is still sent, so that a follower
+ * whose messages were all lost can reject it and be probed again (`stuck-follower`).
  */
 function entriesToSend(raft: Raft, progress: Progress): ReturnType<typeof raft.log.entries> {
   if (progress.mode === 'replicate' && progress.inflights.full) return []
   return raft.log.entries(progress.next, raft.options.maxBytesPerMessage)
 }
 
-/** Sends the newest snapshot to a member that was heard from. */
+/** Sends the latest snapshot, provided that the member is recently active. */
 function maybeSendSnapshot(raft: Raft, to: PeerId, progress: Progress): boolean {
   if (!progress.recentActive) {
     raft.emit({ type: 'snapshotNotSent', peer: to, reason: 'inactive' })
@@ -141,7 +138,7 @@ function maybeSendSnapshot(raft: Raft, to: PeerId, progress: Progress): boolean 
     return false
   }
   const { index, term } = snapshot.metadata
-  assert(index > 0, 'a compacted log has a snapshot')
+  assert(index > 0, 'a compacted log must have a snapshot')
   raft.emit({
     type: 'snapshotSent',
     peer: to,
@@ -156,14 +153,14 @@ function maybeSendSnapshot(raft: Raft, to: PeerId, progress: Progress): boolean 
   return true
 }
 
-/** Sends the other members that `isFor` names a heartbeat that carries `round` (0: none). */
+/** Sends a heartbeat carrying `round` (0 for none) to each other member that `include` accepts. */
 export function broadcastHeartbeat(
   raft: Raft,
   round: number,
-  isFor: (peer: PeerId, progress: Progress) => boolean,
+  include: (peer: PeerId, progress: Progress) => boolean,
 ): void {
   for (const [id, progress] of raft.tracker.entries()) {
-    if (id === raft.id || !isFor(id, progress)) continue
+    if (id === raft.id || !include(id, progress)) continue
     const commit = Math.min(progress.match, raft.log.committed)
     raft.send({ type: 'heartbeat', ...raft.envelope(id), commit, context: round })
     progress.sentCommit(commit)

@@ -1,11 +1,11 @@
-/** How leadership is handed over. */
+/** Leadership transfer. */
 import test from 'ava'
 import { acceptance, change } from '../../testing/core-messages.ts'
 import { SAFE, normal, TestGroup, TestMember, TEST_TICKS } from '../../testing/test-member.ts'
 
 const { electionTicks } = TEST_TICKS
 
-test('leadership is handed over at once, and the old leader follows', (t) => {
+test('leadership is transferred immediately and the old leader becomes a follower', (t) => {
   const group = TestGroup.of(3, SAFE)
   const leader = group.elect(1)
   leader.core.transferLeader(3)
@@ -16,7 +16,7 @@ test('leadership is handed over at once, and the old leader follows', (t) => {
   t.is(leader.core.status().transferee, 0)
 })
 
-test('the target is brought up to date first, also when a follower asks', (t) => {
+test('the target catches up first, even when a follower requests the transfer', (t) => {
   const group = TestGroup.of(3, SAFE)
   const leader = group.elect(1)
   group.isolate(3)
@@ -29,7 +29,7 @@ test('the target is brought up to date first, also when a follower asks', (t) =>
   t.deepEqual(group.member(3).terms, [1, 1, 2])
 })
 
-test('a transfer that fails is given up after an election timeout', (t) => {
+test('a failed transfer is aborted after an election timeout', (t) => {
   const group = TestGroup.of(3)
   const leader = group.elect(1)
   group.isolate(3)
@@ -41,7 +41,7 @@ test('a transfer that fails is given up after an election timeout', (t) => {
   t.is(leader.term, 1)
 })
 
-test('leadership goes to no learner, no stranger, and not to the leader itself', (t) => {
+test('a transfer to a learner, a non-member or the leader itself is ignored', (t) => {
   const start = { voters: [1, 2], learners: [3] }
   const group = new TestGroup([1, 2, 3].map((id) => new TestMember(id, start)))
   const leader = group.elect(1)

@@ -5,14 +5,14 @@
 import type { ConfState, Index, PeerId } from '../../core/log/entry.ts'
 import { MemberNames, memberNumber } from './member-numbers.ts'
 import type { Membership, NamedAddress } from './membership.ts'
-import { STRANGERS_MAX } from '../options.ts'
+import { NON_MEMBERS_MAX } from '../options.ts'
 import type { ServerId } from '../ports.ts'
 
 /** Who is who. */
 export class Members {
   readonly self: PeerId
   readonly #selfId: ServerId
-  readonly #names = new MemberNames(STRANGERS_MAX)
+  readonly #names = new MemberNames(NON_MEMBERS_MAX)
   #membership: Membership
 
   constructor(self: ServerId, membership: Membership) {
