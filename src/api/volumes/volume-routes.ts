@@ -2,7 +2,7 @@
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import { ANONYMOUS_LABEL, LOCAL_DRIVER } from '../../store/specs/local-volume.ts'
 import type { NodeVolumes, Volume } from '../../store/specs/local-volume.ts'
-import { updateText, volumesOfUpdates } from '../../control/orchestrator/update-needs.ts'
+import { describeUpdate, volumesOfUpdates } from '../../control/orchestrator/update-needs.ts'
 import type { UnfinishedUpdate } from '../../control/orchestrator/update-needs.ts'
 import { isStoredLocally, volumeJson } from './volume-json.ts'
 import { Filters } from '../http/filters.ts'
@@ -73,7 +73,7 @@ async function remove(components: ApiComponents, request: ApiRequest): Promise<R
   const name = parameter(request, 'name')
   const update = neededByUpdates(components).get(name)
   if (update !== undefined && (await volumes.find(name)) !== undefined) {
-    return errorJson(409, `remove ${name}: volume is in use by ${updateText(update)}`)
+    return errorJson(409, `remove ${name}: volume is in use by ${describeUpdate(update)}`)
   }
   try {
     await volumes.remove(name)

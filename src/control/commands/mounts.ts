@@ -10,7 +10,7 @@ import type { MountSpec, ServiceSpec } from '../../store/specs/spec.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
-import { isLost, isWanted } from '../orchestrator/slots.ts'
+import { isLost, shouldRun } from '../orchestrator/slots.ts'
 import { hasStarted, lastingMounts, optionsOf } from '../volumes/task-volumes.ts'
 
 /**
@@ -49,7 +49,7 @@ export function assertVolumeOptionsUnchanged(
   })
   if (changed.length === 0) return
   const isActive = (task: Task): boolean =>
-    isWanted(task) && hasStarted(task) && !isLost(store, task)
+    shouldRun(task) && hasStarted(task) && !isLost(store, task)
   const serviceTasks = store.find('tasks', 'serviceId', service.id).filter(isActive)
   const nodeIds = [...new Set(serviceTasks.map(({ nodeId }) => nodeId))]
   const tasks = nodeIds.flatMap((nodeId) => store.find('tasks', 'nodeId', nodeId).filter(isActive))

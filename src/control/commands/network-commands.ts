@@ -22,8 +22,8 @@ import {
   isPredefined,
 } from '../allocator/networks.ts'
 import type { Plan } from '../plan.ts'
-import { hasStopped, isWanted } from '../orchestrator/slots.ts'
-import { unfinishedUpdates, updateText } from '../orchestrator/update-needs.ts'
+import { hasStopped, shouldRun } from '../orchestrator/slots.ts'
+import { unfinishedUpdates, describeUpdate } from '../orchestrator/update-needs.ts'
 
 /**
  * Creates a network.
@@ -113,11 +113,11 @@ function listUsers(store: StoreView, id: string): string[] {
   })
   const tasks = tasksOn(store, id).filter((task) => {
     const isOwned = store.get('services', task.serviceId) !== undefined
-    return isOwned && isWanted(task) && !known.has(task.serviceId)
+    return isOwned && shouldRun(task) && !known.has(task.serviceId)
   })
   return [
     ...services.map((service) => `service ${service.spec.Name} (${service.id})`).toSorted(),
-    ...updates.map(updateText),
+    ...updates.map(describeUpdate),
     ...tasks.map((task) => `task ${task.id} of ${task.serviceName}`),
     ...containersOn(store, id),
   ]
@@ -140,7 +140,7 @@ function tasksOn(store: Pick<StoreView, 'get' | 'list'>, id: string): Task[] {
 /** Returns the tasks on the network that are about to stop. */
 function stoppingOn(store: Pick<StoreView, 'get' | 'list'>, id: string): Task[] {
   return tasksOn(store, id).filter((task) => {
-    return !isWanted(task) || store.get('services', task.serviceId) === undefined
+    return !shouldRun(task) || store.get('services', task.serviceId) === undefined
   })
 }
 

@@ -6,7 +6,7 @@
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import { isEncrypted } from '../../store/tables/networks.ts'
 import type { StoreView } from '../../store/view.ts'
-import { maybeParse, meetsConstraints } from '../scheduler/constraints.ts'
+import { maybeParseConstraints, meetsConstraints } from '../scheduler/constraints.ts'
 import { resolveAttachments, findNetwork, isOverlay } from '../allocator/networks.ts'
 
 /** Maximum number of nodes named in a warning. The rest are only counted. */
@@ -22,7 +22,7 @@ export function networkWarnings(store: StoreView, spec: ServiceSpec): readonly s
   })
   const encrypted = networks.filter(isEncrypted)
   const names = (encrypted.length > 0 ? encrypted : networks).map(({ spec: { Name } }) => Name)
-  const constraints = maybeParse(spec.TaskTemplate.Placement?.Constraints ?? []) ?? []
+  const constraints = maybeParseConstraints(spec.TaskTemplate.Placement?.Constraints ?? []) ?? []
   const unsupported = store.list('nodes').filter((node) => {
     const { balancer, encrypts } = node.description
     const isUnsupported = encrypted.length > 0 ? encrypts !== true : balancer.name === 'userspace'

@@ -12,7 +12,7 @@ import type { Secret } from '../../store/tables/secrets.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
 import { assertSpecSize } from './entry-size.ts'
-import { unfinishedUpdates, updateText } from '../orchestrator/update-needs.ts'
+import { unfinishedUpdates, describeUpdate } from '../orchestrator/update-needs.ts'
 
 export type FileTable = 'secrets' | 'configs'
 
@@ -124,7 +124,7 @@ export function removeFile(store: StoreView, table: FileTable, file: Secret | Co
   }
   const update = unfinishedUpdates(store).find(({ templates }) => templates.some(uses))
   if (update !== undefined) {
-    const message = `${nounOf(table)} '${file.spec.Name}' is in use by ${updateText(update)}`
+    const message = `${nounOf(table)} '${file.spec.Name}' is in use by ${describeUpdate(update)}`
     throw new SwarmError('INVALID_ARGUMENT', message)
   }
   return [{ type: 'remove', table, id: file.id, version: file.meta.version }]

@@ -13,7 +13,7 @@ import type { Plan } from '../plan.ts'
 import { removeSlot, trimSlot } from './replicated.ts'
 import { restartInSlot, type ServiceContext } from './restarts.ts'
 import { planUpdate } from './rolling-update.ts'
-import { isHeld, isUsable, mayComeBack, maybeCreateTask, slotsOf } from './slots.ts'
+import { isHeld, isUsable, maySurviveOutage, maybeCreateTask, slotsOf } from './slots.ts'
 
 /** Reconciles one global service with its spec. */
 export function planGlobal(context: ServiceContext): void {
@@ -56,6 +56,6 @@ export function acceptsNewTasks(node: Node): boolean {
 
 function dropSlot(plan: Plan, live: readonly Task[]): void {
   for (const task of live) {
-    if (!mayComeBack(plan, task) && plan.hasCapacity()) plan.setDesiredState(task, 'shutdown')
+    if (!maySurviveOutage(plan, task) && plan.hasCapacity()) plan.setDesiredState(task, 'shutdown')
   }
 }

@@ -17,7 +17,7 @@ import type { Plan } from '../plan.ts'
 import { removeSlot } from './replicated.ts'
 import { restartInSlot, type ServiceContext } from './restarts.ts'
 import { iterationOf } from './service-mode.ts'
-import { mayComeBack, maybeCreateTask, slotsOf, type Slot } from './slots.ts'
+import { maySurviveOutage, maybeCreateTask, slotsOf, type Slot } from './slots.ts'
 
 /** Reconciles one job with its spec. */
 export function planJob(context: ServiceContext): void {
@@ -103,6 +103,6 @@ function stopDuplicates(plan: Plan, { live }: Slot): void {
 
 function dropSlot(plan: Plan, { live }: Slot): void {
   for (const task of live) {
-    if (!mayComeBack(plan, task) && plan.hasCapacity()) plan.setDesiredState(task, 'shutdown')
+    if (!maySurviveOutage(plan, task) && plan.hasCapacity()) plan.setDesiredState(task, 'shutdown')
   }
 }

@@ -1,8 +1,9 @@
 /**
- * Replicated services: as many held slots as replicas. Scaling up fills the lowest free numbers;
- * scaling down takes from the nodes with most copies first, then what does not run yet. A
- * service with node-local data instead keeps and refills the lowest slots that have data.
- * Source: swarmkit `manager/orchestrator/replicated/{services,slot}.go`, in their behaviour.
+ * Orchestrates replicated services, which hold one slot per replica. Scaling up fills the lowest
+ * free slot numbers. Scaling down removes slots from the nodes with the most replicas first, then
+ * slots that are not running yet. A service with node-local data instead keeps and refills the
+ * lowest slots that have data. The behaviour follows SwarmKit's
+ * `manager/orchestrator/replicated/{services,slot}.go`.
  */
 import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
@@ -21,7 +22,7 @@ import {
 } from './slots.ts'
 import { hasLocalData, slotsWithData } from '../volumes/volume-records.ts'
 
-/** Brings one replicated service closer to its spec. */
+/** Reconciles one replicated service with its spec. */
 export function planReplicated(context: ServiceContext): void {
   const { plan, service } = context
   for (const slot of slotsOf(plan, service)) restartInSlot(context, slot)
@@ -49,8 +50,8 @@ function fillSlots(plan: Plan, service: Service, held: readonly Slot[], replicas
 }
 
 /**
- * The slots to give up: of each node's copies the later ones first, those not running before
- * others.
+ * Chooses the slots to remove, preferring each node's later replicas and those that are not
+ * running.
  */
 function surplusSlots(
   { plan, service }: ServiceContext,
@@ -62,14 +63,17 @@ function surplusSlots(
     const rank = ({ number }: Slot): number => Number(!withData.has(number))
     return held.toSorted((a, b) => rank(a) - rank(b) || a.number - b.number).slice(replicas)
   }
-  const serves = (slot: Slot): number => Number(slot.live.some((task) => isServing(plan, task)))
-  const runningFirst = held.toSorted((a, b) => serves(b) - serves(a) || a.number - b.number)
+  const servingRank = (slot: Slot): number =>
+    Number(slot.live.some((task) => isServing(plan, task)))
+  const runningFirst = held.toSorted(
+    (a, b) => servingRank(b) - servingRank(a) || a.number - b.number,
+  )
   const copies = new Map<string, number>()
   const ranked = runningFirst.map((slot, order) => {
     const nodeId = lastTask(slot)?.nodeId ?? ''
     const copy = copies.get(nodeId) ?? 0
     copies.set(nodeId, copy + 1)
-    // What has no node yet has nothing to lose.
+    // Unassigned slots are removed first, because removing them loses nothing.
     return { slot, order, copy: nodeId === '' ? Number.MAX_SAFE_INTEGER : copy }
   })
   const kept = ranked.toSorted((a, b) => a.copy - b.copy || a.order - b.order)
@@ -81,8 +85,8 @@ function lastTask(slot: Slot): Task | undefined {
 }
 
 /**
- * Gives up a slot with all its tasks. What holds it goes last: so a slot whose history is longer
- * than a plan is taken up again.
+ * Removes a slot and all its tasks. The tasks that hold the slot go last, so that the next pass
+ * resumes the removal if the history does not fit in one plan.
  */
 export function removeSlot(plan: Plan, slot: Slot): void {
   const holders = new Set([...slot.live, finishedTask(slot)])
@@ -94,8 +98,8 @@ export function removeSlot(plan: Plan, slot: Slot): void {
 }
 
 /**
- * Leaves one wanted task in a slot, but for an old one that an update is about to replace, and one
- * on a node that is down.
+ * Shuts down duplicate tasks in a slot. Outdated tasks are left to the update, and tasks on a lost
+ * node are not counted.
  */
 export function trimSlot(plan: Plan, service: Service, slot: Slot): void {
   const present = slot.live.filter((task) => !isLost(plan, task))

@@ -1,4 +1,4 @@
-/* What follows a task that ended: restarts and replacements. */
+/* Tests restarts and replacements of tasks that have ended. */
 import test from 'ava'
 import { successorTaskId } from '../../store/specs/restart-policy.ts'
 import { serviceSpec } from '../../store/testing/fixtures.ts'
@@ -6,7 +6,7 @@ import { LEADER_RESTART_GRACE_MS } from './restarts.ts'
 import { FakeSwarm } from '../testing/fake-swarm.ts'
 import { SECOND_NS, image, slots, withTemplate } from '../testing/specs.ts'
 
-test('a rejected task is replaced after the delay, as often as the policy says', async (t) => {
+test('a rejected task is replaced after the delay, up to the policy’s attempt limit', async (t) => {
   const swarm = new FakeSwarm()
   await swarm.begin(2)
   swarm.behaviours.set('bad:1', 'reject')
@@ -28,13 +28,13 @@ test('a rejected task is replaced after the delay, as often as the policy says',
   t.true(swarm.tasks(id).every((task) => task.desiredState === 'shutdown'))
 })
 
-test('the leader leaves an ended task to its healthy node', async (t) => {
+test('the leader lets a healthy node restart its own task', async (t) => {
   const swarm = new FakeSwarm()
   await swarm.begin(2)
   const id = swarm.createService(serviceSpec('web', 2))
   await swarm.settle()
   const [victim] = swarm.running(id)
-  if (victim === undefined) throw new Error('nothing runs')
+  if (victim === undefined) throw new Error('no task is running')
   const before = swarm.controlTransactions
   swarm.end(victim, 'failed')
   await swarm.settle()
@@ -48,7 +48,7 @@ test('the leader leaves an ended task to its healthy node', async (t) => {
   })
 })
 
-test('the leader makes the successor when the node does not, and it is the same', async (t) => {
+test('the leader creates the identical successor if the node does not', async (t) => {
   const swarm = new FakeSwarm()
   await swarm.begin(1)
   swarm.lazy.add('n0')
@@ -56,7 +56,7 @@ test('the leader makes the successor when the node does not, and it is the same'
   const id = swarm.createService(withTemplate(serviceSpec('web'), policy))
   await swarm.settle()
   const [victim] = swarm.running(id)
-  if (victim === undefined) throw new Error('nothing runs')
+  if (victim === undefined) throw new Error('no task is running')
   swarm.end(victim, 'failed')
   await swarm.settle(LEADER_RESTART_GRACE_MS)
   t.is(swarm.tasks(id).length, 1)
@@ -72,7 +72,7 @@ test('the leader makes the successor when the node does not, and it is the same'
   })
 })
 
-test('a task that ended for good keeps its slot and is not repeated', async (t) => {
+test('a task that has finished permanently keeps its slot and is not rerun', async (t) => {
   const swarm = new FakeSwarm()
   await swarm.begin(2)
   swarm.behaviours.set('job:1', 'complete')
@@ -92,5 +92,5 @@ test('a task that ended for good keeps its slot and is not repeated', async (t) 
   t.is(swarm.tasks(done).length, 2)
   swarm.updateService(none, (spec) => image(spec, 'web:2'))
   await swarm.settle(20_000)
-  t.deepEqual(slots(swarm.running(none)), [1, 2], 'a new spec begins anew')
+  t.deepEqual(slots(swarm.running(none)), [1, 2], 'a new spec starts the slots again')
 })

@@ -1,11 +1,12 @@
 /**
- * How the leader replaces tasks that ended but should be running. A node restarts its own tasks
- * (`agent/local-restarts.ts`), so the leader acts only where the node cannot: the node is down,
- * drained or gone (a new task elsewhere, at once); the node rejected the task (a new task anywhere,
- * by the restart policy); the node is well but has not created the successor within a grace period
- * (the leader then creates the same one). Also starts a replacement once the task before it has
- * stopped. What ran on a node that is down stays wanted until its successor runs: the node may come
- * back first.
+ * Replaces tasks that have ended but should be running. A node restarts its own tasks
+ * (`agent/local-restarts.ts`), so the leader steps in only when the node cannot:
+ * - If the node is down, drained or removed, a new task is created elsewhere immediately.
+ * - If the node rejected the task, a new one is created on any node, subject to the restart policy.
+ * - If a healthy node has not created the successor within a grace period, the leader creates it.
+ *
+ * This module also starts a replacement once its predecessor has stopped. A task on a down node
+ * keeps its desired state until its successor runs, because the node may return first.
  */
 import type { Service } from '../../store/tables/services.ts'
 import { isTerminal } from '../../store/tables/tasks.ts'
@@ -19,17 +20,24 @@ import {
 } from '../../store/specs/restart-policy.ts'
 import type { Plan } from '../plan.ts'
 import type { Observations } from '../observations.ts'
-import { hasStopped, isLost, isServing, mayComeBack, maybeCreateTask, type Slot } from './slots.ts'
+import {
+  hasStopped,
+  isLost,
+  isServing,
+  maySurviveOutage,
+  maybeCreateTask,
+  type Slot,
+} from './slots.ts'
 
-/** How long beyond the policy's delay a healthy node may take to restart its own task. */
+/** How long a healthy node may take to restart its own task, on top of the policy's delay. */
 export const LEADER_RESTART_GRACE_MS = 15_000
 
-/** How long a replacement waits for the task before it to stop (swarmkit: 1 minute). */
+/** How long a replacement waits for its predecessor to stop (SwarmKit: 1 minute). */
 const OLD_TASK_WAIT_MS = 60_000
 
 const NANOSECONDS_PER_MS = 1_000_000
 
-/** One service, and what is needed to plan for it. */
+/** A service and the state needed to plan it. */
 export interface ServiceContext {
   readonly plan: Plan
   readonly service: Service
@@ -47,16 +55,16 @@ export function restartInSlot(context: ServiceContext, slot: Slot): void {
 
 function onLost(context: ServiceContext, slot: Slot, task: Task): void {
   const { plan } = context
-  if (mayComeBack(plan, task)) {
+  if (maySurviveOutage(plan, task)) {
     const later = slot.live.slice(slot.live.indexOf(task) + 1)
-    if (later.length === 0) succeed(context, slot, task)
+    if (later.length === 0) createSuccessor(context, slot, task)
     else if (later.some((other) => isServing(plan, other))) shutDown(context, task)
     return
   }
   const ended = isTerminal(task.status.state)
-  const isOver = ended && !wantsRestart(task)
-  // A global slot is its node's: nothing replaces its task elsewhere.
-  if (isOver || slot.nodeId !== '' || !isLastWanted(slot, task)) shutDown(context, task)
+  const isFinal = ended && !wantsRestart(task)
+  // A global slot belongs to its node, so its task is never replaced elsewhere.
+  if (isFinal || slot.nodeId !== '' || !isNewestLive(slot, task)) shutDown(context, task)
   else replace(context, slot, task, task.attempt + Number(ended && !isInterrupted(task)))
 }
 
@@ -66,29 +74,29 @@ function onEnded(context: ServiceContext, slot: Slot, task: Task): void {
     shutDown(context, task)
     return
   }
-  const refused = task.status.state === 'rejected' || task.nodeId === ''
+  const rejected = task.status.state === 'rejected' || task.nodeId === ''
   const delayMs = restartDelayNs(task.spec.RestartPolicy) / NANOSECONDS_PER_MS
-  const dueMs = observations.endedMs(task.id) + delayMs + (refused ? 0 : LEADER_RESTART_GRACE_MS)
+  const dueMs = observations.endedMs(task.id) + delayMs + (rejected ? 0 : LEADER_RESTART_GRACE_MS)
   if (dueMs > plan.context.nowMs) {
     plan.wake(service.id, dueMs)
     return
   }
-  if (!isLastWanted(slot, task)) shutDown(context, task)
-  else if (refused) replace(context, slot, task, task.attempt + 1)
-  else succeedOnNode(context, task)
+  if (!isNewestLive(slot, task)) shutDown(context, task)
+  else if (rejected) replace(context, slot, task, task.attempt + 1)
+  else restartOnNode(context, task)
 }
 
 function shutDown({ plan }: ServiceContext, task: Task): void {
   if (plan.hasCapacity()) plan.setDesiredState(task, 'shutdown')
 }
 
-/** A new task in the slot, on any node, and the end of `task`; or neither. */
+/** Creates a new task in the slot on any node and shuts down `task`. Does both or neither. */
 function replace(context: ServiceContext, slot: Slot, task: Task, attempt: number): void {
-  if (succeed(context, slot, task, attempt)) context.plan.setDesiredState(task, 'shutdown')
+  if (createSuccessor(context, slot, task, attempt)) context.plan.setDesiredState(task, 'shutdown')
 }
 
-/** A new task in the slot, on any node; returns whether the plan had room for it. */
-function succeed(
+/** Creates a new task in the slot on any node. Returns false if it does not fit in the plan. */
+function createSuccessor(
   { plan, service }: ServiceContext,
   { number, nodeId }: Slot,
   predecessor: Task,
@@ -98,8 +106,11 @@ function succeed(
   return maybeCreateTask(plan, service, seed, 1)
 }
 
-/** The successor that the node should have made itself: same id, spec, node and address. */
-function succeedOnNode(context: ServiceContext, task: Task): void {
+/**
+ * Creates the successor that the node should have created, with the same ID, spec, node and
+ * address.
+ */
+function restartOnNode(context: ServiceContext, task: Task): void {
   const { plan } = context
   const successor = successorOf(
     task,
@@ -113,7 +124,7 @@ function succeedOnNode(context: ServiceContext, task: Task): void {
   if (plan.maybeCreateTask(successor, 1)) plan.setDesiredState(task, 'shutdown')
 }
 
-/** Lets a task with desired state READY run once all older ones in its slot have stopped. */
+/** Starts a task with desired state READY once all older tasks in its slot have stopped. */
 function maybeRun(context: ServiceContext, slot: Slot, task: Task): void {
   const { plan, service, observations } = context
   const older = slot.tasks.slice(0, slot.tasks.indexOf(task))
@@ -126,7 +137,9 @@ function maybeRun(context: ServiceContext, slot: Slot, task: Task): void {
   if (plan.hasCapacity()) plan.setDesiredState(task, 'running')
 }
 
-/** Whether `task` is the newest wanted one of its slot, so that its successor is due. */
-function isLastWanted(slot: Slot, task: Task): boolean {
+/**
+ * Whether `task` is the newest live task of its slot, and therefore the one that needs a successor.
+ */
+function isNewestLive(slot: Slot, task: Task): boolean {
   return slot.live.at(-1)?.id === task.id
 }

@@ -1,34 +1,37 @@
-/* Updates of services, slot by slot. */
+/* Tests rolling updates. */
 import test from 'ava'
 import type { Labels, ServiceSpec } from '../../store/specs/spec.ts'
 import { serviceSpec } from '../../store/testing/fixtures.ts'
 import { FakeSwarm } from '../testing/fake-swarm.ts'
 import { SECOND_NS, image, perNode, withTemplate } from '../testing/specs.ts'
 
-test('an update replaces slots a few at a time and ends completed', async (t) => {
+test('an update replaces a few slots at a time and then completes', async (t) => {
   const swarm = new FakeSwarm()
   await swarm.begin(2)
   const UpdateConfig = { Parallelism: 2, Delay: SECOND_NS, Monitor: SECOND_NS }
   const id = swarm.createService(serviceSpec('web', 5, { UpdateConfig }))
   await swarm.settle()
   swarm.updateService(id, (spec) => image(spec, 'web:2'))
-  let most = 0
-  let fewest = 5
+  let maxStarting = 0
+  let minRunning = 5
   for (let step = 0; step < 600; step += 1) {
     await swarm.settle(10)
-    const wanted = swarm.tasks(id).filter((task) => task.desiredState !== 'shutdown')
-    const fresh = wanted.filter((task) => task.spec.ContainerSpec.Image === 'web:2')
-    most = Math.max(most, fresh.filter((task) => task.status.state !== 'running').length)
-    fewest = Math.min(fewest, swarm.running(id).length)
-    t.is(wanted.length, 5, 'stop-first never has more wanted than replicas')
+    const live = swarm.tasks(id).filter((task) => task.desiredState !== 'shutdown')
+    const fresh = live.filter((task) => task.spec.ContainerSpec.Image === 'web:2')
+    maxStarting = Math.max(
+      maxStarting,
+      fresh.filter((task) => task.status.state !== 'running').length,
+    )
+    minRunning = Math.min(minRunning, swarm.running(id).length)
+    t.is(live.length, 5, 'stop-first never has more live tasks than replicas')
   }
-  t.is(most, 2)
-  t.is(fewest, 3)
+  t.is(maxStarting, 2)
+  t.is(minRunning, 3)
   t.true(swarm.running(id).every((task) => task.spec.ContainerSpec.Image === 'web:2'))
   t.like(swarm.service(id).updateStatus, { state: 'completed', message: 'update completed' })
 })
 
-test('start-first never has fewer than the replicas running', async (t) => {
+test('start-first never runs fewer tasks than replicas', async (t) => {
   const swarm = new FakeSwarm()
   await swarm.begin(2)
   const UpdateConfig = { Parallelism: 1, Order: 'start-first', Monitor: SECOND_NS } as const
@@ -44,7 +47,7 @@ test('start-first never has fewer than the replicas running', async (t) => {
   t.is(swarm.running(id).length, 3)
 })
 
-test('a failing update pauses; a new spec goes on', async (t) => {
+test('a failing update pauses, and a new spec resumes it', async (t) => {
   const swarm = new FakeSwarm()
   await swarm.begin(2)
   swarm.behaviours.set('bad:1', 'fail')
@@ -61,7 +64,7 @@ test('a failing update pauses; a new spec goes on', async (t) => {
   t.is(swarm.service(id).updateStatus?.state, 'completed')
 })
 
-test('a failing update rolls back to the spec before, as a user may', async (t) => {
+test('a failing update rolls back to the previous spec, and so does a manual rollback', async (t) => {
   const swarm = new FakeSwarm()
   await swarm.begin(2)
   swarm.behaviours.set('bad:1', 'fail')
@@ -82,7 +85,7 @@ test('a failing update rolls back to the spec before, as a user may', async (t) 
   t.is(swarm.service(id).updateStatus?.state, 'rollback_completed')
 })
 
-test('a constraint-only update keeps what fits and moves the rest', async (t) => {
+test('a constraint-only update keeps the tasks that match and moves the rest', async (t) => {
   const swarm = new FakeSwarm()
   await swarm.begin(2)
   const id = swarm.createService(serviceSpec('web', 4))
@@ -96,7 +99,7 @@ test('a constraint-only update keeps what fits and moves the rest', async (t) =>
   t.true(fitting.every((task) => now.has(task.id)))
 })
 
-test('a template that only spells out what it meant before replaces no task', async (t) => {
+test('a template that only spells out defaults replaces no task', async (t) => {
   const swarm = new FakeSwarm()
   await swarm.begin(2)
   const id = swarm.createService(
@@ -134,17 +137,17 @@ test('a template that only spells out what it meant before replaces no task', as
   }
 })
 
-test('another account replaces only tasks that still wait for their image', async (t) => {
+test('new credentials replace only tasks that are still waiting for their image', async (t) => {
   const swarm = new FakeSwarm()
   await swarm.begin(2)
-  const by = (SealedAccount: string) => (spec: ServiceSpec) =>
+  const withCredentials = (SealedAccount: string) => (spec: ServiceSpec) =>
     withTemplate(spec, {
       ContainerSpec: { ...spec.TaskTemplate.ContainerSpec, SealedAccount },
     })
-  const id = swarm.createService(by('first')(serviceSpec('web', 2)))
+  const id = swarm.createService(withCredentials('first')(serviceSpec('web', 2)))
   await swarm.settle()
   const before = swarm.running(id).map((task) => task.id)
-  swarm.updateService(id, by('second'))
+  swarm.updateService(id, withCredentials('second'))
   await swarm.settle(1_000)
   t.deepEqual(
     swarm.running(id).map((task) => task.id),
@@ -155,28 +158,30 @@ test('another account replaces only tasks that still wait for their image', asyn
   swarm.behaviours.set('web:1', 'wait')
   swarm.updateService(id, (spec) => ({ ...spec, Mode: { Replicated: { Replicas: 3 } } }))
   await swarm.settle()
-  const accounts = () => {
-    const wanted = swarm.tasks(id).filter((task) => task.desiredState === 'running')
-    return wanted.map(({ spec }) => spec.ContainerSpec.SealedAccount ?? '').toSorted()
+  const credentials = () => {
+    const live = swarm.tasks(id).filter((task) => task.desiredState === 'running')
+    return live.map(({ spec }) => spec.ContainerSpec.SealedAccount ?? '').toSorted()
   }
-  t.deepEqual(accounts(), ['first', 'first', 'second'])
-  swarm.updateService(id, by('third'))
+  t.deepEqual(credentials(), ['first', 'first', 'second'])
+  swarm.updateService(id, withCredentials('third'))
   await swarm.settle(1_000)
-  t.deepEqual(accounts(), ['first', 'first', 'third'])
+  t.deepEqual(credentials(), ['first', 'first', 'third'])
 })
 
-test('a replica that fits nowhere holds no other back, nor does the place of an old one', async (t) => {
+test('an update is blocked neither by an unschedulable replica nor by an old task’s capacity', async (t) => {
   for (const Order of ['stop-first', 'start-first'] as const) {
     const swarm = new FakeSwarm()
     await swarm.begin(3)
     const UpdateConfig = { Parallelism: 1, Order, Monitor: SECOND_NS }
-    const oneANode = { Placement: { MaxReplicas: 1 } }
-    const id = swarm.createService(withTemplate(serviceSpec('web', 4, { UpdateConfig }), oneANode))
+    const onePerNode = { Placement: { MaxReplicas: 1 } }
+    const id = swarm.createService(
+      withTemplate(serviceSpec('web', 4, { UpdateConfig }), onePerNode),
+    )
     await swarm.settle()
     swarm.updateService(id, (spec) => image(spec, 'web:2'))
     for (let step = 0; step < 200; step += 1) {
       await swarm.settle(10)
-      t.true(swarm.running(id).length >= 2, 'one after another')
+      t.true(swarm.running(id).length >= 2, 'replicas are replaced one at a time')
     }
     const images = swarm.running(id).map((task) => task.spec.ContainerSpec.Image)
     t.deepEqual(images, ['web:2', 'web:2', 'web:2'], Order)
@@ -188,7 +193,7 @@ test('a replica that fits nowhere holds no other back, nor does the place of an 
   }
 })
 
-test('an update that may fail goes on behind what fails, and ends', async (t) => {
+test('an update that tolerates failures continues past them and completes', async (t) => {
   const swarm = new FakeSwarm()
   await swarm.begin(2)
   swarm.behaviours.set('bad:1', 'fail')

@@ -1,19 +1,20 @@
 /**
- * Rolling updates: replaces tasks whose template or ports differ from their service's spec, or
- * gives them other configs (`config-reload.ts`), a few slots at a time. The progress is read from
- * the tasks themselves, so a new leader goes on where the old one was; only delays and monitoring
- * begin anew.
+ * Rolling updates replace tasks whose template or ports differ from their service's spec, or reload
+ * their configs (`config-reload.ts`), a few slots at a time. Progress is derived from the tasks
+ * themselves, so a new leader continues where the old one stopped. Only the delays and the
+ * monitoring period restart.
  *
  *   (none) ─dirty─► updating ─all new, monitored─► completed
  *                      │ failures over the ratio
  *                      ├─pause────► paused ─new spec─► (none)
  *                      └─rollback─► rollback_started ─► rollback_completed │ rollback_paused
  *
- * A slot whose new task cannot be placed, or fails and may, holds up no other. Then only those are
- * taken on whose new tasks would be placed: what fits nowhere costs one slot, not all of them. And
- * where the new task only fits in the place of the old one, `start-first` stops that first.
+ * A slot does not block the others if its new task cannot be placed, or fails and the failure is
+ * tolerated. Once a slot is stuck, only slots whose new tasks can be placed are updated, so a spec
+ * that fits nowhere costs one replica instead of all of them. If the new task fits only in place of
+ * the old one, even `start-first` stops the old one first.
  *
- * Source: swarmkit `manager/orchestrator/update/updater.go`, in its behaviour.
+ * The behaviour follows SwarmKit's `manager/orchestrator/update/updater.go`.
  */
 import { isDeepStrictEqual } from 'node:util'
 import type { Service } from '../../store/tables/services.ts'
@@ -31,7 +32,7 @@ import {
   finishedTask,
   hasStopped,
   isLost,
-  isWanted,
+  shouldRun,
   maybeCreateTask,
   slotsOf,
   type Slot,
@@ -39,13 +40,13 @@ import {
 import { isSameTemplate } from './task-template.ts'
 import { awaitsVolumeOf } from '../volumes/volume-placement.ts'
 
-/** How long a new task is watched when the configuration does not say: 5 s. */
+/** Default time for which a new task is monitored: 5 s. */
 const UPDATE_MONITOR_DEFAULT_MS = 5_000
 
 const NANOSECONDS_PER_MS = 1_000_000
 
 /** An update configuration with Docker's defaults filled in. */
-interface Pace {
+interface UpdateSettings {
   readonly parallelism: number
   readonly delayMs: number
   readonly monitorMs: number
@@ -54,48 +55,49 @@ interface Pace {
   readonly order: 'stop-first' | 'start-first'
 }
 
-/** How far one slot is. */
+/** The update progress of one slot. */
 interface SlotProgress {
   readonly slot: Slot
   readonly outdated: readonly Task[]
   readonly fresh: readonly Task[]
   /**
-   * `blocked`: the new task waits for the place of the old one. `stuck`: it fits nowhere.
+   * `blocked` means that the new task needs the old one's resources, and `stuck` that it fits
+   * nowhere.
    */
   readonly state: 'dirty' | 'busy' | 'blocked' | 'stuck' | 'done'
 }
 
-/** Takes the update of a service one step on. */
+/** Advances a service's update by one step. */
 export function planUpdate(context: ServiceContext): void {
   const { plan, service } = context
   if (!isAllocated(service)) return
-  const pace = paceOf(service)
-  const slots = slotsOf(plan, service).filter((slot) => !isSetAside(plan, slot))
-  const progress = slots.map((slot) => progressOf(context, slot, pace))
-  stopOutdated(plan, progress, pace)
-  const dirty = progress.filter((one) => one.state === 'dirty')
-  const busy = progress.filter((one) => one.state === 'busy' || one.state === 'blocked')
+  const settings = updateSettings(service)
+  const slots = slotsOf(plan, service).filter((slot) => !isSkipped(plan, slot))
+  const progress = slots.map((slot) => slotProgress(context, slot, settings))
+  stopOutdated(plan, progress, settings)
+  const dirty = progress.filter((entry) => entry.state === 'dirty')
+  const busy = progress.filter((entry) => entry.state === 'busy' || entry.state === 'blocked')
   const state = service.updateStatus?.state
   if (dirty.length === 0 && state === undefined) return
   if (state === 'paused' || state === 'rollback_paused') return
-  if (isUnderWay(state) && maybeFail(context, progress, pace)) return
+  if (isInProgress(state) && maybeFail(context, progress, settings)) return
   if (dirty.length > 0) {
-    // What was paused or refilled late is brought up to date without a word (swarmkit G5).
-    if (state === undefined) begin(plan, service)
-    const limit = pace.parallelism === 0 ? dirty.length : pace.parallelism - busy.length
-    for (const one of nextSlots(context, progress, limit)) replaceSlot(context, one, pace)
-  } else if (busy.length === 0 && isUnderWay(state)) {
-    maybeComplete(context, progress, pace)
+    // Slots that were paused or refilled late are updated without a status change (SwarmKit G5).
+    if (state === undefined) beginUpdate(plan, service)
+    const limit = settings.parallelism === 0 ? dirty.length : settings.parallelism - busy.length
+    for (const entry of nextSlots(context, progress, limit)) replaceSlot(context, entry, settings)
+  } else if (busy.length === 0 && isInProgress(state)) {
+    maybeComplete(context, progress, settings)
   }
 }
 
-/** A global service's slot on a node that is paused or down keeps what it has. */
-function isSetAside(plan: Plan, slot: Slot): boolean {
+/** Whether this is a global slot on a paused or down node, which updates skip. */
+function isSkipped(plan: Plan, slot: Slot): boolean {
   const node = slot.nodeId === '' ? undefined : plan.get('nodes', slot.nodeId)
   return node?.spec.Availability === 'pause' || node?.status.state === 'down'
 }
 
-function paceOf(service: Service): Pace {
+function updateSettings(service: Service): UpdateSettings {
   const { UpdateConfig: update, RollbackConfig: rollback } = service.spec
   const rollingBack = service.updateStatus?.state.startsWith('rollback') === true
   const chosen: UpdateConfig = (rollingBack ? rollback : update) ?? { Parallelism: 1 }
@@ -110,29 +112,29 @@ function paceOf(service: Service): Pace {
   }
 }
 
-function isUnderWay(state: string | undefined): boolean {
+function isInProgress(state: string | undefined): boolean {
   return state === 'updating' || state === 'rollback_started'
 }
 
-function progressOf(context: ServiceContext, slot: Slot, pace: Pace): SlotProgress {
+function slotProgress(context: ServiceContext, slot: Slot, settings: UpdateSettings): SlotProgress {
   const { plan, service } = context
   const holder = finishedTask(slot)
   const present = holder === undefined ? slot.live : [holder]
   const outdated = present.filter((task) => isDirty(plan, service, task))
   const fresh = present.filter((task) => !outdated.includes(task))
   const parts = { slot, outdated, fresh }
-  return { ...parts, state: slotState(context, parts, pace) }
+  return { ...parts, state: slotState(context, parts, settings) }
 }
 
 function slotState(
   context: ServiceContext,
   { slot, outdated, fresh }: Omit<SlotProgress, 'state'>,
-  pace: Pace,
+  settings: UpdateSettings,
 ): SlotProgress['state'] {
   if (outdated.length > 0 && fresh.length === 0) return 'dirty'
   if (hasFailed(context, slot)) return 'done'
   const { plan, service, observations } = context
-  const waiting = fresh.find((task) => isRefused(plan, slot, task))
+  const waiting = fresh.find((task) => isUnschedulable(plan, slot, task))
   if (waiting !== undefined && !wouldFit(plan, service, waiting)) {
     return wouldFit(plan, service, waiting, outdated) ? 'blocked' : 'stuck'
   }
@@ -140,7 +142,7 @@ function slotState(
   for (const task of fresh) {
     if (task.specVersion !== service.specVersion || isTerminal(task.status.state)) continue
     if (task.status.state !== 'running' || isReloading(task)) return 'busy'
-    const readyMs = (observations.runningMs(task.id) ?? observations.startedMs) + pace.delayMs
+    const readyMs = (observations.runningMs(task.id) ?? observations.startedMs) + settings.delayMs
     if (readyMs <= plan.context.nowMs) continue
     plan.wake(service.id, readyMs)
     return 'busy'
@@ -148,7 +150,7 @@ function slotState(
   return 'done'
 }
 
-/** Whether a task of the newest spec failed here, and the update went on. */
+/** Whether a task of the current spec failed in this slot and the update continued. */
 function hasFailed({ service, observations }: ServiceContext, { tasks }: Slot): boolean {
   return tasks.some(({ id, specVersion, status: { state } }) => {
     const isFailure = state === 'failed' || state === 'rejected'
@@ -156,89 +158,103 @@ function hasFailed({ service, observations }: ServiceContext, { tasks }: Slot): 
   })
 }
 
-/** Whether no node took the task, though none of its slot is about to make room. */
-function isRefused(plan: Plan, { tasks }: Slot, task: Task): boolean {
+/** Whether no node accepted the task and no other task in its slot is about to free resources. */
+function isUnschedulable(plan: Plan, { tasks }: Slot, task: Task): boolean {
   if (!isUnassigned(task) || task.status.err === undefined) return false
-  return tasks.every((other) => isWanted(other) || hasStopped(plan, other))
+  return tasks.every((other) => shouldRun(other) || hasStopped(plan, other))
 }
 
 /**
- * The slots to take on: all that have no node yet, or they would get one with the old version; of
- * the others `limit`, and where one is stuck, only those whose new tasks would be placed.
+ * Chooses the next slots to update. Unassigned slots are always included, or they would be
+ * scheduled with the old version. Up to `limit` others follow. If a slot is stuck, those are
+ * restricted to slots whose new tasks can be placed.
  */
 function nextSlots(
   context: ServiceContext,
   progress: readonly SlotProgress[],
   limit: number,
 ): readonly SlotProgress[] {
-  const dirty = progress.filter((one) => one.state === 'dirty')
-  const waiting = dirty.filter((one) => one.outdated.every(isUnassigned))
-  const isTight = progress.some((one) => one.state === 'stuck')
-  const able = dirty.filter((one) => {
-    return !waiting.includes(one) && (!isTight || mayFollow(context, one))
+  const dirty = progress.filter((entry) => entry.state === 'dirty')
+  const waiting = dirty.filter((entry) => entry.outdated.every(isUnassigned))
+  const hasStuckSlot = progress.some((entry) => entry.state === 'stuck')
+  const candidates = dirty.filter((entry) => {
+    return !waiting.includes(entry) && (!hasStuckSlot || canUpdateSafely(context, entry))
   })
-  return [...waiting, ...able.slice(0, Math.max(0, limit))]
+  return [...waiting, ...candidates.slice(0, Math.max(0, limit))]
 }
 
-/** Whether the slot has nothing to lose, or its new task would be placed. */
-function mayFollow({ plan, service }: ServiceContext, { outdated }: SlotProgress): boolean {
+/** Whether the slot has no task to lose, or its new task could be placed. */
+function canUpdateSafely({ plan, service }: ServiceContext, { outdated }: SlotProgress): boolean {
   const last = outdated.findLast((task) => !isLost(plan, task))
   if (last === undefined) return true
   const { specVersion, spec } = service
   const next = { ...last, specVersion, spec: spec.TaskTemplate }
-  const isOfNode = last.slot === 0
-  return wouldFit(plan, service, isOfNode ? next : { ...next, nodeId: '' }, outdated)
+  const isGlobal = last.slot === 0
+  return wouldFit(plan, service, isGlobal ? next : { ...next, nodeId: '' }, outdated)
 }
 
-/** Whether the task differs from what its service now asks for. */
+/** Whether the task is out of date with respect to its service's spec. */
 export function isDirty(store: Pick<StoreView, 'get'>, service: Service, task: Task): boolean {
   if (task.specVersion === service.specVersion) return false
   if (isAllocated(service) && !hasEndpoint(task, service)) return true
   const template = service.spec.TaskTemplate
-  if (isSameTemplate(task.spec, template)) return isPullingByOther(task, template)
-  if (!isSameTemplate(unplaced(task.spec), unplaced(template))) return true
+  if (isSameTemplate(task.spec, template)) return isPullingWithOldCredentials(task, template)
+  if (!isSameTemplate(withoutPlacement(task.spec), withoutPlacement(template))) return true
   if (isUnassigned(task)) return true
   const node = store.get('nodes', task.nodeId)
   return node === undefined || !meetsConstraintTexts(template.Placement?.Constraints, node)
 }
 
-/** Whether the task may still wait for an image that its service has another account for. */
-function isPullingByOther({ spec, status }: Task, { ContainerSpec: { SealedAccount } }: TaskSpec) {
+/**
+ * Whether the task may still be pulling its image with credentials that the service has replaced.
+ */
+function isPullingWithOldCredentials(
+  { spec, status }: Task,
+  { ContainerSpec: { SealedAccount } }: TaskSpec,
+) {
   const isWaiting = compareTaskStates(status.state, 'ready') < 0
   return isWaiting && spec.ContainerSpec.SealedAccount !== SealedAccount
 }
 
-/** Whether the task has the ports and is on the networks of its service. */
+/** Whether the task has the same ports and networks as its service. */
 function hasEndpoint(task: Task, service: Service): boolean {
   if (!isDeepStrictEqual(task.ports, service.endpoint?.ports)) return false
   return isDeepStrictEqual(networkNames(task), networkNames(service.endpoint))
 }
 
-function networkNames(where: Pick<Task, 'networks'> | undefined): string[] {
-  return (where?.networks ?? []).map(({ networkId, aliases }) => [networkId, ...aliases].join(' '))
+function networkNames(owner: Pick<Task, 'networks'> | undefined): string[] {
+  return (owner?.networks ?? []).map(({ networkId, aliases }) => [networkId, ...aliases].join(' '))
 }
 
-function unplaced(spec: TaskSpec): Omit<TaskSpec, 'Placement'> {
+function withoutPlacement(spec: TaskSpec): Omit<TaskSpec, 'Placement'> {
   const { Placement: _placement, ...rest } = spec
   return rest
 }
 
 /**
- * Where a new task runs beside an old one, the old one goes. So does one in whose place the new
- * one is to run, while no other slot is without a task for that; and one that the new task waits
- * for, which its node restarted before it heard of the update. With `stop-first`, so does one
- * whose node has returned and whose volume the new task is about to use.
+ * Stops an old task when:
+ * - its replacement is running;
+ * - its replacement needs its resources, and no other slot is already empty for that reason;
+ * - its replacement is waiting for it, because its node restarted it before learning of the update;
+ * - with `stop-first`, its node has returned and the replacement is about to use its volume.
  */
-function stopOutdated(plan: Plan, progress: readonly SlotProgress[], pace: Pace): void {
-  const isOneEmpty = progress.some((one) => one.state === 'busy' && one.outdated.length === 0)
-  const next = isOneEmpty ? undefined : progress.find((one) => one.state === 'blocked')
-  for (const one of progress) {
-    const isDue = one.fresh.some(({ status, desiredState }) => {
+function stopOutdated(
+  plan: Plan,
+  progress: readonly SlotProgress[],
+  settings: UpdateSettings,
+): void {
+  const hasEmptySlot = progress.some(
+    (entry) => entry.state === 'busy' && entry.outdated.length === 0,
+  )
+  const next = hasEmptySlot ? undefined : progress.find((entry) => entry.state === 'blocked')
+  for (const entry of progress) {
+    const isDue = entry.fresh.some(({ status, desiredState }) => {
       return status.state === 'running' || desiredState === 'ready'
     })
-    const mustYield = pace.order === 'stop-first' && blocksVolume(plan, one)
-    if (one !== next && !isDue && !mustYield) continue
-    for (const task of one.outdated) if (plan.hasCapacity()) plan.setDesiredState(task, 'shutdown')
+    const mustYield = settings.order === 'stop-first' && blocksVolume(plan, entry)
+    if (entry !== next && !isDue && !mustYield) continue
+    for (const task of entry.outdated)
+      if (plan.hasCapacity()) plan.setDesiredState(task, 'shutdown')
   }
 }
 
@@ -248,14 +264,18 @@ function blocksVolume(plan: Plan, { outdated, fresh }: SlotProgress): boolean {
   })
 }
 
-function begin(plan: Plan, service: Service): void {
+function beginUpdate(plan: Plan, service: Service): void {
   const current = plan.get('services', service.id) ?? service
   const { at } = plan.context
   const updateStatus = { state: 'updating', startedAt: at, message: 'update in progress' } as const
   plan.maybePut('services', { ...current, updateStatus })
 }
 
-function replaceSlot(context: ServiceContext, progress: SlotProgress, pace: Pace): void {
+function replaceSlot(
+  context: ServiceContext,
+  progress: SlotProgress,
+  settings: UpdateSettings,
+): void {
   const { plan, service } = context
   const { slot, outdated } = progress
   if (outdated.every((task) => hasEndpoint(task, service) && canReload(plan, service, task))) {
@@ -263,7 +283,7 @@ function replaceSlot(context: ServiceContext, progress: SlotProgress, pace: Pace
     return
   }
   const running = outdated.some((task) => !isUnassigned(task) && !isLost(plan, task))
-  const startFirst = pace.order === 'start-first' && running
+  const startFirst = settings.order === 'start-first' && running
   const seed = {
     number: slot.number,
     nodeId: slot.nodeId,
@@ -274,23 +294,24 @@ function replaceSlot(context: ServiceContext, progress: SlotProgress, pace: Pace
   for (const task of outdated) plan.setDesiredState(task, 'shutdown')
 }
 
-/** Pauses or rolls back when too many new tasks failed. Returns whether it did. */
+/** Pauses or rolls back the update if too many new tasks have failed. Returns whether it did. */
 function maybeFail(
   context: ServiceContext,
   progress: readonly SlotProgress[],
-  pace: Pace,
+  settings: UpdateSettings,
 ): boolean {
-  if (pace.failureAction === 'continue' || progress.length === 0) return false
+  if (settings.failureAction === 'continue' || progress.length === 0) return false
   const { plan, service } = context
   const failed = plan
     .tasksOfService(service.id)
-    .filter((task) => isUpdateFailure(context, task, pace))
+    .filter((task) => isUpdateFailure(context, task, settings))
   const [first] = failed
-  if (first === undefined || failed.length / progress.length <= pace.maxFailureRatio) return false
+  if (first === undefined || failed.length / progress.length <= settings.maxFailureRatio)
+    return false
   const reason = `failure or early termination of task ${first.id}`
   const rollingBack = service.updateStatus?.state === 'rollback_started'
   if (rollingBack) endUpdate(plan, service, 'rollback_paused', `rollback paused due to ${reason}`)
-  else if (pace.failureAction === 'rollback' && service.previousSpec !== undefined) {
+  else if (settings.failureAction === 'rollback' && service.previousSpec !== undefined) {
     const message = `update rolled back due to ${reason}`
     const updateStatus = { state: 'rollback_started', startedAt: plan.context.at, message } as const
     plan.maybePut('services', { ...service, spec: service.previousSpec, updateStatus })
@@ -298,21 +319,24 @@ function maybeFail(
   return true
 }
 
-/** A new task that never ran, has not got its configs, or ended while it was watched. */
-function isUpdateFailure(context: ServiceContext, task: Task, pace: Pace): boolean {
+/**
+ * Whether a new task never ran, failed to reload its configs, or ended during the monitoring
+ * period.
+ */
+function isUpdateFailure(context: ServiceContext, task: Task, settings: UpdateSettings): boolean {
   const { service, observations } = context
   if (task.specVersion !== service.specVersion || observations.wasInherited(task.id)) return false
   if (hasFailedReload(task)) return true
   const { state } = task.status
   if (compareTaskStates(state, 'failed') < 0 || state === 'orphaned') return false
   const runningMs = observations.runningMs(task.id)
-  return runningMs === undefined || observations.endedMs(task.id) - runningMs <= pace.monitorMs
+  return runningMs === undefined || observations.endedMs(task.id) - runningMs <= settings.monitorMs
 }
 
 function maybeComplete(
   context: ServiceContext,
   progress: readonly SlotProgress[],
-  pace: Pace,
+  settings: UpdateSettings,
 ): void {
   const { plan, service, observations } = context
   let dueMs = 0
@@ -322,7 +346,7 @@ function maybeComplete(
       if (task.specVersion !== service.specVersion || isTerminal(task.status.state)) continue
       if (task.status.state !== 'running' || isReloading(task)) return
       const runningMs = observations.runningMs(task.id) ?? observations.startedMs
-      dueMs = Math.max(dueMs, runningMs + pace.monitorMs)
+      dueMs = Math.max(dueMs, runningMs + settings.monitorMs)
     }
   }
   if (dueMs > plan.context.nowMs) {

@@ -1,35 +1,36 @@
-/** How many tasks a service should have, by its spec. */
+/** Reads the mode and the replica count from a service's spec. */
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import type { Service } from '../../store/tables/services.ts'
 
-/** Kinds of services. */
 type ServiceMode = 'replicated' | 'global' | 'replicated-job' | 'global-job'
 
-/** The mode; none given means replicated. A null, as Go's clients may write it, is none. */
+/**
+ * Returns the mode, which defaults to replicated. A null, which Go clients may send, means unset.
+ */
 export function serviceMode(spec: ServiceSpec): ServiceMode {
   const mode = spec.Mode
-  if (isGiven(mode?.Global)) return 'global'
-  if (isGiven(mode?.ReplicatedJob)) return 'replicated-job'
-  if (isGiven(mode?.GlobalJob)) return 'global-job'
+  if (isSet(mode?.Global)) return 'global'
+  if (isSet(mode?.ReplicatedJob)) return 'replicated-job'
+  if (isSet(mode?.GlobalJob)) return 'global-job'
   return 'replicated'
 }
 
-/** Whether the service's tasks are to end. */
+/** Whether the service's tasks run to completion. */
 export function isJob(spec: ServiceSpec): boolean {
   const mode = serviceMode(spec)
   return mode === 'replicated-job' || mode === 'global-job'
 }
 
-/** Which time a job is done, from 0 on. */
+/** Returns a job's current iteration, starting at 0. */
 export function iterationOf({ jobStatus }: Pick<Service, 'jobStatus'>): number {
   return jobStatus?.iteration ?? 0
 }
 
-function isGiven(member: unknown): boolean {
-  return member !== undefined && member !== null
+function isSet(value: unknown): boolean {
+  return value !== undefined && value !== null
 }
 
-/** Replicas of a replicated service; none given means one. */
+/** Returns the replica count of a replicated service, which defaults to one. */
 export function replicasOf(spec: ServiceSpec): number {
   return spec.Mode?.Replicated?.Replicas ?? 1
 }

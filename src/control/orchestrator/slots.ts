@@ -1,7 +1,7 @@
 /**
- * Slots: the places of a service's tasks. A replicated service has numbered slots; a global one has
- * a slot for each node. A slot is *held* while some task in it is wanted, or its newest ended and
- * the restart policy wants no other.
+ * Groups a service's tasks into slots. A replicated service has numbered slots, and a global
+ * service has one slot per node. A slot is *held* while it has a task that should run, or while its
+ * newest task has ended and the restart policy allows no successor.
  */
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import type { Node } from '../../store/tables/nodes.ts'
@@ -14,20 +14,20 @@ import type { StoreView } from '../../store/view.ts'
 import { isUnassigned, type Plan } from '../plan.ts'
 import { isJob, iterationOf } from './service-mode.ts'
 
-/** Tasks of one place. */
+/** The tasks of one slot. */
 export interface Slot {
-  /** Number of the slot, or id of the node for a global service. */
+  /** The slot number, or the node ID for a global service. */
   readonly key: string
   readonly number: number
-  /** The node that the slot stands for; empty in a replicated service. */
+  /** The slot's node in a global service. Empty in a replicated service. */
   readonly nodeId: string
-  /** Oldest first; those that are to be removed left out. */
+  /** Oldest first, excluding tasks that are marked for removal. */
   readonly tasks: readonly Task[]
-  /** Those of `tasks` that are wanted. */
+  /** The subset of `tasks` that should run. */
   readonly live: readonly Task[]
 }
 
-/** The slots of `service` that have any task that `belongs`, in order of number. */
+/** Returns the slots of `service` that have a task matching `belongs`, ordered by number. */
 export function slotsOf(
   plan: Plan,
   service: Service,
@@ -41,11 +41,11 @@ export function slotsOf(
     if (group === undefined) groups.set(key, [task])
     else group.push(task)
   }
-  const slots = [...groups].map(([key, tasks]) => slotOf(key, tasks))
+  const slots = [...groups].map(([key, tasks]) => buildSlot(key, tasks))
   return slots.toSorted((a, b) => a.number - b.number || (a.key < b.key ? -1 : 1))
 }
 
-function slotOf(key: string, tasks: Task[]): Slot {
+function buildSlot(key: string, tasks: Task[]): Slot {
   const sorted = tasks.toSorted(byAge)
   const number = sorted[0]?.slot ?? 0
   return {
@@ -53,7 +53,7 @@ function slotOf(key: string, tasks: Task[]): Slot {
     number,
     nodeId: number === 0 ? key : '',
     tasks: sorted,
-    live: sorted.filter(isWanted),
+    live: sorted.filter(shouldRun),
   }
 }
 
@@ -64,19 +64,22 @@ export function byAge(a: Task, b: Task): number {
   )
 }
 
-/** Whether the task is to run (or is to run after a delay). */
-export function isWanted(task: Task): boolean {
+/** Whether the task should be running, now or after a delay. */
+export function shouldRun(task: Task): boolean {
   return compareTaskStates(task.desiredState, 'running') <= 0
 }
 
-/** Whether the task ended by itself and nothing is to follow. */
+/** Whether the task ended on its own and will not be restarted. */
 function isFinished(task: Task): boolean {
   const { state } = task.status
-  const byItself = state === 'complete' || state === 'failed' || state === 'rejected'
-  return byItself && !wantsRestart(task)
+  const endedOnItsOwn = state === 'complete' || state === 'failed' || state === 'rejected'
+  return endedOnItsOwn && !wantsRestart(task)
 }
 
-/** The task that keeps the slot although none is wanted: its newest, when it finished. */
+/**
+ * Returns the slot's newest task if it has finished and holds the slot in the absence of a live
+ * one.
+ */
 export function finishedTask(slot: Slot): Task | undefined {
   const newest = slot.tasks.at(-1)
   if (slot.live.length > 0 || newest === undefined) return undefined
@@ -88,7 +91,7 @@ export function isHeld(slot: Slot): boolean {
   return slot.live.length > 0 || finishedTask(slot) !== undefined
 }
 
-/** Whether the task's node can no longer be counted on: gone, down or drained. */
+/** Whether the task's node is removed, down or drained. */
 export function isLost(store: Pick<StoreView, 'get'>, task: Task): boolean {
   if (isUnassigned(task)) return false
   const node = store.get('nodes', task.nodeId)
@@ -96,16 +99,16 @@ export function isLost(store: Pick<StoreView, 'get'>, task: Task): boolean {
 }
 
 /**
- * Whether the task may run on although its node is down: its daemon may be away, and not what it
- * started. Should the node return before a successor runs, it keeps the task.
+ * Whether the task may still be running on a down node, because only the daemon may be offline. If
+ * the node returns before a successor is running, it keeps the task.
  */
-export function mayComeBack(plan: Plan, task: Task): boolean {
-  if (task.status.state !== 'running' || !isWanted(task)) return false
+export function maySurviveOutage(plan: Plan, task: Task): boolean {
+  if (task.status.state !== 'running' || !shouldRun(task)) return false
   const node = plan.get('nodes', task.nodeId)
   return node?.status.state === 'down' && node.spec.Availability !== 'drain'
 }
 
-/** Whether the task serves, as far as can be known. */
+/** Whether the task is serving, as far as the leader knows. */
 export function isServing(plan: Plan, task: Task): boolean {
   return task.status.state === 'running' && !isLost(plan, task)
 }
@@ -115,14 +118,14 @@ export function isUsable(node: Node): boolean {
   return node.status.state !== 'down' && node.spec.Availability !== 'drain'
 }
 
-/** Whether the task holds nothing any more, as far as can be known. */
+/** Whether the task has released its resources, as far as the leader knows. */
 export function hasStopped(store: Pick<StoreView, 'get'>, task: Task): boolean {
   if (isTerminal(task.status.state) || isUnassigned(task)) return true
   const node = store.get('nodes', task.nodeId)
   return node === undefined || node.status.state === 'down'
 }
 
-/** What a new task needs beyond its service. */
+/** The fields of a new task that do not come from its service. */
 interface TaskSeed {
   readonly number: number
   readonly nodeId: string
@@ -132,8 +135,8 @@ interface TaskSeed {
 }
 
 /**
- * Makes a pending task from the service's current spec, if the plan has room for it and `others`
- * wishes; returns whether it has.
+ * Creates a pending task from the service's current spec, if it fits in the plan along with
+ * `others` more small actions. Returns whether it did.
  */
 export function maybeCreateTask(plan: Plan, service: Service, seed: TaskSeed, others = 0): boolean {
   const draft = {
@@ -151,7 +154,7 @@ export function maybeCreateTask(plan: Plan, service: Service, seed: TaskSeed, ot
     ...(isJob(service.spec) ? { jobIteration: iterationOf(service) } : {}),
     ...withoutUndefined({
       predecessor: seed.predecessor?.id,
-      ...countedBefore(plan, service, seed),
+      ...restartCounters(plan, service, seed),
       logDriver: defaultLogDriver(plan, service),
     }),
   }
@@ -159,13 +162,16 @@ export function maybeCreateTask(plan: Plan, service: Service, seed: TaskSeed, ot
 }
 
 function defaultLogDriver({ store }: Plan, { spec }: Service): Task['logDriver'] {
-  const isOwn = (spec.TaskTemplate.LogDriver ?? undefined) !== undefined
-  if (isOwn || !features(store).defaultLogDriver) return undefined
+  const hasOwnDriver = (spec.TaskTemplate.LogDriver ?? undefined) !== undefined
+  if (hasOwnDriver || !features(store).defaultLogDriver) return undefined
   return store.cluster()?.spec.TaskDefaults?.LogDriver ?? undefined
 }
 
-/** A task that takes another one's place without being a new attempt counts what that counted. */
-function countedBefore(
+/**
+ * Returns the restart counters of a new task. A replacement that is not a new attempt inherits them
+ * unchanged.
+ */
+function restartCounters(
   plan: Plan,
   service: Service,
   { attempt = 0, predecessor }: TaskSeed,

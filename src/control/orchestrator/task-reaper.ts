@@ -1,35 +1,35 @@
 /**
- * The task reaper: keeps the last few ended tasks of each slot for people to look at, and takes
- * away tasks that are to be removed once they have stopped, if no node ever had them, or if their
- * node is down: should it come back, it stops what the store no longer knows.
- * Source: swarmkit `manager/orchestrator/taskreaper/task_reaper.go`, in its behaviour.
+ * The task reaper keeps the last few finished tasks of each slot for inspection. It deletes a task
+ * that is marked for removal once the task has stopped, was never assigned, or is on a down node.
+ * If that node returns, it stops any task that is no longer in the store. The behaviour follows
+ * SwarmKit's `manager/orchestrator/taskreaper/task_reaper.go`.
  */
 import type { Service } from '../../store/tables/services.ts'
 import { isTerminal } from '../../store/tables/tasks.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { isUnassigned, type Plan } from '../plan.ts'
 import { orphanTask } from '../node-planner.ts'
-import { finishedTask, hasStopped, isWanted, slotsOf } from './slots.ts'
+import { finishedTask, hasStopped, shouldRun, slotsOf } from './slots.ts'
 
-/** Ended tasks kept in a slot when the cluster's spec does not say. */
+/** Default number of finished tasks kept per slot. */
 const TASK_HISTORY_DEFAULT = 5
 
-/** Drops what `service` no longer needs on record. */
+/** Deletes the tasks that `service` no longer needs to keep. */
 export function reapTasks(plan: Plan, service: Service): void {
   for (const task of plan.tasksOfService(service.id)) maybeEnd(plan, task)
-  const kept = historyOf(plan, service)
+  const kept = historyLimit(plan, service)
   if (kept < 0) return
   for (const slot of slotsOf(plan, service)) {
     const holder = finishedTask(slot)
     const ended = slot.tasks.filter(
-      (task) => !isWanted(task) && isTerminal(task.status.state) && task.id !== holder?.id,
+      (task) => !shouldRun(task) && isTerminal(task.status.state) && task.id !== holder?.id,
     )
     const surplus = ended.slice(0, Math.max(0, ended.length - kept))
     for (const task of surplus) if (plan.hasCapacity()) plan.remove('tasks', task.id)
   }
 }
 
-/** Tasks of a service that is gone: they stop, then they go. */
+/** Stops and then deletes the tasks of a removed service. */
 export function reapOrphans(plan: Plan, serviceId: string): void {
   for (const task of plan.tasksOfService(serviceId)) {
     if (!plan.hasCapacity()) return
@@ -39,7 +39,7 @@ export function reapOrphans(plan: Plan, serviceId: string): void {
   }
 }
 
-/** Writes off a task whose node is gone for good; deletes what is to be removed. */
+/** Deletes a task that is marked for removal, or orphans one whose node has been removed. */
 function maybeEnd(plan: Plan, task: Task): void {
   if (task.desiredState === 'remove') maybeDelete(plan, task)
   else if (isAbandoned(plan, task)) orphanTask(plan, task)
@@ -54,8 +54,11 @@ function isAbandoned(plan: Plan, task: Task): boolean {
   return plan.get('nodes', task.nodeId) === undefined
 }
 
-/** Ended tasks to keep in a slot; negative means all. Limited attempts are all kept. */
-function historyOf(plan: Plan, service: Service): number {
+/**
+ * Returns how many finished tasks to keep per slot, where negative means all. If restart attempts
+ * are limited, all of them are kept.
+ */
+function historyLimit(plan: Plan, service: Service): number {
   const cluster = plan.store.cluster()
   const limit = cluster?.spec.Orchestration?.TaskHistoryRetentionLimit ?? TASK_HISTORY_DEFAULT
   const attempts = service.spec.TaskTemplate.RestartPolicy?.MaxAttempts ?? 0

@@ -1,7 +1,8 @@
 /**
- * When two templates of tasks mean the same. Clients spell out what others leave out: those in Go
- * write `ForceUpdate: 0`, and Docker's SDK for Python sends the defaults that it was shown back
- * with a new number of replicas. Specs are stored as they come; no task is replaced for that.
+ * Decides whether two task templates are equivalent. Some clients spell out values that others
+ * omit: Go clients write `ForceUpdate: 0`, and Docker's Python SDK sends back the defaults that it
+ * was shown when it scales a service. Specs are stored as received, but such differences replace no
+ * task.
  */
 import { isDeepStrictEqual } from 'node:util'
 import { isRecord } from '../../store/plain-value.ts'
@@ -9,13 +10,13 @@ import type { PlainRecord } from '../../store/plain-value.ts'
 import { RESTART_DELAY_DEFAULT_NS } from '../../store/specs/restart-policy.ts'
 import type { TaskSpec } from '../../store/specs/spec.ts'
 
-/** What a container has between its stop signal and its end when the template names no time. */
+/** Default time between the stop signal and SIGKILL. */
 const STOP_GRACE_DEFAULT_NS = 10_000_000_000
 
-/** Maps of the user's, where an empty text is a value. */
+/** User-defined maps, in which an empty string is a real value. */
 const MAPS = new Set(['DriverOpts', 'Labels', 'Options', 'Sysctls'])
 
-/** The template as it acts. */
+/** Returns the template with its defaults filled in. */
 export function withTemplateDefaults(template: TaskSpec): TaskSpec {
   return {
     ...template,
@@ -37,36 +38,39 @@ export function withTemplateDefaults(template: TaskSpec): TaskSpec {
 }
 
 /**
- * Whether a task made from the one is as good as one made from the other. An account only says how
- * its image arrives, and what networks are called does not matter: endpoints have their ids.
+ * Whether tasks created from the two templates are interchangeable. Registry credentials are
+ * ignored because they only affect how the image is fetched. Networks are ignored because endpoints
+ * compare them by ID.
  */
-export function isSameTemplate(one: TaskSpec, other: TaskSpec): boolean {
-  return isDeepStrictEqual(one, other) || meansTheSame(asItActs(one), asItActs(other))
+export function isSameTemplate(a: TaskSpec, b: TaskSpec): boolean {
+  return isDeepStrictEqual(a, b) || isEquivalent(normalise(a), normalise(b))
 }
 
-function asItActs(template: TaskSpec): TaskSpec {
+function normalise(template: TaskSpec): TaskSpec {
   const { SealedAccount: _account, ...ContainerSpec } = template.ContainerSpec
   const { Networks: _networks, ImagePlatforms: _platforms, ...rest } = template
   return withTemplateDefaults({ ...rest, ContainerSpec })
 }
 
-/** Once defaults stand where they act, an empty member says no more than none. */
-function meansTheSame(one: unknown, other: unknown): boolean {
-  if (one === other || (isEmpty(one) && isEmpty(other))) return true
-  if (Array.isArray(one) && Array.isArray(other)) {
-    return one.length === other.length && one.every((item, at) => meansTheSame(item, other[at]))
+/**
+ * Compares deeply, treating an empty field like a missing one. Defaults must already be filled in.
+ */
+function isEquivalent(a: unknown, b: unknown): boolean {
+  if (a === b || (isEmpty(a) && isEmpty(b))) return true
+  if (Array.isArray(a) && Array.isArray(b)) {
+    return a.length === b.length && a.every((item, index) => isEquivalent(item, b[index]))
   }
-  const before = membersOf(one)
-  const after = membersOf(other)
+  const before = toFields(a)
+  const after = toFields(b)
   if (before === undefined || after === undefined) return false
   return Object.keys({ ...before, ...after }).every((name) =>
     MAPS.has(name)
       ? isDeepStrictEqual(before[name] ?? {}, after[name] ?? {})
-      : meansTheSame(before[name], after[name]),
+      : isEquivalent(before[name], after[name]),
   )
 }
 
-function membersOf(value: unknown): PlainRecord | undefined {
+function toFields(value: unknown): PlainRecord | undefined {
   if (value === undefined) return {}
   return isRecord(value) ? value : undefined
 }

@@ -1,4 +1,6 @@
-/* An update is refused if it cannot work, and keeps what it or its rollback needs. */
+/*
+ * Tests that an update is rejected if it cannot work, and protects what it or its rollback needs.
+ */
 import test from 'ava'
 import { defined } from '../../base/assert.ts'
 import { FORMAT_NEWEST } from '../../store/format.ts'
@@ -13,8 +15,8 @@ import { volumesOfUpdates } from './update-needs.ts'
 
 const PLAIN = image(serviceSpec('web'), 'web:2')
 
-/** A running service with a secret, a config, a network and a volume, none of which PLAIN has. */
-async function equipped(): Promise<{ readonly swarm: FakeSwarm; readonly id: string }> {
+/** Starts a service with a secret, a config, a network and a volume, none of which PLAIN has. */
+async function setUp(): Promise<{ readonly swarm: FakeSwarm; readonly id: string }> {
   const swarm = new FakeSwarm(1, 24, FORMAT_NEWEST)
   await swarm.begin(2)
   const content = new Uint8Array([1])
@@ -35,15 +37,15 @@ async function equipped(): Promise<{ readonly swarm: FakeSwarm; readonly id: str
   return { swarm, id }
 }
 
-/** Which of the four things are kept for the service's update. */
-function kept({ store }: FakeSwarm): readonly string[] {
+/** Returns the objects that cannot be removed because of the service's update. */
+function protectedObjects({ store }: FakeSwarm): readonly string[] {
   const network = defined(store.get('networks', 'net'), 'network')
   const removals = {
     secret: () => removeFile(store, 'secrets', defined(store.get('secrets', 's'), 'secret')),
     config: () => removeFile(store, 'configs', defined(store.get('configs', 'c'), 'config')),
     network: () => removeNetwork(store, network),
   }
-  const refused = Object.entries(removals).filter(([, remove]) => {
+  const rejected = Object.entries(removals).filter(([, remove]) => {
     try {
       remove()
       return false
@@ -53,7 +55,7 @@ function kept({ store }: FakeSwarm): readonly string[] {
     }
   })
   return [
-    ...refused.map(([name]) => name),
+    ...rejected.map(([name]) => name),
     ...(unusedNetworks(store, [network]).length === 0 ? ['network in prune'] : []),
     ...volumesOfUpdates(store, 'n0').keys(),
   ]
@@ -61,24 +63,24 @@ function kept({ store }: FakeSwarm): readonly string[] {
 
 const ALL = ['secret', 'config', 'network', 'network in prune', 'db-1']
 
-test('what a rollback needs stays from the request until the update is complete', async (t) => {
-  const { swarm, id } = await equipped()
+test('objects that a rollback needs are protected until the update completes', async (t) => {
+  const { swarm, id } = await setUp()
   swarm.updateService(id, () => PLAIN)
-  t.deepEqual(kept(swarm), ALL)
+  t.deepEqual(protectedObjects(swarm), ALL)
   await swarm.settle(500)
   t.deepEqual([swarm.running(id).length, swarm.service(id).updateStatus?.state], [1, 'updating'])
-  t.deepEqual(kept(swarm), ALL)
+  t.deepEqual(protectedObjects(swarm), ALL)
   t.is(volumesOfUpdates(swarm.store, 'n2').size, 0)
   await swarm.settle(5_000)
-  t.deepEqual(kept(swarm), [])
+  t.deepEqual(protectedObjects(swarm), [])
 })
 
-test('a paused update keeps what its rollback needs, and the refusal says how to end it', async (t) => {
-  const { swarm, id } = await equipped()
+test('a paused update protects its rollback’s objects, and the error says how to end it', async (t) => {
+  const { swarm, id } = await setUp()
   swarm.behaviours.set('web:2', 'reject')
   swarm.updateService(id, () => PLAIN)
   await swarm.settle(500)
-  t.deepEqual(kept(swarm), ALL)
+  t.deepEqual(protectedObjects(swarm), ALL)
   t.throws(
     () => removeFile(swarm.store, 'configs', defined(swarm.store.get('configs', 'c'), 'c')),
     {
@@ -88,8 +90,8 @@ test('a paused update keeps what its rollback needs, and the refusal says how to
   )
 })
 
-test('an old task keeps what it needs when a second update displaces the previous spec', async (t) => {
-  const { swarm, id } = await equipped()
+test('an old task’s objects stay protected when a second update replaces the previous spec', async (t) => {
+  const { swarm, id } = await setUp()
   swarm.behaviours.set('web:2', 'wait').set('web:3', 'wait')
   for (const name of ['web:2', 'web:3']) {
     swarm.updateService(id, () => ({
@@ -98,7 +100,7 @@ test('an old task keeps what it needs when a second update displaces the previou
     }))
     await swarm.settle(200)
   }
-  t.deepEqual(kept(swarm), ALL)
+  t.deepEqual(protectedObjects(swarm), ALL)
 })
 
 function share(device: string, name = 'web'): ServiceSpec {
@@ -123,7 +125,7 @@ test('the options of a volume change only after its tasks have stopped', async (
   t.throws(() => swarm.updateService(id, (spec) => spec, true), { message })
 })
 
-test('an update that no longer states the options of a volume gets a warning', (t) => {
+test('an update that omits a volume’s options gets a warning', (t) => {
   t.deepEqual(droppedOptionWarnings(share(':/one'), share(':/one')), [])
   t.regex(
     droppedOptionWarnings(share(':/one'), mounting(PLAIN, volume('nas'))).join(),

@@ -1,8 +1,9 @@
 /**
- * What an unfinished update still needs besides the service's current spec: the specs of the old
- * tasks, which their nodes may have to restart, and the spec that a rollback returns to. The
- * secrets, configs, networks, images and volumes in these cannot be removed. After the update they
- * can, and a rollback that misses a secret, config or network is refused before anything stops.
+ * Works out what an unfinished update needs besides the service's current spec: the specs of the
+ * old tasks, which their nodes may have to restart, and the spec that a rollback would restore. The
+ * secrets, configs, networks, images and volumes in those specs cannot be removed until the update
+ * has finished. After that, a rollback that lacks a secret, config or network is rejected before
+ * any task stops.
  */
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import type { ServiceSpec, TaskSpec } from '../../store/specs/spec.ts'
@@ -12,19 +13,22 @@ import type { StoreView } from '../../store/view.ts'
 import { isAllocated } from '../allocator/endpoints.ts'
 import { isDirty } from './rolling-update.ts'
 import { isJob } from './service-mode.ts'
-import { isLost, isWanted } from './slots.ts'
+import { isLost, shouldRun } from './slots.ts'
 import { lastingMounts, volumeNames } from '../volumes/task-volumes.ts'
 
 /** A service that is between two specs. */
 export interface UnfinishedUpdate {
   readonly service: Service
-  /** Absent while it rolls back: the previous spec is then the one that failed. */
+  /** Undefined during a rollback, when the previous spec is the one that failed. */
   readonly rollbackSpec?: ServiceSpec
   /** Templates of the current spec, the rollback spec and the tasks that have not been replaced. */
   readonly templates: readonly TaskSpec[]
 }
 
-/** The updates and rollbacks that are running, paused or about to begin, by service name. */
+/**
+ * Returns the updates and rollbacks that are running, paused or about to start, sorted by service
+ * name.
+ */
 export function unfinishedUpdates(store: StoreView): readonly UnfinishedUpdate[] {
   return store
     .list('services')
@@ -36,7 +40,7 @@ function unfinishedUpdate(store: StoreView, service: Service): UnfinishedUpdate 
   if (service.previousSpec === undefined || isJob(service.spec)) return undefined
   const tasks = store
     .find('tasks', 'serviceId', service.id)
-    .filter((task) => isWanted(task) && !isLost(store, task))
+    .filter((task) => shouldRun(task) && !isLost(store, task))
   const outdated = tasks.filter((task) => isDirty(store, service, task))
   const state = service.updateStatus?.state
   const isDue = outdated.length > 0 || (tasks.length > 0 && !isAllocated(service))
@@ -52,8 +56,8 @@ function unfinishedUpdate(store: StoreView, service: Service): UnfinishedUpdate 
   return { service, templates, ...withoutUndefined({ rollbackSpec }) }
 }
 
-/** Completes a refusal such as "secret 'x' is in use by …". */
-export function updateText({ service }: UnfinishedUpdate): string {
+/** Describes the update for an error such as "secret 'x' is in use by …". */
+export function describeUpdate({ service }: UnfinishedUpdate): string {
   const advice =
     service.updateStatus?.state.endsWith('paused') === true
       ? 'it is paused, so update the service again or roll it back first'
@@ -61,22 +65,22 @@ export function updateText({ service }: UnfinishedUpdate): string {
   return `the unfinished update of service ${service.spec.Name} (${advice})`
 }
 
-/** The volumes of one node that unfinished updates need, by name. */
+/** Returns the volumes on a node that unfinished updates need, keyed by name. */
 export function volumesOfUpdates(
   store: StoreView,
   nodeId: string,
 ): ReadonlyMap<string, UnfinishedUpdate> {
-  const places: readonly Pick<Task, 'serviceId' | 'slot'>[] = [
+  const entries: readonly Pick<Task, 'serviceId' | 'slot'>[] = [
     ...store.find('tasks', 'nodeId', nodeId),
     ...store.find('slotVolumes', 'nodeId', nodeId),
   ]
   const needed = new Map<string, UnfinishedUpdate>()
-  for (const [serviceId, slots] of Map.groupBy(places, (place) => place.serviceId)) {
+  for (const [serviceId, slots] of Map.groupBy(entries, (entry) => entry.serviceId)) {
     const service = store.get('services', serviceId)
     const update = service && unfinishedUpdate(store, service)
     if (update === undefined) continue
     const mounts = update.templates.flatMap(lastingMounts)
-    for (const slot of new Set(slots.map((place) => place.slot))) {
+    for (const slot of new Set(slots.map((entry) => entry.slot))) {
       const task = { id: '', serviceId, serviceName: update.service.spec.Name, slot, nodeId }
       for (const name of volumeNames(store, task, mounts)) needed.set(name, update)
     }

@@ -1,10 +1,9 @@
 /**
- * The constraint enforcer: when a node changed, it rejects the tasks there that no longer fit. They
- * stop, and their slots are free at once. (REJECTED is one of the two observed states that the
- * leader may write for an assigned task.) It applies the service's current constraints, evicts only
- * as many tasks as resources require, and ignores nodes that are not active.
- * Source: swarmkit `manager/orchestrator/constraintenforcer/constraint_enforcer.go`, in its
- * behaviour.
+ * When a node changes, the constraint enforcer rejects the tasks on it that no longer fit. They
+ * stop, and their slots are free immediately. REJECTED is one of the two observed states that the
+ * leader may write for an assigned task. The enforcer applies the service's current constraints,
+ * evicts only as many tasks as resources require, and ignores nodes that are not active. The
+ * behaviour follows SwarmKit's `manager/orchestrator/constraintenforcer/constraint_enforcer.go`.
  */
 import { FreeResources } from '../../store/specs/generic-resources.ts'
 import type { Node } from '../../store/tables/nodes.ts'
@@ -12,16 +11,16 @@ import { isTerminal } from '../../store/tables/tasks.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { meetsConstraintTexts } from './constraints.ts'
 import { isUnassigned, type Plan } from '../plan.ts'
-import { isWanted } from '../orchestrator/slots.ts'
+import { shouldRun } from '../orchestrator/slots.ts'
 
-/** Rejects what no longer fits on `node`. */
+/** Rejects the tasks that no longer fit on `node`. */
 export function enforceConstraints(plan: Plan, node: Node): void {
   if (node.spec.Availability !== 'active' || node.status.state === 'down') return
   const total = node.description.resources
   const held = { nanoCpus: 0, memoryBytes: 0 }
   const free = new FreeResources(total.generic)
   for (const task of plan.tasksOfNode(node.id)) {
-    if (!isWanted(task) || isUnassigned(task)) continue
+    if (!shouldRun(task) || isUnassigned(task)) continue
     const { nanoCpus, memoryBytes } = reservationOf(task)
     const { genericResources: generic = [] } = task
     if (!meetsConstraintTexts(constraintsOf(plan, task), node)) {
@@ -45,8 +44,8 @@ function reservationOf(task: Task): { readonly nanoCpus: number; readonly memory
   return { nanoCpus: reserved?.NanoCPUs ?? 0, memoryBytes: reserved?.MemoryBytes ?? 0 }
 }
 
-function exceeds(held: number, more: number, total: number): boolean {
-  return more > 0 && held + more > total
+function exceeds(held: number, requested: number, total: number): boolean {
+  return requested > 0 && held + requested > total
 }
 
 function constraintsOf(plan: Plan, task: Task): readonly string[] | undefined {
@@ -54,7 +53,7 @@ function constraintsOf(plan: Plan, task: Task): readonly string[] | undefined {
   return template.Placement?.Constraints
 }
 
-/** A task that waits for its restart keeps its state, and gets no successor here. */
+/** A task that is waiting to restart keeps its status but gets no successor on this node. */
 function reject(plan: Plan, task: Task, reason: string): void {
   const status = isTerminal(task.status.state)
     ? task.status

@@ -1,26 +1,29 @@
 /**
- * Placement constraints: `node.labels.disk==ssd`, `node.role != worker`. Comparison ignores case; a
- * missing label counts as empty; an unknown key never matches.
- * Source: swarmkit `manager/constraint/constraint.go`, in its behaviour.
+ * Placement constraints such as `node.labels.disk==ssd` or `node.role != worker`. Comparison
+ * ignores case, a missing label counts as empty, and an unknown key never matches. The behaviour
+ * follows SwarmKit's `manager/constraint/constraint.go`.
  */
 import { SwarmError } from '../../base/errors.ts'
 import { isInRange, parseIpv4, parseIpv4Range } from '../../base/ipv4.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 
-/** Longest constraint text, in characters. */
+/** Maximum length of a constraint, in characters. */
 const CONSTRAINT_LENGTH_MAX = 1024
 
 const KEY = /^[a-z_][a-z0-9\-_.]+$/i
 const VALUE = /^[a-z0-9:\-_\s.*()?+[\]\\^$|/]+$/i
 
-/** A constraint as it is compared. */
+/** A parsed constraint. */
 export interface Constraint {
   readonly key: string
   readonly operator: '==' | '!='
   readonly value: string
 }
 
-/** The constraints in `texts`. @throws INVALID_ARGUMENT with Docker's text */
+/**
+ * Parses constraint expressions.
+ * @throws INVALID_ARGUMENT with Docker's message
+ */
 export function parseConstraints(texts: readonly string[]): readonly Constraint[] {
   return texts.map(parseConstraint)
 }
@@ -48,15 +51,15 @@ export function meetsConstraints(constraints: readonly Constraint[], node: Node)
   return constraints.every((constraint) => meets(constraint, node))
 }
 
-/** Whether `node` meets the constraints in `texts`; invalid ones are met by no node. */
+/** Whether `node` meets the constraints in `texts`. No node meets an invalid constraint. */
 export function meetsConstraintTexts(texts: readonly string[] | undefined, node: Node): boolean {
   if (texts === undefined || texts.length === 0) return true
-  const constraints = maybeParse(texts)
+  const constraints = maybeParseConstraints(texts)
   return constraints !== undefined && meetsConstraints(constraints, node)
 }
 
-/** The parsed constraints, or undefined when one is invalid. */
-export function maybeParse(texts: readonly string[]): readonly Constraint[] | undefined {
+/** Parses the constraints, or returns undefined if any is invalid. */
+export function maybeParseConstraints(texts: readonly string[]): readonly Constraint[] | undefined {
   try {
     return parseConstraints(texts)
   } catch (error) {
@@ -75,16 +78,14 @@ function meets(constraint: Constraint, node: Node): boolean {
 
 function meetsAddress(constraint: Constraint, node: Node): boolean {
   const address = parseIpv4(node.advertiseHost)
-  const wanted = parseIpv4Range(
+  const range = parseIpv4Range(
     constraint.value.includes('/') ? constraint.value : `${constraint.value}/32`,
   )
-  if (wanted === undefined) return false
-  return isInRange(address, wanted) === (constraint.operator === '==')
+  if (range === undefined) return false
+  return isInRange(address, range) === (constraint.operator === '==')
 }
 
-/**
- * What `key` (of a constraint or a spread preference) says of `node`; undefined for an unknown key.
- */
+/** Returns the node's value for a constraint or spread key, or undefined for an unknown key. */
 export function nodeProperty(key: string, node: Node): string | undefined {
   const { description, spec } = node
   switch (key.toLowerCase()) {

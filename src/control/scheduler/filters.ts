@@ -1,7 +1,7 @@
 /**
- * Filters: what makes a node unfit for a task. Each can explain itself in Docker's words. They are
- * asked in this order, and a node counts for the first that refuses it.
- * Source: swarmkit `manager/scheduler/filter.go` for order and texts.
+ * Filters rule out nodes that cannot run a task. Each explains itself in Docker's wording where
+ * there is one. They run in order, and a node is counted under the first filter that rejects it.
+ * The order and messages come from SwarmKit's `manager/scheduler/filter.go`.
  */
 import { reservedResources } from '../../store/specs/reserved-resources.ts'
 import type { GenericResource } from '../../store/specs/generic-resources.ts'
@@ -10,34 +10,38 @@ import type { Node } from '../../store/tables/nodes.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
-import { maybeParse, meetsConstraints, type Constraint } from './constraints.ts'
+import { maybeParseConstraints, meetsConstraints, type Constraint } from './constraints.ts'
 import { hostPortsOf, type NodeUsage } from './node-usage.ts'
 
-/** What a group of equal tasks asks of a node; made once a group. */
-export interface Demand {
+/** The requirements of a group of identical tasks, computed once per group. */
+export interface TaskRequirements {
   readonly task: Task
-  /** Undefined when a constraint is invalid: no node meets it. */
+  /** Undefined if a constraint is invalid, in which case no node qualifies. */
   readonly constraints: readonly Constraint[] | undefined
   readonly hostPorts: readonly string[]
   readonly resources: readonly GenericResource[]
-  /** Whether a network of the service is encrypted. */
+  /** Whether any of the service's networks is encrypted. */
   readonly isEncrypted: boolean
-  /** The service is as old as the swarm's days with the first release. */
-  readonly isEarly: boolean
+  /**
+   * Whether the service was created before the swarm was upgraded from the first release's format.
+   */
+  readonly predatesUpgrade: boolean
 }
 
-/** Reads a task's demand; ports are the service's, as they will be the task's. */
-export function demandOf(
+/**
+ * Builds a task's requirements. The ports come from the service, since the task will inherit them.
+ */
+export function buildRequirements(
   task: Task,
   service: Service,
   store: Pick<StoreView, 'cluster' | 'get'>,
-): Demand {
+): TaskRequirements {
   const { ports = [], networks = [] } = service.endpoint ?? {}
   const raisedVersion = store.cluster()?.raisedVersion ?? Number.MAX_SAFE_INTEGER
   return {
     task,
-    isEarly: service.meta.createdVersion < raisedVersion,
-    constraints: maybeParse(task.spec.Placement?.Constraints ?? []),
+    predatesUpgrade: service.meta.createdVersion < raisedVersion,
+    constraints: maybeParseConstraints(task.spec.Placement?.Constraints ?? []),
     hostPorts: hostPortsOf({ ports }),
     resources: reservedResources(task, store),
     isEncrypted: networks.some(({ networkId }) => {
@@ -47,92 +51,100 @@ export function demandOf(
   }
 }
 
-/** One reason to refuse a node. */
+/** One reason to reject a node. */
 interface Filter {
-  accepts(demand: Demand, usage: NodeUsage): boolean
-  /** Docker's words for `nodes` refused nodes. */
+  accepts(requirements: TaskRequirements, usage: NodeUsage): boolean
+  /** Returns the explanation for `nodes` rejected nodes. */
   explain(nodes: number): string
 }
 
 const ready: Filter = {
-  accepts: (_demand, { node }) =>
+  accepts: (_requirements, { node }) =>
     node.status.state === 'ready' && node.spec.Availability === 'active',
-  explain: (nodes) => `${counted(nodes)} not available for new tasks`,
+  explain: (nodes) => `${nodeCount(nodes)} not available for new tasks`,
 }
 
-/** A node without a way to give a task files of its own refuses every task. */
+/** Rejects a node that cannot give tasks their own filesystem. */
 const executor: Filter = {
-  accepts: (_demand, { node: { description } }) =>
+  accepts: (_requirements, { node: { description } }) =>
     description.executor.name !== 'none' || description.executor.needs !== undefined,
-  explain: (nodes) => `${counted(nodes)} cannot run tasks (run 'skein info' there to see why)`,
+  explain: (nodes) => `${nodeCount(nodes)} cannot run tasks (run 'skein info' there to see why)`,
 }
 
-/** A node without containers has its operator's word, or goes on with what it had before. */
+/**
+ * A node without a container runtime needs its operator's opt-in, except for services that predate
+ * the upgrade.
+ */
 const [allowsChroot, allowsCopy] = (['chroot', 'copy'] as const).map((level): Filter => ({
-  accepts({ isEarly }, { node }) {
+  accepts({ predatesUpgrade }, { node }) {
     const { name, needs } = node.description.executor
-    return needs !== level || (isEarly && name !== 'none')
+    return needs !== level || (predatesUpgrade && name !== 'none')
   },
   explain: (nodes) =>
-    `${counted(nodes)} cannot run containers: install crun and conmon there, or allow weaker ` +
+    `${nodeCount(nodes)} cannot run containers: install crun and conmon there, or allow weaker ` +
     `isolation with 'skein daemon --isolation ${level}'`,
 })) as [Filter, Filter]
 
-/** Never in clear text: a node that cannot encrypt gets none of these tasks. */
+/**
+ * Keeps tasks on encrypted networks off nodes that cannot encrypt, so that nothing is sent in clear
+ * text.
+ */
 const encryption: Filter = {
-  accepts: (demand, { node }) => !demand.isEncrypted || node.description.encrypts === true,
+  accepts: (requirements, { node }) =>
+    !requirements.isEncrypted || node.description.encrypts === true,
   explain: (nodes) =>
-    `${counted(nodes)} cannot be on encrypted networks (run 'skein doctor' there to see why)`,
+    `${nodeCount(nodes)} cannot be on encrypted networks (run 'skein doctor' there to see why)`,
 }
 
 const resources: Filter = {
   accepts({ task, resources: generic }, usage) {
-    const wanted = task.spec.Resources?.Reservations
+    const requested = task.spec.Resources?.Reservations
     const total = usage.node.description.resources
     return (
-      fits(usage.nanoCpus, wanted?.NanoCPUs, total.nanoCpus) &&
-      fits(usage.memoryBytes, wanted?.MemoryBytes, total.memoryBytes) &&
+      fits(usage.nanoCpus, requested?.NanoCPUs, total.nanoCpus) &&
+      fits(usage.memoryBytes, requested?.MemoryBytes, total.memoryBytes) &&
       usage.free.grant(generic) !== undefined
     )
   },
-  explain: (nodes) => `insufficient resources on ${counted(nodes)}`,
+  explain: (nodes) => `insufficient resources on ${nodeCount(nodes)}`,
 }
 
-/** A task that reserves nothing fits everywhere, also where others hold too much. */
-function fits(held: number, wanted: number | undefined, total: number): boolean {
-  return wanted === undefined || wanted === 0 || held + wanted <= total
+/** A task without a reservation fits anywhere, even on an overcommitted node. */
+function fits(held: number, requested: number | undefined, total: number): boolean {
+  return requested === undefined || requested === 0 || held + requested <= total
 }
 
 const constraints: Filter = {
-  accepts: (demand, { node }) =>
-    demand.constraints !== undefined && meetsConstraints(demand.constraints, node),
-  explain: (nodes) => `scheduling constraints not satisfied on ${counted(nodes)}`,
+  accepts: (requirements, { node }) =>
+    requirements.constraints !== undefined && meetsConstraints(requirements.constraints, node),
+  explain: (nodes) => `scheduling constraints not satisfied on ${nodeCount(nodes)}`,
 }
 
 const platform: Filter = {
   accepts: ({ task }, { node }) => meetsPlatforms(task, node),
-  explain: (nodes) => `unsupported platform on ${counted(nodes)}`,
+  explain: (nodes) => `unsupported platform on ${nodeCount(nodes)}`,
 }
 
 const hostPort: Filter = {
-  accepts: (demand, usage) => demand.hostPorts.every((key) => !usage.hostPorts.has(key)),
-  explain: (nodes) => `host-mode port already in use on ${counted(nodes)}`,
+  accepts: (requirements, usage) =>
+    requirements.hostPorts.every((key) => !usage.hostPorts.has(key)),
+  explain: (nodes) => `host-mode port already in use on ${nodeCount(nodes)}`,
 }
 
 const maxReplicas: Filter = {
   accepts({ task }, usage) {
-    const most = task.spec.Placement?.MaxReplicas ?? 0
-    return most === 0 || usage.placesOf(task.serviceId) < most
+    const limit = task.spec.Placement?.MaxReplicas ?? 0
+    return limit === 0 || usage.replicaCount(task.serviceId) < limit
   },
   explain: () => 'max replicas per node limit exceed',
 }
 
 const address: Filter = {
-  accepts: (_demand, usage) => usage.hasRoom,
-  explain: (nodes) => `no free container address on ${counted(nodes)}`,
+  accepts: (_requirements, usage) => usage.hasFreeAddress,
+  explain: (nodes) => `no free container address on ${nodeCount(nodes)}`,
 }
 
-/** What a node is, whatever runs on it. */
+/** Filters that depend only on the node, not on its tasks. */
 export const STATIC_FILTERS: readonly Filter[] = [
   ready,
   executor,
@@ -143,7 +155,7 @@ export const STATIC_FILTERS: readonly Filter[] = [
   encryption,
 ]
 
-/** What changes with each task that a node takes. */
+/** Filters whose result changes as tasks are assigned to the node. */
 export const LOAD_FILTERS: readonly Filter[] = [resources, hostPort, maxReplicas, address]
 
 const ALL_FILTERS: readonly Filter[] = [
@@ -161,26 +173,36 @@ const ALL_FILTERS: readonly Filter[] = [
 ]
 
 /**
- * Why a node cannot run a task whose data it holds; undefined if it can. The caller judges its
- * availability: a paused node takes no new slots, but it keeps those that it has.
+ * Returns why a node cannot run a task whose data it holds, or undefined if it can. The caller
+ * checks availability, because a paused node takes no new slots but keeps its existing ones.
  */
-export function refusalOf(demand: Demand, usage: NodeUsage): string | undefined {
-  return ALL_FILTERS.find((filter) => filter !== ready && !filter.accepts(demand, usage))?.explain(
-    1,
-  )
+export function rejectionReason(
+  requirements: TaskRequirements,
+  usage: NodeUsage,
+): string | undefined {
+  return ALL_FILTERS.find(
+    (filter) => filter !== ready && !filter.accepts(requirements, usage),
+  )?.explain(1)
 }
 
 /** Whether all of `filters` accept the node. */
-export function passes(filters: readonly Filter[], demand: Demand, usage: NodeUsage): boolean {
-  return filters.every((filter) => filter.accepts(demand, usage))
+export function passes(
+  filters: readonly Filter[],
+  requirements: TaskRequirements,
+  usage: NodeUsage,
+): boolean {
+  return filters.every((filter) => filter.accepts(requirements, usage))
 }
 
-/** Why no node is suitable: `no suitable node (…)`, most frequent reason first. */
-export function explainRefusal(demand: Demand, usages: Iterable<NodeUsage>): string {
+/** Builds the `no suitable node (…)` message, with the most frequent reason first. */
+export function explainNoSuitableNode(
+  requirements: TaskRequirements,
+  usages: Iterable<NodeUsage>,
+): string {
   const counts = new Map<Filter, number>()
   for (const usage of usages) {
-    const refusing = ALL_FILTERS.find((filter) => !filter.accepts(demand, usage))
-    if (refusing !== undefined) counts.set(refusing, (counts.get(refusing) ?? 0) + 1)
+    const rejecting = ALL_FILTERS.find((filter) => !filter.accepts(requirements, usage))
+    if (rejecting !== undefined) counts.set(rejecting, (counts.get(rejecting) ?? 0) + 1)
   }
   const reasons = [...counts]
     .toSorted(([, a], [, b]) => b - a)
@@ -189,24 +211,27 @@ export function explainRefusal(demand: Demand, usages: Iterable<NodeUsage>): str
 }
 
 /**
- * Whether the node's platform is one of those that the image has; names differ, machines do not.
+ * Whether the image supports the node's platform. Kernel and Go architecture names are both
+ * accepted.
  */
 export function meetsPlatforms(task: Pick<Task, 'spec'>, node: Node): boolean {
-  const wanted = task.spec.Placement?.Platforms ?? task.spec.ImagePlatforms ?? []
-  if (wanted.length === 0) return true
+  const requested = task.spec.Placement?.Platforms ?? task.spec.ImagePlatforms ?? []
+  if (requested.length === 0) return true
   const { os, architecture } = node.description.platform
-  return wanted.some(
-    (one) =>
-      sameOrAny(one.OS, os) &&
-      sameOrAny(canonical(one.Architecture ?? ''), canonical(architecture)),
+  return requested.some(
+    (candidate) =>
+      sameOrAny(candidate.OS, os) &&
+      sameOrAny(canonical(candidate.Architecture ?? ''), canonical(architecture)),
   )
 }
 
-function sameOrAny(wanted: string | undefined, actual: string): boolean {
-  return wanted === undefined || wanted === '' || wanted.toLowerCase() === actual.toLowerCase()
+function sameOrAny(requested: string | undefined, actual: string): boolean {
+  return (
+    requested === undefined || requested === '' || requested.toLowerCase() === actual.toLowerCase()
+  )
 }
 
-/** Go's names of architectures that the kernel calls otherwise. */
+/** Maps kernel architecture names to Go's where they differ. */
 const GO_NAMES: ReadonlyMap<string, string> = new Map([
   ['x86_64', 'amd64'],
   ['aarch64', 'arm64'],
@@ -216,6 +241,6 @@ function canonical(architecture: string): string {
   return GO_NAMES.get(architecture) ?? architecture
 }
 
-function counted(nodes: number): string {
+function nodeCount(nodes: number): string {
   return nodes === 1 ? '1 node' : `${nodes} nodes`
 }

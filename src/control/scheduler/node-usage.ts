@@ -1,32 +1,33 @@
 /**
- * What each node carries, for the scheduler: counted once a pass from all tasks, then kept up with
- * each assignment. A task holds its resources, host ports and address until it has ended and is no
- * longer wanted: before that its node may start a successor in its place, without asking.
+ * Tracks each node's load for the scheduler. It is computed once per pass from all tasks, then
+ * updated with each assignment. A task holds its resources, host ports and address until it has
+ * ended and should no longer run, because until then its node may start a successor without asking
+ * the leader.
  */
 import { FreeResources } from '../../store/specs/generic-resources.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import { holdsResources } from '../../store/tables/tasks.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { isUnassigned, type Plan } from '../plan.ts'
-import { isWanted } from '../orchestrator/slots.ts'
+import { shouldRun } from '../orchestrator/slots.ts'
 import { hostCount, nextAddress } from '../allocator/subnets.ts'
 
 /** One node and its load. */
 export class NodeUsage {
   readonly node: Node
-  /** Tasks that run or are to run. */
+  /** Number of tasks that should be running. */
   tasks = 0
   nanoCpus = 0
   memoryBytes = 0
   readonly free: FreeResources
-  /** Service id → its tasks that run or are to run. */
+  /** Service ID → number of its tasks that should be running. */
   readonly services = new Map<string, number>()
   /** `<protocol>/<port>` published on this host. */
   readonly hostPorts = new Set<string>()
-  /** Addresses that the node's subnet has for tasks; undefined without a subnet. */
+  /** Number of task addresses in the node's subnet, or undefined if it has no subnet. */
   readonly #capacity: number | undefined
-  /** Service id → its tasks that the plan ends, and that the node may yet restart. */
-  readonly #leaving = new Map<string, number>()
+  /** Service ID → number of its tasks that this plan stops but the node may still restart. */
+  readonly #stopping = new Map<string, number>()
   readonly #held = new Set<string>()
   readonly #recent = new Set<string>()
 
@@ -37,8 +38,8 @@ export class NodeUsage {
   }
 
   /**
-   * Counts a task of the plan. Until the plan is committed its node goes by `stored`, so the place
-   * of a task that the plan ends is free in the next pass.
+   * Counts a task of the plan. The node acts on `stored` until the plan is committed, so a task
+   * that this plan stops frees its resources only in the next pass.
    */
   add(task: Task, stored: Task = task): void {
     const isHolding = holdsResources(task) || holdsResources(stored)
@@ -57,15 +58,15 @@ export class NodeUsage {
 
   #count(task: Task, stored: Task): void {
     const { serviceId } = task
-    if (isWanted(task)) {
+    if (shouldRun(task)) {
       this.tasks += 1
       this.services.set(serviceId, this.countOf(serviceId) + 1)
-    } else if (isWanted(stored)) {
-      this.#leaving.set(serviceId, (this.#leaving.get(serviceId) ?? 0) + 1)
+    } else if (shouldRun(stored)) {
+      this.#stopping.set(serviceId, (this.#stopping.get(serviceId) ?? 0) + 1)
     }
   }
 
-  /** No task may get this address. */
+  /** Marks an address as unavailable to tasks. */
   hold(address: string): void {
     this.#held.add(address)
   }
@@ -74,17 +75,17 @@ export class NodeUsage {
     return this.services.get(serviceId) ?? 0
   }
 
-  /** What counts against the service's limit of replicas a node. */
-  placesOf(serviceId: string): number {
-    return this.countOf(serviceId) + (this.#leaving.get(serviceId) ?? 0)
+  /** Returns the number of tasks that count towards the service's limit of replicas per node. */
+  replicaCount(serviceId: string): number {
+    return this.countOf(serviceId) + (this.#stopping.get(serviceId) ?? 0)
   }
 
   /** Whether a task could get an address here, or needs none. */
-  get hasRoom(): boolean {
+  get hasFreeAddress(): boolean {
     return this.#capacity === undefined || this.#held.size < this.#capacity
   }
 
-  /** An address for a new task; undefined when the subnet is full (or there is none). */
+  /** Returns an address for a new task, or undefined if the subnet is full or missing. */
   freeAddress(last: string | undefined): string | undefined {
     const { subnet } = this.node
     if (subnet === undefined) return undefined
@@ -92,15 +93,15 @@ export class NodeUsage {
   }
 }
 
-/** `<protocol>/<port>` of each port that the task publishes on its host. */
+/** Returns `<protocol>/<port>` for each host-mode port of the task. */
 export function hostPortsOf(task: Pick<Task, 'ports'>): string[] {
   return task.ports
     .filter((port) => port.publishMode === 'host' && port.publishedPort !== 0)
     .map((port) => `${port.protocol}/${port.publishedPort}`)
 }
 
-/** The load of one node if it had only the tasks for which `counts` is true. */
-export function usageOf(plan: Plan, node: Node, counts: (task: Task) => boolean): NodeUsage {
+/** Computes the load of one node, counting only the tasks for which `counts` is true. */
+export function measureNode(plan: Plan, node: Node, counts: (task: Task) => boolean): NodeUsage {
   const usage = new NodeUsage(node)
   for (const task of plan.tasksOfNode(node.id)) {
     if (!isUnassigned(task) && counts(task)) usage.add(task)
@@ -108,7 +109,7 @@ export function usageOf(plan: Plan, node: Node, counts: (task: Task) => boolean)
   return usage
 }
 
-/** The load of every node, as the plan has it so far. */
+/** Computes the load of every node, including the plan's changes so far. */
 export function measureNodes(plan: Plan): Map<string, NodeUsage> {
   const usages = new Map<string, NodeUsage>()
   for (const node of plan.list('nodes')) usages.set(node.id, new NodeUsage(node))

@@ -1,10 +1,11 @@
 /**
- * The scheduler: gives each pending task a node and, with it, an address. Nodes that pass the
- * filters are ranked: fewer recent failures if somebody has many, the emptier branch of the spread
- * preferences, fewer tasks of the service, fewer tasks. Every tie is broken by id: the same input
- * gives the same output. A task that fits nowhere keeps pending and says why. Tasks whose data is
- * on a node are placed first, and only there (`volume-placement.ts`).
- * Source: swarmkit `manager/scheduler/{scheduler,nodeset,decision_tree}.go`, in their behaviour.
+ * The scheduler assigns each pending task a node and an address. Nodes that pass the filters are
+ * ranked by the least loaded branch of the spread preferences, then fewer recent failures (if
+ * either node has many), fewer tasks of the service, and fewer tasks overall. Ties are broken by
+ * ID, so the result is deterministic. A task that fits nowhere stays pending and records the
+ * reason. Tasks with data on a node are placed first, and only on that node
+ * (`volume-placement.ts`). The behaviour follows SwarmKit's
+ * `manager/scheduler/{scheduler,nodeset,decision_tree}.go`.
  */
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import type { Service } from '../../store/tables/services.ts'
@@ -14,10 +15,10 @@ import { nodeProperty } from './constraints.ts'
 import {
   LOAD_FILTERS,
   STATIC_FILTERS,
-  demandOf,
-  explainRefusal,
+  buildRequirements,
+  explainNoSuitableNode,
   passes,
-  type Demand,
+  type TaskRequirements,
 } from './filters.ts'
 import { measureNodes, type NodeUsage } from './node-usage.ts'
 import { isUnassigned, type Plan } from '../plan.ts'
@@ -32,12 +33,12 @@ import {
 } from '../volumes/volume-placement.ts'
 import { dataOf } from '../volumes/volume-records.ts'
 
-/** Recent failures that make a node the last choice (swarmkit `maxFailures`). */
+/** Number of recent failures that makes a node the last choice (SwarmKit's `maxFailures`). */
 const NODE_FAILURES_MAX = 5
 
 /**
- * Assigns what is pending in `plan`. `blocked` says why services of this pass have no endpoint;
- * those that it did not look at keep the reason that they have.
+ * Assigns the pending tasks in `plan`. `blocked` holds the reasons why services planned in this
+ * pass have no endpoint. Tasks of other services keep their existing reason.
  */
 export function scheduleTasks(
   plan: Plan,
@@ -47,21 +48,21 @@ export function scheduleTasks(
   const groups = pendingGroups(plan, observations)
   if (groups.size === 0) return
   const scheduler = new GroupScheduler(plan, observations, measureNodes(plan))
-  const homeless: (readonly [Service, readonly Task[]])[] = []
+  const withoutHome: (readonly [Service, readonly Task[]])[] = []
   for (const tasks of groups.values()) {
     const [first] = tasks
     const service = first === undefined ? undefined : plan.get('services', first.serviceId)
     if (service === undefined) continue
     const reason = blocked.get(service.id)
-    if (isAllocated(service)) homeless.push([service, scheduler.placeAtHome(service, tasks)])
+    if (isAllocated(service)) withoutHome.push([service, scheduler.placeAtHome(service, tasks)])
     else if (reason !== undefined) holdAll(plan, tasks, reason)
   }
-  // Last, so that they cannot use capacity that a task needs on the node with its data.
+  // These go last, so that they cannot use capacity that a task needs on the node with its data.
   scheduler.reserveHomes()
-  for (const [service, tasks] of homeless) scheduler.place(service, tasks)
+  for (const [service, tasks] of withoutHome) scheduler.place(service, tasks)
 }
 
-/** Pending tasks by service and spec version, in order of creation. */
+/** Groups the pending tasks by service and spec version, in creation order. */
 function pendingGroups(plan: Plan, observations: Observations): Map<string, Task[]> {
   const ids = new Set(observations.pendingIds())
   for (const task of plan.touchedTasks()) ids.add(task.id)
@@ -83,14 +84,16 @@ function holdAll(plan: Plan, tasks: readonly Task[], reason: string): void {
   for (const task of tasks) if (!hold(plan, task, reason)) return
 }
 
-/** Writes why the task waits, if that is news. Returns whether there was room. */
+/**
+ * Records why the task is pending, if the reason has changed. Returns false if the plan is full.
+ */
 function hold(plan: Plan, task: Task, reason: string): boolean {
   if (task.status.err === reason) return true
   const status = plan.status('pending', 'pending task scheduling', reason)
   return plan.maybePut('tasks', { ...task, status })
 }
 
-/** Places tasks that are alike. */
+/** Places groups of identical tasks. */
 class GroupScheduler {
   readonly #plan: Plan
   readonly #observations: Observations
@@ -104,7 +107,7 @@ class GroupScheduler {
     this.#usages = usages
   }
 
-  /** Assigns or holds the tasks that have a home, and returns the others. */
+  /** Assigns or holds the tasks that have a home node, and returns the others. */
   placeAtHome(service: Service, tasks: readonly Task[]): readonly Task[] {
     const plan = this.#plan
     const others: Task[] = []
@@ -114,14 +117,14 @@ class GroupScheduler {
         others.push(task)
         continue
       }
-      const demand = demandOf(task, service, plan.store)
+      const requirements = buildRequirements(task, service, plan.store)
       const usage = this.#usages.get(home.nodeId)
-      if (usage && isHomeReady(plan, task, home) && passes(LOAD_FILTERS, demand, usage)) {
-        if (!this.#assign(service, task, usage, demand.resources)) break
+      if (usage && isHomeReady(plan, task, home) && passes(LOAD_FILTERS, requirements, usage)) {
+        if (!this.#assign(service, task, usage, requirements.resources)) break
         continue
       }
       if (needsReservation(plan, task, home)) {
-        const genericResources = usage?.free.grant(demand.resources) ?? []
+        const genericResources = usage?.free.grant(requirements.resources) ?? []
         const ports = service.endpoint?.ports ?? []
         this.#expected.push({ ...task, nodeId: home.nodeId, ports, genericResources })
       }
@@ -130,7 +133,10 @@ class GroupScheduler {
     return others
   }
 
-  /** Counts the tasks that wait for their home as if they were there, for the rest of this pass. */
+  /**
+   * Reserves capacity, for the rest of this pass, for the tasks that are waiting for their home
+   * node.
+   */
   reserveHomes(): void {
     for (const task of this.#expected) this.#usages.get(task.nodeId)?.add(task)
   }
@@ -138,24 +144,31 @@ class GroupScheduler {
   place(service: Service, tasks: readonly Task[]): void {
     const [first] = tasks
     if (first === undefined) return
-    const demand = demandOf(first, service, this.#plan.store)
-    const fit = [...this.#usages.values()].filter((usage) => passes(STATIC_FILTERS, demand, usage))
+    const requirements = buildRequirements(first, service, this.#plan.store)
+    const eligible = [...this.#usages.values()].filter((usage) =>
+      passes(STATIC_FILTERS, requirements, usage),
+    )
     for (const task of tasks) {
-      const usage = this.#choose(demand, task, fit)
+      const usage = this.#choose(requirements, task, eligible)
       const isDone =
         usage === undefined
-          ? hold(this.#plan, task, this.#explain(demand, task))
-          : this.#assign(service, task, usage, demand.resources)
-      // What is left is like this one.
+          ? hold(this.#plan, task, this.#explain(requirements, task))
+          : this.#assign(service, task, usage, requirements.resources)
+      // The plan is full, and the remaining tasks are the same size.
       if (!isDone) return
     }
   }
 
-  #choose(demand: Demand, task: Task, fit: readonly NodeUsage[]): NodeUsage | undefined {
-    // Tasks of global services come with their node.
-    const own = task.nodeId === '' ? fit : fit.filter((usage) => usage.node.id === task.nodeId)
-    const able = own.filter((usage) => passes(LOAD_FILTERS, demand, usage))
-    const branch = this.#emptiestBranch(task, fit, this.#withoutOldData(task, able))
+  #choose(
+    requirements: TaskRequirements,
+    task: Task,
+    eligible: readonly NodeUsage[],
+  ): NodeUsage | undefined {
+    // Tasks of global services already name their node.
+    const preassigned =
+      task.nodeId === '' ? eligible : eligible.filter((usage) => usage.node.id === task.nodeId)
+    const available = preassigned.filter((usage) => passes(LOAD_FILTERS, requirements, usage))
+    const branch = this.#leastLoadedBranch(task, eligible, this.#withoutOldData(task, available))
     let best: NodeUsage | undefined
     for (const usage of branch) {
       if (best === undefined || this.#compare(task, usage, best) < 0) best = usage
@@ -164,23 +177,26 @@ class GroupScheduler {
   }
 
   /** A slot returns to data that it abandoned only if no other node can run it. */
-  #withoutOldData(task: Task, able: readonly NodeUsage[]): readonly NodeUsage[] {
+  #withoutOldData(task: Task, available: readonly NodeUsage[]): readonly NodeUsage[] {
     const abandoned = dataOf(this.#plan, task)?.abandoned ?? []
-    if (abandoned.length === 0) return able
-    const others = able.filter(({ node }) => abandoned.every(({ nodeId }) => nodeId !== node.id))
-    return others.length > 0 ? others : able
+    if (abandoned.length === 0) return available
+    const others = available.filter(({ node }) =>
+      abandoned.every(({ nodeId }) => nodeId !== node.id),
+    )
+    return others.length > 0 ? others : available
   }
 
   /**
-   * Follows the spread preferences: at each level, the value with the fewest tasks of the service.
+   * Applies the spread preferences, choosing at each level the value with the fewest tasks of the
+   * service.
    */
-  #emptiestBranch(
+  #leastLoadedBranch(
     task: Task,
-    fit: readonly NodeUsage[],
-    able: readonly NodeUsage[],
+    eligible: readonly NodeUsage[],
+    available: readonly NodeUsage[],
   ): readonly NodeUsage[] {
-    let all = fit
-    let chosen = able
+    let all = eligible
+    let chosen = available
     for (const preference of task.spec.Placement?.Preferences ?? []) {
       const descriptor = preference.Spread?.SpreadDescriptor
       if (descriptor === undefined || chosen.length === 0) continue
@@ -190,8 +206,8 @@ class GroupScheduler {
         const load = (loads.get(value(usage)) ?? 0) + usage.countOf(task.serviceId)
         loads.set(value(usage), load)
       }
-      const open = [...new Set(chosen.map(value))].toSorted()
-      const least = open.reduce((a, b) => ((loads.get(b) ?? 0) < (loads.get(a) ?? 0) ? b : a))
+      const values = [...new Set(chosen.map(value))].toSorted()
+      const least = values.reduce((a, b) => ((loads.get(b) ?? 0) < (loads.get(a) ?? 0) ? b : a))
       all = all.filter((usage) => value(usage) === least)
       chosen = chosen.filter((usage) => value(usage) === least)
     }
@@ -203,16 +219,21 @@ class GroupScheduler {
     const { nowMs } = this.#plan.context
     const failuresA = this.#observations.recentFailures(a.node.id, task, nowMs)
     const failuresB = this.#observations.recentFailures(b.node.id, task, nowMs)
-    const many = failuresA >= NODE_FAILURES_MAX || failuresB >= NODE_FAILURES_MAX
-    if (many && failuresA !== failuresB) return failuresA - failuresB
-    const ofService = a.countOf(task.serviceId) - b.countOf(task.serviceId)
-    if (ofService !== 0) return ofService
+    const hasManyFailures = failuresA >= NODE_FAILURES_MAX || failuresB >= NODE_FAILURES_MAX
+    if (hasManyFailures && failuresA !== failuresB) return failuresA - failuresB
+    const serviceDifference = a.countOf(task.serviceId) - b.countOf(task.serviceId)
+    if (serviceDifference !== 0) return serviceDifference
     if (a.tasks !== b.tasks) return a.tasks - b.tasks
     return a.node.id < b.node.id ? -1 : 1
   }
 
-  /** Returns whether there was room for the task with all that it is given. */
-  #assign(service: Service, task: Task, usage: NodeUsage, resources: Demand['resources']): boolean {
+  /** Returns false if the assigned task does not fit in the plan. */
+  #assign(
+    service: Service,
+    task: Task,
+    usage: NodeUsage,
+    resources: TaskRequirements['resources'],
+  ): boolean {
     const { node } = usage
     const needsAddress = !usesHostOrNone(service.endpoint?.networks)
     const networks = withTaskAddresses(this.#plan, service.endpoint?.networks ?? [])
@@ -235,8 +256,11 @@ class GroupScheduler {
     return true
   }
 
-  #explain(demand: Demand, task: Task): string {
-    const own = this.#usages.get(task.nodeId)
-    return explainRefusal(demand, own === undefined ? this.#usages.values() : [own])
+  #explain(requirements: TaskRequirements, task: Task): string {
+    const preassigned = this.#usages.get(task.nodeId)
+    return explainNoSuitableNode(
+      requirements,
+      preassigned === undefined ? this.#usages.values() : [preassigned],
+    )
   }
 }

@@ -9,7 +9,7 @@ import type { Service } from '../../store/tables/services.ts'
 import { slotKey } from '../../store/tables/tasks.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { isUnassigned } from '../plan.ts'
-import { isUsable, isWanted } from '../orchestrator/slots.ts'
+import { isUsable, shouldRun } from '../orchestrator/slots.ts'
 import { moveNotice } from '../volumes/volume-notices.ts'
 import type { FakeSwarm } from './fake-swarm.ts'
 
@@ -53,7 +53,7 @@ export class VolumeOracle {
     if (task.slot === 0 || task.spec.ContainerSpec.Mounts === undefined) return
     const key = slotKey(task)
     const home = this.#homes.get(key) ?? task.nodeId
-    if (task.status.state === 'running' && before?.status.state !== 'running' && isWanted(task)) {
+    if (task.status.state === 'running' && before?.status.state !== 'running' && shouldRun(task)) {
       if (home !== task.nodeId) this.#moved.add(key)
       this.#homes.set(key, task.nodeId)
     }
@@ -88,7 +88,7 @@ export class VolumeOracle {
 
   #canRun(node: Node, service: Service, key: string): boolean {
     const others = this.#swarm.tasks(service.id).filter((task) => {
-      return task.nodeId === node.id && isWanted(task) && slotKey(task) !== key
+      return task.nodeId === node.id && shouldRun(task) && slotKey(task) !== key
     })
     const isFit = isUsable(node) && node.spec.Labels?.['disk'] !== 'hdd'
     return isFit && others.length < this.#capacityOf(service)

@@ -9,10 +9,10 @@ import type { Node } from '../../store/tables/nodes.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { VolumeLocation } from '../../store/tables/slot-volumes.ts'
 import type { Task } from '../../store/tables/tasks.ts'
-import { demandOf, refusalOf } from '../scheduler/filters.ts'
-import { usageOf } from '../scheduler/node-usage.ts'
+import { buildRequirements, rejectionReason } from '../scheduler/filters.ts'
+import { measureNode } from '../scheduler/node-usage.ts'
 import { isUnassigned, type Plan } from '../plan.ts'
-import { hasStopped, isWanted } from '../orchestrator/slots.ts'
+import { hasStopped, shouldRun } from '../orchestrator/slots.ts'
 import { hasStarted, volumesText } from './task-volumes.ts'
 import { dataOf, hasLocalData, locationOf } from './volume-records.ts'
 
@@ -49,8 +49,11 @@ function obstacleOn(
   if (node === undefined) return 'the node has been removed'
   if (node.status.state === 'down') return 'the node is down'
   if (node.spec.Availability === 'drain') return 'the node is drained'
-  const isStaying = (other: Task): boolean => isWanted(other) && !isSameSlot(task, other)
-  return refusalOf(demandOf(task, service, plan.store), usageOf(plan, node, isStaying))
+  const isStaying = (other: Task): boolean => shouldRun(other) && !isSameSlot(task, other)
+  return rejectionReason(
+    buildRequirements(task, service, plan.store),
+    measureNode(plan, node, isStaying),
+  )
 }
 
 /**
@@ -63,14 +66,14 @@ export function isHomeReady(plan: Plan, task: Task, { nodeId, obstacle }: Home):
   if (plan.store.get('nodes', nodeId)?.status.state !== 'ready') return false
   if (task.desiredState === 'ready') return true
   return plan.tasksOfNode(nodeId).every((other) => {
-    return !isSameSlot(task, other) || isWanted(other) || hasStopped(plan, other)
+    return !isSameSlot(task, other) || shouldRun(other) || hasStopped(plan, other)
   })
 }
 
 /** Whether a waiting task needs room reserved on its home, because no wanted task holds it. */
 export function needsReservation(plan: Plan, task: Task, { nodeId, obstacle }: Home): boolean {
   if (obstacle !== undefined) return false
-  return !plan.tasksOfNode(nodeId).some((other) => isSameSlot(task, other) && isWanted(other))
+  return !plan.tasksOfNode(nodeId).some((other) => isSameSlot(task, other) && shouldRun(other))
 }
 
 /** Why a task is waiting for its home, for `service ps`. */

@@ -13,7 +13,7 @@ import { slotKey } from '../../store/tables/tasks.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
 import type { Plan } from '../plan.ts'
-import { byAge, isLost, isWanted } from '../orchestrator/slots.ts'
+import { byAge, isLost, shouldRun } from '../orchestrator/slots.ts'
 import { hasStarted, lastingMounts, localMounts, volumeNames } from './task-volumes.ts'
 
 /** Abandoned locations kept for a slot. Beyond that, the newest replaces the one before it. */
@@ -77,7 +77,7 @@ function dataFromHistory(view: VolumeView, task: Task): SlotData | undefined {
 
 /** The task that uses the slot's data now. One that runs on a silent node may still come back. */
 function activeTask(view: VolumeView, tasks: readonly Task[]): Task | undefined {
-  const wanted = tasks.filter((task) => isWanted(task) && hasStarted(task))
+  const wanted = tasks.filter((task) => shouldRun(task) && hasStarted(task))
   const running = wanted.filter(({ status }) => status.state === 'running')
   return running.findLast((task) => !isLost(view, task)) ?? running.at(-1) ?? wanted.at(-1)
 }
