@@ -121,7 +121,7 @@ export interface StandaloneContainerState extends Omit<ContainerCreateRequest, '
   /** Names of the requested networks, keyed by network ID. */
   readonly networkNames: Readonly<Record<string, string>>
   /** The container's networks and ports while it is attached. */
-  readonly place?: AttachedContainer | undefined
+  readonly attachment?: AttachedContainer | undefined
 }
 
 /** The parts of an image's configuration that are shown to clients. */

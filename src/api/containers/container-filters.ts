@@ -98,7 +98,7 @@ function hasPort(
   field: 'hostPort' | 'containerPort',
 ): boolean {
   const [, first, last, protocol = 'tcp'] = /^(\d+)(?:-(\d+))?(?:\/(\w+))?$/.exec(range) ?? []
-  const ports = local?.place?.ports ?? []
+  const ports = local?.attachment?.ports ?? []
   return ports.some((port) => {
     const isInRange = port[field] >= Number(first) && port[field] <= Number(last ?? first)
     return isInRange && port.protocol === protocol

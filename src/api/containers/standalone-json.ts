@@ -75,8 +75,8 @@ function statusText({ local, task }: StandaloneContainer, nowMs: number): string
 }
 
 function portList(local: StandaloneContainerState): readonly object[] {
-  if (local.place === undefined) return []
-  const published = local.place.ports.flatMap((port) =>
+  if (local.attachment === undefined) return []
+  const published = local.attachment.ports.flatMap((port) =>
     addressesOf(port).map((IP) => ({
       IP,
       PrivatePort: port.containerPort,
@@ -262,17 +262,17 @@ function portKey(port: string): string {
 }
 
 function networkSettingsJson(local: StandaloneContainerState): object {
-  const { place } = local
-  const [first] = place?.endpoints ?? []
+  const { attachment } = local
+  const [first] = attachment?.endpoints ?? []
   const unpublished = Object.fromEntries(exposedPorts(local).map((port) => [portKey(port), null]))
   return {
     Bridge: '',
     SandboxID: '',
-    SandboxKey: place?.namespace ?? '',
+    SandboxKey: attachment?.namespace ?? '',
     Ports:
-      place === undefined
+      attachment === undefined
         ? {}
-        : { ...unpublished, ...groupBindings(place.ports, ({ hostPort }) => String(hostPort)) },
+        : { ...unpublished, ...groupBindings(attachment.ports, ({ hostPort }) => String(hostPort)) },
     Gateway: first?.gateway ?? '',
     IPAddress: first?.address ?? '',
     IPPrefixLen: first?.prefixLength ?? 0,
@@ -297,12 +297,12 @@ function groupBindings(
 }
 
 /** Returns the networks that the container is on, or will join when it starts, keyed by name. */
-function networksJson({ network, place, networkNames }: StandaloneContainerState): object {
+function networksJson({ network, attachment, networkNames }: StandaloneContainerState): object {
   if (network.type === 'none' || network.type === 'host') return { [network.type]: endpointJson() }
   if (network.type === 'container') return {}
   return Object.fromEntries(
     network.endpoints.map((requested) => {
-      const found = place?.endpoints.find((endpoint) => endpoint.network === requested.network)
+      const found = attachment?.endpoints.find((endpoint) => endpoint.network === requested.network)
       const json = {
         ...endpointJson(found),
         NetworkID: requested.network,

@@ -157,7 +157,7 @@ export class StandaloneContainer {
       status: this.#status(),
       exitCode: this.#status() === 'running' ? 0 : this.#state.exitCode,
       networkNames: Object.fromEntries(names),
-      place: this.#loop === undefined ? undefined : networks?.attached(this.id),
+      attachment: this.#loop === undefined ? undefined : networks?.attached(this.id),
     }
   }
 

@@ -1,7 +1,7 @@
 /**
  * Manages all standalone containers (`docker run`), in or outside a swarm. They are stored in the
  * node's data directory (`container-record.ts`), so joining or leaving a swarm and stopping the
- * daemon do not affect them. Each one runs independently (`local-container.ts`).
+ * daemon do not affect them. Each one runs independently (`container.ts`).
  */
 import { wallTimeText } from '../../base/clock.ts'
 import type { Clock } from '../../base/clock.ts'
