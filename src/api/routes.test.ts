@@ -35,8 +35,8 @@ async function table(t: ExecutionContext, access: Caller['access']): Promise<Tab
 }
 
 test('readers can call the listed routes, and all other open routes answer 501', async (t) => {
-  const { routes, statusOf } = await table(t, 'look')
-  const open = routes.filter(({ access }) => access === 'look')
+  const { routes, statusOf } = await table(t, 'read')
+  const open = routes.filter(({ access }) => access === 'read')
   t.deepEqual([...new Set(open.map(({ method }) => method))], ['GET'])
   const patterns = new Set(open.map(({ pattern }) => pattern))
   t.deepEqual(
@@ -50,7 +50,7 @@ test('readers can call the listed routes, and all other open routes answer 501',
 })
 
 test('readers are refused on every route that requires the right to change', async (t) => {
-  const { routes, statusOf } = await table(t, 'look')
+  const { routes, statusOf } = await table(t, 'read')
   for (const route of routes.filter(({ access }) => access === 'change')) {
     t.is(await statusOf(route), 403, `${route.method} ${route.pattern}`)
     if (route.method !== 'GET') continue

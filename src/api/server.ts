@@ -233,8 +233,8 @@ interface RequestTarget {
 
 /** Readers may learn that a path does not exist. @throws PERMISSION_DENIED */
 function authorize(caller: Caller, match: Match | undefined, query: URLSearchParams): void {
-  assertAccess(caller, match?.access ?? 'look')
-  if (caller.access === 'look') match?.assertReaderQuery?.(query)
+  assertAccess(caller, match?.access ?? 'read')
+  if (caller.access === 'read') match?.assertReaderQuery?.(query)
 }
 
 function isKnown(containers: NodeContainers, reference: string): boolean {

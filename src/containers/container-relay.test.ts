@@ -5,7 +5,7 @@
 import { once } from 'node:events'
 import { request as httpRequest } from 'node:http'
 import type { IncomingMessage } from 'node:http'
-import { PassThrough } from 'node:stream'
+import { PassThrough, Readable } from 'node:stream'
 import type { Duplex } from 'node:stream'
 import { buffer, text } from 'node:stream/consumers'
 import test from 'ava'
@@ -38,6 +38,7 @@ async function startRelayFixture(overrides: Partial<ContainerOperations> = {}) {
   const net = owned.use(await FaultyLinks.make(2))
   const host = owned.use(new HostOperations(overrides))
   const state = { isManager: true, opened: 0, open: 0, served: 0 }
+  const headers: unknown[] = []
   const openStream: Mesh['openStream'] = async (...parameters) => {
     const stream = await net.mesh(0).openStream(...parameters)
     state.opened += 1
@@ -87,6 +88,7 @@ async function startRelayFixture(overrides: Partial<ContainerOperations> = {}) {
   for (const mesh of net.meshes) {
     mesh.handleStream(CONTAINERS_METHOD, async (header, stream) => {
       state.served += 1
+      headers.push(header)
       await listener.serve(swarm.store, header, stream).finally(() => (state.served -= 1))
     })
   }
@@ -96,6 +98,7 @@ async function startRelayFixture(overrides: Partial<ContainerOperations> = {}) {
     net,
     host,
     state,
+    headers,
     relay,
     listener,
     worker,
@@ -312,6 +315,28 @@ test.serial(
     await fixture.idle()
   },
 )
+
+test.serial('read-only access keeps the wire name that older releases use', async (t) => {
+  await using fixture = await startRelayFixture()
+  const caller = { user: 'ann', access: 'read' } as const
+  const accepted: unknown[] = []
+  fixture.worker.server = {
+    accept(connection, sender) {
+      accepted.push(sender)
+      connection.end('HTTP/1.1 204 No Content\r\n\r\n')
+    },
+  }
+  await fixture.relay.forward(fixture.net.id(1), {
+    method: 'GET',
+    path: '/v1.50/containers/web.1/top?',
+    headers: {},
+    body: Readable.from([]),
+    caller,
+    signal: new AbortController().signal,
+  })
+  t.deepEqual(fixture.headers, [{ user: 'ann', access: 'look' }])
+  t.deepEqual(accepted, [caller])
+})
 
 test.serial('containers are found by task name or ID, and exec sessions by their ID', async (t) => {
   await using fixture = await startRelayFixture()

@@ -31,10 +31,19 @@ const INTERRUPTED_EXECS_MAX = 1_000
 
 const EXEC_PATH = /^\/v[^/]+\/exec\/([^/]+)\/(start|json)\?/
 
+/** The name of read-only access on the wire, which older releases send and expect. */
+const WIRE_READ_ACCESS = 'look'
+
 const callerSchema = z.object({
   user: z.string().max(120),
-  access: z.enum(['change', 'look', 'none']),
+  access: z
+    .enum(['change', WIRE_READ_ACCESS, 'none'])
+    .transform((access) => (access === WIRE_READ_ACCESS ? 'read' : access)),
 })
+
+function encodeCaller({ user, access }: Caller): z.input<typeof callerSchema> {
+  return { user, access: access === 'read' ? WIRE_READ_ACCESS : access }
+}
 
 /** The container-only API server, which serves any connection that it is given. */
 export interface ContainerServer {
@@ -135,7 +144,9 @@ export class ContainerRelay implements RemoteContainers {
         'the exec session was interrupted: its output is incomplete, and it may still be running'
       throw new SwarmError('FAILED_PRECONDITION', message)
     }
-    const stream = await mesh.openStream(nodeId, CONTAINERS_METHOD, caller, { signal })
+    const stream = await mesh.openStream(nodeId, CONTAINERS_METHOD, encodeCaller(caller), {
+      signal,
+    })
     const reply = await relayRequest(stream, request)
     if (execId === undefined || reply.type !== 'session') return reply
     const proxy = (client: Duplex): Promise<void> =>

@@ -14,10 +14,10 @@ export const READER_GROUP = 'skein-readers'
 export const HIDDEN = '******'
 
 /**
- * The access that a route requires. `look` is for routes that change nothing and return no secrets
+ * The access that a route requires. `read` is for routes that change nothing and return no secrets
  * other than those that `replyFor` masks. Every other route requires `change`.
  */
-export type Access = 'look' | 'change'
+export type Access = 'read' | 'change'
 
 /** The user at the other end of a connection. */
 export interface Caller {
@@ -41,11 +41,11 @@ export interface LocalCallers {
 export function assertAccess({ user, access }: Caller, required: Access): void {
   if (access === 'change' || access === required) return
   const [rule, group] =
-    access === 'look'
+    access === 'read'
       ? [`has read-only access: changes require root or the group ${CHANGE_GROUP}`, CHANGE_GROUP]
       : [
           `may not use this node: changes require the group ${CHANGE_GROUP}, reading requires ${READER_GROUP}`,
-          required === 'look' ? READER_GROUP : CHANGE_GROUP,
+          required === 'read' ? READER_GROUP : CHANGE_GROUP,
         ]
   const remedy = `usermod --append --groups ${group} ${user}`
   throw new SwarmError(

@@ -11,7 +11,7 @@ import type { Reply } from '../http/reply.ts'
 
 /** Returns the reply with everything masked that `caller` may not see. */
 export function replyFor(caller: Caller | undefined, reply: Reply): Reply {
-  if (caller?.access !== 'look' || reply.type !== 'json') return reply
+  if (caller?.access !== 'read' || reply.type !== 'json') return reply
   return json(JSON.parse(JSON.stringify(reply.body ?? null), hideSecrets), reply.status)
 }
 

@@ -34,8 +34,8 @@ import type { Route } from '../http/router.ts'
 
 export function containerRoutes(components: ApiComponents): readonly Route[] {
   return [
-    route('GET', '/containers/json', 'look', (request) => list(components, request)),
-    route('GET', '/containers/{name}/json', 'look', (request) => inspect(components, request)),
+    route('GET', '/containers/json', 'read', (request) => list(components, request)),
+    route('GET', '/containers/{name}/json', 'read', (request) => inspect(components, request)),
   ]
 }
 

@@ -77,7 +77,7 @@ export function execRoutes(components: ApiComponents): readonly Route[] {
     route('POST', '/containers/{name}/exec', 'change', (request) => sessions.create(request)),
     route('POST', '/exec/{id}/start', 'change', (request) => sessions.start(request)),
     route('POST', '/exec/{id}/resize', 'change', (request) => sessions.resize(request)),
-    route('GET', '/exec/{id}/json', 'look', (request) => json(sessions.inspect(request))),
+    route('GET', '/exec/{id}/json', 'read', (request) => json(sessions.inspect(request))),
   ]
 }
 

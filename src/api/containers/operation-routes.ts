@@ -37,15 +37,15 @@ export function containerOperationRoutes(components: ApiComponents): readonly Ro
       freeze(operations, find(request), false),
     ),
     {
-      ...route('GET', '/containers/{name}/top', 'look', (request) =>
+      ...route('GET', '/containers/{name}/top', 'read', (request) =>
         top(operations, find(request), request),
       ),
       assertReaderQuery: assertSafePsArguments,
     },
-    route('GET', '/containers/{name}/stats', 'look', (request) => {
+    route('GET', '/containers/{name}/stats', 'read', (request) => {
       return stats({ operations, clock }, find(request), request)
     }),
-    route('GET', '/containers/{name}/changes', 'look', async (request) => {
+    route('GET', '/containers/{name}/changes', 'read', async (request) => {
       const changes = await operations.changes(find(request))
       return json(changes.map(({ path, kind }) => ({ Path: path, Kind: KINDS[kind] })))
     }),

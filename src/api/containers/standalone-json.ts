@@ -272,7 +272,10 @@ function networkSettingsJson(local: StandaloneContainerState): object {
     Ports:
       attachment === undefined
         ? {}
-        : { ...unpublished, ...groupBindings(attachment.ports, ({ hostPort }) => String(hostPort)) },
+        : {
+            ...unpublished,
+            ...groupBindings(attachment.ports, ({ hostPort }) => String(hostPort)),
+          },
     Gateway: first?.gateway ?? '',
     IPAddress: first?.address ?? '',
     IPPrefixLen: first?.prefixLength ?? 0,

@@ -17,7 +17,7 @@ import { route } from '../http/router.ts'
 import type { Route } from '../http/router.ts'
 
 export function imagePlanRoutes(components: ApiComponents): readonly Route[] {
-  return [route('GET', '/skein/images/plan', 'look', (request) => plan(components, request))]
+  return [route('GET', '/skein/images/plan', 'read', (request) => plan(components, request))]
 }
 
 async function plan(components: ApiComponents, { query, signal }: ApiRequest): Promise<Reply> {

@@ -34,23 +34,23 @@ const MANIFEST_MEDIA_TYPE = 'application/vnd.oci.image.manifest.v1+json'
 
 export function imageRoutes(components: ApiComponents): readonly Route[] {
   return [
-    route('GET', '/images/json', 'look', (request) => list(components, request)),
+    route('GET', '/images/json', 'read', (request) => list(components, request)),
     route('POST', '/images/load', 'change', (request) => load(components, request)),
     route('GET', '/images/get', 'change', (request) => save(components, request)),
     route('GET', '/images/{name*}/get', 'change', (request) => save(components, request)),
-    route('GET', '/images/{name*}/json', 'look', async (request) => {
+    route('GET', '/images/{name*}/json', 'read', async (request) => {
       const image = await inspectImage(components, request)
       return json(
         imageInspectJson(image, request.apiVersion, localImageLocator(components)?.(image)),
       )
     }),
-    route('GET', '/images/{name*}/history', 'look', async (request) =>
+    route('GET', '/images/{name*}/history', 'read', async (request) =>
       json(historyJson(await inspectImage(components, request))),
     ),
     route('POST', '/images/{name*}/tag', 'change', (request) => tagImage(components, request)),
     route('POST', '/images/prune', 'change', (request) => prune(components, request)),
     route('DELETE', '/images/{name*}', 'change', (request) => remove(components, request)),
-    route('GET', '/distribution/{name*}/json', 'look', (request) =>
+    route('GET', '/distribution/{name*}/json', 'read', (request) =>
       distribution(components, request),
     ),
   ]

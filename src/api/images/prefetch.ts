@@ -38,7 +38,7 @@ const CONFLICTS_MAX = 20
 export function prefetchRoutes(components: ApiComponents): readonly Route[] {
   const path = '/skein/images/prefetch'
   return [
-    route('GET', path, 'look', (request) => {
+    route('GET', path, 'read', (request) => {
       const { store } = requireManager(components)
       return json(copiesJson(store, imageParameter(request)))
     }),

@@ -42,10 +42,10 @@ const NETWORK_FILTERS = ['id', 'name', 'driver', 'scope', 'type', 'label', 'dang
 
 export function networkRoutes(components: ApiComponents): readonly Route[] {
   return [
-    route('GET', '/networks', 'look', (request) => list(components, request)),
+    route('GET', '/networks', 'read', (request) => list(components, request)),
     route('POST', '/networks/create', 'change', (request) => create(components, request)),
     route('POST', '/networks/prune', 'change', (request) => prune(components, request)),
-    route('GET', '/networks/{id}', 'look', (request) => {
+    route('GET', '/networks/{id}', 'read', (request) => {
       const store = components.context()?.store
       const name = parameter(request, 'id')
       const local = adoptable(components, name)

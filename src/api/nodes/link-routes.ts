@@ -13,7 +13,7 @@ import type { Route } from '../http/router.ts'
 import { NOT_IN_SWARM_TEXT } from '../http/status.ts'
 
 export function linkRoutes(components: ApiComponents): readonly Route[] {
-  return [route('GET', '/skein/links', 'look', (request) => list(components, request))]
+  return [route('GET', '/skein/links', 'read', (request) => list(components, request))]
 }
 
 async function list(components: ApiComponents, { query }: ApiRequest): Promise<Reply> {

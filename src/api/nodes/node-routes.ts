@@ -25,7 +25,7 @@ export function nodeRoutes(components: ApiComponents): readonly Route[] {
   const toJson = (node: Node, context: ReturnType<typeof requireManager>): object =>
     nodeJson(node, { swarm: components.swarm, cluster: context.store.cluster() })
   return [
-    route('GET', '/nodes', 'look', (request) => {
+    route('GET', '/nodes', 'read', (request) => {
       const context = requireManager(components)
       const filters = Filters.parse(request.query, NODE_FILTERS)
       filters.requireOneOf('role', ['manager', 'worker'])
@@ -33,7 +33,7 @@ export function nodeRoutes(components: ApiComponents): readonly Route[] {
       const nodes = context.store.list('nodes').filter((node) => matches(node, filters))
       return json(nodes.map((node) => toJson(node, context)))
     }),
-    route('GET', '/nodes/{id}', 'look', (request) => {
+    route('GET', '/nodes/{id}', 'read', (request) => {
       const context = requireManager(components)
       return json(toJson(findNode(context.store, parameter(request, 'id')), context))
     }),

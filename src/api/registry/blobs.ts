@@ -16,7 +16,7 @@ export function blobRoutes({
   const upload = '/v2/{name*}/blobs/uploads/{id}'
   return [
     route('POST', '/v2/{name*}/blobs/uploads', 'change', (request) => begin(endpoint, request)),
-    route('GET', upload, 'look', (request) => uploadReply(endpoint, request, 204)),
+    route('GET', upload, 'read', (request) => uploadReply(endpoint, request, 204)),
     route('PATCH', upload, 'change', async (request) => {
       await uploads.append(uploadId(request), request.body, parseOffset(request))
       return uploadReply(endpoint, request, 202)
@@ -29,7 +29,7 @@ export function blobRoutes({
       if (await uploads.cancel(uploadId(request))) return emptyReply(204)
       throw notFound('upload: not found')
     }),
-    route('GET', '/v2/{name*}/blobs/{digest}', 'look', (request) => read(endpoint, request)),
+    route('GET', '/v2/{name*}/blobs/{digest}', 'read', (request) => read(endpoint, request)),
     route('DELETE', '/v2/{name*}/blobs/{digest}', 'change', () => {
       throw new SwarmError(
         'UNIMPLEMENTED',

@@ -13,10 +13,10 @@ import { bytesReply, jsonReply, emptyReply, notFound } from './replies.ts'
 export function manifestRoutes(components: RegistryComponents): readonly Route<RegistryHandler>[] {
   const manifest = '/v2/{name*}/manifests/{reference}'
   return [
-    route('GET', manifest, 'look', (request) => read(components, request)),
+    route('GET', manifest, 'read', (request) => read(components, request)),
     route('PUT', manifest, 'change', (request) => accept(components, request)),
     route('DELETE', manifest, 'change', (request) => remove(components, request)),
-    route('GET', '/v2/{name*}/tags/list', 'look', async (request) => {
+    route('GET', '/v2/{name*}/tags/list', 'read', async (request) => {
       const repository = shortName(repositoryOf(request))
       const tags = (await allNames(components)).get(repository)
       if (tags === undefined) throw notFound(`repository ${repository}: no images found`)
@@ -25,7 +25,7 @@ export function manifestRoutes(components: RegistryComponents): readonly Route<R
         tags: pageItems,
       }))
     }),
-    route('GET', '/v2/_catalog', 'look', async (request) =>
+    route('GET', '/v2/_catalog', 'read', async (request) =>
       page(request, [...(await allNames(components)).keys()], (pageItems) => ({
         repositories: pageItems,
       })),

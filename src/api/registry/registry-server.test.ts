@@ -401,7 +401,7 @@ test.serial(
       /pushing requires a password; log in: skein registry password \| docker login 127/,
     )
 
-    for (const access of ['look', 'none'] as const) {
+    for (const access of ['read', 'none'] as const) {
       registry.caller = { user: 'bob', access, isSelf: false }
       t.is((await registry.request('GET', 'web/manifests/1', local)).status, 401)
       t.regex(

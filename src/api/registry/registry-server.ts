@@ -67,7 +67,7 @@ export class RegistryServer implements RegistryEndpoint, AsyncDisposable {
     const callers = components.localCallers
     this.#access = new RegistryAccess({ passwords, callers, address: this.address })
     this.#router = new Router([
-      route('GET', '/v2', 'look', () => jsonReply({})),
+      route('GET', '/v2', 'read', () => jsonReply({})),
       ...blobRoutes(components),
       ...manifestRoutes(components),
     ])
@@ -172,8 +172,8 @@ export class RegistryServer implements RegistryEndpoint, AsyncDisposable {
     const [path = '/', query = ''] = url.split('?', 2)
     const match = this.#router.match(method, path)
     // Without a matching route, the reply is either a token or "not found".
-    const access = match?.access ?? (method === 'GET' || method === 'HEAD' ? 'look' : 'change')
-    const { token, user } = await this.#access.admit(message, access === 'look' ? 'pull' : 'push')
+    const access = match?.access ?? (method === 'GET' || method === 'HEAD' ? 'read' : 'change')
+    const { token, user } = await this.#access.admit(message, access === 'read' ? 'pull' : 'push')
     if (path === '/token') return jsonReply({ token, access_token: token })
     if (headers.authorization === undefined) {
       throw new SwarmError('UNAUTHENTICATED', 'registry: request a token first')

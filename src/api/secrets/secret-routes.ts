@@ -26,9 +26,9 @@ export function fileRoutes(components: ApiComponents): readonly Route[] {
   return (['secrets', 'configs'] as const).flatMap((table) => {
     const files = new FileHandlers(components, table)
     return [
-      route('GET', `/${table}`, 'look', (request) => files.list(request)),
+      route('GET', `/${table}`, 'read', (request) => files.list(request)),
       route('POST', `/${table}/create`, 'change', (request) => files.create(request)),
-      route('GET', `/${table}/{id}`, 'look', (request) => files.inspect(request)),
+      route('GET', `/${table}/{id}`, 'read', (request) => files.inspect(request)),
       route('POST', `/${table}/{id}/update`, 'change', (request) => files.update(request)),
       route('DELETE', `/${table}/{id}`, 'change', (request) => files.remove(request)),
     ]

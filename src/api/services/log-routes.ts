@@ -18,13 +18,13 @@ import { FRAME_STREAMS, frame, streamType } from '../http/stream-frames.ts'
 
 export function logRoutes(components: ApiComponents): readonly Route[] {
   return [
-    route('GET', '/services/{id}/logs', 'look', (request) => {
+    route('GET', '/services/{id}/logs', 'read', (request) => {
       const { store } = requireManager(components)
       const service = findService(store, parameter(request, 'id'))
       const target = { serviceId: service.id }
       return taskLogs(components, request, { target, spec: service.spec.TaskTemplate })
     }),
-    route('GET', '/tasks/{id}/logs', 'look', (request) => {
+    route('GET', '/tasks/{id}/logs', 'read', (request) => {
       const { store } = requireManager(components)
       const task = findTask(store, parameter(request, 'id'))
       return taskLogs(components, request, { target: { taskId: task.id }, spec: task.spec })
@@ -34,7 +34,7 @@ export function logRoutes(components: ApiComponents): readonly Route[] {
 
 export function containerLogRoutes(components: ApiComponents): readonly Route[] {
   return [
-    route('GET', '/containers/{name}/logs', 'look', (request) =>
+    route('GET', '/containers/{name}/logs', 'read', (request) =>
       containerLogs(components, request),
     ),
   ]

@@ -39,9 +39,9 @@ const SERVICE_FILTERS = ['id', 'name', 'label', 'mode', 'runtime'] as const
 
 export function serviceRoutes(components: ApiComponents): readonly Route[] {
   return [
-    route('GET', '/services', 'look', (request) => list(components, request)),
+    route('GET', '/services', 'read', (request) => list(components, request)),
     route('POST', '/services/create', 'change', (request) => create(components, request)),
-    route('GET', '/services/{id}', 'look', (request) => {
+    route('GET', '/services/{id}', 'read', (request) => {
       const { store } = requireManager(components)
       const service = findService(store, parameter(request, 'id'))
       return json(serviceJson(service, store, { insertDefaults: flag(request, 'insertDefaults') }))

@@ -30,8 +30,8 @@ const TASK_FILTERS = [
 /** Returns the task routes, except for logs. */
 export function taskRoutes(components: ApiComponents): readonly Route[] {
   return [
-    route('GET', '/tasks', 'look', (request) => list(components, request)),
-    route('GET', '/tasks/{id}', 'look', (request) => {
+    route('GET', '/tasks', 'read', (request) => list(components, request)),
+    route('GET', '/tasks/{id}', 'read', (request) => {
       const { store } = requireManager(components)
       return json(taskJson(findTask(store, parameter(request, 'id')), store))
     }),

@@ -24,7 +24,7 @@ const DISPLAY_NAMES: Readonly<Record<string, string>> = {
 }
 
 export function auditRoutes(components: ApiComponents): readonly Route[] {
-  return [route('GET', '/skein/audit', 'look', (request) => list(components, request))]
+  return [route('GET', '/skein/audit', 'read', (request) => list(components, request))]
 }
 
 function list(components: ApiComponents, request: ApiRequest): Reply {

@@ -35,7 +35,7 @@ const SUBNET_SIZE_DEFAULT = 24
 
 export function swarmRoutes(components: ApiComponents): readonly Route[] {
   return [
-    route('GET', '/swarm', 'look', () => inspect(components)),
+    route('GET', '/swarm', 'read', () => inspect(components)),
     route('POST', '/swarm/init', 'change', (request) => init(components, request)),
     route('POST', '/swarm/join', 'change', (request) => join(components, request)),
     route('POST', '/swarm/leave', 'change', (request) => leave(components, request)),
@@ -44,7 +44,7 @@ export function swarmRoutes(components: ApiComponents): readonly Route[] {
       onceToken(components, request),
     ),
     route('POST', '/skein/swarm/upgrade', 'change', (request) => upgrade(components, request)),
-    route('GET', '/swarm/unlockkey', 'look', async () => {
+    route('GET', '/swarm/unlockkey', 'read', async () => {
       requireManager(components)
       return json({ UnlockKey: await components.swarm.management.unlockKey() })
     }),

@@ -14,7 +14,7 @@ import { listContainers } from '../containers/container-routes.ts'
 const KINDS = ['container', 'image', 'volume', 'build-cache'] as const
 
 export function diskUsageRoutes(components: ApiComponents): readonly Route[] {
-  return [route('GET', '/system/df', 'look', (request) => diskUsage(components, request))]
+  return [route('GET', '/system/df', 'read', (request) => diskUsage(components, request))]
 }
 
 async function diskUsage(

@@ -39,7 +39,7 @@ const EVENT_FILTERS = ['type', 'event', 'scope', ...NAMED_KINDS, 'label', 'daemo
 
 export function eventRoutes(components: ApiComponents): readonly Route[] {
   const history = new EventHistory(components)
-  return [route('GET', '/events', 'look', (request) => stream(components, history, request))]
+  return [route('GET', '/events', 'read', (request) => stream(components, history, request))]
 }
 
 /** Keeps this daemon's most recent events and notifies listeners of new ones. */

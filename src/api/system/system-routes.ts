@@ -9,9 +9,9 @@ import type { Route } from '../http/router.ts'
 
 export function systemRoutes(components: ApiComponents): readonly Route[] {
   return [
-    route('GET', '/_ping', 'look', () => ping(components)),
-    route('GET', '/version', 'look', () => json(versionJson(components.describe()))),
-    route('GET', '/info', 'look', async ({ apiVersion }) => {
+    route('GET', '/_ping', 'read', () => ping(components)),
+    route('GET', '/version', 'read', () => json(versionJson(components.describe()))),
+    route('GET', '/info', 'read', async ({ apiVersion }) => {
       const images = await components.images.list()
       return json(infoJson(components, { imageCount: images.length, apiVersion }))
     }),

@@ -34,10 +34,10 @@ const ADVICE: Readonly<Record<string, string>> = {
 export function unsupportedRoutes(): readonly Route[] {
   return [
     // `docker inspect` without a type tries each kind of object while the answer is "not found".
-    route('GET', '/plugins/{name*}/json', 'look', pluginNotFound),
+    route('GET', '/plugins/{name*}/json', 'read', pluginNotFound),
     route('DELETE', '/plugins/{name*}', 'change', pluginNotFound),
     // A node has no plugins or build cache, but an error would make `docker system prune` fail.
-    route('GET', '/plugins', 'look', () => json([])),
+    route('GET', '/plugins', 'read', () => json([])),
     route('POST', '/build/prune', 'change', () => json({ CachesDeleted: null, SpaceReclaimed: 0 })),
     ...unsupportedAreas(),
   ]
@@ -52,7 +52,7 @@ function unsupportedAreas(): readonly Route[] {
   return AREAS.split(' ').flatMap((area) =>
     METHODS.flatMap((method) =>
       [`/${area}`, `/${area}/{rest*}`].map((pattern) =>
-        route(method, pattern, method === 'GET' ? 'look' : 'change', (request) => {
+        route(method, pattern, method === 'GET' ? 'read' : 'change', (request) => {
           throw new SwarmError(
             'UNIMPLEMENTED',
             ADVICE[request.path] ??

@@ -29,13 +29,13 @@ const FALSE_VALUES: ReadonlySet<string> = new Set(['0', 'f', 'F', 'false', 'FALS
 export function volumeRoutes(components: ApiComponents): readonly Route[] {
   const { volumes } = components
   return [
-    route('GET', '/volumes', 'look', (request) => list(volumes, request)),
+    route('GET', '/volumes', 'read', (request) => list(volumes, request)),
     route('POST', '/volumes/create', 'change', async (request) => {
       const volumeRequest = decodeVolumeRequest(await jsonBody(request))
       return json(volumeJson(await volumes.create(volumeRequest)), 201)
     }),
     route('POST', '/volumes/prune', 'change', (request) => prune(components, request)),
-    route('GET', '/volumes/{name}', 'look', async (request) => {
+    route('GET', '/volumes/{name}', 'read', async (request) => {
       const name = parameter(request, 'name')
       const volume = await volumes.find(name)
       if (volume === undefined) throw new SwarmError('NOT_FOUND', `get ${name}: no such volume`)

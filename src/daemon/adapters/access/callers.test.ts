@@ -82,7 +82,7 @@ plainTest(
   (t) => {
     const body = [{ CreatedBy: `ENV PASSWORD=${MARKER}` }, { CreatedBy: 'COPY app /' }]
     t.deepEqual(
-      replyFor({ user: 'ann', access: 'look' }, json(body)),
+      replyFor({ user: 'ann', access: 'read' }, json(body)),
       json([{ CreatedBy: 'ENV PASSWORD=******' }, { CreatedBy: 'COPY app /' }]),
     )
   },

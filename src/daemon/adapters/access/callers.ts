@@ -89,7 +89,7 @@ export class CallerRights {
     )
       return 'change'
     const readers = gidOf(READER_GROUP, this.#files)
-    return readers !== undefined && gids.includes(readers) ? 'look' : 'none'
+    return readers !== undefined && gids.includes(readers) ? 'read' : 'none'
   }
 
   /** Behind a sudo or su is who logged in. */
