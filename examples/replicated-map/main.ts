@@ -9,13 +9,13 @@ const addresses = [7301, 7302, 7303].map((port) => `${host}:${port}`)
 const directory = await mkdtemp('/tmp/replicated-map-')
 const signal = AbortSignal.timeout(60_000) // Deadline for the whole run.
 const members = new Map<string, ChildProcess>()
-const print = (text: string): void => void process.stdout.write(`${text}\n`)
+const log = (text: string): void => void process.stdout.write(`${text}\n`)
 
 function start(id: string, how: 'first' | 'again'): void {
   members.set(id, fork(`${import.meta.dirname}/member.ts`, [id, directory, how, ...addresses]))
 }
 
-async function request(member: ChildProcess, ...message: string[]): Promise<unknown> {
+async function rpc(member: ChildProcess, ...message: string[]): Promise<unknown> {
   member.send(message)
   return (await once(member, 'message', { signal }))[0]
 }
@@ -23,8 +23,8 @@ async function request(member: ChildProcess, ...message: string[]): Promise<unkn
 /** Tries each member in turn until the leader accepts the write. Returns the leader's ID. */
 async function set(key: string, value: string): Promise<string> {
   for (const [id, member] of members) {
-    if ((await request(member, key, value)) !== value) continue
-    print(`${id} leads and sets ${key} = ${value}`)
+    if ((await rpc(member, key, value)) !== value) continue
+    log(`${id} leads and sets ${key} = ${value}`)
     return id
   }
   await sleep(50, undefined, { signal })
@@ -36,15 +36,13 @@ await set('shape', 'round')
 const leader = await set('colour', 'green')
 members.get(leader)?.kill('SIGKILL')
 members.delete(leader)
-print(`${leader} is killed`)
+log(`${leader} is killed`)
 await set('colour', 'blue')
 start(leader, 'again')
 for (const [id, member] of members) {
-  print(
-    `${id} reads ${String(await request(member, 'shape'))}, ${String(await request(member, 'colour'))}`,
-  )
+  log(`${id} reads ${String(await rpc(member, 'shape'))}, ${String(await rpc(member, 'colour'))}`)
 }
 for (const member of members.values()) member.disconnect()
 await Promise.all([...members.values()].map((member) => once(member, 'exit')))
 await rm(directory, { recursive: true })
-print('all have stopped')
+log('all have stopped')
