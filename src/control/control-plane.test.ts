@@ -317,14 +317,14 @@ test('only the most recent finished tasks of a slot are kept', async (t) => {
 test('a rejected plan is recomputed, and an unknown outcome creates no duplicates', async (t) => {
   const swarm = new FakeSwarm()
   await swarm.begin(2)
-  swarm.refusals.push(
+  swarm.rejections.push(
     new SwarmError('OUT_OF_SEQUENCE', 'overtaken'),
     new SwarmError('NO_LEADER', 'no leader'),
     new SwarmError('TIMED_OUT', 'unknown'),
   )
   const id = swarm.createService(serviceSpec('web', 3))
   await swarm.settle(200)
-  t.is(swarm.refusals.length, 0)
+  t.is(swarm.rejections.length, 0)
   t.deepEqual(slots(swarm.running(id)), [1, 2, 3])
 })
 
@@ -336,7 +336,7 @@ test('a plan that loses a race with a user’s update is recomputed from that up
   await swarm.clock.advance(5)
   swarm.updateService(id, (spec) => ({ ...spec, Mode: { Replicated: { Replicas: 5 } } }))
   await swarm.settle(300)
-  t.is(swarm.overtaken, 1)
+  t.is(swarm.conflicts, 1)
   t.deepEqual(slots(swarm.running(id)), [1, 2, 3, 4, 5])
 })
 

@@ -104,7 +104,7 @@ export class Plan {
   }
 
   /** Returns the task with its volume options decrypted. The result must never be written back. */
-  opened(task: Task): Task {
+  decrypted(task: Task): Task {
     if (task.spec.ContainerSpec.SealedOptions === undefined) return task
     return this.#decryptor?.decryptTask(task) ?? task
   }

@@ -1,6 +1,7 @@
 /**
- * `host:port` as people write it, multiaddrs as libp2p wants them. An address never contains the
- * peer id: it is a hint where somebody might be found, the key says who it is.
+ * Converts between the `host:port` form that users type and the multiaddrs that libp2p needs. An
+ * address never contains the peer ID: it is only a hint where a node might be, and the key
+ * identifies it.
  */
 import { isIP } from 'node:net'
 import ipaddr from 'ipaddr.js'
@@ -14,18 +15,19 @@ const HOST_NAME =
   /^(?=.{1,253}$)[0-9a-z_]([0-9a-z_-]*[0-9a-z_])?(\.[0-9a-z_]([0-9a-z_-]*[0-9a-z_])?)*$/i
 const MULTIADDR = /^\/(ip4|ip6|dns|dns4|dns6)\/([^/]+)\/tcp\/(\d{1,5})$/
 
-/** A place to listen at or to dial. IPv6 addresses without brackets. */
+/** An address to listen on or dial. IPv6 hosts have no brackets. */
 export interface HostPort {
   readonly host: string
   readonly port: number
 }
 
 /**
- * Reads `host`, `host:port`, `[v6]`, `[v6]:port` or a bare IPv6 address; one of a single link needs
- * its interface, as in `fe80::1%eth0`. @throws INVALID_ARGUMENT
+ * Parses `host`, `host:port`, `[v6]`, `[v6]:port` or a bare IPv6 address. A link-local address must
+ * name its interface, as in `fe80::1%eth0`.
+ * @throws INVALID_ARGUMENT
  */
 export function parseHostPort(text: string, defaultPort: number = DEFAULT_MESH_PORT): HostPort {
-  if (isIP(text) === 6) return { host: specific(text), port: defaultPort }
+  if (isIP(text) === 6) return { host: requireInterface(text), port: defaultPort }
   const match = /^(?:\[([^\]]+)\]|([^:[\]]+))(?::(\d{1,5}))?$/.exec(text)
   const host = match?.[1] ?? match?.[2] ?? ''
   if (match?.[1] !== undefined ? isIP(host) !== 6 : !isHost(host)) {
@@ -35,24 +37,28 @@ export function parseHostPort(text: string, defaultPort: number = DEFAULT_MESH_P
   if (port > 65_535) {
     throw new SwarmError('INVALID_ARGUMENT', `address "${text}": port is above 65535`)
   }
-  return { host: specific(host), port }
+  return { host: requireInterface(host), port }
 }
 
-/** @throws INVALID_ARGUMENT for an address that several links may have, without its interface */
-function specific(host: string): string {
+/**
+ * Returns `host` unchanged.
+ * @throws INVALID_ARGUMENT for a link-local address without an interface
+ */
+function requireInterface(host: string): string {
   if (isIP(host) !== 6 || host.includes('%') || !isLinkLocal(host)) return host
   const reason = `is valid on one link only; name the interface, as in ${host}%eth0`
   throw new SwarmError('INVALID_ARGUMENT', `address "${host}": ${reason}`)
 }
 
-/** `host:port` with IPv6 in brackets. */
+/** Formats `host:port`, with an IPv6 host in brackets. */
 export function hostPortText({ host, port }: HostPort): string {
   return isIP(host) === 6 ? `[${host}]:${port}` : `${host}:${port}`
 }
 
 /**
- * `/ip4/…/tcp/…`, `/ip6/…/tcp/…` or `/dns/…/tcp/…`. An address with its interface stands as a name:
- * libp2p would drop the interface, and leaves names to the system, which understands it.
+ * Builds `/ip4/…/tcp/…`, `/ip6/…/tcp/…` or `/dns/…/tcp/…`. An address with an interface is written
+ * as a DNS name, because libp2p would drop the interface but passes names to the system resolver,
+ * which understands it.
  */
 export function multiaddrOf({ host, port }: HostPort): string {
   if (host.includes('%')) return `/dns6/${host}/tcp/${port}`
@@ -61,9 +67,10 @@ export function multiaddrOf({ host, port }: HostPort): string {
 }
 
 /**
- * The host and port of a TCP multiaddr; a trailing `/p2p/…` is ignored. @throws INVALID_ARGUMENT
+ * Parses the host and port of a TCP multiaddr, ignoring a trailing `/p2p/…`.
+ * @throws INVALID_ARGUMENT
  */
-export function hostPortOf(text: string): HostPort {
+export function parseMultiaddr(text: string): HostPort {
   const match = MULTIADDR.exec(withoutPeerId(text))
   if (match?.[2] === undefined || match[3] === undefined || Number(match[3]) > 65_535) {
     throw new SwarmError('INVALID_ARGUMENT', `address "${text}": is not a TCP multiaddr`)
@@ -71,25 +78,25 @@ export function hostPortOf(text: string): HostPort {
   return { host: match[2], port: Number(match[3]) }
 }
 
-/** Where to listen: all addresses are those of both families. */
+/** Returns the multiaddrs to listen on. A wildcard covers both IPv4 and IPv6. */
 export function listenMultiaddrs({ host, port }: HostPort): readonly string[] {
   const hosts = isWildcard(host) ? ['0.0.0.0', '::'] : [host]
-  return hosts.map((one) => multiaddrOf({ host: one, port }))
+  return hosts.map((listenHost) => multiaddrOf({ host: listenHost, port }))
 }
 
-/** Whether `host` stands for all addresses. */
+/** Whether `host` is a wildcard address. */
 export function isWildcard(host: string): boolean {
   return host === '0.0.0.0' || host === '::'
 }
 
-/** The IP address in a multiaddr that begins with one. */
+/** Returns the IP address at the start of a multiaddr, if it has one. */
 export function ipOf(address: string): string | undefined {
   return /^\/(?:ip[46]|dns6(?=\/[^/]*%))\/([^/%]+)/.exec(address)?.[1]
 }
 
 /**
- * Where a connection comes from, for limits: an IPv4 address, or the first 64 bits of an IPv6 one,
- * since who has one of those has them all. Empty for connections through other members.
+ * Returns the source of a connection for rate limiting: the IPv4 address, or the /64 prefix of an
+ * IPv6 address, since one host typically controls the whole prefix. Empty for relayed connections.
  */
 export function sourceOf(remoteAddress: string): string {
   const host = ipOf(remoteAddress) ?? ''
@@ -99,7 +106,7 @@ export function sourceOf(remoteAddress: string): string {
   return `${groups.slice(0, 4).join(':')}::/64`
 }
 
-/** `text` without its `/p2p/…` part. */
+/** Returns `text` without its `/p2p/…` part. */
 export function withoutPeerId(text: string): string {
   return text.replace(/\/p2p\/[^/]+$/, '')
 }

@@ -4,14 +4,14 @@ import test from 'ava'
 import type { ExecutionContext } from 'ava'
 import { defined } from '../../base/assert.ts'
 import { manager } from '../../cli/testing/skein.ts'
-import { mounting, volume } from '../../control/testing/specs.ts'
+import { withMounts, volume } from '../../control/testing/specs.ts'
 import { SERVICE_LABELS } from '../../store/specs/service-labels.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import { serviceSpec } from '../../store/testing/fixtures.ts'
 import { imagesInUse } from '../images/image-routes.ts'
 import { send } from '../testing/client.ts'
 
-const DATABASE = mounting(serviceSpec('db'), volume('data'))
+const DATABASE = withMounts(serviceSpec('db'), volume('data'))
 const PIN = { 'skein.volumes': 'pin' }
 
 async function start(t: ExecutionContext) {
@@ -37,7 +37,7 @@ test('the pin label is suggested only for a new single replica with local data i
   t.is(await create({ ...DATABASE, Labels: PIN }), '')
   t.is(await create({ ...DATABASE, Mode: { Replicated: { Replicas: 2 } } }), '')
   t.is(await create({ ...DATABASE, Mode: { Global: {} } }), '')
-  t.is(await create(mounting(DATABASE, volume('nas', { type: 'nfs', device: ':/nas' }))), '')
+  t.is(await create(withMounts(DATABASE, volume('nas', { type: 'nfs', device: ':/nas' }))), '')
 })
 
 test('a skein label is honoured, rejected or answered with a warning', async (t) => {

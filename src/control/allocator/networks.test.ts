@@ -404,7 +404,7 @@ test('a service on an overlay gets a warning about nodes without a data plane', 
   const object = nodeDraft('n2', { description: bare })
   fixture.write({ type: 'create', table: 'nodes', object })
   t.deepEqual(warningsFor(on('front', 'near')), [
-    'networks: tasks on board cannot join front, because those nodes use the userspace balancer; run skein doctor to see why',
+    'networks: tasks on board (userspace balancer) cannot join front; run skein doctor to see why',
   ])
   t.deepEqual(warningsFor(on('front'), 'node.hostname!=board'), [], 'the node will run no tasks')
   t.deepEqual(warningsFor(on('near')), [])

@@ -9,9 +9,9 @@ import type { SavedObject } from './backup.ts'
 import { serviceCounts } from './commands.ts'
 import { resumeService } from '../volumes/restored-volumes.ts'
 import { FakeSwarm } from '../testing/fake-swarm.ts'
-import { mounting, volume, withTemplate } from '../testing/specs.ts'
+import { withMounts, volume, withTemplate } from '../testing/specs.ts'
 
-const DATABASE = mounting(serviceSpec('db', 2), volume('data'))
+const DATABASE = withMounts(serviceSpec('db', 2), volume('data'))
 
 /** Creates a swarm whose nodes n0, n1, … have these hostnames. */
 async function createSwarm(
@@ -123,7 +123,7 @@ for (const Mode of [{ Replicated: { Replicas: 1 } }, { ReplicatedJob: {} }]) {
 }
 
 test('a service with more slots than fit in one transaction is fully resumed', async (t) => {
-  const spec = mounting(serviceSpec('db', 1), volume('data'))
+  const spec = withMounts(serviceSpec('db', 1), volume('data'))
   const volumes = Array.from({ length: 450 }, (_, index) => {
     return { slot: index + 1, hostname: 'b', volumes: ['data'] }
   })
@@ -135,7 +135,7 @@ test('a service with more slots than fit in one transaction is fully resumed', a
 })
 
 test('only node-local volumes make a restored service wait', async (t) => {
-  const shared = mounting(DATABASE, volume('nas', { type: 'nfs', device: ':/nas' }))
+  const shared = withMounts(DATABASE, volume('nas', { type: 'nfs', device: ':/nas' }))
   for (const [spec, isHeld] of [
     [serviceSpec('web', 2), false],
     [shared, false],

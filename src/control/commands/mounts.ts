@@ -11,7 +11,7 @@ import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
 import { isLost, shouldRun } from '../orchestrator/slots.ts'
-import { hasStarted, lastingMounts, optionsOf } from '../volumes/task-volumes.ts'
+import { hasStarted, persistentMounts, driverOptions } from '../volumes/task-volumes.ts'
 
 /**
  * Rejects mounts that no node can provide. Mounts already present in `before` are allowed.
@@ -43,7 +43,7 @@ export function assertVolumeOptionsUnchanged(
   next: ServiceSpec,
 ): void {
   const known = mountsOf(service.spec)
-  const changed = lastingMounts(next.TaskTemplate).filter((mount) => {
+  const changed = persistentMounts(next.TaskTemplate).filter((mount) => {
     // A mount without options accepts the existing volume as it is.
     return hasOptions(mount) && !known.some((old) => isSameVolume(old, mount))
   })
@@ -55,7 +55,7 @@ export function assertVolumeOptionsUnchanged(
   const tasks = nodeIds.flatMap((nodeId) => store.find('tasks', 'nodeId', nodeId).filter(isActive))
   for (const mount of changed) {
     const users = tasks.filter(({ spec }) => {
-      return lastingMounts(spec).some(
+      return persistentMounts(spec).some(
         (old) => old.Source === mount.Source && !isSameVolume(old, mount),
       )
     })
@@ -89,8 +89,8 @@ function optionsChangedError(
  * Returns a warning for each volume that keeps its options although `next` no longer lists them.
  */
 export function droppedOptionWarnings(before: ServiceSpec, next: ServiceSpec): readonly string[] {
-  const known = lastingMounts(before.TaskTemplate).filter(hasOptions)
-  return lastingMounts(next.TaskTemplate)
+  const known = persistentMounts(before.TaskTemplate).filter(hasOptions)
+  return persistentMounts(next.TaskTemplate)
     .filter((mount) => !hasOptions(mount) && known.some((old) => old.Source === mount.Source))
     .map(
       ({ Source: name }) =>
@@ -99,12 +99,12 @@ export function droppedOptionWarnings(before: ServiceSpec, next: ServiceSpec): r
 }
 
 function hasOptions(mount: MountSpec): boolean {
-  return Object.keys(optionsOf(mount)).length > 0
+  return Object.keys(driverOptions(mount)).length > 0
 }
 
 function isSameVolume(mount: MountSpec, other: MountSpec): boolean {
   if (mount.Source !== other.Source) return false
-  return isDeepStrictEqual({ ...optionsOf(mount) }, { ...optionsOf(other) })
+  return isDeepStrictEqual({ ...driverOptions(mount) }, { ...driverOptions(other) })
 }
 
 function mountsOf(spec: ServiceSpec | undefined): readonly MountSpec[] {

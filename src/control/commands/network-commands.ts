@@ -179,11 +179,11 @@ function assertParent(spec: NetworkSpec): void {
     throw new SwarmError('INVALID_ARGUMENT', message)
   }
   if ((spec.Options?.['parent'] ?? '') === '') {
-    const message = `network ${spec.Name}: ${driver} requires the option parent, which names an interface on the nodes`
+    const message = `network ${spec.Name}: ${driver} requires the option parent (an interface)`
     throw new SwarmError('INVALID_ARGUMENT', message)
   }
   if (spec.IPAM?.Config?.[0]?.Subnet === undefined) {
-    const message = `network ${spec.Name}: ${driver} requires the subnet of its parent interface's network`
+    const message = `network ${spec.Name}: ${driver} requires a subnet (that of its parent)`
     throw new SwarmError('INVALID_ARGUMENT', message)
   }
 }
@@ -208,7 +208,7 @@ function assertOptions(spec: NetworkSpec): void {
     const values = known[option]
     if (values === undefined) {
       const names = Object.keys(known).join(', ')
-      const message = `network ${spec.Name}: ${driver} has no option "${option}"; valid options: ${names}`
+      const message = `network ${spec.Name}: ${driver} has no option "${option}"; use ${names}`
       throw new SwarmError('UNIMPLEMENTED', message)
     }
     if (values.length === 0 || values.includes(value)) continue

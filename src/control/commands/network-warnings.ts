@@ -35,6 +35,6 @@ export function networkWarnings(store: StoreView, spec: ServiceSpec): readonly s
   const problem =
     encrypted.length > 0
       ? `no tasks run on ${nodeList}, which cannot encrypt ${names.join(', ')}`
-      : `tasks on ${nodeList} cannot join ${names.join(', ')}, because those nodes use the userspace balancer`
+      : `tasks on ${nodeList} (userspace balancer) cannot join ${names.join(', ')}`
   return [`networks: ${problem}; run skein doctor to see why`]
 }

@@ -13,7 +13,7 @@ import { serviceSpec, taskSpec } from '../../store/testing/fixtures.ts'
 import { meetsConstraintTexts } from '../scheduler/constraints.ts'
 import { isUsable } from './slots.ts'
 import { FakeSwarm } from '../testing/fake-swarm.ts'
-import { image, mounting, volume } from '../testing/specs.ts'
+import { image, withMounts, volume } from '../testing/specs.ts'
 import { VolumeOracle } from '../testing/volume-oracle.ts'
 
 /** A user action, node event or failure. */
@@ -114,10 +114,10 @@ async function applyEvent(swarm: FakeSwarm, event: Event): Promise<void> {
       swarm.control.start()
       return
     case 'refuse':
-      swarm.refusals.push(new SwarmError('OUT_OF_SEQUENCE', 'overtaken'))
+      swarm.rejections.push(new SwarmError('OUT_OF_SEQUENCE', 'overtaken'))
       return
     case 'loseAnswer':
-      swarm.lostAnswers += 1
+      swarm.lostResponses += 1
       return
     case 'wait':
       await swarm.settle(event.forMs)
@@ -188,7 +188,7 @@ function createUnchecked(
       ...(isHeavy ? { Resources: { Reservations: { NanoCPUs: 3e9 } } } : {}),
     }),
   })
-  const withData = event.data === undefined ? spec : mounting(spec, volume('data-{{.Task.Slot}}'))
+  const withData = event.data === undefined ? spec : withMounts(spec, volume('data-{{.Task.Slot}}'))
   const object = { id: spec.Name, spec: withData, specVersion: 0 }
   swarm.write([{ type: 'create', table: 'services', object }])
 }
@@ -199,7 +199,7 @@ function onNodeEvent(
 ): void {
   const id = pick(swarm.store.list('nodes'), event.which)?.id ?? ''
   if (event.type === 'node') swarm.setAvailability(id, event.do)
-  else if (event.type === 'lazy') swarm.lazy.add(id)
+  else if (event.type === 'lazy') swarm.withoutRestarts.add(id)
   else if (event.type === 'kill') killOne(swarm, event.which)
   else if (event.type === 'silence') {
     if (event.silent && id !== 'n0') swarm.silent.add(id)
@@ -237,7 +237,7 @@ async function converge(
   }
   await swarm.settle(300)
   swarm.silent.clear()
-  swarm.lazy.clear()
+  swarm.withoutRestarts.clear()
   for (const node of swarm.store.list('nodes')) swarm.setAvailability(node.id, 'active')
   for (const { id } of swarm.store.list('nodes')) {
     swarm.updateNode(id, (node) => ({ spec: { ...node.spec, Labels: { disk: 'ssd' } } }))

@@ -51,7 +51,7 @@ test('the leader lets a healthy node restart its own task', async (t) => {
 test('the leader creates the identical successor if the node does not', async (t) => {
   const swarm = new FakeSwarm()
   await swarm.begin(1)
-  swarm.lazy.add('n0')
+  swarm.withoutRestarts.add('n0')
   const policy = { RestartPolicy: { Delay: SECOND_NS } }
   const id = swarm.createService(withTemplate(serviceSpec('web'), policy))
   await swarm.settle()

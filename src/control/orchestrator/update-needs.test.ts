@@ -10,7 +10,7 @@ import { createFile, removeFile } from '../commands/secret-commands.ts'
 import { droppedOptionWarnings } from '../commands/mounts.ts'
 import { createNetwork, removeNetwork, unusedNetworks } from '../commands/network-commands.ts'
 import { FakeSwarm } from '../testing/fake-swarm.ts'
-import { image, mounting, volume, withTemplate } from '../testing/specs.ts'
+import { image, withMounts, volume, withTemplate } from '../testing/specs.ts'
 import { volumesOfUpdates } from './update-needs.ts'
 
 const PLAIN = image(serviceSpec('web'), 'web:2')
@@ -104,7 +104,7 @@ test('an old task’s objects stay protected when a second update replaces the p
 })
 
 function share(device: string, name = 'web'): ServiceSpec {
-  return mounting(serviceSpec(name), volume('nas', { type: 'nfs', device }))
+  return withMounts(serviceSpec(name), volume('nas', { type: 'nfs', device }))
 }
 
 test('the options of a volume change only after its tasks have stopped', async (t) => {
@@ -128,7 +128,7 @@ test('the options of a volume change only after its tasks have stopped', async (
 test('an update that omits a volume’s options gets a warning', (t) => {
   t.deepEqual(droppedOptionWarnings(share(':/one'), share(':/one')), [])
   t.regex(
-    droppedOptionWarnings(share(':/one'), mounting(PLAIN, volume('nas'))).join(),
+    droppedOptionWarnings(share(':/one'), withMounts(PLAIN, volume('nas'))).join(),
     /keeps its options/,
   )
 })

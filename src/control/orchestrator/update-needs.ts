@@ -14,7 +14,7 @@ import { isAllocated } from '../allocator/endpoints.ts'
 import { isDirty } from './rolling-update.ts'
 import { isJob } from './service-mode.ts'
 import { isLost, shouldRun } from './slots.ts'
-import { lastingMounts, volumeNames } from '../volumes/task-volumes.ts'
+import { persistentMounts, volumeNames } from '../volumes/task-volumes.ts'
 
 /** A service that is between two specs. */
 export interface UnfinishedUpdate {
@@ -79,7 +79,7 @@ export function volumesOfUpdates(
     const service = store.get('services', serviceId)
     const update = service && unfinishedUpdate(store, service)
     if (update === undefined) continue
-    const mounts = update.templates.flatMap(lastingMounts)
+    const mounts = update.templates.flatMap(persistentMounts)
     for (const slot of new Set(slots.map((entry) => entry.slot))) {
       const task = { id: '', serviceId, serviceName: update.service.spec.Name, slot, nodeId }
       for (const name of volumeNames(store, task, mounts)) needed.set(name, update)

@@ -9,7 +9,7 @@ import { LOAD_FILTERS, STATIC_FILTERS, buildRequirements, passes } from './filte
 import { withTaskAddresses } from '../allocator/networks.ts'
 import { NodeUsage, measureNode } from './node-usage.ts'
 import type { Plan } from '../plan.ts'
-import { homeOf } from '../volumes/volume-placement.ts'
+import { findHome } from '../volumes/volume-placement.ts'
 
 /** Whether any node would accept `task`, assuming that the tasks in `stopped` have ended. */
 export function wouldFit(
@@ -28,7 +28,7 @@ export function wouldFit(
     const usage = measureNode(plan, node, ({ id }) => !ids.has(id))
     return passes(LOAD_FILTERS, requirements, usage)
   }
-  const home = homeOf(plan, service, task)
+  const home = findHome(plan, service, task)
   if (home !== undefined) {
     return home.obstacle === undefined && hasCapacity(plan.get('nodes', home.nodeId))
   }

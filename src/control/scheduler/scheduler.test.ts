@@ -1,4 +1,4 @@
-/* Which node a task goes to. */
+/* Tests which node a task is assigned to. */
 import test from 'ava'
 import { parseNodeResources, resourceVariables } from '../../store/specs/generic-resources.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
@@ -6,7 +6,7 @@ import { serviceSpec } from '../../store/testing/fixtures.ts'
 import { FakeSwarm } from '../testing/fake-swarm.ts'
 import { image, perNode, withTemplate } from '../testing/specs.ts'
 
-test('constraints and resources decide, and a pending task says why it waits', async (t) => {
+test('constraints and resources select the node, and a pending task reports why it waits', async (t) => {
   const swarm = new FakeSwarm()
   await swarm.begin(3)
   swarm.updateNode('n1', (node) => ({ spec: { ...node.spec, Labels: { disk: 'ssd' } } }))
@@ -39,16 +39,16 @@ test('constraints and resources decide, and a pending task says why it waits', a
   t.is(reason(unfit), undefined)
 })
 
-test('tasks get the resources that operators named, each piece once', async (t) => {
+test('tasks get the generic resources that operators declared, each unit only once', async (t) => {
   const swarm = new FakeSwarm(1, 24, 2)
   await swarm.begin(3)
   const generic = {
     n0: parseNodeResources(['gpu=a', 'gpu=b', 'radio=1']) ?? [],
     n1: parseNodeResources(['gpu=1']) ?? [],
   }
-  for (const [id, has] of Object.entries(generic)) {
+  for (const [id, resources] of Object.entries(generic)) {
     swarm.updateNode(id, ({ description }) => ({
-      description: { ...description, resources: { ...description.resources, generic: has } },
+      description: { ...description, resources: { ...description.resources, generic: resources } },
     }))
   }
   const reserve = (Kind: string, Value: number): object => {
@@ -59,17 +59,19 @@ test('tasks get the resources that operators named, each piece once', async (t) 
   await swarm.settle()
   const held = (): readonly string[] =>
     swarm.running(id).flatMap((task) => {
-      return resourceVariables(task.genericResources).map((one) => `${task.nodeId} ${one}`)
+      return resourceVariables(task.genericResources).map(
+        (variable) => `${task.nodeId} ${variable}`,
+      )
     })
   const all = ['n0 DOCKER_RESOURCE_GPU=a', 'n0 DOCKER_RESOURCE_GPU=b', 'n1 DOCKER_RESOURCE_GPU=1']
   t.deepEqual(held().toSorted(), all)
   const [waiting] = swarm.tasks(id).filter((task) => task.nodeId === '')
   t.is(waiting?.status.err, 'no suitable node (insufficient resources on 3 nodes)')
   const [victim] = swarm.running(id)
-  if (victim === undefined) throw new Error('nothing runs')
+  if (victim === undefined) throw new Error('no task is running')
   swarm.end(victim, 'failed')
   await swarm.settle()
-  t.deepEqual(held().toSorted(), all, 'a restarted task has what the one before it had')
+  t.deepEqual(held().toSorted(), all, 'a restarted task keeps its predecessor’s resources')
   const both = swarm.createService(withTemplate(serviceSpec('both'), reserve('radio', 1)))
   await swarm.settle()
   t.deepEqual(perNode(swarm.running(both)), { n0: 1 })
@@ -79,7 +81,7 @@ test('tasks get the resources that operators named, each piece once', async (t) 
   )
 })
 
-test('a node that cannot run tasks gets none, and a task says so where it is the only one', async (t) => {
+test('a node that cannot run tasks gets none, and a pending task reports that', async (t) => {
   const swarm = new FakeSwarm()
   await swarm.begin(1)
   const executor = { name: 'none', isolation: 'none', reason: 'no namespaces' }
@@ -93,16 +95,16 @@ test('a node that cannot run tasks gets none, and a task says so where it is the
   t.deepEqual(perNode(swarm.running(id)), { n1: 2 })
 })
 
-test('without containers or its operator’s word a node runs what it had, and nothing new', async (t) => {
+test('a node without a runtime or an opt-in runs only services that predate the upgrade', async (t) => {
   const swarm = new FakeSwarm()
   await swarm.begin(2)
-  const refuse = (id: string, name: string): void =>
+  const setExecutor = (id: string, name: string): void =>
     swarm.updateNode(id, ({ description }) => {
       const executor = { name, isolation: 'none', reason: 'no crun', needs: 'chroot' as const }
       return { description: { ...description, executor } }
     })
-  refuse('n0', 'process')
-  refuse('n1', 'none')
+  setExecutor('n0', 'process')
+  setExecutor('n1', 'none')
   const early = swarm.createService(serviceSpec('early', 2))
   await swarm.settle()
   t.deepEqual(perNode(swarm.running(early)), { n0: 2 })
@@ -125,8 +127,8 @@ test('reservations, host ports and replicas per node limit a node', async (t) =>
   const id = swarm.createService(withTemplate(serviceSpec('heavy', 3), heavy))
   const port = { TargetPort: 80, PublishedPort: 9000, PublishMode: 'host' } as const
   const host = swarm.createService(serviceSpec('host', 3, { EndpointSpec: { Ports: [port] } }))
-  const most = { Placement: { MaxReplicas: 1 } }
-  const limited = swarm.createService(withTemplate(serviceSpec('limited', 3), most))
+  const onePerNode = { Placement: { MaxReplicas: 1 } }
+  const limited = swarm.createService(withTemplate(serviceSpec('limited', 3), onePerNode))
   await swarm.settle()
   t.deepEqual(perNode(swarm.running(id)), { n0: 1, n1: 1 })
   t.deepEqual(perNode(swarm.running(host)), { n0: 1, n1: 1 })
@@ -144,28 +146,28 @@ test('reservations, host ports and replicas per node limit a node', async (t) =>
 })
 
 const hostPort = { TargetPort: 80, PublishedPort: 9000, PublishMode: 'host' } as const
-const ONE_A_NODE: Readonly<Record<string, ServiceSpec>> = {
+const ONE_PER_NODE: Readonly<Record<string, ServiceSpec>> = {
   reservation: withTemplate(serviceSpec('web', 3), {
     Resources: { Reservations: { NanoCPUs: 3e9 } },
   }),
   'host port': serviceSpec('web', 3, { EndpointSpec: { Ports: [hostPort] } }),
-  'place among the replicas': withTemplate(serviceSpec('web', 3), {
+  'replica allowance': withTemplate(serviceSpec('web', 3), {
     Placement: { MaxReplicas: 1 },
   }),
 }
 
-for (const [what, spec] of Object.entries(ONE_A_NODE)) {
-  test(`a task that waits for its restart keeps its ${what} on its node`, async (t) => {
+for (const [resource, spec] of Object.entries(ONE_PER_NODE)) {
+  test(`a task that waits for its restart keeps its ${resource} on its node`, async (t) => {
     const swarm = new FakeSwarm()
     await swarm.begin(2)
     const id = swarm.createService(spec)
     await swarm.settle()
     const [victim] = swarm.running(id)
-    if (victim === undefined) throw new Error('nothing runs')
-    swarm.lazy.add(victim.nodeId)
+    if (victim === undefined) throw new Error('no task is running')
+    swarm.withoutRestarts.add(victim.nodeId)
     swarm.end(victim, 'failed')
     await swarm.settle(1_000)
-    swarm.lazy.clear()
+    swarm.withoutRestarts.clear()
     await swarm.settle()
     t.deepEqual(perNode(swarm.running(id)), { n0: 1, n1: 1 })
   })
@@ -178,18 +180,18 @@ test('a task that waits for its restart leaves a node that no longer meets its c
   const id = swarm.createService(withTemplate(serviceSpec('web'), placement))
   await swarm.settle()
   const [victim] = swarm.running(id)
-  if (victim?.nodeId !== 'n0') throw new Error('nothing runs on n0')
-  swarm.lazy.add('n0')
+  if (victim?.nodeId !== 'n0') throw new Error('no task is running on n0')
+  swarm.withoutRestarts.add('n0')
   swarm.end(victim, 'failed')
   swarm.updateNode('n0', (node) => ({ spec: { ...node.spec, Labels: { disk: 'hdd' } } }))
   await swarm.settle()
-  swarm.lazy.clear()
+  swarm.withoutRestarts.clear()
   await swarm.settle()
   t.deepEqual(perNode(swarm.running(id)), { n1: 1 })
   t.is(swarm.store.get('tasks', victim.id)?.status.state, 'failed')
 })
 
-test('platform names of image and machine are the same by their aliases', async (t) => {
+test('Go and kernel names of an architecture match each other', async (t) => {
   const swarm = new FakeSwarm()
   await swarm.begin(1)
   const on = (Architecture: string): Partial<ServiceSpec['TaskTemplate']> => ({
@@ -202,7 +204,7 @@ test('platform names of image and machine are the same by their aliases', async 
   t.is(swarm.tasks(arm)[0]?.status.err, 'no suitable node (unsupported platform on 1 node)')
 })
 
-test('spread preferences even out over label values', async (t) => {
+test('spread preferences balance tasks across label values', async (t) => {
   const swarm = new FakeSwarm()
   await swarm.begin(4)
   const zones = { n0: 'a', n1: 'a', n2: 'a', n3: 'b' }
@@ -219,7 +221,7 @@ test('spread preferences even out over label values', async (t) => {
 test('a node where a service keeps failing becomes the last choice', async (t) => {
   const swarm = new FakeSwarm()
   await swarm.begin(2)
-  swarm.lazy.add('n0')
+  swarm.withoutRestarts.add('n0')
   swarm.behaviours.set('bad:1', 'reject')
   const policy = { RestartPolicy: { Delay: 0 } }
   const id = swarm.createService(withTemplate(image(serviceSpec('web'), 'bad:1'), policy))

@@ -26,12 +26,12 @@ import { isAllocated } from '../allocator/endpoints.ts'
 import { usesHostOrNone, withTaskAddresses } from '../allocator/networks.ts'
 import type { Observations } from '../observations.ts'
 import {
-  homeOf,
+  findHome,
   isHomeReady,
   needsReservation,
   waitingReason,
 } from '../volumes/volume-placement.ts'
-import { dataOf } from '../volumes/volume-records.ts'
+import { findSlotData } from '../volumes/volume-records.ts'
 
 /** Number of recent failures that makes a node the last choice (SwarmKit's `maxFailures`). */
 const NODE_FAILURES_MAX = 5
@@ -112,7 +112,7 @@ class GroupScheduler {
     const plan = this.#plan
     const others: Task[] = []
     for (const task of tasks) {
-      const home = homeOf(plan, service, task)
+      const home = findHome(plan, service, task)
       if (home === undefined) {
         others.push(task)
         continue
@@ -178,7 +178,7 @@ class GroupScheduler {
 
   /** A slot returns to data that it abandoned only if no other node can run it. */
   #withoutOldData(task: Task, available: readonly NodeUsage[]): readonly NodeUsage[] {
-    const abandoned = dataOf(this.#plan, task)?.abandoned ?? []
+    const abandoned = findSlotData(this.#plan, task)?.abandoned ?? []
     if (abandoned.length === 0) return available
     const others = available.filter(({ node }) =>
       abandoned.every(({ nodeId }) => nodeId !== node.id),

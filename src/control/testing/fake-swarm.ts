@@ -1,7 +1,7 @@
 /**
- * A swarm in one process: the real store behind its real codec, the real control plane, and agents
- * that only pretend to run tasks. Time is a {@link ManualClock}. Every applied entry is checked
- * against the invariants that must hold at all times.
+ * An in-process swarm with the real store, codec and control plane, and fake agents that only
+ * pretend to run tasks. Time comes from a {@link ManualClock}. The invariants are checked after
+ * every applied entry.
  */
 import { delay } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
@@ -31,40 +31,44 @@ import { createService, updateService } from '../commands/commands.ts'
 import { ControlPlane } from '../control-plane.ts'
 import { ManualClock } from './manual-clock.ts'
 
-/** What an agent does with a task of this image. */
+/** How a fake agent treats tasks of an image. */
 type Behaviour = 'run' | 'wait' | 'reject' | 'fail' | 'complete' | 'hang'
 
 const STEPS: readonly TaskState[] = ['accepted', 'preparing', 'ready', 'starting', 'running']
 
-/** Nodes, agents, store and leader. */
 export class FakeSwarm implements Proposer {
   readonly clock = new ManualClock()
   readonly random: Random
   readonly machine = new StoreStateMachine()
   readonly control: ControlPlane
-  /** Nodes whose links are cut: no reports, no orders, no signs of life. */
+  /** Nodes whose links are cut. They send no reports or heartbeats and receive no assignments. */
   readonly silent = new Set<string>()
-  /** What nodes said before they fell silent. */
+  /** The outage reasons that nodes reported before they became unreachable. */
   readonly outages = new Map<string, string>()
-  /** Nodes whose daemon said that it stops. */
+  /** Nodes whose daemon announced that it is stopping. */
   readonly restarting = new Set<string>()
   /** Nodes that do not restart their own tasks. */
-  readonly lazy = new Set<string>()
-  /** Image → behaviour; `run` when not named. */
+  readonly withoutRestarts = new Set<string>()
+  /** Image → behaviour. The default is `run`. */
   readonly behaviours = new Map<string, Behaviour>()
-  /** Configs by their ids that no container can take while it runs, and those that end it. */
+  /**
+   * Config ID → what happens when a container reloads it: the reload is refused or the container
+   * exits.
+   */
   readonly badConfigs = new Map<string, 'refused' | 'deadly'>()
-  /** Errors that the next proposals of the control plane meet before they act. */
-  readonly refusals: SwarmError[] = []
-  /** How long a proposal of the control plane is under way; others get in between. */
+  /** Errors with which the control plane's next proposals fail, without taking effect. */
+  readonly rejections: SwarmError[] = []
+  /** Latency of the control plane's proposals. Other writes can be applied in the meantime. */
   latencyMs = 0
-  /** Of how many proposals the answer will be lost: they take effect, and fail with TIMED_OUT. */
-  lostAnswers = 0
-  /** Proposals of the control plane that were refused by the store. */
-  overtaken = 0
-  /** What the control plane warned of. */
+  /**
+   * Number of upcoming proposals whose response is lost: they take effect but fail with TIMED_OUT.
+   */
+  lostResponses = 0
+  /** Number of the control plane's proposals that the store rejected. */
+  conflicts = 0
+  /** The fields of each warning that the control plane logged. */
   readonly warnings: object[] = []
-  /** Transactions of the control plane so far. */
+  /** Number of transactions that the control plane has proposed. */
   controlTransactions = 0
   readonly #lastHeardMs = new Map<string, number>()
   #index = 0
@@ -142,7 +146,7 @@ export class FakeSwarm implements Proposer {
     return this.store.find('tasks', 'serviceId', serviceId)
   }
 
-  /** Tasks observed and wanted running, on nodes that are not down. */
+  /** Returns the tasks whose observed and desired state is running, on nodes that are not down. */
   running(serviceId: string): Task[] {
     return this.tasks(serviceId).filter(
       (task) =>
@@ -152,13 +156,16 @@ export class FakeSwarm implements Proposer {
     )
   }
 
-  /** Writes as a user would. @throws Error when the transaction is refused */
+  /**
+   * Applies actions as a user's transaction.
+   * @throws Error if the transaction is rejected
+   */
   write(actions: readonly Action[]): void {
     const result = this.#apply(actions, newIdentifier(this.random))
     if (!result.ok) throw new Error(`${result.code}: ${result.message}`)
   }
 
-  /** Ends a running task as its node would see it. */
+  /** Reports that a running task has ended, as its node would. */
   end(task: Task, state: 'failed' | 'complete'): void {
     const status = { state, timestamp: '', message: state, container: { id: task.id, pid: 0 } }
     this.write([{ type: 'observeTask', id: task.id, nodeId: task.nodeId, status }])
@@ -168,14 +175,14 @@ export class FakeSwarm implements Proposer {
     return this.#propose(actions, options)
   }
 
-  /** Ends this leadership; what is under way may still take effect. */
+  /** Ends this leadership. A proposal in flight may still take effect. */
   async depose(): Promise<void> {
     const stopped = this.control.stop()
     await this.clock.advance(this.latencyMs)
     await stopped
   }
 
-  /** Lets leader and agents act for `durationMs`. */
+  /** Runs the leader and the agents for `durationMs`. */
   async settle(durationMs = 100): Promise<void> {
     const stepMs = 10
     for (let passed = 0; passed < durationMs; passed += stepMs) {
@@ -193,21 +200,21 @@ export class FakeSwarm implements Proposer {
     actions: readonly Action[],
     options: ProposeOptions = {},
   ): Promise<{ index: number }> {
-    const refusal = this.refusals.shift()
-    if (refusal !== undefined) throw refusal
+    const rejection = this.rejections.shift()
+    if (rejection !== undefined) throw rejection
     this.controlTransactions += 1
-    const lost = this.lostAnswers > 0
-    if (lost) this.lostAnswers -= 1
+    const lost = this.lostResponses > 0
+    if (lost) this.lostResponses -= 1
     if (this.latencyMs > 0)
       await delay(this.clock, this.latencyMs, lost ? undefined : options.signal)
     if (lost) {
       this.#apply(actions, newIdentifier(this.random))
-      throw new SwarmError('TIMED_OUT', 'the answer is lost')
+      throw new SwarmError('TIMED_OUT', 'the response was lost')
     }
     try {
       return await this.#propose(actions, options)
     } catch (error) {
-      this.overtaken += 1
+      this.conflicts += 1
       throw error
     }
   }
@@ -241,12 +248,12 @@ export class FakeSwarm implements Proposer {
   }
 
   #stepTask(task: Task): void {
-    const wanted = compareTaskStates(task.desiredState, 'running') <= 0
+    const shouldBeRunning = compareTaskStates(task.desiredState, 'running') <= 0
     if (isTerminal(task.status.state)) {
-      if (wanted) this.#maybeRestart(task)
+      if (shouldBeRunning) this.#maybeRestart(task)
       return
     }
-    if (!wanted) {
+    if (!shouldBeRunning) {
       if (this.#behaviour(task) !== 'hang') this.#report(task, 'shutdown')
       return
     }
@@ -257,7 +264,7 @@ export class FakeSwarm implements Proposer {
 
   #advance(task: Task, behaviour: Behaviour): void {
     const { state } = task.status
-    // For an image that does not come.
+    // Simulates an image that never arrives.
     if (behaviour === 'wait' && state === 'preparing') return
     if (behaviour === 'reject' && state === 'preparing') this.#report(task, 'rejected')
     else if (behaviour === 'fail' && state === 'starting') this.#report(task, 'failed')
@@ -270,13 +277,13 @@ export class FakeSwarm implements Proposer {
 
   #reload(task: Task): void {
     const ids = (task.spec.ContainerSpec.Configs ?? []).map(({ ConfigID: id }) => id)
-    const faults = ids.map((id) => this.badConfigs.get(id))
-    if (faults.includes('deadly')) {
+    const outcomes = ids.map((id) => this.badConfigs.get(id))
+    if (outcomes.includes('deadly')) {
       this.#report(task, 'failed')
       return
     }
     const { specVersion = 0 } = task.reload ?? {}
-    const reload = { specVersion, ...(faults.includes('refused') ? { err: 'refused' } : {}) }
+    const reload = { specVersion, ...(outcomes.includes('refused') ? { err: 'refused' } : {}) }
     this.#report(task, 'running', { reload })
   }
 
@@ -284,10 +291,10 @@ export class FakeSwarm implements Proposer {
     return this.behaviours.get(task.spec.ContainerSpec.Image) ?? 'run'
   }
 
-  #report(task: Task, state: TaskState, more: Partial<TaskStatus> = {}): void {
+  #report(task: Task, state: TaskState, fields: Partial<TaskStatus> = {}): void {
     const hasContainer = state === 'running' || task.status.container !== undefined
     const container = hasContainer ? { container: { id: task.id, pid: 1 } } : {}
-    const status = { state, timestamp: '', message: state, ...container, ...more }
+    const status = { state, timestamp: '', message: state, ...container, ...fields }
     this.#apply(
       [{ type: 'observeTask', id: task.id, nodeId: task.nodeId, status }],
       newIdentifier(this.random),
@@ -295,7 +302,7 @@ export class FakeSwarm implements Proposer {
   }
 
   #maybeRestart(task: Task): void {
-    if (this.lazy.has(task.nodeId) || task.status.state === 'rejected') return
+    if (this.withoutRestarts.has(task.nodeId) || task.status.state === 'rejected') return
     if (!wantsRestart(task)) return
     const successorStatus = { state: 'accepted', timestamp: '', message: 'restarted' } as const
     const { nodeId, status } = task
@@ -306,21 +313,21 @@ export class FakeSwarm implements Proposer {
   }
 }
 
-/** What must hold after every entry, whatever happens. */
+/** Checks the invariants that must hold after every entry. */
 function checkInvariants(store: Store): void {
   const addresses = new Set<string>()
   for (const task of store.list('tasks')) {
     const { address } = task
     if (address === undefined || isTerminal(task.status.state)) continue
-    if (addresses.has(address)) throw new Error(`address ${address} is given twice`)
+    if (addresses.has(address)) throw new Error(`address ${address} is assigned twice`)
     addresses.add(address)
     const subnet = store.get('nodes', task.nodeId)?.subnet
     if (subnet !== undefined && !isHostAddress(address, subnet)) {
-      throw new Error(`address ${address} is no host of ${subnet}`)
+      throw new Error(`address ${address} is not a host address in ${subnet}`)
     }
   }
   const subnets = store.list('nodes').flatMap((node) => node.subnet ?? [])
-  if (new Set(subnets).size !== subnets.length) throw new Error('a subnet is given twice')
+  if (new Set(subnets).size !== subnets.length) throw new Error('a subnet is assigned twice')
   const ports = store
     .list('services')
     .flatMap((service) => service.endpoint?.ports ?? [])
@@ -329,7 +336,7 @@ function checkInvariants(store: Store): void {
   if (new Set(ports).size !== ports.length) throw new Error('a port is published twice')
 }
 
-/** Inside, and neither the subnet itself, its gateway nor its broadcast address. */
+/** Whether the address is in the subnet and is not its network, gateway or broadcast address. */
 function isHostAddress(address: string, subnet: string): boolean {
   const cidr = parseIpv4Range(subnet)
   const value = parseIpv4(address)

@@ -1,8 +1,8 @@
-/** A clock that moves only when told; timers fire in order of time, then of starting. */
+/** A clock that advances only on request. Timers fire in order of deadline, then of creation. */
 import { setImmediate } from 'node:timers/promises'
 import type { Clock, Timer } from '../../base/clock.ts'
 
-interface Pending {
+interface PendingTimer {
   readonly atMs: number
   readonly callback: () => void
 }
@@ -10,7 +10,7 @@ interface Pending {
 /** A clock for tests. */
 export class ManualClock implements Clock {
   #nowMs = 1_000
-  readonly #timers = new Set<Pending>()
+  readonly #timers = new Set<PendingTimer>()
 
   monotonicMs(): number {
     return this.#nowMs
@@ -21,17 +21,17 @@ export class ManualClock implements Clock {
   }
 
   after(delayMs: number, callback: () => void): Timer {
-    const timer: Pending = { atMs: this.#nowMs + delayMs, callback }
+    const timer: PendingTimer = { atMs: this.#nowMs + delayMs, callback }
     this.#timers.add(timer)
     return { cancel: () => this.#timers.delete(timer) }
   }
 
-  /** Timers that have not fired. */
+  /** Number of timers that have not fired. */
   get pending(): number {
     return this.#timers.size
   }
 
-  /** Moves on by `durationMs`, letting promises run after each timer. */
+  /** Advances by `durationMs`, letting promises settle after each timer. */
   async advance(durationMs: number): Promise<void> {
     const endMs = this.#nowMs + durationMs
     for (;;) {
@@ -45,8 +45,8 @@ export class ManualClock implements Clock {
     this.#nowMs = endMs
   }
 
-  #next(): Pending | undefined {
-    let first: Pending | undefined
+  #next(): PendingTimer | undefined {
+    let first: PendingTimer | undefined
     for (const timer of this.#timers) {
       if (first === undefined || timer.atMs < first.atMs) first = timer
     }

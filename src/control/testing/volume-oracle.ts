@@ -1,6 +1,6 @@
 /**
- * Checks that slots stay with their data. It learns from the commits of a fake swarm where each
- * slot ran last, and judges every assignment without reading the control plane's records.
+ * Checks that slots stay with their data. The oracle learns where each slot last ran from a fake
+ * swarm's commits, and checks every assignment without reading the control plane's records.
  */
 import { assert } from '../../base/assert.ts'
 import { isPinned } from '../../store/specs/service-labels.ts'
@@ -13,34 +13,36 @@ import { isUsable, shouldRun } from '../orchestrator/slots.ts'
 import { moveNotice } from '../volumes/volume-notices.ts'
 import type { FakeSwarm } from './fake-swarm.ts'
 
-/** For histories in which a node is unfit only when it is lost, has `disk=hdd` or is full. */
+/** Assumes that a node is ineligible only when it is lost, has `disk=hdd` or is full. */
 export class VolumeOracle {
   readonly #swarm: FakeSwarm
-  /** How many tasks of a service fit on one node. */
+  /** Returns how many tasks of a service fit on one node. */
   readonly #capacityOf: (service: Service) => number
-  /** By slot: the node on which it ran last. */
+  /** Slot key → the node on which the slot last ran. */
   readonly #homes = new Map<string, string>()
-  /** By slot: when its home was last seen unable to run it. */
+  /** Slot key → when its home node was last seen unable to run it. */
   readonly #unableMs = new Map<string, number>()
   readonly #unable = new Set<string>()
   readonly #moved = new Set<string>()
-  readonly #faults: string[] = []
+  readonly #violations: string[] = []
 
   constructor(swarm: FakeSwarm, capacityOf: (service: Service) => number) {
     this.#swarm = swarm
     this.#capacityOf = capacityOf
     swarm.store.onCommit((commit) => {
       if (commit.type !== 'changes') return
-      this.#noteUnableHomes()
+      this.#trackUnableHomes()
       for (const { table, before, after } of commit.changes) {
         if (table === 'tasks' && after !== undefined) this.#onTask(before, after)
       }
     })
   }
 
-  /** No slot has moved without need, and exactly those that moved have a notice. */
+  /**
+   * Asserts that no slot moved unnecessarily, and that exactly the slots that moved have a notice.
+   */
   assertKept(): void {
-    assert(this.#faults.length === 0, this.#faults.join('; '))
+    assert(this.#violations.length === 0, this.#violations.join('; '))
     const { store } = this.#swarm
     for (const task of store.list('services').flatMap(({ id }) => this.#swarm.running(id))) {
       const hasMoved = this.#moved.has(slotKey(task))
@@ -60,21 +62,21 @@ export class VolumeOracle {
     const wasAssigned = before !== undefined && !isUnassigned(before)
     const isScheduled = task.status.message === 'scheduler assigned task to node' && !wasAssigned
     if (isScheduled && home !== task.nodeId && !this.#mayMove(task)) {
-      this.#faults.push(`${key}: left ${home} for ${task.nodeId} without need`)
+      this.#violations.push(`${key}: moved from ${home} to ${task.nodeId} unnecessarily`)
     }
   }
 
   #mayMove(task: Task): boolean {
     const { store, clock, latencyMs } = this.#swarm
     const service = store.get('services', task.serviceId)
-    // The service was removed while the proposal was on its way, so there is nothing to judge by.
+    // The service was removed while the proposal was in flight, so there is nothing to check.
     if (service === undefined) return true
     if (isPinned(service.spec.Labels)) return false
-    // The leader decided before its proposal arrived.
+    // The leader decided up to `latencyMs` before its proposal was applied.
     return (this.#unableMs.get(slotKey(task)) ?? -Infinity) >= clock.monotonicMs() - latencyMs
   }
 
-  #noteUnableHomes(): void {
+  #trackUnableHomes(): void {
     const { store, clock } = this.#swarm
     for (const [key, nodeId] of this.#homes) {
       const service = store.get('services', key.split('/')[0] ?? '')
@@ -90,7 +92,7 @@ export class VolumeOracle {
     const others = this.#swarm.tasks(service.id).filter((task) => {
       return task.nodeId === node.id && shouldRun(task) && slotKey(task) !== key
     })
-    const isFit = isUsable(node) && node.spec.Labels?.['disk'] !== 'hdd'
-    return isFit && others.length < this.#capacityOf(service)
+    const isEligible = isUsable(node) && node.spec.Labels?.['disk'] !== 'hdd'
+    return isEligible && others.length < this.#capacityOf(service)
   }
 }

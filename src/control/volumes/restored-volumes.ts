@@ -1,7 +1,8 @@
 /**
- * A backup has no volume data, so a restored service with node-local volumes is on hold: it gets no
- * tasks, which would start on empty volumes and then block `volume restore`. A user resumes it once
- * the data is in place. Nodes have new ids in a new swarm, so locations are saved by host name.
+ * A backup contains no volume data, so a restored service with node-local volumes is put on hold.
+ * It gets no tasks, because they would start on empty volumes and then block `volume restore`. The
+ * user resumes it once the data is in place. Nodes get new IDs in a new swarm, so locations are
+ * saved by hostname.
  */
 import { isDeepStrictEqual } from 'node:util'
 import { SwarmError } from '../../base/errors.ts'
@@ -15,7 +16,7 @@ import type { StoreView } from '../../store/view.ts'
 import { isEligible } from '../orchestrator/global.ts'
 import { replicasOf, serviceMode } from '../orchestrator/service-mode.ts'
 import { localMounts, volumesText } from './task-volumes.ts'
-import { dataOf, volumeView } from './volume-records.ts'
+import { findSlotData, volumeView } from './volume-records.ts'
 
 /** Nodes that a user chose for the slots of a service, instead of the saved ones. */
 interface ChosenNodes {
@@ -23,14 +24,14 @@ interface ChosenNodes {
   readonly others: Node | undefined
 }
 
-/** Where the data of each slot is now. */
+/** Returns the current location of each slot's data. */
 export function saveVolumes(store: StoreView, service: Service): readonly SavedVolumes[] {
   if (service.awaitedVolumes !== undefined) return service.awaitedVolumes
   const records = store.find('slotVolumes', 'serviceId', service.id)
   const locations = new Map(records.map(({ slot, current }) => [slot, current]))
   // Swarms of older formats have no records.
   for (const task of store.find('tasks', 'serviceId', service.id)) {
-    const current = locations.get(task.slot) ?? dataOf(volumeView(store), task)?.current
+    const current = locations.get(task.slot) ?? findSlotData(volumeView(store), task)?.current
     if (current !== undefined) locations.set(task.slot, current)
   }
   const saved = [...locations].map(([slot, { nodeId, hostname, volumes }]) => {
@@ -40,8 +41,8 @@ export function saveVolumes(store: StoreView, service: Service): readonly SavedV
 }
 
 /**
- * What a restored service waits for; undefined if it has no node-local volumes. Backups of release
- * 0.2.0 have no locations.
+ * Returns the volumes that a restored service waits for, or undefined if it has no node-local ones.
+ * Backups from release 0.2.0 contain no locations.
  */
 export function awaitedVolumes(
   spec: ServiceSpec,
@@ -54,7 +55,7 @@ export function awaitedVolumes(
   return Array.from({ length }, (_, index) => ({ slot: index + 1, hostname: '', volumes }))
 }
 
-/** Why a service is on hold, for users; undefined if it is not. */
+/** Explains to the user why a service is on hold. Returns undefined if it is not. */
 export function holdReason({
   spec,
   awaitedVolumes: awaited,
@@ -71,7 +72,7 @@ export function holdReason({
   return `restored from a backup and waiting for ${data}`
 }
 
-/** What to do about a service on hold. */
+/** Tells the user how to resume a service that is on hold. */
 export function holdAdvice(name: string): string {
   return `put the data in place (skein volume restore), then run: skein service resume ${name}`
 }
@@ -90,8 +91,8 @@ export function assertNotOnHold(service: Service, next: ServiceSpec): void {
 }
 
 /**
- * The next transaction that resumes a service: it records where the slots' data is, and the last
- * one ends the hold. Empty if the service is not on hold.
+ * Returns the next batch of actions that resume a service. The batches record where each slot's
+ * data is, and the last one ends the hold. Empty if the service is not on hold.
  * @throws FAILED_PRECONDITION if a slot's node is missing or cannot run it; INVALID_ARGUMENT
  */
 export function resumeService(store: StoreView, service: Service, chosen: ChosenNodes): Action[] {
@@ -102,7 +103,7 @@ export function resumeService(store: StoreView, service: Service, chosen: Chosen
   const records = awaited.flatMap((saved): Action[] => {
     const { slot, volumes } = saved
     const choice = chosen.bySlot.get(slot) ?? chosen.others
-    const node = homeAmong(choice ? [choice] : byHostname.get(saved.hostname), service, saved)
+    const node = pickHome(choice ? [choice] : byHostname.get(saved.hostname), service, saved)
     const id = slotVolumesId(service.spec.Name, slot)
     const current = { nodeId: node.id, hostname: node.description.hostname, volumes }
     const object = { id, serviceId: service.id, slot, current, abandoned: [] }
@@ -127,30 +128,33 @@ function assertSlotsExist(
   throw new SwarmError('INVALID_ARGUMENT', `service "${spec.Name}": ${problem}`)
 }
 
-/** The one candidate that can take the slot. Elsewhere it would start without its data. */
-function homeAmong(
+/**
+ * Returns the only candidate that can run the slot. On any other node it would start without its
+ * data.
+ */
+function pickHome(
   candidates: readonly Node[] = [],
   service: Service,
   { slot, hostname, volumes }: SavedVolumes,
 ): Node {
-  const refuse = (problem: string): SwarmError => {
+  const resumeError = (problem: string): SwarmError => {
     const subject = `service "${service.spec.Name}": ${volumesText(volumes)} of slot ${slot}`
     const advice = `name the node that has the data with --node ${slot}=NODE`
     return new SwarmError('FAILED_PRECONDITION', `${subject}: ${problem} ${advice}`)
   }
   const name = candidates[0]?.description.hostname
   if (name === undefined) {
-    if (hostname === '') throw refuse('the backup does not record a node;')
-    throw refuse(`node ${hostname} is not in this swarm; join it, or`)
+    if (hostname === '') throw resumeError('the backup does not record a node;')
+    throw resumeError(`node ${hostname} is not in this swarm; join it, or`)
   }
-  const [home, rival] = candidates.filter((node) => {
+  const [home, duplicate] = candidates.filter((node) => {
     return node.status.state === 'ready' && isEligible(service, node)
   })
-  if (rival !== undefined) throw refuse(`several nodes are called ${name};`)
+  if (duplicate !== undefined) throw resumeError(`several nodes are called ${name};`)
   if (home !== undefined) return home
   const update = `skein service update --detach --constraint-rm CONSTRAINT ${service.spec.Name}`
   const problem = `node ${name} is down, drained or excluded by a constraint`
-  throw refuse(`${problem}; make it available, remove the constraint (${update}), or`)
+  throw resumeError(`${problem}; make it available, remove the constraint (${update}), or`)
 }
 
 function constraintsOf({ TaskTemplate }: ServiceSpec): readonly string[] {

@@ -1,7 +1,7 @@
 /**
- * Which of a task's mounts hold node-local data: named volumes whose files are on the node's own
- * disks. Anonymous volumes, volumes named after the task, tmpfs and network file systems do not.
- * The specs passed in must have their volume options in clear text.
+ * Determines which of a task's mounts hold node-local data, meaning named volumes stored on the
+ * node's own disks. Anonymous volumes, volumes named after the task, tmpfs and network file systems
+ * do not count. The specs passed in must have their volume options decrypted.
  */
 import { isSwarmError } from '../../base/errors.ts'
 import type { Labels, MountSpec, TaskSpec } from '../../store/specs/spec.ts'
@@ -12,27 +12,33 @@ import type { StoreView } from '../../store/view.ts'
 /** File system types that keep their files on a server or in memory. */
 const NOT_ON_DISK = /^(?:nfs4?|cifs|smb3|smbfs|ceph|(?:fuse\.)?glusterfs|lustre|tmpfs|ramfs)$/
 
-/** A template that gives every task a new name; `.Task.Name` contains the task's id. */
+/**
+ * Matches a template that gives every task a different name. `.Task.Name` contains the task's ID.
+ */
 const PER_TASK = /\{\{[^}]*\.Task\.(?:ID|Name)\b/
 
-/** The mounts of named volumes that later tasks will mount too. */
-export function lastingMounts({ ContainerSpec: { Mounts } }: TaskSpec): readonly MountSpec[] {
+/** Returns the mounts of named volumes that later tasks will also mount. */
+export function persistentMounts({ ContainerSpec: { Mounts } }: TaskSpec): readonly MountSpec[] {
   return (Mounts ?? []).filter(({ Type: type, Source: source }) => {
     return type === 'volume' && Boolean(source) && !PER_TASK.test(source ?? '')
   })
 }
 
-/** The mounts that hold node-local data. */
+/** Returns the mounts that hold node-local data. */
 export function localMounts(spec: TaskSpec): readonly MountSpec[] {
-  return lastingMounts(spec).filter((mount) => !NOT_ON_DISK.test(optionsOf(mount)['type'] ?? ''))
+  return persistentMounts(spec).filter(
+    (mount) => !NOT_ON_DISK.test(driverOptions(mount)['type'] ?? ''),
+  )
 }
 
 /** The `driver_opts` of a volume. */
-export function optionsOf({ VolumeOptions }: MountSpec): Labels {
+export function driverOptions({ VolumeOptions }: MountSpec): Labels {
   return VolumeOptions?.DriverConfig?.Options ?? {}
 }
 
-/** The names that the volumes of `mounts` have for a task on its node, sorted. */
+/**
+ * Returns the sorted volume names of `mounts`, with templates expanded for the task and its node.
+ */
 export function volumeNames(
   store: Pick<StoreView, 'get'>,
   task: Parameters<typeof templateValues>[0]['task'],
@@ -57,7 +63,7 @@ export function hasStarted({ status }: Task): boolean {
   return status.state === 'running' || status.container !== undefined
 }
 
-/** `volume a` or `volumes a, b` */
+/** Formats names as `volume a` or `volumes a, b`. */
 export function volumesText(names: readonly string[]): string {
   return `${names.length === 1 ? 'volume' : 'volumes'} ${names.join(', ')}`
 }

@@ -1,4 +1,6 @@
-/** What users are told about services with node-local data, and how they accept a move. */
+/**
+ * Notices and warnings about services with node-local data, and the command that accepts a move.
+ */
 import { PIN, VOLUMES_LABEL, isPinned } from '../../store/specs/service-labels.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import type { VolumeLocation } from '../../store/tables/slot-volumes.ts'
@@ -8,27 +10,27 @@ import { TRANSACTION_ACTIONS_MAX, type Action } from '../../store/transactions/t
 import type { StoreView } from '../../store/view.ts'
 import { replicasOf, serviceMode } from '../orchestrator/service-mode.ts'
 import { hasStarted, localMounts, volumesText } from './task-volumes.ts'
-import { dataOf, volumeView } from './volume-records.ts'
+import { findSlotData, volumeView } from './volume-records.ts'
 
-/** Says that a task does not have the data that its slot had before. */
+/** Reports that a task does not have its slot's previous data. */
 interface MoveNotice {
   readonly message: string
   /** The first node on which the slot left data. */
   readonly nodeId: string
 }
 
-/** Undefined unless the task is current, has started, and its slot has data on another node. */
+/** Returns a notice if the task is current, has started, and its slot has data on another node. */
 export function moveNotice(store: StoreView, task: Task): MoveNotice | undefined {
   if (!hasStarted(task) || compareTaskStates(task.desiredState, 'complete') > 0) return undefined
-  const data = dataOf(volumeView(store), task)
+  const data = findSlotData(volumeView(store), task)
   if (data === undefined) return undefined
   // A task that runs on a lost node is not affected by what its successor does.
   const isFormer = data.abandoned.some(({ nodeId }) => nodeId === task.nodeId)
   const others = [...data.abandoned, data.current].filter(({ nodeId }) => nodeId !== task.nodeId)
   const [first] = others
   if (first === undefined || isFormer) return undefined
-  const where = others.map((location) => locationText(store, location)).join(' and ')
-  const message = `started on a different volume; the old data is on ${where}`
+  const locations = others.map((location) => locationText(store, location)).join(' and ')
+  const message = `started on a different volume; the old data is on ${locations}`
   return { message, nodeId: first.nodeId }
 }
 
@@ -37,7 +39,7 @@ function locationText(store: StoreView, { nodeId, hostname, volumes }: VolumeLoc
   return `${node} ${hostname} (${volumesText(volumes)})`
 }
 
-/** Ends the notices of a service, as many as fit into one transaction; empty when none is left. */
+/** Returns the next batch of actions that clear a service's notices. Empty when none are left. */
 export function acceptMoves(store: StoreView, serviceId: string): Action[] {
   return store
     .find('slotVolumes', 'serviceId', serviceId)
@@ -49,7 +51,7 @@ export function acceptMoves(store: StoreView, serviceId: string): Action[] {
     })
 }
 
-/** Suggests the pin for a new one-replica service that has local data. */
+/** Suggests pinning a new single-replica service that has local data. */
 export function pinAdvice(store: StoreView, spec: ServiceSpec): readonly string[] {
   const names = localMounts(spec.TaskTemplate).map(({ Source: source = '' }) => source)
   const isSingle = serviceMode(spec) === 'replicated' && replicasOf(spec) === 1

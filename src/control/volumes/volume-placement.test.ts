@@ -1,4 +1,4 @@
-/* A service stays with its data, and says so when it cannot. */
+/* Tests that a service stays with its data, and reports when it cannot. */
 import test from 'ava'
 import { defined } from '../../base/assert.ts'
 import { FORMAT_NEWEST, releaseOf } from '../../store/format.ts'
@@ -8,7 +8,7 @@ import { serviceSpec } from '../../store/testing/fixtures.ts'
 import { removeService, updateCluster } from '../commands/commands.ts'
 import { versionOfSpec } from '../../store/specs/spec-version.ts'
 import { FakeSwarm } from '../testing/fake-swarm.ts'
-import { SECOND_NS, image, mounting, volume, withTemplate } from '../testing/specs.ts'
+import { SECOND_NS, image, withMounts, volume, withTemplate } from '../testing/specs.ts'
 import { acceptMoves, moveNotice } from './volume-notices.ts'
 import { RELEASED_RECORDS_MAX } from './volume-records.ts'
 
@@ -17,7 +17,7 @@ const START_FIRST = { UpdateConfig: { Parallelism: 1, Order: 'start-first' } } a
 const DOWN_MS = 11_000
 
 function database(fields: Partial<ServiceSpec> = {}, mount = volume('db')): ServiceSpec {
-  return mounting(serviceSpec('db', 1, fields), mount)
+  return withMounts(serviceSpec('db', 1, fields), mount)
 }
 
 function onNode(spec: ServiceSpec, nodeId: string): ServiceSpec {
@@ -25,7 +25,7 @@ function onNode(spec: ServiceSpec, nodeId: string): ServiceSpec {
 }
 
 /** A service on `n1`, the busiest of three nodes, in a swarm that keeps no task history. */
-class Site {
+class Fixture {
   readonly swarm: FakeSwarm
   id = ''
 
@@ -33,17 +33,17 @@ class Site {
     this.swarm = new FakeSwarm(1, 24, format)
   }
 
-  static async start(spec = database(), format: number = FORMAT_NEWEST): Promise<Site> {
-    const site = new Site(format)
-    const { swarm } = site
+  static async start(spec = database(), format: number = FORMAT_NEWEST): Promise<Fixture> {
+    const fixture = new Fixture(format)
+    const { swarm } = fixture
     await swarm.begin(3)
-    if (format === FORMAT_NEWEST) site.keepNoHistory()
+    if (format === FORMAT_NEWEST) fixture.keepNoHistory()
     for (const id of ['n0', 'n2']) swarm.setAvailability(id, 'pause')
-    site.id = swarm.createService(spec)
+    fixture.id = swarm.createService(spec)
     swarm.createService(onNode(serviceSpec('other', 3), 'n1'))
     await swarm.settle(200)
     for (const id of ['n0', 'n2']) swarm.setAvailability(id, 'active')
-    return site
+    return fixture
   }
 
   keepNoHistory(): void {
@@ -105,20 +105,20 @@ const reserving = (spec: ServiceSpec): ServiceSpec =>
 for (const [name, spec] of Object.entries({
   'stop-first': database(),
   'start-first': database(START_FIRST),
-  'stop-first without room for two': reserving(database()),
-  'start-first without room for two': reserving(database(START_FIRST)),
+  'stop-first without capacity for two': reserving(database()),
+  'start-first without capacity for two': reserving(database(START_FIRST)),
 })) {
   for (const format of [1, 2, FORMAT_NEWEST]) {
     test(`updates and rollbacks keep the node: ${name}, format ${format}`, async (t) => {
-      const site = await Site.start(spec, format)
+      const fixture = await Fixture.start(spec, format)
       for (const rollback of [false, true]) {
-        const before = site.task.id
-        await site.update((old) => image(old, 'web:2'), rollback)
-        t.deepEqual(site.nodes, ['n1'])
-        t.not(site.task.id, before)
+        const before = fixture.task.id
+        await fixture.update((old) => image(old, 'web:2'), rollback)
+        t.deepEqual(fixture.nodes, ['n1'])
+        t.not(fixture.task.id, before)
       }
-      t.is(site.notice, undefined)
-      t.is(site.swarm.store.list('slotVolumes').length, Number(format === FORMAT_NEWEST))
+      t.is(fixture.notice, undefined)
+      t.is(fixture.swarm.store.list('slotVolumes').length, Number(format === FORMAT_NEWEST))
     })
   }
 }
@@ -134,201 +134,204 @@ for (const [name, [mount, stays]] of Object.entries<readonly [MountSpec, boolean
   'a tmpfs mount': [{ Type: 'tmpfs', Target: '/data' }, false],
 })) {
   test(`${name} ${stays ? 'ties' : 'does not tie'} a task to its node`, async (t) => {
-    const site = await Site.start(database({}, mount))
-    await site.update((spec) => image(spec, 'web:2'))
-    t.deepEqual(site.nodes, [stays ? 'n1' : 'n0'])
-    t.is(site.notice, undefined)
+    const fixture = await Fixture.start(database({}, mount))
+    await fixture.update((spec) => image(spec, 'web:2'))
+    t.deepEqual(fixture.nodes, [stays ? 'n1' : 'n0'])
+    t.is(fixture.notice, undefined)
   })
 }
 
 test('every slot returns to its node after scaling to zero and a change of leader', async (t) => {
-  const site = await Site.start(database({}, volume('db-{{.Task.Slot}}')))
-  await site.scale(3)
-  const before = site.nodes
-  await site.scale(0)
-  t.deepEqual(site.swarm.tasks(site.id), [])
-  await site.swarm.depose()
-  site.swarm.control.start()
-  await site.scale(3)
-  t.deepEqual(site.nodes, before)
-  await site.set('n1', 'drain')
+  const fixture = await Fixture.start(database({}, volume('db-{{.Task.Slot}}')))
+  await fixture.scale(3)
+  const before = fixture.nodes
+  await fixture.scale(0)
+  t.deepEqual(fixture.swarm.tasks(fixture.id), [])
+  await fixture.swarm.depose()
+  fixture.swarm.control.start()
+  await fixture.scale(3)
+  t.deepEqual(fixture.nodes, before)
+  await fixture.set('n1', 'drain')
   const first = defined(
-    site.swarm.running(site.id).find(({ slot }) => slot === 1),
+    fixture.swarm.running(fixture.id).find(({ slot }) => slot === 1),
     'slot 1',
   )
-  t.regex(moveNotice(site.swarm.store, first)?.message ?? '', /host-n1 \(volume db-1\)$/)
+  t.regex(moveNotice(fixture.swarm.store, first)?.message ?? '', /host-n1 \(volume db-1\)$/)
 })
 
 test('scaling down keeps the first slot, even while it waits for its node', async (t) => {
-  const site = await Site.start(database(PINNED))
-  await site.set('n1', 'drain')
-  await site.scale(2)
-  await site.scale(1)
-  await site.set('n1', 'active')
-  t.deepEqual(site.nodes, ['n1'])
+  const fixture = await Fixture.start(database(PINNED))
+  await fixture.set('n1', 'drain')
+  await fixture.scale(2)
+  await fixture.scale(1)
+  await fixture.set('n1', 'active')
+  t.deepEqual(fixture.nodes, ['n1'])
 })
 
 test('scaling up waits until the removed task has left the volume', async (t) => {
-  const site = await Site.start()
-  site.swarm.behaviours.set('web:1', 'hang')
-  await site.scale(0)
-  await site.scale(1)
-  t.regex(site.waitingFor ?? '', /host-n1, which has volume db: a previous task is still stopping/)
-  site.swarm.behaviours.clear()
-  await site.swarm.settle(200)
-  t.deepEqual(site.nodes, ['n1'])
+  const fixture = await Fixture.start()
+  fixture.swarm.behaviours.set('web:1', 'hang')
+  await fixture.scale(0)
+  await fixture.scale(1)
+  t.regex(
+    fixture.waitingFor ?? '',
+    /host-n1, which has volume db: a previous task is still stopping/,
+  )
+  fixture.swarm.behaviours.clear()
+  await fixture.swarm.settle(200)
+  t.deepEqual(fixture.nodes, ['n1'])
 })
 
 test('rejections and a paused node do not move a task', async (t) => {
-  const site = await Site.start(
+  const fixture = await Fixture.start(
     withTemplate(database(), { RestartPolicy: { Delay: SECOND_NS / 10 } }),
   )
-  await site.set('n1', 'pause')
-  site.swarm.behaviours.set('web:2', 'reject')
-  await site.update((spec) => image(spec, 'web:2'))
-  await site.swarm.settle(2_000)
-  site.swarm.behaviours.clear()
-  await site.swarm.settle(500)
-  t.deepEqual(site.nodes, ['n1'])
-  t.true(site.task.attempt > 5)
+  await fixture.set('n1', 'pause')
+  fixture.swarm.behaviours.set('web:2', 'reject')
+  await fixture.update((spec) => image(spec, 'web:2'))
+  await fixture.swarm.settle(2_000)
+  fixture.swarm.behaviours.clear()
+  await fixture.swarm.settle(500)
+  t.deepEqual(fixture.nodes, ['n1'])
+  t.true(fixture.task.attempt > 5)
 })
 
 test('another service cannot take the capacity that an update frees on the node with the data', async (t) => {
-  const site = await Site.start(reserving(database()))
+  const fixture = await Fixture.start(reserving(database()))
   for (const name of ['a', 'b', 'c']) {
-    site.swarm.createService(onNode(reserving(serviceSpec(name)), 'n1'))
+    fixture.swarm.createService(onNode(reserving(serviceSpec(name)), 'n1'))
   }
-  await site.swarm.settle()
-  await site.update((spec) => image(spec, 'web:2'))
-  t.deepEqual(site.nodes, ['n1'])
+  await fixture.swarm.settle()
+  await fixture.update((spec) => image(spec, 'web:2'))
+  t.deepEqual(fixture.nodes, ['n1'])
 })
 
-test('a task moves off a lost node, says so until that is accepted, and stays away', async (t) => {
-  const site = await Site.start()
-  const { swarm } = site
+test('a task moves off a lost node, reports it until accepted, and does not move back', async (t) => {
+  const fixture = await Fixture.start()
+  const { swarm } = fixture
   const notice = 'started on a different volume; the old data is on node host-n1 (volume db)'
   swarm.silent.add('n1')
   await swarm.settle(DOWN_MS)
-  t.deepEqual([site.nodes, site.notice], [['n0'], notice])
+  t.deepEqual([fixture.nodes, fixture.notice], [['n0'], notice])
   swarm.silent.clear()
   await swarm.settle(3_000)
-  await site.update((spec) => image(spec, 'web:2'))
-  t.deepEqual([site.nodes, site.notice], [['n0'], notice])
+  await fixture.update((spec) => image(spec, 'web:2'))
+  t.deepEqual([fixture.nodes, fixture.notice], [['n0'], notice])
   swarm.createService(onNode(serviceSpec('load', 9), 'n2'))
-  await site.set('n0', 'drain')
-  t.deepEqual([site.nodes, site.notice], [['n2'], `${notice} and node host-n0 (volume db)`])
-  swarm.write(acceptMoves(swarm.store, site.id))
-  await site.update((spec) => image(spec, 'web:3'))
-  t.deepEqual([site.nodes, site.notice], [['n2'], undefined])
+  await fixture.set('n0', 'drain')
+  t.deepEqual([fixture.nodes, fixture.notice], [['n2'], `${notice} and node host-n0 (volume db)`])
+  swarm.write(acceptMoves(swarm.store, fixture.id))
+  await fixture.update((spec) => image(spec, 'web:3'))
+  t.deepEqual([fixture.nodes, fixture.notice], [['n2'], undefined])
 })
 
 test('a constraint moves a task back, where it stays without the constraint', async (t) => {
-  const site = await Site.start()
-  await site.set('n1', 'drain')
-  await site.set('n1', 'active')
-  await site.update((spec) => onNode(spec, 'n1'))
-  await site.update((spec) => image(withTemplate(spec, { Placement: {} }), 'web:2'))
-  t.deepEqual(site.nodes, ['n1'])
-  t.regex(site.notice ?? '', /is on node host-n0 \(volume db\)$/)
+  const fixture = await Fixture.start()
+  await fixture.set('n1', 'drain')
+  await fixture.set('n1', 'active')
+  await fixture.update((spec) => onNode(spec, 'n1'))
+  await fixture.update((spec) => image(withTemplate(spec, { Placement: {} }), 'web:2'))
+  t.deepEqual(fixture.nodes, ['n1'])
+  t.regex(fixture.notice ?? '', /is on node host-n0 \(volume db\)$/)
 })
 
 test('an attempt elsewhere that never started does not count as a move', async (t) => {
-  const site = await Site.start()
-  site.swarm.behaviours.set('web:2', 'reject')
-  await site.update((spec) => onNode(image(spec, 'web:2'), 'n2'))
-  await site.update((spec) => spec, true)
-  t.deepEqual([site.nodes, site.notice], [['n1'], undefined])
+  const fixture = await Fixture.start()
+  fixture.swarm.behaviours.set('web:2', 'reject')
+  await fixture.update((spec) => onNode(image(spec, 'web:2'), 'n2'))
+  await fixture.update((spec) => spec, true)
+  t.deepEqual([fixture.nodes, fixture.notice], [['n1'], undefined])
 })
 
 test('a pinned task waits for its node, says why, and moves once it is unpinned', async (t) => {
-  const site = await Site.start(database(PINNED))
-  const { swarm } = site
+  const fixture = await Fixture.start(database(PINNED))
+  const { swarm } = fixture
   const waiting = 'waiting for node host-n1, which has volume db (skein.volumes=pin)'
-  const { id } = site.task
+  const { id } = fixture.task
   swarm.silent.add('n1')
   await swarm.settle(DOWN_MS)
-  t.deepEqual([site.nodes, site.waitingFor], [[], `${waiting}: the node is down`])
+  t.deepEqual([fixture.nodes, fixture.waitingFor], [[], `${waiting}: the node is down`])
   swarm.silent.clear()
   await swarm.settle(1_000)
-  t.deepEqual([site.task.id, site.waitingFor], [id, undefined])
-  await site.update((spec) => onNode(spec, 'n2'))
-  t.is(site.waitingFor, `${waiting}: scheduling constraints not satisfied on 1 node`)
-  await site.set('n1', 'drain')
-  t.is(site.waitingFor, `${waiting}: the node is drained`)
+  t.deepEqual([fixture.task.id, fixture.waitingFor], [id, undefined])
+  await fixture.update((spec) => onNode(spec, 'n2'))
+  t.is(fixture.waitingFor, `${waiting}: scheduling constraints not satisfied on 1 node`)
+  await fixture.set('n1', 'drain')
+  t.is(fixture.waitingFor, `${waiting}: the node is drained`)
   swarm.write([{ type: 'remove', table: 'nodes', id: 'n1' }])
   await swarm.settle()
-  t.is(site.waitingFor, `${waiting}: the node has been removed`)
-  await site.update((spec) => ({ ...spec, Labels: {} }))
-  t.deepEqual(site.nodes, ['n2'])
-  t.regex(site.notice ?? '', /is on removed node host-n1/)
+  t.is(fixture.waitingFor, `${waiting}: the node has been removed`)
+  await fixture.update((spec) => ({ ...spec, Labels: {} }))
+  t.deepEqual(fixture.nodes, ['n2'])
+  t.regex(fixture.notice ?? '', /is on removed node host-n1/)
 })
 
 for (const when of ['before', 'after'] as const) {
   test(`an update ${when} a pinned node is lost never runs two tasks on its volume`, async (t) => {
-    const site = await Site.start(database(PINNED))
-    const hasOverlapped = site.watchOverlap()
-    site.swarm.silent.add('n1')
-    if (when === 'after') await site.swarm.settle(DOWN_MS)
-    await site.update((spec) => image(spec, 'web:2'))
-    await site.swarm.settle(DOWN_MS)
-    site.swarm.silent.clear()
-    await site.swarm.settle(1_000)
-    t.deepEqual([site.nodes, site.task.spec.ContainerSpec.Image], [['n1'], 'web:2'])
+    const fixture = await Fixture.start(database(PINNED))
+    const hasOverlapped = fixture.watchOverlap()
+    fixture.swarm.silent.add('n1')
+    if (when === 'after') await fixture.swarm.settle(DOWN_MS)
+    await fixture.update((spec) => image(spec, 'web:2'))
+    await fixture.swarm.settle(DOWN_MS)
+    fixture.swarm.silent.clear()
+    await fixture.swarm.settle(1_000)
+    t.deepEqual([fixture.nodes, fixture.task.spec.ContainerSpec.Image], [['n1'], 'web:2'])
     t.false(hasOverlapped())
   })
 }
 
 test('a service from before the upgrade is covered, including an earlier move', async (t) => {
-  const site = await Site.start(database(), 2)
-  const { swarm } = site
-  await site.set('n1', 'drain')
-  await site.set('n1', 'active')
-  t.regex(site.notice ?? '', /host-n1/)
+  const fixture = await Fixture.start(database(), 2)
+  const { swarm } = fixture
+  await fixture.set('n1', 'drain')
+  await fixture.set('n1', 'active')
+  t.regex(fixture.notice ?? '', /host-n1/)
   const { id: cluster } = defined(swarm.store.cluster(), 'cluster')
   const format = FORMAT_NEWEST
   swarm.write([{ type: 'raiseFormat', cluster, format, release: releaseOf(format) }])
-  site.keepNoHistory()
-  await site.scale(0)
+  fixture.keepNoHistory()
+  await fixture.scale(0)
   swarm.createService(onNode(serviceSpec('load', 9), 'n0'))
-  await site.scale(1)
-  t.deepEqual(site.nodes, ['n0'])
-  t.regex(site.notice ?? '', /host-n1/)
+  await fixture.scale(1)
+  t.deepEqual(fixture.nodes, ['n0'])
+  t.regex(fixture.notice ?? '', /host-n1/)
 })
 
 test('a service that is removed and created again finds its volume', async (t) => {
-  const site = await Site.start()
-  const { swarm } = site
+  const fixture = await Fixture.start()
+  const { swarm } = fixture
   for (const [name, nodeId] of [
     ['db', 'n1'],
     ['fresh', 'n0'],
   ] as const) {
-    swarm.write(removeService(swarm.store, site.id))
+    swarm.write(removeService(swarm.store, fixture.id))
     await swarm.settle()
-    site.id = swarm.createService(database({}, volume(name)))
+    fixture.id = swarm.createService(database({}, volume(name)))
     await swarm.settle(200)
-    t.deepEqual([site.nodes, site.notice], [[nodeId], undefined])
+    t.deepEqual([fixture.nodes, fixture.notice], [[nodeId], undefined])
   }
 })
 
 test('the records of removed services are bounded, and the oldest go first', async (t) => {
-  const site = await Site.start()
-  const { swarm } = site
+  const fixture = await Fixture.start()
+  const { swarm } = fixture
   const current = { nodeId: 'n0', hostname: 'host-n0', volumes: ['old'] }
   for (let slot = 0; slot < RELEASED_RECORDS_MAX; slot += 1) {
     const object = { id: `r${slot}`, serviceId: '', slot, current, abandoned: [] }
     swarm.write([{ type: 'create', table: 'slotVolumes', object }])
   }
-  swarm.write(removeService(swarm.store, site.id))
+  swarm.write(removeService(swarm.store, fixture.id))
   await swarm.settle()
   t.is(swarm.store.list('slotVolumes').length, RELEASED_RECORDS_MAX)
   t.is(swarm.store.get('slotVolumes', 'r0'), undefined)
 })
 
 test('every run of a job uses the same node', async (t) => {
-  const site = await Site.start(database({ Mode: { ReplicatedJob: {} } }))
-  site.swarm.end(site.task, 'complete')
-  await site.update((spec) => image(spec, 'web:2'))
-  t.deepEqual(site.nodes, ['n1'])
+  const fixture = await Fixture.start(database({ Mode: { ReplicatedJob: {} } }))
+  fixture.swarm.end(fixture.task, 'complete')
+  await fixture.update((spec) => image(spec, 'web:2'))
+  t.deepEqual(fixture.nodes, ['n1'])
 })
 
 test('a task that is evicted before the leader has seen it run still leaves a record', async (t) => {
@@ -348,11 +351,11 @@ test('a task that is evicted before the leader has seen it run still leaves a re
 
 test('a new slot cannot take the place of one that waits for its previous task to stop', async (t) => {
   const Placement = { Constraints: ['node.id==n1'], MaxReplicas: 1 }
-  const site = await Site.start(withTemplate(database(), { Placement }))
-  site.swarm.behaviours.set('web:1', 'hang')
-  await site.scale(0)
-  await site.scale(2)
-  site.swarm.behaviours.clear()
-  await site.swarm.settle(200)
-  t.deepEqual([site.nodes, site.task.slot], [['n1'], 1])
+  const fixture = await Fixture.start(withTemplate(database(), { Placement }))
+  fixture.swarm.behaviours.set('web:1', 'hang')
+  await fixture.scale(0)
+  await fixture.scale(2)
+  fixture.swarm.behaviours.clear()
+  await fixture.swarm.settle(200)
+  t.deepEqual([fixture.nodes, fixture.task.slot], [['n1'], 1])
 })

@@ -14,7 +14,7 @@ import { measureNode } from '../scheduler/node-usage.ts'
 import { isUnassigned, type Plan } from '../plan.ts'
 import { hasStopped, shouldRun } from '../orchestrator/slots.ts'
 import { hasStarted, volumesText } from './task-volumes.ts'
-import { dataOf, hasLocalData, locationOf } from './volume-records.ts'
+import { findSlotData, hasLocalData, locationOf } from './volume-records.ts'
 
 /** The node that a task must be assigned to. */
 interface Home extends VolumeLocation {
@@ -22,25 +22,25 @@ interface Home extends VolumeLocation {
   readonly obstacle: string | undefined
 }
 
-/** Undefined if the task may be assigned to any node. */
-export function homeOf(plan: Plan, service: Service, task: Task): Home | undefined {
+/** Returns the task's home, or undefined if the task may be assigned to any node. */
+export function findHome(plan: Plan, service: Service, task: Task): Home | undefined {
   if (!hasLocalData(plan, task)) return undefined
-  const judged = (location: VolumeLocation): Home => {
+  const withObstacle = (location: VolumeLocation): Home => {
     const node = plan.get('nodes', location.nodeId)
-    return { ...location, obstacle: obstacleOn(plan, service, task, node) }
+    return { ...location, obstacle: findObstacle(plan, service, task, node) }
   }
-  const data = dataOf(plan, task)
-  const home = data && judged(data.current)
+  const data = findSlotData(plan, task)
+  const home = data && withObstacle(data.current)
   if (home && (home.obstacle === undefined || isPinned(service.spec.Labels))) return home
   // The slot has no usable data, but a task that is about to start may be writing some already.
   return plan
     .tasksOfSlot(task)
     .filter((other) => !hasStarted(other) && !hasStopped(plan, other) && hasLocalData(plan, other))
-    .map((other) => judged(locationOf(plan, other)))
+    .map((other) => withObstacle(locationOf(plan, other)))
     .find(({ obstacle }) => obstacle === undefined)
 }
 
-function obstacleOn(
+function findObstacle(
   plan: Plan,
   service: Service,
   task: Task,
@@ -57,9 +57,10 @@ function obstacleOn(
 }
 
 /**
- * Whether the task may start on its home as soon as there is room. A previous task must have left
- * the volume first, unless the task waits for that by itself, as it does while its desired state is
- * READY. A node that has just returned may still run the previous task, so it takes another pass.
+ * Whether the task may start on its home as soon as there is capacity. The previous task must have
+ * released the volume first, unless the new task does that waiting itself, as it does while its
+ * desired state is READY. A node that has just returned may still be running the previous task, so
+ * the decision waits for another pass.
  */
 export function isHomeReady(plan: Plan, task: Task, { nodeId, obstacle }: Home): boolean {
   if (obstacle !== undefined) return false
@@ -70,13 +71,13 @@ export function isHomeReady(plan: Plan, task: Task, { nodeId, obstacle }: Home):
   })
 }
 
-/** Whether a waiting task needs room reserved on its home, because no wanted task holds it. */
+/** Whether capacity must be reserved on a waiting task's home, because no live task holds it. */
 export function needsReservation(plan: Plan, task: Task, { nodeId, obstacle }: Home): boolean {
   if (obstacle !== undefined) return false
   return !plan.tasksOfNode(nodeId).some((other) => isSameSlot(task, other) && shouldRun(other))
 }
 
-/** Why a task is waiting for its home, for `service ps`. */
+/** Explains, for `service ps`, why a task is waiting for its home. */
 export function waitingReason({ hostname, volumes, obstacle }: Home): string {
   const node = `waiting for node ${hostname}, which has ${volumesText(volumes)}`
   if (obstacle === undefined) return `${node}: a previous task is still stopping`
@@ -85,10 +86,10 @@ export function waitingReason({ hostname, volumes, obstacle }: Home): string {
 
 /** Whether `next` waits for the node on which `previous` uses the slot's data. */
 export function awaitsVolumeOf(plan: Plan, next: Task, previous: Task): boolean {
-  return isUnassigned(next) && dataOf(plan, next)?.current.nodeId === previous.nodeId
+  return isUnassigned(next) && findSlotData(plan, next)?.current.nodeId === previous.nodeId
 }
 
-/** By name, because the tasks of a removed service may still use the volume. */
-function isSameSlot(one: Task, other: Task): boolean {
-  return one.serviceName === other.serviceName && one.slot === other.slot
+/** Compares by service name, because the tasks of a removed service may still use the volume. */
+function isSameSlot(task: Task, other: Task): boolean {
+  return task.serviceName === other.serviceName && task.slot === other.slot
 }

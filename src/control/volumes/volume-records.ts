@@ -14,12 +14,18 @@ import type { Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
 import type { Plan } from '../plan.ts'
 import { byAge, isLost, shouldRun } from '../orchestrator/slots.ts'
-import { hasStarted, lastingMounts, localMounts, volumeNames } from './task-volumes.ts'
+import { hasStarted, persistentMounts, localMounts, volumeNames } from './task-volumes.ts'
 
-/** Abandoned locations kept for a slot. Beyond that, the newest replaces the one before it. */
+/**
+ * Maximum number of abandoned locations per slot. Beyond that, the newest replaces the previous
+ * one.
+ */
 const ABANDONED_MAX = 8
 
-/** Records kept for removed services, at about 300 bytes each. Beyond that, the oldest go. */
+/**
+ * Maximum number of records (about 300 bytes each) kept for removed services. The oldest are
+ * dropped first.
+ */
 export const RELEASED_RECORDS_MAX = 1_000
 
 /** Where a slot's data is, and where it left data behind. */
@@ -28,26 +34,29 @@ type SlotData = Pick<SlotVolumes, 'current' | 'abandoned'>
 /** A plan, or the API's store, in which volume options are already in clear text. */
 interface VolumeView extends Pick<StoreView, 'get'> {
   tasksOfSlot(task: Task): readonly Task[]
-  opened(task: Task): Task
+  decrypted(task: Task): Task
 }
 
-/** The view of a store that the API reads. */
+/** Wraps the store that the API reads in a {@link VolumeView}. */
 export function volumeView(store: StoreView): VolumeView {
   return {
     get: (table, id) => store.get(table, id),
     tasksOfSlot: (task) => store.find('tasks', 'slot', slotKey(task)),
-    opened: (task) => task,
+    decrypted: (task) => task,
   }
 }
 
 /** Whether the task has node-local data and could be placed elsewhere; a global task could not. */
-export function hasLocalData(view: Pick<VolumeView, 'opened'>, task: Task): boolean {
-  if (task.slot === 0 || lastingMounts(task.spec).length === 0) return false
-  return localMounts(view.opened(task).spec).length > 0
+export function hasLocalData(view: Pick<VolumeView, 'decrypted'>, task: Task): boolean {
+  if (task.slot === 0 || persistentMounts(task.spec).length === 0) return false
+  return localMounts(view.decrypted(task).spec).length > 0
 }
 
-/** The data of the task's slot; undefined if the task needs none, or none has been written yet. */
-export function dataOf(view: VolumeView, task: Task): SlotData | undefined {
+/**
+ * Returns the slot's data locations, or undefined if the task needs no data or none has been
+ * written.
+ */
+export function findSlotData(view: VolumeView, task: Task): SlotData | undefined {
   if (!hasLocalData(view, task)) return undefined
   const record = view.get('slotVolumes', slotVolumesId(task.serviceName, task.slot))
   const isValid = record && (record.serviceId === task.serviceId || isInherited(view, task, record))
@@ -64,7 +73,7 @@ function isInherited(view: VolumeView, task: Task, { current }: SlotVolumes): bo
 function dataFromHistory(view: VolumeView, task: Task): SlotData | undefined {
   const tasks = view.tasksOfSlot(task).toSorted(byAge)
   const newest = tasks.findLast((other) => byAge(other, task) > 0) ?? task
-  const writers = tasks.filter((one) => hasStarted(one) && hasLocalData(view, one))
+  const writers = tasks.filter((other) => hasStarted(other) && hasLocalData(view, other))
   // An older task outlives a newer one when its node returns in time.
   const replaced = writers.find(({ id }) => id === newest.predecessor && !hasStarted(newest))
   const last = activeTask(view, writers) ?? replaced
@@ -75,18 +84,21 @@ function dataFromHistory(view: VolumeView, task: Task): SlotData | undefined {
   return data
 }
 
-/** The task that uses the slot's data now. One that runs on a silent node may still come back. */
+/**
+ * Returns the task that currently uses the slot's data. A task on an unreachable node may still
+ * return.
+ */
 function activeTask(view: VolumeView, tasks: readonly Task[]): Task | undefined {
-  const wanted = tasks.filter((task) => shouldRun(task) && hasStarted(task))
-  const running = wanted.filter(({ status }) => status.state === 'running')
-  return running.findLast((task) => !isLost(view, task)) ?? running.at(-1) ?? wanted.at(-1)
+  const live = tasks.filter((task) => shouldRun(task) && hasStarted(task))
+  const running = live.filter(({ status }) => status.state === 'running')
+  return running.findLast((task) => !isLost(view, task)) ?? running.at(-1) ?? live.at(-1)
 }
 
-/** The node of an assigned task, and its local volumes there. */
+/** Returns the node of an assigned task and its local volumes there. */
 export function locationOf(view: VolumeView, task: Task): VolumeLocation {
   const { nodeId } = task
   const hostname = view.get('nodes', nodeId)?.description.hostname ?? nodeId
-  const volumes = volumeNames(view, task, localMounts(view.opened(task).spec))
+  const volumes = volumeNames(view, task, localMounts(view.decrypted(task).spec))
   return { nodeId, hostname, volumes }
 }
 
@@ -97,21 +109,21 @@ function movedTo(before: SlotData | undefined, current: VolumeLocation): SlotDat
   return { current, abandoned: [...others.slice(0, ABANDONED_MAX - 1), before.current] }
 }
 
-/** Updates the records of a service. Returns false if the plan had no room for all of them. */
+/** Updates the records of a service. Returns false if they did not all fit in the plan. */
 export function recordVolumes(plan: Plan, service: Service): boolean {
   if (!features(plan.store).slotVolumes) return true
-  // As stored, because this plan may have evicted a task that has just started.
+  // Read the stored tasks, because this plan may have evicted a task that has just started.
   const stored = plan.store.find('tasks', 'serviceId', service.id)
   const tasks = stored.filter((task) => hasLocalData(plan, task))
   const slots = Map.groupBy(tasks.toSorted(byAge), ({ slot }) => slot)
-  return slots.values().every((ofSlot) => maybeRecord(plan, ofSlot))
+  return slots.values().every((slotTasks) => maybeRecord(plan, slotTasks))
 }
 
 function maybeRecord(plan: Plan, tasks: readonly Task[]): boolean {
   const active = activeTask(plan, tasks)
   const task = active ?? tasks.findLast(hasStarted)
   if (task === undefined) return true
-  const known = dataOf(plan, task)
+  const known = findSlotData(plan, task)
   const data = active === undefined ? known : movedTo(known, locationOf(plan, active))
   if (data === undefined) return true
   const { serviceId, slot } = task
@@ -136,9 +148,12 @@ export function releaseVolumes(plan: Plan, serviceId: string): void {
   }
 }
 
-/** The numbers of the service's slots that have data, ascending; empty if it mounts none now. */
+/**
+ * Returns the service's slots that have data, in ascending order. Empty if it no longer mounts a
+ * named volume.
+ */
 export function slotsWithData(plan: Plan, service: Service): readonly number[] {
-  if (lastingMounts(service.spec.TaskTemplate).length === 0) return []
+  if (persistentMounts(service.spec.TaskTemplate).length === 0) return []
   const records = plan.store.find('slotVolumes', 'serviceId', service.id)
   return records.map(({ slot }) => slot).toSorted((a, b) => a - b)
 }

@@ -16,7 +16,7 @@ import { isJoinProof, joinProof, tokenName, type JoinSecrets } from '../../ident
 import { formatJoinToken, newJoinSecret } from '../../identity/join-token.ts'
 import { nodeKey } from '../../identity/node-key.ts'
 import { ONE_TIME_TOKENS_MAX, type OneTimeSecret } from '../../identity/one-time-secrets.ts'
-import { hostPortOf } from '../addresses.ts'
+import { parseMultiaddr } from '../addresses.ts'
 import { startHost } from '../transport/host.ts'
 import { join } from './join-client.ts'
 import { JoinExchange } from './join-exchange.ts'
@@ -99,7 +99,7 @@ test.serial(
 test.serial('host:port is as good as a multiaddr, and a dead address is passed over', async (t) => {
   const cluster = newCluster()
   await using mesh = await manager(cluster)
-  const { host, port } = hostPortOf(mesh.self.addresses[0] ?? '')
+  const { host, port } = parseMultiaddr(mesh.self.addresses[0] ?? '')
   const joined = await join(components, {
     privateKeySeed: systemRandom.bytes(32),
     addresses: ['127.0.0.1:1', `${host}:${port}`],
@@ -115,7 +115,7 @@ needing('ipv6')('a manager is found by name and over IPv6', async (t) => {
     listenAddresses: ['/ip6/::1/tcp/0', '/ip4/0.0.0.0/tcp/0'],
   })
   mesh.serveJoins(authorityOf(cluster, mesh.self.peerId))
-  const ports = mesh.self.addresses.map((address) => hostPortOf(address))
+  const ports = mesh.self.addresses.map((address) => parseMultiaddr(address))
   const v6 = ports.find(({ host }) => host === '::1')
   const v4 = ports.find(({ host }) => host === '127.0.0.1')
   for (const address of [`[::1]:${v6?.port}`, `localhost:${v4?.port}`]) {

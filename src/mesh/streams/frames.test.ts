@@ -10,7 +10,7 @@ import { systemRandom } from '../../base/random.ts'
 import { Semaphore } from '../../base/semaphore.ts'
 import { nodeKey } from '../../identity/node-key.ts'
 import { SimulatedClock } from '../../raft/index.ts'
-import { hostPortOf, hostPortText, multiaddrOf, parseHostPort, sourceOf } from '../addresses.ts'
+import { parseMultiaddr, hostPortText, multiaddrOf, parseHostPort, sourceOf } from '../addresses.ts'
 import { decodeControl, encodeControl } from './control-message.ts'
 import {
   FailureBackoff,
@@ -179,7 +179,7 @@ test('host:port and multiaddrs turn into each other', (t) => {
   for (const [text, address, back] of cases) {
     t.is(multiaddrOf(parseHostPort(text)), address)
     t.is(multiaddr(address).toString(), address)
-    t.is(hostPortText(hostPortOf(`${address}/p2p/12D3KooWx`)), back)
+    t.is(hostPortText(parseMultiaddr(`${address}/p2p/12D3KooWx`)), back)
   }
   t.is(multiaddrOf(parseHostPort('fe80::1%eth0')), '/dns6/fe80::1%eth0/tcp/2377')
   for (const bad of [
@@ -196,7 +196,7 @@ test('host:port and multiaddrs turn into each other', (t) => {
     t.throws(() => parseHostPort(bad), { code: 'INVALID_ARGUMENT' }, bad)
   }
   for (const bad of ['', '/ip4/1.2.3.4', '/ip4/1.2.3.4/udp/1', '/ip4/1.2.3.4/tcp/70000']) {
-    t.throws(() => hostPortOf(bad), { code: 'INVALID_ARGUMENT' }, bad)
+    t.throws(() => parseMultiaddr(bad), { code: 'INVALID_ARGUMENT' }, bad)
   }
 })
 

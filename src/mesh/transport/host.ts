@@ -24,7 +24,7 @@ import { multiaddr } from '@multiformats/multiaddr'
 import { createLibp2p } from 'libp2p'
 import type { Clock } from '../../base/clock.ts'
 import { SwarmError, errorText } from '../../base/errors.ts'
-import { hostPortOf, hostPortText, sourceOf, withoutPeerId } from '../addresses.ts'
+import { parseMultiaddr, hostPortText, sourceOf, withoutPeerId } from '../addresses.ts'
 import { withLinkLocal } from './link-local.ts'
 import { noDatastore } from './no-datastore.ts'
 import { QuietLines, quietNoise } from './idle-keepalive.ts'
@@ -135,7 +135,7 @@ const LISTEN_FAULTS: Readonly<Record<string, string>> = {
 
 /** libp2p gives the reason as a text only, with stacks in it: its code is recognised here. */
 function notListening(addresses: readonly string[], cause: unknown): SwarmError {
-  const where = addresses.map((address) => hostPortText(hostPortOf(address))).join(', ')
+  const where = addresses.map((address) => hostPortText(parseMultiaddr(address))).join(', ')
   const code = /\bE[A-Z]{3,}\b/.exec(errorText(cause))?.[0] ?? ''
   const reason = LISTEN_FAULTS[code]
   const message = `mesh: cannot listen on ${where}`
