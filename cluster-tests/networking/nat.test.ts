@@ -94,7 +94,7 @@ needing('namespaces', 'nftables').serial(
       const { Warnings } = (await api(swarm.node(index).socket, 'GET', '/info')) as {
         readonly Warnings: readonly string[] | null
       }
-      const said = `node ${ids[to]}: its containers are reached by the mesh`
+      const said = `node ${ids[to]}: its containers are reached through the mesh`
       return (Warnings ?? []).some((text) => text.includes(said))
     }
     for (const [from, to] of [

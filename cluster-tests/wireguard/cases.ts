@@ -50,7 +50,7 @@ export const WIREGUARD_CASES: readonly Case[] = [
     const clear = scene.counter(scene.wire, 'bridge forward', 'udp dport != 4790')
     const pieces = scene.counter(scene.wire, 'bridge forward', 'ip frag-off & 0x3fff != 0')
     const sealed = scene.counter(scene.wire, 'bridge forward', 'ip protocol udp')
-    const prefix = scene.overlay.wanted(near.node).ipv6Prefix ?? ''
+    const prefix = scene.overlay.desired(near.node).ipv6Prefix ?? ''
     const dnat = `type nat hook prerouting priority dstnat; tcp dport 8080 dnat to ${far.address}:80`
     within(near.node.netns, `nft 'table ip balancer { chain c { ${dnat}; }; }'`)
     // This process stands still meanwhile, as a daemon that is away.
@@ -77,7 +77,7 @@ export const WIREGUARD_CASES: readonly Case[] = [
     const ping = (from: string): string =>
       `busybox ping -c 1 -W 1 -I ${from} ${far.address} || true`
     const mac = (id: string): string => `ip link set ${inWireguard} address ${nodeMac(id)}`
-    const id = innerIdOf(scene.overlay.wanted(node))
+    const id = innerIdOf(scene.overlay.desired(node))
     const stolen = '10.32.2.77'
     within(
       scene.overlay.client,
@@ -109,7 +109,7 @@ export const WIREGUARD_CASES: readonly Case[] = [
     const wall = 'chain c { type filter hook forward priority 0; udp dport 4790 drop; }'
     within(scene.wire, `nft 'table bridge wall { ${wall}; }'`)
     await scene.untilBy('encrypted')
-    await scene.overlay.runBeside(...download(both))
+    await scene.overlay.runAsync(...download(both))
     within(scene.wire, 'nft delete table bridge wall')
     await scene.untilBy('inWireguard')
     within(...download(both))
@@ -130,7 +130,7 @@ export const WIREGUARD_CASES: readonly Case[] = [
     await scene.start(far.node)
     assert.notEqual(plane.tunnels?.key, before)
     await scene.untilBy('inWireguard')
-    await scene.overlay.runBeside(...download(both))
+    await scene.overlay.runAsync(...download(both))
   }),
 
   withPair('a removed node loses its tunnel, and nothing stays', async ({ scene, near, far }) => {

@@ -58,7 +58,7 @@ export class Scene {
   apply(node: OverlayNode): Promise<readonly string[]> {
     return this.#passes.run(async () => {
       const ways = defined(this.#ways.get(node.id), 'a node that was started')
-      const wanted = { ...this.overlay.wanted(node), wireguard: ways.peers }
+      const wanted = { ...this.overlay.desired(node), wireguard: ways.peers }
       const { faults } = await node.plane.apply(wanted)
       await ways.follow(wanted, node.plane.tunnels)
       return faults
@@ -69,7 +69,7 @@ export class Scene {
   async untilBy(device: 'inWireguard' | 'encrypted'): Promise<void> {
     for (const { id, netns } of this.overlay.nodes) {
       const command = `ip route show dev ${kernelNames(id)[device]}`
-      await this.overlay.runBeside(netns, `until ${command} | grep -q .; do sleep 1; done`)
+      await this.overlay.runAsync(netns, `until ${command} | grep -q .; do sleep 1; done`)
     }
     await this.#passes.settled()
   }

@@ -84,7 +84,7 @@ kernelTest(
     const [finding, ...more] = await look()
     t.is(finding?.level, 'warn')
     t.regex(finding?.message ?? '', /chain FORWARD of the host's table ip filter drops by default/)
-    t.regex(finding?.advice ?? '', /^accept what is forwarded from and to/)
+    t.regex(finding?.advice ?? '', /^accept forwarded traffic from and to/)
     t.deepEqual(more, [])
   },
 )

@@ -1,7 +1,7 @@
 /**
- * Reads netlink attributes (type, length, value, padded to 4 bytes) as views of the reply. Numbers
- * are in the host's order unless a name says `be`. Bytes that are no attributes give a
- * `NetlinkError` with errno `EBADMSG`, never anything else.
+ * Reads netlink attributes (type, length and value, padded to 4 bytes) as views into the reply.
+ * Numbers are in host byte order unless the method name ends in `be`. Malformed input always raises
+ * a `NetlinkError` with errno `EBADMSG`.
  */
 import { IS_LITTLE_ENDIAN as IS_LITTLE } from './byte-order.ts'
 import { malformed } from './netlink-error.ts'
@@ -11,10 +11,13 @@ const ATTRIBUTE_HEADER_BYTES = 4
 
 const TEXT_DECODER = new TextDecoder()
 
-/** The attributes of a message, or inside an attribute, by type. Of equal types the last counts. */
+/**
+ * The attributes of a message or of a nested attribute, by type. If a type repeats, the last one
+ * wins.
+ */
 export class Attributes {
   readonly #view: DataView
-  /** Type → offset of the value; its length stands 4 bytes before. */
+  /** Maps each type to the offset of its value. The length is stored 4 bytes before the value. */
   readonly #starts = new Map<number, number>()
 
   /** @throws NetlinkError EBADMSG */
@@ -61,26 +64,26 @@ export class Attributes {
     if (start === undefined) return undefined
     return new Uint8Array(this.#view.buffer, this.#view.byteOffset + start, this.#length(start))
   }
-  /** Text up to the first zero. */
+  /** Reads a NUL-terminated string. */
   text(type: number): string | undefined {
     const bytes = this.bytes(type)
     if (bytes === undefined) return undefined
     const end = bytes.indexOf(0)
     return TEXT_DECODER.decode(end < 0 ? bytes : bytes.subarray(0, end))
   }
-  /** The attributes inside one, after `headerBytes` of something else. */
+  /** Reads a nested attribute, skipping a header of `headerBytes`. */
   nested(type: number, headerBytes = 0): Attributes | undefined {
     const start = this.#find(type, headerBytes)
     if (start === undefined) return undefined
     return new Attributes(this.#view, start + headerBytes, start + this.#length(start))
   }
-  /** The members of a list: attributes inside `type`, each with attributes inside. */
+  /** Reads a list: an attribute whose children are all nested attributes. */
   list(type: number): Attributes[] {
     const start = this.#find(type, 0)
     if (start === undefined) return []
     const members: Attributes[] = []
-    const within = { offset: start, end: start + this.#length(start) }
-    forEachAttribute(this.#view, within, (_, from, to) => {
+    const bounds = { offset: start, end: start + this.#length(start) }
+    forEachAttribute(this.#view, bounds, (_, from, to) => {
       members.push(new Attributes(this.#view, from, to))
     })
     return members
@@ -101,14 +104,14 @@ export class Attributes {
 
 function forEachAttribute(
   view: DataView,
-  within: { readonly offset: number; readonly end: number },
+  bounds: { readonly offset: number; readonly end: number },
   visit: (type: number, start: number, end: number) => void,
 ): void {
-  let { offset } = within
-  if (offset > within.end) throw malformed(`payload of ${view.byteLength} bytes`)
-  while (offset + ATTRIBUTE_HEADER_BYTES <= within.end) {
+  let { offset } = bounds
+  if (offset > bounds.end) throw malformed(`payload of ${view.byteLength} bytes`)
+  while (offset + ATTRIBUTE_HEADER_BYTES <= bounds.end) {
     const length = view.getUint16(offset, IS_LITTLE)
-    if (length < ATTRIBUTE_HEADER_BYTES || length > within.end - offset) {
+    if (length < ATTRIBUTE_HEADER_BYTES || length > bounds.end - offset) {
       throw malformed(`attribute of ${length} bytes`)
     }
     const type = view.getUint16(offset + 2, IS_LITTLE) & NLA_TYPE_MASK
@@ -117,8 +120,8 @@ function forEachAttribute(
   }
 }
 
-/** `value`, which a well-formed message has. @throws NetlinkError EBADMSG */
-export function required<T>(value: T | undefined, what: string): T {
-  if (value === undefined) throw malformed(`${what} is missing`)
+/** Returns `value`, which a well-formed message must contain. @throws NetlinkError EBADMSG */
+export function required<T>(value: T | undefined, name: string): T {
+  if (value === undefined) throw malformed(`${name} is missing`)
   return value
 }

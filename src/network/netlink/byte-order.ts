@@ -1,13 +1,10 @@
-/**
- * Netlink's numbers are in the host's order: whether that is little-endian, and reads of a family's
- * header with it.
- */
+/** Netlink uses host byte order. This module detects it and reads header fields in it. */
 import { endianness } from 'node:os'
 
-/** For the second or third argument of a `DataView`'s methods. */
+/** The `littleEndian` argument for `DataView` methods. */
 export const IS_LITTLE_ENDIAN = endianness() === 'LE'
 
-/** Reads of host-order fields. */
+/** Readers for fields in host byte order. */
 export const hostOrder = {
   u16: (view: DataView, offset: number): number => view.getUint16(offset, IS_LITTLE_ENDIAN),
   u32: (view: DataView, offset: number): number => view.getUint32(offset, IS_LITTLE_ENDIAN),

@@ -1,6 +1,5 @@
 /**
- * Properties of the codecs: nothing but a typed error comes from any bytes, and what is written is what is
- * read.
+ * Property tests for the codecs: arbitrary bytes only cause typed errors, and values round-trip.
  */
 import { isIPv6 } from 'node:net'
 import test from 'ava'
@@ -43,7 +42,7 @@ const decoders: readonly ((message: NetlinkMessage) => unknown)[] = [
   readOutcome,
 ]
 
-/** Runs a decoder; only a typed error may come out. */
+/** Runs a decoder and returns whether it succeeded or failed with a typed error. */
 function survives(decode: () => unknown): boolean {
   try {
     decode()
@@ -53,7 +52,7 @@ function survives(decode: () => unknown): boolean {
   }
 }
 
-test('nothing but a typed error comes from random bytes', (t) => {
+test('random bytes only cause typed errors', (t) => {
   fc.assert(
     fc.property(fc.uint8Array({ maxLength: 200 }), fc.nat(0xffff), (bytes, flags) => {
       if (!survives(() => readMessages(bytes))) return false
@@ -66,7 +65,7 @@ test('nothing but a typed error comes from random bytes', (t) => {
   t.pass()
 })
 
-test('nothing but a typed error comes from recorded bytes with mistakes in them', (t) => {
+test('corrupted recordings only cause typed errors', (t) => {
   const all = [...recordings.values()]
   fc.assert(
     fc.property(
@@ -75,7 +74,7 @@ test('nothing but a typed error comes from recorded bytes with mistakes in them'
       fc.nat(),
       (index, changes, cut) => {
         const bytes = Uint8Array.from(all[index] ?? [])
-        for (const [place, value] of changes) bytes[place % bytes.length] = value
+        for (const [offset, value] of changes) bytes[offset % bytes.length] = value
         const part = bytes.subarray(0, cut % 7 === 0 ? cut % bytes.length : bytes.length)
         return survives(() => {
           for (const message of readMessages(part)) {
@@ -95,7 +94,7 @@ const ipv6 = fc.ipV6()
 const port = fc.integer({ min: 1, max: 65_535 })
 const u32 = fc.nat(0xffff_ffff)
 
-test('services and destinations are read as they were written', (t) => {
+test('services and destinations round-trip', (t) => {
   const key: fc.Arbitrary<ServiceKey> = fc.oneof(
     fc.record({
       type: fc.constant('address' as const),
@@ -119,15 +118,15 @@ test('services and destinations are read as they were written', (t) => {
   fc.assert(
     fc.property(key, options, fc.option(bits), u32, (service, plain, prefixBits, seconds) => {
       const timeoutSeconds = (seconds >>> 1) + 1 > 0x7fff_ffff ? 1 : (seconds >>> 1) + 1
-      const wanted =
+      const expected =
         prefixBits === null ? plain : { ...plain, persistence: { timeoutSeconds, prefixBits } }
-      const read = decodeService(encoded(newService(IPVS, { key: service, options: wanted })))
-      t.deepEqual({ key: read.key, options: read.options }, { key: service, options: wanted })
+      const read = decodeService(encoded(newService(IPVS, { key: service, options: expected })))
+      t.deepEqual({ key: read.key, options: read.options }, { key: service, options: expected })
     }),
   )
 })
 
-test('addresses are read as they were written, and their text is canonical', (t) => {
+test('addresses round-trip and are formatted canonically', (t) => {
   fc.assert(
     fc.property(ipv6, (text) => {
       const read = addressText(10, addressBytes(text))
@@ -150,22 +149,22 @@ test('addresses are read as they were written, and their text is canonical', (t)
   t.is(addressText(10, addressBytes('::ffff:10.0.0.1')), '::ffff:a00:1')
   t.is(addressText(10, addressBytes('::10.0.0.1')), '::a00:1')
   t.is(addressText(10, addressBytes('fe80::1%br-1.5')), 'fe80::1')
-  for (const wrong of ['', '1.2.3', '1::2::3', 'host']) t.throws(() => addressBytes(wrong))
-  for (const wrong of ['10.0.0.0/33', '10.0.0.0/', '10.0.0.0/8/8', 'fd00::/129', '1/2']) {
+  for (const invalid of ['', '1.2.3', '1::2::3', 'host']) t.throws(() => addressBytes(invalid))
+  for (const invalid of ['10.0.0.0/33', '10.0.0.0/', '10.0.0.0/8/8', 'fd00::/129', '1/2']) {
     t.like(
-      t.throws(() => parsePrefix(wrong)),
+      t.throws(() => parsePrefix(invalid)),
       { code: 'INVALID_ARGUMENT' },
     )
   }
   t.throws(() => macBytes('02:00:00:00:00'))
 })
 
-/** Canonical text by another implementation. */
+/** Returns the canonical form according to an independent implementation. */
 function canonical(text: string): string {
   return new URL(`http://[${text}]/`).hostname.slice(1, -1)
 }
 
-test('a batch larger than the first buffer is written and read whole', (t) => {
+test('a batch larger than the initial buffer round-trips', (t) => {
   const writer = new MessageWriter()
   const count = 5000
   for (let index = 0; index < count; index += 1) {
@@ -181,7 +180,7 @@ test('a batch larger than the first buffer is written and read whole', (t) => {
   for (const [index, message] of messages.entries()) {
     const { key } = decodeService(message)
     if (key.type !== 'address' || key.address !== `10.${(index >> 8) & 255}.${index & 255}.1`) {
-      t.fail(`message ${index} is another's`)
+      t.fail(`message ${index} has the wrong address`)
     }
   }
   writer.clear()

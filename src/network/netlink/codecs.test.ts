@@ -1,6 +1,6 @@
 /**
- * The codecs against bytes that were recorded from ipvsadm, iproute2 and nft, and from kernels that
- * answered them: what a tool sends and what we send for the same mean the same.
+ * Tests the codecs against bytes recorded from ipvsadm, iproute2 and nft, and from the kernel's
+ * replies to them. Our requests must be equivalent to those of the tools.
  */
 import test from 'ava'
 import { macText } from './rtnetlink/address.ts'
@@ -65,7 +65,7 @@ const SERVICES: readonly [string, ServiceKey, ServiceOptions][] = [
 ]
 
 for (const [name, key, options] of SERVICES) {
-  test(`what ipvsadm sends for ${name} is what we send`, (t) => {
+  test(`our request for ${name} matches ipvsadm's`, (t) => {
     const theirs = first(recorded(name))
     const ours = encoded(newService(IPVS, { key, options }))
     t.is(ours.type, theirs.type)
@@ -100,8 +100,11 @@ const DESTINATIONS: readonly [string, ServiceKey, string, number, DestinationOpt
   ['destination-direct6', DNS6, 'fd00::7', 53, DIRECT],
 ]
 
-/** Requests have no counters: zeros, as in an answer, so that the decoder for answers reads both. */
-function destinationOf(message: NetlinkMessage): Map<number, string> {
+/**
+ * Returns a destination's raw attributes. Requests lack the counters that the reply decoder
+ * requires.
+ */
+function destinationAttributes(message: NetlinkMessage): Map<number, string> {
   const found = new Map<number, string>()
   const destination = new Attributes(message.payload, 4).nested(2)
   for (let type = 1; type < 16; type += 1) {
@@ -112,26 +115,27 @@ function destinationOf(message: NetlinkMessage): Map<number, string> {
 }
 
 for (const [name, service, address, port, options] of DESTINATIONS) {
-  test(`what ipvsadm sends for ${name} is what we send`, (t) => {
+  test(`our request for ${name} matches ipvsadm's`, (t) => {
     const theirs = first(recorded(name))
     const ours = encoded(newDestination(IPVS, { service, key: { address, port }, options }))
     t.is(ours.payload.getUint8(0), theirs.payload.getUint8(0), 'command')
-    const wanted = destinationOf(theirs)
-    const sent = destinationOf(ours)
-    // ipvsadm pads addresses to 16 bytes, and names tunnel options where there is no tunnel.
-    t.true(wanted.get(1)?.startsWith(sent.get(1) ?? 'none'))
-    for (const [type, hex] of sent) if (type !== 1) t.is(wanted.get(type), hex, `attribute ${type}`)
+    const expected = destinationAttributes(theirs)
+    const sent = destinationAttributes(ours)
+    // ipvsadm pads addresses to 16 bytes and sends tunnel options even without a tunnel.
+    t.true(expected.get(1)?.startsWith(sent.get(1) ?? 'none'))
+    for (const [type, hex] of sent)
+      if (type !== 1) t.is(expected.get(type), hex, `attribute ${type}`)
     for (const type of [2, 3, 4, 5, 6, 11]) t.true(sent.has(type), `attribute ${type}`)
   })
 }
 
-test('deletions and timeouts are what ipvsadm sends', (t) => {
-  const gone = encoded(
+test("our deletion and timeout requests match ipvsadm's", (t) => {
+  const deletion = encoded(
     deleteDestination(IPVS, { service: WEB, key: { address: '10.32.1.7', port: 8080 } }),
   )
-  const wanted = first(recorded('delete-destination'))
-  t.is(gone.payload.getUint8(0), wanted.payload.getUint8(0))
-  t.is(destinationOf(gone).get(2), destinationOf(wanted).get(2))
+  const expected = first(recorded('delete-destination'))
+  t.is(deletion.payload.getUint8(0), expected.payload.getUint8(0))
+  t.is(destinationAttributes(deletion).get(2), destinationAttributes(expected).get(2))
   const mark = { type: 'mark', mark: 7, family: 'ipv4' } as const
   const service = first(recorded('delete-service'))
   t.is(encoded(deleteService(IPVS, mark)).payload.getUint8(0), service.payload.getUint8(0))
@@ -140,7 +144,7 @@ test('deletions and timeouts are what ipvsadm sends', (t) => {
   t.deepEqual(decodeTimeouts(encoded(setTimeouts(IPVS, timeouts))), timeouts)
 })
 
-test("the kernel's tables are read as ipvsadm was told to make them", (t) => {
+test('decoded kernel tables match the configuration given to ipvsadm', (t) => {
   const services = recorded('list-0')
     .filter((message) => message.type === IPVS)
     .map(decodeService)
@@ -161,13 +165,13 @@ test("the kernel's tables are read as ipvsadm was told to make them", (t) => {
     const found = destinations.find((each) => each.key.address === address)
     t.like(found, { key: { address, port }, ...options, activeConnections: 0 })
   }
-  const answered = recorded('list-timeouts').filter((message) => message.type === IPVS)
-  t.deepEqual(answered.map(decodeTimeouts), [
+  const replies = recorded('list-timeouts').filter((message) => message.type === IPVS)
+  t.deepEqual(replies.map(decodeTimeouts), [
     { tcpSeconds: 8100, tcpFinSeconds: 120, udpSeconds: 45 },
   ])
 })
 
-test('impossible services and destinations are refused before the kernel sees them', (t) => {
+test('invalid services and destinations are rejected before they reach the kernel', (t) => {
   const service =
     (key: ServiceKey, options = PLAIN) =>
     () =>
@@ -200,7 +204,7 @@ test('impossible services and destinations are refused before the kernel sees th
   )
 })
 
-test('open sockets are asked for as `ss` does, and read as the kernel answers it', (t) => {
+test('socket queries match those of `ss`, and the kernel replies are decoded', (t) => {
   const sockets = {
     tcp4: ['127.0.0.1:8080', '0.0.0.0:80'],
     tcp6: ['::ffff:7f00:1:8082', '::1:8081', ':::443'],
@@ -220,13 +224,13 @@ test('open sockets are asked for as `ss` does, and read as the kernel answers it
   }
 })
 
-/** What follows the header. */
+/** Returns the bytes after the header. */
 function payloadOf({ payload }: NetlinkMessage): Uint8Array {
   const { buffer, byteOffset, byteLength } = payload
   return new Uint8Array(buffer, byteOffset, byteLength).slice()
 }
 
-test('links are what iproute2 sends, and are read as it shows them', (t) => {
+test("link requests match iproute2's, and replies decode to the values it shows", (t) => {
   const macAddress = '02:aa:00:00:00:01'
   const vxlan = { id: 42, port: 4789, local: '192.168.50.1', learning: false }
   const theirs = decodeLink(first(recorded('vxlan')))
@@ -266,7 +270,7 @@ test('links are what iproute2 sends, and are read as it shows them', (t) => {
   t.deepEqual(isolated.bytes(12), new Attributes(first(recorded('isolated')).payload, 16).bytes(12))
 })
 
-test('addresses, routes, rules, neighbours and forwarding entries are what iproute2 sends', (t) => {
+test("address, route, rule, neighbour and forwarding requests match iproute2's", (t) => {
   const address = first(recorded('address'))
   const { link, prefix } = decodeAddress(address)
   t.is(prefix, '10.32.1.1/24')
@@ -291,7 +295,7 @@ test('addresses, routes, rules, neighbours and forwarding entries are what iprou
   t.deepEqual(encoded(newRoute(local)).payload.getUint8(6), 254, 'scope host')
 
   const rule = decodeRule(first(recorded('rule')))
-  if (rule === undefined) throw new Error('a rule that chooses a table')
+  if (rule === undefined) throw new Error('expected a rule that selects a table')
   t.deepEqual(rule, {
     family: 'ipv4',
     table: 1002,
@@ -315,33 +319,33 @@ test('addresses, routes, rules, neighbours and forwarding entries are what iprou
   t.deepEqual(encoded(ours).payload, first(recorded('fdb')).payload)
 })
 
-test('map elements are what nft sends, and are read from a dump', (t) => {
+test("map element requests match nft's, and dumps are decoded", (t) => {
   const key = [addressField('10.96.0.1'), portField(80)]
   const data = [addressField('10.32.1.7')]
   const [request] = addElements({ table: { family: 'ipv4', name: 't' }, set: 'm' }, [{ key, data }])
   if (request === undefined) throw new Error('a request')
   const theirs = recorded('elements').find(isElements)
-  if (theirs === undefined) throw new Error('an element')
-  const wanted = {
+  if (theirs === undefined) throw new Error('expected an element')
+  const expected = {
     key: fieldsBytes(key),
     data: fieldsBytes(data),
     isIntervalEnd: false,
     verdict: undefined,
   }
-  t.deepEqual(decodeElements(theirs), [wanted])
-  t.deepEqual(decodeElements(encoded(request)), [wanted])
+  t.deepEqual(decodeElements(theirs), [expected])
+  t.deepEqual(decodeElements(encoded(request)), [expected])
   t.deepEqual(
     ['elements-reply-0', 'elements-reply-1']
       .flatMap(recorded)
       .filter(isElements)
       .flatMap(decodeElements),
-    [wanted],
+    [expected],
   )
 })
 
 const isElements = (message: NetlinkMessage): boolean => message.type === 0x0a0c
 
-test('a connection is deleted by the bytes it was read with', (t) => {
+test('a connection is deleted using the tuple bytes that were read', (t) => {
   const tuple =
     '34000180' +
     '14000180080001000a00000108000200' +
@@ -361,11 +365,11 @@ test('a connection is deleted by the bytes it was read with', (t) => {
   })
   const sent = new Attributes(encoded(deleteConnection(connection)).payload, 4)
   t.deepEqual(sent.bytes(2), connection.replyBytes)
-  t.false(sent.has(1), 'a later one may begin with the same numbers')
+  t.false(sent.has(1), 'a later connection may have the same original tuple')
   t.is(sent.u32be(12), 9)
 })
 
-test('errors have the names of the kernel', (t) => {
+test("errors use the kernel's errno names", (t) => {
   t.is(errnoName(3), 'ESRCH')
   t.is(errnoName(95), 'EOPNOTSUPP')
   t.is(errnoName(11), 'EAGAIN')

@@ -1,6 +1,6 @@
 /**
- * Writes netlink requests: messages and attributes into one growing buffer, without a copy an
- * attribute. Numbers are in the host's order unless a name says `be`.
+ * Encodes netlink messages and attributes into one growing buffer, without a copy per attribute.
+ * Numbers are in host byte order unless the method name ends in `be`.
  */
 import { assert } from '../../base/assert.ts'
 import { IS_LITTLE_ENDIAN as IS_LITTLE } from './byte-order.ts'
@@ -8,18 +8,18 @@ import { HEADER_BYTES, NLM_F_REQUEST } from './message.ts'
 
 const NLA_F_NESTED = 0x8000
 const ATTRIBUTE_HEADER_BYTES = 4
-/** An attribute's length is 16 bits. */
+/** An attribute's length field has 16 bits. */
 const ATTRIBUTE_BYTES_MAX = 0xffff
 const INITIAL_BYTES = 4096
 
 const TEXT_ENCODER = new TextEncoder()
 
-/** One message to send. The socket adds the sequence number and, where one is due, the ACK flag. */
+/** A message to send. The socket adds the sequence number and, if needed, the ACK flag. */
 export interface NetlinkRequest {
-  /** What is asked, as errors begin: `add route 10.0.0.0/8`. */
+  /** Describes the request at the start of error messages, for example `add route 10.0.0.0/8`. */
   readonly operation: string
   readonly type: number
-  /** Beyond `NLM_F_REQUEST`, which is always set. */
+  /** Flags in addition to `NLM_F_REQUEST`, which is always set. */
   readonly flags: number
   /** Writes the family's header and the attributes. */
   readonly body: (writer: MessageWriter) => void
@@ -31,22 +31,22 @@ export class MessageWriter {
   #view = new DataView(this.#bytes.buffer)
   #length = 0
 
-  /** Bytes that were written. */
+  /** Number of bytes written. */
   get length(): number {
     return this.#length
   }
 
-  /** What was written; valid until the next write. */
+  /** The bytes written so far. The view is valid until the next write. */
   get bytes(): Uint8Array {
     return this.#bytes.subarray(0, this.#length)
   }
 
-  /** Forgets what was written and keeps the buffer. */
+  /** Discards the contents but keeps the buffer. */
   clear(): void {
     this.#length = 0
   }
 
-  /** Writes one whole message. */
+  /** Writes a complete message. */
   message(request: NetlinkRequest, sequence: number, extraFlags = 0): void {
     const start = this.#reserve(HEADER_BYTES)
     this.#view.setUint16(start + 4, request.type, IS_LITTLE)
@@ -57,7 +57,7 @@ export class MessageWriter {
     this.#pad()
   }
 
-  /** Raw fields of a family's header; the caller knows its layout. */
+  /** The `raw` methods write the fields of a family's header, whose layout the caller must know. */
   rawU8(value: number): void {
     const start = this.#reserve(1)
     this.#view.setUint8(start, value)
@@ -108,29 +108,29 @@ export class MessageWriter {
     const start = this.#attribute(type, value.length)
     this.#bytes.set(value, start)
   }
-  /** Text with its final zero. */
+  /** Writes a NUL-terminated string. */
   text(type: number, value: string): void {
     const encoded = TEXT_ENCODER.encode(value)
     const start = this.#attribute(type, encoded.length + 1)
     this.#bytes.set(encoded, start)
   }
-  /** An attribute without a value. */
+  /** Writes an attribute that has no value. */
   flag(type: number): void {
     this.#attribute(type, 0)
   }
-  /** An attribute that `write` fills with attributes (or a header first). */
+  /** Writes a nested attribute. `write` adds the children, optionally after a header. */
   nested(type: number, write: () => void): void {
     const start = this.#reserve(ATTRIBUTE_HEADER_BYTES)
     write()
     this.#setAttributeHeader(start, type | NLA_F_NESTED, this.#length - start)
   }
 
-  /** An attribute with attributes inside, as they were received. */
+  /** Writes a nested attribute from bytes that are already encoded. */
   nestedBytes(type: number, value: Uint8Array): void {
     this.bytesOf(type | NLA_F_NESTED, value)
   }
 
-  /** Room for an attribute's value, with the header written; the value's offset. */
+  /** Writes an attribute header, reserves space for the value and returns the value's offset. */
   #attribute(type: number, valueBytes: number): number {
     const start = this.#reserve(ATTRIBUTE_HEADER_BYTES + valueBytes)
     this.#setAttributeHeader(start, type, ATTRIBUTE_HEADER_BYTES + valueBytes)
@@ -150,7 +150,8 @@ export class MessageWriter {
   }
 
   /**
-   * `count` zero bytes at the end; their offset. May replace the buffer: take the view after it.
+   * Appends `count` zero bytes and returns their offset. This may replace the buffer, so read
+   * `#view` afterwards.
    */
   #reserve(count: number): number {
     const start = this.#length

@@ -1,8 +1,8 @@
 /**
- * Netlink's framing: messages with a 16-byte header, padded to 4 bytes, and how the kernel says
- * that it is done or refuses. Pure. Reading takes views of the reply; bytes that are no netlink
- * give a `NetlinkError` with errno `EBADMSG`, never anything else.
- * Source: `include/uapi/linux/netlink.h`.
+ * Netlink framing: messages with a 16-byte header, padded to 4 bytes, and the kernel's completion
+ * and error messages. This module is pure. Decoded messages are views into the reply. Malformed
+ * input always raises a `NetlinkError` with errno `EBADMSG`. Source:
+ * `include/uapi/linux/netlink.h`.
  */
 import { Attributes } from './attributes.ts'
 import { IS_LITTLE_ENDIAN as IS_LITTLE } from './byte-order.ts'
@@ -10,19 +10,19 @@ import { malformed } from './netlink-error.ts'
 
 export const NLMSG_ERROR = 2
 export const NLMSG_DONE = 3
-/** Types below this are netlink's own. */
+/** Lower types are reserved for netlink's control messages. */
 export const NLMSG_MIN_TYPE = 16
 
 export const NLM_F_REQUEST = 0x1
 export const NLM_F_ACK = 0x4
-/** In an answer: the table changed while it was dumped. */
+/** Set in a reply if the table changed during the dump. */
 export const NLM_F_DUMP_INTR = 0x10
 export const NLM_F_DUMP = 0x300
-/** With NEW: replace what is there, refuse what is there, create what is not there. */
+/** Flags for NEW requests: replace an existing object, fail if one exists, create a missing one. */
 export const NLM_F_REPLACE = 0x100
 export const NLM_F_EXCL = 0x200
 export const NLM_F_CREATE = 0x400
-/** In an error: the request is left out; texts follow. */
+/** Flags in an error: the request's payload is omitted, and extended ACK attributes follow. */
 const NLM_F_CAPPED = 0x100
 const NLM_F_ACK_TLVS = 0x200
 
@@ -30,7 +30,7 @@ const NLMSGERR_ATTR_MSG = 1
 
 export const HEADER_BYTES = 16
 
-/** One message received: the payload follows the 16-byte header. */
+/** A received message. The payload is everything after the 16-byte header. */
 export interface NetlinkMessage {
   readonly type: number
   readonly flags: number
@@ -38,15 +38,15 @@ export interface NetlinkMessage {
   readonly payload: DataView
 }
 
-/** The messages of a reply. @throws NetlinkError EBADMSG */
+/** Splits a reply into messages. @throws NetlinkError EBADMSG */
 export function readMessages(bytes: Uint8Array): NetlinkMessage[] {
   return [...eachMessage(bytes)]
 }
 
 /**
- * The messages of a reply, one by one.
+ * Iterates over the messages of a reply.
  *
- * @yields each in its turn
+ * @yields each message in order
  * @throws NetlinkError EBADMSG
  */
 export function* eachMessage(bytes: Uint8Array): Generator<NetlinkMessage> {
@@ -72,7 +72,7 @@ export function* eachMessage(bytes: Uint8Array): Generator<NetlinkMessage> {
   }
 }
 
-/** How a request ended: 0, or the positive errno and the kernel's text. */
+/** The result of a request: errno 0, or a positive errno with the kernel's explanation. */
 export interface Outcome {
   readonly errno: number
   readonly detail: string | undefined
@@ -85,22 +85,22 @@ export function readOutcome(message: NetlinkMessage): Outcome {
     if (type === NLMSG_DONE) return { errno: 0, detail: undefined }
     throw malformed(`error of ${payload.byteLength} bytes`)
   }
-  // A finished dump carries a count or 0; only what is negative is an error.
+  // A finished dump carries a count or 0. Only a negative value is an error.
   const errno = Math.max(0, -payload.getInt32(0, IS_LITTLE))
   if ((flags & NLM_F_ACK_TLVS) === 0) return { errno, detail: undefined }
   const texts = new Attributes(payload, type === NLMSG_DONE ? 4 : 4 + echoBytes(message))
   return { errno, detail: texts.text(NLMSGERR_ATTR_MSG) }
 }
 
-/** Length of the request that an error repeats: its header, and all of it unless capped. */
+/** Returns the length of the request echoed in an error, which is only its header if capped. */
 function echoBytes(message: NetlinkMessage): number {
   if (message.payload.byteLength < 4 + HEADER_BYTES) throw malformed('error without its request')
   if ((message.flags & NLM_F_CAPPED) !== 0) return HEADER_BYTES
-  // Not by bits: a length of 2^31 and more would become negative.
+  // Bit operations would turn a length of 2^31 or more into a negative number.
   return 4 * Math.ceil(message.payload.getUint32(4, IS_LITTLE) / 4)
 }
 
-/** Reads host-order fields of a family's header; a short payload is `EBADMSG`. */
+/** Returns the payload for reading a family's header. Throws `EBADMSG` if it is too short. */
 export function headerView(message: NetlinkMessage, bytes: number): DataView {
   if (message.payload.byteLength < bytes) {
     throw malformed(`message ${message.type} of ${message.payload.byteLength} bytes`)

@@ -1,6 +1,7 @@
 /**
- * Events of multicast groups, in order. When more happens than is read, the kernel drops events and
- * says so: `onLost` is called, and what was learned from events must be read again by a dump.
+ * Delivers the events of multicast groups in order. If events arrive faster than they are read, the
+ * kernel drops some and reports it. `onLost` is then called, and the caller must rebuild its state
+ * from a dump.
  */
 import { readMessages } from './message.ts'
 import type { NetlinkMessage } from './message.ts'
@@ -9,14 +10,14 @@ import { NetlinkError, errnoName, fromNative } from './netlink-error.ts'
 import { PROTOCOLS, RECEIVE_BYTES } from './socket.ts'
 import type { SocketOptions } from './socket.ts'
 
-/** Receives the events. A handler that throws ends the process, as any uncaught error. */
+/** Event handlers. An exception in a handler is uncaught and ends the process. */
 interface MonitorHandlers {
   readonly onMessage: (message: NetlinkMessage) => void
-  /** Events were lost (ENOBUFS), or the subscription ended by any other error. */
+  /** Called when events were lost (ENOBUFS) or another error ended the subscription. */
   readonly onLost: (error: NetlinkError) => void
 }
 
-/** A subscription. It does not keep the process alive. Close it, or use `using`. */
+/** A subscription. It does not keep the process alive. Call `close` or use `using`. */
 export class NetlinkMonitor implements Disposable {
   readonly #native: Native
   readonly #socket: NativeSocket
@@ -28,8 +29,8 @@ export class NetlinkMonitor implements Disposable {
   }
 
   /**
-   * Subscribes to groups (of `RTNLGRP`, or of a generic family) in a namespace. Events that happen
-   * after it resolves are delivered. @throws NetlinkError
+   * Subscribes to groups (from `RTNLGRP` or a generic family) in a namespace. All events that occur
+   * after the promise resolves are delivered. @throws NetlinkError
    */
   static async open(
     native: Native,
@@ -50,7 +51,7 @@ export class NetlinkMonitor implements Disposable {
     }
   }
 
-  /** Ends the delivery at once. Again does nothing. */
+  /** Stops delivering events immediately. Safe to call more than once. */
   close(): void {
     this.#isClosed = true
     this.#native.close(this.#socket)

@@ -1,29 +1,28 @@
 /**
- * Errors of netlink: the kernel's errno by name, what was asked, and the kernel's own words when it
- * has any (`NETLINK_EXT_ACK`). Callers compare `errno` or `code`, never texts.
+ * Netlink errors carry the errno name, the operation and the kernel's explanation, if it gave one
+ * (`NETLINK_EXT_ACK`). Callers must compare `errno` or `code`, never the message.
  *
- * `ENOBUFS` is special: answers were lost, but everything that was sent has been executed. Whoever
- * gets it reads the kernel's state again and computes what is left to do; repeating blindly is
- * wrong.
+ * `ENOBUFS` is special: replies were lost, but every request was executed. The caller must read the
+ * kernel's state again and work out what is left to do, instead of blindly retrying.
  */
 import { constants } from 'node:os'
 import { SwarmError } from '../../base/errors.ts'
 import type { ErrorCode } from '../../base/errors.ts'
 
-/** Second names of numbers that have a better one. */
+/** Alternative names for errno values that have a preferred name. */
 const ALIASES: ReadonlySet<string> = new Set(['ENOTSUP', 'EWOULDBLOCK'])
 
-/** Linux numbers that Node does not name. */
-const MORE: readonly (readonly [number, string])[] = [[85, 'ERESTART']]
+/** Linux errno values that Node has no name for. */
+const EXTRA_ERRNOS: readonly (readonly [number, string])[] = [[85, 'ERESTART']]
 
 const ERRNO_NAMES: ReadonlyMap<number, string> = new Map([
-  ...MORE,
+  ...EXTRA_ERRNOS,
   ...Object.entries(constants.errno)
     .filter(([name]) => !ALIASES.has(name))
     .map(([name, number]): [number, string] => [number, name]),
 ])
 
-/** `ESRCH` of 3; `E<number>` for one without a name. */
+/** Returns an errno's name, such as `ESRCH` for 3, or `E<number>` if it has none. */
 export function errnoName(errno: number): string {
   return ERRNO_NAMES.get(errno) ?? `E${errno}`
 }
@@ -58,11 +57,11 @@ const CODES: Readonly<Record<string, ErrorCode>> = {
   EBADF: 'SHUTTING_DOWN',
 }
 
-/** The kernel, or the addon, refused. */
+/** An error from the kernel or the addon. */
 export class NetlinkError extends SwarmError {
-  /** Name of the error number: `ESRCH`. */
+  /** The errno name, for example `ESRCH`. */
   readonly errno: string
-  /** What was asked, as the request calls it. */
+  /** The request's description of the operation. */
   readonly operation: string
   /** The kernel's own explanation, if it gave one. */
   readonly detail: string | undefined
@@ -76,9 +75,7 @@ export class NetlinkError extends SwarmError {
   }
 }
 
-/**
- * Whether `error` is a {@link NetlinkError}, with one of the given errno names if any are named.
- */
+/** Whether `error` is a {@link NetlinkError} and, if `errnos` are given, has one of them. */
 export function isNetlinkError(
   error: unknown,
   ...errnos: readonly string[]
@@ -86,12 +83,12 @@ export function isNetlinkError(
   return error instanceof NetlinkError && (errnos.length === 0 || errnos.includes(error.errno))
 }
 
-/** The error for bytes that are not netlink, or not the expected message. */
-export function malformed(what: string): NetlinkError {
-  return new NetlinkError('EBADMSG', 'decode netlink', what)
+/** Creates the error for malformed bytes or an unexpected message. */
+export function malformed(detail: string): NetlinkError {
+  return new NetlinkError('EBADMSG', 'decode netlink', detail)
 }
 
-/** What the addon threw, as a {@link NetlinkError}; anything else as it is. */
+/** Converts an addon error to a {@link NetlinkError}. Other values are returned unchanged. */
 export function fromNative(error: unknown, operation: string): unknown {
   if (!(error instanceof Error) || !('errno' in error)) return error
   return new NetlinkError(errnoName(Number(error.errno)), operation, undefined, error)

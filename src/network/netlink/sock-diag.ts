@@ -1,10 +1,10 @@
 /**
- * Sockets that take new clients, and whose a connection is, from the kernel's own tables: for a
- * `NetlinkSocket` of protocol `diag`, opened in the namespace that is asked about. Pure.
+ * Queries the kernel for listening sockets and for the owner of a connection. The requests are for
+ * a `NetlinkSocket` of protocol `diag`, opened in the namespace of interest. This module is pure.
  *
- * A dump gives those alone that are in the state that is asked for; of TCP the kernel then walks
- * its table of listeners and not that of connections, which `/proc/net/tcp` walks whole.
- * Source: `include/uapi/linux/sock_diag.h`, `inet_diag.h`; `net/ipv4/inet_diag.c`, `udp_diag.c`.
+ * A dump only returns sockets in the requested state. For TCP the kernel then walks only its
+ * listener table, whereas `/proc/net/tcp` also walks the whole connection table. Source:
+ * `include/uapi/linux/sock_diag.h`, `inet_diag.h`; `net/ipv4/inet_diag.c`, `udp_diag.c`.
  */
 import { AF_INET, AF_INET6, addressBytes, addressText, familyOf } from './rtnetlink/address.ts'
 import type { MessageWriter, NetlinkRequest } from './message-writer.ts'
@@ -16,55 +16,54 @@ import { malformed } from './netlink-error.ts'
 /** `SOCK_DIAG_BY_FAMILY` */
 const BY_FAMILY = 20
 const PROTOCOL_NUMBERS = { tcp: 6, udp: 17 } as const
-/** Bits of states: TCP_LISTEN; TCP_CLOSE for UDP, which has no listening: bound, not connected. */
+/** State masks: TCP_LISTEN for TCP, and TCP_CLOSE (bound but not connected) for UDP. */
 const STATES = { tcp: 1 << 10, udp: 1 << 7 } as const
-/** `struct inet_diag_sockid`, all zero: any. */
+/** Size of `struct inet_diag_sockid`. All zeros match any socket. */
 const SOCKET_ID_WORDS = 12
 /** `struct inet_diag_msg` */
-const ANSWER_BYTES = 72
+const REPLY_BYTES = 72
 const PORT_OFFSET = 4
 const ADDRESS_OFFSET = 8
 const UID_OFFSET = 64
 const INODE_OFFSET = 68
 
 const ESTABLISHED = 1
-/** Room of an address in `struct inet_diag_sockid`. */
+/** Size of an address field in `struct inet_diag_sockid`. */
 const ADDRESS_BYTES = 16
-/** `INET_DIAG_NOCOOKIE`: whichever socket it is. */
+/** `INET_DIAG_NOCOOKIE`, which matches any socket. */
 const NO_COOKIE = 0xffff_ffff
 
-/** Which sockets to list. */
 interface SocketQuery {
   readonly protocol: keyof typeof PROTOCOL_NUMBERS
-  /** `ipv6` includes those that take clients of both families. */
+  /** `ipv6` includes dual-stack sockets. */
   readonly family: 'ipv4' | 'ipv6'
 }
 
-/** Where a socket takes clients. */
+/** A listening socket. */
 export interface OpenSocket {
-  /** `0.0.0.0` and `::` are all addresses. */
+  /** `0.0.0.0` and `::` mean all addresses. */
   readonly address: string
   readonly port: number
-  /** `socket:[INODE]` is what its process has. */
+  /** The owning process has a descriptor that links to `socket:[INODE]`. */
   readonly inode: number
 }
 
-/** Lists sockets that take new clients: for `dump`. ENOENT where the kernel cannot say. */
+/** A `dump` request for listening sockets. Fails with ENOENT if the kernel lacks support. */
 export function dumpOpenSockets({ protocol, family }: SocketQuery): NetlinkRequest {
   return {
-    operation: `list open ${protocol} sockets of ${family}`,
+    operation: `list open ${protocol} sockets for ${family}`,
     type: BY_FAMILY,
     flags: NLM_F_DUMP,
     body: (writer) => {
-      writeQuestion(writer, { family: family === 'ipv4' ? AF_INET : AF_INET6, protocol })
+      writeRequestHeader(writer, { family: family === 'ipv4' ? AF_INET : AF_INET6, protocol })
       for (let word = 0; word < SOCKET_ID_WORDS; word += 1) writer.rawU32(0)
     },
   }
 }
 
-/** Reads one. @throws NetlinkError EBADMSG */
+/** @throws NetlinkError EBADMSG */
 export function decodeOpenSocket(message: NetlinkMessage): OpenSocket {
-  const { view, family } = readAnswer(message)
+  const { view, family } = readReply(message)
   const bytes = new Uint8Array(view.buffer, view.byteOffset + ADDRESS_OFFSET)
   return {
     address: addressText(family, bytes.subarray(0, 16)),
@@ -73,34 +72,32 @@ export function decodeOpenSocket(message: NetlinkMessage): OpenSocket {
   }
 }
 
-/** An end of a connection. */
 interface ConnectionEnd {
   readonly address: string
   readonly port: number
 }
 
-/** The process's end of a TCP connection, and the other one. */
+/** The process's own end of a TCP connection, and the remote end. */
 interface ConnectionQuery {
   readonly own: ConnectionEnd
   readonly other: ConnectionEnd
 }
 
-/** Who has a connection open. */
 export interface ConnectionOwner {
-  /** Of the user that opened it. */
+  /** The user who opened the connection. */
   readonly uid: number
-  /** `socket:[INODE]` is what its process has. */
+  /** The owning process has a descriptor that links to `socket:[INODE]`. */
   readonly inode: number
 }
 
-/** Asks for the owner of a connection: for `request`. ENOENT when there is no such connection. */
-export function askConnection({ own, other }: ConnectionQuery): NetlinkRequest {
+/** A request for a connection's owner. Fails with ENOENT if there is no such connection. */
+export function getConnectionOwner({ own, other }: ConnectionQuery): NetlinkRequest {
   return {
     operation: `find the connection from ${own.address}:${own.port}`,
     type: BY_FAMILY,
     flags: 0,
     body: (writer) => {
-      writeQuestion(writer, { family: familyOf(own.address), protocol: 'tcp' })
+      writeRequestHeader(writer, { family: familyOf(own.address), protocol: 'tcp' })
       for (const { port } of [own, other]) writer.rawU16be(port)
       for (const { address } of [own, other]) {
         const bytes = addressBytes(address)
@@ -115,18 +112,19 @@ export function askConnection({ own, other }: ConnectionQuery): NetlinkRequest {
 }
 
 /**
- * Reads the answer; undefined when no process has the connection open any more: the kernel then
- * names root as its owner, or a listener on the same port. @throws NetlinkError EBADMSG
+ * Decodes the reply. Returns undefined if no process has the connection open any more, in which
+ * case the kernel reports root as the owner, or a listener on the same port.
+ * @throws NetlinkError EBADMSG
  */
 export function decodeConnection(message: NetlinkMessage): ConnectionOwner | undefined {
-  const { view } = readAnswer(message)
+  const { view } = readReply(message)
   const uid = view.getUint32(UID_OFFSET, IS_LITTLE_ENDIAN)
   const inode = view.getUint32(INODE_OFFSET, IS_LITTLE_ENDIAN)
   return view.getUint8(1) === ESTABLISHED && inode !== 0 ? { uid, inode } : undefined
 }
 
-/** The first fields of `struct inet_diag_req_v2`. */
-function writeQuestion(
+/** Writes the first fields of `struct inet_diag_req_v2`. */
+function writeRequestHeader(
   writer: MessageWriter,
   { family, protocol }: { readonly family: number; readonly protocol: SocketQuery['protocol'] },
 ): void {
@@ -137,8 +135,8 @@ function writeQuestion(
   writer.rawU32(STATES[protocol])
 }
 
-function readAnswer(message: NetlinkMessage): { readonly view: DataView; readonly family: number } {
-  const view = headerView(message, ANSWER_BYTES)
+function readReply(message: NetlinkMessage): { readonly view: DataView; readonly family: number } {
+  const view = headerView(message, REPLY_BYTES)
   const family = view.getUint8(0)
   if (message.type === BY_FAMILY && (family === AF_INET || family === AF_INET6)) {
     return { view, family }

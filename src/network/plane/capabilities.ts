@@ -20,7 +20,7 @@ import { findLink } from './devices.ts'
 import { kernelNames } from '../../host/kernel-names.ts'
 import { elementText } from '../nft/set-element.ts'
 import { PLANE_SETS } from './plane-elements.ts'
-import { guardSkeleton } from './firewall/port-guard.ts'
+import { buildGuardRuleset } from './firewall/port-guard.ts'
 import { buildBaseRuleset } from './base-ruleset.ts'
 
 /** The ID from which the probe derives its kernel object names. */
@@ -179,7 +179,7 @@ async function probeIpvs(
 /** Loads the port guard's real rules. */
 async function probeGuard(netns: string): Promise<void> {
   await runNft(
-    guardSkeleton(kernelNames(PROBE_ID)).script(() => ''),
+    buildGuardRuleset(kernelNames(PROBE_ID)).script(() => ''),
     netns,
   )
 }

@@ -40,7 +40,8 @@ export function findConflicts(
         (entry.isRoute !== true || entry.range.prefix >= ours.prefix),
     )
     if (overlap === undefined) return []
-    const fault = `range ${range}: overlaps with ${overlap.prefix} on ${overlap.device}; choose another`
+    const fault =
+      `range ${range}: overlaps with ${overlap.prefix} on ${overlap.device}; ` + 'choose another'
     return [{ range, fault }]
   })
 }

@@ -40,26 +40,26 @@ N`)
       const text = sandbox.run('nft reset counter bridge wire tunnel')
       return Number(/packets (\d+)/.exec(text)?.[1])
     }
-    t.is(await overlay.askBeside(o1.netns, o2.address), `o2 ${o1.address}`)
+    t.is(await overlay.askAsync(o1.netns, o2.address), `o2 ${o1.address}`)
     t.true(crossed() > 0, 'unencrypted overlay traffic crosses the switch')
 
-    const prefix = overlay.wanted(n1).ipv6Prefix ?? ''
+    const prefix = overlay.desired(n1).ipv6Prefix ?? ''
     const toIpv6 = (address: string): string => ipv6Of(prefix, address)
-    t.is(await overlay.askBeside(s1.netns, s2.address), `s2 ${s1.address}`)
-    t.is(await overlay.askBeside(s2.netns, s1.address), `s1 ${s2.address}`)
-    t.is(await overlay.askBeside(s1.netns, toIpv6(s2.address)), `s2 ${toIpv6(s1.address)}`)
+    t.is(await overlay.askAsync(s1.netns, s2.address), `s2 ${s1.address}`)
+    t.is(await overlay.askAsync(s2.netns, s1.address), `s1 ${s2.address}`)
+    t.is(await overlay.askAsync(s1.netns, toIpv6(s2.address)), `s2 ${toIpv6(s1.address)}`)
     t.is(
-      await overlay.askBeside(o1.netns, m2.address),
+      await overlay.askAsync(o1.netns, m2.address),
       `m2 ${o1.address}`,
       'an unencrypted network reaches the task too',
     )
-    t.is(await overlay.askBeside(m2.netns, o1.address), `o1 ${m2.address}`)
+    t.is(await overlay.askAsync(m2.netns, o1.address), `o1 ${m2.address}`)
     t.is(
-      await overlay.askBeside(n1.netns, s2.address),
+      await overlay.askAsync(n1.netns, s2.address),
       's2 10.32.1.1',
       'the node itself reaches the task',
     )
-    t.is(await overlay.askBeside(o1.netns, s2.address), 'refused')
+    t.is(await overlay.askAsync(o1.netns, s2.address), 'refused')
     t.is(crossed(), 0)
 
     const dnat = (...rules: readonly string[]): string =>
@@ -71,13 +71,13 @@ N`)
         `ip daddr 192.168.50.1 tcp dport 8080 dnat to ${s2.address}:80`,
       ),
     )
-    t.is(await overlay.askBeside(s1.netns, '10.96.0.2'), `s2 ${s1.address}`)
-    t.is(await overlay.askBeside(overlay.client, '192.168.50.1', 8080), `s2 ${CLIENT_ADDRESS}`)
+    t.is(await overlay.askAsync(s1.netns, '10.96.0.2'), `s2 ${s1.address}`)
+    t.is(await overlay.askAsync(overlay.client, '192.168.50.1', 8080), `s2 ${CLIENT_ADDRESS}`)
     const [directory, file] = [dirname(process.execPath), basename(process.execPath)]
     overlay.serveFiles(s2.netns, directory, 99)
     const url = `http://${s2.address}:99/${file}`
     const fetch = `busybox wget -qO- ${url} | head -c ${LARGE_BYTES} | wc -c`
-    t.is(await overlay.runBeside(s1.netns, fetch), `${LARGE_BYTES}\n`)
+    t.is(await overlay.runAsync(s1.netns, fetch), `${LARGE_BYTES}\n`)
     t.is(crossed(), 0)
   },
 )
@@ -91,7 +91,7 @@ kernelTest('an encrypted network never sends or accepts clear text', async (t, s
   const s2 = await overlay.task('s2', n2, ['safe'])
   await overlay.apply()
   await overlay.serve(s2.netns, s2.id)
-  t.is(await overlay.askBeside(s1.netns, s2.address), `s2 ${s1.address}`)
+  t.is(await overlay.askAsync(s1.netns, s2.address), `s2 ${s1.address}`)
   const { vxlan, table } = kernelNames(n1.id)
   const count = (netns: string, rule: string): string =>
     overlay.run(netns, `nft 'table ip seen { chain c { ${rule} counter; }; }'`)
@@ -105,18 +105,18 @@ kernelTest('an encrypted network never sends or accepts clear text', async (t, s
     `ip route del ${s2.address}; ip rule del from ${s1.address}
      ip route add ${s2.address} via 10.32.2.0 dev ${vxlan} onlink`,
   )
-  t.is(await overlay.askBeside(s1.netns, s2.address), 'lost')
+  t.is(await overlay.askAsync(s1.netns, s2.address), 'lost')
   t.is(sent(), '0')
   // Simulate a node that does not support encrypted networks.
   overlay.run(n1.netns, `nft flush chain ip ${table} tunnel`)
-  t.is(await overlay.askBeside(s1.netns, s2.address), 'lost')
+  t.is(await overlay.askAsync(s1.netns, s2.address), 'lost')
   t.not(sent(), '0')
 
   n1.plane.forget()
   overlay.run(n1.netns, `ip route del ${s2.address}`)
-  t.deepEqual((await n1.plane.apply(overlay.wanted(n1))).faults, [])
+  t.deepEqual((await n1.plane.apply(overlay.desired(n1))).faults, [])
   t.is(
-    await overlay.askBeside(s1.netns, s2.address),
+    await overlay.askAsync(s1.netns, s2.address),
     `s2 ${s1.address}`,
     'external changes are repaired',
   )

@@ -70,7 +70,7 @@ kernelTest(
     const outsider = await overlay.task('stranger', n1, ['back'])
     for (const report of await overlay.apply()) t.deepEqual(report.faults, [])
     await balance(t, sandbox, overlay)
-    const prefix = overlay.wanted(n1).ipv6Prefix ?? ''
+    const prefix = overlay.desired(n1).ipv6Prefix ?? ''
     const toIpv6 = (address: string): string => ipv6Of(prefix, address)
     const w1 = at(tasks, 0)
     const answers = (netns: string, host: string, port: number): string[] => {
@@ -137,6 +137,6 @@ kernelTest('IPv6 replies return through the ingress node', async (t, sandbox) =>
   t.deepEqual([...answered].toSorted(), [`w1 ${CLIENT_ADDRESS_6}`, `w2 ${CLIENT_ADDRESS_6}`])
   t.regex(overlay.run(n2.netns, 'nft list counter ip6 seen direct'), /packets 0 /)
   const rules = overlay.run(n2.netns, 'ip -6 rule')
-  const { mark } = at(overlay.wanted(n2).peers, 0)
+  const { mark } = at(overlay.desired(n2).peers, 0)
   t.true(rules.includes(`fwmark 0x${mark.toString(16)}`), `a rule routes replies back to ${n1.id}`)
 })

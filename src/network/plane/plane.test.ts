@@ -202,12 +202,12 @@ kernelTest('applying is idempotent, and removal leaves nothing behind', async (t
   const applied = snapshot(overlay, n1)
   t.not(applied, before)
   const rules = ruleset()
-  t.deepEqual(await n1.plane.apply(overlay.wanted(n1)), { changes: 0, faults: [] })
+  t.deepEqual(await n1.plane.apply(overlay.desired(n1)), { changes: 0, faults: [] })
   n1.plane.forget()
-  t.deepEqual(await n1.plane.apply(overlay.wanted(n1)), { changes: 0, faults: [] })
+  t.deepEqual(await n1.plane.apply(overlay.desired(n1)), { changes: 0, faults: [] })
   await n1.plane[Symbol.asyncDispose]()
   n1.plane = await Plane.open(sandbox.native, { nodeId: n1.id, netns: n1.netns })
-  t.deepEqual(await n1.plane.apply(overlay.wanted(n1)), { changes: 0, faults: [] })
+  t.deepEqual(await n1.plane.apply(overlay.desired(n1)), { changes: 0, faults: [] })
   t.is(ruleset(), rules)
   t.deepEqual(messages, [], 'the kernel reports no changes')
   monitor.close()
@@ -215,7 +215,7 @@ kernelTest('applying is idempotent, and removal leaves nothing behind', async (t
   overlay.run(n1.netns, 'ip route del 10.32.2.0/24; ip rule del table 0xa200200')
   overlay.run(n1.netns, 'nft flush set ip skein_node0001 members')
   n1.plane.forget()
-  t.true((await n1.plane.apply(overlay.wanted(n1))).changes >= 3)
+  t.true((await n1.plane.apply(overlay.desired(n1))).changes >= 3)
   t.is(snapshot(overlay, n1), applied, 'deleted objects are restored')
 
   await overlay.removeTask(a1)
@@ -243,7 +243,7 @@ kernelTest(
     for (const report of await overlay.apply()) t.deepEqual(report.faults, [])
     for (const task of [a1, b1, a2, m1]) await overlay.serve(task.netns, task.id)
     await overlay.serve(n1.netns, 'n1', 2222)
-    const prefix = overlay.wanted(n1).ipv6Prefix ?? ''
+    const prefix = overlay.desired(n1).ipv6Prefix ?? ''
     const toIpv6 = (address: string): string => ipv6Of(prefix, address)
     t.is(overlay.ask(a1.netns, toIpv6(a2.address)), `a2 ${toIpv6(a1.address)}`)
     t.is(overlay.ask(a2.netns, toIpv6(m1.address)), `m1 ${toIpv6(a2.address)}`)
@@ -297,7 +297,7 @@ kernelTest(
     await using overlay = await Overlay.create(sandbox, 1)
     const n1 = at(overlay.nodes, 0)
     overlay.network('front', '10.96.0.0/24')
-    t.deepEqual((await n1.plane.apply(overlay.wanted(n1))).faults, [])
+    t.deepEqual((await n1.plane.apply(overlay.desired(n1))).faults, [])
     t.is(n1.plane.mtu, 1450)
     const before = overlay.run(n1.netns, 'ip -o link | cut -d: -f2')
     const { bridge } = kernelNames(n1.id)
@@ -358,38 +358,38 @@ kernelTest('failures are reported, and everything else is still applied', async 
   const [n1, n2] = [at(overlay.nodes, 0), at(overlay.nodes, 1)]
   overlay.network('front', '10.96.0.0/24')
   overlay.run(n1.netns, `ip link add ${kernelNames(n1.id).bridge} type veth peer name other`)
-  const { faults } = await n1.plane.apply(overlay.wanted(n1))
+  const { faults } = await n1.plane.apply(overlay.desired(n1))
   t.is(faults.length, 1)
   t.regex(faults[0] ?? '', /exists and is not a bridge/)
   t.notRegex(overlay.run(n1.netns, 'ip route show table local'), /10\.96/)
   overlay.run(n1.netns, 'ip link del other')
-  t.deepEqual((await n1.plane.apply(overlay.wanted(n1))).faults, [])
+  t.deepEqual((await n1.plane.apply(overlay.desired(n1))).faults, [])
   t.regex(overlay.run(n1.netns, 'ip route show table local'), /local 10\.96\.0\.0\/24/)
 
   overlay.network('lan', '192.168.50.0/24')
-  const report = await n1.plane.apply(overlay.wanted(n1))
+  const report = await n1.plane.apply(overlay.desired(n1))
   t.regex(
     report.faults.join(),
     /^range 192\.168\.50\.0\/24: overlaps with 192\.168\.50\.1\/24 on eth0/,
   )
-  t.deepEqual(await n1.plane.apply(overlay.wanted(n1)), { changes: 0, faults: report.faults })
+  t.deepEqual(await n1.plane.apply(overlay.desired(n1)), { changes: 0, faults: report.faults })
   overlay.run(
     n1.netns,
     `ip route add blackhole 10.77.0.0/16; ip route add throw 10.78.0.0/16; ip route add 10.0.0.0/8 dev lo
      ip route add 10.96.0.128/25 dev lo table 52`,
   )
   n1.plane.forget()
-  const taken = (await n1.plane.apply(overlay.wanted(n1))).faults
+  const taken = (await n1.plane.apply(overlay.desired(n1))).faults
   t.regex(taken.join('\n'), /^range 10\.96\.0\.0\/24: overlaps with 10\.96\.0\.128\/25 on lo/m)
   t.is(taken.length, 2, 'a narrower VPN route conflicts and a wider one does not')
   overlay.run(n1.netns, 'ip route del 10.96.0.128/25 table 52')
   n1.plane.forget()
-  t.deepEqual((await n1.plane.apply(overlay.wanted(n1))).faults, report.faults)
+  t.deepEqual((await n1.plane.apply(overlay.desired(n1))).faults, report.faults)
   await overlay.serve(n1.netns, 'n1', 2222)
   t.is(overlay.ask(overlay.client, n1.address, 2222), `n1 ${CLIENT_ADDRESS}`)
 
   overlay.run(n2.netns, 'echo 1 >/proc/sys/net/ipv4/conf/all/rp_filter')
-  await n2.plane.apply(overlay.wanted(n2))
+  await n2.plane.apply(overlay.desired(n2))
   const { bridge, vxlan } = kernelNames(n2.id)
   const setting = (name: string): string =>
     overlay.run(n2.netns, `cat /proc/sys/net/${name}`).trim()
@@ -406,7 +406,7 @@ kernelTest(
     await overlay.apply()
     const task = await overlay.task('x1', own, [])
     await overlay.apply()
-    const { port } = overlay.wanted(own).vxlan
+    const { port } = overlay.desired(own).vxlan
     await using sender = createSocket('udp4')
     await netnsPlace(task.netns, task.address).bind(sender)
     const counted = []

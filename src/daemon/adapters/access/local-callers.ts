@@ -11,7 +11,7 @@ import type { Socket } from 'node:net'
 import type { Caller, LocalCallers } from '../../../api/access/callers.ts'
 import { isNetlinkError } from '../../../network/netlink/netlink-error.ts'
 import type { Native, NativeLoad } from '../../../host/addon.ts'
-import { askConnection, decodeConnection } from '../../../network/netlink/sock-diag.ts'
+import { getConnectionOwner, decodeConnection } from '../../../network/netlink/sock-diag.ts'
 import type { ConnectionOwner } from '../../../network/netlink/sock-diag.ts'
 import { NetlinkSocket } from '../../../network/netlink/socket.ts'
 import { CallerRights, STRANGER } from './callers.ts'
@@ -68,7 +68,7 @@ class ConnectionCallers implements LocalCallers {
     const other = { address: localAddress, port: localPort }
     try {
       await using socket = await NetlinkSocket.open(this.#native, { protocol: 'diag' })
-      const [answer] = await socket.request(askConnection({ own, other }))
+      const [answer] = await socket.request(getConnectionOwner({ own, other }))
       return answer && decodeConnection(answer)
     } catch (error) {
       if (isNetlinkError(error)) return undefined

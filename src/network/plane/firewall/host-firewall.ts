@@ -1,70 +1,76 @@
 /**
- * Firewalls of the host that stop what the plane needs. Rules of ours cannot overrule them: a
- * packet must pass every chain of its hook, and what is not ours stays as it is. So it is said.
- * Docker beside us, or ufw, has such a chain for what is forwarded.
+ * Detects host firewalls that block traffic the plane needs, such as the forward chains of Docker
+ * or ufw. Our rules cannot override them, because a packet must pass every chain on its hook, and
+ * we never change other programs' rules. They are reported instead.
  *
- * Seen are base chains that stop what none of their rules accepts, by policy or by their last rule,
- * as firewalld does, in tables in which no rule names the plane's devices (its bridge, or all as
- * `sk*`): who names them has thought of them. Rules of `iptables-legacy` are not seen.
+ * A base chain is reported if it blocks everything that its rules do not accept, either by policy
+ * or, as in firewalld, with its last rule. A table is skipped if one of its rules names the plane's
+ * devices (the bridge, or `sk*`), because its author has evidently allowed for them.
+ * `iptables-legacy` rules are not visible here.
  */
 import { readNft } from '../../../host/run-nft.ts'
 import { dumpChains, decodeBaseChain } from '../../netlink/netfilter/nft-chain-reader.ts'
 import type { BaseChain } from '../../netlink/netfilter/nft-chain-reader.ts'
 import type { NetlinkSocket } from '../../netlink/socket.ts'
 
-/** What stops when packets of a hook are dropped. */
-const LOST = {
-  forward: 'containers reach nothing, and published ports no container of this node',
-  input: 'containers have no names, and other nodes no tunnel',
+/** The effect of dropping packets on each hook. */
+const EFFECTS = {
+  forward:
+    'containers have no network access, and published ports cannot reach containers on this node',
+  input: 'containers cannot resolve names, and other nodes cannot reach the tunnel',
 } as const
 
-/** What would help. */
-const CURE = {
-  forward: 'accept what is forwarded from and to sk* and sv*',
-  input: 'accept what comes in from sk* and sv*, UDP 4789 and TCP 2377 of other nodes',
+/** The remedy for each hook. */
+const REMEDIES = {
+  forward: 'accept forwarded traffic from and to sk* and sv*',
+  input: 'accept input from sk* and sv*, and UDP 4789 and TCP 2377 from other nodes',
 } as const
 
-/** Where to look, and for whose devices. */
 interface HostFirewallOptions {
-  /** The bridge; absent: of any node. */
+  /** The bridge to look for. Defaults to the bridge of any node. */
   readonly bridge?: string
   readonly hasIpv6: boolean
   readonly netns?: string | undefined
 }
 
-/** What stands in the way, a sentence each. @throws NetlinkError, UNAVAILABLE, RUNTIME_FAILED */
+/**
+ * Returns one message for each chain that blocks the plane's traffic.
+ * @throws NetlinkError, UNAVAILABLE, RUNTIME_FAILED
+ */
 export async function hostFirewallFaults(
   socket: NetlinkSocket,
   options: HostFirewallOptions,
 ): Promise<readonly string[]> {
-  const chains = (await socket.dump(dumpChains())).flatMap((one) => decodeBaseChain(one) ?? [])
+  const chains = (await socket.dump(dumpChains())).flatMap(
+    (message) => decodeBaseChain(message) ?? [],
+  )
   const texts = new Map<string, string>()
   const faults: string[] = []
-  // Listing ours would start a program each minute, and they may be large.
+  // Skip our own tables. They can be large, and listing them would run `nft` every minute.
   for (const chain of chains.filter(({ table }) => !table.name.startsWith('skein_'))) {
     const { hook, policy, table } = chain
     if (hook !== 'forward' && hook !== 'input') continue
     if (table.family !== 'inet' && table.family !== 'ipv4' && !isIpv6(chain, options)) continue
-    const name = `${FAMILY_WORDS[table.family] ?? table.family} ${table.name}`
+    const name = `${FAMILY_KEYWORDS[table.family] ?? table.family} ${table.name}`
     const rules =
       texts.get(name) ?? (await readNft(['list', 'table', ...name.split(' ')], options.netns))
     texts.set(name, rules)
     if (namesDevice(rules, options.bridge)) continue
-    if (policy !== 'drop' && !endsAll(rules, chain.name)) continue
-    const how = policy === 'drop' ? 'drops by default' : 'stops what it does not accept'
-    const what = `chain ${chain.name} of the host's table ${name} ${how}`
-    faults.push(`${what}: ${LOST[hook]}; ${CURE[hook]}`)
+    if (policy !== 'drop' && !endsWithCatchAll(rules, chain.name)) continue
+    const behaviour = policy === 'drop' ? 'drops by default' : 'blocks all unmatched packets'
+    const subject = `chain ${chain.name} of the host's table ${name} ${behaviour}`
+    faults.push(`${subject}: ${EFFECTS[hook]}; ${REMEDIES[hook]}`)
   }
   return faults
 }
 
-const FAMILY_WORDS: Readonly<Partial<Record<BaseChain['table']['family'], string>>> = {
+const FAMILY_KEYWORDS: Readonly<Partial<Record<BaseChain['table']['family'], string>>> = {
   ipv4: 'ip',
   ipv6: 'ip6',
 }
 
-/** Whether the chain's last rule lets nothing pass. */
-function endsAll(rules: string, chain: string): boolean {
+/** Whether the chain's last rule drops or rejects every packet. */
+function endsWithCatchAll(rules: string, chain: string): boolean {
   const start = rules.indexOf(`\tchain ${chain} {`)
   const lines = rules.slice(start, rules.indexOf('\n\t}', start)).split('\n')
   const last = lines.at(-1) ?? ''

@@ -1,18 +1,18 @@
 /**
- * What a task may send into the bridge, by the port it sends on: frames from its own MAC, and in
- * them IPv4, IPv6, ARP and neighbour discovery from its own addresses. Nothing else enters: no
- * other protocol, no tag in front of one. A task with raw sockets cannot speak for another one,
- * nor have another one's packets sent to itself, although MACs and addresses are not secret.
+ * Restricts the frames that a task may send on its bridge port. A frame must come from the task's
+ * own MAC address and carry IPv4, IPv6, ARP or neighbour discovery from its own addresses. Other
+ * protocols and tagged frames are dropped. A task with raw sockets therefore cannot spoof another
+ * task or divert its packets, even though MAC and IP addresses are not secret.
  *
- * A task speaks to this node alone, never to another port (`bridge-ports.ts`).
+ * A task may only send to this node, never directly to another port (`bridge-ports.ts`).
  *
- * It stands before the bridge looks at a frame, so nothing is learned from a forgery. In nftables'
- * family `bridge`, by port names: a kernel needs no more than that family. Where it is missing,
- * bridge ports learn nothing all the same (`task-links.ts`), so answers cannot be drawn away; only
- * a packet in the name of a neighbour on the same bridge then passes.
+ * The guard runs before the bridge processes a frame, so the bridge learns nothing from a forged
+ * one. It matches on port names in the nftables `bridge` family and needs no other kernel feature.
+ * Without that family, learning is still disabled on the ports (`task-links.ts`), so replies cannot
+ * be diverted. The only gap is then that a task can spoof a neighbour on the same bridge.
  *
- * What answers a question about an address that nobody has is not looked at here: this node does
- * not ask on its bridge (`settings.ts`), and knows its tasks without.
+ * Answers to queries for unassigned addresses are not checked, because this node knows its tasks'
+ * addresses and never sends such queries on its bridge (`settings.ts`).
  */
 import { vethName } from '../../../host/kernel-names.ts'
 import type { KernelNames } from '../../../host/kernel-names.ts'
@@ -25,7 +25,7 @@ import type { SetRules } from '../../nft/table-rules.ts'
 import type { DesiredPlane } from '../desired-plane.ts'
 
 const GUARD_SETS = {
-  /** Ports of tasks. */
+  /** The tasks' bridge ports. */
   ports: { key: ['ifname'] },
   macs: { key: ['ifname', 'ether_addr'] },
   senders: { key: ['ifname', 'ether_addr', 'ipv4_addr'] },
@@ -34,10 +34,10 @@ const GUARD_SETS = {
 
 type GuardSet = keyof typeof GUARD_SETS
 
-/** What the guard depends on. */
-type Guarded = Pick<DesiredPlane, 'tasks' | 'ipv6Prefix'>
+/** The part of the desired plane that the guard depends on. */
+type GuardedState = Pick<DesiredPlane, 'tasks' | 'ipv6Prefix'>
 
-/** Source of the probes that ask whether an address is free. */
+/** The rule for `::` admits duplicate address detection probes, which use that source address. */
 const CHAINS = `  chain questions {
     iifname . ether saddr . arp saddr ip != @senders drop
     iifname . arp saddr ether . arp saddr ip @senders accept
@@ -65,54 +65,57 @@ const CHAINS = `  chain questions {
     iifname @ports meta pkttype { broadcast, multicast } drop
   }`
 
-/** The guard of a node's bridge. */
+/** The port guard for a node's bridge. */
 export class PortGuard {
   readonly #table: MirroredTable<GuardSet>
-  /** What was applied last; undefined: unknown. */
-  #last: Guarded | undefined
+  /** The last applied state; undefined if unknown. */
+  #last: GuardedState | undefined
   #tasks: DesiredPlane['tasks'] = []
 
-  constructor(place: NftPlace, names: KernelNames) {
-    this.#table = new MirroredTable(place, guardSkeleton(names))
+  constructor(target: NftPlace, names: KernelNames) {
+    this.#table = new MirroredTable(target, buildGuardRuleset(names))
   }
 
-  /** The tasks whose ports it is known to watch. */
+  /** The tasks whose ports are known to be guarded. */
   get tasks(): DesiredPlane['tasks'] {
     return this.#tasks
   }
 
-  /** The next `apply` compares with the kernel. */
+  /** Makes the next `apply` compare against the kernel. */
   forget(): void {
     this.#last = undefined
     this.#table.forget()
   }
 
-  /** Makes it so; the number of requests that were needed. @throws NetlinkError, RUNTIME_FAILED */
-  async apply(wanted: Guarded): Promise<number> {
+  /**
+   * Applies the desired state and returns the number of requests needed.
+   * @throws NetlinkError, RUNTIME_FAILED
+   */
+  async apply(desired: GuardedState): Promise<number> {
     const last = this.#last
-    if (last?.tasks === wanted.tasks && last.ipv6Prefix === wanted.ipv6Prefix) return 0
+    if (last?.tasks === desired.tasks && last.ipv6Prefix === desired.ipv6Prefix) return 0
     this.#last = undefined
-    const changes = await this.#table.change({ whole: guardElements(wanted) })
-    this.#last = wanted
-    this.#tasks = wanted.tasks
+    const changes = await this.#table.change({ whole: guardElements(desired) })
+    this.#last = desired
+    this.#tasks = desired.tasks
     return changes
   }
 
-  /** Removes the table; whether there was one. @throws NetlinkError */
+  /** Removes the table and returns whether it existed. @throws NetlinkError */
   remove(): Promise<boolean> {
     this.forget()
     return this.#table.remove()
   }
 }
 
-/** The rules of a node's guard. */
-export function guardSkeleton(names: KernelNames): SetRules<GuardSet> {
+/** Builds the base ruleset of a node's port guard. */
+export function buildGuardRuleset(names: KernelNames): SetRules<GuardSet> {
   return setRules({ family: 'bridge', name: names.table }, { sets: GUARD_SETS, chains: CHAINS })
 }
 
-/** What each port may send. */
-function guardElements(wanted: Guarded): Readonly<Record<GuardSet, readonly SetElement[]>> {
-  const { tasks, ipv6Prefix } = wanted
+/** Returns the set elements that list the addresses each port may send from. */
+function guardElements(desired: GuardedState): Readonly<Record<GuardSet, readonly SetElement[]>> {
+  const { tasks, ipv6Prefix } = desired
   const ports = tasks.map(({ id, address, macAddress }) => ({
     name: vethName(id),
     address,

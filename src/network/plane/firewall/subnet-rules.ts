@@ -1,10 +1,10 @@
 /**
- * Routing rules that keep what is for containers out of VPNs. Tailscale and its like put a table of
- * theirs before the main one, so that their default route wins over our exact ones. Each subnet of
- * containers therefore has a rule that asks the main table first.
+ * Routing rules that keep container traffic out of VPNs. Tailscale and similar tools put their own
+ * table before the main one, so their default route beats our more specific routes. Each container
+ * subnet therefore gets a rule that consults the main table first.
  *
- * A rule to a subnet names no device, so its owner stands in it as a mark of which no bit counts:
- * several daemons on one host leave each other's rules alone.
+ * A rule for a destination subnet names no device, so its owner is recorded as a mark with an empty
+ * mask. This lets several daemons on one host leave each other's rules alone.
  */
 import { ruleOwnerMark } from '../../../host/kernel-names.ts'
 import { isNetlinkError } from '../../netlink/netlink-error.ts'
@@ -16,10 +16,12 @@ import { difference } from '../difference.ts'
 import { ROUTE_PROTOCOL, RULE_PRIORITY, listRules } from '../routes.ts'
 import type { RouteChanges } from '../routes.ts'
 
-/** Behind the rules for answers and for tasks on encrypted networks, which choose other ways. */
+/**
+ * Comes after the rules for replies and for tasks on encrypted networks, which select other paths.
+ */
 const PRIORITY = RULE_PRIORITY + 11
 
-/** Makes the rules of `bridge` those for `subnets`, of either family; with none they go. */
+/** Sets the rules owned by `bridge` to exactly `subnets`, which may be of either family. */
 export async function ensureSubnetRules(
   socket: NetlinkSocket,
   bridge: string,
@@ -27,8 +29,8 @@ export async function ensureSubnetRules(
 ): Promise<RouteChanges> {
   const mark = ruleOwnerMark(bridge)
   const all = [...(await listRules(socket, 'ipv4')), ...(await listRules(socket, 'ipv6'))]
-  const have = all.filter((rule) => rule.priority === PRIORITY && rule.mark === mark)
-  const want = subnets.map((destination): Rule => ({
+  const current = all.filter((rule) => rule.priority === PRIORITY && rule.mark === mark)
+  const expected = subnets.map((destination): Rule => ({
     family: destination.includes(':') ? 'ipv6' : 'ipv4',
     destination,
     table: TABLE_MAIN,
@@ -37,9 +39,12 @@ export async function ensureSubnetRules(
     mark,
     mask: 0,
   }))
-  const { missing, surplus } = difference(have, want, { current: subnetOf, expected: subnetOf })
+  const { missing, surplus } = difference(current, expected, {
+    current: subnetOf,
+    expected: subnetOf,
+  })
   const requests = [...surplus.map(deleteRule), ...missing.map(newRule)]
-  // A kernel without rules has no other table that could win.
+  // A kernel without policy routing has no other table that could take precedence.
   const failures = await socket.batch(requests)
   const faults = failures.filter(
     ({ error }) => !isNetlinkError(error, 'EOPNOTSUPP', 'EAFNOSUPPORT'),

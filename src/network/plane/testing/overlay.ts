@@ -1,7 +1,7 @@
 /**
- * A cluster of network namespaces on this machine: nodes and a client on one switch, containers as
- * namespaces with a small web server that says who it is and whom it sees. The store is real, and
- * the plane of each node is made by the code under test.
+ * A test cluster built from network namespaces on this machine. The nodes and a client share one
+ * switch. Each container is a namespace with a small web server that reports its own name and the
+ * client's address. The store is real, and each node's plane is set up by the code under test.
  */
 import { execFile, execFileSync, spawn } from 'node:child_process'
 import type { ChildProcess } from 'node:child_process'
@@ -38,12 +38,12 @@ import { TaskLinks } from '../task-links.ts'
 import { buildDesiredPlane } from '../desired-plane.ts'
 import type { DesiredPlane } from '../desired-plane.ts'
 
-/** Seconds that a packet may stay unanswered before that counts as lost. */
+/** How long to wait for a reply before a packet counts as lost. */
 const ANSWER_SECONDS = 3
 export const CLIENT_ADDRESS = '192.168.50.100'
 export const CLIENT_ADDRESS_6 = 'fd50::100'
 
-/** A node: its namespace and what the code under test made there. */
+/** A node's namespace and the objects under test in it. */
 export interface OverlayNode {
   readonly id: string
   readonly netns: string
@@ -53,7 +53,6 @@ export interface OverlayNode {
   readonly links: TaskLinks
 }
 
-/** A container. */
 export interface OverlayTask {
   readonly id: string
   readonly node: OverlayNode
@@ -61,7 +60,7 @@ export interface OverlayTask {
   readonly address: string
 }
 
-/** The cluster of one test. */
+/** The cluster for one test. */
 export class Overlay implements AsyncDisposable {
   readonly store = new Store()
   readonly nodes: OverlayNode[] = []
@@ -79,8 +78,8 @@ export class Overlay implements AsyncDisposable {
   }
 
   /**
-   * Makes switch, client, nodes; with IPv6 they have the addresses `fd50::N`, too. The planes are
-   * not applied.
+   * Creates the switch, the client and the nodes, without applying the planes. With IPv6 they also
+   * get the addresses `fd50::N`.
    */
   static async create(
     sandbox: Sandbox,
@@ -96,7 +95,7 @@ export class Overlay implements AsyncDisposable {
     return overlay
   }
 
-  /** Writes to the store that all nodes read. */
+  /** Writes to the store, which all nodes share. */
   write(...actions: Action[]): void {
     writeTo(this.store, ...actions)
   }
@@ -117,29 +116,29 @@ export class Overlay implements AsyncDisposable {
     this.write({ type: 'create', table: 'services', object })
   }
 
-  /** Writes a task to the store and connects it. Its node must have its plane. */
+  /** Writes a task to the store and connects it. The node's plane must already be applied. */
   async task(
     id: string,
     node: OverlayNode,
-    on: readonly string[],
+    networkIds: readonly string[],
     fields: Partial<Draft<Task>> = {},
   ): Promise<OverlayTask> {
-    const place = this.#tasks.filter((task) => task.node === node).length + 2
-    const address = node.subnet.replace('0/24', String(place))
-    const networks = on.map((networkId) => ({ networkId, aliases: [] }))
+    const hostPart = this.#tasks.filter((task) => task.node === node).length + 2
+    const address = node.subnet.replace('0/24', String(hostPart))
+    const networks = networkIds.map((networkId) => ({ networkId, aliases: [] }))
     const object = taskDraft(id, { nodeId: node.id, address, networks, ...fields })
     this.write({ type: 'create', table: 'tasks', object })
-    const wanted = this.wanted(node)
-    const prefix = wanted.ipv6Prefix
+    const desired = this.desired(node)
+    const prefix = desired.ipv6Prefix
     const netns = await node.links.attach(id, {
       cidr: `${address}/24`,
-      gateway: wanted.gateway,
+      gateway: desired.gateway,
       bridge: kernelNames(node.id).bridge,
       mtu: node.plane.mtu,
       isGuarded: true,
       ...(prefix === undefined
         ? {}
-        : { ipv6: { address: ipv6Of(prefix, address), gateway: ipv6Of(prefix, wanted.gateway) } }),
+        : { ipv6: { address: ipv6Of(prefix, address), gateway: ipv6Of(prefix, desired.gateway) } }),
     })
     const task = { id, node, netns, address }
     this.#tasks.push(task)
@@ -155,20 +154,20 @@ export class Overlay implements AsyncDisposable {
     this.write({ type: 'remove', table: 'tasks', id: task.id, version: meta.version })
   }
 
-  wanted(node: OverlayNode): DesiredPlane {
-    const wanted = buildDesiredPlane({ store: this.store, nodeId: node.id })
-    if (wanted === undefined) throw new Error(`no plane for ${node.id}`)
-    return wanted
+  desired(node: OverlayNode): DesiredPlane {
+    const desired = buildDesiredPlane({ store: this.store, nodeId: node.id })
+    if (desired === undefined) throw new Error(`no plane for ${node.id}`)
+    return desired
   }
 
   /** Applies the store to all nodes. */
   async apply(): Promise<PlaneReport[]> {
     const reports: PlaneReport[] = []
-    for (const node of this.nodes) reports.push(await node.plane.apply(this.wanted(node)))
+    for (const node of this.nodes) reports.push(await node.plane.apply(this.desired(node)))
     return reports
   }
 
-  /** A web server that answers with its name and the address that it sees. */
+  /** Starts a web server that replies with its name and the client's address. */
   async serve(netns: string, name: string, port = 80): Promise<void> {
     const directory = join(this.#directory, `${name}-${port}`)
     mkdirSync(join(directory, 'cgi-bin'), { recursive: true })
@@ -179,13 +178,16 @@ export class Overlay implements AsyncDisposable {
     await Promise.resolve()
   }
 
-  /** Serves a directory from now on. */
+  /** Starts a web server for a directory and waits until it listens. */
   serveFiles(netns: string, directory: string, port: number): void {
     this.start(netns, ['busybox', 'httpd', '-f', '-p', String(port), '-h', directory])
-    this.run(netns, `for i in $(seq 600); do ${listens(port)} && exit 0; sleep 0.05; done; exit 1`)
+    this.run(
+      netns,
+      `for i in $(seq 600); do ${isListeningCommand(port)} && exit 0; sleep 0.05; done; exit 1`,
+    )
   }
 
-  /** Starts a process that ends with the test. */
+  /** Starts a process that is killed when the test ends. */
   start(netns: string, argv: readonly string[]): ChildProcess {
     const child = spawn('nsenter', [`--net=${netns}`, ...argv], {
       stdio: 'ignore',
@@ -196,7 +198,7 @@ export class Overlay implements AsyncDisposable {
     return child
   }
 
-  /** Output of a command in a namespace. */
+  /** Runs a command in a namespace and returns its output. */
   run(netns: string, command: string): string {
     return execFileSync('nsenter', [`--net=${netns}`, 'sh', '-c', command], {
       encoding: 'utf8',
@@ -205,20 +207,23 @@ export class Overlay implements AsyncDisposable {
     })
   }
 
-  /** The same while this process goes on, which carries what is encrypted. */
-  async runBeside(netns: string, command: string): Promise<string> {
-    const words = [`--net=${netns}`, 'sh', '-c', command]
-    return (await execute('nsenter', words, { env: { PATH: SYSTEM_PATH } })).stdout
+  /** Like `run`, but does not block this process, which has to carry the encrypted packets. */
+  async runAsync(netns: string, command: string): Promise<string> {
+    const args = [`--net=${netns}`, 'sh', '-c', command]
+    return (await execute('nsenter', args, { env: { PATH: SYSTEM_PATH } })).stdout
   }
 
-  /** `name address` of who answers, `refused`, or `lost` when nothing comes back. */
+  /**
+   * Sends an HTTP request. Returns `name address` from the server, `refused`, or `lost` on a
+   * timeout.
+   */
   ask(netns: string, host: string, port = 80): string {
-    return answerIn(this.run(netns, question(host, port)))
+    return parseAnswer(this.run(netns, requestCommand(host, port)))
   }
 
-  /** As `ask`, by {@link runBeside}. */
-  async askBeside(netns: string, host: string, port = 80): Promise<string> {
-    return answerIn(await this.runBeside(netns, question(host, port)))
+  /** Like `ask`, but does not block this process. */
+  async askAsync(netns: string, host: string, port = 80): Promise<string> {
+    return parseAnswer(await this.runAsync(netns, requestCommand(host, port)))
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
@@ -228,7 +233,7 @@ export class Overlay implements AsyncDisposable {
       await node.plane[Symbol.asyncDispose]()
       await node.links[Symbol.asyncDispose]()
     }
-    // Only a test that failed has left any.
+    // Only a failed test leaves namespaces behind.
     const namespaces = join(this.#directory, 'netns')
     for (const name of existsSync(namespaces) ? readdirSync(namespaces) : []) {
       await this.#sandbox.native.removeNetns(join(namespaces, name))
@@ -252,7 +257,7 @@ export class Overlay implements AsyncDisposable {
     this.nodes.push({ id, netns, address, subnet, plane, links })
   }
 
-  /** What the mesh does between nodes, pipes do here. */
+  /** Creates a packet carrier that uses in-process pipes instead of the mesh. */
   #carrier(id: string, netns: string): PacketCarrier {
     const openStream = (to: string): Promise<RemoteConnection> => {
       const pipe = new PassThrough()
@@ -271,7 +276,7 @@ export class Overlay implements AsyncDisposable {
     return carrier
   }
 
-  /** A namespace with a cable to the switch. */
+  /** Creates a namespace that is connected to the switch by a veth pair. */
   async #plug(prefix: string): Promise<string> {
     const netns = await this.#sandbox.anotherNetns()
     const port = `p${prefix.split('/')[0]?.split('.').at(-1) ?? ''}`
@@ -289,19 +294,19 @@ export class Overlay implements AsyncDisposable {
 
 const execute = promisify(execFile)
 
-function question(host: string, port: number): string {
-  const place = host.includes(':') ? `[${host}]` : host
-  const url = `http://${place}:${port}/cgi-bin/who`
+function requestCommand(host: string, port: number): string {
+  const hostPart = host.includes(':') ? `[${host}]` : host
+  const url = `http://${hostPart}:${port}/cgi-bin/who`
   return `timeout ${ANSWER_SECONDS} busybox wget -qO- ${url} 2>&1; echo " status $?"`
 }
 
-function answerIn(words: string): string {
-  if (/status 0/.test(words)) {
-    return (words.split('\n')[0] ?? '').replace(/\[(?:::ffff:)?([^\]]*)\]/, '$1')
+function parseAnswer(text: string): string {
+  if (/status 0/.test(text)) {
+    return (text.split('\n')[0] ?? '').replace(/\[(?:::ffff:)?([^\]]*)\]/, '$1')
   }
-  return /status (?:124|143)/.test(words) ? 'lost' : `refused`
+  return /status (?:124|143)/.test(text) ? 'lost' : `refused`
 }
 
-function listens(port: number): string {
+function isListeningCommand(port: number): string {
   return `grep -q ":${port.toString(16).toUpperCase().padStart(4, '0')} " /proc/net/tcp /proc/net/tcp6`
 }
