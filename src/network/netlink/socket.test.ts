@@ -1,6 +1,6 @@
 /**
- * Sockets and subscriptions of the addon against this machine's kernel: order, refusals, withdrawal, what
- * does not fit, what does not answer, and what must not be left behind. Needs root and the built addon.
+ * Tests the addon's sockets and subscriptions against this machine's kernel: ordering, errors,
+ * cancellation, buffer overruns, timeouts and leaks. Requires root and the built addon.
  */
 import { execFileSync } from 'node:child_process'
 import { readdirSync } from 'node:fs'
@@ -19,33 +19,36 @@ import { kernelTest, linkOf, openIn } from './testing/sandbox.ts'
 
 const openDescriptors = (): number => readdirSync('/proc/self/fd').length
 
-kernelTest('events of links arrive in order, and end with the subscription', async (t, sandbox) => {
-  await using socket = await openIn(sandbox)
-  const seen: string[] = []
-  const lost: unknown[] = []
-  const monitor = await NetlinkMonitor.open(
-    sandbox.native,
-    { protocol: 'route', netns: sandbox.netns, groups: [RTNLGRP.link, RTNLGRP.ipv4Route] },
-    {
-      onMessage: (message) => {
-        if (message.type < 20) seen.push(`${isLinkGone(message)} ${decodeLink(message).name}`)
+kernelTest(
+  'link events arrive in order and stop when the subscription is closed',
+  async (t, sandbox) => {
+    await using socket = await openIn(sandbox)
+    const seen: string[] = []
+    const lost: unknown[] = []
+    const monitor = await NetlinkMonitor.open(
+      sandbox.native,
+      { protocol: 'route', netns: sandbox.netns, groups: [RTNLGRP.link, RTNLGRP.ipv4Route] },
+      {
+        onMessage: (message) => {
+          if (message.type < 20) seen.push(`${isLinkGone(message)} ${decodeLink(message).name}`)
+        },
+        onLost: (error) => lost.push(error),
       },
-      onLost: (error) => lost.push(error),
-    },
-  )
-  await socket.request(newLink({ name: 'e0' }, { kind: 'bridge' }))
-  await socket.request(deleteLink('e0'))
-  await until(() => seen.includes('true e0'), 'the deletion is told')
-  t.true(seen.indexOf('false e0') < seen.indexOf('true e0'))
-  monitor.close()
-  const { length } = seen
-  await socket.request(newLink({ name: 'e1' }, { kind: 'bridge' }))
-  await sleep(20)
-  t.is(seen.length, length)
-  t.deepEqual(lost, [])
-})
+    )
+    await socket.request(newLink({ name: 'e0' }, { kind: 'bridge' }))
+    await socket.request(deleteLink('e0'))
+    await until(() => seen.includes('true e0'), 'the deletion is reported')
+    t.true(seen.indexOf('false e0') < seen.indexOf('true e0'))
+    monitor.close()
+    const { length } = seen
+    await socket.request(newLink({ name: 'e1' }, { kind: 'bridge' }))
+    await sleep(20)
+    t.is(seen.length, length)
+    t.deepEqual(lost, [])
+  },
+)
 
-kernelTest('a reader that is too slow is told that events were lost', async (t, sandbox) => {
+kernelTest('a slow reader is notified that events were lost', async (t, sandbox) => {
   await using socket = await openIn(sandbox)
   await socket.request(newLink({ name: 'e0' }, { kind: 'bridge' }))
   const raw = await sandbox.native.open(0, sandbox.netns, 4096, 0)
@@ -55,16 +58,16 @@ kernelTest('a reader that is too slow is told that events were lost', async (t, 
     setLink('e0', { mtu: 1300 + (index % 2) }),
   )
   t.deepEqual(await socket.batch(changes), [])
-  await until(() => errors.some((errno) => errno !== 0), 'an overrun is told')
+  await until(() => errors.some((errno) => errno !== 0), 'an overrun is reported')
   t.true(
     errors.every((errno) => errno === 0 || errno === 105),
-    `ENOBUFS alone: ${errors.join()}`,
+    `the only error is ENOBUFS: ${errors.join()}`,
   )
   sandbox.native.close(raw)
 })
 
 kernelTest(
-  'answers that do not fit are ENOBUFS, and everything was executed',
+  'replies that overflow the buffer give ENOBUFS, but every request is executed',
   async (t, sandbox) => {
     const { native, netns } = sandbox
     const raw = await native.open(0, netns, 2048, 4 << 20)
@@ -85,54 +88,59 @@ kernelTest(
   },
 )
 
-kernelTest('requests of one socket keep their order and their answers', async (t, sandbox) => {
+kernelTest('requests on one socket stay in order and get their own replies', async (t, sandbox) => {
   await using socket = await openIn(sandbox)
   const names = Array.from({ length: 100 }, (_, index) => `l${index}`)
-  const made = names.map((name) => socket.request(newLink({ name, up: false }, { kind: 'bridge' })))
+  const created = names.map((name) =>
+    socket.request(newLink({ name, up: false }, { kind: 'bridge' })),
+  )
   const read = names.map((name) => linkOf(socket, name))
-  await Promise.all(made)
+  await Promise.all(created)
   t.deepEqual(
     (await Promise.all(read)).map((link) => link.name),
     names,
   )
 })
 
-kernelTest('a withdrawn request is ABORTED and the next one is served', async (t, sandbox) => {
-  await using socket = await openIn(sandbox)
-  const before = AbortSignal.abort()
-  t.like(await t.throwsAsync(() => socket.request(getLink('lo'), { signal: before })), {
-    code: 'ABORTED',
-  })
-  const controller = new AbortController()
-  const withdrawn = socket.dump(dumpLinks(), { signal: controller.signal })
-  controller.abort()
-  t.like(await t.throwsAsync(() => withdrawn), { code: 'ABORTED' })
-  t.is((await linkOf(socket, 'lo')).index, 1)
-})
+kernelTest(
+  'a cancelled request fails with ABORTED, and the next one succeeds',
+  async (t, sandbox) => {
+    await using socket = await openIn(sandbox)
+    const before = AbortSignal.abort()
+    t.like(await t.throwsAsync(() => socket.request(getLink('lo'), { signal: before })), {
+      code: 'ABORTED',
+    })
+    const controller = new AbortController()
+    const cancelled = socket.dump(dumpLinks(), { signal: controller.signal })
+    controller.abort()
+    t.like(await t.throwsAsync(() => cancelled), { code: 'ABORTED' })
+    t.is((await linkOf(socket, 'lo')).index, 1)
+  },
+)
 
-/** The addon, waiting for the answer to a message that was never sent while `isDeaf.now`. */
+/** Wraps the addon so that, while `isDeaf.now` is set, it waits for a reply that never comes. */
 function deafNative(native: Native, isDeaf: { now: boolean }): Native {
   const exchange = (...[socket, request, last, ...rest]: Parameters<Native['exchange']>) =>
     native.exchange(socket, request, isDeaf.now ? last + 1 : last, ...rest)
   return { ...native, exchange }
 }
 
-kernelTest('closing ends an exchange that waits, and those behind it', async (t, sandbox) => {
+kernelTest('closing fails the pending exchange and the queued ones', async (t, sandbox) => {
   const { native, netns } = sandbox
   const deaf = deafNative(native, { now: true })
   const socket = await NetlinkSocket.open(deaf, { protocol: 'route', netns })
-  const waits = t.throwsAsync(() => socket.request(getLink('lo')))
-  const behind = t.throwsAsync(() => socket.request(getLink('lo')))
+  const pending = t.throwsAsync(() => socket.request(getLink('lo')))
+  const queued = t.throwsAsync(() => socket.request(getLink('lo')))
   await sleep(50)
   socket.close()
   socket.close()
-  t.like(await waits, { errno: 'ECANCELED', code: 'SHUTTING_DOWN' })
-  t.like(await behind, { code: 'SHUTTING_DOWN' })
+  t.like(await pending, { errno: 'ECANCELED', code: 'SHUTTING_DOWN' })
+  t.like(await queued, { code: 'SHUTTING_DOWN' })
   t.like(await t.throwsAsync(() => socket.request(getLink('lo'))), { code: 'SHUTTING_DOWN' })
 })
 
 kernelTest(
-  'a kernel that does not answer is TIMED_OUT, and the socket works on',
+  'an unanswered request fails with TIMED_OUT, and the socket stays usable',
   async (t, sandbox) => {
     const { native, netns } = sandbox
     const isDeaf = { now: true }
@@ -145,7 +153,7 @@ kernelTest(
   },
 )
 
-kernelTest('wrong arguments are refused, never followed', async (t, { native, netns }) => {
+kernelTest('the addon rejects invalid arguments', async (t, { native, netns }) => {
   const socket = await native.open(0, netns, 0, 0)
   const bytes = new Uint8Array(16)
   const calls: readonly (() => unknown)[] = [
@@ -169,32 +177,27 @@ kernelTest('wrong arguments are refused, never followed', async (t, { native, ne
   native.close(socket)
 })
 
-kernelTest(
-  '10,000 sockets and exchanges leave no descriptor and no memory behind',
-  async (t, sandbox) => {
-    const { native, netns } = sandbox
-    const round = async (count: number): Promise<void> => {
-      for (let index = 0; index < count; index += 1) {
-        await using socket = await NetlinkSocket.open(native, { protocol: 'route', netns })
-        await socket.request(getLink('lo'))
-      }
+kernelTest('10,000 sockets and exchanges leak no descriptors or memory', async (t, sandbox) => {
+  const { native, netns } = sandbox
+  const round = async (count: number): Promise<void> => {
+    for (let index = 0; index < count; index += 1) {
+      await using socket = await NetlinkSocket.open(native, { protocol: 'route', netns })
+      await socket.request(getLink('lo'))
     }
-    await round(1000)
-    const [descriptors, rssBytes] = [openDescriptors(), process.memoryUsage.rss()]
-    await round(9000)
-    await using socket = await openIn(sandbox)
-    for (let index = 0; index < 10_000; index += 1) await socket.request(getLink('lo'))
-    t.true(openDescriptors() <= descriptors + 4, `${openDescriptors()} after ${descriptors}`)
-    const grownBytes = process.memoryUsage.rss() - rssBytes
-    t.log(`grown by ${(grownBytes / 1024).toFixed(0)} KiB`)
-    t.true(grownBytes < 32 << 20, `grown by ${grownBytes} bytes`)
-  },
-)
+  }
+  await round(1000)
+  const [descriptors, rssBytes] = [openDescriptors(), process.memoryUsage.rss()]
+  await round(9000)
+  await using socket = await openIn(sandbox)
+  for (let index = 0; index < 10_000; index += 1) await socket.request(getLink('lo'))
+  t.true(openDescriptors() <= descriptors + 4, `${openDescriptors()} after ${descriptors}`)
+  const grownBytes = process.memoryUsage.rss() - rssBytes
+  t.log(`grew by ${(grownBytes / 1024).toFixed(0)} KiB`)
+  t.true(grownBytes < 32 << 20, `grew by ${grownBytes} bytes`)
+})
 
-kernelTest(
-  'workers that end at work take their sockets and subscriptions with them',
-  async (t, sandbox) => {
-    const code = `
+kernelTest('terminating a busy worker closes its sockets and subscriptions', async (t, sandbox) => {
+  const code = `
     const { workerData, parentPort } = require('node:worker_threads')
     const native = require(workerData.addon)
     const message = Buffer.alloc(32)
@@ -209,16 +212,15 @@ kernelTest(
         if (index === 5) parentPort.postMessage('busy')
       }
     })()`
-    const descriptors = openDescriptors()
-    const addon = join(import.meta.dirname, '../../..', ADDON_PATH)
-    for (let index = 0; index < 5; index += 1) {
-      const worker = new Worker(code, { eval: true, workerData: { addon, netns: sandbox.netns } })
-      await new Promise((resolve, reject) => worker.once('message', resolve).once('error', reject))
-      t.is(await worker.terminate(), 1)
-    }
-    await until(() => openDescriptors() <= descriptors + 4, 'the descriptors are closed')
-  },
-)
+  const descriptors = openDescriptors()
+  const addon = join(import.meta.dirname, '../../..', ADDON_PATH)
+  for (let index = 0; index < 5; index += 1) {
+    const worker = new Worker(code, { eval: true, workerData: { addon, netns: sandbox.netns } })
+    await new Promise((resolve, reject) => worker.once('message', resolve).once('error', reject))
+    t.is(await worker.terminate(), 1)
+  }
+  await until(() => openDescriptors() <= descriptors + 4, 'the descriptors are closed')
+})
 
 kernelTest(
   'a process with an open socket and a subscription exits by itself',

@@ -1,27 +1,27 @@
 /**
- * A netlink socket: requests go out in order, one exchange at a time (overlapping ones would steal
- * each other's answers), off the main thread.
+ * A netlink socket. Requests are sent in order and off the main thread. Only one exchange runs at a
+ * time, because overlapping exchanges would consume each other's replies.
  *
- * - `request` sends one message and gives the kernel's answers.
- * - `dump` reads a table; when it changed meanwhile, it reads again (`NLM_F_DUMP_INTR`).
- * - `batch` sends many messages in few system calls, one acknowledgement a chunk. Each message
- *   stands for itself: failures are given by index, the others are executed.
- * - `transaction` sends nfnetlink messages between BEGIN and END: all or none.
+ * - `request` sends one message and returns the kernel's replies.
+ * - `dump` reads a table, and starts again if it changed during the read (`NLM_F_DUMP_INTR`).
+ * - `batch` sends many messages in few system calls, with one acknowledgement per chunk. The
+ *   messages are independent: failures are reported by index, and the rest are executed.
+ * - `transaction` sends nfnetlink messages between BEGIN and END, which makes them atomic.
  *
- * Requests and answers are made and read by pure modules beside this one: `generic.ts` (families),
- * `ipvs.ts` and `ipvs-reply.ts`, `link.ts` and `link-reply.ts`, `route.ts` (addresses, routes),
- * `rule.ts`, `neighbour.ts` (and forwarding entries), `nftables.ts`, `nft-element.ts` and
- * `nft-field.ts`, `conntrack.ts`, `sock-diag.ts` (who listens). Events come through `monitor.ts`,
- * settings through `sysctl.ts`.
- * The addon is loaded once, by `loadNative()` in `host/addon.ts`, and handed down.
+ * Pure modules in this folder encode the requests and decode the replies: `generic.ts` (families),
+ * `ipvs.ts` and `ipvs-reply.ts`, `link.ts` and `link-reply.ts`, `route.ts` (addresses and routes),
+ * `rule.ts`, `neighbour.ts` (also forwarding entries), `nftables.ts`, `nft-element.ts` and
+ * `nft-field.ts`, `conntrack.ts` and `sock-diag.ts` (listening sockets). `monitor.ts` handles
+ * events and `sysctl.ts` handles settings. The addon is loaded once, by `loadNative()` in
+ * `host/addon.ts`, and passed in.
  *
  *     await using socket = await NetlinkSocket.open(native, { protocol: 'route', netns })
  *     await socket.request(newLink({ name: 'br0' }, { kind: 'bridge' }))
  *     const links = (await socket.dump(dumpLinks())).map(decodeLink)
  *     const failures = await socket.batch(peers.map(setForwardingEntry))
  *
- * `ENOBUFS` and `TIMED_OUT` mean that the outcome is unknown: dump and compare. A request whose
- * signal aborts after it was sent has been executed too.
+ * After `ENOBUFS` or `TIMED_OUT` the outcome is unknown, so dump the state and compare. A request
+ * that is aborted after it was sent is still executed.
  */
 import { at } from '../../base/assert.ts'
 import { cancelled } from '../../base/deadline.ts'
@@ -45,74 +45,78 @@ import { NetlinkError, errnoName, fromNative } from './netlink-error.ts'
 import { beginBatch, endBatch } from './netfilter/nfnetlink.ts'
 import { StepSlices } from '../time-slices.ts'
 
-/** The kernel's numbers of the protocols that Skein speaks. */
+/** The kernel's numbers for the protocols that Skein uses. */
 export const PROTOCOLS = { route: 0, diag: 4, netfilter: 12, generic: 16 } as const
 
-/** A netlink protocol by name. */
 export type Protocol = keyof typeof PROTOCOLS
 
-/** Answers come at once; this is for a machine that is stuck. */
+/** Replies are normally immediate. This limit only matters on a stalled machine. */
 const EXCHANGE_TIMEOUT_MS = 10_000
-/** Room for answers: a dump of 100,000 entries is read while it is made, batches answer little. */
+/**
+ * Receive buffer size. A dump of 100,000 entries is read while it is produced, and batches have few
+ * replies.
+ */
 export const RECEIVE_BYTES = 8 << 20
-/** Room for the largest request; the kernel refuses what does not fit with EMSGSIZE. */
+/**
+ * Send buffer size, which limits the request size. The kernel rejects larger ones with EMSGSIZE.
+ */
 const SEND_BYTES = 8 << 20
-/** Messages a chunk: encoding takes 2 ms or less, and the gain of larger ones is below 10 %. */
+/**
+ * Messages per chunk. A chunk takes at most 2 ms to encode, and larger ones gain less than 10 %.
+ */
 const CHUNK_MESSAGES = 256
-/** Dumps of a table that changes all the time: give up after so many. */
+/** Maximum number of attempts to dump a table that keeps changing. */
 const DUMP_ATTEMPTS_MAX = 8
-/** Exchanges that wait for their turn; more are refused with RESOURCE_EXHAUSTED. */
+/** Maximum number of queued exchanges. Further ones fail with RESOURCE_EXHAUSTED. */
 const QUEUED_EXCHANGES_MAX = 4096
-/** Messages that are written or read without a pause, or kilobytes written: about a millisecond. */
-const STEPS_AT_A_STRETCH = 64
+/** Messages (or kilobytes written) to process before yielding; about a millisecond of work. */
+const STEPS_PER_SLICE = 64
 const BYTES_PER_STEP = 1024
 const SEQUENCE_MAX = 0x7fff_ffff
 
-/** What to open. */
 export interface SocketOptions {
   readonly protocol: Protocol
-  /** Path of the network namespace; without one this process's. */
+  /** Path of the network namespace. Defaults to this process's namespace. */
   readonly netns?: string | undefined
-  /** Default {@link EXCHANGE_TIMEOUT_MS}. */
+  /** Defaults to {@link EXCHANGE_TIMEOUT_MS}. */
   readonly timeoutMs?: number
 }
 
-/** Options of one call. */
 export interface CallOptions {
   readonly signal?: AbortSignal
 }
 
-/** A message of a batch that the kernel refused. */
+/** A message in a batch that the kernel rejected. */
 interface BatchFailure {
   /** Index in the batch. */
   readonly index: number
   readonly error: NetlinkError
 }
 
-/** The answers to one exchange. */
-interface Answers {
+/** The replies to one exchange. */
+interface Replies {
   readonly messages: readonly NetlinkMessage[]
-  /** Refused messages by sequence number. */
-  readonly refused: ReadonlyMap<number, Outcome>
+  /** Rejected messages by sequence number. */
+  readonly rejected: ReadonlyMap<number, Outcome>
   readonly isInterrupted: boolean
 }
 
-/** The numbers of an exchange, and what to call it in errors. */
+/** An exchange's sequence numbers, and its description for error messages. */
 interface Exchange {
   readonly operation: string
   readonly first: number
   readonly last: number
-  /** An error of this message ends the exchange too; 0 = none. */
+  /** An error for the message with this sequence number also ends the exchange; 0 for none. */
   readonly head: number
 }
 
-/** An open netlink socket. Close it, or use `await using`. */
+/** An open netlink socket. Call `close` or use `await using`. */
 export class NetlinkSocket implements AsyncDisposable {
   readonly #native: Native
   readonly #socket: NativeSocket
   readonly #timeoutMs: number
   readonly #writer = new MessageWriter()
-  readonly #slices = new StepSlices(STEPS_AT_A_STRETCH)
+  readonly #slices = new StepSlices(STEPS_PER_SLICE)
   /** Sequence number of the last message; never 0. */
   #sequence = 0
   readonly #queue = new SerialQueue()
@@ -132,41 +136,50 @@ export class NetlinkSocket implements AsyncDisposable {
       const socket = await native.open(protocol, netns, RECEIVE_BYTES, SEND_BYTES)
       return new NetlinkSocket(native, socket, options.timeoutMs ?? EXCHANGE_TIMEOUT_MS)
     } catch (error) {
-      throw fromNative(error, `open ${options.protocol} netlink in ${netns ?? 'own namespace'}`)
+      throw fromNative(
+        error,
+        `open ${options.protocol} netlink in ${netns ?? 'the current namespace'}`,
+      )
     }
   }
 
-  /** Sends one message; the kernel's answers without the acknowledgement. @throws NetlinkError */
+  /**
+   * Sends one message and returns the replies, without the acknowledgement. @throws NetlinkError
+   */
   request(request: NetlinkRequest, options: CallOptions = {}): Promise<readonly NetlinkMessage[]> {
-    return this.#inTurn(options, async () => {
-      const exchange = this.#single(request, NLM_F_ACK)
-      const answers = await this.#exchange(exchange)
-      throwRefusal(answers, exchange)
-      return answers.messages
+    return this.#enqueue(options, async () => {
+      const exchange = this.#writeSingle(request, NLM_F_ACK)
+      const replies = await this.#exchange(exchange)
+      throwIfRejected(replies, exchange)
+      return replies.messages
     })
   }
 
-  /** Reads a table. @throws NetlinkError EINTR when it kept changing */
+  /** Reads a table. @throws NetlinkError EINTR if the table keeps changing */
   async dump(
     request: NetlinkRequest,
     options: CallOptions = {},
   ): Promise<readonly NetlinkMessage[]> {
     for (let attempt = 0; attempt < DUMP_ATTEMPTS_MAX; attempt += 1) {
-      const answers = await this.#inTurn(options, async () => {
-        const exchange = this.#single(request, NLM_F_DUMP)
+      const replies = await this.#enqueue(options, async () => {
+        const exchange = this.#writeSingle(request, NLM_F_DUMP)
         const read = await this.#exchange(exchange)
-        throwRefusal(read, exchange)
+        throwIfRejected(read, exchange)
         return read
       })
-      if (!answers.isInterrupted) return answers.messages
+      if (!replies.isInterrupted) return replies.messages
     }
-    throw new NetlinkError('EINTR', request.operation, 'the table changes faster than it is read')
+    throw new NetlinkError(
+      'EINTR',
+      request.operation,
+      'the table changes faster than it can be read',
+    )
   }
 
   /**
-   * Sends many messages, in order, {@link CHUNK_MESSAGES} at a time; other calls may come between
-   * the chunks. The refused ones, in order. @throws NetlinkError ENOBUFS and others: the outcome is
-   * unknown
+   * Sends messages in order, {@link CHUNK_MESSAGES} at a time, and returns the failures in order.
+   * Other calls may run between chunks.
+   * @throws NetlinkError, such as ENOBUFS, if the outcome is unknown
    */
   async batch(
     requests: readonly NetlinkRequest[],
@@ -175,15 +188,15 @@ export class NetlinkSocket implements AsyncDisposable {
     const failures: BatchFailure[] = []
     for (let start = 0; start < requests.length; start += CHUNK_MESSAGES) {
       const chunk = requests.slice(start, start + CHUNK_MESSAGES)
-      const refused = await this.#inTurn(options, () => this.#chunk(chunk))
-      for (const { index, error } of refused) failures.push({ index: start + index, error })
+      const rejected = await this.#enqueue(options, () => this.#sendChunk(chunk))
+      for (const { index, error } of rejected) failures.push({ index: start + index, error })
     }
     return failures
   }
 
   /**
-   * Sends nfnetlink messages of one subsystem as one transaction: on any failure nothing is done.
-   * @throws NetlinkError of the first message that was refused
+   * Sends nfnetlink messages for one subsystem as a transaction. If any fails, none takes effect.
+   * @throws NetlinkError for the first rejected message
    */
   transaction(
     subsystem: number,
@@ -191,8 +204,8 @@ export class NetlinkSocket implements AsyncDisposable {
     options: CallOptions = {},
   ): Promise<void> {
     if (requests.length === 0) return Promise.resolve()
-    return this.#inTurn(options, async () => {
-      const head = this.#take(requests.length + 2)
+    return this.#enqueue(options, async () => {
+      const head = this.#reserveSequences(requests.length + 2)
       const last = head + requests.length
       this.#writer.clear()
       this.#writer.message(beginBatch(subsystem), head)
@@ -203,15 +216,15 @@ export class NetlinkSocket implements AsyncDisposable {
       }
       this.#writer.message(endBatch(subsystem), last + 1)
       const { operation } = at(requests, 0)
-      const answers = await this.#exchange({ operation, first: head, last, head })
-      const [first] = [...answers.refused].toSorted(([a], [b]) => a - b)
+      const replies = await this.#exchange({ operation, first: head, last, head })
+      const [first] = [...replies.rejected].toSorted(([a], [b]) => a - b)
       if (first === undefined) return
       const request = requests[first[0] - head - 1]
-      throw refusal(request?.operation ?? `commit: ${operation}`, first[1])
+      throw toNetlinkError(request?.operation ?? `commit: ${operation}`, first[1])
     })
   }
 
-  /** Ends the running exchange and those that wait with SHUTTING_DOWN. Again does nothing. */
+  /** Fails the running and queued exchanges with SHUTTING_DOWN. Safe to call more than once. */
   close(): void {
     this.#isClosed = true
     this.#native.close(this.#socket)
@@ -222,8 +235,8 @@ export class NetlinkSocket implements AsyncDisposable {
     await this.#queue.settled()
   }
 
-  async #chunk(chunk: readonly NetlinkRequest[]): Promise<BatchFailure[]> {
-    const first = this.#take(chunk.length)
+  async #sendChunk(chunk: readonly NetlinkRequest[]): Promise<BatchFailure[]> {
+    const first = this.#reserveSequences(chunk.length)
     const last = first + chunk.length - 1
     this.#writer.clear()
     for (const [index, request] of chunk.entries()) {
@@ -232,18 +245,18 @@ export class NetlinkSocket implements AsyncDisposable {
       if (pause !== undefined) await pause
     }
     const { operation } = at(chunk, 0)
-    const answers = await this.#exchange({ operation, first, last, head: 0 })
-    return [...answers.refused]
+    const replies = await this.#exchange({ operation, first, last, head: 0 })
+    return [...replies.rejected]
       .toSorted(([a], [b]) => a - b)
       .map(([sequence, outcome]) => {
         const index = sequence - first
-        return { index, error: refusal(at(chunk, index).operation, outcome) }
+        return { index, error: toNetlinkError(at(chunk, index).operation, outcome) }
       })
   }
 
   /**
-   * Writes one of many messages; gives what to wait for when it is the loop's turn. Most often it
-   * is not, and a promise for each message would be an eighth of all garbage.
+   * Encodes one message of many. Returns a promise only when it is time to yield to the event loop,
+   * because a promise per message would account for an eighth of all allocations.
    */
   #write(request: NetlinkRequest, sequence: number, flags: number): Promise<void> | undefined {
     const before = this.#writer.length
@@ -251,24 +264,24 @@ export class NetlinkSocket implements AsyncDisposable {
     return this.#slices.maybeYield(Math.ceil((this.#writer.length - before) / BYTES_PER_STEP))
   }
 
-  /** Writes one message. */
-  #single(request: NetlinkRequest, flags: number): Exchange {
-    const sequence = this.#take(1)
+  /** Encodes an exchange of one message. */
+  #writeSingle(request: NetlinkRequest, flags: number): Exchange {
+    const sequence = this.#reserveSequences(1)
     this.#writer.clear()
     this.#writer.message(request, sequence, flags)
     return { operation: request.operation, first: sequence, last: sequence, head: 0 }
   }
 
-  /** The first of `count` sequence numbers in a row. */
-  #take(count: number): number {
+  /** Reserves `count` consecutive sequence numbers and returns the first. */
+  #reserveSequences(count: number): number {
     if (this.#sequence + count > SEQUENCE_MAX) this.#sequence = 0
     const first = this.#sequence + 1
     this.#sequence += count
     return first
   }
 
-  /** Sends what the writer holds. The addon copies it before it returns. */
-  async #exchange(exchange: Exchange): Promise<Answers> {
+  /** Sends the writer's contents. The addon copies them before it returns. */
+  async #exchange(exchange: Exchange): Promise<Replies> {
     const { last, head } = exchange
     try {
       const reply = await this.#native.exchange(
@@ -278,16 +291,16 @@ export class NetlinkSocket implements AsyncDisposable {
         head,
         this.#timeoutMs,
       )
-      return await readAnswers(reply, exchange, this.#slices)
+      return await readReplies(reply, exchange, this.#slices)
     } catch (error) {
       throw fromNative(error, exchange.operation)
     }
   }
 
-  /** Runs `task` when those before it have ended. */
-  #inTurn<T>(options: CallOptions, task: () => Promise<T>): Promise<T> {
+  /** Runs `task` after all earlier tasks have finished. */
+  #enqueue<T>(options: CallOptions, task: () => Promise<T>): Promise<T> {
     if (this.#queue.size >= QUEUED_EXCHANGES_MAX) {
-      const message = `netlink socket: ${QUEUED_EXCHANGES_MAX} exchanges wait`
+      const message = `netlink socket: ${QUEUED_EXCHANGES_MAX} exchanges are already queued`
       return Promise.reject(new SwarmError('RESOURCE_EXHAUSTED', message))
     }
     const result = this.#queue.run(() => {
@@ -299,14 +312,14 @@ export class NetlinkSocket implements AsyncDisposable {
   }
 }
 
-/** Sorts a reply; messages of other exchanges, left over from one that timed out, are not ours. */
-async function readAnswers(
+/** Classifies the messages of a reply, ignoring leftovers from an exchange that timed out. */
+async function readReplies(
   reply: Uint8Array,
   exchange: Exchange,
   slices: StepSlices,
-): Promise<Answers> {
+): Promise<Replies> {
   const messages: NetlinkMessage[] = []
-  const refused = new Map<number, Outcome>()
+  const rejected = new Map<number, Outcome>()
   let isInterrupted = false
   for (const message of eachMessage(reply)) {
     await slices.maybeYield()
@@ -315,24 +328,24 @@ async function readAnswers(
       isInterrupted = true
     if (message.type === NLMSG_ERROR || message.type === NLMSG_DONE) {
       const outcome = readOutcome(message)
-      if (outcome.errno !== 0) refused.set(message.sequence, outcome)
+      if (outcome.errno !== 0) rejected.set(message.sequence, outcome)
     } else if (message.type >= NLMSG_MIN_TYPE) {
       messages.push(message)
     }
   }
-  return { messages, refused, isInterrupted }
+  return { messages, rejected, isInterrupted }
 }
 
-function refusal(operation: string, outcome: Outcome): NetlinkError {
+function toNetlinkError(operation: string, outcome: Outcome): NetlinkError {
   return new NetlinkError(errnoName(outcome.errno), operation, outcome.detail)
 }
 
-function throwRefusal(answers: Answers, exchange: Exchange): void {
-  const outcome = answers.refused.get(exchange.last)
-  if (outcome !== undefined) throw refusal(exchange.operation, outcome)
+function throwIfRejected(replies: Replies, exchange: Exchange): void {
+  const outcome = replies.rejected.get(exchange.last)
+  if (outcome !== undefined) throw toNetlinkError(exchange.operation, outcome)
 }
 
-/** `result`, or ABORTED as soon as the signal says so. */
+/** Settles like `result`, but rejects with ABORTED as soon as the signal aborts. */
 function abortable<T>(result: Promise<T>, signal: AbortSignal): Promise<T> {
   return new Promise((resolve, reject) => {
     const onAbort = (): void => reject(cancelled('netlink', signal))

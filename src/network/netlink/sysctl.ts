@@ -1,38 +1,37 @@
 /**
- * Settings under `/proc/sys` in any network namespace: those of `net/` belong to the namespace of
- * the thread that reads or writes, so a short-lived thread of the addon enters it.
+ * Reads and writes `/proc/sys` settings in any network namespace. Settings under `net/` belong to
+ * the calling thread's namespace, so the addon enters the namespace on a short-lived thread.
  */
 import type { Native } from '../../host/addon.ts'
 import { fromNative } from './netlink-error.ts'
 
-/** Where a setting is. */
-interface SysctlPlace {
-  /** Below `/proc/sys`: `net/ipv4/ip_forward`. */
+interface SysctlRef {
+  /** Path relative to `/proc/sys`, for example `net/ipv4/ip_forward`. */
   readonly name: string
-  /** Path of the network namespace; without one this process's. */
+  /** Path of the network namespace. Defaults to this process's namespace. */
   readonly netns?: string | undefined
 }
 
-/** The value as text, without the line's end. @throws NetlinkError ENOENT when there is none */
-export async function readSysctl(native: Native, place: SysctlPlace): Promise<string> {
+/** Reads a value, without its newline. @throws NetlinkError ENOENT if there is no such setting */
+export async function readSysctl(native: Native, setting: SysctlRef): Promise<string> {
   try {
-    const bytes = await native.readFile(place.netns ?? null, `/proc/sys/${place.name}`)
+    const bytes = await native.readFile(setting.netns ?? null, `/proc/sys/${setting.name}`)
     return new TextDecoder().decode(bytes).trimEnd()
   } catch (error) {
-    throw fromNative(error, `read sysctl "${place.name}"`)
+    throw fromNative(error, `read sysctl "${setting.name}"`)
   }
 }
 
-/** Sets a value. @throws NetlinkError ENOENT when there is no such setting */
+/** Writes a value. @throws NetlinkError ENOENT if there is no such setting */
 export async function writeSysctl(
   native: Native,
-  place: SysctlPlace,
+  setting: SysctlRef,
   value: string,
 ): Promise<void> {
   try {
     const bytes = new TextEncoder().encode(value)
-    await native.writeFile(place.netns ?? null, `/proc/sys/${place.name}`, bytes)
+    await native.writeFile(setting.netns ?? null, `/proc/sys/${setting.name}`, bytes)
   } catch (error) {
-    throw fromNative(error, `write sysctl "${place.name}"`)
+    throw fromNative(error, `write sysctl "${setting.name}"`)
   }
 }

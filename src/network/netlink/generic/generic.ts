@@ -1,7 +1,7 @@
 /**
- * Generic netlink: families are found by name at the controller. Asking for `IPVS` loads its module
- * where the kernel can; ENOENT means that the kernel has no such family.
- * Source: `include/uapi/linux/genetlink.h`, `net/netlink/genetlink.c`.
+ * Generic netlink, whose families are resolved by name through the controller. Resolving `IPVS`
+ * loads its module if the kernel can. ENOENT means that the kernel has no such family. Source:
+ * `include/uapi/linux/genetlink.h`, `net/netlink/genetlink.c`.
  */
 import { Attributes, required } from '../attributes.ts'
 import type { MessageWriter, NetlinkRequest } from '../message-writer.ts'
@@ -19,12 +19,11 @@ const CTRL_ATTR_MCAST_GROUPS = 7
 const CTRL_ATTR_MCAST_GRP_NAME = 1
 const CTRL_ATTR_MCAST_GRP_ID = 2
 
-/** Bytes of the header that each generic message begins with. */
+/** Size of the header at the start of every generic message. */
 const GENL_HEADER_BYTES = 4
 
-/** A family of generic netlink. */
 interface GenericFamily {
-  /** Message type of its requests. */
+  /** The message type for the family's requests. */
   readonly id: number
   readonly name: string
   readonly version: number
@@ -39,12 +38,12 @@ export function genericHeader(writer: MessageWriter, command: number, version: n
   writer.rawU16(0)
 }
 
-/** The attributes after the generic header. @throws NetlinkError EBADMSG */
+/** Returns the attributes after the generic header. @throws NetlinkError EBADMSG */
 export function genericAttributes(message: NetlinkMessage): Attributes {
   return new Attributes(headerView(message, GENL_HEADER_BYTES), GENL_HEADER_BYTES)
 }
 
-/** Asks for a family by name. */
+/** A request to look up a family by name. */
 export function getFamily(name: string): NetlinkRequest {
   return {
     operation: `find generic family "${name}"`,
@@ -74,7 +73,7 @@ export function decodeFamily(message: NetlinkMessage): GenericFamily {
   }
 }
 
-/** Finds a family. @throws NetlinkError ENOENT when the kernel has none of this name */
+/** Resolves a family by name. @throws NetlinkError ENOENT if the kernel has no such family */
 export async function resolveFamily(
   socket: NetlinkSocket,
   name: string,

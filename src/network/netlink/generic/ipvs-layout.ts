@@ -1,9 +1,9 @@
 /**
- * Numbers of IPVS's generic netlink family. Source: `include/uapi/linux/ip_vs.h`; what is in
- * network order and what is not was measured against ipvsadm.
+ * Constants of the IPVS generic netlink family. Source: `include/uapi/linux/ip_vs.h`. The byte
+ * order of each field was verified against ipvsadm.
  */
 
-/** Name of the family; asking for it loads the module. */
+/** The family's name. Resolving it loads the module. */
 export const IPVS_FAMILY = 'IPVS'
 export const IPVS_VERSION = 1
 
@@ -20,7 +20,7 @@ export const IPVS_CMD = {
   getConfig: 13,
 } as const
 
-/** Attributes of a command. */
+/** Top-level attributes of a command. */
 export const CMD_ATTR = {
   service: 1,
   destination: 2,
@@ -33,14 +33,14 @@ export const SERVICE_ATTR = {
   family: 1,
   protocol: 2,
   address: 3,
-  /** Network order. */
+  /** In network byte order. */
   port: 4,
   mark: 5,
   scheduler: 6,
   /** Two u32: flags and mask. */
   flags: 7,
   timeout: 8,
-  /** IPv4: a mask in network order; IPv6: a prefix length in host order. */
+  /** For IPv4, a mask in network byte order. For IPv6, a prefix length in host byte order. */
   netmask: 9,
   stats32: 10,
   stats64: 12,
@@ -48,7 +48,7 @@ export const SERVICE_ATTR = {
 
 export const DESTINATION_ATTR = {
   address: 1,
-  /** Network order. */
+  /** In network byte order. */
   port: 2,
   method: 3,
   weight: 4,
@@ -61,12 +61,12 @@ export const DESTINATION_ATTR = {
   family: 11,
   stats64: 12,
   tunnelType: 13,
-  /** Network order. */
+  /** In network byte order. */
   tunnelPort: 14,
   tunnelFlags: 15,
 } as const
 
-/** Flags of a service. `HASHED` is the kernel's own. The scheduler's two are sh's or mh's. */
+/** Service flags. The kernel sets `hashed` itself. The two scheduler flags apply to sh and mh. */
 export const SERVICE_FLAG = {
   persistent: 0x1,
   hashed: 0x2,

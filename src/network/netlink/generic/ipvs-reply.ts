@@ -1,8 +1,8 @@
 /**
- * Reads IPVS's answers. The kernel always gives addresses in 16 bytes; the family attribute says
- * how many count. Flags that the kernel sets itself are left out, so what is read compares with
- * what was wanted. Counters are 64-bit; kernels before 4.1 give 32-bit ones, which are read
- * instead.
+ * Decodes IPVS replies. The kernel always sends 16-byte addresses, and the family attribute
+ * determines how many bytes are significant. Flags that the kernel sets itself are dropped, so that
+ * the result can be compared with the desired state. Counters have 64 bits, with a fallback to the
+ * 32-bit counters of kernels before 4.1.
  */
 import { withoutUndefined } from '../../../base/without-undefined.ts'
 import { AF_INET, AF_INET6, addressText } from '../rtnetlink/address.ts'
@@ -30,7 +30,7 @@ import type { NetlinkMessage } from '../message.ts'
 import { malformed } from '../netlink-error.ts'
 
 /**
- * Totals since the start or the last zeroing, and the kernel's own rates (0 when it keeps none).
+ * Totals since creation or the last reset, and the kernel's rate estimates (0 if it keeps none).
  */
 export interface IpvsStats {
   readonly connections: number
@@ -59,7 +59,7 @@ export interface KernelDestination {
   readonly weight: number
   readonly upperThreshold: number
   readonly lowerThreshold: number
-  /** Only with forwarding `tunnel`, from kernels that know types of tunnels. */
+  /** Only present with `tunnel` forwarding, on kernels that support tunnel types. */
   readonly tunnel?: DestinationTunnel
   readonly activeConnections: number
   readonly inactiveConnections: number
@@ -159,7 +159,8 @@ function decodeTunnel(destination: Attributes): DestinationTunnel | undefined {
 }
 
 /**
- * Attributes are numbered by `IPVS_STATS_ATTR_*`. Bytes are 64-bit in the 32-bit statistics too.
+ * Attributes are numbered as in `IPVS_STATS_ATTR_*`. Byte counts have 64 bits even in the 32-bit
+ * statistics.
  */
 function decodeStats(
   owner: Attributes,
@@ -186,8 +187,8 @@ function decodeStats(
 function nameOf<Name extends string>(
   numbers: Readonly<Record<Name, number>>,
   number: number,
-  what: string,
+  field: string,
 ): Name {
   for (const name of Object.keys(numbers) as Name[]) if (numbers[name] === number) return name
-  throw malformed(`${what} ${number}`)
+  throw malformed(`${field} ${number}`)
 }

@@ -1,18 +1,18 @@
 /**
- * Requests to the kernel's load balancer (IPVS). Pure: they are given to a `NetlinkSocket` of
- * protocol `generic`, with the family's id found by `resolveFamily(socket, IPVS_FAMILY)`;
- * `ipvs-reply.ts` reads the answers.
+ * Builds requests for the kernel's load balancer (IPVS). This module is pure. Send the requests on
+ * a `NetlinkSocket` of protocol `generic`, with the family ID from `resolveFamily(socket,
+ * IPVS_FAMILY)`. `ipvs-reply.ts` decodes the replies.
  *
- * What the kernel does, measured:
- * - NEW and SET replace everything: each request carries all options, so nothing is reset by
- *   omission.
- * - A service that exists: EEXIST; set, delete or get of one that does not: ESRCH. A destination
- *   that exists: EEXIST; set or delete of one that does not: ENOENT. An unknown scheduler: ENOENT
- *   too.
- * - Dumping destinations of a service that does not exist is an empty success.
- * - Port 0 without persistence and weights above 16 bits are accepted by the kernel; we refuse
- *   them.
- * - Without CAP_NET_ADMIN in the first user namespace even reading is EPERM.
+ * Observed kernel behaviour:
+ * - NEW and SET replace all options, so every request includes all of them.
+ * - Adding an existing service gives EEXIST. Setting, deleting or getting a missing one gives
+ *   ESRCH.
+ * - Adding an existing destination gives EEXIST. Setting or deleting a missing one gives ENOENT, as
+ *   does an unknown scheduler.
+ * - Dumping the destinations of a missing service succeeds and returns nothing.
+ * - The kernel accepts port 0 without persistence and weights above 16 bits, but we reject them.
+ * - Without CAP_NET_ADMIN in the initial user namespace, even reads fail with EPERM.
+ *
  * Source: `net/netfilter/ipvs/ip_vs_ctl.c`.
  */
 import { SwarmError } from '../../../base/errors.ts'
@@ -32,102 +32,103 @@ import {
 import type { MessageWriter, NetlinkRequest } from '../message-writer.ts'
 import { NLM_F_DUMP } from '../message.ts'
 
-/** Largest weight: what every tool that reads IPVS can show. */
+/** The largest weight that every IPVS tool can display. */
 export const WEIGHT_MAX = 65_535
 const FLAGS_MASK = 0xffff_ffff
 
-/** What a virtual service answers to. */
+/** Identifies a virtual service by the traffic that it matches. */
 export type ServiceKey =
   | {
       readonly type: 'address'
       readonly protocol: keyof typeof PROTOCOL_NUMBER
       readonly address: string
-      /** 0 = every port; only with persistence. */
+      /** 0 matches every port and requires persistence. */
       readonly port: number
     }
   | {
       readonly type: 'mark'
-      /** Firewall mark, not 0. */
+      /** A non-zero firewall mark. */
       readonly mark: number
-      /** The same mark may have a service in each family. */
+      /** A mark can have one service per family. */
       readonly family: 'ipv4' | 'ipv6'
     }
 
-/** One client stays with one destination. */
+/** Keeps each client on the same destination. */
 export interface Persistence {
   readonly timeoutSeconds: number
-  /** Clients that share this many leading bits count as one: 32 or 128 = each for itself. */
+  /**
+   * Clients that share a prefix of this length are treated as one. Use 32 or 128 for no grouping.
+   */
   readonly prefixBits: number
 }
 
-/** How a virtual service balances. */
 export interface ServiceOptions {
   /** `rr wrr lc wlc sh mh dh sed nq fo ovf lblc lblcr` */
   readonly scheduler: string
-  /** Each datagram is scheduled for itself. */
+  /** Schedule each datagram separately. */
   readonly onePacket: boolean
-  /** sh, mh: another destination when the chosen one has weight 0. */
+  /** For sh and mh: fall back to another destination if the chosen one has weight 0. */
   readonly schedulerFallback: boolean
-  /** sh, mh: the source port counts too. */
+  /** For sh and mh: include the source port in the hash. */
   readonly schedulerPort: boolean
   readonly persistence?: Persistence
 }
 
-/** A destination within its service. */
+/** Identifies a destination within its service. */
 export interface DestinationKey {
   readonly address: string
-  /** 0 = the port the packet has (mark services). */
+  /** 0 keeps the packet's port, as mark services do. */
   readonly port: number
 }
 
-/** Encapsulation towards a destination with forwarding `tunnel`. */
+/** Encapsulation options for a destination with `tunnel` forwarding. */
 export interface DestinationTunnel {
   readonly type: keyof typeof TUNNEL_TYPE
-  /** UDP port of GUE; 0 otherwise. */
+  /** The UDP port for GUE; 0 for other types. */
   readonly port: number
   /** `IP_VS_TUNNEL_ENCAP_FLAG_*`: 1 = checksum, 2 = remote checksum. */
   readonly flags: number
 }
 
-/** How a destination is used. */
 export interface DestinationOptions {
   readonly forwarding: Exclude<keyof typeof FORWARDING, 'bypass'>
-  /** 0 = no new connections. */
+  /** 0 stops new connections. */
   readonly weight: number
-  /** No new connections from so many on, until they are below `lowerThreshold`; 0 = no limit. */
+  /**
+   * At this many connections, new ones stop until the count falls below `lowerThreshold`. 0 means
+   * no limit.
+   */
   readonly upperThreshold: number
   readonly lowerThreshold: number
   readonly tunnel?: DestinationTunnel
 }
 
-/** Idle times of connections in seconds; 0 in a request leaves one as it is. */
+/** Idle timeouts for connections. In a request, 0 leaves a timeout unchanged. */
 export interface IpvsTimeouts {
   readonly tcpSeconds: number
   readonly tcpFinSeconds: number
   readonly udpSeconds: number
 }
 
-/** A service and how it balances. */
-interface WantedService {
+interface DesiredService {
   readonly key: ServiceKey
   readonly options: ServiceOptions
 }
 
-/** A destination of a service. */
-interface WantedDestination {
+interface DesiredDestination {
   readonly service: ServiceKey
   readonly key: DestinationKey
   readonly options: DestinationOptions
 }
 
 /** Adds a service. @throws INVALID_ARGUMENT */
-export function newService(family: number, wanted: WantedService): NetlinkRequest {
-  return serviceRequest(family, IPVS_CMD.newService, 'add', wanted)
+export function newService(family: number, desired: DesiredService): NetlinkRequest {
+  return serviceRequest(family, IPVS_CMD.newService, 'add', desired)
 }
 
 /** Replaces a service's options. @throws INVALID_ARGUMENT */
-export function setService(family: number, wanted: WantedService): NetlinkRequest {
-  return serviceRequest(family, IPVS_CMD.setService, 'set', wanted)
+export function setService(family: number, desired: DesiredService): NetlinkRequest {
+  return serviceRequest(family, IPVS_CMD.setService, 'set', desired)
 }
 
 /** Removes a service and its destinations. */
@@ -135,17 +136,17 @@ export function deleteService(family: number, key: ServiceKey): NetlinkRequest {
   return keyRequest(family, IPVS_CMD.deleteService, { key, operation: 'delete service' })
 }
 
-/** Reads one service: `request` answers with one message. */
+/** Reads one service. `request` returns a single message. */
 export function getService(family: number, key: ServiceKey): NetlinkRequest {
   return keyRequest(family, IPVS_CMD.getService, { key, operation: 'get service' })
 }
 
-/** Reads all services: for `dump`. */
+/** A `dump` request for all services. */
 export function dumpServices(family: number): NetlinkRequest {
   return plainRequest(family, IPVS_CMD.getService, 'list services', NLM_F_DUMP)
 }
 
-/** Reads a service's destinations: for `dump`. Empty too when the service does not exist. */
+/** A `dump` request for a service's destinations. The result is empty if the service is missing. */
 export function dumpDestinations(family: number, key: ServiceKey): NetlinkRequest {
   const request = keyRequest(family, IPVS_CMD.getDestination, {
     key,
@@ -155,19 +156,19 @@ export function dumpDestinations(family: number, key: ServiceKey): NetlinkReques
 }
 
 /** Adds a destination. @throws INVALID_ARGUMENT */
-export function newDestination(family: number, wanted: WantedDestination): NetlinkRequest {
-  return destinationRequest(family, IPVS_CMD.newDestination, 'add', wanted)
+export function newDestination(family: number, desired: DesiredDestination): NetlinkRequest {
+  return destinationRequest(family, IPVS_CMD.newDestination, 'add', desired)
 }
 
 /** Replaces a destination's options. @throws INVALID_ARGUMENT */
-export function setDestination(family: number, wanted: WantedDestination): NetlinkRequest {
-  return destinationRequest(family, IPVS_CMD.setDestination, 'set', wanted)
+export function setDestination(family: number, desired: DesiredDestination): NetlinkRequest {
+  return destinationRequest(family, IPVS_CMD.setDestination, 'set', desired)
 }
 
 /** Removes a destination. */
 export function deleteDestination(
   family: number,
-  target: Pick<WantedDestination, 'service' | 'key'>,
+  target: Pick<DesiredDestination, 'service' | 'key'>,
 ): NetlinkRequest {
   return {
     operation: `ipvs: delete destination ${destinationText(target)}`,
@@ -186,7 +187,7 @@ export function getTimeouts(family: number): NetlinkRequest {
   return plainRequest(family, IPVS_CMD.getConfig, 'get timeouts')
 }
 
-/** Sets those timeouts that are given. @throws INVALID_ARGUMENT */
+/** Sets the given timeouts and leaves the others unchanged. @throws INVALID_ARGUMENT */
 export function setTimeouts(family: number, timeouts: Partial<IpvsTimeouts>): NetlinkRequest {
   const values: readonly (readonly [number, number])[] = [
     [CMD_ATTR.timeoutTcp, timeouts.tcpSeconds ?? 0],
@@ -203,18 +204,18 @@ export function setTimeouts(family: number, timeouts: Partial<IpvsTimeouts>): Ne
   }
 }
 
-/** `tcp 10.96.0.1:80`, `mark 7 ipv6`: one text a key, for maps and messages. */
+/** Formats a key for use in maps and messages, as in `tcp 10.96.0.1:80` or `mark 7 ipv6`. */
 export function serviceText(key: ServiceKey): string {
   if (key.type === 'mark') return `mark ${key.mark} ${key.family}`
   return `${key.protocol} ${endpointText(key.address, key.port)}`
 }
 
-/** `10.32.1.7:8080`, `[fd00::7]:8080`. */
+/** Formats an endpoint, as in `10.32.1.7:8080` or `[fd00::7]:8080`. */
 export function endpointText(address: string, port: number): string {
   return address.includes(':') ? `[${address}]:${port}` : `${address}:${port}`
 }
 
-function destinationText(target: Pick<WantedDestination, 'service' | 'key'>): string {
+function destinationText(target: Pick<DesiredDestination, 'service' | 'key'>): string {
   const { address, port } = target.key
   return `${endpointText(address, port)} of ${serviceText(target.service)}`
 }
@@ -236,15 +237,15 @@ function plainRequest(
 function keyRequest(
   family: number,
   command: number,
-  about: { readonly key: ServiceKey; readonly operation: string },
+  target: { readonly key: ServiceKey; readonly operation: string },
 ): NetlinkRequest {
   return {
-    operation: `ipvs: ${about.operation} ${serviceText(about.key)}`,
+    operation: `ipvs: ${target.operation} ${serviceText(target.key)}`,
     type: family,
     flags: 0,
     body: (writer) => {
       genericHeader(writer, command, IPVS_VERSION)
-      writeServiceKey(writer, about.key)
+      writeServiceKey(writer, target.key)
     },
   }
 }
@@ -253,16 +254,16 @@ function serviceRequest(
   family: number,
   command: number,
   verb: string,
-  wanted: WantedService,
+  desired: DesiredService,
 ): NetlinkRequest {
-  checkService(wanted)
+  checkService(desired)
   return {
-    operation: `ipvs: ${verb} service ${serviceText(wanted.key)}`,
+    operation: `ipvs: ${verb} service ${serviceText(desired.key)}`,
     type: family,
     flags: 0,
     body: (writer) => {
       genericHeader(writer, command, IPVS_VERSION)
-      writeServiceKey(writer, wanted.key, () => writeServiceOptions(writer, wanted))
+      writeServiceKey(writer, desired.key, () => writeServiceOptions(writer, desired))
     },
   }
 }
@@ -271,19 +272,19 @@ function destinationRequest(
   family: number,
   command: number,
   verb: string,
-  wanted: WantedDestination,
+  desired: DesiredDestination,
 ): NetlinkRequest {
-  checkDestination(wanted)
+  checkDestination(desired)
   return {
-    operation: `ipvs: ${verb} destination ${destinationText(wanted)}`,
+    operation: `ipvs: ${verb} destination ${destinationText(desired)}`,
     type: family,
     flags: 0,
     body: (writer) => {
       genericHeader(writer, command, IPVS_VERSION)
-      writeServiceKey(writer, wanted.service)
+      writeServiceKey(writer, desired.service)
       writer.nested(CMD_ATTR.destination, () => {
-        writeDestinationKey(writer, wanted.key)
-        writeDestinationOptions(writer, wanted.options)
+        writeDestinationKey(writer, desired.key)
+        writeDestinationOptions(writer, desired.options)
       })
     },
   }
@@ -294,7 +295,7 @@ function familyOfService(key: ServiceKey): number {
   return key.family === 'ipv4' ? AF_INET : AF_INET6
 }
 
-function writeServiceKey(writer: MessageWriter, key: ServiceKey, more?: () => void): void {
+function writeServiceKey(writer: MessageWriter, key: ServiceKey, writeExtra?: () => void): void {
   writer.nested(CMD_ATTR.service, () => {
     writer.u16(SERVICE_ATTR.family, familyOfService(key))
     if (key.type === 'mark') {
@@ -304,13 +305,13 @@ function writeServiceKey(writer: MessageWriter, key: ServiceKey, more?: () => vo
       writer.bytesOf(SERVICE_ATTR.address, addressBytes(key.address))
       writer.u16be(SERVICE_ATTR.port, key.port)
     }
-    more?.()
+    writeExtra?.()
   })
 }
 
-function writeServiceOptions(writer: MessageWriter, wanted: WantedService): void {
-  const { options } = wanted
-  const isIpv6 = familyOfService(wanted.key) === AF_INET6
+function writeServiceOptions(writer: MessageWriter, desired: DesiredService): void {
+  const { options } = desired
+  const isIpv6 = familyOfService(desired.key) === AF_INET6
   writer.text(SERVICE_ATTR.scheduler, options.scheduler)
   writer.u32Pair(SERVICE_ATTR.flags, serviceFlags(options), FLAGS_MASK)
   writer.u32(SERVICE_ATTR.timeout, options.persistence?.timeoutSeconds ?? 0)
@@ -345,7 +346,7 @@ function writeDestinationOptions(writer: MessageWriter, options: DestinationOpti
   writer.u16(DESTINATION_ATTR.tunnelFlags, options.tunnel.flags)
 }
 
-function checkService({ key, options }: WantedService): void {
+function checkService({ key, options }: DesiredService): void {
   const subject = `service ${serviceText(key)}`
   const { persistence } = options
   if (key.type === 'mark') checkRange(`${subject}: mark`, key.mark, 0xffff_ffff, 1)
@@ -359,17 +360,17 @@ function checkService({ key, options }: WantedService): void {
   checkRange(`${subject}: persistence`, persistence.timeoutSeconds, 0x7fff_ffff, 1)
 }
 
-function checkDestination(wanted: WantedDestination): void {
-  const { key, options } = wanted
-  const subject = `destination ${destinationText(wanted)}`
-  const keepsPort = wanted.service.type === 'mark' || wanted.service.port === 0
+function checkDestination(desired: DesiredDestination): void {
+  const { key, options } = desired
+  const subject = `destination ${destinationText(desired)}`
+  const keepsPort = desired.service.type === 'mark' || desired.service.port === 0
   checkRange(`${subject}: port`, key.port, 65_535, keepsPort ? 0 : 1)
   checkRange(`${subject}: weight`, options.weight, WEIGHT_MAX)
   checkRange(`${subject}: upper threshold`, options.upperThreshold, 0xffff_ffff)
   checkRange(`${subject}: lower threshold`, options.lowerThreshold, options.upperThreshold)
 }
 
-function checkRange(what: string, value: number, max: number, min = 0): void {
+function checkRange(subject: string, value: number, max: number, min = 0): void {
   if (Number.isInteger(value) && value >= min && value <= max) return
-  throw new SwarmError('INVALID_ARGUMENT', `${what}: ${value} is not between ${min} and ${max}`)
+  throw new SwarmError('INVALID_ARGUMENT', `${subject}: ${value} is not between ${min} and ${max}`)
 }

@@ -1,6 +1,6 @@
 /**
- * WireGuard's generic netlink family: requests and answers. Pure. Keys are 32 bytes, public ones as
- * base64. Source: `include/uapi/linux/wireguard.h`.
+ * Requests and replies of WireGuard's generic netlink family. This module is pure. Keys have 32
+ * bytes, and public keys are represented in base64. Source: `include/uapi/linux/wireguard.h`.
  */
 import { AF_INET, addressBytes, addressText, familyOf } from '../rtnetlink/address.ts'
 import { required } from '../attributes.ts'
@@ -11,9 +11,7 @@ import type { MessageWriter, NetlinkRequest } from '../message-writer.ts'
 import { NLM_F_DUMP } from '../message.ts'
 import type { NetlinkMessage } from '../message.ts'
 
-/** Name of the family. */
 export const WIREGUARD_FAMILY = 'wireguard'
-/** Length of a key. */
 export const KEY_BYTES = 32
 
 const VERSION = 1
@@ -22,37 +20,37 @@ const DEVICE = { index: 1, privateKey: 3, publicKey: 4, port: 6, peers: 8 } as c
 const PEER = { key: 1, flags: 3, endpoint: 4, allowed: 9 } as const
 const PEER_FLAG = { remove: 1, replaceAllowed: 2 } as const
 const ALLOWED = { family: 1, address: 2, bits: 3 } as const
-const ONE_ADDRESS_BITS = 32
-/** `struct sockaddr_in` and `sockaddr_in6`. */
+const HOST_PREFIX_BITS = 32
+/** Layouts of `struct sockaddr_in` and `sockaddr_in6`. */
 const SOCKET_ADDRESS = { ipv4: { bytes: 16, start: 4 }, ipv6: { bytes: 28, start: 8 } } as const
 
-/** A device: the family's id, and the device's index. */
+/** Identifies a device by the family ID and the device index. */
 export interface WireguardRef {
   readonly family: number
   readonly link: number
 }
 
-/** A peer that may use one IPv4 address. */
+/** A peer with a single allowed IPv4 address. */
 interface WireguardPeer {
   readonly key: string
-  /** Undefined: it has none. */
+  /** Undefined if the peer has no allowed address. */
   readonly address: string | undefined
 }
 
-/** A device as the kernel has it. */
+/** The kernel's view of a device. */
 export interface WireguardDevice {
-  /** Undefined: it has no key yet. */
+  /** The public key; undefined until a key has been set. */
   readonly key: string | undefined
   readonly port: number
   readonly peers: readonly WireguardPeer[]
 }
 
-/** Reads a device: for `dump`. */
+/** A `dump` request for a device. */
 export function dumpWireguard(device: WireguardRef): NetlinkRequest {
   return { ...request(device, 'get', () => {}), flags: NLM_F_DUMP }
 }
 
-/** The device of all messages of a dump. @throws NetlinkError EBADMSG */
+/** Assembles a device from all messages of a dump. @throws NetlinkError EBADMSG */
 export function decodeWireguard(messages: readonly NetlinkMessage[]): WireguardDevice {
   const parts = messages.map(genericAttributes)
   const key = parts[0]?.bytes(DEVICE.publicKey)
@@ -65,7 +63,7 @@ export function decodeWireguard(messages: readonly NetlinkMessage[]): WireguardD
   }
 }
 
-/** Sets key and port. EADDRINUSE when the port is taken. */
+/** Sets the private key and the port. Fails with EADDRINUSE if the port is taken. */
 export function setWireguard(
   device: WireguardRef,
   values: { readonly privateKey: Uint8Array; readonly port: number },
@@ -76,7 +74,7 @@ export function setWireguard(
   })
 }
 
-/** Adds or changes a peer. Without a host it must speak first. */
+/** Adds or updates a peer. Without `host`, the peer has to initiate the handshake. */
 export function setWireguardPeer(
   device: WireguardRef,
   peer: { readonly key: string; readonly address: string },
@@ -85,15 +83,15 @@ export function setWireguardPeer(
   return peerRequest(device, peer.key, (writer) => {
     writer.u32(PEER.flags, PEER_FLAG.replaceAllowed)
     if (host !== undefined) writer.bytesOf(PEER.endpoint, socketAddress(host, port))
-    listOfOne(writer, PEER.allowed, () => {
+    writeSingletonList(writer, PEER.allowed, () => {
       writer.u16(ALLOWED.family, AF_INET)
       writer.bytesOf(ALLOWED.address, addressBytes(peer.address))
-      writer.u8(ALLOWED.bits, ONE_ADDRESS_BITS)
+      writer.u8(ALLOWED.bits, HOST_PREFIX_BITS)
     })
   })
 }
 
-/** Removes a peer, if it is there. */
+/** Removes a peer if it exists. */
 export function deleteWireguardPeer(device: WireguardRef, key: string): NetlinkRequest {
   return peerRequest(device, key, (writer) => writer.u32(PEER.flags, PEER_FLAG.remove))
 }
@@ -115,14 +113,14 @@ function request(device: WireguardRef, verb: keyof typeof COMMAND, write: Write)
 
 function peerRequest(device: WireguardRef, key: string, write: Write): NetlinkRequest {
   return request(device, 'set', (writer) => {
-    listOfOne(writer, DEVICE.peers, () => {
+    writeSingletonList(writer, DEVICE.peers, () => {
       writer.bytesOf(PEER.key, Buffer.from(key, 'base64'))
       write(writer)
     })
   })
 }
 
-function listOfOne(writer: MessageWriter, type: number, write: () => void): void {
+function writeSingletonList(writer: MessageWriter, type: number, write: () => void): void {
   writer.nested(type, () => writer.nested(0, write))
 }
 
@@ -138,10 +136,10 @@ function socketAddress(host: string, port: number): Uint8Array {
 }
 
 function decodePeer(peer: Attributes): WireguardPeer {
-  const allowed = peer.list(PEER.allowed).find((one) => one.u16(ALLOWED.family) === AF_INET)
+  const allowed = peer.list(PEER.allowed).find((entry) => entry.u16(ALLOWED.family) === AF_INET)
   const address = allowed?.bytes(ALLOWED.address)
   return {
-    key: Buffer.from(required(peer.bytes(PEER.key), 'key of a peer')).toString('base64'),
+    key: Buffer.from(required(peer.bytes(PEER.key), 'peer key')).toString('base64'),
     address: address && addressText(AF_INET, address),
   }
 }

@@ -1,8 +1,8 @@
 /**
- * Connection tracking: reading the table, and deleting what must not go on (flows to a replica that
- * is gone, of UDP above all). Pure but for {@link deleteConnections}; for a `NetlinkSocket` of
- * protocol `netfilter`. Numbers in attributes are big-endian.
- * Source: `include/uapi/linux/netfilter/nfnetlink_conntrack.h`, `nf_conntrack_netlink.c`.
+ * Reads the connection tracking table and deletes stale entries, above all UDP flows to a replica
+ * that is gone. The requests are for a `NetlinkSocket` of protocol `netfilter`. This module is pure
+ * except for {@link deleteConnections}. Numbers in attributes are big-endian. Source:
+ * `include/uapi/linux/netfilter/nfnetlink_conntrack.h`, `nf_conntrack_netlink.c`.
  */
 import { AF_INET, AF_INET6, addressBytes, addressText } from '../rtnetlink/address.ts'
 import { required } from '../attributes.ts'
@@ -34,10 +34,10 @@ const CTA = {
   markMask: 21,
   filter: 25,
 } as const
-/** Of a connection's status: packets came back. */
+/** The status bit that is set once a reply has been seen. */
 const IPS_SEEN_REPLY = 1 << 1
 const CTA_FILTER = { replyFlags: 2 } as const
-/** Compare the source address alone. */
+/** Filter flag that compares only the source address. */
 const FILTER_SOURCE = 1
 const CTA_TUPLE = { address: 1, protocol: 2 } as const
 const CTA_ADDRESS = {
@@ -59,37 +59,36 @@ interface ConnectionTuple {
 /** A tracked connection. */
 export interface Connection {
   readonly family: 'ipv4' | 'ipv6'
-  /** Number of the transport protocol: 6, 17, 132. */
+  /** The transport protocol number, such as 6, 17 or 132. */
   readonly protocol: number
-  /** As the first packet came. */
+  /** The tuple of the first packet. */
   readonly original: ConnectionTuple
-  /** As answers come: its source is where the packets really go. */
+  /** The tuple of the replies. Its source is the real destination after NAT. */
   readonly reply: ConnectionTuple
-  /** Bits of `IPS_*`. */
+  /** `IPS_*` bits. */
   readonly status: number
   readonly mark: number
-  /** Seconds until it is forgotten when nothing comes; undefined while it cannot be. */
+  /** Time until an idle entry expires; undefined while it cannot expire. */
   readonly timeoutSeconds: number | undefined
-  /** Tells it from a later one with the same addresses. */
+  /** Distinguishes this connection from a later one with the same addresses. */
   readonly id: number
   readonly zone: number
-  /** The reply tuple as the kernel wrote it. */
+  /** The reply tuple in the kernel's encoding. */
   readonly replyBytes: Uint8Array
 }
 
-/** Which connections to read. */
 export interface ConnectionFilter {
   readonly family: Connection['family']
-  /** The kernel gives those alone whose mark has these bits. */
+  /** Only return connections whose masked mark has this value. */
   readonly mark?: { readonly value: number; readonly mask: number }
   /**
-   * The kernel gives those alone that are answered from this address; before 5.8, and in IPv6, it
-   * gives all.
+   * Only return connections whose replies come from this address. Ignored for IPv6 and by kernels
+   * before 5.8.
    */
   readonly replySource?: string
 }
 
-/** Reads the table: for `dump`. */
+/** A `dump` request for the table. */
 export function dumpConnections(filter: ConnectionFilter): NetlinkRequest {
   return {
     operation: `list ${filter.family} connections`,
@@ -97,7 +96,8 @@ export function dumpConnections(filter: ConnectionFilter): NetlinkRequest {
     flags: NLM_F_DUMP,
     body: (writer) => {
       nfnetlinkHeader(writer, filter.family === 'ipv4' ? AF_INET : AF_INET6)
-      // In IPv6 Linux compares the wrong way round and gives all the others (measured: 6.18).
+      // For IPv6, Linux inverts the comparison and returns all other connections (observed on
+      // 6.18).
       const { replySource } = filter
       if (replySource !== undefined && filter.family === 'ipv4') {
         writeReplySource(writer, replySource)
@@ -119,11 +119,11 @@ function writeReplySource(writer: MessageWriter, address: string): void {
 }
 
 /**
- * Deletes one connection, and none that came after it. ENOENT when it has ended.
+ * Deletes one connection without affecting a later one. Fails with ENOENT if it has already ended.
  *
- * It is named by its answers, which say where it really went. A client that uses a port again makes
- * a connection with the same first direction, which the kernel may keep at the very place of the
- * one before: then its id is the same, too.
+ * The connection is identified by its reply tuple, which contains its real destination. A client
+ * that reuses a port creates a connection with the same original tuple. If the kernel stores it at
+ * the same memory address as the earlier one, it even has the same ID.
  */
 export function deleteConnection(connection: Connection): NetlinkRequest {
   const { source, destination } = connection.original
@@ -140,12 +140,14 @@ export function deleteConnection(connection: Connection): NetlinkRequest {
   }
 }
 
-/** Whether anything ever came back: of TCP an answer to its first packet. */
+/** Whether any reply was seen. For TCP, this means that the first packet was answered. */
 export function isAnswered({ status }: Pick<Connection, 'status'>): boolean {
   return (status & IPS_SEEN_REPLY) !== 0
 }
 
-/** Reads the table and deletes what `isUnwanted` names; how many. @throws NetlinkError */
+/**
+ * Deletes the connections that match `isUnwanted` and returns their number. @throws NetlinkError
+ */
 export async function deleteConnections(
   socket: NetlinkSocket,
   filter: ConnectionFilter,
@@ -155,9 +157,9 @@ export async function deleteConnections(
   const messages = await socket.dump(dumpConnections(filter), options)
   const unwanted = messages.map(decodeConnection).filter(isUnwanted)
   const failures = await socket.batch(unwanted.map(deleteConnection), options)
-  // What ended meanwhile is what was wanted.
-  const [real] = failures.filter(({ error }) => error.errno !== 'ENOENT')
-  if (real !== undefined) throw real.error
+  // A connection that has ended by itself is not an error.
+  const [failure] = failures.filter(({ error }) => error.errno !== 'ENOENT')
+  if (failure !== undefined) throw failure.error
   return unwanted.length - failures.length
 }
 

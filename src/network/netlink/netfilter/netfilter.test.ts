@@ -1,6 +1,7 @@
 /**
- * nf_tables and connection tracking against this machine's kernel, in namespaces of the test's own,
- * compared with what nft prints. Needs root and the built addon; says so where it has not.
+ * Tests nf_tables and connection tracking against this machine's kernel, in temporary namespaces,
+ * and compares the result with nft's output. Requires root and the built addon, and reports if
+ * either is missing.
  */
 import type { ExecutionContext } from 'ava'
 import {
@@ -46,15 +47,15 @@ const slot = (service: number, index: number, backend = index): NftElement => ({
   data: [addressField(`10.32.${backend}.1`), portField(8080)],
 })
 
-/** A command that sends one datagram: what it gets back does not matter. */
+/** Returns a command that sends one datagram and ignores any reply. */
 const udpTo = (host: string, port: number): string => `bash -c 'echo x >/dev/udp/${host}/${port}'`
 
-async function refusal(t: ExecutionContext, promise: Promise<void>): Promise<string> {
+async function failureErrno(t: ExecutionContext, promise: Promise<void>): Promise<string> {
   const error = await t.throwsAsync(promise)
   return isNetlinkError(error) ? error.errno : String(error)
 }
 
-kernelTest('elements are shown by nft as wanted, and read as they are', async (t, sandbox) => {
+kernelTest('added elements show up in nft and are read back unchanged', async (t, sandbox) => {
   sandbox.run(`nft 'table ip skein {
     chain reject_all { };
     map slots { type ipv4_addr . inet_proto . inet_service : ipv4_addr; };
@@ -76,17 +77,17 @@ kernelTest('elements are shown by nft as wanted, and read as they are', async (t
   t.regex(shown, /"eth1" : drop/)
   const [slotRead] = await elementsOf(socket, { table, set: 'slots' })
   t.deepEqual(slotRead?.key, fieldsBytes(key))
-  const ways = await elementsOf(socket, { table, set: 'ways' })
-  t.deepEqual(ways.map((way) => `${way.verdict?.verdict} ${way.verdict?.chain}`).toSorted(), [
-    'drop undefined',
-    'jump reject_all',
-  ])
+  const verdicts = await elementsOf(socket, { table, set: 'ways' })
+  t.deepEqual(
+    verdicts.map((element) => `${element.verdict?.verdict} ${element.verdict?.chain}`).toSorted(),
+    ['drop undefined', 'jump reject_all'],
+  )
   await change(socket, deleteTable(table))
   t.deepEqual((await socket.dump(dumpTables('ipv4'))).map(decodeTableName), [])
 })
 
 kernelTest(
-  '16,000 elements go into a map of a ruleset made by nft, and one is changed',
+  '16,000 elements are added to a map that nft created, and one is changed',
   async (t, sandbox) => {
     const key = 'typeof ip daddr . meta l4proto . th dport . numgen random mod 16'
     sandbox.run(`nft 'table ip skein { map slots { ${key} : ip daddr . th dport; }; }'`)
@@ -117,7 +118,7 @@ kernelTest(
   },
 )
 
-kernelTest('a set that was resized while it was read is read again', async (t, sandbox) => {
+kernelTest('a set that is resized during a dump is read again', async (t, sandbox) => {
   sandbox.run("nft 'table ip skein { set peers { type ipv4_addr; }; }'")
   await using socket = await openIn(sandbox, 'netfilter')
   const peers = { table: TABLE, set: 'peers' }
@@ -125,50 +126,47 @@ kernelTest('a set that was resized while it was read is read again', async (t, s
     key: [addressField(`10.1.${index >> 8}.${index & 255}`)],
   }))
   await change(socket, ...addElements(peers, all))
-  let torn = 2
+  let tornDumps = 2
   const resized: Pick<NetlinkSocket, 'dump'> = {
     dump: async (request) => {
       const messages = await socket.dump(request)
-      if (torn === 0) return messages
-      torn -= 1
+      if (tornDumps === 0) return messages
+      tornDumps -= 1
       return [...messages, ...messages.slice(0, 1)]
     },
   }
   const elements = await readElements(resized, peers)
-  t.is(torn, 0)
+  t.is(tornDumps, 0)
   t.is(new Set(elements.map(({ key }) => key.join('.'))).size, all.length)
-  torn = Infinity
+  tornDumps = Infinity
   const error = await t.throwsAsync(readElements(resized, peers))
   t.true(isNetlinkError(error, 'EINTR'), String(error))
 })
 
-kernelTest(
-  'a transaction is all or none, and names the message that failed',
-  async (t, sandbox) => {
-    sandbox.run("nft 'table ip skein { map peers { type ipv4_addr : mark; }; }'")
-    await using socket = await openIn(sandbox, 'netfilter')
-    const peers = { table: TABLE, set: 'peers' }
-    const one = { key: [addressField('10.1.1.1')], data: [numberField(1)] }
-    const two = { key: [addressField('10.1.1.2')], data: [numberField(1)] }
-    const other = { ...one, data: [numberField(2)] }
-    await change(socket, ...addElements(peers, [one]))
-    t.is(await refusal(t, change(socket, ...addElements(peers, [two, other]))), 'EEXIST')
-    t.is((await elementsOf(socket, peers)).length, 1)
-    const missing = { table: TABLE, set: 'no_such' }
-    const error = await t.throwsAsync(
-      change(socket, ...addElements(peers, [two]), ...addElements(missing, [two])),
-    )
-    t.like(error, { errno: 'ENOENT', operation: 'add elements to nft set ipv4 skein no_such' })
-    t.is((await elementsOf(socket, peers)).length, 1)
-    t.is(await refusal(t, change(socket, ...deleteElements(peers, [two]))), 'ENOENT')
-    t.like(await t.throwsAsync(() => elementsOf(socket, missing)), { errno: 'ENOENT' })
-    await change(socket, ...addElements(peers, [one, two]))
-    t.is((await elementsOf(socket, peers)).length, 2)
-    await change(socket)
-  },
-)
+kernelTest('a transaction is atomic and names the message that failed', async (t, sandbox) => {
+  sandbox.run("nft 'table ip skein { map peers { type ipv4_addr : mark; }; }'")
+  await using socket = await openIn(sandbox, 'netfilter')
+  const peers = { table: TABLE, set: 'peers' }
+  const one = { key: [addressField('10.1.1.1')], data: [numberField(1)] }
+  const two = { key: [addressField('10.1.1.2')], data: [numberField(1)] }
+  const other = { ...one, data: [numberField(2)] }
+  await change(socket, ...addElements(peers, [one]))
+  t.is(await failureErrno(t, change(socket, ...addElements(peers, [two, other]))), 'EEXIST')
+  t.is((await elementsOf(socket, peers)).length, 1)
+  const missing = { table: TABLE, set: 'no_such' }
+  const error = await t.throwsAsync(
+    change(socket, ...addElements(peers, [two]), ...addElements(missing, [two])),
+  )
+  t.like(error, { errno: 'ENOENT', operation: 'add elements to nft set ipv4 skein no_such' })
+  t.is((await elementsOf(socket, peers)).length, 1)
+  t.is(await failureErrno(t, change(socket, ...deleteElements(peers, [two]))), 'ENOENT')
+  t.like(await t.throwsAsync(() => elementsOf(socket, missing)), { errno: 'ENOENT' })
+  await change(socket, ...addElements(peers, [one, two]))
+  t.is((await elementsOf(socket, peers)).length, 2)
+  await change(socket)
+})
 
-kernelTest('connections are read and deleted by where they really go', async (t, sandbox) => {
+kernelTest('connections are read with their real destination and deleted', async (t, sandbox) => {
   await using route = await openIn(sandbox)
   await route.request(setLink('lo', { up: true }))
   sandbox.run(`nft 'table ip nat {
@@ -211,41 +209,44 @@ kernelTest('connections are read and deleted by where they really go', async (t,
     [5302],
   )
   const [gone] = balanced
-  if (gone === undefined) throw new Error('there were two')
+  if (gone === undefined) throw new Error('expected two connections')
   t.like(await t.throwsAsync(() => socket.request(deleteConnection(gone))), { errno: 'ENOENT' })
 })
 
-/** A program that sends a datagram, always from the same port. */
-const FROM_ONE_PORT = `
+/** A script that sends a datagram from a fixed source port. */
+const FIXED_PORT_SENDER = `
   const socket = require('dgram').createSocket('udp4')
   socket.bind(4999, () => socket.send('x', 5303, '10.9.9.9', () => socket.close()))`
 
-kernelTest('a connection that came after one with the same numbers stays', async (t, sandbox) => {
-  await using route = await openIn(sandbox)
-  await route.request(setLink('lo', { up: true }))
-  sandbox.run('ip route add local 10.9.9.0/24 dev lo')
-  await using socket = await openIn(sandbox, 'netfilter')
-  const filter = { family: 'ipv4' } as const
-  const sentTo = async (target: string): Promise<Connection | undefined> => {
-    sandbox.run(
-      `nft 'add table ip t; delete table ip t; table ip t {
+kernelTest(
+  'deleting a connection spares a later one with the same original tuple',
+  async (t, sandbox) => {
+    await using route = await openIn(sandbox)
+    await route.request(setLink('lo', { up: true }))
+    sandbox.run('ip route add local 10.9.9.0/24 dev lo')
+    await using socket = await openIn(sandbox, 'netfilter')
+    const filter = { family: 'ipv4' } as const
+    const sentTo = async (target: string): Promise<Connection | undefined> => {
+      sandbox.run(
+        `nft 'add table ip t; delete table ip t; table ip t {
         chain out { type nat hook output priority -100; ip daddr 10.9.9.9 dnat to ${target}; }; }'`,
-    )
-    sandbox.run(`${process.execPath} -e "${FROM_ONE_PORT}"`)
-    const seen = (await socket.dump(dumpConnections(filter))).map(decodeConnection)
-    return seen.find(({ original }) => original.destinationPort === 5303)
-  }
-  const first = await sentTo('127.0.0.1')
-  if (first === undefined) throw new Error('nothing was sent')
-  t.is(await deleteConnections(socket, filter, () => true), 1)
-  const second = await sentTo('127.0.0.2')
-  t.deepEqual(second?.original, first.original)
-  t.is(second?.reply.source, '127.0.0.2')
-  t.like(await t.throwsAsync(() => socket.request(deleteConnection(first))), { errno: 'ENOENT' })
-  t.is((await socket.dump(dumpConnections(filter))).length, 1)
-})
+      )
+      sandbox.run(`${process.execPath} -e "${FIXED_PORT_SENDER}"`)
+      const seen = (await socket.dump(dumpConnections(filter))).map(decodeConnection)
+      return seen.find(({ original }) => original.destinationPort === 5303)
+    }
+    const first = await sentTo('127.0.0.1')
+    if (first === undefined) throw new Error('nothing was sent')
+    t.is(await deleteConnections(socket, filter, () => true), 1)
+    const second = await sentTo('127.0.0.2')
+    t.deepEqual(second?.original, first.original)
+    t.is(second?.reply.source, '127.0.0.2')
+    t.like(await t.throwsAsync(() => socket.request(deleteConnection(first))), { errno: 'ENOENT' })
+    t.is((await socket.dump(dumpConnections(filter))).length, 1)
+  },
+)
 
-kernelTest('connections of IPv6 are read and deleted', async (t, sandbox) => {
+kernelTest('IPv6 connections are read and deleted', async (t, sandbox) => {
   await using route = await openIn(sandbox)
   await route.request(setLink('lo', { up: true }))
   sandbox.run(

@@ -1,6 +1,6 @@
 /**
- * What netfilter's families share: message types with the subsystem in the high byte, a 4-byte
- * header of family, version and resource, and batches. Source:
+ * The parts that netfilter's subsystems share: message types with the subsystem in the high byte, a
+ * 4-byte header (family, version and resource), and batches. Source:
  * `include/uapi/linux/netfilter/nfnetlink.h`.
  */
 import { Attributes } from '../attributes.ts'
@@ -13,13 +13,13 @@ export const NFNL_SUBSYS_NFTABLES = 10
 const NFNL_MSG_BATCH_BEGIN = 0x10
 const NFNL_MSG_BATCH_END = 0x11
 
-/** Bytes of the header that each message of netfilter begins with. */
+/** Size of the header at the start of every netfilter message. */
 export const NFGENMSG_BYTES = 4
 
-/** Protocol families of netfilter. */
+/** Netfilter's protocol families. */
 export const NFPROTO = { inet: 1, ipv4: 2, arp: 3, netdev: 5, bridge: 7, ipv6: 10 } as const
 
-/** Message type of a subsystem's command. */
+/** Returns the message type for a subsystem's command. */
 export function nfnetlinkType(subsystem: number, command: number): number {
   return (subsystem << 8) | command
 }
@@ -31,12 +31,12 @@ export function nfnetlinkHeader(writer: MessageWriter, family: number, resource 
   writer.rawU16be(resource)
 }
 
-/** The attributes after the header. @throws NetlinkError EBADMSG */
+/** Returns the attributes after the header. @throws NetlinkError EBADMSG */
 export function nfnetlinkAttributes(message: NetlinkMessage): Attributes {
   return new Attributes(headerView(message, NFGENMSG_BYTES), NFGENMSG_BYTES)
 }
 
-/** Opens a transaction of a subsystem. */
+/** Begins a transaction for a subsystem. */
 export function beginBatch(subsystem: number): NetlinkRequest {
   return {
     operation: 'begin batch',
@@ -46,7 +46,7 @@ export function beginBatch(subsystem: number): NetlinkRequest {
   }
 }
 
-/** Commits it. */
+/** Commits the transaction. */
 export function endBatch(subsystem: number): NetlinkRequest {
   return {
     operation: 'end batch',

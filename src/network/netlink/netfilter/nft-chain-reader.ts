@@ -1,7 +1,7 @@
 /**
- * Reads all base chains of a namespace, of all families. Pure but for the request,
- * which goes by `dump` of a socket of protocol `netfilter`.
- * Source: `net/netfilter/nf_tables_api.c`, `nf_tables_fill_chain_info`.
+ * Lists the base chains of all families in a namespace. This module is pure; send the request with
+ * `dump` on a socket of protocol `netfilter`. Source: `net/netfilter/nf_tables_api.c`,
+ * `nf_tables_fill_chain_info`.
  */
 import { required } from '../attributes.ts'
 import type { NetlinkRequest } from '../message-writer.ts'
@@ -19,16 +19,16 @@ import { headerView } from '../message.ts'
 import { CHAIN_ATTR, HOOK_ATTR, HOOKS, NFT_MSG, POLICY } from './nft-layout.ts'
 import type { NftTable } from './nftables.ts'
 
-/** A chain that packets enter by themselves. */
+/** A chain that is attached to a hook. */
 export interface BaseChain {
   readonly table: NftTable
   readonly name: string
   readonly hook: keyof typeof HOOKS
-  /** What becomes of packets that no rule decides about. */
+  /** The verdict for packets that no rule accepts or drops. */
   readonly policy: keyof typeof POLICY
 }
 
-/** Reads all chains. */
+/** A `dump` request for all chains. */
 export function dumpChains(): NetlinkRequest {
   return {
     operation: 'list nft chains',
@@ -39,7 +39,8 @@ export function dumpChains(): NetlinkRequest {
 }
 
 /**
- * The base chain; undefined when only others jump to it, or its hook is of devices or unknown.
+ * Decodes a base chain. Returns undefined for a regular chain, or if the hook is a device hook or
+ * unknown.
  * @throws NetlinkError EBADMSG
  */
 export function decodeBaseChain(message: NetlinkMessage): BaseChain | undefined {
@@ -49,7 +50,7 @@ export function decodeBaseChain(message: NetlinkMessage): BaseChain | undefined 
   const hook = nameOf(HOOKS, attributes.nested(CHAIN_ATTR.hook)?.u32be(HOOK_ATTR.number))
   const policy = nameOf(POLICY, attributes.u32be(CHAIN_ATTR.policy))
   if (family === undefined || hook === undefined || policy === undefined) return undefined
-  const table = required(attributes.text(CHAIN_ATTR.table), 'table of a chain')
+  const table = required(attributes.text(CHAIN_ATTR.table), "chain's table")
   const name = required(attributes.text(CHAIN_ATTR.name), 'chain name')
   return { table: { family, name: table }, name, hook, policy }
 }

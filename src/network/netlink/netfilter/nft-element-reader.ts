@@ -1,14 +1,14 @@
 /**
- * Reads nf_tables' sets and maps whole.
+ * Reads complete nf_tables sets and maps.
  *
- * The kernel keeps large ones in hash tables that a worker resizes after the transaction that
- * filled them. A dump of several messages remembers how many elements it has shown and, for the
- * next one, skips as many from the beginning (`nft_rhash_walk`); a resize in between changes their
- * order, and the dump then shows some twice and others never. Nothing says so: the ruleset has not
- * changed.
+ * The kernel stores large sets in hash tables, which a worker resizes after the transaction that
+ * filled them. A multi-message dump resumes by skipping as many elements as it has already returned
+ * (`nft_rhash_walk`). A resize between two messages reorders the elements, so the dump repeats some
+ * and misses others. The kernel does not flag this, because the ruleset has not changed.
  *
- * The count is right all the same, so whatever is missing has left something else twice: a dump
- * with any element twice is read again. Changes of others meanwhile are `NetlinkSocket.dump`'s.
+ * The total count is still correct, so every missed element implies a duplicate. A dump that
+ * contains a duplicate is therefore retried. `NetlinkSocket.dump` handles concurrent changes by
+ * other programs.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { StepSlices } from '../../time-slices.ts'
@@ -19,16 +19,16 @@ import type { KernelElement } from './nft-element.ts'
 import type { NftSetRef } from './nftables.ts'
 import type { NetlinkSocket } from '../socket.ts'
 
-/** How often a set is read until none is twice. */
+/** Maximum number of attempts to read a set without duplicates. */
 const ELEMENT_READS_MAX = 8
-/** Wait before another read, milliseconds, times the reads so far: a resize takes about as long. */
+/** Delay before a retry, multiplied by the number of attempts. A resize takes about this long. */
 const RESIZE_MS = 5
-/** Elements at a stretch, about a millisecond of work. */
-const ELEMENTS_AT_A_STRETCH = 256
+/** Elements to decode before yielding; about a millisecond of work. */
+const ELEMENTS_PER_SLICE = 256
 
 /**
- * The elements of `set`, in the kernel's order, each once.
- * @throws NetlinkError ENOENT when there is no such set, EINTR when it never stood still
+ * Returns each element of `set` once, in the kernel's order.
+ * @throws NetlinkError ENOENT if there is no such set, EINTR if it keeps being resized
  */
 export async function readElements(
   socket: Pick<NetlinkSocket, 'dump'>,
@@ -36,16 +36,18 @@ export async function readElements(
 ): Promise<KernelElement[]> {
   const request = dumpElements(set)
   for (let read = 1; read <= ELEMENT_READS_MAX; read += 1) {
-    const elements = await onceEach(await socket.dump(request))
+    const elements = await decodeUnique(await socket.dump(request))
     if (elements !== undefined) return elements
     await sleep(RESIZE_MS * read)
   }
-  throw new NetlinkError('EINTR', request.operation, 'the set is resized whenever it is read')
+  throw new NetlinkError('EINTR', request.operation, 'the set was resized during every read')
 }
 
-/** The elements, or undefined when one comes twice. */
-async function onceEach(messages: readonly NetlinkMessage[]): Promise<KernelElement[] | undefined> {
-  const slices = new StepSlices(ELEMENTS_AT_A_STRETCH)
+/** Decodes the elements, or returns undefined if there is a duplicate. */
+async function decodeUnique(
+  messages: readonly NetlinkMessage[],
+): Promise<KernelElement[] | undefined> {
+  const slices = new StepSlices(ELEMENTS_PER_SLICE)
   const elements: KernelElement[] = []
   const seen = new Set<string>()
   for (const message of messages) {
@@ -58,7 +60,7 @@ async function onceEach(messages: readonly NetlinkMessage[]): Promise<KernelElem
   return seen.size === elements.length ? elements : undefined
 }
 
-/** What no two elements of a set have in common. A range's end may be the next one's beginning. */
+/** Returns a unique key for an element. The end of one range may equal the start of the next. */
 function identity({ key, isIntervalEnd }: KernelElement): string {
   return `${latin1(key)}${isIntervalEnd ? ')' : '['}`
 }

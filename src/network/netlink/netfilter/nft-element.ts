@@ -1,6 +1,6 @@
 /**
- * Elements of nf_tables' sets and maps: requests for `NetlinkSocket.transaction`, and reading them
- * back by `dump`.
+ * Elements of nf_tables sets and maps. Write them with `NetlinkSocket.transaction` and read them
+ * back with `dump`.
  */
 import { required } from '../attributes.ts'
 import type { Attributes } from '../attributes.ts'
@@ -28,28 +28,26 @@ import {
 import { setText } from './nftables.ts'
 import type { NftSetRef } from './nftables.ts'
 
-/**
- * Elements a message: a list's length is 16 bits, and the longest element has less than 200 bytes.
- */
+/** A list's length field has 16 bits, and the largest element is smaller than 200 bytes. */
 const ELEMENTS_PER_MESSAGE = 300
 
-/** What a verdict map says. */
+/** The value of an element in a verdict map. */
 interface Verdict {
   readonly verdict: keyof typeof VERDICT_CODE
-  /** Of jump and goto. */
+  /** The target of `jump` or `goto`. */
   readonly chain?: string
 }
 
-/** An element. Fields come from `nft-field.ts`. */
+/** An element to write. Build its fields with `nft-field.ts`. */
 export interface NftElement {
   readonly key: readonly Uint8Array[]
-  /** In sets of ranges of one field: the key is the first that belongs no longer to the range. */
+  /** In a single-field interval set, marks the key as the first value after a range. */
   readonly isIntervalEnd?: boolean
-  /** Of maps. */
+  /** The value, for maps. */
   readonly data?: readonly Uint8Array[] | Verdict
 }
 
-/** An element as the kernel has it: whole keys and values. */
+/** An element read from the kernel. Its key and value are not split into fields. */
 export interface KernelElement {
   readonly key: Uint8Array
   readonly isIntervalEnd: boolean
@@ -57,7 +55,7 @@ export interface KernelElement {
   readonly verdict: Verdict | undefined
 }
 
-/** Adds elements; equal ones that are there are kept, others with the same key are EEXIST. */
+/** Adds elements. Identical ones are kept; an existing key with another value gives EEXIST. */
 export function addElements(set: NftSetRef, elements: readonly NftElement[]): NetlinkRequest[] {
   return elementRequests(set, elements, {
     verb: 'add elements to',
@@ -66,7 +64,7 @@ export function addElements(set: NftSetRef, elements: readonly NftElement[]): Ne
   })
 }
 
-/** Removes elements; ENOENT when any is not there. Values are not looked at. */
+/** Removes elements by key. Fails with ENOENT if any is missing. */
 export function deleteElements(set: NftSetRef, elements: readonly NftElement[]): NetlinkRequest[] {
   return elementRequests(set, elements, {
     verb: 'delete elements from',
@@ -85,7 +83,7 @@ export function flushElements(set: NftSetRef): NetlinkRequest {
   }
 }
 
-/** Reads the elements: for `dump`. ENOENT when there is no such set. */
+/** A `dump` request for a set's elements. Fails with ENOENT if there is no such set. */
 export function dumpElements(set: NftSetRef): NetlinkRequest {
   return {
     operation: `list elements of ${setText(set)}`,
@@ -95,7 +93,7 @@ export function dumpElements(set: NftSetRef): NetlinkRequest {
   }
 }
 
-/** The elements of one message of a dump. @throws NetlinkError EBADMSG */
+/** Decodes the elements in one message of a dump. @throws NetlinkError EBADMSG */
 export function decodeElements(message: NetlinkMessage): KernelElement[] {
   return nfnetlinkAttributes(message).list(ELEMENT_LIST_ATTR.elements).map(decodeElement)
 }
@@ -127,19 +125,19 @@ function decodeVerdict(attributes: Attributes): Verdict {
 function elementRequests(
   set: NftSetRef,
   elements: readonly NftElement[],
-  about: { readonly verb: string; readonly command: number; readonly flags: number },
+  options: { readonly verb: string; readonly command: number; readonly flags: number },
 ): NetlinkRequest[] {
   const requests: NetlinkRequest[] = []
   for (let start = 0; start < elements.length; start += ELEMENTS_PER_MESSAGE) {
-    const part = elements.slice(start, start + ELEMENTS_PER_MESSAGE)
+    const chunk = elements.slice(start, start + ELEMENTS_PER_MESSAGE)
     requests.push({
-      operation: `${about.verb} nft set ${setText(set)}`,
-      type: nfnetlinkType(NFNL_SUBSYS_NFTABLES, about.command),
-      flags: about.flags,
+      operation: `${options.verb} nft set ${setText(set)}`,
+      type: nfnetlinkType(NFNL_SUBSYS_NFTABLES, options.command),
+      flags: options.flags,
       body: (writer) => {
         writeSetRef(writer, set)
         writer.nested(ELEMENT_LIST_ATTR.elements, () => {
-          for (const element of part) writeElement(writer, element)
+          for (const element of chunk) writeElement(writer, element)
         })
       },
     })

@@ -1,6 +1,7 @@
 /**
- * Fields of nf_tables' keys and values as bytes. In a tuple each is padded to 4 bytes. Addresses
- * and ports are in network order; marks, and the numbers of `numgen` and `jhash`, in the host's.
+ * Encodes the fields of nf_tables keys and values. In a tuple, each field is padded to 4 bytes.
+ * Addresses and ports are in network byte order. Marks and the results of `numgen` and `jhash` are
+ * in host byte order.
  */
 import { SwarmError } from '../../../base/errors.ts'
 import { addressBytes, macBytes } from '../rtnetlink/address.ts'
@@ -27,7 +28,7 @@ export function portField(port: number): Uint8Array {
   return Uint8Array.of(port >> 8, port & 0xff)
 }
 
-/** `meta mark`, `numgen`, `jhash`: 32 bits in the host's order. */
+/** `meta mark`, `numgen` and `jhash`: 32 bits in host byte order. */
 export function numberField(value: number): Uint8Array {
   const bytes = new Uint8Array(4)
   new DataView(bytes.buffer).setUint32(0, value, IS_LITTLE_ENDIAN)
@@ -39,7 +40,7 @@ export function macField(mac: string): Uint8Array {
   return macBytes(mac)
 }
 
-/** `iifname`: the name, filled with zeros. @throws INVALID_ARGUMENT */
+/** `iifname`: the name, padded with zeros. @throws INVALID_ARGUMENT */
 export function interfaceField(name: string): Uint8Array {
   const encoded = new TextEncoder().encode(name)
   if (encoded.length >= INTERFACE_NAME_BYTES) {
@@ -54,7 +55,7 @@ function padded(length: number): number {
   return (length + 3) & ~3
 }
 
-/** The bytes of a key or value: one field as it is, more of them padded. */
+/** Concatenates the fields of a key or value, padding each one unless it is the only field. */
 export function fieldsBytes(fields: readonly Uint8Array[]): Uint8Array {
   const [only] = fields
   if (only !== undefined && fields.length === 1) return only

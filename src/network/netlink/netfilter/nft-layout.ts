@@ -1,6 +1,4 @@
-/**
- * Numbers of nf_tables. Source: `include/uapi/linux/netfilter/nf_tables.h`.
- */
+/** Constants of nf_tables. Source: `include/uapi/linux/netfilter/nf_tables.h`. */
 
 export const NFT_MSG = {
   getTable: 1,
@@ -29,5 +27,5 @@ export const ELEMENT_ATTR = {
 export const ELEMENT_FLAG_INTERVAL_END = 1
 export const DATA_ATTR = { value: 1, verdict: 2 } as const
 export const VERDICT_ATTR = { code: 1, chain: 2 } as const
-/** Verdicts of elements; those below 0 are nf_tables' own. */
+/** Verdict codes. The negative ones are specific to nf_tables. */
 export const VERDICT_CODE = { drop: 0, accept: 1, jump: -3, goto: -4, return: -5 } as const

@@ -1,12 +1,12 @@
 /**
- * nf_tables: its tables; elements are in `nft-element.ts`. Pure; requests that change something go
- * into `NetlinkSocket.transaction(NFNL_SUBSYS_NFTABLES, …)` of a socket of protocol `netfilter`:
- * all or none. Reads go by `dump`.
+ * Requests for nf_tables tables; `nft-element.ts` covers elements. This module is pure. Use a
+ * socket of protocol `netfilter`: send changes atomically with
+ * `NetlinkSocket.transaction(NFNL_SUBSYS_NFTABLES, …)` and reads with `dump`.
  *
- * Rules, chains and sets are not encoded here: they are static, and loaded once by `nft -f -`; what
- * changes at run time are elements, at a tenth of a millisecond each instead of an `nft` process
- * that reads the whole ruleset first.
- * Source: `include/uapi/linux/netfilter/nf_tables.h`, `net/netfilter/nf_tables_api.c`.
+ * Rules, chains and sets are not encoded here, because they are static and loaded once with `nft -f
+ * -`. Only elements change at run time. Over netlink each takes a tenth of a millisecond, whereas
+ * an `nft` process would read the whole ruleset first. Source:
+ * `include/uapi/linux/netfilter/nf_tables.h`, `net/netfilter/nf_tables_api.c`.
  */
 import { required } from '../attributes.ts'
 import type { NetlinkRequest } from '../message-writer.ts'
@@ -21,7 +21,7 @@ import {
 } from './nfnetlink.ts'
 import { NFT_MSG, RULE_ATTR, TABLE_ATTR } from './nft-layout.ts'
 
-/** A table: everything else is named within one. */
+/** A table, which is the namespace for all other objects. */
 export interface NftTable {
   readonly family: keyof typeof NFPROTO
   readonly name: string
@@ -33,7 +33,7 @@ export interface NftSetRef {
   readonly set: string
 }
 
-/** Removes a table with all that is in it. ENOENT when there is none. */
+/** Removes a table and its contents. Fails with ENOENT if it does not exist. */
 export function deleteTable(table: NftTable): NetlinkRequest {
   return {
     operation: `delete nft table ${table.family} ${table.name}`,
@@ -46,7 +46,7 @@ export function deleteTable(table: NftTable): NetlinkRequest {
   }
 }
 
-/** Reads the tables of a family: for `dump`. */
+/** A `dump` request for the tables of a family. */
 export function dumpTables(family: NftTable['family']): NetlinkRequest {
   return {
     operation: `list ${family} tables`,
@@ -56,12 +56,12 @@ export function dumpTables(family: NftTable['family']): NetlinkRequest {
   }
 }
 
-/** A table's name. @throws NetlinkError EBADMSG */
+/** @throws NetlinkError EBADMSG */
 export function decodeTableName(message: NetlinkMessage): string {
   return required(nfnetlinkAttributes(message).text(TABLE_ATTR.name), 'table name')
 }
 
-/** Reads the rules of a table, one a message: for `dump`. */
+/** A `dump` request for a table's rules, which returns one message per rule. */
 export function dumpRules(table: NftTable): NetlinkRequest {
   return {
     operation: `list rules of ${table.family} ${table.name}`,
@@ -74,7 +74,7 @@ export function dumpRules(table: NftTable): NetlinkRequest {
   }
 }
 
-/** `ip skein slots`, for messages. */
+/** Formats a set for messages, as in `ipv4 skein slots`. */
 export function setText({ table, set }: NftSetRef): string {
   return `${table.family} ${table.name} ${set}`
 }
