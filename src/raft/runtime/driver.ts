@@ -98,7 +98,7 @@ export class Driver<R> implements TransportHandler {
     })
     this.announcer = new Announcer(components.clock, this.#members, hooks.onObservation)
     this.calls = new PendingCalls(components.clock, options.timeoutMs, () => {
-      this.ticker.reconsider()
+      this.ticker.reschedule()
     })
     this.proposals = new Proposals(this.calls)
     const retryMs = (options.tickMs * options.electionTicks) / 2
@@ -127,8 +127,8 @@ export class Driver<R> implements TransportHandler {
     this.#lease = new LeaderLease({ clock: components.clock, core: this.core })
     this.ticker = new Ticker(components.clock, options.tickMs, {
       onTick: () => this.#tick(),
-      onRested: (ticks) => this.core.skipTicks(ticks),
-      restTicks: () => this.#idleTicks(),
+      onIdleTicks: (ticks) => this.core.skipTicks(ticks),
+      idleTicks: () => this.#idleTicks(),
     })
   }
 
@@ -207,7 +207,7 @@ export class Driver<R> implements TransportHandler {
     this.snapshots.setLimits(options)
     this.ticker.catchUp()
     this.core.reconfigure(options)
-    this.ticker.reconsider()
+    this.ticker.reschedule()
   }
 
   /** Reports whether this leader holds a valid lease, so that no other member can be leader. */
@@ -351,7 +351,7 @@ export class Driver<R> implements TransportHandler {
     this.act(() => (this.#canCampaignAlone() ? this.core.campaign() : this.core.tick()))
     this.#lease.onTick(this.#options, { startMs, openedRound })
     const limitMs = this.#options.tickMs * this.#options.electionTicks
-    this.announcer.look({
+    this.announcer.checkContacts({
       limitMs,
       allowanceMs: (peer) => this.lines.allowanceMs(peer),
       heardMs: (peer) => this.lines.heardMs(peer),
@@ -384,7 +384,7 @@ export class Driver<R> implements TransportHandler {
     this.reads.flush((context) => this.core.readIndex(context))
     if (!this.#writer.busy) this.proposals.flush(this.core)
     while (this.isRunning && this.core.hasReady()) this.#handle(this.core.ready())
-    this.ticker.reconsider()
+    this.ticker.reschedule()
   }
 
   #handle(ready: Ready): void {

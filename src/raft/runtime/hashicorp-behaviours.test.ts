@@ -49,14 +49,14 @@ test('before bootstrap, the configuration is empty and the member does not campa
 test('bootstrap is rejected while a member is running on the stores', async (t) => {
   await using cluster = await MemoryCluster.start(1)
   const servers = [{ id: 'n1', address: 'x', suffrage: 'voter' }] as const
-  t.is(await codeOf(Raft.bootstrap(cluster.place('n1'), servers)), 'FAILED_PRECONDITION')
+  t.is(await codeOf(Raft.bootstrap(cluster.node('n1'), servers)), 'FAILED_PRECONDITION')
   await cluster.apply(await cluster.leader(), ['a'])
 })
 
 test('bootstrap with only a learner is rejected', async (t) => {
   const cluster = new MemoryCluster()
   const servers = [{ id: 'n1', address: 'x', suffrage: 'learner' }] as const
-  t.is(await codeOf(Raft.bootstrap(cluster.place('n1'), servers)), 'INVALID_ARGUMENT')
+  t.is(await codeOf(Raft.bootstrap(cluster.node('n1'), servers)), 'INVALID_ARGUMENT')
 })
 
 test('a learner in the initial configuration replicates but never leads', async (t) => {
@@ -64,7 +64,7 @@ test('a learner in the initial configuration replicates but never leads', async 
   const servers = ['n1', 'n2'].map(
     (id, index) => ({ id, address: id, suffrage: index === 0 ? 'voter' : 'learner' }) as const,
   )
-  for (const { id } of servers) await Raft.bootstrap(cluster.place(id), servers)
+  for (const { id } of servers) await Raft.bootstrap(cluster.node(id), servers)
   for (const { id } of servers) await cluster.up(id)
   const leader = await cluster.leader()
   t.is(leader.id, 'n1')
@@ -82,9 +82,9 @@ test('a cluster recovers from the loss of its quorum with and without a snapshot
     const leader = await cluster.leader()
     for (let turn = 0; turn < 5; turn += 1) await cluster.apply(leader, numbered(turn * 20, 20))
     await cluster.converged()
-    for (const id of cluster.places.keys()) await cluster.down(id)
+    for (const id of cluster.nodes.keys()) await cluster.down(id)
     const servers = ['n1', 'n2'].map((id) => ({ id, address: 'new', suffrage: 'voter' }) as const)
-    await Raft.recover(cluster.place('n1'), servers)
+    await Raft.recover(cluster.node('n1'), servers)
     await cluster.up('n1')
     await cluster.up('n2')
     const next = await cluster.leader()
@@ -288,7 +288,7 @@ test('the cluster stabilises after a learner with a higher term joins', async (t
   await cluster.up('n4')
   await cluster.converged()
   await cluster.down('n4')
-  const { logStore } = cluster.place('n4')
+  const { logStore } = cluster.node('n4')
   const { hardState } = await logStore.open()
   await logStore.append({ entries: [], hardState: { ...hardState, term: 40, vote: 0 } })
   await logStore.close()
@@ -327,7 +327,7 @@ test('an event loop that stalls for seconds does not trigger an election', async
 test('a log store failure stops the member and fails its pending calls', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
-  const { logStore } = cluster.place(leader.id)
+  const { logStore } = cluster.node(leader.id)
   if (logStore instanceof MemoryLogStore) logStore.failWith(new RaftError('STORAGE_FULL', 'full'))
   const outcomes = await cluster.settled(
     Promise.all(numbered(0, 10).map((command) => codeOf(leader.apply(bytes(command))))),

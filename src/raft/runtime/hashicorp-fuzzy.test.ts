@@ -98,7 +98,7 @@ for (const [what, type] of [
 test('integ: a rolling restart under load loses nothing', async (t) => {
   await using cluster = await MemoryCluster.start(3, { raft: small })
   const done: string[] = []
-  for (const [turn, id] of [...cluster.places.keys(), 'n1', 'n2'].entries()) {
+  for (const [turn, id] of [...cluster.nodes.keys(), 'n1', 'n2'].entries()) {
     const leader = await cluster.leader()
     writeAll(leader, numbered(turn * 100, 80), done)
     await cluster.clock.advance(3)

@@ -11,7 +11,7 @@ import {
 } from './membership/cluster-steps.ts'
 import { MemoryCluster } from './in-memory/memory-cluster.ts'
 
-test('a batch of commands enters the log in order, together', async (t) => {
+test('a batch of commands is appended contiguously and in order', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
   const results = await cluster.settled(leader.applyBatch(numbered(0, 100).map(bytes)))
@@ -26,7 +26,7 @@ test('a batch of commands enters the log in order, together', async (t) => {
   t.is(await codeOf(follower(cluster, leader).applyBatch([bytes('a')])), 'NOT_LEADER')
 })
 
-test('a leader steps down for the best voter, or for nobody when none takes it', async (t) => {
+test('stepDown transfers to the best voter, or just steps down if that fails', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
   await cluster.settled(leader.stepDown())
@@ -40,11 +40,11 @@ test('a leader steps down for the best voter, or for nobody when none takes it',
   t.is(next.term, term)
   cluster.network.heal()
   await cluster.apply(await cluster.leader(), ['a'])
-  await using lonely = await MemoryCluster.start(1)
-  t.is(await codeOf((await lonely.leader()).stepDown()), 'FAILED_PRECONDITION')
+  await using single = await MemoryCluster.start(1)
+  t.is(await codeOf((await single.leader()).stepDown()), 'FAILED_PRECONDITION')
 })
 
-test('a campaign deposes no leader that lives, and wins where there is none', async (t) => {
+test('campaign does not depose a live leader, but wins if there is none', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
   const { term } = leader
@@ -63,20 +63,20 @@ test('a campaign deposes no leader that lives, and wins where there is none', as
   t.is(await codeOf(learner.campaign()), 'FAILED_PRECONDITION')
 })
 
-test('writes during a hand-over are refused as without effect, and so is another hand-over', async (t) => {
+test('writes and further transfers are rejected during a leadership transfer', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
-  const [one, two] = others(cluster, leader.id)
+  const [first, second] = others(cluster, leader.id)
   cluster.network.drop((_from, _to, { type }) => type === 'timeoutNow')
-  const transfer = codeOf(leader.transferLeadership(one))
-  t.is(await codeOf(leader.transferLeadership(two)), 'FAILED_PRECONDITION')
+  const transfer = codeOf(leader.transferLeadership(first))
+  t.is(await codeOf(leader.transferLeadership(second)), 'FAILED_PRECONDITION')
   t.is(await fateOf(cluster, leader.apply(bytes('x'))), 'UNAVAILABLE')
   t.is(await fateOf(cluster, leader.addLearner('n4', 'at-n4')), 'UNAVAILABLE')
   t.is(await cluster.settled(transfer), 'TIMED_OUT')
   await cluster.apply(leader, ['a'])
 })
 
-test('a hand-over that a lost quorum interrupts is forgotten with its term', async (t) => {
+test('a transfer interrupted by quorum loss does not outlive its term', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
   const rest = others(cluster, leader.id)
@@ -95,7 +95,7 @@ test('a hand-over that a lost quorum interrupts is forgotten with its term', asy
   await cluster.apply(leader, ['a'])
 })
 
-test('limits of snapshots and timeouts change while a member runs', async (t) => {
+test('snapshot limits and timeouts can be reloaded at runtime', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
   await cluster.apply(leader, numbered(0, 100))
@@ -109,10 +109,13 @@ test('limits of snapshots and timeouts change while a member runs', async (t) =>
   const downMs = cluster.clock.monotonicMs()
   await cluster.down(leader.id)
   await cluster.leader()
-  t.true(cluster.clock.monotonicMs() - downMs >= 2600, 'elections wait longer now')
+  t.true(
+    cluster.clock.monotonicMs() - downMs >= 2600,
+    'the election should take longer after the reload',
+  )
 })
 
-test('a reload that makes no sense changes nothing', async (t) => {
+test('an invalid reload changes nothing', async (t) => {
   await using cluster = await MemoryCluster.start(1, { raft: { leaseReads: true } })
   const leader = await cluster.leader()
   const before = leader.reloadableConfig
@@ -129,7 +132,7 @@ test('a reload that makes no sense changes nothing', async (t) => {
   t.deepEqual(leader.reloadableConfig, before)
 })
 
-test('after its stop a member answers every call with SHUTTING_DOWN', async (t) => {
+test('after shutdown, every call fails with SHUTTING_DOWN', async (t) => {
   const cluster = await MemoryCluster.start(1)
   const leader = await cluster.leader()
   await cluster.down('n1')
@@ -154,7 +157,7 @@ test('after its stop a member answers every call with SHUTTING_DOWN', async (t) 
   await leader.shutdown()
 })
 
-test('learners can get fewer heartbeats than voters, and still hear their leader', async (t) => {
+test('learners can get fewer heartbeats than voters and still know the leader', async (t) => {
   await using cluster = await MemoryCluster.start(3, { raft: { learnerHeartbeatTicks: 4 } })
   const leader = await cluster.leader()
   await cluster.settled(leader.addLearner('n4', 'at-n4'))
@@ -179,12 +182,12 @@ test('learners can get fewer heartbeats than voters, and still hear their leader
   )
 })
 
-test('heartbeats to learners rarer than elections are refused', async (t) => {
+test('learnerHeartbeatTicks must be less than electionTicks', async (t) => {
   const cluster = new MemoryCluster({ raft: { learnerHeartbeatTicks: 10 } })
   t.is(await codeOf(cluster.up('n1')), 'INVALID_ARGUMENT')
 })
 
-test('who waits for a snapshot may give up; the snapshot goes on', async (t) => {
+test('a snapshot call can be aborted, and a later one still succeeds', async (t) => {
   await using cluster = await MemoryCluster.start(1)
   const leader = await cluster.leader()
   await cluster.apply(leader, ['a'])

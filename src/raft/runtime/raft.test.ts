@@ -27,13 +27,13 @@ for (const size of [1, 3, 5]) {
     t.is(result.term, leader.term)
     await cluster.apply(leader, ['second', 'third'])
     await cluster.converged()
-    for (const id of cluster.places.keys()) {
+    for (const id of cluster.nodes.keys()) {
       t.deepEqual(cluster.commands(id), ['first', 'second', 'third'])
     }
   })
 }
 
-test('a lone voter leads at once, also after a restart', async (t) => {
+test('a sole voter becomes leader immediately, including after a restart', async (t) => {
   await using cluster = await MemoryCluster.start(1)
   t.true(cluster.clock.monotonicMs() < 300)
   await cluster.down('n1')
@@ -43,7 +43,7 @@ test('a lone voter leads at once, also after a restart', async (t) => {
   t.true(cluster.clock.monotonicMs() - restartMs < 300)
 })
 
-test('a follower refuses a command at once and names the leader', async (t) => {
+test('a follower rejects a command immediately and reports the leader', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
   const follower = cluster.raft(at(others(cluster, leader.id), 0))
@@ -53,7 +53,7 @@ test('a follower refuses a command at once and names the leader', async (t) => {
   t.is(follower.leader, leader.id)
 })
 
-test('an empty command, one that is too large, and a withdrawn one are refused', async (t) => {
+test('empty, oversized and aborted commands are rejected', async (t) => {
   await using cluster = await MemoryCluster.start(1)
   const leader = await cluster.leader()
   t.is(await codeOf(leader.apply(new Uint8Array())), 'INVALID_ARGUMENT')
@@ -61,7 +61,7 @@ test('an empty command, one that is too large, and a withdrawn one are refused',
   t.is(await codeOf(leader.apply(bytes('x'), { signal: AbortSignal.abort() })), 'ABORTED')
 })
 
-test('when the leader is lost another takes over and nothing acknowledged is gone', async (t) => {
+test('a new leader takes over from a failed one without losing acknowledged writes', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
   await cluster.apply(leader, ['a', 'b'])
@@ -73,7 +73,7 @@ test('when the leader is lost another takes over and nothing acknowledged is gon
   await cluster.up(leader.id)
   await cluster.leader()
   await cluster.converged()
-  for (const id of cluster.places.keys()) t.deepEqual(cluster.commands(id), ['a', 'b', 'c'])
+  for (const id of cluster.nodes.keys()) t.deepEqual(cluster.commands(id), ['a', 'b', 'c'])
 })
 
 test('a leader whose connections close is replaced within a fifth of a second', async (t) => {
@@ -88,7 +88,7 @@ test('a leader whose connections close is replaced within a fifth of a second', 
   }
 })
 
-test('a closed connection to a leader that lives deposes nobody', async (t) => {
+test('a closed connection to a live leader does not trigger an election', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
   const { term } = leader
@@ -98,7 +98,7 @@ test('a closed connection to a leader that lives deposes nobody', async (t) => {
   t.is(leader.term, term)
 })
 
-test('a minority refuses writes, the majority goes on, healing unites them', async (t) => {
+test('a minority rejects writes, the majority continues, and they converge on healing', async (t) => {
   await using cluster = await MemoryCluster.start(5)
   const leader = await cluster.leader()
   await cluster.apply(leader, ['a'])
@@ -111,29 +111,29 @@ test('a minority refuses writes, the majority goes on, healing unites them', asy
   const next = await cluster.leader(majority)
   await cluster.apply(next, ['b', 'c'])
   t.is(await cluster.settled(outcome), 'TIMED_OUT')
-  t.not(leader.role, 'leader', 'a leader without a quorum steps down')
+  t.not(leader.role, 'leader', 'a leader without a quorum should step down')
   t.is(await codeOf(leader.apply(bytes('x'))), 'NOT_LEADER')
   cluster.network.heal()
   await cluster.leader()
   await cluster.converged()
-  for (const id of cluster.places.keys()) t.deepEqual(cluster.commands(id), ['a', 'b', 'c'])
+  for (const id of cluster.nodes.keys()) t.deepEqual(cluster.commands(id), ['a', 'b', 'c'])
 })
 
-test('a member that was cut off does not disturb the leader when it returns', async (t) => {
+test('a partitioned member does not disrupt the leader when it rejoins', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
   const { term } = leader
-  const lonely = at(others(cluster, leader.id), 0)
-  cluster.network.cut([lonely], others(cluster, lonely))
+  const isolated = at(others(cluster, leader.id), 0)
+  cluster.network.cut([isolated], others(cluster, isolated))
   await cluster.clock.advance(30_000)
   cluster.network.heal()
   await cluster.clock.advance(5000)
   t.is(leader.role, 'leader')
   t.is(leader.term, term)
-  t.is(cluster.raft(lonely).leader, leader.id)
+  t.is(cluster.raft(isolated).leader, leader.id)
 })
 
-test('a proposal that another leader replaced is reported as without effect', async (t) => {
+test('a proposal overwritten by another leader fails with NOT_LEADER', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
   const rest = others(cluster, leader.id)
@@ -146,14 +146,14 @@ test('a proposal that another leader replaced is reported as without effect', as
   t.deepEqual(cluster.commands(leader.id), ['kept'])
 })
 
-test('a proposal whose entry outlived its leader is answered with its result', async (t) => {
+test('a proposal committed by the next leader still returns its result', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
   const rest = others(cluster, leader.id)
-  await cluster.clock.advance(500) // the leader replicates without asking first
+  await cluster.clock.advance(500) // let the leader finish probing
   const outcome = leader.apply(bytes('survives'), { timeoutMs: 60_000 })
   await Promise.resolve()
-  await cluster.clock.advance(1) // the entry is with the followers, no answer is back yet
+  await cluster.clock.advance(1) // the followers have the entry, but have not responded
   cluster.network.cut([leader.id], rest)
   await cluster.leader(rest)
   cluster.network.heal()
@@ -172,7 +172,7 @@ test('a read index is confirmed on followers and never behind an acknowledged wr
   }
 })
 
-test('a cut-off leader neither proves that it leads nor answers a read', async (t) => {
+test('a partitioned leader can neither verify its leadership nor serve a read', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
   await cluster.settled(leader.verifyLeader())
@@ -183,7 +183,7 @@ test('a cut-off leader neither proves that it leads nor answers a read', async (
   t.is(await cluster.settled(read), 'TIMED_OUT')
 })
 
-test('lost questions for a read index are asked again', async (t) => {
+test('lost read index requests are retried', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
   const follower = cluster.raft(at(others(cluster, leader.id), 0))
@@ -194,7 +194,7 @@ test('lost questions for a read index are asked again', async (t) => {
   t.true(lost >= 3)
 })
 
-test('leadership is handed to the named voter, or to the best one', async (t) => {
+test('leadership is transferred to the named voter, or by default to the best one', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
   const target = at(others(cluster, leader.id), 1)
@@ -206,7 +206,7 @@ test('leadership is handed to the named voter, or to the best one', async (t) =>
   t.is(await codeOf(successor.transferLeadership()), 'NOT_LEADER')
 })
 
-test('a transfer to a dead voter ends, and the leader takes writes again', async (t) => {
+test('a transfer to a dead voter times out, and the leader accepts writes again', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
   const dead = at(others(cluster, leader.id), 0)
@@ -222,7 +222,7 @@ test('shutdown with transfer leaves the others with a leader', async (t) => {
   const leader = await cluster.leader()
   const startMs = cluster.clock.monotonicMs()
   await cluster.settled(leader.shutdown({ transfer: true }))
-  cluster.place(leader.id).raft = undefined
+  cluster.node(leader.id).raft = undefined
   await cluster.leader()
   t.true(cluster.clock.monotonicMs() - startMs < 500)
 })
@@ -250,7 +250,7 @@ test('an idle group writes nothing durable', async (t) => {
   await cluster.apply(leader, ['a'])
   await cluster.converged()
   await cluster.clock.advance(2000)
-  const stores = [...cluster.places.values()].map(({ logStore }) => logStore as MemoryLogStore)
+  const stores = [...cluster.nodes.values()].map(({ logStore }) => logStore as MemoryLogStore)
   const before = stores.map(({ writes }) => writes)
   await cluster.clock.advance(60_000)
   t.deepEqual(
@@ -259,10 +259,10 @@ test('an idle group writes nothing durable', async (t) => {
   )
 })
 
-test('a failed write stops the member for good, and the others go on', async (t) => {
+test('a failed write stops the member permanently, and the others continue', async (t) => {
   await using cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
-  const store = cluster.place(leader.id).logStore
+  const store = cluster.node(leader.id).logStore
   t.true(store instanceof MemoryLogStore)
   if (store instanceof MemoryLogStore) store.failWith(new RaftError('STORAGE_FULL', 'disk: full'))
   const fatal: string[] = []
@@ -278,14 +278,14 @@ test('a failed write stops the member for good, and the others go on', async (t)
 test('a state machine that throws stops the member', async (t) => {
   await using cluster = await MemoryCluster.start(1)
   const leader = await cluster.leader()
-  cluster.place('n1').machine.apply = () => {
+  cluster.node('n1').machine.apply = () => {
     throw new Error('broken')
   }
   t.is(await cluster.settled(codeOf(leader.apply(bytes('x')))), 'INTERNAL')
   t.is(await codeOf(leader.barrier()), 'INTERNAL')
 })
 
-test('after a stop every waiting call fails and no timer is left', async (t) => {
+test('shutdown fails every pending call and leaves no timers', async (t) => {
   const cluster = await MemoryCluster.start(3)
   const leader = await cluster.leader()
   cluster.network.cut([leader.id], others(cluster, leader.id))
@@ -299,15 +299,15 @@ test('after a stop every waiting call fails and no timer is left', async (t) => 
   t.is(cluster.clock.pendingTimers, 0)
 })
 
-test('a second bootstrap is refused, and so is one without a voter', async (t) => {
+test('bootstrap is rejected the second time, and without a voter', async (t) => {
   const cluster = await MemoryCluster.start(1)
   await cluster.down('n1')
   const servers = [{ id: 'n1', address: 'x', suffrage: 'voter' }] as const
-  t.is(await codeOf(Raft.bootstrap(cluster.place('n1'), servers)), 'FAILED_PRECONDITION')
-  t.is(await codeOf(Raft.bootstrap(cluster.place('n2'), [])), 'INVALID_ARGUMENT')
+  t.is(await codeOf(Raft.bootstrap(cluster.node('n1'), servers)), 'FAILED_PRECONDITION')
+  t.is(await codeOf(Raft.bootstrap(cluster.node('n2'), [])), 'INVALID_ARGUMENT')
 })
 
-test('on LevelDB and files: a follower restarts, then all do, and nothing is lost', async (t) => {
+test('on LevelDB and files, nothing is lost when a follower and then all restart', async (t) => {
   const directory = await mkdtemp(join(tmpdir(), 'skein-raft-'))
   t.teardown(() => rm(directory, { recursive: true }))
   await using cluster = await MemoryCluster.start(3, {
@@ -326,12 +326,12 @@ test('on LevelDB and files: a follower restarts, then all do, and nothing is los
   await cluster.up(follower)
   await cluster.converged()
   t.deepEqual(cluster.commands(follower), numbered(0, 130))
-  for (const id of cluster.places.keys()) await cluster.down(id)
-  for (const id of cluster.places.keys()) await cluster.up(id)
+  for (const id of cluster.nodes.keys()) await cluster.down(id)
+  for (const id of cluster.nodes.keys()) await cluster.up(id)
   const next = await cluster.leader()
   await cluster.apply(next, ['more'])
   await cluster.converged()
-  for (const id of cluster.places.keys()) {
+  for (const id of cluster.nodes.keys()) {
     t.deepEqual(cluster.commands(id), [...numbered(0, 130), 'more'])
     t.is(cluster.raft(id).configuration.servers.length, 3)
   }

@@ -1,13 +1,16 @@
 /**
- * One member of a Raft group, in the shape that hashicorp/raft made familiar. It owns its stores
- * and its transport from `open` to `shutdown`. Reads of state are synchronous and of this member's
- * knowledge; whatever waits takes `{ signal, timeoutMs }`.
+ * The public API for one member of a Raft cluster, modelled on hashicorp/raft. A `Raft` owns its
+ * stores and transport from `open` to `shutdown`. Getters are synchronous and reflect this member's
+ * local view. Calls that wait accept `{ signal, timeoutMs }`.
  *
- * What a failed call means, by code (all are `RaftError`s; `docs/internals/raft.md` has the table):
- * NOT_LEADER: it took no effect, ask `leader`. UNAVAILABLE: leadership is on its way to another or
- * a restore runs, it took no effect, repeat it. TIMED_OUT, ABORTED: it may still take effect.
- * RESOURCE_EXHAUSTED: too much waits, it took no effect. SHUTTING_DOWN, STORAGE_…, INTERNAL: this
- * member has stopped; its last calls may still take effect.
+ * Calls fail with a `RaftError`, whose code says whether the call took effect (the full table is in
+ * `docs/internals/raft.md`):
+ * - NOT_LEADER: no effect. Retry on `leader`.
+ * - UNAVAILABLE: no effect, because a leadership transfer or restore is in progress. Retry.
+ * - RESOURCE_EXHAUSTED: no effect, because too much is pending.
+ * - TIMED_OUT, ABORTED: the call may still take effect.
+ * - SHUTTING_DOWN, STORAGE_…, INTERNAL: the member has stopped. Its last calls may still take
+ *   effect.
  */
 import { RaftError, errorText } from '../base/errors.ts'
 import { withDefaultEnvironment } from '../base/environment.ts'
@@ -39,7 +42,7 @@ import { assertCommand, assertTaken, BARRIER, changePending } from './log/propos
 import { restoreRunning } from './log/proposals.ts'
 import type { Applied } from './log/proposals.ts'
 import { recover, type Recovered } from './recovery/recovery.ts'
-import { reloadableOf, reloaded, type ReloadableConfig } from './reloadable-config.ts'
+import { pickReloadable, applyReload, type ReloadableConfig } from './reloadable-config.ts'
 import { Restore, type RestoreOptions } from './recovery/restore.ts'
 import { notCaughtUp, Staging } from './membership/staging.ts'
 import { prepareStart, type StartSettings } from './start.ts'
@@ -48,35 +51,39 @@ import { isLastOne, type MemberProgress } from './leadership/succession.ts'
 import { hasExistingState, readConfiguration, recoverCluster } from './stored-state.ts'
 import { markFree, markInUse } from './stores-in-use.ts'
 
-/** Figures for people and metrics. */
+/** Statistics about a member, for display and metrics. */
 export interface RaftStats extends DriverFigures {
   readonly id: ServerId
   readonly leader: ServerId | undefined
 }
 
-/** How fresh a read must be. */
+/** Options for `Raft.read`. */
 export interface ReadOptions extends CallOptions {
   /**
-   * `linearizable` (default): sees every write acknowledged before; any member, one round of
-   * messages. `lease`: the same, without a round on a leader whose lease holds
-   * (`RaftOptions.leaseReads`). `bounded`: what is applied here, at once, if it is proved to hold
-   * every write acknowledged more than `maxStalenessMs` ago; else UNAVAILABLE, or with `timeoutMs`
-   * as soon as it is (`freshness.ts`). `stale`: whatever is applied here, at once.
+   * How fresh the read must be:
+   * - `linearizable` (default): sees every previously acknowledged write. Works on any member and
+   *   costs one round of messages.
+   * - `lease`: the same guarantee, without messages on a leader that holds a lease (see
+   *   `RaftOptions.leaseReads`).
+   * - `bounded`: reads local state if it is known to include every write acknowledged more than
+   *   `maxStalenessMs` ago. Otherwise fails with UNAVAILABLE or, given `timeoutMs`, waits until it
+   *   does (`freshness.ts`).
+   * - `stale`: reads local state immediately.
    */
   readonly consistency?: 'linearizable' | 'lease' | 'bounded' | 'stale'
-  /** How old a `bounded` read may be. */
+  /** Maximum staleness of a `bounded` read. */
   readonly maxStalenessMs?: number
 }
 
-/** How a voter is added. */
+/** Options for `Raft.addVoter`. */
 export interface AddVoterOptions extends MembershipOptions {
-  /** First a learner, promoted when it has caught up; `observe` tells how it goes. */
+  /** Adds the server as a learner and promotes it once caught up. `observe` reports progress. */
   readonly staging?: boolean
-  /** Even if it is unreachable or far behind: it will count in every quorum. */
+  /** Adds the voter even if it is unreachable or far behind, although it counts towards quorum. */
   readonly force?: boolean
 }
 
-/** A member of a Raft group. `R` is what the state machine answers to a command. */
+/** A member of a Raft cluster. `R` is the state machine's response type. */
 export class Raft<R> implements AsyncDisposable {
   readonly #components: RaftComponents<R>
   readonly #driver: Driver<R>
@@ -89,15 +96,15 @@ export class Raft<R> implements AsyncDisposable {
   readonly #onFatal = new Listeners<RaftError>()
   /** Aborts when this member stops or fails. */
   readonly #stopped = new AbortController()
-  /** Why this member has failed. */
+  /** The fatal error that stopped this member, if any. */
   #failure: RaftError | undefined
-  /** The last configuration change that this member proposed, and its term: it dies with that. */
+  /** The last configuration change proposed by this member. Only relevant during its term. */
   #change: { readonly index: Index; readonly term: Term } = { index: 0, term: 0 }
   #isRestoring = false
 
   /**
-   * Starts a member with files in `directory` and TCP: the short way to `open`.
-   * @throws INVALID_ARGUMENT, UNAVAILABLE (the port is taken), and as `open`
+   * Starts a member with file storage in `directory` and a TCP transport. A shortcut for `open`.
+   * @throws INVALID_ARGUMENT, UNAVAILABLE if the port is in use, or any error from `open`
    */
   static async start<R>(settings: StartSettings<R>): Promise<Raft<R>> {
     const { components, options } = await prepareStart(settings)
@@ -105,12 +112,13 @@ export class Raft<R> implements AsyncDisposable {
   }
 
   /**
-   * Restores the state machine and starts. Without any configuration (not bootstrapped) it waits
-   * to be added by a leader. @throws STORAGE_CORRUPT, STORAGE_FULL, INVALID_ARGUMENT
+   * Restores the state machine and starts the member. If it has not been bootstrapped, it waits for
+   * a leader to add it.
+   * @throws STORAGE_CORRUPT, STORAGE_FULL, INVALID_ARGUMENT
    */
-  static async open<R>(given: OpenComponents<R>, options: RaftOptions): Promise<Raft<R>> {
+  static async open<R>(provided: OpenComponents<R>, options: RaftOptions): Promise<Raft<R>> {
     const resolved = resolveRaftOptions(options)
-    const components: RaftComponents<R> = withDefaultEnvironment(given)
+    const components: RaftComponents<R> = withDefaultEnvironment(provided)
     const { logStore, snapshotStore, transport } = components
     markInUse(logStore)
     try {
@@ -127,13 +135,13 @@ export class Raft<R> implements AsyncDisposable {
     }
   }
 
-  /** Writes the first configuration into empty stores. @throws FAILED_PRECONDITION */
+  /** Writes the initial configuration to empty stores. @throws FAILED_PRECONDITION */
   static readonly bootstrap = bootstrap
-  /** Forces another configuration on a stopped member's stores after the loss of a quorum. */
+  /** Forces a new configuration into a stopped member's stores after quorum is lost. */
   static readonly recover = recoverCluster
-  /** Whether a stopped member's stores hold anything. */
+  /** Reports whether a stopped member's stores contain any state. */
   static readonly hasExistingState = hasExistingState
-  /** The last committed configuration in a stopped member's stores. */
+  /** Returns the last committed configuration in a stopped member's stores. */
   static readonly readConfiguration = readConfiguration
 
   private constructor(
@@ -153,7 +161,7 @@ export class Raft<R> implements AsyncDisposable {
       clock,
       options: () => this.#driver.options,
       isChangePending: () => this.#isChangePending(),
-      tell: (observation) => this.#tell(observation),
+      tell: (observation) => this.#emit(observation),
       stopped: this.#stopped.signal,
     })
     if (this.configuration.index > 0) stateMachine.configurationChanged?.(this.configuration)
@@ -187,12 +195,12 @@ export class Raft<R> implements AsyncDisposable {
     return this.#driver.appliedIndex
   }
 
-  /** Who is a member, as of the last applied change. */
+  /** The cluster membership as of the last applied change. */
   get configuration(): Configuration {
     return this.#driver.membership.configuration
   }
 
-  /** When `id` was heard last, monotonic milliseconds. hashicorp/raft `LastContact`. */
+  /** Returns the monotonic time of the last contact with `id`, like hashicorp's `LastContact`. */
   lastContactMs(id: ServerId): number | undefined {
     const { announcer, lines } = this.#driver
     const lastMs = announcer.contacts.lastMs(id)
@@ -200,16 +208,14 @@ export class Raft<R> implements AsyncDisposable {
   }
 
   get reloadableConfig(): ReloadableConfig {
-    return reloadableOf(this.#driver.options)
+    return pickReloadable(this.#driver.options)
   }
 
   stats(): RaftStats {
     return { id: this.id, leader: this.leader, ...this.#driver.stats() }
   }
 
-  /**
-   * What this leader knows of `id`; `undefined` when it is no member or this member does not lead.
-   */
+  /** Returns the replication progress of `id`; `undefined` if not leading or `id` is unknown. */
   progressOf(id: ServerId): MemberProgress | undefined {
     if (!this.#driver.isRunning) return undefined
     const found = this.#driver.core.progressOf(memberNumber(id))
@@ -218,14 +224,14 @@ export class Raft<R> implements AsyncDisposable {
     return { match, recentActive, mode, behind: Math.max(0, this.lastIndex - match) }
   }
 
-  /** Calls `listener` after each change of leader or role; returns the undo. */
+  /** Calls `listener` whenever the leader or role changes. Returns a function that unsubscribes. */
   onLeadership(listener: (leadership: Leadership) => void): () => void {
     return this.#onLeadership.add(listener)
   }
 
   /**
-   * The present leadership and every later one; a slow reader gets the latest only. Ends when
-   * `signal` aborts or this member stops. hashicorp/raft `LeaderCh`.
+   * Yields the current leadership state and then each change. A slow reader sees only the latest
+   * value. Ends when `signal` aborts or this member stops. Like hashicorp/raft's `LeaderCh`.
    */
   leadership(options: { readonly signal?: AbortSignal } = {}): AsyncIterable<Leadership> {
     const latest = new LatestValue(this.#leadership())
@@ -237,14 +243,14 @@ export class Raft<R> implements AsyncDisposable {
     )
   }
 
-  /** Calls `listener` after each applied change of membership; returns the undo. */
+  /** Calls `listener` after each membership change. Returns a function that unsubscribes. */
   onConfiguration(listener: (configuration: Configuration) => void): () => void {
     return this.#onConfiguration.add(listener)
   }
 
   /**
-   * Calls `listener` when this member must stop for good (also if it has already); returns the
-   * undo.
+   * Calls `listener` when this member hits a fatal error, or immediately if it already has. Returns
+   * a function that unsubscribes.
    */
   onFatal(listener: (error: RaftError) => void): () => void {
     if (this.#failure !== undefined) listener(this.#failure)
@@ -252,8 +258,8 @@ export class Raft<R> implements AsyncDisposable {
   }
 
   /**
-   * What happens from now on, of the kinds that `filter` wants. The stream holds `limit` unread
-   * observations and drops the oldest beyond, counted in `dropped`. hashicorp/raft
+   * Returns a stream of future observations that match `filter`. It buffers up to `limit` unread
+   * observations, then drops the oldest and counts them in `dropped`. Like hashicorp/raft's
    * `RegisterObserver`.
    */
   observe(filter?: ObservationFilter, options: ObserveOptions = {}): ObservationStream {
@@ -261,10 +267,11 @@ export class Raft<R> implements AsyncDisposable {
   }
 
   /**
-   * Proposes a command; resolves when it is applied here.
-   * @throws NOT_LEADER at once when another leads (see `leader`), UNAVAILABLE (leadership is being
-   * handed over, or a restore runs; no effect), TIMED_OUT and ABORTED (it may still take effect),
-   * RESOURCE_EXHAUSTED, INVALID_ARGUMENT, SHUTTING_DOWN, or the code of the node's failure
+   * Proposes a command and resolves once it is applied locally. Must be called on the leader.
+   * @throws NOT_LEADER if this member is not the leader (see `leader`)
+   * @throws UNAVAILABLE during a leadership transfer or restore; the command had no effect
+   * @throws TIMED_OUT, ABORTED; the command may still take effect
+   * @throws RESOURCE_EXHAUSTED, INVALID_ARGUMENT, SHUTTING_DOWN, or the member's fatal error
    */
   async apply(data: Uint8Array, options: CallOptions = {}): Promise<Applied<R>> {
     assertCommand(data)
@@ -275,9 +282,10 @@ export class Raft<R> implements AsyncDisposable {
   }
 
   /**
-   * As `apply`, on any member: a command that comes to another member than the leader is forwarded,
-   * and waits while there is no leader. `response` is this member's own state machine's.
-   * @throws as `apply`; NOT_LEADER and UNAVAILABLE only when the time is over: no effect
+   * Like `apply`, but works on any member: it forwards the command to the leader, waiting for one
+   * to be elected if necessary. `response` comes from the local state machine.
+   * @throws the same errors as `apply`. NOT_LEADER and UNAVAILABLE are retried until the timeout,
+   * and mean that the command had no effect
    */
   submit(data: Uint8Array, options: CallOptions = {}): Promise<Applied<R>> {
     const { clock, transport } = this.#components
@@ -285,8 +293,9 @@ export class Raft<R> implements AsyncDisposable {
   }
 
   /**
-   * Proposes commands that enter the log in this order. Not a transaction: when it fails, at least
-   * one took no effect or an unknown one, and others may have taken theirs. @throws as `apply`
+   * Proposes commands that are appended in the given order. The batch is not atomic: if it fails,
+   * at least one command had no effect or an unknown outcome, but others may have been applied.
+   * @throws the same errors as `apply`
    */
   async applyBatch(
     commands: readonly Uint8Array[],
@@ -297,13 +306,14 @@ export class Raft<R> implements AsyncDisposable {
   }
 
   /**
-   * Resolves when everything proposed before is applied here; gives the index. @throws as `apply`
+   * Waits until all earlier proposals are applied locally, and returns the barrier's index.
+   * @throws the same errors as `apply`
    */
   async barrier(options: CallOptions = {}): Promise<Index> {
     return (await this.#propose(BARRIER, options)).index
   }
 
-  /** Resolves when this member has proved that it leads now. @throws NOT_LEADER, TIMED_OUT */
+  /** Confirms with a quorum that this member is still the leader. @throws NOT_LEADER, TIMED_OUT */
   async verifyLeader(options: CallOptions = {}): Promise<void> {
     this.#assertLeader()
     const { term } = this
@@ -313,8 +323,9 @@ export class Raft<R> implements AsyncDisposable {
   }
 
   /**
-   * An index such that a local read after `waitApplied(index)` is linearizable. Works on every
-   * member. @throws TIMED_OUT when no leader confirms it in time (Ongaro §6.4)
+   * Returns an index such that a local read after `waitApplied(index)` is linearizable (Ongaro
+   * §6.4). Works on any member.
+   * @throws TIMED_OUT if no leader confirms the index in time
    */
   readIndex(options: CallOptions = {}): Promise<Index> {
     const promise = this.#driver.reads.add(options)
@@ -323,16 +334,17 @@ export class Raft<R> implements AsyncDisposable {
   }
 
   /**
-   * Calls `reader` when the state machine is as fresh as asked, with the index that it stands at
-   * (while a restore ends, the state may be newer); `reader` must read synchronously. On every
-   * member. @throws TIMED_OUT, SHUTTING_DOWN, ABORTED; UNAVAILABLE, INVALID_ARGUMENT (`bounded`)
+   * Waits until the state machine is as fresh as requested, then calls `reader` with the applied
+   * index. `reader` must read synchronously. At the end of a restore, the state may be newer than
+   * that index. Works on any member.
+   * @throws TIMED_OUT, SHUTTING_DOWN, ABORTED; for `bounded` also UNAVAILABLE, INVALID_ARGUMENT
    */
   async read<T>(reader: (appliedIndex: Index) => T, options: ReadOptions = {}): Promise<T> {
     const { consistency = 'linearizable', maxStalenessMs, ...call } = options
     this.#assertRunning()
     if (consistency === 'bounded') {
-      const refresh = async (each: CallOptions): Promise<void> =>
-        this.waitApplied(await this.readIndex(each), each)
+      const refresh = async (callOptions: CallOptions): Promise<void> =>
+        this.waitApplied(await this.readIndex(callOptions), callOptions)
       const member = { clock: this.#components.clock, driver: this.#driver, refresh }
       return boundedRead(member, () => reader(this.appliedIndex), { maxStalenessMs, ...call })
     }
@@ -344,17 +356,17 @@ export class Raft<R> implements AsyncDisposable {
     return reader(this.appliedIndex)
   }
 
-  /** Resolves when entry `index` is applied here. @throws TIMED_OUT */
+  /** Resolves once entry `index` is applied locally. @throws TIMED_OUT */
   async waitApplied(index: Index, options: CallOptions = {}): Promise<void> {
     if (this.appliedIndex >= index) return
     await this.#appliedWaiters.add(index, options)
   }
 
   /**
-   * Adds a voter, promotes a learner, or renews a voter's address.
-   * @throws FAILED_PRECONDITION also when it would cost the quorum: who is no voter yet must have
-   * caught up, be staged, or be forced. With `staging` as {@link Staging.run}; else as
-   * `changeMembership`
+   * Adds a voter, promotes a learner, or updates a voter's address. To protect the quorum, a new
+   * voter must already have caught up unless `staging` or `force` is set.
+   * @throws FAILED_PRECONDITION if it has not caught up; any error from `changeMembership` or, with
+   * `staging`, from {@link Staging.run}
    */
   async addVoter(id: ServerId, address: string, options: AddVoterOptions = {}): Promise<Index> {
     const { staging = false, force = false, ...call } = options
@@ -366,35 +378,37 @@ export class Raft<R> implements AsyncDisposable {
     return this.changeMembership([{ type: 'addVoter', id, address }], call)
   }
 
-  /** Adds a learner, who gets everything and votes on nothing. @throws as `changeMembership` */
+  /** Adds a learner, which replicates the log but does not vote. Throws like `changeMembership`. */
   addLearner(id: ServerId, address: string, options?: MembershipOptions): Promise<Index> {
     return this.changeMembership([{ type: 'addLearner', id, address }], options)
   }
 
-  /** Makes a voter a learner. @throws as `changeMembership` */
+  /** Demotes a voter to a learner. Throws like `changeMembership`. */
   demoteVoter(id: ServerId, options?: MembershipOptions): Promise<Index> {
     return this.changeMembership([{ type: 'demoteVoter', id }], options)
   }
 
-  /** @throws as `changeMembership` */
+  /** Removes a voter or learner. Throws like `changeMembership`. */
   removeServer(id: ServerId, options?: MembershipOptions): Promise<Index> {
     return this.changeMembership([{ type: 'removeServer', id }], options)
   }
 
   /**
-   * Changes the membership; several changes go through joint consensus (Ongaro §4.3). Resolves when
-   * the change is in force here, the joint phase included. Looks at nobody's progress.
-   * @throws NOT_LEADER, FAILED_PRECONDITION (another change is under way, no voter would be left,
-   * or the configuration is not that of `prevIndex`), NOT_FOUND, INVALID_ARGUMENT, UNAVAILABLE (a
-   * hand-over or a restore runs), TIMED_OUT (it may still take effect)
+   * Changes the membership, using joint consensus if there are several changes (Ongaro §4.3).
+   * Resolves once the change has taken effect locally and any joint phase is over. It does not
+   * check whether new voters have caught up.
+   * @throws FAILED_PRECONDITION if another change is in progress, no voter would remain, or the
+   * configuration does not match `prevIndex`
+   * @throws UNAVAILABLE during a leadership transfer or restore
+   * @throws TIMED_OUT; the change may still take effect
+   * @throws NOT_LEADER, NOT_FOUND, INVALID_ARGUMENT
    */
   async changeMembership(
     changes: readonly MembershipChange[],
     options: MembershipOptions = {},
   ): Promise<Index> {
     this.#assertLeader()
-    // A new leader's log may end in changes of the old one: those must be applied first
-    // (`overlapping-changes`).
+    // Apply any changes left in the log by the previous leader first (`overlapping-changes`).
     await this.waitApplied(this.#driver.leadershipIndex, options)
     this.#assertLeader()
     if (this.#isRestoring) throw restoreRunning('UNAVAILABLE')
@@ -411,10 +425,11 @@ export class Raft<R> implements AsyncDisposable {
   }
 
   /**
-   * Hands leadership to `to`, or to the voter that is furthest. Resolves when this member follows.
-   * Meanwhile it takes no writes; given up after an election timeout (Ongaro §3.10).
-   * @throws NOT_LEADER, NOT_FOUND, FAILED_PRECONDITION (no other voter, or another hand-over is
-   * under way), TIMED_OUT
+   * Transfers leadership to `to`, or to the most up-to-date voter, and resolves once this member is
+   * a follower. Writes are rejected in the meantime. The transfer is aborted after an election
+   * timeout (Ongaro §3.10).
+   * @throws FAILED_PRECONDITION if there is no other voter or another transfer is in progress
+   * @throws NOT_LEADER, NOT_FOUND, TIMED_OUT
    */
   async transferLeadership(to?: ServerId, options: CallOptions = {}): Promise<void> {
     this.#assertLeader()
@@ -422,8 +437,9 @@ export class Raft<R> implements AsyncDisposable {
   }
 
   /**
-   * Leads no more: hands over, or, if nobody takes it in time, just stops leading; may be elected
-   * again. @throws NOT_LEADER, FAILED_PRECONDITION (the only voter)
+   * Gives up leadership. Tries a transfer first, and steps down anyway if that times out. The
+   * member may be elected again.
+   * @throws NOT_LEADER, or FAILED_PRECONDITION if this member is the only voter
    */
   async stepDown(options: CallOptions = {}): Promise<void> {
     this.#assertLeader()
@@ -431,9 +447,9 @@ export class Raft<R> implements AsyncDisposable {
   }
 
   /**
-   * Asks for votes now instead of after the election timeout; resolves when this member leads. A
-   * leader that lives is not deposed: members that hear it refuse (Ongaro §9.6).
-   * @throws FAILED_PRECONDITION (no voter), TIMED_OUT (not elected)
+   * Starts an election without waiting for the timeout, and resolves once this member is leader. It
+   * cannot depose a live leader, because that leader's followers reject it (Ongaro §9.6).
+   * @throws FAILED_PRECONDITION if this member is not a voter, TIMED_OUT if it is not elected
    */
   async campaign(options: CallOptions = {}): Promise<void> {
     this.#assertRunning()
@@ -441,12 +457,13 @@ export class Raft<R> implements AsyncDisposable {
   }
 
   /**
-   * Takes a snapshot now. With `timeoutMs` or `signal` the call may end before; the snapshot goes
-   * on. @throws FAILED_PRECONDITION when nothing is applied, STORAGE_FULL …
+   * Takes a snapshot now. If the call times out or is aborted, the snapshot still continues.
+   * @throws FAILED_PRECONDITION if nothing has been applied, or a storage error such as
+   * STORAGE_FULL
    */
   async snapshot(options: CallOptions = {}): Promise<StoredSnapshot> {
     const { signal, timeoutMs = Number.POSITIVE_INFINITY } = options
-    const message = 'raft snapshot: is not finished in time; it goes on'
+    const message = 'raft snapshot: timed out; it continues in the background'
     const call = this.#driver.calls.start<StoredSnapshot>({ signal, timeoutMs }, message)
     const settle = async (): Promise<void> => call.resolve(await this.#driver.snapshots.take())
     settle().catch((error: Error) => call.reject(error))
@@ -454,9 +471,10 @@ export class Raft<R> implements AsyncDisposable {
   }
 
   /**
-   * Leaves nothing on this member's disk of what was before the present state, neither older
-   * snapshots nor log entries: for what must not lie there any longer. Members that are behind get
-   * a snapshot then. @throws UNAVAILABLE while one gets what is to go, STORAGE_FULL …
+   * Deletes all log entries and snapshots older than the current state from this member's disk, for
+   * data that must not remain there. Lagging members then catch up from a snapshot.
+   * @throws UNAVAILABLE while that data is being sent to a member, or a storage error such as
+   * STORAGE_FULL
    */
   async eraseHistory(): Promise<void> {
     this.#assertRunning()
@@ -464,12 +482,16 @@ export class Raft<R> implements AsyncDisposable {
   }
 
   /**
-   * Replaces the state of the whole group by one from outside, such as an old snapshot's bytes; the
-   * membership stays. Waiting proposals end with ABORTED; writes meanwhile are UNAVAILABLE. Happens
-   * on all members at the entry that it gives, or on none (`restore-entries.ts`).
-   * @throws NOT_LEADER and UNAVAILABLE (no effect), FAILED_PRECONDITION (one is under way),
-   * INVALID_ARGUMENT (not `sizeBytes`), RESOURCE_EXHAUSTED (over `RESTORE_BYTES_MAX`), TIMED_OUT
-   * (may still happen), or what `source` throws
+   * Replaces the state of the whole cluster with external data, such as an old snapshot, and keeps
+   * the membership. Pending proposals fail with ABORTED, and new ones with UNAVAILABLE until it
+   * finishes. The restore takes effect on all members at the returned index, or on none
+   * (`restore-entries.ts`).
+   * @throws NOT_LEADER, UNAVAILABLE; the restore had no effect
+   * @throws FAILED_PRECONDITION if another restore is in progress
+   * @throws INVALID_ARGUMENT if the size differs from `sizeBytes`
+   * @throws RESOURCE_EXHAUSTED if the size exceeds `RESTORE_BYTES_MAX`
+   * @throws TIMED_OUT; the restore may still take effect
+   * @throws any error from `source`
    */
   async restore(source: AsyncIterable<Uint8Array>, options: RestoreOptions = {}): Promise<Index> {
     this.#assertLeader()
@@ -483,23 +505,23 @@ export class Raft<R> implements AsyncDisposable {
   }
 
   /**
-   * Changes options while this member runs; give all members the same timeouts.
-   * @throws INVALID_ARGUMENT, FAILED_PRECONDITION: then nothing has changed
+   * Changes options at runtime. All members should use the same timeouts.
+   * @throws INVALID_ARGUMENT, FAILED_PRECONDITION; nothing is changed in either case
    */
   reloadConfig(changes: Partial<ReloadableConfig>): void {
-    this.#driver.reconfigure(reloaded(this.#driver.options, changes))
+    this.#driver.reconfigure(applyReload(this.#driver.options, changes))
   }
 
   /**
-   * Stops. With `transfer`, a leader first hands over; if nobody takes it in time, or `signal`
-   * aborts, it stops anyway.
+   * Stops the member. With `transfer`, a leader first tries to transfer leadership, and stops
+   * anyway if that times out or `signal` aborts.
    */
   async shutdown(
     options: { readonly transfer?: boolean; readonly signal?: AbortSignal } = {},
   ): Promise<void> {
     const { transfer = false, signal } = options
     if (transfer && this.role === 'leader' && this.#driver.isRunning) await this.#handOver(signal)
-    this.#end(new RaftError('SHUTTING_DOWN', 'raft: is stopping'))
+    this.#end(new RaftError('SHUTTING_DOWN', 'raft: shutting down'))
     await this.#driver.stop()
     markFree(this.#components.logStore)
   }
@@ -519,18 +541,18 @@ export class Raft<R> implements AsyncDisposable {
       },
       onApplied: () => this.#appliedWaiters.onApplied(this.appliedIndex),
       onTick: () => this.#metrics?.onTick(() => this.#driver.stats()),
-      onObservation: (observation) => this.#tell(observation),
+      onObservation: (observation) => this.#emit(observation),
       onCommand: (command) => takeForwarded(this, command),
       onFatal: (error) => this.#fail(error),
     }
   }
 
-  #tell(observation: Observation): void {
+  #emit(observation: Observation): void {
     this.#observers.tell(observation)
     this.#metrics?.onObservation(observation)
   }
 
-  /** Streams end, and what goes on in the background. */
+  /** Ends the observation streams and background work. */
   #end(reason: RaftError): void {
     this.#stopped.abort(reason)
     this.#observers.close()
@@ -543,7 +565,7 @@ export class Raft<R> implements AsyncDisposable {
 
   #fail(error: RaftError): void {
     this.#failure = error
-    this.#tell({ type: 'fatal', error })
+    this.#emit({ type: 'fatal', error })
     this.#onFatal.tell(error)
     this.#end(error)
   }
@@ -555,7 +577,7 @@ export class Raft<R> implements AsyncDisposable {
     } catch (error) {
       if (!(error instanceof RaftError)) throw error
       const fields = { err: errorText(error) }
-      this.#components.log.warn(fields, 'leadership was not handed over')
+      this.#components.log.warn(fields, 'leadership transfer failed')
     }
   }
 
@@ -570,21 +592,21 @@ export class Raft<R> implements AsyncDisposable {
   async #whenNotJoint(options: CallOptions): Promise<void> {
     if (!this.configuration.joint) return
     const message =
-      'raft: the joint configuration was not left in time; it will be left by the leader'
+      'raft: timed out waiting to leave the joint configuration; the leader will still leave it'
     const call = this.#driver.calls.start<void>(options, message)
-    const undo = this.onConfiguration(({ joint }) => {
+    const unsubscribe = this.onConfiguration(({ joint }) => {
       if (!joint) call.resolve()
     })
     try {
       await call.promise
     } finally {
-      undo()
+      unsubscribe()
     }
   }
 
   #assertRunning(): void {
     if (this.#failure !== undefined) throw this.#failure
-    if (!this.#driver.isRunning) throw new RaftError('SHUTTING_DOWN', 'raft: is stopping')
+    if (!this.#driver.isRunning) throw new RaftError('SHUTTING_DOWN', 'raft: shutting down')
   }
 
   #assertLeader(): void {
@@ -594,10 +616,10 @@ export class Raft<R> implements AsyncDisposable {
 
   #notLeader(): RaftError {
     const leader = this.configuration.servers.find(({ id }) => id === this.leader)
-    const whom = leader === undefined ? 'no leader is known' : `ask ${leader.id}`
-    const message = `raft: this member does not lead; ${whom}`
-    const named = leader && { id: leader.id, address: leader.address }
-    return new RaftError('NOT_LEADER', message, { leader: named })
+    const hint = leader === undefined ? 'no leader is known' : `retry on ${leader.id}`
+    const message = `raft: this member is not the leader; ${hint}`
+    const leaderAddress = leader && { id: leader.id, address: leader.address }
+    return new RaftError('NOT_LEADER', message, { leader: leaderAddress })
   }
 
   #isChangePending(): boolean {

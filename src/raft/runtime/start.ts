@@ -1,6 +1,6 @@
 /**
- * The short way to a running member: files for log and snapshots in one directory, TCP between the
- * members, the first configuration written when the directory is empty.
+ * The default setup behind `Raft.start`: log and snapshot files in one directory, TCP between
+ * members, and bootstrapping if the directory is empty.
  */
 import { join } from 'node:path'
 import { RaftError } from '../base/errors.ts'
@@ -15,34 +15,34 @@ import type { RaftComponents, RaftOptions } from './options.ts'
 import type { Server, ServerId, StateMachine } from './ports.ts'
 import { hasExistingState } from './stored-state.ts'
 
-/** What `Raft.start` needs; everything of `RaftOptions` may be said besides. */
+/** Settings for `Raft.start`. Any of the `RaftOptions` can also be given. */
 export interface StartSettings<R> extends Omit<RaftOptions, 'address'>, Partial<Environment> {
   /** `host:port` to listen on. */
   readonly listen: string
-  /** Where others reach this member; default: where it listens. */
+  /** Address at which other members reach this one. Defaults to the listen address. */
   readonly address?: string
-  /** For log and snapshots; made when missing, and of this member alone. */
+  /** Directory for the log and snapshots. It is created if missing, and must not be shared. */
   readonly directory: string
   readonly stateMachine: StateMachine<R>
   /**
-   * For a new group: addresses of its first members by id, the same on each of them. Has no meaning
-   * once `directory` holds state.
+   * Bootstraps a new cluster from these addresses, keyed by server ID. It must be the same on every
+   * initial member, and is ignored once `directory` contains state.
    */
   readonly bootstrap?: Readonly<Record<ServerId, string>>
-  /** For a new member of a group that exists: it waits until the leader adds it. */
+  /** Joins an existing cluster: the member waits until the leader adds it. */
   readonly join?: boolean
-  /** Members prove who they are, and what they say is encrypted. */
+  /** Enables mutual authentication and encryption between members. */
   readonly tls?: TlsSettings
   readonly metrics?: MetricsSink
 }
 
-/** What `Raft.open` takes. */
+/** The arguments for `Raft.open`. */
 interface Prepared<R> {
   readonly components: RaftComponents<R>
   readonly options: RaftOptions
 }
 
-/** Writes the first configuration if there is none, and listens. @throws as `Raft.start` */
+/** Bootstraps the stores if necessary and starts listening. Throws like `Raft.start`. */
 export async function prepareStart<R>(settings: StartSettings<R>): Promise<Prepared<R>> {
   const { directory, listen, bootstrap: first, join: joins, tls, ...rest } = settings
   const { clock, random, log, stateMachine, metrics, ...options } = withDefaultEnvironment(rest)
@@ -51,31 +51,31 @@ export async function prepareStart<R>(settings: StartSettings<R>): Promise<Prepa
     snapshotStore: new FileSnapshotStore({ directory: join(directory, 'snapshots'), log }),
   }
   if (!(await hasExistingState(stores))) {
-    if (first !== undefined) await bootstrap(stores, firstServers(settings.id, first))
-    else if (joins !== true) throw undecided(directory)
+    if (first !== undefined) await bootstrap(stores, initialServers(settings.id, first))
+    else if (joins !== true) throw noBootstrapError(directory)
   }
   const address = settings.address ?? first?.[settings.id] ?? listen
   const security = tls === undefined ? {} : { tls }
-  const place = { id: settings.id, listen, address, ...security }
-  const transport = await TcpTransport.listen({ clock, random, log }, place)
-  const figures = metrics === undefined ? {} : { metrics }
-  const components = { clock, random, log, ...stores, stateMachine, transport, ...figures }
+  const endpoint = { id: settings.id, listen, address, ...security }
+  const transport = await TcpTransport.listen({ clock, random, log }, endpoint)
+  const optionalMetrics = metrics === undefined ? {} : { metrics }
+  const components = { clock, random, log, ...stores, stateMachine, transport, ...optionalMetrics }
   return { components, options: { ...options, address: transport.advertised } }
 }
 
-function firstServers(
+function initialServers(
   self: ServerId,
   addresses: Readonly<Record<ServerId, string>>,
 ): readonly Server[] {
   if (addresses[self] === undefined) {
-    throw new RaftError('INVALID_ARGUMENT', `server ${self}: is missing in \`bootstrap\``)
+    throw new RaftError('INVALID_ARGUMENT', `server ${self}: is missing from \`bootstrap\``)
   }
   return Object.entries(addresses).map(([id, address]) => ({ id, address, suffrage: 'voter' }))
 }
 
-function undecided(directory: string): RaftError {
+function noBootstrapError(directory: string): RaftError {
   const message =
-    `raft: ${directory} is empty; give \`bootstrap\` with the first members of a new group, ` +
-    'or `join: true` for a group that exists'
+    `raft: ${directory} is empty; pass \`bootstrap\` with the members of a new cluster, ` +
+    'or `join: true` to join an existing one'
   return new RaftError('INVALID_ARGUMENT', message)
 }

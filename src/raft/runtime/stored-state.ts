@@ -1,7 +1,7 @@
 /**
- * What can be done to a member's stores while it does not run: look, and, when a quorum is gone for
- * good, force another configuration on them. Source: hashicorp/raft `HasExistingState`,
- * `GetConfiguration`, `RecoverCluster`; etcd's `--force-new-cluster`.
+ * Offline operations on a stopped member's stores: inspecting them, and forcing a new configuration
+ * after quorum is permanently lost. Source: hashicorp/raft `HasExistingState`, `GetConfiguration`,
+ * `RecoverCluster`; etcd's `--force-new-cluster`.
  */
 import { assert } from '../base/assert.ts'
 import { RaftError } from '../base/errors.ts'
@@ -19,7 +19,7 @@ import type { Configuration, Server } from './ports.ts'
 import { align } from './recovery/recovery.ts'
 import { assertNotInUse } from './stores-in-use.ts'
 
-/** A member's stores, closed; each call opens and closes them. */
+/** A member's stores. They must be closed, because each call opens and closes them. */
 export interface Stores {
   readonly logStore: LogStore
   readonly snapshotStore: SnapshotStore
@@ -30,44 +30,44 @@ const WINDOW = {
   maxInflightBytes: INFLIGHT_BYTES_MAX,
 }
 
-/** Whether the stores hold anything. @throws FAILED_PRECONDITION while a `Raft` uses them */
+/** Reports whether the stores contain state. @throws FAILED_PRECONDITION if they are in use */
 export function hasExistingState(stores: Stores): Promise<boolean> {
-  return withOpen(stores, async ({ hardState, lastIndex }) => {
+  return withOpenStores(stores, async ({ hardState, lastIndex }) => {
     const snapshots = await stores.snapshotStore.list()
     return hardState.term > 0 || lastIndex > 0 || snapshots.length > 0
   })
 }
 
 /**
- * Who was a member by the last change that the stores know to be committed; `undefined` when they
- * are empty. @throws FAILED_PRECONDITION while a `Raft` uses them, STORAGE_CORRUPT
+ * Returns the last configuration known to be committed, or `undefined` if the stores are empty.
+ * @throws FAILED_PRECONDITION if the stores are in use, STORAGE_CORRUPT
  */
 export function readConfiguration(stores: Stores): Promise<Configuration | undefined> {
-  return withOpen(stores, async (contents) => {
+  return withOpenStores(stores, async (contents) => {
     const membership = await membershipAt(stores, contents, contents.hardState.commit)
     return membership === Membership.none ? undefined : membership.configuration
   })
 }
 
 /**
- * Forces `servers` to be the members, without asking anybody: for a group that has lost its quorum
- * for good. The next `Raft.open` on these stores starts in the new configuration.
+ * Forces the membership to `servers` without consensus, for a cluster that has permanently lost its
+ * quorum. The next `Raft.open` on these stores starts with the new configuration.
  *
- * Dangers, all of which the caller takes:
- * - Every entry in this log counts as committed, also those that no quorum ever had.
- * - What only lost members had is gone, acknowledged or not. So choose the survivor with the
- *   highest last term, then the highest last index, and run this on that one alone.
- * - The other members must not run with the old configuration: they could elect a leader of their
- *   own. Wipe them and let them join under new ids. To keep members whose logs may be ahead of
+ * This is unsafe, and the caller accepts these risks:
+ * - Every entry in this log becomes committed, even those that never reached a quorum.
+ * - Entries that only the lost members had are gone, even if they were acknowledged. Choose the
+ *   survivor with the highest last term, then the highest last index, and run this only there.
+ * - The other members must not run with the old configuration, or they could elect their own
+ *   leader. Wipe them and rejoin them under new IDs. To keep members whose logs may be ahead of
  *   this one, use `forkCluster` instead.
  *
- * @throws FAILED_PRECONDITION while a `Raft` uses the stores or when they are empty,
- * INVALID_ARGUMENT when nobody may vote, STORAGE_CORRUPT
+ * @throws FAILED_PRECONDITION if the stores are in use or empty, INVALID_ARGUMENT if `servers` has
+ * no voter, STORAGE_CORRUPT
  */
 export async function recoverCluster(stores: Stores, servers: readonly Server[]): Promise<void> {
   checkServers(servers)
-  await withOpen(stores, async (found) => {
-    const contents = await aligned(stores, found)
+  await withOpenStores(stores, async (found) => {
+    const contents = await alignWithSnapshot(stores, found)
     const { hardState, lastIndex } = contents
     const membership = await membershipAt(stores, contents, lastIndex)
     if (membership === Membership.none) {
@@ -80,8 +80,8 @@ export async function recoverCluster(stores: Stores, servers: readonly Server[])
   })
 }
 
-/** Runs `use` while the stores are open. @throws FAILED_PRECONDITION while a `Raft` uses them */
-export async function withOpen<T>(
+/** Opens the stores, runs `use` and closes them. @throws FAILED_PRECONDITION if they are in use */
+export async function withOpenStores<T>(
   stores: Stores,
   use: (contents: LogContents) => Promise<T>,
 ): Promise<T> {
@@ -97,8 +97,8 @@ export async function withOpen<T>(
   }
 }
 
-/** As at a start: a crash may have come between storing a snapshot and resetting the log to it. */
-async function aligned(
+/** Aligns the log as startup does, in case of a crash between storing a snapshot and the reset. */
+async function alignWithSnapshot(
   { logStore, snapshotStore }: Stores,
   contents: LogContents,
 ): Promise<LogContents> {
@@ -107,7 +107,7 @@ async function aligned(
   return align({ logStore, log: silentLogger }, contents, newest)
 }
 
-/** The membership after all changes up to `index` that snapshot and log hold. */
+/** Returns the membership after all stored changes up to `index`. */
 async function membershipAt(
   { logStore, snapshotStore }: Stores,
   { base, lastIndex }: LogContents,
@@ -116,7 +116,7 @@ async function membershipAt(
   const [newest] = await snapshotStore.list()
   const start = newest?.metadata.index ?? 0
   if (start < base.index) {
-    const message = `raft: the log starts after entry ${base.index}, but no snapshot reaches it`
+    const message = `raft: the log starts after entry ${base.index}, but no snapshot covers it`
     throw new RaftError('STORAGE_CORRUPT', message)
   }
   const from =
@@ -128,32 +128,35 @@ async function membershipAt(
   return membershipAfter(from, await logStore.read(start + 1, end + 1))
 }
 
-/** The membership after the configuration changes among `entries`. */
+/** Returns the membership after applying the configuration changes in `entries`. */
 export function membershipAfter(from: Membership, entries: readonly Entry[]): Membership {
-  return entries.filter(({ type }) => isConfChange(type)).reduce(applied, from)
+  return entries.filter(({ type }) => isConfChange(type)).reduce(applyChange, from)
 }
 
-function applied(membership: Membership, { index, data }: Entry): Membership {
+function applyChange(membership: Membership, { index, data }: Entry): Membership {
   const change = decodeConfChange(data)
   const tracker = restoreTracker(new Tracker(WINDOW), membership.conf, index)
   const result = new ConfChanger(tracker, index).change(change)
-  assert(result.ok, 'a configuration change in the log is valid')
+  assert(result.ok, 'a logged configuration change must be valid')
   return membership.changed(result.tracker.confState(), decodeContext(change.context), index)
 }
 
-/** Leaves a joint configuration, then one server at a time: voters, learners, who goes. */
+/**
+ * Builds entries that leave any joint configuration, then add voters, add learners and remove the
+ * rest, one server at a time.
+ */
 function forcedEntries(
   membership: Membership,
   servers: readonly Server[],
   last: { readonly index: Index; readonly term: Term },
 ): readonly Entry[] {
-  const wanted = new Set(servers.map(({ id }) => id))
-  const gone = membership.ids.filter((id) => !wanted.has(id))
+  const desired = new Set(servers.map(({ id }) => id))
+  const removed = membership.ids.filter((id) => !desired.has(id))
   const changes: readonly ConfChange[] = [
     ...(membership.conf.votersOutgoing.length > 0 ? [LEAVE_JOINT] : []),
-    ...servers.filter(({ suffrage }) => suffrage === 'voter').map(introduction),
-    ...servers.filter(({ suffrage }) => suffrage === 'learner').map(introduction),
-    ...gone.map((id) => single({ type: 'remove', peer: memberNumber(id) })),
+    ...servers.filter(({ suffrage }) => suffrage === 'voter').map(addServerChange),
+    ...servers.filter(({ suffrage }) => suffrage === 'learner').map(addServerChange),
+    ...removed.map((id) => single({ type: 'remove', peer: memberNumber(id) })),
   ]
   return changes.map((change, position) => ({
     index: last.index + position + 1,
@@ -165,7 +168,7 @@ function forcedEntries(
 
 const LEAVE_JOINT: ConfChange = { transition: 'auto', changes: [] }
 
-function introduction({ id, address, suffrage }: Server): ConfChange {
+function addServerChange({ id, address, suffrage }: Server): ConfChange {
   const type = suffrage === 'voter' ? 'addVoter' : 'addLearner'
   const change = single({ type, peer: memberNumber(id) })
   return { ...change, context: encodeContext([{ id, address }]) }
@@ -177,9 +180,9 @@ function single(change: ConfChangeSingle): ConfChange {
 
 function checkServers(servers: readonly Server[]): void {
   if (!servers.some(({ suffrage }) => suffrage === 'voter')) {
-    throw new RaftError('INVALID_ARGUMENT', 'raft: no server of the new configuration may vote')
+    throw new RaftError('INVALID_ARGUMENT', 'raft: the new configuration has no voter')
   }
   if (new Set(servers.map(({ id }) => memberNumber(id))).size !== servers.length) {
-    throw new RaftError('INVALID_ARGUMENT', 'raft: two servers have the same id or number')
+    throw new RaftError('INVALID_ARGUMENT', 'raft: two servers have the same ID or member number')
   }
 }

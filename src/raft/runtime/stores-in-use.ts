@@ -1,11 +1,10 @@
 /**
- * Which stores a `Raft` of this process uses now: offline work on them is refused. Other processes
- * are kept out by the stores themselves, where they lock.
+ * Tracks which stores a `Raft` in this process is using, so that offline operations on them can be
+ * rejected. Stores that take a lock keep other processes out themselves.
  */
 import { RaftError } from '../base/errors.ts'
 import type { LogStore } from '../storage/ports.ts'
 
-/** Marks objects, keeps none alive. */
 const used = new WeakSet<LogStore>()
 
 export function markInUse(store: LogStore): void {

@@ -1,33 +1,33 @@
 /**
- * Ticks of the core from the monotonic clock, without waking the process for those in which nothing
- * can happen: the owner says how many these are, and they are accounted before anything else
- * touches the core (`catchUp`).
+ * Generates the core's ticks from the monotonic clock. It does not wake the process for idle ticks:
+ * the owner reports how many there are, and `catchUp` accounts for them before anything else
+ * accesses the core.
  *
- * However late the timer fires (a stalled event loop, a stopped process), it is ONE tick: several
- * at once would let a follower campaign before it has read the heartbeats that wait in its sockets,
- * and a leader count its lease down unheard. After a rest it is none, and the next one follows.
- * Lateness of less than a tick is made up, so that the mean interval is right.
+ * However late the timer fires (a stalled event loop, a suspended process), it counts as ONE tick.
+ * A burst would let a follower campaign before reading the heartbeats waiting in its sockets, and
+ * let a leader run down its lease without reading any responses. A late timer after an idle period
+ * counts as no tick at all. Delays of less than a tick are made up, which keeps the mean interval
+ * correct.
  */
 import type { Clock, Timer } from '../base/clock.ts'
 
-/** What a ticker calls. */
 interface TickerHooks {
   readonly onTick: () => void
-  /** So many ticks have passed in which there was nothing to do. */
-  readonly onRested: (ticks: number) => void
-  /** In how many of the next ticks there is nothing to do. */
-  readonly restTicks: () => number
+  /** Reports that `ticks` idle ticks have passed. */
+  readonly onIdleTicks: (ticks: number) => void
+  /** Returns the number of upcoming ticks with nothing to do. */
+  readonly idleTicks: () => number
 }
 
-/** Calls `onTick` about every `tickMs`, but for rests. */
+/** Calls `onTick` about every `tickMs`, except while idle. */
 export class Ticker {
   readonly #clock: Clock
   readonly #tickMs: number
   readonly #hooks: TickerHooks
-  /** End of the next tick that is not rested. */
+  /** When the next non-idle tick is due. */
   #dueMs = 0
-  /** Ticks of a rest that are not yet accounted; they end before `#dueMs`. */
-  #resting = 0
+  /** Idle ticks before `#dueMs` that have not been accounted for yet. */
+  #idleTicks = 0
   #timer: Timer | undefined
 
   constructor(clock: Clock, tickMs: number, hooks: TickerHooks) {
@@ -44,53 +44,53 @@ export class Ticker {
   stop(): void {
     this.#timer?.cancel()
     this.#timer = undefined
-    this.#resting = 0
+    this.#idleTicks = 0
   }
 
-  /** Accounts for the ticks that have passed; to be called before the core is touched. */
+  /** Accounts for elapsed idle ticks. Must be called before accessing the core. */
   catchUp(): void {
-    if (this.#resting === 0) return
+    if (this.#idleTicks === 0) return
     const leftMs = this.#dueMs - this.#clock.monotonicMs()
-    const left = Math.min(this.#resting, Math.max(0, Math.ceil(leftMs / this.#tickMs) - 1))
-    const passed = this.#resting - left
-    this.#resting = left
-    if (passed > 0) this.#hooks.onRested(passed)
+    const left = Math.min(this.#idleTicks, Math.max(0, Math.ceil(leftMs / this.#tickMs) - 1))
+    const passed = this.#idleTicks - left
+    this.#idleTicks = left
+    if (passed > 0) this.#hooks.onIdleTicks(passed)
   }
 
-  /** Something has changed: rests no longer than there is nothing to do. */
-  reconsider(): void {
-    if (this.#resting === 0) return
+  /** Shortens the idle period if there is now something to do sooner. */
+  reschedule(): void {
+    if (this.#idleTicks === 0) return
     this.catchUp()
-    const excess = this.#resting - this.#hooks.restTicks()
+    const excess = this.#idleTicks - this.#hooks.idleTicks()
     if (excess <= 0) return
-    this.#resting -= excess
+    this.#idleTicks -= excess
     this.#dueMs -= excess * this.#tickMs
     this.#timer?.cancel()
     this.#arm()
   }
 
   #arm(): void {
-    const restMs = Math.max(0, this.#dueMs - this.#clock.monotonicMs())
-    this.#timer = this.#clock.after(restMs, () => this.#onTimer())
+    const delayMs = Math.max(0, this.#dueMs - this.#clock.monotonicMs())
+    this.#timer = this.#clock.after(delayMs, () => this.#onTimer())
   }
 
   #onTimer(): void {
     const lateMs = this.#clock.monotonicMs() - this.#dueMs
-    const wasResting = this.#resting > 0
+    const wasIdle = this.#idleTicks > 0
     this.catchUp()
     const isLate = lateMs >= this.#tickMs
     this.#dueMs += isLate ? lateMs + this.#tickMs : this.#tickMs
     this.#arm()
-    if (isLate && wasResting) return
+    if (isLate && wasIdle) return
     this.#hooks.onTick()
-    if (this.#timer !== undefined) this.#rest()
+    if (this.#timer !== undefined) this.#skipIdleTicks()
   }
 
-  /** Puts the next tick off as far as there is nothing to do. */
-  #rest(): void {
-    const ticks = this.#hooks.restTicks()
+  /** Postpones the next tick for as long as there is nothing to do. */
+  #skipIdleTicks(): void {
+    const ticks = this.#hooks.idleTicks()
     if (ticks === 0) return
-    this.#resting = ticks
+    this.#idleTicks = ticks
     this.#dueMs += ticks * this.#tickMs
     this.#timer?.cancel()
     this.#arm()

@@ -1,5 +1,5 @@
 /**
- * A state machine for who is content with JSON: its state, commands and snapshots are JSON values.
+ * A simple state machine whose state, commands and snapshots are JSON values.
  *
  *   const counter = new JsonMachine({ value: 0 }, (state, add: number) => (state.value += add))
  *   const { response } = await raft.submit(counter.encode(1))
@@ -7,30 +7,30 @@
 import { RaftError } from '../../base/errors.ts'
 import type { CommittedEntry, StateMachine } from '../ports.ts'
 
-/** Bytes of one piece of a snapshot. */
-const PIECE_BYTES = 256 * 1024
+/** Size of each snapshot chunk. */
+const CHUNK_BYTES = 256 * 1024
 
-/** Holds `state`; changes it by commands. */
+/** A state machine that holds a JSON `state` and updates it with JSON commands. */
 export class JsonMachine<State, Command, Response = void> implements StateMachine<Response> {
-  /** To be read only: a change that is no command happens on this member alone. */
+  /** The current state. Do not modify it directly: such a change would not be replicated. */
   state: State
   readonly #apply: (state: State, command: Command) => Response
 
   /**
-   * @param initial state before the first command, the same on all members
-   * @param apply changes the state it is given, by the command alone: no clock, no chance, no I/O.
-   * What it throws stops every member, and again at each start: answer with a refusal instead
+   * @param initial the state before the first command, which must be the same on all members
+   * @param apply mutates the state based only on the command: no clock, randomness or I/O. An
+   * exception stops every member, and again on each restart, so return an error result instead
    */
   constructor(initial: State, apply: (state: State, command: Command) => Response) {
     this.state = initial
     this.#apply = apply
   }
 
-  /** `command` for `Raft.submit` and `Raft.apply`. @throws INVALID_ARGUMENT when it is no JSON */
+  /** Encodes `command` for `Raft.submit` and `Raft.apply`. @throws INVALID_ARGUMENT if not JSON */
   encode(command: Command): Uint8Array {
-    // A function or `undefined` has none, whatever the declaration says.
+    // Despite its declared type, this returns `undefined` for a function or `undefined`.
     const text = JSON.stringify(command) as string | undefined
-    if (text === undefined) throw new RaftError('INVALID_ARGUMENT', 'command: is no JSON value')
+    if (text === undefined) throw new RaftError('INVALID_ARGUMENT', 'command: is not a JSON value')
     return new TextEncoder().encode(text)
   }
 
@@ -44,15 +44,15 @@ export class JsonMachine<State, Command, Response = void> implements StateMachin
 
   async *snapshot(): AsyncGenerator<Uint8Array> {
     const bytes = new TextEncoder().encode(JSON.stringify(this.state))
-    for (let start = 0; start < bytes.length; start += PIECE_BYTES) {
-      yield bytes.subarray(start, start + PIECE_BYTES)
+    for (let start = 0; start < bytes.length; start += CHUNK_BYTES) {
+      yield bytes.subarray(start, start + CHUNK_BYTES)
     }
   }
 
   async restore(source: AsyncIterable<Uint8Array>): Promise<void> {
-    const pieces: Uint8Array[] = []
-    for await (const piece of source) pieces.push(piece)
-    this.state = parse(Buffer.concat(pieces)) as State
+    const chunks: Uint8Array[] = []
+    for await (const chunk of source) chunks.push(chunk)
+    this.state = parse(Buffer.concat(chunks)) as State
   }
 }
 

@@ -1,7 +1,7 @@
 /**
- * A whole group inside one process on a simulated clock, for tests: servers can be cut off, crash
- * and start again on what they had stored. The state machine keeps the list of commands, so any two
- * members can be compared.
+ * An in-process cluster on a simulated clock, for tests. Servers can be partitioned, crash and
+ * restart from their stored state. The state machine records every command, so that any two members
+ * can be compared.
  */
 import { assert, defined } from '../../base/assert.ts'
 import { silentLogger } from '../../base/log.ts'
@@ -16,13 +16,13 @@ import type { CommittedEntry, Configuration, Server, ServerId, StateMachine } fr
 import { Raft } from '../raft.ts'
 import { SimulatedClock } from './simulated-clock.ts'
 
-/** How long `until` waits at most, simulated milliseconds. */
+/** Timeout for `until`, in simulated time. */
 const LIMIT_MS = 60_000
 
-/** Remembers every command in order; answers with how many there are. */
+/** Records every command in order, and responds with the number recorded so far. */
 export class ListMachine implements StateMachine<number> {
   commands: string[] = []
-  /** Who belongs to the group, as it was told last. */
+  /** Server IDs from the most recently reported configuration. */
   members: readonly string[] = []
   restores = 0
 
@@ -48,37 +48,35 @@ export class ListMachine implements StateMachine<number> {
   }
 }
 
-/** One member's place in the group. */
-interface Place extends PlaceStores {
+/** One member of the test cluster, whether running or not. */
+interface ClusterNode extends NodeStores {
   readonly id: ServerId
   /** `undefined` while it is down. */
   raft: Raft<number> | undefined
   machine: ListMachine
 }
 
-/** What a test cluster is made with. */
 interface MemoryClusterOptions {
   readonly raft?: Partial<RaftOptions>
   readonly seed?: number
-  /** Real time per simulated time; 0 by default, more where real disks are written. */
+  /** Ratio of real to simulated time. Defaults to 0; raise it when using real disks. */
   readonly pace?: number
-  /** Takes the figures of all members. */
+  /** Receives the metrics of all members. */
   readonly metrics?: MetricsSink
-  /** The stores of a place; in memory by default. */
-  readonly stores?: (id: ServerId, clock: SimulatedClock) => PlaceStores
+  /** Creates a member's stores. Defaults to in-memory stores. */
+  readonly stores?: (id: ServerId, clock: SimulatedClock) => NodeStores
 }
 
-/** Where one member keeps its state. */
-interface PlaceStores {
+interface NodeStores {
   readonly logStore: LogStore
   readonly snapshotStore: SnapshotStore
 }
 
-/** A simulated group. */
+/** A simulated cluster. */
 export class MemoryCluster implements AsyncDisposable {
   readonly clock: SimulatedClock
   readonly network: MemoryNetwork
-  readonly places = new Map<ServerId, Place>()
+  readonly nodes = new Map<ServerId, ClusterNode>()
   readonly #options: MemoryClusterOptions
   #seed: number
 
@@ -89,74 +87,74 @@ export class MemoryCluster implements AsyncDisposable {
     this.#seed = options.seed ?? 1
   }
 
-  /** A running group of voters `n1` … `n<count>`, with a leader. */
+  /** Starts voters `n1` … `n<count>` and waits for a leader. */
   static async start(count: number, options: MemoryClusterOptions = {}): Promise<MemoryCluster> {
     const cluster = new MemoryCluster(options)
     const ids = Array.from({ length: count }, (_, position) => `n${position + 1}`)
     const servers = ids.map((id): Server => ({ id, address: `at-${id}`, suffrage: 'voter' }))
-    for (const id of ids) await cluster.settled(Raft.bootstrap(cluster.place(id), servers))
+    for (const id of ids) await cluster.settled(Raft.bootstrap(cluster.node(id), servers))
     for (const id of ids) await cluster.settled(cluster.up(id))
     await cluster.leader()
     return cluster
   }
 
-  /** The place of `id`; made when new. */
-  place(id: ServerId): Place {
-    const known = this.places.get(id)
+  /** Returns the node for `id`, creating it if necessary. */
+  node(id: ServerId): ClusterNode {
+    const known = this.nodes.get(id)
     if (known !== undefined) return known
     const stores = this.#options.stores?.(id, this.clock) ?? {
       logStore: new MemoryLogStore(),
       snapshotStore: new MemorySnapshotStore(),
     }
-    const place: Place = { id, ...stores, raft: undefined, machine: new ListMachine() }
-    this.places.set(id, place)
-    return place
+    const node: ClusterNode = { id, ...stores, raft: undefined, machine: new ListMachine() }
+    this.nodes.set(id, node)
+    return node
   }
 
-  /** Starts `id` on what is stored at its place. */
+  /** Starts `id` from its stored state. */
   async up(id: ServerId): Promise<Raft<number>> {
-    const place = this.place(id)
-    assert(place.raft === undefined, `${id} runs already`)
-    place.machine = new ListMachine()
+    const node = this.node(id)
+    assert(node.raft === undefined, `${id} is already running`)
+    node.machine = new ListMachine()
     this.#seed += 1
     const random = seededRandom(this.#seed)
     const transport = this.network.transport(id)
     const { clock } = this
-    const { logStore, snapshotStore, machine: stateMachine } = place
+    const { logStore, snapshotStore, machine: stateMachine } = node
     const stores = { logStore, snapshotStore }
     const { metrics } = this.#options
     const parts = { ...stores, transport, stateMachine, clock, random, log: silentLogger }
-    place.raft = await Raft.open(metrics === undefined ? parts : { ...parts, metrics }, {
+    node.raft = await Raft.open(metrics === undefined ? parts : { ...parts, metrics }, {
       id,
       address: `at-${id}`,
       ...this.#options.raft,
     })
-    return place.raft
+    return node.raft
   }
 
-  /** Ends `id`; the others see its connections closed when `closed` is set. */
+  /** Stops `id`. If `closed` is set, the others see its connections close. */
   async down(id: ServerId, options: { readonly closed?: boolean } = {}): Promise<void> {
-    const place = this.place(id)
-    const raft = defined(place.raft, id)
-    place.raft = undefined
+    const node = this.node(id)
+    const raft = defined(node.raft, id)
+    node.raft = undefined
     if (options.closed === true) this.network.crash(id)
     await raft.shutdown()
   }
 
   raft(id: ServerId): Raft<number> {
-    return defined(this.place(id).raft, id)
+    return defined(this.node(id).raft, id)
   }
 
   get running(): readonly Raft<number>[] {
-    return [...this.places.values()].flatMap(({ raft }) => (raft === undefined ? [] : [raft]))
+    return [...this.nodes.values()].flatMap(({ raft }) => (raft === undefined ? [] : [raft]))
   }
 
-  /** Lets time pass until `condition` holds. */
+  /** Advances the clock until `condition` holds. */
   async until(condition: () => boolean, what: string): Promise<void> {
     assert(await this.clock.advanceUntil(condition, LIMIT_MS), `${what} within ${LIMIT_MS} ms`)
   }
 
-  /** Waits for a leader among `ids` (all by default) that all running ones of them know. */
+  /** Waits until all running members in `ids` (by default, all) agree on a leader among them. */
   async leader(ids?: readonly ServerId[]): Promise<Raft<number>> {
     const among = (): readonly Raft<number>[] =>
       this.running.filter(({ id }) => ids === undefined || ids.includes(id))
@@ -168,13 +166,13 @@ export class MemoryCluster implements AsyncDisposable {
     return defined(agreed(), 'leader')
   }
 
-  /** Applies `commands` at `raft`, letting time pass. */
+  /** Applies `commands` through `raft`, advancing the clock as needed. */
   async apply(raft: Raft<number>, commands: readonly string[]): Promise<void> {
     const all = Promise.all(commands.map((each) => raft.apply(new TextEncoder().encode(each))))
     await this.settled(all)
   }
 
-  /** The outcome of `promise`, letting time pass until there is one. */
+  /** Advances the clock until `promise` settles, and returns its result. */
   async settled<T>(promise: Promise<T>): Promise<T> {
     let done = false
     const watched = promise.finally(() => {
@@ -185,7 +183,7 @@ export class MemoryCluster implements AsyncDisposable {
     return watched
   }
 
-  /** Waits until every running member has applied as much as any. */
+  /** Waits until every running member has applied the longest log. */
   async converged(ids?: readonly ServerId[]): Promise<void> {
     const among = this.running.filter(({ id }) => ids === undefined || ids.includes(id))
     await this.until(() => {
@@ -196,7 +194,7 @@ export class MemoryCluster implements AsyncDisposable {
 
   /** The commands that `id` has applied. */
   commands(id: ServerId): readonly string[] {
-    return this.place(id).machine.commands
+    return this.node(id).machine.commands
   }
 
   async [Symbol.asyncDispose](): Promise<void> {

@@ -1,7 +1,7 @@
 /**
- * A network inside one process, for tests and simulations: links can be cut in one direction or
- * both, messages dropped and delayed. Every batch goes through the codec, so nothing is shared by
- * accident. Order is kept per link; delivery is never synchronous.
+ * An in-process network for tests and simulations. Links can be cut in one or both directions, and
+ * messages dropped or delayed. Every batch goes through the codec, so no object is shared by
+ * accident. Delivery is ordered per link and always asynchronous.
  */
 import { delay, type Clock } from '../../base/clock.ts'
 import { RaftError } from '../../base/errors.ts'
@@ -15,10 +15,10 @@ import {
 } from '../wire/codec.ts'
 import type { ServerId, SnapshotTransfer, Transport, TransportHandler } from '../ports.ts'
 
-/** Whether a message is lost. */
+/** Returns true for messages that should be dropped. */
 type DropRule = (from: ServerId, to: ServerId, message: Message) => boolean
 
-/** The wires between the transports of one process. */
+/** Connects the transports within one process. */
 export class MemoryNetwork {
   readonly #clock: Clock
   readonly #handlers = new Map<ServerId, TransportHandler>()
@@ -27,11 +27,11 @@ export class MemoryNetwork {
   #snapshotsToBreak = 0
   #chunksBeforeBreak: () => number = () => 0
   #chunksToDamage = 0
-  /** Bytes of snapshots that were carried, chunk heads included. */
+  /** Snapshot bytes transferred so far, including chunk headers. */
   snapshotBytes = 0
-  /** Time on the wire, milliseconds. */
+  /** One-way delay of each message. */
   latencyMs = 1
-  /** Time that each chunk of a snapshot takes, milliseconds. */
+  /** Time taken to transfer each snapshot chunk. */
   snapshotChunkMs = 0
   /** Messages delivered so far. */
   delivered = 0
@@ -40,17 +40,17 @@ export class MemoryNetwork {
     this.#clock = clock
   }
 
-  /** A transport for the node `id`; it replaces an earlier, closed one. */
+  /** Creates a transport for node `id`, replacing any earlier, closed one. */
   transport(id: ServerId): Transport {
     return new MemoryTransport(this, id)
   }
 
-  /** Nothing passes from `from` to `to` any more. */
+  /** Blocks all traffic from `from` to `to`. */
   cutOneWay(from: ServerId, to: ServerId): void {
     this.#cut.add(linkName(from, to))
   }
 
-  /** Nothing passes between any of `left` and any of `right`. */
+  /** Blocks all traffic between the nodes in `left` and those in `right`. */
   cut(left: readonly ServerId[], right: readonly ServerId[]): void {
     for (const a of left) {
       for (const b of right) {
@@ -60,18 +60,18 @@ export class MemoryNetwork {
     }
   }
 
-  /** Everything passes again. */
+  /** Restores all links and removes the drop rule. */
   heal(): void {
     this.#cut.clear()
     this.#drop = () => false
   }
 
-  /** Loses the messages that `rule` names. */
+  /** Drops the messages that match `rule`. */
   drop(rule: DropRule): void {
     this.#drop = rule
   }
 
-  /** The process of `id` ended: every other node sees its connection closed. */
+  /** Simulates a crash of `id`: every other node sees its connection close. */
   crash(id: ServerId): void {
     this.#handlers.delete(id)
     for (const handler of this.#handlers.values()) {
@@ -79,24 +79,24 @@ export class MemoryNetwork {
     }
   }
 
-  /** The connection between two nodes breaks once; both live on. */
+  /** Closes the connection between two running nodes once. */
   closeLink(a: ServerId, b: ServerId): void {
     this.#handlers.get(a)?.onUnreachable(b, 'closed')
     this.#handlers.get(b)?.onUnreachable(a, 'closed')
   }
 
-  /** The next `count` snapshot transfers break, each after so many chunks. */
+  /** Breaks the next `count` snapshot transfers, each after `chunks()` chunks. */
   breakSnapshots(count: number, chunks: () => number = () => 0): void {
     this.#snapshotsToBreak = count
     this.#chunksBeforeBreak = chunks
   }
 
-  /** The next `count` chunks of snapshots are damaged on their way. */
+  /** Corrupts the next `count` snapshot chunks in transit. */
   damageChunks(count: number): void {
     this.#chunksToDamage = count
   }
 
-  /** `chunk` as it arrives. */
+  /** Returns a copy of `chunk` as the receiver gets it, which may be corrupted. */
   carried(chunk: Uint8Array): Uint8Array {
     const arrived = new Uint8Array(chunk)
     this.snapshotBytes += chunk.length
@@ -108,7 +108,7 @@ export class MemoryNetwork {
     return arrived
   }
 
-  /** Lets the time pass that anything takes on the wire. */
+  /** Waits for the network latency. */
   carry(): Promise<void> {
     return delay(this.#clock, this.latencyMs)
   }
@@ -117,7 +117,7 @@ export class MemoryNetwork {
     if (this.snapshotChunkMs > 0) await delay(this.#clock, this.snapshotChunkMs)
   }
 
-  /** Chunks after which the transfer that begins now is to break. */
+  /** Returns the number of chunks after which the next transfer should break. */
   takeBreak(): number {
     if (this.#snapshotsToBreak === 0) return Number.POSITIVE_INFINITY
     this.#snapshotsToBreak -= 1
@@ -136,7 +136,7 @@ export class MemoryNetwork {
     return this.#cut.has(linkName(from, to))
   }
 
-  /** The handler at the other end of a link that works. */
+  /** Returns the handler of `to`, or `undefined` if the link is cut or the node is down. */
   reach(from: ServerId, to: ServerId): TransportHandler | undefined {
     return this.isCut(from, to) ? undefined : this.#handlers.get(to)
   }
@@ -197,11 +197,11 @@ class MemoryTransport implements Transport {
     if (handler?.onCommand === undefined) {
       throw new RaftError('UNAVAILABLE', `server ${to}: is unreachable`)
     }
-    const place = await handler.onCommand(this.#id, new Uint8Array(command))
+    const entryId = await handler.onCommand(this.#id, new Uint8Array(command))
     await this.#network.carry()
     signal.throwIfAborted()
-    if (this.#network.reach(to, this.#id) !== undefined) return place
-    throw new RaftError('TIMED_OUT', `server ${to}: its answer was lost`)
+    if (this.#network.reach(to, this.#id) !== undefined) return entryId
+    throw new RaftError('TIMED_OUT', `server ${to}: the response was lost`)
   }
 
   async *#carry(

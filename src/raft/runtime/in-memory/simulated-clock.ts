@@ -1,7 +1,7 @@
 /**
- * A clock that only moves when told to, for tests and simulations: timers fire in order of their
- * due time (then of their making), and everything that a timer set off has run before the next one
- * fires. With a `pace`, simulated time costs that fraction of real time: for tests with real disks.
+ * A manually advanced clock for tests and simulations. Timers fire in order of due time, then of
+ * creation, and all work triggered by one timer runs before the next fires. With a `pace`,
+ * simulated time takes that fraction of real time, for tests that use real disks.
  */
 import { setImmediate as turn, setTimeout as rest } from 'node:timers/promises'
 import type { Clock, Timer } from '../../base/clock.ts'
@@ -12,10 +12,10 @@ interface Pending {
   readonly callback: () => void
 }
 
-/** A condition is looked at least so often while no timer is due, simulated milliseconds. */
-const LOOK_EVERY_MS = 100
+/** Maximum simulated time between checks of a condition. */
+const POLL_INTERVAL_MS = 100
 
-/** `Clock` under the control of a test. */
+/** A `Clock` that only moves when a test advances it. */
 export class SimulatedClock implements Clock {
   #nowMs = 0
   #serial = 0
@@ -41,12 +41,12 @@ export class SimulatedClock implements Clock {
     return { cancel: () => this.#pending.delete(pending) }
   }
 
-  /** Timers that have not fired. */
+  /** Number of timers that have not fired yet. */
   get pendingTimers(): number {
     return this.#pending.size
   }
 
-  /** Lets `durationMs` pass, timer by timer. */
+  /** Advances the clock by `durationMs`, firing timers one by one. */
   async advance(durationMs: number): Promise<void> {
     const endMs = this.#nowMs + durationMs
     await turn()
@@ -59,18 +59,20 @@ export class SimulatedClock implements Clock {
     await this.#pass(endMs)
   }
 
-  /** Time passes without any timer firing, as in a process that was stopped. */
+  /** Advances the clock without firing timers, as if the process had been suspended. */
   stall(durationMs: number): void {
     this.#nowMs += durationMs
   }
 
-  /** Lets time pass until `condition` holds, at most `limitMs`; returns whether it does. */
+  /**
+   * Advances the clock until `condition` holds or `limitMs` has passed. Returns whether it holds.
+   */
   async advanceUntil(condition: () => boolean, limitMs: number): Promise<boolean> {
     const endMs = this.#nowMs + limitMs
     await turn()
     while (!condition() && this.#nowMs < endMs) {
       const next = this.#next(endMs)
-      const dueMs = Math.min(next?.dueMs ?? endMs, endMs, this.#nowMs + LOOK_EVERY_MS)
+      const dueMs = Math.min(next?.dueMs ?? endMs, endMs, this.#nowMs + POLL_INTERVAL_MS)
       await this.advance(dueMs - this.#nowMs)
     }
     return condition()

@@ -1,6 +1,6 @@
 /**
- * A log store for simulations: every write takes time on the injected clock, and a crash loses
- * what is not yet written, as a real disk would. What was acknowledged stays in `disk`.
+ * A log store for simulations. Every write takes time on the injected clock, and a crash loses
+ * unfinished writes, as on a real disk. Acknowledged writes remain in `disk`.
  */
 import { delay, type Clock } from '../../base/clock.ts'
 import { RaftError } from '../../base/errors.ts'
@@ -25,7 +25,7 @@ export class SlowLogStore implements LogStore {
     this.#maxWriteMs = maxWriteMs
   }
 
-  /** The power fails: a write under way never happens, later ones fail. */
+  /** Simulates a power failure: the write in progress is lost, and later ones fail. */
   crash(): void {
     this.#crashed = true
   }
@@ -65,6 +65,6 @@ export class SlowLogStore implements LogStore {
 
   #assertPowered(): void {
     if (!this.#crashed) return
-    throw new RaftError('SHUTTING_DOWN', 'raft log: the simulated power is off')
+    throw new RaftError('SHUTTING_DOWN', 'raft log: simulated power failure')
   }
 }

@@ -1,35 +1,34 @@
 /**
- * Fast failover: a leader whose process ended closes its connections, and its followers need not
- * wait for the election timeout. Each forgets the leader and, after a short random rest, asks for
- * pre-votes. Safe: a pre-vote is refused by everyone who still hears the leader, so it takes a
- * quorum that lost it; and with no leader known nobody is inside a lease.
+ * Fast failover. When a leader's process exits, its connections close, so its followers need not
+ * wait for the election timeout. Each one forgets the leader and starts a pre-vote after a short
+ * random delay. This is safe: members that still hear the leader reject the pre-vote, so a quorum
+ * must have lost it, and a member with no known leader is not bound by a lease.
  */
 import type { Clock, Timer } from '../../base/clock.ts'
 import type { Random } from '../../base/random.ts'
 
-/** Rest before the first try: time for the others to notice, too. */
-const FIRST_REST_MS = 5
-/** Random part of each rest: who draws less campaigns first and wins alone. */
-const REST_SPREAD_MS = 60
-/** The random part grows by this share of what a slow line may be late. */
-const LATE_PART = 0.25
-/** Parts of a millisecond in the random part. */
-const REST_STEPS_PER_MS = 100
-/** Rest before a further try, when the first found no quorum or split the vote. */
-const NEXT_REST_MS = 80
-/** Tries before the usual election timeout is left to do it. */
-const TRIES_MAX = 4
+/** Delay before the first attempt, to give the other followers time to notice. */
+const FIRST_DELAY_MS = 5
+/** Maximum jitter added to each delay, so that one follower campaigns first and wins. */
+const JITTER_MS = 60
+/** Fraction of the slowest link's delay allowance that is added to the maximum jitter. */
+const LINK_DELAY_FRACTION = 0.25
+/** Resolution of the jitter. */
+const JITTER_STEPS_PER_MS = 100
+/** Delay before retrying after a split vote or a missing quorum. */
+const RETRY_DELAY_MS = 80
+/** Attempts before falling back to the normal election timeout. */
+const ATTEMPTS_MAX = 4
 
-/** What fast failover asks of its owner. */
 interface FailoverHooks {
-  /** Whether this node has no leader and leads not. */
+  /** Reports whether no leader is known, including this node itself. */
   readonly isLeaderless: () => boolean
   readonly campaign: () => void
-  /** How late answers may be over the slowest line: votes that cross on their way are split. */
+  /** Returns the slowest link's delay allowance. Vote requests that cross split the vote. */
   readonly lateMs: () => number
 }
 
-/** Campaigns soon after the leader's end was seen. */
+/** Campaigns shortly after the leader's connection closes. */
 export class Failover {
   readonly #components: { readonly clock: Clock; readonly random: Random }
   readonly #hooks: FailoverHooks
@@ -43,9 +42,9 @@ export class Failover {
     this.#hooks = hooks
   }
 
-  /** The leader is gone and forgotten. */
+  /** Starts failing over. The caller must already have forgotten the leader. */
   start(): void {
-    this.#arm(FIRST_REST_MS, TRIES_MAX)
+    this.#arm(FIRST_DELAY_MS, ATTEMPTS_MAX)
   }
 
   stop(): void {
@@ -53,17 +52,17 @@ export class Failover {
     this.#timer = undefined
   }
 
-  #arm(restMs: number, tries: number): void {
+  #arm(delayMs: number, attempts: number): void {
     this.stop()
-    if (tries === 0) return
+    if (attempts === 0) return
     const { clock, random } = this.#components
-    const spreadMaxMs = Math.round(REST_SPREAD_MS + LATE_PART * this.#hooks.lateMs())
-    const spreadMs = random.integer(spreadMaxMs * REST_STEPS_PER_MS) / REST_STEPS_PER_MS
-    this.#timer = clock.after(restMs + spreadMs, () => {
+    const maxJitterMs = Math.round(JITTER_MS + LINK_DELAY_FRACTION * this.#hooks.lateMs())
+    const jitterMs = random.integer(maxJitterMs * JITTER_STEPS_PER_MS) / JITTER_STEPS_PER_MS
+    this.#timer = clock.after(delayMs + jitterMs, () => {
       this.#timer = undefined
       if (!this.#hooks.isLeaderless()) return
       this.#hooks.campaign()
-      this.#arm(NEXT_REST_MS, tries - 1)
+      this.#arm(RETRY_DELAY_MS, attempts - 1)
     })
   }
 }

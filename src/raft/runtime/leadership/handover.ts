@@ -1,6 +1,6 @@
 /**
- * Leadership that moves because somebody asked: hand-over, giving up, asking for votes.
- * Source: Ongaro §3.10; hashicorp/raft `LeadershipTransfer`.
+ * Leadership changes requested by the application: transfer, step down and campaign. Source: Ongaro
+ * §3.10; hashicorp/raft `LeadershipTransfer`.
  */
 import { RaftError, isRaftError } from '../../base/errors.ts'
 import { NO_PEER, type Term } from '../../core/log/entry.ts'
@@ -11,32 +11,29 @@ import type { CallOptions } from '../log/pending-calls.ts'
 import type { ServerId } from '../ports.ts'
 import { bestSuccessor, type Leader } from './succession.ts'
 
-/** Who leads, as this member sees it. */
+/** This member's view of the current leader. */
 export interface Leadership {
   readonly leader: ServerId | undefined
   readonly term: Term
-  /**
-   * Whether this member leads. Its state machine may not hold all earlier writes yet: `barrier`.
-   */
+  /** Whether this member leads. Use `barrier` to be sure that it has applied all earlier writes. */
   readonly isLeader: boolean
 }
 
-/** The member that is asked. */
-interface HandingOver extends Leader {
+/** The subset of `Raft` that these functions use. */
+interface HandoverMember extends Leader {
   readonly role: Role
   onLeadership(listener: (leadership: Leadership) => void): () => void
 }
 
-/** What leadership is moved with. */
 export interface HandoverParts {
-  readonly raft: HandingOver
+  readonly raft: HandoverMember
   readonly driver: Pick<
     Driver<unknown>,
     'announcer' | 'calls' | 'act' | 'core' | 'lines' | 'membership' | 'options' | 'isRunning'
   >
 }
 
-/** Hands over to `to`, or to the best voter. The caller has checked that this member leads. */
+/** Transfers leadership to `to` or the best voter. The caller must check that this member leads. */
 export async function transferLeadership(
   { raft, driver }: HandoverParts,
   to: ServerId | undefined,
@@ -45,31 +42,31 @@ export async function transferLeadership(
   const target = to ?? bestSuccessor(raft, driver.announcer.contacts)
   if (target === raft.id) return
   if (driver.membership.suffrageOf(target) !== 'voter') {
-    throw new RaftError('NOT_FOUND', `server ${target}: is no voter`)
+    throw new RaftError('NOT_FOUND', `server ${target}: is not a voter`)
   }
   const number = memberNumber(target)
   if (driver.core.transferee !== NO_PEER && driver.core.transferee !== number) {
-    throw new RaftError('FAILED_PRECONDITION', 'raft: leadership is being handed over already')
+    throw new RaftError('FAILED_PRECONDITION', 'raft: another leadership transfer is in progress')
   }
   const message = `raft: server ${target} did not take over in time`
   const timeoutMs = options.timeoutMs ?? 2 * electionMs(driver)
   const call = driver.calls.start<void>({ ...options, timeoutMs }, message)
-  const undo = raft.onLeadership(({ isLeader, leader }) => {
+  const unsubscribe = raft.onLeadership(({ isLeader, leader }) => {
     if (!isLeader && leader !== undefined) call.resolve()
   })
   try {
     driver.act(() => driver.core.transferLeader(number))
     await call.promise
   } finally {
-    undo()
+    unsubscribe()
   }
 }
 
-/** Hands over if somebody takes it; leads no more in any case. */
+/** Tries to transfer leadership, and steps down even if no voter takes over. */
 export async function stepDown(parts: HandoverParts, options: CallOptions): Promise<void> {
   const { raft, driver } = parts
   if (driver.membership.conf.voters.length < 2) {
-    throw new RaftError('FAILED_PRECONDITION', 'raft: there is no other voter to lead')
+    throw new RaftError('FAILED_PRECONDITION', 'raft: there is no other voter to take over')
   }
   try {
     await transferLeadership(parts, undefined, options)
@@ -80,26 +77,26 @@ export async function stepDown(parts: HandoverParts, options: CallOptions): Prom
   }
 }
 
-/** Asks for votes now. */
+/** Starts an election immediately. */
 export async function campaign(
   { raft, driver }: HandoverParts,
   options: CallOptions,
 ): Promise<void> {
   if (raft.role === 'leader') return
   if (driver.membership.suffrageOf(raft.id) !== 'voter') {
-    throw new RaftError('FAILED_PRECONDITION', `server ${raft.id}: is no voter`)
+    throw new RaftError('FAILED_PRECONDITION', `server ${raft.id}: is not a voter`)
   }
   const timeoutMs = options.timeoutMs ?? 2 * electionMs(driver)
   const message = `raft: server ${raft.id} was not elected in time`
   const call = driver.calls.start<void>({ ...options, timeoutMs }, message)
-  const undo = raft.onLeadership(({ isLeader }) => {
+  const unsubscribe = raft.onLeadership(({ isLeader }) => {
     if (isLeader) call.resolve()
   })
   try {
     driver.act(() => driver.core.campaign())
     await call.promise
   } finally {
-    undo()
+    unsubscribe()
   }
 }
 

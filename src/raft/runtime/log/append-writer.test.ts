@@ -219,8 +219,8 @@ test('however late the clock is, it is one tick', async (t) => {
   let rests = 0
   const ticker = new Ticker(clock, 100, {
     onTick: () => (ticks += 1),
-    onRested: (count) => (ticks += count),
-    restTicks: () => rests,
+    onIdleTicks: (count) => (ticks += count),
+    idleTicks: () => rests,
   })
   ticker.start()
   await clock.advance(1000)

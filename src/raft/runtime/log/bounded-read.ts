@@ -43,7 +43,7 @@ export async function boundedRead<T>(
   }
   const { clock, driver } = reader
   driver.reads.freshness.want(boundMs)
-  driver.ticker.reconsider()
+  driver.ticker.reschedule()
   const deadlineMs = clock.monotonicMs() + (timeoutMs ?? 0)
   while (!isFresh(driver, boundMs)) {
     const restMs = deadlineMs - clock.monotonicMs()

@@ -50,7 +50,7 @@ test('every member takes commands, and has the answer of its own state machine',
   const answers = await cluster.settled(Promise.all(all))
   t.deepEqual(new Set(answers.map(({ response }) => response)), new Set([2, 3, 4]))
   await cluster.converged()
-  for (const id of cluster.places.keys()) t.deepEqual(cluster.commands(id), ['a', 'b', 'b', 'b'])
+  for (const id of cluster.nodes.keys()) t.deepEqual(cluster.commands(id), ['a', 'b', 'b', 'b'])
 })
 
 test('a submitted command waits for the next leader, and fails without effect when none comes', async (t) => {

@@ -22,7 +22,7 @@ export function numbered(from: number, count: number): string[] {
 
 /** Everybody but `id`. */
 export function others(cluster: MemoryCluster, id: ServerId): ServerId[] {
-  return [...cluster.places.keys()].filter((each) => each !== id)
+  return [...cluster.nodes.keys()].filter((each) => each !== id)
 }
 
 /** A member that does not lead. */
@@ -49,7 +49,7 @@ export function fateOf(cluster: MemoryCluster, promise: Promise<unknown>): Promi
 async function logs(cluster: MemoryCluster): Promise<readonly (readonly Entry[])[]> {
   const from = Math.max(...cluster.running.map((raft) => raft.stats().firstIndex))
   const to = Math.min(...cluster.running.map(({ commitIndex }) => commitIndex))
-  return Promise.all(cluster.running.map(({ id }) => cluster.place(id).logStore.read(from, to + 1)))
+  return Promise.all(cluster.running.map(({ id }) => cluster.node(id).logStore.read(from, to + 1)))
 }
 
 /** The checks at the end of each of hashicorp's fuzzy tests. */

@@ -90,7 +90,7 @@ test('a failure is the last that a member tells', async (t) => {
   await using cluster = await MemoryCluster.start(1)
   const leader = await cluster.leader()
   const stream = leader.observe(['fatal'])
-  const { logStore } = cluster.place('n1')
+  const { logStore } = cluster.node('n1')
   if (logStore instanceof MemoryLogStore) logStore.failWith(new RaftError('STORAGE_FULL', 'full'))
   void codeOf(leader.apply(bytes('x')))
   await cluster.clock.advance(100)
@@ -138,13 +138,13 @@ test('observers are told who comes and who goes', async (t) => {
     seen.map(({ type }) => type),
     ['peerAdded', 'peerRemoved'],
   )
-  cluster.place(leader.id).raft = undefined
+  cluster.node(leader.id).raft = undefined
 })
 
 test('a state machine knows the members at its place, by log, snapshot and restart', async (t) => {
   await using cluster = await MemoryCluster.start(3, { raft: { trailingEntries: 0 } })
   const leader = await cluster.leader()
-  const told = (id: string): readonly string[] => cluster.place(id).machine.members
+  const told = (id: string): readonly string[] => cluster.node(id).machine.members
   t.deepEqual(told(leader.id), ['n1', 'n2', 'n3'])
   await cluster.settled(leader.addLearner('n4', 'at-n4'))
   await cluster.apply(leader, ['a'])

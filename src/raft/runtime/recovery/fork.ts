@@ -18,7 +18,7 @@ import type { Membership } from '../membership/membership.ts'
 import type { ServerId, StateMachine } from '../ports.ts'
 import { restoreStored } from './recovery.ts'
 import { contentOf, RestoreAssembler } from './restore-entries.ts'
-import { membershipAfter, withOpen, type Stores } from '../stored-state.ts'
+import { membershipAfter, withOpenStores, type Stores } from '../stored-state.ts'
 
 /** Terms and indexes per history: enough for ten entries a second for 13 years. */
 const HISTORY_SPAN = 2 ** 32
@@ -53,7 +53,7 @@ export interface ForkOptions {
  */
 export function forkCluster(stores: Stores, options: ForkOptions): Promise<void> {
   const { id, stateMachine, random, committedOnly = false } = options
-  return withOpen(stores, async (contents) => {
+  return withOpenStores(stores, async (contents) => {
     const found = await restoreStored({ ...stores, stateMachine, log: silentLogger }, contents)
     const { term, commit } = found.hardState
     const entries = found.entries.filter(({ index }) => {

@@ -10,7 +10,7 @@ import { Raft } from '../raft.ts'
 
 test('stores tell whether they hold anything and who the members are', async (t) => {
   const cluster = new MemoryCluster()
-  const place = cluster.place('n1')
+  const place = cluster.node('n1')
   t.false(await Raft.hasExistingState(place))
   t.is(await Raft.readConfiguration(place), undefined)
   await Raft.bootstrap(place, [{ id: 'n1', address: 'at-n1', suffrage: 'voter' }])
@@ -33,10 +33,10 @@ test('after the loss of a quorum one survivor goes on with what it has', async (
     await cluster.apply(leader, ['a', 'b'])
     await cluster.converged()
     if (withSnapshot) await cluster.settled(leader.snapshot())
-    const place = cluster.place(leader.id)
+    const place = cluster.node(leader.id)
     const servers = [{ id: leader.id, address: 'new', suffrage: 'voter' }] as const
     t.is(await codeOf(Raft.recover(place, servers)), 'FAILED_PRECONDITION', 'it runs')
-    for (const id of cluster.places.keys()) await cluster.down(id)
+    for (const id of cluster.nodes.keys()) await cluster.down(id)
     t.is(await codeOf(Raft.recover(place, [])), 'INVALID_ARGUMENT')
     await Raft.recover(place, servers)
     const survivor = await cluster.up(leader.id)
@@ -57,8 +57,8 @@ test('a survivor that never knew of a commit takes what is in its log for commit
   cluster.network.cut([leader.id], others(cluster, leader.id))
   void codeOf(leader.apply(bytes('unknown')))
   await cluster.clock.advance(50)
-  for (const id of cluster.places.keys()) await cluster.down(id)
-  await Raft.recover(cluster.place(leader.id), [{ id: leader.id, address: 'x', suffrage: 'voter' }])
+  for (const id of cluster.nodes.keys()) await cluster.down(id)
+  await Raft.recover(cluster.node(leader.id), [{ id: leader.id, address: 'x', suffrage: 'voter' }])
   await cluster.up(leader.id)
   await cluster.leader()
   t.deepEqual(cluster.commands(leader.id), ['unknown'])
@@ -83,7 +83,7 @@ test('a recovery leaves a joint configuration and can keep several members', asy
   const servers = [leader.id, kept].map(
     (id) => ({ id, address: `at-${id}`, suffrage: 'voter' }) as const,
   )
-  await Raft.recover(cluster.place(leader.id), servers)
+  await Raft.recover(cluster.node(leader.id), servers)
   cluster.network.heal()
   await cluster.up(leader.id)
   await cluster.up(kept)
@@ -124,7 +124,7 @@ test('members that are ahead of a forked survivor replace their state with its o
       await cluster.leader()
       for (const id of scene.returning) await cluster.down(id)
     }
-    await forkCluster(cluster.place(scene.survivor), scene.options())
+    await forkCluster(cluster.node(scene.survivor), scene.options())
     const survivor = await cluster.up(scene.survivor)
     await cluster.apply(await cluster.leader(), ['b'])
     for (const id of scene.returning) await cluster.up(id)
@@ -138,7 +138,7 @@ test('members that are ahead of a forked survivor replace their state with its o
 test('a fork that is interrupted leaves the old history or the whole new one', async (t) => {
   const scene = await diverged(['lost'])
   await using cluster = scene.cluster
-  const place = cluster.place(scene.survivor)
+  const place = cluster.node(scene.survivor)
   const crash = (): never => {
     throw new Error('power cut')
   }
@@ -166,7 +166,7 @@ test('a member stops when a recovered leader lacks entries that it has committed
   const scene = await diverged(numbered(0, 12))
   await using cluster = scene.cluster
   const [back = ''] = scene.returning
-  await Raft.recover(cluster.place(scene.survivor), [
+  await Raft.recover(cluster.node(scene.survivor), [
     { id: scene.survivor, address: 'x', suffrage: 'voter' },
     { id: back, address: 'y', suffrage: 'learner' },
   ])
@@ -190,7 +190,7 @@ test('a member whose disk is an old copy takes no part any more, and says why', 
   await cluster.apply(leader, ['a', 'b'])
   await cluster.converged()
   const [id = ''] = others(cluster, leader.id)
-  const { logStore } = cluster.place(id)
+  const { logStore } = cluster.node(id)
   const { term, commitIndex, lastIndex } = cluster.raft(id).stats()
   const copy = new MemoryLogStore()
   await copy.open()
@@ -200,7 +200,7 @@ test('a member whose disk is an old copy takes no part any more, and says why', 
   await cluster.apply(leader, ['c', 'd'])
   await cluster.converged()
   await cluster.down(id)
-  cluster.places.set(id, { ...cluster.place(id), logStore: copy })
+  cluster.nodes.set(id, { ...cluster.node(id), logStore: copy })
   const restored = await cluster.up(id)
   const failure = Promise.withResolvers<Error>()
   restored.onFatal(failure.resolve)

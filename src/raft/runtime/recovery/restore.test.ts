@@ -21,15 +21,15 @@ test('a restored state replaces everything on every member, and writes go on beh
   t.true(index > before)
   await cluster.apply(leader, ['after'])
   await cluster.converged()
-  for (const id of cluster.places.keys()) {
+  for (const id of cluster.nodes.keys()) {
     t.deepEqual(cluster.commands(id), ['x', 'y', 'z', 'after'])
     t.is(cluster.raft(id).configuration.servers.length, 3)
   }
-  for (const id of cluster.places.keys()) await cluster.down(id)
-  for (const id of cluster.places.keys()) await cluster.up(id)
+  for (const id of cluster.nodes.keys()) await cluster.down(id)
+  for (const id of cluster.nodes.keys()) await cluster.up(id)
   await cluster.leader()
   await cluster.converged()
-  for (const id of cluster.places.keys()) {
+  for (const id of cluster.nodes.keys()) {
     t.deepEqual(cluster.commands(id), ['x', 'y', 'z', 'after'])
   }
 })
@@ -71,7 +71,7 @@ test('a restore that breaks off, or is not whole, changes nothing', async (t) =>
   t.is(await fateOf(cluster, leader.restore(source('x\n'), { sizeBytes: 3 })), 'INVALID_ARGUMENT')
   await cluster.apply(leader, ['more'])
   await cluster.converged()
-  for (const id of cluster.places.keys()) t.deepEqual(cluster.commands(id), ['kept', 'more'])
+  for (const id of cluster.nodes.keys()) t.deepEqual(cluster.commands(id), ['kept', 'more'])
   await cluster.settled(leader.snapshot())
 })
 
@@ -93,7 +93,7 @@ test('a restore whose leader is lost is abandoned by all, and snapshots are take
   cluster.network.heal()
   await cluster.leader()
   await cluster.converged()
-  for (const id of cluster.places.keys()) {
+  for (const id of cluster.nodes.keys()) {
     t.deepEqual(cluster.commands(id), ['kept', ...numbered(0, 50)])
   }
   t.true(next.stats().snapshotIndex > 20)

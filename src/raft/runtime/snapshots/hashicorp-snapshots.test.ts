@@ -27,7 +27,7 @@ test('a member restarts from its snapshot and the log behind it, also with other
   await cluster.converged(['n1', 'n2', 'n3'])
   for (const id of ['n1', 'n2', 'n3']) await cluster.down(id)
   const restarted = await cluster.up('n2')
-  t.is(cluster.place('n2').machine.restores, 1)
+  t.is(cluster.node('n2').machine.restores, 1)
   await cluster.up('n3')
   await cluster.leader()
   t.true(restarted.configuration.servers.length === 4)
@@ -72,7 +72,7 @@ for (const withLogs of [false, true]) {
     if (withLogs) await cluster.apply(leader, numbered(100, 100))
     await cluster.up(behind)
     t.true(await agree(cluster, numbered(0, withLogs ? 200 : 100)))
-    t.is(cluster.place(behind).machine.restores, 1)
+    t.is(cluster.node(behind).machine.restores, 1)
   })
 }
 
@@ -133,8 +133,8 @@ test('stores that do not fit together are refused at the start', async (t) => {
   for (let turn = 0; turn < 6; turn += 1) await cluster.apply(leader, numbered(turn * 20, 20))
   await cluster.until(() => leader.stats().firstIndex > 10, 'compaction')
   await cluster.down('n1')
-  const empty = new MemoryCluster().place('n1').snapshotStore
-  const { logStore } = cluster.place('n1')
+  const empty = new MemoryCluster().node('n1').snapshotStore
+  const { logStore } = cluster.node('n1')
   const { clock } = cluster
   const opened = Raft.open(
     {

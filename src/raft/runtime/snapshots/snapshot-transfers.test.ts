@@ -358,7 +358,7 @@ test('a busy leader finishes the snapshot that it began, through breaks and dama
   await using cluster = await MemoryCluster.start(3, { raft: small })
   const leader = await cluster.leader()
   const behind = at(
-    [...cluster.places.keys()].filter((id) => id !== leader.id),
+    [...cluster.nodes.keys()].filter((id) => id !== leader.id),
     0,
   )
   await cluster.down(behind)
@@ -377,7 +377,7 @@ test('a busy leader finishes the snapshot that it began, through breaks and dama
   }
   t.true(leader.stats().snapshotIndex > before + 300, 'newer ones were taken meanwhile')
   await cluster.converged()
-  t.is(cluster.place(behind).machine.restores, 1)
+  t.is(cluster.node(behind).machine.restores, 1)
   t.deepEqual(cluster.commands(behind), numbered(0, 800))
   news.close()
   const told = []

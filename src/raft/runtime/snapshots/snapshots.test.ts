@@ -17,7 +17,7 @@ test('the log is compacted behind snapshots, and a restart begins with the newes
   t.true(firstIndex > 100 && firstIndex <= snapshotIndex)
   await cluster.down('n1')
   raft = await cluster.up('n1')
-  t.is(cluster.place('n1').machine.restores, 1)
+  t.is(cluster.node('n1').machine.restores, 1)
   t.is(raft.configuration.servers.length, 1)
   await cluster.leader()
   t.deepEqual(cluster.commands('n1'), numbered(0, 200))
@@ -36,7 +36,7 @@ test('a follower and a new learner that are far behind get a snapshot', async (t
   await cluster.converged()
   for (const id of [behind, 'n4']) {
     t.deepEqual(cluster.commands(id), [...numbered(0, 200), 'last'])
-    t.true(cluster.place(id).machine.restores > 0)
+    t.true(cluster.node(id).machine.restores > 0)
     t.is(cluster.raft(id).configuration.servers.length, 4)
   }
   await cluster.down('n4')
@@ -60,7 +60,7 @@ test('a slow transfer is not overtaken by newer snapshots: one is enough', async
   }
   t.true(leader.stats().snapshotIndex > before + 300, 'newer ones were taken meanwhile')
   await cluster.converged()
-  t.is(cluster.place(behind).machine.restores, 1)
+  t.is(cluster.node(behind).machine.restores, 1)
   t.deepEqual(cluster.commands(behind), numbered(0, 800))
   await cluster.apply(leader, numbered(800, 100))
   t.true(leader.stats().firstIndex > 700, 'the log is no longer held')
@@ -77,11 +77,11 @@ test('after a cold boot alone a member applies all that it knew to be committed'
   await cluster.apply(leader, ['a', 'b'])
   await cluster.converged()
   await cluster.clock.advance(1000)
-  for (const id of cluster.places.keys()) {
-    const { logStore } = cluster.place(id)
+  for (const id of cluster.nodes.keys()) {
+    const { logStore } = cluster.node(id)
     if (logStore instanceof SlowLogStore) logStore.crash()
   }
-  for (const id of [...cluster.places.keys()]) await cluster.settled(cluster.down(id))
+  for (const id of [...cluster.nodes.keys()]) await cluster.settled(cluster.down(id))
   const lonely = await cluster.settled(cluster.up('n2'))
   await cluster.clock.advance(5000)
   t.deepEqual(cluster.commands('n2'), ['a', 'b'])
@@ -112,7 +112,7 @@ test('history is erased: what was replaced lies in no snapshot and in no entry',
   const { firstIndex, snapshotIndex, appliedIndex } = leader.stats()
   t.is(snapshotIndex, appliedIndex)
   t.is(firstIndex, snapshotIndex + 1)
-  const kept = await cluster.place(leader.id).snapshotStore.list()
+  const kept = await cluster.node(leader.id).snapshotStore.list()
   t.deepEqual(
     kept.map(({ metadata }) => metadata.index),
     [snapshotIndex, snapshotIndex],
