@@ -7,7 +7,7 @@ import test from 'ava'
 import * as fc from 'fast-check'
 import { Names } from './dns/names.ts'
 import { WantedPlacements } from './ipvs/desired-placements.ts'
-import { WantedFrontends } from './nftables/desired-frontends.ts'
+import { DesiredFrontends } from './nftables/desired-frontends.ts'
 import { PlaneDerivation } from './plane/plane-derivation.ts'
 import { elementText } from './nft/set-element.ts'
 import {
@@ -103,7 +103,7 @@ async function follows(
 /** Virtual servers, and what both kinds of kernels are to have of them. */
 class Balanced {
   readonly #servers = new Map<string, VirtualServer>()
-  readonly #frontends = new WantedFrontends(NO_PAUSES, { hasSctp: () => true })
+  readonly #frontends = new DesiredFrontends(NO_PAUSES, { hasSctp: () => true })
   readonly #placements = new WantedPlacements(NO_PAUSES)
 
   async change(change: ServerChange): Promise<void> {
@@ -163,9 +163,9 @@ class MemberTable {
     const reach = reachKey(wanted, 'ipv4')
     if (reach !== this.#reach) this.texts = memberTexts(wanted)
     this.#reach = reach
-    for (const { set, element, isWanted } of touchedElements(wanted, 'ipv4', touched)) {
+    for (const { set, element, isDesired } of touchedElements(wanted, 'ipv4', touched)) {
       const text = `${set} ${elementText(element)}`
-      if (isWanted) this.texts.add(text)
+      if (isDesired) this.texts.add(text)
       else this.texts.delete(text)
     }
   }

@@ -41,7 +41,7 @@ export function forwardFence(native?: Native, netns?: string): ForwardFence {
       const rules = rulesOf(family)
       if (native !== undefined) {
         await using socket = await NetlinkSocket.open(native, { protocol: 'netfilter', netns })
-        if (await new KernelRules({ socket, netns }, rules).areUp()) return
+        if (await new KernelRules({ socket, netns }, rules).areCurrent()) return
       }
       const names = routed.map((name) => `"${name}"`).join(', ')
       await runNft(

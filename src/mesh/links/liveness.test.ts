@@ -8,7 +8,7 @@ import test, { type ExecutionContext } from 'ava'
 import { timeoutSignal, until } from '../../base/testing/until.ts'
 import { systemClock, type Clock } from '../../base/clock.ts'
 import { systemRandom } from '../../base/random.ts'
-import { addonLack } from '../../network/netlink/testing/sandbox.ts'
+import { missingAddon } from '../../network/netlink/testing/sandbox.ts'
 import { testUnless } from '../../base/testing/needs.ts'
 import { SimulatedClock } from '../../raft/runtime/in-memory/simulated-clock.ts'
 import { DEFAULT_LINK_TIMERS, type LinkTimers } from './link-parts.ts'
@@ -128,7 +128,7 @@ async function halt({ peer, clock }: Timed): Promise<void> {
   await clock.advance(1)
 }
 
-const timedTest = testUnless(addonLack)
+const timedTest = testUnless(missingAddon)
 
 timedTest.serial(
   'a process that hangs is dead after its silence, and back when it goes on',

@@ -53,8 +53,8 @@ export class NftMarks implements PacketMarks {
   }
 
   async change({ given, taken }: MarkChange): Promise<void> {
-    const gone = taken.flatMap(markElements).map((one) => ({ ...one, isWanted: false }))
-    const come = given.flatMap(markElements).map((one) => ({ ...one, isWanted: true }))
+    const gone = taken.flatMap(markElements).map((one) => ({ ...one, isDesired: false }))
+    const come = given.flatMap(markElements).map((one) => ({ ...one, isDesired: true }))
     await this.#table.change({ single: [...gone, ...come] })
   }
 

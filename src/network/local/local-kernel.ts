@@ -140,7 +140,7 @@ export class LocalKernel {
     const kernel = new KernelRules({ socket: this.#netfilter, netns }, rules)
     try {
       await this.#components.enableForwarding()
-      if (!(await kernel.areUp())) await kernel.load(rules.script)
+      if (!(await kernel.areCurrent())) await kernel.load(rules.script)
       for (const { bridge, subnet } of bridged) await this.links.routeFirst(bridge, [subnet])
       this.#fault = undefined
     } catch (error) {

@@ -34,14 +34,14 @@ import {
 import { decodeRule, deleteRule, dumpRules, newRule } from './rtnetlink/rule.ts'
 import { NetlinkSocket } from './socket.ts'
 import { readSysctl, writeSysctl } from './sysctl.ts'
-import { kernelTest, linkOf, openIn } from './testing/sandbox.ts'
+import { kernelTest, requireLink, openIn } from './testing/sandbox.ts'
 
 kernelTest(
   'devices of every kind are created as requested, according to iproute2',
   async (t, sandbox) => {
     await using socket = await openIn(sandbox)
     await socket.request(newLink({ name: 'br0' }, { kind: 'bridge', multicastSnooping: false }))
-    const bridge = await linkOf(socket, 'br0')
+    const bridge = await requireLink(socket, 'br0')
     const vxlan = { kind: 'vxlan', id: 4242, port: 4789, local: '192.168.50.1' } as const
     const mac = '02:aa:00:00:00:01'
     await socket.request(newLink({ name: 'vx0', mtu: 1450, macAddress: mac }, vxlan))
@@ -49,7 +49,7 @@ kernelTest(
     await socket.request(newLink({ name: 'vx6', up: false }, v6))
     const veth = { kind: 'veth', peer: { name: 'pair1', mtu: 1400 } } as const
     await socket.request(newLink({ name: 'pair0', mtu: 1400, master: bridge.index }, veth))
-    const parent = (await linkOf(socket, 'pair1')).index
+    const parent = (await requireLink(socket, 'pair1')).index
     await socket.request(newLink({ name: 'mv0' }, { kind: 'macvlan', parent, mode: 'bridge' }))
 
     const details = sandbox.run('ip -d link')
@@ -99,14 +99,14 @@ kernelTest(
       protocol: 'route',
       netns: inner,
     })
-    const eth0 = await linkOf(inside, 'eth0')
+    const eth0 = await requireLink(inside, 'eth0')
     t.is(eth0.macAddress, '02:00:00:00:00:09')
     await inside.request(setLink('lo', { up: true }))
     await inside.request(setLink('eth0', { up: true }))
     await inside.request(setAddress({ link: eth0.index, prefix: '10.32.1.9/24' }))
     await inside.request(newRoute({ destination: '0.0.0.0/0', gateway: '10.32.1.1' }))
     t.regex(sandbox.run('ip route', inner), /default via 10\.32\.1\.1 dev eth0/)
-    const outer = await linkOf(socket, 'out0')
+    const outer = await requireLink(socket, 'out0')
     await socket.request(setAddress({ link: outer.index, prefix: '10.32.1.1/24' }))
     t.regex(sandbox.run('busybox ping -c 1 -W 5 10.32.1.9'), /1 packets received/)
   },
@@ -121,12 +121,12 @@ kernelTest(
     await socket.request(
       setLink('a0', { up: true, mtu: 1300, macAddress, linkLocalAddress: false }),
     )
-    t.like(await linkOf(socket, 'a0'), { isUp: true, mtu: 1300, macAddress })
+    t.like(await requireLink(socket, 'a0'), { isUp: true, mtu: 1300, macAddress })
     t.notRegex(sandbox.run('ip -6 addr show dev a0'), /fe80/)
     await socket.request(setLink('a0', { up: false }))
-    const { index } = await linkOf(socket, 'a0')
+    const { index } = await requireLink(socket, 'a0')
     await socket.request(setLink(index, { newName: 'b0' }))
-    t.is((await linkOf(socket, 'b0')).index, index)
+    t.is((await requireLink(socket, 'b0')).index, index)
     const taken = await t.throwsAsync(() =>
       socket.request(newLink({ name: 'b0' }, { kind: 'bridge' })),
     )
@@ -141,18 +141,22 @@ kernelTest(
 kernelTest('bridge ports are isolated', async (t, sandbox) => {
   await using socket = await openIn(sandbox)
   await socket.request(newLink({ name: 'br0' }, { kind: 'bridge' }))
-  const master = (await linkOf(socket, 'br0')).index
+  const master = (await requireLink(socket, 'br0')).index
   await socket.request(newLink({ name: 'p0', master }, { kind: 'veth', peer: { name: 'p1' } }))
-  const port = await linkOf(socket, 'p0')
+  const port = await requireLink(socket, 'p0')
   await socket.request(setBridgePort(port.index, { isolated: true, hairpin: true }))
   t.regex(sandbox.run('bridge -d link show dev p0'), /hairpin on.*isolated on/)
-  t.like((await linkOf(socket, 'p0')).bridgePort, { isolated: true, hairpin: true, learning: true })
+  t.like((await requireLink(socket, 'p0')).bridgePort, {
+    isolated: true,
+    hairpin: true,
+    learning: true,
+  })
 })
 
 kernelTest('addresses of both families are set, listed and deleted', async (t, sandbox) => {
   await using socket = await openIn(sandbox)
   await socket.request(newLink({ name: 'br0' }, { kind: 'bridge' }))
-  const link = (await linkOf(socket, 'br0')).index
+  const link = (await requireLink(socket, 'br0')).index
   for (const prefix of ['10.32.1.1/24', 'fd00:32:1::1/64']) {
     await socket.request(setAddress({ link, prefix }))
     await socket.request(setAddress({ link, prefix }))
@@ -181,7 +185,7 @@ kernelTest(
     await using socket = await openIn(sandbox)
     await socket.request(setLink('lo', { up: true }))
     await socket.request(newLink({ name: 'br0' }, { kind: 'bridge' }))
-    const link = (await linkOf(socket, 'br0')).index
+    const link = (await requireLink(socket, 'br0')).index
     await socket.request(setAddress({ link, prefix: '10.32.1.1/24' }))
     await socket.request(setAddress({ link, prefix: 'fd00:32:1::1/64' }))
     const peer = {
@@ -288,7 +292,7 @@ kernelTest(
     await using socket = await openIn(sandbox)
     await socket.request(newLink({ name: 'vx0' }, { kind: 'vxlan', id: 42, port: 4789 }))
     await socket.request(newLink({ name: 'br0' }, { kind: 'bridge' }))
-    const link = (await linkOf(socket, 'vx0')).index
+    const link = (await requireLink(socket, 'vx0')).index
     const peers = Array.from({ length: 200 }, (_, index) => ({
       link,
       macAddress: `02:aa:00:00:01:${index.toString(16).padStart(2, '0')}`,

@@ -8,14 +8,14 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { Worker } from 'node:worker_threads'
 import { until } from '../../base/testing/until.ts'
-import { decodeLink, isLinkGone } from './rtnetlink/link-reply.ts'
+import { decodeLink, isLinkDeletion } from './rtnetlink/link-reply.ts'
 import { deleteLink, dumpLinks, getLink, newLink, setLink } from './rtnetlink/link.ts'
 import { NetlinkMonitor } from './monitor.ts'
 import { ADDON_PATH } from '../../host/program-files.ts'
 import type { Native } from '../../host/addon.ts'
 import { RTNLGRP } from './rtnetlink/route-layout.ts'
 import { NetlinkSocket } from './socket.ts'
-import { kernelTest, linkOf, openIn } from './testing/sandbox.ts'
+import { kernelTest, requireLink, openIn } from './testing/sandbox.ts'
 
 const openDescriptors = (): number => readdirSync('/proc/self/fd').length
 
@@ -30,7 +30,7 @@ kernelTest(
       { protocol: 'route', netns: sandbox.netns, groups: [RTNLGRP.link, RTNLGRP.ipv4Route] },
       {
         onMessage: (message) => {
-          if (message.type < 20) seen.push(`${isLinkGone(message)} ${decodeLink(message).name}`)
+          if (message.type < 20) seen.push(`${isLinkDeletion(message)} ${decodeLink(message).name}`)
         },
         onLost: (error) => lost.push(error),
       },
@@ -94,7 +94,7 @@ kernelTest('requests on one socket stay in order and get their own replies', asy
   const created = names.map((name) =>
     socket.request(newLink({ name, up: false }, { kind: 'bridge' })),
   )
-  const read = names.map((name) => linkOf(socket, name))
+  const read = names.map((name) => requireLink(socket, name))
   await Promise.all(created)
   t.deepEqual(
     (await Promise.all(read)).map((link) => link.name),
@@ -114,7 +114,7 @@ kernelTest(
     const cancelled = socket.dump(dumpLinks(), { signal: controller.signal })
     controller.abort()
     t.like(await t.throwsAsync(() => cancelled), { code: 'ABORTED' })
-    t.is((await linkOf(socket, 'lo')).index, 1)
+    t.is((await requireLink(socket, 'lo')).index, 1)
   },
 )
 
@@ -149,7 +149,7 @@ kernelTest(
     const error = await t.throwsAsync(() => socket.request(getLink('lo')))
     t.like(error, { errno: 'ETIMEDOUT', code: 'TIMED_OUT' })
     isDeaf.now = false
-    t.is((await linkOf(socket, 'lo')).index, 1)
+    t.is((await requireLink(socket, 'lo')).index, 1)
   },
 )
 

@@ -1,6 +1,6 @@
 /**
- * A table of ours in the kernel. Its rules are ours when the set that names their version is there
- * and nobody added or removed any; an older daemon's, or what somebody changed, is replaced.
+ * One of our tables in the kernel. Its rules are current if the version set exists and no rules
+ * were added or removed. A table from an older daemon, or one that was modified, is replaced.
  */
 import { runNft } from '../../host/run-nft.ts'
 import type { NetlinkRequest } from '../netlink/message-writer.ts'
@@ -18,31 +18,30 @@ import {
 import type { NetlinkSocket } from '../netlink/socket.ts'
 import type { TableRules } from './table-rules.ts'
 
-/** How a kernel says that it has no nf_tables, or not this family of it. */
+/** The errors with which a kernel reports that it lacks nf_tables or the requested family. */
 const NO_SUCH_FAMILY = ['EAFNOSUPPORT', 'EOPNOTSUPP', 'EPROTONOSUPPORT']
 
-/** Where tables are. */
-export interface NftPlace {
-  /** Of protocol `netfilter`, in the namespace. */
+/** The namespace that holds the tables. */
+export interface NftTarget {
+  /** A socket of protocol `netfilter` in that namespace. */
   readonly socket: NetlinkSocket
-  /** Path of the network namespace; without one this process's. */
+  /** Path of the network namespace. Defaults to this process's namespace. */
   readonly netns?: string | undefined
 }
 
-/** One table. */
 export class KernelRules {
-  readonly #place: NftPlace
+  readonly #target: NftTarget
   readonly #rules: TableRules
 
-  constructor(place: NftPlace, rules: TableRules) {
-    this.#place = place
+  constructor(target: NftTarget, rules: TableRules) {
+    this.#target = target
     this.#rules = rules
   }
 
-  /** Whether the kernel has these very rules. @throws NetlinkError */
-  async areUp(): Promise<boolean> {
+  /** Whether the kernel has exactly these rules. @throws NetlinkError */
+  async areCurrent(): Promise<boolean> {
     const { table, versionSet, ruleCount } = this.#rules
-    const { socket } = this.#place
+    const { socket } = this.#target
     try {
       await socket.dump(dumpElements({ table, set: versionSet }))
       return (await socket.dump(dumpRules(table))).length === ruleCount
@@ -52,11 +51,11 @@ export class KernelRules {
     }
   }
 
-  /** Whether there is a table of this name, whatever its rules. @throws NetlinkError */
-  async isTableThere(): Promise<boolean> {
+  /** Whether a table with this name exists, whatever its rules. @throws NetlinkError */
+  async tableExists(): Promise<boolean> {
     const { family, name } = this.#rules.table
     try {
-      const tables = await this.#place.socket.dump(dumpTables(family))
+      const tables = await this.#target.socket.dump(dumpTables(family))
       return tables.map(decodeTableName).includes(name)
     } catch (error) {
       if (isNetlinkError(error, ...NO_SUCH_FAMILY)) return false
@@ -64,23 +63,23 @@ export class KernelRules {
     }
   }
 
-  /** Runs the script that makes the table. @throws UNAVAILABLE, RUNTIME_FAILED */
+  /** Runs the script that creates the table. @throws UNAVAILABLE, RUNTIME_FAILED */
   load(script: string): Promise<void> {
-    return runNft(script, this.#place.netns)
+    return runNft(script, this.#target.netns)
   }
 
-  /** The elements of a set. @throws NetlinkError ENOENT when there is no table */
+  /** Reads a set's elements. @throws NetlinkError ENOENT if the table does not exist */
   read(set: string): Promise<KernelElement[]> {
-    return readElements(this.#place.socket, { table: this.#rules.table, set })
+    return readElements(this.#target.socket, { table: this.#rules.table, set })
   }
 
-  /** Does all requests or none. @throws NetlinkError */
+  /** Executes the requests atomically. @throws NetlinkError */
   async write(requests: readonly NetlinkRequest[]): Promise<void> {
     if (requests.length === 0) return
-    await this.#place.socket.transaction(NFNL_SUBSYS_NFTABLES, requests)
+    await this.#target.socket.transaction(NFNL_SUBSYS_NFTABLES, requests)
   }
 
-  /** Removes the table; whether there was one. @throws NetlinkError */
+  /** Removes the table and returns whether it existed. @throws NetlinkError */
   async remove(): Promise<boolean> {
     try {
       await this.write([deleteTable(this.#rules.table)])

@@ -1,4 +1,4 @@
-/** Tables of static rules in this machine's kernel: what is changed, repaired and taken over. */
+/** Tests changing, repairing and adopting tables with static rules in this machine's kernel. */
 import { kernelTest, openIn } from '../netlink/testing/sandbox.ts'
 import { MirroredTable } from './mirrored-table.ts'
 import type { SetType } from './set-element.ts'
@@ -22,11 +22,11 @@ const rulesWith = (chains = CHAINS) =>
 
 const range = (text: string) => ({ key: [text] })
 const member = (last: number) => ({ key: ['7', `10.0.0.${last}`] })
-const touched = (last: number, isWanted: boolean) =>
-  ({ set: 'members', element: member(last), isWanted }) as const
+const touched = (last: number, isDesired: boolean) =>
+  ({ set: 'members', element: member(last), isDesired }) as const
 
 kernelTest(
-  'a table follows what is wanted, and what others did is repaired',
+  'a table follows the desired state, and external changes are repaired',
   async (t, sandbox) => {
     await using socket = await openIn(sandbox, 'netfilter')
     const { netns, run } = sandbox
@@ -61,7 +61,7 @@ kernelTest(
       t.true((await table.check()) > 0, damage)
       t.deepEqual(linesOf(list()), linesOf(before), damage)
     }
-    // Without its knowledge: the next change is refused, and the table is read.
+    // After an unnoticed external change, the next change fails and the table is read again.
     run('nft flush set ip skein_test members')
     await table.change({ single: [touched(2, false)] })
     t.is(await table.check(), 0)
@@ -70,26 +70,26 @@ kernelTest(
   },
 )
 
-kernelTest('a new daemon takes its rules over and replaces others', async (t, sandbox) => {
+kernelTest('a new daemon adopts matching rules and replaces different ones', async (t, sandbox) => {
   await using socket = await openIn(sandbox, 'netfilter')
-  const place = { socket, netns: sandbox.netns }
+  const target = { socket, netns: sandbox.netns }
   const list = (): string => sandbox.run('nft -a list table ip skein_test')
   const whole = { members: [member(1)] }
-  await new MirroredTable(place, rulesWith()).change({ whole })
+  await new MirroredTable(target, rulesWith()).change({ whole })
   const before = list()
-  const again = new MirroredTable(place, rulesWith())
+  const again = new MirroredTable(target, rulesWith())
   await again.ensure()
   t.is(await again.change({ whole }), 0)
   t.is(list(), before)
-  const newer = new MirroredTable(place, rulesWith(CHAINS.replace('drop', 'accept')))
+  const newer = new MirroredTable(target, rulesWith(CHAINS.replace('drop', 'accept')))
   await newer.ensure()
-  t.is(list(), before, 'what an older daemon left is in force')
+  t.is(list(), before, "the older daemon's table stays in force")
   await newer.change({ whole: { members: [member(2)] } })
   t.notRegex(list(), /drop|10\.0\.0\.1\b/)
   t.regex(list(), /10\.0\.0\.2/)
 })
 
-/** Elements have no order. */
+/** Splits a listing into sorted lines, because elements are unordered. */
 function linesOf(text: string): string[] {
   return text
     .split(/[\n,]/)

@@ -1,11 +1,11 @@
 /**
- * Keeps the elements of a table as they are wanted: rules once, by `nft`; then only what differs,
- * in one netlink transaction.
+ * Keeps a table's elements in the desired state. The rules are loaded once with `nft`. After that,
+ * only the differences are written, in one netlink transaction.
  *
- * Invariants: what the kernel has is believed only since the last change succeeded; else it is read
- * and compared. Rules that are not these are replaced together with all elements, so no packet ever
- * meets half a table: a daemon that starts again takes over what it finds, and that of another
- * version stays in force until the first change. Calls must not overlap.
+ * Invariants: the cached view of the kernel is only trusted if the last change succeeded; otherwise
+ * the table is read and compared. Outdated rules are replaced together with all elements, so no
+ * packet ever sees a partial table. A restarted daemon adopts the table that it finds, and a table
+ * from another version stays in force until the first change. Calls must not overlap.
  */
 import { isNetlinkError } from '../netlink/netlink-error.ts'
 import type { NetlinkRequest } from '../netlink/message-writer.ts'
@@ -14,99 +14,103 @@ import type { KernelElement, NftElement } from '../netlink/netfilter/nft-element
 import { fieldsBytes } from '../netlink/netfilter/nft-field.ts'
 import { StepSlices } from '../time-slices.ts'
 import { KernelRules } from './kernel-rules.ts'
-import type { NftPlace } from './kernel-rules.ts'
+import type { NftTarget } from './kernel-rules.ts'
 import { elementText, encodeElement } from './set-element.ts'
 import type { SetElement, SetType } from './set-element.ts'
 import type { SetRules } from './table-rules.ts'
 
-/** Elements that are compared or encoded without a pause: a millisecond or two. */
-const ELEMENTS_AT_A_STRETCH = 150
+/** Elements to compare or encode before yielding; one or two milliseconds of work. */
+const ELEMENTS_PER_SLICE = 150
 
-/** What changes in a table; sets that are not named stay as they are. */
+/** A change to a table. Sets that are not mentioned stay unchanged. */
 interface TableChange<Name extends string> {
-  /** All elements of a set. */
+  /** The complete new contents of sets. */
   readonly whole?: Readonly<Partial<Record<Name, Iterable<SetElement>>>>
-  /** Elements that a set should have, or should not. */
+  /** Individual elements to add or remove. */
   readonly single?: readonly TouchedElement<Name>[]
 }
 
-/** An element that may have come or gone. */
+/** An element that may have been added or removed. */
 export interface TouchedElement<Name extends string> {
   readonly set: Name
   readonly element: SetElement
-  readonly isWanted: boolean
+  readonly isDesired: boolean
 }
 
-/** What must go from a set, and what must come. */
+/** The elements to remove from a set and to add to it. */
 interface SetDifference<Name extends string, T> {
   readonly set: Name
-  readonly gone: readonly T[]
-  readonly come: readonly T[]
+  readonly removed: readonly T[]
+  readonly added: readonly T[]
 }
 
-/** The elements of one table. */
 export class MirroredTable<Name extends string> {
   readonly #kernel: KernelRules
   readonly #rules: SetRules<Name>
-  readonly #slices = new StepSlices(ELEMENTS_AT_A_STRETCH)
-  /** What each set should have, by the elements' text. */
-  readonly #wanted: Map<Name, Map<string, SetElement>>
-  /** Whether the kernel has it, as far as we know. */
-  #isSo = false
+  readonly #slices = new StepSlices(ELEMENTS_PER_SLICE)
+  /** The desired elements of each set, keyed by their text. */
+  readonly #desired: Map<Name, Map<string, SetElement>>
+  /** Whether the kernel is believed to have the desired elements. */
+  #isInSync = false
 
-  constructor(place: NftPlace, rules: SetRules<Name>) {
-    this.#kernel = new KernelRules(place, rules)
+  constructor(target: NftTarget, rules: SetRules<Name>) {
+    this.#kernel = new KernelRules(target, rules)
     this.#rules = rules
-    this.#wanted = new Map((Object.keys(rules.sets) as Name[]).map((name) => [name, new Map()]))
+    this.#desired = new Map((Object.keys(rules.sets) as Name[]).map((name) => [name, new Map()]))
   }
 
-  /** The next change compares with the kernel. */
+  /** Makes the next change compare against the kernel. */
   forget(): void {
-    this.#isSo = false
+    this.#isInSync = false
   }
 
-  /** Makes a change; the number of requests that were needed. @throws NetlinkError, SwarmError */
+  /**
+   * Applies a change and returns the number of requests needed. @throws NetlinkError, SwarmError
+   */
   async change(change: TableChange<Name>): Promise<number> {
-    const isKnown = this.#isSo
-    this.#isSo = false
-    const differences = await this.#take(change)
+    const isKnown = this.#isInSync
+    this.#isInSync = false
+    const differences = await this.#updateDesired(change)
     if (!isKnown) return this.check()
     try {
-      return await this.#write(await this.#encodedAll(differences))
+      return await this.#write(await this.#encodeAll(differences))
     } catch (error) {
-      // Somebody else was here.
+      // Another program has modified the table.
       if (!isNetlinkError(error)) throw error
       return this.check()
     }
   }
 
-  /** Makes the table unless there is one, which then stays in force until the first change. */
+  /** Creates the table if it is missing. An existing one stays in force until the first change. */
   async ensure(): Promise<void> {
-    if (!(await this.#kernel.isTableThere())) await this.check()
+    if (!(await this.#kernel.tableExists())) await this.check()
   }
 
-  /** Compares with the kernel, and repairs what differs; how many requests. @throws as above */
+  /**
+   * Compares with the kernel, repairs any differences and returns the number of requests needed.
+   * @throws NetlinkError, SwarmError
+   */
   async check(): Promise<number> {
-    this.#isSo = false
-    if (await this.#kernel.areUp()) return this.#write(await this.#compared())
+    this.#isInSync = false
+    if (await this.#kernel.areCurrent()) return this.#write(await this.#compareWithKernel())
     const script = this.#rules.script((set) => [...this.#elementsOf(set).keys()].join(', '))
     await this.#kernel.load(script)
-    this.#isSo = true
+    this.#isInSync = true
     return 1
   }
 
-  /** Removes the table; whether there was one. @throws NetlinkError */
+  /** Removes the table and returns whether it existed. @throws NetlinkError */
   remove(): Promise<boolean> {
-    this.#isSo = false
+    this.#isInSync = false
     return this.#kernel.remove()
   }
 
   #elementsOf(set: Name): Map<string, SetElement> {
-    return this.#wanted.get(set) ?? new Map()
+    return this.#desired.get(set) ?? new Map()
   }
 
-  /** Changes what is wanted; how it differs from before. */
-  async #take({
+  /** Updates the desired elements and returns the differences from the previous ones. */
+  async #updateDesired({
     whole,
     single = [],
   }: TableChange<Name>): Promise<SetDifference<Name, SetElement>[]> {
@@ -117,50 +121,54 @@ export class MirroredTable<Name extends string> {
         after.set(elementText(element), element)
         await this.#slices.maybeYield()
       }
-      this.#wanted.set(set, after)
-      differences.push({ set, gone: without(before, after), come: without(after, before) })
+      this.#desired.set(set, after)
+      differences.push({ set, removed: without(before, after), added: without(after, before) })
     }
-    for (const [set, touched] of Map.groupBy(single, (one) => one.set)) {
+    for (const [set, touched] of Map.groupBy(single, (entry) => entry.set)) {
       const elements = this.#elementsOf(set)
-      const [gone, come]: [SetElement[], SetElement[]] = [[], []]
-      for (const { element, isWanted } of touched) {
+      const [removed, added]: [SetElement[], SetElement[]] = [[], []]
+      for (const { element, isDesired } of touched) {
         const text = elementText(element)
-        if (elements.has(text) === isWanted) continue
-        if (isWanted) elements.set(text, element)
+        if (elements.has(text) === isDesired) continue
+        if (isDesired) elements.set(text, element)
         else elements.delete(text)
-        ;(isWanted ? come : gone).push(element)
+        ;(isDesired ? added : removed).push(element)
       }
-      differences.push({ set, gone, come })
+      differences.push({ set, removed, added })
     }
     return differences
   }
 
-  /** How the kernel's elements differ from those wanted. */
-  async #compared(): Promise<SetDifference<Name, NftElement>[]> {
+  /** Returns the differences between the kernel's elements and the desired ones. */
+  async #compareWithKernel(): Promise<SetDifference<Name, NftElement>[]> {
     const differences: SetDifference<Name, NftElement>[] = []
-    for (const set of this.#wanted.keys()) {
-      const have = await this.#byBytes(
+    for (const set of this.#desired.keys()) {
+      const current = await this.#byBytes(
         kernelElements(this.#typeOf(set), await this.#kernel.read(set)),
       )
-      const want = await this.#byBytes(await this.#encoded(set, this.#elementsOf(set).values()))
-      differences.push({ set, gone: without(have, want), come: without(want, have) })
+      const expected = await this.#byBytes(await this.#encode(set, this.#elementsOf(set).values()))
+      differences.push({
+        set,
+        removed: without(current, expected),
+        added: without(expected, current),
+      })
     }
     return differences
   }
 
   async #write(differences: readonly SetDifference<Name, NftElement>[]): Promise<number> {
     const requests: NetlinkRequest[] = []
-    for (const { set: name, gone, come } of differences) {
-      if (gone.length + come.length === 0) continue
+    for (const { set: name, removed, added } of differences) {
+      if (removed.length + added.length === 0) continue
       const set = { table: this.#rules.table, set: name }
       if (this.#typeOf(name).isInterval === true) {
         // Both ends of a range must change together; these sets are small.
-        const all = await this.#encoded(name, this.#elementsOf(name).values())
+        const all = await this.#encode(name, this.#elementsOf(name).values())
         requests.push(flushElements(set), ...addElements(set, all))
-      } else requests.push(...deleteElements(set, gone), ...addElements(set, come))
+      } else requests.push(...deleteElements(set, removed), ...addElements(set, added))
     }
     await this.#kernel.write(requests)
-    this.#isSo = true
+    this.#isInSync = true
     return requests.length
   }
 
@@ -168,21 +176,21 @@ export class MirroredTable<Name extends string> {
     return this.#rules.sets[set]
   }
 
-  async #encodedAll(
+  async #encodeAll(
     differences: readonly SetDifference<Name, SetElement>[],
   ): Promise<SetDifference<Name, NftElement>[]> {
     const encoded: SetDifference<Name, NftElement>[] = []
-    for (const { set, gone, come } of differences) {
+    for (const { set, removed, added } of differences) {
       encoded.push({
         set,
-        gone: await this.#encoded(set, gone),
-        come: await this.#encoded(set, come),
+        removed: await this.#encode(set, removed),
+        added: await this.#encode(set, added),
       })
     }
     return encoded
   }
 
-  async #encoded(set: Name, elements: Iterable<SetElement>): Promise<NftElement[]> {
+  async #encode(set: Name, elements: Iterable<SetElement>): Promise<NftElement[]> {
     const encoded: NftElement[] = []
     for (const element of elements) {
       encoded.push(...encodeElement(this.#typeOf(set), element))
@@ -194,7 +202,7 @@ export class MirroredTable<Name extends string> {
   async #byBytes(elements: readonly NftElement[]): Promise<Map<string, NftElement>> {
     const found = new Map<string, NftElement>()
     for (const element of elements) {
-      found.set(bytesText(element), element)
+      found.set(elementKey(element), element)
       await this.#slices.maybeYield()
     }
     return found
@@ -207,7 +215,7 @@ function entriesOf<Name extends string, T>(
   return Object.entries(sets ?? {}) as [Name, T][]
 }
 
-/** Values of `left` whose keys `right` has not. */
+/** Returns the values of `left` whose keys are missing from `right`. */
 function without<T>(left: ReadonlyMap<string, T>, right: ReadonlyMap<string, unknown>): T[] {
   return [...left].filter(([id]) => !right.has(id)).map(([, value]) => value)
 }
@@ -215,7 +223,7 @@ function without<T>(left: ReadonlyMap<string, T>, right: ReadonlyMap<string, unk
 function kernelElements(type: SetType, elements: readonly KernelElement[]): NftElement[] {
   return elements
     .filter(({ key, isIntervalEnd }) => {
-      // nft itself closes what is below the first range.
+      // nft adds an interval end at zero to close the gap below the first range.
       return !(type.isInterval === true && isIntervalEnd && key.every((byte) => byte === 0))
     })
     .map(({ key, isIntervalEnd, data }) => ({
@@ -225,8 +233,8 @@ function kernelElements(type: SetType, elements: readonly KernelElement[]): NftE
     }))
 }
 
-/** Key, value and kind of an element. */
-function bytesText({ key, data, isIntervalEnd }: NftElement): string {
+/** Returns a string that identifies an element by key, value and kind. */
+function elementKey({ key, data, isIntervalEnd }: NftElement): string {
   const value = data === undefined || 'verdict' in data ? '' : hex(data)
   return `${hex(key)}:${isIntervalEnd === true ? 'end' : ''}:${value}`
 }

@@ -1,4 +1,7 @@
-/** Elements of nftables' sets and maps, as text for `nft` and as bytes for netlink. Pure. */
+/**
+ * Encodes nftables set and map elements as text for `nft` and as bytes for netlink. This module is
+ * pure.
+ */
 import { at } from '../../base/assert.ts'
 import type { NftElement } from '../netlink/netfilter/nft-element.ts'
 import {
@@ -12,7 +15,7 @@ import {
 import type { PROTOCOL_NUMBER } from '../netlink/generic/ipvs-layout.ts'
 
 const ENCODERS = {
-  /** That of the table's family. */
+  /** An address in the table's own family. */
   address: addressField,
   ipv4_addr: addressField,
   ipv6_addr: addressField,
@@ -23,30 +26,32 @@ const ENCODERS = {
   inet_service: (text: string) => portField(Number(text)),
 } as const satisfies Readonly<Record<string, (text: string) => Uint8Array>>
 
-/** Type of a field. */
 type FieldName = keyof typeof ENCODERS
 
-/** Shape of a set, or with `data` a map. */
+/** The type of a set or, with `data`, of a map. */
 export interface SetType {
   readonly key: readonly FieldName[]
   readonly data?: FieldName
-  /** Keys are ranges of addresses, `first-last`. */
+  /** Keys are address ranges of the form `first-last`. */
   readonly isInterval?: true
 }
 
-/** An element: the fields as text; of an interval `first-last`. */
+/** An element with its fields as text. An interval is written as `first-last`. */
 export interface SetElement {
   readonly key: readonly string[]
   readonly data?: string
 }
 
-/** The element as nft writes it. */
+/** Formats an element in nft syntax. */
 export function elementText(element: SetElement): string {
   const key = element.key.join(' . ')
   return element.data === undefined ? key : `${key} : ${element.data}`
 }
 
-/** The element as netlink has it: two of a range, its first address and the one after its last. */
+/**
+ * Encodes an element for netlink. A range becomes two elements: its first address and the address
+ * after its last.
+ */
 export function encodeElement(type: SetType, element: SetElement): NftElement[] {
   if (type.isInterval === true) return encodeRange(at(element.key, 0))
   const key = type.key.map((field, index) => ENCODERS[field](at(element.key, index)))
@@ -61,7 +66,7 @@ function encodeRange(text: string): NftElement[] {
   return end === undefined ? [start] : [start, { key: [end], isIntervalEnd: true }]
 }
 
-/** The next number of as many bytes; undefined after the last. */
+/** Increments a big-endian number. Returns undefined on overflow. */
 function successor(bytes: Uint8Array): Uint8Array | undefined {
   const next = Uint8Array.from(bytes)
   for (let index = next.length - 1; index >= 0; index -= 1) {

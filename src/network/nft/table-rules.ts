@@ -1,50 +1,54 @@
 /**
- * The text of an nftables table whose rules never change; what changes are elements of its sets. An
- * empty set named by a digest of the text tells whether a table has these very rules. Pure.
+ * Generates the text of an nftables table whose rules are static and whose set elements change. An
+ * empty set, named after a digest of the text, identifies the version of the rules. This module is
+ * pure.
  */
 import { createHash } from 'node:crypto'
 import type { NftTable } from '../netlink/netfilter/nftables.ts'
 import type { SetType } from './set-element.ts'
 
-/** Digits of the digest that tells one text of rules from another. */
+/** Length of the digest that identifies a version of the rules. */
 const DIGEST_DIGITS = 12
 
-/** How nft calls a family. */
-const FAMILY_WORDS = {
+/** The nft keyword for each family. */
+const FAMILY_KEYWORDS = {
   ipv4: 'ip',
   ipv6: 'ip6',
   inet: 'inet',
   bridge: 'bridge',
 } as const satisfies Readonly<Partial<Record<NftTable['family'], string>>>
 
-/** A table in a family that rules are made for. */
+/** A table in one of the families that we generate rules for. */
 export interface RuledTable extends NftTable {
-  readonly family: keyof typeof FAMILY_WORDS
+  readonly family: keyof typeof FAMILY_KEYWORDS
 }
 
-/** Rules that the kernel has or should have. */
+/** Identifies a version of a table's rules. */
 export interface TableRules {
   readonly table: RuledTable
-  /** Name of an empty set in the table: there when these very rules are. */
+  /** Name of the empty set that marks this version of the rules. */
   readonly versionSet: string
-  /** How many rules there are: fewer or more, and somebody changed them. */
+  /** Number of rules. A different count in the kernel means that the table was modified. */
   readonly ruleCount: number
 }
 
-/** Rules with sets of known types. */
+/** Rules whose sets have known types. */
 export interface SetRules<Name extends string> extends TableRules {
   readonly sets: Readonly<Record<Name, SetType>>
-  /** Script that replaces the table; `elements` gives the text of a set's elements. */
+  /**
+   * Returns the script that replaces the table. `elements` supplies the text of each set's
+   * elements.
+   */
   readonly script: (elements: (set: Name) => string) => string
 }
 
-/** A table from its sets and the text of its chains, a rule a line. */
+/** Builds a table from its sets and the text of its chains, which has one rule per line. */
 export function setRules<Name extends string>(
   table: RuledTable,
   parts: {
     readonly sets: Readonly<Record<Name, SetType>>
     readonly chains: string
-    /** What a field `address` is; default: there is none. */
+    /** The nft type of `address` fields. Only needed if a set has such a field. */
     readonly addressType?: string
   },
 ): SetRules<Name> {
@@ -62,29 +66,31 @@ export function setRules<Name extends string>(
   return { ...rules, sets, script }
 }
 
-/** Replaces a table by one with `body`, in one transaction. */
+/** Returns a script that atomically replaces the table with one that contains `body`. */
 export function tableScript({ table, versionSet }: TableRules, body: string): string {
-  return `${removalScript(table)}table ${FAMILY_WORDS[table.family]} ${table.name} {
+  return `${removalScript(table)}table ${FAMILY_KEYWORDS[table.family]} ${table.name} {
   set ${versionSet} { type mark; }
 ${body}}
 `
 }
 
-/** Removes a table, whether it is there or not. */
+/** Returns a script that removes a table, whether or not it exists. */
 export function removalScript(table: RuledTable): string {
-  const name = `${FAMILY_WORDS[table.family]} ${table.name}`
+  const name = `${FAMILY_KEYWORDS[table.family]} ${table.name}`
   return `add table ${name}\ndelete table ${name}\n`
 }
 
-/** Tells one text of rules from another. */
+/** Returns the digest that identifies a version of the rules. */
 export function digestOf(text: string): string {
   return createHash('sha256').update(text).digest('hex').slice(0, DIGEST_DIGITS)
 }
 
-/** How many rules stand in the text of sets and chains. */
+/** Counts the rules in the text of sets and chains. */
 export function countRules(text: string): number {
-  const statements = text.split(/[\n;]/).map((one) => one.replace(/^\s*chain \w+ \{/, '').trim())
-  return statements.filter((one) => !/^(?:\}?$|type |policy |set |map )/.test(one)).length
+  const statements = text
+    .split(/[\n;]/)
+    .map((token) => token.replace(/^\s*chain \w+ \{/, '').trim())
+  return statements.filter((token) => !/^(?:\}?$|type |policy |set |map )/.test(token)).length
 }
 
 function setText(
@@ -92,7 +98,7 @@ function setText(
   elements: string,
 ): string {
   const { name, type, addressType } = set
-  const field = (one: string): string => (one === 'address' ? addressType : one)
+  const field = (token: string): string => (token === 'address' ? addressType : token)
   const key = type.key.map(field).join(' . ')
   const data = type.data === undefined ? '' : ` : ${type.data}`
   const flags = type.isInterval === true ? ' flags interval;' : ''

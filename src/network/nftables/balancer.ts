@@ -1,14 +1,16 @@
 /**
- * The nftables driver of the load balancer port, for kernels without IPVS: DNAT by maps in a table
- * of its own (`base-ruleset.ts`), of which only elements change (`kernel-table.ts`); one in each
- * family, in IPv6 from the first server that wants it.
+ * The nftables implementation of the load balancer, for kernels without IPVS. It performs DNAT
+ * through maps in its own table (`base-ruleset.ts`), where only the elements change
+ * (`kernel-table.ts`). There is one table per family; the IPv6 table is created for the first
+ * server that needs it.
  *
- * Invariants: one change at a time. The kernel's table is known, or it is read before anything is
- * written: at start, every minute, and after any error, because an exchange that failed may have
- * been executed. The table stays when the driver is closed, so that a restart of the daemon costs
- * no connection; what was wanted before is taken over from the table itself. Foreign tables are
- * never touched. Connections to a backend that is gone are forgotten after the table leads nowhere
- * near it, and the wish survives errors. So are those that a lost backend never answered.
+ * Invariants: changes run one at a time. Unless the kernel's table is known, it is read before
+ * anything is written. That happens at start, every minute and after any error, because a failed
+ * exchange may still have been executed. Closing the driver leaves the table in place, so a daemon
+ * restart drops no connections, and the previous state is recovered from the table itself. Other
+ * programs' tables are never touched. Connections to a removed backend are flushed only after the
+ * table has stopped pointing at it, and a pending flush survives errors. The same applies to
+ * connections that a lost backend never answered.
  */
 import { assert } from '../../base/assert.ts'
 import type { Clock, Timer } from '../../base/clock.ts'
@@ -35,15 +37,14 @@ import { KernelTable } from './kernel-table.ts'
 import type { Placements, ReadPlacement } from './kernel-table.ts'
 import { frontendText, targetText } from './placement.ts'
 import type { Placement } from './placement.ts'
-import { WantedFrontends } from './desired-frontends.ts'
+import { DesiredFrontends } from './desired-frontends.ts'
 
-/** How often the kernel's table is compared with what it should be, milliseconds. */
+/** Interval between comparisons of the kernel's table with the desired state. */
 const VERIFY_INTERVAL_MS = 60_000
 
-/** Is there where the kernel tracks SCTP. */
+/** This setting exists if the kernel can track SCTP. */
 const SCTP_SETTING = 'net/netfilter/nf_conntrack_sctp_timeout_established'
 
-/** What the driver needs. */
 interface NftablesComponents {
   readonly native: Native
   readonly clock: Clock
@@ -52,15 +53,15 @@ interface NftablesComponents {
 
 /** Options of {@link NftablesBalancer.open}. */
 interface NftablesOptions {
-  /** The table's name: `skein_<8>_lb`. */
+  /** The table's name, of the form `skein_<8 characters>_lb`. */
   readonly table: string
-  /** Path of a network namespace; without one this process's. */
+  /** Path of the network namespace. Defaults to this process's namespace. */
   readonly netns?: string | undefined
-  /** Why this driver was chosen, for `info`. */
+  /** The reason for choosing this driver, shown by `info`. */
   readonly reason?: string
 }
 
-/** Spreads connections in the kernel, without IPVS. */
+/** Balances connections in the kernel without IPVS. */
 export class NftablesBalancer implements LoadBalancer {
   readonly name = 'nftables'
   readonly hasVirtualAddresses = true
@@ -68,27 +69,28 @@ export class NftablesBalancer implements LoadBalancer {
   readonly #components: NftablesComponents
   readonly #socket: NetlinkSocket
   readonly #tables: Readonly<Record<AddressFamily, KernelTable>>
-  /** Whether there is a table of IPv6. */
+  /** Whether the IPv6 table exists. */
   #hasIpv6 = false
-  /** Whether the kernel tracks SCTP: without, its ports cannot be changed. */
+  /** Whether the kernel tracks SCTP, which is required for rewriting its ports. */
   #hasSctp = false
   readonly #slices: TimeSlices
-  readonly #wanted: WantedFrontends
-  /** Whether anything was wanted yet: before, nothing is changed. */
-  #hasWanted = false
-  /** Texts of frontends that changed since the kernel had what is wanted. */
-  readonly #due = new Set<string>()
-  /** What the kernel has, if it is known. */
+  readonly #desired: DesiredFrontends
+  /** Whether a desired state has been received. No elements are changed before then. */
+  #hasDesired = false
+  /** Keys of the frontends that have changed since the last successful write. */
+  readonly #dirty = new Set<string>()
+  /** The kernel's current placements, if known. */
   #kernel: Placements | undefined
-  /** Backends whose connections are still to be forgotten, by text. */
+  /** Backends whose connections still have to be flushed, by key. */
   readonly #dropped = new Map<string, Dropped>()
   readonly #queue = new SerialQueue()
   #timer: Timer | undefined
   #isClosed = false
 
   /**
-   * Makes the table, or takes over the one that is there. @throws UNAVAILABLE without `nft`,
-   * RUNTIME_FAILED when the kernel lacks what the rules need, NetlinkError
+   * Creates the table or adopts the existing one.
+   * @throws UNAVAILABLE without `nft`, RUNTIME_FAILED if the kernel lacks a feature that the rules
+   * need, NetlinkError
    */
   static async open(
     components: NftablesComponents,
@@ -118,34 +120,36 @@ export class NftablesBalancer implements LoadBalancer {
     this.#socket = socket
     this.#slices = new TimeSlices(components.clock)
     const { table, netns } = options
-    const place = { socket, netns, slices: this.#slices }
+    const target = { socket, netns, slices: this.#slices }
     this.#tables = {
-      ipv4: new KernelTable(place, { table, family: 'ipv4' }),
-      ipv6: new KernelTable(place, { table, family: 'ipv6' }),
+      ipv4: new KernelTable(target, { table, family: 'ipv4' }),
+      ipv6: new KernelTable(target, { table, family: 'ipv6' }),
     }
-    this.#wanted = new WantedFrontends(this.#slices, { hasSctp: () => this.#hasSctp })
+    this.#desired = new DesiredFrontends(this.#slices, { hasSctp: () => this.#hasSctp })
     this.reason = options.reason ?? 'this kernel has no IPVS'
   }
 
-  /** @throws NetlinkError, and what `open` throws, when the table as a whole cannot be changed */
-  apply(wanted: readonly VirtualServer[]): Promise<readonly BalancerFault[]> {
-    return this.#inTurn(() => this.#change(changeTo(this.#wanted.servers, wanted)))
+  /** @throws NetlinkError or the errors of `open`, if the table as a whole cannot be changed */
+  apply(desired: readonly VirtualServer[]): Promise<readonly BalancerFault[]> {
+    return this.#enqueue(() => this.#change(changeTo(this.#desired.servers, desired)))
   }
 
-  /** @throws as `apply` */
+  /** @throws the same errors as `apply` */
   change(change: ServerChange): Promise<readonly BalancerFault[]> {
-    return this.#inTurn(() => this.#change(change))
+    return this.#enqueue(() => this.#change(change))
   }
 
-  /** Reads the kernel's table and repairs it; how many frontends were not as wanted. */
+  /** Reads and repairs the kernel's table. Returns the number of frontends that were repaired. */
   verify(): Promise<number> {
-    return this.#inTurn(() => {
+    return this.#enqueue(() => {
       this.#kernel = undefined
-      return this.#makeSo()
+      return this.#reconcile()
     })
   }
 
-  /** Stops; the table stays and connections go on. Again does nothing. */
+  /**
+   * Stops the driver, leaving the table and its connections in place. Safe to call more than once.
+   */
   async close(): Promise<void> {
     this.#isClosed = true
     this.#timer?.cancel()
@@ -153,50 +157,54 @@ export class NftablesBalancer implements LoadBalancer {
     this.#socket.close()
   }
 
-  /** Removes the table and closes. Connections end as their programs do. */
+  /**
+   * Removes the table and closes the driver. Established connections last until they are closed.
+   */
   async remove(): Promise<void> {
-    await this.#inTurn(async () => {
+    await this.#enqueue(async () => {
       for (const table of Object.values(this.#tables)) await table.remove()
     })
     await this.close()
   }
 
   async #change(change: ServerChange): Promise<readonly BalancerFault[]> {
-    for (const text of await this.#wanted.change(change)) this.#due.add(text)
-    this.#hasWanted = true
+    for (const text of await this.#desired.change(change)) this.#dirty.add(text)
+    this.#hasDesired = true
     const faults = await this.#ensureIpv6()
-    await this.#makeSo()
-    return [...this.#wanted.faults(), ...faults]
+    await this.#reconcile()
+    return [...this.#desired.faults(), ...faults]
   }
 
-  /** Makes the table of IPv6 when it is wanted; where that cannot be, what is in it is a fault. */
+  /**
+   * Creates the IPv6 table if it is needed. If that fails, returns an error for each IPv6 server.
+   */
   async #ensureIpv6(): Promise<BalancerFault[]> {
-    if (this.#hasIpv6 || this.#wanted.ipv6.size === 0) return []
+    if (this.#hasIpv6 || this.#desired.ipv6.size === 0) return []
     try {
       await this.#tables.ipv6.ensureRules()
       this.#hasIpv6 = true
-      // It may be an earlier daemon's, with elements.
+      // The table may contain elements from an earlier daemon.
       this.#kernel = undefined
       return []
     } catch (error) {
       if (!isSwarmError(error)) throw error
       const message = `IPv6: ${errorText(error)}`
-      return [...this.#wanted.ipv6.values()].map((id) => ({ id, message }))
+      return [...this.#desired.ipv6.values()].map((id) => ({ id, message }))
     }
   }
 
-  /** What a frontend should have; nothing where the kernel has no table for it. */
+  /** Returns a frontend's desired placement, or undefined if its family has no table. */
   #placementOf(text: string): Placement | undefined {
-    const isPossible = this.#hasIpv6 || !this.#wanted.ipv6.has(text)
-    return isPossible ? this.#wanted.placements.get(text) : undefined
+    const isPossible = this.#hasIpv6 || !this.#desired.ipv6.has(text)
+    return isPossible ? this.#desired.placements.get(text) : undefined
   }
 
-  /** Makes the kernel's table as wanted; how many frontends changed. */
-  async #makeSo(): Promise<number> {
+  /** Brings the kernel's table to the desired state. Returns the number of changed frontends. */
+  async #reconcile(): Promise<number> {
     const { log } = this.#components
     if (this.#kernel !== undefined) {
       try {
-        return await this.#step(this.#kernel, this.#due)
+        return await this.#applyChanges(this.#kernel, this.#dirty)
       } catch (error) {
         if (!isSwarmError(error)) throw error
         log.warn({ err: error }, 'reading the nft table again after an error')
@@ -205,69 +213,69 @@ export class NftablesBalancer implements LoadBalancer {
     return this.#resynchronise()
   }
 
-  /** Compares with the kernel's own table, and makes it as wanted. */
+  /** Reads the kernel's table and brings it to the desired state. */
   async #resynchronise(): Promise<number> {
     const { ipv4, ipv6 } = this.#tables
     this.#hasIpv6 ||= await ipv6.exists()
     const tables = this.#hasIpv6 ? [ipv4, ipv6] : [ipv4]
     for (const table of tables) {
-      if (await table.ensureRules()) this.#components.log.info({}, 'nft table was made')
+      if (await table.ensureRules()) this.#components.log.info({}, 'nft table created')
     }
-    if (!this.#hasWanted) return 0
+    if (!this.#hasDesired) return 0
     const found = new Map<string, ReadPlacement>()
     for (const table of tables) await table.readInto(found)
-    return this.#step(found, new Set([...found.keys(), ...this.#wanted.placements.keys()]))
+    return this.#applyChanges(found, new Set([...found.keys(), ...this.#desired.placements.keys()]))
   }
 
   /**
-   * Goes from `kernel` to what is wanted of the frontends `texts`. What the kernel has is unknown
-   * meanwhile.
+   * Moves the frontends in `texts` from the state in `kernel` to the desired state. The kernel's
+   * state counts as unknown until this succeeds.
    */
-  async #step(kernel: Placements, texts: ReadonlySet<string>): Promise<number> {
+  async #applyChanges(kernel: Placements, texts: ReadonlySet<string>): Promise<number> {
     this.#kernel = undefined
-    this.#keepReturned()
-    const changes = await this.#changesOf(kernel, texts)
+    this.#spareReturned()
+    const changes = await this.#computeChanges(kernel, texts)
     const written = changes.filter(({ gone, fresh }) => gone.length + fresh.length > 0)
-    for (const [family, ones] of Map.groupBy(written, (change) => change.family)) {
-      await this.#tables[family].change(ones)
+    for (const [family, familyChanges] of Map.groupBy(written, (change) => change.family)) {
+      await this.#tables[family].change(familyChanges)
     }
-    await this.#forget()
+    await this.#flushDropped()
     for (const text of texts) {
-      const wanted = this.#placementOf(text)
-      if (wanted === undefined) kernel.delete(text)
-      else kernel.set(text, wanted)
+      const desired = this.#placementOf(text)
+      if (desired === undefined) kernel.delete(text)
+      else kernel.set(text, desired)
     }
-    this.#due.clear()
+    this.#dirty.clear()
     this.#kernel = kernel
     return written.length
   }
 
-  /** What leads to what is wanted; whose connections must end is remembered. */
-  async #changesOf(kernel: Placements, texts: ReadonlySet<string>): Promise<Change[]> {
+  /** Computes the changes, and records the backends whose connections must be flushed. */
+  async #computeChanges(kernel: Placements, texts: ReadonlySet<string>): Promise<Change[]> {
     const changes: Change[] = []
     for (const text of texts) {
       await this.#slices.maybeYield()
       const change = changeOf(kernel.get(text), this.#placementOf(text))
       if (change === undefined) continue
-      for (const one of change.dropped) this.#dropped.set(droppedText(one), one)
+      for (const entry of change.dropped) this.#dropped.set(droppedText(entry), entry)
       changes.push(change)
     }
     return changes
   }
 
-  /** Ends the connections of dropped backends. */
-  async #forget(): Promise<void> {
+  /** Flushes the connections of dropped backends. */
+  async #flushDropped(): Promise<void> {
     if (this.#dropped.size === 0) return
     await forgetFlows(this.#socket, [...this.#dropped.values()])
     this.#dropped.clear()
   }
 
-  /** Backends that an attempt before this one dropped may be wanted again. */
-  #keepReturned(): void {
-    for (const [text, one] of this.#dropped) {
-      const left = stillDropped(one, this.#placementOf(frontendText(one.frontend)))
-      if (left === undefined) this.#dropped.delete(text)
-      else this.#dropped.set(text, left)
+  /** Cancels pending flushes from an earlier attempt for backends that have since returned. */
+  #spareReturned(): void {
+    for (const [text, entry] of this.#dropped) {
+      const remaining = stillDropped(entry, this.#placementOf(frontendText(entry.frontend)))
+      if (remaining === undefined) this.#dropped.delete(text)
+      else this.#dropped.set(text, remaining)
     }
   }
 
@@ -285,12 +293,12 @@ export class NftablesBalancer implements LoadBalancer {
       if (repaired > 0) log.warn({ repaired }, 'nft table repaired')
     } catch (error) {
       if (this.#isClosed) return
-      // The next comparison, or the next `apply`, tries again.
-      log.warn({ err: errorText(error) }, 'nft table cannot be checked')
+      // The next verification or `apply` tries again.
+      log.warn({ err: errorText(error) }, 'cannot verify the nft table')
     }
   }
 
-  #inTurn<T>(task: () => Promise<T>): Promise<T> {
+  #enqueue<T>(task: () => Promise<T>): Promise<T> {
     if (this.#isClosed) {
       return Promise.reject(new SwarmError('SHUTTING_DOWN', 'load balancer: is closed'))
     }

@@ -1,6 +1,6 @@
 /**
- * The rules of the balancer's own nft table, which never change; what changes are elements of its
- * maps. Pure: text for `nft -f -`.
+ * The static rules of the balancer's nft table. Only the elements of its maps change. This module
+ * is pure and generates text for `nft -f -`.
  *
  *     prerouting, output (nat, dstnat) → balance
  *     balance:  vip_servers    virtual address            → goto chain
@@ -10,13 +10,14 @@
  *     vip_hash_251:   DNAT to vip_slots  { virtual address . hash of the client below 251 }
  *     refuse:         TCP reset, or port unreachable
  *
- * IPv6 has a table of its own with the same rules in its words. A client of either family meets the
- * same replicas, but not the same one: the addresses that are hashed differ.
+ * IPv6 has its own table with equivalent rules. Both families use the same set of replicas, but a
+ * client may get a different replica in each, because different addresses are hashed.
  *
- * There is a chain for every number of slots, because a rule's modulus is fixed: a server goes from
- * ten slots to eleven in the same transaction that writes the eleventh. A packet that meets the
- * commit between both finds slot 0. The hash has the same seed everywhere; nodes of one byte order
- * choose alike. A set named by a digest of this text tells whether a table is of this version.
+ * A rule's modulus is fixed, so there is one chain for each number of slots. A server switches from
+ * ten slots to eleven in the same transaction that writes the eleventh. A packet that straddles the
+ * commit falls back to slot 0. The hash seed is the same everywhere, so nodes with the same byte
+ * order choose the same replica. A set named after a digest of this text identifies the table's
+ * version.
  */
 import { HASH_SEED, HASH_SLOTS } from '../servers/affinity.ts'
 import { countRules, digestOf, tableScript } from '../nft/table-rules.ts'
@@ -25,26 +26,25 @@ import type { AddressFamily } from '../ports.ts'
 import { EXACT_SLOTS_MAX, WIDE_SLOTS } from './slots.ts'
 
 /**
- * What a server answers on: a virtual address with every port; a port of all this node's addresses;
- * a port of one address.
+ * The traffic that a server matches: every port of a virtual address (`vip`), one port on all of
+ * this node's addresses (`port`), or one port on one address (`bound`).
  */
 export type FrontendKind = 'vip' | 'port' | 'bound'
 
-/** A map of the table. */
 export type MapName = `${FrontendKind}_${'servers' | 'slots'}`
 
-/** The chain of servers that nobody serves. */
+/** The chain for servers that have no backends. */
 export const REFUSE_CHAIN = 'refuse'
 
 const TRANSPORT = 'meta l4proto { tcp, udp, sctp }'
 
-interface Words {
+interface FamilySyntax {
   readonly ip: string
   readonly unreachable: string
   readonly loopback: string
 }
 
-const WORDS: Readonly<Record<AddressFamily, Words>> = {
+const FAMILY_SYNTAX: Readonly<Record<AddressFamily, FamilySyntax>> = {
   ipv4: {
     ip: 'ip',
     unreachable: 'icmp port-unreachable',
@@ -57,11 +57,10 @@ const WORDS: Readonly<Record<AddressFamily, Words>> = {
   },
 }
 
-/** All kinds. */
 export const FRONTEND_KINDS: readonly FrontendKind[] = ['vip', 'port', 'bound']
 
-/** Fields of a kind's keys, and of what they lead to. */
-function fieldsOf(
+/** Returns the fields of the map keys and values for a kind of frontend. */
+function mapFields(
   kind: FrontendKind,
   ip: string,
 ): { readonly key: string; readonly target: string } {
@@ -78,12 +77,12 @@ function fieldsOf(
   }
 }
 
-/** The chain that picks among `slots` slots. */
-export function pickChain(kind: FrontendKind, how: 'spread' | 'hash', slots: number): string {
-  return `${kind}_${how}_${slots}`
+/** Returns the name of the chain that picks one of `slots` slots. */
+export function pickChain(kind: FrontendKind, method: 'spread' | 'hash', slots: number): string {
+  return `${kind}_${method}_${slots}`
 }
 
-/** The rules in a table of this name, and the script that makes it, without elements. */
+/** Returns the rules for the named table, and the script that creates it without elements. */
 export function balancerRules(
   name: string,
   family: AddressFamily,
@@ -98,7 +97,7 @@ export function balancerRules(
 }
 
 function kindRules(kind: FrontendKind, ip: string): string {
-  const { key, target } = fieldsOf(kind, ip)
+  const { key, target } = mapFields(kind, ip)
   const pick = (number: string): string =>
     `${TRANSPORT} dnat ${ip} to ${key} . ${number} map @${kind}_slots`
   const chain = (name: string, number: string, last: string): string =>
@@ -122,7 +121,7 @@ function kindRules(kind: FrontendKind, ip: string): string {
   ].join('')
 }
 
-function rulesOf({ ip, unreachable, loopback }: Words): string {
+function buildRules({ ip, unreachable, loopback }: FamilySyntax): string {
   return `  chain ${REFUSE_CHAIN} {
     meta l4proto tcp reject with tcp reset
     reject with ${unreachable}
@@ -139,4 +138,7 @@ ${FRONTEND_KINDS.map((kind) => kindRules(kind, ip)).join('')}  chain balance {
 `
 }
 
-const RULES = { ipv4: rulesOf(WORDS.ipv4), ipv6: rulesOf(WORDS.ipv6) } as const
+const RULES = {
+  ipv4: buildRules(FAMILY_SYNTAX.ipv4),
+  ipv6: buildRules(FAMILY_SYNTAX.ipv6),
+} as const

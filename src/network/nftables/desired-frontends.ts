@@ -1,9 +1,8 @@
 /**
- * What the kernel should have, by frontend: the placements of all wanted servers, changed one by
- * one.
+ * The desired placement of each frontend, updated incrementally as servers change.
  *
- * Invariant: of servers that ask for one frontend the one with the least id has it, whatever came
- * first; the others have a fault, and take its place when it goes.
+ * Invariant: if several servers claim one frontend, the one with the lowest ID gets it, regardless
+ * of arrival order. The others report an error, and the next one takes over when it is removed.
  */
 import type { BalancerFault, ServerChange, VirtualServer } from '../ports.ts'
 import { takeOver } from '../servers/server-change.ts'
@@ -11,20 +10,20 @@ import type { TimeSlices } from '../time-slices.ts'
 import { compileServer, frontendFamily, isSameServer } from './placement.ts'
 import type { Compiled, Placement } from './placement.ts'
 
-/** The wanted state of the kernel's table. */
-export class WantedFrontends {
+/** The desired state of the kernel's table. */
+export class DesiredFrontends {
   readonly #slices: TimeSlices
-  /** Whether the kernel can change the ports of SCTP. */
+  /** Whether the kernel can rewrite SCTP ports. */
   readonly #hasSctp: () => boolean
   readonly #servers = new Map<string, VirtualServer>()
-  /** What each server came to, by id. */
+  /** The compiled form of each server, by ID. */
   readonly #compiled = new Map<string, Compiled>()
-  /** Servers' ids by the text of their frontend; two only while there is a fault. */
+  /** The IDs of the servers that claim each frontend. More than one is a conflict. */
   readonly #claims = new Map<string, Set<string>>()
   readonly #placements = new Map<string, Placement>()
-  /** Of the placements those in IPv6: text of the frontend → server's id. */
+  /** Maps each IPv6 frontend to its server's ID. */
   readonly #ipv6 = new Map<string, string>()
-  /** What is wrong with servers, by id. */
+  /** Error messages by server ID. */
   readonly #faults = new Map<string, readonly string[]>()
 
   constructor(slices: TimeSlices, { hasSctp }: { readonly hasSctp: () => boolean }) {
@@ -32,17 +31,17 @@ export class WantedFrontends {
     this.#hasSctp = hasSctp
   }
 
-  /** By id, as told last. */
+  /** The current desired servers, by ID. */
   get servers(): ReadonlyMap<string, VirtualServer> {
     return this.#servers
   }
 
-  /** By text of the frontend. */
+  /** Placements by frontend key. */
   get placements(): ReadonlyMap<string, Placement> {
     return this.#placements
   }
 
-  /** Ids of the servers in IPv6, by text of the frontend. */
+  /** IDs of the IPv6 servers, by frontend key. */
   get ipv6(): ReadonlyMap<string, string> {
     return this.#ipv6
   }
@@ -53,13 +52,13 @@ export class WantedFrontends {
     )
   }
 
-  /** Takes a change over; texts of frontends whose placement may have changed. */
+  /** Applies a change and returns the keys of the frontends whose placement may have changed. */
   async change(change: ServerChange): Promise<ReadonlySet<string>> {
     const touched = new Set<string>()
     for (const id of takeOver(this.#servers, change).keys()) {
       const owners = this.#compile(id)
       for (const owner of owners) {
-        this.#settle(owner)
+        this.#resolveClaims(owner)
         touched.add(owner)
       }
       await this.#slices.maybeYield()
@@ -67,7 +66,7 @@ export class WantedFrontends {
     return touched
   }
 
-  /** Compiles a server anew; the frontends that it had and has. */
+  /** Recompiles a server and returns its old and new frontends. */
   #compile(id: string): string[] {
     const server = this.#servers.get(id)
     const before = this.#compiled.get(id)
@@ -78,19 +77,21 @@ export class WantedFrontends {
     this.#faults.delete(id)
     if (before !== undefined) this.#withdraw(before.owner, id)
     if (server === undefined) return ownersOf(before)
-    const compiled = this.#isLackingSctp(server) ? lackingSctp(server) : compileServer(server)
+    const compiled = this.#isUnsupportedSctp(server)
+      ? unsupportedSctp(server)
+      : compileServer(server)
     this.#compiled.set(id, compiled)
     if (compiled.placement === undefined) this.#setFaults(id, compiled)
     else this.#claim(compiled.owner, id)
     return [...new Set([...ownersOf(before), ...ownersOf(compiled)])]
   }
 
-  #isLackingSctp({ protocol }: VirtualServer): boolean {
+  #isUnsupportedSctp({ protocol }: VirtualServer): boolean {
     return protocol === 'sctp' && !this.#hasSctp()
   }
 
-  /** Decides who has a frontend. */
-  #settle(owner: string): void {
+  /** Decides which server gets a frontend. */
+  #resolveClaims(owner: string): void {
     const ids = [...(this.#claims.get(owner) ?? [])].toSorted()
     const [first] = ids
     this.#placements.delete(owner)
@@ -103,7 +104,7 @@ export class WantedFrontends {
         if (frontendFamily(compiled.placement.frontend) === 'ipv6') this.#ipv6.set(owner, id)
         this.#setFaults(id, compiled)
       } else {
-        this.#setFaults(id, compiled, `${owner}: is taken by ${first}`)
+        this.#setFaults(id, compiled, `${owner}: already in use by ${first}`)
       }
     }
   }
@@ -131,8 +132,8 @@ function ownersOf(compiled: Compiled | undefined): string[] {
   return compiled?.placement === undefined ? [] : [compiled.owner]
 }
 
-function lackingSctp(server: VirtualServer): Compiled {
-  const what = 'this kernel does not track SCTP (CONFIG_NF_CT_PROTO_SCTP)'
-  const fault = `port ${server.port}/sctp: ${what}`
+function unsupportedSctp(server: VirtualServer): Compiled {
+  const reason = 'this kernel does not track SCTP (CONFIG_NF_CT_PROTO_SCTP)'
+  const fault = `port ${server.port}/sctp: ${reason}`
   return { server, owner: '', placement: undefined, fault }
 }

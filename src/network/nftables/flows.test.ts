@@ -17,7 +17,7 @@ import {
 import { decodeConnection, dumpConnections, isAnswered } from '../netlink/netfilter/conntrack.ts'
 import type { Native } from '../../host/addon.ts'
 import { NetlinkSocket } from '../netlink/socket.ts'
-import { kernelLack, loadedNative } from '../netlink/testing/sandbox.ts'
+import { missingKernelSupport, loadedNative } from '../netlink/testing/sandbox.ts'
 import type { Backend, VirtualServer } from '../ports.ts'
 import { makeKernelStage } from '../testing/kernel-stage.ts'
 import type { KernelStage } from '../testing/kernel-stage.ts'
@@ -30,7 +30,7 @@ const CLIENT_PORT = 40_000
 /** Less than a second: the first packet is not repeated. */
 const PATIENCE_MS = 500
 
-const kernelTest = testUnless(kernelLack).serial
+const kernelTest = testUnless(missingKernelSupport).serial
 
 /** A node and a driver of its own, and flows to its virtual address. */
 class Site implements AsyncDisposable {

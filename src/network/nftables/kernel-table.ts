@@ -10,7 +10,7 @@ import type { NetlinkRequest } from '../netlink/message-writer.ts'
 import { addElements, deleteElements } from '../netlink/netfilter/nft-element.ts'
 import type { NftSetRef } from '../netlink/netfilter/nftables.ts'
 import { KernelRules } from '../nft/kernel-rules.ts'
-import type { NftPlace } from '../nft/kernel-rules.ts'
+import type { NftTarget } from '../nft/kernel-rules.ts'
 import type { AddressFamily } from '../ports.ts'
 import type { TimeSlices } from '../time-slices.ts'
 import type { Change, Element } from './difference.ts'
@@ -46,7 +46,7 @@ export class KernelTable {
   readonly #slices: TimeSlices
 
   constructor(
-    place: NftPlace & { readonly slices: TimeSlices },
+    place: NftTarget & { readonly slices: TimeSlices },
     { table, family }: { readonly table: string; readonly family: AddressFamily },
   ) {
     this.#rules = balancerRules(table, family)
@@ -57,14 +57,14 @@ export class KernelTable {
 
   /** Makes the rules, without elements, unless they are there; whether it did. */
   async ensureRules(): Promise<boolean> {
-    if (await this.#kernel.areUp()) return false
+    if (await this.#kernel.areCurrent()) return false
     await this.#kernel.load(this.#rules.script)
     return true
   }
 
   /** Whether there is a table, of whatever version. @throws NetlinkError */
   exists(): Promise<boolean> {
-    return this.#kernel.isTableThere()
+    return this.#kernel.tableExists()
   }
 
   /** Adds all elements to `found`. @throws NetlinkError ENOENT when there is no table */

@@ -16,7 +16,7 @@ import {
   virtualServer,
 } from '../conformance/conformance-peers.ts'
 import { testLoadBalancer } from '../conformance/conformance.ts'
-import { kernelLack } from '../netlink/testing/sandbox.ts'
+import { missingKernelSupport } from '../netlink/testing/sandbox.ts'
 import type { Backend } from '../ports.ts'
 import { NODE_ADDRESS } from '../testing/kernel-stage.ts'
 import { netnsPlace, rawSocket } from '../testing/netns-sockets.ts'
@@ -37,7 +37,7 @@ import {
 const stage = sharedStage()
 const open = (where = stage()): Promise<NftablesBalancer> => openDriver(where)
 
-const inKernel = testUnless(kernelLack)
+const inKernel = testUnless(missingKernelSupport)
 testLoadBalancer(inKernel, () => open(), { driver: 'kernel', stage })
 testLoadBalancer(inKernel, () => open(), {
   driver: 'kernel',

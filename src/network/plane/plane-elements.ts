@@ -191,14 +191,14 @@ export function touchedElements(
   const encrypted = [...(touched.get(ENCRYPTED) ?? [])].map((member) => ({
     set: 'encrypted' as const,
     element: { key: [address(member)] },
-    isWanted: desired.encrypted.has(member),
+    isDesired: desired.encrypted.has(member),
   }))
   const members = listReaches(desired, family).flatMap(({ profile, networks }) => {
     const addresses = new Set(networks.flatMap(({ id }) => [...(touched.get(id) ?? [])]))
     return [...addresses].map((member) => ({
       set: 'members' as const,
       element: { key: [profile, address(member)] },
-      isWanted: networks.some(({ members: all }) => all.has(member)),
+      isDesired: networks.some(({ members: all }) => all.has(member)),
     }))
   })
   return [...encrypted, ...members]

@@ -27,7 +27,7 @@ import {
 } from '../netlink/generic/wireguard.ts'
 import type { WireguardDevice, WireguardRef } from '../netlink/generic/wireguard.ts'
 import { KernelRules } from '../nft/kernel-rules.ts'
-import type { NftPlace } from '../nft/kernel-rules.ts'
+import type { NftTarget } from '../nft/kernel-rules.ts'
 import { OVERHEAD_BYTES, ensureDevice, removeDevices } from '../plane/devices.ts'
 import { difference } from '../plane/difference.ts'
 import { ROUTE_PROTOCOL, routeKey, listRoutes } from '../plane/routes.ts'
@@ -55,7 +55,7 @@ export interface Tunnels {
 interface TunnelsPlace {
   readonly native: Native
   readonly route: NetlinkSocket
-  readonly nft: NftPlace
+  readonly nft: NftTarget
 }
 
 /** Makes and removes the tunnels. Calls must not overlap. */
@@ -81,7 +81,7 @@ export class KernelTunnels {
     const { native, nft, route } = this.#place
     const rules = wireguardRules(wanted)
     const table = new KernelRules(nft, rules)
-    if (!(await table.areUp())) await table.load(rules.script)
+    if (!(await table.areCurrent())) await table.load(rules.script)
     await using socket = await NetlinkSocket.open(native, { protocol: 'generic', netns: nft.netns })
     const ref = { family: (await resolveFamily(socket, WIREGUARD_FAMILY)).id, link: outer.index }
     const device = await keyedDevice(socket, ref, portOf(wanted))
@@ -103,7 +103,7 @@ export class KernelTunnels {
       versionSet: '',
       ruleCount: 0,
     })
-    if (await table.isTableThere()) await table.remove()
+    if (await table.tableExists()) await table.remove()
   }
 
   async #ensureOuter({ nodeId }: DesiredPlane, mtu: number): Promise<Link | undefined> {

@@ -9,7 +9,7 @@ import { promisify } from 'node:util'
 import type { ExecutionContext } from 'ava'
 import type { LocalCallers } from '../../../api/access/callers.ts'
 import { firstMissing, testUnless } from '../../../base/testing/needs.ts'
-import { addonLack } from '../../../network/netlink/testing/sandbox.ts'
+import { missingAddon } from '../../../network/netlink/testing/sandbox.ts'
 import { loadNative } from '../../../host/addon.ts'
 import { localCallersOf } from './local-callers.ts'
 
@@ -45,7 +45,7 @@ async function scene(
   }
 }
 
-testUnless(addonLack ?? firstMissing('root', 'busybox', 'ptrace'))(
+testUnless(missingAddon ?? firstMissing('root', 'busybox', 'ptrace'))(
   'the kernel says who connects; a container on the host’s network is a stranger',
   async (t) => {
     const from = await scene(t)
@@ -66,7 +66,7 @@ testUnless(addonLack ?? firstMissing('root', 'busybox', 'ptrace'))(
   },
 )
 
-testUnless(addonLack)(
+testUnless(missingAddon)(
   'the daemon knows itself, and nobody behind a closed connection',
   async (t) => {
     const callers = localCallersOf(loadNative(), '/none')

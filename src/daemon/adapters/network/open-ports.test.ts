@@ -7,7 +7,7 @@ import test from 'ava'
 import { until } from '../../../base/testing/until.ts'
 import { missingPorts } from '../../../agent/health/listening.ts'
 import type { ListenCondition, ServedPort } from '../../../runtime/health/readiness.ts'
-import { addonLack, kernelTest } from '../../../network/netlink/testing/sandbox.ts'
+import { missingAddon, kernelTest } from '../../../network/netlink/testing/sandbox.ts'
 import { firstMissing, testUnless } from '../../../base/testing/needs.ts'
 import { loadNative } from '../../../host/addon.ts'
 import { openPortReader } from './open-ports.ts'
@@ -31,7 +31,7 @@ test('without the addon there is no reader', (t) => {
   t.deepEqual(openPortReader({ type: 'absent', reason: 'test' }), {})
 })
 
-testUnless(addonLack ?? firstMissing('ipv6'))(
+testUnless(missingAddon ?? firstMissing('ipv6'))(
   'sockets of both families are told from connections, by either way',
   async (t) => {
     const { openPorts } = openPortReader(loadNative())

@@ -1,4 +1,4 @@
-/** Reads network devices, from dumps and from events. */
+/** Decodes network devices from dumps and events. */
 import { withoutUndefined } from '../../../base/without-undefined.ts'
 import { AF_INET, AF_INET6, addressText, macText } from './address.ts'
 import { Attributes, required } from '../attributes.ts'
@@ -10,7 +10,7 @@ import { BRIDGE_PORT, IFF_LOWER_UP, IFF_UP, IFLA, INFO, RTM, VXLAN } from './rou
 
 const HEADER_BYTES = 16
 
-/** Counters of a device since it was made. */
+/** A device's counters since it was created. */
 interface LinkStats {
   readonly rxPackets: number
   readonly txPackets: number
@@ -24,26 +24,26 @@ interface LinkStats {
 export interface Link {
   readonly index: number
   readonly name: string
-  /** Whether it was set up by someone. */
+  /** Whether the device is administratively up. */
   readonly isUp: boolean
-  /** Whether it can carry packets. */
+  /** Whether the device has a carrier. */
   readonly isRunning: boolean
   readonly mtu: number
-  /** Empty for devices without one. */
+  /** Empty if the device has none. */
   readonly macAddress: string
-  /** `veth`, `bridge`, …; undefined for hardware and the loopback. */
+  /** For example `veth` or `bridge`; undefined for hardware and loopback devices. */
   readonly kind: string | undefined
-  /** Index of the bridge it is a port of. */
+  /** Index of the bridge that the device is a port of. */
   readonly master: number | undefined
-  /** Index of the device below, or of a veth's peer, in whatever namespace that is. */
+  /** Index of the underlying device or of a veth's peer, which may be in another namespace. */
   readonly parent: number | undefined
   readonly vxlan?: VxlanOptions
   readonly bridgePort?: Required<BridgePortChanges>
   readonly stats?: LinkStats
 }
 
-/** Whether the device is gone: events tell both. */
-export function isLinkGone(message: NetlinkMessage): boolean {
+/** Whether a link event reports a deletion, as opposed to a creation or change. */
+export function isLinkDeletion(message: NetlinkMessage): boolean {
   return message.type === RTM.deleteLink
 }
 
@@ -99,7 +99,7 @@ function decodeBridgePort(port: Attributes): Required<BridgePortChanges> {
   }
 }
 
-/** `struct rtnl_link_stats64` begins with these, 64 bits each. */
+/** Decodes the first fields of `struct rtnl_link_stats64`, which have 64 bits each. */
 function decodeStats(bytes: Uint8Array): LinkStats {
   const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength)
   const at = (index: number): number =>

@@ -1,9 +1,10 @@
 /**
- * Requests about network devices: create (veth, bridge, vxlan, macvlan, ipvlan, vlan, dummy),
- * change, delete, ports of bridges, per-device IPv4 settings. Pure; for a `NetlinkSocket` of
- * protocol `route`. `link-reply.ts` reads the answers.
+ * Builds requests that create (veth, bridge, vxlan, macvlan, ipvlan, vlan, dummy), change and
+ * delete network devices and configure bridge ports. This module is pure. The requests are for a
+ * `NetlinkSocket` of protocol `route`, and `link-reply.ts` decodes the replies.
  *
- * A device is named by its index or by its name. Indexes are the kernel's and end with the device.
+ * A device is identified by index or by name. The kernel assigns the index, which is only valid
+ * while the device exists.
  */
 import { SwarmError } from '../../../base/errors.ts'
 import {
@@ -32,10 +33,10 @@ import {
   VXLAN,
 } from './route-layout.ts'
 
-/** Longest name of a device in bytes. */
+/** Maximum length of a device name. */
 const LINK_NAME_BYTES_MAX = 15
 
-/** A device: its index, or its name. */
+/** A device's index or name. */
 type LinkRef = number | string
 
 const MACVLAN_MODES = { private: 1, vepa: 2, bridge: 4, passthru: 8 } as const
@@ -43,45 +44,46 @@ const IPVLAN_MODES = { l2: 0, l3: 1, l3s: 2 } as const
 const IPVLAN_FLAGS = { bridge: 0, private: 1, vepa: 2 } as const
 const ADDRESS_GENERATION_NONE = 1
 
-/** What every device can have. */
+/** Options that apply to every kind of device. */
 interface LinkOptions {
   readonly name: string
   readonly mtu?: number | undefined
   readonly macAddress?: string
-  /** Index of the bridge to be a port of. */
+  /** Index of the bridge to attach the device to. */
   readonly master?: number
-  /** Default true: the device is up when it is made. */
+  /** Whether the device starts up. Defaults to true. */
   readonly up?: boolean
-  /** An open file of another namespace, where the device is born. */
+  /** A file descriptor for the namespace in which to create the device. */
   readonly netnsFd?: number
 }
 
-/** The other end of a veth. It starts down: the kernel cannot set it up before the pair exists. */
+/**
+ * The other end of a veth pair. It starts down, because the kernel cannot bring it up before the
+ * pair exists.
+ */
 type VethPeer = Pick<LinkOptions, 'name' | 'mtu' | 'macAddress' | 'netnsFd'>
 
-/** A VXLAN device. */
 export interface VxlanOptions {
   readonly id: number
   readonly port: number
-  /** Address of the underlay to send from. */
+  /** The underlay address to send from. */
   readonly local?: string
-  /** Index of the underlay's device. */
+  /** Index of the underlay device. */
   readonly parent?: number
-  /** Whether to learn from packets; default false: entries are ours alone. */
+  /** Whether to learn forwarding entries from packets. Defaults to false. */
   readonly learning?: boolean
   readonly ttl?: number
-  /** Whether outer UDP packets of IPv4 carry a checksum; the kernel's default is yes. */
+  /** Whether outer IPv4 UDP packets carry a checksum. The kernel's default is true. */
   readonly udpChecksum?: boolean
 }
 
-/** A bridge. */
 interface BridgeOptions {
   readonly multicastSnooping?: boolean
-  /** Whether bridged packets of this bridge pass the IP filter. */
+  /** Whether packets that this bridge forwards pass through the IP filter. */
   readonly callIptables?: boolean
 }
 
-/** A device's kind and what belongs to the kind alone. `parent` is an index. */
+/** A device's kind and its kind-specific options. `parent` is a device index. */
 export type LinkKind =
   | { readonly kind: 'dummy' | 'wireguard' }
   | ({ readonly kind: 'bridge' } & BridgeOptions)
@@ -100,24 +102,22 @@ export type LinkKind =
       readonly flag?: keyof typeof IPVLAN_FLAGS
     }
 
-/** What can be changed on a device. */
 export interface LinkChanges {
   readonly up?: boolean
   readonly mtu?: number | undefined
   readonly macAddress?: string
-  /** Index of a bridge; 0 = leave it. */
+  /** Index of the bridge to attach to, or 0 to detach. */
   readonly master?: number
-  /** Only while the device is down, on older kernels. */
+  /** Older kernels only allow renaming while the device is down. */
   readonly newName?: string
   /** Moves the device to another namespace. */
   readonly netnsFd?: number
-  /** Whether the kernel makes a link-local IPv6 address when the device comes up. */
+  /** Whether the kernel adds a link-local IPv6 address when the device comes up. */
   readonly linkLocalAddress?: boolean
 }
 
-/** What can be changed on a bridge's port. */
 export interface BridgePortChanges {
-  /** Isolated ports do not reach one another. */
+  /** Isolated ports cannot reach each other. */
   readonly isolated?: boolean
   readonly hairpin?: boolean
   readonly learning?: boolean
@@ -125,12 +125,12 @@ export interface BridgePortChanges {
   readonly neighbourSuppress?: boolean
 }
 
-/** Makes a device. EEXIST when the name is taken. @throws INVALID_ARGUMENT */
+/** Creates a device. Fails with EEXIST if the name is taken. @throws INVALID_ARGUMENT */
 export function newLink(options: LinkOptions, kind: LinkKind): NetlinkRequest {
   checkName(options.name)
   if (kind.kind === 'veth') checkName(kind.peer.name)
   return {
-    operation: `make ${kind.kind} device "${options.name}"`,
+    operation: `create ${kind.kind} device "${options.name}"`,
     type: RTM.newLink,
     flags: NLM_F_CREATE | NLM_F_EXCL,
     body: (writer) => {
@@ -144,7 +144,7 @@ export function newLink(options: LinkOptions, kind: LinkKind): NetlinkRequest {
   }
 }
 
-/** Changes a device. ENODEV when it is gone. */
+/** Changes a device. Fails with ENODEV if it does not exist. */
 export function setLink(link: LinkRef, changes: LinkChanges): NetlinkRequest {
   if (changes.newName !== undefined) checkName(changes.newName)
   return {
@@ -163,7 +163,7 @@ export function setLink(link: LinkRef, changes: LinkChanges): NetlinkRequest {
   }
 }
 
-/** Deletes a device, with its peer if it is a veth. ENODEV when it is gone. */
+/** Deletes a device and, for a veth, its peer. Fails with ENODEV if it does not exist. */
 export function deleteLink(link: LinkRef): NetlinkRequest {
   return {
     operation: `delete device ${refText(link)}`,
@@ -173,7 +173,7 @@ export function deleteLink(link: LinkRef): NetlinkRequest {
   }
 }
 
-/** Reads one device: `request` answers with one message. ENODEV when it is gone. */
+/** Reads one device. `request` returns a single message, or fails with ENODEV. */
 export function getLink(link: LinkRef): NetlinkRequest {
   return {
     operation: `read device ${refText(link)}`,
@@ -183,7 +183,7 @@ export function getLink(link: LinkRef): NetlinkRequest {
   }
 }
 
-/** Reads all devices, or the ports of a bridge: for `dump`. */
+/** A `dump` request for all devices, or for the ports of a bridge. */
 export function dumpLinks(filter: { readonly master?: number } = {}): NetlinkRequest {
   return {
     operation: 'list devices',
@@ -196,7 +196,7 @@ export function dumpLinks(filter: { readonly master?: number } = {}): NetlinkReq
   }
 }
 
-/** Changes a bridge's port. */
+/** Changes a bridge port. */
 export function setBridgePort(index: number, changes: BridgePortChanges): NetlinkRequest {
   return {
     operation: `change bridge port ${index}`,
@@ -215,7 +215,7 @@ export function setBridgePort(index: number, changes: BridgePortChanges): Netlin
   }
 }
 
-/** Writes `struct ifinfomsg`. `up` undefined leaves that as it is. */
+/** Writes `struct ifinfomsg`. If `up` is undefined, the device's state is left unchanged. */
 function linkHeader(
   writer: MessageWriter,
   link: LinkRef,

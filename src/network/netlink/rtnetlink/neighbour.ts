@@ -1,6 +1,7 @@
 /**
- * Neighbours (address → MAC) and forwarding entries (MAC → tunnel end or bridge port): requests and
- * answers. Pure; for a `NetlinkSocket` of protocol `route`. What we make is permanent.
+ * Requests and replies for neighbours (IP address → MAC) and forwarding entries (MAC → tunnel
+ * endpoint or bridge port). This module is pure. The requests are for a `NetlinkSocket` of protocol
+ * `route`. All entries that we create are permanent.
  */
 import {
   AF_BRIDGE,
@@ -22,7 +23,7 @@ import { NUD_NOARP, NUD_PERMANENT, RTM } from './route-layout.ts'
 
 const HEADER_BYTES = 12
 
-/** Which MAC address has an IP address on a link. */
+/** Maps an IP address on a link to a MAC address. */
 export interface Neighbour {
   /** Index of the device. */
   readonly link: number
@@ -30,29 +31,29 @@ export interface Neighbour {
   readonly macAddress: string
 }
 
-/** Which tunnel end has a MAC, on a VXLAN device. */
+/** Maps a MAC address on a VXLAN device to a tunnel endpoint. */
 export interface ForwardingEntry {
   /** Index of the VXLAN device. */
   readonly link: number
   readonly macAddress: string
-  /** Address of the tunnel's other end. */
+  /** Address of the remote tunnel endpoint. */
   readonly destination: string
 }
 
-/** A neighbour as the kernel has it. */
+/** A neighbour read from the kernel. */
 interface KernelNeighbour {
   readonly link: number
   readonly address: string
-  /** Empty while it is not known. */
+  /** Empty while the address is unresolved. */
   readonly macAddress: string
   readonly isPermanent: boolean
 }
 
-/** A forwarding entry as the kernel has it. */
+/** A forwarding entry read from the kernel. */
 interface KernelForwardingEntry {
   readonly link: number
   readonly macAddress: string
-  /** Undefined on a bridge's port. */
+  /** Undefined for a bridge port. */
   readonly destination: string | undefined
   readonly isPermanent: boolean
 }
@@ -76,7 +77,7 @@ export function setNeighbour(neighbour: Neighbour): NetlinkRequest {
   }
 }
 
-/** Removes a neighbour. ENOENT when it is not there. */
+/** Removes a neighbour. Fails with ENOENT if it does not exist. */
 export function deleteNeighbour(neighbour: Omit<Neighbour, 'macAddress'>): NetlinkRequest {
   return {
     operation: `delete neighbour ${neighbour.address} on device ${neighbour.link}`,
@@ -90,12 +91,12 @@ export function deleteNeighbour(neighbour: Omit<Neighbour, 'macAddress'>): Netli
   }
 }
 
-/** Reads the neighbours of a device, or of all: for `dump`. */
+/** A `dump` request for the neighbours of one device or of all devices. */
 export function dumpNeighbours(link?: number): NetlinkRequest {
   return dumpRequest('list neighbours', AF_UNSPEC, link)
 }
 
-/** `undefined` for entries of other families. @throws NetlinkError EBADMSG */
+/** Returns undefined for entries of other families. @throws NetlinkError EBADMSG */
 export function decodeNeighbour(message: NetlinkMessage): KernelNeighbour | undefined {
   const header = headerView(message, HEADER_BYTES)
   const attributes = new Attributes(header, HEADER_BYTES)
@@ -110,10 +111,10 @@ export function decodeNeighbour(message: NetlinkMessage): KernelNeighbour | unde
   }
 }
 
-/** Adds a forwarding entry to a VXLAN device, or replaces the one of this MAC. */
+/** Adds or replaces the forwarding entry for a MAC address on a VXLAN device. */
 export function setForwardingEntry(entry: ForwardingEntry): NetlinkRequest {
   return {
-    operation: `set forwarding of ${entry.macAddress} on device ${entry.link}`,
+    operation: `set forwarding entry ${entry.macAddress} on device ${entry.link}`,
     type: RTM.newNeighbour,
     flags: NLM_F_CREATE | NLM_F_REPLACE,
     body: (writer) => writeForwardingEntry(writer, entry, NUD_PERMANENT | NUD_NOARP),
@@ -121,12 +122,12 @@ export function setForwardingEntry(entry: ForwardingEntry): NetlinkRequest {
 }
 
 /**
- * Adds the entry of a MAC behind a bridge's port, or moves it there. It stays whatever the bridge
- * sees, and goes with the port.
+ * Pins a MAC address to a bridge port, moving any existing entry. The entry is unaffected by the
+ * traffic that the bridge sees, and is removed with the port.
  */
 export function setBridgeEntry(port: number, macAddress: string): NetlinkRequest {
   return {
-    operation: `set port ${port} of ${macAddress}`,
+    operation: `set bridge port ${port} for ${macAddress}`,
     type: RTM.newNeighbour,
     flags: NLM_F_CREATE | NLM_F_REPLACE,
     body: (writer) => {
@@ -137,17 +138,17 @@ export function setBridgeEntry(port: number, macAddress: string): NetlinkRequest
   }
 }
 
-/** Removes a forwarding entry. ENOENT when it is not there. */
+/** Removes a forwarding entry. Fails with ENOENT if it does not exist. */
 export function deleteForwardingEntry(entry: ForwardingEntry): NetlinkRequest {
   return {
-    operation: `delete forwarding of ${entry.macAddress} on device ${entry.link}`,
+    operation: `delete forwarding entry ${entry.macAddress} on device ${entry.link}`,
     type: RTM.deleteNeighbour,
     flags: 0,
     body: (writer) => writeForwardingEntry(writer, entry, 0),
   }
 }
 
-/** Reads the forwarding entries of a device, or of all: for `dump`. */
+/** A `dump` request for the forwarding entries of one device or of all devices. */
 export function dumpForwardingEntries(link?: number): NetlinkRequest {
   return dumpRequest('list forwarding entries', AF_BRIDGE, link)
 }

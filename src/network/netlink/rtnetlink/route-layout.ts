@@ -1,6 +1,6 @@
 /**
- * Numbers of rtnetlink. Sources: `include/uapi/linux/` `rtnetlink.h`, `if_link.h`, `if_addr.h`,
- * `neighbour.h`, `fib_rules.h`, `ip.h`.
+ * Constants of rtnetlink. Sources: `rtnetlink.h`, `if_link.h`, `if_addr.h`, `neighbour.h`,
+ * `fib_rules.h` and `ip.h` in `include/uapi/linux/`.
  */
 
 export const RTM = {
@@ -61,7 +61,7 @@ export const VXLAN = {
   localIpv4: 4,
   ttl: 5,
   learning: 7,
-  /** Network order. */
+  /** In network byte order. */
   port: 15,
   localIpv6: 17,
   udpChecksum: 18,
@@ -89,7 +89,7 @@ export const BRIDGE_PORT = {
 
 export const INET6_ADDRESS_GENERATION = 8
 
-/** Flags of a link. */
+/** Link flags. */
 export const IFF_UP = 0x1
 export const IFF_LOWER_UP = 0x1_0000
 

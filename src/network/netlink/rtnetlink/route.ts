@@ -1,9 +1,9 @@
 /**
- * Addresses, routes and rules: requests and answers. Pure; for a `NetlinkSocket` of protocol
- * `route`.
+ * Requests and replies for addresses and routes. This module is pure. The requests are for a
+ * `NetlinkSocket` of protocol `route`.
  *
- * `protocol` of a route or rule says who made it; whoever reconciles touches only its own. Prefixes
- * are text (`10.32.1.0/24`); `default` is `0.0.0.0/0` or `::/0`.
+ * The `protocol` of a route or rule identifies its owner, and a reconciler must only touch its own.
+ * Prefixes are strings such as `10.32.1.0/24`. A default route is `0.0.0.0/0` or `::/0`.
  */
 import { AF_INET, AF_INET6, addressBytes, addressText, familyOf, parsePrefix } from './address.ts'
 import type { Prefix } from './address.ts'
@@ -28,39 +28,38 @@ import {
 
 const ADDRESS_HEADER_BYTES = 8
 const ROUTE_HEADER_BYTES = 12
-/** `RTPROT_STATIC`: a route by an administrator. */
+/** `RTPROT_STATIC`, for routes added by an administrator. */
 const PROTOCOL_STATIC = 4
 
 /** An address on a device. */
 export interface LinkAddress {
   /** Index of the device. */
   readonly link: number
-  /** `10.32.1.1/24` */
+  /** For example `10.32.1.1/24`. */
   readonly prefix: string
 }
 
-/** Where packets go. */
 export interface Route {
-  /** `10.32.2.0/24`; `0.0.0.0/0` or `::/0` = all. */
+  /** For example `10.32.2.0/24`. A default route has `0.0.0.0/0` or `::/0`. */
   readonly destination: string
   readonly type?: keyof typeof ROUTE_TYPE
-  /** Index of the device. Local routes use the loopback's, 1. */
+  /** Index of the device. Local routes use the loopback device, whose index is 1. */
   readonly link?: number
   readonly gateway?: string
-  /** The gateway counts as reachable on the link, whatever its address. */
+  /** Treat the gateway as directly reachable on the link, whatever its address. */
   readonly onlink?: boolean
-  /** Source address of what this host sends by it. */
+  /** The source address for packets that this host sends over the route. */
   readonly source?: string
-  /** Default: the main table, or the local one for local routes. */
+  /** Defaults to the main table, or to the local table for local routes. */
   readonly table?: number
-  /** Smaller wins. */
+  /** The route with the lowest metric wins. */
   readonly metric?: number
   readonly mtu?: number
-  /** Number of who made it; default 4, static. */
+  /** Identifies the route's owner. Defaults to 4 (static). */
   readonly protocol?: number
 }
 
-/** Which routes to read; what is left out does not count. */
+/** Selects routes. Omitted fields match everything. */
 interface RouteFilter {
   readonly family: 'ipv4' | 'ipv6'
   readonly table?: number
@@ -68,17 +67,17 @@ interface RouteFilter {
   readonly protocol?: number
 }
 
-/** Adds an address, or leaves it as it is when it is there. No duplicate detection for IPv6. */
+/** Adds an address if it is missing. IPv6 duplicate address detection is disabled. */
 export function setAddress(address: LinkAddress): NetlinkRequest {
   return addressRequest(address, 'set', RTM.newAddress, NLM_F_CREATE | NLM_F_REPLACE)
 }
 
-/** Removes an address. EADDRNOTAVAIL when it is not there. */
+/** Removes an address. Fails with EADDRNOTAVAIL if it does not exist. */
 export function deleteAddress(address: LinkAddress): NetlinkRequest {
   return addressRequest(address, 'delete', RTM.deleteAddress, 0)
 }
 
-/** Reads addresses, of one device or of all, in both families: for `dump`. */
+/** A `dump` request for the IPv4 and IPv6 addresses of one device or of all devices. */
 export function dumpAddresses(link = 0): NetlinkRequest {
   return {
     operation: 'list addresses',
@@ -92,13 +91,13 @@ export function dumpAddresses(link = 0): NetlinkRequest {
 export function decodeAddress(message: NetlinkMessage): LinkAddress {
   const header = headerView(message, ADDRESS_HEADER_BYTES)
   const attributes = new Attributes(header, ADDRESS_HEADER_BYTES)
-  // On a point-to-point device ADDRESS is the other end's; LOCAL is ours, and IPv4 has it always.
+  // On a point-to-point device ADDRESS is the remote end. LOCAL is ours, and IPv4 always has it.
   const bytes = attributes.bytes(IFA.local) ?? attributes.bytes(IFA.address)
   const text = addressText(header.getUint8(0), required(bytes, 'address'))
   return { link: hostOrder.u32(header, 4), prefix: `${text}/${header.getUint8(1)}` }
 }
 
-/** Adds a route. EEXIST when there is one with this destination, metric and table. */
+/** Adds a route. Fails with EEXIST if one has the same destination, metric and table. */
 export function newRoute(route: Route): NetlinkRequest {
   return routeRequest(route, 'add', RTM.newRoute, NLM_F_CREATE | NLM_F_EXCL)
 }
@@ -108,14 +107,14 @@ export function setRoute(route: Route): NetlinkRequest {
   return routeRequest(route, 'set', RTM.newRoute, NLM_F_CREATE | NLM_F_REPLACE)
 }
 
-/** Removes the route that has all that is given. ESRCH when there is none. */
+/** Removes the route that matches all given fields. Fails with ESRCH if there is none. */
 export function deleteRoute(route: Route): NetlinkRequest {
   return routeRequest(route, 'delete', RTM.deleteRoute, 0)
 }
 
 /**
- * Reads routes: for `dump`, and then {@link matchesFilter}, because old kernels give all. ENOENT
- * when the IPv4 table does not exist.
+ * A `dump` request for routes. Old kernels ignore the filter, so apply {@link matchesFilter} to the
+ * result. Fails with ENOENT if the IPv4 table does not exist.
  */
 export function dumpRoutes(filter: RouteFilter): NetlinkRequest {
   return {
@@ -137,7 +136,6 @@ export function dumpRoutes(filter: RouteFilter): NetlinkRequest {
   }
 }
 
-/** Whether a route read is one that was asked for. */
 export function matchesFilter(route: Route, filter: RouteFilter): boolean {
   return (
     (filter.table === undefined || route.table === filter.table) &&
@@ -146,9 +144,7 @@ export function matchesFilter(route: Route, filter: RouteFilter): boolean {
   )
 }
 
-/**
- * A route with every field that it has. Nexthops of multipath routes are left out. @throws EBADMSG
- */
+/** Decodes a route. The next hops of multipath routes are omitted. @throws EBADMSG */
 export function decodeRoute(message: NetlinkMessage): Route {
   const header = headerView(message, ROUTE_HEADER_BYTES)
   const attributes = new Attributes(header, ROUTE_HEADER_BYTES)
@@ -167,7 +163,7 @@ export function decodeRoute(message: NetlinkMessage): Route {
   }
   return {
     destination: `${address(RTA.destination) ?? any}/${header.getUint8(1)}`,
-    type: routeTypeOf(header.getUint8(7)),
+    type: parseRouteType(header.getUint8(7)),
     onlink: (hostOrder.u32(header, 8) & RTNH_F_ONLINK) !== 0,
     table: attributes.u32(RTA.table) ?? header.getUint8(4),
     protocol: header.getUint8(5),
@@ -182,7 +178,7 @@ function withoutUndefined<T extends object>(fields: T): Defined<T> {
   return Object.fromEntries(entries) as Defined<T>
 }
 
-function routeTypeOf(number: number): keyof typeof ROUTE_TYPE {
+function parseRouteType(number: number): keyof typeof ROUTE_TYPE {
   for (const [name, value] of Object.entries(ROUTE_TYPE)) {
     if (value === number) return name as keyof typeof ROUTE_TYPE
   }
@@ -236,14 +232,14 @@ function routeRequest(route: Route, verb: string, type: number, flags: number): 
 function writeRoute(
   writer: MessageWriter,
   route: Route,
-  about: { readonly prefix: Prefix; readonly isDelete: boolean },
+  options: { readonly prefix: Prefix; readonly isDelete: boolean },
 ): void {
   const type = route.type ?? 'unicast'
-  const { prefix, isDelete } = about
+  const { prefix, isDelete } = options
   routeHeader(writer, {
     family: familyOf(prefix.address),
     bits: prefix.bits,
-    // For a deletion 0 means any.
+    // In a deletion, 0 matches any value.
     protocol: route.protocol ?? (isDelete ? 0 : PROTOCOL_STATIC),
     scope: isDelete ? ROUTE_SCOPE.nowhere : scopeOf(route, type),
     type: isDelete && route.type === undefined ? 0 : ROUTE_TYPE[type],
@@ -263,7 +259,7 @@ function writeNextHop(writer: MessageWriter, route: Route): void {
   if (mtu !== undefined) writer.nested(RTA.metrics, () => writer.u32(RTAX_MTU, mtu))
 }
 
-/** How far away the destination is, as `ip route` chooses it. */
+/** Returns the scope that `ip route` would choose. */
 function scopeOf(route: Route, type: keyof typeof ROUTE_TYPE): number {
   if (type === 'local') return ROUTE_SCOPE.host
   if (type !== 'unicast') return ROUTE_SCOPE.global
@@ -279,7 +275,7 @@ interface RouteHeader {
   readonly flags: number
 }
 
-/** Writes `struct rtmsg`; the table stands in an attribute, which has room for all numbers. */
+/** Writes `struct rtmsg`. The table goes in an attribute, which can hold any table number. */
 function routeHeader(writer: MessageWriter, header: RouteHeader): void {
   writer.rawU8(header.family)
   writer.rawU8(header.bits)

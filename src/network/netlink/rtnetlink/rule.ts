@@ -1,4 +1,4 @@
-/** Rules that choose a routing table: requests and answers. Pure. */
+/** Requests and replies for policy routing rules. This module is pure. */
 import { AF_INET, AF_INET6, addressBytes, addressText, parsePrefix } from './address.ts'
 import { Attributes } from '../attributes.ts'
 import type { MessageWriter, NetlinkRequest } from '../message-writer.ts'
@@ -8,34 +8,34 @@ import { FRA, FR_ACT_TO_TABLE, RTM } from './route-layout.ts'
 
 const HEADER_BYTES = 12
 
-/** Packets that match all of it look into `table`. */
+/** A routing rule. Packets that match all its fields are looked up in `table`. */
 export interface Rule {
   readonly family: 'ipv4' | 'ipv6'
   readonly table: number
-  /** Smaller comes first. */
+  /** Rules with lower priority numbers are evaluated first. */
   readonly priority: number
   readonly inDevice?: string
   readonly outDevice?: string
   readonly mark?: number
-  /** Default: all bits. */
+  /** Defaults to all bits. */
   readonly mask?: number
   readonly source?: string
   readonly destination?: string
-  /** Number of who made it; 0 = nobody says. Kernels from 4.17 keep it. */
+  /** Identifies the rule's owner; 0 if unspecified. Stored by kernels since 4.17. */
   readonly protocol?: number
 }
 
-/** Adds a rule. EEXIST when the same is there. */
+/** Adds a rule. Fails with EEXIST if an identical one exists. */
 export function newRule(rule: Rule): NetlinkRequest {
   return ruleRequest(rule, 'add', RTM.newRule, NLM_F_CREATE | NLM_F_EXCL)
 }
 
-/** Removes a rule that has all that is given. ENOENT when there is none. */
+/** Removes a rule that matches all given fields. Fails with ENOENT if there is none. */
 export function deleteRule(rule: Rule): NetlinkRequest {
   return ruleRequest(rule, 'delete', RTM.deleteRule, 0)
 }
 
-/** Reads the rules of a family: for `dump`. */
+/** A `dump` request for the rules of a family. */
 export function dumpRules(family: Rule['family']): NetlinkRequest {
   return {
     operation: `list ${family} rules`,
@@ -45,7 +45,7 @@ export function dumpRules(family: Rule['family']): NetlinkRequest {
   }
 }
 
-/** A rule; `undefined` for those that do not choose a table. @throws NetlinkError EBADMSG */
+/** Returns undefined for rules that do not select a table. @throws NetlinkError EBADMSG */
 export function decodeRule(message: NetlinkMessage): Rule | undefined {
   const header = headerView(message, HEADER_BYTES)
   const attributes = new Attributes(header, HEADER_BYTES)

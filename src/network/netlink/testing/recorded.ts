@@ -1,6 +1,6 @@
 /**
- * Messages that were recorded from ipvsadm, iproute2 and nft, and from kernels that answered them
- * (`fixtures/recorded.jsonl`: one message or reply a line, with the command).
+ * Messages recorded from ipvsadm, iproute2 and nft, and the kernel's replies to them. Each line of
+ * `fixtures/recorded.jsonl` holds one request or reply and the command that produced it.
  */
 import { readFileSync } from 'node:fs'
 import type { ServiceKey, ServiceOptions } from '../generic/ipvs.ts'
@@ -15,7 +15,7 @@ interface Recorded {
   readonly hex: string
 }
 
-/** Bytes by the name of the recording. */
+/** The recorded bytes by name. */
 export const recordings = new Map(
   readFileSync(new URL('../fixtures/recorded.jsonl', import.meta.url), 'utf8')
     .trimEnd()
@@ -24,44 +24,44 @@ export const recordings = new Map(
     .map((each) => [each.name, Uint8Array.from(Buffer.from(each.hex, 'hex'))] as const),
 )
 
-/** The recorded messages of this name. */
+/** Returns the messages of the named recording. */
 export function recorded(name: string): NetlinkMessage[] {
   const bytes = recordings.get(name)
   if (bytes === undefined) throw new Error(`no recording ${name}`)
   return readMessages(bytes)
 }
 
-/** The first of messages, which must be there. */
+/** Returns the first message, or throws if there is none. */
 export function first(messages: readonly NetlinkMessage[]): NetlinkMessage {
   const [message] = messages
   if (message === undefined) throw new Error('no message')
   return message
 }
 
-/** A request as it is sent, read back as a message. */
+/** Encodes a request and parses it back into a message. */
 export function encoded(request: NetlinkRequest): NetlinkMessage {
   const writer = new MessageWriter()
   writer.message(request, 7)
   return first(readMessages(writer.bytes))
 }
 
-/** The number of IPVS' family where the recordings were made. */
+/** The IPVS family ID on the machine where the messages were recorded. */
 export const IPVS = 0x1c
-/** A virtual service in IPv4. */
+/** An IPv4 virtual service. */
 export const WEB = {
   type: 'address',
   protocol: 'tcp',
   address: '10.96.0.1',
   port: 80,
 } as const satisfies ServiceKey
-/** A virtual service in IPv6. */
+/** An IPv6 virtual service. */
 export const DNS6 = {
   type: 'address',
   protocol: 'udp',
   address: 'fd00::1',
   port: 53,
 } as const satisfies ServiceKey
-/** Options of a service without extras. */
+/** Service options with all optional features off. */
 export const PLAIN: ServiceOptions = {
   scheduler: 'wrr',
   onePacket: false,

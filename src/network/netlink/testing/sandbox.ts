@@ -1,6 +1,6 @@
 /**
- * Tests against this machine's kernel, in network namespaces that are made for one test and removed
- * after it. Needs root and the built addon.
+ * Helpers for tests that run against this machine's kernel, in network namespaces that are created
+ * for one test and removed afterwards. Requires root and the built addon.
  */
 import { execFileSync } from 'node:child_process'
 import { mkdtempSync, rmSync } from 'node:fs'
@@ -19,60 +19,60 @@ import { NetlinkSocket } from '../socket.ts'
 import type { Protocol } from '../socket.ts'
 
 const load = loadNative()
-/** Why there is no addon here. */
-export const addonLack: MissingPrerequisite | undefined =
+/** Set if the addon is unavailable. */
+export const missingAddon: MissingPrerequisite | undefined =
   load.type === 'absent' ? { need: 'addon', reason: load.reason } : undefined
-/** Why tests against this machine's kernel cannot run here. */
-export const kernelLack = addonLack ?? firstMissing('namespaces', 'nftables')
+/** Set if kernel tests cannot run on this machine. */
+export const missingKernelSupport = missingAddon ?? firstMissing('namespaces', 'nftables')
 
-/** The addon; only in tests that need it. */
+/** Returns the addon, or throws if it is unavailable. */
 export function loadedNative(): Native {
   if (load.type === 'absent') throw new Error(load.reason)
   return load.native
 }
 
-/** Namespaces of one test's own. */
+/** The namespaces of one test. */
 export interface Sandbox {
   readonly native: Native
   /** Path of an empty namespace. */
   readonly netns: string
-  /** Makes one more. */
+  /** Creates another namespace. */
   readonly anotherNetns: () => Promise<string>
-  /** Output of a command inside the namespace. */
+  /** Runs a command in the namespace and returns its output. */
   readonly run: (command: string, netns?: string) => string
 }
 
-/** Declares a test in namespaces of its own; where that cannot be, skips it and says why. */
+/** Declares a test that runs in its own namespaces, or skips it with a reason if it cannot run. */
 export function kernelTest(
   title: string,
   body: (t: ExecutionContext, sandbox: Sandbox) => Promise<void>,
 ): void {
-  testUnless(kernelLack)(title, async (t) => {
+  testUnless(missingKernelSupport)(title, async (t) => {
     const native = loadedNative()
     const folder = mkdtempSync(join(tmpdir(), 'skein-netlink-'))
-    const made: string[] = []
+    const created: string[] = []
     const anotherNetns = async (): Promise<string> => {
-      const path = join(folder, `ns${made.length}`)
+      const path = join(folder, `ns${created.length}`)
       await native.createNetns(path)
-      made.push(path)
+      created.push(path)
       return path
     }
     try {
       const netns = await anotherNetns()
-      const run = (command: string, where = netns): string =>
-        execFileSync('nsenter', [`--net=${where}`, 'sh', '-c', command], {
+      const run = (command: string, target = netns): string =>
+        execFileSync('nsenter', [`--net=${target}`, 'sh', '-c', command], {
           encoding: 'utf8',
           env: { PATH: SYSTEM_PATH },
         })
       await body(t, { native, netns, anotherNetns, run })
     } finally {
-      for (const path of made) await native.removeNetns(path)
+      for (const path of created) await native.removeNetns(path)
       rmSync(folder, { recursive: true })
     }
   })
 }
 
-/** A socket in the sandbox's namespace. */
+/** Opens a socket in the sandbox's namespace. */
 export function openIn(
   { native, netns }: Sandbox,
   protocol: Protocol = 'route',
@@ -80,9 +80,9 @@ export function openIn(
   return NetlinkSocket.open(native, { protocol, netns })
 }
 
-/** The device of this name. */
-export async function linkOf(socket: NetlinkSocket, name: string): Promise<Link> {
+/** Returns the named device. */
+export async function requireLink(socket: NetlinkSocket, name: string): Promise<Link> {
   const [message] = await socket.request(getLink(name))
-  if (message === undefined) throw new Error(`no answer about ${name}`)
+  if (message === undefined) throw new Error(`no reply for device ${name}`)
   return decodeLink(message)
 }

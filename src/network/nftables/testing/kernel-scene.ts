@@ -11,7 +11,7 @@ import { virtualServer } from '../../conformance/conformance-peers.ts'
 import { decodeConnection, dumpConnections } from '../../netlink/netfilter/conntrack.ts'
 import type { Connection } from '../../netlink/netfilter/conntrack.ts'
 import { NetlinkSocket } from '../../netlink/socket.ts'
-import { kernelLack, loadedNative } from '../../netlink/testing/sandbox.ts'
+import { missingKernelSupport, loadedNative } from '../../netlink/testing/sandbox.ts'
 import type { Backend, VirtualServer } from '../../ports.ts'
 import { makeKernelStage } from '../../testing/kernel-stage.ts'
 import type { KernelStage } from '../../testing/kernel-stage.ts'
@@ -23,12 +23,12 @@ export const TABLE = 'skein_12345678_lb'
 export const VIP = '10.96.0.10'
 
 /** A test in the kernel, one at a time; skipped where the kernel cannot be had. */
-export const kernelTest = testUnless(kernelLack).serial
+export const kernelTest = testUnless(missingKernelSupport).serial
 
 /** The stage that every test of a file shares, made before the first and removed after the last. */
 export function sharedStage(): () => KernelStage {
   const stages: KernelStage[] = []
-  if (kernelLack === undefined) {
+  if (missingKernelSupport === undefined) {
     test.before(async () => {
       stages.push(await makeKernelStage(loadedNative(), 2))
     })

@@ -4,7 +4,7 @@
  * examined.
  */
 import type { KernelNames } from '../../../host/kernel-names.ts'
-import type { NftPlace } from '../../nft/kernel-rules.ts'
+import type { NftTarget } from '../../nft/kernel-rules.ts'
 import { MirroredTable } from '../../nft/mirrored-table.ts'
 import type { TouchedMembers } from '../plane-derivation.ts'
 import {
@@ -25,7 +25,7 @@ export class Firewall {
   #last: { readonly desired: DesiredPlane; readonly reach: string } | undefined
 
   constructor(
-    target: NftPlace,
+    target: NftTarget,
     options: { readonly names: KernelNames; readonly family: PlaneFamily },
   ) {
     this.#family = options.family

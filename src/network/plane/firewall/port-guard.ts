@@ -17,7 +17,7 @@
 import { vethName } from '../../../host/kernel-names.ts'
 import type { KernelNames } from '../../../host/kernel-names.ts'
 import { ipv6Of } from '../../../store/ipv6.ts'
-import type { NftPlace } from '../../nft/kernel-rules.ts'
+import type { NftTarget } from '../../nft/kernel-rules.ts'
 import { MirroredTable } from '../../nft/mirrored-table.ts'
 import type { SetElement, SetType } from '../../nft/set-element.ts'
 import { setRules } from '../../nft/table-rules.ts'
@@ -72,7 +72,7 @@ export class PortGuard {
   #last: GuardedState | undefined
   #tasks: DesiredPlane['tasks'] = []
 
-  constructor(target: NftPlace, names: KernelNames) {
+  constructor(target: NftTarget, names: KernelNames) {
     this.#table = new MirroredTable(target, buildGuardRuleset(names))
   }
 
